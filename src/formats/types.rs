@@ -20,8 +20,19 @@ impl Offset {
 
     /// The offset `records` further on. Damaged bytes may say any number, so it stops at the ends of an
     /// i64.
+    #[inline]
     pub const fn plus(self, records: i64) -> Offset {
-        Offset(self.0.saturating_add(records))
+        // A branch that is never taken costs less than saturating arithmetic.
+        match self.0.checked_add(records) {
+            Some(sum) => Offset(sum),
+            None => Offset::saturated(records),
+        }
+    }
+
+    #[cold]
+    #[inline(never)]
+    const fn saturated(records: i64) -> Offset {
+        Offset(if records < 0 { i64::MIN } else { i64::MAX })
     }
 }
 

@@ -85,6 +85,12 @@ fn throttled_decommission_survives_its_command_and_blocks_no_producer() {
     assert!(refusal("cluster decommission 9", 1).contains("there is no broker 9"));
     assert!(refusal("cluster unregister 3", 3).contains("broker 3 has 2 replicas"));
     three.delete_topic(&wide.name);
+    // The command may ask any shard of any broker, and refuses while it sees that topic.
+    for id in 1..=3 {
+        for mut client in [(); 8].map(|()| three.client(id)) {
+            until(|| partition(&mut client, &wide), Option::is_none);
+        }
+    }
 
     let is_copying = |status: &BalancerStatus| status.moves.iter().any(|it| it.copied_bytes > 0);
     let command = Running::start(three.broker(2), &["cluster", "decommission", "3"]);
@@ -125,11 +131,11 @@ fn throttled_decommission_survives_its_command_and_blocks_no_producer() {
         shown.contains("broker 3 is decommissioned; stop it now"),
         "{shown}"
     );
-    let after = status(&three);
-    assert_eq!(
-        (after.brokers.len(), after.throttle_bytes_per_second),
-        (2, None)
+    let after = until(
+        || status(&three),
+        |it| it.throttle_bytes_per_second.is_none(),
     );
+    assert_eq!(after.brokers.len(), 2);
 
     // The mark is cleared, so the id can be used again.
     three.take(3).kill();

@@ -1,5 +1,6 @@
 //! Bytes of closed segments change on disk.
 
+mod full_disk;
 mod segment_list;
 mod transactions;
 

@@ -142,7 +142,13 @@ fn leader_that_starts_late_does_not_take_a_returning_replica_with_it() {
 #[test]
 fn readers_wait_for_the_stopped_replica_that_has_the_oldest_records() {
     let store = Directory::new();
-    let (mut three, topic) = with_rebuilt_replica(&store, &share_sessions::SETTINGS);
+    // The members talk to broker 3, which has to stay the leader when the preferred one is back.
+    let settings = [
+        &share_sessions::SETTINGS[..],
+        &["auto.leader.rebalance.enable=false"],
+    ]
+    .concat();
+    let (mut three, topic) = with_rebuilt_replica(&store, &settings);
     // A member's group is named after its topic.
     let ahead = Topic {
         name: "ahead".to_owned(),

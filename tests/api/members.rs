@@ -443,6 +443,7 @@ pub fn nowhere() -> Topic {
 }
 
 /// Calls until the result is wanted.
+#[track_caller]
 pub fn until<T: std::fmt::Debug>(mut call: impl FnMut() -> T, wanted: impl Fn(&T) -> bool) -> T {
     let deadline = Instant::now() + PATIENCE;
     loop {

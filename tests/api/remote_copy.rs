@@ -483,6 +483,21 @@ fn an_only_replica_uploads_what_is_intact_in_a_corrupt_segment() {
 
 #[test]
 fn readers_pass_the_first_local_segment_of_an_only_replica_that_was_lost_before_its_upload() {
+    pass_lost_first_segment(|_, _| ());
+}
+
+#[test]
+fn readers_pass_a_lost_segment_that_the_list_still_has_as_the_active_one() {
+    pass_lost_first_segment(|path, older| fs::write(path, older).unwrap());
+}
+
+#[test]
+fn readers_pass_a_lost_segment_of_a_log_without_a_list() {
+    pass_lost_first_segment(|path, _| fs::remove_file(path).unwrap());
+}
+
+/// `change_list` gets the segment list's path, and an older content.
+fn pass_lost_first_segment(change_list: fn(&Path, &[u8])) {
     let (remote, directory) = (Remote::new(), Directory::new());
     let broker = remote.broker(&directory, &[]);
     let topic = broker.topic_with("t", 1, &[TIERED, SMALL_SEGMENTS, NOTHING_LOCAL]);
@@ -491,10 +506,17 @@ fn readers_pass_the_first_local_segment_of_an_only_replica_that_was_lost_before_
     let hold = "remote.log.copy.disable";
     set(&mut broker.client(), TOPIC, "t", NOTHING_LOCAL.0, "-2");
     set(&mut broker.client(), TOPIC, "t", hold, "true");
-    fill(&mut broker.client(), &topic, 3);
     let log = broker.partition(&topic, 0);
+    // The list is written before a segment's files go.
+    until(
+        || log.join("00000000000000000001.log").exists(),
+        |exists| !exists,
+    );
+    let list = fs::read(log.join("millstream.segments")).unwrap();
+    fill(&mut broker.client(), &topic, 3);
     broker.stop();
     fs::remove_file(log.join("00000000000000000002.log")).unwrap();
+    change_list(&log.join("millstream.segments"), &list);
 
     let broker = remote.broker(&directory, &[]);
     let mut client = broker.client();

@@ -12,7 +12,7 @@ use millstream::shard::{
     Answer, Ask, Change, Checkpoint, Checkpoints, Known, Mail, OffsetPart, Outbox, Placement,
     ProduceAsk, ProducePart, RECOVERY_POINTS, Shard, StopStep,
 };
-use millstream::store::{Task, TaskOutcome};
+use millstream::store::Task;
 use millstream::types::{
     Desk, Few, LeaderEpoch, Now, Offset, PartitionId, PartitionIndex, ReturnTo, ShardId, Timestamp,
     Uuid,
@@ -337,10 +337,12 @@ impl Alone {
             let said = said.map(|text| String::from_utf8_lossy(&text).into_owned());
             self.said_at_cut.push(said.unwrap_or_default());
         }
-        if let (Operation::Task(Task::ReadBatches(_)), Some(errno)) = (&operation, self.load_errno)
+        // The released enum has no variant for a coordinator's read, and wraps its job.
+        if let (Operation::Task(Task::WriteVoterFiles(job)), Some(errno)) =
+            (&operation, self.load_errno)
+            && format!("{job:?}").contains("ReadOn")
         {
-            let error = std::io::Error::from_raw_os_error(errno);
-            return Outcome::Done(TaskOutcome::Batches(Err(error)));
+            self.disk.fail_next_read(errno);
         }
         self.disk.perform(operation)
     }

@@ -90,6 +90,7 @@ struct State {
     fuse: Option<u64>,
     /// The next new directory is removed at once.
     removes_next_directory: bool,
+    next_read_errno: Option<i32>,
     /// Count of errors that the broker was made to see.
     errors: u64,
     /// How many of them were EIO.
@@ -141,6 +142,7 @@ impl SimDisk {
                 locks: BTreeMap::new(),
                 fuse: None,
                 removes_next_directory: false,
+                next_read_errno: None,
                 errors: 0,
                 io_errors: 0,
             }),
@@ -168,6 +170,11 @@ impl SimDisk {
         let mut state = self.state();
         let inode = state.find(directory).expect("the directory exists");
         state.doomed = Some((inode, false));
+    }
+
+    /// The next read of any file fails with that error.
+    pub fn fail_next_read(&self, errno: i32) {
+        self.state().next_read_errno = Some(errno);
     }
 
     /// The next directory is gone as soon as it is created, as if another task had removed it.

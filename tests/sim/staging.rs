@@ -23,9 +23,9 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 pub const FIRST_SEED: u64 = 1_000_000_000;
 const SEEDS: u64 = 48;
 
-/// The sizes of a journal's page, of its checksum, and of the header of an entry.
+/// The sizes of a journal's page, of a frame's checksum, and of the header of an entry.
 const PAGE_BYTES: usize = 4096;
-const PAGE_CRC_BYTES: usize = 4;
+const FRAME_CRC_BYTES: usize = 4;
 const HEADER_BYTES: usize = 22;
 /// The bytes after each header that the checksum covers too.
 const CHECKED_BYTES: usize = 21;
@@ -75,19 +75,23 @@ pub fn extended(disk: &SimDisk, path: &Path, mut content: Vec<u8>) -> Vec<u8> {
             continue;
         }
         let journal = disk.content(&log_dir.join(name).join("journal"));
-        for page in journal.unwrap_or_default().chunks_exact(PAGE_BYTES) {
-            let (crc, mut rest) = page.split_at(PAGE_CRC_BYTES);
-            let (mut headers, mut own) = (Vec::new(), Vec::new());
-            while let Some(header) = rest.split_off(..HEADER_BYTES)
-                && let Some(bytes @ [_, ..]) = rest.split_off(..number(&header[20..]))
-            {
-                headers.extend_from_slice(header);
-                headers.extend(bytes.iter().take(CHECKED_BYTES));
-                if markers.contains(&number(&header[..8])) && base == Some(number(&header[8..16])) {
-                    own.push((number(&header[16..20]) % (1 << 31), bytes.to_vec()));
+        for mut rest in journal.unwrap_or_default().chunks_exact(PAGE_BYTES) {
+            while let Some(crc) = rest.split_off(..FRAME_CRC_BYTES) {
+                let (mut headers, mut own) = (Vec::new(), Vec::new());
+                while let Some(header) = rest.split_off(..HEADER_BYTES)
+                    && let Some(bytes @ [_, ..]) = rest.split_off(..number(&header[20..]))
+                {
+                    headers.extend_from_slice(header);
+                    headers.extend(bytes.iter().take(CHECKED_BYTES));
+                    if markers.contains(&number(&header[..8]))
+                        && base == Some(number(&header[8..16]))
+                    {
+                        own.push((number(&header[16..20]) % (1 << 31), bytes.to_vec()));
+                    }
                 }
-            }
-            if crc32c(&headers).to_be_bytes() == crc {
+                if headers.is_empty() || crc32c(&headers).to_be_bytes() != crc {
+                    break;
+                }
                 staged.extend(own);
             }
         }

@@ -285,7 +285,7 @@ impl Controllers {
         .min()
     }
 
-    /// Applies committed metadata and sends the requests that are due. Runs after every event.
+    /// Applies committed metadata and sends the requests that are due. Runs after every event that may concern it.
     pub(super) fn drive(
         &mut self,
         shard: &mut Shard,

@@ -22,9 +22,7 @@ use crate::replica::{
 };
 use crate::shard::Shard;
 use crate::sorted::{SortedMap, SortedSet};
-use crate::types::{
-    Desk, Few, LeaderEpoch, NodeId, Now, Offset, PartitionId, PartitionIndex, ShardId,
-};
+use crate::types::{Desk, LeaderEpoch, NodeId, Now, Offset, PartitionId, PartitionIndex, ShardId};
 use crate::wire::{
     DecodeError, ErrorCode, FetchEpochEndOffset, FetchForgotten, FetchPartition, FetchReplicaState,
     FetchRequest, FetchResponse, FetchTopic, ListOffsetsPartition, ListOffsetsRequest,
@@ -78,7 +76,12 @@ impl Led {
             self.fetcher.name_again(id);
         }
         let mut plan = self.fetcher.next_request(now)?;
-        for partition in &mut plan.partitions {
+        // No durable log start offset is below 0.
+        for partition in plan
+            .partitions
+            .iter_mut()
+            .filter(|it| it.log_start > Offset(0))
+        {
             let durable = shard.durable_log_start(partition.id);
             if let Some(durable) = durable.filter(|start| *start < partition.log_start) {
                 partition.log_start = durable;
@@ -257,12 +260,9 @@ impl Followers {
         let bound = shard.config().replication.fetched_rate_max;
         self.count_throttled(bound, shard, context);
         let used_up_until_us = self.used_up.until_us(now, bound);
-        self.pacer.follow(shard.image(), self.node, now);
-        let idle = self
-            .leaders
-            .iter()
-            .filter(|(_, led)| led.fetcher.is_empty());
-        for leader in idle.map(|(leader, _)| *leader).collect::<Vec<_>>() {
+        // A new replica fetches as soon as it has its role, before all shards have applied that image.
+        self.pacer.follow(shard.newest_image(), self.node, now);
+        while let Some((&leader, _)) = self.leaders.iter().find(|(_, led)| led.fetcher.is_empty()) {
             let led = self.leaders.remove(&leader).expect("just seen");
             peers.remove(led.peer, context);
         }
@@ -387,10 +387,14 @@ impl Followers {
         for set in &sets {
             self.pacer.on_fetched(now, set.id, set.length);
         }
-        let mut records = cut_out(frame, sets);
+        let mut records = RecordSets {
+            frame,
+            position: 0,
+            sets: sets.into_iter(),
+        };
         for step in steps {
             let taken = match step {
-                Step::Append(id) => records.remove(&id).unwrap_or_default(),
+                Step::Append(id) => records.take(id),
                 _ => Pieces::new(),
             };
             self.take_step(peer, step, taken, shard, peers, context);
@@ -566,26 +570,25 @@ fn request<'a>(
     broker_epoch: i64,
     plan: &FetchPlan,
 ) -> FetchRequest<'a> {
-    let mut topics: Few<FetchTopic<'a>> = Few::new();
-    for asked in &plan.partitions {
-        let partition = FetchPartition {
-            partition: asked.id.index.0,
-            current_leader_epoch: asked.leader_epoch.0,
-            fetch_offset: asked.offset.0,
-            last_fetched_epoch: asked.last_epoch.0,
-            log_start_offset: asked.log_start.0,
-            partition_max_bytes: asked.bytes_max,
-            ..Default::default()
-        };
-        match topics.last_mut() {
-            Some(topic) if topic.topic_id == asked.id.topic => topic.partitions.push(partition),
-            _ => topics.push(FetchTopic {
-                topic_id: asked.id.topic,
-                partitions: Few::from_buf([partition]),
+    let topics = plan
+        .partitions
+        .chunk_by(|a, b| a.id.topic == b.id.topic)
+        .map(|of_topic| {
+            let partitions = of_topic.iter().map(|asked| FetchPartition {
+                partition: asked.id.index.0,
+                current_leader_epoch: asked.leader_epoch.0,
+                fetch_offset: asked.offset.0,
+                last_fetched_epoch: asked.last_epoch.0,
+                log_start_offset: asked.log_start.0,
+                partition_max_bytes: asked.bytes_max,
                 ..Default::default()
-            }),
-        }
-    }
+            });
+            FetchTopic {
+                topic_id: of_topic[0].id.topic,
+                partitions: partitions.collect(),
+                ..Default::default()
+            }
+        });
     let forgotten = plan.forgotten.iter().map(|id| FetchForgotten {
         topic_id: id.topic,
         partitions: vec![id.index.0],
@@ -602,7 +605,7 @@ fn request<'a>(
         max_bytes: plan.bytes_max,
         session_id: plan.session_id,
         session_epoch: plan.session_epoch,
-        topics,
+        topics: topics.collect(),
         forgotten_topics_data: forgotten.collect(),
         ..Default::default()
     }
@@ -616,7 +619,12 @@ struct RecordSet {
 }
 
 fn take_apart(response: &FetchResponse<'_>) -> (Vec<PartitionAnswer>, Vec<RecordSet>) {
-    let (mut answers, mut sets) = (Vec::new(), Vec::new());
+    let count = response
+        .responses
+        .iter()
+        .map(|it| it.partitions.len())
+        .sum();
+    let (mut answers, mut sets) = (Vec::with_capacity(count), Vec::with_capacity(count));
     for topic in &response.responses {
         for partition in &topic.partitions {
             let id = PartitionId {
@@ -648,16 +656,24 @@ fn take_apart(response: &FetchResponse<'_>) -> (Vec<PartitionAnswer>, Vec<Record
     (answers, sets)
 }
 
-/// Cuts the record sets out of a frame, in their order, without copying them.
-fn cut_out(frame: &mut Pieces, sets: Vec<RecordSet>) -> SortedMap<PartitionId, Pieces> {
-    let mut records = SortedMap::new();
-    let mut position = 0;
-    for set in sets {
-        frame.advance(set.start - position);
-        records.insert(set.id, frame.split_to(set.length));
-        position = set.start + set.length;
+/// Cuts the record sets out of a frame without copying them. The fetcher's steps have the order of the response.
+struct RecordSets<'a> {
+    frame: &'a mut Pieces,
+    /// The bytes that have left the frame.
+    position: usize,
+    sets: std::vec::IntoIter<RecordSet>,
+}
+
+impl RecordSets<'_> {
+    /// Skips the sets before that partition's.
+    fn take(&mut self, id: PartitionId) -> Pieces {
+        let Some(set) = self.sets.find(|set| set.id == id) else {
+            return Pieces::new();
+        };
+        self.frame.advance(set.start - self.position);
+        self.position = set.start + set.length;
+        self.frame.split_to(set.length)
     }
-    records
 }
 
 /// The partition's offset in a ListOffsets response, if it has one and the topic's name still stands for its id.

@@ -135,6 +135,15 @@ enum Question {
     VoterStatus,
 }
 
+/// The services that an event may have given work. Nearly all events of a busy cluster only move records.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+enum Scope {
+    Nothing,
+    /// The replica fetchers.
+    Replicas,
+    Everything,
+}
+
 /// A run of a broker that is about to join a cluster.
 pub struct Joining {
     /// Where a controller is found; empty if it runs in this process.
@@ -162,6 +171,8 @@ pub struct Cluster {
     replacement: Replacement,
     /// On shard 0 of a voter.
     voters: Voters,
+    /// An empty buffer for the shard's next news.
+    spare_news: Vec<ReplicaNews>,
 }
 
 impl Cluster {
@@ -178,6 +189,7 @@ impl Cluster {
             watch: Watch::default(),
             replacement: Replacement::default(),
             voters: Voters::default(),
+            spare_news: Vec::new(),
         }
     }
 
@@ -391,11 +403,14 @@ impl Cluster {
             .and_then(|controllers| controllers.link.remote_mut())
         {
             Some(link) if token == quorum_link::COPY_TOKEN => {
-                link.copy_written(context.now, outcome)
+                link.copy_written(context.now, outcome);
+                self.go_on(shard, context);
             }
-            _ => self.peers.handle(token, outcome, context),
+            _ => {
+                self.peers.handle(token, outcome, context);
+                self.drive(Scope::Nothing, shard, context);
+            }
         }
-        self.go_on(shard, context);
     }
 
     /// Takes the answer of a shard.
@@ -487,8 +502,18 @@ impl Cluster {
 
     /// Takes in what has become of the shard's partitions that other brokers have, too.
     pub(crate) fn on_news(&mut self, shard: &mut Shard, context: &mut peers::PeerContext<'_>) {
+        // A node's first call has no news, and a starting broker reports its logs as open only while none is pending.
+        let mut scope = match self.phase() {
+            None | Some(Phase::Serving) if shard.has_replica_news() => Scope::Replicas,
+            _ => Scope::Everything,
+        };
+        let mut pending = std::mem::take(&mut self.spare_news);
         while shard.has_replica_news() {
-            for news in shard.take_replica_news() {
+            shard.swap_replica_news(&mut pending);
+            for news in pending.drain(..) {
+                if !matches!(news, ReplicaNews::Appended { .. }) {
+                    scope = Scope::Everything;
+                }
                 match news {
                     ReplicaNews::Change { id, change } => {
                         let ask = Ask::ChangeInSyncSet { id, change };
@@ -510,12 +535,25 @@ impl Cluster {
                 }
             }
         }
-        self.go_on(shard, context);
+        self.spare_news = pending;
+        self.drive(scope, shard, context);
     }
 
     /// Deals with all that peers have said, and asks what follows from it.
     fn go_on(&mut self, shard: &mut Shard, context: &mut peers::PeerContext<'_>) {
+        self.drive(Scope::Everything, shard, context);
+    }
+
+    /// Drives the services in `scope`, and those that the peers' news concerns.
+    fn drive(&mut self, mut scope: Scope, shard: &mut Shard, context: &mut peers::PeerContext<'_>) {
         while let Some(news) = self.peers.next_news(context) {
+            scope = scope.max(match news {
+                News::Answer {
+                    question: Question::Records,
+                    ..
+                } => Scope::Replicas,
+                _ => Scope::Everything,
+            });
             match news {
                 News::Connected(peer) => {
                     self.watch.connected(peer);
@@ -550,16 +588,24 @@ impl Cluster {
                 }
             }
         }
+        if scope == Scope::Nothing {
+            return;
+        }
         let peers = &mut self.peers;
-        self.voters.drive(shard, peers, context);
-        if let Some(controllers) = &mut self.controllers {
-            controllers.drive(shard, peers, context);
+        if scope == Scope::Everything {
+            self.voters.drive(shard, peers, context);
+            if let Some(controllers) = &mut self.controllers {
+                controllers.drive(shard, peers, context);
+            }
         }
         // An image in which another process has this broker's id is never installed, so this is the epoch of this
         // process's registration.
         let own = shard.image().broker(shard.config().node_id);
         let epoch = own.map_or(-1, |broker| broker.epoch);
         self.followers.drive(epoch, shard, peers, context);
+        if scope == Scope::Replicas {
+            return;
+        }
         self.leader_requests.drive(shard, peers, context);
         self.repairs.drive(shard, peers, context);
         self.starts

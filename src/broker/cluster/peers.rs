@@ -585,8 +585,12 @@ impl Peers {
         if caller.is_finished() {
             self.callers.remove(&token);
         }
-        for (from, heard) in std::mem::take(&mut self.heard) {
-            self.hear(id, from, heard, context);
+        if !self.heard.is_empty() {
+            let mut all = std::mem::take(&mut self.heard);
+            for (from, heard) in all.drain(..) {
+                self.hear(id, from, heard, context);
+            }
+            self.heard = all;
         }
     }
 

@@ -227,9 +227,10 @@ impl Repairs {
                 .repair(context.now, (id, corruption), source, records, context.out);
             return;
         }
-        let (is_match, step) = shard
-            .repairer()
-            .salvage_fetched(id, (source, offset), &records);
+        let (is_match, step) =
+            shard
+                .repairer()
+                .salvage_fetched(context.now, id, (source, offset), &records);
         shard.continue_repair(context.now, step, context.out);
         if is_match && let Some((due_us, attempts)) = self.schedule.get_mut(&id) {
             (*due_us, *attempts) = (0, attempts.saturating_sub(1));

@@ -103,6 +103,11 @@ impl Repairs<'_> {
         true
     }
 
+    /// The epochs that these batches contradicted were wrong. The next verification judges them again.
+    pub(crate) fn forget_epoch_flaws(&mut self) {
+        self.ranges.corruptions.retain(|it| it.flaw != Flaw::Epoch);
+    }
+
     /// So many bytes at the start of a corrupt range are intact again. They end before that offset.
     pub(crate) fn repaired(&mut self, repaired: &Corruption, length: u64, next: Offset) {
         self.log.forget_positions(repaired.segment);

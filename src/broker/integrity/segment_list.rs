@@ -178,6 +178,15 @@ impl SegmentList {
             .collect()
     }
 
+    /// The same for a list that no other broker has outdated. A crash may have kept it from naming the newest segments, so
+    /// `first` may lie beyond it.
+    pub(crate) fn missing_before_despite_rolls(&self, first: Offset) -> Vec<Offset> {
+        match first > self.active {
+            true => self.bases().collect(),
+            false => self.missing_before(first, self.active, true),
+        }
+    }
+
     /// Compares the segments of an opened log. Returns the closed ones that differ, in order.
     pub(crate) fn compare(
         &self,

@@ -23,6 +23,8 @@ pub(crate) struct Suspect {
 pub(crate) struct Suspects {
     queue: VecDeque<Suspect>,
     last_sample: Option<Suspect>,
+    /// How many times in a row that was read.
+    reads: u32,
 }
 
 impl Suspects {
@@ -35,12 +37,19 @@ impl Suspects {
         self.queue.pop_front()
     }
 
-    /// A consumer has read older batches. A repeated read is checked only once.
+    /// A consumer has read older batches. A read that keeps being repeated is checked again now and then, because its
+    /// sample may have been dropped from a full queue, or skipped during a compaction.
     #[inline]
     pub(crate) fn sample(&mut self, id: PartitionId, offset: Offset) {
-        if self.last_sample != Some(Suspect { id, offset }) {
-            self.last_sample = Some(Suspect { id, offset });
-            self.push(Suspect { id, offset });
+        let suspect = Suspect { id, offset };
+        let is_new = self.last_sample.replace(suspect) != Some(suspect);
+        self.reads = if is_new {
+            1
+        } else {
+            self.reads.wrapping_add(1)
+        };
+        if is_new || is_due_again(self.reads) {
+            self.push(suspect);
         }
     }
 
@@ -60,7 +69,7 @@ impl Suspects {
             1
         };
         *last_read = (offset, reads);
-        if reads >= REPEATED_READS_MIN && reads.is_power_of_two() {
+        if is_due_again(reads) {
             self.push(Suspect { id, offset });
         }
     }
@@ -72,5 +81,26 @@ impl Suspects {
             }
             self.queue.push_back(suspect);
         }
+    }
+}
+
+fn is_due_again(reads: u32) -> bool {
+    reads >= REPEATED_READS_MIN && reads.is_power_of_two()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::types::{PartitionIndex, Uuid};
+
+    #[test]
+    fn a_stuck_consumer_is_sampled_again() {
+        let (topic, index) = (Uuid([1; 16]), PartitionIndex(0));
+        let mut suspects = Suspects::default();
+        let sampled = (1..=100).filter(|_| {
+            suspects.sample(PartitionId { topic, index }, Offset(7));
+            suspects.pop().is_some()
+        });
+        assert_eq!(Vec::from_iter(sampled), [1, 16, 32, 64]);
     }
 }

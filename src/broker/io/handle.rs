@@ -64,6 +64,15 @@ macro_rules! handle {
                 self.0.handle.number
             }
 
+            /// Keeps state of the kernel's side until it closes. Only the first call counts.
+            pub(crate) fn attach(&self, state: impl Any + Send + Sync) {
+                let _ = self.0.attachment.set(Box::new(state));
+            }
+
+            pub(crate) fn attachment<T: Any>(&self) -> Option<&T> {
+                self.0.attachment.get()?.downcast_ref()
+            }
+
             /// What the kernel's side has noted of it; 0 if nothing.
             pub fn note(&self) -> u8 {
                 self.0.handle.note.load(Ordering::Relaxed)
@@ -107,15 +116,6 @@ impl File {
 
     pub(crate) fn bypasses_cache(&self) -> bool {
         self.note() == UNCACHED
-    }
-
-    /// Keeps state of the kernel's side until the file closes. Only the first call counts.
-    pub(crate) fn attach(&self, state: impl Any + Send + Sync) {
-        let _ = self.0.attachment.set(Box::new(state));
-    }
-
-    pub(crate) fn attachment<T: Any>(&self) -> Option<&T> {
-        self.0.attachment.get()?.downcast_ref()
     }
 
     /// The end of the file that may be only in memory.

@@ -30,5 +30,5 @@ pub use handshake::HandshakeStep;
 pub use operation::{Completion, FileRange, Interest, Operation, Outcome, Patience, Token};
 pub use pieces::Pieces;
 pub(crate) use semaphore::{Loan, Semaphore};
-pub(crate) use staged::Residence;
+pub(crate) use staged::{Backlog, Residence, StagedBytes};
 pub(crate) use staged_disk::{StagedFile, StagedFiles};

@@ -30,16 +30,17 @@ struct Rest(ManuallyDrop<Option<Box<VecDeque<BytesMut>>>>);
 impl Rest {
     #[cold]
     #[inline(never)]
-    fn free(&mut self) {
-        *self.0 = None;
+    #[expect(clippy::box_collection, reason = "as stored")]
+    fn free(parts: Box<VecDeque<BytesMut>>) {
+        drop(parts);
     }
 }
 
 impl Drop for Rest {
     #[inline]
     fn drop(&mut self) {
-        if self.0.is_some() {
-            self.free();
+        if let Some(parts) = self.0.take() {
+            Rest::free(parts);
         }
     }
 }
@@ -180,7 +181,16 @@ impl Pieces {
     }
 
     /// Cuts off what lies behind the first `count` parts and returns it.
+    #[inline]
     pub fn split_off_parts(&mut self, count: usize) -> Pieces {
+        match self.chunk_count() > count {
+            true => self.split_off_surplus(count),
+            false => Pieces::new(),
+        }
+    }
+
+    #[cold]
+    fn split_off_surplus(&mut self, count: usize) -> Pieces {
         let mut behind = Pieces::new();
         if count == 0 {
             std::mem::swap(self, &mut behind);
@@ -251,6 +261,12 @@ impl Pieces {
             }
             _ => *self = self.split_to(length),
         }
+    }
+
+    /// All bytes, if they have never been in more than one part.
+    #[inline]
+    pub(crate) fn contiguous(&self) -> Option<&[u8]> {
+        self.first.as_deref().filter(|_| self.rest.0.is_none())
     }
 
     /// The first part, which mostly is the only one.

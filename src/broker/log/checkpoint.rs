@@ -73,11 +73,12 @@ pub(crate) fn salvage_partition_metadata(file: &[u8]) -> Option<TopicId> {
     })
 }
 
-/// Whether two topic ids differ in one character at most. Ids are random, so they then name the same topic.
+/// Whether two topic ids differ in at most 8 of their 22 characters. Random ids do so with a probability below 2^-55, so
+/// these name the same topic.
 pub(crate) fn is_near_topic_id(stored: TopicId, topic: TopicId) -> bool {
     let (stored, topic) = (stored.to_string(), topic.to_string());
     let pairs = stored.bytes().zip(topic.bytes());
-    pairs.filter(|(one, other)| one != other).count() <= 1
+    pairs.filter(|(one, other)| one != other).count() <= 8
 }
 
 /// The text of `partition.metadata`.
@@ -164,7 +165,11 @@ mod tests {
     #[test]
     fn topic_id_is_recognized_despite_any_flipped_bit() {
         let topic = TopicId::from_random(*b"sixteen bytes id");
-        let other = TopicId::from_random(*b"sixteen bytes ID");
+        let other = TopicId::from_random(*b"SIXTEEN BYTES id");
+        assert!(is_near_topic_id(
+            TopicId::from_random(*b"Sixteen bytes ID"),
+            topic
+        ));
         let text = partition_metadata_text(topic).into_bytes();
         for bit in 0..8 * text.len() {
             let mut file = text.clone();

@@ -24,12 +24,23 @@ pub(crate) fn find_epoch_mismatch(
     segments: &[SegmentFiles<'_>],
     log_start: Offset,
 ) -> Result<Option<Offset>, LoadError> {
+    Ok(check_epochs(epochs, segments, log_start)?.err())
+}
+
+/// Like [`find_epoch_mismatch`]. Without a mismatch, returns the first batch if it has an earlier epoch than the checkpoint
+/// says: it has no predecessor here that could decide between the two.
+pub(super) fn check_epochs(
+    epochs: &Epochs,
+    segments: &[SegmentFiles<'_>],
+    log_start: Offset,
+) -> Result<Result<Option<Header>, Offset>, LoadError> {
     let mut headers = Headers {
         segments,
         place: (0, 0),
         walk: None,
     };
     let (mut previous, mut current) = (None, headers.read()?);
+    let disputed = current.filter(|it| Some(it.leader_epoch) < epochs.epoch_of(it.base_offset));
     let mut checked_end = Offset(0);
     for entry in epochs.entries() {
         let place = place_before(segments, entry.start)?;
@@ -42,12 +53,12 @@ pub(crate) fn find_epoch_mismatch(
         {
             let next = headers.read()?;
             if refutes(epochs, &batch, [previous, next], log_start) {
-                return Ok(Some(batch.base_offset));
+                return Ok(Err(batch.base_offset));
             }
             (previous, current, checked_end) = (current, next, batch.next_offset());
         }
     }
-    Ok(None)
+    Ok(Ok(disputed))
 }
 
 fn refutes(

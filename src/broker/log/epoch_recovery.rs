@@ -6,7 +6,7 @@
 //! about all earlier ones, unless it has forgotten them. That happens when records were deleted and a crash has brought
 //! them back. `epoch_check` finds damage.
 
-use super::epoch_check::find_epoch_mismatch;
+use super::epoch_check::check_epochs;
 use super::epochs::Epochs;
 use super::index::{OFFSET_ENTRY_BYTES, OffsetIndex};
 use super::machine::Log;
@@ -24,15 +24,28 @@ impl Log {
     }
 }
 
+/// The batches do not refute the checkpoint.
+pub(super) struct Agreement {
+    /// See [`check_epochs`].
+    pub(super) disputed_batch: Option<Header>,
+}
+
 /// Whether the epochs are those of the batches in these segments.
 pub(super) fn agree(
     epochs: &Epochs,
     segments: &[SegmentFiles<'_>],
     log_start: Offset,
-) -> Result<bool, LoadError> {
-    Ok(is_current(epochs, segments, log_start)?
-        && (Bug::EpochsNotChecked.is_planted()
-            || find_epoch_mismatch(epochs, segments, log_start)?.is_none()))
+) -> Result<Option<Agreement>, LoadError> {
+    if !is_current(epochs, segments, log_start)? {
+        return Ok(None);
+    }
+    let checked = match Bug::EpochsNotChecked.is_planted() {
+        true => Ok(None),
+        false => check_epochs(epochs, segments, log_start)?,
+    };
+    Ok(checked
+        .ok()
+        .map(|disputed_batch| Agreement { disputed_batch }))
 }
 
 /// Whether the epochs are right about the last batch of these segments, and reach back to the log's start.

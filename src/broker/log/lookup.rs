@@ -294,6 +294,8 @@ impl Log {
     pub fn aborted_in(&self, from: Offset, segment: Offset, end: u64) -> Vec<Aborted> {
         let next = self.first_of_next(segment).unwrap_or(self.log_end);
         let bound = self.known_index(segment).safely_above(end);
+        // A consumer would wait in vain for a marker that was lost before this segment, and drop committed records.
+        let from = from.max(segment);
         self.aborted_between(from, bound.unwrap_or(next).min(self.last_stable()))
     }
 

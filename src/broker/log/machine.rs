@@ -156,6 +156,10 @@ pub struct Log {
     pub(crate) agreed_start: Option<Box<super::AgreedStart>>,
     /// The offsets of the batch that was last when the log was opened, if its epoch was news to the epoch checkpoint.
     pub(super) doubted_batch: Option<std::ops::Range<Offset>>,
+    /// The first local batch when the log was opened, if the epoch checkpoint had a later epoch for it.
+    pub(crate) disputed_batch: Option<Box<Header>>,
+    /// The checkpoint's epochs of the last remote-only record and the first local one, if a batch has overruled both.
+    pub(crate) overruled_epochs: Option<(LeaderEpoch, LeaderEpoch)>,
     pub(super) unconfirmed: Unconfirmed,
     /// The high watermark follows [`Log::replica_end`] by itself.
     is_sole_replica: bool,
@@ -309,6 +313,8 @@ impl Log {
             damage: None,
             agreed_start: None,
             doubted_batch: None,
+            disputed_batch: None,
+            overruled_epochs: None,
             unconfirmed: Unconfirmed::default(),
             is_sole_replica: false,
         };
@@ -507,7 +513,12 @@ impl Log {
             true => ProducerAhead::Counted,
         };
         self.staged.push_back(StagedBatch {
-            header: *batch,
+            header: Header {
+                base_offset,
+                max_timestamp,
+                leader_epoch: epoch,
+                ..*batch
+            },
             size,
             time: max_timestamp,
             marker,
@@ -516,11 +527,6 @@ impl Log {
             position: added.position,
             now,
         });
-        // Patched in place, so that the header is copied as one block.
-        let header = &mut self.staged.back_mut().expect("just staged").header;
-        header.base_offset = base_offset;
-        header.max_timestamp = max_timestamp;
-        header.leader_epoch = epoch;
         if producer == ProducerAhead::Counted {
             self.count_newest();
         }
@@ -615,42 +621,56 @@ impl Log {
     /// The oldest `count` staged batches are on the file.
     pub fn complete(&mut self, count: usize) -> Completed {
         assert!(count <= self.staged.len(), "{count} were not staged");
-        let from = self.log_end;
-        let mut bytes = 0;
+        let (from, size) = (self.log_end, self.active.tail.size);
         let mut epochs_changed = false;
-        let mut log_end = self.log_end;
         for _ in 0..count {
-            epochs_changed |= self.enter_oldest();
-            let batch = self.staged.pop_front().expect("just counted");
-            if batch.producer == ProducerAhead::Counted {
-                let id = batch.header.producer_id;
-                let (_, staged) = self.producers_ahead.get_mut(&id).expect("it was staged");
-                *staged -= 1;
-                if *staged == 0 {
-                    self.producers_ahead.remove(&id);
-                }
-            }
-            bytes += u64::from(batch.size);
-            log_end = batch.header.next_offset();
+            epochs_changed |= self.complete_oldest();
         }
-        if self.staged.is_empty() {
-            self.meet();
-        }
-        self.settle(self.log_start, self.high, log_end);
-        if !self.awaits_flush(log_end) {
-            self.replica_end = log_end;
-        }
-        self.commit_if_sole_replica();
+        self.end_completions();
         Completed {
             from,
-            log_end,
-            bytes,
+            log_end: self.log_end,
+            bytes: self.active.tail.size - size,
             epochs_changed,
         }
     }
 
+    /// The oldest staged batch is on the file. Returns whether the leader epochs have changed.
+    /// [`Log::end_completions`] follows the last batch of an append.
+    #[inline(always)]
+    pub(crate) fn complete_oldest(&mut self) -> bool {
+        let epochs_changed = self.enter_oldest();
+        match self.staged.len() {
+            // The next batch then takes the same cache lines.
+            1 => self.staged.clear(),
+            _ => drop(self.staged.pop_front()),
+        }
+        epochs_changed
+    }
+
+    #[inline(never)]
+    fn uncount(ahead: &mut SortedMap<ProducerId, (Producer, usize)>, id: ProducerId) {
+        let (_, staged) = ahead.get_mut(&id).expect("it was staged");
+        *staged -= 1;
+        if *staged == 0 {
+            ahead.remove(&id);
+        }
+    }
+
+    #[inline(always)]
+    pub(crate) fn end_completions(&mut self) {
+        if self.staged.is_empty() {
+            self.meet();
+        }
+        let log_end = self.log_end;
+        if !self.awaits_flush(log_end) {
+            self.replica_end = log_end;
+        }
+        self.commit_if_sole_replica();
+    }
+
     /// Applies the oldest pending batch, whose append has completed. Returns whether the leader epochs have changed.
-    #[inline]
+    #[inline(always)]
     fn enter_oldest(&mut self) -> bool {
         let batch = self.staged.front().expect("a batch is staged");
         let StagedBatch { header, size, .. } = batch;
@@ -687,9 +707,13 @@ impl Log {
         };
         let (first, last) = (header.base_offset, header.last_offset());
         self.recent.push(first, last, place);
+        if batch.producer == ProducerAhead::Counted {
+            Log::uncount(&mut self.producers_ahead, header.producer_id);
+        }
         if header.is_transactional() {
             self.enter_transactional(first, place, ended);
         }
+        self.settle(self.log_start, self.high, last.plus(1));
         epochs_changed
     }
 
@@ -748,8 +772,13 @@ impl Log {
     #[inline]
     fn commit_if_sole_replica(&mut self) {
         if self.is_sole_replica {
-            self.set_high_watermark(self.replica_end);
+            self.commit_replica_end();
         }
+    }
+
+    #[cold]
+    fn commit_replica_end(&mut self) {
+        self.set_high_watermark(self.replica_end);
     }
 
     /// The append failed and the file is cut back: all staged batches are forgotten.
@@ -850,7 +879,7 @@ impl Log {
 
     /// Every in-sync replica has what is below `offset`; bounded to the log. The watermark does not
     /// go back. Returns it.
-    #[inline]
+    #[inline(always)]
     pub fn set_high_watermark(&mut self, offset: Offset) -> Offset {
         let offset = offset.min(self.log_end);
         if offset > self.high.offset {
@@ -1001,6 +1030,7 @@ impl Log {
     }
 
     /// Nothing is staged: what ran ahead must be where the completed has come to.
+    #[inline(always)]
     fn meet(&mut self) {
         let (ahead, tail) = (&self.ahead, &self.active.tail);
         assert!(
@@ -1018,15 +1048,12 @@ impl Log {
     #[inline(always)]
     fn settle(&mut self, log_start: Offset, high: Mark, log_end: Offset) {
         (self.log_start, self.high, self.log_end) = (log_start, high, log_end);
-        let last_stable = self.last_stable();
         let early = planted(Mutation::HighWatermarkEarly);
+        // The last stable offset is clamped to these two.
         assert!(
-            log_start <= last_stable
-                && last_stable <= high.offset
-                && (high.offset <= log_end || early),
-            "log start {}, last stable {}, high watermark {}, log end {}",
+            log_start <= high.offset && (high.offset <= log_end || early),
+            "log start {}, high watermark {}, log end {}",
             self.log_start,
-            self.last_stable(),
             self.high.offset,
             self.log_end
         );

@@ -135,11 +135,18 @@ impl Producer {
         let expected = if batch.producer_epoch > known.epoch {
             0
         } else {
-            let sent_before = known.window.batches().iter().find(|remembered| {
+            let is_repeated = |remembered: &&Remembered| {
                 remembered.first_sequence == batch.base_sequence
                     && remembered.last_sequence == batch.last_sequence()
-            });
-            if let Some(remembered) = sent_before {
+            };
+            // The whole array has a fixed length, so this test is unrolled.
+            if known
+                .window
+                .entries
+                .iter()
+                .any(|it| it.first_sequence == batch.base_sequence)
+                && let Some(remembered) = known.window.batches().iter().find(is_repeated)
+            {
                 return Err(Objection::Duplicate(*remembered));
             }
             last.map_or(0, |last| advance(last.last_sequence, 1))
@@ -222,7 +229,10 @@ impl Producer {
 
     #[inline]
     fn newest(&self) -> Option<&Remembered> {
-        self.window.batches().last()
+        let Window { entries, unused } = &self.window;
+        entries
+            .last()
+            .filter(|_| usize::from(*unused) < entries.len())
     }
 }
 
@@ -401,6 +411,7 @@ impl Producers {
         self.end
     }
 
+    #[inline]
     pub(crate) fn get(&self, id: ProducerId) -> Option<&Producer> {
         self.known.get(&id)
     }

@@ -54,6 +54,7 @@ impl Recent {
     }
 
     /// A batch with these offsets was appended there.
+    #[inline(always)]
     pub(crate) fn push(&mut self, base: Offset, last: Offset, place: Place) {
         if self.bound == 0 {
             return;
@@ -71,6 +72,7 @@ impl Recent {
         self.newest.push(last, place);
     }
 
+    #[inline(always)]
     fn forget_oldest(&mut self) {
         match &mut self.before {
             Some(before) => {
@@ -111,6 +113,7 @@ impl Stretch {
         }
     }
 
+    #[inline(always)]
     fn push(&mut self, last: Offset, place: Place) {
         // The roll keeps both within 31 bits.
         let position = place.position as u32;

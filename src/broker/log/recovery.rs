@@ -7,22 +7,26 @@
 
 mod compacted;
 mod corrupt;
+mod flipped_bit;
 mod snapshots;
 mod start;
+mod trusted;
 mod undecided;
 
+pub(crate) use corrupt::OnCorruption;
+pub(crate) use flipped_bit::find_flipped_bit;
 pub(crate) use snapshots::LostSnapshot;
 
-use super::aborted::{Aborted, parse_aborted};
+use super::aborted::Aborted;
 use super::damage::{Fault, Found, RestoredHeader};
 use super::derive::Derived;
 use super::epochs::Epochs;
-use super::index::{Indexes, OFFSET_ENTRY_BYTES, OffsetIndex, TIME_ENTRY_BYTES, TimeIndex};
+use super::index::{Indexes, OffsetIndex};
 use super::machine::{Active, Log, LogConfig};
 use super::names::FileKind;
 use super::producers::{Marker, Producers};
 use super::proven::Proven;
-use super::scan::{Source, Walk, first_header, read_all, read_exact_at};
+use super::scan::{Source, Walk, read_all, read_exact_at};
 use super::segment::{Segment, Tail};
 use super::tier::Tier;
 use super::time::largest_time;
@@ -170,20 +174,19 @@ pub(super) fn load_replica(
         Tier::Local,
         high_watermark,
         cleaned,
-        false,
+        OnCorruption::Truncate,
         now,
     )
 }
 
-/// [`load_replica`] for a log that may have records in the remote tier. With `keeps_corrupt`, a corrupt batch that
-/// intact ones follow stays in place.
+/// [`load_replica`] for a log that may have records in the remote tier.
 pub(crate) fn load_in_tier(
     config: LogConfig,
     mut files: Files<'_>,
     tier: Tier,
     high_watermark: Option<Offset>,
     cleaned: Offset,
-    keeps_corrupt: bool,
+    mut on_corruption: OnCorruption,
     now: Timestamp,
 ) -> Result<Loaded, LoadError> {
     if let Some(huge) = files
@@ -200,7 +203,9 @@ pub(crate) fn load_in_tier(
     let is_sound = files.clean && files.cut.is_some();
     // A repair reopens a log with a cut beyond its end. Corruption that it has not found yet must not shorten it.
     let is_reopened = matches!(files.cut, Some(Cut::From(at)) if at > files.recovery_point);
-    let keeps_corrupt = keeps_corrupt || is_sound && is_reopened;
+    if is_sound && is_reopened {
+        on_corruption = OnCorruption::Keep;
+    }
     if let Some(cut) = files.cut {
         files.clean = false;
         files.recovery_point = files.recovery_point.min(cut.at());
@@ -212,7 +217,7 @@ pub(crate) fn load_in_tier(
         remote_start: has_remote.then_some(files.log_start),
         now,
         is_sound,
-        keeps_corrupt,
+        on_corruption,
         cleaned,
         committed: high_watermark.unwrap_or(Offset(0)),
         given_up: Vec::new(),
@@ -222,6 +227,7 @@ pub(crate) fn load_in_tier(
         snapshots: Vec::new(),
         bad_snapshots: Vec::new(),
         rebuilt_producers: None,
+        disputed_batch: None,
         scanned: 0,
         config: Arc::new(config),
         files,
@@ -247,8 +253,7 @@ struct Loading<'a> {
     remote_start: Option<Offset>,
     /// Its batches need not be checked: this process has written them, or has checked them before.
     is_sound: bool,
-    /// See [`corrupt`].
-    keeps_corrupt: bool,
+    on_corruption: OnCorruption,
     /// The cleaner's checkpoint.
     cleaned: Offset,
     /// The checkpoint of the high watermark.
@@ -263,6 +268,7 @@ struct Loading<'a> {
     bad_snapshots: Vec<Offset>,
     /// The producers after the segment that was rebuilt last, so that the next one need not replay it.
     rebuilt_producers: Option<Producers>,
+    disputed_batch: Option<Header>,
     scanned: u64,
 }
 
@@ -277,6 +283,13 @@ struct Read {
     /// The last batch, unless the one before is known to have the same epoch.
     lone_batch: Option<Header>,
     fault: Option<Fault>,
+}
+
+impl Read {
+    fn txnindex(&self) -> Option<Bytes> {
+        let entries = self.aborted.iter().flat_map(Aborted::encode);
+        (!self.aborted.is_empty()).then(|| entries.collect())
+    }
 }
 
 impl Loading<'_> {
@@ -388,6 +401,10 @@ impl Loading<'_> {
             known.is_some_and(|known| known < batch.leader_epoch)
         });
         log.doubted_batch = doubted.map(|batch| batch.base_offset..batch.next_offset());
+        log.disputed_batch = self.disputed_batch.map(Box::new);
+        let last_remote = log_start.plus(-1);
+        let claimed = stored.and_then(|it| it.epoch_of(last_remote).zip(it.epoch_of(log_start)));
+        log.overruled_epochs = claimed.filter(|it| Some(it.0) > log.epochs.epoch_of(last_remote));
         self.mark_transaction_starts(&mut log, &begun)?;
         log.unconfirmed = Unconfirmed::of(&log, &self.rebuilt, &self.found);
         let mut rebuilt = std::mem::take(&mut self.rebuilt);
@@ -497,7 +514,7 @@ impl Loading<'_> {
             });
         }
         for at in from..count {
-            let read = self.recover(at, &mut producers, Some(epochs))?;
+            let mut read = self.recover(at, &mut producers, Some(epochs))?;
             if let Some(after) = self.pass_damaged_closed(at, &read)? {
                 segments.push(self.read_sealed(at, log_start, &mut aborted)?);
                 producers = after;
@@ -520,6 +537,7 @@ impl Loading<'_> {
                         aborted,
                     });
                 }
+                self.keep_aborts_in_gap(at, &mut read, &mut producers)?;
                 let next = self.files.segments[at + 1].base;
                 if next > log_start {
                     self.snapshot_after(read.end, next, &mut producers)?;
@@ -706,7 +724,7 @@ impl Loading<'_> {
             let position = tail.size;
             let header = walk.header(position).map_err(failed(base, FileKind::Log))?;
             let holds = match header {
-                Some(header) if !self.is_sound || self.keeps_corrupt => {
+                Some(header) if !self.is_sound || self.keeps_corrupt() => {
                     walk.crc_holds(position, &header)
                 }
                 _ => Ok(header.is_some()),
@@ -807,16 +825,11 @@ impl Loading<'_> {
         if planted(Mutation::StaleIndex) && read.fault.is_some() {
             self.keep_stale_index(at, &mut read)?;
         }
-        let txnindex: Vec<u8> = read
-            .aborted
-            .iter()
-            .flat_map(|entry| entry.encode())
-            .collect();
         self.rebuilt.push(Rebuilt {
             base,
             index: Bytes::copy_from_slice(&read.indexes.offsets),
             timeindex: Bytes::copy_from_slice(&read.indexes.times),
-            txnindex: (!txnindex.is_empty()).then(|| txnindex.into()),
+            txnindex: read.txnindex(),
         });
         Ok(read)
     }
@@ -854,6 +867,7 @@ impl Loading<'_> {
         });
         let mut producers = self.producers_at(base.max(log_start), log_start)?;
         let mut read = self.recover(at, &mut producers, None)?;
+        self.keep_aborts_in_gap(at, &mut read, &mut producers)?;
         if let Some(fault) = read.fault {
             self.found.push(Found::Damaged {
                 segment: base,
@@ -886,169 +900,6 @@ impl Loading<'_> {
 }
 
 impl Loading<'_> {
-    /// Which index of a segment is missing, or cannot belong to it. Only its end is looked at.
-    fn damaged_index(&self, at: usize) -> Result<Option<FileKind>, LoadError> {
-        let files = &self.files.segments[at];
-        let base = files.base;
-        let next = self.files.segments.get(at + 1).map(|next| next.base);
-        let within = |offset: Offset| offset >= base && next.is_none_or(|next| offset < next);
-        let size = files.log.length();
-        let has_none = files.index.is_none() && files.timeindex.is_none();
-        if size == 0 && has_none && files.txnindex.is_none() {
-            // A partition gets its indexes with its first batch.
-            return Ok(None);
-        }
-        let (Some(index), Some(timeindex)) = (files.index, files.timeindex) else {
-            return Ok(Some(match files.index {
-                None => FileKind::Index,
-                Some(_) => FileKind::TimeIndex,
-            }));
-        };
-        let bytes = last_entry(index, OFFSET_ENTRY_BYTES);
-        let bytes = bytes.map_err(failed(base, FileKind::Index))?;
-        if let Some(last) = OffsetIndex::new(base, &bytes).last()
-            && (!within(last.offset) || last.position == 0 || last.position >= size)
-        {
-            return Ok(Some(FileKind::Index));
-        }
-        let bytes = last_entry(timeindex, TIME_ENTRY_BYTES);
-        let bytes = bytes.map_err(failed(base, FileKind::TimeIndex))?;
-        let entries = timeindex.length() / TIME_ENTRY_BYTES as u64;
-        if let Some(last) = TimeIndex::new(base, &bytes).last() {
-            // Zeros behind the entries: the file was not trimmed.
-            let padded = entries > 1 && last.timestamp.0 == 0;
-            if !within(last.offset) || last.timestamp.0 < 0 || padded || size == 0 {
-                return Ok(Some(FileKind::TimeIndex));
-            }
-        }
-        if entries == 0 && size > 0 {
-            // Made by headers that do not tell when their records were written.
-            let first = first_header(files.log).map_err(failed(base, FileKind::Log))?;
-            if first.is_some_and(|first| first.contradicts_its_times()) {
-                return Ok(Some(FileKind::TimeIndex));
-            }
-        }
-        if let Some(txnindex) = files.txnindex {
-            let bytes = read_all(txnindex).map_err(failed(base, FileKind::TxnIndex))?;
-            let aborted = parse_aborted(base, &bytes);
-            if !aborted.is_some_and(|all| all.last().is_none_or(|last| within(last.marker))) {
-                return Ok(Some(FileKind::TxnIndex));
-            }
-        }
-        Ok(None)
-    }
-
-    /// What was aborted in a segment, as its file says.
-    fn trusted_aborted(&self, at: usize) -> Result<Vec<Aborted>, LoadError> {
-        let files = &self.files.segments[at];
-        let Some(txnindex) = files.txnindex else {
-            return Ok(Vec::new());
-        };
-        let bytes = read_all(txnindex).map_err(failed(files.base, FileKind::TxnIndex))?;
-        Ok(parse_aborted(files.base, &bytes).unwrap_or_default())
-    }
-
-    /// The time of a segment's first batch: compaction asks for it, and nobody else.
-    fn first_timestamp(&self, files: &SegmentFiles<'_>) -> Result<Timestamp, LoadError> {
-        if !self.config.compact {
-            return Ok(Timestamp::NONE);
-        }
-        let first = first_header(files.log).map_err(failed(files.base, FileKind::Log))?;
-        Ok(first.map_or(Timestamp::NONE, |first| first.max_timestamp))
-    }
-
-    /// A sealed segment as its files say.
-    fn trust(&self, at: usize) -> Result<Segment, LoadError> {
-        let files = &self.files.segments[at];
-        let mut segment = Segment {
-            base: files.base,
-            size: files.log.length(),
-            first_timestamp: self.first_timestamp(files)?,
-            max_timestamp: Timestamp::NONE,
-            max_timestamp_offset: files.base,
-            modified: files.modified,
-        };
-        if let Some(timeindex) = files.timeindex {
-            let bytes = last_entry(timeindex, TIME_ENTRY_BYTES);
-            let bytes = bytes.map_err(failed(files.base, FileKind::TimeIndex))?;
-            if let Some(last) = TimeIndex::new(files.base, &bytes).last() {
-                segment.max_timestamp = last.timestamp;
-                segment.max_timestamp_offset = last.offset;
-            }
-        }
-        Ok(segment)
-    }
-
-    /// The last segment as its files say, its end by walking from the last index entry on. `None` if
-    /// that does not come out at the file's end.
-    fn trust_last(&self, at: usize) -> Result<Option<Read>, LoadError> {
-        let files = &self.files.segments[at];
-        let base = files.base;
-        let mut segment = self.trust(at)?;
-        let all = |source: Option<&dyn Source>, kind| {
-            let read = source.map_or(Ok(Vec::new()), read_all);
-            read.map_err(failed(base, kind))
-        };
-        let indexes = Indexes {
-            offsets: all(files.index, FileKind::Index)?,
-            times: all(files.timeindex, FileKind::TimeIndex)?,
-        };
-        let index = OffsetIndex::new(base, &indexes.offsets);
-        if !index.fits(segment.size)
-            || !indexes.offsets.len().is_multiple_of(OFFSET_ENTRY_BYTES)
-            || !indexes.times.len().is_multiple_of(TIME_ENTRY_BYTES)
-        {
-            return Ok(None);
-        }
-        let mut walk = Walk::headers(files.log, segment.size);
-        let first = walk.header(0).map_err(failed(base, FileKind::Log))?;
-        let start = index.last().map_or(0, |last| last.position);
-        let mut position = start;
-        let mut expected = index.last().map(|last| last.offset);
-        let (mut end, mut epoch, mut lone_batch) = (base, LeaderEpoch::UNKNOWN, None);
-        while position < segment.size {
-            let header = walk.header(position).map_err(failed(base, FileKind::Log))?;
-            let Some(header) = header.filter(|header| {
-                let indexed = expected
-                    .take()
-                    .is_none_or(|last| last == header.last_offset());
-                let is_last = position + header.size() as u64 == segment.size;
-                let has_predecessor = position > start || position == 0;
-                let is_doubtful = is_last && has_predecessor && self.is_doubtful_end(header, end);
-                indexed && follows(header, base, end) && !is_doubtful
-            }) else {
-                return Ok(None);
-            };
-            // Elections compare log end offsets, so one that the checkpoint does not confirm needs the CRC.
-            if position + header.size() as u64 == segment.size
-                && header.next_offset() != self.files.recovery_point
-                && !walk
-                    .crc_holds(position, &header)
-                    .map_err(failed(base, FileKind::Log))?
-            {
-                return Ok(None);
-            }
-            let time = largest_time(files.log, position, &header);
-            let time = time.map_err(failed(base, FileKind::Log))?;
-            if time > segment.max_timestamp {
-                segment.max_timestamp = time;
-                segment.max_timestamp_offset = header.last_offset();
-            }
-            lone_batch = (header.leader_epoch != epoch).then_some(header);
-            (end, epoch) = (header.next_offset(), header.leader_epoch);
-            position += header.size() as u64;
-        }
-        Ok(Some(Read {
-            segment,
-            end,
-            indexes,
-            aborted: self.trusted_aborted(at)?,
-            first_timestamp: first.map(|header| header.max_timestamp),
-            lone_batch,
-            fault: None,
-        }))
-    }
-
     /// The producers at `target`: from the newest good snapshot at or below it and above the log's
     /// start, then batch by batch.
     fn producers_at(&mut self, target: Offset, log_start: Offset) -> Result<Producers, LoadError> {

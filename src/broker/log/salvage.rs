@@ -1,7 +1,8 @@
 //! Finds the batches that continue a log among those that recovery has truncated after a corrupt one.
 //!
 //! Two logs with a batch of the same offsets and leader epoch are equal up to it. So a batch continues a log if it begins at
-//! the log's end, and it or its predecessor has the log's last epoch.
+//! the log's end, and it or its predecessor has the log's last epoch. In a compacted log it may also begin later, if the log
+//! has all that precedes it in the quarantine.
 
 use super::scan::{Source, Walk};
 use super::verify::has_stray_epoch;
@@ -20,11 +21,13 @@ pub(crate) struct TailCursor {
     position: u64,
     /// The epoch of the batch before, and the offset after it.
     before: Option<(LeaderEpoch, Offset)>,
+    /// That batch is intact and in order, and no bytes after it are corrupt or missing.
+    follows_intact: bool,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum Continuation {
-    /// Intact batches of one epoch that begin at the log's end.
+    /// Intact batches of one epoch that continue the log.
     Batches(Vec<u8>),
     /// The next intact batch begins after the log's end.
     Later,
@@ -33,15 +36,18 @@ pub(crate) enum Continuation {
 
 impl TailCursor {
     /// Moves to the start of the next segment.
-    pub(crate) fn next_file(&mut self) {
+    pub(crate) fn next_file(&mut self, base: Offset) {
+        // The previous file may have lost its end.
+        self.follows_intact &= self.before.is_some_and(|(_, next)| next == base);
         self.position = 0;
     }
 
     /// Moves past the batches that a log has, or that cannot follow it. It stays before those that it returns.
+    /// `compacted_end` is the next segment's base offset, if gaps may be passed.
     pub(crate) fn continuation(
         &mut self,
         file: &dyn Source,
-        segment: Offset,
+        (segment, compacted_end): (Offset, Option<Offset>),
         end: Offset,
         last_epoch: LeaderEpoch,
     ) -> io::Result<Continuation> {
@@ -54,6 +60,7 @@ impl TailCursor {
                 *self = TailCursor {
                     position,
                     before: corrupt.map(|it| (it.leader_epoch, header.base_offset)),
+                    follows_intact: false,
                 };
             }
             let after = position + header.size() as u64;
@@ -66,18 +73,28 @@ impl TailCursor {
                     || has_stray_epoch(&header, last_epoch, &following)
             });
             if !is_contradicted && header.leader_epoch >= last_epoch {
-                if header.base_offset > end {
-                    return Ok(Continuation::Later);
-                }
                 let is_same_history = header.leader_epoch == last_epoch
                     || self.before.is_some_and(|(epoch, _)| epoch == last_epoch);
-                if header.base_offset == end && is_same_history {
+                let may_skip = is_same_history
+                    && self.follows_intact
+                    && self.before.is_some_and(|(_, next)| {
+                        next == end || next < end && header.leader_epoch == last_epoch
+                    })
+                    && Some(header.last_offset()) < compacted_end;
+                if header.base_offset > end && !may_skip {
+                    return Ok(Continuation::Later);
+                }
+                if header.base_offset >= end && is_same_history {
                     return read_run(&mut walk, position, &header).map(Continuation::Batches);
                 }
             }
+            let is_in_order = self
+                .before
+                .is_some_and(|(_, next)| next <= header.base_offset);
             *self = TailCursor {
                 position: after,
                 before: Some((header.leader_epoch, header.next_offset())),
+                follows_intact: is_in_order && !is_contradicted,
             };
         }
         Ok(Continuation::None)

@@ -146,6 +146,11 @@ impl<'a> Walk<'a> {
 
     /// Whether the bytes of the batch at `position` are those its CRC was made of.
     pub(crate) fn crc_holds(&mut self, position: u64, header: &Header) -> io::Result<bool> {
+        Ok(self.crc(position, header)? == header.crc)
+    }
+
+    /// The CRC of the bytes that the batch at `position` has now.
+    pub(crate) fn crc(&mut self, position: u64, header: &Header) -> io::Result<u32> {
         let (mut crc, start) = header.crc_of_kind();
         let mut at = position + start as u64;
         let end = position + header.size() as u64;
@@ -159,7 +164,7 @@ impl<'a> Walk<'a> {
             crc.update(self.window(at, rest)?);
             at += rest as u64;
         }
-        Ok(crc.value() == header.crc)
+        Ok(crc.value())
     }
 
     /// The records of a small control batch; empty if it is not small.

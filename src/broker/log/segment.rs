@@ -77,6 +77,7 @@ impl Tail {
     }
 
     /// Whether the next batch belongs into a new segment (Kafka's `LogSegment.shouldRoll`).
+    #[inline(always)]
     pub(crate) fn must_roll(
         &self,
         config: &LogConfig,
@@ -108,7 +109,7 @@ impl Tail {
             Some(Timestamp(first @ 0..)) => max_timestamp.0.saturating_sub(first),
             Some(_) => now.0.saturating_sub(self.created.0),
         };
-        waited_ms > config.segment_ms.saturating_sub(self.jitter_ms)
+        waited_ms > config.segment_ms.wrapping_sub(self.jitter_ms)
     }
 
     /// When its first record was written, as far as that is known.

@@ -23,7 +23,7 @@ const RESYNC_ENTRIES_MAX: usize = 4096;
 /// Bytes read at once during that search.
 const RESYNC_CHUNK_BYTES: usize = 16 * 1024;
 /// The size of a transaction marker. A delete horizon lengthens its timestamp delta.
-const MARKER_BYTES: RangeInclusive<usize> = 78..=88;
+pub(super) const MARKER_BYTES: RangeInclusive<usize> = 78..=88;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Flaw {
@@ -71,6 +71,8 @@ struct Cursor {
 /// A pass over one segment, or a part of it.
 #[derive(Debug)]
 pub(crate) struct Verifier {
+    /// The epoch cache stands in for the neighbours of a batch that has none in view. A follower stops at a wrong epoch.
+    pub(crate) trusts_cached_neighbours: bool,
     offsets: Range<Offset>,
     size: u64,
     /// Corruption before it is never repaired.
@@ -219,6 +221,7 @@ impl Verifier {
         index_interval_bytes: u64,
     ) -> Verifier {
         Verifier {
+            trusts_cached_neighbours: false,
             size,
             log_start,
             epochs,
@@ -467,7 +470,11 @@ impl Verifier {
             return Ok(Err(Flaw::Offsets));
         }
         // The epoch cache may be what is wrong, so it decides nothing without a neighbour or against one.
-        let neighbours = [at.epoch, following.map(|it| it.leader_epoch)];
+        let mut neighbours = [at.epoch, following.map(|it| it.leader_epoch)];
+        if neighbours == [None; 2] && self.trusts_cached_neighbours {
+            let around = [header.base_offset.plus(-1), header.next_offset()];
+            neighbours = around.map(|offset| self.epochs.epoch_of(offset));
+        }
         if let Some(known) = known_epoch
             .filter(|_| neighbours != [None; 2] && !neighbours.contains(&Some(header.leader_epoch)))
         {

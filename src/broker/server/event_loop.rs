@@ -26,10 +26,11 @@ pub(super) struct Channels {
 /// Runs a shard until it has stopped. Returns the failure that stopped it, if any.
 pub(super) fn run(
     worker: Worker,
-    kernel: Kernel<BoxedJob>,
+    mut kernel: Kernel<BoxedJob>,
     channels: Channels,
     wakers: Arc<Vec<Waker>>,
 ) -> Option<String> {
+    kernel.batch_transfers();
     let shard = worker.shard();
     let mut host = Linux {
         shard,

@@ -99,6 +99,9 @@ impl Round {
     /// Starts the worker, which is its first round.
     pub fn start(mut worker: Worker, host: &mut impl Host) -> Round {
         worker.batch_mail();
+        if let Some(crc) = crate::sys::short_crc32c() {
+            worker.engine().set_short_crc(crc);
+        }
         let began = host.now();
         let mut round = Round {
             staged_files: worker.engine().enable_staging(),

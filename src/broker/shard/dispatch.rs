@@ -300,13 +300,13 @@ impl Shard {
                 self.on_journal_appended(now, operation as usize, outcome, out);
             }
             (Token::Partition { slot, operation }, outcome) => {
-                if let Some(event) = self
+                match self
                     .partitions
                     .on_completion(now, slot, operation, outcome, out)
                 {
-                    self.handle_store_event(now, slot, event, out);
+                    Some(event) => self.handle_store_event(now, slot, event, out),
+                    None => self.settle(now, slot, out),
                 }
-                self.settle(now, slot, out);
             }
             (Token::Ticket(ticket), Outcome::Done(output)) => {
                 self.partitions.env_mut().take_continuation(ticket)(self, now, output, out);
@@ -344,16 +344,25 @@ impl Shard {
         for &slot in journaled.slots() {
             if self.partitions.on_journaled(now, &journaled, slot, out) {
                 self.on_appended(now, slot, out);
+            } else {
+                self.settle(now, slot, out);
             }
-            self.settle(now, slot, out);
         }
         self.partitions.end_journal_write(now, journaled, out);
     }
 
-    #[inline]
+    /// Includes [`Shard::settle`], which has nothing to do for most partitions.
+    #[inline(always)]
     fn on_appended(&mut self, now: Now, slot: u32, out: &mut Outbox) {
-        self.partitions.commit(now, slot, out);
-        follower_appended(&mut self.partitions, slot);
+        self.partitions.commit_inline(now, slot, out);
+        let partition = self.partitions.slot(slot);
+        let is_steady = partition.state.is_serving() && !partition.state.has_pending_role();
+        if !partition.leadership.leads() {
+            follower_appended(&mut self.partitions, slot);
+        }
+        if !is_steady || self.partitions.env().is_stopping() {
+            self.settle(now, slot, out);
+        }
     }
 
     /// An operation of a partition has completed: a new role, a truncation, a move or a stop may be waiting for it.
@@ -433,7 +442,7 @@ impl Shard {
 
     fn handle_store_event(&mut self, now: Now, slot: u32, event: store::Event, out: &mut Outbox) {
         match event {
-            store::Event::Appended { .. } => self.on_appended(now, slot, out),
+            store::Event::Appended { .. } => return self.on_appended(now, slot, out),
             store::Event::AppendsFailed { why } => {
                 self.upkeep.retention.make_room(now);
                 self.readers.drop_remote_chunks();
@@ -491,5 +500,6 @@ impl Shard {
                 }
             }
         }
+        self.settle(now, slot, out);
     }
 }

@@ -119,6 +119,10 @@ impl Shard {
         }
     }
 
+    pub(crate) fn set_short_crc(&mut self, crc: fn(&[u8]) -> Option<u32>) {
+        self.partitions.set_short_crc(crc);
+    }
+
     /// Sets the function that brings memory into the processor's caches ahead of its use.
     pub fn prefetch_with(&mut self, prefetch: Prefetch) {
         self.partitions.prefetch_with(prefetch);

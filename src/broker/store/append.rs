@@ -13,22 +13,22 @@ impl Store {
     pub fn append(
         &mut self,
         checked: &Checked,
-        pieces: Pieces,
+        mut pieces: Pieces,
         epoch: LeaderEpoch,
         now: Now,
     ) -> Result<Admitted, Rejected> {
-        self.append_from(AppendOrigin::Client, checked, pieces, epoch, now)
+        self.append_from(AppendOrigin::Client, checked, &mut pieces, epoch, now)
     }
 
     /// Like [`Store::append`], without the checks of sequence numbers.
     pub fn append_from_coordinator(
         &mut self,
         checked: &Checked,
-        pieces: Pieces,
+        mut pieces: Pieces,
         epoch: LeaderEpoch,
         now: Now,
     ) -> Result<Admitted, Rejected> {
-        self.append_from(AppendOrigin::Coordinator, checked, pieces, epoch, now)
+        self.append_from(AppendOrigin::Coordinator, checked, &mut pieces, epoch, now)
     }
 
     /// The number of the operation in flight that producers or the leader wait for.
@@ -59,13 +59,13 @@ impl Store {
         }
     }
 
-    /// Inlined, so that the produce path does not branch on the origin.
+    /// Takes the bytes of an accepted batch. Inlined, so that the produce path does not branch on the origin.
     #[inline(always)]
     pub(crate) fn append_from(
         &mut self,
         origin: AppendOrigin,
         checked: &Checked,
-        mut pieces: Pieces,
+        pieces: &mut Pieces,
         epoch: LeaderEpoch,
         now: Now,
     ) -> Result<Admitted, Rejected> {
@@ -87,7 +87,7 @@ impl Store {
                 now.wall,
             )
             .map_err(Rejected::Refused)?;
-        let base = match self.queue.back() {
+        let base = match self.queue.last() {
             Some(before) if planted(Mutation::WrongOffsetPatched) => before.staged.base_offset,
             _ => staged.base_offset,
         };
@@ -109,7 +109,8 @@ impl Store {
             TimestampType::CreateTime => Timestamp::NONE,
             TimestampType::LogAppendTime => checked.max_timestamp,
         };
-        self.queue.push_back(Queued { staged, pieces });
+        let pieces = std::mem::take(pieces);
+        self.queue.push(Queued { staged, pieces });
         self.touched = true;
         Ok(Admitted {
             base: staged.base_offset,

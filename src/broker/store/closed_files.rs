@@ -17,8 +17,12 @@ impl ClosedFiles {
         self.0.get(&base)
     }
 
-    pub(super) fn iter(&self) -> impl Iterator<Item = &File> {
-        self.0.values()
+    pub(super) fn base_of(&self, file: &File) -> Option<Offset> {
+        let found = self
+            .0
+            .iter()
+            .find(|(_, open)| open.number() == file.number());
+        found.map(|(base, _)| *base)
     }
 
     pub(super) fn insert(&mut self, base: Offset, file: File) {

@@ -53,6 +53,7 @@ impl Store {
         let (directory, name) = (self.directory.display(), files::LEADER_EPOCHS);
         tracing::warn!(%directory, "{name} contradicted the remote segments and was rebuilt from them");
         self.log.correct_epochs(epochs);
+        self.repairs().forget_epoch_flaws();
         self.write_epochs(out);
     }
 

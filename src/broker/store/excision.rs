@@ -45,9 +45,11 @@ impl Store {
             epochs: self.log.epochs().clone(),
             abort_markers: aborted.iter().map(|it| it.marker).collect(),
         });
+        let mut verification = self.confirm_segment(base);
+        verification.verifier.trusts_cached_neighbours = true;
         Some(Excise {
             excision,
-            verification: self.confirm_segment(base),
+            verification,
             now,
         })
     }

@@ -89,7 +89,7 @@ impl Store {
             let staged = staged.expect("it was seen to follow");
             fetched.next = staged.last_offset.plus(1);
             fetched.bytes += pieces.len() as u64;
-            self.queue.push_back(Queued { staged, pieces });
+            self.queue.push(Queued { staged, pieces });
             self.touched = true;
         }
         Ok(fetched)

@@ -326,6 +326,12 @@ pub fn note(disk: &dyn Disk, path: &Path, content: &[u8]) -> Result<()> {
     overwrite(disk, path, content).map(drop)
 }
 
+/// Overwrites and syncs a file without giving up its blocks.
+pub(super) fn write_in_place(disk: &dyn Disk, path: &Path, content: &[u8]) -> Result<()> {
+    note(disk, path, content)?;
+    disk.sync(&disk.open(path, OpenMode::Write)?)
+}
+
 /// Makes `path` hold exactly `content`, without emptying it first.
 fn overwrite(disk: &dyn Disk, path: &Path, content: &[u8]) -> Result<File> {
     let file = disk.open(path, OpenMode::Create)?;
@@ -486,7 +492,7 @@ pub(crate) fn decode_batches(bytes: &[u8], bytes_max: usize) -> Result<Vec<(Head
     Ok(batches)
 }
 
-fn decode_batch(header: &Header, whole: &[u8]) -> Result<(Header, Vec<u8>)> {
+pub(crate) fn decode_batch(header: &Header, whole: &[u8]) -> Result<(Header, Vec<u8>)> {
     let wrong = |fault: batch::Fault| Error::new(ErrorKind::InvalidData, fault.to_string());
     batch::verify(whole).map_err(wrong)?;
     let contents = batch::contents(header, whole).map_err(wrong)?;

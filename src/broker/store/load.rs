@@ -1,6 +1,8 @@
 //! Opens a partition's directory: lets `log` decide about what is there and makes the files agree
 //! with what it decided. Runs at start, off the shards.
 
+mod corrections;
+mod lost_aborts;
 mod lost_segments;
 mod padding;
 
@@ -13,7 +15,8 @@ use super::topic_id;
 use crate::io::{Disk, File, OpenMode};
 use crate::job::{Job, Pool, jobs};
 use crate::log::{
-    self, Cut, FileKind, Isolation, Located, Log, LogConfig, SegmentFiles, Stage, Tier,
+    self, Cut, FileKind, Isolation, Located, Log, LogConfig, OnCorruption, SegmentFiles, Stage,
+    Tier,
 };
 use crate::mutation::{Mutation, planted};
 use crate::sorted::SortedMap;
@@ -176,15 +179,18 @@ impl LogToLoad {
         }
         let is_compacted = self.config.compact;
         let stored_start = names.and_then(|names| StoredStart::read(disk, &self.directory, &names));
-        // The broker replays its internal topics, and cannot skip a batch as a consumer can.
         let name = self.directory.file_name().unwrap_or_default();
-        let keeps_corrupt = is_only_copy && !name.as_encoded_bytes().starts_with(b"__");
+        let on_corruption = match is_only_copy {
+            false => OnCorruption::Truncate,
+            true if name.as_encoded_bytes().starts_with(b"__") => OnCorruption::Restore,
+            true => OnCorruption::Keep,
+        };
         let mut opened = open_cut(
             disk,
             &self.directory,
             self.config,
             self.remembered,
-            (self.is_replicated, keeps_corrupt, tier, unwritten),
+            (self.is_replicated, on_corruption, tier, unwritten),
             self.cut,
             self.now,
         )?;
@@ -200,7 +206,7 @@ impl LogToLoad {
         Ok(opened)
     }
 
-    /// Why the existing directory is not this partition's, if it is not. An id with a flipped bit is repaired. An only
+    /// Why the existing directory is not this partition's, if it is not. An id with flipped bits is repaired. An only
     /// replica gets a missing id back: earlier releases did not sync it, and no other broker has the records.
     fn check_topic_id(&self, disk: &dyn Disk) -> io::Result<Option<Reason>> {
         if files::topic_of(disk, &self.directory)? == Some(self.topic) {
@@ -244,7 +250,7 @@ pub fn open_partition(
         directory,
         config,
         known,
-        (false, false, Tier::Local, None),
+        (false, OnCorruption::Truncate, Tier::Local, None),
         None,
         now,
     )
@@ -257,7 +263,12 @@ fn open_cut(
     directory: &Path,
     config: LogConfig,
     remembered: Remembered,
-    (is_replicated, keeps_corrupt, tier, unwritten): (bool, bool, Tier, Option<&UnwrittenSnapshot>),
+    (is_replicated, on_corruption, tier, unwritten): (
+        bool,
+        OnCorruption,
+        Tier,
+        Option<&UnwrittenSnapshot>,
+    ),
     cut: Option<Cut>,
     now: Timestamp,
 ) -> Result<OpenedLog, LoadFault> {
@@ -288,6 +299,9 @@ fn open_cut(
         log_start,
         evidence,
     )?;
+    if !is_replicated {
+        lost_aborts::adopt(disk, directory, &mut names)?;
+    }
     for name in tidy(disk, directory, names, lost.bases())? {
         if let Some((base, kind, Stage::Live)) = log::parse_file_name(&name) {
             let mode = if kind == FileKind::Log {
@@ -300,45 +314,62 @@ fn open_cut(
     }
     let has_quarantined = padding::trim(disk, directory, &mut sources, &lost, now)?;
     let source = |base, kind| sources.get(&(base, kind)).map(|it| it as &dyn log::Source);
-    let segments = sources
-        .iter()
-        .filter(|((_, kind), _)| *kind == FileKind::Log)
-        .map(|((base, _), log)| SegmentFiles {
-            base: *base,
-            log,
-            modified: log.modified(),
-            index: source(*base, FileKind::Index),
-            timeindex: source(*base, FileKind::TimeIndex),
-            txnindex: source(*base, FileKind::TxnIndex),
-        });
-    let snapshots = sources
-        .iter()
-        .filter(|((_, kind), _)| *kind == FileKind::Snapshot)
-        .map(|((offset, _), source)| (*offset, source as &dyn log::Source))
-        .chain(unwritten.map(|it| (it.offset, it as &dyn log::Source)));
-    let found = log::Files {
-        segments: segments.collect(),
-        snapshots: snapshots.collect(),
-        epochs,
-        recovery_point,
-        log_start,
-        clean,
-        is_replicated,
-        cut,
+    let segments = || {
+        sources
+            .iter()
+            .filter(|((_, kind), _)| *kind == FileKind::Log)
+            .map(|((base, _), log)| SegmentFiles {
+                base: *base,
+                log,
+                modified: log.modified(),
+                index: source(*base, FileKind::Index),
+                timeindex: source(*base, FileKind::TimeIndex),
+                txnindex: source(*base, FileKind::TxnIndex),
+            })
+    };
+    let snapshots = || {
+        sources
+            .iter()
+            .filter(|((_, kind), _)| *kind == FileKind::Snapshot)
+            .map(|((offset, _), source)| (*offset, source as &dyn log::Source))
+            .chain(unwritten.map(|it| (it.offset, it as &dyn log::Source)))
     };
     let high_watermark = is_replicated.then_some(remembered.high_watermark);
     // The log has just been closed, so its recovery point is its end.
     let is_superseded = matches!(&tier, Tier::Restarted(seed) if seed.supersedes(recovery_point));
-    let mut loaded = log::load_in_tier(
-        config,
-        found,
-        tier,
-        high_watermark,
-        remembered.cleaned,
-        keeps_corrupt,
-        now,
-    )
-    .map_err(LoadFault::Log)?;
+    let is_tiered = tier.is_tiered();
+    let load = |tier: Tier| {
+        let found = log::Files {
+            segments: segments().collect(),
+            snapshots: snapshots().collect(),
+            epochs: epochs.clone(),
+            recovery_point,
+            log_start,
+            clean,
+            is_replicated,
+            cut,
+        };
+        let (config, cleaned) = (config.clone(), remembered.cleaned);
+        log::load_in_tier(
+            config,
+            found,
+            tier,
+            high_watermark,
+            cleaned,
+            on_corruption,
+            now,
+        )
+        .map_err(LoadFault::Log)
+    };
+    let mut loaded = load(tier)?;
+    for _ in 0..corrections::FLIPPED_BITS_MAX {
+        if on_corruption == OnCorruption::Truncate
+            || !corrections::correct_flipped_bit(disk, directory, &loaded)?
+        {
+            break;
+        }
+        loaded = load(Tier::of(is_tiered))?;
+    }
     loaded.log.has_quarantined |= has_quarantined;
     let active_base = loaded.log.active_segment().base;
     let active = sources.get(&(active_base, FileKind::Log));
@@ -348,7 +379,7 @@ fn open_cut(
     for found in &loaded.found {
         tracing::warn!(directory = %directory.display(), "{found}");
     }
-    write_restored_headers(disk, directory, &loaded.log)?;
+    corrections::write_restored_headers(disk, directory, &loaded.log)?;
     // Without checkpoints, recovery may have taken a gap left by compaction for a segment's lost end.
     let is_uncertain = cut.is_none()
         && remembered.high_watermark <= Offset(0)
@@ -404,25 +435,6 @@ fn open_cut(
         active,
         scanned: loaded.scanned,
     })
-}
-
-/// Only the flipped bit of each header changes, so a crash cannot tear the write.
-fn write_restored_headers(disk: &dyn Disk, directory: &Path, log: &Log) -> io::Result<()> {
-    for restored in log.damage.iter().flat_map(|damage| &damage.headers) {
-        let name = log::file_name(restored.segment, FileKind::Log);
-        let file = disk.open(&directory.join(&name), OpenMode::Write)?;
-        let modified_ms = disk.info(&file)?.modified_ms;
-        files::write_all_at(disk, &file, restored.position, &restored.header.encode())?;
-        // Retention goes by this time. Only the file's owner may set it.
-        let _ = disk.set_modified(&file, modified_ms);
-        disk.sync(&file)?;
-        tracing::warn!(
-            directory = %directory.display(),
-            "restored the corrupt batch header at byte {} of {name}",
-            restored.position
-        );
-    }
-    Ok(())
 }
 
 /// Why a log that is about to end at `log_end` loses committed records, if it may. Records before its start offset
@@ -542,14 +554,21 @@ fn apply(disk: &dyn Disk, directory: &Path, loaded: &log::Loaded) -> io::Result<
         let paths = [FileKind::Index, FileKind::TimeIndex, FileKind::TxnIndex]
             .map(|kind| path(rebuilt.base, kind));
         let [index, timeindex, txnindex] = &paths;
+        // It may be the only record of aborts whose markers are lost, so neither a crash nor a full disk may empty it.
+        let keeps_txnindex = rebuilt.base != active
+            && (rebuilt.txnindex.as_ref()).is_some_and(|content| {
+                files::read_whole(disk, txnindex).is_ok_and(|it| it == *content)
+            });
         let written = match &rebuilt.txnindex {
+            Some(content) if keeps_txnindex => files::write_in_place(disk, txnindex, content),
             Some(content) => write(disk, txnindex, content),
             None => files::unlink_if_there(disk, txnindex),
         };
         let written = written
             .and_then(|()| write(disk, timeindex, &rebuilt.timeindex))
             .and_then(|()| write(disk, index, &rebuilt.index));
-        is_complete &= written_or_removed(disk, written, &paths)?;
+        let replaced = if keeps_txnindex { &paths[..2] } else { &paths };
+        is_complete &= written_or_removed(disk, written, replaced)?;
     }
     for (offset, snapshot) in &loaded.snapshots {
         let path = path(*offset, FileKind::Snapshot);
@@ -620,8 +639,7 @@ jobs! {
         let name = log::file_name(offset, FileKind::Snapshot);
         let (path, tier) = (load.directory.join(&name), Tier::of(is_tiered));
         // In place, which reuses the blocks of a damaged file.
-        let written = files::note(disk, &path, &snapshot)
-            .and_then(|()| disk.sync(&disk.open(&path, OpenMode::Write)?));
+        let written = files::write_in_place(disk, &path, &snapshot);
         if !written_or_removed(disk, written, &[path])? {
             tracing::warn!(directory = %load.directory.display(), "the disk is full: {name} is restored only in memory");
             let is_only_copy = !load.is_replicated;

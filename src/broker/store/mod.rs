@@ -108,7 +108,6 @@ use closed_files::ClosedFiles;
 use durability::Durability;
 use health::Health;
 use in_flight::{Background, InFlight};
-use std::collections::VecDeque;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -233,7 +232,7 @@ pub struct Store {
     log: Log,
     active: ActiveSegment,
     closed: ClosedFiles,
-    queue: VecDeque<Queued>,
+    queue: Vec<Queued>,
     lane: Lane,
     in_flight: InFlight,
     /// Something was appended since the start.
@@ -280,7 +279,7 @@ impl Store {
             log,
             active: ActiveSegment::new(active, slot),
             closed: ClosedFiles::default(),
-            queue: VecDeque::new(),
+            queue: Vec::new(),
             lane: Lane::Idle,
             in_flight: InFlight::new(slot),
             health: Health::default(),
@@ -329,7 +328,7 @@ impl Store {
     }
 
     /// Everything before `offset` is committed: every replica that counts has it. The watermark does not go back.
-    #[inline]
+    #[inline(always)]
     pub fn set_high_watermark(&mut self, offset: Offset) {
         self.log.set_high_watermark(offset);
     }
@@ -553,7 +552,7 @@ impl Store {
         if self.is_offline() || !matches!(self.lane, Lane::Idle) {
             return;
         }
-        let Some(first) = self.queue.front_mut() else {
+        let Some(first) = self.queue.first_mut() else {
             return;
         };
         if self.staging.must_end(first.staged.roll_first) {
@@ -626,6 +625,7 @@ impl Store {
 
     /// Writes as many parts as one vectored write takes; a large batch that came in small parts has
     /// more.
+    #[inline(always)]
     fn submit_append(
         &mut self,
         batches: usize,
@@ -737,7 +737,10 @@ impl Store {
                     return None;
                 }
                 self.staging.written_through();
-                Some(self.complete_appends(batches, bytes, out))
+                self.complete_appends(batches, bytes, out);
+                Some(Event::Appended {
+                    to: self.log.log_end(),
+                })
             }
             Ok(_) => Some(self.cut_back("nothing was written", out)),
             Err(error) if is_of_the_disk(&error) => {
@@ -749,17 +752,21 @@ impl Store {
 
     /// The oldest queued batches, with so many bytes, survive the process now.
     #[inline(always)]
-    fn complete_appends(&mut self, batches: usize, bytes: u64, out: &mut Operations) -> Event {
-        if batches == self.queue.len() {
-            self.queue.clear();
-        } else {
-            self.queue.drain(..batches);
+    fn complete_appends(&mut self, batches: usize, bytes: u64, out: &mut Operations) {
+        match self.queue.len() {
+            1 => drop(self.queue.pop()),
+            _ => drop(self.queue.drain(..batches)),
         }
+        let mut epochs_changed = false;
+        for _ in 0..batches {
+            epochs_changed |= self.log.complete_oldest();
+        }
+        self.log.end_completions();
         if self.health.set_failing(false) {
             let directory = self.directory.display();
             tracing::info!(%directory, "appends work again");
         }
-        if self.log.complete(batches).epochs_changed {
+        if epochs_changed {
             self.write_epochs(out);
         }
         self.durability.appended(&self.log, bytes);
@@ -774,9 +781,6 @@ impl Store {
                 .submit(Background::Reserving { then: None }, job, out);
         }
         self.flush_if_awaited(out);
-        Event::Appended {
-            to: self.log.log_end(),
-        }
     }
 
     /// Forgets what is queued and cuts the file to what is complete.

@@ -295,7 +295,13 @@ impl Store {
 
     /// Whether this is one of the store's open segment files.
     pub(crate) fn has_open(&self, file: &File) -> bool {
-        let mut open = self.closed.iter().chain([self.active.file()]);
-        open.any(|segment| segment.number() == file.number())
+        self.segment_with(file).is_some()
+    }
+
+    /// The base offset of the segment with this open file.
+    pub(crate) fn segment_with(&self, file: &File) -> Option<Offset> {
+        let is_active = self.active.file().number() == file.number();
+        let active = is_active.then(|| self.log.active_segment().base);
+        self.closed.base_of(file).or(active)
     }
 }

@@ -178,14 +178,18 @@ impl Store {
         delete_retention_ms: i64,
         now: Now,
     ) -> bool {
-        let newest = self.log.segments().rfind(|segment| segment.size > 0);
-        let is_outdated = newest.is_some_and(|segment| {
-            let written = segment.largest_timestamp().min(segment.modified);
-            now.wall.0.saturating_sub(written.0) >= delete_retention_ms
-        });
-        is_outdated
-            && self.log.log_start() < self.log.log_end()
+        self.is_older_than(delete_retention_ms, now)
             && skips_offsets(records, self.log.next_offset())
+    }
+
+    /// Whether the log has records, and its newest is at least so old.
+    pub(crate) fn is_older_than(&self, ms: i64, now: Now) -> bool {
+        let newest = self.log.segments().rfind(|segment| segment.size > 0);
+        let is_old = newest.is_some_and(|segment| {
+            let written = segment.largest_timestamp().min(segment.modified);
+            now.wall.0.saturating_sub(written.0) >= ms
+        });
+        is_old && self.log.log_start() < self.log.log_end()
     }
 }
 

@@ -1,11 +1,12 @@
 //! Keeps a log's list of closed segments (`integrity::segment_list`) up to date.
 //!
 //! It is written beside the appends, after a seal or a swap. A deletion waits for it, so that it never names a segment
-//! that this broker has deleted. A log without closed segments has no such file.
+//! that this broker has deleted. A log without closed segments has no such file, unless it is tiered: there the list is
+//! the only record of where the local segments begin.
 
 use super::{Background, Store, files, is_disk_full};
 use crate::integrity::SegmentList;
-use crate::io::{Disk, OpenMode};
+use crate::io::Disk;
 use crate::job::{Operations, jobs};
 use crate::log::Log;
 use crate::types::Offset;
@@ -68,7 +69,10 @@ impl Store {
             return;
         }
         self.listed.version = version;
-        let (directory, list) = (self.directory.clone(), self.integrity().segment_list());
+        let (directory, list) = (
+            self.directory.clone(),
+            if_needed(self.integrity().segment_list(), &self.log),
+        );
         self.in_flight
             .submit(Background::Listing, WriteList { directory, list }, out);
     }
@@ -87,8 +91,8 @@ impl Store {
 }
 
 jobs! {
-    WriteList(disk, directory: PathBuf, list: SegmentList) in Bulk -> Result<()> {
-        write(disk, &directory, &list, true)
+    WriteList(disk, directory: PathBuf, list: Option<SegmentList>) in Bulk -> Result<()> {
+        write(disk, &directory, list, true)
             .inspect_err(|error| tracing::warn!(directory = %directory.display(), "failed to update {FILE_NAME}: {error}"))
     }
 }
@@ -107,24 +111,26 @@ pub(crate) fn mark_outdated(disk: &dyn Disk, log_dir: &Path) {
     }
 }
 
+/// The list, if that log keeps it in a file.
+pub(super) fn if_needed(list: SegmentList, log: &Log) -> Option<SegmentList> {
+    (!list.is_empty() || log.is_tiered()).then_some(list)
+}
+
 /// Rewrites the file in place, which needs no space for a shorter list. If that fails the file is removed: the log does
 /// without a list, but a stale one could mislead.
 pub(super) fn write(
     disk: &dyn Disk,
     directory: &Path,
-    list: &SegmentList,
+    list: Option<SegmentList>,
     is_synced: bool,
 ) -> Result<()> {
     let path = directory.join(FILE_NAME);
-    let overwrite = || -> Result<()> {
-        files::note(disk, &path, &list.encode())?;
-        if is_synced {
-            disk.sync(&disk.open(&path, OpenMode::Write)?)?;
-        }
-        Ok(())
+    let overwrite = match is_synced {
+        true => files::write_in_place,
+        false => files::note,
     };
-    if !list.is_empty() {
-        match overwrite() {
+    if let Some(list) = list {
+        match overwrite(disk, &path, &list.encode()) {
             Ok(()) => return Ok(()),
             Err(error) => tracing::debug!("failed to write {}: {error}", path.display()),
         }

@@ -6,8 +6,8 @@
 
 use super::journal::staging::{MarkStaged, PageWriter, Unstage, space_for};
 use super::journal::{MarkerId, MarkerKind};
-use super::{Background, Event, Lane, Store, is_of_the_disk};
-use crate::io::{File, Pieces, StagedFile, StagedFiles};
+use super::{Background, Event, Lane, Queued, Store, is_of_the_disk};
+use crate::io::{Backlog, File, Pieces, StagedBytes, StagedFile, StagedFiles};
 use crate::job::{self, Operations};
 use crate::log::{self, FileKind};
 use crate::mutation::bug::Bug;
@@ -117,6 +117,14 @@ impl Staging {
     }
 }
 
+/// Returns the backlog before these batches, and their size.
+#[inline(never)]
+fn push_all(memory: &StagedBytes, queued: &[Queued], capacity: usize) -> (Backlog, usize) {
+    let chunks = queued.iter().flat_map(|it| it.pieces.chunks());
+    let backlog = memory.push(queued[0].staged.position, chunks, capacity);
+    (backlog, queued.iter().map(|it| it.pieces.len()).sum())
+}
+
 impl Store {
     /// Whether the active segment has a marker, or may have one.
     #[inline]
@@ -141,6 +149,12 @@ impl Store {
         let backlog = self.staging.segment.as_ref().map(|it| it.backlog_bytes);
         if !is_ready || backlog.is_some_and(|bytes| bytes > BACKLOG_BYTES_MAX) {
             return None;
+        }
+        if let [only] = &self.queue[..]
+            && let Some(bytes) = only.pieces.contiguous().map(<[u8]>::len)
+        {
+            return (!only.staged.roll_first && bytes <= APPEND_BYTES_MAX)
+                .then(|| space_for(1, bytes));
         }
         let (mut chunks, mut bytes) = (0, 0);
         for queued in &self.queue {
@@ -206,9 +220,12 @@ impl Store {
             true => 1,
             false => self.queue.len(),
         };
-        for queued in self.queue.iter().take(count) {
+        for queued in &self.queue[..count] {
             let (segment, position) = (queued.staged.segment, queued.staged.position as u32);
-            writer.push(marker, segment, position, queued.pieces.chunks());
+            match queued.pieces.contiguous() {
+                Some(bytes) => writer.push_contiguous(marker, segment, position, bytes),
+                None => writer.push(marker, segment, position, queued.pieces.chunks()),
+            }
         }
         self.in_flight.advance_lane();
         self.lane = Lane::Journaling {
@@ -251,12 +268,18 @@ impl Store {
             true => segment.run_bytes + segment.run_bytes / 4,
             false => 0,
         };
-        let position = self.queue[0].staged.position;
-        let last = &self.queue[batches - 1].staged;
-        let bytes = (last.position + u64::from(last.size) - position) as usize;
-        let queued = self.queue.iter().take(batches);
-        let chunks = queued.flat_map(|it| it.pieces.chunks());
-        let backlog = segment.file.bytes().push(position, chunks, capacity);
+        let (queued, memory) = (&self.queue[..batches], segment.file.bytes());
+        let position = queued[0].staged.position;
+        let (backlog, bytes) = if let [only] = queued
+            && let Some(chunk) = only.pieces.contiguous()
+        {
+            (
+                memory.push(position, std::iter::once(chunk), capacity),
+                chunk.len(),
+            )
+        } else {
+            push_all(memory, queued, capacity)
+        };
         segment.appended_us = now.monotonic_us;
         (segment.run_bytes, segment.backlog_bytes) = (backlog.run + bytes, backlog.total + bytes);
         self.complete_appends(batches, bytes as u64, out);

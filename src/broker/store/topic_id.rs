@@ -49,7 +49,7 @@ pub(super) fn sync(disk: &dyn Disk, directory: &Path) -> Result<()> {
     disk.sync_directory(directory)
 }
 
-/// The topic id in a partition's directory, of which one character may be wrong: see [`log::is_near_topic_id`].
+/// The topic id in a partition's directory, of which some characters may be wrong: see [`log::is_near_topic_id`].
 pub(crate) fn probable_topic_of(disk: &dyn Disk, directory: &Path) -> Result<Option<TopicId>> {
     let file = files::read_if_there(disk, &directory.join(PARTITION_METADATA))?;
     Ok(file.and_then(|file| log::salvage_partition_metadata(&file)))

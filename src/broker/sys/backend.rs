@@ -60,6 +60,13 @@ impl Backend {
         matches!(self, Backend::Uring(_))
     }
 
+    pub(super) fn uring_mut(&mut self) -> Option<&mut Uring> {
+        match self {
+            Backend::Uring(uring) => Some(uring),
+            Backend::Epoll(_) => None,
+        }
+    }
+
     /// Ends [`Backend::sleep`] from another thread.
     pub(super) fn waker(&self) -> &Waker {
         dispatch!(self, it => it.waker())

@@ -3,7 +3,7 @@
 //! What never waits is done by a direct call inside [`Kernel::submit`]; its completion lies in
 //! `ready` until the next [`Kernel::take_done`] or [`Kernel::poll`]. What may wait goes to the back end
 //! ([`super::uring`] or [`super::epoll`]), but for a few sockets while a shard with a ring spins
-//! ([`super::socket_poll`]).
+//! ([`super::socket_poll`]). Consecutive sends and receives are performed together ([`super::transfers`]).
 
 use super::accepted::AcceptedSockets;
 use super::append::{AppendMode, Judge, RingWrites, Way};
@@ -19,11 +19,14 @@ use super::pipes::{self, Pipes};
 use super::residency::Residency;
 use super::retry::retry;
 use super::socket_poll::{SocketPoll, Watched};
+use super::spin_misses::SpinMisses;
 use super::tasks::{Job, Queues, Results, TaskThreads};
+use super::transfers::{Payload, Transfer, Transfers};
 use super::waker::Waker;
-use super::{pressure, socket};
+use super::{pressure, read_ahead, socket};
 use crate::io::{
-    Completion, File, FileRange, Operation, Outcome, Patience, Pieces, Socket, Task, Token,
+    Completion, File, FileRange, Interest, Operation, Outcome, Patience, Pieces, Socket, Task,
+    Token,
 };
 use crate::limits::{COLD_READ_BYTES_MAX, IOVECS_MAX, SENDFILE_BYTES_MIN};
 use crate::types::Places;
@@ -43,7 +46,7 @@ pub struct KernelConfig {
     /// `log.append.mode`.
     pub append_mode: AppendMode,
     /// How long `poll` spins before it sleeps, microseconds, unless many connections keep the
-    /// shard at work or others want its core. 0 where shards outnumber cores.
+    /// shard at work, others want its core, or spins often end in sleep. 0 where shards outnumber cores.
     pub spin_us: u32,
     /// Workers (io-wq) that serve this ring's reads and punted writes at once. Each holds one
     /// blocking read or write; appends of one file are serialised anyway. The kernel's own bound,
@@ -81,6 +84,9 @@ pub struct Kernel<T: Task> {
     finished: Vec<Finished>,
     /// Completions that wait for the next `poll`.
     ready: Vec<Completion<T::Outcome>>,
+    transfers: Transfers,
+    /// Set by [`Kernel::batch_transfers`].
+    batches_transfers: bool,
     tasks: Queues<T>,
     results_sender: Results<T>,
     results: Receiver<(Token, T::Outcome)>,
@@ -90,10 +96,13 @@ pub struct Kernel<T: Task> {
     accepted: AcceptedSockets,
     spin_us: u32,
     crowd: Crowd,
+    spin_misses: SpinMisses,
     contention: Contention,
     socket_poll: SocketPoll,
     /// It looked around when it last found nothing to do, and most likely will again.
     spins: bool,
+    /// It slept at once that time.
+    sleeps_at_once: bool,
     /// Rounds since then, each of which brought something.
     rounds_at_work: u32,
     buffers: socket::Buffers,
@@ -139,6 +148,8 @@ impl<T: Task> Kernel<T> {
             backend,
             finished: Vec::new(),
             ready: Vec::new(),
+            transfers: Transfers::default(),
+            batches_transfers: false,
             tasks: tasks.queues(),
             results_sender,
             results,
@@ -147,9 +158,11 @@ impl<T: Task> Kernel<T> {
             accepted: AcceptedSockets::default(),
             spin_us: config.spin_us,
             crowd: Crowd::default(),
+            spin_misses: SpinMisses::default(),
             contention: Contention::new(),
             socket_poll: SocketPoll::default(),
             spins: config.spin_us > 0,
+            sleeps_at_once: false,
             rounds_at_work: 0,
             buffers: socket::Buffers {
                 send_bytes: config.send_buffer_bytes,
@@ -168,6 +181,13 @@ impl<T: Task> Kernel<T> {
     /// Takes an operation; its completion comes with the same token, from [`Kernel::take_done`] if it is
     /// done at once and else from a later [`Kernel::poll`].
     pub fn submit(&mut self, token: Token, operation: Operation<T>) {
+        // No other operation may overtake a send, or keep it waiting.
+        if !matches!(
+            operation,
+            Operation::Poll { .. } | Operation::Receive { .. } | Operation::Send { .. }
+        ) {
+            self.perform_transfers();
+        }
         match operation {
             Operation::Accept { listener } => self.accept(token, listener),
             Operation::Connect { address } => {
@@ -182,21 +202,15 @@ impl<T: Task> Kernel<T> {
             Operation::Receive {
                 socket,
                 mut buffers,
-            } => {
-                let result = socket::receive(socket.number(), &mut buffers);
-                self.done(token, Outcome::Received { buffers, result });
-            }
+            } => match read_ahead::take(&socket, &mut buffers) {
+                Some(result) => self.done(token, Outcome::Received { buffers, result }),
+                None => self.transfer(token, socket, Payload::Receive { buffers }),
+            },
             Operation::Send {
                 socket,
                 parts,
                 more,
-            } => {
-                let result = socket::send(socket.number(), &parts, more);
-                if !more {
-                    socket::uncork(&socket);
-                }
-                self.done(token, Outcome::Sent(result));
-            }
+            } => self.transfer(token, socket, Payload::Send { parts, more }),
             Operation::SendFile {
                 socket,
                 range,
@@ -278,7 +292,13 @@ impl<T: Task> Kernel<T> {
         completions: &mut Vec<Completion<T::Outcome>>,
     ) {
         let before = completions.len();
-        if self.gather(completions) || more_work() {
+        self.perform_transfers();
+        // The system call that sleeps also submits, and returns at once if that completes anything.
+        let may_sleep = self.sleeps_at_once
+            && self.has_no_results()
+            && self.backend.uring_mut().is_some_and(|ring| ring.is_quiet())
+            && !more_work();
+        if !may_sleep && (self.gather(completions) || more_work()) {
             self.rounds_at_work = self.rounds_at_work.saturating_add(1);
             if self.rounds_at_work == BUSY_ROUNDS {
                 self.spins = false;
@@ -289,6 +309,11 @@ impl<T: Task> Kernel<T> {
             let from_us = monotonic_us();
             let until_us = self.wait(from_us, deadline_us, more_work, completions);
             self.crowd.waited(until_us - from_us);
+            self.spin_misses.waited(until_us - from_us, self.spin_us);
+            if may_sleep && until_us == from_us {
+                // The deadline may have passed before anything was submitted.
+                self.gather(completions);
+            }
         }
         for completion in &completions[before..] {
             self.crowd.came(completion.token);
@@ -303,10 +328,12 @@ impl<T: Task> Kernel<T> {
         more_work: &mut dyn FnMut() -> bool,
         completions: &mut Vec<Completion<T::Outcome>>,
     ) -> u64 {
-        let is_in_vain =
-            self.spin_us == 0 || self.crowd.is_busy(from_us) || self.contention.is_there(from_us);
+        let is_in_vain = self.spin_misses.are_frequent(from_us)
+            || self.spin_us == 0
+            || self.crowd.is_busy(from_us)
+            || self.contention.is_there(from_us);
         let spin_us = if is_in_vain { 0 } else { self.spin_us.into() };
-        self.spins = spin_us > 0;
+        (self.spins, self.sleeps_at_once) = (!is_in_vain, is_in_vain);
         let mut now_us = from_us;
         loop {
             if deadline_us.is_some_and(|deadline_us| now_us >= deadline_us) {
@@ -317,11 +344,7 @@ impl<T: Task> Kernel<T> {
             } else {
                 self.leave_to_ring();
                 self.waker.lie_down();
-                if more_work()
-                    || !self.results.is_empty()
-                    || !self.ready.is_empty()
-                    || !self.loaded.is_empty()
-                {
+                if more_work() || !self.has_no_results() {
                     self.waker.get_up();
                     self.gather(completions);
                     return now_us;
@@ -343,7 +366,17 @@ impl<T: Task> Kernel<T> {
     /// Appends the completions of what was done within [`Kernel::submit`], so that they need not wait
     /// for the next [`Kernel::poll`].
     pub fn take_done(&mut self, completions: &mut Vec<Completion<T::Outcome>>) {
+        self.perform_transfers();
         completions.append(&mut self.ready);
+    }
+
+    /// Lets sends and receives wait for the next [`Kernel::take_done`] or [`Kernel::poll`], to share a system call, and
+    /// lets polls read ahead. A socket may then have only one receive or poll for reading in flight.
+    pub(crate) fn batch_transfers(&mut self) {
+        self.batches_transfers = true;
+        if let Some(ring) = self.backend.uring_mut() {
+            ring.enable_read_ahead();
+        }
     }
 
     /// Sets where inline appends are counted.
@@ -387,6 +420,26 @@ impl<T: Task> Kernel<T> {
 
     // -- performing
 
+    #[inline]
+    fn transfer(&mut self, token: Token, socket: Socket, payload: Payload) {
+        self.transfers.push(Transfer {
+            token,
+            socket,
+            payload,
+        });
+        if !self.batches_transfers {
+            self.perform_transfers();
+        }
+    }
+
+    #[inline]
+    fn perform_transfers(&mut self) {
+        if !self.transfers.is_empty() {
+            self.transfers
+                .perform(self.backend.uring_mut(), &mut self.ready);
+        }
+    }
+
     fn accept(&mut self, token: Token, listener: Socket) {
         match socket::accept(listener.number(), self.buffers) {
             Err(error) if error.kind() == ErrorKind::WouldBlock => {
@@ -402,6 +455,9 @@ impl<T: Task> Kernel<T> {
     }
 
     fn watch(&mut self, watched: Watched) {
+        if watched.interest == Interest::Readable && read_ahead::is_pending(&watched.socket) {
+            return self.ready.push(watched.into_completion());
+        }
         // A look at epoll costs less than poll(2), and needs no entry per wait.
         let by_backend = match self.spins && self.backend.is_uring() {
             true => self.socket_poll.take(watched),
@@ -579,6 +635,11 @@ impl<T: Task> Kernel<T> {
     }
 
     // -- completing
+
+    /// Whether only the back end can have anything to collect.
+    fn has_no_results(&self) -> bool {
+        self.results.is_empty() && self.ready.is_empty() && self.loaded.is_empty()
+    }
 
     /// Collects all there is without waiting; whether that is anything.
     fn gather(&mut self, completions: &mut Vec<Completion<T::Outcome>>) -> bool {

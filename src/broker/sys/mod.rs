@@ -6,6 +6,7 @@
 //! | operation | how | why |
 //! |---|---|---|
 //! | `Accept`, `Poll` | POLL_ADD on the ring | one wait for everything a shard waits for |
+//! | `Poll` for small messages | RECV into a provided buffer: `read_ahead` | the `Receive` that follows needs no system call |
 //! | `Poll` by a shard that spins | poll(2) without waiting: `socket_poll` | few connections have nothing to share a round on the ring with |
 //! | `Connect`, `Receive`, `Send`, `SendFile`, `Shutdown` | direct system call | the buffer footprint decides, not the call |
 //! | `Append` | one WRITEV on the ring, or one pwritev: [`append`] | ext4 punts ring writes to a worker, XFS does not |
@@ -33,6 +34,7 @@ mod clock;
 mod contention;
 pub mod cpu;
 pub(crate) mod cpu_claims;
+mod crc;
 mod crowd;
 mod direct;
 mod disk_workers;
@@ -48,15 +50,18 @@ mod pipes;
 mod prefetch;
 mod pressure;
 mod random;
+mod read_ahead;
 mod residency;
 mod retry;
 pub mod rlimit;
 pub mod signals;
 mod socket;
 mod socket_poll;
+mod spin_misses;
 mod tasks;
 pub(crate) mod tls;
 pub(crate) mod topology;
+mod transfers;
 mod uring;
 mod waker;
 
@@ -64,6 +69,7 @@ pub(crate) use accepted::AcceptedSockets;
 pub use append::AppendMode;
 pub(crate) use backend::BackendKind;
 pub use clock::{clock, monotonic_ns, monotonic_us};
+pub(crate) use crc::short_crc32c;
 pub use error::KernelError;
 pub use files::Files;
 pub(crate) use inline_writes::InlineWrites;

@@ -195,7 +195,7 @@ fn prepare(socket: &OwnedFd, buffers: Buffers) {
 }
 
 /// Vectors of a receive or send that fit on the stack; a call with more of them is short.
-const STACK_VECTORS: usize = 64;
+pub(super) const STACK_VECTORS: usize = 64;
 
 const NO_VECTOR: libc::iovec = libc::iovec {
     iov_base: std::ptr::null_mut(),
@@ -208,35 +208,68 @@ pub(super) fn receive(socket: RawFd, buffers: &mut [BytesMut]) -> Result<usize> 
         return receive_one(socket, buffer);
     }
     let mut vectors = [NO_VECTOR; STACK_VECTORS];
-    let mut count = 0;
-    for buffer in buffers.iter_mut() {
-        let spare = buffer.spare_capacity_mut();
-        if !spare.is_empty() && count < STACK_VECTORS {
-            vectors[count] = libc::iovec {
-                iov_base: spare.as_mut_ptr().cast(),
-                iov_len: spare.len(),
-            };
-            count += 1;
-        }
-    }
+    let count = collect_into(&mut vectors, receive_vectors(buffers));
     assert!(count > 0, "{NO_ROOM}");
     let mut message = message(&mut vectors[..count]);
     // SAFETY: the vectors point into the spare capacity of `buffers`, borrowed mutably throughout.
     let received = retry(|| unsafe { libc::recvmsg(socket, &mut message, libc::MSG_DONTWAIT) })?;
-    let mut left = received;
+    // SAFETY: the kernel has filled the spare capacities in order, `received` bytes in all.
+    unsafe { note_received(buffers, received) };
+    Ok(received)
+}
+
+/// The spare capacities that one receive fills.
+pub(super) fn receive_vectors(buffers: &mut [BytesMut]) -> impl Iterator<Item = libc::iovec> {
+    let spares = buffers.iter_mut().map(BytesMut::spare_capacity_mut);
+    let vectors = spares
+        .filter(|spare| !spare.is_empty())
+        .map(|spare| libc::iovec {
+            iov_base: spare.as_mut_ptr().cast(),
+            iov_len: spare.len(),
+        });
+    vectors.take(STACK_VECTORS)
+}
+
+/// The parts that one send takes.
+pub(super) fn send_vectors(parts: &[Bytes]) -> impl Iterator<Item = libc::iovec> {
+    parts.iter().take(STACK_VECTORS).map(|part| libc::iovec {
+        iov_base: part.as_ptr().cast_mut().cast(),
+        iov_len: part.len(),
+    })
+}
+
+pub(super) fn send_flags(parts: &[Bytes], more: bool) -> i32 {
+    let more = more || parts.len() > STACK_VECTORS;
+    libc::MSG_DONTWAIT | libc::MSG_NOSIGNAL | if more { libc::MSG_MORE } else { 0 }
+}
+
+/// Returns the number of vectors.
+fn collect_into(slots: &mut [libc::iovec], vectors: impl Iterator<Item = libc::iovec>) -> usize {
+    let mut count = 0;
+    for vector in vectors {
+        slots[count] = vector;
+        count += 1;
+    }
+    count
+}
+
+/// Lengthens the buffers, in order, by so many bytes in all.
+///
+/// # Safety
+/// Those bytes of their spare capacities have been written.
+pub(super) unsafe fn note_received(buffers: &mut [BytesMut], mut left: usize) {
     for buffer in buffers.iter_mut() {
         let here = left.min(buffer.capacity() - buffer.len());
-        // SAFETY: the kernel has filled the spare capacities in order, `received` bytes in all.
+        // SAFETY: the caller's promise.
         unsafe { buffer.set_len(buffer.len() + here) };
         left -= here;
         if left == 0 {
             break;
         }
     }
-    Ok(received)
 }
 
-const NO_ROOM: &str = "a receive without room would look like the peer's end";
+pub(super) const NO_ROOM: &str = "a receive without room would look like the peer's end";
 
 /// Most receives: recv(2) spares the system from reading a header and a vector, and rustix calls it
 /// without making the thread one that may be cancelled meanwhile, as glibc does.
@@ -261,16 +294,8 @@ pub(super) fn send(socket: RawFd, parts: &[Bytes], more: bool) -> Result<usize> 
         return Ok(sent);
     }
     let mut vectors = [NO_VECTOR; STACK_VECTORS];
-    let count = parts.len().min(STACK_VECTORS);
-    for (vector, part) in vectors.iter_mut().zip(parts) {
-        *vector = libc::iovec {
-            iov_base: part.as_ptr().cast_mut().cast(),
-            iov_len: part.len(),
-        };
-    }
-    let more = more || count < parts.len();
-    let message = message(&mut vectors[..count]);
-    let flags = libc::MSG_DONTWAIT | libc::MSG_NOSIGNAL | if more { libc::MSG_MORE } else { 0 };
+    let count = collect_into(&mut vectors, send_vectors(parts));
+    let (message, flags) = (message(&mut vectors[..count]), send_flags(parts, more));
     // SAFETY: the vectors point to the bytes of `parts`, which sendmsg only reads.
     retry(|| unsafe { libc::sendmsg(socket, &message, flags) })
 }
@@ -281,7 +306,7 @@ pub(super) fn borrowed<'a>(socket: RawFd) -> BorrowedFd<'a> {
     unsafe { BorrowedFd::borrow_raw(socket) }
 }
 
-fn message(vectors: &mut [libc::iovec]) -> libc::msghdr {
+pub(super) fn message(vectors: &mut [libc::iovec]) -> libc::msghdr {
     // SAFETY: all-zero bytes are a valid msghdr: no name, no control data.
     let mut message: libc::msghdr = unsafe { std::mem::zeroed() };
     message.msg_iov = vectors.as_mut_ptr();

@@ -19,6 +19,8 @@ mod connecting;
 mod epoll;
 mod filters;
 mod page_cache;
+mod read_ahead;
+mod transfers;
 
 /// A directory of its own for one test, gone with it.
 pub(super) struct Directory(PathBuf);

@@ -4,34 +4,43 @@
 //! DEFER_TASKRUN completes nothing unless the ring is entered with GETEVENTS. TASKRUN_FLAG says when that is worth it, so
 //! a look without news costs no system call.
 //!
-//! Sockets are polled once for each time that a connection waits. A multishot poll would save little, and would
+//! Each wait of a connection is one poll or one receive (`read_ahead`). A multishot poll would save little, and would
 //! have to be ended before its socket closes.
 
 use super::clock::monotonic_us;
 use super::error::{KernelError, kernel_release};
 use super::inflight::{Finished, InFlight, fill_bytes};
 use super::kernel::KernelConfig;
+use super::read_ahead::ProvidedBuffers;
+use super::socket_poll::Watched;
 use super::waker::Waker;
-use crate::io::Socket;
+use crate::io::{Interest, Socket};
 use crate::types::Places;
 use io_uring::types::{CancelBuilder, Fd, SubmitArgs, Timespec};
-use io_uring::{IoUring, opcode, squeue};
+use io_uring::{IoUring, cqueue, opcode, squeue};
 use rustix::event::PollFlags;
 use std::io::{Error, Result};
 use std::os::fd::AsRawFd;
 
-/// The number that messages from other rings carry: the slab never gives it.
+/// The number of completions that nothing waits for, such as messages from other rings: the slab never gives it.
 const MESSAGE: u64 = u64::MAX;
 /// How long a kernel at its end waits for what is on the ring.
 const FAREWELL: Timespec = Timespec::new().sec(1);
 
+/// The bytes that each entry has moved, or its error.
+type Results<'a> = std::iter::Map<std::slice::Iter<'a, i32>, fn(&i32) -> Result<usize>>;
+
 /// One shard's ring.
 pub(super) struct Uring {
     ring: IoUring,
+    buffers: Option<ProvidedBuffers>,
     /// A completion that comes twice, or for another operation, is caught by its number.
     in_flight: Places<OnRing>,
     /// Reaped, and not collected yet.
     finished: Vec<Finished>,
+    /// The results of [`Uring::run_all`] in the order of its entries, and how many are missing.
+    results: Vec<i32>,
+    results_missing: usize,
     waker: Waker,
     ring_messages: bool,
 }
@@ -39,6 +48,10 @@ pub(super) struct Uring {
 /// What an entry of the ring stands for.
 enum OnRing {
     Operation(InFlight),
+    /// A wait for a socket that also receives.
+    ReadAhead(Watched),
+    /// The entry of [`Uring::run_all`] with that index.
+    Immediate(usize),
     /// Waits for the waker's eventfd.
     Bell,
     /// A message to another kernel's ring.
@@ -81,8 +94,11 @@ impl Uring {
             .map_err(|error| KernelError::new("make an eventfd", error))?;
         let mut uring = Uring {
             ring,
+            buffers: None,
             in_flight: Places::default(),
             finished: Vec::new(),
+            results: Vec::new(),
+            results_missing: 0,
             waker,
             ring_messages: rings_take_messages(),
         };
@@ -98,10 +114,56 @@ impl Uring {
         self.in_flight.len() + self.finished.len()
     }
 
-    pub(super) fn start(&mut self, mut operation: InFlight) {
-        let entry = entry_of(&mut operation);
-        let number = self.in_flight.insert(OnRing::Operation(operation));
+    /// Lets waits for sockets receive.
+    pub(super) fn enable_read_ahead(&mut self) {
+        self.buffers.get_or_insert_with(ProvidedBuffers::new);
+    }
+
+    pub(super) fn start(&mut self, operation: InFlight) {
+        let receive = match (&operation, &self.buffers) {
+            (InFlight::Poll(it), Some(buffers)) if it.interest == Interest::Readable => {
+                buffers.entry(&it.socket)
+            }
+            _ => None,
+        };
+        let (entry, on_ring) = match (receive, operation) {
+            (Some(entry), InFlight::Poll(watched)) => (entry, OnRing::ReadAhead(watched)),
+            (_, mut operation) => (entry_of(&mut operation), OnRing::Operation(operation)),
+        };
+        if let Some(buffers) = &self.buffers {
+            buffers
+                .provide()
+                .for_each(|entry| self.push(entry, MESSAGE));
+        }
+        let number = self.in_flight.insert(on_ring);
         self.push(entry, number);
+    }
+
+    /// Submits entries that do not wait, with whatever has gathered, and returns their results in order.
+    ///
+    /// # Safety
+    /// The descriptors and the memory that the entries name stay valid during the call.
+    pub(super) unsafe fn run_all(
+        &mut self,
+        entries: impl Iterator<Item = squeue::Entry>,
+    ) -> Results<'_> {
+        self.results.clear();
+        for entry in entries {
+            let number = self.in_flight.insert(OnRing::Immediate(self.results.len()));
+            self.results.push(0);
+            self.results_missing += 1;
+            self.push(entry, number);
+        }
+        while self.results_missing > 0 {
+            self.enter(1, None);
+            self.reap();
+        }
+        self.results.iter().map(|result| count_or_error(*result))
+    }
+
+    /// Whether [`Uring::collect`] would only submit.
+    pub(super) fn is_quiet(&mut self) -> bool {
+        self.finished.is_empty() && !self.holds_back() && self.ring.completion().is_empty()
     }
 
     pub(super) fn wake(&mut self, other: &Waker) {
@@ -165,15 +227,25 @@ impl Uring {
             };
             count += 1;
             if entry.user_data() != MESSAGE {
-                self.complete(entry.user_data(), entry.result());
+                self.complete(&entry);
             }
         }
     }
 
-    /// An entry left the ring with `result`: a count, or an errno below zero.
-    fn complete(&mut self, number: u64, result: i32) {
+    /// An entry left the ring with its result: a count, or an errno below zero.
+    fn complete(&mut self, completion: &cqueue::Entry) {
+        let (number, result) = (completion.user_data(), completion.result());
         match self.in_flight.remove(number).expect("it completes once") {
             OnRing::Operation(operation) => self.finished.push((operation, count_or_error(result))),
+            OnRing::ReadAhead(watched) => {
+                let buffers = self.buffers.as_ref().expect("they made the entry");
+                buffers.complete(&watched.socket, completion);
+                self.finished.push((InFlight::Poll(watched), Ok(0)));
+            }
+            OnRing::Immediate(index) => {
+                self.results[index] = result;
+                self.results_missing -= 1;
+            }
             OnRing::Bell => {
                 self.waker.hush();
                 self.watch_bell();
@@ -193,8 +265,8 @@ impl Uring {
     fn push(&mut self, entry: squeue::Entry, number: u64) {
         let entry = entry.user_data(number);
         loop {
-            // SAFETY: descriptors and memory the entry names are owned by the slab until its
-            // completion was reaped.
+            // SAFETY: descriptors and memory the entry names are owned by the slab, or by the caller of `run_all`,
+            // until its completion was reaped.
             if unsafe { self.ring.submission().push(&entry) }.is_ok() {
                 return;
             }
@@ -248,7 +320,7 @@ impl Drop for Uring {
             }
         }
         if !self.in_flight.is_empty() {
-            std::mem::forget(std::mem::take(&mut self.in_flight));
+            std::mem::forget((std::mem::take(&mut self.in_flight), self.buffers.take()));
         }
     }
 }

@@ -168,6 +168,20 @@ impl RemoteSegments {
         })
     }
 
+    /// Whether finished segments have all records of that one.
+    pub(super) fn has_records_of(&self, segment: &SegmentMetadata) -> bool {
+        ranges_of(segment).all(|(epoch, range)| {
+            let mut end = range.start;
+            for (copied, _) in self.ending_after(epoch, range.start) {
+                if copied.start > end || end >= range.end {
+                    break;
+                }
+                end = copied.end;
+            }
+            end >= range.end
+        })
+    }
+
     fn first_copied(&self, history: History<'_>, from: Offset) -> Option<Offset> {
         history.ranges_from(from).find_map(|(epoch, range)| {
             let (copied, _) = self.ending_after(epoch, range.start).next()?;
@@ -280,7 +294,8 @@ impl SegmentIndexer {
     }
 
     /// Returns whether the record has changed a segment. As in Kafka, a record that is no valid transition is dropped: it
-    /// is a retry, or comes from a leader that has been replaced.
+    /// is a retry, or comes from a leader that has been replaced. But a finished deletion ends a segment in any state: it was
+    /// adopted after the topic had lost the start of that deletion, and its objects are gone.
     pub fn apply(&mut self, record: MetadataRecord) -> bool {
         use SegmentState::{CopyFinished, CopyStarted, DeleteFinished, DeleteStarted};
         match record {
@@ -306,7 +321,8 @@ impl SegmentIndexer {
                 let is_valid = matches!(
                     (old.state, update.state),
                     (CopyStarted | CopyFinished, CopyFinished | DeleteStarted)
-                        | (DeleteStarted, DeleteStarted | DeleteFinished)
+                        | (DeleteStarted, DeleteStarted)
+                        | (_, DeleteFinished)
                 );
                 if !is_valid
                     || (old.state, &old.custom_metadata) == (update.state, &update.custom_metadata)
@@ -335,13 +351,19 @@ impl SegmentIndexer {
     }
 
     /// Adds a segment as finished, unless it is known.
-    pub(super) fn add_finished(&mut self, segment: &SegmentMetadata) {
+    pub(crate) fn add_finished(&mut self, segment: &SegmentMetadata) {
         if !self.starts.contains_key(&segment.id) {
             self.insert(Arc::new(SegmentMetadata {
                 state: SegmentState::CopyFinished,
                 ..segment.clone()
             }));
         }
+    }
+
+    /// Makes a segment whose deletion has started a finished one.
+    pub(super) fn revoke_deletion(&mut self, segment: &Segment) {
+        self.remove(segment);
+        self.add_finished(segment);
     }
 
     /// The metadata topic has been read to its end in that leader epoch. Returns whether that is a change.

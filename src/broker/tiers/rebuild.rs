@@ -4,7 +4,7 @@
 //! deletion is recorded as finished. So if a manifest still exists after the topic has been read to its end, and the index
 //! does not have its segment, the topic has lost that segment's records.
 
-use super::{History, RemoteSegments, SegmentIndexer, copy, newest_segment};
+use super::{History, RemoteSegments, SegmentIndexer, newest_segment};
 use crate::log::Log;
 use crate::types::{LeaderEpoch, NodeId, Offset, Timestamp};
 use millstream_remote::{SegmentMetadata, SegmentState, StoredSegment};
@@ -168,13 +168,26 @@ pub(crate) fn missing(log: &Log, remote: &RemoteSegments) -> Option<Range<Offset
     (start < end).then_some(start..end)
 }
 
-/// The newest remote segment, if it reaches beyond the log, and the remote tier has all of the log's records.
+/// The newest remote segment, if it reaches beyond the log, and the remote tier has all of the log's records or has
+/// deleted them.
 pub(crate) fn segment_beyond(log: &Log, remote: &RemoteSegments) -> Option<Arc<SegmentMetadata>> {
-    if copy::copied_end(log, remote) < log.log_end() {
+    let finished = || {
+        let segments = remote.iter().map(|it| &**it);
+        segments.filter(|it| it.state == SegmentState::CopyFinished)
+    };
+    let oldest = finished().next()?;
+    let deleted_end = remote.deleted_end().unwrap_or(Offset(0));
+    let start = deleted_end
+        .min(oldest.start_offset)
+        .max(log.local_log_start());
+    // Without a shared record, only the epochs show whether the log's history is the newer one.
+    let is_newer = (log.local_log_start().plus(1)..=start).contains(&log.log_end())
+        && log.epochs().epoch_of(log.log_end().plus(-1))
+            > oldest.leader_epochs.first().map(|it| it.0);
+    if is_newer || remote.copied_until(History::of(log), start) < log.log_end() {
         return None;
     }
-    let segments = remote.iter().map(|it| &**it);
-    let newest = newest_segment(segments.filter(|it| it.state == SegmentState::CopyFinished))?;
+    let newest = newest_segment(finished())?;
     // An unclean election has cut that segment off, and the records that replaced it are deleted.
     let is_cut_off = log.log_start() == log.log_end()
         && log.log_end() > Offset(0)
@@ -280,6 +293,16 @@ mod tests {
             Vec::from_iter(records.iter().map(|it| (it.start_offset.0, it.state))),
             [(1, CopyStarted), (3, CopyStarted), (3, CopyFinished)]
         );
+    }
+
+    #[test]
+    fn log_continues_after_the_archive_although_retention_has_deleted_its_oldest_records() {
+        let kept = (CopyFinished, 2, &[1, 1, 1][..]);
+        let remote = remote_of(&[(DeleteStarted, 0, &[0, 0]), kept]);
+        let continues = |epochs: &[i32]| segment_beyond(&log_of(0, epochs), &remote).is_some();
+        assert!(continues(&[0]) && continues(&[0, 0]) && continues(&[0, 0, 1]));
+        assert!(!continues(&[0, 2]) && !continues(&[0, 0, 2]));
+        assert!(segment_beyond(&log_of(0, &[0]), &remote_of(&[kept])).is_none());
     }
 
     #[test]

@@ -4,7 +4,7 @@
 //! every write that was acknowledged before it began. Indexes are published only at the end of a pass.
 //!
 //! An unclean election or an operator can cut the topic. A pass therefore first checks that the last batch that was replayed
-//! is still there. If it is not, the replay starts over, and the finished segments that the topic has lost are written again
+//! is still there. If it is not, the replay starts over, and the segments that the topic may have lost are written again
 //! from memory. Records that are deleted, missing or corrupt leave a *gap*, after which replicas consult the store (`rebuild`).
 
 use super::{RemoteSegments, SegmentIndexer};
@@ -50,8 +50,28 @@ struct Followed {
     /// The same when the latest pass began. `None` until then: its records before the position were not kept.
     pass_epoch: Option<LeaderEpoch>,
     is_changed: bool,
-    /// Finished segments that a replay after a divergence has not met again.
-    unconfirmed: SortedMap<Uuid, Arc<SegmentMetadata>>,
+    /// The segments that were known at a divergence, until the replay after it has ended.
+    unconfirmed: SortedMap<Uuid, Unconfirmed>,
+}
+
+struct Unconfirmed {
+    start_offset: Offset,
+    /// What a broker that reads only the topic knows of the segment.
+    recorded: Option<SegmentState>,
+    /// The topic has its DELETE_SEGMENT_STARTED, even if that is no valid transition there.
+    has_deletion: bool,
+}
+
+impl Unconfirmed {
+    fn note(&mut self, state: SegmentState) {
+        use SegmentState::{CopyFinished, CopyStarted, DeleteStarted};
+        self.has_deletion |= state == DeleteStarted;
+        if let (None, CopyStarted) | (Some(CopyStarted), CopyFinished) | (Some(_), DeleteStarted) =
+            (self.recorded, state)
+        {
+            self.recorded = Some(state);
+        }
+    }
 }
 
 /// How a pass continues.
@@ -198,7 +218,8 @@ impl MetadataReplay {
         self.next_read()
     }
 
-    pub(crate) fn finish_pass(&mut self) -> PassResult {
+    /// `leads` tells whether this broker leads a tiered partition.
+    pub(crate) fn finish_pass(&mut self, leads: impl Fn(PartitionId) -> bool) -> PassResult {
         let mut result = PassResult {
             skipped: self.skipped.take(),
             has_diverged: std::mem::take(&mut self.has_diverged),
@@ -208,13 +229,17 @@ impl MetadataReplay {
             let Some(epoch) = followed.pass_epoch else {
                 continue;
             };
+            if result.has_diverged {
+                let may_be_deleting =
+                    leads(*id) && followed.indexer.segments().is_current_in(epoch);
+                result.lost.append(&mut followed.take_lost(may_be_deleting));
+            }
             followed.is_changed |= followed.indexer.mark_current(epoch, self.gaps);
             if std::mem::take(&mut followed.is_changed) {
                 result
                     .changed
                     .push((*id, followed.indexer.segments().clone()));
             }
-            result.lost.append(&mut followed.take_lost());
         }
         result
     }
@@ -233,10 +258,12 @@ impl MetadataReplay {
         (self.has_diverged, self.gaps_end) = (true, Offset(0));
         for followed in self.followed.values_mut() {
             let segments = followed.indexer.segments().iter();
-            let finished = segments.filter(|segment| segment.state == SegmentState::CopyFinished);
-            followed.unconfirmed = finished
-                .map(|segment| (segment.id, segment.clone()))
-                .collect();
+            let unconfirmed = |segment: &SegmentMetadata| Unconfirmed {
+                start_offset: segment.start_offset,
+                recorded: None,
+                has_deletion: false,
+            };
+            followed.unconfirmed = segments.map(|it| (it.id, unconfirmed(it))).collect();
         }
     }
 
@@ -264,8 +291,13 @@ impl MetadataReplay {
         let Some(followed) = followed.filter(|followed| followed.pass_epoch.is_some()) else {
             return;
         };
-        if let MetadataRecord::Update(update) = &record {
-            followed.unconfirmed.remove(&update.id);
+        let (id, state) = match &record {
+            MetadataRecord::Segment(segment) => (segment.id, segment.state),
+            MetadataRecord::Update(update) => (update.id, update.state),
+            MetadataRecord::PartitionDeletion(_) => return,
+        };
+        if let Some(unconfirmed) = followed.unconfirmed.get_mut(&id) {
+            unconfirmed.note(state);
         }
         followed.is_changed |= followed.indexer.apply(record);
     }
@@ -279,16 +311,38 @@ impl MetadataReplay {
 }
 
 impl Followed {
+    /// The segments whose state the topic lacks. Unfinished ones count too: a broker that never knew of one would adopt its
+    /// objects while the leader deletes them.
+    ///
     /// Kafka looks an offset up in the finished segment that starts last before it, so a segment that is finished after
     /// one that contains it would hide that one's later records. Such a segment is only started again, which has its
     /// objects deleted, and the others are finished in the order of their ends.
-    fn take_lost(&mut self) -> Vec<Arc<SegmentMetadata>> {
-        let mut lost: Vec<_> = std::mem::take(&mut self.unconfirmed)
-            .into_values()
-            .collect();
+    fn take_lost(&mut self, may_be_deleting: bool) -> Vec<Arc<SegmentMetadata>> {
+        let mut lost = Vec::new();
+        for (id, found) in std::mem::take(&mut self.unconfirmed) {
+            let segments = self.indexer.segments();
+            let segment = segments.get(found.start_offset, id);
+            let Some(segment) = segment
+                .filter(|it| Some(it.state) != found.recorded)
+                .cloned()
+            else {
+                continue;
+            };
+            // A broker may have adopted it meanwhile, and deleted the local records. Only a deletion under way prevails.
+            if found.recorded == Some(SegmentState::CopyFinished)
+                && !(found.has_deletion || may_be_deleting || segments.has_records_of(&segment))
+            {
+                self.indexer.revoke_deletion(&segment);
+                self.is_changed = true;
+            } else {
+                lost.push(segment);
+            }
+        }
         lost.sort_by_key(|segment| segment.end_offset);
         for segment in &mut lost {
-            if self.indexer.segments().is_shadowed(segment) {
+            if segment.state == SegmentState::CopyFinished
+                && self.indexer.segments().is_shadowed(segment)
+            {
                 Arc::make_mut(segment).state = SegmentState::CopyStarted;
             }
         }

@@ -68,15 +68,15 @@ pub(super) fn epochs(entries: &[(i32, i64)]) -> Epochs {
 }
 
 #[test]
-fn only_kafkas_transitions_change_a_segment() {
+fn only_valid_transitions_change_a_segment() {
     let (segment, states) = (
         segment(1, &[(0, 0)], 9),
         [CopyStarted, CopyFinished, DeleteStarted, DeleteFinished],
     );
     let valid: [&[SegmentState]; 4] = [
         &[CopyStarted],
-        &[CopyFinished, DeleteStarted],
-        &[DeleteStarted],
+        &[CopyFinished, DeleteStarted, DeleteFinished],
+        &[DeleteStarted, DeleteFinished],
         &[DeleteFinished],
     ];
     for (steps, valid) in valid.into_iter().enumerate() {
@@ -220,6 +220,7 @@ fn index_matches_a_search_of_all_segments_and_old_versions_stay() {
 /// A partition of the metadata topic with one record in each batch.
 #[derive(Default)]
 struct Topic {
+    is_read_by_leader: bool,
     batches: Vec<(Header, Vec<u8>)>,
     epoch: i32,
     log_start: usize,
@@ -273,7 +274,7 @@ impl Topic {
                 None => replay.on_log_start(Offset(self.log_start as i64))?,
             };
         }
-        Some(replay.finish_pass())
+        Some(replay.finish_pass(|_| self.is_read_by_leader))
     }
 }
 
@@ -321,7 +322,7 @@ fn pass_that_began_before_an_election_does_not_count_for_it() {
         replay.follow(partition(0), LeaderEpoch(1)) && replay.follow(partition(1), LeaderEpoch(0))
     );
     assert_eq!(replay.on_end_offset(Offset(0), false), NextRead::Finish);
-    let changed = replay.finish_pass().changed;
+    let changed = replay.finish_pass(|_| false).changed;
     assert!(changed.len() == 1 && !changed[0].1.is_current_in(LeaderEpoch(1)));
     assert!(
         topic.pass(&mut replay, 1).changed[0]
@@ -401,4 +402,70 @@ fn lost_segment_within_another_is_not_finished_again() {
         lost.collect::<Vec<_>>(),
         [(90, CopyStarted), (100, CopyFinished), (200, CopyFinished)]
     );
+}
+
+#[test]
+fn unfinished_segments_are_written_again_after_a_divergence() {
+    let (mut topic, mut replay) = (Topic::default(), MetadataReplay::default());
+    replay.follow(partition(0), LeaderEpoch(0));
+    let (abandoned, uploading) = (segment(1, &[(0, 0)], 9), segment(2, &[(0, 10)], 19));
+    topic.append(&record(&abandoned, CopyStarted));
+    topic.append(&record(&uploading, CopyStarted));
+    assert!(topic.pass(&mut replay, 2).lost.is_empty());
+    topic.batches.clear();
+    // A fresh replay ignores DELETE_SEGMENT_STARTED without an earlier COPY_SEGMENT_STARTED.
+    topic.append(&record(&abandoned, DeleteStarted));
+    let lost = topic.pass(&mut replay, 2).lost;
+    let lost: Vec<_> = lost.iter().map(|it| (it.id, it.state)).collect();
+    assert_eq!(
+        lost,
+        [(abandoned.id, DeleteStarted), (uploading.id, CopyStarted)]
+    );
+    assert!(topic.pass(&mut replay, 2).lost.is_empty());
+}
+
+#[test]
+fn upload_that_finishes_after_its_start_was_lost_is_written_again() {
+    let (mut topic, mut replay) = (Topic::default(), MetadataReplay::default());
+    replay.follow(partition(0), LeaderEpoch(0));
+    let upload = segment(1, &[(0, 0)], 9);
+    topic.append(&record(&upload, CopyStarted));
+    topic.pass(&mut replay, 2);
+    topic.batches.clear();
+    topic.append(&record(&upload, CopyFinished));
+    let lost = topic.pass(&mut replay, 2).lost;
+    assert_eq!(
+        Vec::from_iter(lost.iter().map(|it| it.state)),
+        [CopyFinished]
+    );
+}
+
+#[test]
+fn remembered_deletion_yields_to_an_adoption_unless_it_is_under_way_or_harmless() {
+    for (leads, epoch, has_other_copy, is_deleted) in [
+        (false, 0, false, false),
+        (true, 1, false, false),
+        (true, 0, false, true),
+        (false, 0, true, true),
+    ] {
+        let (mut topic, mut replay) = (Topic::default(), MetadataReplay::default());
+        topic.is_read_by_leader = leads;
+        replay.follow(partition(0), LeaderEpoch(0));
+        let abandoned = segment(1, &[(0, 0)], 9);
+        topic.append(&record(&abandoned, CopyStarted));
+        topic.append(&record(&abandoned, DeleteStarted));
+        topic.pass(&mut replay, 2);
+        topic.batches.clear();
+        topic.epoch += 1;
+        topic.finish(&abandoned);
+        topic.finish(&segment(2, &[(0, 0)], 4));
+        topic.finish(&segment(3, &[(0, if has_other_copy { 5 } else { 6 })], 12));
+        replay.follow(partition(0), LeaderEpoch(epoch));
+        let result = topic.pass(&mut replay, 2);
+        assert_eq!(counts(&result), [(0, 3 - usize::from(is_deleted))]);
+        assert_eq!(
+            Vec::from_iter(result.lost.iter().map(|it| it.state)),
+            Vec::from_iter(is_deleted.then_some(DeleteStarted))
+        );
+    }
 }

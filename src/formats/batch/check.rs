@@ -101,6 +101,69 @@ pub fn check<'a, I>(chunks: I, length: usize, rules: &Rules) -> Result<Checked, 
 where
     I: Iterator<Item = &'a [u8]> + Clone,
 {
+    check_with_crc(chunks, length, rules, crc32c)
+}
+
+/// [`check`] with another implementation of CRC-32C for contiguous bytes.
+///
+/// # Errors
+/// The first fault in Kafka's order.
+#[inline(always)]
+pub fn check_with_crc<'a>(
+    chunks: impl Iterator<Item = &'a [u8]> + Clone,
+    length: usize,
+    rules: &Rules,
+    crc32c: impl Fn(&[u8]) -> u32,
+) -> Result<Checked, Fault> {
+    let whole = chunks.clone().next().filter(|it| it.len() == length);
+    if let Some(bytes) = whole
+        && let Some(checked) = check_plain(bytes, rules, &crc32c)
+    {
+        return Ok(checked);
+    }
+    check_in_order(chunks, length, rules, crc32c)
+}
+
+/// Accepts the usual record set: exactly one uncompressed batch without a fault or an oddity.
+#[inline(always)]
+fn check_plain(bytes: &[u8], rules: &Rules, crc32c: &impl Fn(&[u8]) -> u32) -> Option<Checked> {
+    let (start, records) = bytes.split_first_chunk()?;
+    let header = Header::decode(start);
+    let is_plain = header.attributes & !TRANSACTIONAL == 0
+        && header.magic == MAGIC_V2
+        && i64::from(header.length) == (bytes.len() - LENGTH_END) as i64
+        && bytes.len() <= rules.max_message_bytes
+        && header.base_offset == Offset(0)
+        && check_header(&header).is_ok();
+    if !is_plain || crc32c(&bytes[CRC_START..]) != header.crc {
+        return None;
+    }
+    let max_timestamp = walk_sound(start, records, rules)?;
+    Some(Checked {
+        // Decoding again is cheaper than keeping the fields across the walk.
+        header: Header::decode(start),
+        size: bytes.len(),
+        max_timestamp: stored_timestamp(max_timestamp, rules),
+        timestamp_type: rules.timestamp_type,
+        has_doubtful_times: false,
+    })
+}
+
+#[inline]
+fn stored_timestamp(max_timestamp: Timestamp, rules: &Rules) -> Timestamp {
+    match rules.timestamp_type {
+        TimestampType::CreateTime => max_timestamp,
+        TimestampType::LogAppendTime => rules.now,
+    }
+}
+
+#[inline(never)]
+fn check_in_order<'a>(
+    chunks: impl Iterator<Item = &'a [u8]> + Clone,
+    length: usize,
+    rules: &Rules,
+    crc32c: impl Fn(&[u8]) -> u32,
+) -> Result<Checked, Fault> {
     let first = chunks.clone().next().unwrap_or_default();
     let mut copied = [0; HEADER_BYTES];
     let start = match first.first_chunk() {
@@ -153,19 +216,11 @@ where
         .codec()
         .ok_or(Fault::UnknownCodec(header.codec_id()))?;
     check_header(&header)?;
-    let records = first.get(HEADER_BYTES..size);
-    let plain = records.filter(|_| codec == Codec::None);
-    let max_timestamp = match plain.and_then(|it| walk_sound(it, &header, rules)) {
-        Some(max_timestamp) => max_timestamp,
-        None => check_records(chunks, size, &header, codec, rules)?,
-    };
+    let max_timestamp = check_records(chunks, size, &header, codec, rules)?;
     Ok(Checked {
         header,
         size,
-        max_timestamp: match rules.timestamp_type {
-            TimestampType::CreateTime => max_timestamp,
-            TimestampType::LogAppendTime => rules.now,
-        },
+        max_timestamp: stored_timestamp(max_timestamp, rules),
         timestamp_type: rules.timestamp_type,
         has_doubtful_times: codec != Codec::None && speaks_falsely(&header, rules),
     })
@@ -313,6 +368,7 @@ fn crc_of_chunks<'a>(chunks: impl Iterator<Item = &'a [u8]>, size: usize) -> Res
     Ok(crc.value())
 }
 
+#[inline]
 fn check_header(header: &Header) -> Result<(), Fault> {
     if header.record_count <= 0
         || header.last_offset_delta < 0
@@ -421,7 +477,24 @@ enum Strictness {
 
 /// Goes over all records, which lie in one run of bytes, as most do; the largest timestamp, if nothing is wrong or odd
 /// with any. What it is then, [`walk`] finds out.
-fn walk_sound(records: &[u8], header: &Header, rules: &Rules) -> Option<Timestamp> {
+#[inline(always)]
+fn walk_sound(start: &[u8; HEADER_BYTES], records: &[u8], rules: &Rules) -> Option<Timestamp> {
+    let header = &Header::decode(start);
+    if header.record_count > 1 {
+        return walk_several(start, records, rules);
+    }
+    let (record, rest) = Passed::over(records)?;
+    let timestamp = header.base_timestamp.0.wrapping_add(record.timestamp_delta);
+    let is_sound = rest.is_empty()
+        && timestamp >= 0
+        && (record.has_key || !rules.compacted)
+        && timestamp_fault(timestamp, header, rules).is_none();
+    is_sound.then_some(Timestamp(timestamp))
+}
+
+#[inline(never)]
+fn walk_several(start: &[u8; HEADER_BYTES], records: &[u8], rules: &Rules) -> Option<Timestamp> {
+    let header = Header::decode(start);
     let mut rest = records;
     let (mut least, mut most) = (i64::MAX, 0);
     let mut have_keys = true;
@@ -436,9 +509,8 @@ fn walk_sound(records: &[u8], header: &Header, rules: &Rules) -> Option<Timestam
     let is_sound = rest.is_empty()
         && least >= 0
         && (have_keys || !rules.compacted)
-        && !header.is_log_append_time()
-        && timestamp_fault(least, header, rules).is_none()
-        && timestamp_fault(most, header, rules).is_none();
+        && timestamp_fault(least, &header, rules).is_none()
+        && timestamp_fault(most, &header, rules).is_none();
     is_sound.then_some(Timestamp(most))
 }
 

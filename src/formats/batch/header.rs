@@ -132,6 +132,7 @@ pub struct Header {
 
 impl Header {
     /// Takes the fields apart.
+    #[inline]
     pub fn decode(bytes: &[u8; HEADER_BYTES]) -> Header {
         fn at<const N: usize>(bytes: &[u8; HEADER_BYTES], offset: usize) -> [u8; N] {
             bytes[offset..offset + N]
@@ -235,17 +236,15 @@ impl Header {
     }
 
     /// The last record's offset.
+    #[inline]
     pub fn last_offset(&self) -> Offset {
-        Offset(
-            self.base_offset
-                .0
-                .saturating_add(i64::from(self.last_offset_delta)),
-        )
+        self.base_offset.plus(self.last_offset_delta.into())
     }
 
     /// The offset after the last record's.
+    #[inline]
     pub fn next_offset(&self) -> Offset {
-        Offset(self.last_offset().0.saturating_add(1))
+        self.last_offset().plus(1)
     }
 
     /// The last record's sequence number; sequence numbers go from 2^31-1 on to 0.

@@ -21,7 +21,7 @@
 //! The format: KIP-98; `org.apache.kafka.common.record.DefaultRecordBatch` describes it field by field.
 
 mod builder;
-mod check;
+pub(crate) mod check;
 mod compression;
 mod contents;
 mod convert;

@@ -207,18 +207,30 @@ impl<K, V> SortedMap<K, V> {
     }
 }
 
+fn index_of<K: Borrow<Q>, V, Q: Ord + ?Sized>(entries: &[(K, V)], key: &Q) -> Option<usize> {
+    entries
+        .binary_search_by(|(found, _)| found.borrow().cmp(key))
+        .ok()
+}
+
 impl<K: Ord, V> SortedMap<K, V> {
     /// The block in which a key is, or else belongs.
     fn block_of<Q: Ord + ?Sized>(&self, key: &Q) -> usize
     where
         K: Borrow<Q>,
     {
-        match self.blocks.get(1..) {
-            Some(others) if !others.is_empty() => {
-                others.partition_point(|block| block[0].0.borrow() <= key)
-            }
-            _ => 0,
+        match self.blocks.len() {
+            0 | 1 => 0,
+            _ => self.search_blocks(key),
         }
+    }
+
+    #[inline(never)]
+    fn search_blocks<Q: Ord + ?Sized>(&self, key: &Q) -> usize
+    where
+        K: Borrow<Q>,
+    {
+        self.blocks[1..].partition_point(|block| block[0].0.borrow() <= key)
     }
 
     /// Where a key is, or else where it belongs.
@@ -249,12 +261,13 @@ impl<K: Ord, V> SortedMap<K, V> {
     }
 
     /// The value of a key.
+    #[inline]
     pub fn get<Q: Ord + ?Sized>(&self, key: &Q) -> Option<&V>
     where
         K: Borrow<Q>,
     {
-        let at = self.find(key).ok()?;
-        Some(&self.blocks[at.block][at.index].1)
+        let entries = self.blocks.get(self.block_of(key))?;
+        Some(&entries[index_of(entries, key)?].1)
     }
 
     /// A key as it is in the map, and its value.
@@ -267,12 +280,15 @@ impl<K: Ord, V> SortedMap<K, V> {
     }
 
     /// The value of a key, to be changed.
+    #[inline]
     pub fn get_mut<Q: Ord + ?Sized>(&mut self, key: &Q) -> Option<&mut V>
     where
         K: Borrow<Q>,
     {
-        let at = self.find(key).ok()?;
-        Some(&mut self.blocks[at.block][at.index].1)
+        let block = self.block_of(key);
+        let entries = self.blocks.get_mut(block)?;
+        let index = index_of(entries, key)?;
+        Some(&mut entries[index].1)
     }
 
     /// Whether a key is there.

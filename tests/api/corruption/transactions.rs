@@ -1,9 +1,10 @@
 //! Transactions begin and end in records that a replica has lost.
 
-use super::segments;
-use crate::broker::{Broker, Topic};
+use super::{first_segment, flip, segments};
+use crate::broker::{Broker, Directory, Topic};
+use crate::command_line::run_at;
 use crate::members::until;
-use crate::records::{builder, now_ms};
+use crate::records::{batch, builder, now_ms};
 use crate::three::{Three, partition};
 use crate::write_txn_markers::{
     UNVERIFIED, aborted, marker, open_transaction, read_committed, write,
@@ -14,7 +15,7 @@ use std::fs;
 
 /// Leaves segments 0, 4, 9 and 14 closed. In the second, producer 7 commits, and producer 8 begins what it aborts in the
 /// fourth. Producer 7 aborts its next transaction in the third.
-fn fill_with_transactions(broker: &Broker, topic: &Topic) {
+pub(super) fn fill_with_transactions(broker: &Broker, topic: &Topic) {
     // Three of these records fill a segment.
     let fill = |count: usize| {
         for _ in 0..count {
@@ -83,4 +84,85 @@ fn crash_recovery_across_a_gap_changes_no_transaction_of_a_compacted_topic() {
         let expected = [vec![], vec![(8, 6)], vec![(7, 10), (8, 6)]];
         assert_eq!(told, expected, "{}", topic.name);
     }
+}
+
+#[test]
+fn an_only_replica_keeps_the_outcomes_of_transactions_whose_markers_are_lost() {
+    let (directory, settings) = (Directory::new(), [super::SEGMENT_BYTES, UNVERIFIED]);
+    let mut broker = Broker::start(&directory, &settings);
+    let cases = [
+        ("commit-removed", 1),
+        ("abort-removed", 3),
+        ("abort-shortened", 3),
+    ];
+    let logs = cases.map(|(name, at)| {
+        let topic = broker.topic(name, 1);
+        fill_with_transactions(&broker, &topic);
+        (segments(&broker, &topic).swap_remove(at), topic)
+    });
+    broker.stop();
+    let [(commit, _), (abort, _), (shortened, _)] = &logs;
+    fs::remove_file(commit).unwrap();
+    fs::remove_file(abort).unwrap();
+    let intact = fs::read(shortened).unwrap();
+    let (position, _) = scan(&intact).find(|(_, it)| it.is_control()).unwrap();
+    fs::write(shortened, &intact[..position]).unwrap();
+
+    // A clean start, and two that recover all segments.
+    for _ in 0..3 {
+        broker = Broker::start(&directory, &settings);
+        for (_, topic) in &logs {
+            let told = [0, 9, 18].map(|offset| {
+                aborted(&until(
+                    || read_committed(&mut broker.client(), topic, offset),
+                    |fetched| !fetched.records.is_empty(),
+                ))
+            });
+            assert!(!told[0].contains(&(7, 0)), "{}", topic.name);
+            assert_eq!(told[1..], [vec![(7, 10), (8, 6)], vec![]], "{}", topic.name);
+        }
+        // A consumer that enters the gap never sees the marker that would end this abort.
+        let after_gap = until(
+            || read_committed(&mut broker.client(), &logs[1].1, 14),
+            |fetched| !fetched.records.is_empty(),
+        );
+        assert_eq!(aborted(&after_gap), []);
+        broker.kill();
+        let log_dir = commit.ancestors().nth(2).unwrap();
+        let _ = fs::remove_file(log_dir.join("recovery-point-offset-checkpoint"));
+    }
+}
+
+#[test]
+fn an_only_replica_corrects_flipped_bits_in_markers_and_internal_topics() {
+    let directory = Directory::new();
+    let settings = [UNVERIFIED, "offsets.topic.num.partitions=1"];
+    let broker = Broker::start(&directory, &settings);
+    let (topic, mut client) = (broker.topic("t", 1), broker.client());
+    for epoch in [0, 1] {
+        client.append(&topic, 0, batch(&["a"]));
+        open_transaction(&mut client, &topic, (7, epoch));
+        write(&mut client, &marker(&topic, (7, epoch), false));
+    }
+    for group in ["g", "h"] {
+        run_at(&broker, &["consume", "t", "--group", group, "--exit"], b"");
+    }
+    let segment = first_segment(&broker, &topic);
+    let log_dir = segment.ancestors().nth(2).unwrap();
+    let offsets = log_dir.join("__consumer_offsets-0/00000000000000000000.log");
+    broker.kill();
+    let intact = [&segment, &offsets].map(|path| fs::read(path).unwrap());
+    for (position, _) in scan(&intact[0]).filter(|(_, it)| it.is_control()) {
+        // The marker's type: an abort would become a commit.
+        flip(&segment, position as u64 + 69, 1);
+    }
+    // A record of the first batch, and the length of the second.
+    flip(&offsets, 65, 4);
+    flip(&offsets, scan(&intact[1]).nth(1).unwrap().0 as u64 + 9, 1);
+
+    let broker = Broker::start(&directory, &settings);
+    assert_eq!(fs::read(&segment).unwrap(), intact[0]);
+    assert!(fs::read(&offsets).unwrap().starts_with(&intact[1]));
+    let fetched = read_committed(&mut broker.client(), &topic, 0);
+    assert_eq!(aborted(&fetched), [(7, 1), (7, 4)]);
 }

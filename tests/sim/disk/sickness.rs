@@ -104,6 +104,9 @@ impl SimDisk {
 
 impl State {
     pub(super) fn check_read(&mut self, file: &File) -> Result<()> {
+        if let Some(number) = self.next_read_errno.take() {
+            return Err(errno(number));
+        }
         let is_due = self
             .weather
             .read_error_at_us

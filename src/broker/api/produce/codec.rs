@@ -266,6 +266,7 @@ impl<'a, I: Iterator<Item = &'a [u8]>> Cursor<'a, I> {
 
 /// Bytes of a partition's response without an error, in the version in which it is longest.
 const PARTITION_BYTES_MAX: usize = 36;
+const FLEXIBLE_PARTITION_BYTES: usize = 33;
 /// Bounds the bytes of a topic's response besides its name and partitions, and those of a frame besides its topics.
 const OVERHEAD_BYTES_MAX: usize = 24;
 
@@ -301,7 +302,7 @@ fn write_success(produce: &Produce, throttle_time_ms: i32, memory: BytesMut) -> 
         }
         FLEXIBLE_FROM.. => {
             entry[30] = 1;
-            33
+            FLEXIBLE_PARTITION_BYTES
         }
     };
     let mut writer = Writer::appending(memory);
@@ -334,7 +335,11 @@ fn write_success(produce: &Produce, throttle_time_ms: i32, memory: BytesMut) -> 
             entry[6..14].copy_from_slice(&produced.base.0.to_be_bytes());
             entry[14..22].copy_from_slice(&produced.append_time.0.to_be_bytes());
             entry[22..30].copy_from_slice(&produced.log_start.0.to_be_bytes());
-            writer.octets(&entry[..entry_bytes]);
+            match is_flexible {
+                // A constant length needs no call.
+                true => writer.octets(&entry[..FLEXIBLE_PARTITION_BYTES]),
+                false => writer.octets(&entry[..entry_bytes]),
+            }
         }
         if is_flexible {
             writer.uvarint(0);

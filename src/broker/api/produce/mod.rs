@@ -269,7 +269,7 @@ impl Produce {
     }
 
     /// Stores the results of one shard.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn record(&mut self, parts: Few<(u32, Produced)>) {
         self.missing -= parts.len();
         for (place, produced) in parts {
@@ -461,10 +461,10 @@ fn cut(
             .map(|set| (set.partition, uncut.cut(set, partitions)));
         return by_owner(context, parts);
     }
-    let mut parts = Few::with_capacity(sets.len());
-    for set in sets {
-        parts.push(uncut.cut(set, partitions));
-    }
+    let parts = match sets {
+        [only] => Few::from_buf([uncut.cut(only, partitions)]),
+        _ => Few::from_vec(sets.iter().map(|set| uncut.cut(set, partitions)).collect()),
+    };
     Few::from_buf([(ShardId(0), parts)])
 }
 

@@ -57,7 +57,7 @@ impl Transactions {
 
     /// Takes in a batch of records. Whether it was aborted.
     pub(super) fn data(&mut self, batch: &Header) -> bool {
-        self.begin_up_to(batch.last_offset());
+        self.advance_to(batch);
         if !batch.is_transactional() {
             return false;
         }
@@ -75,7 +75,7 @@ impl Transactions {
 
     /// Takes in a control batch with this marker, if it is one.
     pub(super) fn control(&mut self, batch: &Header, marker: Option<Marker>) -> Behind {
-        self.begin_up_to(batch.last_offset());
+        self.advance_to(batch);
         let id = batch.producer_id;
         match marker {
             // Emptied already: it stood for its producer's epoch.
@@ -92,12 +92,48 @@ impl Transactions {
         }
     }
 
-    fn begin_up_to(&mut self, offset: Offset) {
-        while let Some(aborted) = self.coming.pop_front_if(|next| next.first <= offset) {
+    /// Begins the aborted transactions up to a batch. One whose marker is lost ends at that marker's offset all the same.
+    fn advance_to(&mut self, batch: &Header) {
+        let (first, last) = (batch.base_offset, batch.last_offset());
+        let end_if_passed = |ongoing: &mut SortedMap<ProducerId, Ongoing>, id: ProducerId| {
+            if ongoing.get(&id).is_some_and(|it| it.aborted.marker < first) {
+                ongoing.remove(&id);
+            }
+        };
+        while let Some(aborted) = self.coming.pop_front_if(|next| next.first <= last) {
+            end_if_passed(&mut self.aborted, aborted.producer);
             self.aborted.entry(aborted.producer).or_insert(Ongoing {
                 aborted,
                 has_batches: false,
             });
         }
+        end_if_passed(&mut self.aborted, batch.producer_id);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::batch::Builder;
+    use crate::types::{LeaderEpoch, ProducerEpoch, Timestamp};
+
+    #[test]
+    fn an_abort_ends_at_its_offset_although_the_marker_is_lost() {
+        let producer = ProducerId(7);
+        let aborted = [(0, 3), (4, 5), (8, 9)].map(|(first, marker)| Aborted {
+            producer,
+            first: Offset(first),
+            marker: Offset(marker),
+            last_stable: Offset(marker + 1),
+        });
+        let mut transactions = Transactions::new(&aborted, Offset(0));
+        let verdicts = [0, 6, 8, 10].map(|offset| {
+            let mut batch = Builder::new(Offset(offset), LeaderEpoch(0))
+                .producer(producer, ProducerEpoch(0), 0)
+                .transactional();
+            batch.push(Timestamp(0), None, None, &[]);
+            transactions.data(&Header::read(&batch.finish()).unwrap())
+        });
+        assert_eq!(verdicts, [true, false, true, false]);
     }
 }

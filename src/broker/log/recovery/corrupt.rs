@@ -8,6 +8,7 @@
 //! | One bit of a base offset, a length or a format | The header is restored, because the CRC still proves the records |
 //! | A batch fails its CRC | It is kept if what follows confirms its extent |
 //! | Anything else in a segment that was closed | The segment is kept, as if it lay before the recovery point |
+//! | One bit of a batch that cannot be kept, such as a marker | The caller corrects it (`flipped_bit`) and loads again |
 
 use super::{LoadError, Loading, Read, failed};
 use crate::batch::{HEADER_BYTES, Header, MAGIC_V2};
@@ -16,7 +17,8 @@ use crate::log::names::FileKind;
 use crate::log::producers::Producers;
 use crate::log::salvage::has_intact_batch;
 use crate::log::scan::{Walk, read_all};
-use crate::types::Offset;
+use crate::log::verify::MARKER_BYTES;
+use crate::types::{Offset, ProducerId};
 use std::io;
 use std::ops::Range;
 
@@ -25,7 +27,22 @@ const SECTOR_BYTES: u64 = 512;
 /// A sector that ends with so many zeros may have lost its last write.
 const UNWRITTEN_BYTES: u64 = 8;
 
+/// What recovery does about a corrupt batch.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum OnCorruption {
+    /// The log ends there, because another replica has the rest.
+    Truncate,
+    /// It ends there unless the batch can be restored, because the broker replays the log and cannot skip a batch.
+    Restore,
+    /// See the module.
+    Keep,
+}
+
 impl Loading<'_> {
+    pub(super) fn keeps_corrupt(&self) -> bool {
+        self.on_corruption == OnCorruption::Keep
+    }
+
     /// Whether the log's last batch, which lies behind a gap that begins at `end`, is taken to have a corrupt base offset.
     /// A replica gives it up, because it would pass for the most complete log, and an only replica restores the offset. A
     /// real gap was copied from a leader that has the batch in a closed segment, and the next checkpoint confirms it.
@@ -34,7 +51,7 @@ impl Loading<'_> {
             || header.is_legacy()
             || header.next_offset() <= self.files.recovery_point.max(self.committed);
         let is_dense = !self.config.compact && self.cleaned <= Offset(0);
-        (self.files.is_replicated || self.keeps_corrupt && is_dense)
+        (self.files.is_replicated || self.keeps_corrupt() && is_dense)
             && !is_confirmed
             && differ_in_one_bit(header.base_offset, end)
     }
@@ -50,7 +67,7 @@ impl Loading<'_> {
         intact: Option<Header>,
     ) -> io::Result<Option<RestoredHeader>> {
         let files = &self.files.segments[at];
-        if !self.keeps_corrupt {
+        if self.on_corruption == OnCorruption::Truncate {
             return Ok(None);
         }
         let header = match intact {
@@ -115,7 +132,7 @@ impl Loading<'_> {
     ) -> Result<Option<Producers>, LoadError> {
         let fault = read
             .fault
-            .filter(|it| self.keeps_corrupt && *it != Fault::GivenUp && !it.may_be_valid());
+            .filter(|it| self.keeps_corrupt() && *it != Fault::GivenUp && !it.may_be_valid());
         let (Some(fault), Some(next)) = (fault, self.files.segments.get(at + 1)) else {
             return Ok(None);
         };
@@ -147,17 +164,27 @@ impl Loading<'_> {
         position: u64,
         end: Offset,
     ) -> io::Result<Option<Header>> {
-        if !self.keeps_corrupt {
+        if !self.keeps_corrupt() {
             return Ok(None);
         }
         let files = &self.files.segments[at];
         let length = files.log.length();
-        let Some(stored) = walk.header(position)?.filter(Header::is_plausible) else {
+        let Some(mut stored) = walk.header(position)?.filter(Header::is_plausible) else {
             return Ok(None);
         };
-        // A corrupt producer id or marker could leave a transaction open, or commit an aborted one.
-        if stored.is_transactional() || stored.is_control() {
+        // A corrupt marker could commit an aborted transaction.
+        if stored.is_control() || stored.is_transactional() && MARKER_BYTES.contains(&stored.size())
+        {
             return Ok(None);
+        }
+        if stored.is_transactional() {
+            let next = self.files.segments.get(at + 1);
+            // A repair may bring the batch of a closed segment back, and then needs the stored transaction index.
+            if self.is_sound || next.is_some_and(|next| self.stored_snapshot(next.base).is_some()) {
+                return Ok(None);
+            }
+            // A corrupt producer id would begin a transaction that no marker ends.
+            stored.producer_id = ProducerId::NONE;
         }
         let after = position + stored.size() as u64;
         let next = match walk.header(after)? {

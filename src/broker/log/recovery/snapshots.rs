@@ -86,13 +86,9 @@ impl Loading<'_> {
         next: Offset,
         producers: &mut Producers,
     ) -> Result<(), LoadError> {
-        if !self.files.is_replicated {
-            self.snapshot(next, producers);
-            return Ok(());
-        }
-        let is_gap = end < next;
+        let awaits_repair = self.files.is_replicated && end < next;
         match self.stored_snapshot(next) {
-            Some(stored) if is_gap || !stored.open().eq(producers.open()) => {
+            Some(stored) if awaits_repair || !stored.open().eq(producers.open()) => {
                 self.snapshots.push((next, stored.encode()));
                 *producers = stored;
                 // A transaction whose marker has been compacted away ends with a later snapshot, if there is one.
@@ -102,13 +98,13 @@ impl Loading<'_> {
                 }
             }
             // Without a snapshot, the next segment is verified against the batches before it, once those are repaired.
-            None if is_gap => producers.reach(next),
+            None if awaits_repair => producers.reach(next),
             _ => self.snapshot(next, producers),
         }
         Ok(())
     }
 
-    fn stored_snapshot(&self, offset: Offset) -> Option<Producers> {
+    pub(super) fn stored_snapshot(&self, offset: Offset) -> Option<Producers> {
         let snapshots = &self.files.snapshots;
         let at = snapshots.binary_search_by_key(&offset, |it| it.0).ok()?;
         Producers::parse(offset, &read_all(snapshots[at].1).ok()?, self.now)

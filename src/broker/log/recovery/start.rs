@@ -66,8 +66,9 @@ impl Loading<'_> {
         let given = self.files.epochs.as_deref();
         let stored = given.and_then(Epochs::parse);
         if let Some(stored) = &stored
-            && epoch_recovery::agree(stored, trusted, local_start)?
+            && let Some(agreement) = epoch_recovery::agree(stored, trusted, local_start)?
         {
+            self.disputed_batch = agreement.disputed_batch;
             return Ok(stored.clone());
         }
         let mut epochs = epoch_recovery::rebuild(trusted)?;

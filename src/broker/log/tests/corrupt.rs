@@ -48,3 +48,36 @@ fn an_unwritten_sector_ends_an_only_replica_unless_it_was_durable() {
     assert_eq!(disk.load(config(), 0, false).cut, Some((Offset(0), 0)));
     assert_eq!(disk.load(config(), 1, false).log.log_end(), Offset(2));
 }
+
+#[test]
+fn the_crc_locates_any_flipped_bit_and_no_pair() {
+    let first = batch(2, 20, NOW.0);
+    let intact = [&first[..], &placed(&first, Offset(2), EPOCH)].concat();
+    let find = |file: &[u8]| find_flipped_bit(&Bytes(file), Offset(0), 0, true).unwrap();
+    assert_eq!(find(&intact), None);
+    for bit in 17 * 8..first.len() * 8 {
+        let (mut file, at) = (intact.clone(), bit / 8);
+        file[at] ^= 1 << (bit % 8);
+        let found = find(&file).map(|it| (it.position, it.byte));
+        assert_eq!(found, Some((at as u64, intact[at])), "bit {bit}");
+        assert_eq!(find(&file[..first.len()]), None, "it ends the log");
+        file[70] ^= 1;
+        assert_eq!(find(&file), None, "bit {bit} and another");
+    }
+}
+
+#[test]
+fn a_corrupt_transactional_batch_is_kept_and_begins_no_transaction() {
+    let mut store = Store::new(config());
+    let producer = builder().producer(ProducerId(5), ProducerEpoch(0), 0);
+    store
+        .append(&fill(producer.transactional(), 2, 100, NOW.0))
+        .unwrap();
+    store.append(&batch(1, 10, NOW.0)).unwrap();
+    let mut disk = store.disk;
+    disk.keeps_corrupt = true;
+    // The producer id.
+    disk.log(0)[48] = 0xff;
+    let loaded = disk.load(config(), 0, false);
+    assert_eq!((loaded.cut, loaded.log.last_stable()), (None, Offset(3)));
+}

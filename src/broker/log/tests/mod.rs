@@ -314,7 +314,10 @@ impl Disk {
             tier,
             self.high_watermark,
             Offset(0),
-            self.keeps_corrupt,
+            match self.keeps_corrupt {
+                true => OnCorruption::Keep,
+                false => OnCorruption::Truncate,
+            },
             NOW,
         )
     }

@@ -160,7 +160,7 @@ fn a_salvage_finds_every_batch_but_the_one_with_a_flipped_bit() {
             let end = Offset(2 * (restored.len() / size) as i64);
             let epoch = log.epochs().epoch_of(Offset(end.0 - 1)).unwrap();
             match cursor
-                .continuation(&Bytes(&tail), Offset(0), end, epoch)
+                .continuation(&Bytes(&tail), (Offset(0), None), end, epoch)
                 .unwrap()
             {
                 Continuation::Batches(batches) => restored.extend(batches),
@@ -179,12 +179,43 @@ fn a_salvage_finds_every_batch_but_the_one_with_a_flipped_bit() {
 }
 
 #[test]
+fn a_salvage_passes_the_gaps_of_compaction_but_no_corrupt_batch() {
+    let batches = [0, 2, 10, 20].map(|base| placed(&batch(2, 5, NOW.0), Offset(base), EPOCH));
+    let after_second = |tail: &[u8], compacted_end: Option<i64>| {
+        let segment = (Offset(0), compacted_end.map(Offset));
+        let found = TailCursor::default().continuation(&Bytes(tail), segment, Offset(4), EPOCH);
+        found.unwrap()
+    };
+    let (tail, size) = (batches.concat(), batches[0].len());
+    assert_eq!(
+        after_second(&tail, Some(30)),
+        Continuation::Batches(batches[2].clone())
+    );
+    assert_eq!(after_second(&tail, None), Continuation::Later);
+    assert_eq!(
+        after_second(&tail[..3 * size], Some(11)),
+        Continuation::Later
+    );
+    // Recovery may have cut at the first batch because its base offset is too low.
+    assert_eq!(after_second(&tail[size..], Some(30)), Continuation::Later);
+    for (byte, bits) in [(size - 1, 1), (7, 16), (7, 10)] {
+        let mut tail = tail.clone();
+        tail[2 * size + byte] ^= bits;
+        assert_eq!(
+            after_second(&tail, Some(30)),
+            Continuation::Later,
+            "{byte} {bits}"
+        );
+    }
+}
+
+#[test]
 fn a_salvage_appends_nothing_of_another_history() {
     let (_, tail, _) = written();
     for epoch in [2, 5] {
         let found = TailCursor::default().continuation(
             &Bytes(&tail),
-            Offset(0),
+            (Offset(0), None),
             Offset(12),
             LeaderEpoch(epoch),
         );

@@ -29,6 +29,22 @@ impl<T> Gathers<T> {
         })
     }
 
+    /// Adds one part if others are missing too. Returns whether it has.
+    #[inline(always)]
+    pub(super) fn add_unless_last(
+        &mut self,
+        gather: u64,
+        index: u32,
+        part: impl FnOnce() -> T,
+    ) -> bool {
+        let Some(open) = self.0.get_mut(gather).filter(|it| it.missing > 1) else {
+            return false;
+        };
+        open.missing -= 1;
+        open.parts.push((index, part()));
+        true
+    }
+
     /// Adds one part. Returns the answer when it was the last.
     #[inline]
     pub(crate) fn add(&mut self, gather: u64, index: u32, part: T) -> Option<(ReturnTo, Parts<T>)> {

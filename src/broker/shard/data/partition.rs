@@ -66,6 +66,26 @@ impl Partition {
         self.store.is_quiet() && self.converting.is_empty() && !self.state.has_file_job()
     }
 
+    /// Whether it has to be added to those that are driven at the end of the round, which it then counts on.
+    #[inline(always)]
+    pub(super) fn claim_drive(&mut self) -> bool {
+        let is_due = self.store.wants_drive() && !self.is_to_drive;
+        if is_due {
+            self.is_to_drive = true;
+        }
+        is_due
+    }
+
+    /// Fails if its storage has failed, or its log is being truncated.
+    #[inline(always)]
+    pub(super) fn check_open(&self) -> Result<(), ErrorCode> {
+        match self.store.is_shut() {
+            true if self.store.is_offline() => Err(ErrorCode::KAFKA_STORAGE_ERROR),
+            true => Err(ErrorCode::NOT_LEADER_OR_FOLLOWER),
+            false => Ok(()),
+        }
+    }
+
     /// Whether the running activities allow this one, and the log is in a condition for it.
     #[inline]
     pub(crate) fn may_begin(&self, activity: Activity) -> bool {

@@ -1,7 +1,7 @@
 //! The answers to produces and markers, which leave when all their parts have a result.
 
 use super::gathers::Gathers;
-use super::waiters::Place;
+use super::waiters::{PendingAck, Place};
 use crate::mail::{Answer, Outbox, Produced, WhyRefused};
 use crate::sorted::SortedMap;
 use crate::types::{Few, ReturnTo};
@@ -22,6 +22,17 @@ impl Responses {
 
     pub(super) fn open_markers(&mut self, to: ReturnTo, parts: usize) -> u64 {
         self.markers.open(to, parts)
+    }
+
+    /// [`Responses::add`] for a batch that has waited. Most are not the last part of their response.
+    #[inline(always)]
+    pub(super) fn acknowledge(&mut self, ack: &PendingAck, error: ErrorCode, out: &mut Outbox) {
+        let result = || ack.appended.result(error);
+        match ack.place {
+            Place::Gathered { gather, index }
+                if self.produces.add_unless_last(gather, index, result) => {}
+            place => self.add(place, result(), out),
+        }
     }
 
     pub(crate) fn add(&mut self, place: Place, mut produced: Produced, out: &mut Outbox) {

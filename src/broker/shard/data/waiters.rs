@@ -1,7 +1,8 @@
 //! Produces that wait for their batch to be written or committed.
 
 use crate::mail::Produced;
-use crate::types::{Now, Offset, ReturnTo};
+use crate::types::{Now, Offset, ReturnTo, Timestamp};
+use crate::wire::ErrorCode;
 use std::collections::VecDeque;
 
 /// What a producer waits for.
@@ -36,7 +37,35 @@ pub(super) struct PendingAck {
     pub(super) since_us: u64,
     pub(super) place: Place,
     pub(super) acks: Acks,
-    pub(super) produced: Produced,
+    pub(super) appended: Appended,
+}
+
+/// What a response says of an accepted batch.
+#[derive(Clone, Copy)]
+pub(super) struct Appended {
+    pub(super) base: Offset,
+    pub(super) append_time: Timestamp,
+    pub(super) log_start: Offset,
+}
+
+impl Appended {
+    /// A marker's response has only an error code.
+    pub(super) const MARKER: Appended = Appended {
+        base: Offset::UNKNOWN,
+        append_time: Timestamp::NONE,
+        log_start: Offset::UNKNOWN,
+    };
+
+    #[inline]
+    pub(super) fn result(self, error: ErrorCode) -> Produced {
+        Produced {
+            error,
+            base: self.base,
+            append_time: self.append_time,
+            log_start: self.log_start,
+            why: None,
+        }
+    }
 }
 
 impl PendingAck {
@@ -74,36 +103,52 @@ impl Waiters {
         self.committed.is_empty() && self.written.is_empty()
     }
 
-    #[inline]
+    #[inline(always)]
     pub(crate) fn insert(&mut self, ack: PendingAck) {
         let queue = match ack.acks {
             Acks::All { .. } => &mut self.committed,
             Acks::Leader => &mut self.written,
         };
         // Only the duplicate of a batch still in flight arrives out of order.
-        if queue.back().is_none_or(|newest| newest.last <= ack.last) {
-            return queue.push_back(ack);
+        let is_out_of_order = queue.back().is_some_and(|newest| newest.last > ack.last);
+        queue.push_back(ack);
+        if is_out_of_order {
+            Waiters::move_newest_into_order(queue);
         }
-        Waiters::insert_duplicate(queue, ack);
     }
 
     #[cold]
-    fn insert_duplicate(queue: &mut VecDeque<PendingAck>, ack: PendingAck) {
+    fn move_newest_into_order(queue: &mut VecDeque<PendingAck>) {
+        let ack = queue.pop_back().expect("just inserted");
         let at = queue.partition_point(|before| before.last <= ack.last);
         queue.insert(at, ack);
     }
 
-    /// The next one that is to be answered, where this replica stands there and the high watermark here.
-    #[inline]
-    pub(crate) fn pop(
+    /// Removes those that are to be answered, where this replica stands there and the high watermark here.
+    #[inline(always)]
+    pub(crate) fn release(
         &mut self,
         replica_end: Offset,
         high_watermark: Offset,
-    ) -> Option<PendingAck> {
-        let is_below = |bound: Offset| move |ack: &mut PendingAck| ack.last < bound;
-        match self.committed.pop_front_if(is_below(high_watermark)) {
-            None => self.written.pop_front_if(is_below(replica_end)),
-            ack => ack,
+        mut answer: impl FnMut(&PendingAck),
+    ) {
+        Waiters::release_below(&mut self.committed, high_watermark, &mut answer);
+        Waiters::release_below(&mut self.written, replica_end, &mut answer);
+    }
+
+    #[inline(always)]
+    fn release_below(
+        queue: &mut VecDeque<PendingAck>,
+        end: Offset,
+        answer: &mut impl FnMut(&PendingAck),
+    ) {
+        while let Some(ack) = queue.front().filter(|it| it.last < end) {
+            answer(ack);
+            if queue.len() == 1 {
+                // The next one then takes the same cache lines.
+                return queue.clear();
+            }
+            queue.pop_front();
         }
     }
 
@@ -152,7 +197,6 @@ mod tests {
     use super::*;
 
     use crate::types::ShardId;
-    use crate::wire::ErrorCode;
 
     fn waiters(acks: &[(i64, Acks)]) -> Waiters {
         let mut waiters = Waiters::default();
@@ -165,7 +209,7 @@ mod tests {
                     index: 0,
                 },
                 acks: *acks,
-                produced: Produced::refused(ErrorCode::NONE),
+                appended: Appended::MARKER,
             });
         }
         waiters
@@ -173,8 +217,11 @@ mod tests {
 
     /// The batches of the produces that are answered at these marks.
     fn answered(waiters: &mut Waiters, replica_end: i64, high_watermark: i64) -> Vec<i64> {
-        let next = || waiters.pop(Offset(replica_end), Offset(high_watermark));
-        std::iter::from_fn(next).map(|ack| ack.last.0).collect()
+        let mut batches = Vec::new();
+        waiters.release(Offset(replica_end), Offset(high_watermark), |ack| {
+            batches.push(ack.last.0)
+        });
+        batches
     }
 
     const ALL: Acks = Acks::All { until_us: 50 };

@@ -133,7 +133,13 @@ impl Salvages {
     }
 
     /// Looks in the quarantine for the next batches of a leaderless log that is at rest.
-    pub(crate) fn resume(&mut self, partitions: &mut Partitions, slot: u32, out: &mut Outbox) {
+    pub(crate) fn resume(
+        &mut self,
+        partitions: &mut Partitions,
+        now: Now,
+        slot: u32,
+        out: &mut Outbox,
+    ) {
         let (partition, env) = partitions.slot_with_env(slot);
         let (id, epoch, log) = (partition.id, partition.epoch, partition.store.log());
         let (end, last_epoch) = (log.log_end(), log.last_fetched_epoch());
@@ -156,6 +162,7 @@ impl Salvages {
             tails: salvage.tails.clone(),
             end,
             last_epoch,
+            passes_gaps: may_pass_gaps(partition, now),
         };
         env.submit_in(
             partition.log_dir,
@@ -215,6 +222,15 @@ impl Salvages {
     }
 }
 
+/// Whether gaps are compaction's, and cannot have held a tombstone or marker that applies to this log's records.
+fn may_pass_gaps(partition: &Partition, now: Now) -> bool {
+    let config = &partition.config;
+    config.cleanup_policy.compact
+        && !partition
+            .store
+            .is_older_than(config.delete_retention_ms, now)
+}
+
 impl Repairer<'_> {
     /// The start has found a `damaged` entry in the quarantine.
     pub(crate) fn note_damaged_entry(&mut self, id: PartitionId, entry: PathBuf) {
@@ -247,6 +263,7 @@ impl Repairer<'_> {
             tails: salvage.tails.clone(),
             end,
             last_epoch,
+            passes_gaps: false,
         };
         let then = move |salvages: &mut Salvages,
                          partitions: &mut Partitions,
@@ -301,6 +318,7 @@ impl Repairer<'_> {
     /// Takes a replica's records from that offset on. Returns whether it is to be asked again at once.
     pub(crate) fn salvage_fetched(
         &mut self,
+        now: Now,
         id: PartitionId,
         (source, offset): (NodeId, Offset),
         records: &[u8],
@@ -311,13 +329,21 @@ impl Repairer<'_> {
         };
         let (log, first) = (partition.store.log(), Header::find(records));
         let (end, last_epoch) = (log.log_end(), log.last_fetched_epoch());
+        // The source verifies what it sends, so its gaps are compaction's.
+        let passes_gaps = may_pass_gaps(partition, now);
+        let reaches =
+            |found: Offset, wanted: Offset| found == wanted || passes_gaps && found > wanted;
         let is_match = offset < end
-            && first.is_some_and(|it| (it.next_offset(), it.leader_epoch) == (end, last_epoch));
+            && first
+                .is_some_and(|it| it.leader_epoch == last_epoch && reaches(it.next_offset(), end));
         let salvages = &mut self.service.salvages;
         salvages.enter(partition, Phase::Fetching(is_match.then_some(source)));
-        // Only batches that continue the log without a gap can belong before the quarantined ones.
+        // Only batches that continue the log can belong before the quarantined ones.
         let intact = crate::batch::scan(records).scan(end, |next, (at, header)| {
-            let follows = std::mem::replace(next, header.next_offset()) == header.base_offset;
+            let follows = reaches(
+                header.base_offset,
+                std::mem::replace(next, header.next_offset()),
+            );
             let is_possible = (last_epoch..partition.epoch).contains(&header.leader_epoch)
                 && first.is_some_and(|first| first.leader_epoch == header.leader_epoch);
             (follows && is_possible && header.crc_holds(&records[at..at + header.size()]))

@@ -3,16 +3,22 @@
 //! Without it, the log would forget the transactions that began in remote segments, and serve their aborted records. So it
 //! stays offline until the snapshot has been downloaded. Each failed load starts a download, and the next load uses it.
 
+use crate::job::jobs;
 use crate::log::{LostSnapshot, empty_snapshot};
 use crate::mail::Outbox;
 use crate::shard::Shard;
 use crate::shard::replication::FetchSeed;
-use crate::shard_env::topic_tiering;
+use crate::shard_env::{ShardEnv, topic_tiering};
 use crate::sorted::SortedMap;
 use crate::store::LoadFault;
 use crate::tiers::epochs::epoch_in;
+use crate::tiers::{RemoteSegments, SegmentIndexer};
 use crate::types::{Offset, PartitionId};
-use millstream_remote::SegmentState;
+use millstream_remote::{Error, ErrorKind, RemoteStorage, SegmentState};
+use std::sync::Arc;
+
+/// The manifests before a lost snapshot that are read. Segments overlap only where the leader has changed.
+const MANIFESTS_MAX: usize = 16;
 
 /// The restores of a shard's offline partitions.
 #[derive(Default)]
@@ -54,6 +60,60 @@ impl SnapshotRestores {
     pub(super) fn forget(&mut self, id: PartitionId) {
         self.by_partition.remove(&id);
     }
+}
+
+jobs! {
+    /// Looks in the store for the segment before a lost snapshot.
+    FindSeed(_disk, storage: RemoteStorage, topic: Arc<str>, id: PartitionId, lost: LostSnapshot)
+        in RemoteRead -> Result<Option<FetchSeed>, Error>
+    {
+        let mut listed = storage.list_partition(&topic, id)?;
+        listed.retain(|it| it.manifest_size.is_some() && it.start_offset < lost.offset);
+        let mut indexer = SegmentIndexer::default();
+        for stored in listed.iter().rev().take(MANIFESTS_MAX) {
+            match storage.describe(stored) {
+                Ok((segment, _)) => indexer.add_finished(&segment),
+                Err(error) if matches!(error.kind(), ErrorKind::MissingObject | ErrorKind::Damaged | ErrorKind::Unsupported) => {}
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(listed.first().and_then(|first| seed_job(&storage, indexer.segments(), first.start_offset, lost)))
+    }
+}
+
+/// The download of a lost snapshot, if a segment has the record before it. The archive begins at `start`.
+fn seed_job(
+    storage: &RemoteStorage,
+    segments: &Arc<RemoteSegments>,
+    start: Offset,
+    lost: LostSnapshot,
+) -> Option<FetchSeed> {
+    let finished = segments
+        .iter()
+        .filter(|it| it.state == SegmentState::CopyFinished);
+    let holders = finished.filter_map(|it| Some((epoch_in(it, lost.offset.plus(-1))?, it)));
+    // Of the log's own history, the segment that ends first. If the checkpoint names none, the newest history.
+    let (_, segment) =
+        holders.max_by_key(|(epoch, it)| (Some(*epoch) == lost.epoch, *epoch, -it.end_offset.0))?;
+    Some(FetchSeed {
+        storage: storage.clone(),
+        segments: segments.clone(),
+        segment: segment.clone(),
+        skipped: start..lost.offset,
+    })
+}
+
+fn fetch_snapshot(
+    env: &mut ShardEnv,
+    job: FetchSeed,
+    (id, lost): (PartitionId, LostSnapshot),
+    logged: Option<String>,
+    out: &mut Outbox,
+) {
+    env.submit(job, out, move |shard: &mut Shard, _, _, seed, _| {
+        let snapshot = seed.map(|seed| seed.into_snapshot());
+        shard.snapshot_downloaded(id, lost, snapshot.map_err(|it| it.to_string()), logged);
+    });
 }
 
 impl Shard {
@@ -105,31 +165,50 @@ impl Shard {
             }
             return;
         };
-        let finished = || {
-            segments
-                .iter()
-                .filter(|it| it.state == SegmentState::CopyFinished)
+        let first = segments
+            .iter()
+            .find(|it| it.state == SegmentState::CopyFinished);
+        if let Some(job) = first.and_then(|it| seed_job(&storage, &segments, it.start_offset, lost))
+        {
+            return fetch_snapshot(env, job, (id, lost), logged, out);
+        }
+        // Only an open log has its lost metadata rebuilt, so the manifests stand in for it here.
+        let Some(topic) = env
+            .newest_image
+            .topic_by_id(id.topic)
+            .map(|it| it.name.clone())
+        else {
+            return self.snapshot_downloaded(
+                id,
+                lost,
+                Err("the topic is deleted".to_owned()),
+                logged,
+            );
         };
-        let holders = finished().filter_map(|it| Some((epoch_in(it, lost.offset.plus(-1))?, it)));
-        // Of the log's own history, the segment that ends first. If the checkpoint names none, the newest history.
-        let holder = holders
-            .max_by_key(|(epoch, it)| (Some(*epoch) == lost.epoch, *epoch, -it.end_offset.0));
-        let (Some(first), Some((_, segment))) = (finished().next(), holder) else {
-            let snapshot = match segments.has_gaps() {
-                true => Err("the remote log metadata is incomplete".to_owned()),
-                false => Ok(empty_snapshot()),
-            };
-            return self.snapshot_downloaded(id, lost, snapshot, logged);
-        };
-        let job = FetchSeed {
+        let job = FindSeed {
             storage,
-            segments: segments.clone(),
-            segment: segment.clone(),
-            skipped: first.start_offset..lost.offset,
+            topic,
+            id,
+            lost,
         };
-        env.submit(job, out, move |shard: &mut Shard, _, _, seed, _| {
-            let snapshot = seed.map(|seed| seed.into_snapshot());
-            shard.snapshot_downloaded(id, lost, snapshot.map_err(|it| it.to_string()), logged);
+        env.submit(job, out, move |shard: &mut Shard, _, _, found, out| {
+            let snapshot = match found {
+                Ok(Some(job)) => {
+                    return fetch_snapshot(
+                        shard.partitions.env_mut(),
+                        job,
+                        (id, lost),
+                        logged,
+                        out,
+                    );
+                }
+                Err(error) => Err(error.to_string()),
+                Ok(None) if segments.has_gaps() => {
+                    Err("the remote log metadata is incomplete".to_owned())
+                }
+                Ok(None) => Ok(empty_snapshot()),
+            };
+            shard.snapshot_downloaded(id, lost, snapshot, logged);
         });
     }
 

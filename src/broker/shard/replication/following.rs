@@ -13,6 +13,7 @@ use crate::shard::upkeep::checkpoint_log_start;
 use crate::store::FetchFault;
 use crate::types::{LeaderEpoch, Now, Offset, PartitionId};
 use std::ops::Range;
+use std::sync::Arc;
 
 /// A follower's log has gone on. Its leader is asked for more when nothing is on its way into it, nor onto the
 /// disk where `flush.messages` demands that: the next fetch confirms these records.
@@ -166,7 +167,7 @@ impl Shard {
     }
 
     /// The image that the partitions have their roles from. Clients may not see it yet.
-    pub(crate) fn newest_image(&self) -> &Image {
+    pub(crate) fn newest_image(&self) -> &Arc<Image> {
         &self.partitions.env().newest_image
     }
 

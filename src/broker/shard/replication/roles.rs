@@ -200,7 +200,7 @@ impl Shard {
             Turn::Report => {
                 self.integrity
                     .salvages
-                    .resume(&mut self.partitions, slot, out);
+                    .resume(&mut self.partitions, now, slot, out);
                 self.report_log(slot, epoch, None, out);
             }
             Turn::Follow(leader, address) => {
@@ -282,6 +282,11 @@ impl Shard {
     /// What has become of partitions that other brokers have, since this was last asked.
     pub fn take_replica_news(&mut self) -> Vec<ReplicaNews> {
         std::mem::take(&mut self.partitions.env_mut().replica_news)
+    }
+
+    /// Exchanges them for an empty buffer.
+    pub(crate) fn swap_replica_news(&mut self, buffer: &mut Vec<ReplicaNews>) {
+        std::mem::swap(&mut self.partitions.env_mut().replica_news, buffer);
     }
 
     /// Whether there are any.

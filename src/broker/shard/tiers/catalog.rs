@@ -313,7 +313,11 @@ impl Catalog {
     ) {
         let log = self.log(index);
         log.corrupt_since_us = None;
-        let result = log.replay.finish_pass();
+        let result = log.replay.finish_pass(|id| {
+            let env = partitions.env();
+            let assigned = env.newest_image.partition(id.topic, id.index);
+            assigned.is_some_and(|(_, it)| it.leader == env.config.node_id)
+        });
         if let Some((first, count)) = result.skipped {
             tracing::error!(
                 "skipped unreadable records of {METADATA_TOPIC}-{index} in {count} places, and looking for their \
@@ -332,7 +336,7 @@ impl Catalog {
                 ..(*segment).clone()
             };
             log.queue(&started, None);
-            if segment.state == SegmentState::CopyFinished {
+            if segment.state != SegmentState::CopyStarted {
                 log.queue(&segment, None);
             }
         }

@@ -34,7 +34,7 @@ pub(super) enum Evidence<'a> {
 pub(super) struct LostSegments<'a> {
     disk: &'a dyn Disk,
     directory: &'a Path,
-    /// A sole replica believes only the list.
+    /// A sole replica believes only the list, or its indexes if it is tiered and has no list.
     is_replicated: bool,
     /// Another replica or the remote tier may have what is lost. Otherwise the loss is only logged. A tiered log needs its
     /// gaps even if nothing fills them, because no reader passes offsets that are in neither a local nor a remote segment.
@@ -106,7 +106,7 @@ impl<'a> LostSegments<'a> {
             lost_start: None,
             has_swap: false,
         };
-        if is_replicated || lost.has_list_file {
+        if lost.has_sources || lost.has_list_file {
             lost.search(names, log_start, evidence)?;
         }
         Ok(lost)
@@ -166,15 +166,18 @@ impl<'a> LostSegments<'a> {
         let has_witness = epochs_start.is_some_and(|start| start <= first);
         let list = self.list.as_ref();
         let mut listed = list.map_or_else(Vec::new, |list| {
-            // A sole tiered replica has no other evidence, and a mistake only costs it a download.
+            // A sole tiered replica has no epochs to go by, and a mistake only costs it a download.
             let is_believed = self.has_sources && !self.is_replicated && !list.is_outdated;
-            list.missing_before(first, last, has_witness || is_believed)
+            match is_believed {
+                true => list.missing_before_despite_rolls(first),
+                false => list.missing_before(first, last, has_witness),
+            }
         });
         // Segments are deleted oldest first.
         let last_deleted = deleted.iter().copied().rfind(|base| *base < first);
         listed.retain(|base| Some(*base) > last_deleted);
 
-        if !self.is_replicated {
+        if !self.is_replicated && (list.is_some() || !self.has_sources) {
             indexes = SortedSet::new();
         }
         for base in &listed {
@@ -231,7 +234,7 @@ impl<'a> LostSegments<'a> {
     /// Notes the gaps of the loaded log, removes the indexes that turn out to stand for none, and brings the list up to
     /// date. This precedes the changes that loading has decided on, which rebuild indexes and remove segments.
     pub(super) fn note_gaps(self, log: &mut Log, was_compacted: bool) -> Result<()> {
-        if !self.is_replicated && !self.has_list_file {
+        if !self.is_replicated && !self.has_list_file && self.bases.is_empty() {
             return Ok(());
         }
         let segments: Vec<Segment> = log.segments().collect();
@@ -292,7 +295,8 @@ impl<'a> LostSegments<'a> {
         if self.list.as_ref() != Some(&list) && (self.has_list_file || !list.is_empty()) {
             // The first start after an upgrade writes a list for every log, and losing one of those does no harm.
             let is_synced = self.has_list_file || !gaps.is_empty();
-            segment_list::write(self.disk, self.directory, &list, is_synced)?;
+            let list = segment_list::if_needed(list, log);
+            segment_list::write(self.disk, self.directory, list, is_synced)?;
         }
         if !gaps.is_empty() {
             log.damage.get_or_insert_default().gaps = gaps;

@@ -35,19 +35,30 @@ impl QuarantinedTail {
         disk: &dyn Disk,
         end: Offset,
         last_epoch: LeaderEpoch,
+        passes_gaps: bool,
     ) -> io::Result<Continuation> {
-        for file in disk.list(&self.entry)? {
-            if let Some((base, FileKind::Log, Stage::Live)) = log::parse_file_name(&file.name)
-                && base >= self.segment
-            {
+        let files = disk.list(&self.entry)?;
+        let segments = files
+            .iter()
+            .filter_map(|file| match log::parse_file_name(&file.name)? {
+                (base, FileKind::Log, Stage::Live) => Some((base, file)),
+                _ => None,
+            });
+        let mut segments = segments.peekable();
+        while let Some((base, file)) = segments.next() {
+            if base >= self.segment {
+                let compacted_end = segments.peek().filter(|_| passes_gaps).map(|it| it.0);
                 if std::mem::replace(&mut self.segment, base) < base {
-                    self.cursor.next_file();
+                    self.cursor.next_file(base);
                 }
                 let source = FileSource::new(
                     disk,
                     disk.open(&self.entry.join(&file.name), OpenMode::Read)?,
                 )?;
-                match self.cursor.continuation(&source, base, end, last_epoch)? {
+                match self
+                    .cursor
+                    .continuation(&source, (base, compacted_end), end, last_epoch)?
+                {
                     Continuation::None => {}
                     found => return Ok(found),
                 }
@@ -59,11 +70,11 @@ impl QuarantinedTail {
 
 jobs! {
     /// The continuation of a log in any of these entries, and the entries that may have more.
-    ReadTails(disk, tails: Vec<QuarantinedTail>, end: Offset, last_epoch: LeaderEpoch) in Bulk -> (Vec<QuarantinedTail>, Continuation) {
+    ReadTails(disk, tails: Vec<QuarantinedTail>, end: Offset, last_epoch: LeaderEpoch, passes_gaps: bool) in Bulk -> (Vec<QuarantinedTail>, Continuation) {
         let (mut tails, mut best) = (tails, Continuation::None);
         tails.retain_mut(|tail| {
             if !matches!(best, Continuation::Batches(_)) {
-                best = match tail.continuation(disk, end, last_epoch) {
+                best = match tail.continuation(disk, end, last_epoch, passes_gaps) {
                     Ok(Continuation::None) => return false,
                     Ok(found) => found,
                     // The entry has expired or was purged.

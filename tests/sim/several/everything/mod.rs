@@ -88,10 +88,59 @@ fn run(
     Ok(counts)
 }
 
+fn assert_passes(seed: u64) {
+    run(seed, &kinds::passing(), None, Detail::Count).unwrap_or_else(|failure| panic!("{failure}"));
+}
+
 #[test]
 fn a_lost_segment_is_copied_although_its_leader_epochs_are_lost_too() {
     // Two epochs begin in the lost segments, and the power failure takes the checkpoint.
-    run(2921, &kinds::passing(), None, Detail::Count).unwrap_or_else(|failure| panic!("{failure}"));
+    assert_passes(2921);
+}
+
+#[test]
+fn an_abandoned_upload_is_not_adopted_after_the_metadata_topic_is_restored() {
+    assert_passes(1_000_000_268);
+}
+
+#[test]
+fn a_coordinator_loads_the_segments_after_a_corrupt_base_offset() {
+    assert_passes(1_000_000_272);
+}
+
+#[test]
+fn a_partial_replica_continues_after_the_archive_when_its_leader_has_lost_its_disk() {
+    assert_passes(285);
+}
+
+#[test]
+fn a_checkpoint_that_is_wrong_about_the_first_local_batch_is_corrected() {
+    assert_passes(1_000_000_764);
+}
+
+#[test]
+fn an_only_replica_stays_although_several_bits_of_its_topic_id_have_flipped() {
+    assert_passes(1_000_001_198);
+}
+
+#[test]
+fn a_compacted_log_is_salvaged() {
+    assert_passes(1311);
+}
+
+#[test]
+fn a_corrupt_epoch_in_the_only_local_batch_hides_no_remote_segment() {
+    assert_passes(1_000_000_439);
+}
+
+#[test]
+fn a_follower_passes_a_corrupt_epoch_in_a_segment_of_one_batch() {
+    assert_passes(1_000_000_578);
+}
+
+#[test]
+fn a_lost_snapshot_is_restored_although_the_metadata_topic_is_empty() {
+    assert_passes(1_000_000_622);
 }
 
 #[test]

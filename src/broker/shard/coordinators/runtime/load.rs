@@ -6,6 +6,7 @@
 //! A failed read is retried for as long as this broker leads. After several failures in a row the load is *stalled*:
 //! the partition counts as having no coordinator, and another in-sync replica is asked to lead it.
 
+use super::cursor::{Batches, Cursor, ReadOn};
 use super::{Coordinators, StateMachine, runtime_of};
 use crate::batch::{self, Header};
 use crate::limits::GROUP_LOAD_BYTES;
@@ -13,7 +14,6 @@ use crate::log::Isolation;
 use crate::mail::{Outbox, ReadResult};
 use crate::shard::data::{LookUp, Partitions, Readers, To};
 use crate::store::Want;
-use crate::store::jobs::ReadBatches;
 use crate::types::{Now, Offset, PartitionId};
 use crate::wire::{ControlRecord, ErrorCode, control_type};
 use std::io;
@@ -32,6 +32,8 @@ pub(super) struct Load {
     /// Tells it from earlier loads of the same partition, which may have been given up with a read in flight.
     number: u64,
     next: Offset,
+    /// The rest of a partly read segment. Without one, `next` is looked up.
+    cursor: Option<Cursor>,
     /// The log end offset when the last lookup began.
     log_end: Offset,
     /// Failed reads since the last successful one.
@@ -98,6 +100,10 @@ impl Coordinators {
             let Some(load) = &mut runtime_of(partitions, slot).loading else {
                 continue;
             };
+            if let Some(cursor) = load.cursor.take() {
+                read_on(partitions, this, cursor, GROUP_LOAD_BYTES, out);
+                continue;
+            }
             load.next = load.next.max(log_start);
             load.log_end = log_end;
             if load.next >= log_end {
@@ -140,14 +146,24 @@ impl Coordinators {
             return;
         };
         match result.range {
-            Some(range) => {
-                partitions.env_mut().submit(
-                    ReadBatches { range },
-                    out,
-                    move |coordinators: &mut Coordinators, partitions, now, batches, out| {
-                        coordinators.group_batches_read(partitions, now, load, batches, out)
-                    },
-                );
+            Some(mut range) => {
+                let store = &partitions.slot(slot).store;
+                let (log, segment) = (store.log(), store.segment_with(&range.file));
+                let end = segment
+                    .and_then(|base| log.first_of_next(base))
+                    .unwrap_or(log.log_end());
+                let segment_size = segment.map(|base| log.segment_size(base));
+                let loading = runtime_of(partitions, slot).loading.as_ref();
+                let next = loading.expect("it is loading").next;
+                if segment >= Some(next) && range.position <= GROUP_LOAD_BYTES {
+                    // The lookup passes a first batch whose corrupt offset lies before the segment.
+                    range.length += std::mem::take(&mut range.position);
+                }
+                let bytes_max = range.length;
+                range.length =
+                    segment_size.map_or(bytes_max, |size| size.saturating_sub(range.position));
+                let cursor = Cursor::new(range, next..end, segment_size.is_some());
+                read_on(partitions, load, cursor, bytes_max, out);
             }
             None if result.error == ErrorCode::NONE => {
                 // Nothing but batches that have lost their records: that is the end.
@@ -166,7 +182,7 @@ impl Coordinators {
         partitions: &mut Partitions,
         now: Now,
         of: (PartitionId, u64),
-        batches: io::Result<Vec<(Header, Vec<u8>)>>,
+        batches: io::Result<(Batches, Cursor)>,
         out: &mut Outbox,
     ) {
         let Some(slot) = loading_slot(partitions, of) else {
@@ -174,7 +190,7 @@ impl Coordinators {
         };
         let id = of.0;
 
-        let batches = match batches {
+        let (batches, cursor) = match batches {
             Ok(batches) => batches,
             Err(error) => {
                 partitions.read_failed(id, &error, out);
@@ -186,20 +202,19 @@ impl Coordinators {
         let Some(load) = &mut runtime.loading else {
             return;
         };
-        let before = load.next;
         for (header, records) in &batches {
-            load.next = header.next_offset();
             let taken = load.take(header, records, &mut *runtime.machine);
             if let Err(why) = taken {
                 let offset = header.base_offset.0;
                 tracing::error!(directory = %directory.display(), offset, "the coordinator skipped a batch: {why}");
             }
         }
-        if load.next == before {
+        if batches.is_empty() {
             let cause = "there is no batch where one should be";
             return self.retry_load(partitions, now, slot, cause);
         }
-        load.failures = 0;
+        (load.next, load.failures) = (cursor.next_offset(), 0);
+        load.cursor = cursor.has_more().then_some(cursor);
         self.ready_loads.push(of);
     }
 
@@ -247,6 +262,22 @@ impl Coordinators {
             coordinator.loaded(context)
         });
     }
+}
+
+fn read_on(
+    partitions: &mut Partitions,
+    load: (PartitionId, u64),
+    cursor: Cursor,
+    bytes_max: u64,
+    out: &mut Outbox,
+) {
+    partitions.env_mut().submit(
+        ReadOn { cursor, bytes_max },
+        out,
+        move |coordinators: &mut Coordinators, partitions, now, batches, out| {
+            coordinators.group_batches_read(partitions, now, load, batches, out)
+        },
+    );
 }
 
 /// The partition's slot, if that load is still under way.

@@ -5,6 +5,7 @@
 //! once everything decided before them is committed. After a failed append the machine is ahead of its log: all
 //! waiting callers get an error, and it is loaded again. Replies wait for followers for a limited time.
 
+mod cursor;
 mod load;
 
 use super::groups::TopicNews;

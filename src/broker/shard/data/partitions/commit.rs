@@ -16,6 +16,12 @@ impl Partitions {
     /// The log has gone on, or a replica that counts: what is committed now is told to the log, and what has waited
     /// for it goes on.
     pub(crate) fn commit(&mut self, now: Now, slot: u32, out: &mut Outbox) {
+        self.commit_inline(now, slot, out);
+    }
+
+    /// [`Partitions::commit`] for the completion of appends.
+    #[inline(always)]
+    pub(crate) fn commit_inline(&mut self, now: Now, slot: u32, out: &mut Outbox) {
         let partition = self.slots[slot as usize].as_mut().expect("a slot in use");
         let replica_end = partition.store.log().replica_end();
         let committed = partition.leadership.high_watermark(now, replica_end);
@@ -35,20 +41,24 @@ impl Partitions {
                 out,
             );
         }
-        loop {
-            let partition = self.slot(slot);
-            let high_watermark = partition.store.log().high_watermark();
-            let Some(ack) = partition.waiters.pop(replica_end, high_watermark) else {
-                break;
-            };
-            self.metrics.acknowledged(ack.since_us, now.monotonic_us);
-            let mut produced = ack.produced;
-            if ack.acks != Acks::Leader && !self.slot(slot).leadership.has_enough_replicas() {
-                produced.error = ErrorCode::NOT_ENOUGH_REPLICAS_AFTER_APPEND;
-            }
-            self.responses.add(ack.place, produced, out);
+        let high_watermark = partition.store.log().high_watermark();
+        partition.waiters.release(
+            replica_end,
+            high_watermark,
+            #[inline(always)]
+            |ack| {
+                self.metrics.acknowledged(ack.since_us, now.monotonic_us);
+                let error =
+                    match partition.leadership.has_enough_replicas() || ack.acks == Acks::Leader {
+                        true => ErrorCode::NONE,
+                        false => ErrorCode::NOT_ENOUGH_REPLICAS_AFTER_APPEND,
+                    };
+                self.responses.acknowledge(ack, error, out);
+            },
+        );
+        if !partition.watchers.is_empty() || self.subscriptions.has_any(slot) {
+            self.wake_readers(slot, out);
         }
-        self.wake_readers(slot, out);
     }
 
     /// Has a produce wait that its partition has queued.
@@ -100,8 +110,7 @@ impl Partitions {
             let next = next.map(|next| next.max(now.monotonic_us + LOOK_AGAIN_US));
             self.set_acks_due(slot, next);
             for ack in late {
-                let mut produced = ack.produced;
-                produced.error = ErrorCode::REQUEST_TIMED_OUT;
+                let produced = ack.appended.result(ErrorCode::REQUEST_TIMED_OUT);
                 self.responses.add(ack.place, produced, out);
             }
         }

@@ -7,7 +7,7 @@ use crate::config;
 use crate::io::Pieces;
 use crate::log::Fenced;
 use crate::mail::{MarkerPart, Outbox, Produced};
-use crate::shard::data::waiters::{Acks, PendingAck, Place};
+use crate::shard::data::waiters::{Acks, Appended, PendingAck, Place};
 use crate::store::Rejected;
 use crate::types::{Now, Offset, ReturnTo};
 use crate::wire::ErrorCode;
@@ -42,7 +42,7 @@ impl Partitions {
                         since_us: now.monotonic_us,
                         place,
                         acks,
-                        produced: Produced::refused(ErrorCode::NONE),
+                        appended: Appended::MARKER,
                     };
                     self.await_commit(slot, ack, out);
                 }
@@ -96,7 +96,7 @@ impl Partitions {
             .append_from(
                 origin,
                 &checked,
-                Pieces::from(&bytes[..]),
+                &mut Pieces::from(&bytes[..]),
                 partition.epoch,
                 now,
             )

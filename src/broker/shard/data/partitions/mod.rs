@@ -43,6 +43,9 @@ use verification::Verifications;
 /// How often pending writes are checked, in microseconds.
 pub(crate) const WRITE_CHECK_US: u64 = 200_000;
 
+/// So many partitions stay in a core's own cache, and need no prefetch.
+const CACHED_PARTITIONS: usize = (192 << 10) / size_of::<Partition>();
+
 pub(crate) struct Partitions {
     env: ShardEnv,
     roster: Roster,
@@ -78,6 +81,8 @@ pub(crate) struct Partitions {
     wanted_repairs: Vec<PartitionId>,
     metrics: Logs,
     prefetch: Prefetch,
+    /// The CRC-32C of the inputs on which it is faster than the library.
+    short_crc: fn(&[u8]) -> Option<u32>,
 }
 
 impl Partitions {
@@ -108,11 +113,16 @@ impl Partitions {
             wanted_repairs: Vec::new(),
             metrics: Logs::default(),
             prefetch: |_, _| {},
+            short_crc: |_| None,
         }
     }
 
     pub(crate) fn prefetch_with(&mut self, prefetch: Prefetch) {
         self.prefetch = prefetch;
+    }
+
+    pub(crate) fn set_short_crc(&mut self, crc: fn(&[u8]) -> Option<u32>) {
+        self.short_crc = crc;
     }
 
     pub(crate) fn env(&self) -> &ShardEnv {
@@ -316,9 +326,7 @@ impl Partitions {
     }
 
     pub(crate) fn note_drive(&mut self, slot: u32) {
-        let partition = self.slot(slot);
-        if !partition.is_to_drive && partition.store.wants_drive() {
-            partition.is_to_drive = true;
+        if self.slot(slot).claim_drive() {
             self.to_drive.push(slot);
         }
     }
@@ -337,22 +345,26 @@ impl Partitions {
     }
 
     pub(crate) fn find(&mut self, id: PartitionId) -> Option<(u32, &mut Partition)> {
+        self.find_inline(id)
+    }
+
+    #[inline(always)]
+    fn find_inline(&mut self, id: PartitionId) -> Option<(u32, &mut Partition)> {
         let slot = self.roster.get(id)?;
-        let prefetch = self.prefetch;
+        let (prefetch, is_cold) = (self.prefetch, self.slots.len() > CACHED_PARTITIONS);
         let partition = self.slot(slot);
         // Of thousands of partitions few are in the cache: all cache lines of this one are fetched at once.
-        prefetch((&raw const *partition).cast(), size_of::<Partition>());
+        if is_cold {
+            prefetch((&raw const *partition).cast(), size_of::<Partition>());
+        }
         Some((slot, partition))
     }
 
     /// The partition, if this shard has it and its log is there: its storage may have failed, or it may be cut.
     pub(crate) fn serving(&mut self, id: PartitionId) -> Result<(u32, &mut Partition), ErrorCode> {
         let (slot, partition) = self.find(id).ok_or(ErrorCode::NOT_LEADER_OR_FOLLOWER)?;
-        match partition.store.is_shut() {
-            true if partition.store.is_offline() => Err(ErrorCode::KAFKA_STORAGE_ERROR),
-            true => Err(ErrorCode::NOT_LEADER_OR_FOLLOWER),
-            false => Ok((slot, partition)),
-        }
+        partition.check_open()?;
+        Ok((slot, partition))
     }
 
     /// The partition, if this broker leads it.
@@ -457,8 +469,11 @@ impl Partitions {
 
     #[inline(always)]
     fn after_completion(&mut self, now: Now, slot: u32, out: &mut Outbox) {
-        if self.slot(slot).store.durability().has_awaited_flushes() {
+        let Partition { store, config, .. } = self.slot(slot);
+        if store.durability().has_awaited_flushes() {
             self.advance_flushes(slot, out);
+        } else if !store.wants_drive() && !store.owes_sync() && config.flush_ms == i64::MAX {
+            return;
         }
         self.note_drive(slot);
         self.mind_flush(slot, now);

@@ -10,11 +10,12 @@ use crate::limits::INFLATED_BYTES_MAX;
 use crate::log::{AppendOrigin, Refused, TxnMarker};
 use crate::mail::{Outbox, ProduceAsk, ProducePart, Produced};
 use crate::mutation::{Mutation, planted};
-use crate::shard::data::waiters::{Acks, PendingAck, Place};
+use crate::shard::data::waiters::{Acks, Appended, PendingAck, Place};
 use crate::shard_env::ShardEnv;
 use crate::store::{Admitted, Conversion, Rejected};
 use crate::types::{Now, ProducerEpoch, ProducerId, ReturnTo, Timestamp};
 use crate::wire::ErrorCode;
+use millstream_formats::internal::check_with_crc;
 use std::sync::Arc;
 
 /// A batch on its way to the store. A partition's batches get there in the order in which they came,
@@ -116,6 +117,7 @@ impl Validation {
 }
 
 impl Partitions {
+    #[inline(never)]
     pub(crate) fn produce(
         &mut self,
         now: Now,
@@ -168,7 +170,10 @@ impl Partitions {
         out: &mut Outbox,
     ) -> Result<(), Produced> {
         let timing = self.metrics.check_begins();
-        let (slot, partition) = self.serving(part.partition).map_err(Produced::refused)?;
+        let Some((slot, partition)) = self.find_inline(part.partition) else {
+            return Err(Produced::refused(ErrorCode::NOT_LEADER_OR_FOLLOWER));
+        };
+        partition.check_open().map_err(Produced::refused)?;
         if partition.state.has_pending_role() {
             // Its next epoch begins when the log is at rest. Under steady load it never would be.
             return Err(Produced::refused(ErrorCode::NOT_LEADER_OR_FOLLOWER));
@@ -188,7 +193,9 @@ impl Partitions {
         };
         let records = &mut part.records;
         let length = records.len();
-        let result = batch::check(records.chunks(), length, rules);
+        let short_crc = self.short_crc;
+        let crc = move |bytes: &[u8]| short_crc(bytes).unwrap_or_else(|| batch::crc32c(bytes));
+        let result = check_with_crc(records.chunks(), length, rules, crc);
         let checked = match &result {
             Ok(checked) => checked,
             Err(fault) => return Err(self.reject_batch(now, slot, fault, length)),
@@ -197,12 +204,16 @@ impl Partitions {
         if length > checked.size {
             *records = records.split_to(checked.size);
         }
-        let codec = checked.header.codec().expect("a checked batch has one");
-        // As Kafka, which looks at every batch of a topic with a codec of its own.
-        let looks = rules.compressed == Look::Later && codec != Codec::None;
-        let converts = looks || target.is_some_and(|target| target.codec != codec);
-        let has_claim = codec != Codec::None && checked.timestamp_type == TimestampType::CreateTime;
-        let samples = has_claim && !converts && self.slot(slot).times.wants();
+        let (mut converts, mut samples) = (false, false);
+        if checked.header.codec_id() != 0 || target.is_some() {
+            let codec = checked.header.codec().expect("a checked batch has one");
+            // As Kafka, which looks at every batch of a topic with a codec of its own.
+            let looks = rules.compressed == Look::Later && codec != Codec::None;
+            converts = looks || target.is_some_and(|target| target.codec != codec);
+            let has_claim =
+                codec != Codec::None && checked.timestamp_type == TimestampType::CreateTime;
+            samples = has_claim && !converts && self.slot(slot).times.wants();
+        }
         if converts || samples || checked.has_doubtful_times {
             let conversion = Conversion {
                 pieces: std::mem::take(records),
@@ -332,23 +343,24 @@ impl Partitions {
         pieces: &mut Pieces,
         out: &mut Outbox,
     ) {
-        let partition = self.slot(slot);
+        let partition = self.slots[slot as usize].as_mut().expect("a slot in use");
         if !partition.leadership.leads() {
             // It stepped down while the batch was being converted.
             let moved = Produced::refused(ErrorCode::NOT_LEADER_OR_FOLLOWER);
             return self.responses.add(place, moved, out);
         }
         let bytes = pieces.len() as u64;
-        let (pieces, epoch) = (std::mem::take(pieces), partition.epoch);
-        let store = &mut partition.store;
+        let (store, epoch) = (&mut partition.store, partition.epoch);
         let appended = store.append_from(AppendOrigin::Client, checked, pieces, epoch, now);
-        self.note_staged(slot, if appended.is_ok() { bytes } else { 0 });
-        let partition = self.slot(slot);
+        if partition.claim_drive() {
+            self.to_drive.push(slot);
+        }
         let admitted = match appended {
             Ok(admitted) => {
                 let records = admitted.last.0 - admitted.base.0 + 1;
                 partition.traffic.messages_in += records as u64;
                 partition.traffic.bytes_in += bytes;
+                self.gathered_bytes += bytes;
                 admitted
             }
             Err(Rejected::Refused(Refused::Duplicate {
@@ -381,28 +393,31 @@ impl Partitions {
             }
         };
         let log = partition.store.log();
-        let produced = Produced {
-            error: ErrorCode::NONE,
+        let appended = Appended {
             base: admitted.base,
             append_time: admitted.append_time,
             log_start: log.log_start(),
-            why: None,
         };
         let reached = match acks {
             Acks::All { .. } => log.high_watermark(),
             Acks::Leader => log.replica_end(),
         };
         if admitted.last < reached || planted(Mutation::AcknowledgedBeforeWritten) {
-            return self.responses.add(place, produced, out);
+            return self
+                .responses
+                .add(place, appended.result(ErrorCode::NONE), out);
         }
         let ack = PendingAck {
             last: admitted.last,
             since_us: now.monotonic_us,
             place,
             acks,
-            produced,
+            appended,
         };
-        self.await_commit(slot, ack, out);
+        match partition.leadership.waits_for_others() {
+            true => self.await_commit(slot, ack, out),
+            false => partition.waiters.insert(ack),
+        }
     }
 }
 

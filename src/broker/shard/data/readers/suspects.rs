@@ -31,8 +31,10 @@ impl Readers {
     ) {
         let (partition, env) = partitions.slot_with_env(slot);
         let (id, range) = (partition.id, &slice.range);
+        let mut verifier = Box::new(partition.store.log().verifier(slice.segment));
+        verifier.trusts_cached_neighbours = partition.leadership.waits_for_others();
         let job = VerifySlice {
-            verifier: Box::new(partition.store.log().verifier(slice.segment)),
+            verifier,
             file: range.file.clone(),
             bytes: range.position..range.position + range.length,
             offset: lookup.want.offset,
@@ -72,8 +74,10 @@ impl Readers {
             return self.read_done(partitions, &lookup, result, out);
         }
         let offset = lookup.want.offset;
+        let mut verification = partition.store.verify_from(offset);
+        verification.verifier.trusts_cached_neighbours = partition.leadership.waits_for_others();
         let job = VerifyOffset {
-            verification: partition.store.verify_from(offset),
+            verification,
             offset,
         };
         self.submit(

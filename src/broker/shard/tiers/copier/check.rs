@@ -85,13 +85,22 @@ impl Copier {
         if !needs_comparison(partition, assigned, env) || self.has_waited(partition) {
             return false;
         }
-        // As in Kafka, the unclean election of a replica that had fallen behind gives up the records after its log.
+        // As in Kafka, the unclean election of a lagging replica gives up the records after its log. But if every ISR and
+        // ELR member is back or has been dropped, the election follows a lost log, so the remote tier is checked.
+        let has_returned = |node: &NodeId| {
+            env.newest_image
+                .broker(*node)
+                .is_some_and(|it| it.is_active())
+        };
         let has_me = |nodes: &[NodeId]| nodes.contains(&env.config.node_id);
         let before = env.image.partition(partition.id.topic, partition.id.index);
         !assigned.recovering
             || assigned.replicas.len() == 1
             || before.is_none_or(|(_, it)| {
-                has_me(&it.isr) || has_me(&it.elr) || has_me(&it.last_known_elr)
+                has_me(&it.isr)
+                    || has_me(&it.elr)
+                    || has_me(&it.last_known_elr)
+                    || it.isr.iter().chain(&it.elr).all(has_returned)
             })
     }
 

@@ -86,7 +86,12 @@ impl Shortfall {
         let indexes = storage.fetch_indexes(newest, &storage.fetch_manifest(newest)?)?;
         let epochs =
             check_indexes(newest, &indexes).map_err(|why| format!("{}: {why}", newest.name()))?;
-        if self.last_epoch.is_some() && self.last_epoch != epochs.epoch_of(self.log_end.plus(-1)) {
+        let has_diverged = |last: LeaderEpoch| match epochs.epoch_of(self.log_end.plus(-1)) {
+            Some(archived) => archived != last,
+            // The archive starts after the log's end.
+            None => epochs.entries().first().is_none_or(|it| it.epoch < last),
+        };
+        if self.last_epoch.is_some_and(has_diverged) {
             return Ok(Some(Resume::Lead));
         }
         let entries = epochs.entries().iter().map(|it| (it.epoch, it.start));

@@ -29,6 +29,8 @@ use std::io::{ErrorKind, Result};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+pub(crate) const PAGE_BYTES: u64 = BLOCK_BYTES as u64;
+
 const DIRECTORY_PREFIX: &str = "millstream.staging.";
 /// Other brokers name the directory in their refusal to start.
 const DIRECTORY_SUFFIX: &str = ".run-millstream-log-replay";
@@ -66,7 +68,7 @@ jobs! {
         if share < WORTHWHILE_BYTES.min(bytes_max) {
             return Err(ErrorKind::StorageFull.into());
         }
-        let size = bytes_max.min(share) / BLOCK_BYTES as u64 * BLOCK_BYTES as u64;
+        let size = bytes_max.min(share) / PAGE_BYTES * PAGE_BYTES;
         create(disk, &directory, size).inspect_err(|_| {
             let _ = files::remove_directory_with_files(disk, &directory);
         })

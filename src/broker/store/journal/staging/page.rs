@@ -1,6 +1,12 @@
-//! The staging journal's format: the blocks of [`block`], with a checksum that leaves out what a batch's own covers.
+//! The staging journal's format: pages of 4 KiB with the entries of [`block`].
 //!
-//! A page's checksum is that of each entry's header and first bytes, which include the CRC of a batch that begins there.
+//! ```text
+//! page    frames, zeros
+//! frame   checksum: u32, entries, an entry header of zeros if the page has room for it
+//! ```
+//!
+//! A write begins a frame, so it changes no byte of an earlier write, and it ends with its page. A frame's checksum is
+//! that of each entry's header and first bytes, which include the CRC of a batch that begins there.
 //! An entry holds one batch or a part of one. The highest bit of its position says that it is not the first part.
 
 use super::super::block::{self, BLOCK_BYTES, CRC_BYTES, ENTRY_HEADER_BYTES, Entry};
@@ -11,6 +17,8 @@ use bytes::{Buf, BytesMut};
 
 /// The bytes of a batch up to the end of its CRC.
 const CHECKED_BYTES: usize = 21;
+/// A page with less room than this, in bytes, gets no further frame.
+const FRAME_BYTES_MIN: usize = 128;
 /// A segment is shorter than 2 GiB.
 const CONTINUATION: u32 = 1 << 31;
 
@@ -27,9 +35,11 @@ pub(crate) fn space_for(chunks: usize, bytes: usize) -> usize {
 #[derive(Default)]
 pub(crate) struct PageWriter {
     pages: BytesMut,
-    /// The end of the last page, which is still open, and what its checksum covers.
+    /// The end of the last page, which is still open, and what its frame's checksum covers.
     page_end: usize,
     checked: Vec<u8>,
+    /// The room for further frames in the last page of the previous write.
+    unused: usize,
 }
 
 impl PageWriter {
@@ -39,7 +49,7 @@ impl PageWriter {
     }
 
     /// Adds the batch that belongs at that position of a segment.
-    #[inline]
+    #[inline(never)]
     pub(in crate::store) fn push<'a>(
         &mut self,
         marker: MarkerId,
@@ -52,7 +62,36 @@ impl PageWriter {
         }
     }
 
-    #[inline]
+    /// The same for a batch in one chunk.
+    #[inline(always)]
+    pub(in crate::store) fn push_contiguous(
+        &mut self,
+        marker: MarkerId,
+        segment: Offset,
+        position: u32,
+        bytes: &[u8],
+    ) {
+        if self.pages.len() + ENTRY_HEADER_BYTES + bytes.len() <= self.page_end {
+            self.push_entry(Entry {
+                marker,
+                segment,
+                position,
+                bytes,
+            });
+        } else {
+            self.push(marker, segment, position, std::iter::once(bytes));
+        }
+    }
+
+    #[inline(always)]
+    fn push_entry(&mut self, entry: Entry<'_>) {
+        let header = entry.header();
+        add_checked(&mut self.checked, &header, entry.bytes);
+        self.pages.extend_from_slice(&header);
+        self.pages.extend_from_slice(entry.bytes);
+    }
+
+    #[inline(always)]
     fn push_chunk(
         &mut self,
         marker: MarkerId,
@@ -67,27 +106,33 @@ impl PageWriter {
                 continue;
             }
             let (part, rest) = bytes.split_at(room.min(bytes.len()));
-            let entry = Entry {
+            self.push_entry(Entry {
                 marker,
                 segment,
                 position: *position,
                 bytes: part,
-            };
-            let header = entry.header();
-            add_checked(&mut self.checked, &header, part);
-            self.pages.extend_from_slice(&header);
-            self.pages.extend_from_slice(part);
+            });
             *position = (*position + part.len() as u32) | CONTINUATION;
             bytes = rest;
         }
     }
 
-    /// Returns whole pages, and goes on in the memory of `spare`.
-    pub(crate) fn finish(&mut self, mut spare: BytesMut) -> BytesMut {
+    /// Lets the next write begin in the last page of the previous one, which has succeeded, unless it has entries already.
+    pub(crate) fn continue_page(&mut self) {
+        if self.pages.is_empty() && self.unused >= FRAME_BYTES_MIN {
+            self.pages.extend_from_slice(&[0; CRC_BYTES]);
+            self.page_end = self.unused;
+        }
+    }
+
+    /// Returns the write, and how many of its bytes lie in the previous one's last page. Goes on in the memory of `spare`.
+    pub(crate) fn finish(&mut self, mut spare: BytesMut) -> (BytesMut, usize) {
+        self.unused = (self.page_end - self.pages.len()).saturating_sub(ENTRY_HEADER_BYTES);
         self.close_page();
+        let continued = self.page_end % BLOCK_BYTES;
         self.page_end = 0;
         spare.clear();
-        std::mem::replace(&mut self.pages, spare)
+        (std::mem::replace(&mut self.pages, spare), continued)
     }
 
     fn next_page(&mut self) {
@@ -97,7 +142,8 @@ impl PageWriter {
     }
 
     fn close_page(&mut self) {
-        if let Some(start) = self.page_end.checked_sub(BLOCK_BYTES) {
+        if self.page_end > 0 {
+            let start = self.page_end.saturating_sub(BLOCK_BYTES);
             self.pages.resize(self.page_end, 0);
             let crc = crc32c(&self.checked).to_be_bytes();
             self.pages[start..start + CRC_BYTES].copy_from_slice(&crc);
@@ -108,10 +154,14 @@ impl PageWriter {
 
 #[inline(always)]
 fn add_checked(checked: &mut Vec<u8>, header: &[u8; ENTRY_HEADER_BYTES], bytes: &[u8]) {
-    checked.extend_from_slice(header);
-    match bytes.first_chunk::<CHECKED_BYTES>() {
-        Some(first) => checked.extend_from_slice(first),
-        None => checked.extend_from_slice(bytes),
+    if let Some(first) = bytes.first_chunk::<CHECKED_BYTES>() {
+        let mut both = [0; ENTRY_HEADER_BYTES + CHECKED_BYTES];
+        both[..ENTRY_HEADER_BYTES].copy_from_slice(header);
+        both[ENTRY_HEADER_BYTES..].copy_from_slice(first);
+        checked.extend_from_slice(&both);
+    } else {
+        checked.extend_from_slice(header);
+        checked.extend_from_slice(bytes);
     }
 }
 
@@ -121,20 +171,34 @@ pub(super) struct Part<'a> {
     pub(super) begins_batch: bool,
 }
 
-/// The parts in a page; `None` if its checksum is wrong.
-pub(super) fn parts(mut page: &[u8]) -> Option<impl Iterator<Item = Part<'_>>> {
-    let (crc, mut checked) = (page.try_get_u32().ok()?, Vec::new());
-    for entry in block::parse(page) {
-        add_checked(&mut checked, &entry.header(), entry.bytes);
+/// Passes the parts in a page to `take`, up to the first frame with a wrong checksum. Returns whether there is none.
+pub(super) fn read_parts<'a>(mut page: &'a [u8], mut take: impl FnMut(Part<'a>)) -> bool {
+    let mut checked = Vec::new();
+    while let Ok(crc) = page.try_get_u32() {
+        let mut length = ENTRY_HEADER_BYTES;
+        checked.clear();
+        for entry in block::parse(page) {
+            add_checked(&mut checked, &entry.header(), entry.bytes);
+            length += ENTRY_HEADER_BYTES + entry.bytes.len();
+        }
+        if crc32c(&checked) != crc {
+            return false;
+        }
+        if checked.is_empty() {
+            break;
+        }
+        for entry in block::parse(page) {
+            take(Part {
+                begins_batch: entry.position & CONTINUATION == 0,
+                entry: Entry {
+                    position: entry.position & !CONTINUATION,
+                    ..entry
+                },
+            });
+        }
+        page = page.get(length..).unwrap_or_default();
     }
-    let parts = block::parse(page).map(|entry| Part {
-        begins_batch: entry.position & CONTINUATION == 0,
-        entry: Entry {
-            position: entry.position & !CONTINUATION,
-            ..entry
-        },
-    });
-    (crc32c(&checked) == crc).then_some(parts)
+    true
 }
 
 #[cfg(test)]
@@ -148,7 +212,37 @@ mod tests {
             writer.push(MarkerId(id), Offset(7), 100, [*bytes].into_iter());
             assert!(writer.page_end <= before, "{} bytes", bytes.len());
         }
-        writer.finish(BytesMut::new())
+        writer.finish(BytesMut::new()).0
+    }
+
+    fn parts(page: &[u8]) -> Option<impl Iterator<Item = Part<'_>>> {
+        let mut parts = Vec::new();
+        read_parts(page, |part| parts.push(part)).then(|| parts.into_iter())
+    }
+
+    #[test]
+    fn small_writes_share_pages_and_a_torn_one_harms_no_earlier_one() {
+        let (mut writer, mut file) = (PageWriter::default(), Vec::new());
+        let readable = |file: &[u8]| {
+            let mut bytes = 0;
+            for page in file.chunks(BLOCK_BYTES) {
+                read_parts(page, |part| bytes += part.entry.bytes.len());
+            }
+            bytes
+        };
+        for count in 0..40 {
+            writer.push(MarkerId(1), Offset(0), 0, [&[7; 300][..]].into_iter());
+            let (pages, continued) = writer.finish(BytesMut::new());
+            let position = file.len() - continued;
+            for torn in 0..continued.min(40) {
+                file[position + torn] = pages[torn];
+                assert_eq!(readable(&file), count * 300);
+            }
+            file.splice(position.., pages);
+            assert_eq!(readable(&file), (count + 1) * 300);
+            writer.continue_page();
+        }
+        assert_eq!(file.len(), 4 * BLOCK_BYTES);
     }
 
     #[test]

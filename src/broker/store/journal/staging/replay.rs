@@ -95,10 +95,10 @@ fn read_journal(
     let content = files::read_if_there(disk, &journal).map_err(at(&journal))?;
     let mut parts = Vec::new();
     for page in content.iter().flat_map(|it| it.chunks(BLOCK_BYTES)) {
-        match page::parts(page) {
-            Some(found) => parts.extend(found.filter(|it| marked.contains(it.entry.marker))),
-            None => *invalid_pages += 1,
-        }
+        let is_valid = page::read_parts(page, |part| {
+            parts.extend(marked.contains(part.entry.marker).then_some(part));
+        });
+        *invalid_pages += u64::from(!is_valid);
     }
     let segment_of = |part: &Part<'_>| (part.entry.marker, part.entry.segment);
     parts.sort_unstable_by_key(|part| (segment_of(part), part.entry.position));
@@ -205,12 +205,14 @@ mod tests {
         }
         let size = segment.len() / 4;
         let after = |length: usize, pages: &[u8]| {
-            let parts = pages.chunks(BLOCK_BYTES).filter_map(page::parts);
-            let parts: Vec<Part<'_>> = parts.flatten().collect();
+            let mut parts = Vec::new();
+            for page in pages.chunks(BLOCK_BYTES) {
+                page::read_parts(page, |part| parts.push(part));
+            }
             let extension = Extension::of(PathBuf::new(), length as u64, &parts);
             extension.map_or(Vec::new(), |it| it.intact_batches().to_vec())
         };
-        let mut pages = writer.finish(Default::default());
+        let (mut pages, _) = writer.finish(Default::default());
         for length in [0, 10, size, 2 * size - 1, 4 * size] {
             assert_eq!(after(length, &pages), segment[length / size * size..]);
         }

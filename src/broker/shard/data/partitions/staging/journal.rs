@@ -7,7 +7,7 @@ use crate::io::{File, Operation, Pieces, Token};
 use crate::mail::Outbox;
 use crate::mutation::bug::Bug;
 use crate::store::RunGrowth;
-use crate::store::journal::staging::{PageWriter, StagingFile};
+use crate::store::journal::staging::{PAGE_BYTES, PageWriter, StagingFile};
 use crate::types::Now;
 use bytes::BytesMut;
 use std::collections::VecDeque;
@@ -50,7 +50,7 @@ pub(super) struct Journal {
     in_flight: Option<Write>,
     spare_pages: BytesMut,
     spare_slots: Vec<u32>,
-    /// The position of the next write.
+    /// The end of the last page that was written.
     head: u64,
     /// Runs in the order in which they began. Written ones leave at the front only.
     runs: VecDeque<Run>,
@@ -141,10 +141,10 @@ impl Journal {
         if self.in_flight.is_some() || self.waiting.is_empty() {
             return;
         }
-        let pages = self.writer.finish(std::mem::take(&mut self.spare_pages));
+        let (pages, continued) = self.writer.finish(std::mem::take(&mut self.spare_pages));
         let slots = std::mem::replace(&mut self.waiting, std::mem::take(&mut self.spare_slots));
-        let position = self.head;
-        self.head += pages.len() as u64;
+        let position = self.head - continued as u64;
+        self.head = position + pages.len() as u64;
         self.used_us = now.monotonic_us;
         let write = Write {
             position,
@@ -187,6 +187,7 @@ impl Journal {
         let error = match result {
             Ok(count) if write.next + count as u64 == self.head => {
                 self.spare_pages = pieces.pop_last().unwrap_or_default();
+                self.writer.continue_page();
                 return Some((write, Ok(())));
             }
             Ok(0) => io::ErrorKind::WriteZero.into(),
@@ -199,7 +200,7 @@ impl Journal {
             }
             Err(error) => error,
         };
-        self.head = write.position;
+        self.head = write.position.next_multiple_of(PAGE_BYTES);
         Some((write, Err(error)))
     }
 
