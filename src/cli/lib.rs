@@ -39,6 +39,7 @@ mod failure;
 #[doc(hidden)]
 pub mod foreign;
 mod groups;
+mod image;
 mod log;
 mod log_level;
 mod logging;
@@ -66,14 +67,24 @@ use std::process::ExitCode;
 
 /// Parses the command line and runs it. `version` is what `--version` says.
 pub fn main(version: &'static str) -> ExitCode {
-    let arguments = without_topic_prefix(serve::as_kafkas_script(std::env::args_os()).collect());
-    let matches = Cli::command().version(version).get_matches_from(arguments);
-    let Cli { command } = Cli::from_arg_matches(&matches)
-        .unwrap_or_else(|error| error.format(&mut Cli::command()).exit());
-    match command.run() {
+    match run(version) {
         Ok(()) => ExitCode::SUCCESS,
         Err(failure) => failure.report(),
     }
+}
+
+fn run(version: &'static str) -> Result<(), Failure> {
+    let arguments = image::resolve(std::env::args_os().collect())?;
+    if let [program, rest @ ..] = &arguments[..]
+        && let Some(script) = image::Script::named(program)
+    {
+        return script.run(rest);
+    }
+    let arguments = without_topic_prefix(serve::as_kafkas_script(arguments.into_iter()).collect());
+    let matches = Cli::command().version(version).get_matches_from(arguments);
+    let Cli { command } = Cli::from_arg_matches(&matches)
+        .unwrap_or_else(|error| error.format(&mut Cli::command()).exit());
+    command.run()
 }
 
 /// A log broker for Linux, compatible with Kafka's protocol and on-disk formats.

@@ -83,6 +83,7 @@ mod group_scale;
 mod heartbeat;
 mod histograms;
 mod http_listener;
+mod image_scripts;
 mod incremental_alter_configs;
 mod indexes;
 mod init_producer_id;
