@@ -29,6 +29,7 @@ pub(super) struct Mount {
     /// A volume that the engine made for this container. The next container usually gets a new one.
     is_anonymous: bool,
     is_in_memory: bool,
+    is_overlay: bool,
 }
 
 impl Mount {
@@ -41,14 +42,16 @@ impl Mount {
             point: point.into(),
             is_anonymous: volume.is_some_and(|it| is_id(it.trim_end_matches("/_data"))),
             is_in_memory: line.contains(" - tmpfs "),
+            is_overlay: line.contains(" - overlay "),
         })
     }
 }
 
-/// In Millstream's image, moves directories that would be on Kafka's declared volume to its own, and warns of the others
-/// that no volume holds.
+/// In a container, moves directories that would be on Kafka's declared volume to the image's own, and warns of the others
+/// that no volume holds. Some runtimes create no volume for an image that declares one.
 pub(super) fn keep_on_volumes(translation: &mut Translation<'_>) {
-    if !translation.is_mount_point(Path::new(OWN)) {
+    let root = translation.mount_at(Path::new("/"));
+    if !translation.is_mount_point(Path::new(OWN)) && !root.is_some_and(|it| it.is_overlay) {
         return;
     }
     let has_log_dirs = translation.settings.explicit("log.dirs").is_some();
@@ -71,22 +74,29 @@ pub(super) fn keep_on_volumes(translation: &mut Translation<'_>) {
 
 fn keep_on_volume(translation: &mut Translation<'_>, directory: &str) -> String {
     let path = Path::new(directory);
+    // Where the data is while nothing is mounted at Kafka's volume.
+    let substitute = path.strip_prefix(DECLARED_BY_KAFKA).ok().map(|rest| {
+        let components = Path::new(OWN).components().chain(rest.components());
+        components.collect::<PathBuf>().display().to_string()
+    });
+    let substitute = substitute.filter(|_| {
+        translation.is_mount_point(Path::new(OWN)) && !has_data(translation, directory)
+    });
     let mut below_root = path.ancestors().filter(|it| it.parent().is_some());
     if path.is_relative() || below_root.any(|it| translation.is_mount_point(it)) {
+        if let Some(former) = substitute.filter(|it| has_data(translation, it)) {
+            translation.notes.push(Note::Warn(format!(
+                "{directory} is empty, and the data in {former} is not used: to keep it, remove the new volume's \
+                 mount, or stop the node and move the data there"
+            )));
+        }
         return directory.to_owned();
     }
-    if let Ok(rest) = path.strip_prefix(DECLARED_BY_KAFKA)
-        && !has_data(translation, directory)
-    {
-        let moved: PathBuf = Path::new(OWN)
-            .components()
-            .chain(rest.components())
-            .collect();
-        let moved = moved.display().to_string();
+    if let Some(substitute) = substitute {
         translation.notes.push(Note::Info(format!(
-            "no volume is mounted at {directory}: using {moved}, on the image's volume"
+            "no volume is mounted at {directory}: using {substitute}, on the image's volume"
         )));
-        return moved;
+        return substitute;
     }
     translation.notes.push(Note::Warn(format!(
         "{directory} is not on a volume: its data is lost when the container is recreated"

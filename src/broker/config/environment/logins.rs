@@ -11,10 +11,15 @@ use crate::sorted::SortedMap;
 use millstream_auth::sasl::jaas::{self, LoginModule};
 use millstream_auth::sasl::{ClientConfig, Mechanism};
 use std::collections::BTreeMap;
+use std::path::Path;
 
 const MECHANISMS: &str = "sasl.enabled.mechanisms";
 const DEFAULT_MECHANISMS: &str = "PLAIN,SCRAM-SHA-256,SCRAM-SHA-512";
 const DEFAULT_PASSWORD: &str = "bitnami";
+const GENERATED_JAAS_FILES: [&str; 2] = [
+    "/opt/bitnami/kafka/config/kafka_jaas.conf",
+    "/opt/bitnami/kafka/conf/kafka_jaas.conf",
+];
 
 /// Who logs in at a listener.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -85,7 +90,7 @@ pub(super) fn apply(translation: &mut Translation<'_>) -> Result<Vec<ClientConfi
             translation.supply(&property, &mechanism, None);
         }
     }
-    let has_file = apply_jaas_file(translation)? || translation.variables.has_jaas_option;
+    let has_file = apply_jaas_file(translation)? || names_own_jaas_file(translation)?;
     let has_setting = (translation.settings.iter()).any(|it| it.0.ends_with(".sasl.jaas.config"));
     let mut logins = Logins {
         has_own_accounts: has_file || has_setting,
@@ -98,6 +103,17 @@ pub(super) fn apply(translation: &mut Translation<'_>) -> Result<Vec<ClientConfi
         }
     }
     logins.scram_users()
+}
+
+/// Whether `KAFKA_OPTS` names a JAAS file of the user's. Older images write theirs from the variables, so compose files
+/// name its path without mounting anything there.
+fn names_own_jaas_file(translation: &Translation<'_>) -> Result<bool, String> {
+    match translation.variables.jaas_file.as_deref() {
+        Some(path) if GENERATED_JAAS_FILES.contains(&path) => {
+            Ok(translation.read_optional(Path::new(path))?.is_some())
+        }
+        path => Ok(path.is_some()),
+    }
 }
 
 /// Turns a mounted `kafka_jaas.conf` into the listeners' JAAS settings. Returns whether there is one.
@@ -206,7 +222,7 @@ impl Logins<'_, '_> {
         let [users_name, passwords_name] = role.variables().map(|keys| keys[keys.len() - 1]);
         if passwords.is_none() && !self.translation.variables.has_bitnami_properties() {
             return Err(format!(
-                "{passwords_name} is not set, and Bitnami's public default applies only beside its KAFKA_CFG_ variables: \
+                "{passwords_name} is not set, and Bitnami's public default applies only beside its KAFKA_CFG_ listeners: \
                  set it, or remove Bitnami's variables for logins and TLS"
             ));
         }

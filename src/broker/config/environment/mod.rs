@@ -12,6 +12,7 @@ mod data;
 mod logins;
 mod names;
 mod secrets;
+mod strays;
 #[cfg(test)]
 mod tests;
 mod translation;

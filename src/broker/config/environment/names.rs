@@ -33,13 +33,16 @@ const BITNAMI_OTHERS: [&str; 3] = [
     "KAFKA_SKIP_KRAFT_STORAGE_INIT",
 ];
 
-/// Every Bitnami node has one of these. Other `KAFKA_CFG_*` variables are often copied into other images' files.
-const BITNAMI_ESSENTIALS: [&str; 5] = [
-    "KAFKA_CFG_ADVERTISED_LISTENERS",
-    "KAFKA_CFG_CONTROLLER_LISTENER_NAMES",
-    "KAFKA_CFG_LISTENERS",
-    "KAFKA_CFG_LISTENER_SECURITY_PROTOCOL_MAP",
-    "KAFKA_CFG_PROCESS_ROLES",
+pub(super) const BITNAMI_PREFIX: &str = "KAFKA_CFG_";
+
+/// Every node has one of these, so their prefix tells which image an environment was written for. Other `KAFKA_CFG_*`
+/// variables are often copied into other images' files.
+const ESSENTIALS: [&str; 5] = [
+    "ADVERTISED_LISTENERS",
+    "CONTROLLER_LISTENER_NAMES",
+    "LISTENERS",
+    "LISTENER_SECURITY_PROTOCOL_MAP",
+    "PROCESS_ROLES",
 ];
 
 /// Settings of the JVM, of logging, of the clients in the images, and of their directory layout.
@@ -67,6 +70,9 @@ const WITHOUT_EFFECT: [&str; 21] = [
     "KAFKA_VOLUME_DIR",
 ];
 const PREFIXES_WITHOUT_EFFECT: [&str; 3] = ["KAFKA_JMX_", "KAFKA_LOG4J_", "CONFLUENT_"];
+
+/// The settings of tiered storage's store and metadata.
+const PLUGIN_PREFIXES: [&str; 2] = ["rsm.config.", "rlmm.config."];
 
 /// The endings of the properties that name a file in `/etc/kafka/secrets`, and of those that they stand for.
 pub(super) const SECRET_FILES: [(&str, &str); 5] = [
@@ -132,10 +138,18 @@ pub(super) fn meaning(name: &str, value: &str, is_bitnami: bool) -> Meaning {
         .collect::<Vec<_>>()
         .join("_");
     match name.strip_suffix("_FILE") {
-        Some(other) if !is_known(&property) && has_effect(other, "") => {
+        Some(other) if !is_path_setting(&property) && has_effect(other, "") => {
             Meaning::FileOf(other.to_owned())
         }
         _ => Meaning::Property(property),
+    }
+}
+
+/// Whether the ending `.file` belongs to the property's own name. The plugins' settings are known only by their prefix.
+fn is_path_setting(property: &str) -> bool {
+    match PLUGIN_PREFIXES.iter().any(|it| property.starts_with(it)) {
+        true => property.ends_with(".credentials.file"),
+        false => is_known(property),
     }
 }
 
@@ -150,10 +164,19 @@ pub(super) fn has_effect(name: &str, value: &str) -> bool {
     }
 }
 
-/// Whether the variable shows that the environment was written for Bitnami's image.
+/// Whether only Bitnami's image has the variable, and its rules for logins and TLS are therefore wanted.
 pub(super) fn implies_bitnami(name: &str) -> bool {
-    let is_specific = |name| BITNAMI_ESSENTIALS.contains(&name) || is_bitnami_security(name);
-    is_specific(name) || name.strip_suffix("_FILE").is_some_and(is_specific)
+    is_essential(name, BITNAMI_PREFIX) || is_bitnami_security(without_file_suffix(name))
+}
+
+/// Whether the variable is one of the [`ESSENTIALS`], spelled with this prefix.
+pub(super) fn is_essential(name: &str, prefix: &str) -> bool {
+    let spelled = without_file_suffix(name).strip_prefix(prefix);
+    spelled.is_some_and(|spelled| ESSENTIALS.contains(&spelled))
+}
+
+fn without_file_suffix(name: &str) -> &str {
+    name.strip_suffix("_FILE").unwrap_or(name)
 }
 
 fn is_bitnami_security(name: &str) -> bool {
@@ -181,9 +204,8 @@ fn is_service_variable(name: &str, value: &str) -> bool {
 
 fn is_known(property: &str) -> bool {
     let is_secret_file = |name| SECRET_FILES.iter().any(|(file, _)| *file == name);
-    [providers::PREFIX, "rsm.config.", "rlmm.config."]
-        .iter()
-        .any(|prefix| property.starts_with(prefix))
+    property.starts_with(providers::PREFIX)
+        || PLUGIN_PREFIXES.iter().any(|it| property.starts_with(it))
         || ["super.users", "allow.everyone.if.no.acl.found"].contains(&property)
         || without_listener_prefixes(property)
             .any(|name| broker_property(name).is_some() || is_secret_file(name))

@@ -448,6 +448,19 @@ fn data_stays_on_a_volume_where_apache_kafka_has_one() {
     let several = image("KAFKA_LOG_DIRS=/var/lib/kafka/data/a,/b");
     assert_eq!(several.value("log.dirs"), "/var/lib/millstream/a,/b");
     assert!(several.logs("WARN /b is not on a volume"));
+    let earlier = || declared().holding("/var/lib/millstream/meta.properties", "");
+    assert_eq!(earlier().value("log.dirs"), "/var/lib/millstream");
+    let mounted_later = earlier().mounting("/var/lib/kafka/data");
+    assert!(mounted_later.logs("the data in /var/lib/millstream is not used"));
+    for (variables, directory) in [
+        ("", "/var/lib/millstream"),
+        ("KAFKA_LOG_DIRS=/var/lib/kafka/data", "/var/lib/kafka/data"),
+    ] {
+        let root = "29 1 0:50 / / rw - overlay overlay rw\n";
+        let without_volumes = container(variables).holding("/proc/self/mountinfo", root);
+        assert_eq!(without_volumes.value("log.dirs"), directory);
+        assert!(without_volumes.logs(&format!("WARN {directory} is not on a volume")));
+    }
 
     assert_eq!(
         image("").mounting("/tmp").value("log.dirs"),
@@ -597,6 +610,75 @@ fn bitnami_default_accounts_come_with_a_warning_and_never_beside_a_jaas_file() {
             .refusal()
             .contains("is not set, and Bitnami's public default")
     );
+}
+
+#[test]
+fn stray_bitnami_variables_delete_no_data_and_weaken_no_default() {
+    let confluent = |more: &str| container(&format!("KAFKA_LISTENERS=PLAINTEXT://:9092 {more}"));
+    for (variable, property, value) in [
+        ("LOG_RETENTION_HOURS=1", "log.retention.hours", "168"),
+        ("LOG_RETENTION_MS=1000", "log.retention.ms", "unset"),
+        ("LOG_RETENTION_BYTES=1000", "log.retention.bytes", "-1"),
+        (
+            "LOG_RETENTION_MINUTES=99999 KAFKA_LOG_RETENTION_HOURS=-1",
+            "log.retention.minutes",
+            "unset",
+        ),
+        (
+            "UNCLEAN_LEADER_ELECTION_ENABLE=true",
+            "unclean.leader.election.enable",
+            "false",
+        ),
+    ] {
+        let stray = confluent(&format!("KAFKA_CFG_{variable}"));
+        assert_eq!(stray.value(property), value);
+        assert!(stray.logs("WARN ignoring KAFKA_CFG_"), "{variable}");
+    }
+    let relied_on = confluent("KAFKA_CFG_LOG_RETENTION_HOURS=-1 KAFKA_CFG_LOG_DIRS=/data");
+    assert_eq!(relied_on.value("log.retention.hours"), "-1");
+    assert_eq!(relied_on.value("log.dirs"), "/data");
+    assert!(relied_on.logs("WARN applying KAFKA_CFG_LOG_DIRS, KAFKA_CFG_LOG_RETENTION_HOURS"));
+    for others in ["", "KAFKA_CFG_LISTENERS=PLAINTEXT://:9092"] {
+        let meant = container(others).with("KAFKA_CFG_LOG_RETENTION_HOURS", "1");
+        assert_eq!(meant.value("log.retention.hours"), "1");
+        assert!(!meant.logs("WARN"));
+    }
+
+    let strays = "KAFKA_CFG_NUM_PARTITIONS=2 KAFKA_CLIENT_USERS=a CLUSTER_ID=a";
+    let secured = container(strays).with("KAFKA_LISTENERS", "SASL_PLAINTEXT://:9092");
+    assert!(secured.refusal().contains("Bitnami's public default"));
+    let format = confluent(strays).apply().unwrap().format;
+    assert!(format.cluster_id.unwrap().must_match);
+}
+
+#[test]
+fn bitnami_generated_jaas_path_stands_for_the_variables() {
+    let path = "/opt/bitnami/kafka/conf/kafka_jaas.conf";
+    let named = container(BITNAMI_SASL)
+        .with(
+            "KAFKA_OPTS",
+            format!("-Djava.security.auth.login.config={path}"),
+        )
+        .with("KAFKA_CLIENT_USERS", "a")
+        .with("KAFKA_CLIENT_PASSWORDS", "b");
+    assert_eq!(named.jaas("client.plain"), "user_a=b");
+    let mounted = named.holding(path, "");
+    assert_eq!(
+        mounted.value("listener.name.client.plain.sasl.jaas.config"),
+        "unset"
+    );
+}
+
+#[test]
+fn store_settings_can_come_from_files() {
+    let container = container(
+        "KAFKA_RSM_CONFIG_STORAGE_AWS_SECRET_ACCESS_KEY_FILE=/run/key
+         KAFKA_RSM_CONFIG_STORAGE_AWS_CREDENTIALS_FILE=/run/credentials",
+    )
+    .holding("/run/key", "hunter2\n");
+    let value = |name: &str| container.value(&format!("rsm.config.storage.aws.{name}"));
+    assert_eq!(value("secret.access.key"), "hunter2");
+    assert_eq!(value("credentials.file"), "/run/credentials");
 }
 
 #[test]

@@ -1,7 +1,7 @@
 //! Merges the sources of settings, and applies the rules that all three images share.
 
 use super::variables::{Variable, Variables};
-use super::{ClusterId, FileView, Format, bitnami, data, logins, names, secrets};
+use super::{ClusterId, FileView, Format, bitnami, data, logins, names, secrets, strays};
 use crate::config::dynamic::LISTENER_PREFIX;
 use crate::config::load::{Note, Place, Settings};
 use crate::config::property::list_elements;
@@ -87,9 +87,13 @@ impl<'a> Translation<'a> {
         let (of_listeners, general): (Vec<_>, Vec<_>) = properties
             .into_iter()
             .partition(|(property, _)| property.starts_with(LISTENER_PREFIX));
+        let (stray, general): (Vec<_>, Vec<_>) = general
+            .into_iter()
+            .partition(|(_, variable)| self.variables.is_stray(&variable.name));
         for (property, variable) in general {
             self.set_variable(property, variable);
         }
+        strays::apply(self, stray);
         self.derive_listeners();
         let listeners: Vec<String> = self.listeners().into_iter().map(|it| it.0).collect();
         for (property, variable) in of_listeners {
@@ -236,7 +240,7 @@ impl<'a> Translation<'a> {
         }
     }
 
-    fn set_variable(&mut self, property: String, Variable { name, value }: Variable) {
+    pub(super) fn set_variable(&mut self, property: String, Variable { name, value }: Variable) {
         if self.settings.place(&property) != Some(&Place::Override) {
             self.settings.set(Place::Variable(name), property, value);
         }
@@ -291,7 +295,7 @@ impl<'a> Translation<'a> {
         {
             return;
         }
-        if variable.starts_with("KAFKA_CFG_") {
+        if variable.starts_with(names::BITNAMI_PREFIX) {
             return self.supply("listeners", IMAGE_LISTENERS, None);
         }
         let on_all_addresses = |listener: &str| {

@@ -1,7 +1,7 @@
 //! Sorts the variables by their meaning, reads their values, and refuses those that cannot be honoured.
 
 use super::FileView;
-use super::names::{self, Meaning};
+use super::names::{self, BITNAMI_PREFIX, Meaning};
 use crate::config::java_properties;
 use crate::sorted::SortedMap;
 use std::ffi::{OsStr, OsString};
@@ -40,14 +40,18 @@ pub(super) struct Variable {
 #[derive(Default)]
 pub(super) struct Variables {
     pub(super) is_bitnami: bool,
+    /// Whether the listeners or roles are spelled as for Bitnami's image.
+    has_bitnami_essentials: bool,
+    /// Whether they are spelled as for apache/kafka and Confluent.
+    has_plain_essentials: bool,
     /// Whether a variable begins with `KAFKA_CFG_`.
     has_cfg_prefix: bool,
     /// By the name of the property.
     pub(super) properties: SortedMap<String, Variable>,
     /// The inputs of the images' scripts that are not empty, by their names without `_FILE`.
     pub(super) script: SortedMap<String, Variable>,
-    /// Whether `KAFKA_OPTS` names a JAAS file, which the listeners then read themselves.
-    pub(super) has_jaas_option: bool,
+    /// The JAAS file that `KAFKA_OPTS` names, which listeners without a JAAS setting read themselves.
+    pub(super) jaas_file: Option<String>,
     pub(super) without_effect: Vec<String>,
 }
 
@@ -56,9 +60,12 @@ impl Variables {
         all: &SortedMap<String, OsString>,
         files: &dyn FileView,
     ) -> Result<Variables, String> {
+        let has_essentials = |prefix| all.keys().any(|name| names::is_essential(name, prefix));
         let mut variables = Variables {
+            has_bitnami_essentials: has_essentials(BITNAMI_PREFIX),
+            has_plain_essentials: has_essentials("KAFKA_"),
             is_bitnami: all.keys().any(|name| names::implies_bitnami(name)),
-            has_cfg_prefix: all.keys().any(|name| name.starts_with("KAFKA_CFG_")),
+            has_cfg_prefix: all.keys().any(|name| name.starts_with(BITNAMI_PREFIX)),
             ..Variables::default()
         };
         for (name, value) in all {
@@ -69,10 +76,19 @@ impl Variables {
         Ok(variables)
     }
 
-    /// Whether the environment is Bitnami's by more than a variable for logins or TLS, which may be a stray one. Only
-    /// then do that image's weaker defaults apply.
+    /// Whether the environment is Bitnami's by more than stray variables. Only then do that image's weaker defaults
+    /// apply.
     pub(super) fn has_bitnami_properties(&self) -> bool {
-        self.is_bitnami && self.has_cfg_prefix
+        self.is_bitnami && self.has_cfg_prefix && !self.is_for_other_images()
+    }
+
+    /// Whether the variable has Bitnami's spelling, in an environment for images that give it no effect.
+    pub(super) fn is_stray(&self, name: &str) -> bool {
+        name.starts_with(BITNAMI_PREFIX) && self.is_for_other_images()
+    }
+
+    fn is_for_other_images(&self) -> bool {
+        self.has_plain_essentials && !self.has_bitnami_essentials
     }
 
     fn add(&mut self, name: &str, value: &OsStr, files: &dyn FileView) -> Result<(), String> {
@@ -150,9 +166,9 @@ impl Variables {
         let mut has_others = false;
         for option in options.split_whitespace() {
             // The value may be a password.
-            let option = option.split('=').next().unwrap_or_default();
+            let (option, value) = option.split_once('=').unwrap_or((option, ""));
             if option == JAAS_OPTION && name == "KAFKA_OPTS" {
-                self.has_jaas_option = true;
+                self.jaas_file = Some(value.trim_start_matches('=').to_owned());
             } else if option == JAAS_OPTION {
                 return Err(format!("move {JAAS_OPTION} to KAFKA_OPTS"));
             } else if SECURITY_OPTIONS.iter().any(|it| option.starts_with(it)) {
@@ -165,7 +181,7 @@ impl Variables {
         }
         if has_others {
             self.without_effect
-                .push(match name == "KAFKA_OPTS" && self.has_jaas_option {
+                .push(match name == "KAFKA_OPTS" && self.jaas_file.is_some() {
                     true => format!("{name} (except its JAAS file)"),
                     false => name.to_owned(),
                 });
