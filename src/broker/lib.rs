@@ -150,7 +150,8 @@ pub mod internal {
     pub use crate::log::tier::is_snapshot;
     pub use crate::metadata::restore::RESTORE_LEADER_EPOCH;
     pub use crate::mutation::bug::Bug;
-    pub use crate::server::format::format_storage;
+    pub use crate::server::check::check_start;
+    pub use crate::server::format::{check_storage, format_storage};
     pub use crate::server::http::password::check_metrics_password;
     pub use crate::server::round::{Batch, Command, Host, Round};
     pub use crate::store::checkpoints::read_checkpoint_copy;
@@ -177,6 +178,11 @@ pub mod internal {
         config: &crate::config::BrokerConfig,
     ) -> Option<millstream_remote::RemoteStorage> {
         config.remote_storage().cloned()
+    }
+
+    /// Why a broker's configuration names no store although it enables tiered storage.
+    pub fn store_fault(config: &crate::config::BrokerConfig) -> Option<String> {
+        config.store_fault().map(ToString::to_string)
     }
 
     /// Why this process cannot use io_uring, if so.

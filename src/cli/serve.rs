@@ -5,8 +5,10 @@ use super::failure::Failure;
 use super::{daemon, environment, key_value, logging, machine};
 use clap::Args;
 use millstream::config::{self, BrokerConfig, Note};
-use millstream::internal::format_storage;
+use millstream::internal::{check_storage, format_storage, store_fault};
+use millstream::server::StartError;
 use std::ffi::OsString;
+use std::io::{Write, stdout};
 use std::path::{Path, PathBuf};
 use tracing_subscriber::filter::Targets;
 
@@ -34,6 +36,11 @@ pub(super) struct Serve {
     /// default ./logs.
     #[arg(long)]
     daemon: bool,
+
+    /// Only check that the broker would start with these settings and directories, and exit with 0 or with the start's
+    /// error. Changes nothing, contacts no other node, and works while a broker is running on the directories.
+    #[arg(long)]
+    check: bool,
 
     /// The log level (error, warn, info, debug, trace), or levels per module such as info,millstream::server=debug.
     /// RUST_LOG takes the same values, and `millstream log-level` changes them at run time.
@@ -66,6 +73,9 @@ impl Serve {
                 .warning_if_unused(file, &self.overrides)
                 .as_slice());
             let config = load(file, &self.overrides)?;
+            if self.check {
+                return check(config).map_err(|error| Failure::new(error.to_string()));
+            }
             if self.daemon {
                 return daemon::start();
             }
@@ -74,14 +84,24 @@ impl Serve {
         }
         let applied = environment.apply(file, &self.overrides, &machine::this())?;
         log(&applied.loaded.notes);
-        if self.daemon {
-            return daemon::start();
-        }
         let config = applied.loaded.config;
-        format_storage(&config, &applied.format)
-            .and_then(|()| millstream_console::serve(config))
-            .map_err(|error| Failure::new(applied.origins.annotate(error.to_string())))
+        let done = if self.check {
+            check_storage(&config, &applied.format).and_then(|()| check(config))
+        } else if self.daemon {
+            return daemon::start();
+        } else {
+            format_storage(&config, &applied.format)
+                .and_then(|()| millstream_console::serve(config))
+        };
+        done.map_err(|error| Failure::new(applied.origins.annotate(error.to_string())))
     }
+}
+
+fn check(config: BrokerConfig) -> Result<(), StartError> {
+    millstream_console::internal::check_start(config)?;
+    // The exit status has the verdict if nobody reads this.
+    let _ = writeln!(stdout(), "the broker would start");
+    Ok(())
 }
 
 struct PropertiesFile {
@@ -101,7 +121,8 @@ impl PropertiesFile {
     }
 }
 
-/// The configuration that `serve` has with these arguments. Logs the warnings about them.
+/// The configuration that `serve` has with these arguments. Logs the warnings about them. A store that cannot be used
+/// is an error here: the caller would take the node for one without remote segments.
 pub(super) fn configuration(
     file: Option<&Path>,
     overrides: &[(String, String)],
@@ -109,14 +130,14 @@ pub(super) fn configuration(
 ) -> Result<BrokerConfig, String> {
     let file = file.map(PropertiesFile::read).transpose()?;
     let file = file.as_ref().map(PropertiesFile::contents);
-    if !kafka_env {
-        return load(file, overrides);
-    }
-    let loaded = environment::this()
-        .apply(file, overrides, &machine::this())?
-        .loaded;
-    log(&loaded.notes);
-    Ok(loaded.config)
+    let config = if kafka_env {
+        let applied = environment::this().apply(file, overrides, &machine::this())?;
+        log(&applied.loaded.notes);
+        applied.loaded.config
+    } else {
+        load(file, overrides)?
+    };
+    store_fault(&config).map_or(Ok(config), Err)
 }
 
 fn load(

@@ -45,6 +45,23 @@ pub fn serve(config: BrokerConfig) -> Result<(), StartError> {
     serve_extended(config, listener, Some(Arc::new(console)))
 }
 
+/// For the command line; not a stable interface.
+#[doc(hidden)]
+pub mod internal {
+    use super::{BrokerConfig, Settings, StartError};
+
+    /// Checks that [`serve`](super::serve) would start, and changes nothing.
+    ///
+    /// # Errors
+    /// Whatever would prevent the start.
+    pub fn check_start(config: BrokerConfig) -> Result<(), StartError> {
+        if config.metrics_listener.is_some() {
+            Settings::new(&config).map_err(StartError)?;
+        }
+        millstream::internal::check_start(config)
+    }
+}
+
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

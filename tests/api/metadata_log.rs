@@ -32,7 +32,7 @@ pub fn format(data: &Path, level: i16) {
 }
 
 /// Every name below a directory, with the content of files.
-fn tree(path: &Path) -> BTreeMap<String, Option<Vec<u8>>> {
+pub fn tree(path: &Path) -> BTreeMap<String, Option<Vec<u8>>> {
     let mut all = BTreeMap::new();
     let mut open = vec![path.to_owned()];
     while let Some(directory) = open.pop() {

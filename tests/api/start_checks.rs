@@ -1,10 +1,11 @@
-//! What a node checks in its log directories before it joins a cluster.
+//! What a node checks in its log directories before it joins a cluster, and `serve --check`.
 
-use crate::broker::{Broker, Directory, free_port};
+use crate::broker::{Broker, Directory, command, free_port};
 use crate::changed_disks::wait_for_isr;
-use crate::command_line::run_at;
+use crate::command_line::{Ran, run_at};
 use crate::lifecycle::failure;
 use crate::members::until;
+use crate::metadata_log::tree;
 use crate::records::{batch, values};
 use crate::registration::Quorum;
 use crate::three::Three;
@@ -152,4 +153,73 @@ fn formatting_a_directory_beside_formatted_ones_logs_a_warning() {
     fs::remove_dir_all(&second).unwrap();
     assert_eq!(count_warnings(), 1);
     assert_eq!(count_warnings(), 0);
+}
+
+/// Runs `serve --check`, which must leave the directory as it is.
+fn check(home: &Directory, settings: &[&str]) -> Ran {
+    let before = tree(home.path());
+    let ran = check_beside_broker(home, settings);
+    assert!(tree(home.path()) == before, "{ran:?}");
+    ran
+}
+
+fn check_beside_broker(home: &Directory, settings: &[&str]) -> Ran {
+    let mut serve = command(&home.data(), settings);
+    Ran::of(serve.arg("--check").output().expect("the binary runs"))
+}
+
+#[test]
+fn check_predicts_the_start_and_changes_nothing() {
+    let home = Directory::new();
+    let listeners = format!("listeners=PLAINTEXT://127.0.0.1:{}", free_port());
+    let settings = ["num.shards=1", &listeners];
+    check(&home, &settings).ok();
+    let broker = Broker::start(&home, &settings);
+    run_at(&broker, &["produce", "t"], b"kept\n").ok();
+    check_beside_broker(&home, &settings).ok();
+    let error = check_beside_broker(&home, &[&listeners, "node.id=7"]).failed(1);
+    assert!(error.contains("node.id"), "{error}");
+    let error = check(&Directory::new(), &settings).failed(1);
+    assert!(error.contains("is in use"), "{error}");
+    // What a crash leaves is not recovered either.
+    broker.kill();
+    check(&home, &[]).ok();
+
+    fs::create_dir(home.data().join("backup")).unwrap();
+    let error = check(&home, &[]).failed(1);
+    assert!(error.ends_with(&failure(&home.data(), &[])), "{error}");
+    fs::remove_dir(home.data().join("backup")).unwrap();
+    let reordered = log_dirs(&home.path().join("new/disk"), &home.data());
+    let below_file = format!("metadata.log.dir={}/stderr/a", home.path().display());
+    for (setting, reason) in [
+        ("num.partitions=x", "is not a number"),
+        ("shard.cpus=1000", "lists CPU 1000"),
+        ("millstream.console.password=", "console.password"),
+        ("listeners=SASL_PLAINTEXT://127.0.0.1:0", "SASL_PLAINTEXT"),
+        (&reordered, "the metadata log is in"),
+        (&below_file, "Not a directory"),
+    ] {
+        let error = check(&home, &[setting]).failed(1);
+        assert!(error.contains(reason), "{error}");
+    }
+    wait_for_record(&Broker::start(&home, &["num.shards=1"]), "t");
+}
+
+#[test]
+fn check_of_a_broker_needs_no_controller() {
+    let Cluster { quorum, home, .. } = Cluster::with_topic("t");
+    let voters = format!("controller.quorum.voters=1@127.0.0.1:{}", quorum.0);
+    let member = [
+        "process.roles=broker",
+        "controller.listener.names=CONTROLLER",
+        "node.id=2",
+        &voters,
+    ];
+    check(&home, &member).ok();
+    fs::remove_file(home.data().join(IDENTITY)).unwrap();
+    let error = check(&home, &member).failed(1);
+    assert!(
+        error.contains("no meta.properties says of which"),
+        "{error}"
+    );
 }

@@ -4,6 +4,7 @@ use crate::broker::{self, Broker, Directory, Topic};
 use crate::client::Client;
 use crate::command_line::run_at;
 use crate::members::until;
+use crate::metadata_log::tree;
 use crate::records::{batch, builder, large, now_ms, values};
 use crate::settings::{BROKER, DELETE, SET, TOPIC, alter, described, set, value};
 use crate::three::{Three, reassign};
@@ -184,9 +185,9 @@ fn topic_settings_are_validated_as_in_kafka() {
 }
 
 #[test]
-fn unsupported_stores_are_refused_by_name_unless_the_feature_is_ignored() {
+fn unsupported_stores_are_refused_by_name_if_a_topic_needs_them_and_the_feature_is_not_ignored() {
     let (directory, store) = (Directory::new(), Directory::new());
-    for (setting, name) in [
+    let unsupported = [
         (
             "remote.log.storage.manager.class.name=com.example.Plugin",
             "com.example.Plugin",
@@ -203,10 +204,26 @@ fn unsupported_stores_are_refused_by_name_unless_the_feature_is_ignored() {
             "rlmm.config.remote.log.metadata.topic.min.isr=0",
             "topic.min.isr",
         ),
-    ] {
-        let log = refusal(&directory, &[&tiering(&store)[..], &[setting]].concat());
-        assert!(log.contains(name) && !directory.data().exists(), "{log}");
+        ("rsm.config.storage.root=", "rsm.config.storage.root"),
+    ];
+    let with = |setting: &'static str| [&tiering(&store)[..], &[setting]].concat();
+    for (setting, name) in unsupported {
+        let broker = Broker::start(&directory, &with(setting));
+        let log = broker.said();
+        let warning = log.lines().find(|it| it.contains("tiered storage is off"));
+        assert!(warning.is_some_and(|it| it.contains(name)), "{log}");
+        broker.stop();
     }
+    let broker = Broker::start(&directory, &tiering(&store));
+    broker.topic_with("archive", 1, &TIERED);
+    broker.stop();
+    let before = tree(&directory.data());
+    for (setting, name) in unsupported {
+        let log = refusal(&directory, &with(setting));
+        let error = log.lines().last().unwrap_or_default();
+        assert!(error.contains(name) && error.contains("archive"), "{log}");
+    }
+    assert!(tree(&directory.data()) == before);
     let settings = [
         &tiering(&store)[..],
         &["rsm.config.encryption.enabled=true", IGNORE],

@@ -44,6 +44,7 @@ pub use controllers::Controllers;
 pub use in_sync::Proposal;
 pub use membership::Phase;
 pub use stored_metadata::StoredMetadata;
+pub(crate) use unsupported::FeatureGate;
 pub(crate) use voters::check_voter_apis;
 
 use crate::config::{Address, BrokerConfig};

@@ -32,8 +32,6 @@ impl ConsumerGroups {
     /// Times that contradict each other, which Kafka does not start with either, and assignors of one
     /// name.
     pub(super) fn new(settings: &Settings) -> Result<ConsumerGroups, ConfigError> {
-        super::share_groups::check(settings)?;
-        super::streams_groups::check(settings)?;
         let protocols = settings.get("group.coordinator.rebalance.protocols");
         let protocols = list_elements(protocols.unwrap_or(""));
         let policy = settings.get("group.consumer.migration.policy");

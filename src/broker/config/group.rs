@@ -10,11 +10,11 @@ use super::property::{Property, Scope, list_elements};
 use crate::sorted::{SortedMap, SortedSet};
 
 /// A group's setting, and the broker's that are its least and its greatest value.
-type Bounds = (&'static str, Option<&'static str>, Option<&'static str>);
+pub(super) type Bounds = (&'static str, Option<&'static str>, Option<&'static str>);
 
 /// In Kafka's order, so that the same fault is reported first.
 #[rustfmt::skip] // one setting a line reads as a table
-const BOUNDS: [Bounds; 15] = [
+pub(super) const BOUNDS: [Bounds; 15] = [
     ("consumer.heartbeat.interval.ms", Some("group.consumer.min.heartbeat.interval.ms"), Some("group.consumer.max.heartbeat.interval.ms")),
     ("consumer.session.timeout.ms", Some("group.consumer.min.session.timeout.ms"), Some("group.consumer.max.session.timeout.ms")),
     ("consumer.assignment.interval.ms", Some("group.consumer.min.assignment.interval.ms"), Some("group.consumer.max.assignment.interval.ms")),

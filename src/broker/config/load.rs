@@ -8,8 +8,8 @@ use super::properties::{FAMILIES, REMOVED, SECURITY};
 use super::property::{Kind, Property, Scope, Support, without_last_comma};
 use super::providers::{self, Outside};
 use super::security::is_security_property;
-use super::tiering::{check_defaults, is_plugin_setting, plugin_prefixes};
-use super::{PROPERTIES, broker_property};
+use super::tiering::{fit_defaults, is_plugin_setting, plugin_prefixes};
+use super::{PROPERTIES, broker_property, tolerated};
 use crate::sorted::SortedMap;
 use std::fmt;
 
@@ -97,6 +97,8 @@ pub(super) struct Settings {
     values: SortedMap<String, (Place, String)>,
     /// The first security setting whose reference leads nowhere: an error if the node is secured.
     pub(super) unresolved_secret: Option<ConfigError>,
+    /// The first such setting of tiered storage's plugins, which makes the store unusable.
+    pub(super) unresolved_plugin_setting: Option<ConfigError>,
 }
 
 impl Settings {
@@ -152,13 +154,11 @@ impl Settings {
         machine: &Machine,
         mut notes: Vec<Note>,
     ) -> Result<Loaded, ConfigError> {
+        tolerated::drop_narrowed(&mut self, &mut notes);
         self.normalise(&mut notes)?;
-        let config = BrokerConfig::from_settings(self, machine, &mut notes)?;
-        check_defaults(&config).map_err(|reason| ConfigError {
-            place: Place::Default,
-            property: None,
-            reason,
-        })?;
+        tolerated::fit_groups(&mut self, &mut notes);
+        let mut config = BrokerConfig::from_settings(self, machine, &mut notes)?;
+        fit_defaults(&mut config, &mut notes);
         Ok(Loaded { config, notes })
     }
 
@@ -182,27 +182,23 @@ impl Settings {
                 );
                 property.support == Support::Used || !is_text
             });
-            match providers::fill_in(value, &setting, outside) {
+            let is_plugins = plugins
+                .as_ref()
+                .is_some_and(|it| is_plugin_setting(name, it));
+            let filled = providers::fill_in(value, &setting, outside);
+            match filled.map_err(|reason| ConfigError {
+                place: place.clone(),
+                property: Some(name.clone()),
+                reason,
+            }) {
                 Ok(None) => {}
                 Ok(Some(filled)) => *value = filled,
-                Err(reason) if is_security_property(name) => {
-                    self.unresolved_secret.get_or_insert(ConfigError {
-                        place: place.clone(),
-                        property: Some(name.clone()),
-                        reason,
-                    });
+                Err(error) if is_security_property(name) => {
+                    self.unresolved_secret.get_or_insert(error);
                 }
-                Err(reason)
-                    if matters
-                        || plugins
-                            .as_ref()
-                            .is_some_and(|it| is_plugin_setting(name, it)) =>
-                {
-                    return Err(ConfigError {
-                        place: place.clone(),
-                        property: Some(name.clone()),
-                        reason,
-                    });
+                Err(error) if matters => return Err(error),
+                Err(error) if is_plugins => {
+                    self.unresolved_plugin_setting.get_or_insert(error);
                 }
                 Err(_) => {}
             }

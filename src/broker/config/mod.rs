@@ -42,6 +42,7 @@ mod share_state;
 mod streams_groups;
 mod throttled;
 mod tiering;
+mod tolerated;
 mod topic;
 mod transactions;
 

@@ -1,7 +1,6 @@
 //! The settings of share groups (KIP-932), their dead-letter queues (KIP-1191) and their redelivery pauses.
 
 use super::BrokerConfig;
-use super::load::{ConfigError, Settings};
 use crate::sorted::SortedMap;
 
 /// Where a share partition without a start offset begins: `share.auto.offset.reset`.
@@ -85,40 +84,6 @@ impl BrokerConfig {
     }
 }
 
-/// Refuses the broker settings that Kafka does not start with.
-pub(super) fn check(settings: &Settings) -> Result<(), ConfigError> {
-    let at_least = |name: &str, other: &str| {
-        let (value, bound): (i64, i64) = (settings.number(name), settings.number(other));
-        match value >= bound {
-            true => Ok(()),
-            false => {
-                Err(settings.refuse(name, format!("{value} must be at least {other}={bound}")))
-            }
-        }
-    };
-    for setting in [
-        "heartbeat.interval.ms",
-        "session.timeout.ms",
-        "assignment.interval.ms",
-        "delivery.count.limit",
-        "partition.max.record.locks",
-        "record.lock.duration.ms",
-    ] {
-        let name = format!("group.share.{setting}");
-        at_least(&name, &format!("group.share.min.{setting}"))?;
-        at_least(&format!("group.share.max.{setting}"), &name)?;
-    }
-    at_least("group.share.max.share.sessions", "group.share.max.size")?;
-    const SESSION: &str = "group.share.session.timeout.ms";
-    const HEARTBEAT: &str = "group.share.heartbeat.interval.ms";
-    let (session, heartbeat): (i64, i64) = (settings.number(SESSION), settings.number(HEARTBEAT));
-    if session <= heartbeat {
-        let why = format!("{session} must be greater than {HEARTBEAT}={heartbeat}");
-        return Err(settings.refuse(SESSION, why));
-    }
-    Ok(())
-}
-
 /// `text` has passed `Check::OffsetReset`.
 fn offset_reset(text: &str) -> OffsetReset {
     let Some((_, duration)) = text.split_once(':') else {
@@ -172,16 +137,5 @@ mod tests {
         let delivery = delivery(&[], &own);
         let pauses = [1, 2, 3, 4, i16::MAX].map(|count| delivery.redelivery_delay_ms(count));
         assert_eq!(pauses, [100, 200, 400, 500, 500]);
-    }
-
-    #[test]
-    fn broker_refuses_defaults_outside_their_bounds() {
-        for setting in [
-            ("group.share.record.lock.duration.ms", "1000"),
-            ("group.share.session.timeout.ms", "70000"),
-            ("group.share.max.share.sessions", "100"),
-        ] {
-            assert!(BrokerConfig::of(&[setting]).is_err(), "{setting:?}");
-        }
     }
 }

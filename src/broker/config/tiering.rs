@@ -93,6 +93,10 @@ pub(crate) struct TopicTiering {
 
 impl RemoteTier {
     /// `None` if tiered storage is off, or cannot be served and the operator has accepted that.
+    ///
+    /// # Errors
+    /// Why it cannot be served. Releases without tiered storage accepted such settings, so the broker starts without a
+    /// store unless a topic needs it.
     pub(super) fn new(
         settings: &Settings,
         is_broker: bool,
@@ -114,15 +118,20 @@ impl RemoteTier {
                 )));
                 Ok(Some(Arc::new(tier)))
             }
-            Err(error) if ignored.contains(&TIERED_STORAGE_FEATURE) => {
+            Err(error) => {
                 notes.push(Note::Warn(format!("tiered storage is off: {error}")));
-                Ok(None)
+                match ignored.contains(&TIERED_STORAGE_FEATURE) {
+                    true => Ok(None),
+                    false => Err(error),
+                }
             }
-            Err(error) => Err(error),
         }
     }
 
     fn parse(settings: &Settings, is_served: bool) -> Result<RemoteTier, ConfigError> {
+        if let Some(error) = &settings.unresolved_plugin_setting {
+            return Err(error.clone());
+        }
         let manager = settings.get(METADATA_MANAGER);
         if manager != broker_property(METADATA_MANAGER).and_then(|property| property.default) {
             let why = format!(
@@ -214,8 +223,17 @@ impl BrokerConfig {
         self.remote_config().is_some()
     }
 
+    /// Why this broker has no store although tiered storage is enabled, unless the operator has accepted that.
+    pub(crate) fn store_fault(&self) -> Option<&ConfigError> {
+        self.remote_tier.as_ref().err()
+    }
+
+    fn tier(&self) -> Option<&RemoteTier> {
+        self.remote_tier.as_ref().ok()?.as_deref()
+    }
+
     pub(crate) fn remote_config(&self) -> Option<&RemoteConfig> {
-        Some(&self.remote_tier.as_ref().filter(|it| it.is_served)?.config)
+        Some(&self.tier().filter(|it| it.is_served)?.config)
     }
 
     pub(crate) fn remote_storage(&self) -> Option<&RemoteStorage> {
@@ -227,14 +245,14 @@ impl BrokerConfig {
     pub(crate) fn named_remote_storage(&self) -> Option<&RemoteStorage> {
         let RemoteTier {
             config, storage, ..
-        } = self.remote_tier.as_deref()?;
+        } = self.tier()?;
         Some(storage.get_or_init(|| RemoteStorage::new(config, config.open_store())))
     }
 
     /// Has the broker use `store` instead of the configured one. It must not have started.
     #[cfg(feature = "mutations")]
     pub(crate) fn use_object_store(&self, store: Arc<dyn millstream_remote::ObjectStore>) {
-        if let Some(tier) = &self.remote_tier {
+        if let Some(tier) = self.tier() {
             tier.storage
                 .get_or_init(|| RemoteStorage::new(&tier.config, store));
         }
@@ -242,11 +260,7 @@ impl BrokerConfig {
 
     /// Only for a broker with a remote tier.
     pub(crate) fn remote_metadata_topic(&self) -> &MetadataTopic {
-        &self
-            .remote_tier
-            .as_ref()
-            .expect("tiered storage is on")
-            .metadata_topic
+        &self.tier().expect("tiered storage is on").metadata_topic
     }
 
     /// Parses the settings at every call.
@@ -427,6 +441,22 @@ pub(super) fn check_defaults(broker: &BrokerConfig) -> Result<(), String> {
     let none = SortedMap::new();
     Effective(broker, &none).check_local_retention("bytes")?;
     Effective(broker, &none).check_local_retention("ms")
+}
+
+/// Removes the settings of the file that break that rule, which releases without tiered storage accepted. No more than
+/// the whole retention can be local anyway.
+pub(super) fn fit_defaults(broker: &mut BrokerConfig, notes: &mut Vec<Note>) {
+    if !broker.allows_tiered_topics() {
+        return;
+    }
+    for unit in ["bytes", "ms"] {
+        let checked = Effective(broker, &SortedMap::new()).check_local_retention(unit);
+        if let Err(why) = checked {
+            let name = format!("log.local.retention.{unit}");
+            notes.push(Note::Warn(format!("{name} is ignored: {why}")));
+            broker.set.remove(&name);
+        }
+    }
 }
 
 /// Refuses a change of a topic's settings that would abandon its remote segments.

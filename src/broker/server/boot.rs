@@ -76,17 +76,7 @@ pub(super) fn prepare(
     now: Now,
 ) -> Result<Prepared, StartError> {
     let mut traces = Traces::default();
-    let is_unreachable =
-        !config.controller_listeners.is_empty() && listeners.len() == config.listeners.len();
-    let surveyed =
-        Node::survey(config, disk, None, listeners, seed, &mut traces).and_then(|node| {
-            let metadata = MetadataLog::read(config, disk, node.home.id, &node.identity, now)?;
-            check_against_metadata(config, disk, &node, &metadata)?;
-            if is_unreachable {
-                check_alone(config, metadata.image())?;
-            }
-            Ok((node, metadata))
-        });
+    let surveyed = survey(config, disk, listeners, seed, now, &mut traces);
     let (node, metadata) = surveyed.inspect_err(|_| traces.remove(disk))?;
     let image = metadata.image();
     let configured = image
@@ -97,6 +87,26 @@ pub(super) fn prepare(
         tracing::warn!("{line}");
     }
     node.start(config, disk, Vec::new(), Some(metadata))
+}
+
+/// Reads the directories and the metadata log of a single controller, and checks them.
+pub(super) fn survey(
+    config: &Arc<BrokerConfig>,
+    disk: &dyn Disk,
+    listeners: Vec<Listening>,
+    seed: u64,
+    now: Now,
+    traces: &mut Traces,
+) -> Result<(Node, MetadataLog), StartError> {
+    let is_unreachable =
+        !config.controller_listeners.is_empty() && listeners.len() == config.listeners.len();
+    let node = Node::survey(config, disk, None, listeners, seed, traces)?;
+    let metadata = MetadataLog::read(config, disk, node.home.id, &node.identity, now)?;
+    check_against_metadata(config, disk, &node, &metadata)?;
+    if is_unreachable {
+        check_alone(config, metadata.image())?;
+    }
+    Ok((node, metadata))
 }
 
 /// A controller without a listener would fence running brokers without their knowing, and keep stopped ones out.
@@ -167,9 +177,18 @@ impl Directory {
 pub(super) struct Traces {
     directories: Vec<PathBuf>,
     locks: Vec<PathBuf>,
+    /// The journals are not replayed either.
+    is_dry_run: bool,
 }
 
 impl Traces {
+    pub(super) fn of_dry_run() -> Traces {
+        Traces {
+            is_dry_run: true,
+            ..Traces::default()
+        }
+    }
+
     /// The broker does not start: they are as before.
     pub(super) fn remove(&self, disk: &dyn Disk) {
         for lock in &self.locks {
@@ -247,7 +266,10 @@ pub(super) fn look_at_directories(
     for path in &config.log_dirs {
         let locked = make_directories(disk, path, &mut traces.directories)
             .and_then(|()| lock(disk, path, &mut traces.locks))
-            .and_then(|()| replay_journals(disk, path));
+            .and_then(|()| match traces.is_dry_run {
+                true => Ok(()),
+                false => replay_journals(disk, path),
+            });
         let is_needed = failed.len() + 1 == config.log_dirs.len()
             || *path == config.metadata_log_dir && config.is_controller();
         match locked {

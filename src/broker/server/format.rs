@@ -22,15 +22,9 @@ use std::path::Path;
 /// They cannot be written, or belong to another cluster.
 pub fn format_storage(config: &BrokerConfig, format: &Format) -> Result<(), StartError> {
     let disk = &Files;
-    let mut directories: Vec<&Path> = config.log_dirs.iter().map(|path| &**path).collect();
-    if !config.log_dirs.contains(&config.metadata_log_dir) {
-        directories.push(&config.metadata_log_dir);
-    }
+    let directories = directories(config);
     if !directories.iter().all(|path| is_new(disk, path)) {
-        return match &format.cluster_id {
-            Some(id) => check_cluster_id(disk, &directories, id),
-            None => Ok(()),
-        };
+        return check_storage(config, format);
     }
     let write = |directory: &Path, name: &str, bytes: &[u8]| {
         make_directories(disk, directory, &mut Vec::new())
@@ -57,6 +51,25 @@ pub fn format_storage(config: &BrokerConfig, format: &Format) -> Result<(), Star
         tracing::info!("formatted the log directories for cluster {id}, from {variable}");
     }
     Ok(())
+}
+
+/// The part of [`format_storage`] that writes nothing.
+///
+/// # Errors
+/// The directories belong to another cluster.
+pub fn check_storage(config: &BrokerConfig, format: &Format) -> Result<(), StartError> {
+    match &format.cluster_id {
+        Some(id) => check_cluster_id(&Files, &directories(config), id),
+        None => Ok(()),
+    }
+}
+
+fn directories(config: &BrokerConfig) -> Vec<&Path> {
+    let mut directories: Vec<&Path> = config.log_dirs.iter().map(|path| &**path).collect();
+    if !config.log_dirs.contains(&config.metadata_log_dir) {
+        directories.push(&config.metadata_log_dir);
+    }
+    directories
 }
 
 /// Whether no broker has used the directory, and it has neither a metadata log nor a partition.

@@ -80,21 +80,25 @@ pub(super) fn prepare_member(
     seed: u64,
 ) -> Result<Prepared, StartError> {
     let mut traces = Traces::default();
-    let node = Node::survey(
-        config,
-        disk,
-        Some(&seat.cluster_id),
-        listeners,
-        seed,
-        &mut traces,
-    );
-    let node = node.and_then(|mut node| {
-        node.voter = voter_start::read(config, disk, &node, seed)?;
-        check_unformatted_directories(config, disk, &node)?;
-        Ok(node)
-    });
+    let cluster_id = Some(seat.cluster_id.as_str());
+    let node = survey_member(config, disk, cluster_id, listeners, seed, &mut traces);
     node.inspect_err(|_| traces.remove(disk))?
         .start(config, disk, seat.servers, None)
+}
+
+/// Reads the directories of a broker or voter, and checks them.
+pub(super) fn survey_member(
+    config: &BrokerConfig,
+    disk: &dyn Disk,
+    cluster_id: Option<&str>,
+    listeners: Vec<Listening>,
+    seed: u64,
+    traces: &mut Traces,
+) -> Result<Node, StartError> {
+    let mut node = Node::survey(config, disk, cluster_id, listeners, seed, traces)?;
+    node.voter = voter_start::read(config, disk, &node, seed)?;
+    check_unformatted_directories(config, disk, &node)?;
+    Ok(node)
 }
 
 /// A node that has locked its log directories and changed nothing in them.

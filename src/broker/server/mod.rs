@@ -5,10 +5,12 @@
 //! own with a ring of its own; the simulation runs all of them on one thread in virtual time.
 
 mod boot;
+pub(crate) mod check;
 mod complaints;
 mod directory_checks;
 mod discover;
 mod discover_voters;
+mod dry_run;
 mod duplicates;
 mod event_loop;
 pub(crate) mod format;

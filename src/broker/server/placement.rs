@@ -65,6 +65,16 @@ impl Placement {
         })
     }
 
+    /// Fails where [`Placement::choose`] would, but claims nothing.
+    pub(super) fn check(config: &BrokerConfig) -> Result<(), StartError> {
+        let machine = Machine {
+            topology: &Topology::of_this_process(),
+            quota: None,
+            taken: None,
+        };
+        (machine.choose(&config.shard_cpus, config.shards.into())).map(drop)
+    }
+
     /// The number of CPUs that the shards can use.
     pub(super) fn cpu_count(&self) -> usize {
         match self.pinned.len() {

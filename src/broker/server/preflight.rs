@@ -5,7 +5,9 @@
 
 use super::StartError;
 use super::voter_start::{Owner, owner};
+use crate::cluster::StoredMetadata;
 use crate::config::{Address, BrokerConfig};
+use crate::controller::cannot_serve;
 use crate::quorum::FOUND_ALONE;
 use crate::sys::{self, Files};
 use std::net::{IpAddr, Ipv4Addr, ToSocketAddrs, UdpSocket};
@@ -19,13 +21,22 @@ const LOOKUP_PAUSE: Duration = Duration::from_millis(500);
 /// How often the wait for a name is logged, in microseconds.
 const WARN_AGAIN_US: u64 = 60_000_000;
 
+/// What happens while the controllers' name does not list them yet.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Lookups {
+    Awaited,
+    /// It is an error.
+    Immediate,
+}
+
 /// Returns the configuration to start with.
 ///
 /// # Errors
 /// Why the node must not start.
-pub(super) fn check(config: BrokerConfig) -> Result<BrokerConfig, StartError> {
+pub(super) fn check(config: BrokerConfig, lookups: Lookups) -> Result<BrokerConfig, StartError> {
+    check_store(&config)?;
     if let Some(server) = config.bootstrap_name()
-        && let Some(addresses) = find_controllers(&config, &server)?
+        && let Some(addresses) = find_controllers(&config, &server, lookups)?
     {
         let own = own_address(&addresses, &server, &config);
         return config
@@ -36,10 +47,30 @@ pub(super) fn check(config: BrokerConfig) -> Result<BrokerConfig, StartError> {
     Ok(config)
 }
 
+/// A broker starts without the store that its settings fail to describe, unless that would take replicas offline.
+fn check_store(config: &BrokerConfig) -> Result<(), StartError> {
+    let Some(fault) = config.store_fault() else {
+        return Ok(());
+    };
+    let stored = StoredMetadata::read(config, &Files);
+    let needs_store = stored.image().topics().find(|topic| {
+        let mut partitions = topic.partitions.values();
+        cannot_serve(config, stored.image(), &topic.name)
+            && partitions.any(|partition| partition.replicas.contains(&config.node_id))
+    });
+    needs_store.map_or(Ok(()), |topic| {
+        Err(StartError(format!(
+            "{fault}; topic {} has remote.storage.enable=true and a replica on this broker",
+            topic.name
+        )))
+    })
+}
+
 /// The addresses of the controllers if the name stands for a quorum; `None` if this node is a single controller.
 fn find_controllers(
     config: &BrokerConfig,
     server: &Address,
+    lookups: Lookups,
 ) -> Result<Option<Vec<IpAddr>>, StartError> {
     let addresses = of_one_family(&resolve(&server.host), server, config);
     let has_other = |addresses: &[IpAddr]| addresses.iter().any(|it| !is_own(*it, server, config));
@@ -74,10 +105,13 @@ fn find_controllers(
         _ if knows_voters || has_other(addresses) => None,
         _ => Some(incomplete("lists only this node")),
     };
-    if obstacle(&addresses).is_none() {
-        return Ok(Some(addresses));
+    match (obstacle(&addresses), lookups) {
+        (None, _) => Ok(Some(addresses)),
+        (Some(_), Lookups::Awaited) => wait_for_addresses(config, server, obstacle).map(Some),
+        (Some(why), Lookups::Immediate) => Err(StartError(format!(
+            "the node would wait for the other controllers: {SERVERS}: {server} {why}"
+        ))),
     }
-    wait_for_addresses(config, server, obstacle).map(Some)
 }
 
 /// Waits until `obstacle` finds nothing wrong with the addresses, and two lookups in a row give the same: the records of

@@ -7,6 +7,7 @@ use super::event_loop::{self, Channels};
 use super::hung_writes::HungWrites;
 use super::member::{Prepared, WorkerBuilder, prepare_member};
 use super::placement::Placement;
+use super::preflight::Lookups;
 use super::progress::Progress;
 use super::signals::StopHandler;
 use super::threads::Threads;
@@ -42,20 +43,18 @@ const RING_WORKERS_FOR_SEVERAL_DISKS: u32 = 4096;
 pub(super) fn serve_with(config: BrokerConfig, attach: &dyn Fn(Node)) -> Result<(), StartError> {
     let stop = StopHandler::install().map_err(|error| StartError(format!("signals: {error}")))?;
     // Before the data directory is touched: a start that fails later has consumed the marker of the last clean shutdown.
-    let backend = super::io_backend::choose(&config)?;
-    let config = super::preflight::check(config)?.on_host(config::Host {
-        io_backend: Some(backend.name()),
-        memory_bytes: sys::memory::limit_bytes(),
-    });
-    super::security::load(&config)?;
+    let (config, backend) = check_surroundings(config, Lookups::Awaited)?;
     let seat = find_cluster(&config)?;
     stop.defer();
     raise_descriptors();
     let listeners = open_listeners(&config)?;
-    let bound = listeners
+    let bound: Vec<SocketAddr> = listeners
         .iter()
         .map_while(|listener| sys::local_address(&listener.socket).ok())
         .collect();
+    for address in &bound {
+        tracing::info!("listening on {address}");
+    }
     let sockets = listeners.iter().map(|listener| listener.socket.clone());
     let hung_writes = HungWrites::new(
         config.shards.into(),
@@ -92,6 +91,20 @@ pub(super) fn serve_with(config: BrokerConfig, attach: &dyn Fn(Node)) -> Result<
         node.remote_threads,
     )?;
     run(&config, node, &threads, bound, hung_writes, &stop, attach)
+}
+
+/// The part of the start that neither opens a port nor writes a file.
+pub(super) fn check_surroundings(
+    config: BrokerConfig,
+    lookups: Lookups,
+) -> Result<(BrokerConfig, BackendKind), StartError> {
+    let backend = super::io_backend::choose(&config)?;
+    let config = super::preflight::check(config, lookups)?.on_host(config::Host {
+        io_backend: Some(backend.name()),
+        memory_bytes: sys::memory::limit_bytes(),
+    });
+    super::security::load(&config)?;
+    Ok((config, backend))
 }
 
 /// What a shard's thread needs to start.
@@ -318,7 +331,7 @@ fn raise_descriptors() {
     }
 }
 
-fn open_listeners(config: &BrokerConfig) -> Result<Vec<Listening>, StartError> {
+pub(super) fn open_listeners(config: &BrokerConfig) -> Result<Vec<Listening>, StartError> {
     let mut open = Vec::with_capacity(config.listeners.len());
     for (listener, advertised) in config.listeners.iter().zip(&config.advertised_listeners) {
         open.push(open_listener(config, listener, advertised)?);
@@ -367,7 +380,6 @@ fn open_listener(
     })?;
     let bound =
         sys::local_address(&socket).map_err(|error| StartError(format!("{address}: {error}")))?;
-    tracing::info!("listening on {bound}");
     Ok(Listening {
         socket,
         advertised: Endpoint {

@@ -1,0 +1,73 @@
+//! `serve --check`: the start's own checks, without a change to any file, also while a broker runs on the directories.
+//!
+//! No other node is contacted, and the partitions' logs are not opened: damage to those does not prevent a start.
+
+use super::boot::{self, StartError, Traces, at, make_directories};
+use super::dry_run::{DryRun, check_writable, is_locked};
+use super::duplicates::find_duplicates;
+use super::member::survey_member;
+use super::placement::Placement;
+use super::preflight::Lookups;
+use super::serve::{check_surroundings, open_listeners};
+use crate::cluster::{FeatureGate, StoredMetadata};
+use crate::config::{BrokerConfig, Controllers};
+use crate::metadata;
+use crate::shard::LOCK;
+use crate::sys;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// A running broker changes its files between two reads, so only a refusal that repeats so often counts.
+const ATTEMPTS: u32 = 4;
+const ATTEMPT_PAUSE: Duration = Duration::from_millis(250);
+
+/// Checks that a node would start, once the broker that holds its directories has stopped.
+///
+/// # Errors
+/// The error of that start.
+pub fn check_start(config: BrokerConfig) -> Result<(), StartError> {
+    let (mut config, _) = check_surroundings(config, Lookups::Immediate)?;
+    Placement::check(&config)?;
+    let mut log_dirs = config.log_dirs.iter();
+    if !log_dirs.any(|directory| is_locked(&directory.join(LOCK))) {
+        return check_node(&Arc::new(config));
+    }
+    tracing::info!("a broker is running on the log directories, so the ports are not checked");
+    for listener in (config.listeners.iter_mut()).chain(&mut config.controller_listeners) {
+        listener.port = 0;
+    }
+    let config = Arc::new(config);
+    for _ in 1..ATTEMPTS {
+        if check_node(&config).is_ok() {
+            return Ok(());
+        }
+        std::thread::sleep(ATTEMPT_PAUSE);
+    }
+    check_node(&config)
+}
+
+fn check_node(config: &Arc<BrokerConfig>) -> Result<(), StartError> {
+    let listeners = open_listeners(config)?;
+    let (disk, traces) = (&DryRun::default(), &mut Traces::of_dry_run());
+    let seed = u64::from_ne_bytes(sys::random_bytes());
+    let mut features = FeatureGate::new(config);
+    let (node, served) = if config.controllers == Controllers::Own {
+        let (node, log) = boot::survey(config, disk, listeners, seed, sys::clock(), traces)?;
+        (node, features.check(log.image()))
+    } else {
+        let node = survey_member(config, disk, None, listeners, seed, traces)?;
+        let stored = StoredMetadata::read(config, disk);
+        (node, features.check(stored.image()))
+    };
+    served.map_err(StartError)?;
+    find_duplicates(disk, &node.directories)?;
+    if config.is_controller() {
+        let log = config.metadata_log_dir.join(metadata::DIRECTORY);
+        let writable = match log.exists() {
+            true => check_writable(&log),
+            false => make_directories(disk, &log, &mut Vec::new()),
+        };
+        writable.map_err(|error| at(&log, &error))?;
+    }
+    Ok(())
+}
