@@ -8,6 +8,7 @@ use crate::members::until;
 use crate::metadata_log::tree;
 use crate::records::{batch, values};
 use crate::registration::Quorum;
+use crate::settings::{BROKER, described};
 use crate::three::Three;
 use std::fs;
 use std::path::Path;
@@ -222,4 +223,19 @@ fn check_of_a_broker_needs_no_controller() {
         error.contains("no meta.properties says of which"),
         "{error}"
     );
+}
+
+#[test]
+fn broker_describes_the_heartbeat_interval_that_applies() {
+    const NAME: &str = "broker.heartbeat.interval.ms";
+    let cluster = Cluster::with_topic("t");
+    for (settings, applied) in [
+        (&[][..], "250"),
+        (&["broker.heartbeat.interval.ms=300"][..], "300"),
+    ] {
+        let broker = cluster.start_broker(settings);
+        let (value, _) = described(&mut broker.client(), BROKER, "2", NAME).expect("described");
+        assert_eq!(value.as_deref(), Some(applied));
+        broker.stop();
+    }
 }

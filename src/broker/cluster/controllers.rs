@@ -59,6 +59,8 @@ pub struct Controllers {
     is_extended: bool,
     /// The heartbeat interval without and with those, in ms.
     intervals_ms: (u64, u64),
+    /// Tells DescribeConfigs which of the two applies.
+    heartbeats: crate::config::Heartbeats,
     shards: u16,
     /// The cluster's time that the shards were last told, less the monotonic clock, in ms.
     cluster_offset_ms: Option<i64>,
@@ -87,6 +89,7 @@ impl Controllers {
                 config.replication.heartbeat_interval_ms,
                 config.quick_heartbeat_interval_ms(),
             ),
+            heartbeats: config.heartbeats(),
             shards: config.shards,
             cluster_offset_ms: None,
             link,
@@ -504,6 +507,7 @@ impl Controllers {
         context: &mut PeerContext<'_>,
     ) {
         self.is_extended = response.is_extended;
+        (self.heartbeats).set_quick(self.is_extended && self.link.remote().is_some());
         if let Some(membership) = &mut self.membership {
             let (usual_ms, quick_ms) = self.intervals_ms;
             membership.set_interval_ms(if self.is_extended { quick_ms } else { usual_ms });

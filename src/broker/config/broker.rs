@@ -184,6 +184,7 @@ pub struct BrokerConfig {
     /// Where config providers find the secrets that dynamic settings refer to.
     pub(super) outside: Outside,
     pub(super) host: super::Host,
+    pub(super) heartbeats: super::Heartbeats,
     pub(super) remote_tier: Result<Option<Arc<RemoteTier>>, ConfigError>,
     /// What was set in the file or by `--override`, in normal form, unknown names included: the static
     /// configuration that DescribeConfigs reports.
@@ -306,6 +307,7 @@ impl BrokerConfig {
             shared_security: Arc::default(),
             outside: machine.outside,
             host: super::Host::default(),
+            heartbeats: super::Heartbeats::default(),
             remote_tier: RemoteTier::new(&settings, !listeners.opened.is_empty(), notes),
             node_id,
             rack: settings.get("broker.rack").map(str::to_owned),

@@ -5,6 +5,7 @@ use super::dynamic::{THROTTLES, listener_property, unlisted_dynamic};
 use super::leftovers::take;
 use super::property::{Kind, Property, Scope, Support, Update};
 use super::topic::value_from_broker;
+use super::unset::behaviour_if_unset;
 use super::{PROPERTIES, broker_property, group, topic_property};
 use crate::sorted::SortedMap;
 use std::fmt::Write;
@@ -232,9 +233,12 @@ pub fn help() -> String {
                 Support::Later(reason) => format!(" [no effect in this release: {reason}]"),
                 Support::NotNeeded(reason) => format!(" [accepted, not needed: {reason}]"),
             };
+            let unset = behaviour_if_unset(property.name).map_or_else(String::new, |behaviour| {
+                format!("\n      Writing out the default changes behaviour. Unset: {behaviour}.")
+            });
             writeln!(
                 text,
-                "  {}{default}\n      {kind}{bounds}. {}{support}",
+                "  {}{default}\n      {kind}{bounds}. {}{support}{unset}",
                 property.name, property.doc
             )
             .expect("a String takes it");
@@ -287,6 +291,7 @@ fn broker_entry(property: &'static Property, broker: &BrokerConfig) -> Entry {
         // Kafka shows what it concluded.
         "node.id" | "broker.id" => Some(broker.node_id.to_string()),
         "num.shards" => Some(broker.shards.to_string()),
+        "broker.heartbeat.interval.ms" => Some(broker.applied_heartbeat_interval_ms().to_string()),
         "listeners" if !broker.set.contains_key("listeners") => {
             let opened: Vec<String> = broker.listeners.iter().map(|it| it.to_string()).collect();
             Some(opened.join(","))

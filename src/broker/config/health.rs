@@ -2,11 +2,36 @@
 
 use super::BrokerConfig;
 use crate::mutation::bug::Bug;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 /// The default heartbeat interval under a controller that detects dead machines, in ms.
 const QUICK_HEARTBEAT_MS: u64 = 250;
 
+/// Whether a broker's heartbeats have the quick interval, which depends on the controller that answers them. All clones of
+/// its configuration share it.
+#[derive(Clone, Default, Debug)]
+pub(crate) struct Heartbeats(Arc<AtomicBool>);
+
+impl Heartbeats {
+    pub(crate) fn set_quick(&self, is_quick: bool) {
+        self.0.store(is_quick, Ordering::Relaxed);
+    }
+}
+
 impl BrokerConfig {
+    pub(crate) fn heartbeats(&self) -> Heartbeats {
+        self.heartbeats.clone()
+    }
+
+    /// The interval under the present controller.
+    pub(super) fn applied_heartbeat_interval_ms(&self) -> u64 {
+        match self.heartbeats.0.load(Ordering::Relaxed) {
+            true => self.quick_heartbeat_interval_ms(),
+            false => self.replication.heartbeat_interval_ms,
+        }
+    }
+
     /// How long an election by logs waits for replicas that need not have every committed record.
     pub(crate) fn unclean_recovery_timeout_ms(&self) -> u64 {
         self.number("millstream.unclean.recovery.timeout.ms")

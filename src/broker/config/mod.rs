@@ -45,6 +45,7 @@ mod tiering;
 mod tolerated;
 mod topic;
 mod transactions;
+mod unset;
 
 #[cfg(test)]
 mod tests;
@@ -62,6 +63,7 @@ pub use dynamic::{
     Unfit, list_default, validate_broker, validate_client_metrics, validate_other_broker,
 };
 pub use group::validate_group;
+pub(crate) use health::Heartbeats;
 pub(crate) use host::Host;
 pub use leftovers::{Configured, leftovers};
 pub use listeners::Listener;

@@ -1026,6 +1026,10 @@ fn help_lists_every_property_with_what_it_may_be() {
         "  log.segment.bytes = 1073741824\n      int (bytes, at least 1048576). The largest segment file.\n"
     ));
     assert!(!help.contains("internal.segment.bytes"));
+    assert!(help.contains(
+        "fail over.\n      Writing out the default changes behaviour. Unset: a broker whose machine"
+    ));
+    assert_eq!(help.matches("Writing out the default").count(), 17);
 }
 
 #[test]
