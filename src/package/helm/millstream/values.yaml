@@ -120,6 +120,9 @@ podSecurityContext:
   runAsGroup: 900
   fsGroup: 900
 
+# An existing ServiceAccount, such as one that is bound to a cloud role for tiered storage. Empty for the namespace's default.
+serviceAccountName: ""
+
 # false lets nodes share a machine, and fail together.
 oneNodePerMachine: true
 nodeSelector: {}

@@ -1,7 +1,15 @@
 #!/bin/sh
-# The startup probe: succeeds once this node is in the ISR of all its partitions. Kubernetes neither updates nor evicts the
-# next pod before that. Partitions without a leader do not count, because no replica can catch up on them.
+# The startup probe: succeeds once this node is a voter, and in the ISR of all its partitions. Kubernetes neither updates
+# nor evicts the next pod before that. Partitions without a leader do not count, because no replica can catch up on them.
 set -eu
+
+# A node with a new volume serves as an observer first. The voter of its former volume is listed beside it until then.
+quorum=$(millstream cluster quorum --timeout 5)
+roles=$(echo "$quorum" | while read -r node role _; do [ "$node" != "$NODE_ID" ] || echo "$role"; done)
+if [ "$roles" != voter ] && [ "$roles" != leader ]; then
+    echo "node $NODE_ID is not yet a voter"
+    exit 1
+fi
 
 overview=$(millstream cluster --timeout 5)
 

@@ -56,7 +56,8 @@
   {{- if has $key $reserved }}
     {{- fail (printf "properties: %s is set by the chart, or by another of its values" $key) }}
   {{- end }}
-  {{- if and (regexMatch "(password|secret|secret\\.key|jaas\\.config|keystore\\.key)$" $key) (not (contains "${" $text)) }}
+  {{- $isSecret := regexMatch "(password|passphrase|secret|token|(secret|access|account|keystore)\\.key|jaas\\.config|user\\.info|credentials\\.json|connection\\.string)$" $key }}
+  {{- if and (or $isSecret (regexMatch "://[^/@,]*:[^/@,]*@" $text)) (not (contains "${" $text)) }}
     {{- fail (printf "properties: %s would put a secret in a ConfigMap. Write ${env:VARIABLE}, and set that from a Secret in extraEnv" $key) }}
   {{- end }}
   {{- if regexMatch "[^[:ascii:]]" $text }}

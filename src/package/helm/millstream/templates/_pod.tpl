@@ -2,6 +2,9 @@
 
 {{- define "millstream.pod" -}}
 automountServiceAccountToken: false
+{{- with .Values.serviceAccountName }}
+serviceAccountName: {{ quote . }}
+{{- end }}
 enableServiceLinks: false
 securityContext:
   runAsNonRoot: true
