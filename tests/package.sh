@@ -38,6 +38,22 @@ start() {
 }
 stop() { kill -TERM "$broker" && wait "$broker"; }
 
+# A systemd that reports the running broker as the service's process, and only notes what else it is told.
+pretend_systemd() {
+    mkdir -p "$DEBIAN/run/systemd/system"
+    printf '%s\n' '#!/bin/sh' "case \$* in *MainPID*) echo $broker ;; *) echo \"\$*\" >>/tmp/told ;; esac" \
+        >"$DEBIAN/usr/bin/systemctl"
+    chmod 755 "$DEBIAN/usr/bin/systemctl"
+}
+# upgrade restarts|refuses: installs the newer package beside the running broker.
+upgrade() {
+    local outcome=refuses
+    : >"$DEBIAN/tmp/told"
+    inside dpkg --force-confdef --install /tmp/next.deb >"$DEBIAN/tmp/said" 2>&1 || outcome=fails
+    if grep -q 'restart.*millstream' "$DEBIAN/tmp/told"; then outcome=restarts; fi
+    same $outcome "$1" || { cat "$DEBIAN/tmp/said" >&2; return 1; }
+}
+
 # In the Debian's own namespaces: $DEBIAN is empty, $WORK has the packages.
 story() {
     local settings=/etc/millstream/server.properties page said
@@ -66,8 +82,18 @@ story() {
     expect "it is the newer one" same "$(inside dpkg-query -f '${Version}' -W millstream)" 99.0.0-1
     expect "edited settings stay" grep -qx num.partitions=3 "$DEBIAN$settings"
     expect "the upgrade hides them from other users" same "$(mode $settings)" root:millstream:640
-    expect "the broker starts again" start
+    PARTITIONS=2 expect "the broker starts again" start
     expect "the old record is still there" same "$(inside millstream consume first --exit)" kept
+
+    pretend_systemd
+    # shellcheck disable=SC2016 # the broker expands it
+    printf '%s\n' config.providers=env 'num.partitions=${env:PARTITIONS}' \
+        config.providers.env.class=org.apache.kafka.common.config.provider.EnvVarConfigProvider >>"$DEBIAN$settings"
+    expect "an upgrade restarts a service that would start with its variables" upgrade restarts
+    inside chmod 600 $settings
+    expect "it leaves one running that would not start as its user" upgrade refuses
+    expect "it says why" grep -q 'server.properties: Permission denied' "$DEBIAN/tmp/said"
+    rm -r "$DEBIAN/run/systemd" "$DEBIAN/usr/bin/systemctl"
     expect "SIGTERM stops it again" stop
 
     inside chmod 664 $settings
@@ -112,6 +138,6 @@ sed -i 's/^Version: .*/Version: 99.0.0-1/' "$WORK/next/DEBIAN/control"
 echo '# What is new.' >>"$WORK/next/etc/millstream/server.properties"
 expect "a newer one is made" dpkg-deb -Zgzip --build "$WORK/next" "$WORK/next.deb"
 
-export -f say fail expect same inside has mode lacks of_unit start stop story debian
+export -f say fail expect same inside has mode lacks of_unit start stop pretend_systemd upgrade story debian
 unshare --mount --pid --fork --kill-child bash -uc debian &
 wait $!
