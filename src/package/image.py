@@ -1,7 +1,7 @@
 """Makes the container image from Debian packages, without a container engine and without root.
 
 The archive is an OCI image layout that also has Docker's manifest.json, as `docker save` writes it. The first layer has
-the libraries, CA certificates and busybox of the build machine's distribution, and the second has Millstream. Packages
+the libraries, CA certificates and tools of the build machine's distribution, and the second has Millstream. Packages
 are unpacked, not installed, so this module does what their maintainer scripts would. The same packages and timestamp
 give the same bytes.
 
@@ -22,6 +22,8 @@ from commands import PACKAGE, Refused, run, text
 
 # Only their data is used, so their dependencies are not needed.
 DATA_PACKAGES = ["base-files", "ca-certificates"]
+# Health checks use bash's /dev/tcp and `nc -z`, which Debian's busybox lacks.
+TOOL_PACKAGES = ["busybox", "bash", "netcat-openbsd"]
 # Documents except for licences, character set converters, and the scripts and templates of an installed system.
 UNUSED = re.compile(
     rf"usr/share/doc/[^/]+/(?!(copyright|{licences.FILE_NAME})$)"
@@ -75,14 +77,15 @@ class Package:
 
     def libraries(self) -> list[str]:
         """The dependencies that are libraries, or hold a library's copyright file or modules."""
-        names = re.findall(r"(?:^|, )([\w.+-]+)", self.field("Depends"))
+        fields = [self.field("Pre-Depends"), self.field("Depends")]
+        names = [name for field in fields for name in re.findall(r"(?:^|, )([\w.+-]+)", field)]
         return [name for name in names if re.fullmatch(r"z?lib.*|gcc-.*-base|openssl-provider-.*", name)]
 
 
 def download_base(millstream: Package) -> list[Package]:
     """The packages of the first layer, in the versions that apt would install."""
     packages: dict[str, Package] = {}
-    wanted = {*DATA_PACKAGES, "busybox", *millstream.libraries()}
+    wanted = {*DATA_PACKAGES, *TOOL_PACKAGES, *millstream.libraries()}
     while missing := sorted(wanted - packages.keys()):
         with tempfile.TemporaryDirectory() as folder:
             try:
@@ -154,6 +157,14 @@ def runtime_config() -> dict[str, Any]:
     }
 
 
+def script_links() -> list[str]:
+    """The paths of other images' scripts that the program stands in for."""
+    lists = dict(re.findall(r'^ARG (\w+)="(.*)"', (PACKAGE / "Containerfile").read_text(), re.M))
+    names = [script + suffix for script in lists["SCRIPTS"].split() for suffix in ("", ".sh")]
+    checks = [f"{folder}/{name}" for folder in lists["SCRIPT_DIRECTORIES"].split() for name in names]
+    return checks + lists["START_SCRIPTS"].split()
+
+
 def base_layer(base: list[Package]) -> Tree:
     tree = {path: entry for package in base for path, entry in package.files.items()}
     tree |= {name: symlink(f"usr/{name}") for name in MERGED_INTO_USR}
@@ -162,6 +173,7 @@ def base_layer(base: list[Package]) -> Tree:
     tree |= {path: Entry(content.encode()) for path, content in SYSTEM_FILES.items()}
     certificates = [tree.pop(path).content for path in sorted(tree) if path.startswith("usr/share/ca-certificates/")]
     tree["etc/ssl/certs/ca-certificates.crt"] = Entry(b"".join(pem.rstrip() + b"\n" for pem in certificates))
+    tree["usr/bin/nc"] = symlink("nc.openbsd")
     for applet in applets(tree["usr/bin/busybox"]):
         tree.setdefault(f"usr/bin/{applet}", symlink("busybox"))
     return tree
@@ -183,6 +195,7 @@ def millstream_layer(millstream: Package, base: list[Package]) -> Tree:
     properties = millstream.files[PROPERTIES]
     tree[PROPERTIES] = replace(properties, content=properties.content + CONTAINER_PROPERTIES.encode(), mode=0o644)
     tree |= {path: directory(0o1777, UID, UID) for path in DATA_DIRECTORIES}
+    tree |= {path.lstrip("/"): symlink("/usr/bin/millstream") for path in script_links()}
     # A layer's parent directories replace the modes of those below.
     tree["tmp"] = directory(0o1777)
     # Vulnerability scanners find the packages here.
