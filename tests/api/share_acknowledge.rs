@@ -4,6 +4,7 @@ use crate::broker::{Broker, Directory, Topic};
 use crate::members::until;
 use crate::metrics::ask;
 use crate::records::{batch, batch_in};
+use crate::sasl::Secured;
 use crate::settings::{self, BROKER, GROUP, TOPIC};
 use crate::share_sessions::*;
 use millstream::batch::{self, Codec, HEADER_BYTES};
@@ -103,6 +104,24 @@ fn invalid_acknowledgements_change_nothing() {
     };
     assert_eq!(member.send_acknowledge(1, &closing), ErrorCode::NONE);
     assert_eq!(other.take(3), [(2, 2, 2)]);
+}
+
+#[test]
+fn a_session_is_not_found_under_another_principal() {
+    let secured = Secured::start(&SETTINGS[1..]);
+    let topic = queue(&secured.broker, "q", 1, &[]);
+    secured.broker.client().append(&topic, 0, batch(&["a"]));
+    let mut member = ShareMember::new(&secured.broker, &topic, 1, "m");
+    member.client = secured.client("alice");
+    assert_eq!(member.take(1), [(0, 0, 1)]);
+    let request = member.acknowledge_request(&[(0, 0, &[ACCEPT])]);
+    let _opener = std::mem::replace(&mut member.client, secured.client("bob"));
+    assert_eq!(
+        member.send_acknowledge(NEWEST, &request),
+        ErrorCode::SHARE_SESSION_NOT_FOUND
+    );
+    member.client = secured.client("alice");
+    assert_eq!(member.send_acknowledge(NEWEST, &request), ErrorCode::NONE);
 }
 
 #[test]

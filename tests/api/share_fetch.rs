@@ -178,18 +178,56 @@ fn sessions_are_limited_over_all_shards() {
 }
 
 #[test]
-fn a_closed_connection_releases_only_the_records_of_its_session() {
-    let topic = queue(broker(), "share-closed", 1, &[]);
-    broker().client().append(&topic, 0, batch(&["a", "b"]));
-    let [mut old, mut new, mut other] =
-        ["m", "m", "other"].map(|id| ShareMember::new(broker(), &topic, 1, id));
-    assert_eq!(
-        (old.take(1), new.take(1)),
-        (vec![(0, 0, 1)], vec![(1, 1, 1)])
+fn a_session_is_continued_and_closed_on_any_connection() {
+    let topic = queue(broker(), "share-connections", 1, &[]);
+    broker().client().append(&topic, 0, batch(&["x"; 7]));
+    let mut member = ShareMember::new(broker(), &topic, 1, "m");
+    assert_eq!(member.take(7), [(0, 6, 1)]);
+    // These connections reach every shard. Their end is not the session's.
+    let mut opener = std::mem::replace(&mut member.client, broker().client());
+    for offset in 0..6 {
+        member.acknowledge(&[(offset, offset, &[if offset < 5 { ACCEPT } else { REJECT }])]);
+        member.client = broker().client();
+    }
+    broker().client().append(&topic, 0, batch(&["y"]));
+    assert_eq!(member.take(1), [(7, 7, 1)]);
+
+    // The fetch that waits when the session is closed does not acquire what that releases.
+    opener.send(NEWEST, &member.request(1, &[(6, 6, &[ACCEPT])]));
+    until(
+        || window(broker(), &topic).unwrap().start_offset,
+        |start| *start == 7,
     );
-    drop(old);
-    assert_eq!(other.take(2), [(0, 0, 2)]);
+    member.epoch = -1;
+    member.acknowledge(&[]);
+    member.client = opener;
+    assert_eq!(member.receive().acquired(), []);
+    let mut other = ShareMember::new(broker(), &topic, 1, "other");
+    assert_eq!(other.take(9), [(7, 7, 2)]);
+}
+
+#[test]
+fn a_session_that_is_opened_again_counts_once_and_ends_with_its_last_connection() {
+    let directory = Directory::new();
+    let broker = start(
+        &directory,
+        &["group.share.max.size=2", "group.share.max.share.sessions=2"],
+    );
+    let topic = queue(&broker, "q", 1, &[]);
+    broker.client().append(&topic, 0, batch(&["a", "b", "c"]));
+    let [mut old, mut new, mut other] =
+        ["m", "m", "other"].map(|id| ShareMember::new(&broker, &topic, 1, id));
+    assert_eq!(
+        [old.take(1), new.take(1), other.take(1)],
+        [[(0, 0, 1)], [(1, 1, 1)], [(2, 2, 1)]]
+    );
+    // The broker closes a connection that sends an unknown API.
+    old.client.send_raw(ApiKey(9999), 0, &[]);
+    old.client.expect_end();
     new.acknowledge(&[(1, 1, &[ACCEPT])]);
+    assert_eq!(other.poll(), []);
+    drop(new);
+    assert_eq!(other.take(2), [(0, 0, 2)]);
 }
 
 #[test]

@@ -25,6 +25,7 @@ setup_go() {
     command -v go >/dev/null || need go golang-go
     mkdir -p "$CACHE/bin"
     (cd "$HERE/go" && go mod verify >/dev/null && go build -o "$CACHE/bin/" ./cmd/... && go vet ./...) || exit 1
+    (cd "$HERE/go" && go build -modfile=franz-1.21.mod -o "$CACHE/bin/shareworker-1.21" ./cmd/shareworker) || exit 1
 }
 
 # The oldest Go clients, by oldest.mod. One of them has a zstd in C.

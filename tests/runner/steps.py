@@ -160,7 +160,7 @@ def groups(run_level: Level) -> Iterator[Step]:
         for name in names.split():
             yield suite(f"groups/{name}", level, HEAVY, toolchains, f"tests/clients/groups.sh {name}")
     shares = '"$CACHE/venv/bin/python" tests/clients/python/shares.py'
-    yield suite("groups/shares", DEFAULT, HEAVY, "go python", f"{shares} franz-go librdkafka")
+    yield suite("groups/shares", DEFAULT, HEAVY, "go python", f"{shares} franz-go franz-go-1.21 librdkafka")
     yield suite("groups/shares-all", FULL, WHOLE, "go java python", f"{shares} --all")
     kills = 50 if run_level == FULL else 3
     yield suite("cluster/share-kills", CI, HEAVY, "go java python", f"{shares} --kills {kills}")

@@ -4,7 +4,7 @@ use super::affinity::Affinity;
 use super::authorize::Caller;
 use super::fetch::FetchSession;
 use super::login::Login;
-use super::share_sessions::ShareSession;
+use super::share_sessions::ShareSessions;
 use super::throttle::QuotaCache;
 use crate::cost::ClientMemory;
 use crate::mail::Pulse;
@@ -53,8 +53,10 @@ pub struct Session {
     /// The incremental fetch session, if the client has opened one (KIP-227). It ends with the
     /// connection: a client that comes back is told that its session is unknown and opens another.
     pub fetch_session: Option<FetchSession>,
-    /// Clients have at most one.
-    pub(crate) share_sessions: Vec<ShareSession>,
+    /// The broker's.
+    pub(crate) share_sessions: ShareSessions,
+    /// Its number there, once it has opened a session.
+    pub(crate) share_connection: Option<u64>,
     /// The address of the request that began last, at which a waiting session fetch is woken.
     pub(crate) request: ReturnTo,
     /// Until when the client is held back for its quota, microseconds on the monotonic clock: not yet
@@ -84,7 +86,8 @@ impl Session {
             client_id: None,
             fetch_session_id,
             fetch_session: None,
-            share_sessions: Vec::new(),
+            share_sessions: ShareSessions::default(),
+            share_connection: None,
             request: ReturnTo::request(ShardId(0), 0),
             held_until_us: None,
             is_follower: false,

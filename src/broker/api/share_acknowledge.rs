@@ -36,10 +36,10 @@ pub(super) fn begin(
             ..Default::default()
         }));
     };
-    let mut pending = ShareRequest::new(context, head, session);
+    let mut pending = ShareRequest::new(head, session.clone());
     pending.acknowledge(context, &request.topics, request.is_renew_ack);
     if epoch == FINAL_EPOCH {
-        share_sessions::close(context, session);
+        share_sessions::close(context, &session);
     }
     Ok(pending.progress(context))
 }

@@ -4,7 +4,7 @@ use super::leaders::Leaders;
 use super::pending::Pending;
 use super::request::{Context, Head, Progress};
 use super::share_requests::{ShareRequest, current_leader, endpoints, error_of};
-use super::share_sessions::{self, FINAL_EPOCH, INITIAL_EPOCH};
+use super::share_sessions::{self, FINAL_EPOCH, INITIAL_EPOCH, ShareSession};
 use super::throttle;
 use crate::io::Pieces;
 use crate::metadata::Refusal;
@@ -16,6 +16,7 @@ use millstream_formats::internal::{
     ShareAcquiredRecords, ShareFetchPartitionResponse, ShareFetchRequest, ShareFetchResponse,
     ShareFetchTopicResponse,
 };
+use std::sync::Arc;
 
 /// `ShareAcquireMode` (KIP-1206).
 const BATCH_OPTIMIZED: i8 = 0;
@@ -48,10 +49,10 @@ pub(super) fn begin(
         }
         Err(refusal) => return Ok(refuse(head, refusal)),
     };
-    let mut pending = ShareRequest::new(context, head, session);
+    let mut pending = ShareRequest::new(head, session.clone());
     pending.acknowledge(context, &request.topics, request.is_renew_ack);
     if request.share_session_epoch == FINAL_EPOCH {
-        share_sessions::close(context, session);
+        share_sessions::close(context, &session);
     } else if !request.is_renew_ack {
         let bytes_max = (request.max_bytes.max(0) as u64)
             .min(context.config.fetch_bytes_max)
@@ -65,7 +66,6 @@ pub(super) fn begin(
         };
         pending.fetch(
             context,
-            session,
             budget,
             bytes_max.min(request.min_bytes.max(0) as u64),
             wait_us,
@@ -74,11 +74,11 @@ pub(super) fn begin(
     Ok(pending.progress(context))
 }
 
-/// Checks the request as a whole and applies it to its session. Returns the session's index.
+/// Checks the request as a whole and applies it to its session.
 fn enter_session(
     context: &mut Context<'_>,
     request: &ShareFetchRequest<'_>,
-) -> Result<usize, Refusal> {
+) -> Result<Arc<ShareSession>, Refusal> {
     let (group, member_id) = share_sessions::identify(
         context,
         request.group_id.as_deref(),
@@ -119,14 +119,14 @@ fn enter_session(
         topic,
         index: PartitionIndex(partition.partition_index),
     });
-    share_sessions::add(context, session, added)?;
+    share_sessions::add(context, &session, added)?;
     let forgotten = request.forgotten_topics_data.iter().flat_map(|topic| {
         topic.partitions.iter().map(|index| PartitionId {
             topic: topic.topic_id,
             index: PartitionIndex(*index),
         })
     });
-    share_sessions::forget(context, session, forgotten.collect());
+    share_sessions::forget(context, &session, forgotten.collect());
     Ok(session)
 }
 

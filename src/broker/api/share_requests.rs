@@ -10,11 +10,12 @@ use super::affinity::by_owner;
 use super::leaders::Leaders;
 use super::pending::{Event, Pending};
 use super::request::{Context, Head, Progress, partition_of};
+use super::share_sessions::ShareSession;
 use super::{share_acknowledge, share_fetch, throttle};
 use crate::mail::{Answer, Ask, Delivery, ShareAnswer, ShareAsk, ShareFetch, ShareOutcome};
 use crate::metadata::Refusal;
 use crate::security::Operation;
-use crate::share::{AcknowledgeType, Acknowledgement, Budget, Member};
+use crate::share::{AcknowledgeType, Acknowledgement, Budget};
 use crate::sorted::SortedMap;
 use crate::types::{Few, Offset, PartitionId, PartitionIndex};
 use crate::wire::{ApiKey, ErrorCode, Str};
@@ -31,7 +32,7 @@ const IMMEDIATE_FETCH_US_MAX: u64 = 30_000_000;
 
 pub(crate) struct ShareRequest {
     pub(super) head: Head,
-    member: Arc<Member>,
+    session: Arc<ShareSession>,
     pub(super) lock_duration_ms: i32,
     /// The partitions of the response.
     pub(super) parts: SortedMap<PartitionId, SharePart>,
@@ -56,13 +57,12 @@ impl Default for SharePart {
 }
 
 impl ShareRequest {
-    /// A request in the connection's session of that index.
-    pub(super) fn new(context: &Context<'_>, head: &Head, session: usize) -> Box<ShareRequest> {
-        let session = &context.session.share_sessions[session];
+    pub(super) fn new(head: &Head, session: Arc<ShareSession>) -> Box<ShareRequest> {
+        let lock_duration_ms = session.state().lock_duration_ms;
         Box::new(ShareRequest {
             head: *head,
-            member: session.member.clone(),
-            lock_duration_ms: session.lock_duration_ms,
+            session,
+            lock_duration_ms,
             parts: SortedMap::new(),
             missing_acknowledgements: 0,
             fetch: None,
@@ -99,7 +99,7 @@ impl ShareRequest {
                     Ok(acknowledgements) if acknowledgements.is_empty() => {}
                     Ok(acknowledgements) => {
                         let ask = ShareAsk::Acknowledge {
-                            member: self.member.clone(),
+                            member: self.session.member.clone(),
                             partition: id,
                             acknowledgements,
                         };
@@ -116,15 +116,15 @@ impl ShareRequest {
     pub(super) fn fetch(
         &mut self,
         context: &mut Context<'_>,
-        session: usize,
         budget: Budget,
         bytes_min: u64,
         wait_us: u64,
     ) {
-        let session = &mut context.session.share_sessions[session];
-        let turn = session.turn;
-        session.turn = turn.wrapping_add(1);
-        let mut partitions: Few<PartitionId> = session.partitions.iter().copied().collect();
+        let mut state = self.session.state();
+        let (turn, cancelled) = (state.turn, state.cancelled.clone());
+        state.turn = turn.wrapping_add(1);
+        let mut partitions: Few<PartitionId> = state.partitions.iter().copied().collect();
+        drop(state);
         let mut topic = None;
         partitions.retain(|id| {
             let found = match topic {
@@ -147,7 +147,7 @@ impl ShareRequest {
         let count = partitions.len();
         partitions.rotate_left(turn % count);
         let fetch = ShareFetch {
-            member: self.member.clone(),
+            member: self.session.member.clone(),
             owners: by_owner(context, partitions.into_iter().map(|id| (id, id))),
             budget,
             // If all partitions together have enough, one has its share.
@@ -157,6 +157,7 @@ impl ShareRequest {
                 bytes_min.div_ceil(count as u64)
             },
             waits: wait_us > 0,
+            cancelled,
             claimed: AtomicBool::new(false),
         };
         self.send(context, fetch, wait_us);
@@ -185,7 +186,7 @@ impl ShareRequest {
 
     pub(super) fn handle(mut self: Box<Self>, context: &mut Context<'_>, event: Event) -> Progress {
         match event {
-            Event::Answer(Answer::Share(answer)) => self.record(context, answer),
+            Event::Answer(Answer::Share(answer)) => self.record(answer),
             Event::Answer(Answer::Charged { held_ms }) => {
                 context.session.hold(context.now, held_ms);
                 self.head.throttle_time_ms = self.head.throttle_time_ms.max(held_ms);
@@ -205,6 +206,7 @@ impl ShareRequest {
                         budget: fetch.budget,
                         bytes_min: 0,
                         waits: false,
+                        cancelled: fetch.cancelled.clone(),
                         claimed: AtomicBool::new(false),
                     };
                     self.send(context, rest, 0);
@@ -214,7 +216,7 @@ impl ShareRequest {
         self.progress(context)
     }
 
-    /// The connection has ended. What an owner has acquired meanwhile is released with the session.
+    /// The connection has ended. What an owner has acquired meanwhile is released with the session, or expires.
     pub(super) fn abandon(&self) {
         if let Some(fetch) = &self.fetch {
             fetch.claim();
@@ -240,16 +242,13 @@ impl ShareRequest {
         share_fetch::respond(context, &self)
     }
 
-    fn record(&mut self, context: &mut Context<'_>, answer: ShareAnswer) {
+    fn record(&mut self, answer: ShareAnswer) {
         if let Some(lock_duration_ms) = answer
             .lock_duration_ms
             .filter(|ms| *ms != self.lock_duration_ms)
         {
             self.lock_duration_ms = lock_duration_ms;
-            let mut sessions = context.session.share_sessions.iter_mut();
-            if let Some(session) = sessions.find(|session| session.member == self.member) {
-                session.lock_duration_ms = lock_duration_ms;
-            }
+            self.session.state().lock_duration_ms = lock_duration_ms;
         }
         match answer.outcome {
             ShareOutcome::Fetched(parts) => {

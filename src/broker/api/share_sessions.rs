@@ -1,18 +1,24 @@
 //! Share sessions: the partitions that a member fetches from this broker, and the epoch of its next request.
 //!
-//! A session belongs to the connection that opened it, and ends with it. Its end releases the member's records.
+//! A session belongs to a member of a group under one principal, on whichever connection and shard a request arrives. It
+//! ends with its final epoch or with the connection that opened it last, and its end releases the member's records. Opening
+//! it again keeps them acquired, as in Kafka.
+//!
+//! The broker's table is locked for one lookup per request. A session's own lock is contended only by its member. The table
+//! is locked first where both are.
 
 use super::affinity::by_owner;
 use super::request::{Context, partition_of};
 use crate::cost::ShareSessionPermit;
 use crate::mail::{Ask, ShareAsk};
 use crate::metadata::{Refusal, SHARE_VERSION};
-use crate::security::Operation;
+use crate::security::{Operation, Principal};
 use crate::share::Member;
-use crate::sorted::SortedSet;
-use crate::types::PartitionId;
+use crate::sorted::{SortedMap, SortedSet};
+use crate::types::{Few, PartitionId};
 use crate::wire::ErrorCode;
-use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 pub(super) const INITIAL_EPOCH: i32 = 0;
 pub(super) const FINAL_EPOCH: i32 = -1;
@@ -22,9 +28,35 @@ const MEMBER_ID_CHARS_MAX: usize = 36;
 /// How many partitions a session may have beyond the number in the cluster.
 const SURPLUS_PARTITIONS_MAX: usize = 1000;
 
+/// A broker's share sessions. Clones refer to the same.
+#[derive(Clone, Default, Debug)]
+pub(crate) struct ShareSessions(Arc<Mutex<Table>>);
+
+#[derive(Default, Debug)]
+struct Table {
+    /// By member id.
+    sessions: SortedMap<Box<str>, Vec<OpenSession>>,
+    /// How many connections have opened a session.
+    connections: u64,
+}
+
 #[derive(Debug)]
-pub(crate) struct ShareSession {
+struct OpenSession {
+    session: Arc<ShareSession>,
+    /// The number of the connection that it ends with.
+    connection: u64,
+    _permit: ShareSessionPermit,
+}
+
+#[derive(Debug)]
+pub(super) struct ShareSession {
     pub(super) member: Arc<Member>,
+    principal: Principal,
+    state: Mutex<State>,
+}
+
+#[derive(Debug)]
+pub(super) struct State {
     next_epoch: i32,
     /// As the client has named them: they need not exist.
     pub(super) partitions: SortedSet<PartitionId>,
@@ -34,7 +66,53 @@ pub(crate) struct ShareSession {
     pub(super) turn: usize,
     /// The group's setting, as last heard from a partition.
     pub(super) lock_duration_ms: i32,
-    _permit: ShareSessionPermit,
+    /// Cancels the fetches in flight when the session is closed or opened again.
+    pub(super) cancelled: Arc<AtomicBool>,
+}
+
+impl ShareSessions {
+    fn table(&self) -> MutexGuard<'_, Table> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Table {
+    fn find(
+        &mut self,
+        principal: &Principal,
+        group: &str,
+        member_id: &str,
+    ) -> Option<&mut OpenSession> {
+        let mut sessions = self.sessions.get_mut(member_id)?.iter_mut();
+        sessions.find(|it| *it.session.member.group == *group && it.session.principal == *principal)
+    }
+
+    fn number_connection(&mut self) -> u64 {
+        self.connections += 1;
+        self.connections
+    }
+
+    /// Returns whether the session was open.
+    fn remove(&mut self, member: &Member) -> bool {
+        let Some(sessions) = self.sessions.get_mut(&member.id) else {
+            return false;
+        };
+        let is_it = |it: &OpenSession| it.session.member.session == member.session;
+        let Some(index) = sessions.iter().position(is_it) else {
+            return false;
+        };
+        sessions.swap_remove(index);
+        if sessions.is_empty() {
+            self.sessions.remove(&member.id);
+        }
+        true
+    }
+}
+
+impl ShareSession {
+    pub(super) fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
 }
 
 /// The group and member of a request that may be served.
@@ -69,126 +147,169 @@ pub(super) fn identify<'a>(
     Ok((group, member_id))
 }
 
-/// Opens a session, or empties the member's session on this connection. Returns its index.
+/// Opens the member's session, or empties the one that it has. It now ends with this connection.
 pub(super) fn open(
     context: &mut Context<'_>,
     group: &str,
     member_id: &str,
-) -> Result<usize, Refusal> {
-    if let Some(index) = find(context, group, member_id) {
-        let session = &mut context.session.share_sessions[index];
-        session.next_epoch = 1;
-        let partitions = session.partitions.iter().copied().collect();
-        forget(context, index, partitions);
-        return Ok(index);
+) -> Result<Arc<ShareSession>, Refusal> {
+    let sessions = context.session.share_sessions.clone();
+    let mut table = sessions.table();
+    let connection =
+        *(context.session.share_connection).get_or_insert_with(|| table.number_connection());
+    if let Some(open) = table.find(context.session.principal(), group, member_id) {
+        open.connection = connection;
+        let session = open.session.clone();
+        let mut state = session.state();
+        drop(table);
+        state.next_epoch = 1;
+        std::mem::take(&mut state.cancelled).store(true, Ordering::Relaxed);
+        let partitions = state.partitions.iter().copied().collect();
+        drop(state);
+        forget(context, &session, partitions);
+        return Ok(session);
     }
     let limit = context.config.share_sessions_max();
-    let permit = context.session.client_memory.open_share_session(limit).ok_or_else(|| {
-        let why = format!("The broker has {limit} share sessions, which is its group.share.max.share.sessions.");
-        Refusal::new(ErrorCode::SHARE_SESSION_LIMIT_REACHED, why)
-    })?;
-    let session = ShareSession {
+    let Some(permit) = context.session.client_memory.open_share_session(limit) else {
+        let why = format!(
+            "The broker has {limit} share sessions, which is its group.share.max.share.sessions."
+        );
+        return Err(Refusal::new(ErrorCode::SHARE_SESSION_LIMIT_REACHED, why));
+    };
+    let session = Arc::new(ShareSession {
         member: Arc::new(Member {
             group: group.into(),
             id: member_id.into(),
             session: permit.number,
         }),
-        next_epoch: 1,
-        partitions: SortedSet::new(),
-        forgotten: SortedSet::new(),
-        turn: 0,
-        lock_duration_ms: context
-            .config
-            .share_delivery(context.image.group_configs(group))
-            .lock_duration_ms,
+        principal: context.session.principal().clone(),
+        state: Mutex::new(State {
+            next_epoch: 1,
+            partitions: SortedSet::new(),
+            forgotten: SortedSet::new(),
+            turn: 0,
+            lock_duration_ms: context
+                .config
+                .share_delivery(context.image.group_configs(group))
+                .lock_duration_ms,
+            cancelled: Arc::default(),
+        }),
+    });
+    let namesakes = table.sessions.entry(member_id.into()).or_default();
+    namesakes.push(OpenSession {
+        session: session.clone(),
+        connection,
         _permit: permit,
-    };
-    context.session.share_sessions.push(session);
-    Ok(context.session.share_sessions.len() - 1)
+    });
+    Ok(session)
 }
 
-/// Takes the next request of an open session. Returns its index.
+/// Takes the next request of an open session.
 pub(super) fn advance(
-    context: &mut Context<'_>,
+    context: &Context<'_>,
     group: &str,
     member_id: &str,
     epoch: i32,
-) -> Result<usize, Refusal> {
+) -> Result<Arc<ShareSession>, Refusal> {
     let invalid_epoch = || Refusal::new(ErrorCode::INVALID_SHARE_SESSION_EPOCH, "");
     if epoch == INITIAL_EPOCH {
         return Err(invalid_epoch());
     }
-    let index = find(context, group, member_id)
+    let session = (context.session.share_sessions.table())
+        .find(context.session.principal(), group, member_id)
+        .map(|it| it.session.clone())
         .ok_or_else(|| Refusal::new(ErrorCode::SHARE_SESSION_NOT_FOUND, ""))?;
-    let session = &mut context.session.share_sessions[index];
-    if epoch != FINAL_EPOCH && epoch != session.next_epoch {
-        return Err(invalid_epoch());
+    if epoch != FINAL_EPOCH {
+        let mut state = session.state();
+        if epoch != state.next_epoch {
+            return Err(invalid_epoch());
+        }
+        state.next_epoch = epoch.checked_add(1).unwrap_or(1);
     }
-    session.next_epoch = epoch.checked_add(1).unwrap_or(1);
-    Ok(index)
+    Ok(session)
 }
 
 /// Adds partitions to a session. One that grows too large is closed.
 pub(super) fn add(
     context: &mut Context<'_>,
-    index: usize,
-    partitions: impl Iterator<Item = PartitionId>,
+    session: &ShareSession,
+    mut partitions: impl Iterator<Item = PartitionId>,
 ) -> Result<(), Refusal> {
     let limit = context.image.partition_count() + SURPLUS_PARTITIONS_MAX;
-    let session = &mut context.session.share_sessions[index];
-    for id in partitions {
-        if session.partitions.insert(id) && session.partitions.len() > limit {
-            close(context, index);
-            let why = format!(
-                "A share session may have {SURPLUS_PARTITIONS_MAX} partitions more than the cluster."
-            );
-            return Err(Refusal::new(ErrorCode::SHARE_SESSION_LIMIT_REACHED, why));
-        }
+    let mut state = session.state();
+    let is_too_large =
+        partitions.any(|id| state.partitions.insert(id) && state.partitions.len() > limit);
+    drop(state);
+    if is_too_large {
+        close(context, session);
+        let why = format!(
+            "A share session may have {SURPLUS_PARTITIONS_MAX} partitions more than the cluster."
+        );
+        return Err(Refusal::new(ErrorCode::SHARE_SESSION_LIMIT_REACHED, why));
     }
     Ok(())
 }
 
 /// Drops partitions from a session. As in Kafka, their records stay acquired.
-pub(super) fn forget(context: &mut Context<'_>, index: usize, mut partitions: Vec<PartitionId>) {
+pub(super) fn forget(
+    context: &mut Context<'_>,
+    session: &ShareSession,
+    mut partitions: Vec<PartitionId>,
+) {
     let image = context.image;
     let exists = |id: &PartitionId| {
         image
             .topic_by_id(id.topic)
             .is_some_and(|it| partition_of(it, id.index.0).is_ok())
     };
-    let session = &mut context.session.share_sessions[index];
-    partitions.retain(|id| session.partitions.remove(id) && exists(id));
+    let mut state = session.state();
+    partitions.retain(|id| state.partitions.remove(id) && exists(id));
     if partitions.is_empty() {
         return;
     }
-    session.forgotten.retain(exists);
+    state.forgotten.retain(exists);
     for id in &partitions {
-        session.forgotten.insert(*id);
+        state.forgotten.insert(*id);
     }
-    let member = session.member.clone();
-    leave(context, &member, partitions, false);
+    drop(state);
+    leave(context, &session.member, partitions, false);
 }
 
-pub(super) fn close(context: &mut Context<'_>, index: usize) {
-    let session = context.session.share_sessions.swap_remove(index);
-    let partitions = session.partitions.iter().chain(session.forgotten.iter());
+pub(super) fn close(context: &mut Context<'_>, session: &ShareSession) {
+    let was_open = (context.session.share_sessions.table()).remove(&session.member);
+    if was_open {
+        release(context, session);
+    }
+}
+
+/// Closes the sessions that end with this connection.
+pub(crate) fn close_all(context: &mut Context<'_>) {
+    let connection = context.session.share_connection;
+    let mut table = context.session.share_sessions.table();
+    let sessions: Few<Arc<ShareSession>> = (table.sessions.values().flatten())
+        .filter(|it| Some(it.connection) == connection)
+        .map(|it| it.session.clone())
+        .collect();
+    for session in &sessions {
+        table.remove(&session.member);
+    }
+    drop(table);
+    for session in &sessions {
+        release(context, session);
+    }
+}
+
+/// A fetch that an owner takes before it sees the cancellation precedes this release there.
+fn release(context: &mut Context<'_>, session: &ShareSession) {
+    let state = session.state();
+    state.cancelled.store(true, Ordering::Relaxed);
+    let partitions = state.partitions.iter().chain(state.forgotten.iter());
     let partitions = partitions
         .copied()
         .filter(|id| context.image.partition(id.topic, id.index).is_some())
         .collect();
+    drop(state);
     leave(context, &session.member, partitions, true);
-}
-
-/// The connection has ended.
-pub(crate) fn close_all(context: &mut Context<'_>) {
-    while !context.session.share_sessions.is_empty() {
-        close(context, 0);
-    }
-}
-
-fn find(context: &Context<'_>, group: &str, member_id: &str) -> Option<usize> {
-    let mut sessions = context.session.share_sessions.iter();
-    sessions.position(|session| *session.member.id == *member_id && *session.member.group == *group)
 }
 
 fn leave(

@@ -40,6 +40,8 @@ pub(crate) struct ShareFetch {
     pub(crate) bytes_min: u64,
     /// Otherwise the last owner answers it, with or without records.
     pub(crate) waits: bool,
+    /// Set before the [`ShareAsk::Leave`] of a session that is closed or opened again. The fetch then gets no records.
+    pub(crate) cancelled: Arc<AtomicBool>,
     /// It guards no other memory, so relaxed ordering suffices.
     pub(crate) claimed: AtomicBool,
 }
@@ -68,6 +70,10 @@ impl ShareFetch {
     /// Whether the caller is the first, and so has to answer.
     pub(crate) fn claim(&self) -> bool {
         !self.claimed.swap(true, Ordering::Relaxed)
+    }
+
+    pub(crate) fn is_cancelled(&self) -> bool {
+        self.cancelled.load(Ordering::Relaxed)
     }
 
     pub(crate) fn is_claimed(&self) -> bool {

@@ -1,6 +1,8 @@
-//! The little that shards share: memory budgets, quota ledgers and utilization. No shard ever blocks on any of it.
+//! The little that shards share: memory budgets, quota ledgers, utilization and share sessions. Only the last are behind a
+//! lock that a shard may wait for, as long as a lookup takes.
 
 use super::utilization::Utilization;
+use crate::api::share_sessions::ShareSessions;
 use crate::config::BrokerConfig;
 use crate::cost::ClientMemory;
 use crate::io::Semaphore;
@@ -22,6 +24,7 @@ pub(super) struct Shared {
     /// For the responses of other brokers.
     pub(super) responses: SharedBudget,
     pub(super) client_memory: ClientMemory,
+    pub(super) share_sessions: ShareSessions,
     pub(super) limits: SharedLimits,
     pub(super) utilization: Utilization,
 }
@@ -46,6 +49,7 @@ impl Shared {
             requests: SharedBudget::new(requests, config.socket_request_bytes_max as usize, shards),
             responses: SharedBudget::new(responses, limits::PEER_BUDGET_BYTES, shards),
             client_memory: ClientMemory::default(),
+            share_sessions: ShareSessions::default(),
             limits: SharedLimits::new(config),
             utilization: Utilization::new(config.shards),
         }

@@ -11,6 +11,7 @@ use super::post::Post;
 use super::shared::{Shared, pool_pieces};
 use super::utilization::Utilization;
 use crate::api::pending::{self, Pending};
+use crate::api::share_sessions::ShareSessions;
 use crate::api::{Fetch, Identity, MetadataCache, Produce, Session, Spares};
 use crate::cluster::{Cluster, Joining, StoredMetadata};
 use crate::config::BrokerConfig;
@@ -133,6 +134,7 @@ pub struct Worker {
     pool: Pool,
     budget: Budget,
     client_memory: ClientMemory,
+    share_sessions: ShareSessions,
     /// When loans are checked next, if any is awaited.
     loan_poll_us: u64,
     utilization: Utilization,
@@ -246,6 +248,7 @@ impl Worker {
                 .requests
                 .for_shard(limits::REQUEST_HEADROOM_BYTES + ENVELOPE_BYTES_MAX),
             client_memory: shared.client_memory,
+            share_sessions: shared.share_sessions,
             loan_poll_us: 0,
             utilization: shared.utilization,
             metrics: Requests::default(),

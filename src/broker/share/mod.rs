@@ -21,7 +21,7 @@ use std::sync::Arc;
 pub(crate) struct Member {
     pub(crate) group: Arc<str>,
     pub(crate) id: Box<str>,
-    /// Unique on this broker. The end of a session releases only its own records, not those of the member's next one.
+    /// Unique on this broker. The end of a session releases only its own records, not those of a later one.
     pub(crate) session: u64,
 }
 

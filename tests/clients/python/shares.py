@@ -40,6 +40,8 @@ from nodes import CACHE, Cluster, Failed, java, say, wait  # noqa: E402
 
 CLIENTS = {
     "franz-go": [str(CACHE / "bin/shareworker")],
+    # It acknowledges on another connection than it fetches on.
+    "franz-go-1.21": [str(CACHE / "bin/shareworker-1.21")],
     "librdkafka": [sys.executable, str(HERE / "share_worker.py")],
     "java": java("ShareWorker"),
 }
@@ -357,7 +359,7 @@ def main():
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
     parser.add_argument("--all", action="store_true")
     parser.add_argument("--kills", type=int)
-    parser.add_argument("clients", nargs="*", default=list(CLIENTS))
+    parser.add_argument("clients", nargs="*", default=["franz-go", "librdkafka", "java"])
     arguments = parser.parse_args()
     with tempfile.TemporaryDirectory(prefix="millstream-shares.") as directory:
         if arguments.kills:

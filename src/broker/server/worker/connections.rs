@@ -38,6 +38,7 @@ impl Worker {
             .wrapping_add(1);
         let mut session = Session::new(listener, peer.ip(), (self.random >> 32) as i32);
         session.client_memory = self.client_memory.clone();
+        session.share_sessions = self.share_sessions.clone();
         let connection = Connection::new(id, socket, peer, settings, now);
         let mut live = Live {
             connection,
@@ -135,7 +136,7 @@ impl Worker {
             request.pending.abandon(&mut context);
             self.send_asks(now, ticket, &mut asks, out);
         }
-        if !live.session.share_sessions.is_empty() {
+        if live.session.share_connection.is_some() {
             let mut asks = Asks::default();
             share_sessions::close_all(&mut context_of!(self, now, live, asks));
             self.send_asks(now, 0, &mut asks, out);

@@ -88,6 +88,15 @@ impl Deliveries {
         self.waiters.iter().any(|(_, fetch)| !fetch.is_claimed())
     }
 
+    /// A session may be closed on one connection while its fetch waits on another.
+    pub(super) fn end_cancelled_waits(&self, out: &mut Outbox) {
+        for (from, fetch) in &self.waiters {
+            if fetch.is_cancelled() && fetch.claim() {
+                answer(out, *from, None, ShareOutcome::Fetched(Vec::new()));
+            }
+        }
+    }
+
     pub(super) fn adopt_waiters(&mut self, other: Deliveries) {
         self.waiters = other.waiters;
     }

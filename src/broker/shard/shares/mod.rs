@@ -236,6 +236,9 @@ impl Shares {
         hop: usize,
     ) {
         // Its session may have left already.
+        if fetch.is_cancelled() && fetch.claim() {
+            return answer(context.out, from, None, ShareOutcome::Fetched(Vec::new()));
+        }
         if fetch.is_claimed() {
             return;
         }
@@ -335,6 +338,7 @@ impl Shares {
         };
         let entry = self.entries.get_mut(number).expect("it was just found");
         entry.sessions.remove(&member.session);
+        entry.delivery.end_cancelled_waits(context.out);
         if let Some(window) = entry.window.as_mut().filter(|_| releases) {
             window.release_session(member.session, context.now.monotonic_us);
         }

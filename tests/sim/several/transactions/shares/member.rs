@@ -45,6 +45,8 @@ pub struct Member {
     /// By broker.
     sessions: BTreeMap<i32, Session>,
     in_flight: Option<InFlight>,
+    /// The brokers that may still take a request from a lost connection, which then uses up an epoch of the next session.
+    strays: BTreeSet<i32>,
 }
 
 struct Session {
@@ -81,6 +83,7 @@ impl Member {
             leaders: BTreeMap::new(),
             sessions: BTreeMap::new(),
             in_flight: None,
+            strays: BTreeSet::new(),
         }
     }
 
@@ -235,7 +238,9 @@ impl Member {
         sent_us: u64,
         context: &mut Context<'_, '_>,
     ) -> bool {
-        if error == ErrorCode::SHARE_SESSION_NOT_FOUND {
+        if error == ErrorCode::SHARE_SESSION_NOT_FOUND
+            || error == ErrorCode::INVALID_SHARE_SESSION_EPOCH && self.strays.remove(&request.node)
+        {
             self.sessions.remove(&request.node);
             return false;
         }
@@ -473,6 +478,7 @@ impl Script for Member {
             return;
         };
         self.sessions.remove(&request.node);
+        self.strays.insert(request.node);
         self.leaders.retain(|_, leader| *leader != request.node);
         for (offset, _) in request.verdicts {
             let key = self.key(request.target, offset);
