@@ -1,14 +1,15 @@
 //! AlterReplicaLogDirs: a partition moves to another log directory of its broker, or stays where it is.
 
 use crate::broker::{self, Broker, Directory};
-use crate::client::{Client, versions};
+use crate::client::{Client, produce_request, versions};
 use crate::command_line::run_at;
 use crate::lifecycle::failure;
 use crate::members::until;
+use crate::records::batch;
 use millstream::wire::{
     AlterReplicaLogDir, AlterReplicaLogDirTopic, AlterReplicaLogDirsRequest,
     AlterReplicaLogDirsResponse, ApiKey, DescribeLogDirsRequest, DescribeLogDirsResponse,
-    ErrorCode,
+    ErrorCode, ProduceResponse,
 };
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -164,6 +165,52 @@ fn a_partition_moves_to_another_directory_while_it_is_written_and_read() {
     let broker = two.start(&[]);
     assert!(consume(&broker) == lines(0..written), "records are missing");
     broker.stop();
+}
+
+#[test]
+fn no_produce_fails_or_is_reordered_while_its_partition_moves() {
+    const IN_FLIGHT: i32 = 20;
+    let two = Two::new();
+    let broker = two.start(&[]);
+    // Batches are converted in a pool for the second topic.
+    let topics = [
+        broker.topic("t", 1),
+        broker.topic_with("zipped", 1, &[("compression.type", "lz4")]),
+    ];
+    for topic in &topics {
+        let (name, mut client) = (format!("{}-0", topic.name), broker.client());
+        let request = produce_request(1, topic, vec![(0, batch(&["value"]))]);
+        let mut next_offset = 0;
+        let mut produce = || {
+            (0..IN_FLIGHT).for_each(|_| client.send(9, &request));
+            for back in (0..IN_FLIGHT).rev() {
+                let response: ProduceResponse = client.receive_earlier(9, back);
+                let result = &response.responses[0].partition_responses[0];
+                assert_eq!(
+                    (result.error_code, result.base_offset),
+                    (ErrorCode::NONE, next_offset)
+                );
+                next_offset += 1;
+            }
+        };
+        let from = two.place(&name).unwrap();
+        for to in [1 - from, from] {
+            let path = two.dirs[to].to_str().unwrap();
+            std::thread::scope(|scope| {
+                let moving = scope.spawn(|| {
+                    until(
+                        || alter(&mut broker.client(), NEWEST, path, &topic.name, 0),
+                        |error| *error == ErrorCode::NONE,
+                    );
+                    until(|| two.place(&name), |place| *place == Some(to));
+                });
+                while !moving.is_finished() {
+                    produce();
+                }
+            });
+            produce();
+        }
+    }
 }
 
 #[test]

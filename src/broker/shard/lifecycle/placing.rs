@@ -19,20 +19,38 @@ impl Shard {
             .resume_move(&mut self.partitions, id, to, found)
     }
 
-    /// Closes the log, for whose last bytes appends wait: clients and followers come again.
+    /// Closes the log. A leader first writes the batches that it has accepted, and holds later ones. Readers come again.
     pub(crate) fn close_to_move(&mut self, now: Now, slot: u32, out: &mut Outbox) {
         let partition = self.partitions.slot(slot);
         partition
             .state
             .enter(Life::Moving(MoveStep::Emptying(now.wall)));
-        partition.store.shut();
-        if partition.store.log().staged() == 0 {
-            follower_failed(&mut self.partitions, slot);
+        if partition.leadership.leads() {
+            self.partitions.begin_switch(now, slot);
+        } else {
+            partition.store.shut();
+            self.on_shut_to_move(slot, out);
         }
-        self.partitions.wake_watchers(slot, out);
         self.coordinators
             .give_groups_up(&mut self.partitions, slot, out);
         self.slot_is_quiet(slot, out);
+    }
+
+    /// Closes a leader's log that has waited for its last batches. Returns whether the partition has become quiet.
+    #[cold]
+    pub(super) fn shut_to_move_if_written(&mut self, slot: u32, out: &mut Outbox) -> bool {
+        if !self.partitions.shut_for_switch(slot, out) {
+            return false;
+        }
+        self.on_shut_to_move(slot, out);
+        self.partitions.slot(slot).is_quiet()
+    }
+
+    fn on_shut_to_move(&mut self, slot: u32, out: &mut Outbox) {
+        if self.partitions.slot(slot).store.log().staged() == 0 {
+            follower_failed(&mut self.partitions, slot);
+        }
+        self.partitions.wake_watchers(slot, out);
     }
 
     /// Nothing of the partition is in flight.
@@ -121,6 +139,7 @@ impl Shard {
                 .env_mut()
                 .note_directory(id, Some(log_dir), &image);
         }
+        self.partitions.end_switch(now, id, out);
     }
 }
 

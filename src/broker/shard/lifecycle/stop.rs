@@ -98,9 +98,12 @@ impl Shard {
         if partition.store.is_staging() && (stopping || !partition.state.is_serving()) {
             partition.store.close_staging(&mut out.operations);
         }
-        if !partition.is_quiet() {
+        if !partition.is_quiet()
+            && (partition.state.is_serving() || !self.shut_to_move_if_written(slot, out))
+        {
             return;
         }
+        let partition = self.partitions.slot(slot);
         match partition.state.life() {
             Life::Serving | Life::Cutting(_) | Life::Moving(_) if stopping => {
                 close_when_quiet(&mut self.partitions, slot, out);

@@ -3,6 +3,7 @@
 //! leadership is asked.
 
 use super::Partitions;
+use super::switch::SWITCH_CHECK_SLOT;
 use crate::mail::{Outbox, Produced, ReplicaNews, WhyRefused};
 use crate::shard::data::leadership::Leadership;
 use crate::shard::data::waiters::{Acks, PendingAck};
@@ -99,6 +100,10 @@ impl Partitions {
             && due_us <= now.monotonic_us
         {
             self.late_acks.pop_first();
+            if slot == SWITCH_CHECK_SLOT {
+                self.check_switches(now, out);
+                continue;
+            }
             // The partition may be gone, and another one in its slot.
             let partition = self.slots.get_mut(slot as usize).and_then(Option::as_mut);
             let Some(partition) = partition.filter(|it| it.acks_due_us == Some(due_us)) else {

@@ -11,6 +11,7 @@ mod rejections;
 mod repair;
 mod roster;
 mod staging;
+mod switch;
 mod verification;
 mod wake;
 
@@ -38,6 +39,7 @@ use activities::Claims;
 use roster::Roster;
 use staging::Staging;
 use std::io;
+use switch::Switches;
 use verification::Verifications;
 
 /// How often pending writes are checked, in microseconds.
@@ -67,12 +69,13 @@ pub(crate) struct Partitions {
     flushes: SortedSet<(u64, u32)>,
     journals: Journals,
     staging: Staging,
-    /// Partitions by when a produce has waited for followers too long.
+    /// Partitions by when a produce has waited for followers too long, and the next check of `switches`.
     late_acks: SortedSet<(u64, u32)>,
     /// When producers that have not been heard of are forgotten next.
     expire_us: u64,
     responses: Responses,
     verifications: Verifications,
+    switches: Switches,
     leader_channel: LeaderChannel,
     watches: Watches,
     subscriptions: Subscriptions,
@@ -106,6 +109,7 @@ impl Partitions {
             expire_us: 0,
             responses: Responses::default(),
             verifications: Verifications::default(),
+            switches: Switches::new(),
             leader_channel: LeaderChannel::default(),
             watches: Watches::default(),
             subscriptions: Subscriptions::default(),

@@ -18,11 +18,16 @@ use crate::wire::ErrorCode;
 use millstream_formats::internal::check_with_crc;
 use std::sync::Arc;
 
+/// The number of the entry of [`Partitions::hold_appends`].
+const HOLD: u64 = u64::MAX;
+/// The same for [`Partitions::begin_switch`].
+const BARRIER: u64 = u64::MAX - 1;
+
 /// A batch on its way to the store. A partition's batches get there in the order in which they came,
 /// so those behind one that is being converted wait for it.
 pub(crate) struct Converting {
     number: u64,
-    /// `None` for the entry of [`Partitions::hold_appends`], which is no batch.
+    /// `None` for a hold or a barrier, which are no batches.
     client: Option<(Place, Acks)>,
     /// `None` while it is being converted.
     ready: Option<Result<(Checked, Pieces), Fault>>,
@@ -46,9 +51,42 @@ impl Converting {
         }
     }
 
+    fn without_batch(number: u64) -> Converting {
+        Converting {
+            number,
+            client: None,
+            ready: None,
+            transaction: None,
+            overtaken: None,
+        }
+    }
+
+    pub(super) fn barrier() -> Converting {
+        Converting::without_batch(BARRIER)
+    }
+
+    pub(super) fn is_barrier(&self) -> bool {
+        self.number == BARRIER
+    }
+
     /// Whether it holds back the partition's appends.
     pub(super) fn is_hold(&self) -> bool {
-        self.client.is_none()
+        self.number == HOLD
+    }
+
+    pub(super) fn is_ready(&self) -> bool {
+        self.ready.is_some()
+    }
+
+    pub(super) fn place(&self) -> Place {
+        self.client.expect("it is a batch").0
+    }
+
+    pub(super) fn bytes(&self) -> usize {
+        match &self.ready {
+            Some(Ok((_, pieces))) => pieces.len(),
+            _ => 0,
+        }
     }
 
     /// Whether it is a transactional batch of this producer.
@@ -139,7 +177,7 @@ impl Partitions {
             };
             let request = (ask.version, &mut validation);
             if let Err(refused) = self.take(now, (place, acks), part, request, out) {
-                self.responses.add(place, refused, out);
+                self.refuse_or_hold((place, acks), part, ask.version, refused, out);
             }
         }
     }
@@ -155,7 +193,7 @@ impl Partitions {
         out: &mut Outbox,
     ) {
         if let Err(refused) = self.take(now, (place, acks), &mut part, (version, &mut None), out) {
-            self.responses.add(place, refused, out);
+            self.refuse_or_hold((place, acks), &mut part, version, refused, out);
         }
     }
 
@@ -278,13 +316,8 @@ impl Partitions {
     /// Queues the batches of a partition that is at rest, and refuses its markers, until [`Partitions::release_appends`]
     /// or [`Partitions::refuse_held_appends`]. It is not at rest meanwhile.
     pub(crate) fn hold_appends(&mut self, slot: u32) {
-        self.slot(slot).converting.push_front(Converting {
-            number: u64::MAX,
-            client: None,
-            ready: None,
-            transaction: None,
-            overtaken: None,
-        });
+        let hold = Converting::without_batch(HOLD);
+        self.slot(slot).converting.push_front(hold);
     }
 
     pub(crate) fn release_appends(&mut self, now: Now, slot: u32, out: &mut Outbox) {
@@ -308,7 +341,7 @@ impl Partitions {
     }
 
     /// Appends the queued batches up to the first that has to wait.
-    fn append_ready(&mut self, now: Now, slot: u32, out: &mut Outbox) {
+    pub(super) fn append_ready(&mut self, now: Now, slot: u32, out: &mut Outbox) {
         loop {
             let converting = &mut self.slot(slot).converting;
             if converting.front().is_none_or(|first| first.ready.is_none()) {
@@ -318,6 +351,10 @@ impl Partitions {
             let (place, acks) = first.client.expect("a hold is never ready");
             if let Some(error) = first.overtaken {
                 self.responses.add(place, Produced::refused(error), out);
+                continue;
+            }
+            if self.slot(slot).store.is_shut() && matches!(first.ready, Some(Ok(_))) {
+                self.hold_checked(slot, first, out);
                 continue;
             }
             match first.ready.expect("just seen") {

@@ -6,6 +6,7 @@
 //! - A confirmation is void once the transaction's marker is staged or the leader epoch changes.
 
 use super::Partitions;
+use super::switch::Unchecked;
 use crate::batch::Header;
 use crate::log::TxnMarker;
 use crate::mail::{Outbox, ProduceAsk, ProducePart, Produced, WhyRefused, transactional_header};
@@ -52,7 +53,7 @@ struct FirstSequence {
 /// The first sequences of a partition that moves between shards.
 pub(crate) struct FirstSequences(Vec<(Key, FirstSequence)>);
 
-struct Batch {
+pub(super) struct Batch {
     transactional_id: Arc<str>,
     /// Not validated yet: as in Kafka, verification comes first.
     header: Header,
@@ -137,14 +138,14 @@ impl Partitions {
         }
     }
 
-    fn append_or_hold(&mut self, now: Now, batch: Batch, out: &mut Outbox) {
+    pub(super) fn append_or_hold(&mut self, now: Now, batch: Batch, out: &mut Outbox) {
         let key @ (id, producer_id) = batch.key();
         if let Some(held) = self.verifications.held.get_mut(&key) {
             return held.later.push(batch);
         }
         let partition = match self.leading(id) {
             Ok((_, partition)) => partition,
-            Err(error) => return self.reject(&batch, error, out),
+            Err(error) => return self.reject_or_await_switch(batch, error, out),
         };
         let (log, epoch) = (partition.store.log(), batch.header.producer_epoch);
         let (known_epoch, leader_epoch) = (log.producer_epoch(producer_id), partition.epoch);
@@ -204,7 +205,7 @@ impl Partitions {
             self.responses
                 .add(batch.place, verification_failure(error, &batch), out);
         } else if let Err(error) = self.check_verified(now, held.leader_epoch, &batch) {
-            self.reject(&batch, error, out);
+            self.reject_or_await_switch(batch, error, out);
         } else {
             self.produce_part(
                 now,
@@ -292,6 +293,15 @@ impl Partitions {
     fn reject(&mut self, batch: &Batch, error: ErrorCode, out: &mut Outbox) {
         self.responses
             .add(batch.place, Produced::refused(error), out);
+    }
+
+    /// A batch that waits for a switch of log directories is verified afterwards.
+    #[cold]
+    fn reject_or_await_switch(&mut self, batch: Batch, error: ErrorCode, out: &mut Outbox) {
+        match self.switch_queue(&batch.part, error) {
+            Some(queue) => queue.push(Unchecked::Transactional(batch)),
+            None => self.reject(&batch, error, out),
+        }
     }
 
     /// Whether batches of that partition wait for a coordinator.
