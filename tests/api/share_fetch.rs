@@ -305,6 +305,34 @@ fn partitions_of_all_shards_take_turns_within_one_record_limit() {
 }
 
 #[test]
+fn one_response_has_the_records_of_all_shards_up_to_its_limit() {
+    let topic = queue(broker(), "share-all-shards", 6, &[]);
+    assert!((1..6).any(|index| shard_of(&topic, index, 3) != shard_of(&topic, 0, 3)));
+    let mut member = ShareMember::new(broker(), &topic, 6, "m");
+    // The session has every partition loaded.
+    for partition in 0..6 {
+        broker()
+            .client()
+            .append(&topic, partition, batch(&["first"]));
+        assert_eq!(member.take(1), [(0, 0, 1)]);
+    }
+    // These members wait until the next batches are verified.
+    let _others = [0, 1, 2, 3, 4, 5].map(|partition| {
+        broker()
+            .client()
+            .append(&topic, partition, batch(&["x"; 3]));
+        let mut other = ShareMember::new(broker(), &topic, 1, &format!("other-{partition}"));
+        other.template.topics[0].partitions[0].partition_index = partition;
+        assert_eq!(other.take(1), [(1, 1, 1)]);
+        other
+    });
+    member.template.max_wait_ms = 0;
+    let mut acquired = member.take(11);
+    acquired.sort_unstable();
+    assert_eq!(acquired, [&[(2, 2, 1)][..], &[(2, 3, 1); 5]].concat());
+}
+
+#[test]
 fn min_bytes_are_awaited_until_the_deadline() {
     let topic = queue(broker(), "share-min-bytes", 1, &[]);
     let mut member = ShareMember::new(broker(), &topic, 1, "m");
@@ -319,7 +347,7 @@ fn min_bytes_are_awaited_until_the_deadline() {
 }
 
 #[test]
-fn aborted_records_and_markers_are_archived_by_the_broker() {
+fn aborted_records_are_archived_by_the_broker_and_markers_are_sent_once() {
     let topic = queue(
         broker(),
         "share-committed",
@@ -328,18 +356,38 @@ fn aborted_records_and_markers_are_archived_by_the_broker() {
     );
     let mut producer = Transactor::new(broker(), "share-committed");
     let mut member = ShareMember::new(broker(), &topic, 1, "m");
-    for commits in [false, true] {
-        assert_eq!(producer.produce(13, &topic, 0), ErrorCode::NONE);
-        assert_eq!(member.poll(), []);
-        assert_eq!(producer.end(5, commits), ErrorCode::NONE);
-    }
-    assert_eq!(member.take(10), [(2, 2, 1)]);
+    assert_eq!(producer.produce(13, &topic, 0), ErrorCode::NONE);
+    assert_eq!(member.poll(), []);
+    assert_eq!(producer.end(5, false), ErrorCode::NONE);
+    assert_eq!(member.take(10), [(1, 1, 1)]);
+    assert_eq!(producer.produce(13, &topic, 0), ErrorCode::NONE);
+    assert_eq!(member.poll(), []);
+    assert_eq!(producer.end(5, true), ErrorCode::NONE);
+    assert_eq!(member.take(10), [(2, 3, 1)]);
+    assert_eq!(window(broker(), &topic).unwrap().in_flight, 1);
+    member.acknowledge(&[(1, 3, &[GAP, RELEASE, RELEASE])]);
+    assert_eq!(member.take(10), [(2, 2, 2)]);
     member.acknowledge(&[(2, 2, &[ACCEPT])]);
     assert_eq!(member.poll(), []);
     until(
         || window(broker(), &topic).map(|it| (it.start_offset, it.lag)),
         |it| *it == Some((4, 0)),
     );
+}
+
+#[test]
+fn one_response_has_the_records_of_many_transactions() {
+    let topic = queue(broker(), "share-transactions", 1, &[]);
+    let mut producer = Transactor::new(broker(), "share-transactions");
+    for _ in 0..3 {
+        assert_eq!(producer.produce(13, &topic, 0), ErrorCode::NONE);
+        assert_eq!(producer.end(5, true), ErrorCode::NONE);
+    }
+    until(|| producer.stable(&topic).0, |offset| *offset == 6);
+    let mut member = ShareMember::new(broker(), &topic, 1, "m");
+    assert_eq!(member.take(500), [(0, 5, 1)]);
+    member.acknowledge(&[(0, 5, &[ACCEPT, GAP, ACCEPT, GAP, ACCEPT, GAP])]);
+    assert_eq!(window(broker(), &topic).unwrap().start_offset, 6);
 }
 
 #[test]

@@ -16,6 +16,7 @@ use std::sync::OnceLock;
 
 pub const NEWEST: i16 = 2;
 
+pub const GAP: i8 = 0;
 pub const ACCEPT: i8 = 1;
 pub const RELEASE: i8 = 2;
 pub const REJECT: i8 = 3;

@@ -1,7 +1,8 @@
 //! A ShareFetch or ShareAcknowledge that waits for its partitions.
 //!
 //! Acknowledgements go to their owners at once, and the fetch follows them. The response leaves when all acknowledgements
-//! are stored and the fetch has records, an error, or its deadline.
+//! are stored and the fetch has records, an error, or its deadline. A fetch that has records lingers for a moment if other
+//! partitions are still being loaded or read.
 //!
 //! Records that are acquired are always sent. A client beyond its quota is throttled after the response, whereas Kafka
 //! withholds the records and lets their locks expire.
@@ -12,7 +13,9 @@ use super::pending::{Event, Pending};
 use super::request::{Context, Head, Progress, partition_of};
 use super::share_sessions::ShareSession;
 use super::{share_acknowledge, share_fetch, throttle};
-use crate::mail::{Answer, Ask, Delivery, ShareAnswer, ShareAsk, ShareFetch, ShareOutcome};
+use crate::mail::{
+    Answer, Ask, Delivery, ShareAnswer, ShareAsk, ShareCollection, ShareFetch, ShareOutcome,
+};
 use crate::metadata::Refusal;
 use crate::security::Operation;
 use crate::share::{AcknowledgeType, Acknowledgement, Budget};
@@ -29,6 +32,8 @@ use std::sync::atomic::AtomicBool;
 const ACKNOWLEDGEMENTS_MAX: usize = 100_000;
 /// A fetch that does not wait is answered by its last owner. This deadline only bounds the request.
 const IMMEDIATE_FETCH_US_MAX: u64 = 30_000_000;
+/// For how long a fetch with records waits for those partitions in all.
+const LINGER_US_MAX: u64 = 25_000;
 
 pub(crate) struct ShareRequest {
     pub(super) head: Head,
@@ -163,6 +168,35 @@ impl ShareRequest {
         self.send(context, fetch, wait_us);
     }
 
+    /// Fetches from the partitions that were not ready. The request's deadline never becomes later.
+    fn linger(
+        &mut self,
+        context: &mut Context<'_>,
+        collection: ShareCollection,
+        deadline_us: Option<u64>,
+    ) {
+        let ShareCollection {
+            fetch,
+            budget,
+            unready,
+            ..
+        } = collection;
+        let left_us = deadline_us.map_or(0, |it| it.saturating_sub(context.now.monotonic_us));
+        if !fetch.waits || left_us == 0 || unready.is_empty() || budget.is_spent() {
+            return;
+        }
+        let rest = ShareFetch {
+            member: fetch.member.clone(),
+            owners: by_owner(context, unready.into_iter().map(|id| (id, id))),
+            budget,
+            bytes_min: 0,
+            waits: true,
+            cancelled: fetch.cancelled.clone(),
+            claimed: AtomicBool::new(false),
+        };
+        self.send(context, rest, left_us.min(LINGER_US_MAX));
+    }
+
     fn send(&mut self, context: &mut Context<'_>, fetch: ShareFetch, wait_us: u64) {
         let wait_us = if fetch.waits {
             wait_us
@@ -186,7 +220,7 @@ impl ShareRequest {
 
     pub(super) fn handle(mut self: Box<Self>, context: &mut Context<'_>, event: Event) -> Progress {
         match event {
-            Event::Answer(Answer::Share(answer)) => self.record(answer),
+            Event::Answer(Answer::Share(answer)) => self.record(context, answer),
             Event::Answer(Answer::Charged { held_ms }) => {
                 context.session.hold(context.now, held_ms);
                 self.head.throttle_time_ms = self.head.throttle_time_ms.max(held_ms);
@@ -242,7 +276,7 @@ impl ShareRequest {
         share_fetch::respond(context, &self)
     }
 
-    fn record(&mut self, answer: ShareAnswer) {
+    fn record(&mut self, context: &mut Context<'_>, answer: ShareAnswer) {
         if let Some(lock_duration_ms) = answer
             .lock_duration_ms
             .filter(|ms| *ms != self.lock_duration_ms)
@@ -256,6 +290,14 @@ impl ShareRequest {
                 for (id, fetched) in parts {
                     self.parts.entry(id).or_default().fetched = fetched;
                 }
+            }
+            ShareOutcome::Collected(mut collection) => {
+                let deadline_us = self.deadline_us.take();
+                self.fetch = None;
+                for (id, fetched) in std::mem::take(&mut collection.parts) {
+                    self.parts.entry(id).or_default().fetched = fetched;
+                }
+                self.linger(context, *collection, deadline_us);
             }
             ShareOutcome::Acknowledged(id, result) => {
                 self.missing_acknowledgements -= 1;

@@ -1,12 +1,14 @@
 //! Messages between share sessions, on the shards of their connections, and the shards that lead their partitions.
 //!
 //! A fetch visits the owners of its partitions one after the other. An owner without records keeps it waiting and passes
-//! it on. The first owner that has records or an error claims the fetch and answers it; otherwise it times
-//! out. So its limits hold over all shards, and a new record wakes one member, not all.
+//! it on. The first owner that has records or an error claims the fetch; otherwise it times out. So a new record wakes one
+//! member, not all. If the records leave room in the response, a [`ShareCollection`] visits the owners once more for what
+//! else they have. So the limits of a fetch hold over all shards.
 
 use crate::io::FileRange;
 use crate::metadata::Refusal;
 use crate::share::{Acknowledgement, AcquiredRange, Budget, Member};
+use crate::sorted::SortedMap;
 use crate::types::{Few, PartitionId, ShardId};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -15,6 +17,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 pub(crate) enum ShareAsk {
     /// For `fetch.owners[hop]`. Answered once by one of the owners, unless the request has claimed it.
     Fetch { fetch: Arc<ShareFetch>, hop: usize },
+    /// For `fetch.owners[hop]` of the collection. Answered by the last owner that it visits.
+    Collect(Box<ShareCollection>),
     /// Answered when the outcome is stored.
     Acknowledge {
         member: Arc<Member>,
@@ -46,6 +50,20 @@ pub(crate) struct ShareFetch {
     pub(crate) claimed: AtomicBool,
 }
 
+/// A claimed fetch that has acquired records.
+#[derive(Debug)]
+pub(crate) struct ShareCollection {
+    pub(crate) fetch: Arc<ShareFetch>,
+    pub(crate) hop: usize,
+    /// What is left of the fetch's.
+    pub(crate) budget: Budget,
+    pub(crate) parts: SortedMap<PartitionId, Result<Delivery, Refusal>>,
+    /// Partitions that may have records as soon as their state is loaded or their log is read.
+    pub(crate) unready: Few<PartitionId>,
+    /// For its [`ShareAnswer`].
+    pub(crate) lock_duration_ms: Option<i32>,
+}
+
 #[derive(Debug)]
 pub(crate) struct ShareAnswer {
     /// The group's setting, if a share partition was at hand.
@@ -56,6 +74,7 @@ pub(crate) struct ShareAnswer {
 #[derive(Debug)]
 pub(crate) enum ShareOutcome {
     Fetched(Vec<(PartitionId, Result<Delivery, Refusal>)>),
+    Collected(Box<ShareCollection>),
     Acknowledged(PartitionId, Result<(), Refusal>),
 }
 

@@ -55,8 +55,10 @@ pub(crate) struct AcquiredRange {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Extent {
     pub(crate) last: Offset,
-    /// The size of the batch, or `None` for offsets that are not delivered: gaps, markers and aborted records.
+    /// The size of the batch, or `None` for offsets that are not delivered: gaps and aborted records.
     pub(crate) batch_bytes: Option<u32>,
+    /// The batch holds a transaction marker.
+    pub(crate) is_marker: bool,
 }
 
 /// What one ShareFetch may still acquire, over all of its partitions.

@@ -13,6 +13,8 @@
 //! - A record is delivered again, or sent to the dead-letter topic, only after its previous attempt is stored.
 //! - A record of a numbered delivery is given up only after the owner has verified that delivery. Until then its stored
 //!   state is the one before the attempt.
+//! - As in Kafka, members are sent the offsets of markers. These are archived at once, so they are never locked, delivered
+//!   again or sent to the dead-letter topic, and an acknowledgement of them has no effect.
 //! - A record leaves `Archiving` only when its dead letter is committed, or the group has no dead-letter topic any more.
 
 use super::{
@@ -247,6 +249,7 @@ impl SharePartition {
                     Some(Extent {
                         last,
                         batch_bytes: None,
+                        ..
                     }) => last,
                     _ => break,
                 };
@@ -281,14 +284,16 @@ impl SharePartition {
         let (mut acquired, mut absent) = (Vec::<AcquiredRange>::new(), Few::new());
         let (mut from, mut limit) = (self.start, self.hard_limit());
         let mut is_isolating = false;
-        let mut counted_batch = None;
+        let (mut counted_batch, mut markers) = (None, Few::<(Offset, Offset)>::new());
         while self.stored_start.is_some()
             && budget.records > 0
             && let Some(run) = self.available_from(from).filter(|run| run.first < limit)
             && let Some(extent) = extent_at(run.first)
         {
             let mut last = run.last.min(extent.last);
-            let Some(batch_bytes) = extent.batch_bytes else {
+            // Kafka's leaders store attempts for markers too.
+            let is_repeated_marker = extent.is_marker && run.delivery_count > 0;
+            let Some(batch_bytes) = extent.batch_bytes.filter(|_| !is_repeated_marker) else {
                 absent.push((run.first, last));
                 from = last.plus(1);
                 continue;
@@ -329,6 +334,10 @@ impl SharePartition {
                     delivery_count,
                 }),
             }
+            if extent.is_marker {
+                markers.push((run.first, last));
+                absent.push((run.first, last));
+            }
             budget.records -= length(run.first, last);
             budget.is_unused = false;
             from = last.plus(1);
@@ -337,6 +346,11 @@ impl SharePartition {
             budget.records = 0;
         }
         self.lock(member, delivery, &acquired, now_us);
+        if !markers.is_empty() {
+            self.counters.acquired -= markers.len() as u64;
+            let ranges = markers.iter().map(|(first, last)| (*first, *last, ()));
+            self.update(ranges, |run, (), _| run.delivery_count = 0);
+        }
         if !absent.is_empty() {
             self.archive_absent(&absent, now_us);
         }
@@ -362,6 +376,9 @@ impl SharePartition {
             .iter()
             .map(|it| (it.first, it.last, it.kind));
         self.update(ranges, |run, kind, settings| {
+            if run.has_no_records() {
+                return;
+            }
             let records = length(run.first, run.last) as u64;
             match kind {
                 AcknowledgeType::Gap => run.give_up(settings, None),
@@ -710,6 +727,7 @@ impl SharePartition {
             let offset = run.first.max(first);
             match &run.state {
                 State::Acquired { holder, .. } if *holder.id == *member_id => {}
+                _ if run.has_no_records() => {}
                 State::Acquired { .. } => {
                     return invalid(&format!("Offset {offset} is acquired by another member."));
                 }
@@ -813,6 +831,11 @@ impl Run {
             cohort: 0,
             storage: Storage::Stored,
         }
+    }
+
+    /// Whether the broker has archived it without an attempt, as it does with markers.
+    fn has_no_records(&self) -> bool {
+        self.state == State::Archived && self.delivery_count == 0
     }
 
     fn change_to(&mut self, state: State) {

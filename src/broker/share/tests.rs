@@ -93,6 +93,7 @@ impl World {
             self.log.contains(&offset).then_some(Extent {
                 last: Offset(last),
                 batch_bytes,
+                is_marker: false,
             })
         };
         self.partition.handle_timeout(self.now_us);

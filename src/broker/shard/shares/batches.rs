@@ -36,6 +36,7 @@ pub(crate) struct Span {
     last: Offset,
     /// `None` if they are not delivered.
     batch: Option<FileRange>,
+    is_marker: bool,
 }
 
 /// What a scan is to find.
@@ -117,6 +118,7 @@ impl ScanPlan {
                 spans.push(Span {
                     last: header.base_offset.plus(-1),
                     batch: None,
+                    is_marker: false,
                 });
             }
             let batch = is_delivered(&header, &self.aborted).then(|| FileRange {
@@ -124,7 +126,11 @@ impl ScanPlan {
                 position,
                 length,
             });
-            spans.push(Span { last, batch });
+            spans.push(Span {
+                last,
+                batch,
+                is_marker: !header.is_legacy() && header.is_control(),
+            });
             (next, position) = (last.plus(1), position + length);
         }
         Ok(Some(spans))
@@ -184,7 +190,7 @@ fn is_delivered(header: &Header, aborted: &[Aborted]) -> bool {
     let is_aborted = header.is_transactional()
         && aborted.iter().any(holds_it)
         && !Bug::ShareAbortedDelivered.is_planted();
-    header.is_legacy() || !(header.is_control() || header.record_count == 0 || is_aborted)
+    header.is_legacy() || header.record_count != 0 && (header.is_control() || !is_aborted)
 }
 
 impl BatchIndex {
@@ -207,6 +213,7 @@ impl BatchIndex {
         Some(Extent {
             last: span.last,
             batch_bytes: span.batch.as_ref().map(|batch| batch.length as u32),
+            is_marker: span.is_marker,
         })
     }
 
@@ -256,7 +263,7 @@ impl BatchIndex {
     }
 
     /// Adds the batches of a range that has just been located for `from`, if the log remembers them. It does not remember
-    /// their attributes, so this stops at a batch that could be a marker. Returns whether there were any.
+    /// their attributes, so a range in which one could be a marker is left to a scan. Returns whether any were added.
     pub(super) fn extend_from_memory(
         &mut self,
         log: &Log,
@@ -265,13 +272,16 @@ impl BatchIndex {
         readable_to: Offset,
     ) -> bool {
         let (mut next, mut position) = (from, range.position);
-        let mut spans = std::iter::from_fn(|| {
-            let (batch_position, size, last) = log.recent_batch(next)?;
+        let mut spans = Few::new();
+        while let Some((batch_position, size, last)) = log.recent_batch(next) {
             let length = u64::from(size);
             let is_in_range =
                 batch_position == position && position + length <= range.position + range.length;
-            if !is_in_range || last >= readable_to || size == MARKER_BATCH_BYTES && last == next {
-                return None;
+            if !is_in_range || last >= readable_to {
+                break;
+            }
+            if size == MARKER_BATCH_BYTES && last == next {
+                return false;
             }
             let batch = Some(FileRange {
                 file: range.file.clone(),
@@ -279,10 +289,13 @@ impl BatchIndex {
                 length,
             });
             (next, position) = (last.plus(1), position + length);
-            Some(Span { last, batch })
-        })
-        .peekable();
-        let has_any = spans.peek().is_some();
+            spans.push(Span {
+                last,
+                batch,
+                is_marker: false,
+            });
+        }
+        let has_any = !spans.is_empty();
         if has_any {
             self.extend(from, spans);
         }

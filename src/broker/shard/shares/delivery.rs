@@ -7,6 +7,7 @@
 //! acquired nor archived.
 
 use super::batches::{BatchIndex, ScanBatches, ScanPlan, Span};
+use super::collection::answer_or_collect;
 use super::{Entry, RETRY_US, ShareContext, Shares, answer, is_damaged, may_be_repaired};
 use crate::log::Flaw;
 use crate::mail::{Delivery, Outbox, ReadResult, Seen, ShareFetch, ShareOutcome};
@@ -170,17 +171,21 @@ impl Entry {
             }
             let (from, fetch) = self.delivery.waiters.remove(at).expect("it was just seen");
             if fetch.claim() {
-                let delivery = self.acquire(context, &fetch.member, &mut { fetch.budget });
+                let mut budget = fetch.budget;
+                let delivery = self.acquire(context, &fetch.member, &mut budget);
                 let parts =
                     Vec::from_iter(delivery.map(|delivery| (self.key.partition, Ok(delivery))));
-                answer(
-                    context.out,
-                    from,
-                    Some(self.settings.lock_duration_ms),
-                    ShareOutcome::Fetched(parts),
-                );
+                let lock_duration_ms = Some(self.settings.lock_duration_ms);
+                answer_or_collect(context.out, (from, &fetch), lock_duration_ms, parts, budget);
             }
         }
+    }
+
+    /// Whether a load, a write of the start offset or a read is in flight, whose records would be for the next fetch.
+    pub(super) fn is_unready(&self) -> bool {
+        let has_start = (self.window.as_ref()).is_some_and(|it| it.stored_start().is_some());
+        let is_busy = !self.state.is_loaded() || !has_start || self.delivery.read.is_some();
+        is_busy && !self.delivery.has_waiters()
     }
 
     /// Has the log wake the fetches that still wait, unless they must learn of a failure.

@@ -7,12 +7,14 @@
 //! | File | Holds |
 //! |---|---|
 //! | `delivery` | Waiting fetches, reads of the log, acquisition |
+//! | `collection` | Adding the records of a fetch's other partitions to the first ones |
 //! | `batches` | The index from offsets to verified file ranges |
 //! | `state` | Loading and storing with the share coordinator, acknowledgements |
 //! | `verification` | Verifying a delivery again before its records are given up |
 //! | `dead_letters` | Writing dead letters |
 
 mod batches;
+mod collection;
 mod dead_letters;
 mod delivery;
 mod state;
@@ -114,6 +116,7 @@ impl Shares {
     ) {
         match ask {
             ShareAsk::Fetch { fetch, hop } => self.fetch(context, from, fetch, hop),
+            ShareAsk::Collect(collection) => self.collect(context, from, collection),
             ShareAsk::Acknowledge {
                 member,
                 partition,
@@ -275,11 +278,12 @@ impl Shares {
         }
         let is_open = !fetch.is_claimed();
         if is_ours {
-            answer(
+            collection::answer_or_collect(
                 context.out,
-                from,
+                (from, &fetch),
                 lock_duration_ms,
-                ShareOutcome::Fetched(parts),
+                parts,
+                budget,
             );
         }
         for number in numbers {

@@ -311,7 +311,7 @@ impl Member {
         let Records::Range { start, length } = result.records else {
             panic!("no records in {result:?}")
         };
-        let (ids, is_corrupt) = record_ids(&response.frame[start..start + length]);
+        let (ids, markers, is_corrupt) = record_ids(&response.frame[start..start + length]);
         let has_damage = context.history.has_damage;
         assert!(
             has_damage || !is_corrupt,
@@ -356,13 +356,13 @@ impl Member {
                     }
                     Some(_) => {}
                     None => assert!(
-                        may_be_gap || has_damage,
+                        may_be_gap || has_damage || markers.contains(&offset),
                         "{key:?} is acquired without a record"
                     ),
                 }
                 let mut shared = self.shared.borrow_mut();
                 shared.on_delivery(key, id, lock, (sent_us, now_us));
-                let is_readable = id.is_some() || may_be_gap;
+                let is_readable = id.is_some() || may_be_gap || markers.contains(&offset);
                 if !is_readable {
                     shared.on_unreadable(key);
                 }
@@ -491,15 +491,16 @@ fn topic_id(context: &Context<'_, '_>, (topic, _): Target) -> Uuid {
     context.ledger.image.topic(topic).expect("it is set up").id
 }
 
-/// The records of intact data batches by offset, and whether there are bytes outside intact batches.
-fn record_ids(bytes: &[u8]) -> (BTreeMap<i64, RecordId>, bool) {
-    let (mut ids, mut intact_bytes) = (BTreeMap::new(), 0);
+/// The records of intact data batches by offset, the offsets of intact markers, and whether there are bytes outside intact batches.
+fn record_ids(bytes: &[u8]) -> (BTreeMap<i64, RecordId>, BTreeSet<i64>, bool) {
+    let (mut ids, mut markers, mut intact_bytes) = (BTreeMap::new(), BTreeSet::new(), 0);
     for (position, header) in scan(bytes) {
         if verify(&bytes[position..position + header.size()]).is_err() {
             continue;
         }
         intact_bytes += header.size();
         if header.is_control() {
+            markers.insert(header.base_offset.0);
             continue;
         }
         for record in records(&bytes[position + HEADER_BYTES..position + header.size()]) {
@@ -508,5 +509,5 @@ fn record_ids(bytes: &[u8]) -> (BTreeMap<i64, RecordId>, bool) {
             ids.insert(header.offset_of(&record).0, id);
         }
     }
-    (ids, intact_bytes < bytes.len())
+    (ids, markers, intact_bytes < bytes.len())
 }
