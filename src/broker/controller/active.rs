@@ -12,6 +12,7 @@ use super::shortage::Shortage;
 use super::status::Statuses;
 use super::{Cluster, Record, Sessions, settings};
 use crate::config::{self, BrokerConfig};
+use crate::metadata::versions::KRAFT_VERSION;
 use crate::metadata::{self, Image, Refusal, State, TopicDefaults};
 use crate::random::Random;
 use crate::sorted::SortedMap;
@@ -285,13 +286,22 @@ impl ActiveController {
                 }
                 let from_file = config.with_dynamic(&SortedMap::new(), &SortedMap::new());
                 let min_isr = from_file.topic_defaults.insync_replicas_min;
-                metadata::update_features_for(
+                let decision = metadata::update_features_for(
                     &self.state,
                     self.rules.node,
                     min_isr,
                     &updates,
                     validate_only,
-                )
+                );
+                let level = self.state.quorum.kraft_version;
+                if !decision.records.is_empty()
+                    && (updates.iter()).any(|it| it.name == KRAFT_VERSION && it.level > level)
+                {
+                    tracing::warn!(
+                        "features are upgraded, except that kraft.version stays {level}: this release does not change it"
+                    );
+                }
+                decision
             }
             Alteration::Quotas {
                 changes,

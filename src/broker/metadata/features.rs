@@ -1,6 +1,7 @@
 //! UpdateFeatures, decided as Apache Kafka 4.4's controller does (KIP-584, KIP-778): all updates of a
 //! request or none. A metadata.version goes down only where no level between has changed the records;
-//! kraft.version, which is not a record but a control record of the quorum, stays as it is.
+//! kraft.version, which is not a record but a control record of the quorum, stays as it is. A request
+//! that only raises it is refused. The upgrade to a release names it too, and raises the other features.
 
 use super::image::{Broker, ELR_VERSION, Image, METADATA_VERSION, NO_LEADER, Resource};
 use super::log::State;
@@ -73,6 +74,9 @@ pub(crate) fn update_features_for(
     };
     let mut records = Vec::new();
     for update in updates.values() {
+        if updates.contains_key(METADATA_VERSION) && raises_kraft_version(state, update) {
+            continue;
+        }
         match check(state, node, update, proposed) {
             Ok(true) => put(state, update, min_isr, &mut records),
             Ok(false) => {}
@@ -98,6 +102,12 @@ pub(crate) fn update_features_for(
         records,
         outcome: Ok(()),
     }
+}
+
+fn raises_kraft_version(state: &State, update: &FeatureUpdate) -> bool {
+    update.name == KRAFT_VERSION
+        && (state.quorum.kraft_version, update.level) == (0, 1)
+        && update.upgrade == UpgradeType::Upgrade
 }
 
 /// Refuses a level that one of these controllers could not replay. Before controllers register, none can be checked.
@@ -471,6 +481,20 @@ mod tests {
         let good = update("group.version", 1, Upgrade);
         let bad = update("no.such", 1, Upgrade);
         assert!(decide(&state, &[good, bad]).is_err());
+    }
+
+    #[test]
+    fn a_release_upgrade_on_static_voters_raises_all_but_kraft_version() {
+        let mut state = state(25, 0);
+        state.quorum.kraft_version = 0;
+        let kraft = |level| update(KRAFT_VERSION, level, Upgrade);
+        let metadata = || update(METADATA_VERSION, 33, Upgrade);
+        assert_eq!(
+            decide(&state, &[kraft(1), metadata()]),
+            Ok(vec![(METADATA_VERSION.to_owned(), 33)])
+        );
+        assert!(decide(&state, &[kraft(2), metadata()]).is_err());
+        assert!(decide(&state, &[kraft(1)]).is_err());
     }
 
     #[test]
