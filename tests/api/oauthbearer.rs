@@ -119,6 +119,12 @@ fn publish(directory: &Directory, keys: &[&Key]) {
 fn start(keys: &[&Key], overrides: &[&str]) -> (Directory, Secured) {
     let directory = Directory::new();
     publish(&directory, keys);
+    let secured = start_with(&directory, overrides);
+    (directory, secured)
+}
+
+/// A broker with the key set in that directory.
+fn start_with(directory: &Directory, overrides: &[&str]) -> Secured {
     let prefix = "listener.name.sasl_plaintext.oauthbearer";
     let settings = [
         "sasl.enabled.mechanisms=OAUTHBEARER",
@@ -129,8 +135,7 @@ fn start(keys: &[&Key], overrides: &[&str]) -> (Directory, Secured) {
         "sasl.oauthbearer.expected.audience=kafka",
         "sasl.oauthbearer.expected.issuer=provider",
     ];
-    let secured = Secured::start(&[&settings, overrides].concat());
-    (directory, secured)
+    Secured::start(&[&settings, overrides].concat())
 }
 
 fn log_in(secured: &Secured, jwt: &str) -> Option<Client> {
@@ -149,6 +154,21 @@ fn log_in(secured: &Secured, jwt: &str) -> Option<Client> {
     );
     client.expect_end();
     None
+}
+
+#[test]
+fn a_key_in_padded_standard_base64_is_used() {
+    let key = Key::rsa("padded", 2048);
+    let directory = Directory::new();
+    let mut jwk = key.jwk();
+    let modulus = BASE64.decode(jwk["n"].as_str().unwrap()).unwrap();
+    jwk["n"] = base64::engine::general_purpose::STANDARD
+        .encode(modulus)
+        .into();
+    let path = directory.path().join("key set.json");
+    std::fs::write(path, json!({ "keys": [jwk] }).to_string()).unwrap();
+    let secured = start_with(&directory, &[]);
+    assert!(log_in(&secured, &key.sign("RS256", json!({}))).is_some());
 }
 
 #[test]

@@ -236,7 +236,7 @@ fn parse_key_set(document: &str) -> Result<Vec<Key>, String> {
         .as_array()
         .ok_or("the document has no \"keys\" array")?;
     let parse = |jwk: &Value| {
-        let key = DecodingKey::from_jwk(&serde_json::from_value(jwk.clone()).ok()?).ok()?;
+        let key = DecodingKey::from_jwk(&serde_json::from_value(in_base64url(jwk)).ok()?).ok()?;
         let verifies = key.family() != AlgorithmFamily::Hmac
             && jwk["use"].as_str().is_none_or(|usage| usage == "sig")
             && jwk["key_ops"]
@@ -253,6 +253,21 @@ fn parse_key_set(document: &str) -> Result<Vec<Key>, String> {
         })
     };
     Ok(keys.iter().filter_map(parse).collect())
+}
+
+/// A key with its numbers encoded as RFC 7518 demands. Some providers pad them or use base64's standard alphabet, and
+/// Kafka accepts both.
+fn in_base64url(jwk: &Value) -> Value {
+    let mut jwk = jwk.clone();
+    for name in ["n", "e", "x", "y"] {
+        if let Some(Value::String(text)) = jwk.get_mut(name) {
+            *text = text
+                .trim_end_matches('=')
+                .replace('+', "-")
+                .replace('/', "_");
+        }
+    }
+    jwk
 }
 
 #[cfg(test)]
