@@ -121,7 +121,7 @@ impl Add {
                 Failure::new(format!("profile '{name}' exists")).advise("--replace overwrites it")
             );
         }
-        let imported = self.from.as_deref().map(properties::read_unresolved);
+        let imported = self.from.as_deref().map(properties::import);
         let mut properties = imported.transpose()?.unwrap_or_default();
         properties.extend(self.set);
         make_paths_absolute(&mut properties);

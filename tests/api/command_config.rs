@@ -3,6 +3,7 @@
 use crate::broker::{BINARY, Broker, Directory, free_port};
 use crate::command_line::{Ran, run_at};
 use crate::http_listener::write_key_store;
+use crate::operator_commands;
 use std::fs;
 
 fn write(directory: &Directory, text: &str) -> String {
@@ -101,4 +102,17 @@ fn bench_measures_the_cluster_that_the_file_names() {
         .output();
     let ran = Ran::of(output.unwrap());
     assert_eq!((ran.code, ran.err.as_str()), (0, ""));
+}
+
+#[test]
+fn importing_a_file_as_a_profile_warns_of_utf_8() {
+    let home = Directory::new();
+    let text = "bootstrap.servers=a:1\nsasl.username=j\u{fc}rgen\n";
+    std::fs::write(home.path().join("file"), text).unwrap();
+    let ran = operator_commands::run(&home, "profiles add imported --from file", &[]);
+    assert!(
+        ran.err.contains("file:2: this setting is in UTF-8"),
+        "{}",
+        ran.err
+    );
 }

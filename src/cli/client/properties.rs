@@ -288,6 +288,18 @@ pub(crate) fn read_unresolved(path: &Path) -> Result<Properties, String> {
     properties.map_err(|error| format!("{}: {error}", path.display()))
 }
 
+/// The same for a copy, which cannot be warned of later: prints the warnings of lines that are probably misread.
+pub(crate) fn import(path: &Path) -> Result<Properties, String> {
+    let at_path = |error| format!("{}: {error}", path.display());
+    let bytes = read_file(path).map_err(at_path)?;
+    if let Ok(file) = ClientFile::parse(&bytes, &machine::this().outside) {
+        for (line, text) in file.warnings {
+            warn(format_args!("{}:{line}: {text}", path.display()));
+        }
+    }
+    ClientFile::unresolved(&bytes).map_err(at_path)
+}
+
 /// The text of a properties file, in ASCII.
 pub(crate) fn to_text(properties: &Properties) -> String {
     let escape = |text: &str, special: &str| -> String {
