@@ -116,3 +116,28 @@ fn importing_a_file_as_a_profile_warns_of_utf_8() {
         ran.err
     );
 }
+
+#[test]
+fn the_login_of_the_profile_variable_reaches_only_the_profiles_own_cluster() {
+    let home = Directory::new();
+    let broker = operator_commands::secured(&home, &[]);
+    let stranger = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    stranger.set_nonblocking(true).unwrap();
+    let run = |command: String| {
+        operator_commands::run(&home, &command, &[("MILLSTREAM_PROFILE", "saved")])
+    };
+    // The profile's address is not the one that the broker advertises.
+    let (port, login) = (broker.port(), operator_commands::ADMIN);
+    run(format!("profiles add saved -b 127.1:{port} {login}")).ok();
+    run(format!("topics list -b 127.0.0.1:{port}")).ok();
+    let other = stranger.local_addr().unwrap();
+    let error = run(format!("topics list -b 127.0.0.1:{port},{other}")).failed(2);
+    assert!(
+        error.contains(&format!("{other} is not a broker of the profile's cluster")),
+        "{error}"
+    );
+    broker.stop();
+    let error = run(format!("topics list -b {other} --timeout 1")).failed(2);
+    assert!(error.contains("cannot be asked"), "{error}");
+    assert!(stranger.accept().is_err());
+}

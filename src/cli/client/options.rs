@@ -3,7 +3,8 @@
 //! At most one file applies, the first of: `--command-config` or `--profile`, `MILLSTREAM_COMMAND_CONFIG`,
 //! `MILLSTREAM_PROFILE`, and the current profile. A flag wins over the file, and the file over the default. So that a
 //! profile's login reaches no other cluster by accident, its servers win over `MILLSTREAM_BOOTSTRAP_SERVER`, and the
-//! current profile applies only if no servers are named.
+//! current profile applies only if no servers are named. The login of `MILLSTREAM_PROFILE` goes to the servers of `-b` only
+//! if they belong to the profile's cluster.
 
 use super::ProfileStore;
 use super::login::LoginFlags;
@@ -88,13 +89,14 @@ impl ConnectFlags {
             .profile
             .filter(|name| is_flag("profile") || !name.is_empty() && self.command_config.is_none());
         let mut file = self.command_config;
-        let mut is_current = false;
+        let (mut is_current, mut variable) = (false, None);
         if let Some(name) = named {
             let profile = ProfileStore::of_user()?.load(&name)?;
             if !is_flag("bootstrap") && profile.properties().contains_key(SERVERS) {
                 self.bootstrap.clear();
             }
             file = Some(profile.as_profile());
+            variable = (!is_flag("profile") && has_login(&profile)).then_some(name);
         } else if file.is_none()
             && self.bootstrap.is_empty()
             && let Ok(store) = ProfileStore::of_user()
@@ -118,15 +120,39 @@ impl ConnectFlags {
             true => with_login(None).unwrap_or_default(),
             false => command_config.clone(),
         };
-        Ok(Connect {
+        let connect = Connect {
             bootstrap: self.bootstrap,
             timeout: self.timeout,
             client_id: self.client_id,
             command_config,
             named_config,
             json: self.json,
-        })
+        };
+        if let Some(name) = variable {
+            connect.check_own_cluster().map_err(|why| {
+                format!(
+                    "the login of MILLSTREAM_PROFILE={name} is not sent to --bootstrap-server: {why}; add \
+                     `--profile {name}` to send it anyway, or unset the variable"
+                )
+            })?;
+        }
+        Ok(connect)
     }
+}
+
+fn has_login(profile: &CommandConfig) -> bool {
+    let prefixes = ["sasl.", "ssl.keystore.", "millstream.metrics.password"];
+    let mut names = profile.properties().keys();
+    names.any(|name| prefixes.iter().any(|prefix| name.starts_with(prefix)))
+}
+
+/// Names are not resolved: behind a proxy, different clusters have the same IP address.
+fn is_same_server(one: &str, other: &str) -> bool {
+    let normal = |address: &str| match address.rsplit_once(':') {
+        Some(("localhost", port)) => format!("127.0.0.1:{port}"),
+        _ => address.to_ascii_lowercase(),
+    };
+    normal(one) == normal(other)
 }
 
 impl FromArgMatches for Connect {
@@ -153,6 +179,34 @@ impl Args for Connect {
 }
 
 impl Connect {
+    /// Checks that the servers of the flag are the file's own, or brokers that those advertise. Only the file's are asked.
+    fn check_own_cluster(&self) -> Result<(), String> {
+        let list = self
+            .command_config
+            .as_ref()
+            .and_then(|it| it.properties().get(SERVERS));
+        let Some(mut known) = list.and_then(|list| parse_servers(list)) else {
+            return Ok(());
+        };
+        let stranger = |known: &[String]| {
+            let mut named = self.bootstrap.iter();
+            named.find(|it| !known.iter().any(|server| is_same_server(server, it)))
+        };
+        if stranger(&known).is_none() {
+            return Ok(());
+        }
+        let config = self.config().map_err(|failure| failure.to_string())?;
+        let cluster = Admin::new(config, known.clone()).cluster();
+        let cluster = cluster.map_err(|error| {
+            format!("the profile's own servers cannot be asked for their brokers ({error})")
+        })?;
+        known.extend(cluster.brokers.into_values());
+        match stranger(&known) {
+            Some(server) => Err(format!("{server} is not a broker of the profile's cluster")),
+            None => Ok(()),
+        }
+    }
+
     /// A property of `--command-config`, which counts as applied.
     pub(crate) fn property(&self, name: &str) -> Option<String> {
         self.command_config.as_ref()?.get(name)
