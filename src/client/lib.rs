@@ -62,7 +62,7 @@ pub mod internal {
     };
     pub use crate::metadata::address;
     pub use crate::producer::blocking::{BlockingProducer, SendError, Written};
-    pub use crate::share_consumer::{Delivery, ShareConfig, ShareConsumer, ShareListener};
+    pub use crate::share_consumer::{Delivery, ShareConfig, ShareConsumer, ShareListener, Verdict};
 
     /// The client behind an [`Admin`](crate::admin::Admin).
     pub fn client_of(admin: &mut crate::admin::Admin) -> &mut AdminClient {

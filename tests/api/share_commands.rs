@@ -48,6 +48,33 @@ fn only_printed_records_are_accepted() {
 }
 
 #[test]
+fn printed_records_can_be_released_or_rejected() {
+    let directory = Directory::new();
+    let broker = start(&directory);
+    broker.topic_with(
+        "dlq.jobs",
+        1,
+        &[("errors.deadletterqueue.group.enable", "true")],
+    );
+    let settings = "--set errors.deadletterqueue.topic.name=dlq.jobs --set errors.deadletterqueue.copy.record.enable=true";
+    run(&broker, &format!("configs alter group workers {settings}")).ok();
+    assert_eq!(
+        run(&broker, &format!("{CONSUME} -n 2 --release")).ok(),
+        "a\nb\n"
+    );
+    assert_eq!(
+        run(&broker, &format!("{CONSUME} -n 1 --reject")).ok(),
+        "a\n"
+    );
+    assert_eq!(
+        run(&broker, "consume dlq.jobs --from beginning -n 1").ok(),
+        "a\n"
+    );
+    assert_eq!(run(&broker, &format!("{CONSUME} -n 1")).ok(), "b\n");
+    run(&broker, "consume jobs --reject").failed(2);
+}
+
+#[test]
 fn an_interrupted_member_acknowledges_and_leaves() {
     let directory = Directory::new();
     let broker = start(&directory);

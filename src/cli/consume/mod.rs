@@ -74,6 +74,15 @@ pub(super) struct Consume {
     )]
     share_group: Option<String>,
 
+    /// Reject each printed record instead of accepting it. It goes to the group's dead-letter topic, if there is one.
+    #[arg(long, requires = "share_group", conflicts_with = "release")]
+    reject: bool,
+
+    /// Release each printed record instead of accepting it. It is delivered again, also to this command, and is given up
+    /// at the group's share.delivery.count.limit.
+    #[arg(long, requires = "share_group")]
+    release: bool,
+
     /// The group protocol: consumer (KIP-848), classic, or auto for consumer if the broker and the group support it
     /// [default: group.protocol of --command-config, or auto].
     #[arg(long, value_enum, requires = "group", hide_possible_values = true)]

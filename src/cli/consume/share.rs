@@ -1,6 +1,6 @@
 //! `consume --share-group`: the records that a share group delivers to this member.
 //!
-//! A record is accepted only after it has been written to the output. Any other is released, so another member gets it.
+//! A record is accepted or rejected only after it has been written to the output. Any other is released, so another member gets it.
 
 use super::member::stop_flag;
 use super::topics::Topics;
@@ -11,7 +11,9 @@ use millstream::sys::random_bytes;
 use millstream::types::Uuid;
 use millstream_client::admin::Admin;
 use millstream_client::clock::{MILLISECOND_NS, SECOND_NS, nanoseconds, now_ns};
-use millstream_client::internal::{Delivery, Settings, ShareConfig, ShareConsumer, ShareListener};
+use millstream_client::internal::{
+    Delivery, Settings, ShareConfig, ShareConsumer, ShareListener, Verdict,
+};
 use millstream_client::reactor::{Event, Reactor};
 use millstream_client::{Config, Error};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -66,6 +68,11 @@ impl Consume {
             failing_since_ns: None,
             output: Output {
                 printer,
+                verdict: match (self.reject, self.release) {
+                    (true, _) => Verdict::Reject,
+                    (_, true) => Verdict::Release,
+                    _ => Verdict::Accept,
+                },
                 is_open: true,
                 delivered_ns: now_ns(),
                 failure: None,
@@ -189,6 +196,7 @@ impl Member {
 
 struct Output {
     printer: Printer,
+    verdict: Verdict,
     /// Whether further records are printed.
     is_open: bool,
     delivered_ns: u64,
@@ -212,6 +220,10 @@ impl ShareListener for Output {
             Err(failure) => self.fail(failure),
         }
         self.failure.is_none()
+    }
+
+    fn verdict(&self) -> Verdict {
+        self.verdict
     }
 
     fn fetched(&mut self, _: u64) -> bool {

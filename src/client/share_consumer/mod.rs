@@ -46,15 +46,30 @@ pub struct Delivery<'a> {
     pub record: &'a Record<'a>,
 }
 
+/// How a processed record is acknowledged.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Verdict {
+    Accept,
+    /// It is delivered again, unless it has reached the group's delivery limit.
+    Release,
+    /// It is not delivered again, and goes to the group's dead-letter topic.
+    Reject,
+}
+
 /// Receives what a share consumer acquires.
 pub trait ShareListener {
-    /// Returns whether the record is accepted. Otherwise it is released.
+    /// Returns whether the record is processed. Otherwise it is released.
     fn record(&mut self, delivery: &Delivery<'_>) -> bool;
+
+    /// For the record that was processed last.
+    fn verdict(&self) -> Verdict {
+        Verdict::Accept
+    }
 
     /// The records of a fetch that was sent at this time have been delivered. Returning false releases all of them.
     fn fetched(&mut self, sent_ns: u64) -> bool;
 
-    /// These accepted records may be delivered again, because their acknowledgement has failed.
+    /// These accepted or rejected records may be delivered again, because their acknowledgement has failed.
     fn unacknowledged(&mut self, records: u64, cause: &Error);
 }
 

@@ -1,6 +1,6 @@
 //! The acquired records of one partition in a ShareFetch response, and their acknowledgements.
 
-use super::{Delivery, ShareListener};
+use super::{Delivery, ShareListener, Verdict};
 use millstream_formats::batch::{Rest, contents, records, scan};
 use millstream_formats::internal::{ShareAcknowledgementBatch, ShareAcquiredRecords};
 
@@ -11,6 +11,13 @@ enum Outcome {
     Gap = 0,
     Accept = 1,
     Release = 2,
+    Reject = 3,
+}
+
+impl Outcome {
+    fn finishes_record(self) -> bool {
+        matches!(self, Outcome::Accept | Outcome::Reject)
+    }
 }
 
 /// Ascending ranges of offsets, each with its last offset.
@@ -27,16 +34,17 @@ impl Acknowledgements {
         }
     }
 
+    /// Includes the rejected records.
     pub(super) fn accepted(&self) -> u64 {
-        let accepted = self.0.iter().filter(|range| range.2 == Outcome::Accept);
+        let accepted = self.0.iter().filter(|range| range.2.finishes_record());
         accepted
             .map(|(first, last, _)| last.abs_diff(*first) + 1)
             .sum()
     }
 
-    /// Releases what was accepted.
+    /// Releases what was accepted or rejected.
     pub(super) fn release(&mut self) {
-        for range in self.0.iter_mut().filter(|range| range.2 == Outcome::Accept) {
+        for range in self.0.iter_mut().filter(|range| range.2.finishes_record()) {
             range.2 = Outcome::Release;
         }
     }
@@ -113,7 +121,7 @@ pub(super) fn deliver(
                 if !cursor.starts_at(offset.0) {
                     continue;
                 }
-                let is_accepted = listener.record(&Delivery {
+                let is_processed = listener.record(&Delivery {
                     topic,
                     partition,
                     offset,
@@ -121,10 +129,10 @@ pub(super) fn deliver(
                     is_append_time: header.is_log_append_time(),
                     record: &record,
                 });
-                let outcome = if is_accepted {
-                    Outcome::Accept
-                } else {
-                    Outcome::Release
+                let outcome = match is_processed.then(|| listener.verdict()) {
+                    Some(Verdict::Accept) => Outcome::Accept,
+                    Some(Verdict::Reject) => Outcome::Reject,
+                    Some(Verdict::Release) | None => Outcome::Release,
                 };
                 cursor.settle_below(offset.0.saturating_add(1), outcome);
             }
