@@ -17,6 +17,8 @@ from nodes import CACHE, Node, say
 SPACES = ["unshare", "--net", "--mount", "--pid", "--fork", "--mount-proc", "--kill-child"]
 MARK = "MILLSTREAM_SUITE_INSIDE"
 OWN_HOST = "10.77.0.254"
+# FIN_WAIT1, LAST_ACK and CLOSING in /proc/net/tcp.
+CLOSING_STATES = {"04", "09", "0B"}
 
 
 def inside() -> None:
@@ -121,6 +123,17 @@ class Network:
             while self.dropped:
                 to, source = self.dropped.pop()
                 self.rule(self.spaces[to], "del", *self.blackhole(to, source))
+
+
+def abandoned_connections() -> list[str]:
+    """Connections that the suite's clients have closed, and whose last request the kernel still retransmits."""
+    rows = map(str.split, Path("/proc/net/tcp").read_text().splitlines()[1:])
+    # The FIN counts as one unacknowledged byte.
+    return [
+        f"port {int(local.partition(':')[2], 16)} has {unsent} bytes to send"
+        for _, local, _, state, queues, *_ in rows
+        if state in CLOSING_STATES and (unsent := int(queues.partition(":")[0], 16) - 1) > 0
+    ]
 
 
 # linux/ext4.h: what is not on the disk yet is lost, and from here on everything fails with EIO.

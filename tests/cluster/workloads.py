@@ -243,11 +243,18 @@ class Transactor(Workload):
                 if not error.args[0].retriable() or self.closed.is_set():
                     raise
 
+    def abort(self, producer: Producer) -> None:
+        """librdkafka 2.16 reuses the sequence numbers of the records that an abort purges. If a broker has appended
+        those, it drops the next transaction's records as duplicates."""
+        while producer.flush(REQUEST_SECONDS) and not self.closed.is_set():
+            pass
+        self.call(producer.abort_transaction)
+
     def recover(self, error: KafkaException) -> None:
         assert self.producer is not None
         if not error.args[0].fatal():
             with suppress(KafkaException):
-                return self.call(self.producer.abort_transaction)
+                return self.abort(self.producer)
         # The next producer's initialization ends the transaction one way or the other.
         self.counts[f"producers ended by {error.args[0].name()}"] += 1
         self.producer = None
@@ -256,8 +263,7 @@ class Transactor(Workload):
         producer.begin_transaction()
         self.write(producer, number)
         if number % 5 == 0:
-            producer.flush(REQUEST_SECONDS)
-            self.call(producer.abort_transaction)
+            self.abort(producer)
         else:
             self.outcomes[number] = Outcome.UNKNOWN
             self.call(producer.commit_transaction)
