@@ -334,6 +334,43 @@ fn snapshot_from_the_store_needs_no_free_space() {
     await_local_start(&broker, &topic, 4);
 }
 
+#[test]
+fn unreadable_manifest_does_not_pass_for_a_log_without_transactions() {
+    let (remote, directory) = (Remote::new(), Directory::new());
+    let broker = remote.broker(&directory, &[UNVERIFIED]);
+    let topic = broker.topic_with("t", 1, &[TIERED, SMALL_SEGMENTS, NOTHING_LOCAL]);
+    let mut client = broker.client();
+    open_transaction(&mut client, &topic, (1, 0));
+    fill(&mut client, &topic, 1);
+    write(&mut client, &marker(&topic, (1, 0), false));
+    await_local_start(&broker, &topic, 2);
+    let log = broker.partition(&topic, 0);
+    broker.stop();
+    for offset in offsets(&log, ".snapshot") {
+        fs::remove_file(log.join(format!("{offset:020}.snapshot"))).unwrap();
+    }
+    fs::remove_dir_all(directory.data().join(format!("{METADATA_TOPIC}-0"))).unwrap();
+    let objects = fs::read_dir(remote.partition(&topic)).unwrap();
+    let newest = objects
+        .map(|it| it.unwrap().path())
+        .filter(|it| it.extension().is_some_and(|it| it == "rsm-manifest"))
+        .max()
+        .unwrap();
+    let intact = fs::read(&newest).unwrap();
+    fs::write(&newest, &intact[..intact.len() / 2]).unwrap();
+
+    let broker = remote.broker(&directory, &[]);
+    until(|| broker.said(), |said| said.contains("may have it"));
+    let mut client = broker.client();
+    assert!(read_committed(&mut client, &topic, 0).records.is_empty());
+    fs::write(&newest, intact).unwrap();
+    let fetched = until(
+        || read_committed(&mut client, &topic, 0),
+        |fetched| !fetched.records.is_empty(),
+    );
+    assert_eq!(aborted(&fetched), [(1, 0)]);
+}
+
 /// Runs `cluster recover` on a stopped single node that has lost these directories besides its metadata.
 fn recover_without(remote: &Remote, directory: &Directory, lost: &[&str], flags: &[&str]) -> Ran {
     for name in lost.iter().chain(&["__cluster_metadata-0"]) {

@@ -14,11 +14,11 @@ use crate::store::LoadFault;
 use crate::tiers::epochs::epoch_in;
 use crate::tiers::{RemoteSegments, SegmentIndexer};
 use crate::types::{Offset, PartitionId};
-use millstream_remote::{Error, ErrorKind, RemoteStorage, SegmentState};
+use millstream_remote::{ErrorKind, RemoteStorage, SegmentState};
 use std::sync::Arc;
 
-/// The manifests before a lost snapshot that are read. Segments overlap only where the leader has changed.
-const MANIFESTS_MAX: usize = 16;
+/// The manifests that are compared at a time. Segments overlap only where the leader has changed.
+const MANIFESTS_PER_BATCH: usize = 16;
 
 /// The restores of a shard's offline partitions.
 #[derive(Default)]
@@ -65,20 +65,52 @@ impl SnapshotRestores {
 jobs! {
     /// Looks in the store for the segment before a lost snapshot.
     FindSeed(_disk, storage: RemoteStorage, topic: Arc<str>, id: PartitionId, lost: LostSnapshot)
-        in RemoteRead -> Result<Option<FetchSeed>, Error>
+        in RemoteRead -> Result<Option<FetchSeed>, String>
     {
-        let mut listed = storage.list_partition(&topic, id)?;
-        listed.retain(|it| it.manifest_size.is_some() && it.start_offset < lost.offset);
-        let mut indexer = SegmentIndexer::default();
-        for stored in listed.iter().rev().take(MANIFESTS_MAX) {
+        find_seed(&storage, &topic, id, lost)
+    }
+}
+
+/// Reads manifests from the newest back, until one has the record before the snapshot in the log's own history. Any
+/// unreadable manifest may be that one, so neither another history nor the lack of a segment is inferred past it.
+fn find_seed(
+    storage: &RemoteStorage,
+    topic: &str,
+    id: PartitionId,
+    lost: LostSnapshot,
+) -> Result<Option<FetchSeed>, String> {
+    let mut listed = storage
+        .list_partition(topic, id)
+        .map_err(|error| error.to_string())?;
+    listed.retain(|it| it.manifest_size.is_some() && it.start_offset < lost.offset);
+    let (mut indexer, mut found) = (SegmentIndexer::default(), None);
+    for batch in listed.rchunks(MANIFESTS_PER_BATCH) {
+        let mut unreadable = None;
+        for stored in batch {
             match storage.describe(stored) {
                 Ok((segment, _)) => indexer.add_finished(&segment),
-                Err(error) if matches!(error.kind(), ErrorKind::MissingObject | ErrorKind::Damaged | ErrorKind::Unsupported) => {}
-                Err(error) => return Err(error),
+                Err(error) => match error.kind() {
+                    // It has been deleted since the listing.
+                    ErrorKind::MissingObject => {}
+                    ErrorKind::Damaged | ErrorKind::Unsupported => {
+                        unreadable = Some(format!("{} may have it: {error}", stored.name()));
+                    }
+                    _ => return Err(error.to_string()),
+                },
             }
         }
-        Ok(listed.first().and_then(|first| seed_job(&storage, indexer.segments(), first.start_offset, lost)))
+        found = seed_job(storage, indexer.segments(), listed[0].start_offset, lost);
+        let is_own = |job: &FetchSeed| {
+            lost.epoch.is_none() || epoch_in(&job.segment, lost.offset.plus(-1)) == lost.epoch
+        };
+        if found.as_ref().is_some_and(is_own) {
+            break;
+        }
+        if let Some(why) = unreadable {
+            return Err(why);
+        }
     }
+    Ok(found)
 }
 
 /// The download of a lost snapshot, if a segment has the record before it. The archive begins at `start`.
@@ -202,7 +234,7 @@ impl Shard {
                         out,
                     );
                 }
-                Err(error) => Err(error.to_string()),
+                Err(why) => Err(why),
                 Ok(None) if segments.has_gaps() => {
                     Err("the remote log metadata is incomplete".to_owned())
                 }
