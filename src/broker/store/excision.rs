@@ -32,8 +32,15 @@ pub(crate) struct Excision {
 }
 
 impl Store {
-    /// The job for a segment of which no other copy exists from that offset on, once the segment can be replaced.
-    pub(crate) fn excise(&self, base: Offset, from: Offset, now: Timestamp) -> Option<Excise> {
+    /// The job for a segment of which no other copy exists from that offset on, once the segment can be replaced. A batch
+    /// whose epoch only the cache disputes is rewritten only for followers, which stop at it.
+    pub(crate) fn excise(
+        &self,
+        base: Offset,
+        from: Offset,
+        has_followers: bool,
+        now: Timestamp,
+    ) -> Option<Excise> {
         let (segment, end) = self.replaceable_segment(base)?;
         let aborted = self.log.aborted_between(base, end);
         let excision = Box::new(Excision {
@@ -46,7 +53,7 @@ impl Store {
             abort_markers: aborted.iter().map(|it| it.marker).collect(),
         });
         let mut verification = self.confirm_segment(base);
-        verification.verifier.trusts_cached_neighbours = true;
+        verification.verifier.trusts_cached_neighbours = has_followers;
         Some(Excise {
             excision,
             verification,

@@ -48,9 +48,10 @@ impl Partitions {
         {
             return true;
         }
+        let has_followers = partition.leadership.waits_for_others();
         if base == log.active_segment().base {
             partition.store.roll_soon(now, &mut out.operations);
-        } else if let Some(job) = partition.store.excise(base, from, now.wall) {
+        } else if let Some(job) = partition.store.excise(base, from, has_followers, now.wall) {
             partition.state.begin(Activity::Repair);
             env.submit_in(
                 partition.log_dir,
