@@ -4,7 +4,9 @@
 use super::log_election::LogElections;
 use super::{Cluster, Draft, uncompared};
 use crate::limits;
-use crate::metadata::{Decision, Election, NO_LEADER, Partition, PartitionChange, Refusal, Topic};
+use crate::metadata::{
+    Decision, Election, NO_LEADER, Partition, PartitionChange, Refusal, Successors, Topic,
+};
 use crate::types::{NodeId, PartitionId, PartitionIndex};
 use crate::wire::ErrorCode;
 
@@ -98,33 +100,41 @@ impl Cluster<'_> {
 
     /// The same for the partitions that prefer none of these brokers.
     pub(crate) fn balance_leaders_except(&self, skipped: &[NodeId]) -> Decision<bool> {
-        self.elect_due(Election::Preferred, ELECTIONS_MAX, |_, _, partition| {
+        let is_due = |_: &Topic, _, partition: &Partition| {
             let preferred = partition.replicas.first();
             !has_preferred_leader(partition) && preferred.is_none_or(|id| !skipped.contains(id))
-        })
+        };
+        let is_fit = |_, node| !skipped.contains(&node);
+        self.elect_due(Election::Preferred, ELECTIONS_MAX, is_due, is_fit)
     }
 
     /// Finds leaders for partitions that have none, where an unclean one is allowed: it may have been allowed
     /// only after the last leader had gone. The answer says whether there may be more.
     pub fn elect_uncleanly(&self) -> Decision<bool> {
-        self.elect_due(Election::Unclean, ELECTIONS_MAX, |topic, _, partition| {
+        let is_due = |topic: &Topic, _, partition: &Partition| {
             partition.leader == NO_LEADER && self.is_unclean(topic)
-        })
+        };
+        self.elect_due(Election::Unclean, ELECTIONS_MAX, is_due, |_, _| true)
     }
 
-    /// At most `limit` elections. The answer says whether there may be more.
+    /// At most `limit` elections, whose successors are spread over the replicas that `is_fit`. The answer says whether
+    /// there may be more.
     pub(super) fn elect_due(
         &self,
         election: Election,
         limit: usize,
         is_due: impl Fn(&Topic, PartitionIndex, &Partition) -> bool,
+        is_fit: impl Fn(PartitionId, NodeId) -> bool,
     ) -> Decision<bool> {
+        let mut successors = Successors::default();
         let due = self.image.partitions();
         let due = due.filter(|(topic, index, partition)| is_due(topic, *index, partition));
         let records = due.filter_map(|(topic, index, partition)| {
             let mut change = PartitionChange::new(self.image, topic, index, partition);
             change.election = election;
-            change.record()
+            let topic = topic.id;
+            let id = PartitionId { topic, index };
+            change.record_spread(&mut successors, |node| is_fit(id, node))
         });
         let records: Vec<_> = records.take(limit).collect();
         Decision {

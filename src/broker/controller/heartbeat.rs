@@ -11,7 +11,8 @@
 use super::{Answer, Cluster, Draft, Rules, Sessions, refused};
 use crate::limits;
 use crate::metadata::{
-    Broker, BrokerEvent, Decision, Election, Image, PartitionChange, registration_change, versions,
+    Broker, BrokerEvent, Decision, Election, Image, PartitionChange, Successors,
+    registration_change, versions,
 };
 use crate::types::{NodeId, Now, Offset, Uuid};
 use crate::wire::{BrokerHeartbeatRequest, BrokerHeartbeatResponse};
@@ -185,13 +186,14 @@ impl Draft {
             let is_in_use = partition.leader == id || partition.isr.contains(&id);
             is_in_use && directory.is_some_and(|it| failed.contains(&it))
         });
+        let mut successors = Successors::default();
         let records = partitions.filter_map(|(topic, index, partition)| {
             let mut change = PartitionChange::new(&self.image, topic, index, partition)
                 .after(BrokerEvent::Leaves(id));
             if cluster.is_unclean(topic) {
                 change.election = Election::Unclean;
             }
-            change.record()
+            change.record_spread(&mut successors, |_| true)
         });
         let records: Vec<_> = records.collect();
         self.add(records);

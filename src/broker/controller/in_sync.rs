@@ -4,7 +4,9 @@
 //! Beyond Kafka's rules, a leader that its followers cannot reach resigns by asking for the ISR without itself.
 
 use super::{Answer, Cluster, Draft, Sessions, refused};
-use crate::metadata::{BrokerEvent, Election, LOST_DIRECTORY, Partition, PartitionChange};
+use crate::metadata::{
+    BrokerEvent, Election, LOST_DIRECTORY, Partition, PartitionChange, Successors,
+};
 use crate::mutation::{Mutation, planted};
 use crate::types::{NodeId, Now, PartitionIndex, TopicId};
 use crate::wire::{
@@ -35,8 +37,9 @@ impl Cluster<'_> {
         now: Now,
         request: &AlterPartitionRequest,
     ) -> Answer<AlterPartitionResponse> {
+        let mut successors = Successors::default();
         self.alter_each(request, |draft, sender, topic, wanted| {
-            match draft.resign(sessions, now, sender, topic, wanted) {
+            match draft.resign(sessions, &mut successors, now, sender, topic, wanted) {
                 Some(error) => Err(error),
                 None => draft.alter(self, sender, topic, wanted),
             }
@@ -143,6 +146,7 @@ impl Draft {
     fn resign(
         &mut self,
         sessions: &mut Sessions,
+        successors: &mut Successors,
         now: Now,
         sender: NodeId,
         topic: TopicId,
@@ -171,10 +175,14 @@ impl Draft {
         let are_healthy = members.iter().all(|member| {
             sessions.may_succeed(NodeId(member.broker_id), member.broker_epoch, asked_us, now)
         });
+        if !are_healthy {
+            return Some(ErrorCode::INELIGIBLE_REPLICA);
+        }
         let change = PartitionChange::new(&self.image, topic, index, partition);
-        let record = change.after(BrokerEvent::Leaves(sender)).record();
+        let change = change.after(BrokerEvent::Leaves(sender));
+        let record = change.record_spread(successors, |_| true);
         let elects = matches!(&record, Some(MetadataRecord::PartitionChange(it)) if it.leader >= 0);
-        if !are_healthy || !elects {
+        if !elects {
             return Some(ErrorCode::INELIGIBLE_REPLICA);
         }
         self.add(record);

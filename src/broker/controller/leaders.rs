@@ -5,7 +5,7 @@
 //! replicas waiting for an operator, and an explicit `leader.imbalance.check.interval.seconds` for that interval.
 
 use super::{Cluster, Record};
-use crate::metadata::{Election, Image, LOST_DIRECTORY, Partition, Resource};
+use crate::metadata::{Election, Image, LOST_DIRECTORY, Partition, Resource, Topic};
 use crate::sorted::SortedMap;
 use crate::types::{NodeId, Now, PartitionId, PartitionIndex};
 use crate::wire::{MetadataRecord, PartitionChangeRecord};
@@ -106,7 +106,15 @@ impl LeaderMoves {
         self.holds
             .retain(|_, hold| now_us < hold.until_us + hold.length_us);
         let in_maintenance: Vec<NodeId> = cluster.image.brokers_in_maintenance().collect();
-        let is_due = |id: PartitionId, partition: &Partition| {
+        let is_fit = |id: PartitionId, node: NodeId| {
+            let hold = self.holds.get(&(id, node));
+            hold.is_none_or(|hold| hold.until_us <= now_us)
+                && !self.skipped.contains(&node)
+                && !is_unreachable(node)
+        };
+        let is_due = |topic: &Topic, index, partition: &Partition| {
+            let topic = topic.id;
+            let id = PartitionId { topic, index };
             let is_candidate =
                 |node: &&NodeId| partition.isr.contains(node) && !in_maintenance.contains(node);
             let mut replicas = partition.replicas.iter();
@@ -114,18 +122,9 @@ impl LeaderMoves {
                 true => replicas.find(is_candidate),
                 false => replicas.next().filter(|it| is_prompt && is_candidate(it)),
             };
-            successor.is_some_and(|node| {
-                let hold = self.holds.get(&(id, *node));
-                *node != partition.leader
-                    && hold.is_none_or(|hold| hold.until_us <= now_us)
-                    && !self.skipped.contains(node)
-                    && !is_unreachable(*node)
-            })
+            successor.is_some_and(|node| *node != partition.leader && is_fit(id, *node))
         };
-        let batch = cluster.elect_due(Election::Preferred, BATCH, |topic, index, partition| {
-            let topic = topic.id;
-            is_due(PartitionId { topic, index }, partition)
-        });
+        let batch = cluster.elect_due(Election::Preferred, BATCH, is_due, is_fit);
         let ends = self.holds.values().map(|hold| hold.until_us);
         self.due_us = match batch.outcome {
             true => Some(now_us + BATCH_INTERVAL_US),

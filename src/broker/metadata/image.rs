@@ -369,6 +369,11 @@ impl Image {
         self.topics.load(node)
     }
 
+    /// How many of the partitions that prefer `leader` have a replica on `follower`.
+    pub(super) fn shared_partitions(&self, leader: NodeId, follower: NodeId) -> u32 {
+        self.topics.shared(leader, follower)
+    }
+
     /// The brokers that have replicas, registered or not.
     pub(crate) fn replica_holders(&self) -> impl Iterator<Item = NodeId> {
         self.topics.holders()

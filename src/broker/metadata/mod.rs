@@ -36,6 +36,7 @@ mod replay;
 pub(crate) mod restore;
 mod shared_map;
 mod snapshot;
+mod successors;
 mod takeover;
 mod topic_index;
 mod topics;
@@ -88,6 +89,7 @@ pub use replay::{ReplayError, registered_endpoints, registered_features};
 pub(crate) use shared_map::SharedMap;
 pub(crate) use snapshot::register_controller;
 pub use snapshot::{register_broker, snapshot_records};
+pub(crate) use successors::Successors;
 pub(crate) use takeover::check_features;
 pub use takeover::{Refused, check_bootstrap, check_directories, check_state};
 pub use topics::{

@@ -8,12 +8,13 @@
 //! - A replica leaves an in-sync set that falls below `min.insync.replicas` as an eligible one, unless
 //!   its broker stopped uncleanly and may have lost records that another replica has.
 //!
-//! The rules are those of Apache Kafka 4.4's PartitionChangeBuilder, except that a partition's only replica is
-//! always a candidate, and that there may be several last known candidates. Where all brokers report their logs
-//! ([`elects_by_logs`]), those are every replica that left the ELR by an unclean shutdown, and none of them is elected
-//! before the controller has compared the logs.
+//! The rules are those of Apache Kafka 4.4's PartitionChangeBuilder, except that successors are chosen by load
+//! ([`Successors`]), that a partition's only replica is always a candidate, and that there may be several last known
+//! candidates. Where all brokers report their logs ([`elects_by_logs`]), those are every replica that left the ELR by an
+//! unclean shutdown, and none of them is elected before the controller has compared the logs.
 
 use super::image::{Image, LOG_REPORTS, NO_LEADER, Partition, Resource, Topic};
+use super::successors::Successors;
 use super::versions::{DIRECTORIES, ELR, LEADER_EPOCH_KEPT_ON_SHRINK, directory_of};
 use crate::mutation::{Mutation, planted};
 use crate::types::{NodeId, PartitionIndex, Uuid};
@@ -100,12 +101,41 @@ impl<'a> PartitionChange<'a> {
     }
 
     /// The record that makes the change; nothing if nothing changes.
-    pub fn record(mut self) -> Option<MetadataRecord<'static>> {
+    pub fn record(self) -> Option<MetadataRecord<'static>> {
+        self.record_by(&mut |candidates| candidates[0])
+    }
+
+    /// The same for one of many partitions that may need a successor. Only a replica that `is_fit` is chosen ahead of
+    /// the replica order.
+    pub(crate) fn record_spread(
+        self,
+        successors: &mut Successors,
+        is_fit: impl Fn(NodeId) -> bool,
+    ) -> Option<MetadataRecord<'static>> {
+        let (image, leader) = (self.image, self.before.leader);
+        let record = self.record_by(&mut |candidates| {
+            let fit = candidates.iter().copied().filter(|id| is_fit(*id));
+            successors.choose(image, fit).unwrap_or(candidates[0])
+        });
+        if let Some(MetadataRecord::PartitionChange(change)) = &record
+            && change.leader != LEADER_UNCHANGED
+        {
+            successors.note_election(image, leader, NodeId(change.leader));
+        }
+        record
+    }
+
+    /// `choose` picks one of the in-sync replicas, of which there is at least one, if neither the leader nor the
+    /// preferred replica can lead.
+    fn record_by(
+        mut self,
+        choose: &mut dyn FnMut(&[NodeId]) -> NodeId,
+    ) -> Option<MetadataRecord<'static>> {
         let before = self.before;
         let keeps_elr = self.keeps_elr();
         self.complete_reassignment();
         self.settle_eligible();
-        let leader = self.elect();
+        let leader = self.elect(choose);
         if leader != NO_LEADER && !self.image.keeps_elr() {
             self.elr.clear();
         }
@@ -254,7 +284,7 @@ impl<'a> PartitionChange<'a> {
     }
 
     /// Chooses the leader, and makes the other fields fit it.
-    fn elect(&mut self) -> NodeId {
+    fn elect(&mut self, choose: &mut dyn FnMut(&[NodeId]) -> NodeId) -> NodeId {
         let is_whole = |id: NodeId| {
             let eligible = self.isr.contains(&id) || self.isr.is_empty() && self.elr.contains(&id);
             eligible && self.may_lead(id)
@@ -275,7 +305,13 @@ impl<'a> PartitionChange<'a> {
                 && self.image.brokers_in_maintenance().any(|it| it == id)
         };
         let mut whole = in_order.filter(|id| is_whole(*id));
-        let best = whole.clone().find(|id| !is_avoided(*id));
+        let willing = whole.clone().filter(|id| !is_avoided(*id));
+        let best = match willing.clone().next() {
+            Some(next) if !first.contains(&Some(next)) && self.isr.contains(&next) => {
+                Some(choose(&Vec::from_iter(willing)))
+            }
+            best => best,
+        };
         if let Some(leader) = best.or_else(|| whole.next()) {
             if self.elr.contains(&leader) {
                 self.isr = vec![leader];
@@ -391,6 +427,7 @@ pub fn change_partitions(
         }
         BrokerEvent::Joins(id) => partition.leader == NO_LEADER && partition.replicas.contains(&id),
     };
+    let mut successors = Successors::default();
     image
         .partitions()
         .filter(|(.., partition)| is_concerned(partition))
@@ -399,7 +436,7 @@ pub fn change_partitions(
             if is_unclean(topic) {
                 change.election = Election::Unclean;
             }
-            change.record()
+            change.record_spread(&mut successors, |_| true)
         })
         .collect()
 }

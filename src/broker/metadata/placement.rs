@@ -5,8 +5,12 @@
 //! never first. Where it starts at random, the load decides here: what a topic has least of a broker gets
 //! next, then what the whole cluster has least of. So a broker that joined last fills up first, and one
 //! image gives one placement.
+//!
+//! Small topics alone would group the brokers into fixed sets, and only its own set could take over from a lost broker. So
+//! the followers of a broker that leads many partitions are also spread across topics.
 
 use super::image::{Broker, Image};
+use super::successors::FEW_LEADERSHIPS;
 use super::topics::Refusal;
 use crate::sorted::SortedMap;
 use crate::types::NodeId;
@@ -27,6 +31,12 @@ struct Candidate<'a> {
 struct Load {
     leaders: u32,
     replicas: u32,
+}
+
+impl Load {
+    fn followers(self) -> u32 {
+        self.replicas - self.leaders
+    }
 }
 
 /// Places so many partitions with so many replicas each, the preferred leader first.
@@ -64,6 +74,13 @@ pub fn place_replicas(
     // How often a follower shares a partition with a leader: a broker's partitions go to many others when
     // it dies.
     let mut pairs: SortedMap<(usize, usize), u32> = SortedMap::new();
+    let is_busy = |it: &Candidate<'_>| it.before.leaders >= FEW_LEADERSHIPS;
+    let has_choice = replicas < candidates.len();
+    // A topic's last leaders get the followers that are left, so the order of the leaders changes from topic to topic.
+    let rotation = match has_choice && candidates.iter().all(is_busy) {
+        true => image.topic_count(),
+        false => 0,
+    };
     let mut placed = Vec::with_capacity(partitions);
     for _ in 0..partitions {
         let mut chosen: Vec<usize> = Vec::with_capacity(replicas);
@@ -73,12 +90,20 @@ pub fn place_replicas(
             let next = match chosen.first() {
                 None => free.min_by_key(|at| {
                     let it = &candidates[*at];
-                    (it.broker.fenced, it.placed, it.before, it.broker.id)
+                    let position = (*at + rotation) % candidates.len();
+                    (it.broker.fenced, it.placed, it.before, position)
                 }),
                 Some(leader) => free.min_by_key(|at| {
                     let it = &candidates[*at];
                     let shared = pairs.get(&(*leader, *at)).copied().unwrap_or(0);
-                    let load = (it.placed.replicas, shared, it.before.replicas);
+                    let leader = &candidates[*leader];
+                    let load = if has_choice && is_busy(leader) {
+                        let earlier = image.shared_partitions(leader.broker.id, it.broker.id);
+                        let overall = shared + earlier + it.before.followers();
+                        (it.placed.followers(), overall, shared)
+                    } else {
+                        (it.placed.replicas, shared, it.before.replicas)
+                    };
                     (it.broker.fenced, in_rack[it.rack], load, it.broker.id)
                 }),
             };

@@ -14,6 +14,8 @@ pub(super) struct Topics {
     collisions: SharedMap<(Arc<str>, Arc<str>), ()>,
     /// Only brokers that have replicas.
     loads: SortedMap<NodeId, BrokerLoad>,
+    /// By preferred leader and follower: the partitions that they share, if any. Most changes do not copy it.
+    shared: Arc<SortedMap<(NodeId, NodeId), u32>>,
 }
 
 /// The replicas that are assigned to a broker.
@@ -26,6 +28,11 @@ pub(crate) struct BrokerLoad {
 /// Names with the same key would share their metrics in Kafka, which therefore rejects the second.
 pub(super) fn collision_key(name: &str) -> Option<String> {
     name.contains(['.', '_']).then(|| name.replace('.', "_"))
+}
+
+/// The preferred leader with each of its followers.
+fn pairs(replicas: &[NodeId]) -> impl Iterator<Item = (NodeId, NodeId)> {
+    replicas.iter().skip(1).map(|id| (replicas[0], *id))
 }
 
 impl Topics {
@@ -84,6 +91,21 @@ impl Topics {
                 self.loads.remove(node);
             }
         }
+        let shared = Arc::make_mut(&mut self.shared);
+        for pair in pairs(after) {
+            *shared.entry(pair).or_default() += 1;
+        }
+        for pair in pairs(before) {
+            let count = shared.get_mut(&pair).expect("every follower is counted");
+            *count -= 1;
+            if *count == 0 {
+                shared.remove(&pair);
+            }
+        }
+    }
+
+    pub(super) fn shared(&self, leader: NodeId, follower: NodeId) -> u32 {
+        self.shared.get(&(leader, follower)).copied().unwrap_or(0)
     }
 
     pub(super) fn load(&self, node: NodeId) -> BrokerLoad {

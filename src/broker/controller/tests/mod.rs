@@ -10,6 +10,7 @@ mod leaders;
 mod logs;
 mod mistakes;
 mod moves;
+mod successors;
 
 use super::{Cluster, Registration, Rules, Sessions};
 use crate::metadata::{
