@@ -189,7 +189,8 @@ impl<'a> PartitionChange<'a> {
     }
 
     /// The replicas that had every committed record until they shut down uncleanly, and the last leader. They are
-    /// forgotten when the ISR can commit again, or when an unclean election gives them up.
+    /// forgotten when the ISR can commit again, or when an unclean election gives them up. As in Kafka, an election also
+    /// drops a last leader that is still eligible; it returns to the list if it shuts down uncleanly.
     fn former_candidates(&self, leader: NodeId) -> Vec<NodeId> {
         let before = self.before;
         let is_given_up = self.election == Election::Unclean
@@ -212,7 +213,9 @@ impl<'a> PartitionChange<'a> {
             .chain(&before.last_known_elr)
             .chain(departed)
         {
-            if self.replicas.contains(id) && !self.isr.contains(id) && !former.contains(id) {
+            let is_candidate =
+                self.isr.contains(id) || leader != NO_LEADER && self.elr.contains(id);
+            if self.replicas.contains(id) && !is_candidate && !former.contains(id) {
                 former.push(*id);
             }
         }

@@ -369,3 +369,19 @@ fn a_sole_replica_that_gains_others_during_an_unclean_restart_is_compared_with_t
     assert_eq!(world.standing(), (-1, vec![], vec![]));
     assert_eq!(world.partition().last_known_elr, nodes(&[1]));
 }
+
+#[test]
+fn a_clean_election_drops_the_last_leader_until_it_loses_its_eligibility() {
+    let mut world = World::reporting();
+    for id in [3, 2, 1] {
+        world.lose(&[id]);
+    }
+    assert_eq!(world.partition().last_known_elr, nodes(&[1]));
+    world.beat(2, |_| {}).unwrap();
+    assert_eq!(world.standing(), (2, vec![2], vec![1]));
+    assert_eq!(world.partition().last_known_elr, []);
+    world.restart(1, 1);
+    assert_eq!(world.partition().last_known_elr, nodes(&[1]));
+    world.restart(2, 1);
+    assert_eq!(world.partition().last_known_elr, nodes(&[2, 1]));
+}
