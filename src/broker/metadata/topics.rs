@@ -334,11 +334,11 @@ fn create_partitions(
             ),
         ));
     }
-    let replicas = topic
-        .partitions
-        .values()
-        .next()
-        .map_or(1, |partition| partition.replicas.len());
+    // Kafka also counts the replicas that a reassignment is removing, but it starts none by itself, as the balancer does.
+    let replicas = topic.partitions.values().next().map_or(1, |first| {
+        let staying = first.replicas.len().saturating_sub(first.removing.len());
+        staying.max(1)
+    });
     let placed = budget.place(more, || {
         let Some(assignments) = assignments else {
             return place_replicas(image, more, replicas);

@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::controller::Reassignment;
+use crate::metadata::{MorePartitions, grow_topics};
 
 /// Broker 5 holds nothing of "t" at first, nor does 4.
 fn world() -> World {
@@ -151,4 +152,21 @@ fn adding_replicas_count_towards_the_minimum_isr_of_the_elr() {
     world.lose(&[1]);
     world.beat(2, |_| {}).expect("heard");
     assert_eq!(world.standing(), (2, vec![2], vec![1]));
+}
+
+#[test]
+fn partitions_that_are_added_during_a_move_get_the_replication_factor_of_its_target() {
+    for target in [&[4, 5, 3][..], &[1, 2, 3, 4], &[4, 5]] {
+        let mut world = world();
+        assert_eq!(reassign(&mut world, Some(target), true), ErrorCode::NONE);
+        let more = MorePartitions {
+            name: "t".into(),
+            count: 2,
+            assignments: None,
+        };
+        let decision = grow_topics(&world.image, &[more], false);
+        world.apply(decision);
+        let added = &world.image.topic("t").unwrap().partitions[&PartitionIndex(1)];
+        assert_eq!(added.replicas.len(), target.len());
+    }
 }
