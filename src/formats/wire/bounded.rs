@@ -3,8 +3,8 @@
 pub use super::header::encode_response_within;
 
 use super::{
-    Body, DecodeError, EncodeError, Field, Form, Frame, Kind, Message, Reader, Writer, decode_body,
-    encode_response,
+    ApiKey, Body, DecodeError, EncodeError, Field, Form, Frame, Kind, Message, Reader, Refusal,
+    Writer, decode_body, encode_response,
 };
 use bytes::BytesMut;
 
@@ -26,7 +26,9 @@ pub fn decode_request<'a, M: Message<'a>>(
 /// from [`ArrayEncoder::finish`], with all other chunks between them.
 pub struct ArrayEncoder {
     writer: Writer,
+    api: ApiKey,
     form: Form,
+    refusal: Option<Box<Refusal>>,
     count: usize,
     taken_bytes: usize,
 }
@@ -38,7 +40,9 @@ impl ArrayEncoder {
         writer.limit(chunk_bytes_max);
         ArrayEncoder {
             writer,
+            api: B::KEY,
             form: B::form(version),
+            refusal: None,
             count: 0,
             taken_bytes: 0,
         }
@@ -50,7 +54,13 @@ impl ArrayEncoder {
     /// When the version cannot carry it, or the chunk outgrows its limit. The encoder is useless afterwards.
     pub fn push<'a>(&mut self, entry: &impl Field<'a>) -> Result<(), EncodeError> {
         self.count += 1;
-        entry.write(&mut self.writer, self.form)
+        let start = self.writer.position();
+        entry.write(&mut self.writer, self.form)?;
+        if self.refusal.is_none() {
+            let layout = (kind_of(entry), self.form);
+            self.refusal = self.writer.take_refusal(self.api, layout, start);
+        }
+        Ok(())
     }
 
     /// Bytes of the current chunk.
@@ -92,9 +102,13 @@ impl ArrayEncoder {
             .map_err(|_| EncodeError::new(super::Obstacle::TooLong(size)).at("Frame", "size"))?;
         start.patch_int32(0, size);
         frame.bytes = start.finish().0;
-        frame.refusal = frame.refusal.or(self.writer.take_refusal(B::KEY));
+        frame.refusal = frame.refusal.or(self.refusal.take());
         Ok((frame, self.take_chunk()))
     }
+}
+
+fn kind_of<'a, T: Field<'a>>(_: &T) -> &'static Kind {
+    const { &T::KIND }
 }
 
 /// Panics unless only integers follow the array, and the response has no tagged fields.
@@ -155,10 +169,7 @@ mod tests {
             };
             let whole = encode_response(version, 9, &whole).unwrap();
             assert_eq!([&start.bytes[..], &chunks, &last].concat(), whole.bytes);
-            assert_eq!(
-                start.refusal.map(|refusal| refusal.code),
-                whole.refusal.map(|refusal| refusal.code)
-            );
+            assert_eq!(start.refusal, whole.refusal);
         }
     }
 

@@ -195,9 +195,10 @@ pub fn encode_response_within<'a, B: Body<'a>>(
     let frame = framed(memory, |writer| {
         writer.limit(bytes_max);
         encode_response_header(writer, B::KEY, version, correlation_id);
-        throttle_at = begins_with_throttle_time::<B>(version).then(|| writer.position());
+        let start = writer.position();
+        throttle_at = begins_with_throttle_time::<B>(version).then_some(start);
         body.encode(writer, version)?;
-        refusal = writer.take_refusal(B::KEY);
+        refusal = writer.take_refusal(B::KEY, (&B::KIND, B::form(version)), start);
         Ok(())
     })?;
     Ok(Frame {

@@ -71,6 +71,7 @@ mod field;
 mod header;
 pub(crate) mod message;
 mod reader;
+mod refusal_texts;
 mod writer;
 
 mod add_offsets_to_txn;

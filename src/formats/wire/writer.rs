@@ -5,7 +5,8 @@
 //! [`Hole`]. The sender of the reply puts the file range there.
 
 use super::error::{EncodeError, Obstacle};
-use super::{ApiKey, ErrorCode};
+use super::field::{Form, Kind};
+use super::{ApiKey, ErrorCode, refusal_texts};
 use crate::types::{Few, Uuid};
 use bytes::{BufMut, BytesMut};
 
@@ -25,8 +26,7 @@ pub struct Refusal {
     pub api: ApiKey,
     /// Its code.
     pub code: ErrorCode,
-    /// The texts beside it in the response, where there are any: in Kafka's messages the one before a
-    /// code names what it is about, and the one behind it says why.
+    /// What it is about and why, as far as the response says.
     pub texts: Vec<String>,
 }
 
@@ -49,12 +49,8 @@ impl Refusal {
 pub struct Writer {
     bytes: BytesMut,
     holes: Few<Hole>,
-    /// Where the last string lies: start and length.
-    last_text: Option<(usize, usize)>,
-    /// The first error that was written.
-    refusal: Option<(ErrorCode, Vec<String>)>,
-    /// The string behind it is still to come.
-    wants_reason: bool,
+    /// The first error that was written, and its position.
+    refusal: Option<(ErrorCode, usize)>,
     /// Strings and byte arrays are refused beyond this position.
     bytes_max: Option<usize>,
 }
@@ -89,13 +85,18 @@ impl Writer {
 
     /// Takes the bytes written so far.
     pub(super) fn take_bytes(&mut self) -> BytesMut {
-        self.last_text = None;
         std::mem::take(&mut self.bytes)
     }
 
-    /// Takes the first error that was written, if there was any.
-    pub(super) fn take_refusal(&mut self, api: ApiKey) -> Option<Box<Refusal>> {
-        let (code, texts) = self.refusal.take()?;
+    /// Takes the first error that was written, if there was any, in the value of this type that begins at `start`.
+    pub(super) fn take_refusal(
+        &mut self,
+        api: ApiKey,
+        layout: (&Kind, Form),
+        start: usize,
+    ) -> Option<Box<Refusal>> {
+        let (code, code_at) = self.refusal.take()?;
+        let texts = refusal_texts::find((&self.bytes[..], &self.holes[..]), layout, start, code_at);
         Some(Box::new(Refusal { api, code, texts }))
     }
 
@@ -133,11 +134,7 @@ impl Writer {
     pub fn error_code(&mut self, code: ErrorCode) {
         self.int16(code.0);
         if code != ErrorCode::NONE && self.refusal.is_none() {
-            let name = self
-                .last_text
-                .map(|(start, length)| &self.bytes[start..start + length]);
-            self.refusal = Some((code, name.map(text_of).into_iter().collect()));
-            self.wants_reason = true;
+            self.refusal = Some((code, self.bytes.len() - size_of::<i16>()));
         }
     }
 
@@ -202,13 +199,7 @@ impl Writer {
         }
         let text = text.unwrap_or_default().as_bytes();
         self.check_room(text.len())?;
-        self.last_text = Some((self.bytes.len(), text.len()));
         self.bytes.put_slice(text);
-        if std::mem::take(&mut self.wants_reason)
-            && let Some((_, texts)) = &mut self.refusal
-        {
-            texts.push(text_of(text));
-        }
         Ok(())
     }
 
@@ -257,8 +248,6 @@ impl Writer {
         self.bytes.put_bytes(0, count);
         self.bytes.copy_within(start..start + size, start + count);
         self.bytes[start..start + count].copy_from_slice(&prefix[..count]);
-        // What was in it has moved.
-        self.last_text = None;
         Ok(())
     }
 
@@ -268,12 +257,6 @@ impl Writer {
     pub(crate) fn patch_int32(&mut self, at: usize, value: i32) {
         self.bytes[at..at + 4].copy_from_slice(&value.to_be_bytes());
     }
-}
-
-/// A text for the log; what a peer called itself or asked for may be long.
-fn text_of(text: &[u8]) -> String {
-    const BYTES_MAX: usize = 200;
-    String::from_utf8_lossy(&text[..text.len().min(BYTES_MAX)]).into_owned()
 }
 
 fn too_long(length: Option<usize>) -> EncodeError {
@@ -330,36 +313,5 @@ mod tests {
             assert_eq!(&reader.octets(size).unwrap()[..], &content[..]);
             assert_eq!(reader.remaining(), 0);
         }
-    }
-
-    #[test]
-    fn the_first_error_is_noted_with_the_texts_on_both_sides() {
-        let mut writer = Writer::new();
-        writer.string(Some("fine"), true).unwrap();
-        writer.error_code(ErrorCode::NONE);
-        writer.string(None, true).unwrap();
-        writer.string(Some("a topic"), true).unwrap();
-        writer.error_code(ErrorCode::INVALID_CONFIG);
-        writer.int32(7);
-        writer
-            .string(Some("retention.ms is no number"), false)
-            .unwrap();
-        writer.error_code(ErrorCode::INVALID_REQUEST);
-        let refusal = writer.take_refusal(ApiKey::CREATE_TOPICS).unwrap();
-        assert_eq!(refusal.code, ErrorCode::INVALID_CONFIG);
-        assert_eq!(refusal.texts, ["a topic", "retention.ms is no number"]);
-        let details = refusal.details();
-        assert_eq!(details, " (\"a topic\": \"retention.ms is no number\")");
-    }
-
-    #[test]
-    fn without_an_error_nothing_is_noted_and_long_texts_are_cut() {
-        let mut writer = Writer::new();
-        writer.error_code(ErrorCode::NONE);
-        writer.string(Some(&"x".repeat(30_000)), true).unwrap();
-        assert_eq!(writer.take_refusal(ApiKey::FETCH), None);
-        writer.error_code(ErrorCode::INVALID_REQUEST);
-        let refusal = writer.take_refusal(ApiKey::FETCH).unwrap();
-        assert_eq!(refusal.texts, ["x".repeat(200)]);
     }
 }
