@@ -150,7 +150,9 @@ pub(crate) fn disk_full(nodes: &[NodeId]) -> Refusal {
 fn refusal(nodes: &[NodeId], replaceable_leader: Option<NodeId>) -> Refusal {
     let remedy = match replaceable_leader {
         Some(leader) => {
-            format!("Other voters have room: restart node {leader} so that one of them takes over,")
+            format!(
+                "Other voters have room: wait until one of them has taken over from node {leader},"
+            )
         }
         None => "Delete a topic, lower a topic's retention".to_owned(),
     };

@@ -26,6 +26,8 @@ const ELECTION_TICKS: usize = 10;
 const CAMPAIGN_STAGGER_US: u64 = 60_000;
 /// A leader resigns when a write takes this many election timeouts.
 const STALL_TIMEOUTS: u64 = 5;
+/// The pause between a full leader's attempts to hand over, in election timeouts. No change is accepted during one.
+const HANDOVER_TIMEOUTS: u64 = 10;
 /// A founding without a commit is given up for another quorum after this many election timeouts without a leader.
 const ABANDON_TIMEOUTS: u64 = 4;
 /// How long a condition lasts before it is logged, and how often it is logged again, in microseconds.
@@ -92,6 +94,8 @@ pub struct Voter {
     is_inconsistent: bool,
     /// The journal is about to grow into its reserve, or does.
     is_disk_full: bool,
+    /// The earliest time of the next handover for lack of space, in microseconds.
+    handover_us: u64,
     /// The last warning, and when it is next logged.
     warning: Option<(String, u64)>,
     failure: Option<String>,
@@ -154,6 +158,7 @@ impl Voter {
             is_damaged,
             is_inconsistent: false,
             is_disk_full: false,
+            handover_us: 0,
             warning: None,
             failure: None,
         }
@@ -666,6 +671,32 @@ impl Voter {
         true
     }
 
+    /// A leader with a full disk refuses most changes. If a majority has room, it hands over to one of those voters that
+    /// has its whole log, and can therefore take over at once.
+    fn hand_over_if_full(&mut self, now: Now) {
+        if !self.is_disk_full || now.monotonic_us < self.handover_us {
+            return;
+        }
+        let (full, majority_has_room) = self.full_voters(now);
+        let raft = &self.node.raft;
+        let has_whole_log = |id| {
+            let progress = raft.prs().get(id);
+            progress.is_some_and(|it| it.matched == raft.raft_log.last_index())
+        };
+        let successor = self
+            .voters()
+            .filter(|voter| !full.contains(&voter.node) && self.is_replying(now, voter.id))
+            .map(|voter| (voter.id, voter.node))
+            .find(|(id, _)| has_whole_log(*id));
+        if let Some((id, node)) = successor.filter(|_| majority_has_room) {
+            tracing::warn!(
+                "handing the active controller's role over to node {node}: the metadata disk is full here"
+            );
+            self.handover_us = now.monotonic_us + HANDOVER_TIMEOUTS * self.election_timeout_us();
+            self.node.transfer_leader(id);
+        }
+    }
+
     /// When [`Voter::handle_timeout`] is due, in microseconds.
     pub fn poll_timeout(&self) -> u64 {
         self.early_campaign
@@ -702,6 +733,7 @@ impl Voter {
                     "handing the active controller's role over: the other voters have written what this one's disk has not"
                 );
             }
+            self.hand_over_if_full(now);
             self.node.tick();
             self.read_index.on_tick();
             self.admit(now);
