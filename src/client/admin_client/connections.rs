@@ -10,11 +10,18 @@ use millstream_formats::wire::{ApiKey, Body};
 use std::collections::VecDeque;
 use std::panic::RefUnwindSafe;
 use std::sync::Arc;
+use std::sync::mpsc::{RecvTimeoutError, channel};
+use std::thread;
 use std::time::Duration;
 
 /// How long an address may take to connect, and to shake hands, while others are untried. The kernel accepts
 /// connections for a broker that hangs.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The default `broker.session.timeout.ms`. A shorter timeout ends before a broker that hangs is fenced.
+const FENCING_DELAY: Duration = Duration::from_secs(9);
+/// How often the cluster is asked whether it has fenced a broker that does not respond.
+const FENCING_POLL: Duration = Duration::from_millis(500);
 
 /// Which broker a request goes to.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -273,9 +280,56 @@ impl AdminClient {
             });
         }
         let address = self.nodes[&node].clone();
-        match self.connect(&address) {
-            Ok(()) => Ok(address),
-            Err(error) => Err(self.settings.explain(Unreachable::Advertised(node, error))),
+        if !self.connections.contains_key(&address) {
+            let connection = self.open_advertised(node, &address).map_err(|why| {
+                if matches!(why, Unreachable::Fenced(_)) {
+                    self.nodes.remove(&node);
+                }
+                self.settings.explain(why)
+            })?;
+            self.connections.insert(address.clone(), connection);
+        }
+        Ok(address)
+    }
+
+    /// A broker that is slow to respond is waited for only until the cluster fences it.
+    fn open_advertised(
+        &self,
+        node: NodeId,
+        address: &str,
+    ) -> std::result::Result<Connection, Unreachable> {
+        let failed = |error| Unreachable::Advertised(node, error);
+        let config = self.settings.config().map_err(failed)?;
+        if self.timeout() <= FENCING_DELAY {
+            return Connection::open(&config, address).map_err(failed);
+        }
+        let probe = Deadline::after(PROBE_TIMEOUT);
+        match Connection::open_within(&config, address, PROBE_TIMEOUT) {
+            Err(error) if error.is_retriable() && probe.left().is_none() => {}
+            opened => return opened.map_err(failed),
+        }
+        // An attempt that is given up ends by its own timeout.
+        let (sender, attempt) = channel();
+        let target = address.to_owned();
+        thread::Builder::new()
+            .name("connect".into())
+            .spawn(move || drop(sender.send(Connection::open(&config, &target))))
+            .map_err(|error| failed(Error::Network(error.to_string())))?;
+        // This client's own connections may have responses pending.
+        let mut observer = Some(self.aside());
+        loop {
+            match attempt.recv_timeout(FENCING_POLL) {
+                Ok(opened) => return opened.map_err(failed),
+                Err(RecvTimeoutError::Timeout) => {}
+                Err(error) => return Err(failed(Error::Network(error.to_string()))),
+            }
+            match observer.as_mut().map(AdminClient::fencing) {
+                Some(Ok(fencing)) if fencing.get(&node) != Some(&false) => {
+                    return Err(Unreachable::Fenced(node));
+                }
+                Some(Err(_)) => observer = None,
+                _ => {}
+            }
         }
     }
 
