@@ -78,6 +78,8 @@ pub(crate) struct Partition {
     pub(crate) replicas: Vec<i32>,
     /// The replicas that were out of sync at both ends of the interval.
     pub(crate) out_of_sync: Vec<i32>,
+    /// Whether, at its end, all replicas outside the ISR were being added to unfenced brokers.
+    pub(crate) is_only_copying: bool,
     /// Whether it had no leader at both ends of the interval.
     pub(crate) is_offline: bool,
     /// Whether its leader or its replicas changed during the interval.

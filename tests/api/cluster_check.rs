@@ -62,6 +62,37 @@ fn a_reassignment_holds_back_its_brokers() {
 }
 
 #[test]
+fn replica_that_is_being_added_does_not_make_its_partition_under_replicated() {
+    // The broker stays unfenced while it is paused, so the copy lasts.
+    let three = Three::start(&[]);
+    let topic = three.topic_on("t", &[1, 2]);
+    three.broker(3).pause();
+    let error = reassign(&mut three.client(1), &topic, Some(&[1, 3]));
+    assert_eq!(error, ErrorCode::NONE);
+    let run = |arguments| three.run(arguments, "").out;
+    until(|| run("topics describe t"), |shown| shown.contains("1,3,2"));
+    until(
+        || run("topics describe --under-replicated"),
+        String::is_empty,
+    );
+    until(
+        || run("doctor -i 1 --timeout 2"),
+        |findings| findings.contains("roker 3") && !findings.contains("under-replicated"),
+    );
+}
+
+#[test]
+fn command_stops_waiting_for_a_paused_broker_once_it_is_fenced() {
+    let three = Three::start(&[
+        "broker.session.timeout.ms=3000",
+        "broker.heartbeat.interval.ms=200",
+    ]);
+    three.broker(3).pause();
+    let ran = three.run("configs describe broker 3 --timeout 3600", "");
+    assert!(ran.err.contains("broker 3 is down or fenced"), "{ran:?}");
+}
+
+#[test]
 fn impossible_changes_of_the_voters_are_refused() {
     let three = Three::start(&[]);
     for (arguments, code, why) in [

@@ -330,6 +330,8 @@ class Cluster:
             except Failed:  # the first broker admits no clients yet
                 return False
             serving = [it for it in shown["brokers"] if not it["fenced"] and not it["silent"]]
+            if any(it["out_of_sync"] for it in serving):
+                return False
             return len(serving) == len(self.brokers) and shown["under_replicated"] == shown["offline"] == 0
 
         wait("all replicas are in sync", is_whole, START_SECONDS, 0.3)

@@ -455,6 +455,7 @@ test("a tiered topic shows where each tier begins and ends", async () => {
   const [row] = await own.rows("Partitions");
   assert.deepEqual([row["Local start"], row["Remote end"], row["End offset"]], ["0", "2", "3"]);
   assert.match(await own.text(), /2 remote, 1 only local/);
+  assert.match(await own.text(), /[1-9]\d*\sB in remote storage/);
   assert.deepEqual(own.problems, []);
   await own.shoot("topic-tiers");
 });

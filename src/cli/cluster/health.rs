@@ -242,11 +242,7 @@ impl Verdict {
 
     /// Each partition counts once, in its worst state. A replica that a reassignment is still copying is not missing.
     fn judge_partitions(&mut self, snapshot: &Snapshot, excused: Option<i32>) {
-        let is_expected = |it: &Degraded<'_>| {
-            excused.is_some_and(|id| lacks_only(it, id))
-                || it.availability() == Availability::UnderReplicated
-                    && snapshot.lacks_only_new_replicas(it)
-        };
+        let is_expected = |it: &Degraded<'_>| excused.is_some_and(|id| lacks_only(it, id));
         let degraded: Vec<Degraded<'_>> =
             snapshot.degraded().filter(|it| !is_expected(it)).collect();
         for (availability, kind, state) in [

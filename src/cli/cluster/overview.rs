@@ -17,6 +17,7 @@ pub(super) fn run(connect: &Connect) -> Result<(), Failure> {
     let mut snapshot = client.snapshot()?;
     let lags = Lags::of(&mut client, &mut snapshot)?;
     load_degraded(&mut client, &mut snapshot)?;
+    snapshot.load_new_replicas(&mut client);
     let controller = quorum::leader(&mut client).unwrap_or(response.controller_id);
     // It takes DescribeConfigs on the cluster, which the rest of the overview does not.
     let has_marks = maintenance::load_marks(&mut client, &mut snapshot).is_ok();

@@ -1,6 +1,6 @@
 //! `topics list` and `topics describe`.
 
-use crate::client::{Client, Connect, Part, To, TopicState, resource, unknown};
+use crate::client::{Client, Connect, Part, Snapshot, To, TopicState, resource, unknown};
 use crate::failure::Failure;
 use crate::output::{Out, Table, list};
 use clap::Args;
@@ -90,9 +90,15 @@ impl Describe {
             }
         }
         if self.under_replicated || self.unavailable {
+            let mut snapshot = Snapshot::default();
+            if self.under_replicated {
+                let by_name = topics.iter().map(|it| (it.name.clone(), it.clone()));
+                snapshot.topics.extend(by_name);
+                snapshot.load_new_replicas(&mut client);
+            }
             for topic in &mut topics {
                 topic.partitions.retain(|partition| {
-                    self.under_replicated && partition.is_under_replicated()
+                    self.under_replicated && snapshot.is_under_replicated(&topic.name, partition)
                         || self.unavailable && partition.leader.is_none()
                 });
             }

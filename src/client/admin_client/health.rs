@@ -104,6 +104,8 @@ pub struct UploadBacklog {
     pub segments: u64,
     /// Their size.
     pub bytes: u64,
+    /// The size of the segments that are in remote storage. Releases before 0.1.4 do not report it.
+    pub uploaded_bytes: Option<u64>,
 }
 
 /// Records of one partition.

@@ -1,13 +1,14 @@
 //! What Metadata omits about replicas: running reassignments, and eligible leaders.
 
 use super::{AdminClient, Outcome, Part, To};
-use crate::Result;
+use crate::{NEWEST, Result};
 use millstream_formats::sorted::SortedMap;
 use millstream_formats::wire::{
     ApiKey, DescribeTopicPartitionsCursor, DescribeTopicPartitionsRequest,
     DescribeTopicPartitionsResponse, DescribeTopicPartitionsTopic,
     ListPartitionReassignmentsRequest, ListPartitionReassignmentsResponse,
 };
+use std::time::Duration;
 
 /// A running reassignment of a partition.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -26,11 +27,21 @@ pub type EligibleLeaders = SortedMap<Part, Vec<i32>>;
 impl AdminClient {
     /// ListPartitionReassignments, for all topics.
     pub fn list_reassignments(&mut self) -> Result<Outcome<Reassignments>> {
+        self.list_reassignments_within(To::Controller, self.timeout())
+    }
+
+    /// The same, waiting no longer than `limit`. A broker holds the request while there is no active controller.
+    pub(super) fn list_reassignments_within(
+        &mut self,
+        to: To,
+        limit: Duration,
+    ) -> Result<Outcome<Reassignments>> {
         let request = ListPartitionReassignmentsRequest {
             timeout_ms: self.timeout_ms(),
             topics: None,
         };
-        let reply = self.call(To::Controller, &request)?;
+        let sent = self.send(to, &request, NEWEST)?;
+        let reply = self.receive_within(sent, limit.min(self.timeout()))?;
         let response: ListPartitionReassignmentsResponse = reply.body()?;
         let mut found = Reassignments::new();
         for topic in response.topics {

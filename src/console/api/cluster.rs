@@ -26,6 +26,7 @@ pub fn overview(context: &Context, _: &[u8]) -> Result<Output> {
     let (snapshot, mut pool) = view.split();
     // The page is shown without them too.
     let _ = snapshot.load_topic_configs(&mut pool, &snapshot.degraded_topics(), &[MIN_ISR]);
+    snapshot.load_new_replicas(&mut pool);
     snapshot.load_marks(&mut pool);
     snapshot.load_diagnostics(&mut pool, diagnostics.keys().copied());
     let log_dirs = successes(std::mem::take(&mut snapshot.log_dirs));

@@ -58,8 +58,9 @@ pub fn list(context: &Context, body: &[u8]) -> Result<Output> {
     let ends = view.offsets(&partitions, Place::HighWatermark);
     let (snapshot, mut pool) = view.split();
     snapshot.load_topic_configs(&mut pool, &names, SUMMARY_SETTINGS)?;
+    snapshot.load_new_replicas(&mut pool);
     let document = selection.document(|name| {
-        let mut row = summary(name, &snapshot.topics[name], &starts, &ends, &sizes);
+        let mut row = summary(snapshot, &snapshot.topics[name], &starts, &ends, &sizes);
         row["rate"] = rate(name).into();
         row["settings"] = summary_settings(snapshot, name);
         row
@@ -81,9 +82,12 @@ pub fn describe(context: &Context, body: &[u8]) -> Result<Output> {
     let sizes = view.sizes(Some(&names));
     let (snapshot, mut pool) = view.split();
     snapshot.load_topic_configs(&mut pool, &names, SUMMARY_SETTINGS)?;
+    snapshot.load_new_replicas(&mut pool);
+    let remote_size = view.remote_size(&name);
     let (snapshot, topic) = (&view.snapshot, view.topic(&name)?);
-    let mut document = summary(&name, topic, &starts, &ends, &sizes);
+    let mut document = summary(snapshot, topic, &starts, &ends, &sizes);
     document["settings"] = summary_settings(snapshot, &name);
+    document["remote_size"] = remote_size.into();
     let is_tiered = snapshot.topic_config(&name, "remote.storage.enable") == Some("true");
     let tiered = if is_tiered { &partitions[..] } else { &[] };
     let local_starts = view.offsets(tiered, Place::LocalStart);
@@ -108,6 +112,7 @@ pub fn describe(context: &Context, body: &[u8]) -> Result<Output> {
         let index = partition.index;
         let (start, end) = (starts.get(&name, index), ends.get(&name, index));
         let mut row = partition_json(partition);
+        row["under_replicated"] = snapshot.is_under_replicated(&name, partition).into();
         row["start"] = exact(start);
         row["end"] = exact(end);
         row["local_start"] = exact(local_starts.get(&name, index));
@@ -136,12 +141,13 @@ pub fn settings(context: &Context, body: &[u8]) -> Result<Output> {
 }
 
 fn summary(
-    name: &str,
+    snapshot: &Snapshot,
     topic: &TopicState,
     starts: &PerPartition,
     ends: &PerPartition,
     sizes: &PerPartition,
 ) -> Value {
+    let name = topic.name.as_str();
     let partitions = || topic.partitions.iter();
     let offsets = starts.sum(name, topic).zip(ends.sum(name, topic));
     json!({
@@ -151,7 +157,7 @@ fn summary(
         "partitions": topic.partitions.len(),
         "replication_factor": partitions().map(|partition| partition.replicas.len()).min(),
         "offline": partitions().filter(|partition| partition.is_offline()).count(),
-        "under_replicated": partitions().filter(|partition| partition.is_under_replicated()).count(),
+        "under_replicated": partitions().filter(|partition| snapshot.is_under_replicated(name, partition)).count(),
         "offsets": offsets.map(|(start, end)| end.saturating_sub(start)),
         "size": sizes.sum(name, topic),
     })

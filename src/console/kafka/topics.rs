@@ -3,13 +3,14 @@
 use super::View;
 use millstream::types::Timestamp;
 use millstream_client::Result;
+use millstream_client::diagnostics::Sections;
 use millstream_client::internal::{
     At, ConfigDetails, ConfigProperty, OffsetLookup, PartitionState, Parts, To, TopicState,
-    Visibility, resource,
+    Visibility, present, resource,
 };
 use serde::Serialize;
 use serde_json::{Value, json};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// Partitions in one ListOffsets request, so that none occupies a shard for long.
 const PARTITIONS_PER_REQUEST: usize = 1000;
@@ -149,6 +150,29 @@ impl View<'_> {
             sizes.insert(topic, partition, bytes);
         }
         sizes
+    }
+
+    /// The bytes that a tiered topic has in remote storage, if all its leaders report them. Its settings must be loaded.
+    pub fn remote_size(&mut self, name: &str) -> Option<u64> {
+        if self.snapshot.topic_config(name, "remote.storage.enable") != Some("true") {
+            return None;
+        }
+        let partitions = self.snapshot.topics.get(name)?.partitions.iter();
+        let leaders: Option<BTreeSet<i32>> = partitions.map(|it| Some(it.leader?.0)).collect();
+        let leaders = leaders?;
+        let serving = self.diagnostics(leaders.iter().copied(), Sections::LOG_DIRS, None);
+        self.snapshot
+            .load_diagnostics(&mut &self.pool, serving.into_keys());
+        let mut sum = 0u64;
+        for node in leaders {
+            let health = present(self.snapshot.diagnostics.get(&node))?
+                .health
+                .as_ref()?;
+            for backlog in health.remote.backlogs.iter().filter(|it| it.topic == name) {
+                sum = sum.checked_add(backlog.uploaded_bytes?)?;
+            }
+        }
+        Some(sum)
     }
 
     /// All settings of a topic, with their documentation.

@@ -5,6 +5,7 @@ use crate::observation::{Disk, Marks, Partition, Topic};
 use crate::report::Check;
 use millstream_client::Result;
 use millstream_client::internal::{LogDir, Snapshot, TopicState};
+use millstream_formats::types::NodeId;
 use millstream_formats::wire::ApiKey;
 
 const SETTINGS: [&str; 10] = [
@@ -32,13 +33,17 @@ impl Collector<'_> {
 
     /// Keeps only those problems of replicas that have lasted for the interval.
     pub(super) fn confirm_replicas(&mut self) -> Result<()> {
-        let current = Snapshot::new(self, None, |_| true)?;
+        let mut current = Snapshot::new(self, None, |_| true)?;
+        current.load_new_replicas(self);
         self.seen
             .topics
             .retain(|name, _| current.topics.contains_key(name));
         for (topic, now) in current.partitions() {
             if let Some(partition) = self.seen.partition_mut(&topic.name, now.index) {
                 partition.is_offline &= now.is_offline();
+                let is_unfenced = |id| current.brokers.contains_key(&NodeId(id));
+                partition.is_only_copying = !current.is_under_replicated(&topic.name, now)
+                    && now.out_of_sync().all(is_unfenced);
                 partition.has_moved = partition.leader != now.leader.map(|leader| leader.0)
                     || partition.replicas != now.replicas;
                 partition

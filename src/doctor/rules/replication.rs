@@ -90,7 +90,7 @@ pub(super) fn unavailable_replicas(seen: &Observation) -> Vec<Finding> {
             continue;
         } else if (in_sync as i64) < min_insync {
             read_only.push(lacks());
-        } else {
+        } else if !partition.is_only_copying {
             degraded.push(lacks());
         }
     }
@@ -112,8 +112,7 @@ pub(super) fn unavailable_replicas(seen: &Observation) -> Vec<Finding> {
  "offline" => "Start those brokers, or read their logs for failed disks; `millstream topics describe` names the \
                      eligible replicas. If one will not return, give up what only it has with `millstream cluster \
                      elect --unclean --topic TOPIC --accept-data-loss`.",
- _ => "Start those brokers, or read their logs for failed disks and for committed offsets that they are keeping. A \
-                     reassignment causes this until it ends.", },
+ _ => "Start those brokers, or read their logs for failed disks and for committed offsets that they are keeping.", },
                 &[],
             )
     });

@@ -218,6 +218,7 @@ mod tests {
                 topic: "events".into(),
                 segments,
                 bytes: segments * 1000,
+                uploaded_bytes: None,
             }],
             ..RemoteHealth::default()
         });

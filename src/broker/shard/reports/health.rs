@@ -75,6 +75,7 @@ impl Shard {
             topic: topic.to_string(),
             segments: report.copy_lag_segments,
             bytes: report.copy_lag_bytes,
+            uploaded_bytes: Some(report.bytes),
         });
         RemoteHealth {
             failing_partitions: writes.failing_partitions,

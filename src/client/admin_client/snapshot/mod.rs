@@ -22,6 +22,10 @@ use millstream_formats::sorted::SortedMap;
 use millstream_formats::types::NodeId;
 use millstream_formats::wire::ErrorCode;
 use std::collections::BTreeMap;
+use std::time::Duration;
+
+/// How long a view of the cluster waits for the controller, which it can do without.
+const CONTROLLER_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// How a tool reaches the brokers: over which connections, in parallel or in turn, and which it has given up on.
 pub trait Source {
@@ -126,6 +130,19 @@ impl Snapshot {
         let list =
             |client: &mut AdminClient| client.list_reassignments()?.check("list the reassignments");
         self.reassignments.insert(source.query_any(list))
+    }
+
+    /// Loads the reassignments if one may explain why a replica is out of sync. If that fails, the replica counts as missing.
+    pub fn load_new_replicas(&mut self, source: &mut impl Source) {
+        let may_be_copying = self
+            .partitions()
+            .any(|(_, it)| !it.is_offline() && it.is_under_replicated());
+        if may_be_copying {
+            self.reassignments = Some(source.query_any(|client| {
+                let listed = client.list_reassignments_within(To::Any, CONTROLLER_TIMEOUT)?;
+                listed.check("list the reassignments")
+            }));
+        }
     }
 
     /// Loads the eligible leaders of these topics.

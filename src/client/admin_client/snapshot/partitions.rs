@@ -77,13 +77,21 @@ impl Snapshot {
 
     /// The topics whose [`MIN_ISR`] is needed for [`Snapshot::degraded`].
     pub fn degraded_topics(&self) -> Vec<String> {
-        let mut names: Vec<&str> = self.degraded().map(|it| it.topic).collect();
+        let mut names: Vec<&str> = self.incomplete().map(|it| it.topic).collect();
         names.dedup();
         names.into_iter().map(str::to_owned).collect()
     }
 
-    /// By topic and index.
+    /// By topic and index. A partition that accepts writes is not degraded by the replicas that it is known to be adding.
     pub fn degraded(&self) -> impl Iterator<Item = Degraded<'_>> {
+        self.incomplete().filter(|it| {
+            it.availability() != Availability::UnderReplicated
+                || self.is_under_replicated(it.topic, it.partition)
+        })
+    }
+
+    /// The partitions that are offline, or have a replica outside the ISR.
+    fn incomplete(&self) -> impl Iterator<Item = Degraded<'_>> {
         let partitions = self.partitions();
         let degraded = partitions.filter(|(_, it)| it.is_offline() || it.is_under_replicated());
         degraded.map(|(topic, partition)| Degraded {
@@ -93,12 +101,13 @@ impl Snapshot {
         })
     }
 
-    /// Whether every replica outside the ISR is one that a reassignment is known to be adding.
-    pub fn lacks_only_new_replicas(&self, degraded: &Degraded<'_>) -> bool {
-        let running =
-            present(self.reassignments.as_ref()).and_then(|all| all.get(&degraded.part()));
-        let mut missing = degraded.partition.out_of_sync();
-        missing.all(|id| running.is_some_and(|it| it.adding.contains(&id)))
+    /// Whether a replica is outside the ISR, other than those that a reassignment is known to be adding.
+    pub fn is_under_replicated(&self, topic: &str, partition: &PartitionState) -> bool {
+        partition.out_of_sync().any(|id| {
+            let running = present(self.reassignments.as_ref())
+                .and_then(|all| all.get(&(topic.to_owned(), partition.index)));
+            running.is_none_or(|it| !it.adding.contains(&id))
+        })
     }
 
     /// The brokers that are known to be in maintenance.

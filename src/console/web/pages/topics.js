@@ -20,10 +20,10 @@ import { recordBrowser } from "./records.js";
  * @typedef {{name: string, id: string, internal: boolean, partitions: number, replication_factor: number | null,
  *   offline: number, under_replicated: number, offsets: number | null, size: number | null, rate: number | null,
  *   settings: Record<string, string | null>}} Summary
- * @typedef {{partition: number, leader: number | null, replicas: number[], isr: number[], start: string | null,
- *   end: string | null, local_start: string | null, remote_end: string | null, offsets: number | null, size: number | null}} Partition
+ * @typedef {{partition: number, leader: number | null, replicas: number[], isr: number[], under_replicated: boolean,
+ *   start: string | null, end: string | null, local_start: string | null, remote_end: string | null, offsets: number | null, size: number | null}} Partition
  * @typedef {Summary & {table: Selection<Partition>, rates: Point[], now_ms: number, warnings: string[],
- *   remote_offsets: number | null, backlog: number | null}} Topic
+ *   remote_size: number | null, remote_offsets: number | null, backlog: number | null}} Topic
  * @typedef {{name: string, value: string | null, source: string, documentation: string | null}} Setting
  */
 
@@ -123,6 +123,7 @@ function frame(page, topic, tab, changed) {
   };
   const minimum = topic.settings["min.insync.replicas"];
   const tiers = isTiered(topic) && `${count(topic.remote_offsets)} remote, ${count(topic.backlog)} only local`;
+  const remote = topic.remote_size !== null && `${bytes(topic.remote_size)} in remote storage`;
   return [
     header(name, {
       parent: ["Topics", "#/topics"],
@@ -139,7 +140,7 @@ function frame(page, topic, tab, changed) {
       { label: "Partitions", value: count(total) },
       { label: "Replicas", value: count(topic.replication_factor), detail: minimum && `min ISR ${minimum}` },
       { label: "Offsets", value: count(topic.offsets), detail: tiers },
-      { label: isTiered(topic) ? "Local size" : "Size", value: size(topic.size), detail: topic.size !== null && "one replica" },
+      { label: isTiered(topic) ? "Local size" : "Size", value: size(topic.size), detail: remote || (topic.size !== null && "one replica") },
       { label: "Records in", value: rate(topic.rate) },
       { label: "Retention", value: retention(topic) },
     ]),
@@ -153,9 +154,9 @@ function frame(page, topic, tab, changed) {
  */
 function partitions(page, topic) {
   const records = hrefOf("topics", topic.name, "records");
-  const inSync = (/** @type {Partition} */ { isr, replicas }) => {
+  const inSync = (/** @type {Partition} */ { isr, replicas, under_replicated: isUnderReplicated }) => {
     const text = `${isr.length} of ${replicas.length}`;
-    return isr.length < replicas.length ? badge("warn", text) : text;
+    return isUnderReplicated ? badge("warn", text) : text;
   };
   const tiers = [
     { title: "Local start", class: "number optional", cell: (/** @type {Partition} */ row) => count(row.local_start) },
