@@ -47,7 +47,10 @@ impl Reason {
         match self {
             Reason::Unassigned => "the metadata no longer assigns this log to this broker",
             Reason::Unidentified => "partition.metadata holds no topic id",
-            Reason::Truncated => "the leader lacks records below this replica's high watermark",
+            Reason::Truncated => {
+                "the leader lacks them, and this replica cannot rule out that they were committed \
+                 (after a crash, they may be writes that were never acknowledged)"
+            }
             Reason::Damaged => "the log is damaged below its high watermark",
             Reason::Outdated => "the replica may have missed tombstones",
             Reason::Duplicate => "another log directory has the same log",
