@@ -1,6 +1,6 @@
 //! Sizes on the command line: `10M` is ten million bytes, and `10Mi` or `10MiB` is 10 * 2^20.
 
-use crate::key_value;
+use crate::{key_value, time};
 use millstream_bench::internal::parse_size;
 
 /// How the names of properties that count bytes end.
@@ -19,9 +19,15 @@ pub(crate) fn bytes<T: TryFrom<u64>>(text: &str) -> Result<T, String> {
     }
 }
 
-/// `key=value`. If the property counts bytes and the value has a unit, the value becomes the number that brokers take.
+/// `key=value`. If the property counts bytes or milliseconds and the value has a unit, the value becomes the number that
+/// brokers take.
 pub(crate) fn property(text: &str) -> Result<(String, String), String> {
     let (key, value) = key_value(text)?;
+    if key.ends_with(".ms")
+        && let Some(ms) = time::duration_ms(&value)
+    {
+        return Ok((key, ms.to_string()));
+    }
     let counts_bytes = BYTE_SUFFIXES.iter().any(|suffix| key.ends_with(suffix));
     let has_unit = value.ends_with(char::is_alphabetic);
     match parse_size(&value) {
@@ -53,7 +59,7 @@ mod tests {
     }
 
     #[test]
-    fn only_properties_that_count_bytes_are_converted() {
+    fn only_properties_that_count_bytes_or_milliseconds_are_converted() {
         for (text, expected) in [
             ("retention.bytes=1G", "1000000000"),
             ("retention.bytes=-1", "-1"),
@@ -61,7 +67,11 @@ mod tests {
             ("retention.bytes=much", "much"),
             ("millstream.balancer.max.bytes.per.second=2M", "2000000"),
             ("log.cleaner.io.buffer.size=1Ki", "1024"),
-            ("retention.ms=10m", "10m"),
+            ("retention.ms=7d", "604800000"),
+            ("segment.ms=1h30m", "5400000"),
+            ("retention.ms=-1", "-1"),
+            ("retention.ms=10M", "10M"),
+            ("log.retention.hours=7d", "7d"),
         ] {
             assert_eq!(property(text).unwrap().1, expected);
         }

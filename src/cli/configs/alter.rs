@@ -23,7 +23,8 @@ pub(super) struct Alter {
     #[arg(required = true)]
     name: Vec<String>,
 
-    /// Set a property; repeatable, like --delete, --append and --subtract. Bytes may have a unit, as in 10G.
+    /// Set a property; repeatable, like --delete, --append and --subtract. Sizes and times may have a unit, as in 10G
+    /// or 7d.
     #[arg(short, long, value_name = "key=value", group = "change", value_parser = size::property)]
     set: Vec<(String, String)>,
 

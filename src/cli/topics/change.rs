@@ -30,7 +30,7 @@ pub(super) struct Create {
     #[arg(long, value_name = "1:2,2:1", conflicts_with_all = ["partitions", "replication_factor"], value_parser = assignment)]
     replica_assignment: Option<Assignment>,
 
-    /// A topic property; repeatable. Bytes may have a unit, as in retention.bytes=10G.
+    /// A topic property; repeatable. Sizes and times may have a unit, as in retention.bytes=10G or retention.ms=7d.
     #[arg(short, long = "config", alias = "topic-config", value_name = "key=value", value_parser = size::property)]
     configs: Vec<(String, String)>,
 
