@@ -132,6 +132,18 @@ fn spellings_of_rpk_and_kafka_are_accepted() {
     assert!(cli("groups --describe --group g").contains("\ng "));
     let reset = cli("groups --reset-offsets --group g --topic a --to-earliest");
     assert!(reset.contains("dry run"), "{reset}");
+    cli("group seek copy --to-group g");
+    cli("group seek g --to start");
+    assert_eq!(cli("topic consume a --group g --exit"), "value\n");
+    assert_eq!(cli("topic consume a --group copy --exit"), "");
+    fs::write(directory.path().join("offsets"), "a 0 0\n").unwrap();
+    let file = directory.path().join("offsets").display().to_string();
+    cli(&format!("group seek copy --to-file {file}"));
+    assert_eq!(cli("topic consume a --group copy --exit"), "value\n");
+    let seek = "group seek new --to end --topics a";
+    assert!(at(&broker, seek).failed(1).contains("--allow-new-topics"));
+    cli(&format!("{seek} --allow-new-topics"));
+    assert_eq!(cli("topic consume a --group new --exit"), "");
     assert_eq!(cli("topics --delete --topic b"), "deleted 'b'\n");
     let list = format!("topics --brokers 127.0.0.1:{} --list", broker.port());
     assert!(run(&directory, &list, &[]).ok().contains("\na "));

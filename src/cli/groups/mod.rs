@@ -35,6 +35,7 @@ enum Command {
     Members(describe::Members),
     #[command(long_flag_alias = "reset-offsets")]
     Reset(Box<reset::Reset>),
+    Seek(reset::Seek),
     #[command(long_flag_alias = "delete")]
     Delete(delete::Delete),
 }
@@ -46,13 +47,14 @@ impl Groups {
             Command::Describe(describe) => describe.run(&self.connect),
             Command::Members(members) => members.run(&self.connect),
             Command::Reset(reset) => reset.run(&self.connect),
+            Command::Seek(seek) => seek.run(&self.connect),
             Command::Delete(delete) => delete.run(&self.connect),
         }
     }
 }
 
 /// Which groups a command is about.
-#[derive(Args)]
+#[derive(Args, Default)]
 struct Chosen {
     /// The groups.
     #[arg(value_name = "GROUP", required_unless_present_any = ["all_groups", "group"])]

@@ -1,5 +1,9 @@
 //! `groups reset`: where groups begin again, in all forms of `kafka-consumer-groups.sh --reset-offsets`.
 
+mod seek;
+
+pub(super) use seek::Seek;
+
 use super::csv::{self, Plan};
 use super::scope::{self, Scope};
 use super::{Chosen, conclude, positions};
@@ -19,7 +23,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 /// Resets the offsets of inactive groups. Without --execute it only shows the new offsets.
-#[derive(Args)]
+#[derive(Args, Default)]
 #[command(group(ArgGroup::new("to").required(true).args([
     "to_earliest", "to_latest", "to_current", "to_offset", "shift_by", "to_datetime", "by_duration",
     "from_file",
@@ -114,17 +118,27 @@ impl Reset {
             .as_deref()
             .map(|path| read(path, &ids))
             .transpose()?;
+        self.apply(&mut client, connect.json, &ids, plan)
+    }
+
+    fn apply(
+        &self,
+        client: &mut Client,
+        json: bool,
+        ids: &[String],
+        plan: Option<Plan>,
+    ) -> Result<(), Failure> {
         let is_of_several = ids.len() > 1 || self.chosen.all_groups;
         if is_of_several && matches!(plan, Some(Plan::OfOne(_))) {
             return Err(Failure::new("the file does not say of which groups it is")
                 .advise("write group,topic,partition,offset, as --export does for several"));
         }
-        let named = scope::resolve(&mut client, &self.topics)?;
+        let named = scope::resolve(client, &self.topics)?;
         let mut moves = Moves::new();
         let mut share_groups = Vec::new();
         let mut failures = Vec::new();
-        for id in &ids {
-            match self.prepare(&mut client, id, &named, plan.as_ref()) {
+        for id in ids {
+            match self.prepare(client, id, &named, plan.as_ref()) {
                 Ok((is_share, prepared)) => {
                     share_groups.extend(is_share.then_some(id));
                     moves.insert(id.clone(), prepared);
@@ -135,10 +149,10 @@ impl Reset {
         }
         if self.execute {
             for (id, moves) in &mut moves {
-                failures.extend(execute(&mut client, id, share_groups.contains(&id), moves)?);
+                failures.extend(execute(client, id, share_groups.contains(&id), moves)?);
             }
         }
-        let out = Out::new(connect.json);
+        let out = Out::new(json);
         self.show(out, &moves, is_of_several, failures)
     }
 
