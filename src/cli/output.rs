@@ -185,6 +185,11 @@ pub(super) fn or_none<T: ToString>(it: Option<T>) -> String {
     it.map_or("-".to_owned(), |it| it.to_string())
 }
 
+/// Bytes in the unit that suits them.
+pub(super) fn size(bytes: u64) -> String {
+    crate::stats::size(bytes as f64)
+}
+
 /// Milliseconds as seconds: with tenths below ten, whole beyond.
 pub(super) fn seconds(ms: i64) -> String {
     match ms {

@@ -30,7 +30,7 @@ fn dry_run_moves_nothing_and_the_enabled_balancer_does_what_it_has_shown() {
     };
     let shown = three.run("cluster balance", "").ok();
     assert!(
-        shown.starts_with("the balancer is off: 2 replicas with 0 bytes to copy"),
+        shown.starts_with("the balancer is off: 2 replicas with 0 B to copy"),
         "{shown}"
     );
     assert!(

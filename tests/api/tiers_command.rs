@@ -182,7 +182,9 @@ fn tiers_shows_the_sizes_and_the_backlog_of_tiered_topics() {
             "events",
             "2",
             &size.to_string(),
+            "B",
             &(5 * size).to_string(),
+            "B",
             "5",
             "1"
         ]]

@@ -2,9 +2,10 @@
 
 use crate::client::{Client, Connect, To, accepted, resource};
 use crate::failure::Failure;
-use crate::output::{Out, Table, list, or_none, plural};
+use crate::output::{Out, Table, list, or_none, plural, size};
 use clap::Args;
 use millstream::wire::ErrorCode;
+use millstream_client::clock::now_ns;
 use millstream_client::internal::{BalancerStatus, BrokerShare, ConfigChange, PartitionMove};
 use std::thread::sleep;
 use std::time::Duration;
@@ -15,6 +16,8 @@ pub(super) const PAUSE: Duration = Duration::from_millis(250);
 const FAILURES_MAX: u32 = 10;
 /// How long a command waits for the first plan.
 const STARTING_PAUSES_MAX: u32 = 120;
+/// Brokers report their copies with their heartbeats, so a shorter time shows no rate.
+const RATE_INTERVAL_MIN: Duration = Duration::from_secs(4);
 /// The moves that a table lists.
 const MOVES_SHOWN: usize = 20;
 
@@ -54,7 +57,8 @@ impl Balance {
         }
         let mut progress = Progress::default();
         while self.wait && !["balanced", "off"].contains(&&*status.state) {
-            progress.show(&mut out, summary(&status), &status, |_| true)?;
+            let line = summary(&status) + &progress.time_left(status.bytes_to_copy, now_ns());
+            progress.show(&mut out, line, &status, |_| true)?;
             sleep(PAUSE);
             status = settled(&mut client, false)?;
         }
@@ -128,9 +132,28 @@ pub(super) struct Progress {
     line: String,
     calls_until_line: u32,
     reasons: Vec<String>,
+    /// The most bytes that were left to copy, and the last time at which they were, in ns.
+    peak: (u64, u64),
 }
 
 impl Progress {
+    /// The end of a line with the time that is left at the rate so far. It is empty until there is a rate.
+    pub(super) fn time_left(&mut self, bytes_left: u64, now_ns: u64) -> String {
+        if bytes_left >= self.peak.0 {
+            self.peak = (bytes_left, now_ns);
+        }
+        let copied = self.peak.0 - bytes_left;
+        let elapsed = Duration::from_nanos(now_ns - self.peak.1);
+        if bytes_left == 0 || elapsed < RATE_INTERVAL_MIN {
+            return String::new();
+        }
+        match elapsed.as_secs_f64() * bytes_left as f64 / copied as f64 {
+            seconds @ ..120.0 => format!("; about {:.0} s to go", seconds.ceil()),
+            seconds @ ..7_200.0 => format!("; about {:.0} min to go", seconds / 60.0),
+            seconds => format!("; about {:.1} h to go", seconds / 3_600.0),
+        }
+    }
+
     pub(super) fn show(
         &mut self,
         out: &mut Out,
@@ -182,9 +205,9 @@ fn summary(status: &BalancerStatus) -> String {
 fn totals(status: &BalancerStatus) -> String {
     let (replicas, leaders) = (status.replica_moves, status.leader_moves);
     format!(
-        "{replicas} {} with {} bytes to copy, {leaders} {} to change",
+        "{replicas} {} with {} to copy, {leaders} {} to change",
         plural(replicas, "replica"),
-        status.bytes_to_copy,
+        size(status.bytes_to_copy),
         plural(leaders, "leader")
     )
 }
@@ -194,7 +217,8 @@ fn show(out: &mut Out, status: &BalancerStatus, dry_run: bool) -> Result<(), Fai
     if let Some(rate) = status.throttle_bytes_per_second {
         let ms = |us: Option<u64>| or_none(us.map(|us| format!("{:.1}", us as f64 / 1e3)));
         out.line(format!(
-            "each broker may copy {rate} bytes per second; the producers' p99 is {} ms, and {} ms without copies",
+            "each broker may copy {}/s; the producers' p99 is {} ms, and {} ms without copies",
+            size(rate),
             ms(status.produce_p99_us),
             ms(status.baseline_p99_us)
         ))?;
@@ -235,8 +259,9 @@ fn brokers(status: &BalancerStatus) -> Table {
     ]);
     for broker in &status.brokers {
         let change =
-            |value: fn(&BrokerShare) -> u64| match (value(&broker.before), value(&broker.after)) {
-                (before, after) if before == after => before.to_string(),
+            |value: fn(&BrokerShare) -> String| match (value(&broker.before), value(&broker.after))
+            {
+                (before, after) if before == after => before,
                 (before, after) => format!("{before} -> {after}"),
             };
         let disk = broker
@@ -249,10 +274,10 @@ fn brokers(status: &BalancerStatus) -> Table {
             broker.id.to_string(),
             or_none(broker.rack.as_ref()),
             broker.state.clone(),
-            change(|it| it.leaders),
-            change(|it| it.replicas),
-            change(|it| it.bytes),
-            change(|it| it.bytes_per_second),
+            change(|it| it.leaders.to_string()),
+            change(|it| it.replicas.to_string()),
+            change(|it| size(it.bytes)),
+            change(|it| size(it.bytes_per_second)),
             or_none(disk),
         ]);
     }
@@ -286,9 +311,31 @@ fn moves(status: &BalancerStatus) -> Table {
             list(&it.from),
             list(&it.to),
             it.goal.clone(),
-            it.bytes.to_string(),
+            size(it.bytes),
             state,
         ]);
     }
     table
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Progress;
+
+    #[test]
+    fn time_left_follows_the_rate_since_the_copies_began() {
+        let mut progress = Progress::default();
+        for (seconds, bytes_left, expected) in [
+            (0, 1000, ""),
+            (60, 1000, ""),
+            (61, 990, ""),
+            (70, 900, "; about 90 s to go"),
+            (660, 500, "; about 10 min to go"),
+            (670, 2000, ""),
+            (680, 0, ""),
+        ] {
+            let shown = progress.time_left(bytes_left, seconds * 1_000_000_000);
+            assert_eq!(shown, expected);
+        }
+    }
 }

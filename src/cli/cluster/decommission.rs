@@ -8,10 +8,11 @@ use super::moving::warn_of_awaited_replicas;
 use super::{quorum, voters};
 use crate::client::{Client, Connect, To, accepted, resource};
 use crate::failure::{Failure, warn};
-use crate::output::{Out, plural};
+use crate::output::{Out, plural, size};
 use clap::Args;
 use millstream::sorted::SortedSet;
 use millstream::wire::ErrorCode;
+use millstream_client::clock::now_ns;
 use millstream_client::internal::{BalancerStatus, ConfigChange, DECOMMISSION, MAINTENANCE};
 use serde_json::json;
 use std::thread::sleep;
@@ -206,7 +207,12 @@ fn drain(client: &mut Client, out: &mut Out, id: i32) -> Result<(), Failure> {
             return Ok(());
         }
         let noun = plural(replicas, "replica");
-        let line = format!("broker {id} has {replicas} {noun} with {bytes} bytes left");
+        let moves = status.moves.iter();
+        let leaving = moves.filter(|it| it.from.contains(&id) && !it.to.contains(&id));
+        let bytes = leaving.fold(bytes, |left, it| left.saturating_sub(it.copied_bytes));
+        let time_left = progress.time_left(bytes, now_ns());
+        let bytes = size(bytes);
+        let line = format!("broker {id} has {replicas} {noun} with {bytes} left{time_left}");
         progress.show(out, line, &status, |it| it.from.contains(&id))?;
         sleep(PAUSE);
     }

@@ -6,7 +6,7 @@
 use super::show::tiered_topics;
 use crate::client::{At, Client, Connect, Deadline, To, TopicState, accepted, group_by, resource};
 use crate::failure::Failure;
-use crate::output::{Out, Table, or_none};
+use crate::output::{Out, Table, or_none, size};
 use crate::time;
 use clap::Args;
 use millstream::sorted::{SortedMap, SortedSet};
@@ -158,7 +158,7 @@ pub(super) fn table(condemned: &[ArchiveIssue]) -> Table {
             issue.range.partition.to_string(),
             format!("{}-{}", issue.range.first, issue.range.last),
             issue.segments.to_string(),
-            issue.bytes.to_string(),
+            size(issue.bytes),
             or_none(issue.reclaimable_from),
             or_none(issue.deleted_at_ms.map(|ms| time::format(Timestamp(ms)))),
         ]);

@@ -13,7 +13,7 @@ use super::archive::{self, ArchivedPartition, Depth};
 use super::{Store, in_parallel};
 use crate::client::{At, Client, Connect, Deadline, To, TopicState, accepted, group_by, resource};
 use crate::failure::{Failure, warn};
-use crate::output::{Out, Table};
+use crate::output::{self, Out, Table};
 use crate::{produce, size};
 use clap::Args;
 use millstream::internal::{
@@ -525,7 +525,7 @@ fn show(plans: &[Plan<'_>], depth: Depth, json: bool) -> Result<(), Failure> {
             plan.partition_count.to_string(),
             offsets.to_string(),
             segments().count().to_string(),
-            bytes.to_string(),
+            output::size(bytes),
             aborted.to_string(),
             state.to_owned(),
         ]);

@@ -6,7 +6,7 @@ use crate::client::{
 };
 use crate::cluster::live_brokers;
 use crate::failure::{Failure, warn};
-use crate::output::{Out, Table, or_none};
+use crate::output::{Out, Table, or_none, size};
 use millstream::batch::{contents, records, scan};
 use millstream::internal::SegmentIndexer;
 use millstream::sorted::{SortedMap, SortedSet};
@@ -394,18 +394,16 @@ fn topic_table(rows: &[Row<'_>]) -> Table {
     ]);
     for rows in rows.chunk_by(|a, b| a.topic == b.topic) {
         let sum = |value: fn(&Row<'_>) -> Option<u64>| {
-            or_none(
-                rows.iter()
-                    .try_fold(0u64, |sum, row| sum.checked_add(value(row)?)),
-            )
+            rows.iter()
+                .try_fold(0u64, |sum, row| sum.checked_add(value(row)?))
         };
         table.row([
             rows[0].topic.to_owned(),
             rows.len().to_string(),
-            sum(|row| row.local_bytes),
-            sum(|row| row.remote_bytes),
-            sum(|row| row.remote_segments),
-            sum(|row| row.backlog()),
+            or_none(sum(|row| row.local_bytes).map(size)),
+            or_none(sum(|row| row.remote_bytes).map(size)),
+            or_none(sum(|row| row.remote_segments)),
+            or_none(sum(|row| row.backlog())),
         ]);
     }
     table
@@ -435,7 +433,7 @@ fn partition_table(rows: &[Row<'_>]) -> Table {
             [row.topic.to_owned()]
                 .into_iter()
                 .chain(numbers)
-                .chain([row.local_bytes, row.remote_bytes].map(or_none)),
+                .chain([row.local_bytes, row.remote_bytes].map(|it| or_none(it.map(size)))),
         );
     }
     table

@@ -3,7 +3,7 @@
 use super::Store;
 use super::archive::{self, ArchivedPartition, Depth};
 use crate::failure::Failure;
-use crate::output::{Out, Table, or_none, plural};
+use crate::output::{Out, Table, or_none, plural, size};
 use crate::time;
 use clap::Args;
 use millstream::metadata::check_topic_name;
@@ -105,7 +105,7 @@ fn show(out: &mut Out, partitions: &[ArchivedPartition]) -> Result<(), Failure> 
             start,
             end,
             partition.intact.len().to_string(),
-            bytes(partition).to_string(),
+            size(bytes(partition)),
             state.to_owned(),
         ]);
     }
