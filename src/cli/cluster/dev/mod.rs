@@ -14,6 +14,8 @@ use process::Process;
 use serde_json::{Value, json};
 use std::io::{self, Write};
 use std::path::PathBuf;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{Receiver, channel};
 use std::thread;
 use std::time::Duration;
@@ -38,8 +40,8 @@ const PER_NODE: [&str; 9] = [
 
 /// Runs a local cluster of three nodes for a trial, until Ctrl-C.
 ///
-/// Each node is a process that is both broker and controller, and listens on 127.0.0.1. Their logs go to stderr. Kill a
-/// node to watch a failover: it is restarted after 10 s.
+/// Each node is a process that is both broker and controller, and listens on 127.0.0.1. Their logs go to stderr; of
+/// the start, only warnings and errors unless --log is given. Kill a node to watch a failover: it is restarted after 10 s.
 #[derive(Args)]
 pub(super) struct Dev {
     /// The number of nodes [default: 3].
@@ -80,6 +82,8 @@ struct Supervisor {
     /// For `serve`.
     options: Vec<String>,
     signals: Receiver<()>,
+    /// Until the table is printed, which the log of the start would bury.
+    is_quiet: Arc<AtomicBool>,
 }
 
 impl Dev {
@@ -94,15 +98,19 @@ impl Dev {
         let signals = stop_signals().map_err(start_failure)?;
         // Declared before the processes, so that it is removed after they have ended.
         let directory = Directory::create(self.dir.as_deref())?;
+        let wants_log =
+            connect.json || self.log.is_some() || std::env::var_os("RUST_LOG").is_some();
+        let is_quiet = Arc::new(AtomicBool::new(!wants_log));
         let mut nodes = Vec::new();
         for node in directory.nodes(self.nodes, self.port, &self.overrides)? {
-            let process = Process::start(&node, &options).map_err(start_failure)?;
+            let process = Process::start(&node, &options, &is_quiet).map_err(start_failure)?;
             nodes.push((node, State::Running(process)));
         }
         let mut supervisor = Supervisor {
             nodes,
             options,
             signals,
+            is_quiet,
         };
         let served = supervisor.serve(&directory, connect.json);
         let stopped = supervisor.stop();
@@ -119,6 +127,7 @@ impl Supervisor {
             }
         }
         self.announce(directory, json)?;
+        self.is_quiet.store(false, Ordering::Relaxed);
         while self.signals.recv_timeout(POLL).is_err() {
             self.restart_ended_nodes()?;
         }
@@ -197,7 +206,8 @@ impl Supervisor {
                     }
                 }
                 State::RestartsAt(deadline) if deadline.left().is_none() => {
-                    let process = Process::start(node, &self.options).map_err(start_failure)?;
+                    let process = Process::start(node, &self.options, &self.is_quiet)
+                        .map_err(start_failure)?;
                     report(&format!("node {} is process {}", node.id, process.pid()));
                     *state = State::Running(process);
                 }

@@ -10,6 +10,8 @@ use std::os::linux::net::SocketAddrExt;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
 use std::os::unix::process::CommandExt;
 use std::process::{Child, Command, ExitStatus, Stdio};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::{self, JoinHandle};
 
 /// Killed when dropped.
@@ -22,7 +24,12 @@ pub(super) struct Process {
 
 impl Process {
     /// Starts the node. Call it on the main thread: the kernel signals the child when the thread that started it ends.
-    pub(super) fn start(node: &Node, options: &[String]) -> io::Result<Process> {
+    /// While `is_quiet`, its INFO lines are dropped.
+    pub(super) fn start(
+        node: &Node,
+        options: &[String],
+        is_quiet: &Arc<AtomicBool>,
+    ) -> io::Result<Process> {
         let parent = std::process::id();
         let socket = format!("millstream-dev-{parent}-{}", node.id);
         let readiness = UnixDatagram::bind_addr(&SocketAddr::from_abstract_name(&socket)?)?;
@@ -41,8 +48,12 @@ impl Process {
             .process_group(0)
             .spawn()?;
         let prefix = format!("node {} | ", node.id);
+        let is_quiet = is_quiet.clone();
         let log = thread::spawn(move || {
             for line in BufReader::new(output).split(b'\n').map_while(Result::ok) {
+                if is_quiet.load(Ordering::Relaxed) && is_info(&line) {
+                    continue;
+                }
                 // The pipe is drained even if nobody reads our stderr.
                 let _ = io::stderr().write_all(&[prefix.as_bytes(), &line, b"\n"].concat());
             }
@@ -87,6 +98,11 @@ impl Drop for Process {
     }
 }
 
+/// The level follows the time.
+fn is_info(line: &[u8]) -> bool {
+    String::from_utf8_lossy(line).split_whitespace().nth(1) == Some("INFO")
+}
+
 /// Replaces this process by a node that ends with `parent`, even if that is killed. Returns only on failure.
 pub(super) fn exec_node(parent: i32, options: &[String]) -> io::Result<()> {
     set_pdeathsig(Signal::SIGKILL)?;
@@ -95,4 +111,18 @@ pub(super) fn exec_node(parent: i32, options: &[String]) -> io::Result<()> {
     }
     let mut command = Command::new(std::env::current_exe()?);
     Err(command.args(["serve", FILE]).args(options).exec())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::is_info;
+
+    #[test]
+    fn warnings_and_errors_of_a_start_are_kept() {
+        assert!(is_info(b"2027-01-15T08:00:00.000000Z  INFO starting"));
+        assert!(!is_info(
+            b"2027-01-15T08:00:00.000000Z  WARN INFO is no level"
+        ));
+        assert!(!is_info(b"millstream: num.partitions is no number"));
+    }
 }
