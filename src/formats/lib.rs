@@ -12,7 +12,11 @@ pub mod wire;
 /// For the other libraries of the workspace. They do not re-export this module, which is unstable.
 #[doc(hidden)]
 pub mod internal {
+    pub use crate::batch::budget::WhenSpent;
     pub use crate::batch::check::check_with_crc;
+    pub use crate::batch::contents::{Inflated, inflate, inflate_with};
+    pub use crate::batch::stream::RecordStream;
+    pub use crate::batch::thin::thin_records;
     pub use crate::wire::alter_share_group_offsets::*;
     pub use crate::wire::bounded::{ArrayEncoder, decode_request, encode_response_within};
     pub use crate::wire::delete_share_group_offsets::*;

@@ -5,7 +5,7 @@ use super::machine::{Log, ProducerAhead, Staged, StagedBatch};
 use super::producers::Marker;
 use super::scan::CONTROL_BYTES_MAX;
 use super::segment::Tail;
-use super::time::largest_time_in;
+use super::time::largest_time_on_shard;
 use crate::batch::{HEADER_BYTES, Header};
 use crate::types::{Offset, Timestamp};
 use std::fmt;
@@ -52,7 +52,7 @@ impl FetchedBatch {
                 let body = &whole[HEADER_BYTES..];
                 let is_small = is_marker && body.len() < CONTROL_BYTES_MAX;
                 let marker = is_small.then(|| Marker::parse(body)).flatten();
-                (largest_time_in(&header, &whole), marker)
+                (largest_time_on_shard(&header, &whole), marker)
             }
         };
         FetchedBatch {

@@ -7,9 +7,14 @@
 
 use super::index::{OffsetIndex, TimeIndex};
 use super::scan::{Source, Walk, read_batch};
-use crate::batch::{Header, contents, records};
+use crate::batch::{Fault, Header};
 use crate::types::{LeaderEpoch, Offset, Timestamp};
+use millstream_formats::internal::{RecordStream, WhenSpent};
 use std::io;
+
+/// How far a batch that cannot be streamed is decompressed for its largest timestamp. A follower's shard does that
+/// without waiting for memory, and every replica must arrive at the same time index.
+const UNSTREAMED_BYTES_MAX: usize = 32 << 20;
 
 /// What is looked for.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -111,20 +116,31 @@ impl TimeLookup {
             leader_epoch: header.leader_epoch,
         };
         let batch = read_batch(log, position, header)?;
-        let Ok(contents) = contents(header, &batch) else {
+        // Kafka numbers the records of a batch one by one or by their deltas: they agree, but for
+        // batches that compaction has thinned, where only the delta is right.
+        let matches = |offset, timestamp| self.matches(timestamp) && offset >= self.log_start;
+        let Ok(record) = find_record(header, &batch, matches) else {
             let offset = header.base_offset.max(self.log_start);
             return Ok((header.last_offset() >= self.log_start)
                 .then(|| found(offset, header.max_timestamp)));
         };
-        // Kafka numbers the records of a batch one by one or by their deltas: they agree, but for
-        // batches that compaction has thinned, where only the delta is right.
-        let mut records = records(&contents.records).map_while(Result::ok);
-        Ok(records.find_map(|record| {
-            let offset = contents.header.offset_of(&record);
-            let timestamp = contents.header.time_of(&record);
-            (self.matches(timestamp) && offset >= self.log_start).then(|| found(offset, timestamp))
-        }))
+        Ok(record.map(|(offset, timestamp)| found(offset, timestamp)))
     }
+}
+
+/// Decompresses a batch as far as the first record that matches.
+fn find_record(
+    header: &Header,
+    batch: &[u8],
+    matches: impl Fn(Offset, Timestamp) -> bool,
+) -> Result<Option<(Offset, Timestamp)>, Fault> {
+    let mut records = RecordStream::open(header, batch)?;
+    while let Some((offset, timestamp)) = records.next_record()? {
+        if matches(offset, timestamp) {
+            return Ok(Some((offset, timestamp)));
+        }
+    }
+    Ok(None)
 }
 
 /// The largest timestamp of the batch at `position`: its header's, unless that contradicts itself. Such batches
@@ -145,14 +161,28 @@ pub(super) fn largest_time(
 
 /// The same of a batch that is in memory.
 pub(super) fn largest_time_in(header: &Header, batch: &[u8]) -> Timestamp {
+    largest_time_with(header, batch, WhenSpent::Wait)
+}
+
+/// The same for a shard, which does not wait for memory.
+pub(super) fn largest_time_on_shard(header: &Header, batch: &[u8]) -> Timestamp {
+    largest_time_with(header, batch, WhenSpent::Overdraw)
+}
+
+fn largest_time_with(header: &Header, batch: &[u8], when_spent: WhenSpent) -> Timestamp {
     if !header.contradicts_its_times() {
         return header.max_timestamp;
     }
-    let times = contents(header, batch).ok().and_then(|contents| {
-        let records = records(&contents.records).map_while(Result::ok);
-        records.map(|record| header.time_of(&record)).max()
-    });
-    times.unwrap_or(header.base_timestamp)
+    let largest = || -> Result<_, Fault> {
+        let mut records =
+            RecordStream::open_within(header, batch, UNSTREAMED_BYTES_MAX, when_spent)?;
+        let mut largest = None;
+        while let Some((_, timestamp)) = records.next_record()? {
+            largest = largest.max(Some(timestamp));
+        }
+        Ok(largest)
+    };
+    largest().ok().flatten().unwrap_or(header.base_timestamp)
 }
 
 /// When the first record at or behind `offset` was written that the batch at `position` has; none if no
@@ -173,10 +203,7 @@ pub fn time_at(log: &dyn Source, position: u64, offset: Offset) -> io::Result<Op
         return Ok(Some(header.max_timestamp));
     }
     let batch = read_batch(log, position, &header)?;
-    let found = contents(&header, &batch).ok().and_then(|contents| {
-        let mut records = records(&contents.records).map_while(Result::ok);
-        let record = records.find(|record| contents.header.offset_of(record) >= offset)?;
-        Some(contents.header.time_of(&record))
-    });
+    let found = find_record(&header, &batch, |at, _| at >= offset);
+    let found = found.ok().flatten().map(|(_, timestamp)| timestamp);
     Ok(Some(found.unwrap_or(header.max_timestamp)))
 }

@@ -61,6 +61,21 @@ pub(crate) struct FetchBatches {
     pub(crate) bytes_max: u32,
 }
 
+/// The same for a few records. Their batches are streamed, and come back with only those records, without headers.
+#[derive(Clone, Debug)]
+pub(crate) struct FetchRecords {
+    pub(crate) fetch: FetchBatches,
+    pub(crate) selection: Selection,
+}
+
+#[derive(Clone, Debug)]
+pub(crate) struct Selection {
+    /// In ascending order.
+    pub(crate) offsets: Vec<Offset>,
+    /// The last batch ends with the record that reaches this size in all. A larger key and value are truncated to it.
+    pub(crate) bytes_max: usize,
+}
+
 #[derive(Debug)]
 pub(crate) struct FetchedBatches {
     /// Each with its decompressed records. The first may begin before the offset.
@@ -80,7 +95,7 @@ pub(crate) enum LeaderAsk {
     Produce(ProduceBatch),
     ListOffset(ListOffset),
     EpochEnd(FindEpochEnd),
-    Fetch(FetchBatches),
+    Fetch(FetchBatches, Option<Selection>),
     CreateTopic(CreateTopic),
 }
 
@@ -92,7 +107,7 @@ impl LeaderAsk {
             LeaderAsk::Produce(call) => Some(call.partition),
             LeaderAsk::ListOffset(call) => Some(call.partition),
             LeaderAsk::EpochEnd(call) => Some(call.partition),
-            LeaderAsk::Fetch(call) => Some(call.partition),
+            LeaderAsk::Fetch(call, _) => Some(call.partition),
             LeaderAsk::CreateTopic(_) => None,
         }
     }
@@ -144,6 +159,7 @@ leader_calls! {
     ProduceBatch: |it| LeaderAsk::Produce(it), LeaderReply::Offset(base) => base: Offset;
     ListOffset: |it| LeaderAsk::ListOffset(it), LeaderReply::Offset(offset) => offset: Offset;
     FindEpochEnd: |it| LeaderAsk::EpochEnd(it), LeaderReply::EpochEnd(end) => end: (LeaderEpoch, Offset);
-    FetchBatches: |it| LeaderAsk::Fetch(it), LeaderReply::Fetched(fetched) => fetched: FetchedBatches;
+    FetchBatches: |it| LeaderAsk::Fetch(it, None), LeaderReply::Fetched(fetched) => fetched: FetchedBatches;
+    FetchRecords: |it| LeaderAsk::Fetch(it.fetch, Some(it.selection)), LeaderReply::Fetched(fetched) => fetched: FetchedBatches;
     CreateTopic: |it| LeaderAsk::CreateTopic(it), LeaderReply::Done => {}: ();
 }

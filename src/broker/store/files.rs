@@ -7,6 +7,7 @@ use crate::io::{Disk, File, FileInfo, FileRange, OpenMode};
 use crate::log::{self, FileKind, Sealed, Sifted, Stage, TimeFound, TimeLookup};
 use crate::mutation::bug::Bug;
 use crate::types::{Offset, Timestamp, TopicId};
+use millstream_formats::internal::inflate;
 use std::fmt;
 use std::io::{Error, ErrorKind, Result};
 use std::ops::Range;
@@ -495,8 +496,7 @@ pub(crate) fn decode_batches(bytes: &[u8], bytes_max: usize) -> Result<Vec<(Head
 pub(crate) fn decode_batch(header: &Header, whole: &[u8]) -> Result<(Header, Vec<u8>)> {
     let wrong = |fault: batch::Fault| Error::new(ErrorKind::InvalidData, fault.to_string());
     batch::verify(whole).map_err(wrong)?;
-    let contents = batch::contents(header, whole).map_err(wrong)?;
-    Ok((contents.header, contents.records.into_owned()))
+    Ok(inflate(header, whole).map_err(wrong)?.into_owned())
 }
 
 /// A file's bytes, for what reads logs.

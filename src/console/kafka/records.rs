@@ -3,7 +3,8 @@
 use super::topics::{PerPartition, Place};
 use super::{Client, View};
 use crate::limits::{BROKER_TIMEOUT, DECODED_BYTES_MAX, DECODING_TIME};
-use millstream::batch::{self, Header, contents};
+use millstream::batch::{self, Header};
+use millstream::internal::{Inflated, inflate};
 use millstream::types::TopicId;
 use millstream_client::internal::{
     Aborted, AdminClient, Deadline, FetchLimits, Fetched, To, Wanted, group_by,
@@ -44,7 +45,7 @@ pub struct Batch<'a> {
     /// Its size as fetched.
     pub size: usize,
     /// `None` for markers and aborted transactions.
-    pub contents: Option<batch::Contents<'a>>,
+    pub contents: Option<Inflated<'a>>,
 }
 
 impl Batch<'_> {
@@ -63,7 +64,7 @@ pub fn batches(fetched: &Fetched) -> impl Iterator<Item = Result<Batch<'_>>> {
         if !header.crc_holds(bytes) {
             return Err(corrupt(fetched, &header, "CRC mismatch"));
         }
-        let decoded = contents(&header, bytes).map_err(|fault| corrupt(fetched, &header, fault))?;
+        let decoded = inflate(&header, bytes).map_err(|fault| corrupt(fetched, &header, fault))?;
         Ok(Batch {
             header,
             size: bytes.len(),

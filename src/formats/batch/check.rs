@@ -408,8 +408,7 @@ fn check_records<'a>(
         Look::Inside => {
             let mut packed = Vec::with_capacity(size - HEADER_BYTES);
             reader.each(size - HEADER_BYTES, |part| packed.extend_from_slice(part))?;
-            let (max_timestamp, _) = check_compressed(&packed, header, codec, rules)?;
-            Ok(max_timestamp)
+            check_compressed(&packed, header, codec, rules)
         }
         Look::Header if !speaks_falsely(header, rules) => {
             let mut errors = Errors::default();
@@ -436,20 +435,28 @@ fn refuse_linked_blocks<'a>(
     Ok(())
 }
 
-/// Inflates compressed records and checks each; their maximum timestamp and what they inflate to.
-pub(super) fn check_compressed(
+/// Inflates compressed records and checks each; their maximum timestamp.
+fn check_compressed(
     packed: &[u8],
     header: &Header,
     codec: Codec,
     rules: &Rules,
-) -> Result<(Timestamp, Vec<u8>), Fault> {
+) -> Result<Timestamp, Fault> {
     let bytes = decompress(codec, packed, limits::INFLATED_BYTES_MAX)?;
+    check_inflated(&bytes, header, rules)
+}
+
+/// The same of records that are inflated already.
+pub(super) fn check_inflated(
+    bytes: &[u8],
+    header: &Header,
+    rules: &Rules,
+) -> Result<Timestamp, Fault> {
     if bytes.len() > rules.record_bytes_max {
-        check_sizes(&bytes, rules.record_bytes_max)?;
+        check_sizes(bytes, rules.record_bytes_max)?;
     }
-    let reader = Reader::new([&bytes[..]].into_iter(), bytes.len());
-    let max_timestamp = walk(reader, header, rules, Strictness::Compressed)?;
-    Ok((max_timestamp, bytes))
+    let reader = Reader::new([bytes].into_iter(), bytes.len());
+    walk(reader, header, rules, Strictness::Compressed)
 }
 
 /// Refuses the first record that is larger. A record that cannot be read is for [`walk`] to refuse.

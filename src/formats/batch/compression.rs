@@ -5,8 +5,10 @@
 
 use super::fault::Fault;
 use super::header::Codec;
+use flate2::bufread::GzDecoder;
 use std::borrow::Cow;
 use std::io::{Read, Write};
+use zstd::zstd_safe;
 use zstd::zstd_safe::zstd_sys::ZSTD_ErrorCode::ZSTD_error_dstSize_tooSmall;
 
 /// xerial's magic: what Java's SnappyOutputStream opens a stream with.
@@ -25,6 +27,13 @@ const ZSTD_BLOCK_BYTES_MAX: usize = 128 * 1024;
 const ZSTD_BLOCK_PACKED_BYTES_MIN: usize = 4;
 /// What a gzip member opens with (RFC 1952).
 const GZIP_MAGIC: [u8; 2] = [0x1f, 0x8b];
+const ZSTD_MAGIC: [u8; 4] = 0xfd2f_b528_u32.to_le_bytes();
+/// The largest window with which zstd is streamed: that of every level up to 19.
+const ZSTD_STREAM_WINDOW_MAX: usize = 8 << 20;
+/// The blocks of LZ4's first frame format, which does not announce their size.
+const LZ4_LEGACY_BLOCK_BYTES: usize = 8 << 20;
+/// Bounds the tables and buffers of any decoder, without its window. zstd's are the largest.
+const DECODER_STATE_BYTES: usize = 512 * 1024;
 /// Room for decompressed bytes to begin with.
 const ROOM_BYTES: usize = 64 * 1024;
 
@@ -33,19 +42,83 @@ const ROOM_BYTES: usize = 64 * 1024;
 /// # Errors
 /// [`Fault::Undecodable`] and [`Fault::TooLargeInflated`].
 pub fn decompress(codec: Codec, bytes: &[u8], limit: usize) -> Result<Vec<u8>, Fault> {
+    decompress_into(codec, bytes, limit, 0)
+}
+
+/// The same into a buffer that has `capacity` bytes from the start.
+pub(super) fn decompress_into(
+    codec: Codec,
+    bytes: &[u8],
+    limit: usize,
+    capacity: usize,
+) -> Result<Vec<u8>, Fault> {
     match codec {
         Codec::None if bytes.len() > limit => Err(Fault::TooLargeInflated { max: limit }),
         Codec::None => Ok(bytes.to_vec()),
-        Codec::Gzip => gunzip(bytes, limit),
-        Codec::Snappy => unsnappy(bytes, limit),
-        Codec::Lz4 => {
-            let mut out = Vec::new();
-            let frame = lz4_flex::frame::FrameDecoder::new(bytes);
-            read_within(Codec::Lz4, frame, &mut out, limit)?;
+        Codec::Gzip | Codec::Lz4 => {
+            let mut out = Vec::with_capacity(capacity);
+            read_within(codec, decoder(codec, bytes)?, &mut out, limit)?;
             Ok(out)
         }
-        Codec::Zstd => unzstd(bytes, limit),
+        Codec::Snappy => unsnappy(bytes, Vec::with_capacity(capacity), limit),
+        Codec::Zstd => unzstd(bytes, limit, capacity),
     }
+}
+
+/// Decompresses `bytes` as they are read. They end with the first read that returns nothing.
+pub(super) fn decoder(codec: Codec, bytes: &[u8]) -> Result<Box<dyn Read + '_>, Fault> {
+    let undecodable = Fault::Undecodable(codec);
+    Ok(match codec {
+        Codec::None => Box::new(bytes),
+        Codec::Gzip => Box::new(GzipMembers(GzDecoder::new(bytes))),
+        Codec::Lz4 => Box::new(lz4_flex::frame::FrameDecoder::new(bytes)),
+        Codec::Zstd => Box::new(zstd::Decoder::with_buffer(bytes).map_err(|_| undecodable)?),
+        Codec::Snappy => return Err(undecodable),
+    })
+}
+
+/// The memory of the [`decoder`] for `bytes`. `None` if they are not to be read that way.
+pub(super) fn decoder_bytes(codec: Codec, bytes: &[u8]) -> Option<usize> {
+    let window = match codec {
+        Codec::None | Codec::Snappy => return None,
+        Codec::Gzip => 0,
+        // One block as it was read, and two decompressed ones.
+        Codec::Lz4 => 3 * lz4_block_bytes(bytes),
+        Codec::Zstd => zstd_window(bytes).filter(|window| *window <= ZSTD_STREAM_WINDOW_MAX)?,
+    };
+    Some(window + DECODER_STATE_BYTES)
+}
+
+/// The memory that [`decompress`] needs besides its result.
+pub(super) fn scratch_bytes(codec: Codec, bytes: &[u8]) -> usize {
+    match codec {
+        Codec::Lz4 => 3 * lz4_block_bytes(bytes) + DECODER_STATE_BYTES,
+        _ => DECODER_STATE_BYTES,
+    }
+}
+
+/// The largest block that a frame announces.
+fn lz4_block_bytes(frame: &[u8]) -> usize {
+    match frame.strip_prefix(&LZ4_MAGIC) {
+        Some([_flags, descriptor, ..]) => 1 << (8 + 2 * (descriptor >> 4 & 7)),
+        _ => LZ4_LEGACY_BLOCK_BYTES,
+    }
+}
+
+/// The largest window of these frames (RFC 8878, 3.1.1.1.2). `None` unless they are all ordinary frames.
+fn zstd_window(mut frames: &[u8]) -> Option<usize> {
+    const SINGLE_SEGMENT: u8 = 0x20;
+    let mut largest = None;
+    while !frames.is_empty() {
+        let [flags, descriptor] = *frames.strip_prefix(&ZSTD_MAGIC)?.first_chunk()?;
+        let window = match flags & SINGLE_SEGMENT {
+            0 => (8 + u64::from(descriptor & 7)) << (7 + (descriptor >> 3)),
+            _ => zstd_safe::get_frame_content_size(frames).ok()??,
+        };
+        largest = largest.max(Some(usize::try_from(window).ok()?));
+        frames = frames.get(zstd_safe::find_frame_compressed_size(frames).ok()?..)?;
+    }
+    largest
 }
 
 /// The bytes of an LZ4 frame that [`lz4_blocks_are_linked`] looks at: magic and flags.
@@ -125,6 +198,17 @@ impl Target {
         };
         Target { codec, level }
     }
+
+    /// Bounds the compressor's tables for an input of so many bytes.
+    pub(super) fn table_bytes(self, input: usize) -> usize {
+        let most = match (self.codec, self.level) {
+            (Codec::Zstd, 13..) => 128 << 20,
+            (Codec::Zstd, 10..) => 48 << 20,
+            (Codec::Zstd, 4..) => 16 << 20,
+            _ => 2 << 20,
+        };
+        input.saturating_mul(32).min(most)
+    }
 }
 
 /// zlib's own default.
@@ -172,8 +256,14 @@ pub fn compress_to(target: Target, bytes: &[u8]) -> Vec<u8> {
             encoder.write_all(bytes).expect(MEMORY);
             encoder.finish().expect(MEMORY)
         }
-        Codec::Zstd => zstd::bulk::compress(bytes, target.level)
-            .expect("the destination has room for the worst case"),
+        Codec::Zstd => {
+            // The tables of higher levels grow with such an input, to 640 MiB.
+            let level = match bytes.len() > ZSTD_STREAM_WINDOW_MAX {
+                true => target.level.min(19),
+                false => target.level,
+            };
+            zstd::bulk::compress(bytes, level).expect("the destination has room for the worst case")
+        }
     }
 }
 
@@ -195,19 +285,22 @@ fn read_within(
 }
 
 /// One gzip member after the other; what follows the last and is none is ignored, as Java does.
-fn gunzip(mut bytes: &[u8], limit: usize) -> Result<Vec<u8>, Fault> {
-    let mut out = Vec::new();
-    loop {
-        let mut member = flate2::bufread::GzDecoder::new(bytes);
-        read_within(Codec::Gzip, &mut member, &mut out, limit)?;
-        bytes = member.into_inner();
-        if !bytes.starts_with(&GZIP_MAGIC) {
-            return Ok(out);
+struct GzipMembers<'a>(GzDecoder<&'a [u8]>);
+
+impl Read for GzipMembers<'_> {
+    fn read(&mut self, into: &mut [u8]) -> std::io::Result<usize> {
+        loop {
+            let count = self.0.read(into)?;
+            let rest = *self.0.get_ref();
+            if count > 0 || into.is_empty() || !rest.starts_with(&GZIP_MAGIC) {
+                return Ok(count);
+            }
+            self.0 = GzDecoder::new(rest);
         }
     }
 }
 
-fn unzstd(bytes: &[u8], limit: usize) -> Result<Vec<u8>, Fault> {
+fn unzstd(bytes: &[u8], limit: usize, capacity: usize) -> Result<Vec<u8>, Fault> {
     // In one call, into a buffer that grows: a stream would hold a window as large as the frame
     // claims to need (128 MiB), whatever it contains.
     let undecodable = |_| Fault::Undecodable(Codec::Zstd);
@@ -216,7 +309,8 @@ fn unzstd(bytes: &[u8], limit: usize) -> Result<Vec<u8>, Fault> {
     let blocks_max = bytes.len().div_ceil(ZSTD_BLOCK_PACKED_BYTES_MIN);
     let most = blocks_max.saturating_mul(ZSTD_BLOCK_BYTES_MAX);
     let room_max = most.min(limit);
-    let mut room = bytes.len().saturating_mul(8).max(ROOM_BYTES).min(room_max);
+    let guess = bytes.len().saturating_mul(8).max(ROOM_BYTES);
+    let mut room = guess.max(capacity).min(room_max);
     loop {
         let mut out = Vec::with_capacity(room);
         let Err(error) = decoder.decompress_to_buffer(bytes, &mut out) else {
@@ -245,9 +339,8 @@ fn unzstd(bytes: &[u8], limit: usize) -> Result<Vec<u8>, Fault> {
 
 /// xerial's framing: header, then blocks of i32 length and raw snappy. Without the header: one raw
 /// block, as librdkafka reads and some clients write it.
-fn unsnappy(bytes: &[u8], limit: usize) -> Result<Vec<u8>, Fault> {
+fn unsnappy(bytes: &[u8], mut out: Vec<u8>, limit: usize) -> Result<Vec<u8>, Fault> {
     const UNDECODABLE: Fault = Fault::Undecodable(Codec::Snappy);
-    let mut out = Vec::new();
     if !bytes.starts_with(&XERIAL_MAGIC) {
         unsnappy_block(bytes, &mut out, limit)?;
         return Ok(out);

@@ -1,11 +1,21 @@
 //! The records of a batch in any format, decompressed: the one way to them for whatever reads a log.
 
-use super::compression::decompress;
+use super::budget::{Lease, WhenSpent, lease};
+use super::compression::{decompress_into, scratch_bytes};
 use super::fault::Fault;
 use super::header::{Codec, HEADER_BYTES, Header};
 use super::legacy;
 use crate::limits::INFLATED_BYTES_MAX;
 use std::borrow::Cow;
+use std::ops::Deref;
+
+/// The first limit with which [`inflate`] tries a batch: a multiple of its size, and at least this.
+const FIRST_LIMIT_RATIO: usize = 8;
+const FIRST_LIMIT_MIN: usize = 512 << 10;
+/// No limit lies between these two. glibc maps a buffer of 32 MiB by itself, and unmaps it when it is freed. A smaller one
+/// stays in its thread's arena, outside the budget.
+const ARENA_LIMIT_MAX: usize = 8 << 20;
+const MAPPED_LIMIT_MIN: usize = 32 << 20;
 
 /// See [`contents`].
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -23,8 +33,101 @@ pub struct Contents<'a> {
 /// They cannot be decompressed, or become more than [`INFLATED_BYTES_MAX`]; a message of an old format makes
 /// no sense.
 pub fn contents<'a>(header: &Header, batch: &'a [u8]) -> Result<Contents<'a>, Fault> {
+    contents_within(header, batch, INFLATED_BYTES_MAX, 0)
+}
+
+/// [`Contents`] that count against the budget for decompression until they are dropped.
+pub struct Inflated<'a> {
+    pub(super) contents: Contents<'a>,
+    pub(super) lease: Option<Lease>,
+}
+
+impl<'a> Deref for Inflated<'a> {
+    type Target = Contents<'a>;
+
+    fn deref(&self) -> &Contents<'a> {
+        &self.contents
+    }
+}
+
+impl Inflated<'_> {
+    /// Takes the records out of the budget. The caller bounds how many it keeps.
+    pub fn into_owned(self) -> (Header, Vec<u8>) {
+        let mut records = self.contents.records.into_owned();
+        records.shrink_to_fit();
+        (self.contents.header, records)
+    }
+}
+
+/// [`contents`] within the process's budget for decompression. It may wait for memory, so it is not for shards.
+///
+/// # Errors
+/// As [`contents`].
+pub fn inflate<'a>(header: &Header, batch: &'a [u8]) -> Result<Inflated<'a>, Fault> {
+    inflate_with(header, batch, |_| 0)
+}
+
+/// The same for a caller that needs `workspace(n)` bytes more to process `n` bytes of records.
+///
+/// # Errors
+/// As [`contents`].
+pub fn inflate_with<'a>(
+    header: &Header,
+    batch: &'a [u8],
+    workspace: impl Fn(usize) -> usize,
+) -> Result<Inflated<'a>, Fault> {
+    inflate_within(
+        header,
+        batch,
+        workspace,
+        INFLATED_BYTES_MAX,
+        WhenSpent::Wait,
+    )
+}
+
+/// The size is not known beforehand, so it tries growing limits. It holds no memory while it waits for the next.
+pub(super) fn inflate_within<'a>(
+    header: &Header,
+    batch: &'a [u8],
+    workspace: impl Fn(usize) -> usize,
+    bytes_max: usize,
+    when_spent: WhenSpent,
+) -> Result<Inflated<'a>, Fault> {
+    let Some(codec) = header.codec().filter(|codec| *codec != Codec::None) else {
+        let (contents, lease) = (contents(header, batch)?, None);
+        return Ok(Inflated { contents, lease });
+    };
+    // An old message is decompressed into a growing buffer, and then rewritten.
+    let (copies, scratch) = match header.is_legacy() {
+        true => (4, scratch_bytes(codec, &[])),
+        false => (1, scratch_bytes(codec, &batch[HEADER_BYTES..])),
+    };
+    let mut limit = (batch.len() * FIRST_LIMIT_RATIO).max(FIRST_LIMIT_MIN);
+    loop {
+        if limit > ARENA_LIMIT_MAX {
+            limit = limit.max(MAPPED_LIMIT_MIN);
+        }
+        limit = limit.min(bytes_max);
+        let lease = Some(lease(
+            copies * limit + scratch + workspace(limit),
+            when_spent,
+        ));
+        // One more byte shows that the limit is exceeded.
+        match contents_within(header, batch, limit, limit + 1) {
+            Err(Fault::TooLargeInflated { .. }) if limit < bytes_max => limit *= 4,
+            result => return result.map(|contents| Inflated { contents, lease }),
+        }
+    }
+}
+
+fn contents_within<'a>(
+    header: &Header,
+    batch: &'a [u8],
+    limit: usize,
+    capacity: usize,
+) -> Result<Contents<'a>, Fault> {
     if header.is_legacy() {
-        let (header, records) = legacy::upgrade(header, batch)?;
+        let (header, records) = legacy::upgrade(header, batch, limit)?;
         let records = Cow::Owned(records);
         return Ok(Contents { header, records });
     }
@@ -32,7 +135,7 @@ pub fn contents<'a>(header: &Header, batch: &'a [u8]) -> Result<Contents<'a>, Fa
     let codec = header.codec();
     let records = match codec.ok_or(Fault::UnknownCodec(header.codec_id()))? {
         Codec::None => Cow::Borrowed(body),
-        codec => Cow::Owned(decompress(codec, body, INFLATED_BYTES_MAX)?),
+        codec => Cow::Owned(decompress_into(codec, body, limit, capacity)?),
     };
     Ok(Contents {
         header: *header,

@@ -1,8 +1,9 @@
 //! A batch whose compressed records are looked into, or whose codec is not its topic's: what is too
 //! much work for a shard's thread.
 
-use super::check::{Checked, Rules, TimestampType, check_compressed};
+use super::check::{Checked, Rules, TimestampType, check_inflated};
 use super::compression::{Target, compress_to};
+use super::contents::inflate_with;
 use super::crc::crc32c;
 use super::fault::Fault;
 use super::header::{CRC_START, Codec, HEADER_BYTES, LENGTH_END};
@@ -12,7 +13,8 @@ const CODEC_BITS: i16 = 7;
 
 /// Goes on where a check with [`super::Look::Later`] has left off: checks each record of a compressed
 /// batch, and compresses the records anew where `target` names another codec. `bytes` are the batch.
-/// Returns the new bytes if there are any. The records themselves stay as they were sent.
+/// Returns the new bytes if there are any. The records themselves stay as they were sent. It may wait for the
+/// memory that all threads share for decompression.
 ///
 /// # Errors
 /// What a look inside finds, and [`Fault::TooLarge`] if the batch becomes so.
@@ -24,23 +26,19 @@ pub fn convert(
 ) -> Result<(Checked, Option<Vec<u8>>), Fault> {
     let mut checked = *checked;
     let codec = checked.header.codec().expect("a checked batch has one");
-    let records = &bytes[HEADER_BYTES..checked.size];
-    let inflated;
-    let plain = match codec {
-        Codec::None => records,
-        codec => {
-            let (max_timestamp, plain) = check_compressed(records, &checked.header, codec, rules)?;
-            if checked.timestamp_type == TimestampType::CreateTime {
-                checked.max_timestamp = max_timestamp;
-            }
-            inflated = plain;
-            &inflated
+    let target = target.filter(|target| target.codec != codec);
+    let workspace = |plain| target.map_or(0, |target| plain + target.table_bytes(plain));
+    let plain = inflate_with(&checked.header, &bytes[..checked.size], workspace)?;
+    if codec != Codec::None {
+        let max_timestamp = check_inflated(&plain.records, &checked.header, rules)?;
+        if checked.timestamp_type == TimestampType::CreateTime {
+            checked.max_timestamp = max_timestamp;
         }
-    };
-    let Some(target) = target.filter(|target| target.codec != codec) else {
+    }
+    let Some(target) = target else {
         return Ok((checked, None));
     };
-    let packed = compress_to(target, plain);
+    let packed = compress_to(target, &plain.records);
     let size = HEADER_BYTES + packed.len();
     if size > rules.max_message_bytes {
         return Err(Fault::TooLarge {

@@ -22,7 +22,6 @@ use super::compression::{decompress, mend_lz4_checksum};
 use super::crc::Crc;
 use super::fault::Fault;
 use super::header::{CODEC_MASK, Codec, Header, LENGTH, LENGTH_END, LOG_APPEND_TIME, MAGIC_V2};
-use crate::limits::INFLATED_BYTES_MAX;
 use crate::types::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, Timestamp};
 use std::borrow::Cow;
 
@@ -78,8 +77,12 @@ pub(super) fn crc() -> Crc {
 /// the first one's offset to the message's. Length and CRC in it mean nothing.
 ///
 /// # Errors
-/// The message, or one in it, makes no sense.
-pub(super) fn upgrade(header: &Header, message: &[u8]) -> Result<(Header, Vec<u8>), Fault> {
+/// The message, or one in it, makes no sense, or it decompresses to more than `limit`.
+pub(super) fn upgrade(
+    header: &Header,
+    message: &[u8],
+    limit: usize,
+) -> Result<(Header, Vec<u8>), Fault> {
     let outer = Message::read(message)?;
     let codec = header
         .codec()
@@ -94,7 +97,7 @@ pub(super) fn upgrade(header: &Header, message: &[u8]) -> Result<(Header, Vec<u8
                 (Codec::Lz4, 0) => mend_lz4_checksum(packed),
                 _ => Cow::Borrowed(packed),
             };
-            inflated = decompress(codec, &packed, INFLATED_BYTES_MAX)?;
+            inflated = decompress(codec, &packed, limit)?;
             let last = Messages(&inflated).last().ok_or(Fault::RecordsMissing)??;
             let shift = match header.magic {
                 0 => 0,

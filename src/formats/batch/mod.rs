@@ -7,6 +7,7 @@
 //! stamp    Checked + offset + epoch -> the header bytes to put in place, new CRC included
 //! scan     bytes of a file -> header after header
 //! contents a batch of any format -> its records' bytes, decompressed, as format 2 has them
+//! inflate  the same within the process's budget for decompression, as a broker does it
 //! records  those bytes -> Record after Record
 //! Builder  records -> a batch
 //! thin     a batch and those of its records that stay -> the batch without the others
@@ -20,10 +21,11 @@
 //!
 //! The format: KIP-98; `org.apache.kafka.common.record.DefaultRecordBatch` describes it field by field.
 
+pub(crate) mod budget;
 mod builder;
 pub(crate) mod check;
 mod compression;
-mod contents;
+pub(crate) mod contents;
 mod convert;
 mod crc;
 mod fault;
@@ -32,7 +34,8 @@ mod legacy;
 mod reader;
 mod record;
 mod scan;
-mod thin;
+pub(crate) mod stream;
+pub(crate) mod thin;
 mod times;
 
 pub use builder::Builder;

@@ -16,14 +16,26 @@ use crate::types::Timestamp;
 ///
 /// Panics if no record is kept, or if the header names an unknown codec: then nobody has read records.
 pub fn thin(header: &Header, kept: &[Record<'_>], delete_horizon: Option<Timestamp>) -> Vec<u8> {
-    assert!(!kept.is_empty(), "a batch without records is emptied");
+    thin_records(header, kept.iter().copied(), delete_horizon)
+}
+
+/// [`thin`] without a list of the records, which can take ten times as much memory as they do.
+pub fn thin_records<'a>(
+    header: &Header,
+    kept: impl Iterator<Item = Record<'a>>,
+    delete_horizon: Option<Timestamp>,
+) -> Vec<u8> {
+    let mut kept = kept.peekable();
+    let first = kept.peek().expect("a batch without records is emptied");
     let codec = header.codec().expect("its records were read");
-    let base = delete_horizon.unwrap_or(header.time_of(&kept[0]));
+    let base = delete_horizon.unwrap_or(header.time_of(first));
+    let mut record_count = 0;
     let mut max_timestamp = Timestamp::NONE;
     let mut records = Vec::new();
     let mut scratch = Vec::new();
     for record in kept {
-        let timestamp = header.time_of(record);
+        let timestamp = header.time_of(&record);
+        record_count += 1;
         max_timestamp = max_timestamp.max(timestamp);
         put_record(
             &mut records,
@@ -45,7 +57,7 @@ pub fn thin(header: &Header, kept: &[Record<'_>], delete_horizon: Option<Timesta
         attributes: header.attributes & (CODEC_MASK | KINDS) | horizon,
         base_timestamp: base,
         max_timestamp,
-        record_count: kept.len() as i32,
+        record_count,
         ..*header
     };
     assemble(thinned, &records)

@@ -4,10 +4,13 @@ use crate::Manifest;
 use base64::Engine;
 use std::io::{self, Read, Write};
 use std::ops::Range;
-use zstd::stream::raw::{Decoder, Operation};
+use zstd::stream::raw::{DParameter, Decoder, Operation};
 
 /// The most chunks of a compressed segment: 2 GiB in chunks of 1 KiB. The plugin advises 4 MiB.
 const CHUNKS_MAX: u64 = 2 << 20;
+
+/// The window that any chunk may have: 8 MiB, as with every level up to 19.
+const WINDOW_LOG: u32 = 23;
 
 /// zstd's largest block.
 const OUTPUT_BYTES: usize = 128 << 10;
@@ -84,12 +87,16 @@ impl<'a> Decompressor<'a> {
         sink: &'a mut dyn Write,
     ) -> io::Result<Self> {
         let chunk = (wanted.start / manifest.chunk_size()) as usize;
+        // A frame announces its window, and the decoder would allocate up to 128 MiB for it.
+        let chunk_log = manifest.chunk_size().min(1 << 26).ilog2() + 1;
+        let mut decoder = Decoder::new()?;
+        decoder.set_parameter(DParameter::WindowLogMax(chunk_log.max(WINDOW_LOG)))?;
         Ok(Decompressor {
             manifest,
             ends,
             wanted,
             sink,
-            decoder: Decoder::new()?,
+            decoder,
             output: vec![0; OUTPUT_BYTES],
             chunk,
             stored: chunk.checked_sub(1).map_or(0, |previous| ends[previous]),

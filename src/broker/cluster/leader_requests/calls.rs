@@ -77,7 +77,7 @@ impl Connection {
                 peers.ask(peer, PRODUCE_VERSION, &body, Question::Leader, context);
                 PRODUCE_VERSION
             }
-            LeaderAsk::Fetch(_) => {
+            LeaderAsk::Fetch(..) => {
                 let body = fetch(requests);
                 peers.ask(peer, FETCH_VERSION, &body, Question::Leader, context);
                 FETCH_VERSION
@@ -116,7 +116,7 @@ fn size(ask: &LeaderAsk) -> usize {
         }
         LeaderAsk::ShareState(call) => call.key().group.len(),
         LeaderAsk::Produce(call) => call.records.len(),
-        LeaderAsk::Fetch(_)
+        LeaderAsk::Fetch(..)
         | LeaderAsk::ListOffset(_)
         | LeaderAsk::EpochEnd(_)
         | LeaderAsk::CreateTopic(_) => 0,
@@ -183,7 +183,7 @@ fn produce(requests: &[LeaderRequest]) -> ProduceRequest<'_> {
 fn fetch(requests: &[LeaderRequest]) -> FetchRequest<'_> {
     let mut topics = SortedMap::<&str, Few<_>>::new();
     for request in requests {
-        if let Some(LeaderAsk::Fetch(call)) = request.ask() {
+        if let Some(LeaderAsk::Fetch(call, _)) = request.ask() {
             let partitions = topics.entry(&request.topic).or_default();
             partitions.push(FetchPartition {
                 partition: request.index.0,
@@ -283,7 +283,7 @@ pub(super) fn call_outcomes(
                 }
             }
         }
-        Some(LeaderAsk::Fetch(_)) => {
+        Some(LeaderAsk::Fetch(..)) => {
             let (_, response) = decode_response::<FetchResponse<'_>>(frame.chunks(), version)?;
             for topic in &response.responses {
                 for it in &topic.partitions {

@@ -10,6 +10,7 @@ use crate::log::producers::{LastRecord, Marker};
 use crate::mutation::{Mutation, planted};
 use crate::sorted::SortedMap;
 use crate::types::{Offset, ProducerId, Timestamp};
+use millstream_formats::internal::{inflate, inflate_with, thin_records};
 
 /// What a pass of compaction knows.
 #[derive(Debug)]
@@ -72,11 +73,11 @@ impl Cleaner {
     /// It is a control batch that cannot be decompressed.
     pub fn note(&mut self, header: &Header, batch: &[u8]) -> Result<bool, Fault> {
         if header.is_control() {
-            let contents = batch::contents(header, batch)?;
+            let contents = inflate(header, batch)?;
             let marker = Marker::parse(&contents.records);
             self.noting.control(header, marker);
         } else if !self.noting.data(header)
-            && let Ok(contents) = batch::contents(header, batch)
+            && let Ok(contents) = inflate(header, batch)
             && whole(&contents).all(|record| record.is_ok())
         {
             for record in whole(&contents).flatten() {
@@ -143,7 +144,7 @@ impl Cleaner {
         let mut named = None;
         // What stands for nothing any more: an aborted batch, a marker without batches before it.
         let stands_for_nothing = if is_control {
-            let contents = batch::contents(header, batch)?;
+            let contents = inflate(header, batch)?;
             let marker = Marker::parse(&contents.records);
             match self.transactions.control(header, marker) {
                 Behind::Batches(aborted) => {
@@ -188,38 +189,57 @@ impl Cleaner {
         is_unused: bool,
         bytes_max: usize,
     ) -> Result<Fate, Fault> {
-        let contents = batch::contents(header, batch)?;
+        // The records that stay are written anew, and then compressed.
+        let contents = inflate_with(header, batch, |bytes| 3 * bytes)?;
         let (is_legacy, is_control) = (header.is_legacy(), header.is_control());
         let mut header = contents.header;
-        let mut kept = Vec::new();
-        let mut keeps_all = true;
+        let mut stays = Vec::new();
+        let mut waits_to_go = is_unused;
+        // The offset deltas of the first and the last record that stay.
+        let mut span = None;
         for record in whole(&contents) {
             let record = record?;
-            match is_control || self.keeps(&header, &record, is_legacy) {
-                true => kept.push(record),
-                false => keeps_all = false,
+            let is_kept = is_control || self.keeps(&header, &record, is_legacy);
+            stays.push(is_kept);
+            if is_kept {
+                waits_to_go |= record.value.is_none();
+                let first = span.map_or(record.offset_delta, |(first, _)| first);
+                span = Some((first, record.offset_delta));
             }
         }
-        if kept.is_empty() {
+        let Some((first, last)) = span else {
             return Ok(self.without_records(&header));
-        }
+        };
+        // The batch of an old message begins and ends with the records that stay: no producer's sequence numbers hang on
+        // its offsets.
+        let shift = if is_legacy { first } else { 0 };
         if is_legacy {
-            close_up(&mut header, &mut kept);
+            header.base_offset = header.base_offset.plus(first.into());
+            header.last_offset_delta = last - first;
         }
-        let waits_to_go = is_unused || kept.iter().any(|record| record.value.is_none());
+        let kept = || {
+            let records = whole(&contents).flatten().zip(&stays);
+            records
+                .filter(|(_, stays)| **stays)
+                .map(|(record, _)| Record {
+                    offset_delta: record.offset_delta - shift,
+                    ..record
+                })
+        };
+        let keeps_all = !stays.contains(&false);
         let horizon = header.delete_horizon();
         let new_horizon = (horizon.is_none() && waits_to_go).then(|| self.horizon());
         // A legacy message is converted to format 2, even if it keeps all its records.
         if keeps_all && !is_legacy && new_horizon.is_none() {
             return Ok(Fate::Kept);
         }
-        let rewritten = batch::thin(&header, &kept, horizon.or(new_horizon));
+        let rewritten = thin_records(&header, kept(), horizon.or(new_horizon));
         Ok(if rewritten.len() <= bytes_max {
             Fate::Rewritten(rewritten)
         } else if keeps_all {
             Fate::Kept
         } else {
-            Fate::Rewritten(batch::thin(&header, &kept, horizon))
+            Fate::Rewritten(thin_records(&header, kept(), horizon))
         })
     }
 
@@ -274,17 +294,6 @@ impl Cleaner {
             }
             None => false,
         }
-    }
-}
-
-/// Makes the batch of an old message begin and end with the records that stay: no producer's sequence
-/// numbers hang on its offsets.
-fn close_up(header: &mut Header, kept: &mut [Record<'_>]) {
-    let first = kept.first().map_or(0, |record| record.offset_delta);
-    header.base_offset = header.base_offset.plus(first.into());
-    for record in kept {
-        record.offset_delta -= first;
-        header.last_offset_delta = record.offset_delta;
     }
 }
 

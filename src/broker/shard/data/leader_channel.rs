@@ -8,6 +8,7 @@
 
 mod calls;
 mod local;
+mod selection;
 
 use crate::log::TxnMarker;
 use crate::mail::{
@@ -457,7 +458,7 @@ impl LeaderRequest {
             Payload::Call { ask, .. } => match ask {
                 LeaderAsk::ShareState(_) => RequestKind::ShareState,
                 LeaderAsk::Produce(_) | LeaderAsk::CreateTopic(_) => RequestKind::Produce,
-                LeaderAsk::Fetch(_) | LeaderAsk::ListOffset(_) | LeaderAsk::EpochEnd(_) => {
+                LeaderAsk::Fetch(..) | LeaderAsk::ListOffset(_) | LeaderAsk::EpochEnd(_) => {
                     RequestKind::Read
                 }
             },

@@ -5,9 +5,12 @@
 //!
 //! A corrupt or missing original waits for its repair. If it has no other copy, its letter has only headers after a timeout.
 
-use super::{Entry, ShareContext, describe, is_damaged, may_be_repaired};
+use super::{Entry, ShareContext, Shares, describe, is_damaged, may_be_repaired};
 use crate::batch::Header;
-use crate::mail::{CreateTopic, FetchBatches, FetchedBatches, ProduceBatch};
+use crate::io::Loan;
+use crate::mail::{
+    CreateTopic, FetchBatches, FetchRecords, FetchedBatches, ProduceBatch, Selection,
+};
 use crate::metadata::{NewTopic, Refusal, Resource};
 use crate::mutation::bug::Bug;
 use crate::shard::data::Partitions;
@@ -15,6 +18,7 @@ use crate::shard_env::{ShardEnv, topic_config};
 use crate::share::{DeadLetter, Origin, encode_dead_letters};
 use crate::types::{Now, PartitionId, PartitionIndex};
 use crate::wire::ErrorCode;
+use std::sync::Arc;
 
 /// The topic property that permits dead letters.
 const ENABLE: &str = "errors.deadletterqueue.group.enable";
@@ -41,10 +45,11 @@ pub(super) struct Sender {
     corrupt_since_us: Option<u64>,
 }
 
-#[derive(Clone, Copy)]
 struct Destination {
     partition: PartitionId,
     batch_bytes_max: usize,
+    /// For the copies, from the read of their originals until they are committed.
+    memory: Option<Arc<Loan>>,
 }
 
 impl Sender {
@@ -99,7 +104,7 @@ impl Entry {
                 letters.retain(|letter| letter.offset < log_start);
                 self.produce(partitions, now, destination, letters, Some(&[]));
             }
-            Ok(Some(destination)) => self.read_originals(partitions, now, destination, letters),
+            Ok(Some(destination)) => self.copy_originals(partitions, now, destination, letters),
         }
     }
 
@@ -132,6 +137,32 @@ impl Entry {
         );
     }
 
+    /// Waits for memory first: a few bytes of a compressed batch can fill a batch of copies, in every partition at once.
+    fn copy_originals(
+        &mut self,
+        partitions: &mut Partitions,
+        now: Now,
+        mut destination: Destination,
+        letters: Vec<DeadLetter>,
+    ) {
+        // The selection may exceed its limit by one record, and is then encoded.
+        let loan = partitions.borrow_copy_memory(3 * destination.batch_bytes_max);
+        destination.memory = Some(loan.clone());
+        self.dead_letters.is_busy = true;
+        if loan.is_granted() {
+            return self.read_originals(partitions, now, destination, letters);
+        }
+        let number = self.number;
+        partitions.await_copy_memory::<Shares>(
+            loan,
+            move |shares: &mut Shares, partitions: &mut Partitions, now| {
+                if let Some(entry) = shares.resume(number) {
+                    entry.read_originals(partitions, now, destination, letters);
+                }
+            },
+        );
+    }
+
     fn read_originals(
         &mut self,
         partitions: &mut Partitions,
@@ -139,12 +170,17 @@ impl Entry {
         destination: Destination,
         letters: Vec<DeadLetter>,
     ) {
-        let call = FetchBatches {
+        let fetch = FetchBatches {
             partition: self.key.partition,
             offset: letters[0].offset,
             bytes_max: READ_BYTES_MAX,
         };
-        self.dead_letters.is_busy = true;
+        // A record that is truncated to this size does not fit, so its letter has no copy.
+        let selection = Selection {
+            offsets: letters.iter().map(|letter| letter.offset).collect(),
+            bytes_max: destination.batch_bytes_max.max(1),
+        };
+        let call = FetchRecords { fetch, selection };
         self.call_leader(
             partitions,
             now,
@@ -239,9 +275,14 @@ impl Entry {
             partitions,
             now,
             call,
-            move |entry, partitions, now, result, _| match result {
-                Ok(_) => entry.on_dead_letters_committed(partitions, now, &letters, omission),
-                Err(refusal) => entry.on_dead_letter_failure(partitions, now, describe(&refusal)),
+            move |entry, partitions, now, result, _| {
+                drop(destination.memory);
+                match result {
+                    Ok(_) => entry.on_dead_letters_committed(partitions, now, &letters, omission),
+                    Err(refusal) => {
+                        entry.on_dead_letter_failure(partitions, now, describe(&refusal))
+                    }
+                }
             },
         );
     }
@@ -333,5 +374,6 @@ fn destination(
             index: PartitionIndex(source.0 % topic.partitions.len() as i32),
         },
         batch_bytes_max: topic_config(&env.config, &env.image, name).max_message_bytes as usize,
+        memory: None,
     }))
 }

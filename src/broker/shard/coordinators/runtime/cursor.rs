@@ -11,6 +11,9 @@ use crate::types::Offset;
 use std::io::Result;
 use std::ops::Range;
 
+/// A read ends with the batch that takes its decompressed records beyond this size.
+const INFLATED_READ_BYTES_MAX: usize = 4 << 20;
+
 /// Each with its decompressed records.
 pub(crate) type Batches = Vec<(Header, Vec<u8>)>;
 
@@ -71,7 +74,7 @@ impl Cursor {
         {
             (bytes, bytes_max) = (read(&self.next_range(size))?, size);
         }
-        let mut batches = Vec::new();
+        let (mut batches, mut inflated) = (Vec::new(), 0);
         for (position, header) in batch::scan(&bytes[..bytes.len().min(bytes_max as usize)]) {
             let (whole, rest) = bytes[position..].split_at(header.size());
             let (mut header, records) = files::decode_batch(&header, whole)?;
@@ -79,7 +82,11 @@ impl Cursor {
             self.order.restore(&mut header, successor);
             self.unread.position += whole.len() as u64;
             self.unread.length -= whole.len() as u64;
+            inflated += records.len();
             batches.push((header, records));
+            if inflated > INFLATED_READ_BYTES_MAX {
+                break;
+            }
         }
         Ok((batches, self))
     }

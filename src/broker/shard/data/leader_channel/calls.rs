@@ -1,13 +1,14 @@
 //! The callers of the leader channel that wait with a continuation and a deadline.
 
+use super::selection::select_records;
 use super::{LeaderChannel, LeaderRequest, Payload};
 use crate::batch::Header;
 use crate::controller::internal_topics::share_state_log;
-use crate::io::FileRange;
+use crate::io::{FileRange, Loan, Semaphore};
 use crate::job::{Job, jobs};
 use crate::mail::{
     CreateTopic, FetchedBatches, LeaderAsk, LeaderCall, LeaderOutcome, LeaderReply, LeaderResult,
-    Outbox,
+    Outbox, Selection,
 };
 use crate::metadata::Refusal;
 use crate::shard::data::Partitions;
@@ -18,7 +19,9 @@ use crate::store::files::{decode_batches, read_range};
 use crate::types::{Now, PartitionIndex};
 use crate::wire::ErrorCode;
 use std::any::Any;
+use std::collections::VecDeque;
 use std::io;
+use std::sync::Arc;
 
 /// The longest backoff between the attempts of a call.
 const BACKOFF_US_MAX: u64 = 100_000;
@@ -28,6 +31,8 @@ const RETRIES_WHEN_LEAVING: u32 = 2;
 const CREATE_INTERVAL_MS: u64 = 1_000;
 /// A fetch ends with the batch that takes its decompressed records beyond this size.
 const DECODED_BYTES_MAX: usize = 16 << 20;
+/// The memory of a shard for records that are being copied from one partition to another.
+const COPY_BYTES_MAX: usize = 64 << 20;
 
 /// Takes the shard and the outcomes of a caller's calls.
 type Continuation =
@@ -40,6 +45,10 @@ pub(super) struct Callers {
     /// Their deadlines and tickets.
     deadlines: SortedSet<(u64, u64)>,
     finished: Vec<Caller>,
+    /// Made by the first copy.
+    copy_memory: Option<Semaphore>,
+    /// Those that wait for that memory, in the order of their loans.
+    borrowers: VecDeque<(Arc<Loan>, Caller)>,
     create_again_us: u64,
     /// Why `__share_group_state` could not be created last time.
     creation_failure: Option<String>,
@@ -132,6 +141,34 @@ impl Partitions {
             });
         });
     }
+
+    /// Queues for memory to copy records. Only continuations of calls may hold the loan: their end wakes the next borrower.
+    pub(crate) fn borrow_copy_memory(&mut self, bytes: usize) -> Arc<Loan> {
+        let memory = &mut self.leader_channel_mut().callers.copy_memory;
+        let memory = memory.get_or_insert_with(|| Semaphore::new(COPY_BYTES_MAX));
+        Arc::new(memory.request(bytes))
+    }
+
+    /// Runs `then` when the newest loan is granted, unless the shard has stopped.
+    pub(crate) fn await_copy_memory<S: Service>(
+        &mut self,
+        loan: Arc<Loan>,
+        then: impl FnOnce(&mut S, &mut S::Context, Now) + Send + Sync + 'static,
+    ) {
+        let caller = Caller {
+            outcomes: Vec::new(),
+            missing: 0,
+            deadline_us: u64::MAX,
+            then: Box::new(|shard, now, _, out| {
+                S::resume(shard, now, out, |service, context, _| {
+                    then(service, context, now)
+                });
+            }),
+        };
+        let leaders = self.leader_channel_mut();
+        leaders.callers.borrowers.push_back((loan, caller));
+        leaders.wake_at(0);
+    }
 }
 
 impl LeaderChannel {
@@ -166,8 +203,20 @@ impl LeaderChannel {
         }
     }
 
-    /// The callers that have all their outcomes, or whose time is over.
+    /// The callers that have all their outcomes, or their memory, or whose time is over.
     pub(crate) fn take_finished_callers(&mut self) -> Vec<Caller> {
+        let Callers {
+            borrowers,
+            finished,
+            ..
+        } = &mut self.callers;
+        while borrowers.front().is_some_and(|(loan, _)| loan.is_granted()) {
+            finished.extend(borrowers.pop_front().map(|(_, caller)| caller));
+        }
+        // Their continuations may release memory.
+        if !finished.is_empty() && !borrowers.is_empty() {
+            self.wake_at(0);
+        }
         std::mem::take(&mut self.callers.finished)
     }
 
@@ -184,8 +233,14 @@ impl LeaderChannel {
             Ok(LeaderReply::Received(bytes)) if bytes.is_empty() => {
                 self.retry_or_count(env, now, request, fetched(Ok(Vec::new())));
             }
-            Ok(LeaderReply::Received(bytes)) => decode(env, DecodeBatches { bytes }, request, out),
-            Ok(LeaderReply::Located(range)) => decode(env, ReadFetched { range }, request, out),
+            Ok(LeaderReply::Received(bytes)) => {
+                let selection = selection_of(&request);
+                decode(env, DecodeBatches { bytes, selection }, request, out);
+            }
+            Ok(LeaderReply::Located(range)) => {
+                let selection = selection_of(&request);
+                decode(env, ReadFetched { range, selection }, request, out);
+            }
             outcome => self.retry_or_count(env, now, request, outcome),
         }
     }
@@ -239,17 +294,34 @@ impl LeaderChannel {
 
 jobs! {
     /// Checks and decompresses batches from another broker.
-    DecodeBatches(_disk, bytes: Vec<u8>) in Bulk -> io::Result<Batches> {
-        decode_batches(&bytes, DECODED_BYTES_MAX)
+    DecodeBatches(_disk, bytes: Vec<u8>, selection: Option<Selection>) in Bulk -> io::Result<Batches> {
+        decode_selected(&bytes, selection)
     }
 
     /// The same for batches on this broker.
-    ReadFetched(disk, range: FileRange) in Disk -> io::Result<Batches> {
-        decode_batches(&read_range(disk, &range)?, DECODED_BYTES_MAX)
+    ReadFetched(disk, range: FileRange, selection: Option<Selection>) in Disk -> io::Result<Batches> {
+        decode_selected(&read_range(disk, &range)?, selection)
     }
 }
 
 type Batches = Vec<(Header, Vec<u8>)>;
+
+fn selection_of(request: &LeaderRequest) -> Option<Selection> {
+    match &request.payload {
+        Payload::Call {
+            ask: LeaderAsk::Fetch(_, selection),
+            ..
+        } => selection.clone(),
+        _ => None,
+    }
+}
+
+fn decode_selected(bytes: &[u8], selection: Option<Selection>) -> io::Result<Batches> {
+    match selection {
+        Some(selection) => select_records(bytes, &selection, DECODED_BYTES_MAX),
+        None => decode_batches(bytes, DECODED_BYTES_MAX),
+    }
+}
 
 fn decode(
     env: &mut ShardEnv,

@@ -39,7 +39,7 @@ impl BatchKey {
                     is_committed: call.isolation == Isolation::ReadCommitted,
                 },
                 LeaderAsk::EpochEnd(_) => BatchKey::EpochEnds,
-                LeaderAsk::Fetch(_) => BatchKey::Fetch,
+                LeaderAsk::Fetch(..) => BatchKey::Fetch,
                 LeaderAsk::CreateTopic(_) => unreachable!("it is for the controller"),
             },
         }
@@ -102,7 +102,7 @@ impl BatchKey {
             }
             BatchKey::Fetch => {
                 let parts = parts.filter_map(|((index, partition), it)| match it.ask()? {
-                    LeaderAsk::Fetch(call) => Some(ReadPart {
+                    LeaderAsk::Fetch(call, _) => Some(ReadPart {
                         index,
                         partition,
                         offset: call.offset,

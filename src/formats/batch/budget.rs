@@ -1,0 +1,150 @@
+//! The memory for decompression. All threads of a process share it, so it does not grow with their number.
+//!
+//! A thread waits until its lease fits, and is woken by a release. Leases are granted in order, so a large one does not
+//! starve, and small ones have a queue of their own, so ordinary batches do not wait behind huge ones.
+//!
+//! Waiting changes no result, and it cannot deadlock: a lease stays on its thread, and a thread that has one never waits
+//! for another. Its holder must not wait for a thread that may need one.
+
+use std::cell::Cell;
+use std::marker::PhantomData;
+use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
+
+const SMALL_LEASE_BYTES_MAX: usize = 16 << 20;
+
+static SMALL: Budget = Budget::new(64 << 20);
+static LARGE: Budget = Budget::new(256 << 20);
+
+thread_local! {
+    /// The leases that this thread holds.
+    static HELD: Cell<usize> = const { Cell::new(0) };
+}
+
+/// What a caller does if the budget is spent.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum WhenSpent {
+    /// It blocks.
+    Wait,
+    /// It exceeds the budget, and others wait longer. For shards, which never block.
+    Overdraw,
+}
+
+struct Budget {
+    capacity: usize,
+    state: Mutex<State>,
+    changed: Condvar,
+}
+
+struct State {
+    used: usize,
+    /// The tickets from `first` up to `next` wait.
+    first: u64,
+    next: u64,
+}
+
+/// A part of the budget, until it is dropped.
+pub(super) struct Lease {
+    budget: &'static Budget,
+    bytes: usize,
+    not_send: PhantomData<*const ()>,
+}
+
+/// More than the whole budget is granted when no other large lease is held.
+pub(super) fn lease(bytes: usize, when_spent: WhenSpent) -> Lease {
+    match bytes {
+        ..=SMALL_LEASE_BYTES_MAX => SMALL.lease(bytes, when_spent),
+        _ => LARGE.lease(bytes, when_spent),
+    }
+}
+
+impl Budget {
+    const fn new(capacity: usize) -> Budget {
+        Budget {
+            capacity,
+            state: Mutex::new(State {
+                used: 0,
+                first: 0,
+                next: 0,
+            }),
+            changed: Condvar::new(),
+        }
+    }
+
+    fn lease(&'static self, bytes: usize, when_spent: WhenSpent) -> Lease {
+        let bytes = bytes.min(self.capacity);
+        let mut state = self.lock();
+        if when_spent == WhenSpent::Wait && HELD.get() == 0 {
+            let ticket = state.next;
+            state.next += 1;
+            let waits = |it: &mut State| it.first != ticket || it.used + bytes > self.capacity;
+            let granted = self.changed.wait_while(state, waits);
+            state = granted.unwrap_or_else(PoisonError::into_inner);
+            state.first += 1;
+            self.wake_waiters(&state);
+        }
+        state.used += bytes;
+        HELD.set(HELD.get() + 1);
+        Lease {
+            budget: self,
+            bytes,
+            not_send: PhantomData,
+        }
+    }
+
+    fn lock(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn wake_waiters(&self, state: &State) {
+        if state.first != state.next {
+            self.changed.notify_all();
+        }
+    }
+}
+
+impl Drop for Lease {
+    fn drop(&mut self) {
+        HELD.set(HELD.get() - 1);
+        let mut state = self.budget.lock();
+        state.used -= self.bytes;
+        self.budget.wake_waiters(&state);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::thread;
+
+    #[test]
+    fn waiters_are_granted_in_order_after_a_release() {
+        static BUDGET: Budget = Budget::new(10);
+        let granted = Mutex::new(Vec::new());
+        let first = BUDGET.lease(4, WhenSpent::Wait);
+        thread::scope(|scope| {
+            for (tickets, bytes) in [(2, 99), (3, 1)] {
+                let granted = &granted;
+                scope.spawn(move || {
+                    let _lease = BUDGET.lease(bytes, WhenSpent::Wait);
+                    granted.lock().unwrap().push((bytes, BUDGET.lock().used));
+                });
+                while BUDGET.lock().next < tickets {
+                    thread::yield_now();
+                }
+            }
+            drop(first);
+        });
+        assert_eq!(*granted.lock().unwrap(), [(99, 10), (1, 1)]);
+    }
+
+    #[test]
+    fn neither_a_holder_nor_a_shard_waits() {
+        static BUDGET: Budget = Budget::new(10);
+        let _held = [10, 5].map(|bytes| BUDGET.lease(bytes, WhenSpent::Wait));
+        let shard = thread::spawn(|| {
+            let _lease = BUDGET.lease(3, WhenSpent::Overdraw);
+            BUDGET.lock().used
+        });
+        assert_eq!(shard.join().unwrap(), 18);
+    }
+}
