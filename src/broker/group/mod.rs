@@ -85,6 +85,7 @@ mod config;
 mod consumer;
 mod context;
 mod coordinator;
+mod existing;
 mod history;
 mod kind;
 mod maintenance;

@@ -6,6 +6,7 @@ use super::plan::Plan;
 use super::{Consumer, ConsumerEntry, GroupEpoch, Profile, Refusal, TargetEpoch};
 use crate::group::assign::{Assignor, Subscriber};
 use crate::group::config::GroupConfig;
+use crate::group::existing::existing_topics;
 use crate::group::membership::INITIAL_EPOCH;
 use crate::metadata::{Image, Topic};
 use crate::sorted::{SortedMap, SortedSet};
@@ -105,7 +106,14 @@ fn hash(bytes: &[u8]) -> i64 {
 impl Consumer {
     /// The hash of the topics that it is subscribed to.
     pub(super) fn hash(&self, hashes: &mut TopicHashes, image: &Image) -> i64 {
-        hashes.of_all(self.subscribed.keys(), image)
+        let names = &self.subscribed;
+        let topics = existing_topics(
+            names.keys(),
+            names.len(),
+            |it| names.contains_key(it),
+            image,
+        );
+        hashes.of_all(topics.iter().map(|topic| &topic.name), image)
     }
 
     /// The topics that a member wants and that exist. A regular expression that was not looked up yet
@@ -116,10 +124,10 @@ impl Consumer {
             .as_ref()
             .and_then(|regex| self.regexes.get(regex));
         let by_regex = resolved.into_iter().flat_map(|resolved| &resolved.topics);
-        let names = profile.topics.iter().chain(by_regex);
-        names
-            .filter_map(|name| Some(image.topic(name)?.id))
-            .collect()
+        let names = &profile.topics;
+        let by_name = existing_topics(names.iter(), names.len(), |it| names.contains(it), image);
+        let topics = by_regex.filter_map(|name| image.topic(name)).chain(by_name);
+        topics.map(|topic| topic.id).collect()
     }
 
     /// The assignor for which most members vote, the first of them in the configuration; if nobody

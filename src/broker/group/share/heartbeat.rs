@@ -10,11 +10,11 @@ use crate::group::membership::{JOINS, LEAVES, TargetEpoch, check_member_epoch};
 use crate::group::pace::{self, Times, Wait};
 use crate::group::partitions::Partitions;
 use crate::group::request::{Refusal, Request};
-use crate::group::timers::{GroupNumber, Timer};
+use crate::group::timers::{GroupNumber, MemberNumber, Timer};
 use crate::limits::REMOVAL_RETRY_MS;
 use crate::metadata::Image;
 use crate::security::Operation;
-use crate::sorted::SortedSet;
+use crate::sorted::{SortedMap, SortedSet};
 use crate::types::{Now, Timestamp, TopicId};
 use crate::wire::ErrorCode;
 use std::sync::Arc;
@@ -137,24 +137,7 @@ impl Heartbeat {
     }
 }
 
-fn topic_ids(profile: &Profile, image: &Image) -> SortedSet<TopicId> {
-    let topics = profile.topics.iter().filter_map(|name| image.topic(name));
-    topics.map(|topic| topic.id).collect()
-}
-
 impl Share {
-    /// The topics of all members but one.
-    fn subscribed_without(&self, id: &str) -> SortedSet<&Arc<str>> {
-        let others = self
-            .membership
-            .members
-            .iter()
-            .filter(|(other, _)| &***other != id);
-        others
-            .flat_map(|(_, member)| &member.profile.topics)
-            .collect()
-    }
-
     /// Whether the target has exactly the partitions that can be assigned.
     fn target_covers(&self, assignable: &Partitions) -> bool {
         let topics = self.membership.target.values().flat_map(Partitions::topics);
@@ -164,8 +147,14 @@ impl Share {
     /// The records of a new target.
     fn compute_target(&self, now: Timestamp, image: &Image) -> Vec<ShareEntry> {
         let (members, target) = (&self.membership.members, &self.membership.target);
+        let mut topics: SortedMap<MemberNumber, SortedSet<TopicId>> = SortedMap::new();
+        for (topic, subscribers) in self.subscriptions.topics(image) {
+            for member in subscribers {
+                topics.entry(*member).or_default().insert(topic.id);
+            }
+        }
         let subscribers = members.iter().map(|(id, member)| Subscriber {
-            topics: topic_ids(&member.profile, image),
+            topics: topics.remove(&member.number).unwrap_or_default(),
             held: target.get(id).cloned().unwrap_or_default(),
         });
         let assigned = assignor::assign(&self.assignable(image), &subscribers.collect::<Vec<_>>());
@@ -188,7 +177,10 @@ impl Share {
         if epoch == current.epoch && !has_subscribed {
             return Ok(current.clone());
         }
-        let topics = topic_ids(&member.profile, image);
+        let is_subscribed = |id| {
+            let topic = image.topic_by_id(id);
+            topic.is_some_and(|topic| member.profile.topics.contains(&topic.name))
+        };
         let target = self.membership.target.get(id).cloned().unwrap_or_default();
         Ok(Current {
             epoch,
@@ -196,7 +188,7 @@ impl Share {
                 true => current.previous_epoch,
                 false => current.epoch,
             },
-            assigned: target.filter(|topic, _| topics.contains(&topic)),
+            assigned: target.filter(|topic, _| is_subscribed(topic)),
         })
     }
 
@@ -265,9 +257,16 @@ impl Coordinator {
         let has_subscribed = profile.topics != before.topics;
         let mut epoch = None;
         if has_subscribed {
-            let mut topics = share.subscribed_without(&beat.member);
-            topics.extend(&profile.topics);
-            let hash = self.hashes.of_all(topics.into_iter(), image);
+            let member = share.membership.members.get(&beat.member);
+            let mut topics = share
+                .subscriptions
+                .topics_without(member.map(|it| it.number), image);
+            let own = profile
+                .topics
+                .iter()
+                .filter(|name| image.topic(name).is_some());
+            topics.extend(own.cloned());
+            let hash = self.hashes.of_all(topics.iter(), image);
             epoch = Some(ShareEntry::Epoch(Some((
                 share.membership.next_epoch()?,
                 hash,
@@ -308,7 +307,7 @@ impl Coordinator {
                 share.membership.next_epoch()?,
                 share.membership.metadata_hash,
             );
-            let topics: Vec<Arc<str>> = share.subscribed().into_iter().cloned().collect();
+            let topics = share.subscriptions.topics_without(None, image);
             let hash = self.hashes.of_all(topics.iter(), image);
             if initializes || is_stale || hash != old_hash {
                 self.write_share(group, &[ShareEntry::Epoch(Some((epoch, hash)))], draft)?;
@@ -346,12 +345,12 @@ impl Coordinator {
         draft: &mut Draft,
     ) -> Result<(), Refusal> {
         let (number, share) = self.typed::<Share>(group)?;
-        share.membership.member(id)?;
+        let member = share.membership.member(id)?.number;
         let (epoch, is_last) = (
             share.membership.next_epoch()?,
             share.membership.members.len() == 1,
         );
-        let topics: Vec<Arc<str>> = share.subscribed_without(id).into_iter().cloned().collect();
+        let topics = share.subscriptions.topics_without(Some(member), image);
         let mut entries = vec![
             ShareEntry::Current(id.clone(), None),
             ShareEntry::Target(id.clone(), None),

@@ -5,6 +5,7 @@
 //! | file | what |
 //! |---|---|
 //! | `heartbeat` | joining, leaving and sessions |
+//! | `subscriptions` | the members by the names that they subscribe to |
 //! | `assignor` | the simple assignor |
 //! | `state` | initializing and deleting the state of partitions |
 //! | `admin` | descriptions, and changes of start offsets |
@@ -22,6 +23,7 @@ mod assignor;
 mod heartbeat;
 mod records;
 mod state;
+mod subscriptions;
 #[cfg(test)]
 mod tests;
 
@@ -41,9 +43,11 @@ use super::request::Refusal;
 use super::timers::{MemberNumber, Numbers};
 use crate::metadata::Image;
 use crate::sorted::SortedSet;
+use crate::types::TopicId;
 use crate::wire::ErrorCode;
-use state::{InProgress, NewTopics, StatePartitions};
+use state::{InProgress, StatePartitions};
 use std::sync::Arc;
+use subscriptions::Subscriptions;
 
 /// The broker's settings for share groups. A group's own take precedence.
 #[derive(Clone, Copy, Debug)]
@@ -102,18 +106,14 @@ pub(in crate::group) struct Share {
     /// The version of the topics at which nothing was left to initialize or assign. Changes of the group reset it.
     settled_at: Option<u64>,
     in_progress: Option<InProgress>,
-    new_topics: NewTopics,
+    subscriptions: Subscriptions,
+    /// The topics that were created while a member was subscribed to their names, until they are initialized. Kafka's
+    /// records have no place for this, so a new coordinator takes every topic that it finds as older than the subscription.
+    new_topics: SortedSet<TopicId>,
     /// After a failed initialization: when the next may begin, in microseconds on the monotonic clock.
     retry_us: u64,
     /// During a load: an offset record follows the group's last record, so the id belongs to another group.
     pub(in crate::group) is_superseded: bool,
-}
-
-impl Share {
-    fn subscribed(&self) -> SortedSet<&Arc<str>> {
-        let members = self.membership.members.values();
-        members.flat_map(|member| &member.profile.topics).collect()
-    }
 }
 
 impl Coordinator {
@@ -179,9 +179,17 @@ impl Replicated for Share {
                 (membership.epoch, membership.metadata_hash) = epoch.unwrap_or_default();
             }
             ShareEntry::Member(id, Some(profile)) => {
-                membership.get_or_add(&id, numbers).profile = Arc::new(profile);
+                let member = membership.get_or_add(&id, numbers);
+                self.subscriptions
+                    .update(member.number, &member.profile.topics, &profile.topics);
+                member.profile = Arc::new(profile);
             }
-            ShareEntry::Member(id, None) => return Some(membership.remove(&id)?.number),
+            ShareEntry::Member(id, None) => {
+                let member = membership.remove(&id)?;
+                self.subscriptions
+                    .update(member.number, &member.profile.topics, &SortedSet::new());
+                return Some(member.number);
+            }
             ShareEntry::TargetEpoch(epoch) => membership.set_target_epoch(epoch),
             ShareEntry::Target(id, target) => membership.set_target(id, target),
             ShareEntry::Current(id, Some(current)) => {

@@ -56,16 +56,6 @@ fn insert(topics: &mut StateTopics, name: &Arc<str>, partition: PartitionId) {
     topic.partitions.insert(partition.index);
 }
 
-/// Finds the topics that are created while a member is subscribed to their names. Kafka's records have no place for
-/// this, so a new coordinator takes every topic that it finds as older than the subscription.
-#[derive(Default, Debug)]
-pub(super) struct NewTopics {
-    /// The subscribed names and their topics at the last check.
-    seen: SortedMap<Arc<str>, Option<TopicId>>,
-    /// Until they are initialized, even if their subscribers leave first.
-    created: SortedSet<TopicId>,
-}
-
 /// What the share coordinator is to do for a group.
 #[derive(Debug)]
 pub(crate) struct StateChange {
@@ -140,45 +130,36 @@ impl Share {
     }
 
     pub(super) fn set_state(&mut self, state: StatePartitions) {
-        let created = &mut self.new_topics.created;
+        let created = &mut self.new_topics;
         created.retain(|id| !state.initialized.contains_key(id));
         self.state = state;
     }
 
     /// Follows a load and every change of subscriptions, and precedes [`Share::uninitialized`].
     pub(super) fn note_new_topics(&mut self, image: &Image) {
-        let id_of = |name: &str| image.topic(name).map(|topic| topic.id);
-        let subscribed = self.subscribed().into_iter();
-        let seen = subscribed.map(|name| (name.clone(), id_of(name))).collect();
-        let before = std::mem::replace(&mut self.new_topics.seen, seen);
-        let created = &mut self.new_topics.created;
-        created.retain(|id| image.topic_by_id(*id).is_some());
-        for (name, old) in before {
-            created.extend(id_of(&name).filter(|id| Some(*id) != old));
-        }
+        self.new_topics
+            .retain(|id| image.topic_by_id(*id).is_some());
+        self.new_topics
+            .extend(self.subscriptions.take_created(image));
     }
 
     /// The initialized partitions of subscribed topics.
     pub(super) fn assignable(&self, image: &Image) -> Partitions {
-        Partitions::of(self.subscribed().into_iter().filter_map(|name| {
-            let id = image.topic(name)?.id;
+        Partitions::of(self.subscriptions.topics(image).filter_map(|(topic, _)| {
+            let id = topic.id;
             let initialized = &self.state.initialized.get(&id)?.partitions;
             Some((id, initialized.iter().copied().collect()))
         }))
     }
 
     /// The other partitions of subscribed topics, with their first start offsets. A partition that is added to a known
-    /// topic, or is of one of the [`NewTopics`], starts at 0, so that none of its records is skipped; otherwise
+    /// topic, or is of one of the new topics, starts at 0, so that none of its records is skipped; otherwise
     /// `share.auto.offset.reset` decides.
     pub(super) fn uninitialized(&self, image: &Image) -> Vec<(PartitionId, Offset)> {
         let mut missing = Vec::new();
-        for topic in self
-            .subscribed()
-            .into_iter()
-            .filter_map(|name| image.topic(name))
-        {
+        for (topic, _) in self.subscriptions.topics(image) {
             let known = self.state.initialized.get(&topic.id);
-            let start = match known.is_some() || self.new_topics.created.contains(&topic.id) {
+            let start = match known.is_some() || self.new_topics.contains(&topic.id) {
                 true => Offset(0),
                 false => Offset::UNKNOWN,
             };
