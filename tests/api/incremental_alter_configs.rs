@@ -2,9 +2,14 @@
 
 use crate::broker::{self, Broker, Directory};
 use crate::client::{Client, versions};
+use crate::command_line::run_at;
+use crate::create_acls::{AUTHORIZER, create, topic_acl};
+use crate::members::until;
 use crate::settings::{
     APPEND, BROKER, Change, DELETE, GROUP, LOGGER, METRICS, SET, TOPIC, alter, described, value,
 };
+use millstream::metadata::Acl;
+use millstream::security::Operation;
 use millstream::wire::{
     ApiKey, ErrorCode, IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse,
 };
@@ -542,4 +547,45 @@ fn groups_and_client_metrics_have_settings_of_their_own() {
             words,
         );
     }
+}
+
+#[test]
+fn naming_a_dead_letter_topic_needs_write_on_it_and_warns_of_a_missing_prefix() {
+    const NAME: &str = "errors.deadletterqueue.topic.name";
+    let directory = Directory::new();
+    let broker = Broker::start(&directory, &AUTHORIZER);
+    let set = |group, topic| {
+        alter(
+            &mut broker.client(),
+            1,
+            GROUP,
+            group,
+            &[(NAME, SET, Some(topic))],
+        )
+        .0
+    };
+    assert_eq!(set("old", "dlq.foreign"), ErrorCode::NONE);
+    let denial = topic_acl("dlq.foreign", Operation::Write, Acl::DENY);
+    assert_eq!(
+        create(&mut broker.client(), 3, &[denial]),
+        [ErrorCode::NONE]
+    );
+    for topic in ["dlq.foreign", " dlq.foreign\t"] {
+        assert_eq!(set("new", topic), ErrorCode::TOPIC_AUTHORIZATION_FAILED);
+    }
+    for topic in ["dlq.foreign", "", "dlq.own"] {
+        assert_eq!(set("old", topic), ErrorCode::NONE);
+    }
+
+    let warning = "must begin with \"dlq.\"";
+    for (topic, warns) in [("dlq.own", false), ("own", true)] {
+        let setting = format!("{NAME}={topic}");
+        let ran = run_at(
+            &broker,
+            &["configs", "alter", "group", "new", "--set", &setting],
+            b"",
+        );
+        assert_eq!(ran.err.contains(warning), warns, "{}", ran.err);
+    }
+    until(|| broker.said(), |log| log.contains(warning));
 }

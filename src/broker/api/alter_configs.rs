@@ -8,7 +8,7 @@ use crate::controller::admin::{AdminAnswer, AdminAsk};
 use crate::io::Pieces;
 use crate::mail::Ask;
 use crate::metadata::{ConfigChange, ConfigEdit, ConfigStep, Refusal, Resource};
-use crate::security::Operation;
+use crate::security::{Operation, ResourceType};
 use crate::sorted::{SortedMap, SortedSet};
 use crate::wire::{
     AlterConfigsProperty, AlterConfigsRequest, AlterConfigsResource, AlterConfigsResponse,
@@ -91,6 +91,8 @@ pub(super) fn ask(
     let resources = wanted.into_iter().map(|(resource, edit)| {
         let edit =
             edit.and_then(|edit| check_cordoned(context, head, &resource, &edit).map(|()| edit));
+        let edit =
+            edit.and_then(|edit| check_dead_letter_topic(context, &resource, &edit).map(|()| edit));
         let verdict = match edit {
             _ if times[&resource] > 1 => Verdict::Refused(Refusal::new(
                 ErrorCode::INVALID_REQUEST,
@@ -161,6 +163,50 @@ fn check_cordoned(
         "A controller can only remove entries of {NAME}: send other changes to the broker."
     );
     Err(Refusal::new(ErrorCode::INVALID_CONFIG, why))
+}
+
+/// The broker writes dead letters without a principal, so naming their topic needs Write on it. Kafka does not check that.
+///
+/// A name without the required prefix is accepted, as in Kafka: the prefix may be changed next.
+fn check_dead_letter_topic(
+    context: &Context<'_>,
+    resource: &Resource,
+    edit: &ConfigEdit,
+) -> Result<(), Refusal> {
+    const NAME: &str = "errors.deadletterqueue.topic.name";
+    // A forwarded change is authorized by the controller.
+    if resource.kind != Resource::GROUP || forwarded::has_others(context) {
+        return Ok(());
+    }
+    let wanted = match edit {
+        ConfigEdit::Replace(settings) => settings.get(NAME),
+        ConfigEdit::Each(steps) => steps.iter().find_map(|(name, step)| match step {
+            ConfigStep::Set(value) if name == NAME => Some(value),
+            _ => None,
+        }),
+    };
+    let current = context.image.config_value(resource, NAME);
+    let Some(wanted) = wanted.filter(|wanted| current != Some(wanted.as_str())) else {
+        return Ok(());
+    };
+    let topic = wanted.trim();
+    if topic.is_empty() {
+        return Ok(());
+    }
+    if let Err(error) = context.authorize(Operation::Write, ResourceType::Topic, topic) {
+        return Err(Refusal::new(
+            error,
+            format!("Setting {NAME} requires Write on that topic."),
+        ));
+    }
+    let prefix = context.config.dead_letter_prefix();
+    if !topic.starts_with(prefix) {
+        tracing::warn!(
+            "group {:?} cannot write dead letters to {topic:?}: the topic's name must begin with {prefix:?} ({NAME}.prefix)",
+            resource.name
+        );
+    }
+    Ok(())
 }
 
 /// No name stands twice, and none lacks a value.

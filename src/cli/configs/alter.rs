@@ -9,8 +9,12 @@ use crate::size;
 use crate::topics::guard::Guard;
 use clap::Args;
 use millstream::internal::unknown_own_property;
-use millstream_client::internal::{ConfigChange, InternalTopic};
+use millstream_client::internal::{ConfigChange, ConfigDetails, InternalTopic};
 use serde_json::json;
+
+const DEAD_LETTER_TOPIC: &str = "errors.deadletterqueue.topic.name";
+/// Kafka's default, for users who may not describe a broker.
+const DEAD_LETTER_PREFIX: &str = "dlq.";
 
 /// Changes the named properties and leaves the others unchanged.
 #[derive(Args)]
@@ -81,7 +85,24 @@ impl Alter {
         if out.json {
             out.document(&json!({ "configs": done }))?;
         }
-        out.flush()
+        out.flush()?;
+        self.warn_of_dead_letter_prefix(&mut client);
+        Ok(())
+    }
+
+    /// Brokers accept a dead-letter topic to which they will never write.
+    fn warn_of_dead_letter_prefix(&self, client: &mut Client) {
+        let setting = self.set.iter().find(|(name, _)| name == DEAD_LETTER_TOPIC);
+        let topic = setting.map_or("", |(_, topic)| topic.trim());
+        if self.kind != Kind::Group || topic.is_empty() {
+            return;
+        }
+        let prefix = dead_letter_prefix(client).unwrap_or_else(|| DEAD_LETTER_PREFIX.to_owned());
+        if !topic.starts_with(&prefix) {
+            warn(format!(
+                "no dead letters can be written to '{topic}': its name must begin with {prefix:?} ({DEAD_LETTER_TOPIC}.prefix)"
+            ));
+        }
     }
 
     fn endangers(&self, topic: &str) -> bool {
@@ -101,4 +122,21 @@ impl Alter {
         let subtract = self.subtract.iter().map(with(ConfigChange::Subtract));
         set.chain(delete).chain(append).chain(subtract).collect()
     }
+}
+
+/// As the first broker has it.
+fn dead_letter_prefix(client: &mut Client) -> Option<String> {
+    let broker = super::names(client, Kind::Broker, &[])
+        .ok()?
+        .into_iter()
+        .next()?;
+    let (to, key) = (
+        Kind::Broker.home(&broker).ok()?,
+        format!("{DEAD_LETTER_TOPIC}.prefix"),
+    );
+    let details = ConfigDetails::default();
+    let described =
+        client.describe_configs(to, Kind::Broker.wire(), &[&broker], Some(&[&key]), details);
+    let property = described.ok()?.pop()?.1.ok()?.pop()?;
+    Some(property.value?.to_string())
 }
