@@ -7,9 +7,14 @@
 //!   uses `api::listing`, which works in turns of [`TURN_NS`] and stops at [`RESPONSE_BYTES_MAX`].
 //! - **All connections.** Large requests share [`WAITING_REQUEST_BYTES`] until they are answered, large responses
 //!   [`RESPONSE_MEMORY_BYTES`] until they are sent, and large group members [`MEMBER_MEMORY_BYTES`] until they leave.
+//!   The last two are [`FairBudget`]s: a principal that reaches one leaves room for the others.
 //!
 //! Shards read no clock, so time is estimated from the work done. `tests/api/request_costs` holds every API to these
 //! limits.
+
+mod fair;
+
+pub(crate) use fair::{Charge, FairBudget, Owner};
 
 use bytes::Bytes;
 use std::sync::Arc;
@@ -147,30 +152,34 @@ pub(crate) struct ClientMemory(Arc<Counters>);
 
 #[derive(Default, Debug)]
 struct Counters {
-    responses: Arc<AtomicUsize>,
-    members: Arc<AtomicUsize>,
+    responses: Limited<RESPONSE_MEMORY_BYTES>,
+    members: Limited<MEMBER_MEMORY_BYTES>,
     /// Responses for which there was no room.
     refusals: AtomicUsize,
     share_sessions: AtomicUsize,
     share_sessions_opened: AtomicU64,
 }
 
-/// Bytes that keep a counter raised until they are dropped.
-struct Counted {
-    bytes: Bytes,
-    amount: usize,
-    counter: Arc<AtomicUsize>,
+#[derive(Debug)]
+struct Limited<const LIMIT: usize>(FairBudget);
+
+impl<const LIMIT: usize> Default for Limited<LIMIT> {
+    fn default() -> Self {
+        Limited(FairBudget::new(LIMIT))
+    }
 }
 
-fn count(counter: &Arc<AtomicUsize>, limit: usize, amount: usize, bytes: Bytes) -> Option<Bytes> {
-    let add = |held: usize| Some(held + amount).filter(|sum| *sum <= limit);
-    counter.fetch_update(Relaxed, Relaxed, add).ok()?;
-    let counter = counter.clone();
-    Some(Bytes::from_owner(Counted {
-        bytes,
-        amount,
-        counter,
-    }))
+impl<const LIMIT: usize> Limited<LIMIT> {
+    fn hold(&self, owner: &Owner, amount: usize, bytes: Bytes) -> Option<Bytes> {
+        let _charge = self.0.try_charge(owner, amount)?;
+        Some(Bytes::from_owner(Counted { bytes, _charge }))
+    }
+}
+
+/// Bytes that count against a budget until they are dropped.
+struct Counted {
+    bytes: Bytes,
+    _charge: Charge,
 }
 
 /// Counts as one share session until it is dropped.
@@ -209,8 +218,8 @@ impl ClientMemory {
     ///
     /// # Errors
     /// The limit, if it would exceed it.
-    pub(crate) fn hold_response(&self, bytes: Bytes) -> Result<Bytes, String> {
-        count(&self.0.responses, RESPONSE_MEMORY_BYTES, bytes.len(), bytes).ok_or_else(|| {
+    pub(crate) fn hold_response(&self, owner: &Owner, bytes: Bytes) -> Result<Bytes, String> {
+        self.0.responses.hold(owner, bytes.len(), bytes).ok_or_else(|| {
             self.0.refusals.fetch_add(1, Relaxed);
             format!(
                 "large responses that clients have not read yet have reached the broker's limit of {} MiB",
@@ -225,15 +234,19 @@ impl ClientMemory {
     /// The limit, if the member would exceed it.
     pub(crate) fn hold_member(
         &self,
+        owner: &Owner,
         metadata: Bytes,
         member_bytes: usize,
     ) -> Result<Bytes, String> {
-        count(&self.0.members, MEMBER_MEMORY_BYTES, member_bytes, metadata).ok_or_else(|| {
-            format!(
-                "the metadata of large group members has reached the broker's limit of {} MiB",
-                MEMBER_MEMORY_BYTES / MIB
-            )
-        })
+        self.0
+            .members
+            .hold(owner, member_bytes, metadata)
+            .ok_or_else(|| {
+                format!(
+                    "the metadata of large group members has reached the broker's limit of {} MiB",
+                    MEMBER_MEMORY_BYTES / MIB
+                )
+            })
     }
 }
 
@@ -263,7 +276,7 @@ impl UnreadResponse {
     pub(crate) fn check(&mut self, unsent_bytes: usize, now_us: u64) -> Result<(), String> {
         let next = UnreadResponse::new(self.memory.clone(), unsent_bytes, now_us);
         let is_scarce = next.refusals != self.refusals
-            || self.memory.0.responses.load(Relaxed) > RESPONSE_MEMORY_BYTES / 2;
+            || self.memory.0.responses.0.used() > RESPONSE_MEMORY_BYTES / 2;
         let is_slow = self.unsent_bytes.saturating_sub(unsent_bytes) < READ_BYTES_PER_CHECK_MIN;
         *self = next;
         if is_scarce && is_slow {
@@ -279,11 +292,5 @@ impl UnreadResponse {
 impl AsRef<[u8]> for Counted {
     fn as_ref(&self) -> &[u8] {
         &self.bytes
-    }
-}
-
-impl Drop for Counted {
-    fn drop(&mut self) {
-        self.counter.fetch_sub(self.amount, Relaxed);
     }
 }

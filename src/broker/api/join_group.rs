@@ -28,11 +28,11 @@ pub(super) fn begin(
         .first_mut()
         .filter(|_| frame.len() >= cost::LARGE_REQUEST_BYTES)
     {
-        match context
-            .session
-            .client_memory
-            .hold_member(std::mem::take(&mut first.metadata), member_bytes)
-        {
+        let (memory, owner) = (
+            &context.session.client_memory,
+            context.session.principal().as_owner(),
+        );
+        match memory.hold_member(owner, std::mem::take(&mut first.metadata), member_bytes) {
             Ok(metadata) => first.metadata = metadata,
             // Clients give up at an error that means a limit, but retry after a disconnect.
             Err(limit) => return Ok(Progress::Disconnect(limit)),

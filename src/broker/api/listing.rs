@@ -5,7 +5,8 @@
 
 use super::pending::Pending;
 use super::request::{Context, Head, Progress};
-use crate::cost::{self, ClientMemory};
+use super::session::Session;
+use crate::cost;
 use crate::mail::Answer;
 use crate::metadata::Refusal;
 use crate::net::{Part, Parts, Reply};
@@ -94,14 +95,13 @@ where
                     move |context: &mut Context<'_>, answer| self.resume(context, Some(answer));
                 return Progress::Wait(Pending::boxed(resume));
             }
-            listing.end_item(&context.session.client_memory);
+            listing.end_item(context.session);
             if let Some(failure) = listing.failure.take() {
                 return failure;
             }
             self.items.next();
         }
-        let memory = &context.session.client_memory;
-        let reply = self.listing.finish(memory, &self.empty);
+        let reply = self.listing.finish(context.session, &self.empty);
         reply.map_or_else(Progress::Disconnect, Progress::Reply)
     }
 }
@@ -139,18 +139,18 @@ impl Listing {
         self.failure = Some(failure);
     }
 
-    fn end_item(&mut self, memory: &ClientMemory) {
+    fn end_item(&mut self, session: &Session) {
         self.spend(ITEM_NS);
         if self.encoder.chunk_bytes() >= CHUNK_BYTES && self.failure.is_none() {
             let (chunk, total) = (self.encoder.take_chunk(), self.encoder.total_bytes());
-            match part(memory, chunk, total) {
+            match part(session, chunk, total) {
                 Ok(part) => self.chunks.push(part),
                 Err(limit) => self.fail(Progress::Disconnect(limit)),
             }
         }
     }
 
-    fn finish(self, memory: &ClientMemory, empty: &impl Body<'static>) -> Result<Reply, String> {
+    fn finish(self, session: &Session, empty: &impl Body<'static>) -> Result<Reply, String> {
         let (head, total) = (self.head, self.encoder.total_bytes());
         let finished = self.encoder.finish(head.correlation_id, empty);
         let (start, last) = finished.map_err(|error| head.unencodable(error))?;
@@ -158,7 +158,7 @@ impl Listing {
         let mut parts = self.chunks;
         parts.insert(0, Part::Bytes(start.bytes.freeze()));
         if !last.is_empty() {
-            parts.push(part(memory, last, total)?);
+            parts.push(part(session, last, total)?);
         }
         let refusal = match self.has_refused {
             true => Some(Box::new(wire::Refusal {
@@ -173,12 +173,14 @@ impl Listing {
 }
 
 /// A chunk of a response that has `total_bytes` so far.
-fn part(memory: &ClientMemory, chunk: BytesMut, total_bytes: usize) -> Result<Part, String> {
+fn part(session: &Session, chunk: BytesMut, total_bytes: usize) -> Result<Part, String> {
     if total_bytes < cost::LARGE_RESPONSE_BYTES {
         return Ok(Part::Bytes(chunk.freeze()));
     }
     // Growth by doubling has left up to half of the chunk unused.
     let mut chunk = Vec::from(chunk);
     chunk.shrink_to_fit();
-    memory.hold_response(chunk.into()).map(Part::Bytes)
+    let owner = session.principal().as_owner();
+    let held = session.client_memory.hold_response(owner, chunk.into());
+    held.map(Part::Bytes)
 }

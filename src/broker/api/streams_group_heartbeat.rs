@@ -42,6 +42,7 @@ pub(super) fn begin(
     let beat = StreamsHeartbeat {
         client_id: context.session.client_id_or_empty().into(),
         client_host: context.session.client_host().into(),
+        principal: context.session.principal().as_owner().clone(),
         knows_missing_tags: head.version >= 1,
         settings: settings(context, &request.group_id),
         request,

@@ -21,6 +21,11 @@ impl Principal {
         }
     }
 
+    /// Its type and name, by which budgets tell principals apart.
+    pub(crate) fn as_owner(&self) -> &crate::cost::Owner {
+        &self.text
+    }
+
     /// `User:` and that name.
     pub fn user(name: &str) -> Principal {
         Principal::new("User", name)

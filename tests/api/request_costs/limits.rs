@@ -81,6 +81,37 @@ fn clients_that_do_not_read_large_responses_are_disconnected_when_others_need_th
 }
 
 #[test]
+fn responses_to_a_connection_that_has_fetched_as_a_follower_are_limited_too() {
+    let subject = Subject::start_with(&[]);
+    let fetch = FetchRequest {
+        replica_id: 7,
+        ..fetch_request(&subject.topic, &[(0, 0)])
+    };
+    let topics = (0..250).map(|index| ListOffsetsTopic {
+        name: format!("{index:032000}").into(),
+        partitions: Vec::new(),
+    });
+    let list = ListOffsetsRequest {
+        replica_id: -1,
+        topics: topics.collect(),
+        ..Default::default()
+    };
+    let mut unread = Vec::new();
+    let is_refused = |_| {
+        let mut client = subject.broker.client();
+        let _: FetchResponse = client.call(12, &fetch);
+        client.send(1, &list);
+        let _ = client.stream.peek(&mut [0]);
+        unread.push(client);
+        subject.broker.said().contains("limit of 320 MiB")
+    };
+    // Otherwise the next check of the unread responses closes their connections.
+    if !(0..45).any(is_refused) {
+        subject.expect_log("limit of 320 MiB");
+    }
+}
+
+#[test]
 fn large_requests_of_many_connections_wait_for_memory_and_are_all_answered() {
     let subject = Subject::start();
     subject.deny_everything();

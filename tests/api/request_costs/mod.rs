@@ -3,6 +3,7 @@
 //! `MILLSTREAM_COSTS_BINARY` names an optimized binary, for which [`walk`] tries more requests. `MILLSTREAM_COSTS_WAIT_MS`
 //! is the shard's CPU time for which another client may wait; the default suits unoptimized builds.
 
+mod crowded;
 mod inflate;
 mod large_cluster;
 mod limits;
@@ -24,6 +25,7 @@ use std::time::Duration;
 
 /// A topic, a group and a transactional id, each with much state.
 const BIG: &str = "big";
+const PARTITIONS_OF_BIG: i32 = 200;
 const PRODUCERS: i64 = 1000;
 const MEMBER_METADATA_BYTES: usize = 100_000;
 
@@ -37,6 +39,21 @@ struct Subject {
 
 impl Subject {
     fn start() -> Subject {
+        let subject = Subject::start_with(&[]);
+        subject.populate();
+        subject
+    }
+
+    /// With 32 threads in each disk pool, and no state but its topic.
+    fn start_empty() -> Subject {
+        Subject::start_with(&[
+            "num.recovery.threads.per.data.dir=32",
+            "share.coordinator.state.topic.num.partitions=1",
+            "group.share.record.lock.duration.ms=60000",
+        ])
+    }
+
+    fn start_with(more: &[&str]) -> Subject {
         let (directory, controller_port) = (Directory::new(), free_port());
         let settings = [
             "num.shards=1",
@@ -48,22 +65,20 @@ impl Subject {
             "offsets.topic.num.partitions=2",
             "transaction.state.log.num.partitions=2",
         ];
-        let serve = broker::command(&directory.data(), &[&settings[..], &HASTY].concat());
+        let serve = broker::command(&directory.data(), &[&settings[..], &HASTY, more].concat());
         let mut limited = Command::new("sh");
         limited.args(["-c", "ulimit -d 1048576; exec \"$0\" \"$@\""]);
         limited.arg(optimized_binary().unwrap_or(serve.get_program().into()));
         limited.args(serve.get_args()).env_remove("RUST_LOG");
         limited.stdin(Stdio::null()).stdout(Stdio::null());
         let broker = Broker::run(&directory, limited);
-        let topic = broker.topic(BIG, 200);
-        let subject = Subject {
+        let topic = broker.topic(BIG, PARTITIONS_OF_BIG);
+        Subject {
             broker,
             controller_port,
             topic,
             _directory: directory,
-        };
-        subject.populate();
-        subject
+        }
     }
 
     fn populate(&self) {
@@ -107,8 +122,8 @@ impl Subject {
         );
     }
 
-    /// Runs `load`, and returns the most CPU time that the shard spent during one request of another client.
-    fn longest_wait(&self, load: impl FnOnce()) -> Duration {
+    /// Reads the CPU time of the shard.
+    fn cpu_clock(&self) -> impl Fn() -> Duration + Sync {
         let tasks = std::fs::read_dir(format!("/proc/{}/task", self.broker.pid())).unwrap();
         let mut tasks = tasks.map(|task| task.unwrap().path());
         let is_shard = |task: &PathBuf| {
@@ -118,10 +133,22 @@ impl Subject {
             .find(is_shard)
             .expect("the broker runs")
             .join("schedstat");
-        let cpu_time = || {
+        move || {
             let fields = std::fs::read_to_string(&schedstat).expect("the broker runs");
             Duration::from_nanos(fields.split(' ').next().unwrap().parse().unwrap())
-        };
+        }
+    }
+
+    fn cpu_time_of(&self, load: impl FnOnce()) -> Duration {
+        let cpu_time = self.cpu_clock();
+        let before = cpu_time();
+        load();
+        cpu_time() - before
+    }
+
+    /// Runs `load`, and returns the most CPU time that the shard spent during one request of another client.
+    fn longest_wait(&self, load: impl FnOnce()) -> Duration {
+        let cpu_time = self.cpu_clock();
         let (mut other, is_done) = (self.broker.client(), AtomicBool::new(false));
         std::thread::scope(|scope| {
             let waits = scope.spawn(|| {

@@ -65,12 +65,12 @@ fn cases(api: &Api) -> Vec<(Names, i16)> {
     cases
 }
 
-fn walk(subject: &Subject, has_rights: bool) {
+pub(super) fn walk(subject: &Subject, has_rights: bool, is_tried: fn(ApiKey) -> bool) {
     let (mut waits, mut unanswered, mut durations) = (Vec::new(), Vec::new(), Vec::new());
     // DescribeBalancer has a single flag, and so nothing to inflate.
     for api in APIS_OF_ALL_LISTENERS
         .iter()
-        .filter(|api| api.key != ApiKey(10020))
+        .filter(|api| api.key != ApiKey(10020) && is_tried(api.key))
     {
         let schema = SCHEMAS.iter().find(|(key, ..)| *key == api.key);
         let (key, kind, flexible) =
@@ -120,13 +120,14 @@ fn walk(subject: &Subject, has_rights: bool) {
         durations.push((started.elapsed(), api.file));
     }
     durations.sort_by(|a, b| b.cmp(a));
-    println!("the APIs that took longest: {:.1?}", &durations[..10]);
+    durations.truncate(10);
+    println!("the APIs that took longest: {durations:.1?}");
     waits.sort_by(|a, b| b.cmp(a));
     println!(
         "{} requests with rights: {has_rights}; the longest waits of another client:",
         waits.len()
     );
-    for (wait, case, response_bytes) in &waits[..40] {
+    for (wait, case, response_bytes) in waits.iter().take(40) {
         println!(
             "{:5} ms  {case}, response {response_bytes:?}",
             wait.as_millis()
@@ -140,12 +141,14 @@ fn walk(subject: &Subject, has_rights: bool) {
 
 #[test]
 fn no_request_of_a_user_with_every_right_ends_or_stalls_the_broker() {
-    walk(&Subject::start(), true);
+    let subject = Subject::start_with(&["num.recovery.threads.per.data.dir=32"]);
+    subject.populate();
+    walk(&subject, true, |_| true);
 }
 
 #[test]
 fn no_request_of_a_user_without_rights_ends_or_stalls_the_broker() {
     let subject = Subject::start();
     subject.deny_everything();
-    walk(&subject, false);
+    walk(&subject, false, |_| true);
 }

@@ -8,6 +8,7 @@ use super::reconcile::Goal;
 use super::tasks::{self, Current, Role, State, Tasks};
 use super::topology::{Configured, Layout, Topology, by_id, summarize};
 use super::{Profile, Streams, TaskOffsets, memory, sessions};
+use crate::cost::Owner;
 use crate::group::context::Draft;
 use crate::group::coordinator::{Context, Coordinator, Record};
 use crate::group::kind::{Kind, encoded};
@@ -35,6 +36,7 @@ pub(crate) struct StreamsHeartbeat {
     pub(crate) client_id: Text,
     /// As Kafka writes it: `/127.0.0.1`.
     pub(crate) client_host: Text,
+    pub(crate) principal: Owner,
     /// Whether the client knows the status MISSING_CLIENT_TAGS.
     pub(crate) knows_missing_tags: bool,
     pub(crate) settings: StreamsSettings,
@@ -172,10 +174,15 @@ impl Coordinator {
         };
         let task_count = configured.layout.as_ref().map_or(0, |it| it.task_count);
         let growth = group.growth(&input, task_count);
-        self.streams_budget.check_room(growth)?;
+        let owner = group
+            .owner
+            .as_ref()
+            .filter(|_| !group.membership.members.is_empty());
+        let owner = owner.unwrap_or(&beat.principal).clone();
+        self.streams_budget.check_room(&owner, growth)?;
         // Offsets are only a hint for the assignor.
         let offset_bytes = sender.offsets.len() * memory::TASK_OFFSET_BYTES;
-        let offsets = match self.streams_budget.has_room(growth + offset_bytes) {
+        let offsets = match self.streams_budget.has_room(&owner, growth + offset_bytes) {
             true => sender.offsets.clone(),
             false => TaskOffsets::default(),
         };
@@ -187,6 +194,7 @@ impl Coordinator {
         let (number, _) = self.typed::<Streams>(group_id)?;
         if let Some(group) = self.typed_mut::<Streams>(number) {
             group.configured = Some((version, configured.clone()));
+            group.owner = Some(owner);
             group.session_ms = settings.session_timeout_ms;
             group.reserved_tasks = group.reserved_tasks.max(task_count);
             group.set_offsets(id, offsets);

@@ -1,15 +1,16 @@
 //! The memory of a shard's streams groups. A small heartbeat can describe many tasks, so they share a budget.
 //!
 //! Sizes are estimates. Only growth is refused: a loaded group is counted even beyond the budget, and keeps running.
+//!
+//! A group counts for the principal of its first member. The log does not name it, so after a load the first heartbeat does.
 
 use super::{Profile, Streams};
+use crate::cost::{FairBudget, Owner};
 use crate::group::coordinator::Coordinator;
 use crate::group::request::Refusal;
 use crate::group::timers::GroupNumber;
 use crate::wire::ErrorCode;
 use millstream_formats::internal::{StreamsKeyValue, StreamsSubtopology, StreamsTaskOffset};
-use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
 
 /// Bytes of all streams groups of a shard: ten groups with the most tasks that one may have.
 const SHARD_BYTES_MAX: usize = 256 << 20;
@@ -26,11 +27,7 @@ pub(super) const TASK_OFFSET_BYTES: usize = size_of::<StreamsTaskOffset>();
 
 /// The budget that a shard's group coordinators share. Clones count together.
 #[derive(Clone, Debug)]
-pub(crate) struct StreamsBudget {
-    /// Only one thread uses it. It is atomic because a coordinator is `Send`.
-    used: Arc<AtomicUsize>,
-    bytes_max: usize,
-}
+pub(crate) struct StreamsBudget(FairBudget);
 
 impl Default for StreamsBudget {
     fn default() -> StreamsBudget {
@@ -40,46 +37,29 @@ impl Default for StreamsBudget {
 
 impl StreamsBudget {
     pub(in crate::group) fn new(bytes_max: usize) -> StreamsBudget {
-        StreamsBudget {
-            used: Arc::default(),
-            bytes_max,
-        }
+        StreamsBudget(FairBudget::new(bytes_max))
     }
 
-    pub(super) fn has_room(&self, bytes: usize) -> bool {
-        let used = self.used.load(Ordering::Relaxed);
-        bytes <= self.bytes_max.saturating_sub(used)
+    pub(super) fn has_room(&self, owner: &Owner, bytes: usize) -> bool {
+        self.0.has_room(owner, bytes)
     }
 
-    pub(super) fn check_room(&self, bytes: usize) -> Result<(), Refusal> {
-        if self.has_room(bytes) {
+    pub(super) fn check_room(&self, owner: &Owner, bytes: usize) -> Result<(), Refusal> {
+        if self.has_room(owner, bytes) {
             return Ok(());
         }
         let message = format!(
             "The streams groups of the coordinator's shard would exceed their limit of {} MiB.",
-            self.bytes_max >> 20
+            self.0.limit() >> 20
         );
         Err(Refusal::new(ErrorCode::GROUP_MAX_SIZE_REACHED, message))
-    }
-}
-
-/// A group's part of the budget, which returns when the group is deleted, replaced or unloaded.
-#[derive(Debug)]
-pub(super) struct Reservation {
-    used: Arc<AtomicUsize>,
-    bytes: usize,
-}
-
-impl Drop for Reservation {
-    fn drop(&mut self) {
-        self.used.fetch_sub(self.bytes, Ordering::Relaxed);
     }
 }
 
 impl Coordinator {
     /// Counts the group at its current size.
     pub(super) fn reserve_streams_memory(&mut self, number: GroupNumber) {
-        let used = self.streams_budget.used.clone();
+        let budget = self.streams_budget.0.clone();
         let Some(group) = self.typed_mut::<Streams>(number) else {
             return;
         };
@@ -87,8 +67,8 @@ impl Coordinator {
             + group.member_bytes
             + task_bytes(group.reserved_tasks)
             + group.offset_count * TASK_OFFSET_BYTES;
-        used.fetch_add(bytes, Ordering::Relaxed);
-        group.reservation = Some(Reservation { used, bytes });
+        let owner = group.owner.clone().unwrap_or_default();
+        group.reservation = Some(budget.charge(&owner, bytes));
     }
 }
 

@@ -53,6 +53,7 @@ use super::kind::{Effect, GroupType, Kind, Replicated};
 use super::membership::{INITIAL_EPOCH, LEAVES, Member, Membership, TargetEpoch};
 use super::standing::Owner;
 use super::timers::{MemberNumber, Numbers};
+use crate::cost::{self, Charge};
 use crate::metadata::Image;
 use crate::sorted::SortedMap;
 use crate::types::{PartitionIndex, Timestamp};
@@ -97,7 +98,10 @@ pub(in crate::group) struct Streams {
     session_ms: i32,
     /// The most tasks since the group was loaded or empty, so that members never lose room that they have had.
     reserved_tasks: usize,
-    reservation: Option<memory::Reservation>,
+    /// Its part of the budget, which returns when the group is deleted, replaced or unloaded.
+    reservation: Option<Charge>,
+    /// The principal for which it counts.
+    owner: Option<cost::Owner>,
 }
 
 /// The positions that a member has reported, sorted by task.

@@ -37,6 +37,16 @@ fn serve<R: Request>(bench: &mut Bench, request: R) -> Result<R::Response, Error
 
 /// A heartbeat of the group `g` with the offset of one task. Returns the member's epoch.
 fn beat(bench: &mut Bench, member: &str, epoch: i32, topic: &str) -> Result<i32, ErrorCode> {
+    beat_as("User:eve", bench, member, epoch, topic)
+}
+
+fn beat_as(
+    principal: &str,
+    bench: &mut Bench,
+    member: &str,
+    epoch: i32,
+    topic: &str,
+) -> Result<i32, ErrorCode> {
     let topology = StreamsTopology {
         epoch: 0,
         subtopologies: vec![StreamsSubtopology {
@@ -62,6 +72,7 @@ fn beat(bench: &mut Bench, member: &str, epoch: i32, topic: &str) -> Result<i32,
         },
         client_id: "client".into(),
         client_host: "/127.0.0.1".into(),
+        principal: principal.into(),
         knows_missing_tags: true,
         settings: StreamsSettings {
             session_timeout_ms: SESSION_MS,
@@ -119,6 +130,16 @@ fn members_are_refused_until_one_leaves() {
     assert!(refused.is_some_and(|members| members > 50));
     beat(&mut bench, "00", -1, "absent").unwrap();
     beat(&mut bench, "99", 0, "absent").unwrap();
+}
+
+#[test]
+fn principal_that_fills_the_budget_leaves_room_for_another() {
+    let [mut first, mut second] = coordinators();
+    let mut members = (0..100).map(|member| format!("{member:02}"));
+    assert!(members.any(|member| beat(&mut first, &member, 0, "absent") == FULL));
+    assert_eq!(beat(&mut second, "b", 0, "absent"), FULL);
+    assert_eq!(beat_as("User:bob", &mut second, "b", 0, "wide"), FULL);
+    beat_as("User:bob", &mut second, "b", 0, "absent").unwrap();
 }
 
 #[test]

@@ -3,7 +3,7 @@
 //! A request gives its bytes back to `queued.max.request.bytes` when it begins, although it then holds many times as
 //! much. One that has to wait for room stays a frame, and so stays within that budget.
 
-use crate::cost::{DEFERRED_US_MAX, ELEMENT_BYTES, WAITING_REQUEST_BYTES};
+use crate::cost::{DEFERRED_US_MAX, ELEMENT_BYTES, Owner, WAITING_REQUEST_BYTES};
 use crate::limits::REQUEST_ELEMENTS_MAX;
 use crate::net::Frame;
 use crate::sorted::SortedMap;
@@ -23,8 +23,8 @@ const EXEMPT: [ApiKey; 4] = [
 
 #[derive(Default)]
 pub(super) struct LargeRequests {
-    /// Estimated bytes by ticket.
-    waiting: SortedMap<u64, usize>,
+    /// Estimated bytes and their principal, by ticket.
+    waiting: SortedMap<u64, (usize, Owner)>,
     waiting_bytes: usize,
     deferred: Vec<Frame>,
     /// When the deferred frames are refused unless a request ends first, in microseconds.
@@ -42,8 +42,12 @@ impl LargeRequests {
             .then(|| bytes * COPIES + bytes.min(REQUEST_ELEMENTS_MAX) * ELEMENT_BYTES)
     }
 
-    pub(super) fn has_room(&self) -> bool {
+    /// Beyond the limit, and up to twice as much, each other principal may begin one request at a time.
+    #[cold]
+    pub(super) fn has_room(&self, owner: &Owner) -> bool {
         self.waiting_bytes < WAITING_REQUEST_BYTES
+            || self.waiting_bytes < 2 * WAITING_REQUEST_BYTES
+                && self.waiting.values().all(|(_, other)| other != owner)
     }
 
     pub(super) fn take_stalled(&mut self, now: Now) -> Vec<Frame> {
@@ -62,8 +66,9 @@ impl LargeRequests {
         self.deferred.push(frame);
     }
 
-    pub(super) fn wait(&mut self, ticket: u64, bytes: usize) {
-        self.waiting.insert(ticket, bytes);
+    #[cold]
+    pub(super) fn wait(&mut self, ticket: u64, bytes: usize, owner: &Owner) {
+        self.waiting.insert(ticket, (bytes, owner.clone()));
         self.waiting_bytes += bytes;
     }
 
@@ -77,7 +82,7 @@ impl LargeRequests {
 
     #[cold]
     fn release(&mut self, ticket: u64, frames: &mut Vec<Frame>) {
-        if let Some(bytes) = self.waiting.remove(&ticket) {
+        if let Some((bytes, _)) = self.waiting.remove(&ticket) {
             self.waiting_bytes -= bytes;
             self.stalled_us = None;
             frames.append(&mut self.deferred);
@@ -86,5 +91,22 @@ impl LargeRequests {
 
     pub(super) fn connection_closed(&mut self, connection: u64) {
         self.deferred.retain(|frame| frame.connection != connection);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_principal_that_has_reached_the_limit_does_not_defer_the_request_of_another() {
+        let [eve, bob, joe] = ["User:eve", "User:bob", "User:joe"].map(Owner::from);
+        let mut requests = LargeRequests::default();
+        requests.wait(1, WAITING_REQUEST_BYTES, &eve);
+        assert!(!requests.has_room(&eve) && requests.has_room(&bob));
+        requests.wait(2, 1, &bob);
+        assert!(!requests.has_room(&bob) && requests.has_room(&joe));
+        requests.wait(3, WAITING_REQUEST_BYTES, &eve);
+        assert!(!requests.has_room(&joe));
     }
 }

@@ -29,7 +29,11 @@ impl Worker {
             && live.session.listener < self.config.listeners.len()
         {
             waiting_bytes = LargeRequests::estimate(&frame);
-            if waiting_bytes.is_some() && !self.large_requests.has_room() {
+            if waiting_bytes.is_some()
+                && !self
+                    .large_requests
+                    .has_room(live.session.principal().as_owner())
+            {
                 return self.large_requests.defer(now, frame);
             }
         }
@@ -61,7 +65,8 @@ impl Worker {
         }
         let waits = matches!(progress, Progress::Wait(_));
         if let Some(bytes) = waiting_bytes.filter(|_| waits) {
-            self.large_requests.wait(ticket, bytes);
+            self.large_requests
+                .wait(ticket, bytes, live.session.principal().as_owner());
         }
         let reservation = live.connection.begun(slot, meter, waits);
         let lent = match (&progress, reservation) {
@@ -288,7 +293,8 @@ impl Worker {
         });
     }
 
-    /// Counts the large buffers that only this response holds. Replication and the quorum are never refused.
+    /// Counts the large buffers that only this response holds. Replication and the controller each count as a
+    /// principal of their own, so clients cannot take all their room.
     #[inline(never)]
     fn count_response_memory(
         &mut self,
@@ -296,19 +302,27 @@ impl Worker {
         id: u64,
         reply: &mut Reply,
     ) -> Result<(), String> {
-        let Some(live) = self
-            .connections
-            .get_mut(id)
-            .filter(|live| !live.session.is_follower)
-        else {
+        let Some(live) = self.connections.get_mut(id) else {
             return Ok(());
         };
+        let session = &live.session;
         let mut memory_bytes = 0;
         for part in &mut reply.parts {
             let Part::Bytes(bytes) = part else { continue };
-            memory_bytes += bytes.len();
-            if bytes.len() >= cost::LARGE_RESPONSE_BYTES && bytes.is_unique() {
-                *bytes = self.client_memory.hold_response(std::mem::take(bytes))?;
+            let is_counted = bytes.len() >= cost::LARGE_RESPONSE_BYTES && bytes.is_unique();
+            // A follower may take its time over records that a cache holds anyway.
+            if is_counted || !session.is_follower {
+                memory_bytes += bytes.len();
+            }
+            if is_counted {
+                let owner: cost::Owner = match session.is_follower {
+                    false => session.principal().as_owner().clone(),
+                    true if session.listener < self.config.listeners.len() => "replication".into(),
+                    true => "controller".into(),
+                };
+                *bytes = self
+                    .client_memory
+                    .hold_response(&owner, std::mem::take(bytes))?;
             }
         }
         if memory_bytes >= cost::LARGE_RESPONSE_BYTES {
