@@ -47,6 +47,9 @@ pub fn validate_group(
     if tags.iter().collect::<SortedSet<_>>().len() < tags.len() {
         return Err(format!("{TAGS} must not contain duplicate tag keys."));
     }
+    if tags.contains(&"") {
+        return Err(format!("Configuration '{TAGS}' values must not be empty."));
+    }
     for (name, value) in settings {
         take(group_property(name).expect("just looked up"), value)?;
     }
@@ -206,6 +209,11 @@ mod tests {
                 "streams.rack.aware.assignment.tags must not contain duplicate tag keys.",
             ),
             (
+                "streams.rack.aware.assignment.tags",
+                "zone,,cluster",
+                "Configuration 'streams.rack.aware.assignment.tags' values must not be empty.",
+            ),
+            (
                 "share.delivery.count.limit",
                 "1",
                 "Invalid value 1 for configuration share.delivery.count.limit: Value must be at least 2",
@@ -221,6 +229,13 @@ mod tests {
         }
         let good = settings(&[("consumer.session.timeout.ms", "50000")]);
         assert_eq!(validate_group(&broker, &good), Ok(()));
+    }
+
+    #[test]
+    fn an_empty_rack_tag_of_the_broker_is_ignored() {
+        let tags = [("group.streams.rack.aware.assignment.tags", "zone,,cluster")];
+        let broker = BrokerConfig::of(&tags).unwrap();
+        assert_eq!(broker.streams_rack_aware_tags(None), ["zone", "cluster"]);
     }
 
     #[test]

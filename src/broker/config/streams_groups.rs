@@ -14,12 +14,16 @@ impl BrokerConfig {
         self.number("group.streams.max.size")
     }
 
-    /// The tags that the members of a group with these settings of its own should have.
+    /// The tags that the members of a group with these settings of its own should have. The broker's file and
+    /// settings from earlier releases may have empty ones, which no member can have.
     pub(crate) fn streams_rack_aware_tags(
         &self,
         own: Option<&SortedMap<String, String>>,
     ) -> Vec<String> {
         let tags: String = self.group_setting(own, "streams.rack.aware.assignment.tags");
-        list_elements(&tags).into_iter().map(String::from).collect()
+        let tags = list_elements(&tags).into_iter();
+        tags.filter(|tag| !tag.is_empty())
+            .map(String::from)
+            .collect()
     }
 }
