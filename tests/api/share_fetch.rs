@@ -386,7 +386,10 @@ fn one_response_has_the_records_of_many_transactions() {
     until(|| producer.stable(&topic).0, |offset| *offset == 6);
     let mut member = ShareMember::new(broker(), &topic, 1, "m");
     assert_eq!(member.take(500), [(0, 5, 1)]);
-    member.acknowledge(&[(0, 5, &[ACCEPT, GAP, ACCEPT, GAP, ACCEPT, GAP])]);
+    // In the order of franz-go 1.21.
+    let records = [0, 2, 4].map(|offset| (offset, offset, &[ACCEPT][..]));
+    let gaps = [1, 3, 5].map(|offset| (offset, offset, &[GAP][..]));
+    member.acknowledge(&[records, gaps].concat());
     assert_eq!(window(broker(), &topic).unwrap().start_offset, 6);
 }
 

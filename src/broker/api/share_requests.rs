@@ -310,7 +310,9 @@ impl ShareRequest {
     }
 }
 
-/// Checks a partition's batches as Kafka does, and splits them into ranges of one type. Each takes one from `room`.
+/// Checks a partition's batches, and splits them into ascending ranges of one type. Each takes one from `room`.
+///
+/// Unlike in Kafka, they may come in any order: franz-go 1.21 lists the gaps, such as markers, after the records.
 fn acknowledgements(
     batches: &[ShareAcknowledgementBatch],
     is_renew_ack: bool,
@@ -324,10 +326,8 @@ fn acknowledgements(
             Offset(batch.last_offset),
             &batch.acknowledge_types,
         );
-        if first > end || first <= ranges.last().map_or(Offset::UNKNOWN, |range| range.last) {
-            return Err(invalid(
-                "Acknowledgement batches must ascend and not overlap.",
-            ));
+        if first > end || first < Offset(0) {
+            return Err(invalid("An acknowledgement batch has invalid offsets."));
         }
         if types.is_empty() || types.len() > 1 && end.0 - first.0 != types.len() as i64 - 1 {
             return Err(invalid(
@@ -351,6 +351,10 @@ fn acknowledgements(
             ranges.push(Acknowledgement { first, last, kind });
             first = last.plus(1);
         }
+    }
+    ranges.sort_unstable_by_key(|range| range.first);
+    if ranges.windows(2).any(|pair| pair[0].last >= pair[1].first) {
+        return Err(invalid("Acknowledgement batches must not overlap."));
     }
     Ok(ranges)
 }
