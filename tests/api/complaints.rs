@@ -1,7 +1,9 @@
 //! What a client causes is explained in the broker's log: once, with its name and address.
 
 use crate::broker::{Broker, Directory};
+use crate::members::until;
 use crate::records::batch;
+use crate::three::Three;
 use millstream::wire::{
     DescribeConfigsRequest, DescribeConfigsResource, DescribeConfigsResponse, ErrorCode,
     ListOffsetsPartition, ListOffsetsRequest, ListOffsetsResponse, ListOffsetsTopic,
@@ -85,4 +87,18 @@ fn many_kinds_of_refusal_are_a_few_lines() {
     }
     let said = lines_with(&broker, "refused:").len();
     assert!((1..=20).contains(&said), "{said} lines:\n{}", broker.said());
+}
+
+#[test]
+fn a_killed_broker_is_named_once_for_all_shards() {
+    let mut three = Three::start(&[]);
+    for name in ["a", "b", "c", "d"] {
+        let topic = three.topic_on(name, &[3, 2]);
+        three.wait_for_leader(&topic, 3);
+        three.run(&format!("produce {name}"), "record\n").ok();
+    }
+    three.take(3).kill();
+    let warnings = || lines_with(three.broker(2), "no connection to broker 3 at ");
+    let said = until(warnings, |lines| !lines.is_empty());
+    assert_eq!(said.len(), 1, "{said:?}");
 }

@@ -573,6 +573,7 @@ impl Cluster {
                     self.peers.release(reservation);
                 }
                 News::Lost(peer, questions) => {
+                    self.peers.log_failures(shard.image(), context.now);
                     self.watch.lost(context.now, peer, &self.peers, shard);
                     self.voters.lost(peer, shard, &self.peers, context);
                     self.leader_requests

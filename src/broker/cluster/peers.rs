@@ -5,6 +5,7 @@
 //! stands.
 
 mod addresses;
+mod failures;
 mod login;
 
 use self::addresses::Addresses;
@@ -15,6 +16,7 @@ use crate::io::{Outcome, Pieces, Token, literal_address};
 use crate::job::{self, BoxedJob, Job, JobOutput};
 use crate::limits;
 use crate::mail::Outbox;
+use crate::metadata::Image;
 use crate::metrics::Requests;
 use crate::net::{Budget, Caller, CallerContext, CallerSettings, Hangup, Heard, Pool, Reservation};
 use crate::sorted::SortedMap;
@@ -84,6 +86,8 @@ pub(super) struct Peers {
     controller_listener: Option<Arc<ListenerSpec>>,
     heard: Vec<(u64, Heard)>,
     news: VecDeque<News>,
+    /// The addresses and causes for [`Peers::log_failures`].
+    failures: Vec<(Address, String)>,
 }
 
 struct Peer {
@@ -153,6 +157,7 @@ impl Peers {
             controller_listener: config.listener_with_role(ListenerRole::Controller).cloned(),
             heard: Vec::new(),
             news: VecDeque::new(),
+            failures: Vec::new(),
         }
     }
 
@@ -698,12 +703,19 @@ impl Peers {
         self.news.push_back(News::Connected(id));
     }
 
+    /// Call it after [`News::Lost`]. The image tells which node an address belongs to.
+    pub(super) fn log_failures(&mut self, image: &Image, now: Now) {
+        for (address, why) in self.failures.drain(..) {
+            failures::log(image, now, &address, &why);
+        }
+    }
+
     /// There is no connection: the next attempt follows after a pause.
     fn lost(&mut self, id: PeerId, why: &str, now: Now) {
         let peer = self.peers.get_mut(&id).expect("a peer is there");
         if !peer.is_watched && !peer.complained_of.contains(&peer.address) {
             peer.complained_of.push(peer.address.clone());
-            tracing::warn!("{} cannot be asked: {why}", peer.address);
+            self.failures.push((peer.address.clone(), why.to_owned()));
         }
         peer.stage = Stage::Pausing {
             until_us: now.monotonic_us + peer.pause_us,
