@@ -1,5 +1,7 @@
 //! One controller's Raft node: steps messages, applies committed entries, and says what to write and to send.
 
+mod full_disk;
+
 use super::codec::{self, Received};
 use super::founding::{self, FoundLog};
 use super::history::EpochHistory;
@@ -26,8 +28,6 @@ const ELECTION_TICKS: usize = 10;
 const CAMPAIGN_STAGGER_US: u64 = 60_000;
 /// A leader resigns when a write takes this many election timeouts.
 const STALL_TIMEOUTS: u64 = 5;
-/// The pause between a full leader's attempts to hand over, in election timeouts. No change is accepted during one.
-const HANDOVER_TIMEOUTS: u64 = 10;
 /// A founding without a commit is given up for another quorum after this many election timeouts without a leader.
 const ABANDON_TIMEOUTS: u64 = 4;
 /// How long a condition lasts before it is logged, and how often it is logged again, in microseconds.
@@ -289,43 +289,6 @@ impl Voter {
         self.peers
             .current(now)
             .filter(|status| members::find(self.members(), status.member.id).is_some())
-    }
-
-    pub(crate) fn set_disk_full(&mut self, is_full: bool) {
-        match (std::mem::replace(&mut self.is_disk_full, is_full), is_full) {
-            (false, true) => tracing::warn!(
-                "the metadata disk is full, so this controller writes into its reserve: delete a topic, lower a \
-                 topic's retention or add disk space"
-            ),
-            (true, false) => tracing::info!("the metadata disk has room again"),
-            _ => {}
-        }
-    }
-
-    /// The voters with a full disk, unless this node and enough running voters for a majority have room; and
-    /// whether such a majority has room.
-    pub(crate) fn full_voters(&self, now: Now) -> (Vec<NodeId>, bool) {
-        let (mut full, mut with_room) = (Vec::new(), 0);
-        for voter in self.voters() {
-            let is_full = if voter.id == self.own.id {
-                Some(self.is_disk_full)
-            } else {
-                let mut statuses = self.peers.current(now);
-                let status = statuses.find(|status| status.member.id == voter.id);
-                status.map(|status| status.is_disk_full)
-            };
-            match is_full {
-                Some(true) => full.push(voter.node),
-                Some(false) => with_room += 1,
-                None => {}
-            }
-        }
-        let majority_has_room = 2 * with_room > self.voters().count();
-        if !self.is_disk_full && majority_has_room {
-            full.clear();
-        }
-        full.sort();
-        (full, majority_has_room)
     }
 
     /// Whether the member with that node id runs as that process.
@@ -669,32 +632,6 @@ impl Voter {
         };
         self.node.transfer_leader(successor);
         true
-    }
-
-    /// A leader with a full disk refuses most changes. If a majority has room, it hands over to one of those voters that
-    /// has its whole log, and can therefore take over at once.
-    fn hand_over_if_full(&mut self, now: Now) {
-        if !self.is_disk_full || now.monotonic_us < self.handover_us {
-            return;
-        }
-        let (full, majority_has_room) = self.full_voters(now);
-        let raft = &self.node.raft;
-        let has_whole_log = |id| {
-            let progress = raft.prs().get(id);
-            progress.is_some_and(|it| it.matched == raft.raft_log.last_index())
-        };
-        let successor = self
-            .voters()
-            .filter(|voter| !full.contains(&voter.node) && self.is_replying(now, voter.id))
-            .map(|voter| (voter.id, voter.node))
-            .find(|(id, _)| has_whole_log(*id));
-        if let Some((id, node)) = successor.filter(|_| majority_has_room) {
-            tracing::warn!(
-                "handing the active controller's role over to node {node}: the metadata disk is full here"
-            );
-            self.handover_us = now.monotonic_us + HANDOVER_TIMEOUTS * self.election_timeout_us();
-            self.node.transfer_leader(id);
-        }
     }
 
     /// When [`Voter::handle_timeout`] is due, in microseconds.
