@@ -72,6 +72,7 @@ fn printed_records_can_be_released_or_rejected() {
     );
     assert_eq!(run(&broker, &format!("{CONSUME} -n 1")).ok(), "b\n");
     run(&broker, "consume jobs --reject").failed(2);
+    run(&broker, &format!("{CONSUME} --release")).failed(2);
 }
 
 #[test]

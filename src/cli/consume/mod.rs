@@ -79,8 +79,8 @@ pub(super) struct Consume {
     reject: bool,
 
     /// Release each printed record instead of accepting it. It is delivered again, also to this command, and is given up
-    /// at the group's share.delivery.count.limit.
-    #[arg(long, requires = "share_group")]
+    /// at the group's share.delivery.count.limit, so this needs --count.
+    #[arg(long, requires = "share_group", requires = "count")]
     release: bool,
 
     /// The group protocol: consumer (KIP-848), classic, or auto for consumer if the broker and the group support it
