@@ -164,6 +164,10 @@ fn delete_before(
     out: &mut Outbox,
 ) -> Result<Offset, ErrorCode> {
     let (slot, partition) = partitions.leading(part.partition)?;
+    // The destination's checkpoint already has the log start, and would bring the records back after a crash.
+    if partition.state.is_running(Activity::DirectorySwitch) {
+        return Err(ErrorCode::NOT_LEADER_OR_FOLLOWER);
+    }
     let policy = &partition.config.cleanup_policy;
     if policy.compact && !policy.delete {
         return Err(ErrorCode::POLICY_VIOLATION);

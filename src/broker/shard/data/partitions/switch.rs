@@ -33,6 +33,15 @@ pub(super) enum Unchecked {
     Transactional(Batch),
 }
 
+impl Unchecked {
+    fn place(&self) -> Place {
+        match self {
+            Unchecked::Plain((place, _), ..) => *place,
+            Unchecked::Transactional(batch) => batch.place,
+        }
+    }
+}
+
 /// The switches of a shard. `T` is a batch.
 pub(super) struct Switches<T = Unchecked> {
     all: SortedMap<PartitionId, Switch<T>>,
@@ -179,11 +188,14 @@ impl Partitions {
         if let Some(slot) = slot {
             self.slot(slot).converting.extend(switch.checked);
             self.append_ready(now, slot, out);
-        } else {
-            for batch in switch.checked {
+        } else if !switch.checked.is_empty() {
+            // A new role could accept the later batches, which would overtake these.
+            let later = switch.unchecked.iter().map(Unchecked::place);
+            for place in switch.checked.iter().map(Converting::place).chain(later) {
                 let refused = Produced::refused(ErrorCode::NOT_LEADER_OR_FOLLOWER);
-                self.responses.add(batch.place(), refused, out);
+                self.responses.add(place, refused, out);
             }
+            return;
         }
         for batch in switch.unchecked {
             match batch {

@@ -59,7 +59,7 @@ pub(super) struct Batch {
     header: Header,
     part: ProducePart,
     version: i16,
-    place: Place,
+    pub(super) place: Place,
     acks: Acks,
 }
 
