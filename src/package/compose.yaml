@@ -7,7 +7,7 @@
 name: millstream
 
 x-node: &node
-  image: millstream:0.1.3
+  image: millstream:0.1.4
   pull_policy: never
   restart: unless-stopped
   ulimits:
