@@ -163,7 +163,6 @@ pub mod internal {
         History, Located, RemoteSegments, SegmentIndexer, SegmentRun, TailSegment, check_indexes,
         newest_segment, segment_runs, tail_segment,
     };
-    pub use millstream_formats::internal::{Inflated, inflate};
 
     /// Has a broker that is yet to start use `store` instead of the one that its configuration names.
     #[cfg(feature = "mutations")]

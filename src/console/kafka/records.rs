@@ -3,8 +3,7 @@
 use super::topics::{PerPartition, Place};
 use super::{Client, View};
 use crate::limits::{BROKER_TIMEOUT, DECODED_BYTES_MAX, DECODING_TIME};
-use millstream::batch::{self, Header};
-use millstream::internal::{Inflated, inflate};
+use millstream::batch::{self, Header, contents};
 use millstream::types::TopicId;
 use millstream_client::internal::{
     Aborted, AdminClient, Deadline, FetchLimits, Fetched, To, Wanted, group_by,
@@ -45,7 +44,7 @@ pub struct Batch<'a> {
     /// Its size as fetched.
     pub size: usize,
     /// `None` for markers and aborted transactions.
-    pub contents: Option<Inflated<'a>>,
+    pub contents: Option<batch::Contents<'a>>,
 }
 
 impl Batch<'_> {
@@ -64,7 +63,7 @@ pub fn batches(fetched: &Fetched) -> impl Iterator<Item = Result<Batch<'_>>> {
         if !header.crc_holds(bytes) {
             return Err(corrupt(fetched, &header, "CRC mismatch"));
         }
-        let decoded = inflate(&header, bytes).map_err(|fault| corrupt(fetched, &header, fault))?;
+        let decoded = contents(&header, bytes).map_err(|fault| corrupt(fetched, &header, fault))?;
         Ok(Batch {
             header,
             size: bytes.len(),
