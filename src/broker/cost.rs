@@ -146,6 +146,9 @@ pub(crate) fn response_limit(bytes_max: usize) -> String {
     )
 }
 
+/// The large responses that nodes have not read of the metadata log and its snapshots, in bytes. Clients cannot take it.
+const METADATA_MEMORY_BYTES: usize = 128 * MIB;
+
 /// The memory that a broker holds for large responses, large group members and share sessions. Clones share the counts.
 #[derive(Clone, Default, Debug)]
 pub(crate) struct ClientMemory(Arc<Counters>);
@@ -153,6 +156,7 @@ pub(crate) struct ClientMemory(Arc<Counters>);
 #[derive(Default, Debug)]
 struct Counters {
     responses: Limited<RESPONSE_MEMORY_BYTES>,
+    metadata: Limited<METADATA_MEMORY_BYTES>,
     members: Limited<MEMBER_MEMORY_BYTES>,
     /// Responses for which there was no room.
     refusals: AtomicUsize,
@@ -228,6 +232,17 @@ impl ClientMemory {
         })
     }
 
+    /// Like [`ClientMemory::hold_response`], for a node that replicates the metadata log.
+    pub(crate) fn hold_metadata(&self, owner: &Owner, bytes: Bytes) -> Result<Bytes, String> {
+        let held = self.0.metadata.hold(owner, bytes.len(), bytes);
+        held.ok_or_else(|| {
+            format!(
+                "metadata that nodes have not read yet has reached the limit of {} MiB",
+                METADATA_MEMORY_BYTES / MIB
+            )
+        })
+    }
+
     /// Returns the same metadata. For as long as it is held, its member counts as `member_bytes`.
     ///
     /// # Errors
@@ -292,5 +307,25 @@ impl UnreadResponse {
 impl AsRef<[u8]> for Counted {
     fn as_ref(&self) -> &[u8] {
         &self.bytes
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn clients_cannot_take_the_memory_for_the_metadata_log() {
+        let (memory, part) = (ClientMemory::default(), Bytes::from(vec![0; MIB]));
+        let mut held = Vec::new();
+        for tenant in 0..16 {
+            let owner = Owner::from(format!("User:{tenant}"));
+            held.extend(std::iter::from_fn(|| {
+                memory.hold_response(&owner, part.clone()).ok()
+            }));
+        }
+        let node = Owner::from("User:node");
+        assert!(memory.hold_response(&node, part.clone()).is_err());
+        assert!(memory.hold_metadata(&node, part).is_ok());
     }
 }

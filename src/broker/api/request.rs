@@ -12,6 +12,7 @@ use crate::mail::{Ask, Owners, Seen, TopicOwners};
 use crate::metadata::{Image, Topic};
 use crate::metrics::Requests;
 use crate::net::{Pool, Reply};
+use crate::security::Operation;
 use crate::types::{Few, Now, PartitionId, PartitionIndex, ShardId};
 use crate::wire::{
     ApiKey, Body, DecodeError, EncodeError, ErrorCode, Frame, Message, Obstacle, Problem,
@@ -162,6 +163,11 @@ pub(super) fn begin_for_controllers(
         Some(api) => api.enter(context, head, frame),
         None => head.not_served(),
     };
+    if !context.session.reads_metadata
+        && [ApiKey::FETCH, ApiKey::FETCH_SNAPSHOT, QuorumRequest::KEY].contains(&head.key)
+    {
+        context.session.reads_metadata = context.may_on_cluster(Operation::ClusterAction);
+    }
     // Only brokers read the metadata log.
     context.session.is_follower = true;
     let api = match progress {

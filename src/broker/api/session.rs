@@ -64,6 +64,8 @@ pub struct Session {
     pub held_until_us: Option<u64>,
     /// Another broker fetches over it.
     pub is_follower: bool,
+    /// Another node replicates the metadata log over it.
+    pub(crate) reads_metadata: bool,
     /// Of a follower's connection: what throttled partitions may be sent is used up.
     pub replicas_used_up: UsedUp,
     pub(super) caller: Caller,
@@ -91,6 +93,7 @@ impl Session {
             request: ReturnTo::request(ShardId(0), 0),
             held_until_us: None,
             is_follower: false,
+            reads_metadata: false,
             replicas_used_up: UsedUp::default(),
             quotas: QuotaCache::default(),
             affinity: Affinity::default(),

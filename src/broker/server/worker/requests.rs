@@ -293,8 +293,8 @@ impl Worker {
         });
     }
 
-    /// Counts the large buffers that only this response holds. Replication and the controller each count as a
-    /// principal of their own, so clients cannot take all their room.
+    /// Counts the large buffers that only this response holds. The metadata log has a budget of its own, and replication
+    /// counts as a principal.
     #[inline(never)]
     fn count_response_memory(
         &mut self,
@@ -310,15 +310,21 @@ impl Worker {
         for part in &mut reply.parts {
             let Part::Bytes(bytes) = part else { continue };
             let is_counted = bytes.len() >= cost::LARGE_RESPONSE_BYTES && bytes.is_unique();
+            if is_counted && session.reads_metadata {
+                let owner = session.principal().as_owner();
+                *bytes = (self.client_memory).hold_metadata(owner, std::mem::take(bytes))?;
+                continue;
+            }
             // A follower may take its time over records that a cache holds anyway.
             if is_counted || !session.is_follower {
                 memory_bytes += bytes.len();
             }
             if is_counted {
-                let owner: cost::Owner = match session.is_follower {
+                let is_replica =
+                    session.is_follower && session.listener < self.config.listeners.len();
+                let owner: cost::Owner = match is_replica {
+                    true => "replication".into(),
                     false => session.principal().as_owner().clone(),
-                    true if session.listener < self.config.listeners.len() => "replication".into(),
-                    true => "controller".into(),
                 };
                 *bytes = self
                     .client_memory
