@@ -70,6 +70,13 @@ impl Loan {
         self.units
     }
 
+    /// Releases what a granted loan has beyond `units`.
+    pub(crate) fn shrink_to(&mut self, units: usize) {
+        let surplus = self.units.saturating_sub(units);
+        self.units -= surplus;
+        self.semaphore.release(surplus);
+    }
+
     /// Leaves the release to the caller.
     pub(crate) fn into_units(mut self) -> usize {
         std::mem::take(&mut self.units)
@@ -87,6 +94,14 @@ impl Drop for Loan {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_loan_that_shrinks_lets_the_next_one_in() {
+        let semaphore = Semaphore::new(10);
+        let [mut first, second, third] = [10, 8, 1].map(|units| semaphore.request(units));
+        first.shrink_to(2);
+        assert!(second.is_granted() && !third.is_granted());
+    }
 
     #[test]
     fn small_loans_do_not_overtake_a_large_one() {

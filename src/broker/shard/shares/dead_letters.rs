@@ -240,7 +240,7 @@ impl Entry {
         &mut self,
         partitions: &mut Partitions,
         now: Now,
-        destination: Destination,
+        mut destination: Destination,
         mut letters: Vec<DeadLetter>,
         originals: Option<&[(Header, Vec<u8>)]>,
     ) {
@@ -261,6 +261,10 @@ impl Entry {
             now.wall,
         );
         letters.truncate(encoded.count);
+        // An unavailable topic keeps the loan for the whole call: enough for the batch and its copy in a request.
+        if let Some(loan) = destination.memory.as_mut().and_then(Arc::get_mut) {
+            loan.shrink_to(2 * encoded.batch.len());
+        }
         let omission = match originals {
             None => Some("the original is corrupt"),
             Some(_) if encoded.omits_copy => Some("they exceed the max.message.bytes of its topic"),
