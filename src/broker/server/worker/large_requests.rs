@@ -21,10 +21,18 @@ const EXEMPT: [ApiKey; 4] = [
     ApiKey::SYNC_GROUP,
 ];
 
+struct Waiting {
+    /// An estimate.
+    bytes: usize,
+    owner: Owner,
+    /// It began beyond the limit.
+    is_in_reserve: bool,
+}
+
 #[derive(Default)]
 pub(super) struct LargeRequests {
-    /// Estimated bytes and their principal, by ticket.
-    waiting: SortedMap<u64, (usize, Owner)>,
+    /// By ticket.
+    waiting: SortedMap<u64, Waiting>,
     waiting_bytes: usize,
     deferred: Vec<Frame>,
     /// When the deferred frames are refused unless a request ends first, in microseconds.
@@ -47,7 +55,7 @@ impl LargeRequests {
     pub(super) fn has_room(&self, owner: &Owner) -> bool {
         self.waiting_bytes < WAITING_REQUEST_BYTES
             || self.waiting_bytes < 2 * WAITING_REQUEST_BYTES
-                && self.waiting.values().all(|(_, other)| other != owner)
+                && self.waiting.values().all(|it| it.owner != *owner)
     }
 
     pub(super) fn take_stalled(&mut self, now: Now) -> Vec<Frame> {
@@ -68,7 +76,12 @@ impl LargeRequests {
 
     #[cold]
     pub(super) fn wait(&mut self, ticket: u64, bytes: usize, owner: &Owner) {
-        self.waiting.insert(ticket, (bytes, owner.clone()));
+        let waiting = Waiting {
+            bytes,
+            owner: owner.clone(),
+            is_in_reserve: self.waiting_bytes >= WAITING_REQUEST_BYTES,
+        };
+        self.waiting.insert(ticket, waiting);
         self.waiting_bytes += bytes;
     }
 
@@ -82,9 +95,12 @@ impl LargeRequests {
 
     #[cold]
     fn release(&mut self, ticket: u64, frames: &mut Vec<Frame>) {
-        if let Some((bytes, _)) = self.waiting.remove(&ticket) {
-            self.waiting_bytes -= bytes;
-            self.stalled_us = None;
+        if let Some(ended) = self.waiting.remove(&ticket) {
+            self.waiting_bytes -= ended.bytes;
+            // Requests that pass through the reserve do not show that those within the limit make progress.
+            if !ended.is_in_reserve || self.waiting_bytes < WAITING_REQUEST_BYTES {
+                self.stalled_us = None;
+            }
             frames.append(&mut self.deferred);
         }
     }
@@ -97,6 +113,19 @@ impl LargeRequests {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn requests_in_the_reserve_do_not_postpone_the_refusal_of_stalled_ones() {
+        let [eve, bob] = ["User:eve", "User:bob"].map(Owner::from);
+        let mut requests = LargeRequests::default();
+        requests.wait(1, WAITING_REQUEST_BYTES, &eve);
+        requests.stalled_us = Some(7);
+        requests.wait(2, 1, &bob);
+        requests.end(2, &mut Vec::new());
+        assert_eq!(requests.stalled_us, Some(7));
+        requests.end(1, &mut Vec::new());
+        assert_eq!(requests.stalled_us, None);
+    }
 
     #[test]
     fn a_principal_that_has_reached_the_limit_does_not_defer_the_request_of_another() {
