@@ -10,7 +10,8 @@ use std::cell::Cell;
 use std::marker::PhantomData;
 use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
 
-const SMALL_LEASE_BYTES_MAX: usize = 16 << 20;
+/// Includes a small batch with the 16 MiB of tables that zstd needs up to level 9.
+const SMALL_LEASE_BYTES_MAX: usize = 20 << 20;
 
 static SMALL: Budget = Budget::new(64 << 20);
 static LARGE: Budget = Budget::new(256 << 20);
