@@ -4,7 +4,8 @@
 use super::{Answer, Cluster, Draft, Rules, refused};
 use crate::metadata::{
     BrokerEvent, Election, LOST_DIRECTORY, NO_LEADER, NO_LOG_DIRECTORY, PartitionChange, Refusal,
-    STEP_ASIDE_DIRECTORY, allocate_producer_ids_from, assign_directories, elects_by_logs, versions,
+    STEP_ASIDE_DIRECTORY, Successors, allocate_producer_ids_from, assign_directories,
+    elects_by_logs, versions,
 };
 use crate::mutation::bug::Bug;
 use crate::sorted::SortedSet;
@@ -67,7 +68,7 @@ impl Cluster<'_> {
             return refused(why);
         }
         let mut draft = Draft::new(self.image);
-        let mut offline = SortedSet::new();
+        let (mut offline, mut successors) = (SortedSet::new(), Successors::default());
         let directories = request.directories.iter().map(|directory| {
             let broker = self.image.broker(id).expect("its epoch is known");
             if !broker.has_online(directory.id) {
@@ -76,7 +77,14 @@ impl Cluster<'_> {
             let topics = directory.topics.iter().map(|topic| {
                 let partitions = topic.partitions.iter().map(|it| {
                     let index = PartitionIndex(it.partition_index);
-                    let result = draft.assign(self.rules, id, topic.topic_id, index, directory.id);
+                    let result = draft.assign(
+                        self.rules,
+                        id,
+                        topic.topic_id,
+                        index,
+                        directory.id,
+                        &mut successors,
+                    );
                     AssignedPartitionResult {
                         partition_index: index.0,
                         error_code: result.err().unwrap_or(ErrorCode::NONE),
@@ -113,6 +121,7 @@ impl Draft {
         topic: TopicId,
         index: PartitionIndex,
         directory: Uuid,
+        successors: &mut Successors,
     ) -> Result<(), ErrorCode> {
         let known = self.image.topic_by_id(topic);
         let partitions = &known.ok_or(ErrorCode::UNKNOWN_TOPIC_ID)?.partitions;
@@ -129,7 +138,7 @@ impl Draft {
             return Ok(());
         }
         if directory == STEP_ASIDE_DIRECTORY {
-            self.step_aside(id, topic, index);
+            self.step_aside(id, topic, index, successors);
         } else if directory == NO_LOG_DIRECTORY {
             self.withdraw_candidate(id, topic, index);
         } else if has_leader || !partition.has_lost_log(id) || directory == LOST_DIRECTORY {
@@ -153,7 +162,13 @@ impl Draft {
 
     /// Takes a sick replica offline, unless its partition needs it: `min.insync.replicas` and half of the replicas stay in
     /// sync. Only the controller can tell, because several replicas may fall sick at once.
-    fn step_aside(&mut self, id: NodeId, topic: TopicId, index: PartitionIndex) {
+    fn step_aside(
+        &mut self,
+        id: NodeId,
+        topic: TopicId,
+        index: PartitionIndex,
+        successors: &mut Successors,
+    ) {
         let Some((known, partition)) = self.image.partition(topic, index) else {
             return;
         };
@@ -170,7 +185,7 @@ impl Draft {
         {
             return;
         }
-        let record = change.record();
+        let record = change.record_spread(successors, |_| true);
         self.add(record);
         self.add(assign_directories(
             &self.image,

@@ -180,7 +180,7 @@ impl Draft {
         }
         let change = PartitionChange::new(&self.image, topic, index, partition);
         let change = change.after(BrokerEvent::Leaves(sender));
-        let record = change.record_spread(successors, |_| true);
+        let record = change.record_spread(successors, |id| !sessions.is_skipped(id));
         let elects = matches!(&record, Some(MetadataRecord::PartitionChange(it)) if it.leader >= 0);
         if !elects {
             return Some(ErrorCode::INELIGIBLE_REPLICA);

@@ -113,3 +113,23 @@ fn idle_broker_succeeds_only_if_it_is_in_sync_reachable_and_not_in_maintenance()
         assert_eq!(world.leads(2), 40);
     }
 }
+
+#[test]
+fn partitions_of_a_sick_leader_are_spread() {
+    let mut world = cluster("---");
+    world.create("t", &[&[1, 2, 3][..]; 90]);
+    let topic = world.image.topic("t").unwrap().id;
+    let sick = (0..90).map(|index| {
+        let index = crate::types::PartitionIndex(index);
+        let partition = crate::types::PartitionId { topic, index };
+        (partition, crate::metadata::STEP_ASIDE_DIRECTORY)
+    });
+    let request = crate::wire::AssignReplicasToDirsRequest {
+        broker_id: 1,
+        broker_epoch: world.epoch(1),
+        directories: crate::controller::brokers::by_directory(sick),
+    };
+    let decision = world.cluster().assign_replicas(&request);
+    world.apply(decision).unwrap();
+    assert_eq!([1, 2, 3].map(|id| world.leads(id)), [0, 45, 45]);
+}
