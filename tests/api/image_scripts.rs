@@ -41,7 +41,10 @@ fn health_checks_print_what_kafkas_scripts_do_and_fail_without_a_broker() {
     assert_eq!(topics.ok(), "orders\n");
     broker.pause();
     for (check, _) in checks {
-        run(&format!("{check} --bootstrap-server {address} --timeout 0.1")).failed(1);
+        run(&format!(
+            "{check} --bootstrap-server {address} --timeout 0.1"
+        ))
+        .failed(1);
     }
 }
 
