@@ -418,6 +418,8 @@ impl Readers {
                 slice.range.position = position;
                 slice.range.length = length;
                 slice.first_batch = first_batch;
+                // Sifting reads only headers, so a consumer may still meet a corrupt batch.
+                self.suspects.sample(id, lookup.want.offset);
                 let result = read_slice(partition, &lookup.want, slice);
                 self.read_done(partitions, &lookup, result, out);
             }
