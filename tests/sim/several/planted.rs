@@ -49,7 +49,7 @@ const REPLICATION: &[Search] = &[
     search(
         Released(Mutation::OldLeaderAcknowledges),
         Theme::Machines,
-        36869,
+        42941,
     )
     .among(commits_alone_soon),
     search(Released(Mutation::EligibleTakenBlindly), Theme::Disks, 93),
@@ -87,7 +87,7 @@ const REPLICATION: &[Search] = &[
     search(
         Released(Mutation::CompactedGapKept),
         Theme::Compaction,
-        7943,
+        9783,
     )
     .among(loses_power_at_rolls),
     search(Released(Mutation::TombstoneMissed), Theme::Compaction, 399),
@@ -111,7 +111,7 @@ const REPLICATION: &[Search] = &[
     search(
         Released(Mutation::CancelDropsEligibleReplica),
         Theme::Reassignments,
-        19187,
+        27260,
     ),
     search(
         Released(Mutation::ElectedWithoutCandidates),
@@ -127,7 +127,7 @@ const REPLICATION: &[Search] = &[
 ];
 
 const HEALTH: &[Search] = &[
-    search(Bug::TailNotSalvaged, Theme::FlippedBits, 1530).with_harm("intact"),
+    search(Bug::TailNotSalvaged, Theme::FlippedBits, 4474).with_harm("intact"),
     search(Bug::DeadMachineAwaited, Theme::SickMachines, 1805)
         .among(|plan| plan.has_fault(|fault| matches!(fault, Fault::Cut(..))))
         .with_harm("has taken no write"),
@@ -138,7 +138,7 @@ const HEALTH: &[Search] = &[
     search(Bug::SickReplicaStays, Theme::SickMachines, 218)
         .among(has_stuck_disk)
         .with_harm("has taken no write"),
-    search(Bug::LogsNotScrubbed, Theme::FlippedBits, 357).with_harm("is still corrupt"),
+    search(Bug::LogsNotScrubbed, Theme::FlippedBits, 449).with_harm("is still corrupt"),
     search(Bug::CorruptionNotRepaired, Theme::FlippedBits, 518).with_harm("is still corrupt"),
     search(Bug::ClockTrusted, Theme::SickMachines, 10062)
         .among(has_clock_ahead)

@@ -41,15 +41,15 @@ const fn search(bug: Bug, incidents: &'static [Kind], first: u64) -> Search {
 const SEARCHES: &[Search] = &[
     search(Bug::OwnLogStartAnnounced, &[Rebuild, Tiering], 26).among(copies_only_local_tail),
     search(Bug::RecoveredUntiered, &[RecoverWithoutCopy], 34),
-    search(Bug::TimeIndexTrusted, &[TimeIndex], 4928)
+    search(Bug::TimeIndexTrusted, &[TimeIndex], 4974)
         .among(|it| hits_all(it, Timing::Shutdown, &[Harm::Decay])),
     search(Bug::SnapshotLossIgnored, &[Snapshot], 1568).among(replays_from_local_start),
-    search(Bug::EpochsNotChecked, &[Epochs], 9754).among(flips_epochs_of_archive),
+    search(Bug::EpochsNotChecked, &[Epochs], 10329).among(flips_epochs_of_archive),
     search(Bug::ArchiveIgnored, &[Rebuild, Rebuild], 829).with(&[SoleReplica]),
     search(Bug::LeadershipNotConfirmed, &[Pause], 153).among(has_long_sessions),
     search(Bug::ShareBatchNotVerified, &[Segment], 8671).among(is_shared_first),
     search(Bug::MissingStoreEndsNode, &[NoStore], 65),
-    search(Bug::RemoteMetadataNotRebuilt, &[RemoteMetadata], 7830)
+    search(Bug::RemoteMetadataNotRebuilt, &[RemoteMetadata], 32348)
         .with(&[SoleRemoteMetadata, Outage])
         .among(|it| hits_all(it, Timing::Outage, &BITS)),
     search(Bug::RemoteMetadataNotRebuilt, &[EmptyRemoteMetadata], 182),
