@@ -70,7 +70,12 @@ fn with_rebuilt_replica(store: &Directory, further: &[&'static str]) -> (Three, 
         |pending| *pending == END - 1,
     );
     three.move_to(&topic, &[2, 3]);
-    assert_eq!(list(&mut three.client(3), &topic, -4).offset, END - 1);
+    let mut follower = three.client(3);
+    let local_start = until(
+        || list(&mut follower, &topic, -4),
+        |listed| listed.error_code.is_none(),
+    );
+    assert_eq!(local_start.offset, END - 1);
     (three, topic)
 }
 

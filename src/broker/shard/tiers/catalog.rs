@@ -144,6 +144,10 @@ impl Catalog {
         self.advance(partitions, now, index);
     }
 
+    pub(super) fn follows(&self, id: PartitionId) -> bool {
+        self.followed.contains_key(&id)
+    }
+
     pub(super) fn refresh(
         &mut self,
         partitions: &mut Partitions,

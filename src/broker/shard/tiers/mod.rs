@@ -4,7 +4,7 @@ mod catalog;
 mod copier;
 mod restores;
 
-use crate::mail::{Outbox, TiersMail};
+use crate::mail::{MetadataWaiter, Outbox, TiersMail};
 use crate::shard::data::Partitions;
 use crate::types::{Now, PartitionId, TopicId};
 use catalog::Catalog;
@@ -12,6 +12,7 @@ use copier::Copier;
 pub(crate) use copier::Resume;
 use restores::Restores;
 pub(crate) use restores::is_being_restored;
+use std::sync::Arc;
 
 #[derive(Default)]
 pub(crate) struct Tiers {
@@ -21,6 +22,8 @@ pub(crate) struct Tiers {
     pub(crate) copier: Copier,
     /// The topics that images have changed since the last timeout. `None` if there was no image.
     touched: Option<Vec<TopicId>>,
+    /// Refreshes that wait for the catalog to see the next image.
+    early_refreshes: Vec<(PartitionId, MetadataWaiter)>,
 }
 
 impl Tiers {
@@ -44,6 +47,9 @@ impl Tiers {
         if let Some(touched) = self.touched.take() {
             self.catalog.on_image(partitions, now, &touched, out);
             self.copier.on_image(partitions, now, &touched, out);
+            for (id, waiter) in std::mem::take(&mut self.early_refreshes) {
+                self.refresh(partitions, now, id, waiter);
+            }
         }
         self.catalog.handle_timeout(partitions, now);
         self.copier.handle_timeout(partitions, now, out);
@@ -65,7 +71,7 @@ impl Tiers {
             TiersMail::Write(segment, waiter) => {
                 self.catalog.write(partitions, now, &segment, waiter)
             }
-            TiersMail::Refresh(id, waiter) => self.catalog.refresh(partitions, now, id, waiter),
+            TiersMail::Refresh(id, waiter) => self.refresh(partitions, now, id, waiter),
             TiersMail::Published(id, segments) => {
                 let is_followed = segments.is_some();
                 let env = partitions.env_mut();
@@ -85,6 +91,23 @@ impl Tiers {
             TiersMail::Done(ticket) => return Some(ticket),
         }
         None
+    }
+
+    /// A new replica fetches as soon as it has its role, but the catalog follows it only once that image is in force.
+    fn refresh(
+        &mut self,
+        partitions: &mut Partitions,
+        now: Now,
+        id: PartitionId,
+        waiter: MetadataWaiter,
+    ) {
+        let env = partitions.env();
+        let awaits_image = self.touched.is_some() || !Arc::ptr_eq(&env.image, &env.newest_image);
+        if awaits_image && !self.catalog.follows(id) {
+            self.early_refreshes.push((id, waiter));
+        } else {
+            self.catalog.refresh(partitions, now, id, waiter);
+        }
     }
 
     /// A partition has come from another shard.
