@@ -228,14 +228,12 @@ impl ActiveController {
                 return records;
             }
         }
+        let is_prompt = config.returns_leaders_promptly();
         if self.balance_due_us <= now.monotonic_us {
             self.balance_due_us = now.monotonic_us.saturating_add(self.balance_interval_us);
-            self.leader_moves.skipped = self.sessions.skip_round();
-            return cluster
-                .balance_leaders_except(&self.leader_moves.skipped)
-                .records;
+            let skipped = self.sessions.skip_round();
+            return (self.leader_moves).decide_periodic(cluster, now, is_prompt, skipped);
         }
-        let is_prompt = config.returns_leaders_promptly();
         let records = self
             .leader_moves
             .decide_due(cluster, now, is_prompt, |id| self.sessions.is_skipped(id));

@@ -2,6 +2,7 @@
 //! leader for partitions that have none.
 
 use super::log_election::LogElections;
+use super::stand_ins::StandIns;
 use super::{Cluster, Draft, uncompared};
 use crate::limits;
 use crate::metadata::{
@@ -95,17 +96,26 @@ impl Cluster<'_> {
     /// What `auto.leader.rebalance.enable` does every `leader.imbalance.check.interval.seconds`: first replicas
     /// lead again, [`ELECTIONS_MAX`] at a time. The answer says whether there may be more.
     pub fn balance_leaders(&self) -> Decision<bool> {
-        self.balance_leaders_except(&[])
+        self.balance_leaders_except(&[], &StandIns::new())
     }
 
     /// The same for the partitions that prefer none of these brokers.
-    pub(crate) fn balance_leaders_except(&self, skipped: &[NodeId]) -> Decision<bool> {
+    pub(super) fn balance_leaders_except(
+        &self,
+        skipped: &[NodeId],
+        stand_ins: &StandIns,
+    ) -> Decision<bool> {
         let is_due = |_: &Topic, _, partition: &Partition| {
             let preferred = partition.replicas.first();
             !has_preferred_leader(partition) && preferred.is_none_or(|id| !skipped.contains(id))
         };
         let is_fit = |_, node| !skipped.contains(&node);
-        self.elect_due(Election::Preferred, ELECTIONS_MAX, is_due, is_fit)
+        self.elect_due(
+            (Election::Preferred, stand_ins),
+            ELECTIONS_MAX,
+            is_due,
+            is_fit,
+        )
     }
 
     /// Finds leaders for partitions that have none, where an unclean one is allowed: it may have been allowed
@@ -114,14 +124,19 @@ impl Cluster<'_> {
         let is_due = |topic: &Topic, _, partition: &Partition| {
             partition.leader == NO_LEADER && self.is_unclean(topic)
         };
-        self.elect_due(Election::Unclean, ELECTIONS_MAX, is_due, |_, _| true)
+        self.elect_due(
+            (Election::Unclean, &StandIns::new()),
+            ELECTIONS_MAX,
+            is_due,
+            |_, _| true,
+        )
     }
 
     /// At most `limit` elections, whose successors are spread over the replicas that `is_fit`. The answer says whether
     /// there may be more.
     pub(super) fn elect_due(
         &self,
-        election: Election,
+        (election, stand_ins): (Election, &StandIns),
         limit: usize,
         is_due: impl Fn(&Topic, PartitionIndex, &Partition) -> bool,
         is_fit: impl Fn(PartitionId, NodeId) -> bool,
@@ -134,6 +149,7 @@ impl Cluster<'_> {
             change.election = election;
             let topic = topic.id;
             let id = PartitionId { topic, index };
+            change.stand_in = stand_ins.get(&id).copied();
             change.record_spread(&mut successors, |node| is_fit(id, node))
         });
         let records: Vec<_> = records.take(limit).collect();

@@ -1,9 +1,10 @@
-//! Returns leadership to preferred replicas, and takes it from brokers in maintenance.
+//! Returns leadership to preferred replicas or their [`stand_ins`], and takes it from brokers in maintenance.
 //!
 //! Both begin shortly after the change that calls for them, and go on in small batches, because the clients of each
 //! partition pause until they have found its new leader. Kafka's `auto.leader.rebalance.enable=false` keeps preferred
 //! replicas waiting for an operator, and an explicit `leader.imbalance.check.interval.seconds` for that interval.
 
+use super::stand_ins::{self, StandIns};
 use super::{Cluster, Record};
 use crate::metadata::{Election, Image, LOST_DIRECTORY, Partition, Resource, Topic};
 use crate::sorted::SortedMap;
@@ -24,7 +25,7 @@ pub(super) struct LeaderMoves {
     /// `None` if the last batch has left nothing to do.
     due_us: Option<u64>,
     /// The brokers that the last periodic round left out, because their followers could not reach them.
-    pub(super) skipped: Vec<NodeId>,
+    skipped: Vec<NodeId>,
     holds: SortedMap<(PartitionId, NodeId), Hold>,
 }
 
@@ -91,6 +92,29 @@ impl LeaderMoves {
         self.holds.insert(key, hold);
     }
 
+    fn is_fit(&self, now: Now, id: PartitionId, node: NodeId) -> bool {
+        let hold = self.holds.get(&(id, node));
+        hold.is_none_or(|hold| hold.until_us <= now.monotonic_us) && !self.skipped.contains(&node)
+    }
+
+    /// The round of `leader.imbalance.check.interval.seconds`, which leaves these brokers out.
+    pub(super) fn decide_periodic(
+        &mut self,
+        cluster: Cluster<'_>,
+        now: Now,
+        is_prompt: bool,
+        skipped: Vec<NodeId>,
+    ) -> Vec<Record> {
+        self.skipped = skipped;
+        let stand_ins = match is_prompt {
+            true => stand_ins::choose(cluster.image, |id, node| self.is_fit(now, id, node)),
+            false => StandIns::new(),
+        };
+        cluster
+            .balance_leaders_except(&self.skipped, &stand_ins)
+            .records
+    }
+
     /// The next batch, if it is due. Preferred replicas get their partitions back only if `is_prompt`.
     pub(super) fn decide_due(
         &mut self,
@@ -106,11 +130,10 @@ impl LeaderMoves {
         self.holds
             .retain(|_, hold| now_us < hold.until_us + hold.length_us);
         let in_maintenance: Vec<NodeId> = cluster.image.brokers_in_maintenance().collect();
-        let is_fit = |id: PartitionId, node: NodeId| {
-            let hold = self.holds.get(&(id, node));
-            hold.is_none_or(|hold| hold.until_us <= now_us)
-                && !self.skipped.contains(&node)
-                && !is_unreachable(node)
+        let is_fit = |id, node| self.is_fit(now, id, node) && !is_unreachable(node);
+        let stand_ins = match is_prompt {
+            true => stand_ins::choose(cluster.image, is_fit),
+            false => StandIns::new(),
         };
         let is_due = |topic: &Topic, index, partition: &Partition| {
             let topic = topic.id;
@@ -122,9 +145,10 @@ impl LeaderMoves {
                 true => replicas.find(is_candidate),
                 false => replicas.next().filter(|it| is_prompt && is_candidate(it)),
             };
+            let successor = stand_ins.get(&id).or(successor);
             successor.is_some_and(|node| *node != partition.leader && is_fit(id, *node))
         };
-        let batch = cluster.elect_due(Election::Preferred, BATCH, is_due, is_fit);
+        let batch = cluster.elect_due((Election::Preferred, &stand_ins), BATCH, is_due, is_fit);
         let ends = self.holds.values().map(|hold| hold.until_us);
         self.due_us = match batch.outcome {
             true => Some(now_us + BATCH_INTERVAL_US),

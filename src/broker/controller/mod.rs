@@ -38,6 +38,7 @@ mod register;
 mod sessions;
 pub(crate) mod settings;
 pub(crate) mod shortage;
+mod stand_ins;
 mod status;
 mod support;
 #[cfg(test)]

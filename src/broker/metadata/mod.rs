@@ -89,7 +89,7 @@ pub use replay::{ReplayError, registered_endpoints, registered_features};
 pub(crate) use shared_map::SharedMap;
 pub(crate) use snapshot::register_controller;
 pub use snapshot::{register_broker, snapshot_records};
-pub(crate) use successors::Successors;
+pub(crate) use successors::{FEW_LEADERSHIPS, Successors};
 pub(crate) use takeover::check_features;
 pub use takeover::{Refused, check_bootstrap, check_directories, check_state};
 pub use topics::{

@@ -63,6 +63,8 @@ pub struct PartitionChange<'a> {
     pub election: Election,
     /// The active replica with the most complete log, if the controller has compared them.
     pub(crate) most_complete: Option<NodeId>,
+    /// The replica that counts as the preferred one instead of the first.
+    pub(crate) stand_in: Option<NodeId>,
     elr: Vec<NodeId>,
 }
 
@@ -87,6 +89,7 @@ impl<'a> PartitionChange<'a> {
             recovering: before.recovering,
             election: Election::Clean,
             most_complete: None,
+            stand_in: None,
             elr: before.elr.clone(),
         }
     }
@@ -293,7 +296,7 @@ impl<'a> PartitionChange<'a> {
             eligible && self.may_lead(id)
         };
         let leader = Some(self.before.leader);
-        let preferred = self.replicas.first().copied();
+        let preferred = self.stand_in.or(self.replicas.first().copied());
         let first = match self.election {
             Election::Preferred => [preferred, leader],
             Election::Clean | Election::Unclean => [leader, preferred],

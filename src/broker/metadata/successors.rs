@@ -9,7 +9,7 @@ use crate::sorted::SortedMap;
 use crate::types::NodeId;
 
 /// Brokers that lead up to this many partitions count as equally loaded, so a small cluster follows the replica order.
-pub(super) const FEW_LEADERSHIPS: u32 = 12;
+pub(crate) const FEW_LEADERSHIPS: u32 = 12;
 
 /// The brokers' leaderships during the elections of one decision.
 #[derive(Default)]

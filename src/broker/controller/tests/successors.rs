@@ -31,13 +31,22 @@ impl World {
     fn drain(&mut self, id: i32, is_unreachable: impl Fn(NodeId) -> bool) {
         let value = ["1", "2", "3", "4", "5", "6"][id as usize - 1];
         self.configure("millstream.maintenance.brokers", value);
-        let (mut moves, mut now) = (LeaderMoves::new(self.now), self.now);
+        self.settle_leaders(is_unreachable);
+    }
+
+    /// What a new controller does by itself. Returns the number of elections.
+    fn settle_leaders(&mut self, is_unreachable: impl Fn(NodeId) -> bool) -> usize {
+        let (mut moves, mut now, mut elections) = (LeaderMoves::new(self.now), self.now, 0);
         while let Some(due_us) = moves.poll_timeout() {
             now.monotonic_us = due_us;
             let records = moves.decide_due(self.cluster(), now, true, &is_unreachable);
+            elections += records.len();
+            assert!(elections < 1000, "the leaders do not settle");
+            moves.note_records(&self.image, now, &records);
             let outcome = ();
             self.apply(Decision { records, outcome });
         }
+        elections
     }
 
     fn leads(&self, id: i32) -> usize {
@@ -64,20 +73,67 @@ fn leaders_stay_within_a_tenth_of_even_when_any_broker_goes() {
                 let mut world = cluster(racks);
                 (world.image, world.end) = (placed.image.clone(), placed.end);
                 depart(&mut world, gone);
-                assert_eq!(world.leads(gone), 0);
+                assert!(world.settle_leaders(|_| false) <= 8);
+                assert_eq!(world.settle_leaders(|_| false), 0);
+                let periodic = LeaderMoves::new(world.now).decide_periodic(
+                    world.cluster(),
+                    world.now,
+                    true,
+                    Vec::new(),
+                );
+                assert_eq!((world.leads(gone), periodic.len()), (0, 0));
                 for id in (1..=brokers).filter(|id| *id != gone) {
                     let share = world.leads(id) as f64 / even;
-                    // With a replica in each of three racks, a broker has no partition of another in its rack.
-                    let rack = |id: i32| racks.as_bytes()[id as usize - 1];
-                    let can_succeed = !racks.contains('c') || rack(id) != rack(gone);
                     assert!(
-                        share <= 1.1 && (share >= 0.9 || !can_succeed),
+                        (0.9..=1.1).contains(&share),
                         "{racks}, {topics} topics, without {gone}: {id} has {share} of its share"
                     );
                 }
             }
         }
     }
+}
+
+#[test]
+fn stand_ins_relieve_the_only_successors_until_the_broker_is_back() {
+    let mut world = cluster("------");
+    let replicas = |first: i32| [first, first % 6 + 1, (first + 1) % 6 + 1];
+    let ring = Vec::from_iter((1..=6).map(replicas));
+    world.create(
+        "t",
+        &Vec::from_iter(ring.iter().map(|it| &it[..])).repeat(40),
+    );
+    world.drain(1, |_| false);
+    let leads = [2, 3, 4, 5, 6].map(|id| world.leads(id));
+    assert!(leads.iter().all(|it| (44..=52).contains(it)), "{leads:?}");
+    world.configure("millstream.maintenance.brokers", "");
+    world.settle_leaders(|_| false);
+    assert_eq!([1, 2, 3, 4, 5, 6].map(|id| world.leads(id)), [40; 6]);
+}
+
+#[test]
+fn stand_ins_settle_although_a_broker_near_the_mean_could_both_give_and_take() {
+    let mut world = cluster("----");
+    let topic = |replicas: &[(&'static [i32], usize)]| {
+        Vec::from_iter(
+            replicas
+                .iter()
+                .flat_map(|(it, count)| std::iter::repeat_n(*it, *count)),
+        )
+    };
+    world.create("a", &topic(&[(&[2, 3], 28), (&[3, 4], 19)]));
+    world.create("b", &topic(&[(&[1, 2], 30), (&[4, 1], 12), (&[4, 2], 2)]));
+    world.lose(&[4]);
+    assert!(world.settle_leaders(|_| false) > 0);
+    assert_eq!(world.settle_leaders(|_| false), 0);
+}
+
+#[test]
+fn uneven_assignment_gets_no_stand_ins() {
+    let mut world = cluster("---");
+    world.create("t", &[&[1, 2, 3][..]; 90]);
+    world.lose(&[3]);
+    assert_eq!(world.settle_leaders(|_| false), 0);
 }
 
 #[test]
