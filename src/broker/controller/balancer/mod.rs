@@ -33,7 +33,7 @@ use millstream_client::internal::BalancerStatus;
 use millstream_formats::internal::LoadReport;
 use moves::Turn;
 use planner::Goal;
-use planning::Plan;
+use planning::{OfflineReplicas, Plan};
 use std::collections::VecDeque;
 use std::sync::Arc;
 use survey::{Absences, Survey};
@@ -74,6 +74,7 @@ pub(crate) struct Balancer {
     observed_until_us: u64,
     previewed_until_us: u64,
     absences: Absences,
+    offline: OfflineReplicas,
     loads: Loads,
     survey: Survey,
     throttle: Throttle,
@@ -136,7 +137,11 @@ impl Balancer {
     }
 
     pub(crate) fn on_planned(&mut self, plans: Plans) {
-        if let Some((_, true)) = self.planning.take_if(|(id, _)| *id == plans.id) {
+        let Some((_, is_wanted)) = self.planning.take_if(|(id, _)| *id == plans.id) else {
+            return;
+        };
+        self.offline = plans.offline;
+        if is_wanted {
             self.is_evening = plans.plan.copies.iter().any(|it| it.goal == Goal::Bytes);
             (self.plan, self.preview) = (Some(plans.plan), plans.preview);
         }
@@ -368,6 +373,7 @@ impl Balancer {
             survey: self.survey.clone(),
             loads: loads.collect(),
             running: self.running.keys().copied().collect(),
+            offline: self.offline.clone(),
             is_evening: self.is_evening,
             evens_traffic: now_us >= self.busy_us + TRAFFIC_SETTLES_US,
             wants_preview: now_us < self.previewed_until_us,

@@ -17,9 +17,12 @@ use std::fmt;
 
 pub(super) const NO_LEADER_REASON: &str = "the partition has no leader to copy from";
 
+/// Since when this controller has seen each replica offline on an active broker, in microseconds.
+pub(super) type OfflineReplicas = SortedMap<(PartitionId, NodeId), u64>;
+
 /// All that a plan is made from.
 pub(crate) struct PlanRequest {
-    /// Tells this request's plans from those of earlier ones.
+    /// The time of the request in microseconds, which tells its plans from those of earlier ones.
     pub(super) id: u64,
     pub(super) image: Image,
     pub(super) config: BalancerConfig,
@@ -28,6 +31,8 @@ pub(crate) struct PlanRequest {
     pub(super) loads: Vec<(BrokerLoad, u64)>,
     /// The partitions whose reassignments are the balancer's.
     pub(super) running: SortedSet<PartitionId>,
+    /// As of the previous plan.
+    pub(super) offline: OfflineReplicas,
     pub(super) is_evening: bool,
     pub(super) evens_traffic: bool,
     pub(super) wants_preview: bool,
@@ -38,6 +43,7 @@ pub(crate) struct Plans {
     pub(super) plan: Plan,
     /// What a disabled balancer would do if it were enabled.
     pub(super) preview: Option<Plan>,
+    pub(super) offline: OfflineReplicas,
 }
 
 #[derive(Default)]
@@ -84,6 +90,7 @@ struct Model<'a> {
     brokers: Vec<planner::Broker>,
     partitions: Vec<planner::Partition>,
     sources: Vec<(&'a Topic, PartitionIndex, &'a Partition)>,
+    offline: OfflineReplicas,
 }
 
 impl PlanRequest {
@@ -94,6 +101,7 @@ impl PlanRequest {
             id: self.id,
             plan: self.plan(&mut model, is_enabled, self.evens_traffic),
             preview: wants_preview.then(|| self.plan(&mut model, true, true)),
+            offline: model.offline,
         }
     }
 
@@ -122,6 +130,7 @@ impl PlanRequest {
             brokers: brokers.collect(),
             partitions: Vec::with_capacity(self.image.partition_count()),
             sources: Vec::with_capacity(self.image.partition_count()),
+            offline: OfflineReplicas::new(),
         };
         for topic in self.image.topics() {
             let is_excluded = self.config.excludes(&topic.name);
@@ -170,9 +179,14 @@ impl PlanRequest {
         let is_healthy =
             partition.leader != NO_LEADER && partition.isr.len() == partition.replicas.len();
         let topic_hash = u128::from_be_bytes(topic.id.0) as u64;
+        let failed = match is_healthy {
+            true => Vec::new(),
+            false => self.failed_replicas(&mut model.offline, id, partition),
+        };
         model.sources.push(source);
         model.partitions.push(planner::Partition {
             replicas,
+            failed,
             bytes: size.bytes,
             bytes_per_second: size.bytes_per_second,
             mobility: match is_moving(partition) {
@@ -183,6 +197,30 @@ impl PlanRequest {
             is_tiered,
             rank: Random::new(topic_hash ^ index.0 as u64).draw(),
         });
+    }
+
+    /// Notes a partition's offline replicas on active brokers. Returns the brokers of those that are due for a rebuild.
+    fn failed_replicas(
+        &self,
+        offline: &mut OfflineReplicas,
+        id: PartitionId,
+        partition: &Partition,
+    ) -> Vec<usize> {
+        let mut failed = Vec::new();
+        for (node, directory) in partition.replicas.iter().zip(&partition.directories) {
+            let broker = self.image.broker(*node).filter(|it| it.is_active());
+            if broker.is_none_or(|it| it.may_serve_from(*directory)) || partition.isr.contains(node)
+            {
+                continue;
+            }
+            let since_us = self.offline.get(&(id, *node)).copied().unwrap_or(self.id);
+            offline.insert((id, *node), since_us);
+            let is_due = |timeout_ms: u64| (self.id - since_us) / 1000 >= timeout_ms;
+            if self.config.rebuild_timeout_ms.is_some_and(is_due) && !self.survey.is_outage {
+                failed.push(self.index(*node));
+            }
+        }
+        failed
     }
 
     fn plan(&self, model: &mut Model<'_>, is_enabled: bool, evens_traffic: bool) -> Plan {

@@ -48,6 +48,8 @@ pub(super) struct Survey {
     pub(super) members: Vec<Member>,
     /// Why the brokers are not evened.
     pub(super) pause: Option<String>,
+    /// So many brokers are away that nothing is rebuilt.
+    pub(super) is_outage: bool,
 }
 
 /// Since when this controller has seen each registered broker inactive, in microseconds. `None` is long enough for any
@@ -125,8 +127,13 @@ impl Survey {
             }
         });
         let members: Vec<Member> = members.collect();
+        let is_outage = outage.is_some();
         let pause = outage.or_else(|| members.iter().find_map(|member| pause(image, member)));
-        Survey { members, pause }
+        Survey {
+            members,
+            pause,
+            is_outage,
+        }
     }
 
     pub(super) fn member(&self, id: NodeId) -> Option<&Member> {

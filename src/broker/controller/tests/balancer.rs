@@ -263,6 +263,46 @@ fn lost_broker_is_rebuilt_after_the_timeout() {
 }
 
 #[test]
+fn replicas_of_a_failed_directory_are_rebuilt_after_the_timeout() {
+    let mut cluster = Balanced::new(4, &[]);
+    cluster.set(ENABLE, "true");
+    cluster.settle();
+    let (world, failed) = (&mut cluster.world, Uuid([77; 16]));
+    let held = world
+        .image
+        .partitions()
+        .filter(|(.., it)| it.isr.contains(&NodeId(3)));
+    let held = held.map(|(topic, index, _)| crate::types::PartitionId {
+        topic: topic.id,
+        index,
+    });
+    let lost = Vec::from_iter(held.take(2));
+    let request = crate::wire::AssignReplicasToDirsRequest {
+        broker_id: 3,
+        broker_epoch: world.epoch(3),
+        directories: crate::controller::brokers::by_directory(lost.iter().map(|id| (*id, failed))),
+    };
+    let decision = world.cluster().assign_replicas(&request);
+    world.apply(decision).unwrap();
+    cluster.run(899);
+    assert_eq!(cluster.copies(), []);
+    cluster.run(5);
+    let copies = cluster.copies();
+    let rebuilt = copies
+        .iter()
+        .filter(|it| (&*it.goal, it.from.0) == ("rebuild", 3));
+    assert_eq!(Vec::from_iter(rebuilt.map(|it| it.partition)), lost);
+    cluster.settle();
+    assert!(
+        cluster
+            .world
+            .image
+            .partitions()
+            .all(|(.., it)| it.isr.len() == 3)
+    );
+}
+
+#[test]
 fn nothing_is_rebuilt_during_an_outage_or_for_a_broker_in_maintenance() {
     let cases: [(&[&str], &[i32], &str, &str); 3] = [
         (&[], &[2, 3], "", "2 of 4 brokers are away"),

@@ -69,7 +69,7 @@ pub(crate) struct Broker {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Mobility {
     Free,
-    /// It moves only off a draining broker.
+    /// It moves only off a draining broker or a failed disk.
     Excluded,
     Fixed,
 }
@@ -78,6 +78,8 @@ pub(crate) enum Mobility {
 pub(crate) struct Partition {
     /// Indexes of brokers, the preferred leader first.
     pub(crate) replicas: Vec<usize>,
+    /// Those of them whose replica has been offline for too long, although they are active.
+    pub(crate) failed: Vec<usize>,
     pub(crate) bytes: u64,
     pub(crate) bytes_per_second: u64,
     pub(crate) mobility: Mobility,
@@ -89,7 +91,7 @@ pub(crate) struct Partition {
 /// Which goals are pursued besides drains.
 #[derive(Clone, Copy, Default, Debug)]
 pub(crate) struct Options {
-    /// Racks and disks.
+    /// Failed replicas, racks and disks.
     pub(crate) repairs: bool,
     /// Bytes, replica counts and leader counts.
     pub(crate) evens: bool,

@@ -51,12 +51,15 @@ impl Scale {
 impl Placement<'_> {
     pub(super) fn drain(&mut self) {
         let brokers = self.brokers;
-        let drain_of = |broker: usize| match brokers[broker].role {
-            Role::Draining(goal) => Some((goal, broker)),
-            _ => None,
-        };
         let mut leaving = Vec::new();
         for (index, partition) in self.partitions.iter().enumerate() {
+            let drain_of = |broker: usize| match brokers[broker].role {
+                Role::Draining(goal) => Some((goal, broker)),
+                Role::Active if self.options.repairs && partition.failed.contains(&broker) => {
+                    Some((Goal::Rebuild, broker))
+                }
+                _ => None,
+            };
             let drains = partition.replicas.iter().filter_map(|it| drain_of(*it));
             leaving
                 .extend(drains.map(|(goal, from)| (goal, Reverse(partition.bytes), index, from)));

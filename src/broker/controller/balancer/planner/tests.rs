@@ -53,6 +53,7 @@ impl Cluster {
         }
         self.partitions.push(Partition {
             replicas: replicas.to_vec(),
+            failed: Vec::new(),
             bytes,
             bytes_per_second,
             mobility: Mobility::Free,
