@@ -160,7 +160,8 @@ struct Counters {
     members: Limited<MEMBER_MEMORY_BYTES>,
     /// Responses for which there was no room.
     refusals: AtomicUsize,
-    share_sessions: AtomicUsize,
+    /// Counts sessions. Its limit is a setting.
+    share_sessions: Limited<0>,
     share_sessions_opened: AtomicU64,
 }
 
@@ -191,31 +192,26 @@ struct Counted {
 pub(crate) struct ShareSessionPermit {
     /// Unique on this broker.
     pub(crate) number: u64,
-    memory: ClientMemory,
-}
-
-impl Drop for ShareSessionPermit {
-    fn drop(&mut self) {
-        self.memory.0.share_sessions.fetch_sub(1, Relaxed);
-    }
+    _charge: Charge,
 }
 
 impl ClientMemory {
-    /// `None` if the broker has `limit` share sessions.
-    pub(crate) fn open_share_session(&self, limit: usize) -> Option<ShareSessionPermit> {
-        let add = |open: usize| (open < limit).then_some(open + 1);
-        self.0
-            .share_sessions
-            .fetch_update(Relaxed, Relaxed, add)
-            .ok()?;
+    /// `None` if the broker has `limit` share sessions, and this principal its part of the reserve.
+    pub(crate) fn open_share_session(
+        &self,
+        owner: &Owner,
+        limit: usize,
+    ) -> Option<ShareSessionPermit> {
+        let sessions = &self.0.share_sessions.0;
+        sessions.set_limit(limit);
         Some(ShareSessionPermit {
+            _charge: sessions.try_charge(owner, 1)?,
             number: self.0.share_sessions_opened.fetch_add(1, Relaxed),
-            memory: self.clone(),
         })
     }
 
     pub(crate) fn share_sessions(&self) -> usize {
-        self.0.share_sessions.load(Relaxed)
+        self.0.share_sessions.0.used()
     }
 
     /// Returns the same part of a response, counted for as long as any of it is held.

@@ -120,8 +120,33 @@ fn a_session_is_not_found_under_another_principal() {
         member.send_acknowledge(NEWEST, &request),
         ErrorCode::SHARE_SESSION_NOT_FOUND
     );
+    let mut namesake = ShareMember::new(&secured.broker, &topic, 1, "m");
+    namesake.client = secured.client("bob");
+    assert_eq!(namesake.poll(), []);
+    assert_eq!(
+        namesake.try_acknowledge(&[(0, 0, &[ACCEPT])]),
+        ErrorCode::INVALID_RECORD_STATE
+    );
     member.client = secured.client("alice");
     assert_eq!(member.send_acknowledge(NEWEST, &request), ErrorCode::NONE);
+}
+
+#[test]
+fn a_principal_that_has_all_sessions_does_not_lock_out_another() {
+    let limits = ["group.share.max.size=8", "group.share.max.share.sessions=8"];
+    let secured = Secured::start(&[&SETTINGS[1..], &limits].concat());
+    let topic = queue(&secured.broker, "q", 1, &[]);
+    let mut members = Vec::new();
+    let mut open = |user| {
+        let mut member = ShareMember::new(&secured.broker, &topic, 1, &members.len().to_string());
+        (member.client, member.template.max_wait_ms) = (secured.client(user), 0);
+        let error = member.fetch(1, &[]).response.error_code;
+        members.push(member);
+        error
+    };
+    assert_eq!(["alice"; 8].map(&mut open), [ErrorCode::NONE; 8]);
+    assert_eq!(open("alice"), ErrorCode::SHARE_SESSION_LIMIT_REACHED);
+    assert_eq!(open("bob"), ErrorCode::NONE);
 }
 
 #[test]

@@ -170,7 +170,12 @@ pub(super) fn open(
         return Ok(session);
     }
     let limit = context.config.share_sessions_max();
-    let Some(permit) = context.session.client_memory.open_share_session(limit) else {
+    let owner = context.session.principal().as_owner();
+    let Some(permit) = context
+        .session
+        .client_memory
+        .open_share_session(owner, limit)
+    else {
         let why = format!(
             "The broker has {limit} share sessions, which is its group.share.max.share.sessions."
         );

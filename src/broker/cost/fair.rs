@@ -1,7 +1,7 @@
 //! A memory budget that no single principal can take away from the others.
 //!
-//! Up to the limit, bytes go to whoever asks first, so a sole principal has all of it. Beyond the limit lies a reserve of a
-//! quarter of it. There a principal may hold half of what all the others leave, so some of it always remains.
+//! Up to the limit it is first come, first served, so a sole principal can use all of it. Above the limit is a reserve of
+//! another 25 %. A principal may draw on it only while it holds at most half of what the others have not taken.
 
 use crate::sorted::SortedMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -39,6 +39,10 @@ impl FairBudget {
 
     pub(crate) fn limit(&self) -> usize {
         self.ledger().limit
+    }
+
+    pub(crate) fn set_limit(&self, limit: usize) {
+        self.ledger().limit = limit;
     }
 
     pub(crate) fn used(&self) -> usize {

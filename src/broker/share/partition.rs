@@ -362,13 +362,13 @@ impl SharePartition {
     /// be stored before they are answered.
     pub(crate) fn acknowledge(
         &mut self,
-        member_id: &str,
+        member: &Member,
         acknowledgements: &[Acknowledgement],
         now_us: u64,
     ) -> Result<u64, Refusal> {
         self.handle_timeout(now_us);
         for acknowledgement in acknowledgements {
-            self.check(member_id, acknowledgement)?;
+            self.check(member, acknowledgement)?;
         }
         let until_us = after_ms(now_us, self.settings.lock_duration_ms.into());
         let (mut counters, mut has_changed) = (self.counters, false);
@@ -708,8 +708,8 @@ impl SharePartition {
         }
     }
 
-    /// As in Kafka, offsets below the start are ignored.
-    fn check(&self, member_id: &str, acknowledgement: &Acknowledgement) -> Result<(), Refusal> {
+    /// As in Kafka, offsets below the start are ignored. Another principal can name the same member id, but not its session.
+    fn check(&self, member: &Member, acknowledgement: &Acknowledgement) -> Result<(), Refusal> {
         let Acknowledgement { first, last, kind } = *acknowledgement;
         let invalid = |why: &str| Err(Refusal::new(ErrorCode::INVALID_RECORD_STATE, why));
         if last < self.start {
@@ -726,7 +726,7 @@ impl SharePartition {
         for run in runs.iter().take_while(|run| run.first <= last) {
             let offset = run.first.max(first);
             match &run.state {
-                State::Acquired { holder, .. } if *holder.id == *member_id => {}
+                State::Acquired { holder, .. } if holder.session == member.session => {}
                 _ if run.has_no_records() => {}
                 State::Acquired { .. } => {
                     return invalid(&format!("Offset {offset} is acquired by another member."));

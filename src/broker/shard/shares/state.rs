@@ -251,7 +251,7 @@ impl Entry {
     ) {
         let result = match &mut self.window {
             Some(window) => {
-                match window.acknowledge(&member.id, acknowledgements, context.now.monotonic_us) {
+                match window.acknowledge(member, acknowledgements, context.now.monotonic_us) {
                     Ok(_) if self.verifications.defers(window, from, acknowledgements) => return,
                     Ok(version)
                         if version > window.stored_version()
