@@ -14,7 +14,7 @@ pub mod wire;
 pub mod internal {
     pub use crate::batch::budget::WhenSpent;
     pub use crate::batch::check::check_with_crc;
-    pub use crate::batch::contents::{Inflated, inflate, inflate_with};
+    pub use crate::batch::contents::{Inflated, inflate, inflate_now, inflate_with};
     pub use crate::batch::stream::RecordStream;
     pub use crate::batch::thin::thin_records;
     pub use crate::wire::alter_share_group_offsets::*;

@@ -79,7 +79,7 @@ pub(crate) struct Selection {
 #[derive(Debug)]
 pub(crate) struct FetchedBatches {
     /// Each with its decompressed records. The first may begin before the offset.
-    pub(crate) batches: Vec<(Header, Vec<u8>)>,
+    pub(crate) batches: Vec<(Header, bytes::Bytes)>,
 }
 
 /// Has the controller create a topic, unless it exists.

@@ -204,7 +204,8 @@ impl NamedSegments {
     fn add_file(&mut self, file: &[u8]) {
         for (position, header) in batch::scan(file) {
             let whole = &file[position..position + header.size()];
-            let Ok(contents) = batch::verify(whole).and_then(|_| batch::contents(&header, whole))
+            let Ok(contents) = batch::verify(whole)
+                .and_then(|_| millstream_formats::internal::inflate(&header, whole))
             else {
                 continue;
             };

@@ -39,7 +39,7 @@ pub(crate) struct EncodedLetters {
 pub(crate) fn encode_dead_letters(
     origin: &Origin<'_>,
     letters: &[DeadLetter],
-    originals: &[(Header, Vec<u8>)],
+    originals: &[(Header, bytes::Bytes)],
     bytes_max: usize,
     now: Timestamp,
 ) -> EncodedLetters {

@@ -122,11 +122,9 @@ impl World {
             last: Offset(last),
             kind,
         });
-        let result = self.partition.acknowledge(
-            &member(session).id,
-            &ranges.collect::<Vec<_>>(),
-            self.now_us,
-        );
+        let result =
+            self.partition
+                .acknowledge(&member(session), &ranges.collect::<Vec<_>>(), self.now_us);
         result.map_err(|refusal| refusal.code)
     }
 
@@ -462,7 +460,7 @@ fn dead_letters_fill_one_batch_and_an_oversized_copy_is_left_out() {
     let original = builder.finish();
     let originals = [(
         Header::read(&original).unwrap(),
-        original[batch::HEADER_BYTES..].to_vec(),
+        original[batch::HEADER_BYTES..].to_vec().into(),
     )];
     let letters = [7, 8, 9].map(|offset| DeadLetter {
         offset: Offset(offset),

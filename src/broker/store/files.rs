@@ -7,6 +7,7 @@ use crate::io::{Disk, File, FileInfo, FileRange, OpenMode};
 use crate::log::{self, FileKind, Sealed, Sifted, Stage, TimeFound, TimeLookup};
 use crate::mutation::bug::Bug;
 use crate::types::{Offset, Timestamp, TopicId};
+use bytes::Bytes;
 use millstream_formats::internal::inflate;
 use std::fmt;
 use std::io::{Error, ErrorKind, Result};
@@ -455,6 +456,7 @@ pub fn read_batches(disk: &dyn Disk, range: &FileRange) -> Result<Vec<(Header, V
     let bytes = read_range(disk, range)?;
     batch::scan(&bytes)
         .map(|(position, header)| decode_batch(&header, &bytes[position..position + header.size()]))
+        .map(|decoded| decoded.map(|(header, records)| (header, records.to_vec())))
         .collect()
 }
 
@@ -475,7 +477,7 @@ pub(crate) fn read_range(disk: &dyn Disk, range: &FileRange) -> Result<Vec<u8>> 
 
 /// Checks and inflates the whole batches at the start of `bytes`, until their records exceed `bytes_max`. A damaged batch
 /// is an error only if it is the first, so it does not keep those before it from being read.
-pub(crate) fn decode_batches(bytes: &[u8], bytes_max: usize) -> Result<Vec<(Header, Vec<u8>)>> {
+pub(crate) fn decode_batches(bytes: &[u8], bytes_max: usize) -> Result<Vec<(Header, Bytes)>> {
     let (mut batches, mut inflated) = (Vec::new(), 0);
     for (position, header) in batch::scan(bytes) {
         match decode_batch(&header, &bytes[position..position + header.size()]) {
@@ -493,10 +495,10 @@ pub(crate) fn decode_batches(bytes: &[u8], bytes_max: usize) -> Result<Vec<(Head
     Ok(batches)
 }
 
-pub(crate) fn decode_batch(header: &Header, whole: &[u8]) -> Result<(Header, Vec<u8>)> {
+pub(crate) fn decode_batch(header: &Header, whole: &[u8]) -> Result<(Header, Bytes)> {
     let wrong = |fault: batch::Fault| Error::new(ErrorKind::InvalidData, fault.to_string());
     batch::verify(whole).map_err(wrong)?;
-    Ok(inflate(header, whole).map_err(wrong)?.into_owned())
+    Ok(inflate(header, whole).map_err(wrong)?.into_shared())
 }
 
 /// A file's bytes, for what reads logs.

@@ -146,7 +146,10 @@ impl MetadataReplay {
     }
 
     /// Takes the batches of a fetch, each with its decompressed records. `None` if they bring the pass no further.
-    pub(crate) fn on_batches(&mut self, batches: &[(Header, Vec<u8>)]) -> Option<NextRead> {
+    pub(crate) fn on_batches(
+        &mut self,
+        batches: &[(Header, impl AsRef<[u8]>)],
+    ) -> Option<NextRead> {
         let (first, _) = batches.first()?;
         let before = self.position;
         if let Some(check) = self.check.take() {
@@ -179,7 +182,7 @@ impl MetadataReplay {
                 self.last_batch = Some(identity(header));
             }
             if !header.is_control() {
-                self.replay_batch(header, records);
+                self.replay_batch(header, records.as_ref());
             }
         }
         Some(self.next_read())

@@ -3,12 +3,14 @@
 use super::topics::{PerPartition, Place};
 use super::{Client, View};
 use crate::limits::{BROKER_TIMEOUT, DECODED_BYTES_MAX, DECODING_TIME};
-use millstream::batch::{self, Header, contents};
+use bytes::Bytes;
+use millstream::batch::{self, Header};
 use millstream::types::TopicId;
 use millstream_client::internal::{
     Aborted, AdminClient, Deadline, FetchLimits, Fetched, To, Wanted, group_by,
 };
 use millstream_client::{Error, Result};
+use millstream_formats::internal::inflate;
 use millstream_schemas::{
     Catalog, Decoder, Format, LookupError, Outcome, Payload, Registry, TopicReader,
 };
@@ -38,16 +40,22 @@ pub fn fetch(
     Ok(fetched)
 }
 
+/// Decompressed records. A search may wait for the schema registry, so it holds no lease of the budget for decompression.
+pub struct Contents {
+    pub header: Header,
+    pub records: Bytes,
+}
+
 /// A batch of a Fetch response.
-pub struct Batch<'a> {
+pub struct Batch {
     pub header: Header,
     /// Its size as fetched.
     pub size: usize,
     /// `None` for markers and aborted transactions.
-    pub contents: Option<batch::Contents<'a>>,
+    pub contents: Option<Contents>,
 }
 
-impl Batch<'_> {
+impl Batch {
     pub fn inflated_size(&self) -> usize {
         let contents = self.contents.as_ref();
         self.size
@@ -56,14 +64,19 @@ impl Batch<'_> {
 }
 
 /// The whole batches, each decompressed when it is reached.
-pub fn batches(fetched: &Fetched) -> impl Iterator<Item = Result<Batch<'_>>> {
+pub fn batches(fetched: &Fetched) -> impl Iterator<Item = Result<Batch>> {
     let mut aborted = Aborted::new(&fetched.aborted);
     batch::scan(&fetched.bytes).map(move |(start, header)| {
         let bytes = &fetched.bytes[start..start + header.size()];
         if !header.crc_holds(bytes) {
             return Err(corrupt(fetched, &header, "CRC mismatch"));
         }
-        let decoded = contents(&header, bytes).map_err(|fault| corrupt(fetched, &header, fault))?;
+        let decoded = inflate(&header, bytes).map_err(|fault| corrupt(fetched, &header, fault))?;
+        let (decoded_header, records) = decoded.into_shared();
+        let decoded = Contents {
+            header: decoded_header,
+            records,
+        };
         Ok(Batch {
             header,
             size: bytes.len(),

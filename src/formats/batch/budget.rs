@@ -3,8 +3,8 @@
 //! A thread waits until its lease fits, and is woken by a release. Leases are granted in order, so a large one does not
 //! starve, and small ones have a queue of their own, so ordinary batches do not wait behind huge ones.
 //!
-//! Waiting changes no result, and it cannot deadlock: a lease stays on its thread, and a thread that has one never waits
-//! for another. Its holder must not wait for a thread that may need one.
+//! Waiting changes no result, and it cannot deadlock: a thread that has a lease never waits for another, and
+//! neither it nor the recipient of its records may wait without limit for a thread that needs one.
 
 use std::cell::Cell;
 use std::marker::PhantomData;
@@ -44,10 +44,29 @@ struct State {
 }
 
 /// A part of the budget, until it is dropped.
-pub(super) struct Lease {
+pub(super) struct Charge {
     budget: &'static Budget,
     bytes: usize,
+}
+
+/// A charge that its thread is working with.
+pub(super) struct Lease {
+    charge: Charge,
     not_send: PhantomData<*const ()>,
+}
+
+impl Lease {
+    /// Keeps that many bytes of a large lease, for another thread that drops them without waiting for any job.
+    pub(super) fn hand_over(mut self, bytes: usize) -> Option<Charge> {
+        let kept = self.charge.bytes.min(bytes);
+        (kept > SMALL_LEASE_BYTES_MAX).then(|| {
+            self.charge.bytes -= kept;
+            Charge {
+                budget: self.charge.budget,
+                bytes: kept,
+            }
+        })
+    }
 }
 
 /// More than the whole budget is granted when no other large lease is held.
@@ -86,8 +105,10 @@ impl Budget {
         state.used += bytes;
         HELD.set(HELD.get() + 1);
         Lease {
-            budget: self,
-            bytes,
+            charge: Charge {
+                budget: self,
+                bytes,
+            },
             not_send: PhantomData,
         }
     }
@@ -106,6 +127,11 @@ impl Budget {
 impl Drop for Lease {
     fn drop(&mut self) {
         HELD.set(HELD.get() - 1);
+    }
+}
+
+impl Drop for Charge {
+    fn drop(&mut self) {
         let mut state = self.budget.lock();
         state.used -= self.bytes;
         self.budget.wake_waiters(&state);
@@ -116,6 +142,21 @@ impl Drop for Lease {
 mod tests {
     use super::*;
     use std::thread;
+
+    #[test]
+    fn a_large_lease_counts_until_its_recipient_drops_it() {
+        static BUDGET: Budget = Budget::new(100 << 20);
+        let charge = BUDGET.lease(64 << 20, WhenSpent::Wait).hand_over(30 << 20);
+        assert_eq!((BUDGET.lock().used, HELD.get()), (30 << 20, 0));
+        thread::spawn(move || drop(charge)).join().unwrap();
+        assert!(
+            BUDGET
+                .lease(64 << 20, WhenSpent::Wait)
+                .hand_over(1 << 20)
+                .is_none()
+        );
+        assert_eq!(BUDGET.lock().used, 0);
+    }
 
     #[test]
     fn waiters_are_granted_in_order_after_a_release() {

@@ -1,11 +1,12 @@
 //! The records of a batch in any format, decompressed: the one way to them for whatever reads a log.
 
-use super::budget::{Lease, WhenSpent, lease};
+use super::budget::{Charge, Lease, WhenSpent, lease};
 use super::compression::{decompress_into, scratch_bytes};
 use super::fault::Fault;
 use super::header::{Codec, HEADER_BYTES, Header};
 use super::legacy;
 use crate::limits::INFLATED_BYTES_MAX;
+use bytes::Bytes;
 use std::borrow::Cow;
 use std::ops::Deref;
 
@@ -51,11 +52,27 @@ impl<'a> Deref for Inflated<'a> {
 }
 
 impl Inflated<'_> {
-    /// Takes the records out of the budget. The caller bounds how many it keeps.
-    pub fn into_owned(self) -> (Header, Vec<u8>) {
+    /// The records for another thread. Large ones count until it drops them, which must not wait for a job. The caller
+    /// bounds how many small ones it keeps.
+    pub fn into_shared(self) -> (Header, Bytes) {
         let mut records = self.contents.records.into_owned();
         records.shrink_to_fit();
-        (self.contents.header, records)
+        let _charge = self.lease.and_then(|it| it.hand_over(records.len()));
+        (
+            self.contents.header,
+            Bytes::from_owner(Charged { records, _charge }),
+        )
+    }
+}
+
+struct Charged {
+    records: Vec<u8>,
+    _charge: Option<Charge>,
+}
+
+impl AsRef<[u8]> for Charged {
+    fn as_ref(&self) -> &[u8] {
+        &self.records
     }
 }
 
@@ -67,7 +84,21 @@ pub fn inflate<'a>(header: &Header, batch: &'a [u8]) -> Result<Inflated<'a>, Fau
     inflate_with(header, batch, |_| 0)
 }
 
-/// The same for a caller that needs `workspace(n)` bytes more to process `n` bytes of records.
+/// The same for a caller that must not wait, and decompresses one batch at a time. Others wait longer instead.
+///
+/// # Errors
+/// As [`contents`].
+pub fn inflate_now<'a>(header: &Header, batch: &'a [u8]) -> Result<Inflated<'a>, Fault> {
+    inflate_within(
+        header,
+        batch,
+        |_| 0,
+        INFLATED_BYTES_MAX,
+        WhenSpent::Overdraw,
+    )
+}
+
+/// [`inflate`] for a caller that needs `workspace(n)` bytes more to process `n` bytes of records.
 ///
 /// # Errors
 /// As [`contents`].

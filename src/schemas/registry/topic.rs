@@ -8,7 +8,8 @@ use crate::framing::SchemaId;
 use crate::limits::{RESPONSE_BYTES_MAX, STORED_BYTES_MAX};
 use millstream_client::Error;
 use millstream_client::internal::{Deadline, Fetched};
-use millstream_formats::batch::{contents, records, scan};
+use millstream_formats::batch::{records, scan};
+use millstream_formats::internal::inflate_now;
 use millstream_formats::types::TopicId;
 use millstream_formats::wire::ErrorCode;
 use serde::Deserialize;
@@ -132,7 +133,8 @@ impl Topic {
                 return Err(corrupt());
             }
             if !header.is_control() {
-                let contents = contents(&header, batch).map_err(|_| corrupt())?;
+                // Threads that hold a part of the budget may be waiting for this registry.
+                let contents = inflate_now(&header, batch).map_err(|_| corrupt())?;
                 for record in records(&contents.records) {
                     let record = record.map_err(|_| corrupt())?;
                     let offset = contents.header.offset_of(&record).0;

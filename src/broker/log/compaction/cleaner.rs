@@ -189,7 +189,7 @@ impl Cleaner {
         is_unused: bool,
         bytes_max: usize,
     ) -> Result<Fate, Fault> {
-        // The records that stay are written anew, and then compressed.
+        // Thinning and recompressing need up to three more copies of the records.
         let contents = inflate_with(header, batch, |bytes| 3 * bytes)?;
         let (is_legacy, is_control) = (header.is_legacy(), header.is_control());
         let mut header = contents.header;

@@ -242,7 +242,7 @@ impl Entry {
         now: Now,
         mut destination: Destination,
         mut letters: Vec<DeadLetter>,
-        originals: Option<&[(Header, Vec<u8>)]>,
+        originals: Option<&[(Header, bytes::Bytes)]>,
     ) {
         // Without the partition, the entry is about to be unloaded.
         let Some(source) = partitions.by_id(self.key.partition) else {

@@ -8,6 +8,7 @@ use crate::io::FileRange;
 use crate::job::jobs;
 use crate::store::files;
 use crate::types::Offset;
+use bytes::Bytes;
 use std::io::Result;
 use std::ops::Range;
 
@@ -15,7 +16,7 @@ use std::ops::Range;
 const INFLATED_READ_BYTES_MAX: usize = 4 << 20;
 
 /// Each with its decompressed records.
-pub(crate) type Batches = Vec<(Header, Vec<u8>)>;
+pub(crate) type Batches = Vec<(Header, Bytes)>;
 
 #[derive(Debug)]
 pub(crate) struct Cursor {

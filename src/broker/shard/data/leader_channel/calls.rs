@@ -304,7 +304,7 @@ jobs! {
     }
 }
 
-type Batches = Vec<(Header, Vec<u8>)>;
+type Batches = Vec<(Header, bytes::Bytes)>;
 
 fn selection_of(request: &LeaderRequest) -> Option<Selection> {
     match &request.payload {

@@ -12,7 +12,7 @@ pub(super) fn select_records(
     bytes: &[u8],
     selection: &Selection,
     decoded_bytes_max: usize,
-) -> io::Result<Vec<(Header, Vec<u8>)>> {
+) -> io::Result<Vec<(Header, bytes::Bytes)>> {
     let (mut batches, mut size, mut decoded) = (Vec::new(), 0, 0);
     for (position, header) in batch::scan(bytes) {
         let whole = &bytes[position..position + header.size()];
@@ -27,7 +27,7 @@ pub(super) fn select_records(
             Err(_) => break,
         };
         size += records.len();
-        batches.push((header, records));
+        batches.push((header, records.into()));
         if size >= selection.bytes_max
             || decoded > decoded_bytes_max
             || selection.offsets.last() <= Some(&header.last_offset())
