@@ -191,6 +191,9 @@ fn check_predicts_the_start_and_changes_nothing() {
     assert!(error.ends_with(&failure(&home.data(), &[])), "{error}");
     fs::remove_dir(home.data().join("backup")).unwrap();
     let reordered = log_dirs(&home.path().join("new/disk"), &home.data());
+    let metrics = listeners.replace("listeners=PLAINTEXT://", "millstream.metrics.listener=");
+    let error = check(&home, &[&listeners, &metrics]).failed(1);
+    assert!(error.contains("is in use"), "{error}");
     let below_file = format!("metadata.log.dir={}/stderr/a", home.path().display());
     for (setting, reason) in [
         ("num.partitions=x", "is not a number"),

@@ -8,6 +8,7 @@ use crate::metadata_log::tree;
 use crate::records::{batch, builder, large, now_ms, values};
 use crate::settings::{BROKER, DELETE, SET, TOPIC, alter, described, set, value};
 use crate::three::{Three, reassign};
+use crate::voters::Voters;
 use millstream::types::Timestamp;
 use millstream::wire::*;
 use millstream_remote::METADATA_TOPIC;
@@ -236,6 +237,34 @@ fn unsupported_stores_are_refused_by_name_if_a_topic_needs_them_and_the_feature_
         broker.said()
     );
     assert_eq!(remote_threads(&broker), [0, 0]);
+}
+
+#[test]
+fn check_of_a_voter_sees_a_tiered_topic_that_is_newer_than_every_registration() {
+    let (mut voters, store) = (Voters::new(3).steady(), Directory::new());
+    voters
+        .settings
+        .extend(tiering(&store).into_iter().map(String::from));
+    voters.start(&[1, 2, 3]);
+    let unsupported = ["rsm.config.encryption.enabled=true"];
+    voters.check(1, &unsupported).ok();
+    let create = [
+        "topics",
+        "create",
+        "archive",
+        "-r",
+        "3",
+        "-c",
+        "remote.storage.enable=true",
+    ];
+    run_at(voters.node(1), &create, b"").ok();
+    until(
+        || voters.check(1, &unsupported),
+        |ran| {
+            ran.err
+                .contains("topic archive has remote.storage.enable=true")
+        },
+    );
 }
 
 #[test]

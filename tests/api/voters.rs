@@ -103,6 +103,15 @@ impl Voters {
         Broker::spawn(directory, command(&directory.data(), &settings))
     }
 
+    /// Runs `serve --check` on a node's directory.
+    pub fn check(&self, id: usize, further: &[&str]) -> crate::command_line::Ran {
+        let settings = self.settings_of(id);
+        let settings = settings.iter().map(String::as_str);
+        let settings: Vec<&str> = settings.chain(further.iter().copied()).collect();
+        let mut serve = command(&self.directories[id - 1].data(), &settings);
+        crate::command_line::Ran::of(serve.arg("--check").output().expect("the binary runs"))
+    }
+
     /// Starts a node without waiting for it.
     pub fn spawn(&mut self, id: usize) {
         let (port, controller_port) = self.ports[id - 1];

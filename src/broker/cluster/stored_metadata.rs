@@ -29,7 +29,7 @@ impl StoredMetadata {
     /// Reads the copy in `metadata.log.dir` without changing it. Blocks.
     pub fn read(config: &BrokerConfig, disk: &dyn Disk) -> StoredMetadata {
         let directory = config.metadata_log_dir.join(metadata::DIRECTORY);
-        let replay = read_committed(disk, &directory).unwrap_or_else(|error| {
+        let replay = read_log(disk, &directory, committed_end).unwrap_or_else(|error| {
             if error.kind() != ErrorKind::NotFound {
                 let path = directory.display();
                 tracing::warn!(
@@ -43,6 +43,13 @@ impl StoredMetadata {
             last_batch: replay.last_batch,
             ..StoredMetadata::empty(config)
         }
+    }
+
+    /// The image with all that is stored, although a quorum may yet drop its last changes. Blocks.
+    pub(crate) fn newest_image(config: &BrokerConfig, disk: &dyn Disk) -> metadata::Image {
+        let directory = config.metadata_log_dir.join(metadata::DIRECTORY);
+        let replay = read_log(disk, &directory, |_, _| Offset::MAX);
+        replay.map_or_else(|_| metadata::Image::new(), |it| it.state.image)
     }
 
     pub(crate) fn image(&self) -> &metadata::Image {
@@ -78,7 +85,11 @@ pub(super) fn is_complete(state: &State) -> bool {
     state.image.metadata_version() > 0 && !state.image.in_transaction()
 }
 
-fn read_committed(disk: &dyn Disk, directory: &Path) -> io::Result<Replay> {
+fn read_log(
+    disk: &dyn Disk,
+    directory: &Path,
+    end_of: fn(&State, Option<&QuorumState>) -> Offset,
+) -> io::Result<Replay> {
     let entries = disk.list(directory)?;
     let names = || entries.iter().map(|entry| entry.name.as_str());
     let base = match names().filter_map(metadata::parse_snapshot_name).max() {
@@ -107,9 +118,9 @@ fn read_committed(disk: &dyn Disk, directory: &Path) -> io::Result<Replay> {
     let mut replay = replay_until(Offset::MAX)?;
     let text = files::read_if_there(disk, &directory.join(QuorumState::NAME))?;
     let quorum = text.and_then(|text| QuorumState::parse(&String::from_utf8_lossy(&text)).ok());
-    let committed = committed_end(&replay.state, quorum.as_ref());
-    if committed < replay.complete_end {
-        replay = replay_until(committed)?;
+    let end = end_of(&replay.state, quorum.as_ref());
+    if end < replay.complete_end {
+        replay = replay_until(end)?;
     }
     if replay.is_damaged || replay.state.position.end != replay.complete_end {
         replay = replay_until(replay.complete_end)?;

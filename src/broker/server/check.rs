@@ -5,6 +5,7 @@
 use super::boot::{self, StartError, Traces, at, make_directories};
 use super::dry_run::{DryRun, check_writable, is_locked};
 use super::duplicates::find_duplicates;
+use super::http;
 use super::member::survey_member;
 use super::placement::Placement;
 use super::preflight::Lookups;
@@ -30,6 +31,8 @@ pub fn check_start(config: BrokerConfig) -> Result<(), StartError> {
     Placement::check(&config)?;
     let mut log_dirs = config.log_dirs.iter();
     if !log_dirs.any(|directory| is_locked(&directory.join(LOCK))) {
+        // The start opens the metrics port first, so another listener on it would fail.
+        let _metrics = config.metrics_listener.as_ref().map(http::bind);
         return check_node(&Arc::new(config));
     }
     tracing::info!("a broker is running on the log directories, so the ports are not checked");

@@ -52,10 +52,10 @@ fn check_store(config: &BrokerConfig) -> Result<(), StartError> {
     let Some(fault) = config.store_fault() else {
         return Ok(());
     };
-    let stored = StoredMetadata::read(config, &Files);
-    let needs_store = stored.image().topics().find(|topic| {
+    let image = StoredMetadata::newest_image(config, &Files);
+    let needs_store = image.topics().find(|topic| {
         let mut partitions = topic.partitions.values();
-        cannot_serve(config, stored.image(), &topic.name)
+        cannot_serve(config, &image, &topic.name)
             && partitions.any(|partition| partition.replicas.contains(&config.node_id))
     });
     needs_store.map_or(Ok(()), |topic| {

@@ -201,7 +201,7 @@ impl Listener {
     }
 }
 
-fn bind(address: &Address) -> io::Result<TcpListener> {
+pub(super) fn bind(address: &Address) -> io::Result<TcpListener> {
     if address.host.is_empty() {
         // Both families, or IPv4 alone on a machine without IPv6.
         return match TcpListener::bind((Ipv6Addr::UNSPECIFIED, address.port)) {
