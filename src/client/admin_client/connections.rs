@@ -316,19 +316,19 @@ impl AdminClient {
             .spawn(move || drop(sender.send(Connection::open(&config, &target))))
             .map_err(|error| failed(Error::Network(error.to_string())))?;
         // This client's own connections may have responses pending.
-        let mut observer = Some(self.aside());
+        let mut observer = self.aside();
         loop {
             match attempt.recv_timeout(FENCING_POLL) {
                 Ok(opened) => return opened.map_err(failed),
                 Err(RecvTimeoutError::Timeout) => {}
                 Err(error) => return Err(failed(Error::Network(error.to_string()))),
             }
-            match observer.as_mut().map(AdminClient::fencing) {
-                Some(Ok(fencing)) if fencing.get(&node) != Some(&false) => {
-                    return Err(Unreachable::Fenced(node));
-                }
-                Some(Err(_)) => observer = None,
-                _ => {}
+            // A poll can fail while the cluster elects another controller.
+            if observer
+                .fencing()
+                .is_ok_and(|it| it.get(&node) != Some(&false))
+            {
+                return Err(Unreachable::Fenced(node));
             }
         }
     }
