@@ -24,7 +24,7 @@ const IMPORTS: &[(&str, &[&str])] = &[
     // the kernel, fenced
     ("io", &[]),
     ("job", &["io"]),
-    ("sys", &["io"]),
+    ("sys", &["io", "batch"]),
     // pure: bytes and decisions
     ("wire", &[]),
     ("batch", &[]),

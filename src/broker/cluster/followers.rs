@@ -349,6 +349,7 @@ impl Followers {
             let (answers, sets) = take_apart(&response);
             (response.error_code, response.session_id, answers, sets)
         };
+        shard.prefetch_appends(sets.iter().map(|set| set.id));
         let (mut corrupt, mut tiered) = (Vec::new(), Vec::new());
         let results = answers
             .iter()

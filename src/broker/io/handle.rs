@@ -118,6 +118,11 @@ impl File {
         self.note() == UNCACHED
     }
 
+    /// Prefetches what a clone and [`File::staged`] touch.
+    pub(crate) fn prefetch(&self, prefetch: crate::types::Prefetch) {
+        prefetch(Arc::as_ptr(&self.0).cast(), size_of_val(&*self.0));
+    }
+
     /// The end of the file that may be only in memory.
     #[inline]
     pub(crate) fn staged(&self) -> Option<&StagedBytes> {

@@ -32,3 +32,6 @@ pub use pieces::Pieces;
 pub(crate) use semaphore::{Loan, Semaphore};
 pub(crate) use staged::{Backlog, Residence, StagedBytes};
 pub(crate) use staged_disk::{StagedFile, StagedFiles};
+
+/// An implementation of CRC-32C. `sys` chooses one for the processor.
+pub(crate) type Crc32c = fn(&[u8]) -> u32;

@@ -37,11 +37,14 @@ pub(crate) enum Residence<T> {
     File(u64),
 }
 
-/// The sizes in bytes before a push.
+/// What a push has found.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Backlog {
+    /// The sizes in bytes before it.
     pub(crate) run: usize,
     pub(crate) total: usize,
+    /// Where the next one is likely to write.
+    pub(crate) end_address: usize,
 }
 
 impl StagedBytes {
@@ -61,19 +64,20 @@ impl StagedBytes {
         capacity: usize,
     ) -> Backlog {
         let state = &mut *self.lock();
-        let backlog = Backlog {
-            run: state.open_run.len(),
-            total: state.len(),
-        };
-        if backlog.total == 0 {
+        let (run, total) = (state.open_run.len(), state.len());
+        if total == 0 {
             state.start = position;
         }
         assert!(state.end() == position, "staged bytes are contiguous");
-        if backlog.run == 0 {
+        if run == 0 {
             state.open_run.reserve_exact(capacity);
         }
         chunks.for_each(|chunk| state.open_run.extend_from_slice(chunk));
-        backlog
+        Backlog {
+            run,
+            total,
+            end_address: state.open_run.as_ptr_range().end.addr(),
+        }
     }
 
     /// Calls `read` with the first bytes of a range, at least one, unless they are in the file.

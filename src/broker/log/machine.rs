@@ -14,7 +14,7 @@ use super::unconfirmed::Unconfirmed;
 use crate::batch::Header;
 use crate::mutation::{Mutation, planted};
 use crate::sorted::SortedMap;
-use crate::types::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, Timestamp};
+use crate::types::{LeaderEpoch, Offset, Prefetch, ProducerEpoch, ProducerId, Timestamp};
 use bytes::Bytes;
 use std::borrow::Cow;
 use std::collections::VecDeque;
@@ -541,6 +541,15 @@ impl Log {
             size,
             roll_first,
         })
+    }
+
+    /// Prefetches what an append touches outside the log itself.
+    pub(crate) fn prefetch_append(&self, prefetch: Prefetch) {
+        let first = self.staged.as_slices().0.as_ptr();
+        prefetch(first.cast(), size_of::<StagedBatch>());
+        prefetch(self.active.indexes.offsets.as_ptr_range().end.cast(), 1);
+        self.recent.prefetch(prefetch);
+        self.producers.prefetch(prefetch);
     }
 
     /// A producer's state after all staged batches.

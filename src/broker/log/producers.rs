@@ -291,6 +291,14 @@ impl Producers {
         }
     }
 
+    /// Prefetches the first two producers, which are all that most partitions have.
+    pub(crate) fn prefetch(&self, prefetch: crate::types::Prefetch) {
+        if let Some(first) = self.known.keys().next() {
+            let bytes = self.known.len().min(2) * size_of::<(ProducerId, Producer)>();
+            prefetch(std::ptr::from_ref(first).cast(), bytes);
+        }
+    }
+
     /// Whether a snapshot has the version, the length and the CRC that it should.
     pub(crate) fn is_intact(file: &[u8]) -> bool {
         let Some((head, entries)) = file.split_at_checked(SNAPSHOT_HEAD_BYTES) else {

@@ -4,7 +4,7 @@
 use super::index::OffsetIndex;
 use super::proven::Proven;
 use crate::sorted::SortedMap;
-use crate::types::Offset;
+use crate::types::{Offset, Prefetch};
 use bytes::Bytes;
 use std::collections::VecDeque;
 
@@ -70,6 +70,13 @@ impl Recent {
             self.forget_oldest();
         }
         self.newest.push(last, place);
+    }
+
+    /// Prefetches the newest batch, beside which a full ring has its oldest.
+    pub(crate) fn prefetch(&self, prefetch: Prefetch) {
+        if let Some(last) = self.newest.batches.back() {
+            prefetch(std::ptr::from_ref(last).cast(), 2 * size_of::<Batch>());
+        }
     }
 
     #[inline(always)]

@@ -119,7 +119,7 @@ impl Shard {
         }
     }
 
-    pub(crate) fn set_short_crc(&mut self, crc: fn(&[u8]) -> Option<u32>) {
+    pub(crate) fn set_short_crc(&mut self, crc: crate::io::Crc32c) {
         self.partitions.set_short_crc(crc);
     }
 

@@ -6,7 +6,7 @@ use crate::batch::{Checked, Header, TimestampType};
 use crate::io::{AppendedBytes, Pieces};
 use crate::log::AppendOrigin;
 use crate::mutation::{Mutation, planted};
-use crate::types::{LeaderEpoch, Now, Timestamp};
+use crate::types::{LeaderEpoch, Now, Prefetch, Timestamp};
 
 impl Store {
     /// Accepts one checked batch: gives it offsets, stamps them in, queues it for [`Store::drive`].
@@ -57,6 +57,13 @@ impl Store {
             }
             _ => None,
         }
+    }
+
+    /// Prefetches what an append touches outside the store itself.
+    pub(crate) fn prefetch_append(&self, prefetch: Prefetch) {
+        self.log.prefetch_append(prefetch);
+        prefetch(self.queue.as_ptr_range().end.cast(), size_of::<Queued>());
+        self.staging.prefetch(prefetch);
     }
 
     /// Takes the bytes of an accepted batch. Inlined, so that the produce path does not branch on the origin.

@@ -753,14 +753,12 @@ impl Store {
     /// The oldest queued batches, with so many bytes, survive the process now.
     #[inline(always)]
     fn complete_appends(&mut self, batches: usize, bytes: u64, out: &mut Operations) {
-        match self.queue.len() {
-            1 => drop(self.queue.pop()),
-            _ => drop(self.queue.drain(..batches)),
-        }
-        let mut epochs_changed = false;
-        for _ in 0..batches {
-            epochs_changed |= self.log.complete_oldest();
-        }
+        let epochs_changed = if (batches, self.queue.len()) == (1, 1) {
+            self.queue.pop();
+            self.log.complete_oldest()
+        } else {
+            self.complete_several(batches)
+        };
         self.log.end_completions();
         if self.health.set_failing(false) {
             let directory = self.directory.display();
@@ -781,6 +779,13 @@ impl Store {
                 .submit(Background::Reserving { then: None }, job, out);
         }
         self.flush_if_awaited(out);
+    }
+
+    /// Returns whether the leader epochs have changed.
+    #[inline(never)]
+    fn complete_several(&mut self, batches: usize) -> bool {
+        self.queue.drain(..batches);
+        (0..batches).fold(false, |changed, _| changed | self.log.complete_oldest())
     }
 
     /// Forgets what is queued and cuts the file to what is complete.

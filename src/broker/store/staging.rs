@@ -12,9 +12,10 @@ use crate::job::{self, Operations};
 use crate::log::{self, FileKind};
 use crate::mutation::bug::Bug;
 use crate::random::Random;
-use crate::types::Now;
+use crate::types::{Now, Prefetch};
 use std::io;
 use std::path::Path;
+use std::ptr;
 use std::sync::Arc;
 
 /// A partition that gets more than this many bytes in a round is worth a write of its own.
@@ -49,6 +50,8 @@ struct StagedSegment {
     appended_us: u64,
     run_bytes: usize,
     backlog_bytes: usize,
+    /// Where that run ended in memory. Only a hint for prefetching.
+    run_end_address: usize,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -102,6 +105,12 @@ impl Staging {
         }
     }
 
+    pub(super) fn prefetch(&self, prefetch: Prefetch) {
+        if let Some(segment) = &self.segment {
+            prefetch((&raw const **segment).cast(), size_of::<StagedSegment>());
+        }
+    }
+
     pub(super) fn rolled(&mut self) {
         assert!(self.segment.is_none(), "staging ends before a roll");
         self.is_refused = false;
@@ -114,6 +123,25 @@ impl Staging {
 
     fn segment_mut(&mut self) -> &mut StagedSegment {
         self.segment.as_mut().expect("the segment is staged")
+    }
+}
+
+#[inline(always)]
+fn journal_batch(writer: &mut PageWriter, marker: MarkerId, queued: &Queued) {
+    let (segment, position) = (queued.staged.segment, queued.staged.position as u32);
+    match queued.pieces.contiguous() {
+        Some(bytes) => writer.push_contiguous(marker, segment, position, bytes),
+        None => writer.push(marker, segment, position, queued.pieces.chunks()),
+    }
+}
+
+#[inline(never)]
+fn journal_batches(writer: &mut PageWriter, marker: MarkerId, batches: &[Queued]) {
+    for queued in batches {
+        journal_batch(writer, marker, queued);
+        if Bug::OnlyFirstBatchJournaled.is_planted() {
+            break;
+        }
     }
 }
 
@@ -190,6 +218,7 @@ impl Store {
             appended_us: 0,
             run_bytes: 0,
             backlog_bytes: 0,
+            run_end_address: 0,
         }));
         let marker = marker.path(&self.directory);
         self.in_flight
@@ -212,20 +241,24 @@ impl Store {
         None
     }
 
+    /// Prefetches the memory that [`Store::on_journaled`] copies the queued batches to.
+    #[inline(never)]
+    pub(crate) fn prefetch_run(&self, prefetch: Prefetch) {
+        if let (Some(segment), Some(first)) = (&self.staging.segment, self.queue.first()) {
+            let (bytes, run_end) = (segment.file.bytes(), segment.run_end_address);
+            prefetch(ptr::from_ref(bytes).cast(), size_of::<StagedBytes>());
+            prefetch(ptr::without_provenance(run_end), first.pieces.len());
+            self.active.file().prefetch(prefetch);
+        }
+    }
+
     /// Copies the queued batches into a write of the journal, which [`Store::on_journaled`] completes.
     #[inline]
     pub(crate) fn stage(&mut self, writer: &mut PageWriter) {
         let marker = self.staging.segment_mut().marker;
-        let count = match Bug::OnlyFirstBatchJournaled.is_planted() {
-            true => 1,
-            false => self.queue.len(),
-        };
-        for queued in &self.queue[..count] {
-            let (segment, position) = (queued.staged.segment, queued.staged.position as u32);
-            match queued.pieces.contiguous() {
-                Some(bytes) => writer.push_contiguous(marker, segment, position, bytes),
-                None => writer.push(marker, segment, position, queued.pieces.chunks()),
-            }
+        match &self.queue[..] {
+            [only] => journal_batch(writer, marker, only),
+            several => journal_batches(writer, marker, several),
         }
         self.in_flight.advance_lane();
         self.lane = Lane::Journaling {
@@ -280,7 +313,7 @@ impl Store {
         } else {
             push_all(memory, queued, capacity)
         };
-        segment.appended_us = now.monotonic_us;
+        (segment.appended_us, segment.run_end_address) = (now.monotonic_us, backlog.end_address);
         (segment.run_bytes, segment.backlog_bytes) = (backlog.run + bytes, backlog.total + bytes);
         self.complete_appends(batches, bytes as u64, out);
         RunGrowth {

@@ -1,16 +1,16 @@
 //! CRC-32C of small batches, for which the library's setup costs as much as the bytes.
 
-/// Returns nothing for a long input, on which the library's vector code is worth its setup.
-type ShortCrc = fn(&[u8]) -> Option<u32>;
+use crate::batch;
+use crate::io::Crc32c;
 
-/// The implementation for this processor, if it has the instructions.
-pub(crate) fn short_crc32c() -> Option<ShortCrc> {
+/// The fastest implementation for short inputs on this processor.
+pub(crate) fn short_crc32c() -> Crc32c {
     #[cfg(target_arch = "x86_64")]
     if is_x86_feature_detected!("sse4.2") && is_x86_feature_detected!("pclmulqdq") {
         // SAFETY: the processor has both features.
-        return Some(|bytes| unsafe { x86::crc32c(bytes) });
+        return |bytes| unsafe { x86::crc32c(bytes) }.unwrap_or_else(|| batch::crc32c(bytes));
     }
-    None
+    batch::crc32c
 }
 
 /// CRC32 has a latency of three cycles and issues every cycle, so three thirds of the input are summed side by side.
@@ -41,6 +41,7 @@ mod x86 {
         shifts
     };
 
+    /// Returns nothing for a long input, on which the library's vector code is worth its setup.
     #[target_feature(enable = "sse4.2,pclmulqdq")]
     pub(super) fn crc32c(bytes: &[u8]) -> Option<u32> {
         let steps = bytes.len() / (3 * STEP_BYTES);
@@ -113,12 +114,8 @@ mod tests {
         for start in 0..8 {
             for end in start..bytes.len() {
                 let part = &bytes[start..end];
-                let expected = (part.len() < 1632).then(|| millstream_formats::batch::crc32c(part));
-                assert_eq!(
-                    super::short_crc32c().unwrap()(part),
-                    expected,
-                    "{start}..{end}"
-                );
+                let expected = crate::batch::crc32c(part);
+                assert_eq!(super::short_crc32c()(part), expected, "{start}..{end}");
             }
         }
     }

@@ -1,7 +1,7 @@
 //! Produces that wait for their batch to be written or committed.
 
 use crate::mail::Produced;
-use crate::types::{Now, Offset, ReturnTo, Timestamp};
+use crate::types::{Now, Offset, Prefetch, ReturnTo, Timestamp};
 use crate::wire::ErrorCode;
 use std::collections::VecDeque;
 
@@ -101,6 +101,11 @@ pub(super) struct Waiters {
 impl Waiters {
     pub(super) fn is_empty(&self) -> bool {
         self.committed.is_empty() && self.written.is_empty()
+    }
+
+    pub(super) fn prefetch(&self, prefetch: Prefetch) {
+        let first = self.committed.as_slices().0.as_ptr();
+        prefetch(first.cast(), size_of::<PendingAck>());
     }
 
     #[inline(always)]

@@ -65,6 +65,11 @@ pub(crate) fn follower_moved(partitions: &mut Partitions, slot: u32) {
 }
 
 impl Shard {
+    /// Precedes [`Shard::append_fetched`] for the partitions of a response.
+    pub(crate) fn prefetch_appends(&self, ids: impl ExactSizeIterator<Item = PartitionId>) {
+        self.partitions.prefetch_appends(ids);
+    }
+
     /// Appends what was fetched from the leader of that epoch.
     pub fn append_fetched(&mut self, now: Now, id: PartitionId, records: Pieces) {
         let is_stopping = self.partitions.env().is_stopping();

@@ -6,6 +6,7 @@ mod excision;
 mod flush;
 mod group_commit;
 mod markers;
+mod prefetch;
 mod produce;
 mod rejections;
 mod repair;
@@ -26,7 +27,7 @@ use super::readers::{Subscriptions, Watches};
 use super::replica_timers::ReplicaTimers;
 use super::responses::Responses;
 use super::slot_set::SlotSet;
-use crate::io::{File, Outcome};
+use crate::io::{Crc32c, File, Outcome};
 use crate::job::JobOutput;
 use crate::mail::Outbox;
 use crate::metrics::Logs;
@@ -44,9 +45,6 @@ use verification::Verifications;
 
 /// How often pending writes are checked, in microseconds.
 pub(crate) const WRITE_CHECK_US: u64 = 200_000;
-
-/// So many partitions stay in a core's own cache, and need no prefetch.
-const CACHED_PARTITIONS: usize = (192 << 10) / size_of::<Partition>();
 
 pub(crate) struct Partitions {
     env: ShardEnv,
@@ -84,8 +82,8 @@ pub(crate) struct Partitions {
     wanted_repairs: Vec<PartitionId>,
     metrics: Logs,
     prefetch: Prefetch,
-    /// The CRC-32C of the inputs on which it is faster than the library.
-    short_crc: fn(&[u8]) -> Option<u32>,
+    /// For batches and journal pages, most of which are small.
+    short_crc: Crc32c,
 }
 
 impl Partitions {
@@ -117,7 +115,7 @@ impl Partitions {
             wanted_repairs: Vec::new(),
             metrics: Logs::default(),
             prefetch: |_, _| {},
-            short_crc: |_| None,
+            short_crc: crate::batch::crc32c,
         }
     }
 
@@ -125,7 +123,7 @@ impl Partitions {
         self.prefetch = prefetch;
     }
 
-    pub(crate) fn set_short_crc(&mut self, crc: fn(&[u8]) -> Option<u32>) {
+    pub(crate) fn set_short_crc(&mut self, crc: Crc32c) {
         self.short_crc = crc;
     }
 
@@ -355,7 +353,7 @@ impl Partitions {
     #[inline(always)]
     fn find_inline(&mut self, id: PartitionId) -> Option<(u32, &mut Partition)> {
         let slot = self.roster.get(id)?;
-        let (prefetch, is_cold) = (self.prefetch, self.slots.len() > CACHED_PARTITIONS);
+        let (prefetch, is_cold) = (self.prefetch, self.exceed_cache());
         let partition = self.slot(slot);
         // Of thousands of partitions few are in the cache: all cache lines of this one are fetched at once.
         if is_cold {

@@ -3,7 +3,7 @@
 use super::Partitions;
 use super::rejections::refuse;
 use super::verification::error_after;
-use crate::batch::{self, Checked, Codec, Fault, Look, Rules, Target, TimestampType};
+use crate::batch::{Checked, Codec, Fault, Look, Rules, Target, TimestampType};
 use crate::config::{self, Compression, TopicConfig};
 use crate::io::Pieces;
 use crate::limits::INFLATED_BYTES_MAX;
@@ -168,6 +168,7 @@ impl Partitions {
             count => Some(self.responses.open_produce(from, count)),
         };
         let acks = Acks::new(ask.acks, ask.timeout_ms, now);
+        self.prefetch_appends(ask.parts.iter().map(|part| part.partition));
         let mut validation = None;
         for part in &mut ask.parts {
             let index = part.index;
@@ -231,9 +232,7 @@ impl Partitions {
         };
         let records = &mut part.records;
         let length = records.len();
-        let short_crc = self.short_crc;
-        let crc = move |bytes: &[u8]| short_crc(bytes).unwrap_or_else(|| batch::crc32c(bytes));
-        let result = check_with_crc(records.chunks(), length, rules, crc);
+        let result = check_with_crc(records.chunks(), length, rules, self.short_crc);
         let checked = match &result {
             Ok(checked) => checked,
             Err(fault) => return Err(self.reject_batch(now, slot, fault, length)),

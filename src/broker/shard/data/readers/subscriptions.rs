@@ -22,6 +22,7 @@ use crate::mutation::{Mutation, planted};
 use crate::shard::data::leadership::Leadership;
 use crate::shard::data::partition::Partition;
 use crate::store::{Found, Store, Want};
+use crate::types::Prefetch;
 use std::sync::{Arc, Weak};
 
 /// The weight of a change that wakes a request whatever its `min_bytes`.
@@ -29,6 +30,9 @@ const URGENT: u64 = u64::MAX;
 
 /// Changes that a subscription publishes before the session has to renew it by a read. This bounds the feed.
 const CHANGES_MAX: u8 = 32;
+
+/// The processor prefetches the rest of a longer list by itself.
+const PREFETCHED_MAX: usize = 4;
 
 /// A session's subscription to one partition.
 struct Subscription {
@@ -113,6 +117,13 @@ impl Subscriptions {
         self.0
             .get(slot as usize)
             .is_some_and(|list| !list.is_empty())
+    }
+
+    pub(crate) fn prefetch(&self, slot: u32, prefetch: Prefetch) {
+        if let Some(list) = self.0.get(slot as usize) {
+            let first = &list[..list.len().min(PREFETCHED_MAX)];
+            prefetch(first.as_ptr().cast(), size_of_val(first));
+        }
     }
 
     /// Gives a partition's subscriptions a copy of the append that a write has completed, before the store takes it.

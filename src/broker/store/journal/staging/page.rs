@@ -12,6 +12,7 @@
 use super::super::block::{self, BLOCK_BYTES, CRC_BYTES, ENTRY_HEADER_BYTES, Entry};
 use super::super::marker::MarkerId;
 use crate::batch::crc32c;
+use crate::io::Crc32c;
 use crate::types::Offset;
 use bytes::{Buf, BytesMut};
 
@@ -32,8 +33,8 @@ pub(crate) fn space_for(chunks: usize, bytes: usize) -> usize {
 }
 
 /// Builds the pages of one write.
-#[derive(Default)]
 pub(crate) struct PageWriter {
+    crc: Crc32c,
     pages: BytesMut,
     /// The end of the last page, which is still open, and what its frame's checksum covers.
     page_end: usize,
@@ -43,6 +44,16 @@ pub(crate) struct PageWriter {
 }
 
 impl PageWriter {
+    pub(crate) fn new(crc: Crc32c) -> PageWriter {
+        PageWriter {
+            crc,
+            pages: BytesMut::new(),
+            page_end: 0,
+            checked: Vec::new(),
+            unused: 0,
+        }
+    }
+
     #[inline]
     pub(crate) fn len(&self) -> usize {
         self.pages.len()
@@ -145,7 +156,7 @@ impl PageWriter {
         if self.page_end > 0 {
             let start = self.page_end.saturating_sub(BLOCK_BYTES);
             self.pages.resize(self.page_end, 0);
-            let crc = crc32c(&self.checked).to_be_bytes();
+            let crc = (self.crc)(&self.checked).to_be_bytes();
             self.pages[start..start + CRC_BYTES].copy_from_slice(&crc);
             self.checked.clear();
         }
@@ -206,7 +217,7 @@ mod tests {
     use super::*;
 
     fn encode(chunks: &[&[u8]]) -> BytesMut {
-        let mut writer = PageWriter::default();
+        let mut writer = PageWriter::new(crc32c);
         for (id, bytes) in (0..).zip(chunks) {
             let before = writer.len() + space_for(1, bytes.len());
             writer.push(MarkerId(id), Offset(7), 100, [*bytes].into_iter());
@@ -222,7 +233,7 @@ mod tests {
 
     #[test]
     fn small_writes_share_pages_and_a_torn_one_harms_no_earlier_one() {
-        let (mut writer, mut file) = (PageWriter::default(), Vec::new());
+        let (mut writer, mut file) = (PageWriter::new(crc32c), Vec::new());
         let readable = |file: &[u8]| {
             let mut bytes = 0;
             for page in file.chunks(BLOCK_BYTES) {

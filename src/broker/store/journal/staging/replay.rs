@@ -195,7 +195,7 @@ mod tests {
 
     #[test]
     fn replay_continues_the_file_with_whole_intact_batches() {
-        let (mut writer, mut segment) = (PageWriter::default(), Vec::new());
+        let (mut writer, mut segment) = (PageWriter::new(crate::batch::crc32c), Vec::new());
         for offset in 0..4 {
             let mut builder = Builder::new(Offset(offset), LeaderEpoch(0));
             builder.push(Timestamp(0), None, Some(&[1; 3000]), &[]);

@@ -3,7 +3,7 @@
 //! Positions count all bytes ever written. Their remainder by the journal's size is the position in its file.
 
 use super::JOURNAL_SLOT;
-use crate::io::{File, Operation, Pieces, Token};
+use crate::io::{Crc32c, File, Operation, Pieces, Token};
 use crate::mail::Outbox;
 use crate::mutation::bug::Bug;
 use crate::store::RunGrowth;
@@ -88,7 +88,7 @@ impl Run {
 }
 
 impl Journal {
-    pub(super) fn new(log_dir: usize, directory: Arc<Path>) -> Journal {
+    pub(super) fn new(log_dir: usize, directory: Arc<Path>, crc: Crc32c) -> Journal {
         Journal {
             log_dir,
             directory,
@@ -99,7 +99,7 @@ impl Journal {
             retry_us: 0,
             used_us: 0,
             checked_us: 0,
-            writer: PageWriter::default(),
+            writer: PageWriter::new(crc),
             waiting: Vec::new(),
             room: 0,
             in_flight: None,
@@ -300,7 +300,7 @@ mod tests {
     #[test]
     fn a_run_pins_its_entries_and_falls_due_by_age_or_position() {
         let file = File::new(3, Arc::new(Nobody));
-        let mut journal = Journal::new(0, Path::new("/staging").into());
+        let mut journal = Journal::new(0, Path::new("/staging").into(), crate::batch::crc32c);
         journal.file = Some(StagingFile {
             file: file.clone(),
             size: 8 * PAGE,

@@ -71,7 +71,8 @@ impl Partitions {
         self.env.config.staging_bytes()?;
         let name = staging::directory_name(self.env.id);
         let log_dirs = self.env.placement.log_dirs.iter().enumerate();
-        let journals = log_dirs.map(|(at, (path, _))| Journal::new(at, path.join(&name).into()));
+        let journals = log_dirs
+            .map(|(at, (path, _))| Journal::new(at, path.join(&name).into(), self.short_crc));
         self.staging.journals = journals.collect();
         self.staging.load = Load::new(self.env.config.staging_min_writes_per_second());
         Some(self.staging.files.clone())
@@ -99,6 +100,7 @@ impl Partitions {
     /// whether they were added.
     #[inline]
     pub(super) fn stage(&mut self, now: Now, slot: u32, out: &mut Outbox) -> bool {
+        let is_cold = self.exceed_cache();
         let partition = self.slots[slot as usize].as_mut().expect("a slot in use");
         let store = &mut partition.store;
         let Some(space) = store.staging_space() else {
@@ -121,6 +123,9 @@ impl Partitions {
         if journal.writer.len() + space > journal.room {
             self.staging.counters.overflows += 1;
             return false;
+        }
+        if is_cold {
+            store.prefetch_run(self.prefetch);
         }
         store.stage(&mut journal.writer);
         journal.waiting.push(slot);
@@ -273,9 +278,9 @@ impl Partitions {
     }
 
     fn remove_staging(&mut self, log_dir: usize, out: &mut Outbox) {
-        let journal = self.staging_journal(log_dir);
+        let journal = &mut self.staging.journals[log_dir];
         let (directory, retry_us) = (journal.directory.clone(), journal.retry_us);
-        *journal = Journal::new(log_dir, directory.clone());
+        *journal = Journal::new(log_dir, directory.clone(), self.short_crc);
         (journal.is_changing, journal.retry_us) = (true, retry_us);
         let then = move |partitions: &mut Partitions, _: &mut (), _, result, _: &mut Outbox| {
             let journal = partitions.staging_journal(log_dir);
