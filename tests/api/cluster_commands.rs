@@ -268,6 +268,18 @@ fn consume_follows_the_failover_from_a_leader_that_hangs() {
 }
 
 #[test]
+fn produce_follows_the_failover_from_a_leader_that_hangs_while_it_connects() {
+    let three = Three::start(&[
+        "broker.session.timeout.ms=3000",
+        "broker.heartbeat.interval.ms=200",
+    ]);
+    let topic = three.topic_on("t", &[2, 1]);
+    crate::changed_disks::wait_for_isr(&three, &topic, 2);
+    three.broker(2).pause();
+    three.run("produce t --timeout 3600", "x\n").ok();
+}
+
+#[test]
 fn produce_does_not_resend_to_one_leader_while_it_retries_another() {
     let (quorum, homes) = (Quorum(free_port()), [(); 2].map(|()| Directory::new()));
     let reachable = quorum.start(1, &homes[0], &[]);

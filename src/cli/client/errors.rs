@@ -34,7 +34,8 @@ impl Settings for Connect {
                 Failure::new(format!("there is no broker {node}"))
                     .advise(format!("there is {}", known.join(", ")))
             }
-            Unreachable::Fenced(node) => Failure::new(format!("broker {node} is down or fenced"))
+            // Its partitions and coordinators move, so a caller that looks them up again may retry.
+            Unreachable::Fenced(node) => Failure::connection(format!("broker {node} is down or fenced"))
                 .advise("see `millstream cluster health`"),
             Unreachable::Advertised(node, error) => Failure::from(error).advise(format!(
                 "broker {node} tells clients this address: try again if it has just stopped, else see its advertised.listeners"
