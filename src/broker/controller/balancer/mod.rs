@@ -55,6 +55,9 @@ const TRAFFIC_SETTLES_US: u64 = 60_000_000;
 const ABANDONED_US: u64 = 300_000_000;
 const ABANDONED_BYTES_PER_SECOND_MIN: u64 = 1 << 20;
 
+/// A broker on which a new replica was offline gets no copies for so long, in microseconds.
+const FAILING_US: u64 = 30_000_000;
+
 type Settings = Arc<SortedMap<String, String>>;
 
 /// A copy as the last turn has left it.
@@ -75,6 +78,7 @@ pub(crate) struct Balancer {
     previewed_until_us: u64,
     absences: Absences,
     offline: OfflineReplicas,
+    failing_until_us: SortedMap<NodeId, u64>,
     loads: Loads,
     survey: Survey,
     throttle: Throttle,
@@ -207,7 +211,10 @@ impl Balancer {
             since_us + ABANDONED_US <= now_us
                 && image.balancer_rate() >= Some(ABANDONED_BYTES_PER_SECOND_MIN)
         };
-        turn.cancel_copies(now, &self.absences, &self.loads, is_stalled);
+        for node in turn.cancel_copies(now, &self.absences, &self.loads, is_stalled) {
+            self.failing_until_us.insert(node, now_us + FAILING_US);
+            self.plan = None;
+        }
         // A plan that is being made knows nothing of what starts now.
         if let Some(plan) = &mut self.plan
             && self.planning.is_none()
@@ -258,7 +265,16 @@ impl Balancer {
         }
         self.loads.follow(image, now);
         let known = (&self.absences, &self.loads);
-        let survey = Survey::take(image, now, known, config.rebuild_timeout_ms);
+        let mut survey = Survey::take(image, now, known, config.rebuild_timeout_ms);
+        self.failing_until_us
+            .retain(|_, until_us| now.monotonic_us < *until_us);
+        for member in &mut survey.members {
+            if self.failing_until_us.contains_key(&member.id) {
+                member.replicas_max = 0;
+                let why = || format!("broker {} cannot create replicas: see its log", member.id);
+                survey.pause.get_or_insert_with(why);
+            }
+        }
         if survey != self.survey {
             self.survey = survey;
             self.drop_plans();

@@ -23,6 +23,7 @@ const DISK_OVERSHOOT: f64 = 0.02;
 const CANDIDATES_MAX: usize = 2000;
 /// The leaders that change in one turn. The clients of each partition pause until they have found the new one.
 const REORDERS_MAX: usize = 50;
+const OFFLINE_REASON: &str = "the new replica is offline";
 
 /// One turn's changes.
 pub(super) struct Turn<'a> {
@@ -35,13 +36,15 @@ pub(super) struct Turn<'a> {
 }
 
 impl Turn<'_> {
+    /// Returns the targets on which a new replica was offline.
     pub(super) fn cancel_copies(
         &mut self,
         now: Now,
         absences: &Absences,
         loads: &Loads,
         is_stalled: impl Fn(PartitionId) -> bool,
-    ) {
+    ) -> Vec<NodeId> {
+        let mut failing = Vec::new();
         for copy in std::mem::take(&mut self.copies) {
             let stall = is_stalled(copy.partition).then_some("it makes no progress");
             match self.reason_to_cancel(&copy, now, absences, loads).or(stall) {
@@ -50,10 +53,12 @@ impl Turn<'_> {
                     tracing::info!(
                         "the balancer cancels the copy of {name} to broker {to}: {reason}"
                     );
+                    failing.extend((reason == OFFLINE_REASON).then_some(to));
                 }
                 _ => self.copies.push(copy),
             }
         }
+        failing
     }
 
     /// A cancellation alone would leave the source last among the replicas, though it may have been the preferred leader.
@@ -90,7 +95,7 @@ impl Turn<'_> {
         } else if absences.exceeds(image, copy.to, now, timeout_ms.min(TARGET_TIMEOUT_MS)) {
             Some("that broker is away")
         } else if !image.broker(copy.to)?.may_serve_from(directory) {
-            Some("the new replica is offline")
+            Some(OFFLINE_REASON)
         } else {
             is_full.then_some("that broker's disk is full")
         }

@@ -302,7 +302,7 @@ impl PlanRequest {
                 "every available broker has a replica of it: add or start a broker, or lower the replication factor"
             }
             Obstacle::NoRoom => {
-                "no broker can take it: the others are full, cordoned, out of file descriptors, lack its tiered storage, or do not report their load"
+                "no broker can take it: the others are full, failing, cordoned, out of file descriptors, lack its tiered storage, or do not report their load"
             }
             Obstacle::Fixed => "an operator's reassignment of it is in progress",
         }

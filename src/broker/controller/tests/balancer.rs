@@ -4,7 +4,10 @@ use super::*;
 use crate::config::{self, BrokerConfig, Machine, Outside};
 use crate::controller::Reassignment;
 use crate::controller::balancer::{Balancer, Latencies, LoadRequest};
+use crate::controller::brokers::by_directory;
 use crate::metadata::{PartitionChange, ReplicaCopy, place_replicas};
+use crate::types::PartitionId;
+use crate::wire::AssignReplicasToDirsRequest;
 use millstream_client::internal::BalancerStatus;
 use millstream_formats::internal::{LoadReport, ReplicaLoad};
 
@@ -115,6 +118,18 @@ impl Balanced {
             let records = records.collect();
             self.apply(records);
         }
+    }
+
+    /// The broker reports these replicas in a directory that has failed.
+    fn take_offline(&mut self, broker_id: i32, partitions: &[PartitionId]) {
+        let places = partitions.iter().map(|id| (*id, Uuid([77; 16])));
+        let request = AssignReplicasToDirsRequest {
+            broker_id,
+            broker_epoch: self.world.epoch(broker_id),
+            directories: by_directory(places),
+        };
+        let decision = self.world.cluster().assign_replicas(&request);
+        self.world.apply(decision).unwrap();
     }
 
     fn copies(&self) -> Vec<ReplicaCopy> {
@@ -267,23 +282,17 @@ fn replicas_of_a_failed_directory_are_rebuilt_after_the_timeout() {
     let mut cluster = Balanced::new(4, &[]);
     cluster.set(ENABLE, "true");
     cluster.settle();
-    let (world, failed) = (&mut cluster.world, Uuid([77; 16]));
+    let world = &cluster.world;
     let held = world
         .image
         .partitions()
         .filter(|(.., it)| it.isr.contains(&NodeId(3)));
-    let held = held.map(|(topic, index, _)| crate::types::PartitionId {
+    let held = held.map(|(topic, index, _)| PartitionId {
         topic: topic.id,
         index,
     });
     let lost = Vec::from_iter(held.take(2));
-    let request = crate::wire::AssignReplicasToDirsRequest {
-        broker_id: 3,
-        broker_epoch: world.epoch(3),
-        directories: crate::controller::brokers::by_directory(lost.iter().map(|id| (*id, failed))),
-    };
-    let decision = world.cluster().assign_replicas(&request);
-    world.apply(decision).unwrap();
+    cluster.take_offline(3, &lost);
     cluster.run(899);
     assert_eq!(cluster.copies(), []);
     cluster.run(5);
@@ -300,6 +309,22 @@ fn replicas_of_a_failed_directory_are_rebuilt_after_the_timeout() {
             .partitions()
             .all(|(.., it)| it.isr.len() == 3)
     );
+}
+
+#[test]
+fn broker_whose_new_replicas_are_offline_is_not_tried_again_at_once() {
+    let mut cluster = Balanced::new(4, &[]);
+    cluster.set(ENABLE, "true");
+    cluster.run(10);
+    let copied = Vec::from_iter(cluster.copies().iter().map(|it| it.partition));
+    assert!(!copied.is_empty());
+    cluster.take_offline(4, &copied);
+    cluster.run(29);
+    assert_eq!(cluster.copies(), []);
+    let reason = cluster.status(false).reason.unwrap();
+    assert!(reason.starts_with("broker 4 cannot create"), "{reason}");
+    cluster.settle();
+    assert_eq!(cluster.replicas(), [9; 4]);
 }
 
 #[test]
