@@ -117,7 +117,7 @@ fn check_equal(disk: &dyn Disk, kept: &Path, other: &Path) -> Result<(), StartEr
     let parent = |path: &Path| path.parent().unwrap_or(path).display().to_string();
     let name = kept.file_name().unwrap_or_default().display();
     Err(StartError(format!(
-        "{name} is in {} and in {}: move one of the two out of log.dirs",
+        "{name} is in {} and in {}: move one of the two out of log.dirs. A disk that was offline has the outdated copies",
         parent(kept),
         parent(other)
     )))
