@@ -95,6 +95,7 @@ mod lagging_broker;
 mod leave_group;
 mod library_boot;
 mod lifecycle;
+mod linger;
 mod list_config_resources;
 mod list_groups;
 mod list_offsets;

@@ -1,4 +1,4 @@
-//! The settings of the journals for group commit and for staging.
+//! The settings by which small batches share work: group commit, staging and lingering.
 
 use super::BrokerConfig;
 
@@ -22,6 +22,14 @@ impl BrokerConfig {
 
     pub(crate) fn staging_min_writes_per_second(&self) -> u64 {
         self.number("millstream.staging.min.writes.per.second")
+    }
+
+    /// The longest time for which small batches linger, in microseconds, and the contention that it takes, in percent.
+    pub(crate) fn replica_linger(&self) -> (u64, u64) {
+        (
+            self.number("millstream.replica.linger.us"),
+            self.number("millstream.replica.linger.contention.percent"),
+        )
     }
 
     /// The maximum size of a shard's journal in each log directory; `None` if every flush syncs its segment.

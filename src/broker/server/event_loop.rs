@@ -56,6 +56,9 @@ pub(super) fn run(
         let mut has_mail = || !channels.inbox.is_empty() || !channels.events.is_empty();
         host.kernel.poll(deadline, &mut has_mail, &mut completions);
         round.run(&mut host, deadline, &mut completions);
+        if let Some(percent) = host.kernel.sample_contention(round.now_us()) {
+            round.worker_mut().engine().set_contention(percent);
+        }
     }
 }
 

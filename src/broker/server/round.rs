@@ -123,6 +123,15 @@ impl Round {
         &self.worker
     }
 
+    pub(super) fn worker_mut(&mut self) -> &mut Worker {
+        &mut self.worker
+    }
+
+    /// The time of the last round, in microseconds.
+    pub(super) fn now_us(&self) -> u64 {
+        self.now.monotonic_us
+    }
+
     /// Runs a round on the completions of a poll, which it drains. `deadline` is the [`Worker::poll_timeout`] that
     /// bounded the poll. Batches and commands may be left for the next round.
     #[inline]

@@ -35,6 +35,7 @@ timers! { |shard, now, out|
         shard.control.checkpoints.write_checkpoints(shard.partitions.env_mut(), now, out);
     shard.partitions.producer_expiry_due_us() => shard.partitions.expire_producers(now);
     shard.partitions.flush_due_us() => shard.partitions.flush_what_is_due(now, out);
+    shard.partitions.linger_due_us() => shard.partitions.end_lingering();
     shard.partitions.staging_due_us() => shard.partitions.tick_staging(now, out);
     shard.partitions.acks_due_us() => shard.partitions.give_late_acks_up(now, out);
     shard.upkeep.deletions.poll_timeout() =>

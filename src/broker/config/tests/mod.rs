@@ -982,6 +982,8 @@ fn a_broker_is_described_as_kafka_describes_it_but_for_our_defaults() {
             "millstream.quarantine.retention.ms",
             "millstream.remote.cache.bytes",
             "millstream.remote.condemned.retention.ms",
+            "millstream.replica.linger.contention.percent",
+            "millstream.replica.linger.us",
             "millstream.retention.clock",
             "millstream.scrub.bytes.per.second",
             "millstream.scrub.interval.ms",

@@ -76,6 +76,16 @@ impl Partition {
         is_due
     }
 
+    /// Whether a completion may leave an append or a flush to be begun.
+    #[inline(always)]
+    pub(super) fn needs_follow_up(&self) -> bool {
+        let store = &self.store;
+        store.durability().has_awaited_flushes()
+            || store.wants_drive()
+            || store.owes_sync()
+            || self.config.flush_ms != i64::MAX
+    }
+
     /// Fails if its storage has failed, or its log is being truncated.
     #[inline(always)]
     pub(super) fn check_open(&self) -> Result<(), ErrorCode> {

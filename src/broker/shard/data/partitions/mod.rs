@@ -5,6 +5,7 @@ mod commit;
 mod excision;
 mod flush;
 mod group_commit;
+mod linger;
 mod markers;
 mod prefetch;
 mod produce;
@@ -37,6 +38,7 @@ use crate::store::{Event, is_of_the_disk};
 use crate::types::{LeaderEpoch, Now, PartitionId, PartitionIndex, Prefetch, TopicId};
 use crate::wire::ErrorCode;
 use activities::Claims;
+use linger::Linger;
 use roster::Roster;
 use staging::Staging;
 use std::io;
@@ -56,6 +58,7 @@ pub(crate) struct Partitions {
     woken: Vec<u32>,
     /// Partitions whose store has something to begin at the end of the round.
     to_drive: Vec<u32>,
+    linger: Linger,
     /// Partitions that have written since the last check of pending writes, and when the next one is due.
     writers: SlotSet,
     write_check_us: Option<u64>,
@@ -92,6 +95,7 @@ impl Partitions {
             roster: Roster::new(env.shards),
             journals: Journals::new(&env),
             staging: Staging::off(),
+            linger: Linger::new(&env.config),
             env,
             slots: Vec::new(),
             free_slots: Vec::new(),
@@ -465,17 +469,16 @@ impl Partitions {
         let event = partition
             .store
             .on_completion(operation, outcome, &mut out.operations);
-        self.after_completion(now, slot, out);
+        if partition.needs_follow_up() {
+            self.follow_up(now, slot, out);
+        }
         event
     }
 
-    #[inline(always)]
-    fn after_completion(&mut self, now: Now, slot: u32, out: &mut Outbox) {
-        let Partition { store, config, .. } = self.slot(slot);
-        if store.durability().has_awaited_flushes() {
+    /// Begins what a completion has made due.
+    fn follow_up(&mut self, now: Now, slot: u32, out: &mut Outbox) {
+        if self.slot(slot).store.durability().has_awaited_flushes() {
             self.advance_flushes(slot, out);
-        } else if !store.wants_drive() && !store.owes_sync() && config.flush_ms == i64::MAX {
-            return;
         }
         self.note_drive(slot);
         self.mind_flush(slot, now);

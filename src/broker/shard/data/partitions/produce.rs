@@ -169,7 +169,7 @@ impl Partitions {
         };
         let acks = Acks::new(ask.acks, ask.timeout_ms, now);
         self.prefetch_appends(ask.parts.iter().map(|part| part.partition));
-        let mut validation = None;
+        let (before, mut validation) = (self.before_lingering(), None);
         for part in &mut ask.parts {
             let index = part.index;
             let place = match gather {
@@ -180,6 +180,11 @@ impl Partitions {
             if let Err(refused) = self.take(now, (place, acks), part, request, out) {
                 self.refuse_or_hold((place, acks), part, ask.version, refused, out);
             }
+        }
+        if let Some(before) = before
+            && let (Acks::All { .. }, Some(first)) = (acks, ask.parts.first())
+        {
+            self.linger(now, first.partition, before);
         }
     }
 

@@ -182,13 +182,16 @@ impl Partitions {
         out: &mut Outbox,
     ) -> bool {
         let partition = self.slots[slot as usize].as_mut();
-        let store = &mut partition.expect("slots outlive operations").store;
+        let partition = partition.expect("slots outlive operations");
+        let store = &mut partition.store;
         let growth = store.on_journaled(journaled.is_written, now, &mut out.operations);
         if let Some(growth) = growth {
             let (position, file) = (journaled.write.position, || store.active_file());
             self.staging.journals[journaled.log_dir].note_growth(position, slot, file, growth, now);
         }
-        self.after_completion(now, slot, out);
+        if partition.needs_follow_up() {
+            self.follow_up(now, slot, out);
+        }
         growth.is_some()
     }
 
