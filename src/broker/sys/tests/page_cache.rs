@@ -98,8 +98,10 @@ fn statistics(file: &File, range: Range<u64>) -> [u64; 5] {
     pages.map(|count| count * kernel::page_bytes())
 }
 
+/// Includes what Linux has reclaimed, as it may at any time. A page that the broker releases does not count as evicted.
 fn cached(file: &File, range: Range<u64>) -> u64 {
-    statistics(file, range)[0]
+    let [cached, _, _, evicted, _] = statistics(file, range);
+    cached + evicted
 }
 
 fn dirty(file: &File, range: Range<u64>) -> u64 {
