@@ -31,12 +31,19 @@ impl Store {
         self.append_from(AppendOrigin::Coordinator, checked, &mut pieces, epoch, now)
     }
 
-    /// The number of the operation in flight that producers or the leader wait for.
+    /// The number of the operation in flight that producers or the leader wait for. The attempts at a flush that has
+    /// been postponed share one number until the log becomes more durable.
     pub(crate) fn awaited_write(&self) -> Option<u32> {
+        let awaits_flush = self.log_state().awaits_flush;
+        if awaits_flush && self.durability.has_postponed() {
+            return Some(!(self.log.flushed().0 as u32));
+        }
         if !matches!(self.lane, Lane::Idle | Lane::Suspended) {
             return Some(self.in_flight.lane_number());
         }
-        self.log.wants_flush()?;
+        if !awaits_flush {
+            return None;
+        }
         let is_flush = |it: &Background| {
             matches!(
                 it,

@@ -220,6 +220,11 @@ impl Durability {
         self.sync_marked_segment(log);
     }
 
+    /// Whether a sync was postponed since the log last became more durable.
+    pub(super) fn has_postponed(&self) -> bool {
+        self.has_postponed
+    }
+
     /// Whether a seal or a flush waits for [`Durability::flush`].
     #[inline]
     pub(super) fn owes_sync(&self) -> bool {
