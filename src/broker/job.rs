@@ -94,7 +94,7 @@ pub(crate) type LogDirIndex = u16;
 
 /// The result of a [`BoxedJob`].
 #[derive(Debug)]
-pub struct JobOutput(Box<dyn AnyOutput>);
+pub struct JobOutput(Box<dyn AnyOutput>, &'static str);
 
 trait AnyJob: Any + Debug + Send {
     fn any_pool(&self) -> Pool;
@@ -107,7 +107,7 @@ impl<J: Job> AnyJob for J {
     }
 
     fn run_any(self: Box<Self>, disk: &dyn Disk) -> JobOutput {
-        JobOutput::new((*self).run(disk))
+        JobOutput(Box::new((*self).run(disk)), type_name::<J>())
     }
 }
 
@@ -161,7 +161,17 @@ impl BoxedJob {
 
 impl JobOutput {
     pub(crate) fn new(output: impl Any + Debug + Send) -> JobOutput {
-        JobOutput(Box::new(output))
+        JobOutput(Box::new(output), "")
+    }
+
+    pub(crate) fn is_of<J: Job>(&self) -> bool {
+        self.1 == type_name::<J>()
+    }
+
+    /// The name of its job's type, without a path.
+    pub(crate) fn job_name(&self) -> &'static str {
+        let path = self.1.trim_end_matches('>');
+        path.rsplit(':').next().unwrap_or(path)
     }
 
     pub(crate) fn downcast_ref<T: Any>(&self) -> Option<&T> {

@@ -336,6 +336,8 @@ impl<'a> Context<'a> {
                 "RecoveryState"
             } else if caller.api == crate::wire::DescribeDiagnosticsRequest::KEY {
                 "DescribeDiagnostics"
+            } else if caller.api == millstream_formats::internal::DescribeHistoryRequest::KEY {
+                "DescribeHistory"
             } else {
                 caller.api.name()
             };

@@ -41,6 +41,7 @@ mod describe_configs;
 mod describe_delegation_token;
 mod describe_diagnostics;
 mod describe_groups;
+mod describe_history;
 pub(crate) mod describe_log_dirs;
 mod describe_producers;
 pub(crate) mod describe_quorum;

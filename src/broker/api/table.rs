@@ -8,7 +8,7 @@ use crate::security::ResourceType::{self, Cluster, Group, Topic, TransactionalId
 use crate::wire::{
     ApiKey, Body, DecodeError, DescribeDiagnosticsRequest, QuorumRequest, RecoveryStateRequest,
 };
-use millstream_formats::internal::DescribeBalancerRequest;
+use millstream_formats::internal::{DescribeBalancerRequest, DescribeHistoryRequest};
 
 type Handler = fn(&mut Context<'_>, &Head, Pieces) -> Result<Progress, DecodeError>;
 
@@ -281,6 +281,8 @@ pub const APIS_OF_ALL_LISTENERS: &[Api] = &[
     Api::recovery(Rights::Cluster(ClusterAction, denied::recovery_state)),
     Api::new(DescribeDiagnosticsRequest::KEY, "describe_diagnostics", (0, 0), describe_diagnostics::begin,
         Rights::Cluster(Describe, denied::describe_diagnostics)).unadvertised(),
+    Api::new(DescribeHistoryRequest::KEY, "describe_history", (0, 0), describe_history::begin,
+        Rights::Cluster(Describe, describe_history::denied)).unadvertised(),
     Api::new(DescribeBalancerRequest::KEY, "describe_balancer", (0, 0), describe_balancer::begin,
         Rights::Cluster(Describe, describe_balancer::denied)).forwarded_by_handler().unadvertised(),
     Api::of_controller(DescribeBalancerRequest::KEY, (0, 0), describe_balancer::begin,

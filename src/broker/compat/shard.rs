@@ -52,7 +52,7 @@ impl Shard {
 
     /// Fires the timers that are due.
     pub fn handle_timeout(&mut self, now: Now, out: &mut Outbox) {
-        with_outbox(out, |out| self.on_timeout(now, out))
+        with_outbox(out, |out| self.on_timeout(now, out, drop))
     }
 
     /// A round of events has been dealt with: what they brought together is begun together.

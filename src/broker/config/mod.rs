@@ -39,6 +39,7 @@ mod security;
 pub(crate) mod shard_cpus;
 mod share_groups;
 mod share_state;
+mod stalls;
 mod streams_groups;
 mod throttled;
 mod tiering;

@@ -135,6 +135,8 @@ const MAIN: &[Property] = &[
         .doc("Millstream: the CPUs that shards are pinned to: a list such as 0-3,8; none; or (auto) those that no other broker has taken, unless a CPU quota applies."),
     int("shard.spin.us").default("100").between(0, 10_000)
         .doc("Millstream: how long an idle shard polls before it sleeps, unless many connections keep it busy; 0 sleeps at once."),
+    int("millstream.stall.threshold.ms").default("2").between(0, 60_000)
+        .doc("Millstream: the shortest stall of a shard that is recorded with its cause. Waits of requests are recorded from five times as long. 0 records neither."),
     string("millstream.io.backend").default("auto").one_of(&["auto", "io_uring", "epoll"])
         .doc("Millstream: how shards wait for sockets and disks: io_uring, epoll, or (auto) io_uring unless it is missing or forbidden."),
     boolean("millstream.shard.balancing.enable").default("true")

@@ -3,7 +3,7 @@
 use super::staged::StagedBytes;
 use std::any::Any;
 use std::fmt;
-use std::sync::atomic::{AtomicU8, Ordering};
+use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 
 /// Closes what a handle stands for. `sys` hands file descriptors of files to a thread off the shards
@@ -25,6 +25,8 @@ struct Shared {
     handle: Handle,
     attachment: OnceLock<Box<dyn Any + Send + Sync>>,
     staged: OnceLock<Arc<StagedBytes>>,
+    /// See [`Socket::take_arrival_us`]; 0 if unknown.
+    arrival_us: AtomicU64,
 }
 
 impl Handle {
@@ -56,6 +58,7 @@ macro_rules! handle {
                     handle: Handle::new(number, closer),
                     attachment: OnceLock::new(),
                     staged: OnceLock::new(),
+                    arrival_us: AtomicU64::new(0),
                 }))
             }
 
@@ -164,6 +167,21 @@ pub(crate) struct SocketIdentity(Weak<Shared>);
 impl Socket {
     pub(crate) fn identity(&self) -> SocketIdentity {
         SocketIdentity(Arc::downgrade(&self.0))
+    }
+
+    pub(crate) fn set_arrival_us(&self, arrival_us: u64) {
+        self.0.arrival_us.store(arrival_us, Ordering::Relaxed);
+    }
+
+    /// When the bytes of the last receive reached the kernel, on the monotonic clock. It is known if they may have
+    /// waited there for long.
+    #[inline]
+    pub(crate) fn take_arrival_us(&self) -> Option<u64> {
+        let arrival_us = self.0.arrival_us.load(Ordering::Relaxed);
+        (arrival_us != 0).then(|| {
+            self.set_arrival_us(0);
+            arrival_us
+        })
     }
 }
 

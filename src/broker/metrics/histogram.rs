@@ -33,6 +33,13 @@ pub struct Snapshot {
     sum: u64,
 }
 
+/// How far a reader has taken a histogram's values.
+#[derive(Default)]
+pub(crate) struct Seen {
+    counts: Vec<u64>,
+    sum: u64,
+}
+
 const fn bucket_of(value: u64) -> usize {
     // Most are: microseconds.
     if value < 2 * DIVISION as u64 {
@@ -66,6 +73,28 @@ impl Histogram {
     pub fn record(&mut self, value: u64) {
         self.counts[bucket_of(value)] += 1;
         self.sum = self.sum.wrapping_add(value);
+    }
+
+    /// What has been counted since the last call with `seen`. No new value exceeds the growth of the sum, so the
+    /// buckets above that are not read.
+    pub(crate) fn take_new(&self, seen: &mut Seen) -> Snapshot {
+        let sum = self
+            .sum
+            .wrapping_sub(std::mem::replace(&mut seen.sum, self.sum));
+        let end = bucket_of(sum) + 1;
+        if seen.counts.len() < end {
+            seen.counts.resize(end, 0);
+        }
+        let pairs = self.counts[..end].iter().zip(&mut seen.counts).zip(0..);
+        let changed = pairs.filter(|((count, before), _)| **count != **before);
+        Snapshot {
+            buckets: changed
+                .map(|((count, before), bucket)| {
+                    (bucket, count - std::mem::replace(before, *count))
+                })
+                .collect(),
+            sum,
+        }
     }
 
     /// What has been counted so far.
@@ -192,6 +221,19 @@ mod tests {
             state ^= state << 17;
             state >> 4 >> (state % 60)
         })
+    }
+
+    #[test]
+    fn new_values_are_taken_once() {
+        let (mut histogram, mut seen) = (Histogram::default(), Seen::default());
+        for values in [&[7, 1_000_000, 7][..], &[], &[0], &[300, 7], &[1 << 40]] {
+            let before = histogram.snapshot();
+            values.iter().for_each(|value| histogram.record(*value));
+            assert_eq!(
+                histogram.take_new(&mut seen),
+                histogram.snapshot().since(&before)
+            );
+        }
     }
 
     #[test]

@@ -3,8 +3,10 @@
 use super::histogram::Histogram;
 use super::oversized::OversizedLog;
 use super::report::Row;
+use super::waits::Waits;
 use crate::limits::CHECKS_PER_TIMED;
 use crate::types::InSyncChanges;
+use millstream_client::internal::Stage;
 use std::ops::AddAssign;
 
 /// What was produced to a partition and fetched of it, or of all partitions of a topic. In Kafka's
@@ -81,6 +83,11 @@ pub struct Logs {
     in_sync_changes: InSyncChanges,
     replicated: Replicated,
     pub(crate) oversized: OversizedLog,
+    pub(crate) waits: Waits,
+    /// Records that producers have appended to any partition.
+    pub(crate) records_in: u64,
+    /// How often one of the partitions has got this broker as its leader.
+    pub(crate) elections: u64,
 }
 
 impl Logs {
@@ -159,6 +166,15 @@ impl Logs {
     /// What those had done that are gone.
     pub fn gone(&self) -> Traffic {
         self.gone
+    }
+
+    /// The histogram of a stage of partitions, if it is one: appends in nanoseconds, acknowledgements in microseconds.
+    pub(crate) fn histogram(&self, stage: Stage) -> Option<&Histogram> {
+        match stage {
+            Stage::Append => Some(&self.append),
+            Stage::Acknowledge => Some(&self.acknowledge),
+            _ => None,
+        }
     }
 
     /// Every stage, for a report.

@@ -17,7 +17,7 @@
 //! The stages:
 //!
 //! ```text
-//! queue        a socket is readable -> the request's handler begins (the rest of a round, the receive)
+//! queue        a request reaches the kernel -> its handler begins (the wake-up, the rest of a round, the receive)
 //! crc          one check of a record set: header, CRC, frames of records
 //! append       one write of a partition, by the kernel's side
 //! acknowledge  a batch goes to its partition's store -> it is committed (append, its queue, flush)
@@ -30,6 +30,7 @@ mod clients;
 mod diagnostics;
 mod forecast;
 mod histogram;
+mod history;
 mod logs;
 mod oversized;
 mod remote_writes;
@@ -39,11 +40,14 @@ mod shares;
 mod slow;
 pub(crate) mod table;
 mod transactions;
+mod waits;
 
 pub(crate) use clients::{Activity, ClientKey, ClientTable, Rejoin};
 pub use diagnostics::ShardDiagnostics;
 pub(crate) use forecast::{Growth, full_after};
+pub(crate) use histogram::Seen;
 pub use histogram::{Histogram, Snapshot};
+pub(crate) use history::{HistoryLog, StallTotal};
 pub use logs::{Logs, Replicated, Timing, Traffic};
 pub(crate) use oversized::{Excess, OversizedLog};
 pub(crate) use remote_writes::{RemoteTopicReport, RemoteWriteCounters, RemoteWriteReport};
@@ -59,6 +63,7 @@ pub use requests::{
 };
 pub(crate) use shares::{ShareCounters, ShareReport};
 pub(crate) use slow::{Arrival, Origin, SLOW_PER_MINUTE};
+pub(crate) use waits::{Wait, WaitFor};
 
 pub use crate::compat::server::Supplement;
 pub use transactions::TransactionReport;

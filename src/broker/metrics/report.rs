@@ -31,6 +31,12 @@ pub(crate) struct ShardReport {
     pub(crate) controller: Option<ControllerCounters>,
     pub(crate) health: Health,
     pub(crate) remote_writes: RemoteWriteReport,
+    /// Whether they are waits, their cause, and their total.
+    pub(crate) stalls: Vec<(
+        bool,
+        millstream_client::internal::StallCause,
+        super::StallTotal,
+    )>,
 }
 
 impl From<Report> for ShardReport {
@@ -48,6 +54,7 @@ impl From<Report> for ShardReport {
             controller: None,
             health: Health::default(),
             remote_writes: RemoteWriteReport::default(),
+            stalls: Vec::new(),
         }
     }
 }

@@ -2,11 +2,14 @@
 
 use super::clients::Rejoin;
 use super::histogram::Histogram;
+use super::history::HistoryLog;
 use super::report::{ApiReport, Row};
 use super::slow::SlowLog;
+use super::waits::{WaitFor, Waits};
 use crate::limits::{API_KEYS, API_VERSIONS};
 use crate::sorted::SortedMap;
 use crate::types::{Now, TopicId};
+use millstream_client::internal::Stage;
 use std::collections::VecDeque;
 use std::num::NonZeroU64;
 use std::sync::Arc;
@@ -144,7 +147,7 @@ impl Meter {
     }
 
     #[inline]
-    pub(super) fn api(self) -> u8 {
+    pub(crate) fn api(self) -> u8 {
         (self.0.get() >> API_SHIFT) as u8 - 1
     }
 
@@ -220,6 +223,11 @@ pub struct Requests {
     /// Whether the connection that is being driven has had a slow send or a page cache miss.
     pub(crate) needs_attribution: bool,
     unattributed_misses: u64,
+    pub(crate) waits: Waits,
+    /// By connection: since when its socket has been full, in microseconds.
+    full_sockets: SortedMap<u64, u64>,
+    /// The broker's history, if a thread keeps one.
+    pub(crate) history: Option<Arc<HistoryLog>>,
 }
 
 impl Default for Requests {
@@ -240,6 +248,9 @@ impl Default for Requests {
             rejoins: VecDeque::new(),
             needs_attribution: false,
             unattributed_misses: 0,
+            waits: Waits::default(),
+            full_sockets: SortedMap::new(),
+            history: None,
         }
     }
 }
@@ -287,6 +298,43 @@ impl Requests {
         self.counters.cold_ranges += 1;
         self.unattributed_misses += 1;
         self.needs_attribution = true;
+    }
+
+    /// A connection begins to wait for room in its socket.
+    #[cold]
+    pub(crate) fn socket_full(&mut self, connection: u64, now_us: u64) {
+        self.full_sockets.insert(connection, now_us);
+    }
+
+    /// That wait has ended.
+    #[cold]
+    pub(crate) fn socket_writable(&mut self, connection: u64, now_us: u64) {
+        if let Some(since_us) = self.full_sockets.remove(&connection) {
+            self.waits
+                .record(WaitFor::FullSocket(connection), since_us, now_us);
+        }
+    }
+
+    /// Records the waits for sockets that are still full, up to now.
+    pub(crate) fn record_full_sockets(&mut self, now_us: u64) {
+        for (connection, since_us) in &mut self.full_sockets {
+            if self.waits.is_long(*since_us, now_us) {
+                let from_us = std::mem::replace(since_us, now_us);
+                self.waits
+                    .record(WaitFor::FullSocket(*connection), from_us, now_us);
+            }
+        }
+    }
+
+    /// The microseconds of a stage of requests, if it is one and has a histogram yet.
+    pub(crate) fn histogram(&self, stage: Stage) -> Option<&Histogram> {
+        match stage {
+            Stage::Produce => Some(&self.apis[usize::from(PRODUCE)].as_ref()?.total),
+            Stage::ProduceQueue => Some(&self.queue[Class::Produce as usize]),
+            Stage::FetchQueue => Some(&self.queue[Class::Fetch as usize]),
+            Stage::FetchSend => Some(&self.send[Class::Fetch as usize]),
+            Stage::Append | Stage::Acknowledge | Stage::Other => None,
+        }
     }
 
     /// Ends an attribution. Returns the page cache misses since the last one.

@@ -188,6 +188,7 @@ impl Connection {
             }
             Outcome::Received { buffers, result } => self.received(buffers, result, context),
             Outcome::Ready(Interest::Writable) => {
+                metrics.socket_writable(self.id, now_us);
                 self.link.writable().map(|()| 0).map_err(Disconnect::from)
             }
             Outcome::Sent(result) => self.link.sent(result, metrics, now_us),
@@ -471,6 +472,9 @@ impl Connection {
             self.end(Disconnect::PeerClosed, context);
         }
         if let Some(operation) = self.link.next_send(context.pool) {
+            if matches!(operation, Operation::Poll { .. }) {
+                (context.metrics).socket_full(self.id, context.now.monotonic_us);
+            }
             self.submit(operation, context);
         }
         let sender = &self.link.sender;
@@ -622,6 +626,9 @@ impl Connection {
         };
         context.metrics.counters.bytes_received += count as u64;
         context.metrics.counters.receives += 1;
+        if let Some(arrival_us) = self.link.take_arrival_us() {
+            self.readable_us = arrival_us.min(context.now.monotonic_us);
+        }
         if self.link.uses_tls() {
             return self.received_ciphertext(buffers, context).map(|()| count);
         }

@@ -143,6 +143,12 @@ impl Link {
         }
     }
 
+    /// See [`Socket::take_arrival_us`].
+    #[inline]
+    pub(super) fn take_arrival_us(&self) -> Option<u64> {
+        self.socket.take_arrival_us()
+    }
+
     /// Keeps what a receive has brought, to be cut into frames.
     pub(super) fn keep(&mut self, buffers: &mut [BytesMut]) {
         for buffer in buffers.iter_mut().filter(|buffer| !buffer.is_empty()) {

@@ -605,6 +605,14 @@ impl Leadership {
         heard.map(|it| it.id)
     }
 
+    /// The follower whose fetch is being handled, if any.
+    pub(crate) fn fetcher_at(&self, now: Now) -> Option<NodeId> {
+        let mut followers = self.followers.iter().flat_map(|it| &it.all);
+        let is_now = |(at_us, _)| at_us == now.monotonic_us;
+        let fetcher = followers.find(|it| it.in_sync && it.last_fetch.is_some_and(is_now));
+        fetcher.map(|it| it.id)
+    }
+
     /// A periodic check, with the brokers that have fetched anything since the last one. Returns the leader's
     /// resignation, the ISR without it, once all active followers have been silent for [`SILENT_CHECKS`].
     ///

@@ -1,5 +1,6 @@
 //! A shard's event loop: waits for its kernel and its channels, and runs a [`Round`] on what they bring.
 
+use super::history::{Probe, Watch};
 use super::notify;
 use super::round::{Batch, Command, Host, Round};
 use super::worker::{Event, Worker};
@@ -15,21 +16,23 @@ use std::sync::atomic::{AtomicBool, Ordering};
 pub(super) struct Channels {
     /// From the console and the signal handler.
     pub(super) events: Receiver<(ShardId, Event)>,
-    /// Messages, with the shard that sent them.
-    pub(super) inbox: Receiver<(ShardId, Batch)>,
+    /// Messages, with the shard that sent them and when, in microseconds.
+    pub(super) inbox: Receiver<(ShardId, u64, Batch)>,
     /// The inboxes of all shards.
-    pub(super) senders: Vec<Sender<(ShardId, Batch)>>,
+    pub(super) senders: Vec<Sender<(ShardId, u64, Batch)>>,
     /// For the readiness probe.
     pub(super) has_started: Arc<AtomicBool>,
 }
 
 /// Runs a shard until it has stopped. Returns the failure that stopped it, if any.
 pub(super) fn run(
-    worker: Worker,
+    mut worker: Worker,
     mut kernel: Kernel<BoxedJob>,
     channels: Channels,
     wakers: Arc<Vec<Waker>>,
+    probe: Probe,
 ) -> Option<String> {
+    let watch = Watch::new(probe, &mut worker, &mut kernel);
     kernel.batch_transfers();
     let shard = worker.shard();
     let mut host = Linux {
@@ -37,6 +40,7 @@ pub(super) fn run(
         kernel,
         channels,
         wakers,
+        watch,
     };
     let mut completions = Vec::new();
     let mut round = Round::start(worker, &mut host);
@@ -53,10 +57,14 @@ pub(super) fn run(
             return worker.failure().map(str::to_owned);
         }
         let deadline = worker.poll_timeout();
-        let mut has_mail = || !channels.inbox.is_empty() || !channels.events.is_empty();
+        let mut has_mail = || {
+            !channels.inbox.is_empty() || !channels.events.is_empty() || host.watch.is_sample_due()
+        };
         host.kernel.poll(deadline, &mut has_mail, &mut completions);
+        host.watch.polled(&completions);
         round.run(&mut host, deadline, &mut completions);
-        if let Some(percent) = host.kernel.sample_contention(round.now_us()) {
+        host.watch.end_round(&mut round, &mut host.kernel, deadline);
+        if let Some(percent) = host.kernel.sample_contention(round.times_us().1) {
             round.worker_mut().engine().set_contention(percent);
         }
     }
@@ -68,6 +76,7 @@ struct Linux {
     kernel: Kernel<BoxedJob>,
     channels: Channels,
     wakers: Arc<Vec<Waker>>,
+    watch: Watch,
 }
 
 impl Host for Linux {
@@ -80,6 +89,9 @@ impl Host for Linux {
     }
 
     fn submit(&mut self, token: Token, operation: Operation<BoxedJob>) {
+        if let Operation::Task(job) = &operation {
+            self.watch.job_submitted(token, job);
+        }
         self.kernel.submit(token, operation);
     }
 
@@ -87,9 +99,15 @@ impl Host for Linux {
         self.kernel.take_done(completions);
     }
 
+    fn take_arrived(&mut self, completions: &mut Vec<Completion<JobOutput>>) {
+        self.kernel.take_arrived(completions);
+        self.watch.polled(completions);
+    }
+
     fn send(&mut self, to: ShardId, batch: Batch) {
         // Only a shard that has ended after a clean stop takes no mail.
-        let _ = self.channels.senders[usize::from(to.0)].send((self.shard, batch));
+        let _ =
+            self.channels.senders[usize::from(to.0)].send((self.shard, sys::monotonic_us(), batch));
         self.kernel.wake(&self.wakers[usize::from(to.0)]);
     }
 
@@ -98,7 +116,9 @@ impl Host for Linux {
     }
 
     fn next_batch(&mut self) -> Option<(ShardId, Batch)> {
-        self.channels.inbox.try_recv().ok()
+        let (from, sent_us, batch) = self.channels.inbox.try_recv().ok()?;
+        self.watch.mail_received(sent_us);
+        Some((from, batch))
     }
 
     fn next_command(&mut self) -> Option<Command> {

@@ -14,6 +14,7 @@ mod dry_run;
 mod duplicates;
 mod event_loop;
 pub(crate) mod format;
+mod history;
 #[doc(hidden)]
 pub mod http;
 mod hung_writes;

@@ -20,6 +20,8 @@ pub trait Host {
     fn submit(&mut self, token: Token, operation: Operation<BoxedJob>);
     /// Appends the completions of the operations that finished within [`Host::submit`].
     fn take_done(&mut self, completions: &mut Vec<Completion<JobOutput>>);
+    /// Appends the completions that have come since the poll, if it can tell without a system call that there are any.
+    fn take_arrived(&mut self, _completions: &mut Vec<Completion<JobOutput>>) {}
     /// Puts a batch into another shard's inbox, and queues a wake-up if that shard sleeps.
     fn send(&mut self, to: ShardId, batch: Batch);
     /// Delivers the queued wake-ups without waiting for the end of the round.
@@ -72,7 +74,8 @@ impl Command {
 /// What a few events ask for is submitted before the next events are looked at, and what that brings at
 /// once is dealt with, too: so requests are parsed and checked while their bytes are in the cache, and
 /// where many come at once only few of their buffers are under way. Appends wait for the end of the round,
-/// or until they are worth a write of their own.
+/// or until they are worth a write of their own. Requests that have arrived by then join the round once, and so share
+/// its write, its fetch responses and the wake-ups of its clients.
 ///
 /// Up to [`limits::TOGETHER_EVENTS_MAX`] events are taken together: one by one, small requests take more
 /// processor time. Large record sets gain nothing by it, and fill the cache. So fewer of those are taken
@@ -84,6 +87,8 @@ pub struct Round {
     worker: Worker,
     /// As of the last operation that was done at once.
     now: Now,
+    /// When the last round began and ended, in microseconds.
+    times_us: (u64, u64),
     out: Outbox,
     /// What was done at once, on its way to the worker.
     done: Vec<Completion<JobOutput>>,
@@ -105,6 +110,7 @@ impl Round {
             staged_files: worker.engine().enable_staging(),
             worker,
             now: began,
+            times_us: (0, 0),
             out: Outbox::default(),
             done: Vec::new(),
             taken: 0,
@@ -127,9 +133,9 @@ impl Round {
         &mut self.worker
     }
 
-    /// The time of the last round, in microseconds.
-    pub(super) fn now_us(&self) -> u64 {
-        self.now.monotonic_us
+    /// When the last round began and ended, in microseconds.
+    pub(super) fn times_us(&self) -> (u64, u64) {
+        self.times_us
     }
 
     /// Runs a round on the completions of a poll, which it drains. `deadline` is the [`Worker::poll_timeout`] that
@@ -144,6 +150,30 @@ impl Round {
         let began = host.now();
         self.now = began;
         self.worker.begin_round(began);
+        self.take_all(host, completions);
+        if let Some(Command(event)) = host.next_command() {
+            self.take(host, event);
+        }
+        if deadline.is_some_and(|at| at <= began.monotonic_us) {
+            self.take(host, Event::Timeout);
+        }
+        self.perform_taken(host);
+        if self.worker.wants_drive() {
+            host.take_arrived(completions);
+            if !completions.is_empty() {
+                self.now = host.now();
+                self.take_all(host, completions);
+                self.perform_taken(host);
+            }
+        }
+        self.end_round(host);
+        self.times_us = (began.monotonic_us, host.monotonic_us());
+        self.worker.worked(self.times_us.1 - began.monotonic_us);
+    }
+
+    /// Takes the completions, and the batches in the inbox.
+    #[inline]
+    fn take_all(&mut self, host: &mut impl Host, completions: &mut Vec<Completion<JobOutput>>) {
         let mut events = completions.drain(..);
         loop {
             for completion in events.by_ref().take(limits::EVENTS_BETWEEN_MAIL) {
@@ -155,15 +185,6 @@ impl Round {
             }
             self.send_mail(host);
         }
-        if let Some(Command(event)) = host.next_command() {
-            self.take(host, event);
-        }
-        if deadline.is_some_and(|at| at <= began.monotonic_us) {
-            self.take(host, Event::Timeout);
-        }
-        self.perform_taken(host);
-        self.end_round(host);
-        self.worker.worked(host.monotonic_us() - began.monotonic_us);
     }
 
     /// Takes an event. With enough of them does all that they lead to and that need not wait.

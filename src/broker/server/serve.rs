@@ -4,6 +4,7 @@
 use super::boot::{self, Listening, StartError};
 use super::discover::find_cluster;
 use super::event_loop::{self, Channels};
+use super::history::{Probe, Sampler};
 use super::hung_writes::HungWrites;
 use super::member::{Prepared, WorkerBuilder, prepare_member};
 use super::placement::Placement;
@@ -116,6 +117,7 @@ struct Start {
     accepted: sys::AcceptedSockets,
     has_hung_write: Arc<AtomicBool>,
     channels: Channels,
+    probe: Probe,
     ready: Sender<(ShardId, Result<Waker, KernelError>)>,
     go: Receiver<Arc<Vec<Waker>>>,
 }
@@ -142,6 +144,7 @@ fn run(
     let (ready, readiness) = bounded(shards);
     let (go, wait) = bounded(shards);
     let has_started = Arc::new(AtomicBool::new(false));
+    let sampler = Sampler::new(shards, config.stall_threshold_us());
     std::thread::scope(|scope| {
         let mut threads = Vec::with_capacity(shards);
         for (shard, ((worker, events), inbox)) in
@@ -165,6 +168,7 @@ fn run(
                     senders: mail_senders.clone(),
                     has_started: has_started.clone(),
                 },
+                probe: sampler.probe(shard),
                 ready: ready.clone(),
                 go: wait.clone(),
             };
@@ -193,19 +197,28 @@ fn run(
             })?;
             Ok(wakers)
         });
-        match started {
+        let wakers = match started {
             Ok(wakers) => {
                 let (senders, to_wake) = (senders.clone(), wakers.clone());
                 let node = watch::node(config, cluster_id, senders, to_wake, bound, has_started);
                 attach(node);
                 (0..shards).for_each(|_| go.send(wakers.clone()).expect("shards wait for it"));
+                wakers
             }
             Err(error) => {
                 drop(go);
                 return Err(error);
             }
-        }
+        };
         let (_watching, stop_watching) = bounded::<()>(0);
+        let stop_sampling = stop_watching.clone();
+        let sample = move || sampler.run(&wakers, &stop_sampling);
+        if let Err(error) = std::thread::Builder::new()
+            .name("history".into())
+            .spawn_scoped(scope, sample)
+        {
+            tracing::warn!("failed to start the thread that keeps the history: {error}");
+        }
         // A single controller's node has no successor, and an explicit session timeout applies to blocked shards too.
         if config.controllers != config::Controllers::Own && config.detects_dead_machines() {
             let watcher = std::thread::Builder::new().name("hung-writes".into());
@@ -269,7 +282,7 @@ impl Start {
         let Ok(wakers) = self.go.recv() else {
             return None;
         };
-        event_loop::run(worker, kernel, self.channels, wakers)
+        event_loop::run(worker, kernel, self.channels, wakers, self.probe)
     }
 }
 

@@ -109,6 +109,7 @@ macro_rules! context_of {
 mod connections;
 mod console;
 mod diagnostics;
+mod history;
 mod large_requests;
 mod lifecycle;
 mod migration;
@@ -117,6 +118,8 @@ mod requests;
 mod routing;
 mod security;
 mod shard_moves;
+
+pub(super) use history::{Figures, Lap, Totals};
 
 /// One shard with its connections.
 pub struct Worker {
@@ -140,6 +143,7 @@ pub struct Worker {
     utilization: Utilization,
     metrics: Requests,
     diagnostics: diagnostics::State,
+    history: history::State,
     complaints: Complaints,
     load_estimate: LoadEstimate,
     metadata_cache: MetadataCache,
@@ -253,6 +257,7 @@ impl Worker {
             utilization: shared.utilization,
             metrics: Requests::default(),
             diagnostics: diagnostics::State::default(),
+            history: history::State::default(),
             complaints: Complaints::default(),
             load_estimate: LoadEstimate::default(),
             metadata_cache: MetadataCache::default(),
@@ -371,7 +376,10 @@ impl Worker {
 
             Event::Timeout => self.handle_timeout(now, out),
             Event::Stop => self.leave(now, out),
-            Event::Call(Call(call)) => call(self, now, out),
+            Event::Call(Call(call)) => {
+                call(self, now, out);
+                self.history.laps.end(now, "a request for metrics", || None);
+            }
         }
         self.settle(now, out);
     }
@@ -455,6 +463,7 @@ impl Worker {
             self.with_cluster(now, out, |cluster, shard, context| {
                 cluster.on_timeout(shard, context);
             });
+            self.history.laps.end(now, "the cluster's timers", || None);
         }
         if self.leave_until_us.is_some_and(|at| at <= now.monotonic_us) {
             tracing::warn!("the controller does not let this broker go: it stops all the same");
@@ -468,7 +477,8 @@ impl Worker {
                 });
             }
         }
-        self.shard.on_timeout(now, out);
+        let fired = |name| self.history.laps.end(now, name, || None);
+        self.shard.on_timeout(now, out, fired);
     }
 
     /// Does all that can be done without another event; what is left in the outbox is for others.

@@ -22,6 +22,21 @@ pub fn monotonic_ns() -> u64 {
     time.tv_sec as u64 * 1_000_000_000 + time.tv_nsec as u64
 }
 
+/// By how many microseconds the wall clock is ahead of the monotonic one.
+pub(crate) fn wall_offset_us() -> i64 {
+    // A thread that loses its CPU between two readings would be off by that time.
+    let reading = || {
+        let before_us = monotonic_us();
+        let wall = read(libc::CLOCK_REALTIME);
+        let wall_us = wall.tv_sec * 1_000_000 + wall.tv_nsec / 1_000;
+        (monotonic_us() - before_us, wall_us - before_us as i64)
+    };
+    match reading() {
+        (0..=20, offset_us) => offset_us,
+        slow => slow.min(reading()).1,
+    }
+}
+
 fn read(clock: libc::clockid_t) -> libc::timespec {
     let mut time = libc::timespec {
         tv_sec: 0,

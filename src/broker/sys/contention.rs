@@ -7,6 +7,8 @@
 use std::fs::File;
 use std::os::unix::fs::FileExt;
 
+pub(super) const SCHEDSTAT: &str = "/proc/thread-self/schedstat";
+
 /// Time that is judged as a whole, microseconds.
 const WINDOW_US: u64 = 50_000;
 
@@ -33,7 +35,7 @@ impl Contention {
     /// For the thread that calls this.
     pub(super) fn new() -> Contention {
         Contention {
-            statistics: File::open("/proc/thread-self/schedstat").ok(),
+            statistics: File::open(SCHEDSTAT).ok(),
             judge: Judge::default(),
             sampled: (0, 0),
         }
@@ -65,7 +67,7 @@ impl Contention {
 }
 
 /// How long the thread has waited for its core since it began.
-fn waited_ns(file: &File) -> Option<u64> {
+pub(super) fn waited_ns(file: &File) -> Option<u64> {
     let mut text = [0; 64];
     let length = file.read_at(&mut text, 0).ok()?;
     let text = std::str::from_utf8(&text[..length]).ok()?;

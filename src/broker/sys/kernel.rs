@@ -7,6 +7,7 @@
 
 use super::accepted::AcceptedSockets;
 use super::append::{AppendMode, Judge, RingWrites, Way};
+use super::arrivals::{Arrivals, Control};
 use super::backend::{Backend, BackendKind};
 use super::clock::{monotonic_ns, monotonic_us};
 use super::contention::Contention;
@@ -18,6 +19,7 @@ use super::page_cache::{Access, Segment, Waiter};
 use super::pipes::{self, Pipes};
 use super::residency::Residency;
 use super::retry::retry;
+use super::slow_calls::{SlowCall, SlowCalls};
 use super::socket_poll::{SocketPoll, Watched};
 use super::spin_misses::SpinMisses;
 use super::tasks::{Job, Queues, Results, TaskThreads};
@@ -115,8 +117,22 @@ pub struct Kernel<T: Task> {
     awaiting_load: Places<InFlight>,
     loaded_sender: Sender<u64>,
     loaded: Receiver<u64>,
+    arrivals: Arrivals,
+    slow_calls: SlowCalls,
+    sleeps: Sleeps,
+    /// Whether the last poll found nothing to do at first.
+    has_waited: bool,
 }
 
+/// How often and how long a kernel has slept.
+#[derive(Clone, Copy, Default, Debug)]
+pub(crate) struct Sleeps {
+    pub(crate) count: u64,
+    pub(crate) us: u64,
+}
+
+/// A shorter sleep has most likely returned without a context switch, in microseconds.
+const SLEEP_US_MIN: u64 = 20;
 /// A shard that has had something to do in so many rounds in a row does not spin.
 const BUSY_ROUNDS: u32 = 64;
 /// Vectors kept for reuse: no shard has many more appends at once, and each is 16 KiB at most.
@@ -167,6 +183,7 @@ impl<T: Task> Kernel<T> {
             buffers: socket::Buffers {
                 send_bytes: config.send_buffer_bytes,
                 receive_bytes: config.receive_buffer_bytes,
+                has_timestamps: false,
             },
             residency: Residency::of_this_process(),
             page_bytes: page_bytes(),
@@ -175,6 +192,10 @@ impl<T: Task> Kernel<T> {
             awaiting_load: Places::default(),
             loaded_sender,
             loaded,
+            arrivals: Arrivals::default(),
+            slow_calls: SlowCalls::default(),
+            sleeps: Sleeps::default(),
+            has_waited: false,
         })
     }
 
@@ -202,9 +223,12 @@ impl<T: Task> Kernel<T> {
             Operation::Receive {
                 socket,
                 mut buffers,
-            } => match read_ahead::take(&socket, &mut buffers) {
+            } => match read_ahead::take(&socket, &mut buffers, &mut self.arrivals) {
                 Some(result) => self.done(token, Outcome::Received { buffers, result }),
-                None => self.transfer(token, socket, Payload::Receive { buffers }),
+                None => {
+                    let control = self.arrivals.wants(&socket).then(Control::new);
+                    self.transfer(token, socket, Payload::Receive { buffers, control });
+                }
             },
             Operation::Send {
                 socket,
@@ -220,7 +244,10 @@ impl<T: Task> Kernel<T> {
                 if more {
                     socket::cork(&socket);
                 }
+                let from_us = monotonic_us();
                 let result = self.send_file(&socket, &range);
+                self.slow_calls
+                    .inline("sendfile", &range.file, from_us, monotonic_us());
                 if !more {
                     socket::uncork(&socket);
                 }
@@ -293,12 +320,15 @@ impl<T: Task> Kernel<T> {
     ) {
         let before = completions.len();
         self.perform_transfers();
+        self.arrivals.begin_poll();
         // The system call that sleeps also submits, and returns at once if that completes anything.
         let may_sleep = self.sleeps_at_once
             && self.has_no_results()
             && self.backend.uring_mut().is_some_and(|ring| ring.is_quiet())
             && !more_work();
-        if !may_sleep && (self.gather(completions) || more_work()) {
+        self.has_waited = may_sleep || !(self.gather(completions) || more_work());
+        if !self.has_waited {
+            self.arrivals.end_poll(monotonic_us());
             self.rounds_at_work = self.rounds_at_work.saturating_add(1);
             if self.rounds_at_work == BUSY_ROUNDS {
                 self.spins = false;
@@ -308,6 +338,7 @@ impl<T: Task> Kernel<T> {
             self.rounds_at_work = 0;
             let from_us = monotonic_us();
             let until_us = self.wait(from_us, deadline_us, more_work, completions);
+            self.arrivals.end_poll(until_us);
             self.crowd.waited(until_us - from_us);
             self.spin_misses.waited(until_us - from_us, self.spin_us);
             if may_sleep && until_us == from_us {
@@ -341,6 +372,7 @@ impl<T: Task> Kernel<T> {
             }
             if now_us < from_us + spin_us {
                 std::hint::spin_loop();
+                now_us = monotonic_us();
             } else {
                 self.leave_to_ring();
                 self.waker.lie_down();
@@ -351,12 +383,16 @@ impl<T: Task> Kernel<T> {
                 }
                 self.backend
                     .sleep(deadline_us.map(|deadline_us| deadline_us - now_us));
+                let asleep_us = std::mem::replace(&mut now_us, monotonic_us());
+                if now_us - asleep_us >= SLEEP_US_MIN {
+                    self.sleeps.count += 1;
+                    self.sleeps.us += now_us - asleep_us;
+                }
                 if self.waker.get_up() {
                     self.gather(completions);
-                    return monotonic_us();
+                    return now_us;
                 }
             }
-            now_us = monotonic_us();
             if self.gather(completions) || more_work() {
                 return now_us;
             }
@@ -370,12 +406,52 @@ impl<T: Task> Kernel<T> {
         completions.append(&mut self.ready);
     }
 
+    /// Appends the completions that have come since the last poll, if the ring shows that there are any.
+    pub(crate) fn take_arrived(&mut self, completions: &mut Vec<Completion<T::Outcome>>) {
+        if self
+            .backend
+            .uring_mut()
+            .is_some_and(|ring| !ring.is_quiet())
+        {
+            let before = completions.len();
+            self.gather(completions);
+            for completion in &completions[before..] {
+                self.crowd.came(completion.token);
+            }
+        }
+    }
+
+    /// Records when bytes arrive, and slow calls. To be called before [`Kernel::batch_transfers`].
+    pub(crate) fn account_for_stalls(&mut self) {
+        self.buffers.has_timestamps = true;
+        self.arrivals.is_enabled = true;
+        self.slow_calls.is_enabled = true;
+    }
+
+    pub(crate) fn has_waited(&self) -> bool {
+        self.has_waited
+    }
+
+    pub(crate) fn sleeps(&self) -> Sleeps {
+        self.sleeps
+    }
+
+    /// The earliest known arrival of bytes that the last poll has reported, in microseconds.
+    pub(crate) fn earliest_arrival_us(&self) -> Option<u64> {
+        self.arrivals.earliest_us
+    }
+
+    /// The calls that have been slow. The caller takes them.
+    pub(crate) fn slow_calls(&mut self) -> &mut Vec<SlowCall> {
+        &mut self.slow_calls.calls
+    }
+
     /// Lets sends and receives wait for the next [`Kernel::take_done`] or [`Kernel::poll`], to share a system call, and
     /// lets polls read ahead. A socket may then have only one receive or poll for reading in flight.
     pub(crate) fn batch_transfers(&mut self) {
         self.batches_transfers = true;
         if let Some(ring) = self.backend.uring_mut() {
-            ring.enable_read_ahead();
+            ring.enable_read_ahead(self.buffers.has_timestamps);
         }
     }
 
@@ -441,8 +517,11 @@ impl<T: Task> Kernel<T> {
     #[inline]
     fn perform_transfers(&mut self) {
         if !self.transfers.is_empty() {
-            self.transfers
-                .perform(self.backend.uring_mut(), &mut self.ready);
+            self.transfers.perform(
+                self.backend.uring_mut(),
+                &mut self.arrivals,
+                &mut self.ready,
+            );
         }
     }
 
@@ -529,6 +608,8 @@ impl<T: Task> Kernel<T> {
                 let took_ns = now_ns - began_ns;
                 self.judge
                     .inline_took(pieces.len(), took_ns / 1_000, now_ns / 1_000);
+                self.slow_calls
+                    .inline("pwritev", &file, began_ns / 1_000, now_ns / 1_000);
                 note_append(&file, position, &result);
                 self.keep_vectors(vectors);
                 let outcome = Outcome::Appended {
@@ -577,7 +658,11 @@ impl<T: Task> Kernel<T> {
         let mut already = 0;
         let place = self.load_if_cold(&file, position..position + length as u64, patience);
         if patience == Patience::Hot && place.is_none() {
-            match read_resident(&file, position, length, &mut buffer) {
+            let from_us = monotonic_us();
+            let read = read_resident(&file, position, length, &mut buffer);
+            self.slow_calls
+                .inline("preadv2", &file, from_us, monotonic_us());
+            match read {
                 // The rest is not in the page cache, or the file ends: the back end tells which.
                 Ok(count) if count > 0 && count < length => already = count,
                 Ok(count) => {
@@ -658,9 +743,10 @@ impl<T: Task> Kernel<T> {
             }
             self.finished = finished;
         }
-        let ready = &mut self.ready;
-        self.socket_poll
-            .ask(|watched| ready.push(watched.into_completion()));
+        self.socket_poll.ask(|watched| {
+            self.arrivals.report(&watched.socket);
+            self.ready.push(watched.into_completion());
+        });
         let before = completions.len();
         completions.append(&mut self.ready);
         let results = self.results.try_iter().map(|(token, outcome)| Completion {
@@ -679,7 +765,10 @@ impl<T: Task> Kernel<T> {
                 Err(error) => self.done(token, Outcome::Accepted(Err(error))),
             },
             // An error of the poll itself is one of the socket: the next call on it tells.
-            InFlight::Poll(watched) => self.ready.push(watched.into_completion()),
+            InFlight::Poll(watched) => {
+                self.arrivals.report(&watched.socket);
+                self.ready.push(watched.into_completion());
+            }
             _ if is_transient(&result) => self.backend.start(operation),
             InFlight::Append {
                 token,
@@ -690,12 +779,15 @@ impl<T: Task> Kernel<T> {
                 position,
             } => {
                 note_append(&file, position, &result);
+                let now_ns = monotonic_ns();
+                self.slow_calls
+                    .write(&file, began_ns / 1_000, now_ns / 1_000);
                 drop(file);
                 self.keep_vectors(vectors);
                 let outcome = Outcome::Appended {
                     pieces,
                     result,
-                    took_ns: monotonic_ns() - began_ns,
+                    took_ns: now_ns - began_ns,
                 };
                 self.done(token, outcome);
             }

@@ -28,6 +28,7 @@
 
 mod accepted;
 pub mod append;
+mod arrivals;
 mod backend;
 pub(crate) mod cgroup;
 mod clock;
@@ -55,6 +56,7 @@ mod residency;
 mod retry;
 pub mod rlimit;
 pub mod signals;
+mod slow_calls;
 mod socket;
 mod socket_poll;
 mod spin_misses;
@@ -63,21 +65,25 @@ pub(crate) mod tls;
 pub(crate) mod topology;
 mod transfers;
 mod uring;
+mod usage;
 mod waker;
 
 pub(crate) use accepted::AcceptedSockets;
 pub use append::AppendMode;
 pub(crate) use backend::BackendKind;
+pub(crate) use clock::wall_offset_us;
 pub use clock::{clock, monotonic_ns, monotonic_us};
 pub(crate) use crc::short_crc32c;
 pub use error::KernelError;
 pub use files::Files;
 pub(crate) use inline_writes::InlineWrites;
+pub(crate) use kernel::Sleeps;
 pub use kernel::{Kernel, KernelConfig};
 pub(crate) use page_cache::{PageCache, PageCacheConfig};
 pub use prefetch::prefetch;
 pub use random::random_bytes;
 pub use residency::Residency;
+pub(crate) use slow_calls::SlowCall;
 #[cfg(test)]
 pub(crate) use socket::wrap as wrap_socket;
 pub use socket::{connect_with_default_buffers as connect, listen, local_address};
@@ -86,6 +92,7 @@ pub(crate) use tasks::PoolSizes;
 pub use tasks::TaskThreads;
 pub(crate) use tls::schedule_key_update;
 pub use topology::shard_cpu_order;
+pub(crate) use usage::{Losses, MachineUsage, ThreadMeter, ThreadUsage};
 pub use waker::Waker;
 
 #[cfg(test)]

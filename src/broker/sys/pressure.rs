@@ -14,9 +14,10 @@ use std::time::Duration;
 /// very low; then waiting itself is noticed.
 const SAMPLE_EVERY: Duration = Duration::from_millis(50);
 /// The thresholds hardly ever change: they are read once a second.
-const SAMPLES_PER_READING: usize = 20;
+const SAMPLES_PER_READING: u32 = 20;
 
 static PRESSURE: AtomicBool = AtomicBool::new(false);
+static IS_ASKED: AtomicBool = AtomicBool::new(false);
 static SAMPLER: OnceLock<()> = OnceLock::new();
 
 /// Starts the thread `dirty-pages`, once per process. Where it cannot start, there is never pressure,
@@ -28,10 +29,15 @@ pub(super) fn start_sampling() {
             .spawn(|| {
                 loop {
                     let thresholds = Thresholds::read();
-                    for _ in 0..SAMPLES_PER_READING {
+                    // An idle broker samples once.
+                    let (samples, pause) = match IS_ASKED.swap(false, Ordering::Relaxed) {
+                        true => (SAMPLES_PER_READING, SAMPLE_EVERY),
+                        false => (1, SAMPLE_EVERY * SAMPLES_PER_READING),
+                    };
+                    for _ in 0..samples {
                         let pressure = thresholds.and_then(sample).unwrap_or(false);
                         PRESSURE.store(pressure, Ordering::Relaxed);
-                        std::thread::sleep(SAMPLE_EVERY);
+                        std::thread::sleep(pause);
                     }
                 }
             });
@@ -43,6 +49,10 @@ pub(super) fn start_sampling() {
 
 /// Whether Dirty + Writeback stood so high at the last sample.
 pub(super) fn pressure() -> bool {
+    // Only a change is written, so that shards share the cache line.
+    if !IS_ASKED.load(Ordering::Relaxed) {
+        IS_ASKED.store(true, Ordering::Relaxed);
+    }
     PRESSURE.load(Ordering::Relaxed)
 }
 

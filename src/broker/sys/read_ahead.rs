@@ -7,10 +7,13 @@
 //! The receives are single-shot: a multishot one would keep reading from a connection that is muted. Buffers are
 //! provided by entries, because some distribution kernels confuse receives that share a mapped ring (liburing issue 1538).
 
+use super::arrivals::{Arrivals, Control};
+use super::socket;
 use crate::io::Socket;
 use bytes::BytesMut;
 use io_uring::types::Fd;
 use io_uring::{cqueue, opcode, squeue};
+use std::cell::UnsafeCell;
 use std::io::{Error, Result};
 use std::ops::Range;
 use std::ptr::null_mut;
@@ -34,6 +37,8 @@ const POLL_FIRST: u16 = 1;
 /// The provided buffers of one ring. They have to outlive its receives.
 pub(super) struct ProvidedBuffers {
     memory: Arc<Memory>,
+    /// Whether receives tell when their bytes arrived.
+    has_timestamps: bool,
 }
 
 struct Memory {
@@ -52,6 +57,22 @@ struct Lease {
     memory: Arc<Memory>,
     buffer: u16,
     unread: Range<usize>,
+    /// When they arrived, in microseconds since the epoch.
+    wall_us: Option<i64>,
+}
+
+/// What a receive with a timestamp names besides its buffer.
+struct Message(UnsafeCell<(libc::msghdr, Control)>);
+
+// SAFETY: only the one wait of its socket uses it, from its entry to its completion.
+unsafe impl Send for Message {}
+// SAFETY: the same.
+unsafe impl Sync for Message {}
+
+impl Default for Message {
+    fn default() -> Message {
+        Message(UnsafeCell::new((socket::message(&mut []), Control::new())))
+    }
 }
 
 /// A socket's attachment.
@@ -62,37 +83,53 @@ struct Inbox {
     /// Mirrors `received`, so that an empty inbox costs no lock.
     is_filled: AtomicBool,
     polls_left: AtomicU8,
+    message: Message,
 }
 
 impl ProvidedBuffers {
-    pub(super) fn new() -> ProvidedBuffers {
+    pub(super) fn new(has_timestamps: bool) -> ProvidedBuffers {
         let memory = Arc::new(Memory {
             bytes: Box::into_raw(vec![0; MEMORY_BYTES].into_boxed_slice()),
             released: AtomicU32::new(u32::MAX),
         });
-        ProvidedBuffers { memory }
+        ProvidedBuffers {
+            memory,
+            has_timestamps,
+        }
     }
 
     /// The entry that waits for a socket's next bytes, unless a poll suits it better.
     pub(super) fn entry(&self, socket: &Socket) -> Option<squeue::Entry> {
-        if let Some(inbox) = socket.attachment::<Inbox>()
-            && let left @ 1.. = inbox.polls_left.load(Relaxed)
-        {
+        let inbox = Inbox::of(socket);
+        if let left @ 1.. = inbox.polls_left.load(Relaxed) {
             inbox.polls_left.store(left - 1, Relaxed);
             return None;
         }
-        let receive = opcode::Recv::new(Fd(socket.number()), null_mut(), BUFFER_BYTES as u32);
-        let entry = receive.buf_group(GROUP).ioprio(POLL_FIRST).build();
+        let fd = Fd(socket.number());
+        let entry = if self.has_timestamps {
+            // SAFETY: no other wait of this socket is in flight.
+            let (message, control) = unsafe { &mut *inbox.message.0.get() };
+            control.attach(message);
+            // Without a vector it fills the whole buffer.
+            let receive = opcode::RecvMsg::new(fd, message);
+            receive.buf_group(GROUP).ioprio(POLL_FIRST).build()
+        } else {
+            let receive = opcode::Recv::new(fd, null_mut(), BUFFER_BYTES as u32);
+            receive.buf_group(GROUP).ioprio(POLL_FIRST).build()
+        };
         Some(entry.flags(squeue::Flags::BUFFER_SELECT))
     }
 
     /// Keeps what such an entry has received for [`take`].
     pub(super) fn complete(&self, socket: &Socket, completion: &cqueue::Entry) {
-        let result = completion.result();
+        let (inbox, result) = (Inbox::of(socket), completion.result());
+        // SAFETY: the wait has ended, so the kernel no longer writes it.
+        let (_, control) = unsafe { &*inbox.message.0.get() };
         let lease = cqueue::buffer_select(completion.flags()).map(|buffer| Lease {
             memory: self.memory.clone(),
             buffer,
             unread: 0..result.max(0) as usize,
+            wall_us: control.wall_us(),
         });
         let received = match -result {
             ..0 => Ok(lease.expect("received bytes have a buffer")),
@@ -102,7 +139,6 @@ impl ProvidedBuffers {
             }
             errno => Err(Error::from_raw_os_error(errno)),
         };
-        let inbox = Inbox::of(socket);
         let earlier = inbox.lock().replace(received);
         assert!(
             earlier.is_none(),
@@ -138,10 +174,17 @@ pub(super) fn is_pending(socket: &Socket) -> bool {
 }
 
 /// Performs a receive into the spare capacity of `buffers` from what was read ahead, if anything was.
-pub(super) fn take(socket: &Socket, buffers: &mut [BytesMut]) -> Option<Result<usize>> {
+pub(super) fn take(
+    socket: &Socket,
+    buffers: &mut [BytesMut],
+    arrivals: &mut Arrivals,
+) -> Option<Result<usize>> {
     let inbox = Inbox::if_filled(socket)?;
     let mut received = inbox.lock();
     let result = received.take()?.map(|mut lease| {
+        if arrivals.wants(socket) {
+            arrivals.note(socket, lease.wall_us);
+        }
         let count = buffers.iter_mut().map(|it| lease.read(it)).sum();
         *received = (!lease.unread.is_empty()).then_some(Ok(lease));
         count

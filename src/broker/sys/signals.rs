@@ -5,15 +5,26 @@ use std::io::Result;
 
 /// Blocks SIGTERM and SIGINT for this thread and all it starts from here on, and ignores SIGHUP (a
 /// closed terminal) and SIGPIPE (a closed peer, which the send tells anyway). Call it first in
-/// `main`, before any other thread exists.
+/// `main`, before any other thread exists. SIGCONT is blocked too, so that the broker can tell that it was stopped.
 pub fn block() -> Result<()> {
     // SAFETY: SIG_IGN runs no code of ours.
     unsafe {
         signal(Signal::SIGHUP, SigHandler::SigIgn)?;
         signal(Signal::SIGPIPE, SigHandler::SigIgn)?;
     }
-    stop_signals().thread_block()?;
+    (stop_signals() | Signal::SIGCONT).thread_block()?;
     Ok(())
+}
+
+/// Whether SIGCONT has come since the last call. After [`block`].
+pub(super) fn take_continued() -> bool {
+    let signals = SigSet::from(Signal::SIGCONT);
+    let at_once = libc::timespec {
+        tv_sec: 0,
+        tv_nsec: 0,
+    };
+    // SAFETY: the set and the timeout are valid, and no details are asked for.
+    unsafe { libc::sigtimedwait(signals.as_ref(), std::ptr::null_mut(), &at_once) == libc::SIGCONT }
 }
 
 /// Starts the thread `signals`, which calls `stop` with the signal's name for each SIGTERM and

@@ -1,5 +1,6 @@
 //! Sockets: listening, and the calls that never wait.
 
+use super::arrivals::Control;
 use super::files::close_descriptor;
 use super::retry::retry;
 use crate::io::{Closer, Socket};
@@ -114,6 +115,8 @@ pub(crate) fn wrap(socket: OwnedFd) -> Socket {
 pub(super) struct Buffers {
     pub send_bytes: Option<u32>,
     pub receive_bytes: Option<u32>,
+    /// Whether receives can tell when their bytes arrived.
+    pub has_timestamps: bool,
 }
 
 /// accept4(2) of one connection, non-blocking, with TCP_NODELAY. `WouldBlock` if none waits.
@@ -189,6 +192,9 @@ fn prepare(socket: &OwnedFd, buffers: Buffers) {
     if let Some(bytes) = buffers.receive_bytes {
         results.push(setsockopt(socket, sockopt::RcvBuf, &(bytes as usize)));
     }
+    if buffers.has_timestamps {
+        results.push(setsockopt(socket, sockopt::ReceiveTimestamp, &true));
+    }
     for error in results.into_iter().filter_map(|result| result.err()) {
         tracing::debug!("option of a socket: {error}");
     }
@@ -203,15 +209,22 @@ const NO_VECTOR: libc::iovec = libc::iovec {
 };
 
 /// recv(2) or recvmsg(2) into the spare capacity of the buffers.
-pub(super) fn receive(socket: RawFd, buffers: &mut [BytesMut]) -> Result<usize> {
-    if let [buffer] = buffers {
+pub(super) fn receive(
+    socket: RawFd,
+    buffers: &mut [BytesMut],
+    control: Option<&mut Control>,
+) -> Result<usize> {
+    if let ([buffer], None) = (&mut *buffers, &control) {
         return receive_one(socket, buffer);
     }
     let mut vectors = [NO_VECTOR; STACK_VECTORS];
     let count = collect_into(&mut vectors, receive_vectors(buffers));
     assert!(count > 0, "{NO_ROOM}");
     let mut message = message(&mut vectors[..count]);
-    // SAFETY: the vectors point into the spare capacity of `buffers`, borrowed mutably throughout.
+    if let Some(control) = control {
+        control.attach(&mut message);
+    }
+    // SAFETY: the message points into the spare capacity of `buffers` and to `control`, borrowed mutably throughout.
     let received = retry(|| unsafe { libc::recvmsg(socket, &mut message, libc::MSG_DONTWAIT) })?;
     // SAFETY: the kernel has filled the spare capacities in order, `received` bytes in all.
     unsafe { note_received(buffers, received) };

@@ -115,8 +115,9 @@ impl Uring {
     }
 
     /// Lets waits for sockets receive.
-    pub(super) fn enable_read_ahead(&mut self) {
-        self.buffers.get_or_insert_with(ProvidedBuffers::new);
+    pub(super) fn enable_read_ahead(&mut self, has_timestamps: bool) {
+        self.buffers
+            .get_or_insert_with(|| ProvidedBuffers::new(has_timestamps));
     }
 
     pub(super) fn start(&mut self, operation: InFlight) {

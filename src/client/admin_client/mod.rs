@@ -25,6 +25,7 @@ mod coordinators;
 mod deadline;
 mod groups;
 mod health;
+mod history;
 mod internal_topics;
 mod log_dirs;
 mod marks;
@@ -58,6 +59,7 @@ pub use health::{
     DamagedSegment, DoubtedStart, ExtendedDiagnostics, HEALTH_SECTION, Health, OfflineReason,
     OfflineReplica, OffsetRange, RemoteHealth, Repair, SickReplica, UploadBacklog,
 };
+pub use history::{History, HistoryEvent, Second, Stage, StagePercentiles, Stall, StallCause};
 pub use internal_topics::InternalTopic;
 pub use log_dirs::LogDir;
 pub use marks::{DECOMMISSION, MAINTENANCE, Marks};

@@ -112,6 +112,7 @@ mod describe_configs;
 mod describe_delegation_token;
 mod describe_diagnostics;
 mod describe_groups;
+pub(crate) mod describe_history;
 mod describe_log_dirs;
 mod describe_producers;
 mod describe_quorum;

@@ -67,10 +67,10 @@ fn cases(api: &Api) -> Vec<(Names, i16)> {
 
 pub(super) fn walk(subject: &Subject, has_rights: bool, is_tried: fn(ApiKey) -> bool) {
     let (mut waits, mut unanswered, mut durations) = (Vec::new(), Vec::new(), Vec::new());
-    // DescribeBalancer has a single flag, and so nothing to inflate.
+    // DescribeBalancer and DescribeHistory have a single field of fixed size, and so nothing to inflate.
     for api in APIS_OF_ALL_LISTENERS
         .iter()
-        .filter(|api| api.key != ApiKey(10020) && is_tried(api.key))
+        .filter(|api| ![ApiKey(10020), ApiKey(10030)].contains(&api.key) && is_tried(api.key))
     {
         let schema = SCHEMAS.iter().find(|(key, ..)| *key == api.key);
         let (key, kind, flexible) =

@@ -990,6 +990,7 @@ fn a_broker_is_described_as_kafka_describes_it_but_for_our_defaults() {
             "millstream.shard.balancing.enable",
             "millstream.staging.bytes",
             "millstream.staging.min.writes.per.second",
+            "millstream.stall.threshold.ms",
             "millstream.tail.cache.bytes",
             "millstream.unclean.recovery.timeout.ms",
             "millstream.writeback.bytes",

@@ -2,6 +2,7 @@
 
 use super::exposition::Text;
 use super::{Scrape, Table};
+use crate::metrics::StallTotal;
 use crate::metrics::table::metric_table;
 use crate::types::ShardId;
 
@@ -48,6 +49,18 @@ pub(super) const METRICS: Table = metric_table! { scrape: Scrape => Text;
         Counter millstream_shard_busy_seconds_total {shard}
             "Time that the shard worked." => scrape.per_shard(|it| it.counters.worked_us as f64 / 1e6);
     }
+    /// [Stalls](latency.md) of a shard by their main cause, and their time by cause
+    Shards {
+        Counter millstream_stalls_total {shard, cause}
+            "Stalls of the shard, by their main cause." => stalls(scrape, false, |it| it.count as f64);
+        Counter millstream_stall_seconds_total {shard, cause}
+            "Time in stalls of the shard." => stalls(scrape, false, |it| it.us as f64 / 1e6);
+    }
+    Shards {
+        Counter millstream_wait_seconds_total {shard, cause}
+            "Time in long waits of requests for a disk, a follower, a quota or a full socket."
+            => stalls(scrape, true, |it| it.us as f64 / 1e6);
+    }
     /// The idle ratio of the shards, from the second scrape on
     Shards {
         Gauge kafka_network_socketserver_networkprocessoravgidle_percent
@@ -78,5 +91,16 @@ fn connections(scrape: &Scrape) -> impl Iterator<Item = (&String, ShardId, u64)>
     scrape.reports().flat_map(|report| {
         let listeners = scrape.watched.listeners.iter().zip(&report.connections);
         listeners.map(|(listener, count)| (listener, report.shard, *count))
+    })
+}
+
+fn stalls(
+    scrape: &Scrape,
+    of_waits: bool,
+    value: fn(&StallTotal) -> f64,
+) -> impl Iterator<Item = (ShardId, &'static str, f64)> {
+    scrape.said.iter().flat_map(move |said| {
+        let totals = said.report.stalls.iter().filter(move |it| it.0 == of_waits);
+        totals.map(move |(_, cause, total)| (said.report.core.shard, cause.name(), value(total)))
     })
 }

@@ -65,8 +65,10 @@ impl Worker {
         let mut readings = Readings::default();
         readings.read(Worker::METRICS, self);
         readings.read(Worker::SHARD_METRICS, &self.shard);
+        let history = self.metrics.history.iter();
         ShardReport {
             readings,
+            stalls: Vec::from_iter(history.flat_map(|log| log.totals(self.shard.id()))),
             authentications: self.metrics.authentications,
             shard_traffic: self.metrics.shard_traffic,
             shard_moves: self.shard_moves.counters,

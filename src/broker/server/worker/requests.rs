@@ -7,7 +7,7 @@ use crate::api::request::{Asks, Progress, WatchAsk};
 use crate::api::{pending, request};
 use crate::cost::{self, UnreadResponse};
 use crate::mail::{Answer, Mail, Outbox, Produced};
-use crate::metrics::{Arrival, Meter};
+use crate::metrics::{Arrival, Meter, WaitFor};
 use crate::net::{Disconnect, Frame, Part, Reply, SlotId};
 use crate::types::{Desk, Few, Now, ReturnTo, ShardId};
 use crate::wire::ApiKey;
@@ -82,9 +82,15 @@ impl Worker {
         };
         if let Some(until_us) = live.session.held_until_us.take() {
             live.connection.hold_back(until_us);
-            self.metrics.held_back(meter, until_us - now.monotonic_us);
+            self.throttled(now, id, meter, until_us);
         }
         self.send_asks(now, ticket, &mut asks, out);
+        if let Some((key, _)) = api
+            && (bytes >= cost::LARGE_REQUEST_BYTES
+                || !matches!(key, ApiKey::PRODUCE | ApiKey::FETCH))
+        {
+            self.end_request_lap(now, id, key.name());
+        }
         let arrival = Arrival::new(came_us, now);
         let Progress::Wait(pending) = progress else {
             if self.metrics.slow.may_be_slow(arrival, now) {
@@ -151,7 +157,26 @@ impl Worker {
         if let Some(deadline) = pending.deadline_us() {
             self.deadlines.remove(&(deadline, ticket));
         }
+        let is_timed = !matches!(
+            pending,
+            Pending::SingleProduce(_) | Pending::Produce(_) | Pending::Fetch(_)
+        );
+        let live = is_timed.then(|| self.connections.get_mut(id)).flatten();
+        let what = live
+            .map(|live| live.connection.meter(slot).api())
+            .map(|api| ApiKey(api.into()).name());
         self.tell(now, (ticket, id, slot, arrival), pending, lent, event, out);
+        if let Some(what) = what {
+            self.end_request_lap(now, id, what);
+        }
+    }
+
+    #[cold]
+    fn throttled(&mut self, now: Now, id: u64, meter: Meter, until_us: u64) {
+        self.metrics.held_back(meter, until_us - now.monotonic_us);
+        self.metrics
+            .waits
+            .record(WaitFor::Quota(id), now.monotonic_us, until_us);
     }
 
     /// Gives a request the event that it waited for, and goes on with it. Inlined: a call would move the request
@@ -189,7 +214,7 @@ impl Worker {
         if let Some(until_us) = live.session.held_until_us.take() {
             live.connection.hold_back(until_us);
             let meter = live.connection.meter(slot);
-            self.metrics.held_back(meter, until_us - now.monotonic_us);
+            self.throttled(now, id, meter, until_us);
         }
         // Most requests wait once.
         if !asks.is_empty() {

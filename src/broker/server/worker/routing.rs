@@ -50,6 +50,9 @@ impl Worker {
             self.on_mail(now, from, mail, out);
         }
         self.post.recycle(batch);
+        self.history
+            .laps
+            .end(now, "messages from another shard", || None);
     }
 
     /// Handles one message.
@@ -91,6 +94,17 @@ impl Worker {
                 self.with_cluster(now, out, |cluster, shard, context| {
                     cluster.on_completion(token, completion.outcome, shard, context);
                 });
+                self.history
+                    .laps
+                    .end(now, "a response of another node", || None);
+            }
+            Token::Partition { .. } | Token::Ticket(_)
+                if let Outcome::Done(output) = &completion.outcome =>
+            {
+                let name = output.job_name();
+                self.history.count_job(output);
+                self.shard.on_completion(now, completion, out);
+                self.history.laps.end(now, name, || None);
             }
             Token::Partition { .. } | Token::Ticket(_) => {
                 self.shard.on_completion(now, completion, out);

@@ -232,6 +232,7 @@ impl Shard {
                     true => ReplicaRole::Leader,
                     false => ReplicaRole::Sole,
                 };
+                self.partitions.metrics_mut().elections += 1;
                 set_role(&mut self.partitions, slot, role, out);
                 self.coordinators.coordinate(&mut self.partitions, slot);
                 self.partitions.commit(now, slot, out);

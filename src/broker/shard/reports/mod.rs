@@ -2,6 +2,7 @@
 
 mod diagnostics;
 mod health;
+mod history;
 mod inspect;
 mod load;
 mod metrics;

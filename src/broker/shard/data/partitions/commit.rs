@@ -5,6 +5,7 @@
 use super::Partitions;
 use super::switch::SWITCH_CHECK_SLOT;
 use crate::mail::{Outbox, Produced, ReplicaNews, WhyRefused};
+use crate::metrics::{Logs, WaitFor};
 use crate::shard::data::leadership::Leadership;
 use crate::shard::data::waiters::{Acks, PendingAck};
 use crate::types::{Now, Offset};
@@ -49,6 +50,10 @@ impl Partitions {
             #[inline(always)]
             |ack| {
                 self.metrics.acknowledged(ack.since_us, now.monotonic_us);
+                if self.metrics.waits.is_long(ack.since_us, now.monotonic_us) {
+                    let (leadership, acks) = (&partition.leadership, ack.acks);
+                    record_wait(&mut self.metrics, leadership, acks, ack.since_us, now);
+                }
                 let error =
                     match partition.leadership.has_enough_replicas() || ack.acks == Acks::Leader {
                         true => ErrorCode::NONE,
@@ -182,6 +187,18 @@ impl Partitions {
                 .push(ReplicaNews::Change { id, change });
         }
     }
+}
+
+#[cold]
+#[inline(never)]
+fn record_wait(metrics: &mut Logs, leadership: &Leadership, acks: Acks, since_us: u64, now: Now) {
+    let what = match leadership {
+        Leadership::Leading(leadership) if acks != Acks::Leader => {
+            WaitFor::Replication(leadership.fetcher_at(now))
+        }
+        _ => WaitFor::LocalCommit,
+    };
+    metrics.waits.record(what, since_us, now.monotonic_us);
 }
 
 /// The answer that has a producer look for the leader and send again.

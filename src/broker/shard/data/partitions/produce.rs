@@ -400,6 +400,7 @@ impl Partitions {
             Ok(admitted) => {
                 let records = admitted.last.0 - admitted.base.0 + 1;
                 partition.traffic.messages_in += records as u64;
+                self.metrics.records_in += records as u64;
                 partition.traffic.bytes_in += bytes;
                 self.gathered_bytes += bytes;
                 admitted

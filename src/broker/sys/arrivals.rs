@@ -1,0 +1,101 @@
+//! When received bytes reached the kernel (SO_TIMESTAMP), so that the time before a shard reads them is known.
+//!
+//! The time is asked for only after a long poll or round, and only of sockets that this poll has reported: other bytes
+//! have waited because their connection did not read. TCP tells the time of the last segment that a receive takes, so
+//! a delay may be underestimated.
+
+use super::clock::wall_offset_us;
+use crate::io::Socket;
+
+/// Bytes cannot have waited noticeably if polls end closer together, in microseconds.
+const LATE_US: u64 = 1_000;
+
+/// The control message of a receive.
+#[derive(Clone, Copy)]
+#[repr(C)]
+pub(super) struct Control {
+    header: libc::cmsghdr,
+    time: libc::timeval,
+}
+
+impl Control {
+    pub(super) fn new() -> Control {
+        // SAFETY: all-zero bytes are valid for both fields.
+        unsafe { std::mem::zeroed() }
+    }
+
+    /// Has a receive with this message write here.
+    pub(super) fn attach(&mut self, message: &mut libc::msghdr) {
+        self.header.cmsg_type = 0;
+        message.msg_control = std::ptr::from_mut(self).cast();
+        message.msg_controllen = size_of::<Control>() as _;
+    }
+
+    /// Microseconds since the epoch, if the receive has written a time.
+    pub(super) fn wall_us(&self) -> Option<i64> {
+        let kind = (self.header.cmsg_level, self.header.cmsg_type);
+        (kind == (libc::SOL_SOCKET, libc::SCM_TIMESTAMP))
+            .then(|| self.time.tv_sec * 1_000_000 + self.time.tv_usec)
+    }
+}
+
+/// See the module.
+#[derive(Default)]
+pub(super) struct Arrivals {
+    pub(super) is_enabled: bool,
+    /// The number of the current poll.
+    poll: u32,
+    /// By descriptor: the last poll that has reported it.
+    reported: Vec<u32>,
+    /// When the current poll and the one before it ended, in microseconds.
+    polled_us: u64,
+    polled_before_us: u64,
+    is_late: bool,
+    /// Read at most once per poll.
+    wall_offset_us: Option<i64>,
+    /// The earliest arrival since the current poll began.
+    pub(super) earliest_us: Option<u64>,
+}
+
+impl Arrivals {
+    #[inline]
+    pub(super) fn begin_poll(&mut self) {
+        self.poll = self.poll.wrapping_add(1);
+        (self.earliest_us, self.wall_offset_us) = (None, None);
+    }
+
+    #[inline]
+    pub(super) fn end_poll(&mut self, now_us: u64) {
+        self.polled_before_us = std::mem::replace(&mut self.polled_us, now_us);
+        self.is_late = self.is_enabled && now_us - self.polled_before_us >= LATE_US;
+    }
+
+    /// The current poll reports this socket.
+    #[inline]
+    pub(super) fn report(&mut self, socket: &Socket) {
+        let index = socket.number() as usize;
+        if self.reported.len() <= index {
+            self.reported.resize(index + 1, 0);
+        }
+        self.reported[index] = self.poll;
+    }
+
+    /// Whether the next receive of this socket is to tell its time.
+    #[inline]
+    pub(super) fn wants(&self, socket: &Socket) -> bool {
+        self.is_late && self.reported.get(socket.number() as usize) == Some(&self.poll)
+    }
+
+    /// Takes the time of such a receive. One from before the previous poll is of a connection that did not read, or of
+    /// a wall clock that has been set.
+    pub(super) fn note(&mut self, socket: &Socket, wall_us: Option<i64>) {
+        let Some(wall_us) = wall_us else { return };
+        let offset_us = *self.wall_offset_us.get_or_insert_with(wall_offset_us);
+        if let Ok(arrival_us) = u64::try_from(wall_us - offset_us)
+            && arrival_us >= self.polled_before_us
+        {
+            socket.set_arrival_us(arrival_us);
+            self.earliest_us = Some(self.earliest_us.map_or(arrival_us, |it| it.min(arrival_us)));
+        }
+    }
+}
