@@ -187,6 +187,12 @@ impl Topic {
         self.configs.get(setting)?.parse().ok()
     }
 
+    /// Whether tiering is off, with the setting that turning it off requires.
+    pub(crate) fn has_ended_tiering(&self) -> bool {
+        let is_set = |setting: &str| self.configs.get(setting).is_some_and(|it| it == "true");
+        is_set("remote.log.delete.on.disable") && !is_set("remote.storage.enable")
+    }
+
     /// `retention.ms` or `retention.bytes`, if it is set and the cleanup policy applies it.
     pub(crate) fn retention(&self, setting: &str) -> Option<i64> {
         let deletes = self.configs.get("cleanup.policy")?.contains("delete");

@@ -8,13 +8,14 @@ use millstream_client::internal::{LogDir, Snapshot, TopicState};
 use millstream_formats::types::NodeId;
 use millstream_formats::wire::ApiKey;
 
-const SETTINGS: [&str; 10] = [
+const SETTINGS: [&str; 11] = [
     "cleanup.policy",
     "max.decompressed.message.bytes",
     "max.message.bytes",
     "min.insync.replicas",
     "remote.copy.lag.ms",
     "remote.log.copy.disable",
+    "remote.log.delete.on.disable",
     "remote.storage.enable",
     "retention.bytes",
     "retention.ms",

@@ -113,7 +113,7 @@ kinds! {
     /// A broker has repaired corrupt records within a day\*
     RepairedRecords "repaired_records" UnavailableReplicas Warning "broker";
     /// Only a silent replica may have [the oldest records](recovery.md#a-replica-starts-later-than-the-others)\*
-    DoubtedLogStart "doubted_log_start" UnavailableReplicas Critical "broker";
+    DoubtedLogStart "doubted_log_start" UnavailableReplicas Warning "broker";
     /// A replica's log does not open\*
     OfflineReplicas "offline_replicas" UnavailableReplicas Critical "broker";
     /// A tiered replica waits for its producer snapshot\*

@@ -3,7 +3,7 @@
 use super::Kind;
 use super::health::last_scrub;
 use crate::finding::Finding;
-use crate::observation::Observation;
+use crate::observation::{Observation, Topic};
 use crate::text::{count, list};
 use millstream_client::internal::{OfflineReason, OffsetRange};
 use std::collections::BTreeSet;
@@ -65,7 +65,12 @@ pub(super) fn doubted_starts(seen: &Observation) -> Vec<Finding> {
              them after a timeout. If it is gone for good, `millstream cluster move --empty {ids} --execute` gives them \
              up; add --replication-factor if no other broker can take its replicas."
         );
-        let finding = Finding::new(Kind::DoubtedLogStart, &node.to_string(), problem);
+        // Turning tiering off gives these records up unless that replica has them, and the store keeps them until it answers.
+        let is_expected = starts.iter().all(|start| {
+            let topic = seen.topics.get(&start.range.topic);
+            topic.is_some_and(Topic::has_ended_tiering)
+        });
+        let finding = Finding::new(Kind::DoubtedLogStart, &node.to_string(), problem).critical_if(!is_expected);
         Some(finding.evidence(evidence).fix(fix, &[]))
     });
     findings.collect()
@@ -114,4 +119,47 @@ pub(super) fn offline(seen: &Observation) -> Vec<Finding> {
         }
     }
     findings
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::Severity;
+    use crate::observation::Broker;
+    use millstream_client::internal::DoubtedStart;
+
+    #[test]
+    fn doubted_start_is_only_a_warning_after_tiering_was_turned_off() {
+        for (is_tiered, deletes, severity) in [
+            (false, true, Severity::Warning),
+            (true, true, Severity::Critical),
+            (false, false, Severity::Critical),
+        ] {
+            let mut broker = Broker::default();
+            broker.health.doubted_starts.push(DoubtedStart {
+                range: OffsetRange {
+                    topic: "t".into(),
+                    ..OffsetRange::default()
+                },
+                awaited: vec![2],
+            });
+            let configs = [
+                ("remote.storage.enable".to_owned(), is_tiered.to_string()),
+                (
+                    "remote.log.delete.on.disable".to_owned(),
+                    deletes.to_string(),
+                ),
+            ];
+            let topic = Topic {
+                configs: configs.into(),
+                ..Topic::default()
+            };
+            let seen = Observation {
+                brokers: [(1, broker)].into(),
+                topics: [("t".to_owned(), topic)].into(),
+                ..Observation::default()
+            };
+            assert_eq!(doubted_starts(&seen)[0].severity, severity);
+        }
+    }
 }
