@@ -14,7 +14,8 @@ use std::time::Duration;
 #[command(
     after_help = "It changes nothing. With Apache Kafka brokers, or without Describe on the cluster, some checks\n\
     are skipped and listed.\n\n\
-    The exit status is 0 without findings, 3 with findings, and 1 if the cluster cannot be examined."
+    The exit status is 0 without findings, 3 with findings, and 1 if the cluster cannot be examined.\n\
+    Notes about the stalls of the last hour are not findings."
 )]
 pub(super) struct Doctor {
     #[command(flatten)]
@@ -64,18 +65,21 @@ fn show(report: &Report, out: &mut Out) -> Result<(), Failure> {
         count(report.groups, "group"),
         seconds(report.interval_ms as i64),
     ))?;
+    for note in &report.notes {
+        show_entry(out, "NOTE", &note.problem, &note.evidence, note.fix)?;
+    }
     for finding in &report.findings {
         let severity = match finding.severity {
             Severity::Critical => "CRITICAL",
-            Severity::Warning => "WARNING ",
+            Severity::Warning => "WARNING",
         };
-        out.line("")?;
-        out.line(format!("{severity}  {}", finding.problem))?;
-        for (index, fact) in finding.evidence.iter().enumerate() {
-            let label = if index == 0 { "evidence" } else { "" };
-            out.line(format!("{label:8}  {fact}"))?;
-        }
-        out.line(format!("fix       {}", finding.fix))?;
+        show_entry(
+            out,
+            severity,
+            &finding.problem,
+            &finding.evidence,
+            &finding.fix,
+        )?;
         let settings = finding.settings.iter();
         let settings = settings.map(|setting| format!("{} ({})", setting.name, setting.scope));
         if !finding.settings.is_empty() {
@@ -98,12 +102,28 @@ fn show(report: &Report, out: &mut Out) -> Result<(), Failure> {
         out.line(format!("checks    {}", checks.join(", ")))?;
     }
     if report.findings.is_empty() {
-        if !report.skipped.is_empty() {
+        if !report.skipped.is_empty() || !report.notes.is_empty() {
             out.line("")?;
         }
         out.line("no findings")?;
     }
     Ok(())
+}
+
+fn show_entry(
+    out: &mut Out,
+    label: &str,
+    problem: &str,
+    evidence: &[String],
+    fix: &str,
+) -> Result<(), Failure> {
+    out.line("")?;
+    out.line(format!("{label:8}  {problem}"))?;
+    for (index, fact) in evidence.iter().enumerate() {
+        let label = if index == 0 { "evidence" } else { "" };
+        out.line(format!("{label:8}  {fact}"))?;
+    }
+    out.line(format!("fix       {fix}"))
 }
 
 fn count(number: usize, noun: &str) -> String {

@@ -4,6 +4,7 @@
 use crate::report::{Check, Setting, Severity, Skipped};
 use crate::rules::Kind;
 use crate::text::first_few;
+use millstream_client::internal::StallCause;
 use serde::Serialize;
 
 /// What the doctor found. Its strings contain clients' text, such as group ids.
@@ -21,6 +22,8 @@ pub struct Report {
     pub interval_ms: u64,
     /// Critical findings first.
     pub findings: Vec<Finding>,
+    /// What is worth knowing, and does not count as a finding.
+    pub notes: Vec<Note>,
     /// Checks that were not made, or not in full.
     pub skipped: Vec<Skipped>,
 }
@@ -37,6 +40,21 @@ impl Report {
             skipped: self.skipped,
         }
     }
+}
+
+/// The stalls or the waits of one cause in the last hour.
+#[derive(Clone, Debug, Serialize)]
+pub struct Note {
+    /// `stalls` or `waits`.
+    pub(crate) kind: &'static str,
+    pub(crate) cause: StallCause,
+    pub(crate) brokers: Vec<i32>,
+    /// One sentence.
+    pub problem: String,
+    /// Observed facts.
+    pub evidence: Vec<String>,
+    /// What to do.
+    pub fix: &'static str,
 }
 
 /// A mistake, its evidence and its remedy.

@@ -1,6 +1,9 @@
 //! What the command line and the console need beyond the released API. It may change in any release.
 
-pub use crate::finding::{Finding, Report};
+pub use crate::finding::{Finding, Note, Report};
+pub use crate::history::{
+    CauseTotal, HISTORY_SECONDS, causes, detail, fold, longest, periods, total_us,
+};
 
 use crate::collect::topics::{disk, topic};
 use crate::observation::{Broker, Marks, Observation};
@@ -27,6 +30,7 @@ pub fn examine(
         groups: observation.groups.len() + observation.share_groups.len(),
         interval_ms: (observation.seconds() * 1e3) as u64,
         findings: rules::findings(&observation),
+        notes: rules::notes(&observation),
         skipped,
     })
 }

@@ -6,6 +6,7 @@
 
 mod collect;
 mod finding;
+mod history;
 #[doc(hidden)]
 pub mod internal;
 mod observation;

@@ -1,5 +1,6 @@
 //! The facts that the rules judge: a cluster over an interval.
 
+use crate::history::CauseTotal;
 use millstream_client::diagnostics::Diagnostics;
 use millstream_client::internal::{
     GroupKind, Health, RemoteHealth, ShareOffset, SharePartitionWindow,
@@ -52,6 +53,17 @@ pub(crate) struct Broker {
     pub(crate) first_remote: Option<RemoteHealth>,
     /// Its online log directories of known capacity.
     pub(crate) disks: Vec<Disk>,
+    pub(crate) stalls: Stalls,
+}
+
+/// The stalls and waits in a broker's history; none if it keeps no history.
+#[derive(Default)]
+pub(crate) struct Stalls {
+    pub(crate) shards: u16,
+    /// The end of the history, on the broker's clock.
+    pub(crate) now_ms: i64,
+    pub(crate) length_ms: u64,
+    pub(crate) causes: Vec<CauseTotal>,
 }
 
 /// A log directory.

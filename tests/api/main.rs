@@ -164,6 +164,7 @@ mod share_states;
 mod staging;
 mod start_checks;
 mod stats;
+mod stats_history;
 mod streams_group_describe;
 mod streams_group_heartbeat;
 mod streams_group_topology_description_update;

@@ -25,6 +25,7 @@ use archive::Archive;
 use clap::{Args, Subcommand};
 use millstream::types::Timestamp;
 use millstream_client::clock::wall_ms;
+use millstream_client::internal::History;
 use redact::Redactor;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
@@ -90,6 +91,8 @@ enum Content {
     Json(Value),
     /// What a command printed, and the warnings or the error that make it incomplete.
     Partial(Value, String),
+    /// It is too large for a `Value`.
+    History(History),
     Text(String),
     /// The contents of a server.properties.
     Properties(Properties),

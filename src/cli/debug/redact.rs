@@ -73,6 +73,15 @@ impl Redactor {
                 self.json(&mut document);
                 format!("{document:#}\n")
             }
+            Content::History(mut history) => {
+                for stall in history.seconds.iter_mut().flat_map(|it| &mut it.stalls) {
+                    let texts = [&mut stall.what, &mut stall.file, &mut stall.client_id];
+                    for text in texts.into_iter().flatten() {
+                        *text = self.text(text);
+                    }
+                }
+                serde_json::to_string(&history).expect("it has no maps") + "\n"
+            }
             Content::Text(text) => self.text(&text),
             Content::Properties(properties) => self.properties(&properties),
         }
@@ -237,6 +246,14 @@ mod tests {
             let expected = expected.replace('#', REDACTED);
             assert_eq!(Redactor::default().text(text), expected);
         }
+    }
+
+    #[test]
+    fn history_loses_secrets_in_client_ids() {
+        let history = r#"{"seconds":[{"stalls":[{"client_id":"app password=planted"}]}]}"#;
+        let history = Content::History(serde_json::from_str(history).unwrap());
+        let text = Redactor::default().render(history);
+        assert!(text.contains(r#""app password=[redacted]""#), "{text}");
     }
 
     #[test]

@@ -6,12 +6,14 @@ use crate::client::properties::{Properties, to_text};
 use crate::client::{Client, Connect, Deadline, To, accepted, resource};
 use crate::failure::Failure;
 use crate::log_level;
+use crate::stats::history::{self, Histories, Trace};
 use millstream::security::ResourceType;
 use millstream::types::NodeId;
 use millstream::wire::ErrorCode;
 use millstream_client::Error;
 use millstream_client::diagnostics::Sections;
-use millstream_client::internal::ConfigDetails;
+use millstream_client::internal::{ConfigDetails, Stage};
+use millstream_doctor::internal::HISTORY_SECONDS;
 use serde_json::{Map, Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, mpsc};
@@ -71,6 +73,7 @@ pub(super) fn parts(
         ),
         cluster.call("acls.json", acl_counts),
         cluster.call("balancer.json", balancer),
+        cluster.part("trace.json", trace),
     ];
     parts.extend(COMMANDS.map(|(name, command)| cluster.command(name, command)));
     for node in brokers {
@@ -83,6 +86,11 @@ pub(super) fn parts(
             let name = format!("brokers/{node}/{name}.json");
             cluster.call(&name, move |client| call(client, node))
         }));
+        parts.push(
+            cluster.part(&format!("brokers/{node}/history.json"), move |client| {
+                history::of_broker(client, node, HISTORY_SECONDS).map(Content::History)
+            }),
+        );
         parts.push(cluster.command(
             &format!("brokers/{node}/log-dirs.json"),
             &format!("cluster log-dirs --partitions --broker={node}"),
@@ -135,11 +143,27 @@ impl Cluster {
         name: &str,
         call: impl FnOnce(&mut Client) -> Result<Value, Failure> + Send + 'static,
     ) -> Part {
-        let connect = self.connect.clone();
-        Part::new(name, move || {
-            call(&mut Client::new(&connect)).map(Content::Json)
-        })
+        self.part(name, |client| call(client).map(Content::Json))
     }
+
+    fn part(
+        &self,
+        name: &str,
+        collect: impl FnOnce(&mut Client) -> Result<Content, Failure> + Send + 'static,
+    ) -> Part {
+        let connect = self.connect.clone();
+        Part::new(name, move || collect(&mut Client::new(&connect)))
+    }
+}
+
+/// The slowest second of the brokers that answer.
+fn trace(client: &mut Client) -> Result<Content, Failure> {
+    let histories = Histories::fetch(client, None, HISTORY_SECONDS)?;
+    let trace = Trace::new(&histories, None, Stage::Produce)?.into_json();
+    Ok(match histories.failures() {
+        Some(failures) => Content::Partial(trace, failures),
+        None => Content::Json(trace),
+    })
 }
 
 /// Only counts: the ACLs themselves are sensitive.

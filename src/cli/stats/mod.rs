@@ -1,6 +1,7 @@
 //! `millstream stats`: what a broker does at the moment. It asks the broker's `/stats` again and again
 //! and shows what came in between: rates, and quantiles of the times of each API and stage.
 
+pub(crate) mod history;
 mod page;
 mod slow;
 mod view;
@@ -25,7 +26,7 @@ use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-/// Shows a broker's live throughput, and the latency of requests and their stages.
+/// Shows a broker's live throughput and latency, or the brokers' last hour and their stalls.
 #[derive(Args)]
 #[command(after_help = "Times are in milliseconds. The stages:\n\
     \x20 queue        from a request's arrival to its handler\n\
@@ -46,7 +47,7 @@ pub(super) struct Stats {
     #[arg(long, value_name = "HOST:PORT", value_parser = metrics_address)]
     at: Option<Address>,
 
-    /// The broker id; by default the bootstrap server.
+    /// The broker id; by default the bootstrap server, or all brokers for --history, --stalls and --trace.
     #[arg(long, value_name = "ID", conflicts_with = "at")]
     node: Option<i32>,
 
@@ -71,6 +72,9 @@ pub(super) struct Stats {
     /// which a fetch waits for records or a join for its group. Needs Describe on the cluster.
     #[arg(long, conflicts_with_all = ["at", "interval", "count", "topics", "hdr"])]
     slow: bool,
+
+    #[command(flatten)]
+    past: history::Past,
 }
 
 /// Whose figures are wanted.
@@ -85,6 +89,9 @@ impl Stats {
     pub(super) fn run(self) -> Result<(), Failure> {
         if self.slow {
             return slow::run(&self.connect, self.node);
+        }
+        if self.past.is_wanted() {
+            return self.past.run(&self.connect, self.node);
         }
         self.connect.expect_metrics();
         let wanted = match &self.at {

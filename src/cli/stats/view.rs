@@ -334,7 +334,7 @@ fn milliseconds(ms: f64) -> String {
 }
 
 /// A number without what is behind the point, its thousands apart; a small one with it.
-fn whole(number: f64) -> String {
+pub(super) fn whole(number: f64) -> String {
     if number > 0.0 && number < 10.0 {
         return format!("{number:.1}");
     }

@@ -6,7 +6,8 @@ pub(crate) mod topics;
 mod transactions;
 
 use crate::Options;
-use crate::observation::{Broker, Observation};
+use crate::history::{HISTORY_SECONDS, causes, fold};
+use crate::observation::{Broker, Observation, Stalls};
 use crate::report::{Check, Skipped};
 use millstream_client::admin::Admin;
 use millstream_client::clock::{nanoseconds, now_ns, wall_ms};
@@ -101,7 +102,28 @@ impl Collector<'_> {
             self.skip(&[Check::UnavailableReplicas], error.to_string());
         }
         self.describe_quorum();
+        self.read_stalls();
         Ok(())
+    }
+
+    /// Only brokers that serve diagnostics are asked. No check needs the history, so a failure skips none.
+    fn read_stalls(&mut self) {
+        for node in self.reachable() {
+            if self.seen.brokers[&node].diagnostics.is_none() {
+                continue;
+            }
+            let (client, to) = self.client(Some(node));
+            let Ok(Some(history)) = client.history(to, -i64::from(HISTORY_SECONDS)) else {
+                continue;
+            };
+            let totals = [false, true].map(|of_waits| causes(&history.seconds, of_waits));
+            self.seen.brokers.entry(node).or_default().stalls = Stalls {
+                shards: history.shards,
+                now_ms: history.now_ms,
+                length_ms: fold(&history.seconds).length_ms,
+                causes: totals.concat(),
+            };
+        }
     }
 
     /// Brokers forward the request to the active controller. A refusal says nothing about the quorum.

@@ -12,11 +12,14 @@ mod quorum;
 mod replicas;
 mod replication;
 mod shares;
+mod stalls;
 #[cfg(test)]
 mod tests;
 mod tiers;
 mod topics;
 mod transactions;
+
+pub(crate) use stalls::notes;
 
 use crate::finding::Finding;
 use crate::observation::Observation;

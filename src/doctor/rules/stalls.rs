@@ -1,0 +1,178 @@
+//! The stalls and waits of the last hour, by cause.
+//!
+//! They are notes and not findings: a stall is over and may be no mistake, and it would change the exit status for an hour.
+
+use crate::finding::Note;
+use crate::history::{CauseTotal, detail};
+use crate::observation::{Observation, Stalls};
+use crate::text::{age, count, duration, first_few, list};
+use millstream_client::internal::{StallCause, group_by};
+
+/// A cause is noted for one stall of this length...
+const LONGEST_US_MIN: u64 = 100_000;
+/// ...or for this share of the shards' time, once that is more than a moment...
+const SHARE_MIN: f64 = 0.01;
+const TOTAL_US_MIN: u64 = 1_000_000;
+/// ...and this share of all stall time. On a starved machine, every cause has some.
+const CAUSE_SHARE_MIN: f64 = 0.1;
+/// A wait holds up only some requests, so its thresholds are this many times higher.
+const WAIT_FACTOR: u64 = 10;
+
+pub(crate) fn notes(seen: &Observation) -> Vec<Note> {
+    let totals = seen.brokers.iter().flat_map(|(&node, broker)| {
+        let stalls = &broker.stalls;
+        let notable = stalls.causes.iter().filter(|it| is_notable(it, stalls));
+        notable.map(move |total| ((total.is_wait, total.cause), (node, stalls, total)))
+    });
+    let notes = group_by(totals).into_iter().map(|(key, mut brokers)| {
+        let (is_wait, cause) = key;
+        let (kind, subject, verb) = match is_wait {
+            true => ("waits", "Requests", "were delayed"),
+            false => ("stalls", "Shards", "stalled"),
+        };
+        let nodes = Vec::from_iter(brokers.iter().map(|(node, ..)| *node));
+        let reason = match cause {
+            StallCause::Unknown => "the cause is unknown",
+            cause => cause.text(),
+        };
+        brokers.sort_by_key(|(_, _, total)| std::cmp::Reverse(total.us));
+        let facts = brokers.into_iter().map(evidence);
+        Note {
+            kind,
+            cause,
+            problem: format!("{subject} of broker {} {verb}: {reason}.", list(&nodes)),
+            brokers: nodes,
+            evidence: first_few(facts.collect()),
+            fix: remedy(cause),
+        }
+    });
+    notes.collect()
+}
+
+fn is_notable(total: &CauseTotal, stalls: &Stalls) -> bool {
+    let factor = if total.is_wait { WAIT_FACTOR } else { 1 };
+    let shards_us = f64::from(stalls.shards) * stalls.length_ms as f64 * 1e3;
+    let longest_us = total.longest.as_ref().map_or(0, |it| it.duration_us);
+    longest_us >= LONGEST_US_MIN * factor
+        || (total.us >= TOTAL_US_MIN
+            && total.share >= CAUSE_SHARE_MIN
+            && total.us as f64 >= SHARE_MIN * factor as f64 * shards_us)
+}
+
+fn evidence((node, stalls, total): (i32, &Stalls, &CauseTotal)) -> String {
+    let time = |us: u64| match us {
+        ..1_000_000 => format!("{} ms", us / 1_000),
+        _ => format!("{:.1} s", us as f64 / 1e6),
+    };
+    let mut fact = format!(
+        "broker {node}: {} on {} in the last {}",
+        time(total.us),
+        count(stalls.shards, "shard"),
+        duration(stalls.length_ms as f64 / 1e3)
+    );
+    if let Some(stall) = &total.longest {
+        let ago = age(stall.at_us / 1_000, stalls.now_ms);
+        fact += &format!("; the longest took {}, {ago} ago", time(stall.duration_us));
+        fact.extend(detail(stall).map(|detail| format!(" ({detail})")));
+    }
+    fact
+}
+
+fn remedy(cause: StallCause) -> &'static str {
+    match cause {
+        StallCause::NotScheduled => {
+            "Other threads use the shards' CPUs. Move other programs to other cores or machines, or lower num.shards."
+        }
+        StallCause::Stolen => "Use a virtual machine with dedicated cores, or bare metal.",
+        StallCause::Throttled => {
+            "Raise or remove the CPU limit of the broker's container or unit, or lower num.shards to fit it."
+        }
+        StallCause::Stopped => {
+            "Find what sends SIGSTOP to the broker, such as a debugger or a shell's job control."
+        }
+        StallCause::Memory => {
+            "Give the broker more memory, and run `millstream tune` to check swapping and writeback."
+        }
+        StallCause::SystemCall => {
+            "If the call names a file, check its disk and what else writes to it. `millstream tune` checks the writeback settings."
+        }
+        StallCause::Handler => {
+            "If a client is named, have it send smaller requests or limit it with a request_percentage quota."
+        }
+        StallCause::Busy => {
+            "The shards are overloaded. Use larger batches, more shards or more brokers."
+        }
+        StallCause::Disk => {
+            "Use a faster disk, or sync less often: see flush.messages and flush.ms."
+        }
+        StallCause::Follower => {
+            "Check that follower's own stalls with `millstream stats --stalls`, then its disk and the network."
+        }
+        StallCause::Quota => {
+            "If that is not intended, raise the quota that `millstream quotas list` shows."
+        }
+        StallCause::FullSocket => {
+            "That client reads its responses too slowly. Check its process and its network."
+        }
+        StallCause::Unknown => {
+            "`millstream stats --trace FILE` shows what else happened then. Check whether the machine was suspended or migrated."
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::observation::Broker;
+    use millstream_client::internal::Stall;
+
+    /// Two shards have lost `us` in 100 s.
+    fn noted(is_wait: bool, us: u64, longest_us: u64) -> Vec<Note> {
+        let longest = Stall {
+            at_us: 70_000_000,
+            duration_us: longest_us,
+            what: Some("pwritev".into()),
+            ..Stall::default()
+        };
+        let stalls = Stalls {
+            shards: 2,
+            now_ms: 100_000,
+            length_ms: 100_000,
+            causes: vec![CauseTotal {
+                cause: StallCause::SystemCall,
+                is_wait,
+                us,
+                share: 1.0,
+                longest: Some(longest),
+            }],
+        };
+        let broker = Broker {
+            stalls,
+            ..Broker::default()
+        };
+        notes(&Observation {
+            brokers: [(7, broker)].into(),
+            ..Observation::default()
+        })
+    }
+
+    #[test]
+    fn cause_is_noted_for_one_long_stall_or_many_short_ones() {
+        for (is_wait, us, longest_us, expected) in [
+            (false, 1_900_000, 99_000, 0),
+            (false, 2_100_000, 3_000, 1),
+            (false, 100_000, 100_000, 1),
+            (true, 19_000_000, 990_000, 0),
+            (true, 21_000_000, 30_000, 1),
+            (true, 1_000_000, 1_000_000, 1),
+        ] {
+            assert_eq!(noted(is_wait, us, longest_us).len(), expected, "{us}");
+        }
+        assert_eq!(
+            noted(false, 1_500_000, 250_000)[0].evidence,
+            [
+                "broker 7: 1.5 s on 2 shards in the last 100 s; the longest took 250 ms, 30 s ago (pwritev)"
+            ]
+        );
+    }
+}
