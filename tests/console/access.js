@@ -15,7 +15,7 @@ const RECORDS = { topic: "secret-topic", from: "oldest", limit: 10 };
 const PLAIN = "org.apache.kafka.common.security.plain.PlainLoginModule required";
 const ACL = { principal: "User:reader", permission: "Allow", operation: "Read", resource_type: "Topic", resource: "shared", pattern: "Literal", host: "*" };
 const READS = {
-  cluster: {}, quorum: {}, latency: {}, topics: { internal: true }, topic: RECORDS, "topic-settings": RECORDS, records: RECORDS,
+  cluster: {}, quorum: {}, latency: {}, history: { seconds: 3600 }, topics: { internal: true }, topic: RECORDS, "topic-settings": RECORDS, records: RECORDS,
   export: { ...RECORDS, format: "json", ranges: [[0, "0", "1"]] }, groups: {}, group: { group: "secret-group" },
   transactions: { all: true }, users: {}, acls: {}, doctor: { start: false }, "preview-reset": { group: "secret-group", to: "earliest" },
   quotas: {}, "broker-settings": { broker: 1 }, balancer: {},
@@ -201,6 +201,8 @@ test("on a secured cluster it acts as the logged-in user", async (t) => {
     for (const name of ["cluster", "latency", "topics", "groups", "transactions", "doctor"]) {
       assert.doesNotMatch((await broker.call(name, READS[name], nobody)).text, /secret|shared|offsets|buckets|bytes_in|data-/, name);
     }
+    assert.equal((await broker.call("history", READS.history, admin)).json.brokers.length, 1);
+    assert.deepEqual((await broker.call("history", READS.history, nobody)).json.brokers, []);
     for (const name of ["quorum", "topic", "topic-settings", "records", "export", "group", "users", "acls", "quotas", "broker-settings", "balancer", "preview-reset", ...Object.keys(CHANGES)]) {
       assert.ok([403, 404].includes(await status(broker.call(name, READS[name] ?? CHANGES[name], nobody))), name);
     }
@@ -209,7 +211,7 @@ test("on a secured cluster it acts as the logged-in user", async (t) => {
 
   await t.test("Describe on the cluster opens no topic or group", async () => {
     const reader = await logIn("reader");
-    for (const name of ["cluster", "latency", "topics", "groups"]) assert.doesNotMatch((await broker.call(name, READS[name], reader)).text, /secret-topic/, name);
+    for (const name of ["cluster", "latency", "history", "topics", "groups"]) assert.doesNotMatch((await broker.call(name, READS[name], reader)).text, /secret-topic/, name);
     for (const name of ["records", "group"]) assert.equal(await status(broker.call(name, READS[name], reader)), 403, name);
   });
 
@@ -236,7 +238,7 @@ test("on a secured cluster it acts as the logged-in user", async (t) => {
     await tab.page.getByRole("button", { name: "Log out" }).press("Enter");
     await enter("nobody");
     await tab.page.getByText("Not allowed").waitFor();
-    for (const hash of ["cluster", "latency", "topics", "groups", "transactions", "security"]) {
+    for (const hash of ["cluster", "latency", "latency/history", "topics", "groups", "transactions", "security"]) {
       await tab.open(hash);
       assert.doesNotMatch(await tab.text(), /secret|shared|reader/, hash);
       if (hash === "cluster") await tab.shoot("no-rights");

@@ -3,12 +3,13 @@
 import assert from "node:assert/strict";
 import fs from "node:fs";
 import { after, afterEach, before, test } from "node:test";
+import { setTimeout as sleep } from "node:timers/promises";
 import { Broker, MARKUP, cleanUp, equalSoon, eventually, kill, newTab, startCluster, work } from "./harness.js";
 
 const BIG = "9007199254740993";
 const ORDERS = 300;
 const START_MS = Date.now() - ORDERS * 1000;
-const PAGES = ["cluster", "latency", "topics", "groups", "transactions", "security", "security/acls"];
+const PAGES = ["cluster", "latency", "latency/history", "topics", "groups", "transactions", "security", "security/acls"];
 
 let brokers, broker, tab, page, transactional;
 
@@ -287,6 +288,40 @@ test("the latency page's tables fit at 1,360 px", async () => {
   }
   await page.setViewportSize({ width: 1440, height: 900 });
   await page.unrouteAll({ behavior: "wait" });
+});
+
+test("the latency history has a stall and events from before it was opened", async () => {
+  // On a loaded machine, another cause may get most of one pause.
+  await eventually(async () => {
+    brokers[2].process.kill("SIGSTOP");
+    await sleep(300);
+    brokers[2].process.kill("SIGCONT");
+    const { brokers: [{ stalls }] } = await broker.json("stats --stalls --node 3");
+    assert.ok(stalls.causes.some(({ cause }) => cause === "stopped"));
+  });
+  await tab.open("latency/history");
+  assert.ok((await tab.rows("Causes of stalls")).some((row) => row.Cause === "stopped"));
+  for (const chart of ["Percentiles by time", "Stalls by cause", "Events by time"]) {
+    assert.ok(await page.getByRole("group", { name: chart }).locator("path.line, rect.bar").count() > 0, chart);
+  }
+  await page.getByRole("group", { name: "Events by time" }).getByText("leader_election").waitFor();
+  await page.getByRole("group", { name: "Stalls by cause" }).focus();
+  assert.match(await page.locator(".cursor:not([hidden])").textContent(), /^\d\d:\d\d:\d\d[a-z_]+\d/);
+  await page.getByRole("combobox", { name: "Broker" }).selectOption("3");
+  await equalSoon(async () => [...new Set((await tab.rows("Longest stalls")).map((row) => row.Broker))], ["3"]);
+
+  await page.route("**/api/history", async (route) => {
+    const json = await (await route.fetch()).json();
+    json.brokers[0].longest.push({
+      at_us: Date.now() * 1e3, duration_us: 1e9, shard: 0, is_wait: true, cause: "quota", parts: [], what: null, file: null, client_id: MARKUP, follower: null,
+    });
+    await route.fulfill({ json });
+  });
+  await tab.open("latency/history?seconds=120");
+  assert.equal((await tab.rows("Longest waits"))[0].Detail, `client ${MARKUP}`);
+  await tab.shoot("history");
+  await page.unrouteAll({ behavior: "wait" });
+  assert.equal((await broker.call("history", { seconds: 3601 })).status, 400);
 });
 
 test("doctor", async () => {

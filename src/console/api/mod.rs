@@ -12,6 +12,7 @@ mod deletions;
 mod doctor;
 mod export;
 mod groups;
+mod history;
 mod quotas;
 mod records;
 mod topics;
@@ -53,6 +54,7 @@ const CALLS: &[(&str, Kind, Handler)] = &[
     ("cluster", Kind::Read, cluster::overview),
     ("quorum", Kind::Read, cluster::quorum),
     ("latency", Kind::Read, cluster::latency),
+    ("history", Kind::Read, history::describe),
     ("topics", Kind::Read, topics::list),
     ("topic", Kind::Read, topics::describe),
     ("topic-settings", Kind::Read, topics::settings),

@@ -33,6 +33,7 @@ const FILES: &[(&str, &str)] = embed![
     "pages/cluster.js",
     "pages/doctor.js",
     "pages/groups.js",
+    "pages/history.js",
     "pages/latency.js",
     "pages/login.js",
     "pages/quotas.js",

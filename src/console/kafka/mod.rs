@@ -17,7 +17,7 @@ use millstream_client::blocking::Connection;
 use millstream_client::clock::{SECOND_NS, now_ns};
 use millstream_client::diagnostics::{Diagnostics, Sections};
 use millstream_client::internal::{
-    AdminClient, Outcome, Snapshot, Source, To, TopicState, group_by, in_parallel,
+    AdminClient, History, Outcome, Snapshot, Source, To, TopicState, group_by, in_parallel,
 };
 use millstream_client::{Config, Error, Result};
 use std::collections::{BTreeMap, BTreeSet};
@@ -28,8 +28,11 @@ use std::sync::atomic::{AtomicBool, Ordering};
 /// Connections are replaced this often, so that a deleted user or a changed password ends the session.
 const CONNECTION_NS: u64 = 60 * SECOND_NS;
 const IDLE_PER_BROKER_MAX: usize = 2;
-/// Apache Kafka logs an error for each request of diagnostics, so it is asked rarely.
-const DIAGNOSTICS_RETRY_NS: u64 = 600 * SECOND_NS;
+/// A broker logs an error for each request that it does not know, so it is asked rarely.
+const REFUSAL_RETRY_NS: u64 = 600 * SECOND_NS;
+
+/// By node: when it closed the connection at a request of Millstream's own, or `None` if it has ever answered one.
+type Refusals = Mutex<BTreeMap<i32, Option<u64>>>;
 
 /// A viewer's credentials and idle connections.
 pub struct Client {
@@ -38,8 +41,8 @@ pub struct Client {
     own_node: i32,
     own_address: String,
     idle: Mutex<Vec<Pooled>>,
-    /// By node: when it closed the connection at a request of diagnostics, or `None` if it has ever answered one.
-    diagnostics_refused_ns: Mutex<BTreeMap<i32, Option<u64>>>,
+    diagnostics_refused_ns: Refusals,
+    history_refused_ns: Refusals,
     is_rejected: AtomicBool,
 }
 
@@ -63,6 +66,7 @@ impl Client {
             own_address,
             idle: Mutex::default(),
             diagnostics_refused_ns: Mutex::default(),
+            history_refused_ns: Mutex::default(),
             is_rejected: AtomicBool::new(false),
         }
     }
@@ -306,16 +310,39 @@ impl BrokerPool<'_> {
         sections: Sections,
         group: Option<&str>,
     ) -> BTreeMap<i32, Diagnostics> {
-        let refusals = &self.client.diagnostics_refused_ns;
+        self.query_own_api(&self.client.diagnostics_refused_ns, nodes, |admin, to| {
+            admin.diagnostics(to, sections, group)
+        })
+    }
+
+    /// The same for summaries of their last `seconds`.
+    pub fn histories<T: Send>(
+        &self,
+        nodes: impl IntoIterator<Item = i32>,
+        seconds: u32,
+        summary: impl Fn(History) -> T + Sync,
+    ) -> BTreeMap<i32, T> {
+        self.query_own_api(&self.client.history_refused_ns, nodes, |admin, to| {
+            Ok(admin.history(to, -i64::from(seconds))?.map(&summary))
+        })
+    }
+
+    /// Sends a request of Millstream's own to those of these brokers that have not refused it lately.
+    fn query_own_api<T: Send>(
+        &self,
+        refusals: &Refusals,
+        nodes: impl IntoIterator<Item = i32>,
+        query: impl Fn(&mut AdminClient, To) -> Result<Option<T>> + Sync,
+    ) -> BTreeMap<i32, T> {
         let is_due = |node: &i32| {
             let refused_ns = lock(refusals).get(node).copied().flatten();
-            refused_ns.is_none_or(|at_ns| now_ns() > at_ns + DIAGNOSTICS_RETRY_NS)
+            refused_ns.is_none_or(|at_ns| now_ns() > at_ns + REFUSAL_RETRY_NS)
         };
         let shares = nodes.into_iter().filter(is_due).map(|node| (node, ()));
         let documents = self.query_each(&shares.collect(), |admin, node, ()| {
             // A stale connection would look like a refusal.
             admin.brokers()?;
-            admin.diagnostics(To::Node(node), sections, group)
+            query(admin, To::Node(node))
         });
         let mut refusals = lock(refusals);
         let documents = documents.into_iter().filter_map(|(node, document)| {

@@ -1,4 +1,4 @@
-// Line charts, the heat map and sparklines. The shapes are SVG that stretches; the labels are HTML, which does not.
+// Line and bar charts, the heat map and sparklines. The shapes are SVG that stretches; the labels are HTML, which does not.
 
 import { h, render, svg } from "./dom.js";
 import { clock, nanoseconds, rate } from "./format.js";
@@ -7,6 +7,8 @@ import { clock, nanoseconds, rate } from "./format.js";
 /** @typedef {[number, number | null]} Point A null value is a gap. */
 /** @typedef {{name: string, points: Point[], color?: number}} Series */
 /** @typedef {{min: number, max: number, ticks: number[], label: (value: number) => string}} Axis */
+/** @typedef {{from: number, to: number, step: number}} Span A time in columns of `step` milliseconds. */
+/** @typedef {{name: string, values: Map<number, number>, color?: number}} Columns Values by the beginning of their column. */
 
 const COLORS = 6;
 const HEAT_ROWS_PER_DECADE = 6;
@@ -130,12 +132,13 @@ function frame(title, x, y, shapes, stops, describe) {
 }
 
 /**
- * @param {Series[]} series
- * @param {(series: Series) => Child} [value]
+ * @template {{name: string, color?: number}} S
+ * @param {S[]} series
+ * @param {(series: S) => Child} [value]
  */
 function legend(series, value) {
   return h("ul", { class: "legend" }, series.map((one, index) =>
-    h("li", { class: `color-${(one.color ?? index) % COLORS}` }, h("span", {}, one.name), value && h("b", {}, value(one)))));
+    h("li", { class: `color-${one.color ?? index % COLORS}` }, h("span", {}, one.name), value && h("b", {}, value(one)))));
 }
 
 /** @param {string} text */
@@ -222,6 +225,91 @@ export function heatMap(columns, describe) {
     frame("Heat map of latency", x, y, shapes, stops, (stop) => describe(stops.indexOf(stop))),
     h("p", { class: "legend" }, "rare", h("span", { class: "ramp" }), rate(most)),
   ];
+}
+
+/**
+ * A frame over a span, whose readout has the values of one column.
+ * @template {Columns} S
+ * @param {string} title
+ * @param {Span} span
+ * @param {Axis} y
+ * @param {S[]} series
+ * @param {(x: Axis) => Child} shapes
+ * @param {(value: number, series: S) => string} format
+ */
+function columnFrame(title, { from, to, step }, y, series, shapes, format) {
+  const x = timeAxis(from, to);
+  const stops = [...new Set(series.flatMap(({ values }) => [...values.keys()]))].sort((a, b) => a - b).map((at) => at + step / 2);
+  const describe = (/** @type {number} */ stop) => {
+    const at = stop - step / 2;
+    return [h("time", {}, clock(at)), legend(series.filter(({ values }) => values.has(at)), (one) => format(one.values.get(at) ?? 0, one))];
+  };
+  return frame(title, x, y, shapes(x), stops, describe);
+}
+
+/**
+ * @param {Axis} x
+ * @param {number} at
+ * @param {number} step
+ * @param {number} bottom In percent, as is `height`.
+ * @param {number} height
+ */
+function bar(x, at, step, bottom, height) {
+  const width = percent(x, at + step) - percent(x, at);
+  return svg("rect", { class: "bar", x: percent(x, at) + 0.08 * width, width: 0.84 * width, y: 100 - bottom - height, height });
+}
+
+/**
+ * Latencies in nanoseconds by time.
+ * @param {string} title
+ * @param {Span} span
+ * @param {Columns[]} series
+ */
+export function latencyChart(title, span, series) {
+  const exponent = (/** @type {number} */ ns) => Math.log10(Math.max(ns, 1e3));
+  const exponents = series.flatMap(({ values }) => [...values.values()].map(exponent));
+  if (!exponents.length) return [placeholder("No such requests in this period.")];
+  const y = latencyAxis(exponents);
+  const points = (/** @type {Columns} */ { values }) => [...values].flatMap(([at, ns]) => /** @type {Point[]} */ (
+    [[at + span.step / 2, exponent(ns)], ...(values.has(at + span.step) ? [] : [[at, null]])]));
+  const shapes = (/** @type {Axis} */ x) => series.map((one, index) => line(points(one), x, y, index, false));
+  return [columnFrame(title, span, y, series, shapes, nanoseconds), legend(series)];
+}
+
+/**
+ * Bars by time, with the series on top of each other.
+ * @param {string} title
+ * @param {Span} span
+ * @param {Columns[]} series
+ * @param {(value: number) => string} format
+ */
+export function stackedChart(title, span, series, format) {
+  /** @type {Map<number, number>} */
+  const tops = new Map();
+  const stacked = series.map(({ values }) => [...values].map(([at, value]) => {
+    const below = tops.get(at) ?? 0;
+    tops.set(at, below + value);
+    return { at, below, value };
+  }));
+  const y = linearAxis(Math.max(...tops.values()), format, [1]);
+  const shapes = (/** @type {Axis} */ x) => stacked.map((parts, index) => svg("g", { class: `color-${series[index].color}` },
+    parts.map(({ at, below, value }) => bar(x, at, span.step, percent(y, below), percent(y, value)))));
+  return [columnFrame(title, span, y, series, shapes, format), legend(series)];
+}
+
+/**
+ * A row for each kind of event, with a mark in each column that has any.
+ * @param {string} title
+ * @param {Span} span
+ * @param {(Columns & {format: (value: number) => string})[]} series
+ */
+export function eventChart(title, span, series) {
+  const rows = series.toReversed();
+  const y = { min: -0.5, max: rows.length - 0.5, ticks: [...rows.keys()], label: (/** @type {number} */ row) => rows[row].name };
+  const shapes = (/** @type {Axis} */ x) => rows.map(({ values, color }, row) => svg("g", { class: `color-${color}` },
+    [...values.keys()].map((at) => bar(x, at, span.step, percent(y, row - 0.25), 50 / rows.length))));
+  return h("div", { class: "lanes", style: `--lanes: ${rows.length}` },
+    columnFrame(title, span, y, series, shapes, (value, { format }) => format(value)));
 }
 
 /** @param {Point[]} points */

@@ -10,7 +10,7 @@ import { badge, banner, button, card, empty, header, hrefOf, table, withCode } f
  * @typedef {{check: string, severity: string, resource: string, name: string, problem: string, evidence: string[],
  *   fix: string, settings: {scope: string, name: string}[]}} Finding
  * @typedef {{brokers: number, topics: number, groups: number, findings: Finding[],
- *   skipped: {check: string, reason: string}[]}} Report
+ *   notes: Pick<Finding, "problem" | "evidence" | "fix">[], skipped: {check: string, reason: string}[]}} Report
  * @typedef {{running: boolean, at_ms: number | null, report: Report | null, failure: string | null,
  *   checks: [string, string][]}} Examination
  */
@@ -35,6 +35,7 @@ export function doctor(page) {
       failure && banner("bad", failure),
       report ? findings(report) : running && h("div", { class: "card" },
         empty("doctor", "Examining the cluster", "The doctor watches offsets and clients for some seconds.")),
+      report?.notes.map((note) => entry({ ...note, severity: "note", resource: "", name: "", settings: [] })),
       report && card("Checks", null, checkTable(report, checks)));
   }, 1000);
 }
@@ -44,15 +45,21 @@ function findings({ findings, skipped }) {
   if (!findings.length) {
     return h("div", { class: "card" }, empty("check", "No findings", skipped.length ? "Some checks were incomplete: see below." : "Every check passed."));
   }
-  return findings.map(({ severity, resource, name, problem, evidence, fix, settings }) =>
-    h("article", { class: `card finding ${severity}` },
-      h("header", {},
-        h("h2", {}, badge(severity === "critical" ? "bad" : "warn", severity), problem),
-        (resource === "topic" || resource === "group") && h("a", { href: hrefOf(`${resource}s`, name) }, `Open ${resource}`)),
-      h("div", { class: "details" },
-        h("div", {}, h("h3", {}, "Evidence"), h("ul", {}, evidence.map((line) => h("li", {}, line)))),
-        h("div", {}, h("h3", {}, "Fix"), h("p", {}, withCode(fix)),
-          h("p", {}, settings.map(({ scope, name }) => h("span", { class: "setting" }, h("code", {}, name), h("small", {}, scope))))))));
+  return findings.map(entry);
+}
+
+/** @param {Omit<Finding, "check">} finding A finding, or a note about stalls. */
+function entry({ severity, resource, name, problem, evidence, fix, settings }) {
+  const tone = severity === "critical" ? "bad" : severity === "note" ? "info" : "warn";
+  return h("article", { class: `card finding ${tone}` },
+    h("header", {},
+      h("h2", {}, badge(tone, severity), problem),
+      severity === "note" && h("a", { href: "#/latency/history" }, "Open history"),
+      (resource === "topic" || resource === "group") && h("a", { href: hrefOf(`${resource}s`, name) }, `Open ${resource}`)),
+    h("div", { class: "details" },
+      h("div", {}, h("h3", {}, "Evidence"), h("ul", {}, evidence.map((line) => h("li", {}, line)))),
+      h("div", {}, h("h3", {}, "Fix"), h("p", {}, withCode(fix)),
+        h("p", {}, settings.map(({ scope, name }) => h("span", { class: "setting" }, h("code", {}, name), h("small", {}, scope)))))));
 }
 
 /**

@@ -4,7 +4,8 @@ import { call } from "../api.js";
 import { heatMap, percentileChart, placeholder } from "../charts.js";
 import { h } from "../dom.js";
 import { UNKNOWN, byteRate, clock, compact, count, nanoseconds, sum } from "../format.js";
-import { button, card, empty, field, header, link, meter, select, table, tiles, warnings } from "../widgets.js";
+import { button, card, empty, field, header, link, meter, select, table, tabs, tiles, warnings } from "../widgets.js";
+import { lastHour } from "./history.js";
 
 /** @import {Page} from "../main.js" */
 /**
@@ -37,6 +38,17 @@ export function forgetSamples() {
 
 /** @param {Page} page */
 export function latency(page) {
+  if (page.path[1] === "history") lastHour(page, () => views(true));
+  else live(page);
+}
+
+/** @param {boolean} isHistory */
+function views(isHistory) {
+  return tabs("Views", [["Live", "#/latency", !isHistory], ["History and stalls", "#/latency/history", isHistory]]);
+}
+
+/** @param {Page} page */
+function live(page) {
   let draw = () => {};
   const choose = (/** @type {Record<string, string>} */ changes) => {
     page.remember(changes);
@@ -164,6 +176,7 @@ function view(page, all, before, texts, choose) {
         picker("Period", "all", [["", "Last minute"], ["1", "Since the start"]]),
       ],
     }),
+    views(false),
     warnings(texts),
     tiles([
       isLive ? { label: "Per second", value: compact(current.total / seconds) } : { label: "Count", value: count(current.total) },
