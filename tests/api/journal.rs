@@ -2,11 +2,14 @@
 //! failure; `tests/proofs/power_cuts` has real ones.
 
 use crate::broker::{BINARY, Broker, Directory, Topic};
+use crate::client::produce_request;
 use crate::command_line::Ran;
 use crate::members::until;
 use crate::metrics::ask;
-use crate::records::batch;
+use crate::records::{batch, large};
 use crate::three::Three;
+use millstream::wire::{DescribeDiagnosticsRequest, DescribeDiagnosticsResponse, ProduceResponse};
+use millstream_client::internal::{ExtendedDiagnostics, HEALTH_SECTION};
 use std::fs::{self, File};
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
@@ -190,4 +193,34 @@ fn followers_use_the_journal_and_a_repair_voids_its_entries() {
     until(is_marked_after_a_read, |is_marked| !is_marked);
     assert!(three.log(2, &topic) == intact);
     append_until_journaled(leader, leader, &topic);
+}
+
+#[test]
+fn a_replica_is_sick_while_producers_wait_for_a_postponed_sync() {
+    let directory = Directory::new();
+    let broker = Broker::start(&directory, &[DURABLE]);
+    let topic = broker.topic_with("t", 1, &[("segment.bytes", "1048576")]);
+    let mut client = broker.client();
+    client.append(&topic, 0, large(600_000));
+    // The seal of the first segment cannot write its index, as on a full disk.
+    let obstacle = broker
+        .partition(&topic, 0)
+        .join(SEGMENT)
+        .with_extension("timeindex");
+    let _ = fs::remove_file(&obstacle);
+    fs::create_dir(&obstacle).unwrap();
+    client.send(9, &produce_request(-1, &topic, vec![(0, large(600_000))]));
+    let sick = || {
+        let request = DescribeDiagnosticsRequest {
+            sections: HEALTH_SECTION.0,
+            group_id: None,
+        };
+        let response: DescribeDiagnosticsResponse = broker.client().call(0, &request);
+        let document: ExtendedDiagnostics = serde_json::from_slice(&response.document).unwrap();
+        document.health.unwrap().sick
+    };
+    until(sick, |sick| sick.len() == 1);
+    fs::remove_dir(&obstacle).unwrap();
+    let _: (ProduceResponse, _) = client.receive(9);
+    assert_eq!(client.append(&topic, 0, batch(&["x"])), 2);
 }
