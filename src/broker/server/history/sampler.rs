@@ -19,6 +19,8 @@ use std::time::Duration;
 const INTERVAL_US: u64 = 1_000_000;
 /// A shard that responds later is part of the next second.
 const PATIENCE_US: u64 = 500_000;
+/// A sampler that wakes so much too late waits as long again.
+const CATCH_UP_US: u64 = 100_000;
 /// The most stalls that a second lists.
 const STALLS_PER_SECOND: usize = 50;
 /// A stall from this length on is logged, at most one per pause.
@@ -79,6 +81,10 @@ impl Sampler {
         self.shards.iter_mut().for_each(|it| it.at_us = from_us);
         while stop.recv_timeout(time_until(from_us + INTERVAL_US)) == Err(RecvTimeoutError::Timeout)
         {
+            // After a stop of the whole process, the requests that have waited belong to the same second as the stall.
+            if sys::monotonic_us() > from_us + INTERVAL_US + CATCH_UP_US {
+                std::thread::sleep(Duration::from_micros(CATCH_UP_US));
+            }
             let until_us = sys::monotonic_us();
             let Some(samples) = self.collect(wakers, stop) else {
                 return;

@@ -2,11 +2,13 @@
 
 use super::Worker;
 use crate::job::JobOutput;
+use crate::limits::API_KEYS;
 use crate::metrics::{HistoryLog, Seen, Snapshot, Wait, WaitFor};
 use crate::sorted::SortedMap;
 use crate::store::checkpoints::WriteCheckpoint;
 use crate::store::jobs::OpenNext;
 use crate::types::Now;
+use crate::wire::ApiKey;
 use millstream_client::diagnostics::clip;
 use millstream_client::internal::{HistoryEvent, Stage};
 use std::sync::Arc;
@@ -120,7 +122,11 @@ impl Worker {
 
     /// Ends the lap of a request's handler.
     #[inline(never)]
-    pub(super) fn end_request_lap(&mut self, now: Now, connection: u64, what: &'static str) {
+    pub(super) fn end_request_lap(&mut self, now: Now, connection: u64, key: ApiKey) {
+        let what = match usize::try_from(key.0) {
+            Ok(0..API_KEYS) => key.name(),
+            _ => "a request of Millstream's own",
+        };
         let client_id = || {
             self.connections
                 .get_mut(connection)?

@@ -89,7 +89,7 @@ impl Worker {
             && (bytes >= cost::LARGE_REQUEST_BYTES
                 || !matches!(key, ApiKey::PRODUCE | ApiKey::FETCH))
         {
-            self.end_request_lap(now, id, key.name());
+            self.end_request_lap(now, id, key);
         }
         let arrival = Arrival::new(came_us, now);
         let Progress::Wait(pending) = progress else {
@@ -162,12 +162,10 @@ impl Worker {
             Pending::SingleProduce(_) | Pending::Produce(_) | Pending::Fetch(_)
         );
         let live = is_timed.then(|| self.connections.get_mut(id)).flatten();
-        let what = live
-            .map(|live| live.connection.meter(slot).api())
-            .map(|api| ApiKey(api.into()).name());
+        let key = live.map(|live| ApiKey(live.connection.meter(slot).api().into()));
         self.tell(now, (ticket, id, slot, arrival), pending, lent, event, out);
-        if let Some(what) = what {
-            self.end_request_lap(now, id, what);
+        if let Some(key) = key {
+            self.end_request_lap(now, id, key);
         }
     }
 
