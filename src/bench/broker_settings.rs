@@ -1,12 +1,13 @@
 //! The brokers' effective settings, so that a comparison can say in which of them clusters differ.
 
 use crate::Properties;
+use crate::units::join_distinct;
 use crate::workload::may_be_secret;
 use millstream_client::admin::Admin;
 use millstream_client::internal::{ConfigDetails, ConfigProperty, To, client_of, resource};
 use millstream_formats::types::NodeId;
 use serde::{Deserialize, Serialize};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 /// The source of a property that has its default value.
 const DEFAULT_CONFIG: i8 = 5;
@@ -40,27 +41,22 @@ pub(crate) fn describe(admin: &mut Admin, node: i32) -> Option<Vec<ConfigPropert
 
 impl BrokerSettings {
     pub(crate) fn merge(brokers: &[Vec<ConfigProperty>]) -> BrokerSettings {
-        let mut merged: BTreeMap<&str, (BTreeSet<&str>, bool)> = BTreeMap::new();
-        for property in brokers.iter().flatten() {
+        let shown = brokers.iter().flatten().filter(|property| {
             let name: &str = &property.name;
-            let is_hidden =
-                property.is_sensitive || may_be_secret(name) || IDENTITIES.contains(&name);
-            if !is_hidden {
-                let (values, is_configured) = merged.entry(name).or_default();
-                values.insert(property.value.as_deref().unwrap_or("(unset)"));
-                *is_configured |= property.config_source != DEFAULT_CONFIG;
-            }
+            !(property.is_sensitive || may_be_secret(name) || IDENTITIES.contains(&name))
+        });
+        let overridden = shown
+            .clone()
+            .filter(|it| it.config_source != DEFAULT_CONFIG);
+        let overridden: BTreeSet<&str> = overridden.map(|it| &*it.name).collect();
+        let values = shown.map(|it| (&*it.name, it.value.as_deref().unwrap_or("(unset)")));
+        let (configured, defaults) = join_distinct(values)
+            .into_iter()
+            .partition(|(name, _)| overridden.contains(name.as_str()));
+        BrokerSettings {
+            configured,
+            defaults,
         }
-        let mut settings = BrokerSettings::default();
-        for (name, (values, is_configured)) in merged {
-            let kind = if is_configured {
-                &mut settings.configured
-            } else {
-                &mut settings.defaults
-            };
-            kind.insert(name.to_owned(), Vec::from_iter(values).join(" or "));
-        }
-        settings
     }
 
     pub(crate) fn is_known(&self) -> bool {

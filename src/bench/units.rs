@@ -1,5 +1,7 @@
 //! Parsing and formatting of durations, sizes and rates.
 
+use crate::Properties;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 /// In records per second.
@@ -120,6 +122,18 @@ pub fn seconds(value: f64) -> String {
 
 pub(crate) fn percent(share: f64) -> String {
     format!("{:.0} %", share * 100.0)
+}
+
+/// Lists the distinct values of each name, such as `2 or 4`.
+pub(crate) fn join_distinct<'a>(pairs: impl Iterator<Item = (&'a str, &'a str)>) -> Properties {
+    let mut values: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
+    for (name, value) in pairs {
+        values.entry(name).or_default().insert(value);
+    }
+    let joined = values
+        .into_iter()
+        .map(|(name, values)| (name.to_owned(), Vec::from_iter(values).join(" or ")));
+    joined.collect()
 }
 
 /// Text from files and brokers, without the characters that control a terminal.

@@ -3,9 +3,8 @@
 use super::Report;
 use super::tables::{Table, row};
 use crate::Properties;
-use crate::units::{count, micros, percent};
+use crate::units::{count, join_distinct, micros, percent};
 use serde::{Deserialize, Serialize};
-use std::collections::{BTreeMap, BTreeSet};
 
 /// One worker in the measurement, including the records that completed after its end.
 #[derive(Serialize, Deserialize)]
@@ -29,15 +28,10 @@ pub(super) fn clock_uncertainty_us(workers: &[WorkerLoad]) -> Option<u64> {
 
 /// The distinct values of each fact, and the number of workers. `None` without workers.
 pub(super) fn machines(workers: &[WorkerLoad]) -> Option<Properties> {
-    let mut values: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
-    for (name, value) in workers.iter().flat_map(|worker| &worker.machine) {
-        values.entry(name).or_default().insert(value);
-    }
-    let facts = values
-        .into_iter()
-        .map(|(name, values)| (name.to_owned(), Vec::from_iter(values).join(" or ")));
-    let number = ("workers".to_owned(), workers.len().to_string());
-    (!workers.is_empty()).then(|| facts.chain([number]).collect())
+    let facts = workers.iter().flat_map(|worker| &worker.machine);
+    let mut facts = join_distinct(facts.map(|(name, value)| (name.as_str(), value.as_str())));
+    facts.insert("workers".into(), workers.len().to_string());
+    (!workers.is_empty()).then_some(facts)
 }
 
 pub(super) fn table(run: &Report) -> Table {
