@@ -7,12 +7,14 @@ use crate::workload::Plan;
 use crate::{Properties, Result, interrupt, progress};
 use millstream_client::admin::{Admin, NewTopic, OffsetSpec, creation_steps};
 use millstream_client::clock::{nanoseconds, now_ns};
-use millstream_client::internal::{ConfigChange, ConfigProperty, To, client_of, resource};
+use millstream_client::internal::{
+    ConfigChange, ConfigProperty, StallCause, To, client_of, resource,
+};
 use millstream_client::{Error, Metadata};
 use millstream_formats::types::NodeId;
 use millstream_formats::wire::ErrorCode;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{BuildHasher, RandomState};
 use std::time::Duration;
 
@@ -40,6 +42,8 @@ pub(crate) struct Cluster {
     pub(crate) topics: Vec<Topic>,
     /// The different I/O back ends of the Millstream brokers that tell theirs.
     pub(crate) io_backends: BTreeSet<String>,
+    /// The addresses of the brokers that keep a history. Others log an error when they are asked for one.
+    pub(crate) history_brokers: BTreeMap<i32, String>,
     pub(crate) broker_settings: BrokerSettings,
     /// False if the cluster is about to be removed, or another process has prepared it.
     needs_cleanup: bool,
@@ -61,6 +65,7 @@ impl Cluster {
             needs_cleanup: false,
             topics: Vec::new(),
             io_backends: BTreeSet::new(),
+            history_brokers: BTreeMap::new(),
             broker_settings: BrokerSettings::default(),
             timeout: plan.client.timeout,
             created: Vec::new(),
@@ -170,10 +175,16 @@ impl Cluster {
 
     fn describe_brokers(&mut self) {
         let mut described = Vec::new();
-        for &node in self.metadata.brokers.keys() {
+        for (&node, address) in &self.metadata.brokers {
             if let Some(properties) = broker_settings::describe(&mut self.admin, node) {
                 self.io_backends
                     .extend(io_backend(&mut self.admin, node, &properties));
+                if properties
+                    .iter()
+                    .any(|it| &*it.name == "millstream.stall.threshold.ms")
+                {
+                    self.history_brokers.insert(node, address.clone());
+                }
                 described.push(properties);
             }
         }
@@ -217,6 +228,28 @@ impl Cluster {
             .iter()
             .map(|name| self.offsets(name, spec))
             .collect()
+    }
+
+    /// What an acknowledgement waits for. `None` if it may be both followers and a flush.
+    pub(crate) fn commit_cause(&self, settings: &Settings) -> Option<StallCause> {
+        let mut partitions = self
+            .metadata
+            .topics
+            .values()
+            .flat_map(|topic| &topic.partitions);
+        if settings.acks >= 0 || partitions.all(|partition| partition.replicas == 1) {
+            return Some(StallCause::Disk);
+        }
+        let may_flush = self.created.len() < self.topics.len()
+            || settings
+                .topic_config
+                .iter()
+                .any(|(name, _)| name == "flush.messages")
+            || self
+                .broker_settings
+                .configured
+                .contains_key("log.flush.interval.messages");
+        (!may_flush).then_some(StallCause::Follower)
     }
 
     pub(crate) fn topic_names(&self) -> Vec<String> {

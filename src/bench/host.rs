@@ -1,15 +1,20 @@
-//! This machine: what reports say of it, and its memory and disks, which matter if the brokers run on it.
+//! This machine: what reports say of it, and its CPUs, memory and disks, which matter if the brokers run on it.
 
 use crate::units::bytes;
 use crate::{Properties, Result, interrupt, progress};
-use std::fs::{read_dir, read_to_string};
-use std::path::Path;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::fs::{File, read_dir, read_to_string};
+use std::os::unix::fs::FileExt;
+use std::path::{Path, PathBuf};
 
 /// The least memory that `--page-cache` leaves, since brokers and the generator allocate from it too.
 pub(crate) const PAGE_CACHE_BYTES_MIN: u64 = 512 << 20;
 const BLOCK_BYTES: usize = 64 << 20;
 /// The unit of /sys/block/*/stat on every device.
 const SECTOR_BYTES: u64 = 512;
+/// The unit of /proc/stat.
+const TICK_US: u64 = 10_000;
 
 /// The processor, memory and kernel.
 pub(crate) fn facts() -> Properties {
@@ -125,6 +130,105 @@ fn transferred_bytes(stat: &str) -> Option<(u64, u64)> {
     let bytes =
         |column| Some(stat.split_whitespace().nth(column)?.parse::<u64>().ok()? * SECTOR_BYTES);
     bytes(2).zip(bytes(6))
+}
+
+/// The time that a hypervisor has taken from each CPU.
+#[derive(Default)]
+pub(crate) struct StealMeter(Vec<u64>);
+
+impl StealMeter {
+    /// The most that any CPU has lost since the last call.
+    pub(crate) fn take_us(&mut self) -> u64 {
+        let stat = read_to_string("/proc/stat").unwrap_or_default();
+        let cpus = stat.lines().skip(1).take_while(|it| it.starts_with("cpu"));
+        let ticks = cpus.filter_map(|line| line.split_whitespace().nth(8)?.parse().ok());
+        let before = std::mem::replace(&mut self.0, ticks.collect());
+        let grown = self
+            .0
+            .iter()
+            .zip(before)
+            .map(|(now, before)| now.saturating_sub(before));
+        grown.max().unwrap_or(0).saturating_mul(TICK_US)
+    }
+}
+
+/// How long a thread has been runnable without a CPU, from its `schedstat`.
+pub(crate) fn run_delay_ns(schedstat: &File) -> Option<u64> {
+    let mut buffer = [0; 96];
+    let length = schedstat.read_at(&mut buffer, 0).ok()?;
+    str::from_utf8(&buffer[..length])
+        .ok()?
+        .split(' ')
+        .nth(1)?
+        .parse()
+        .ok()
+}
+
+/// The time that was lost on this machine in an interval.
+#[derive(Clone, Copy, Default, Serialize, Deserialize)]
+pub(crate) struct Contention {
+    /// Of the broker thread that waited longest for a CPU.
+    pub(crate) broker_run_delay_us: u64,
+    pub(crate) steal_us: u64,
+    /// The times in which any task waited, from /proc/pressure.
+    pub(crate) cpu_pressure_us: u64,
+    pub(crate) io_pressure_us: u64,
+    pub(crate) memory_pressure_us: u64,
+}
+
+impl Contention {
+    pub(crate) fn named(self) -> [(&'static str, u64); 5] {
+        [
+            ("a broker thread waited for a CPU", self.broker_run_delay_us),
+            ("steal", self.steal_us),
+            ("CPU pressure", self.cpu_pressure_us),
+            ("I/O pressure", self.io_pressure_us),
+            ("memory pressure", self.memory_pressure_us),
+        ]
+    }
+}
+
+#[derive(Default)]
+pub(crate) struct ContentionMeter {
+    steal: StealMeter,
+    run_delays_ns: BTreeMap<PathBuf, u64>,
+    pressures_us: [u64; 3],
+}
+
+impl ContentionMeter {
+    /// Since the last call. `None` unless brokers are known to run on this machine.
+    pub(crate) fn take(&mut self, broker_pids: &[i32]) -> Option<Contention> {
+        broker_pids.first()?;
+        let threads = broker_pids
+            .iter()
+            .filter_map(|pid| read_dir(format!("/proc/{pid}/task")).ok());
+        let delays = threads.flatten().flatten().filter_map(|thread| {
+            let path = thread.path().join("schedstat");
+            let delay_ns = run_delay_ns(&File::open(&path).ok()?)?;
+            Some((path, delay_ns))
+        });
+        let before = std::mem::replace(&mut self.run_delays_ns, delays.collect());
+        let grown = before
+            .iter()
+            .filter_map(|(path, ns)| self.run_delays_ns.get(path)?.checked_sub(*ns));
+        let broker_run_delay_us = grown.max().unwrap_or(0) / 1000;
+        let totals = ["cpu", "io", "memory"].map(|name| pressure_us(name).unwrap_or(0));
+        let before = std::mem::replace(&mut self.pressures_us, totals);
+        let [cpu_pressure_us, io_pressure_us, memory_pressure_us] =
+            std::array::from_fn(|index| totals[index].saturating_sub(before[index]));
+        Some(Contention {
+            broker_run_delay_us,
+            steal_us: self.steal.take_us(),
+            cpu_pressure_us,
+            io_pressure_us,
+            memory_pressure_us,
+        })
+    }
+}
+
+fn pressure_us(resource: &str) -> Option<u64> {
+    let text = read_to_string(format!("/proc/pressure/{resource}")).ok()?;
+    text.lines().next()?.rsplit_once("total=")?.1.parse().ok()
 }
 
 fn meminfo_bytes(name: &str) -> Option<u64> {

@@ -1,5 +1,5 @@
 //! SIGINT, SIGTERM and SIGHUP. Once the run has created something, a signal makes it fail with an error, so that
-//! it cleans up on its way out. A second signal exits at once.
+//! it cleans up on its way out. A second signal exits at once. For a worker, SIGTERM is the ordinary end.
 
 use crate::{Result, progress};
 use millstream_client::clock::{SECOND_NS, now_ns};
@@ -10,7 +10,7 @@ use std::time::Duration;
 static NEEDS_CLEANUP: AtomicBool = AtomicBool::new(false);
 static IS_INTERRUPTED: AtomicBool = AtomicBool::new(false);
 
-pub(crate) fn install() -> Result<()> {
+pub(crate) fn install(is_worker: bool) -> Result<()> {
     let mut signals = SigSet::from_iter([Signal::SIGINT, Signal::SIGTERM]);
     if !ignores_hangup() {
         signals.add(Signal::SIGHUP);
@@ -19,7 +19,9 @@ pub(crate) fn install() -> Result<()> {
     std::thread::Builder::new()
         .name("signals".into())
         .spawn(move || {
-            let _ = signals.wait();
+            if signals.wait() == Ok(Signal::SIGTERM) && is_worker {
+                std::process::exit(0);
+            }
             IS_INTERRUPTED.store(true, SeqCst);
             if NEEDS_CLEANUP.load(SeqCst) {
                 progress("cleaning up; interrupt again to exit at once");

@@ -7,6 +7,7 @@
 //! generator            threads that drive producers and consumers with epoll, by records or by whole requests
 //! remote               the same on several machines: `bench worker`, and its coordinator
 //! runner, search       warm-up, measurement and drain; the search for the highest rate
+//! causes               the stalls of brokers and generator, and their overlap with slow records
 //! sweep                many runs: for each value of a flag, each cluster and each round
 //! report               text, JSON, HdrHistogram log and HTML
 //! ```
@@ -15,6 +16,7 @@
 //! counts from that time. A stall therefore shows in every record that was due during it.
 
 mod broker_settings;
+mod causes;
 mod cluster;
 mod generator;
 mod host;
@@ -211,14 +213,14 @@ impl Options {
             Some(Command::TemporaryBroker { overrides }) => return temporary::exec(overrides),
             Some(Command::Worker { listen, token_file }) => {
                 let token = Token::read(token_file)?;
-                prepare_process()?;
+                prepare_process(true)?;
                 return remote::serve(listen, token, environment, report_applied);
             }
             None => {}
         }
         let token = self.token_file.as_deref().map(Token::read).transpose()?;
         let workers = token.as_ref().map(|token| (&self.workers[..], token));
-        prepare_process()?;
+        prepare_process(false)?;
         if self.sweep.are_given() {
             return Sweep::new(&self, environment, report_applied)?
                 .run(|plan| benchmark(plan, workers, probe));
@@ -244,8 +246,8 @@ impl Options {
     }
 }
 
-fn prepare_process() -> Result<()> {
-    interrupt::install()?;
+fn prepare_process(is_worker: bool) -> Result<()> {
+    interrupt::install(is_worker)?;
     if let Ok((_, hard)) = getrlimit(Resource::RLIMIT_NOFILE) {
         // A limit that stays too low is reported by the connection that hits it.
         let _ = setrlimit(Resource::RLIMIT_NOFILE, hard, hard);

@@ -3,12 +3,13 @@
 //! Rates count what completed during the measurement. Latencies count every record that was due during it, so the
 //! runner waits for those that are still in flight at its end.
 
+use crate::causes::{BrokerHistory, Cohorts, Collector, RUN_SPANS, Span, keep_longest, to_seconds};
 use crate::cluster::Cluster;
 use crate::generator::{Control, ScheduleEnd, Status};
-use crate::host::DiskCounters;
+use crate::host::{ContentionMeter, DiskCounters};
 use crate::report::{
     BrokerStages, Delivery, DiskLoad, Drain, HistogramLog, Interval, Phase, Report, Trial,
-    WorkerLoad,
+    TrialTrace, WorkerLoad,
 };
 use crate::sample::{Metric, Sample};
 use crate::settings::{Mode, Rate, Settings};
@@ -21,6 +22,7 @@ use millstream_client::admin::OffsetSpec;
 use millstream_client::clock::{
     MILLISECOND_NS, SECOND_NS, nanoseconds, now_ns, process_time, wall_ms,
 };
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -31,6 +33,8 @@ const IDLE_POLL_NS: u64 = 100 * MILLISECOND_NS;
 const OVERDUE_GRACE_NS: u64 = 2 * SECOND_NS;
 /// How long consumers may receive nothing before the records that they lack are taken to be lost.
 const CONSUMER_SILENCE_NS: u64 = 3 * SECOND_NS;
+/// The few records that complete after a measurement count as an interval only if one took this long.
+const OVERTIME_US_MIN: u64 = 100_000;
 const WARMUP_SECONDS_MAX: usize = 60;
 const TEMPORARY_WARMUP_SECONDS_MAX: usize = 10;
 /// How often the rate that the search found is lowered by a tenth if it does not hold for the whole duration.
@@ -40,7 +44,12 @@ const CONFIRMATIONS_MAX: usize = 5;
 #[derive(Default)]
 pub(crate) struct Measurement {
     pub(crate) target_rate: Option<f64>,
+    /// Until its last record completed, in seconds of the monotonic clock.
+    pub(crate) window: Range<f64>,
     pub(crate) sample: Sample,
+    pub(crate) cohorts: Cohorts,
+    /// The records that completed after its last interval, if any was slow.
+    pub(crate) overtime: Option<Interval>,
     pub(crate) log: HistogramLog,
     /// Records that were due but never sent.
     pub(crate) unsent: u64,
@@ -56,6 +65,11 @@ pub(crate) struct Measurement {
 #[derive(Default)]
 pub(crate) struct History {
     pub(crate) started_ms: i64,
+    /// The origin of the intervals' times, on the monotonic clock.
+    pub(crate) start_seconds: f64,
+    /// Of the generator, and after the run also of the brokers.
+    pub(crate) spans: Vec<Span>,
+    pub(crate) brokers: Vec<BrokerHistory>,
     pub(crate) intervals: Vec<Interval>,
     pub(crate) trials: Vec<Trial>,
     pub(crate) delivery: Delivery,
@@ -68,6 +82,7 @@ pub(crate) fn run(
     generator: Box<dyn Control>,
     probe: &mut dyn StageProbe,
 ) -> Result<Report> {
+    let collector = Collector::start(plan, cluster);
     let mut runner = Runner {
         generator,
         plan,
@@ -77,6 +92,7 @@ pub(crate) fn run(
         start_ns: now_ns(),
         progress_ns: now_ns(),
         disk_counters: None,
+        contention: ContentionMeter::default(),
         last_throttle: (Throttling::default(), 0),
         current: Measurement::default(),
         history: History {
@@ -86,12 +102,19 @@ pub(crate) fn run(
     };
     let measurement = runner.run();
     let Runner {
-        generator, history, ..
+        generator,
+        mut history,
+        ..
     } = runner;
     // A failure of the generator explains whatever followed it.
     let measurement = generator.check().and(measurement);
     generator.close(&mut cluster.admin);
-    Ok(Report::new(plan, cluster, measurement?, history))
+    let measurement = measurement?;
+    history.brokers = collector?.finish(measurement.window.end);
+    for broker in &mut history.brokers {
+        history.spans.append(&mut broker.spans);
+    }
+    Ok(Report::new(plan, cluster, measurement, history))
 }
 
 struct Runner<'a> {
@@ -105,6 +128,7 @@ struct Runner<'a> {
     progress_ns: u64,
     /// At the start of the current interval.
     disk_counters: Option<DiskCounters>,
+    contention: ContentionMeter,
     /// The throttling of the last sample that had any, and the latest time at which it ends.
     last_throttle: (Throttling, u64),
     current: Measurement,
@@ -117,6 +141,7 @@ impl Runner<'_> {
             return Err(self.stalled("the producers and consumers did not start"));
         }
         self.start_ns = now_ns();
+        self.history.start_seconds = to_seconds(self.start_ns);
         let Settings {
             mode,
             rate,
@@ -210,13 +235,25 @@ impl Runner<'_> {
         }
         let measurement = self.measure_for(Rate::PerSecond(rate), time, phase)?;
         let sample = &measurement.sample;
-        let p99_us = sample.latencies.quantile_us(self.main_metric(), 0.99);
+        let p99_us = sample
+            .latencies
+            .quantile_us(Metric::main(self.settings.mode), 0.99);
         let is_fast = self
             .settings
             .p99
             .is_none_or(|limit| p99_us.is_some_and(|p99| Duration::from_micros(p99) <= limit));
         let holds = measurement.kept_up && is_fast;
+        let mut trace = TrialTrace {
+            window: measurement.window.clone(),
+            cohorts: Cohorts::default(),
+            commit_cause: self.cluster.commit_cause(self.settings),
+            round_trip_us: (sample.latencies.quantile_us(Metric::Produce, 0.5))
+                .filter(|_| sample.retries == 0 && self.settings.transaction_records.is_none())
+                .map(|us| us.saturating_sub(self.settings.linger.as_micros() as u64)),
+        };
+        trace.cohorts.add(&measurement.cohorts, Cohorts::PER_TRIAL);
         let trial = Trial {
+            trace,
             rate,
             produced_per_second: sample.per_second(sample.produced.records),
             seconds: time.as_secs_f64(),
@@ -341,7 +378,9 @@ impl Runner<'_> {
             ..Measurement::default()
         };
         self.disk_counters = self.read_disk_counters();
+        self.contention.take(&self.settings.broker_pid);
         self.generator.produce(rate, end);
+        self.current.window.start = to_seconds(self.generator.sampled_ns());
         self.progress_ns = now_ns();
     }
 
@@ -373,6 +412,13 @@ impl Runner<'_> {
         let unsent = self.drain()?;
         let tail = self.take_sample();
         let mut measurement = std::mem::take(&mut self.current);
+        measurement.window.end = to_seconds(self.generator.sampled_ns());
+        let end = measurement.window.end - self.history.start_seconds;
+        let is_slow = |metric| tail.latencies.quantile_us(metric, 1.0) >= Some(OVERTIME_US_MIN);
+        measurement.overtime = Cohorts::METRICS
+            .into_iter()
+            .any(is_slow)
+            .then(|| Interval::new(Phase::Measure, end, &tail, None, 0, None));
         measurement.log.append(&tail)?;
         let sample = &mut measurement.sample;
         sample.latencies.add(&tail.latencies);
@@ -409,17 +455,9 @@ impl Runner<'_> {
         }
         let unqueued_us = sample
             .latencies
-            .quantile_us(self.main_metric(), 0.05)
+            .quantile_us(Metric::main(self.settings.mode), 0.05)
             .unwrap_or(0);
         (linger + Duration::from_micros(3 * unqueued_us)).max(p99.unwrap_or_default())
-    }
-
-    fn main_metric(&self) -> Metric {
-        if self.settings.mode == Mode::Produce {
-            Metric::Produce
-        } else {
-            Metric::EndToEnd
-        }
     }
 
     /// Samples once a second until `limit_ns` has elapsed or `is_done`.
@@ -453,7 +491,13 @@ impl Runner<'_> {
     }
 
     fn take_sample(&mut self) -> Sample {
-        let sample = self.generator.take_sample();
+        let mut sample = self.generator.take_sample();
+        self.history.spans.append(&mut sample.spans);
+        keep_longest(&mut self.history.spans, RUN_SPANS);
+        sample.cohorts.assign_to(self.history.intervals.len());
+        self.current
+            .cohorts
+            .add(&sample.cohorts, Cohorts::PER_MEASUREMENT);
         self.history.delivery.retries += sample.retries;
         if sample.throttling.occurred() {
             let time_ns = u64::from(sample.throttling.longest_ms) * MILLISECOND_NS;
@@ -469,7 +513,7 @@ impl Runner<'_> {
         let end = (self.generator.sampled_ns() - self.start_ns) as f64 / 1e9;
         let disk_before = self.disk_counters;
         self.disk_counters = self.read_disk_counters();
-        let interval = Interval::new(
+        let mut interval = Interval::new(
             phase,
             end,
             &sample,
@@ -477,6 +521,7 @@ impl Runner<'_> {
             self.backlog(status),
             DiskLoad::between(disk_before, self.disk_counters, sample.seconds),
         );
+        interval.contention = self.contention.take(&self.settings.broker_pid);
         progress(&interval.progress_line(self.settings.mode));
         if let Some(error) = self
             .generator

@@ -1,6 +1,8 @@
 //! The counters and histograms of an interval. Threads and intervals are merged by adding histograms; percentiles
 //! are never averaged.
 
+use crate::causes::{Cohorts, SAMPLE_SPANS, Span, keep_longest};
+use crate::settings::Mode;
 use crate::throttle::Throttling;
 use hdrhistogram::Histogram;
 use serde::{Deserialize, Serialize};
@@ -38,6 +40,15 @@ impl Metric {
         Metric::ProduceService,
         Metric::FetchService,
     ];
+
+    /// The one that `--p99` limits.
+    pub(crate) fn main(mode: Mode) -> Metric {
+        if mode == Mode::Produce {
+            Metric::Produce
+        } else {
+            Metric::EndToEnd
+        }
+    }
 
     /// Its name in reports and histogram logs.
     pub fn name(self) -> &'static str {
@@ -146,6 +157,9 @@ pub(crate) struct Sample {
     pub(crate) cpu_seconds: f64,
     /// By generator thread.
     pub(crate) threads: Vec<ThreadTime>,
+    /// The generator's stalls and throttle times.
+    pub(crate) spans: Vec<Span>,
+    pub(crate) cohorts: Cohorts,
 }
 
 /// How a generator thread spent an interval.
@@ -157,7 +171,7 @@ pub(crate) struct ThreadTime {
 }
 
 impl Sample {
-    /// Appends a later interval of the same threads.
+    /// Appends a later interval of the same threads, without its spans and cohorts.
     pub(crate) fn add(&mut self, other: &Sample) {
         self.seconds += other.seconds;
         self.add_counts(other);
@@ -175,6 +189,15 @@ impl Sample {
     pub(crate) fn join(&mut self, other: &Sample) {
         self.add_counts(other);
         self.threads.extend(&other.threads);
+        self.cohorts.add(&other.cohorts, Cohorts::PER_SAMPLE);
+        for span in &other.spans {
+            self.add_span(span.clone());
+        }
+    }
+
+    pub(crate) fn add_span(&mut self, span: Span) {
+        self.spans.push(span);
+        keep_longest(&mut self.spans, SAMPLE_SPANS);
     }
 
     fn add_counts(&mut self, other: &Sample) {

@@ -15,19 +15,19 @@ pub(crate) struct Throttling {
 }
 
 impl Throttling {
-    /// Ignores a malformed response, which its client reports.
-    pub(crate) fn observe(&mut self, response: Response<'_>) {
+    /// Returns the throttle time, if any. Ignores a malformed response, which its client reports.
+    pub(crate) fn observe(&mut self, response: Response<'_>) -> Option<u32> {
         let (time_ms, responses) = match response.api {
             ApiKey::PRODUCE => (produce_throttle_ms(response), &mut self.produce_responses),
             ApiKey::FETCH | ApiKey::SHARE_FETCH => {
                 (fetch_throttle_ms(response), &mut self.fetch_responses)
             }
-            _ => return,
+            _ => return None,
         };
-        if let Some(time_ms @ 1..) = time_ms {
-            *responses += 1;
-            self.longest_ms = self.longest_ms.max(time_ms as u32);
-        }
+        let time_ms = time_ms.filter(|time_ms| *time_ms > 0)? as u32;
+        *responses += 1;
+        self.longest_ms = self.longest_ms.max(time_ms);
+        Some(time_ms)
     }
 
     pub(crate) fn add(&mut self, other: Throttling) {

@@ -4,6 +4,7 @@ use super::ClockOffset;
 use super::reader::Reader;
 use super::requests::{Requester, Slice};
 use super::source::Source;
+use crate::causes::{Affected, Span};
 use crate::ledger::Ledger;
 use crate::payload::Stamp;
 use crate::sample::{Metric, Sample, Volume};
@@ -83,8 +84,16 @@ impl Client {
         event: Event<'_>,
         recorder: &mut Recorder,
     ) -> Result<()> {
-        if let Event::Response(response) = event {
-            recorder.sample.throttling.observe(response);
+        if let Event::Response(response) = event
+            && let Some(time_ms) = recorder.sample.throttling.observe(response)
+        {
+            let affects = match self.role {
+                Role::Consumer(_) => Affected::Consumers,
+                _ => Affected::All,
+            };
+            recorder
+                .sample
+                .add_span(Span::throttle(now_ns, time_ms, affects));
         }
         let mut listener = Listener {
             recorder,
@@ -148,10 +157,11 @@ struct Listener<'a> {
 impl Listener<'_> {
     fn time(&mut self, metric: Metric, start_ns: u64) {
         if start_ns >= self.recorder.since_ns {
-            self.recorder
-                .sample
+            let sample = &mut self.recorder.sample;
+            sample
                 .latencies
                 .record(metric, self.now_ns.saturating_sub(start_ns));
+            sample.cohorts.record(metric, start_ns, self.now_ns);
         }
     }
 }

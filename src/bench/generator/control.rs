@@ -10,8 +10,13 @@ use std::sync::Arc;
 
 /// After a fatal error, results may be incomplete and [`Control::check`] fails. Times are on this process's clock.
 pub(crate) trait Control {
-    /// Fails if a client or a worker has had a fatal error.
-    fn check(&self) -> Result<()>;
+    /// The first fatal error of a client or a worker.
+    fn failure(&self) -> Option<&String>;
+
+    fn check(&self) -> Result<()> {
+        self.failure()
+            .map_or(Ok(()), |error| Err(error.as_str().into()))
+    }
 
     fn last_retried_error(&self) -> Option<String>;
 

@@ -10,6 +10,7 @@ mod portion;
 mod reader;
 pub mod requests;
 mod source;
+mod watch;
 mod worker;
 
 pub(crate) use control::Control;
@@ -17,6 +18,7 @@ pub(crate) use portion::{ClockOffset, Portion};
 
 use crate::Result;
 use crate::cluster::Cluster;
+use crate::host::StealMeter;
 use crate::ledger::Ledgers;
 use crate::report::WorkerLoad;
 use crate::sample::{Sample, ThreadTime};
@@ -140,6 +142,7 @@ pub(crate) struct Generator {
     /// Of the whole run, including those of other generators.
     producers: usize,
     sampled_ns: u64,
+    steal: StealMeter,
 }
 
 impl Generator {
@@ -150,6 +153,7 @@ impl Generator {
             shared: Arc::default(),
             producers,
             sampled_ns: now_ns(),
+            steal: StealMeter::default(),
         }
     }
 
@@ -222,6 +226,7 @@ impl Generator {
 
     /// Discards what has not been sampled. Operations that began earlier are not timed any more.
     pub(crate) fn reset(&mut self) {
+        self.steal.take_us();
         let since_ns = now_ns();
         self.sampled_ns = since_ns;
         self.workers.each(move |worker| {
@@ -267,11 +272,8 @@ impl Generator {
 }
 
 impl Control for Generator {
-    fn check(&self) -> Result<()> {
-        self.shared
-            .failure
-            .get()
-            .map_or(Ok(()), |error| Err(error.as_str().into()))
+    fn failure(&self) -> Option<&String> {
+        self.shared.failure.get()
     }
 
     fn last_retried_error(&self) -> Option<String> {
@@ -331,7 +333,9 @@ impl Control for Generator {
         let samples = self.workers.each(Worker::take_sample);
         let start_ns = std::mem::replace(&mut self.sampled_ns, now_ns());
         merged.seconds = (self.sampled_ns - start_ns).max(1) as f64 / 1e9;
-        for (sample, idle_ns) in samples {
+        let steal_us = self.steal.take_us();
+        for (mut sample, idle_ns) in samples {
+            watch::blame_steal(&mut sample.spans, steal_us);
             merged.join(&sample);
             merged.threads.push(ThreadTime {
                 busy_seconds: (merged.seconds - idle_ns as f64 / 1e9).max(sample.cpu_seconds),

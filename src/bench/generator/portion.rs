@@ -32,6 +32,11 @@ impl ClockOffset {
         self.0.store(offset_ns, Relaxed);
     }
 
+    /// A copy that later estimates do not change.
+    pub(super) fn fixed(&self) -> ClockOffset {
+        ClockOffset(Arc::new(self.0.load(Relaxed).into()))
+    }
+
     pub(crate) fn to_local(&self, coordinator_ns: u64) -> u64 {
         coordinator_ns.saturating_add_signed(self.0.load(Relaxed))
     }

@@ -6,7 +6,9 @@ use super::driver::Driver;
 use super::reader::Reader;
 use super::requests::{Requester, Slice};
 use super::source::Source;
+use super::watch::Watch;
 use super::{Shared, Status};
+use crate::causes::to_seconds;
 use crate::sample::{Metric, Sample};
 use millstream_client::clock::{now_ns, thread_time};
 use millstream_client::{Metadata, NEVER};
@@ -50,14 +52,26 @@ impl Worker {
     }
 
     pub(super) fn run(mut self, tasks: &Receiver<Task>) {
+        // A measurement of single requests has no report to explain, and must not pay for one.
+        let mut watch = matches!(self.driver, Driver::Cluster(_)).then(|| Watch::new(now_ns()));
         while !self.shared.is_finished.load(Relaxed) {
             for task in tasks.try_iter() {
                 task(&mut self);
             }
-            let deadline_ns = self.poll_clients();
+            let mut deadline_ns = self.poll_clients();
+            if let Some(watch) = &mut watch {
+                let stall;
+                (stall, deadline_ns) = watch.end_round(now_ns(), deadline_ns);
+                if let Some(stall) = stall {
+                    self.recorder.sample.add_span(stall);
+                }
+            }
             match self.driver.wait(deadline_ns) {
                 Ok(idle_ns) => self.idle_ns += idle_ns,
                 Err(error) => return self.shared.fail(&error),
+            }
+            if let Some(watch) = &mut watch {
+                watch.begin_round(now_ns());
             }
             self.driver.dispatch(|index, peer, event| {
                 let client = &mut self.clients[index];
@@ -153,10 +167,14 @@ impl Worker {
     pub(super) fn take_sample(&mut self) -> (Sample, u64) {
         let before = std::mem::replace(&mut self.sampled_cpu, thread_time());
         self.recorder.sample.cpu_seconds = (self.sampled_cpu - before).as_secs_f64();
-        (
-            std::mem::take(&mut self.recorder.sample),
-            std::mem::take(&mut self.idle_ns),
-        )
+        let (mut sample, now_ns) = (std::mem::take(&mut self.recorder.sample), now_ns());
+        let clock = self.recorder.clock.fixed();
+        let shift = to_seconds(clock.to_coordinator(now_ns)) - to_seconds(now_ns);
+        sample.spans.iter_mut().for_each(|span| span.shift(shift));
+        sample
+            .cohorts
+            .convert_times(|time_ns| clock.to_coordinator(time_ns));
+        (sample, std::mem::take(&mut self.idle_ns))
     }
 
     pub(super) fn status(&self) -> Status {

@@ -136,10 +136,8 @@ macro_rules! contents {
 }
 
 impl Control for Fleet {
-    fn check(&self) -> Result<()> {
-        self.failure
-            .get()
-            .map_or(Ok(()), |error| Err(error.as_str().into()))
+    fn failure(&self) -> Option<&String> {
+        self.failure.get()
     }
 
     fn last_retried_error(&self) -> Option<String> {
@@ -209,7 +207,10 @@ impl Control for Fleet {
             seconds: (self.sampled_ns - start_ns).max(1) as f64 / 1e9,
             ..Sample::default()
         };
-        for (index, sample) in self.ask(Command::Sample, contents!(Reply::Sample)) {
+        for (index, mut sample) in self.ask(Command::Sample, contents!(Reply::Sample)) {
+            for span in &mut sample.spans {
+                span.worker = Some(self.workers[index].link.name.clone());
+            }
             merged.join(&sample);
             self.workers[index].phase.add(&sample);
         }

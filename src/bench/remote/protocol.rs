@@ -3,6 +3,7 @@
 //! The worker sends a [`Greeting`] and the coordinator its [`Terms`]. Then each [`Request`] gets one [`Response`], until
 //! [`Command::Close`]. Both sides must be of the same release, so only the greeting has to stay compatible.
 
+use crate::causes::{SAMPLE_SPANS, Span};
 use crate::cluster::{Cluster, Topic};
 use crate::generator::{Portion, ScheduleEnd, Status};
 use crate::ledger::Entry;
@@ -11,6 +12,7 @@ use crate::sample::Sample;
 use crate::settings::Settings;
 use crate::workload::{Plan, parse_settings};
 use crate::{Properties, Result};
+use millstream_client::internal::StallCause;
 use openssl::base64;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
@@ -114,6 +116,12 @@ impl Reply {
     fn is_in_range(&self) -> bool {
         let are_counts = |counts: &[u64]| counts.iter().all(|count| *count <= COUNT_MAX);
         let is_time = |seconds: f64| (0.0..=TIME_NS_MAX as f64 / 1e9).contains(&seconds);
+        let is_generators = |span: &Span| {
+            is_time(span.start_seconds.abs())
+                && is_time(span.end_seconds - span.start_seconds)
+                && span.parts_us.len() <= StallCause::ALL.len()
+                && (&span.broker, &span.what, &span.client_id) == (&None, &None, &None)
+        };
         match self {
             Reply::Done | Reply::HasConsumed(_) | Reply::LastRetriedError(_) => true,
             Reply::Abandoned(records) => *records <= u64::MAX / WORKERS_MAX as u64,
@@ -134,6 +142,9 @@ impl Reply {
                     sample.throttling.fetch_responses,
                 ]) && is_time(sample.seconds)
                     && is_time(sample.cpu_seconds)
+                    && sample.cohorts.are_valid()
+                    && sample.spans.len() <= 2 * SAMPLE_SPANS
+                    && sample.spans.iter().all(is_generators)
                     && sample.threads.len() <= THREADS_MAX
                     && sample
                         .threads

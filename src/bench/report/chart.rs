@@ -1,6 +1,7 @@
 //! Line charts as SVG, for a page or as a file. Colours come from the style sheet, and values show as native tooltips.
 
 use super::html::escape;
+use std::collections::BTreeMap;
 
 const HEIGHT: f64 = 270.0;
 const WIDE: f64 = 1080.0;
@@ -14,6 +15,9 @@ const BUCKETS_MAX: usize = 300;
 /// The legend of an SVG file is a grid below the title.
 const LEGEND_COLUMNS: usize = 4;
 const LINE_HEIGHT: f64 = 20.0;
+/// Of a lane with its label, and of its tallest mark.
+const LANE_HEIGHT: f64 = 48.0;
+const MARK_HEIGHT: f64 = 26.0;
 
 /// How values map to positions.
 #[derive(Clone, Copy)]
@@ -112,6 +116,23 @@ pub(super) struct Whisker {
     pub(super) tooltip: String,
 }
 
+/// A row of marks below a chart, on its x axis.
+pub(super) struct Lane {
+    pub(super) label: String,
+    pub(super) marks: Vec<Mark>,
+}
+
+pub(super) struct Mark {
+    pub(super) from: f64,
+    pub(super) to: f64,
+    /// At most 1.
+    pub(super) height: f64,
+    /// A class of the style sheet, and its meaning.
+    pub(super) class: &'static str,
+    pub(super) legend: &'static str,
+    pub(super) tooltip: String,
+}
+
 /// Lines over two axes.
 pub struct Chart<'a> {
     /// Its heading.
@@ -132,7 +153,7 @@ pub struct Chart<'a> {
 pub fn svg_document<'a>(charts: impl IntoIterator<Item = Chart<'a>>) -> String {
     let (mut body, mut top) = (String::new(), 0.0);
     for mut chart in charts {
-        let Some(plot) = chart.plot(&[]) else {
+        let Some(plot) = chart.plot(&[], &[]) else {
             continue;
         };
         top += 1.5 * LINE_HEIGHT;
@@ -164,11 +185,11 @@ pub fn svg_document<'a>(charts: impl IntoIterator<Item = Chart<'a>>) -> String {
 impl Chart<'_> {
     /// A `<figure>`, or nothing if there are no points.
     pub(super) fn render(self) -> String {
-        self.render_with(&[])
+        self.render_with(&[], &[])
     }
 
-    pub(super) fn render_with(mut self, whiskers: &[Whisker]) -> String {
-        let Some(svg) = self.plot(whiskers) else {
+    pub(super) fn render_with(mut self, whiskers: &[Whisker], lanes: &[Lane]) -> String {
+        let Some(svg) = self.plot(whiskers, lanes) else {
             return String::new();
         };
         let mut legend = String::new();
@@ -176,11 +197,20 @@ impl Chart<'_> {
             let (colour, stroke, label) = (series.colour, series.stroke, escape(&series.label));
             legend += &format!("<span><i class='c{colour} {stroke}'></i>{label}</span>");
         }
+        let marks = lanes.iter().flat_map(|lane| &lane.marks);
+        let mut key = String::new();
+        for (class, meaning) in BTreeMap::from_iter(marks.map(|mark| (mark.class, mark.legend))) {
+            key += &format!("<span><i class='{class}'></i>{meaning}</span>");
+        }
+        if !key.is_empty() {
+            key = format!("<div class='key'>{key}</div>");
+        }
+        let height = HEIGHT + LANE_HEIGHT * lanes.len() as f64;
         let class = if self.is_wide { "wide" } else { "half" };
         let (title, width) = (escape(self.title), self.width());
         format!(
             "<figure class='card {class}'><figcaption><h3>{title}</h3>{legend}</figcaption>\
-             <svg viewBox='0 0 {width} {HEIGHT}' role='img' aria-label='{title}'>{svg}</svg></figure>\n"
+             <svg viewBox='0 0 {width} {height}' role='img' aria-label='{title}'>{svg}</svg>{key}</figure>\n"
         )
     }
 
@@ -189,7 +219,7 @@ impl Chart<'_> {
     }
 
     /// Drops the series without points, and draws the axes and the other series, if there are any.
-    fn plot(&mut self, whiskers: &[Whisker]) -> Option<String> {
+    fn plot(&mut self, whiskers: &[Whisker], lanes: &[Lane]) -> Option<String> {
         self.series.retain(|series| !series.points.is_empty());
         if self.series.is_empty() {
             return None;
@@ -224,6 +254,9 @@ impl Chart<'_> {
             svg += &format!(
                 "<path class='rule' d='M{LEFT} {at:.1}H{right}'/><text x='{LEFT}' y='{at:.1}' dx='-8' dy='4' text-anchor='end'>{label}</text>"
             );
+        }
+        for (lane, number) in lanes.iter().zip(1..) {
+            svg += &lane.draw(HEIGHT + LANE_HEIGHT * f64::from(number) - 4.0, right, &x);
         }
         for tick in x_ticks {
             let (at, label) = (x(tick), x_label(tick));
@@ -274,6 +307,26 @@ impl Chart<'_> {
             svg += "</g>";
         }
         Some(svg)
+    }
+}
+
+impl Lane {
+    fn draw(&self, bottom: f64, right: f64, x: &dyn Fn(f64) -> f64) -> String {
+        let (top, width, label) = (bottom - MARK_HEIGHT, right - LEFT, escape(&self.label));
+        let mut svg = format!(
+            "<text x='{LEFT}' y='{top}' dy='-5'>{label}</text><rect class='band' x='{LEFT}' y='{top}' width='{width}' height='{MARK_HEIGHT}'/>"
+        );
+        for mark in &self.marks {
+            let (left, height) = (x(mark.from), mark.height * MARK_HEIGHT);
+            svg += &format!(
+                "<rect class='mark {}' x='{left:.1}' y='{:.1}' width='{:.1}' height='{height:.1}'><title>{}</title></rect>",
+                mark.class,
+                bottom - height,
+                (x(mark.to) - left).max(2.0),
+                escape(&mark.tooltip)
+            );
+        }
+        svg
     }
 }
 

@@ -2,8 +2,9 @@
 
 use super::chart::{Axis, Band, Chart, Scale, Series};
 use super::tables::{self, MAX, P50, P99, Table};
-use super::{BrokerStages, Interval, Phase, Report, workers};
+use super::{BrokerStages, Interval, Phase, Report, causes, workers};
 use crate::Properties;
+use crate::causes::Cohorts;
 use crate::sample::Metric;
 use crate::units::{count, micros, percent, seconds, short};
 
@@ -50,7 +51,8 @@ pub(super) fn render(runs: &[Report]) -> String {
     body += &percentiles(runs);
     body += &match runs {
         [run] => {
-            timeline(run)
+            explanation(run)
+                + &timeline(run)
                 + &section(
                     "Search for the highest rate",
                     "The rates in the order in which they were tried.",
@@ -276,18 +278,59 @@ fn time_chart(title: &str, y: Axis, bands: &[Band], series: Vec<Series>) -> Stri
     .render()
 }
 
-fn timeline(run: &Report) -> String {
+fn bands(run: &Report) -> Vec<Band> {
     let phases = run
         .intervals
         .chunk_by(|a, b| a.phase == b.phase)
         .filter(|phase| phase[0].phase != Phase::Measure);
-    let bands: Vec<Band> = phases
+    phases
         .map(|phase| Band {
             label: phase[0].phase.name(),
             from: phase[0].end_seconds - phase[0].seconds,
             to: phase[phase.len() - 1].end_seconds,
         })
-        .collect();
+        .collect()
+}
+
+/// The latency of each second above the stalls, and the tables of causes.
+fn explanation(run: &Report) -> String {
+    let intervals = run.intervals.iter().chain(&run.overtime);
+    let mut series = Vec::new();
+    for metric in Cohorts::METRICS {
+        for ((name, value), stroke) in [(P99, ""), (MAX, "faint")] {
+            let points = intervals.clone().filter_map(|interval| {
+                Some((
+                    interval.end_seconds,
+                    value(interval.latency_us.get(&metric)?) as f64,
+                ))
+            });
+            series.push(Series {
+                label: format!("{} {name}", metric.name()),
+                colour: metric as usize,
+                stroke,
+                points: points.collect(),
+            });
+        }
+    }
+    let chart = Chart {
+        title: "Latency and stalls",
+        is_wide: true,
+        x: (Scale::Linear, seconds),
+        y: LATENCY,
+        bands: &bands(run),
+        series,
+    };
+    let cards = [
+        chart.render_with(&[], &causes::lanes(run)),
+        table(&causes::tail_table(run)),
+        table(&causes::worst_seconds_table(run)).replacen("<table>", "<table class='prose'>", 1),
+    ];
+    section("Causes", causes::DEFINITION, &cards.concat())
+        + &notes(run.causes.notes.iter().cloned())
+}
+
+fn timeline(run: &Report) -> String {
+    let bands = bands(run);
     let series = |label: &str, colour, stroke, value: &dyn Fn(&Interval) -> Option<f64>| {
         let points = run
             .intervals

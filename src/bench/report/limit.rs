@@ -17,19 +17,7 @@ impl Limit {
     /// Judges by the last trial, which is the result, and by the lowest rate above it that failed.
     pub(super) fn of(trials: &[Trial]) -> Option<Limit> {
         let result = trials.last()?;
-        let failed = || {
-            trials
-                .iter()
-                .filter(|trial| !trial.holds && trial.rate > result.rate)
-        };
-        let lowest = failed()
-            .map(|trial| trial.rate)
-            .fold(f64::INFINITY, f64::min);
-        let deciding = || {
-            failed()
-                .filter(|trial| trial.rate == lowest)
-                .chain([result])
-        };
+        let deciding = || lowest_failures(trials).chain([result]);
         if deciding().any(|trial| trial.throttling.occurred()) {
             Some(Limit::Quota)
         } else {
@@ -38,6 +26,19 @@ impl Limit {
                 .then_some(Limit::Generator)
         }
     }
+}
+
+/// The trials at the lowest rate above the result that failed.
+pub(super) fn lowest_failures(trials: &[Trial]) -> impl Iterator<Item = &Trial> {
+    let result = trials.last().map_or(0.0, |trial| trial.rate);
+    let failed = trials
+        .iter()
+        .filter(move |trial| !trial.holds && trial.rate > result);
+    let lowest = failed
+        .clone()
+        .map(|trial| trial.rate)
+        .fold(f64::INFINITY, f64::min);
+    failed.filter(move |trial| trial.rate == lowest)
 }
 
 impl Trial {

@@ -1,6 +1,8 @@
 //! The result of a run. Its JSON form is complete: text and HTML are rendered from the same data, for one run or
 //! for several.
 
+mod bottleneck;
+mod causes;
 pub(crate) mod chart;
 mod files;
 pub(crate) mod html;
@@ -13,6 +15,7 @@ mod text;
 mod warnings;
 mod workers;
 
+pub(crate) use bottleneck::TrialTrace;
 pub use files::HistogramLog;
 pub(crate) use files::{Outputs, compare, stem};
 pub(crate) use summary::{Point, Summary};
@@ -28,6 +31,8 @@ use crate::throttle::Throttling;
 use crate::units::plural;
 use crate::workload::Plan;
 use crate::{Properties, Result, host};
+use bottleneck::Bottleneck;
+use causes::Causes;
 use hdrhistogram::Histogram;
 use limit::Limit;
 use serde::{Deserialize, Serialize};
@@ -50,6 +55,8 @@ pub(crate) struct Report {
     max_rate: Option<f64>,
     /// With a limit, `max_rate` is not the cluster's highest rate.
     limited_by: Option<Limit>,
+    /// What ended the search.
+    bottleneck: Option<Bottleneck>,
     #[serde(default)]
     throttling: Throttling,
     kept_up: bool,
@@ -62,6 +69,8 @@ pub(crate) struct Report {
     latency_us: BTreeMap<Metric, Latency>,
     #[serde(default)]
     worst_second: BTreeMap<Metric, sustained::WorstSecond>,
+    #[serde(default)]
+    causes: Causes,
     disk: Option<DiskLoad>,
     delivery: Delivery,
     broker_cpu: Option<BrokerCpu>,
@@ -79,6 +88,8 @@ pub(crate) struct Report {
     brokers: Vec<BrokerStages>,
     trials: Vec<Trial>,
     intervals: Vec<Interval>,
+    /// The records that completed after the last interval, if any was slow.
+    overtime: Option<Interval>,
     /// Pairs of a percentile and a latency.
     percentiles_us: BTreeMap<Metric, Vec<(f64, u64)>>,
     #[serde(skip)]
@@ -160,6 +171,8 @@ pub(crate) struct Trial {
     pub(crate) throttling: Throttling,
     pub(crate) kept_up: bool,
     pub(crate) holds: bool,
+    #[serde(skip)]
+    pub(crate) trace: TrialTrace,
 }
 
 /// The time that one Millstream broker spent on requests.
@@ -233,6 +246,8 @@ pub(crate) struct Interval {
     generator_busy: f64,
     #[serde(default)]
     is_throttled: bool,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) contention: Option<host::Contention>,
     disk: Option<DiskLoad>,
     latency_us: BTreeMap<Metric, Latency>,
 }
@@ -257,6 +272,7 @@ impl Interval {
             retries: sample.retries,
             generator_busy: sample.busiest_thread(),
             is_throttled: sample.throttling.occurred(),
+            contention: None,
             disk,
             latency_us: by_metric(sample, summarize),
         }
@@ -291,7 +307,10 @@ impl Report {
         }
         let limited_by = Limit::of(&history.trials);
         let machine = machine(plan, cluster, &measurement);
+        let (mode, brokers) = (plan.settings.mode, cluster.metadata.brokers.len());
         let mut report = Report {
+            bottleneck: Bottleneck::of(&history, Metric::main(mode), brokers),
+            causes: Causes::new(&measurement, &history, mode, brokers),
             format: FORMAT,
             name: plan.name.clone(),
             started_at_ms: history.started_ms,
@@ -344,6 +363,7 @@ impl Report {
             brokers: measurement.stages,
             trials: history.trials,
             intervals: history.intervals,
+            overtime: measurement.overtime,
             percentiles_us: by_metric(sample, percentile_curve),
             log: measurement.log,
         };

@@ -362,6 +362,6 @@ impl Summary {
             bands: &[],
             series,
         };
-        chart.render_with(&whiskers)
+        chart.render_with(&whiskers, &[])
     }
 }

@@ -75,6 +75,13 @@ pub(super) fn headlines(run: &Report) -> Vec<[String; 3]> {
         };
         add("Highest rate", value, detail);
     }
+    if let Some(bottleneck) = &run.bottleneck {
+        add(
+            "Bottleneck",
+            bottleneck.name().into(),
+            bottleneck.evidence.clone(),
+        );
+    }
     for (label, volume) in [("Produced", &run.produced), ("Consumed", &run.consumed)] {
         if volume.records > 0 {
             add(

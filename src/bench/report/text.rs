@@ -1,7 +1,7 @@
 //! Progress lines and results for a terminal.
 
 use super::tables::{self, Table};
-use super::{Interval, Phase, Report, workers};
+use super::{Interval, Phase, Report, causes, workers};
 use crate::sample::Metric;
 use crate::settings::Mode;
 use crate::units::{count, micros, percent, printable};
@@ -51,10 +51,17 @@ impl Report {
             columns(&headlines, 3),
             columns(&tables::latencies(self), 1),
         ];
+        let explanations = [
+            (causes::tail_table(self), 1),
+            (causes::worst_seconds_table(self), 3),
+        ];
+        for (table, left) in explanations.iter().filter(|(table, _)| table.len() > 1) {
+            sections.push(columns(table, *left));
+        }
         if !self.workers.is_empty() {
             sections.push(columns(&workers::table(self), 1));
         }
-        sections.join("\n") + &notes(tables::warnings(std::slice::from_ref(self)))
+        sections.join("\n") + &notes(self.warnings.iter().chain(&self.causes.notes).cloned())
     }
 }
 

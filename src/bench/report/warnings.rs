@@ -46,6 +46,7 @@ pub(super) fn of(report: &Report, settings: &Settings) -> Vec<String> {
             report.throttling
         ));
     }
+    warnings.extend(report.causes.warning());
     for (number, what) in counted.into_iter().filter(|(number, _)| *number > 0) {
         warnings.push(format!("{what}: {}.", count(number as f64)));
     }

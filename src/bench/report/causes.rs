@@ -1,0 +1,441 @@
+//! What the tail of a run's latencies overlapped: its shares by cause, the worst seconds, and the stalls themselves.
+
+use super::chart::{Lane, Mark};
+use super::tables::{Table, row};
+use super::{Interval, Report};
+use crate::causes::{Affected, BrokerHistory, Cohorts, Share, Source, Span, Timeline};
+use crate::host::Contention;
+use crate::runner::{History, Measurement};
+use crate::sample::Metric;
+use crate::settings::Mode;
+use crate::units::{micros, percent, plural, seconds};
+use millstream_client::internal::StallCause;
+use serde::{Deserialize, Serialize};
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+
+pub(super) const DEFINITION: &str = "The tail is the time that the records at or above p99 were in flight, estimated from a \
+    sample of them. A cause's share is the part that overlapped its stalls or waits; of simultaneous ones, the longest counts. \
+    The rest includes linger, the network and ordinary service.";
+
+const WORST_SECONDS: usize = 3;
+const LONG_STALL_US: u64 = 5000;
+/// A pause of a second is measured from the first request that it delays.
+const WARNED_STALL_US: u64 = 900_000;
+/// A lane lists its longest span in each of so many parts of the run.
+const LANE_SLOTS: f64 = 400.0;
+const LISTED_SPANS_MAX: usize = 4000;
+/// Tables leave out smaller shares.
+const SHOWN_SHARE_MIN: f64 = 0.005;
+/// A counter of the machine that grew by less says nothing about a second.
+const CONTENTION_US_MIN: u64 = 10_000;
+const OTHER_CLIENTS_MAX: usize = 3;
+
+/// Times count from the start of the run.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct Causes {
+    tail: BTreeMap<Metric, Vec<Share>>,
+    worst_seconds: Vec<SlowSecond>,
+    brokers: Vec<BrokerStalls>,
+    /// A selection for the chart, including the warm-up.
+    stalls: Vec<Span>,
+    /// What the explanation lacks, and waits that are not the run's.
+    pub(super) notes: Vec<String>,
+}
+
+#[derive(Serialize, Deserialize)]
+struct SlowSecond {
+    metric: Metric,
+    end_seconds: f64,
+    p99_us: u64,
+    /// Of the records at or above its own p99.
+    shares: Vec<Share>,
+    /// The one with the largest part of the first share.
+    stall: Option<Span>,
+    /// Counters of the brokers' machine that stand out, if a broker has no history.
+    contention: Vec<String>,
+}
+
+/// One broker during the measurement.
+#[derive(Serialize, Deserialize)]
+struct BrokerStalls {
+    node: i32,
+    /// Added up over the shards, without waits.
+    stalls_above_5ms_us: BTreeMap<StallCause, u64>,
+    /// The most by which that sum is too low, because a broker lists only the longest stalls of a second.
+    omitted_us: u64,
+    longest_stall: Option<Span>,
+    seconds_without_history: f64,
+    clock_error_us: u64,
+}
+
+impl Causes {
+    pub(super) fn new(
+        measurement: &Measurement,
+        history: &History,
+        mode: Mode,
+        brokers: usize,
+    ) -> Causes {
+        let window = &measurement.window;
+        let mut causes = Causes::default();
+        for broker in &history.brokers {
+            let stalls = BrokerStalls::new(broker, history, window);
+            causes.notes.extend(stalls.gap(broker));
+            causes.brokers.push(stalls);
+        }
+        if history.brokers.len() < brokers {
+            causes.notes.push(format!(
+                "The stalls of {} are unknown: only Millstream records them, and bench needs DescribeConfigs on the cluster to recognize it.",
+                plural(brokers - history.brokers.len(), "broker")
+            ));
+        }
+        let is_blind = !causes.notes.is_empty();
+        for metric in Cohorts::METRICS {
+            let p99_us = measurement.sample.latencies.quantile_us(metric, 0.99);
+            // A backlog is late by design.
+            let Some(p99_us) =
+                p99_us.filter(|_| (mode, metric) != (Mode::Backlog, Metric::EndToEnd))
+            else {
+                continue;
+            };
+            let timeline = Timeline::new(&history.spans, metric);
+            let tail = timeline.explain(measurement.cohorts.of(metric), p99_us);
+            causes.tail.insert(metric, tail.shares);
+            if metric != Metric::EndToEnd {
+                causes.worst_seconds =
+                    worst_seconds(&timeline, metric, measurement, history, is_blind);
+            }
+        }
+        causes.notes.extend(other_clients(&history.spans, window));
+        causes.stalls = select(history, window.end);
+        causes
+    }
+
+    /// Names the longest stall of a broker, if it is about a second or more.
+    pub(super) fn warning(&self) -> Option<String> {
+        let stalls = self
+            .brokers
+            .iter()
+            .filter_map(|it| it.longest_stall.as_ref());
+        let stall = stalls.max_by_key(|stall| stall.duration_us())?;
+        (stall.duration_us() >= WARNED_STALL_US).then(|| {
+            let (at, cause) = (seconds(stall.start_seconds.max(0.0)), stall.cause().text());
+            format!(
+                "A broker stalled at {at}, cause: {cause} ({}).",
+                details(stall)
+            )
+        })
+    }
+}
+
+impl BrokerStalls {
+    fn new(broker: &BrokerHistory, history: &History, window: &Range<f64>) -> BrokerStalls {
+        let long = history.spans.iter().filter(|span| {
+            span.broker.is_some_and(|(node, _)| node == broker.node)
+                && !span.is_wait
+                && span.overlaps(window)
+                && span.duration_us() > LONG_STALL_US
+        });
+        let mut stalls_above_5ms_us = BTreeMap::new();
+        for (cause, us) in long.clone().flat_map(|span| &span.parts_us) {
+            let sum: &mut u64 = stalls_above_5ms_us.entry(*cause).or_default();
+            *sum = sum.saturating_add(*us);
+        }
+        let (mut covered, mut omitted_us) = (0.0, 0_u64);
+        for second in &broker.seconds {
+            // A length is rounded down to milliseconds.
+            let overlap =
+                (second.time.end + 1e-3).min(window.end) - second.time.start.max(window.start);
+            covered += overlap.max(0.0);
+            if overlap > 0.0 && second.omitted_max_us > LONG_STALL_US {
+                omitted_us = omitted_us.saturating_add(second.omitted_us);
+            }
+        }
+        let longest = long.max_by_key(|span| span.duration_us());
+        BrokerStalls {
+            node: broker.node,
+            stalls_above_5ms_us,
+            omitted_us,
+            longest_stall: longest.map(|span| since_start(span, history)),
+            seconds_without_history: (window.end - window.start - covered).max(0.0),
+            clock_error_us: broker.clock_error_us,
+        }
+    }
+
+    fn gap(&self, broker: &BrokerHistory) -> Option<String> {
+        let lacking = format!(
+            "The history of broker {} lacks {} of the measurement",
+            self.node,
+            micros(self.seconds_without_history * 1e6)
+        );
+        match &broker.error {
+            Some(error) => Some(format!("{lacking}: {error}.")),
+            None if self.seconds_without_history > 0.5 => Some(lacking + "."),
+            None => (broker.threshold_us == 0).then(|| {
+                format!(
+                    "Broker {} records no stalls: millstream.stall.threshold.ms is 0.",
+                    self.node
+                )
+            }),
+        }
+    }
+}
+
+fn since_start(span: &Span, history: &History) -> Span {
+    let mut span = span.clone();
+    span.shift(-history.start_seconds);
+    span
+}
+
+fn worst_seconds(
+    timeline: &Timeline<'_>,
+    metric: Metric,
+    measurement: &Measurement,
+    history: &History,
+    is_blind: bool,
+) -> Vec<SlowSecond> {
+    let intervals = history
+        .intervals
+        .iter()
+        .chain(&measurement.overtime)
+        .enumerate();
+    let measured = intervals.filter(|(_, it)| it.phase.is_measured());
+    let mut slowest = Vec::from_iter(
+        measured.filter_map(|(index, it)| Some((it.latency_us.get(&metric)?.p99, index, it))),
+    );
+    slowest.sort_by_key(|(p99_us, ..)| *p99_us);
+    let explain = |&(p99_us, index, interval): &(u64, usize, &Interval)| {
+        let cohorts = measurement.cohorts.of(metric).iter();
+        let tail = timeline.explain(cohorts.filter(|it| it.interval == index), p99_us);
+        let stall = tail.shares.first().and_then(|first| {
+            let mut spans = tail.spans.iter().map(|(span, _)| *span);
+            spans.find(|span| (Some(span.source), span.cause()) == (first.source, first.cause))
+        });
+        let usual = slowest
+            .iter()
+            .filter_map(|(.., interval)| interval.contention);
+        SlowSecond {
+            metric,
+            end_seconds: interval.end_seconds,
+            p99_us,
+            stall: stall.map(|span| since_start(span, history)),
+            shares: tail.shares,
+            contention: match interval.contention {
+                Some(own) if is_blind => unusual(own, &Vec::from_iter(usual), p99_us),
+                _ => Vec::new(),
+            },
+        }
+    };
+    slowest
+        .iter()
+        .rev()
+        .take(WORST_SECONDS)
+        .map(explain)
+        .collect()
+}
+
+/// The counters that are twice their lower quartile, and exceed it by half of the latency. They have no time within the
+/// second, and so no share.
+fn unusual(own: Contention, all: &[Contention], latency_us: u64) -> Vec<String> {
+    let counters = own.named().into_iter().enumerate();
+    let unusual = counters.filter_map(|(index, (name, us))| {
+        let mut values = Vec::from_iter(all.iter().map(|it| it.named()[index].1));
+        values.sort_unstable();
+        let usual_us = *values.get(values.len() / 4)?;
+        (us.saturating_sub(usual_us) >= CONTENTION_US_MIN.max(latency_us / 2).max(usual_us))
+            .then(|| format!("{name} {}", micros(us as f64)))
+    });
+    unusual.collect()
+}
+
+fn other_clients(spans: &[Span], window: &Range<f64>) -> Vec<String> {
+    let mut waited = BTreeMap::new();
+    for span in spans {
+        if span.affects == Affected::Nobody && span.overlaps(window) {
+            let key = (span.client_id.as_deref().unwrap_or("?"), span.cause());
+            *waited.entry(key).or_insert(0.0) += span.end_seconds - span.start_seconds;
+        }
+    }
+    let mut waited = Vec::from_iter(waited);
+    waited.sort_by(|a, b| b.1.total_cmp(&a.1));
+    let notes = waited.iter().take(OTHER_CLIENTS_MAX).map(|((client_id, cause), time)| {
+        let (time, cause) = (micros(time * 1e6), cause.text());
+        format!("Requests of client {client_id} spent {time} {cause}, which is not counted as a cause.")
+    });
+    notes.collect()
+}
+
+/// Spans with equal keys share a lane of the chart.
+fn lane_key(span: &Span) -> (Source, Option<i32>, Option<&str>, bool, bool) {
+    let node = span.broker.map(|(node, _)| node);
+    let is_foreign = span.affects == Affected::Nobody;
+    (
+        span.source,
+        node,
+        span.worker.as_deref(),
+        span.is_wait,
+        is_foreign,
+    )
+}
+
+fn select(history: &History, end: f64) -> Vec<Span> {
+    let run = history.start_seconds..end;
+    let mut spans = Vec::from_iter(history.spans.iter().filter(|span| span.overlaps(&run)));
+    spans.sort_by_key(|span| Reverse(span.duration_us()));
+    let mut taken = BTreeSet::new();
+    spans.retain(|&span| {
+        let slot = (span.start_seconds - run.start) / (run.end - run.start) * LANE_SLOTS;
+        taken.insert((lane_key(span), slot as u32))
+    });
+    spans.truncate(LISTED_SPANS_MAX);
+    spans.sort_by(|a, b| a.start_seconds.total_cmp(&b.start_seconds));
+    spans
+        .iter()
+        .map(|span| since_start(span, history))
+        .collect()
+}
+
+pub(super) fn label(share: &Share) -> String {
+    match (share.source, share.cause) {
+        (None, _) => "unknown: no stall or wait".into(),
+        (Some(Source::Broker), StallCause::Unknown) => {
+            "broker: stalled or waiting, cause unknown".into()
+        }
+        (Some(Source::Generator), StallCause::Unknown) => {
+            "generator: stalled, cause unknown".into()
+        }
+        (Some(Source::Broker), cause) => format!("broker: {}", cause.text()),
+        (Some(Source::Generator), cause) => format!("generator: {}", cause.text()),
+    }
+}
+
+/// How long, where, in what and for whom.
+fn details(span: &Span) -> String {
+    let parts = [
+        Some(micros(span.duration_us() as f64)),
+        span.broker
+            .map(|(node, shard)| format!("broker {node} shard {shard}")),
+        span.worker.as_ref().map(|name| format!("worker {name}")),
+        span.what.clone(),
+        span.client_id.as_ref().map(|id| format!("client {id}")),
+    ];
+    Vec::from_iter(parts.into_iter().flatten()).join(", ")
+}
+
+pub(super) fn tail_table(run: &Report) -> Table {
+    let tails = &run.causes.tail;
+    let mut table = vec![row(
+        "Share of the tail",
+        tails.keys().map(|metric| metric.name()),
+    )];
+    let mut shown = Vec::from_iter(tails.values().flatten());
+    shown.retain(|it| it.share >= SHOWN_SHARE_MIN || it.source.is_none());
+    shown.sort_by(|a, b| b.share.total_cmp(&a.share));
+    let mut seen = BTreeSet::new();
+    for first in shown
+        .into_iter()
+        .filter(|it| seen.insert((it.source, it.cause)))
+    {
+        let cells = tails.values().map(|shares| {
+            let same = shares
+                .iter()
+                .find(|it| (it.source, it.cause) == (first.source, first.cause));
+            percent(same.map_or(0.0, |it| it.share))
+        });
+        table.push(row(&label(first), cells));
+    }
+    table
+}
+
+pub(super) fn worst_seconds_table(run: &Report) -> Table {
+    let slow_seconds = &run.causes.worst_seconds;
+    let metric = slow_seconds
+        .first()
+        .map_or("", |second| second.metric.name());
+    let mut table = vec![row(
+        "Worst seconds",
+        [format!("{metric} p99"), "main cause".into()],
+    )];
+    for second in slow_seconds {
+        let mut cause = match second.shares.first() {
+            Some(first) => format!("{} {}", percent(first.share), label(first)),
+            None => "unknown".into(),
+        };
+        if let Some(stall) = &second.stall {
+            cause += &format!(" ({})", details(stall));
+        }
+        if !second.contention.is_empty() {
+            cause += &format!("; in that second, {}", second.contention.join(", "));
+        }
+        let mut at = format!("at {}", seconds(second.end_seconds));
+        if run
+            .intervals
+            .iter()
+            .all(|it| it.end_seconds < second.end_seconds)
+        {
+            at += ", after the end";
+        }
+        table.push(row(&at, [micros(second.p99_us as f64), cause]));
+    }
+    table
+}
+
+/// Every broker with a history and the generator have a lane, even an empty one.
+pub(super) fn lanes(run: &Report) -> Vec<Lane> {
+    let mut lanes: BTreeMap<_, Vec<Mark>> = BTreeMap::new();
+    for broker in &run.causes.brokers {
+        lanes
+            .entry((Source::Broker, Some(broker.node), None, false, false))
+            .or_default();
+    }
+    if run.workers.is_empty() {
+        lanes
+            .entry((Source::Generator, None, None, false, false))
+            .or_default();
+    }
+    for span in &run.causes.stalls {
+        let (cause, at) = (span.cause(), seconds(span.start_seconds.max(0.0)));
+        lanes.entry(lane_key(span)).or_default().push(Mark {
+            from: span.start_seconds,
+            to: span.end_seconds,
+            // From a quarter at a millisecond to all at a second.
+            height: ((span.duration_us() as f64).log10() / 4.0 - 0.5).clamp(0.25, 1.0),
+            class: cause.name(),
+            legend: cause.text(),
+            tooltip: format!("{} at {at}: {}", cause.text(), details(span)),
+        });
+    }
+    let lanes = lanes.into_iter().map(|(key, marks)| {
+        let label = match key {
+            (_, Some(node), _, _, true) => format!("broker {node}: waits of other clients"),
+            (_, Some(node), _, true, _) => format!("broker {node}: waits"),
+            (_, Some(node), ..) => format!("broker {node}: stalls"),
+            (Source::Broker, _, Some(worker), ..) => format!("worker {worker}: throttle times"),
+            (Source::Broker, ..) => "throttle times".into(),
+            (_, _, Some(worker), ..) => format!("worker {worker}: stalls"),
+            _ => "generator: stalls".into(),
+        };
+        Lane { label, marks }
+    });
+    lanes.collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_counter_that_stands_out_is_named() {
+        let second = |steal_us| Contention {
+            steal_us,
+            cpu_pressure_us: 400_000,
+            ..Contention::default()
+        };
+        let all = [30_000, 50_000, 300_000].map(second);
+        assert_eq!(unusual(all[2], &all, 350_000), ["steal 300 ms"]);
+        assert!(unusual(all[2], &all, 900_000).is_empty());
+        assert!(unusual(all[1], &all, 5000).is_empty());
+    }
+}
