@@ -12,7 +12,7 @@ const SEARCHED: usize = 8;
 pub(crate) enum WaitFor {
     /// A commit that needs only this replica.
     LocalCommit,
-    /// A commit that needs followers too, with the one whose fetch has completed it.
+    /// A commit that needs followers too, with the slowest of them.
     Replication(Option<NodeId>),
     /// The end of the throttle time of the connection with that id.
     Quota(u64),

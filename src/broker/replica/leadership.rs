@@ -605,12 +605,18 @@ impl Leadership {
         heard.map(|it| it.id)
     }
 
-    /// The follower whose fetch is being handled, if any.
-    pub(crate) fn fetcher_at(&self, now: Now) -> Option<NodeId> {
-        let mut followers = self.followers.iter().flat_map(|it| &it.all);
+    /// The follower that a commit has waited for last: the one whose fetch is being handled, or else the one that is
+    /// furthest behind.
+    pub(crate) fn slowest_follower(&self, now: Now) -> Option<NodeId> {
+        let followers = || self.followers.iter().flat_map(|it| &it.all);
         let is_now = |(at_us, _)| at_us == now.monotonic_us;
-        let fetcher = followers.find(|it| it.in_sync && it.last_fetch.is_some_and(is_now));
-        fetcher.map(|it| it.id)
+        let fetcher = followers().find(|it| it.in_sync && it.last_fetch.is_some_and(is_now));
+        let behind = || {
+            followers()
+                .filter(|it| it.end < self.end)
+                .min_by_key(|it| it.end)
+        };
+        fetcher.or_else(behind).map(|it| it.id)
     }
 
     /// A periodic check, with the brokers that have fetched anything since the last one. Returns the leader's

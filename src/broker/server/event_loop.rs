@@ -99,9 +99,10 @@ impl Host for Linux {
         self.kernel.take_done(completions);
     }
 
-    fn take_arrived(&mut self, completions: &mut Vec<Completion<JobOutput>>) {
+    fn take_arrived(&mut self, completions: &mut Vec<Completion<JobOutput>>) -> bool {
         self.kernel.take_arrived(completions);
         self.watch.polled(completions);
+        !completions.is_empty()
     }
 
     fn send(&mut self, to: ShardId, batch: Batch) {

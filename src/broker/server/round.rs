@@ -21,7 +21,10 @@ pub trait Host {
     /// Appends the completions of the operations that finished within [`Host::submit`].
     fn take_done(&mut self, completions: &mut Vec<Completion<JobOutput>>);
     /// Appends the completions that have come since the poll, if it can tell without a system call that there are any.
-    fn take_arrived(&mut self, _completions: &mut Vec<Completion<JobOutput>>) {}
+    /// Returns whether there were.
+    fn take_arrived(&mut self, _completions: &mut Vec<Completion<JobOutput>>) -> bool {
+        false
+    }
     /// Puts a batch into another shard's inbox, and queues a wake-up if that shard sleeps.
     fn send(&mut self, to: ShardId, batch: Batch);
     /// Delivers the queued wake-ups without waiting for the end of the round.
@@ -150,21 +153,21 @@ impl Round {
         let began = host.now();
         self.now = began;
         self.worker.begin_round(began);
-        self.take_all(host, completions);
-        if let Some(Command(event)) = host.next_command() {
-            self.take(host, event);
-        }
-        if deadline.is_some_and(|at| at <= began.monotonic_us) {
-            self.take(host, Event::Timeout);
-        }
-        self.perform_taken(host);
-        if self.worker.wants_drive() {
-            host.take_arrived(completions);
-            if !completions.is_empty() {
-                self.now = host.now();
-                self.take_all(host, completions);
-                self.perform_taken(host);
+        for is_polled in [true, false] {
+            self.take_all(host, completions);
+            if is_polled {
+                if let Some(Command(event)) = host.next_command() {
+                    self.take(host, event);
+                }
+                if deadline.is_some_and(|at| at <= began.monotonic_us) {
+                    self.take(host, Event::Timeout);
+                }
             }
+            self.perform_taken(host);
+            if !(is_polled && self.worker.wants_drive() && host.take_arrived(completions)) {
+                break;
+            }
+            self.now = host.now();
         }
         self.end_round(host);
         self.times_us = (began.monotonic_us, host.monotonic_us());
@@ -172,7 +175,7 @@ impl Round {
     }
 
     /// Takes the completions, and the batches in the inbox.
-    #[inline]
+    #[inline(always)]
     fn take_all(&mut self, host: &mut impl Host, completions: &mut Vec<Completion<JobOutput>>) {
         let mut events = completions.drain(..);
         loop {

@@ -70,6 +70,11 @@ impl Arrivals {
         self.is_late = self.is_enabled && now_us - self.polled_before_us >= LATE_US;
     }
 
+    /// Sockets are reported within a round. The poll may not have watched them, so only later bytes count.
+    pub(super) fn continue_poll(&mut self) {
+        self.polled_before_us = self.polled_us;
+    }
+
     /// The current poll reports this socket.
     #[inline]
     pub(super) fn report(&mut self, socket: &Socket) {

@@ -414,6 +414,7 @@ impl<T: Task> Kernel<T> {
             .is_some_and(|ring| !ring.is_quiet())
         {
             let before = completions.len();
+            self.arrivals.continue_poll();
             self.gather(completions);
             for completion in &completions[before..] {
                 self.crowd.came(completion.token);

@@ -97,9 +97,17 @@ pub(super) fn explain_round(round: &SlowRound, losses: &mut Losses) -> Stall {
     parts.take(Unknown, &mut blocked_us, u64::MAX);
 
     let mut stall = parts.into_stall(round.due_us);
-    match (stall.cause, &round.call, &round.lap) {
-        (SystemCall | Memory, Some(call), _) => describe_call(&mut stall, call),
-        (Handler, _, Some(lap)) => {
+    // A call or a handler that was preempted for most of its time is still the reason for the stall.
+    let is_own = |(cause, us): &&(StallCause, u64)| {
+        matches!(cause, SystemCall | Memory | Handler) && *us >= stall.duration_us / 10
+    };
+    match (
+        stall.parts.iter().find(is_own).copied(),
+        &round.call,
+        &round.lap,
+    ) {
+        (Some((SystemCall | Memory, _)), Some(call), _) => describe_call(&mut stall, call),
+        (Some((Handler, _)), _, Some(lap)) => {
             stall.what = Some(lap.what.to_owned());
             stall.client_id = lap.client_id.as_deref().map(|id| clip(id).to_owned());
         }
@@ -108,7 +116,7 @@ pub(super) fn explain_round(round: &SlowRound, losses: &mut Losses) -> Stall {
     stall
 }
 
-/// Explains a wait, without the time of its shard's `stalls`. Its time is on the monotonic clock.
+/// Explains a wait, without the time of `stalls`, which are disjoint. Its time is on the monotonic clock.
 pub(super) fn explain_wait(
     wait: Wait,
     stalls: &[Range<u64>],
@@ -155,7 +163,7 @@ fn describe_call(stall: &mut Stall, call: &SlowCall) {
     (stall.what, stall.file) = (Some(call.name.to_owned()), call.file.clone());
 }
 
-fn union(mut spans: Vec<Range<u64>>) -> Vec<Range<u64>> {
+pub(super) fn union(mut spans: Vec<Range<u64>>) -> Vec<Range<u64>> {
     spans.sort_by_key(|span| span.start);
     spans.dedup_by(|next, kept| {
         let touches = next.start <= kept.end;
@@ -322,6 +330,12 @@ mod tests {
         assert_eq!(
             (stall.what.unwrap(), stall.client_id.unwrap()),
             ("Metadata".into(), "app".into())
+        );
+        (work.usage.cpu_us, work.usage.run_delay_us) = (20_000, 30_000);
+        let stall = explain_round(&work, &mut { QUIET });
+        assert_eq!(
+            (stall.cause, stall.what.as_deref()),
+            (NotScheduled, Some("Metadata"))
         );
         let mut faulted = SlowRound {
             call: None,

@@ -2,7 +2,7 @@
 //!
 //! Each shard notes the rounds that were late or slow, with its thread's counters (`watch`). Once a second the thread
 //! `history` collects those and the shards' figures, reads the machine's counters, decides the causes (`causes`), and
-//! appends a second to the [`HistoryLog`] (`sampler`). So a shard reads no file of the machine, and takes no lock.
+//! appends a second to the `HistoryLog` (`sampler`). So a shard reads no file of the machine.
 
 mod causes;
 mod sampler;

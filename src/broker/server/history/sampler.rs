@@ -1,6 +1,6 @@
 //! The thread that adds a second to the history.
 
-use super::causes::{explain_round, explain_wait};
+use super::causes::{explain_round, explain_wait, union};
 use super::{Probe, Sample, WAIT_FACTOR};
 use crate::metrics::{HistoryLog, Snapshot, WaitFor};
 use crate::server::worker::Totals;
@@ -138,13 +138,22 @@ impl Sampler {
         let mut stages: SortedMap<Stage, Snapshot> = SortedMap::new();
         let mut events: SortedMap<HistoryEvent, u64> = SortedMap::new();
         let wait_threshold_us = self.threshold_us.unwrap_or(0) * WAIT_FACTOR;
+        let rounds = samples.iter().flat_map(|it| &it.slow_rounds);
+        let earlier = self.shards.iter().flat_map(|it| it.stalls.iter().cloned());
+        let spans = rounds.map(|it| it.due_us..it.ended_us).chain(earlier);
+        let long_stalls = Vec::from_iter(spans.filter(|it| it.end - it.start >= wait_threshold_us));
         for mut sample in samples {
             let index = usize::from(sample.shard.0);
             let shard = &mut self.shards[index];
             for (stage, values) in &sample.figures.stages {
                 stages.entry(*stage).or_default().add(values);
             }
-            let stalls = shard.explain(&mut sample, &mut available[index], wait_threshold_us);
+            let stalls = shard.explain(
+                &mut sample,
+                &mut available[index],
+                &long_stalls,
+                wait_threshold_us,
+            );
             second.stalls.extend(stalls.into_iter().map(|stall| Stall {
                 at_us: stall.at_us + offset_us,
                 shard: sample.shard.0,
@@ -190,10 +199,12 @@ impl Sampler {
 }
 
 impl Tracked {
+    /// `long_stalls` are those of all shards, because a follower's connection may be on any of them.
     fn explain(
         &mut self,
         sample: &mut Sample,
         losses: &mut Losses,
+        long_stalls: &[Range<u64>],
         wait_threshold_us: u64,
     ) -> Vec<Stall> {
         // The longest have the first claim on the losses.
@@ -206,13 +217,18 @@ impl Tracked {
         self.stalls
             .extend(rounds.iter().map(|round| round.due_us..round.ended_us));
         self.disk_operations.append(&mut sample.disk_operations);
+        let with_others = union([&self.stalls[..], long_stalls].concat());
         sample.figures.waits.sort_by_key(|(wait, _)| wait.from_us);
         for (mut wait, client_id) in sample.figures.waits.drain(..) {
             if matches!(wait.what, WaitFor::LocalCommit | WaitFor::Replication(_)) {
                 wait.from_us = wait.from_us.max(self.commits_until_us);
                 self.commits_until_us = self.commits_until_us.max(wait.until_us);
             }
-            let stall = explain_wait(wait, &self.stalls, &self.disk_operations);
+            let stalled = match wait.what {
+                WaitFor::Replication(_) => &with_others,
+                _ => &self.stalls,
+            };
+            let stall = explain_wait(wait, stalled, &self.disk_operations);
             if stall.duration_us >= wait_threshold_us {
                 stalls.push(Stall { client_id, ..stall });
             }
@@ -297,4 +313,54 @@ fn totals(stalls: &[Stall], of_waits: bool) -> Vec<(StallCause, u64)> {
         *totals.entry(*cause).or_default() += us;
     }
     totals.into_iter().collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::metrics::Wait;
+    use crate::server::history::SlowRound;
+    use crate::server::worker::Figures;
+    use crate::types::ShardId;
+
+    fn sample(
+        shard: u16,
+        slow_rounds: Vec<SlowRound>,
+        waits: Vec<(Wait, Option<String>)>,
+    ) -> Sample {
+        Sample {
+            shard: ShardId(shard),
+            at_us: INTERVAL_US,
+            figures: Figures {
+                totals: Totals::default(),
+                stages: Vec::new(),
+                waits,
+            },
+            slow_rounds,
+            disk_operations: Vec::new(),
+        }
+    }
+
+    #[test]
+    fn a_follower_is_not_blamed_for_a_stall_of_another_shard() {
+        let wait = Wait {
+            what: WaitFor::Replication(None),
+            from_us: 0,
+            until_us: 500_000,
+        };
+        let round = SlowRound {
+            gap_us: 450_000,
+            ended_us: 450_000,
+            ..SlowRound::default()
+        };
+        let samples = vec![
+            sample(0, Vec::new(), vec![(wait, None)]),
+            sample(1, vec![round], Vec::new()),
+        ];
+        let second =
+            Sampler::new(3, Some(2_000)).second(0..INTERVAL_US, samples, Losses::default(), 0);
+        assert_eq!(second.stalled_us, [(StallCause::Unknown, 450_000)]);
+        assert_eq!(second.waited_us, [(StallCause::Follower, 50_000)]);
+        assert_eq!(second.silent_shards, [2]);
+    }
 }

@@ -49,7 +49,12 @@ impl Laps {
         let us = self.ended_us - began_us;
         match &mut self.longest {
             _ if us < LAP_US_MIN => {}
-            Some(lap) if lap.what == what => lap.us += us,
+            Some(lap) if lap.what == what => {
+                if us > lap.us {
+                    lap.client_id = client_id();
+                }
+                lap.us += us;
+            }
             Some(lap) if lap.us >= us => {}
             longest => {
                 *longest = Some(Lap {

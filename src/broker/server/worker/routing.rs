@@ -50,9 +50,6 @@ impl Worker {
             self.on_mail(now, from, mail, out);
         }
         self.post.recycle(batch);
-        self.history
-            .laps
-            .end(now, "messages from another shard", || None);
     }
 
     /// Handles one message.
@@ -170,7 +167,15 @@ impl Worker {
             }),
 
             Mail::Moved { ticket } => self.woken.push_back(ticket),
-            mail => self.shard.on_mail(now, mail, out),
+            mail @ (Mail::Watch { .. } | Mail::Unwatch { .. }) => {
+                self.shard.on_mail(now, mail, out)
+            }
+            mail => {
+                self.shard.on_mail(now, mail, out);
+                self.history
+                    .laps
+                    .end(now, "a message between shards", || None);
+            }
         }
     }
 

@@ -101,7 +101,7 @@ impl Histories {
         brokers.retain(|broker| node.is_none_or(|node| node == broker.broker_id));
         brokers.sort_by_key(|broker| broker.broker_id);
         let connect = client.options();
-        let results = in_parallel(brokers, |broker| match broker.is_fenced {
+        let results = in_parallel(brokers, |broker| match broker.is_fenced && node.is_none() {
             true => Err(Failure::connection("it is down or fenced")),
             false => of_broker(&mut Client::new(connect), NodeId(broker.broker_id), seconds),
         });

@@ -99,6 +99,10 @@ fn table<'a>(
         let causes = [&second.stalled_us, &second.waited_us].into_iter();
         let causes = causes.filter_map(|parts| parts.iter().max_by_key(|(_, us)| *us));
         let causes = BTreeSet::from_iter(causes.map(|(cause, _)| *cause));
+        let silent = second
+            .silent_shards
+            .iter()
+            .map(|shard| format!("shard {shard} silent"));
         let events = second.events.iter().map(|(event, count)| match event {
             HistoryEvent::ScrubbedBytes => format!("scrubbed {}", size(*count as f64)),
             _ => format!("{} {count}", event.name()),
@@ -114,7 +118,13 @@ fn table<'a>(
             or_none(busiest.map(|percent| format!("{percent} %"))),
             lost(&second.stalled_us),
             lost(&second.waited_us),
-            words(causes.iter().map(|it| it.name().to_owned()).collect()),
+            words(
+                causes
+                    .iter()
+                    .map(|it| it.name().to_owned())
+                    .chain(silent)
+                    .collect(),
+            ),
             words(events.collect()),
         ]);
     }

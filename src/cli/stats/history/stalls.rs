@@ -45,6 +45,16 @@ fn show_broker(history: &History, out: &mut Out) -> Result<(), Failure> {
         milliseconds(sum_us(&stalls)),
         milliseconds(sum_us(&waits)),
     ))?;
+    for shard in history
+        .seconds
+        .last()
+        .iter()
+        .flat_map(|it| &it.silent_shards)
+    {
+        out.line(format!(
+            "shard {shard} does not respond; its stall is listed when it ends"
+        ))?;
+    }
     for (title, totals) in [("STALLS", stalls), ("WAITS", waits)] {
         if !totals.is_empty() {
             out.line("")?;

@@ -116,6 +116,15 @@ impl Partitions {
             };
             let replica_end = partition.store.log().replica_end();
             let late = partition.waiters.take_late(replica_end, now.monotonic_us);
+            for ack in &late {
+                record_wait(
+                    &mut self.metrics,
+                    &partition.leadership,
+                    ack.acks,
+                    ack.since_us,
+                    now,
+                );
+            }
             let next = partition.waiters.due_us();
             let next = next.map(|next| next.max(now.monotonic_us + LOOK_AGAIN_US));
             self.set_acks_due(slot, next);
@@ -194,7 +203,7 @@ impl Partitions {
 fn record_wait(metrics: &mut Logs, leadership: &Leadership, acks: Acks, since_us: u64, now: Now) {
     let what = match leadership {
         Leadership::Leading(leadership) if acks != Acks::Leader => {
-            WaitFor::Replication(leadership.fetcher_at(now))
+            WaitFor::Replication(leadership.slowest_follower(now))
         }
         _ => WaitFor::LocalCommit,
     };
