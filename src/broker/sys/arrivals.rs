@@ -10,6 +10,9 @@ use crate::io::Socket;
 /// Bytes cannot have waited noticeably if polls end closer together, in microseconds.
 const LATE_US: u64 = 1_000;
 
+/// An arrival this close to the end of its poll is believed without reading the wall clock, in microseconds.
+const PROMPT_US: u64 = 500;
+
 /// The control message of a receive.
 #[derive(Clone, Copy)]
 #[repr(C)]
@@ -51,8 +54,8 @@ pub(super) struct Arrivals {
     polled_us: u64,
     polled_before_us: u64,
     is_late: bool,
-    /// Read at most once per poll.
-    wall_offset_us: Option<i64>,
+    /// As last read. The wall clock may have been set since.
+    wall_offset_us: i64,
     /// The earliest arrival since the current poll began.
     pub(super) earliest_us: Option<u64>,
 }
@@ -61,7 +64,7 @@ impl Arrivals {
     #[inline]
     pub(super) fn begin_poll(&mut self) {
         self.poll = self.poll.wrapping_add(1);
-        (self.earliest_us, self.wall_offset_us) = (None, None);
+        self.earliest_us = None;
     }
 
     #[inline]
@@ -93,14 +96,39 @@ impl Arrivals {
 
     /// Takes the time of such a receive. One from before the previous poll is of a connection that did not read, or of
     /// a wall clock that has been set.
+    #[inline]
     pub(super) fn note(&mut self, socket: &Socket, wall_us: Option<i64>) {
         let Some(wall_us) = wall_us else { return };
-        let offset_us = *self.wall_offset_us.get_or_insert_with(wall_offset_us);
-        if let Ok(arrival_us) = u64::try_from(wall_us - offset_us)
+        if (wall_us - self.wall_offset_us).abs_diff(self.polled_us as i64) > PROMPT_US {
+            self.wall_offset_us = wall_offset_us();
+        }
+        if let Ok(arrival_us) = u64::try_from(wall_us - self.wall_offset_us)
             && arrival_us >= self.polled_before_us
         {
             socket.set_arrival_us(arrival_us);
             self.earliest_us = Some(self.earliest_us.map_or(arrival_us, |it| it.min(arrival_us)));
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::sys::{monotonic_us, socket};
+
+    #[test]
+    fn a_wall_clock_that_was_set_causes_no_false_delay() {
+        let (socket, _peer) = std::os::unix::net::UnixStream::pair().unwrap();
+        let socket = socket::wrap(socket.into());
+        let now_us = monotonic_us();
+        let mut arrivals = Arrivals {
+            polled_us: now_us,
+            polled_before_us: now_us - 200_000,
+            wall_offset_us: wall_offset_us() + 100_000,
+            ..Arrivals::default()
+        };
+        arrivals.note(&socket, Some(now_us as i64 + wall_offset_us()));
+        let arrival_us = socket.take_arrival_us().unwrap();
+        assert!(arrival_us.abs_diff(now_us) < 50_000);
     }
 }

@@ -5,7 +5,6 @@
 //! that is next to nothing.
 
 use std::fs::File;
-use std::os::unix::fs::FileExt;
 
 pub(super) const SCHEDSTAT: &str = "/proc/thread-self/schedstat";
 
@@ -69,9 +68,9 @@ impl Contention {
 /// How long the thread has waited for its core since it began.
 pub(super) fn waited_ns(file: &File) -> Option<u64> {
     let mut text = [0; 64];
-    let length = file.read_at(&mut text, 0).ok()?;
-    let text = std::str::from_utf8(&text[..length]).ok()?;
-    text.split_ascii_whitespace().nth(1)?.parse().ok()
+    let length = rustix::io::pread(file, &mut text, 0).ok()?;
+    let field = text[..length].split(|&byte| byte == b' ').nth(1)?;
+    std::str::from_utf8(field).ok()?.parse().ok()
 }
 
 #[derive(Default)]

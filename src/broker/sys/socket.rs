@@ -214,8 +214,11 @@ pub(super) fn receive(
     buffers: &mut [BytesMut],
     control: Option<&mut Control>,
 ) -> Result<usize> {
-    if let ([buffer], None) = (&mut *buffers, &control) {
-        return receive_one(socket, buffer);
+    if let [buffer] = buffers {
+        return match control {
+            None => receive_one(socket, buffer),
+            Some(control) => receive_one_timed(socket, buffer, control),
+        };
     }
     let mut vectors = [NO_VECTOR; STACK_VECTORS];
     let count = collect_into(&mut vectors, receive_vectors(buffers));
@@ -292,6 +295,30 @@ fn receive_one(socket: RawFd, buffer: &mut BytesMut) -> Result<usize> {
         let spare = buffer.spare_capacity_mut();
         let (_, count) = rustix::net::recv(borrowed(socket), spare, RecvFlags::DONTWAIT)?;
         Ok(count)
+    })?;
+    // SAFETY: the kernel has filled the first `received` bytes of the spare capacity.
+    unsafe { buffer.set_len(buffer.len() + received) };
+    Ok(received)
+}
+
+/// The same with the time of arrival. syscall(2), unlike glibc's `recvmsg`, is no cancellation point.
+fn receive_one_timed(socket: RawFd, buffer: &mut BytesMut, control: &mut Control) -> Result<usize> {
+    let spare = buffer.spare_capacity_mut();
+    assert!(!spare.is_empty(), "{NO_ROOM}");
+    let mut vectors = [libc::iovec {
+        iov_base: spare.as_mut_ptr().cast(),
+        iov_len: spare.len(),
+    }];
+    let mut message = message(&mut vectors);
+    control.attach(&mut message);
+    // SAFETY: the message points into the spare capacity of `buffer` and to `control`, borrowed mutably throughout.
+    let received = retry(|| unsafe {
+        libc::syscall(
+            libc::SYS_recvmsg,
+            socket,
+            &raw mut message,
+            libc::MSG_DONTWAIT,
+        ) as isize
     })?;
     // SAFETY: the kernel has filled the first `received` bytes of the spare capacity.
     unsafe { buffer.set_len(buffer.len() + received) };

@@ -37,6 +37,19 @@ struct Baseline {
     sleeps: Sleeps,
 }
 
+impl Baseline {
+    #[inline]
+    fn awake_us(&self, now_us: u64, sleeps: Sleeps) -> u64 {
+        (now_us - self.at_us).saturating_sub(sleeps.us - self.sleeps.us)
+    }
+
+    #[inline]
+    fn is_stale(&self, now_us: u64, sleeps: Sleeps) -> bool {
+        sleeps.count - self.sleeps.count >= BASELINE_SLEEPS
+            || self.awake_us(now_us, sleeps) >= BASELINE_AWAKE_US
+    }
+}
+
 /// See the module. It belongs to the shard's thread.
 pub(in crate::server) struct Watch {
     probe: Probe,
@@ -128,45 +141,20 @@ impl Watch {
     ) {
         let (began_us, ended_us) = round.times_us();
         if let Some(threshold_us) = self.probe.threshold_us {
-            let idle_from_us = std::mem::replace(&mut self.ended_us, ended_us);
+            let mut due_us = std::mem::replace(&mut self.ended_us, ended_us);
             let mail_sent_us = std::mem::replace(&mut self.mail_sent_us, u64::MAX);
-            let (due_us, gap_us) = if kernel.has_waited() {
-                let events = [deadline, kernel.earliest_arrival_us()]
-                    .into_iter()
-                    .flatten();
-                let due_us = events
-                    .fold(began_us.min(mail_sent_us), u64::min)
-                    .max(idle_from_us);
-                (due_us, began_us - due_us)
-            } else {
-                (idle_from_us, 0)
-            };
-            let (lap, sleeps) = (round.worker_mut().take_lap(), kernel.sleeps());
-            let calls = kernel.slow_calls();
-            let (call, calls_us) = match calls.is_empty() {
-                true => (None, 0),
-                false => self.sort_calls(calls),
-            };
-            let earlier = &self.baseline;
-            let asleep_us = sleeps.us - earlier.sleeps.us;
-            let awake_us = (ended_us - earlier.at_us).saturating_sub(asleep_us);
-            let sleep_count = sleeps.count - earlier.sleeps.count;
+            if kernel.has_waited() {
+                let arrival_us = kernel.earliest_arrival_us().unwrap_or(u64::MAX);
+                let event_us = arrival_us.min(deadline.unwrap_or(u64::MAX));
+                due_us = due_us.max(began_us.min(mail_sent_us).min(event_us));
+            }
             let is_stall = ended_us - due_us >= threshold_us;
-            if is_stall || sleep_count >= BASELINE_SLEEPS || awake_us >= BASELINE_AWAKE_US {
-                let usage = self.renew_baseline(ended_us, sleeps);
-                if is_stall && self.slow_rounds.len() < ENTRIES_MAX {
-                    self.slow_rounds.push(SlowRound {
-                        due_us,
-                        gap_us,
-                        ended_us,
-                        usage,
-                        awake_us,
-                        sleeps: sleep_count,
-                        call,
-                        calls_us,
-                        lap,
-                    });
-                }
+            if is_stall
+                || self.baseline.is_stale(ended_us, kernel.sleeps())
+                || !kernel.slow_calls().is_empty()
+                || round.worker().has_lap()
+            {
+                self.examine_round(round, kernel, is_stall.then_some(due_us));
             }
         }
         if self.is_sample_due() {
@@ -174,20 +162,47 @@ impl Watch {
         }
     }
 
-    /// Returns the growth of the counters.
+    /// Takes what the round has left behind, and keeps it if the round is a stall that began at `stalled_from_us`.
     #[cold]
-    fn renew_baseline(&mut self, at_us: u64, sleeps: Sleeps) -> ThreadUsage {
-        let usage = self.meter.read();
-        let baseline = Baseline {
-            at_us,
-            usage,
+    fn examine_round(
+        &mut self,
+        round: &mut Round,
+        kernel: &mut Kernel<BoxedJob>,
+        stalled_from_us: Option<u64>,
+    ) {
+        let (began_us, ended_us) = round.times_us();
+        let (lap, sleeps) = (round.worker_mut().take_lap(), kernel.sleeps());
+        let (call, calls_us) = self.sort_calls(kernel.slow_calls());
+        let earlier = self.baseline;
+        if stalled_from_us.is_none() && !earlier.is_stale(ended_us, sleeps) {
+            return;
+        }
+        self.baseline = Baseline {
+            at_us: ended_us,
+            usage: self.meter.read(),
             sleeps,
         };
-        usage.since(std::mem::replace(&mut self.baseline, baseline).usage)
+        if let Some(due_us) = stalled_from_us
+            && self.slow_rounds.len() < ENTRIES_MAX
+        {
+            self.slow_rounds.push(SlowRound {
+                due_us,
+                gap_us: match kernel.has_waited() {
+                    true => began_us - due_us,
+                    false => 0,
+                },
+                ended_us,
+                usage: self.baseline.usage.since(earlier.usage),
+                awake_us: earlier.awake_us(ended_us, sleeps),
+                sleeps: sleeps.count - earlier.sleeps.count,
+                call,
+                calls_us,
+                lap,
+            });
+        }
     }
 
     /// Keeps those that ran off the shard. Returns the longest of the others, and the time in all of them.
-    #[cold]
     fn sort_calls(&mut self, calls: &mut Vec<SlowCall>) -> (Option<SlowCall>, u64) {
         for call in calls.extract_if(.., |call| !call.is_inline) {
             self.note_disk_operation(call);

@@ -7,22 +7,74 @@ use crate::config::{BrokerConfig, ListenerRole};
 use crate::console::{AskReports, LogDirRoom, Node, Watched};
 use crate::group::Bookmark;
 use crate::io::Disk;
-use crate::mail::TimePart;
+use crate::mail::{Outbox, TimePart};
 use crate::metrics::{FETCH_OF_FOLLOWER, ShardReport, TransactionReport};
 use crate::sorted::SortedSet;
 use crate::sys::{Files, Waker, clock, monotonic_us};
-use crate::types::{Offset, PartitionId, ShardId, Timestamp};
+use crate::types::{Now, Offset, PartitionId, ShardId, Timestamp};
 use crate::wire::{ApiKey, ErrorCode};
 use crossbeam_channel::{Sender, bounded};
 use leaders::Leaders;
 use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 /// How long shards may take to answer, all together: less than a scraper waits.
 const PATIENCE: Duration = Duration::from_secs(2);
+
+/// The way from other threads to the shards.
+pub(super) struct Shards {
+    senders: Vec<Sender<(ShardId, Event)>>,
+    wakers: Arc<Vec<Waker>>,
+    has_started: Arc<AtomicBool>,
+}
+
+impl Shards {
+    pub(super) fn new(
+        senders: Vec<Sender<(ShardId, Event)>>,
+        wakers: Arc<Vec<Waker>>,
+        has_started: Arc<AtomicBool>,
+    ) -> Shards {
+        Shards {
+            senders,
+            wakers,
+            has_started,
+        }
+    }
+
+    pub(super) fn ids(&self) -> impl Iterator<Item = ShardId> + use<> {
+        (0..self.senders.len() as u16).map(ShardId)
+    }
+
+    /// Whether the node has begun to accept connections.
+    pub(super) fn has_started(&self) -> bool {
+        self.has_started.load(Ordering::Relaxed)
+    }
+
+    /// Has a shard run `call`, unless it has ended.
+    pub(super) fn run(
+        &self,
+        shard: ShardId,
+        call: impl FnOnce(&mut Worker, Now, &mut Outbox) + Send + 'static,
+    ) {
+        let index = usize::from(shard.0);
+        let _ = self.senders[index].send((ShardId(0), Event::Call(Call(Box::new(call)))));
+        self.wakers[index].wake();
+    }
+
+    /// See [`ask_one`].
+    pub(super) fn query<T: Send + 'static>(
+        &self,
+        shard: ShardId,
+        read: impl FnOnce(&mut Worker, Now) -> T + Send + 'static,
+    ) -> Option<T> {
+        ask_one(&self.senders, &self.wakers, shard, |to| {
+            Event::query(to, read)
+        })
+    }
+}
 
 /// The node for the HTTP listener.
 pub(super) fn node(

@@ -119,8 +119,12 @@ impl Worker {
         self.shard.log_metrics().waits.threshold_us = wait_threshold_us;
     }
 
-    /// The longest handler since the last call, if any was slow.
     #[inline]
+    pub(in crate::server) fn has_lap(&self) -> bool {
+        self.history.laps.longest.is_some()
+    }
+
+    /// The longest handler since the last call, if any was slow.
     pub(in crate::server) fn take_lap(&mut self) -> Option<Lap> {
         self.history.laps.longest.take()
     }
