@@ -4,7 +4,7 @@
 //!
 //! - An entry counts only for the last segment of a partition that has the marker which the entry names, and a replay
 //!   only extends that segment. A marker is removed after its segment has all its bytes, and before a roll or a truncation.
-//! - The journal is a ring. An entry is overwritten only after its bytes are in their segment.
+//! - The journal's pages are in no order. An entry is overwritten only after its bytes are in their segment.
 //! - The journal lies in a directory of its own. Apache Kafka and earlier releases refuse to start beside a directory that
 //!   is not a partition's, so none of them opens a log that lacks staged records.
 //! - A reserve as large as the journal is given up when the disk is too full for the staged records.
@@ -53,7 +53,7 @@ fn is_directory_name(name: &str) -> bool {
         .is_some_and(|shard| shard.parse::<u16>().is_ok())
 }
 
-/// An open staging journal. Its file grows to `size` bytes as it is first written.
+/// An open staging journal. Its file grows as it is first written, to `size` bytes at most.
 #[derive(Clone, Debug)]
 pub(crate) struct StagingFile {
     pub(crate) file: File,

@@ -1,8 +1,9 @@
 //! One staging journal on its shard: the write in flight, and the runs of staged bytes that pin its entries.
 //!
-//! Positions count all bytes ever written. Their remainder by the journal's size is the position in its file.
+//! Positions count all bytes ever written. [`Extents`] maps them to its file.
 
 use super::JOURNAL_SLOT;
+use super::extents::Extents;
 use crate::io::{Crc32c, File, Operation, Pieces, Token};
 use crate::mail::Outbox;
 use crate::mutation::bug::Bug;
@@ -21,6 +22,8 @@ const WRITE_BYTES_MAX: u64 = 1024 * 1024;
 const RUN_BYTES: usize = 64 * 1024;
 /// Runs with so many bytes in all are worth a job before the next tick.
 const JOB_BYTES: usize = 256 * 1024;
+/// However few runs there are, each may pin so many bytes of the journal.
+const SPAN_BYTES_MIN: u64 = 8 * 1024 * 1024;
 /// Segments per job. Between two jobs the journal learns what it may overwrite.
 const JOB_SEGMENTS_MAX: usize = 64;
 /// A run is written at this age, in microseconds, which leaves it time to reach its segment within five seconds.
@@ -52,6 +55,9 @@ pub(super) struct Journal {
     spare_slots: Vec<u32>,
     /// The end of the last page that was written.
     head: u64,
+    extents: Extents,
+    /// A run that pins more bytes than this is written, however small it is.
+    span: u64,
     /// Runs in the order in which they began. Written ones leave at the front only.
     runs: VecDeque<Run>,
     /// The runs that have reached [`RUN_BYTES`], and their size.
@@ -63,7 +69,7 @@ pub(super) struct Journal {
 pub(super) struct Write {
     pub(super) position: u64,
     pub(super) slots: Vec<u32>,
-    /// The position of the operation in flight, and what follows it at the start of the file.
+    /// The position of the operation in flight, and what follows it elsewhere in the file.
     next: u64,
     wrapped: Pieces,
 }
@@ -106,10 +112,25 @@ impl Journal {
             spare_pages: BytesMut::new(),
             spare_slots: Vec::new(),
             head: 0,
+            extents: Extents::default(),
+            span: 0,
             runs: VecDeque::new(),
             full_runs: Vec::new(),
             full_bytes: 0,
         }
+    }
+
+    pub(super) fn open(&mut self, file: StagingFile, now: Now) {
+        (self.extents, self.span) = (Extents::new(file.size), file.size / 4 * 3);
+        (self.file, self.used_us) = (Some(file), now.monotonic_us);
+        self.reclaim();
+    }
+
+    /// Keeps a few slow partitions from pinning most of the file, at the cost of one more write for two full runs at most.
+    pub(super) fn adjust_span(&mut self) {
+        let unwritten = self.runs.iter().filter(|run| !run.is_written()).count();
+        let needed = SPAN_BYTES_MIN.max(2 * (unwritten * RUN_BYTES) as u64);
+        self.span = needed.min(self.size() / 4 * 3);
     }
 
     pub(super) fn size(&self) -> u64 {
@@ -132,8 +153,11 @@ impl Journal {
         let oldest = self.runs.front().map(|run| run.journaled_at);
         let oldest = oldest.filter(|_| !Bug::StagingRecycledEarly.is_planted());
         let pinned = oldest.or(self.in_flight.as_ref().map(|write| write.position));
-        let free = self.size() - (self.head - pinned.unwrap_or(self.head));
-        self.room = free.min(WRITE_BYTES_MAX) as usize;
+        // The next write may continue the last page.
+        let last_page = self.head.saturating_sub(PAGE_BYTES);
+        self.extents
+            .release(pinned.unwrap_or(last_page).min(last_page));
+        self.room = (self.extents.limit() - self.head).min(WRITE_BYTES_MAX) as usize;
     }
 
     /// Begins the next write, unless one is in flight or no partition waits.
@@ -157,10 +181,10 @@ impl Journal {
     }
 
     fn submit(&mut self, mut write: Write, mut pieces: Pieces, out: &mut Outbox) {
-        let StagingFile { file, size } = self.file.clone().expect("the journal is open");
-        let position = write.next % size;
-        if pieces.len() as u64 > size - position {
-            let first = pieces.split_to((size - position) as usize);
+        let StagingFile { file, .. } = self.file.clone().expect("the journal is open");
+        let (position, contiguous) = self.extents.locate(write.next, pieces.len() as u64);
+        if pieces.len() as u64 > contiguous {
+            let first = pieces.split_to(contiguous as usize);
             write.wrapped = std::mem::replace(&mut pieces, first);
         }
         self.in_flight = Some(write);
@@ -245,8 +269,7 @@ impl Journal {
     }
 
     fn is_in_the_way(&self, run: &Run) -> bool {
-        self.head - run.journaled_at > self.size() / 4 * 3
-            && !Bug::StagingRecycledEarly.is_planted()
+        self.head - run.journaled_at > self.span && !Bug::StagingRecycledEarly.is_planted()
     }
 
     /// The runs for the next job: the oldest ones that are due, then full ones. A journal that drains gives all at once,
@@ -301,10 +324,11 @@ mod tests {
     fn a_run_pins_its_entries_and_falls_due_by_age_or_position() {
         let file = File::new(3, Arc::new(Nobody));
         let mut journal = Journal::new(0, Path::new("/staging").into(), crate::batch::crc32c);
-        journal.file = Some(StagingFile {
+        let staging = StagingFile {
             file: file.clone(),
             size: 8 * PAGE,
-        });
+        };
+        journal.open(staging, at(0));
         let staged = Arc::new(StagedFiles::default()).register("/segment".into(), &file);
         staged.bytes().push(0, [&b"batch"[..]].into_iter(), 0);
         let growth = RunGrowth {
@@ -312,20 +336,21 @@ mod tests {
             before: 0,
             after: 5,
         };
-        journal.note_growth(10 * PAGE, 0, || file.clone(), growth, at(0));
+        journal.note_growth(0, 0, || file.clone(), growth, at(0));
         let mut state = |head: u64, now_us: u64| {
             (journal.head, journal.used_us) = (head * PAGE, now_us);
+            journal.extents.locate(0, head * PAGE);
             journal.reclaim();
             (
                 journal.room as u64 / PAGE,
                 journal.take_due(at(now_us)).len(),
             )
         };
-        assert_eq!(state(11, RUN_AGE_US - 1), (7, 0));
-        assert_eq!(state(11, RUN_AGE_US), (7, 1));
-        assert_eq!(state(17, 0), (1, 1));
-        assert_eq!(state(18, 0), (0, 1));
+        assert_eq!(state(1, RUN_AGE_US - 1), (7, 0));
+        assert_eq!(state(1, RUN_AGE_US), (7, 1));
+        assert_eq!(state(7, 0), (1, 1));
+        assert_eq!(state(8, 0), (0, 1));
         staged.bytes().discard();
-        assert_eq!(state(18, 0), (8, 0));
+        assert_eq!(state(8, 0), (7, 0));
     }
 }

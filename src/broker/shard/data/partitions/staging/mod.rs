@@ -3,6 +3,7 @@
 //!
 //! A journal exists only while it is used. Whatever it cannot take is appended to its segment as usual.
 
+mod extents;
 mod journal;
 mod load;
 
@@ -215,6 +216,7 @@ impl Partitions {
             }
             self.staging.tick_us = Some(now.monotonic_us + TICK_US);
             journal.reclaim();
+            journal.adjust_span();
             let is_over = journal.is_draining || now.monotonic_us >= journal.used_us + IDLE_US;
             if is_over && journal.is_unused() {
                 self.remove_staging(log_dir, out);
@@ -263,8 +265,7 @@ impl Partitions {
                 journal.is_changing = false;
                 match opened {
                     Ok(file) => {
-                        (journal.file, journal.used_us) = (Some(file), now.monotonic_us);
-                        journal.reclaim();
+                        journal.open(file, now);
                         let tick_us = &mut partitions.staging.tick_us;
                         tick_us.get_or_insert(now.monotonic_us + TICK_US);
                     }
