@@ -7,6 +7,8 @@ use super::parse::{chosen, cores, meminfo, number, size};
 const RELEASE_MIN: (u32, u32) = (6, 1);
 /// From here on rings no longer count as locked memory.
 const RELEASE_UNLOCKED: (u32, u32) = (5, 12);
+/// Enough for the broker's code.
+const LOCKED_BYTES_MIN: u64 = 64 << 20;
 /// Dirty pages from which write-back begins, bytes: what a disk of 0.5 to 2 GB/s takes in seconds.
 const BACKGROUND_BYTES_MAX: u64 = 2 << 30;
 /// Kafka's advice for the open files of a broker.
@@ -301,14 +303,16 @@ pub(super) fn open_files(asked: &Asked) -> Result<Vec<Finding>, Unknown> {
 pub(super) fn locked_memory(asked: &Asked) -> Result<Vec<Finding>, Unknown> {
     let [soft, _] = limits(asked, "Max locked memory")?;
     let (_, number) = release(asked)?;
-    let wanted = "any, from Linux 5.12 on";
-    Ok(vec![match number >= RELEASE_UNLOCKED || soft.is_none() {
-        true => Finding::ok(limit(soft), wanted),
-        false => Finding::advice(
-            limit(soft),
-            wanted,
-            "On this kernel the rings count as locked memory.",
-        )
-        .by_hand("LimitMEMLOCK=infinity in the systemd unit, or ulimit -l unlimited"),
-    }])
+    let wanted = "64 MiB or more";
+    let why = match soft {
+        Some(_) if number < RELEASE_UNLOCKED => "On this kernel the rings count as locked memory.",
+        Some(..LOCKED_BYTES_MIN) => {
+            "The broker cannot lock its code, and a shard that runs evicted code waits for the disk."
+        }
+        _ => return Ok(vec![Finding::ok(limit(soft), wanted)]),
+    };
+    let advice = Finding::advice(limit(soft), wanted, why);
+    Ok(vec![advice.by_hand(
+        "LimitMEMLOCK=infinity in the systemd unit, or ulimit -l unlimited",
+    )])
 }

@@ -77,7 +77,7 @@ impl Fake {
 
 const LIMITS: &str = "Limit                     Soft Limit           Hard Limit           Units\n\
     Max open files            1024                 524288               files\n\
-    Max locked memory         8388608              8388608              bytes";
+    Max locked memory         67108864             67108864             bytes";
 
 /// Four cores, one node, a card with four queues, XFS on a fast disk: nothing to do.
 fn good() -> Fake {
