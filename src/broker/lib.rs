@@ -164,6 +164,13 @@ pub mod internal {
         newest_segment, segment_runs, tail_segment,
     };
 
+    /// What a broker provides to its schema registry.
+    pub mod schema_registry {
+        pub use crate::server::schema_registry::{
+            AppendFailure, Batches, Catalog, Denial, Host, User,
+        };
+    }
+
     /// Has a broker that is yet to start use `store` instead of the one that its configuration names.
     #[cfg(feature = "mutations")]
     pub fn use_object_store(

@@ -83,7 +83,9 @@ impl Failure {
         if is_moving(code) {
             failure.kind = Kind::NoCoordinator;
         }
-        match advice(code) {
+        let lacks_schema = code == ErrorCode::INVALID_RECORD && words.contains("schema id");
+        let choose_schema = "choose a registered schema: --value-schema or --key-schema";
+        match lacks_schema.then_some(choose_schema).or(advice(code)) {
             Some(advice) => failure.advise(advice),
             None => failure,
         }

@@ -6,6 +6,7 @@
 //! groups                                 who consumes what, and how far they have come
 //! txns                                   transactions, and the consumers that they block
 //! tiers                                  tiered topics, and their bucket
+//! schemas                                a schema registry's subjects
 //! users                                  SCRAM credentials
 //! acls                                   who may do what
 //! quotas                                 limits for users, clients and addresses
@@ -49,6 +50,7 @@ mod output;
 mod produce;
 mod profiles;
 mod quotas;
+mod schemas;
 mod serve;
 mod size;
 mod stats;
@@ -104,6 +106,8 @@ enum Command {
     Groups(groups::Groups),
     Txns(txns::Txns),
     Tiers(tiers::Tiers),
+    #[command(alias = "schema")]
+    Schemas(schemas::Schemas),
     Cluster(cluster::Cluster),
     Produce(Box<produce::Produce>),
     Consume(Box<consume::Consume>),
@@ -136,6 +140,7 @@ impl Command {
             Command::Groups(groups) => groups.run(),
             Command::Txns(txns) => txns.run(),
             Command::Tiers(tiers) => tiers.run(),
+            Command::Schemas(schemas) => schemas.run(),
             Command::Cluster(cluster) => cluster.run(),
             Command::Produce(produce) => produce.run(),
             Command::Consume(consume) => consume.run(),

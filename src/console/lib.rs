@@ -6,6 +6,7 @@
 //! api       one function for each call of the pages; low-priority threads
 //! kafka     a pool of admin clients, with the viewer's credentials
 //! history   throughput and lag over the last hour, kept apart for each user
+//! registry  the schema registry, joined to the broker; it has its own listener and is no part of the console
 //! web       the pages: JavaScript modules and CSS, embedded as they are
 //! ```
 //!
@@ -18,31 +19,36 @@ mod history;
 mod http;
 mod kafka;
 mod limits;
+mod registry;
 mod settings;
 mod viewer;
 
 use millstream::config::BrokerConfig;
 use millstream::console::Protection;
-use millstream::server::http::{Server, serve_extended};
-use millstream::server::{self, StartError};
+use millstream::internal::schema_registry::Host;
+use millstream::server::StartError;
+use millstream::server::http::{Extension, Server, serve_extended};
 use settings::Settings;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-/// Runs a broker and its console until SIGTERM or SIGINT has stopped it cleanly.
+/// Runs a broker with its console and its schema registry until SIGTERM or SIGINT has stopped it cleanly.
 ///
 /// # Errors
 /// Whatever prevents the start, and a failed disk that the broker cannot do without.
 pub fn serve(config: BrokerConfig) -> Result<(), StartError> {
-    if config.metrics_listener.is_none() {
-        return server::serve(config);
-    }
-    let Some(settings) = Settings::new(&config).map_err(StartError)? else {
-        return server::serve(config);
-    };
     let listener = Server::new(Protection::of(&config));
-    let console = http::Server::new(listener.clone(), settings)
-        .map_err(|error| StartError(format!("failed to start the console: {error}")))?;
-    serve_extended(config, listener, Some(Arc::new(console)))
+    let mut console: Option<Arc<dyn Extension>> = None;
+    if config.metrics_listener.is_some()
+        && let Some(settings) = Settings::new(&config).map_err(StartError)?
+    {
+        let server = http::Server::new(listener.clone(), settings)
+            .map_err(|error| StartError(format!("failed to start the console: {error}")))?;
+        console = Some(Arc::new(server));
+    }
+    match Host::new(&config) {
+        Some(host) => registry::serve(host, config, (listener, console)),
+        None => serve_extended(config, listener, console),
+    }
 }
 
 /// For the command line; not a stable interface.

@@ -10,6 +10,7 @@ use std::sync::Arc;
 
 const LISTENER: &str = "millstream.console.listener.name";
 const REGISTRY: &str = "millstream.console.schema.registry";
+pub const OWN_REGISTRY: &str = "millstream.schema.registry.listener";
 const PASSWORD: &str = "millstream.console.password";
 
 /// How a browser gets in.
@@ -104,23 +105,28 @@ impl Settings {
         if password.is_some() && matches!(gate, Gate::Sasl(_)) {
             tracing::warn!("{PASSWORD} has no effect: the console logs in as a Kafka user");
         }
-        let named = config.value("millstream.console.hosts").unwrap_or_default();
-        let listeners = config.listeners.iter().chain(&config.advertised_listeners);
-        let hosts = listeners
-            .map(|listener| &*listener.host)
-            .chain(config.metrics_listener.iter().map(|address| &*address.host))
-            .chain(named.split(','))
-            .map(|host| host.trim().to_ascii_lowercase())
-            .filter(|host| !host.is_empty());
         Ok(Some(Settings {
             node: config.node_id.0,
             is_writable: mode == "read-write",
             gate,
-            hosts: hosts.collect(),
+            hosts: known_hosts(config),
             target,
             registry: Arc::new(registry(config)?),
         }))
     }
+}
+
+/// The names of this node, in lower case.
+pub fn known_hosts(config: &BrokerConfig) -> Vec<String> {
+    let named = config.value("millstream.console.hosts").unwrap_or_default();
+    let listeners = config.listeners.iter().chain(&config.advertised_listeners);
+    let hosts = listeners
+        .map(|listener| &*listener.host)
+        .chain(config.metrics_listener.iter().map(|address| &*address.host))
+        .chain(named.split(','))
+        .map(|host| host.trim().to_ascii_lowercase())
+        .filter(|host| !host.is_empty());
+    hosts.collect()
 }
 
 fn registry(config: &BrokerConfig) -> Result<Registry, String> {
@@ -135,12 +141,14 @@ fn registry(config: &BrokerConfig) -> Result<Registry, String> {
             "{REGISTRY}.url has credentials: move them to {REGISTRY}.basic.auth.user.info"
         ));
     }
+    let topic = value("millstream.console.schema.topic")
+        .ok_or("millstream.console.schema.topic is empty")?;
     let settings = RegistrySettings {
         url,
+        asks_broker: value(OWN_REGISTRY).is_some() && topic == "_schemas",
         user_info: value(&format!("{REGISTRY}.basic.auth.user.info")),
         ca_file: value(&format!("{REGISTRY}.ssl.ca.location")).map(Into::into),
-        topic: value("millstream.console.schema.topic")
-            .ok_or("millstream.console.schema.topic is empty")?,
+        topic,
         timeout: REGISTRY_TIMEOUT,
     };
     Registry::new(settings).map_err(|error| format!("{REGISTRY}.*: {error}"))

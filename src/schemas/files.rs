@@ -1,8 +1,9 @@
 //! A schema file, and the files that it takes types from. Only the command line reads files.
 
+use crate::compatibility::SchemaType;
 use crate::json_schema;
 use crate::limits::{NEIGHBOURS_MAX, REFERENCES_MAX, SCHEMA_BYTES_MAX};
-use crate::schema::{ROOT_NAME, SchemaType, Source, check_size, guess_type};
+use crate::schema::{ROOT_NAME, Source, check_size, guess_type};
 use crate::{avro, json, protobuf};
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -11,17 +12,35 @@ use std::path::Path;
 
 /// The schema's type, and its sources. The file itself is the last.
 pub fn load(path: &Path) -> Result<(SchemaType, Vec<Source>), String> {
+    let (schema_type, root) = load_alone(path, None)?;
+    Ok((schema_type, with_neighbours(path, schema_type, root)?))
+}
+
+/// Without a type, it is told from the file's name or text.
+pub fn load_alone(
+    path: &Path,
+    schema_type: Option<SchemaType>,
+) -> Result<(SchemaType, Source), String> {
     let bytes = read_bytes(path)?;
-    let schema_type = match path.extension().and_then(|it| it.to_str()) {
-        Some("avsc") => SchemaType::Avro,
-        Some("proto") => SchemaType::Protobuf,
-        _ => guess_type(&String::from_utf8_lossy(&bytes)),
-    };
-    let path = std::path::absolute(path).map_err(|error| error.to_string())?;
+    let schema_type =
+        schema_type.unwrap_or_else(|| match path.extension().and_then(|it| it.to_str()) {
+            Some("avsc") => SchemaType::Avro,
+            Some("proto") => SchemaType::Protobuf,
+            _ => guess_type(&String::from_utf8_lossy(&bytes)),
+        });
     let root = Source {
         name: ROOT_NAME.to_owned(),
         text: decode(&bytes, schema_type)?,
     };
+    Ok((schema_type, root))
+}
+
+pub fn with_neighbours(
+    path: &Path,
+    schema_type: SchemaType,
+    root: Source,
+) -> Result<Vec<Source>, String> {
+    let path = std::path::absolute(path).map_err(|error| error.to_string())?;
     let mut loader = Loader {
         folder: path.parent().unwrap_or(&path),
         schema_type,
@@ -32,7 +51,17 @@ pub fn load(path: &Path) -> Result<(SchemaType, Vec<Source>), String> {
         SchemaType::Avro => loader.add_avro(root)?,
         SchemaType::Protobuf | SchemaType::Json => loader.add(root)?,
     }
-    Ok((schema_type, loader.sources))
+    Ok(loader.sources)
+}
+
+/// The names by which a Protobuf or JSON schema refers to files, each with that file's name as a source.
+pub fn imports(schema_type: SchemaType, source: &Source) -> Result<Vec<(String, String)>, String> {
+    Ok(match schema_type {
+        SchemaType::Protobuf => (protobuf::imports(&source.name, &source.text)?.into_iter())
+            .map(|name| (name.clone(), name))
+            .collect(),
+        _ => json_schema::referenced_files(source),
+    })
 }
 
 struct Loader<'a> {
@@ -45,11 +74,11 @@ struct Loader<'a> {
 impl Loader<'_> {
     /// Adds a source after the files that it names, as far as they exist.
     fn add(&mut self, source: Source) -> Result<(), String> {
-        let (names, levels) = match self.schema_type {
-            SchemaType::Protobuf => (protobuf::imports(&source.name, &source.text)?, usize::MAX),
-            _ => (json_schema::referenced_files(&source), 1),
+        let levels = match self.schema_type {
+            SchemaType::Protobuf => usize::MAX,
+            _ => 1,
         };
-        for name in names {
+        for (_, name) in imports(self.schema_type, &source)? {
             let folders = self.folder.ancestors().take(levels);
             let path = folders.map(|it| it.join(&name)).find(|it| it.is_file());
             if let Some(path) = path.filter(|_| !self.seen.contains(&name)) {

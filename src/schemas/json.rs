@@ -1,6 +1,6 @@
 //! Bounded JSON output, JSON input whose numbers stay text, and errors that name a field.
 
-use crate::limits::{DEPTH_MAX, TEXT_BYTES_MAX, VALUES_MAX};
+use crate::limits::{DEPTH_MAX, SCHEMA_BYTES_MAX, TEXT_BYTES_MAX, VALUES_MAX};
 use base64::Engine;
 use base64::engine::general_purpose::{STANDARD, STANDARD_NO_PAD, URL_SAFE_NO_PAD};
 use serde::Serialize;
@@ -219,6 +219,35 @@ pub fn compact(json: &RawValue) -> String {
         is_quoted || !symbol.is_ascii_whitespace()
     });
     kept.collect()
+}
+
+/// JSON with a line for each member and item, and with its digits unchanged. Other text stays as it is.
+pub fn indented(text: &str) -> String {
+    const LEVELS_MAX: usize = 32;
+    let Ok(json) = parse(text.as_bytes()) else {
+        return text.to_owned();
+    };
+    let (mut out, mut depth) = (String::new(), 0usize);
+    let (mut is_quoted, mut is_escaped, mut last) = (false, false, ' ');
+    for symbol in compact(json).chars() {
+        if !is_quoted {
+            let (opens, closes) = (matches!(last, '{' | '['), matches!(symbol, '}' | ']'));
+            depth = (depth + usize::from(opens)).saturating_sub(closes.into());
+            if opens != closes || last == ',' {
+                out.push('\n');
+                out.extend(std::iter::repeat_n("  ", depth.min(LEVELS_MAX)));
+            } else if last == ':' {
+                out.push(' ');
+            }
+        }
+        out.push(symbol);
+        is_quoted ^= symbol == '"' && !is_escaped;
+        (is_escaped, last) = (symbol == '\\' && !is_escaped, symbol);
+        if out.len() > 4 * SCHEMA_BYTES_MAX {
+            return text.to_owned();
+        }
+    }
+    out
 }
 
 /// The value as a `T`, which a message calls `what`.

@@ -54,9 +54,9 @@ impl Validator {
     }
 }
 
-/// The files that a schema's references name, as paths from the first schema's folder. A URL stands for the file with
+/// A schema's references, and their files as paths from the first schema's folder. A URL stands for the file with
 /// its last name, which counts only if it has that `$id`.
-pub fn referenced_files(source: &Source) -> Vec<String> {
+pub fn referenced_files(source: &Source) -> Vec<(String, String)> {
     let root = tree(&without_comments(&source.text)).unwrap_or_default();
     let (mut pending, mut files) = (vec![&root], Vec::new());
     while let Some(value) = pending.pop() {
@@ -65,7 +65,7 @@ pub fn referenced_files(source: &Source) -> Vec<String> {
         let name = value["$ref"].as_str().and_then(|it| it.split('#').next());
         if let Some(name) = name.filter(|name| !name.is_empty()) {
             let last = name.rsplit('/').next().filter(|_| name.contains("://"));
-            files.push(join(&source.name, last.unwrap_or(name)));
+            files.push((name.to_owned(), join(&source.name, last.unwrap_or(name))));
         }
     }
     files

@@ -3,9 +3,10 @@
 //! ```text
 //! decoder, encoder   what the command line and the console call
 //! framing            the schema id in Confluent's prefix or header
-//! registry           schemas from a registry's URL, or from its topic
+//! registry           schemas from a registry's URL, from a broker's registry, or from a registry's topic
+//! compatibility      validity, canonical text and compatibility, for the registry
 //! schema             a compiled schema: avro, protobuf or json_schema
-//! files              a schema file and its neighbours
+//! files, submission  a schema file and its neighbours, for decoding and for registering
 //! scalar             numbers and UUIDs without a schema
 //! group_records      the records of __consumer_offsets and __share_group_state
 //! json               bounded JSON output, and input whose numbers stay text
@@ -18,6 +19,7 @@
 //! `limits`. This package is private to the workspace.
 
 mod avro;
+mod compatibility;
 mod decoder;
 mod encoder;
 mod files;
@@ -32,12 +34,18 @@ mod protobuf;
 mod registry;
 mod scalar;
 mod schema;
+mod submission;
 #[cfg(test)]
 mod tests;
 
+pub use compatibility::{Dependency, Incompatibility, ParsedSchema, SchemaType};
 pub use decoder::{Decoded, Decoder, Doubt, Format, Outcome, Payload};
 pub use encoder::{Encoded, Encoder, Framing};
 pub use framing::{SchemaId, Side};
-pub use registry::{Catalog, LookupError, Registry, RegistrySettings, Selector, TopicReader};
+pub use json::indented;
+pub use registry::{
+    Catalog, Cluster, LookupError, Registry, RegistrySettings, RestError, Selector, SubjectVersion,
+};
 pub use scalar::{Scalar, hex};
 pub use schema::Schema;
+pub use submission::{SchemaText, Submission};

@@ -1,6 +1,7 @@
 //! A compiled schema of any type, and schemas from text and files.
 
 use crate::avro::Avro;
+use crate::compatibility::SchemaType;
 use crate::limits::SCHEMA_BYTES_MAX;
 use crate::protobuf::Protobuf;
 use crate::{files, json};
@@ -12,13 +13,6 @@ use std::sync::Arc;
 pub(crate) const ROOT_NAME: &str = "schema";
 /// Bytes of a JSON Schema that count as one element.
 const JSON_BYTES_PER_ELEMENT: usize = 256;
-
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum SchemaType {
-    Avro,
-    Protobuf,
-    Json,
-}
 
 /// The text of a schema, and the name by which another one references it.
 #[derive(Clone)]

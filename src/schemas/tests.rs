@@ -7,7 +7,7 @@ use crate::framing::write_zigzag;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use millstream_client::Error;
-use millstream_client::internal::Fetched;
+use millstream_client::internal::{Fetched, RestRequest, RestResponse};
 use millstream_formats::batch::Builder;
 use millstream_formats::types::{LeaderEpoch, Offset, Timestamp, TopicId};
 use prost_reflect::prost::Message;
@@ -21,7 +21,11 @@ use std::time::Duration;
 /// A registry's topic with these keys and values.
 struct Log(Vec<(Value, Option<Value>)>);
 
-impl TopicReader for Log {
+impl Cluster for Log {
+    fn call_registry(&mut self, _: RestRequest<'_>) -> Result<Option<RestResponse>, Error> {
+        Ok(None)
+    }
+
     fn locate(&mut self, _: &str) -> Result<(TopicId, Range<i64>), Error> {
         Ok((TopicId::default(), 0..self.0.len() as i64))
     }
@@ -48,6 +52,7 @@ impl TopicReader for Log {
 fn catalog(records: Vec<(Value, Option<Value>)>) -> Catalog<'static> {
     let registry = Registry::new(RegistrySettings {
         url: None,
+        asks_broker: true,
         user_info: None,
         ca_file: None,
         topic: "_schemas".into(),
@@ -616,4 +621,33 @@ fn references_are_resolved_and_their_cycles_and_chains_end() {
     assert_fails(decode(&[0, 0, 0, 0, 3, 0]), "invalid Protobuf schema");
     assert_fails(decode(&[0, 0, 0, 0, 5, 0]), "more than 100 references");
     assert_eq!(decode(&[0, 0, 0, 0, 100, 0]).unwrap(), "{}");
+}
+
+#[test]
+fn a_record_that_lost_a_race_in_redpanda_does_not_count() {
+    let record = |subject: &str, seq: i64, id: i32, kind: &str| {
+        let key = json!({"keytype": "SCHEMA", "subject": subject, "version": 1, "seq": seq});
+        (
+            key,
+            Some(json!({"id": id, "schema": format!("\"{kind}\"")})),
+        )
+    };
+    let mut catalog = catalog(vec![
+        record("winner", 0, 1, "int"),
+        record("a-loser", 0, 1, "nonsense"),
+        record("winner", 0, 1, "nonsense"),
+        record("copied", 70, 2, "long"),
+    ]);
+    for id in [1, 2] {
+        catalog.schema(&Selector::Id(SchemaId::Number(id))).unwrap();
+    }
+    (catalog.schema(&Selector::Subject("winner".into(), None))).unwrap();
+}
+
+#[test]
+fn indenting_keeps_strings_digits_and_empty_containers() {
+    let text = r#"{"a": [1.10, {}, "x,\":{"], "b":[]}"#;
+    let expected = "{\n  \"a\": [\n    1.10,\n    {},\n    \"x,\\\":{\"\n  ],\n  \"b\": []\n}";
+    assert_eq!(indented(text), expected);
+    assert_eq!(indented("message A {}"), "message A {}");
 }

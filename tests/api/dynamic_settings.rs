@@ -22,6 +22,38 @@ use std::time::{Duration, Instant};
 /// and the test that shows the effect.
 const EFFECTS: &[(&str, &str)] = &[
     (
+        "confluent.key.schema.validation",
+        "each_property_requires_ids_while_it_is_set",
+    ),
+    (
+        "confluent.value.schema.validation",
+        "each_property_requires_ids_while_it_is_set",
+    ),
+    (
+        "redpanda.key.schema.id.validation",
+        "each_property_requires_ids_while_it_is_set",
+    ),
+    (
+        "redpanda.value.schema.id.validation",
+        "each_property_requires_ids_while_it_is_set",
+    ),
+    (
+        "confluent.key.subject.name.strategy",
+        "only_the_topic_name_strategy_is_accepted",
+    ),
+    (
+        "confluent.value.subject.name.strategy",
+        "only_the_topic_name_strategy_is_accepted",
+    ),
+    (
+        "redpanda.key.subject.name.strategy",
+        "only_the_topic_name_strategy_is_accepted",
+    ),
+    (
+        "redpanda.value.subject.name.strategy",
+        "only_the_topic_name_strategy_is_accepted",
+    ),
+    (
         "cordoned.log.dirs",
         "new_partitions_keep_out_of_cordoned_directories",
     ),
@@ -355,6 +387,7 @@ fn every_setting_that_is_claimed_to_change_something_has_a_test_of_its_effect() 
         include_str!("other_brokers.rs"),
         include_str!("balancer.rs"),
         include_str!("maintenance.rs"),
+        include_str!("schema_ids.rs"),
         include_str!("remote_copy.rs"),
         include_str!("remote_copy/recovery.rs"),
         include_str!("tiering_settings.rs"),

@@ -4,6 +4,7 @@ use crate::broker::Directory;
 use crate::client::Client;
 use crate::records::now_ms;
 use crate::sasl::{Secured, wait_until};
+use crate::schema_registry::{self, Registry};
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
 use millstream::wire::ErrorCode;
@@ -154,6 +155,19 @@ fn log_in(secured: &Secured, jwt: &str) -> Option<Client> {
     );
     client.expect_end();
     None
+}
+
+#[test]
+fn schema_registry_accepts_a_valid_bearer_token() {
+    let key = Key::ed25519("a");
+    let (_directory, secured) = start(&[&key], &[schema_registry::LISTENER]);
+    let status = |changes| {
+        let header = format!("Authorization: Bearer {}\r\n", key.sign("EdDSA", changes));
+        let registry = Registry::of(&secured.broker).with(&header);
+        registry.call("GET /subjects", "").0
+    };
+    assert_eq!(status(json!({})), 200);
+    assert_eq!(status(json!({"aud": "other"})), 401);
 }
 
 #[test]

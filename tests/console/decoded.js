@@ -1,4 +1,4 @@
-// The record page with schemas: from the registry's topic, pasted, uploaded, and unknown.
+// The record page with schemas: from the registry's topic, pasted, uploaded, and unknown. The page of the broker's registry.
 
 import assert from "node:assert/strict";
 import fs from "node:fs";
@@ -74,4 +74,40 @@ test("a schema is pasted or uploaded", async () => {
   await page.locator("select[name=framing]").selectOption("prefix");
   await page.getByRole("button", { name: "Decode" }).press("Enter");
   await shows("Value", ["0a 05 2f 63 61 72 74"]);
+});
+
+test("the broker's own registry has a page with versions side by side", async () => {
+  await tab.open("schemas");
+  await eventually(async () => assert.match(await tab.text(), /No schema registry/));
+
+  const broker = await (await Broker.start(() => ({ "millstream.schema.registry.listener": "127.0.0.1:0" }))).ready();
+  const [file, order] = [path.join(work, "order.avsc"), JSON.parse(ORDER)];
+  const [id, item, total, placed] = order.fields;
+  const note = { name: "note", type: "string", default: MARKUP };
+  for (const fields of [[id, item, total], [id, item, total, { ...placed, default: 0 }], [id, note, total, { ...placed, default: 0 }]]) {
+    fs.writeFileSync(file, JSON.stringify({ ...order, fields }));
+    await broker.cli(["schemas", "register", "orders-value", file]);
+  }
+  await broker.cli(["schemas", "register", `a/${MARKUP}`, clickFile]);
+  await broker.cli("produce orders --value-schema 1 --framing header", '{"id":1,"item":"pear","total":"1.00"}');
+  tab = await newTab(broker);
+  page = tab.page;
+  await tab.open("topics/orders");
+  await shows("Value", ['{"id":1,"item":"pear","total":"1.00"}']);
+
+  await tab.open("schemas");
+  await eventually(async () => assert.deepEqual((await tab.rows("Subjects")).map(Object.values),
+    [[`a/${MARKUP}`, "PROTOBUF", "1", "4"], ["orders-value", "AVRO", "3", "3"]]));
+  await tab.shoot("schemas");
+  await page.getByRole("link", { name: "orders-value" }).press("Enter");
+  const changes = (tag, expected) => eventually(async () =>
+    assert.deepEqual((await page.locator(tag).allTextContents()).map((line) => line.trim()), expected));
+  await changes("del", ['"name": "item",']);
+  await changes("ins", ['"name": "note",', `"default": "${MARKUP}"`]);
+  await tab.shoot("schema-versions");
+  await page.getByLabel("Compared with").selectOption("3");
+  await changes("ins", []);
+  await tab.open(`schemas/${encodeURIComponent(`a/${MARKUP}`)}`);
+  await eventually(async () => assert.match(await tab.text(), /message Click/));
+  assert.equal(await page.locator("#injected").count(), 0);
 });

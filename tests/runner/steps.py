@@ -244,6 +244,9 @@ def systems(level: Level, against_kafka: bool) -> Iterator[Step]:
     yield suite("console/decoded", DEFAULT, HEAVY, "chromium", "node tests/console/decoded.js")
     yield suite("schemas", CI, HEAVY, "schemas", "tests/schemas/run")
     yield suite("schemas/differential", CI, HEAVY, "schemas avro", "tests/schemas/differential")
+    yield Step("schemas/compatibility", "tests/schemas/compatibility/run --count 500", CI,
+               ("setup/schemas", "build/tests"), HEAVY)
+    yield suite("schemas/registry", CI, BUSY, "schemas node", "tests/schemas/registry/run")
     yield suite("doctor/findings", DEFAULT, BUSY, "python", "tests/doctor/run findings")
     yield suite("doctor/kafka", FULL, WHOLE, "java python", "tests/doctor/run kafka")
     yield suite("crash", DEFAULT, BUSY, "go", f"tests/crash/run.sh {size(4, 20)}")

@@ -205,6 +205,13 @@ impl<'a> Context<'a> {
         )
     }
 
+    /// A broker's schema registry looks for the group of another registry, which must not be hidden from it.
+    pub(super) fn may_list_all_groups(&self) -> bool {
+        self.may_on_cluster(Operation::Describe)
+            || self.session.client_id_or_empty() == "millstream-registry"
+                && self.may_on_cluster(Operation::ClusterAction)
+    }
+
     pub(super) fn may(
         &self,
         operation: Operation,

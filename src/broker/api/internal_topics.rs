@@ -2,7 +2,9 @@
 //! and the coordinator of a group.
 
 use super::request::Context;
-use crate::controller::internal_topics::{offsets_topic, share_state_log, transaction_log};
+use crate::controller::internal_topics::{
+    offsets_topic, schemas_topic, share_state_log, transaction_log,
+};
 use crate::metadata::{self, NewTopic, OFFSETS_TOPIC_NAME, Topic};
 use crate::types::PartitionId;
 use crate::wire::ErrorCode;
@@ -32,6 +34,9 @@ pub(super) fn made_on_the_way(context: &Context<'_>, name: String) -> NewTopic {
         OFFSETS_TOPIC_NAME => return offsets_topic(config, image),
         txn::TOPIC_NAME => return transaction_log(config, image),
         share_state::TOPIC_NAME => return share_state_log(config, image),
+        metadata::SCHEMAS_TOPIC_NAME if config.registry_address().is_some() => {
+            return schemas_topic(config, image);
+        }
         _ => {}
     }
     let partitions = config

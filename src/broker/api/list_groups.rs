@@ -56,7 +56,7 @@ impl ListGroups {
             // A part of the groups would be taken for all of them.
             self.groups.clear();
         }
-        if !context.may_on_cluster(Operation::Describe) {
+        if !context.may_list_all_groups() {
             self.groups.retain(|listed| {
                 context.may(Operation::Describe, ResourceType::Group, &listed.group)
             });

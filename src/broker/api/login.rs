@@ -393,6 +393,14 @@ fn report_failure(context: &mut Context<'_>, cause: &str) {
     tracing::info!(target: AUDIT, "audit: failed {stage} from {address}: {cause}");
 }
 
+/// The SCRAM users and delegation tokens of an image.
+pub(crate) fn credentials_in(image: &Image) -> impl CredentialStore {
+    Credentials {
+        image,
+        initial_users: None,
+    }
+}
+
 struct Credentials<'a> {
     image: &'a Image,
     /// Present until a voter has caught up, which it does only from voters that have logged in.

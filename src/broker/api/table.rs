@@ -8,7 +8,9 @@ use crate::security::ResourceType::{self, Cluster, Group, Topic, TransactionalId
 use crate::wire::{
     ApiKey, Body, DecodeError, DescribeDiagnosticsRequest, QuorumRequest, RecoveryStateRequest,
 };
-use millstream_formats::internal::{DescribeBalancerRequest, DescribeHistoryRequest};
+use millstream_formats::internal::{
+    CallSchemaRegistryRequest, DescribeBalancerRequest, DescribeHistoryRequest,
+};
 
 type Handler = fn(&mut Context<'_>, &Head, Pieces) -> Result<Progress, DecodeError>;
 
@@ -283,6 +285,9 @@ pub const APIS_OF_ALL_LISTENERS: &[Api] = &[
         Rights::Cluster(Describe, denied::describe_diagnostics)).unadvertised(),
     Api::new(DescribeHistoryRequest::KEY, "describe_history", (0, 0), describe_history::begin,
         Rights::Cluster(Describe, describe_history::denied)).unadvertised(),
+    Api::new(CallSchemaRegistryRequest::KEY, "call_schema_registry", (0, 0), call_schema_registry::begin,
+        Rights::Resources(&[(Describe, Topic), (Write, Topic), (Delete, Topic), (AlterConfigs, Topic), (AlterConfigs, Cluster)]))
+        .unadvertised(),
     Api::new(DescribeBalancerRequest::KEY, "describe_balancer", (0, 0), describe_balancer::begin,
         Rights::Cluster(Describe, describe_balancer::denied)).forwarded_by_handler().unadvertised(),
     Api::of_controller(DescribeBalancerRequest::KEY, (0, 0), describe_balancer::begin,

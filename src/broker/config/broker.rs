@@ -302,6 +302,7 @@ impl BrokerConfig {
         let log_dirs = log_dirs(&settings, notes)?;
         let topic_defaults = TopicConfig::broker_defaults(&settings)?;
         let shard_cpus = ShardCpus::new(&settings)?;
+        super::schema_registry::check(&settings, &listeners.opened)?;
         Ok(BrokerConfig {
             listener_specs: security::resolve(&settings, &listeners, &controllers, notes)?,
             shared_security: Arc::default(),

@@ -4,6 +4,7 @@ use super::broker::BrokerConfig;
 use super::dynamic::{THROTTLES, listener_property, unlisted_dynamic};
 use super::leftovers::take;
 use super::property::{Kind, Property, Scope, Support, Update};
+use super::schema_registry::is_validation_property;
 use super::topic::value_from_broker;
 use super::unset::behaviour_if_unset;
 use super::{PROPERTIES, broker_property, group, topic_property};
@@ -68,6 +69,8 @@ pub enum Source {
 pub fn describe_topic(overrides: &SortedMap<String, String>, broker: &BrokerConfig) -> Vec<Entry> {
     let mut entries: Vec<Entry> = PROPERTIES
         .iter()
+        // Tools that copy a topic's settings to Apache Kafka find only those that it knows, unless others are set.
+        .filter(|it| !is_validation_property(it.name) || overrides.contains_key(it.name))
         .filter_map(|property| match property.scope {
             Scope::Topic(broker_names) if !property.internal => {
                 Some(topic_entry(property, broker_names, overrides, broker))

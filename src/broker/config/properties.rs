@@ -12,6 +12,7 @@
 mod balancer;
 mod coordinators;
 mod others;
+mod schemas;
 mod security;
 
 use super::property::{Check, Property, boolean, class, double, int, list, long, short, string};
@@ -39,10 +40,11 @@ const LARGEST_RECORD: &str = "2147483639";
 /// Every property, in the order in which a person would look for them.
 pub static PROPERTIES: &[Property] = &ALL;
 
-const TABLES: [&[Property]; 5] = [
+const TABLES: [&[Property]; 6] = [
     MAIN,
     balancer::TABLE,
     coordinators::TABLE,
+    schemas::TABLE,
     security::TABLE,
     others::TABLE,
 ];
@@ -51,6 +53,7 @@ static ALL: [Property;
     MAIN.len()
         + balancer::TABLE.len()
         + coordinators::TABLE.len()
+        + schemas::TABLE.len()
         + security::TABLE.len()
         + others::TABLE.len()] = {
     let mut all = [MAIN[0]; _];

@@ -524,10 +524,11 @@ impl BrokerConfig {
                  group names: set millstream.metrics.password and millstream.metrics.ssl.enable (docs/security.md)"
             ));
         }
+        warnings.extend(self.registry_exposure());
         warnings
     }
 
-    fn requires_certificate(&self, spec: &ListenerSpec) -> bool {
+    pub(super) fn requires_certificate(&self, spec: &ListenerSpec) -> bool {
         self.tls_settings(spec)
             .is_ok_and(|settings| settings.requires_client_certificate())
     }

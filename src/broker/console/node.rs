@@ -37,6 +37,14 @@ impl Protection {
         }
     }
 
+    /// The TLS of a Kafka listener, if it has any.
+    pub(crate) fn with_tls_of(listener: &Arc<ListenerSpec>) -> Protection {
+        Protection {
+            tls: listener.protocol.uses_tls().then(|| listener.clone()),
+            login: None,
+        }
+    }
+
     /// Whether the listener serves HTTPS.
     pub fn uses_tls(&self) -> bool {
         self.tls.is_some()

@@ -141,8 +141,15 @@ impl ActiveController {
                     image: &self.state.image,
                     rules: &self.rules,
                 };
-                if config.is_broker() {
-                    for (name, factor) in [
+                // A heartbeat that changes nothing unfences nobody.
+                if config.is_broker() && !decision.records.is_empty() {
+                    let schemas = config.registry_address().map(|_| {
+                        (
+                            crate::metadata::SCHEMAS_TOPIC_NAME,
+                            config.offsets_topic_replication_factor,
+                        )
+                    });
+                    let of_coordinators = [
                         (
                             crate::metadata::OFFSETS_TOPIC_NAME,
                             config.offsets_topic_replication_factor,
@@ -155,7 +162,8 @@ impl ActiveController {
                             crate::metadata::SHARE_STATE_TOPIC_NAME,
                             config.share_state().log_replication_factor,
                         ),
-                    ] {
+                    ];
+                    for (name, factor) in of_coordinators.into_iter().chain(schemas) {
                         decision = cluster.grow_internal_topic(
                             decision,
                             NodeId(beat.broker_id),

@@ -2,7 +2,8 @@
 
 use crate::config::{BrokerConfig, Controllers};
 use crate::metadata::{
-    Image, NewTopic, OFFSETS_TOPIC_NAME, SHARE_STATE_TOPIC_NAME, TRANSACTIONS_TOPIC_NAME,
+    Image, NewTopic, OFFSETS_TOPIC_NAME, SCHEMAS_TOPIC_NAME, SHARE_STATE_TOPIC_NAME,
+    TRANSACTIONS_TOPIC_NAME,
 };
 
 /// `__consumer_offsets`.
@@ -73,6 +74,24 @@ pub(crate) fn share_state_log(config: &BrokerConfig, image: &Image) -> NewTopic 
     }
     let partitions = settings.log_partitions;
     new_topic(SHARE_STATE_TOPIC_NAME, partitions, factor, &configs)
+}
+
+/// `_schemas`. An id that is lost is given again, so neither a power failure nor an election may lose a record.
+pub(crate) fn schemas_topic(config: &BrokerConfig, image: &Image) -> NewTopic {
+    let configs = [
+        ("cleanup.policy", "compact"),
+        ("compression.type", "producer"),
+        ("flush.messages", "1"),
+        ("max.message.bytes", "1048588"),
+        ("unclean.leader.election.enable", "false"),
+    ];
+    let factor = replication_factor(
+        config,
+        image,
+        "offsets.topic.replication.factor",
+        config.offsets_topic_replication_factor,
+    );
+    new_topic(SCHEMAS_TOPIC_NAME, 1, factor, &configs)
 }
 
 /// In a cluster, a factor that is set holds as in Kafka: creation fails until there are enough brokers. A single node,

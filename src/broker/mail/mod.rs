@@ -14,6 +14,7 @@ mod news;
 mod owners;
 mod parts;
 mod quotas;
+mod schema_registry;
 mod shard_moves;
 mod shares;
 mod tiers;
@@ -28,6 +29,7 @@ pub use news::*;
 pub use owners::*;
 pub use parts::*;
 pub use quotas::*;
+pub(crate) use schema_registry::{RegistryCall, RegistryReply};
 pub(crate) use shard_moves::*;
 pub(crate) use shares::*;
 pub(crate) use tiers::{MetadataWaiter, TiersMail};
@@ -216,6 +218,8 @@ pub(crate) enum Ask {
     Quorum(Box<QuorumAsk>),
     /// For the leader of share partitions.
     Share(ShareAsk),
+    /// For this broker's schema registry (the request's own shard).
+    SchemaRegistry(Box<RegistryCall>),
 }
 
 /// The answer to the [`Ask`] of the same name.
@@ -277,6 +281,8 @@ pub(crate) enum Answer {
     Quorum(Box<QuorumAnswer>),
     /// The outcome of a share fetch or an acknowledgement.
     Share(ShareAnswer),
+    /// The registry's response.
+    SchemaRegistry(Box<RegistryReply>),
 }
 
 /// A share group's change of state, with the replies that wait for its result.

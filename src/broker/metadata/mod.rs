@@ -97,7 +97,9 @@ pub use topics::{
     OFFSETS_TOPIC_NAME, Refusal, TOPIC_NAME_BYTES_MAX, TopicDefaults, check_assignment,
     check_topic_name, create_topics, delete_topics, grow_topics, topic_id,
 };
-pub(crate) use topics::{SHARE_STATE_TOPIC_NAME, TRANSACTIONS_TOPIC_NAME, check_replicas};
+pub(crate) use topics::{
+    SCHEMAS_TOPIC_NAME, SHARE_STATE_TOPIC_NAME, TRANSACTIONS_TOPIC_NAME, check_replicas,
+};
 pub use upkeep::{Snapshot, SnapshotRules, Snapshots, is_left_of_snapshot};
 
 #[cfg(test)]

@@ -9,6 +9,7 @@ use super::http;
 use super::member::survey_member;
 use super::placement::Placement;
 use super::preflight::Lookups;
+use super::schema_registry::bind_failure;
 use super::serve::{check_surroundings, open_listeners};
 use crate::cluster::{FeatureGate, StoredMetadata};
 use crate::config::{BrokerConfig, Controllers};
@@ -33,6 +34,9 @@ pub fn check_start(config: BrokerConfig) -> Result<(), StartError> {
     if !log_dirs.any(|directory| is_locked(&directory.join(LOCK))) {
         // The start opens the metrics port first, so another listener on it would fail.
         let _metrics = config.metrics_listener.as_ref().map(http::bind);
+        let _registry = (config.registry_address())
+            .map(|address| http::bind(&address).map_err(|error| bind_failure(&address, &error)))
+            .transpose()?;
         return check_node(&Arc::new(config));
     }
     tracing::info!("a broker is running on the log directories, so the ports are not checked");

@@ -33,6 +33,7 @@ mod preflight;
 mod progress;
 mod recent_metadata;
 pub(crate) mod round;
+pub(crate) mod schema_registry;
 mod security;
 mod serve;
 mod shared;

@@ -12,7 +12,7 @@ use super::preflight::Lookups;
 use super::progress::Progress;
 use super::signals::StopHandler;
 use super::threads::Threads;
-use super::watch;
+use super::watch::{self, Shards};
 use super::worker::Event;
 use crate::api::Endpoint;
 use crate::config::{self, BrokerConfig, Listener};
@@ -35,13 +35,16 @@ use std::time::Duration;
 /// The most disk workers of a shard with several log directories. Another one starts only when all others are busy.
 const RING_WORKERS_FOR_SEVERAL_DISKS: u32 = 4096;
 
+/// Gives the threads beside the shards their access to them.
+pub(super) type Attach<'a> = dyn Fn(Node, Shards) -> Result<(), StartError> + 'a;
+
 /// Runs a broker until SIGTERM or SIGINT has stopped it cleanly. It opens no HTTP listener: `attach` is called once,
 /// just before the shards run, with what such a listener needs.
 ///
 /// # Errors
 /// Everything that keeps it from starting, each in one line that says what to do; and a failed disk
 /// without which it cannot go on.
-pub(super) fn serve_with(config: BrokerConfig, attach: &dyn Fn(Node)) -> Result<(), StartError> {
+pub(super) fn serve_with(config: BrokerConfig, attach: &Attach<'_>) -> Result<(), StartError> {
     let stop = StopHandler::install().map_err(|error| StartError(format!("signals: {error}")))?;
     // Before the data directory is touched: a start that fails later has consumed the marker of the last clean shutdown.
     let (config, backend) = check_surroundings(config, Lookups::Awaited)?;
@@ -129,7 +132,7 @@ fn run(
     bound: Vec<SocketAddr>,
     hung_writes: HungWrites,
     stop: &StopHandler,
-    attach: &dyn Fn(Node),
+    attach: &Attach<'_>,
 ) -> Result<(), StartError> {
     let Prepared {
         workers,
@@ -197,11 +200,14 @@ fn run(
             })?;
             Ok(wakers)
         });
-        let wakers = match started {
+        let attached = started.and_then(|wakers| {
+            let (senders, to_wake) = (senders.clone(), wakers.clone());
+            let shards = Shards::new(senders.clone(), wakers.clone(), has_started.clone());
+            let node = watch::node(config, cluster_id, senders, to_wake, bound, has_started);
+            attach(node, shards).map(|()| wakers)
+        });
+        let wakers = match attached {
             Ok(wakers) => {
-                let (senders, to_wake) = (senders.clone(), wakers.clone());
-                let node = watch::node(config, cluster_id, senders, to_wake, bound, has_started);
-                attach(node);
                 (0..shards).for_each(|_| go.send(wakers.clone()).expect("shards wait for it"));
                 wakers
             }

@@ -116,10 +116,12 @@ mod migration;
 mod refusals;
 mod requests;
 mod routing;
+mod schema_registry;
 mod security;
 mod shard_moves;
 
 pub(super) use history::{Figures, Lap, Totals};
+pub(super) use schema_registry::RegistryFigures;
 
 /// One shard with its connections.
 pub struct Worker {
@@ -144,6 +146,7 @@ pub struct Worker {
     metrics: Requests,
     diagnostics: diagnostics::State,
     history: history::State,
+    schema_registry: schema_registry::State,
     complaints: Complaints,
     load_estimate: LoadEstimate,
     metadata_cache: MetadataCache,
@@ -258,6 +261,7 @@ impl Worker {
             metrics: Requests::default(),
             diagnostics: diagnostics::State::default(),
             history: history::State::default(),
+            schema_registry: schema_registry::State::default(),
             complaints: Complaints::default(),
             load_estimate: LoadEstimate::default(),
             metadata_cache: MetadataCache::default(),

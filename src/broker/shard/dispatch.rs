@@ -169,7 +169,7 @@ impl Shard {
                 let response = self.control.on_broker_status(now, *status);
                 out.answer(from, Answer::ClusterTime(response.unwrap_or_default()));
             }
-            Ask::Balancer(_) => unreachable!("the worker routes it"),
+            Ask::Balancer(_) | Ask::SchemaRegistry(_) => unreachable!("the worker routes it"),
             Ask::Quorum(ask) => {
                 if let Some(host) = &mut self.control.voter {
                     host.handle_ask(self.partitions.env_mut(), now, from, *ask, out);

@@ -31,6 +31,7 @@ mod metadata;
 mod quotas;
 mod replication;
 mod reports;
+mod schema_registry;
 mod services;
 mod shared_limits;
 mod shares;
@@ -40,6 +41,9 @@ mod upkeep;
 
 pub use control::{
     CLEANED, Checkpoint, Checkpoints, HIGH_WATERMARKS, Known, LOCK, LOG_STARTS, RECOVERY_POINTS,
+};
+pub(crate) use data::{
+    IdLookup, LOG_ENDS_ELSEWHERE, RecordPart, RegisteredIds, SchemaId, conditional_base_offset,
 };
 pub(crate) use data::{
     LeaderRequest, PRODUCE_TIMEOUT_MS, Payload, RequestKind, offset_outcome, outcome_of,

@@ -1,6 +1,6 @@
 //! The settings of a topic, and of its logs.
 
-use crate::config::{BrokerConfig, TopicConfig};
+use crate::config::{BrokerConfig, RequiredIds, TopicConfig};
 use crate::limits;
 use crate::log::LogConfig;
 use crate::metadata::{Image, Resource};
@@ -12,6 +12,12 @@ pub fn topic_config(broker: &BrokerConfig, image: &Image, topic: &str) -> TopicC
     let none = SortedMap::new();
     let own = image.config(&Resource::topic(topic));
     TopicConfig::in_force(broker, own.map_or(&none, |set| &**set))
+}
+
+/// The parts of a topic's records that must have a registered schema id.
+pub(crate) fn required_ids(broker: &BrokerConfig, image: &Image, topic: &str) -> RequiredIds {
+    let own = image.config(&Resource::topic(topic));
+    own.map_or_else(RequiredIds::default, |own| RequiredIds::of(broker, own))
 }
 
 /// The settings of a partition's log, by those of its topic.

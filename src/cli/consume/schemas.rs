@@ -1,22 +1,12 @@
 //! The options of `consume` and `produce` that choose formats and a schema registry.
 
-use crate::client::{At, Client, Connect, To};
+use crate::client::Connect;
 use crate::failure::Failure;
+use crate::schemas::catalog;
 use clap::{Args, ValueEnum};
-use millstream::types::TopicId;
-use millstream::wire::ErrorCode;
-use millstream_client::Error;
-use millstream_client::internal::{FetchLimits, Fetched, Outcome, Visibility, Wanted};
-use millstream_schemas::{
-    Catalog, Format, Framing, Registry, RegistrySettings, Scalar, Schema, SchemaId, Selector, Side,
-    TopicReader,
-};
-use std::ops::Range;
+use millstream_schemas::{Catalog, Format, Framing, Scalar, Schema, SchemaId, Selector, Side};
 use std::path::PathBuf;
 use std::sync::Arc;
-
-const DEFAULT_TOPIC: &str = "_schemas";
-const FETCH_BYTES_MAX: usize = 1 << 20;
 
 #[derive(Args)]
 #[command(next_help_heading = "Schemas")]
@@ -54,8 +44,8 @@ pub(crate) struct SchemaOptions {
     #[arg(long, value_enum)]
     framing: Option<FramingName>,
 
-    /// The schema registry [default: schema.registry.url of --command-config; without one, the registry's topic is
-    /// read].
+    /// The schema registry [default: schema.registry.url of --command-config; without one, the brokers' own, or
+    /// else the registry's topic].
     #[arg(long, value_name = "URL")]
     schema_registry: Option<String>,
 
@@ -136,41 +126,11 @@ impl SchemaOptions {
 
     /// Call it before the first connection, which reports the properties that nothing has read.
     pub(crate) fn catalog(&self, connect: &Connect) -> Result<Catalog<'static>, Failure> {
-        let url = match self.schema_topic {
-            Some(_) => None,
-            None => connect.setting(self.schema_registry.clone(), "schema.registry.url", |url| {
-                Some(url.to_owned())
-            }),
-        };
-        // The file's credentials are for the file's registry, if it names one.
-        let applies = url.is_some()
-            && connect
-                .properties()
-                .get("schema.registry.url")
-                .is_none_or(|own| Some(own) == url.as_ref());
-        let property = |name: &str| applies.then(|| connect.property(name)).flatten();
-        let user_info = property("basic.auth.user.info")
-            .or_else(|| property("schema.registry.basic.auth.user.info"));
-        let source = connect.properties().remove("basic.auth.credentials.source");
-        if source.is_some_and(|source| matches!(source.trim(), "USER_INFO" | "URL")) {
-            property("basic.auth.credentials.source");
-        }
-        let registry = Registry::new(RegistrySettings {
-            ca_file: property("schema.registry.ssl.ca.location").map(PathBuf::from),
-            url,
-            user_info,
-            topic: self
-                .schema_topic
-                .as_deref()
-                .unwrap_or(DEFAULT_TOPIC)
-                .to_owned(),
-            timeout: connect.timeout(),
-        })?;
-        let reader = Reader {
-            client: Client::new(connect),
-            leader: To::Any,
-        };
-        Ok(Catalog::new(Arc::new(registry), reader))
+        catalog(
+            connect,
+            self.schema_registry.clone(),
+            self.schema_topic.as_deref(),
+        )
     }
 }
 
@@ -198,64 +158,6 @@ fn format_name(text: &str) -> Result<FormatName, String> {
         _ => scalar
             .or(id)
             .ok_or_else(|| "not a format; see --help, and write ./NAME for a file".into()),
-    }
-}
-
-/// Reads the registry's topic on connections of its own, because a fetch of records may be in flight on the others.
-struct Reader {
-    client: Client,
-    leader: To,
-}
-
-impl TopicReader for Reader {
-    fn locate(&mut self, name: &str) -> Result<(TopicId, Range<i64>), Error> {
-        let refused = |code| Error::Broker {
-            operation: format!("describe topic {name}"),
-            code,
-            message: None,
-        };
-        let topic = self.client.topics(Some(&[name]), false)?.pop();
-        let topic = topic.ok_or_else(|| refused(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION))?;
-        Outcome::new(topic.error, None, ())
-            .result()
-            .map_err(refused)?;
-        let leader = topic.get(0).and_then(|partition| partition.leader);
-        self.leader = To::Node(leader.ok_or_else(|| refused(ErrorCode::LEADER_NOT_AVAILABLE))?);
-        let mut offset = |at: At| {
-            let mut found = self.client.list_offsets(
-                self.leader,
-                &[(name, 0, at)],
-                Visibility::HighWatermark,
-                0,
-            )?;
-            let (_, found) = found
-                .pop()
-                .ok_or_else(|| refused(ErrorCode::OFFSET_NOT_AVAILABLE))?;
-            Ok::<_, Error>(
-                found
-                    .check("list offsets")?
-                    .offset
-                    .map_or(0, |offset| offset.0),
-            )
-        };
-        Ok((topic.id, offset(At::Earliest)?..offset(At::Latest)?))
-    }
-
-    fn fetch(&mut self, name: &str, offset: i64) -> Result<Vec<Fetched>, Error> {
-        let wanted = Wanted {
-            partition: 0,
-            offset,
-            bytes_max: FETCH_BYTES_MAX,
-        };
-        let limits = FetchLimits {
-            wait_ms: 0,
-            bytes_max: i32::MAX,
-            read_committed: false,
-        };
-        let sent =
-            self.client
-                .send_fetch(self.leader, (name, TopicId::default()), &[wanted], limits)?;
-        self.client.receive_fetch(sent)?.0.check("fetch records")
     }
 }
 

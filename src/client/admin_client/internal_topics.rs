@@ -10,6 +10,8 @@ pub enum InternalTopic {
     ShareState,
     /// Brokers treat it as any other topic, because Apache Kafka writes it with an ordinary producer.
     RemoteMetadata,
+    /// Listings show it as a user's topic, because another registry may write it.
+    Schemas,
 }
 
 impl InternalTopic {
@@ -19,6 +21,7 @@ impl InternalTopic {
             "__transaction_state" => Some(InternalTopic::Transactions),
             "__share_group_state" => Some(InternalTopic::ShareState),
             "__remote_log_metadata" => Some(InternalTopic::RemoteMetadata),
+            "_schemas" => Some(InternalTopic::Schemas),
             _ => None,
         }
     }
@@ -30,13 +33,17 @@ impl InternalTopic {
             InternalTopic::Transactions => "the state of all transactions",
             InternalTopic::ShareState => "the progress of all share groups",
             InternalTopic::RemoteMetadata => "the list of all remote segments",
+            InternalTopic::Schemas => "the schemas of the registry",
         }
     }
 
     /// Whether this change of a property lets brokers delete records that they need. A property that is reset follows
     /// the brokers' default, which is meant for other topics.
     pub fn is_endangered_by(self, property: &str, change: ConfigChange<'_>) -> bool {
-        let is_compacted = matches!(self, InternalTopic::Offsets | InternalTopic::Transactions);
+        let is_compacted = !matches!(
+            self,
+            InternalTopic::ShareState | InternalTopic::RemoteMetadata
+        );
         let wrong_policy = if is_compacted { "delete" } else { "compact" };
         match (property, change) {
             ("cleanup.policy", ConfigChange::Set(policies) | ConfigChange::Append(policies)) => {

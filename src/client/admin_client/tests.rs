@@ -212,7 +212,9 @@ fn requests(folder: &Path) -> BTreeSet<(String, PathBuf)> {
 fn tools_do_not_build_the_requests_of_the_admin_client() {
     let client = std::env::current_dir().unwrap();
     let own = requests(&client.join("admin_client"));
-    let own: BTreeSet<String> = own.into_iter().map(|(name, _)| name).collect();
+    let mut own: BTreeSet<String> = own.into_iter().map(|(name, _)| name).collect();
+    // It is the argument of a call, and no message of Kafka's protocol.
+    own.remove(stringify!(RestRequest));
     assert!(own.contains(stringify!(OffsetFetchRequest)) && own.len() > 20);
     // These loads measure Produce and Fetch requests of a fixed shape, which they pipeline.
     let loads = client.with_file_name("bench").join("generator/requests");

@@ -1,6 +1,6 @@
 //! Topics as metadata shows them, and the calls that create, grow and delete them at the controller.
 
-use super::{AdminClient, ByName, Outcome, Part, To, strings};
+use super::{AdminClient, ByName, InternalTopic, Outcome, Part, To, strings};
 use crate::Result;
 use crate::admin::NewTopic;
 use millstream_formats::types::{LeaderEpoch, NodeId, TopicId};
@@ -43,7 +43,8 @@ pub struct CreatedTopic {
 impl TopicState {
     /// Whether brokers keep their own state in it, which they do not always mark as [`TopicState::internal`].
     pub fn holds_broker_state(&self) -> bool {
-        self.internal || super::InternalTopic::named(&self.name).is_some()
+        self.internal
+            || InternalTopic::named(&self.name).is_some_and(|it| it != InternalTopic::Schemas)
     }
 
     /// How one of its partitions is named among those of other topics.

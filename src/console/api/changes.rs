@@ -21,7 +21,7 @@ use std::slice;
 /// A topic that is not one of those in which the brokers keep their own state.
 pub fn users_topic<'v>(view: &'v View<'_>, name: &str) -> Result<&'v TopicState> {
     let topic = view.topic(name)?;
-    if topic.holds_broker_state() {
+    if topic.holds_broker_state() || InternalTopic::named(name).is_some() {
         return Err(Failure::invalid(format!(
             "Topic {name} is internal: the brokers keep their own state in it."
         )));

@@ -15,6 +15,7 @@ mod groups;
 mod history;
 mod quotas;
 mod records;
+mod schemas;
 mod topics;
 mod transactions;
 mod users;
@@ -60,6 +61,8 @@ const CALLS: &[(&str, Kind, Handler)] = &[
     ("topic-settings", Kind::Read, topics::settings),
     ("records", Kind::Scan, records::read),
     ("export", Kind::Scan, export::export),
+    ("subjects", Kind::Read, schemas::list),
+    ("subject", Kind::Read, schemas::describe),
     ("groups", Kind::Read, groups::list),
     ("group", Kind::Read, groups::describe),
     ("transactions", Kind::Read, transactions::list),

@@ -4,6 +4,8 @@ mod assets;
 mod console;
 mod origin;
 
+pub use origin::names_unknown_host;
+
 use crate::access::Access;
 use crate::history::{self, Throughput};
 use crate::limits;

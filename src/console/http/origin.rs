@@ -9,9 +9,8 @@ pub const SESSION_HEADER: &str = "x-millstream-session";
 
 /// Checks that a call comes from the console's own page.
 pub fn check(headers: &HeaderMap, known_hosts: &[String]) -> Result<(), &'static str> {
-    let host = host(headers).ok_or("The request has no valid Host header.")?;
-    // DNS rebinding needs a name that the attacker controls, so any IP address is safe.
-    if host != "localhost" && host.parse::<IpAddr>().is_err() && !known_hosts.contains(&host) {
+    host(headers).ok_or("The request has no valid Host header.")?;
+    if names_unknown_host(headers, known_hosts) {
         return Err(
             "The console does not know this host name. Add it to millstream.console.hosts.",
         );
@@ -26,6 +25,13 @@ pub fn check(headers: &HeaderMap, known_hosts: &[String]) -> Result<(), &'static
     is_same_origin
         .then_some(())
         .ok_or("The request comes from another origin. A proxy must pass on the Host header.")
+}
+
+/// DNS rebinding needs a name that the attacker controls, so any IP address is safe.
+pub fn names_unknown_host(headers: &HeaderMap, known_hosts: &[String]) -> bool {
+    host(headers).is_some_and(|host| {
+        host != "localhost" && host.parse::<IpAddr>().is_err() && !known_hosts.contains(&host)
+    })
 }
 
 /// Whether the browser runs on this machine. A local proxy or sidecar also connects from loopback, on behalf of others.

@@ -7,13 +7,13 @@ use bytes::Bytes;
 use millstream::batch::{self, Header};
 use millstream::types::TopicId;
 use millstream_client::internal::{
-    Aborted, AdminClient, Deadline, FetchLimits, Fetched, To, Wanted, group_by,
+    Aborted, AdminClient, Deadline, FetchLimits, Fetched, RestRequest, RestResponse, To, Wanted,
+    group_by,
 };
 use millstream_client::{Error, Result};
 use millstream_formats::internal::inflate;
 use millstream_schemas::{
-    Catalog, Decoded, Decoder, Format, Framing, LookupError, Outcome, Payload, Registry,
-    TopicReader,
+    Catalog, Cluster, Decoded, Decoder, Format, Framing, LookupError, Outcome, Payload, Registry,
 };
 use std::ops::Range;
 use std::sync::Arc;
@@ -162,7 +162,6 @@ pub struct Decoding<'a> {
 }
 
 impl<'a> Decoding<'a> {
-    /// The registry's topic is read by `client`, and so under its user's ACLs.
     pub fn new(
         client: &'a Client,
         registry: Arc<Registry>,
@@ -170,7 +169,7 @@ impl<'a> Decoding<'a> {
         value: Format,
         framings: [Option<Framing>; 2],
     ) -> Decoding<'a> {
-        let catalog = Catalog::new(registry, SchemasReader { client, view: None });
+        let catalog = catalog(client, registry);
         Decoding {
             decoder: Decoder {
                 catalog,
@@ -221,13 +220,27 @@ impl<'a> Decoding<'a> {
     }
 }
 
+/// The broker's registry is asked and a registry's topic is read by `client`, and so under its user's ACLs.
+pub fn catalog(client: &Client, registry: Arc<Registry>) -> Catalog<'_> {
+    Catalog::new(registry, SchemasReader { client, view: None })
+}
+
 struct SchemasReader<'a> {
     client: &'a Client,
     /// Of the last `locate`.
     view: Option<View<'a>>,
 }
 
-impl TopicReader for SchemasReader<'_> {
+impl Cluster for SchemasReader<'_> {
+    fn call_registry(&mut self, request: RestRequest<'_>) -> Result<Option<RestResponse>> {
+        self.client.query_own(|admin| {
+            // This node has a registry, so it has closed an idle connection.
+            let closed = || Error::Network("the broker has closed the connection".into());
+            let response = admin.call_schema_registry(To::Any, request)?;
+            response.map(Some).ok_or_else(closed)
+        })
+    }
+
     fn locate(&mut self, topic: &str) -> Result<(TopicId, Range<i64>)> {
         let view = self.view.insert(View::new(self.client, Some(&[topic]))?);
         let id = view.topic(topic)?.id;

@@ -9,6 +9,7 @@ import { doctor } from "./pages/doctor.js";
 import { groups } from "./pages/groups.js";
 import { forgetSamples, latency } from "./pages/latency.js";
 import { closed, login } from "./pages/login.js";
+import { schemas } from "./pages/schemas.js";
 import { security } from "./pages/security.js";
 import { topics } from "./pages/topics.js";
 import { transactions } from "./pages/transactions.js";
@@ -25,6 +26,7 @@ const SECTIONS = [
   ["balancer", "Balancer", balancer],
   ["latency", "Latency", latency],
   ["topics", "Topics", topics],
+  ["schemas", "Schemas", schemas],
   ["groups", "Consumer groups", groups],
   ["transactions", "Transactions", transactions],
   ["security", "Security", security],
@@ -137,7 +139,7 @@ export class Page {
     } else {
       const title = { 403: "Not allowed", 404: "Not found" }[status] ?? "Not available";
       this.#hasContent = false;
-      render(this.#outlet, header(["topics", "groups"].includes(this.path[0]) ? this.path[1] ?? this.#title : this.#title),
+      render(this.#outlet, header(["topics", "groups", "schemas"].includes(this.path[0]) ? this.path[1] ?? this.#title : this.#title),
         h("div", { class: "card" }, empty(status === 403 ? "lock" : "alert", title, messageOf(error))));
     }
   }

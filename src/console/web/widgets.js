@@ -28,6 +28,7 @@ const ICONS = {
   latency: "M3 12h4l3-8 4 16 3-8h4",
   balancer: "M12 4v16M8 20h8M5 7h14M5 7l-3 7a3 3 0 006 0zM19 7l-3 7a3 3 0 006 0z",
   topics: "M12 3l9 5-9 5-9-5zM3 12.5l9 5 9-5M3 16.5l9 5 9-5",
+  schemas: "M9 4H8a2 2 0 00-2 2v3.5L4 12l2 2.5V18a2 2 0 002 2h1M15 4h1a2 2 0 012 2v3.5l2 2.5-2 2.5V18a2 2 0 01-2 2h-1",
   groups: "M9 11a3.5 3.5 0 100-7 3.5 3.5 0 000 7zM2.5 20a6.5 6.5 0 0113 0M16 4.3a3.5 3.5 0 010 6.4M18 14.5a6.5 6.5 0 013.5 5.5",
   transactions: "M4 8h15l-4-4M20 16H5l4 4",
   security: "M12 3l8 3v6c0 4.5-3.2 7.8-8 9-4.8-1.2-8-4.5-8-9V6z",
@@ -58,7 +59,7 @@ export function hrefOf(section, name, tab) {
 }
 
 /**
- * @param {"topics" | "groups"} section
+ * @param {"topics" | "groups" | "schemas"} section
  * @param {string} name
  */
 export function link(section, name) {

@@ -1,24 +1,28 @@
-//! The two GET requests of Confluent's REST API that fetch a schema.
+//! Sends requests of Confluent's REST API to a registry's URLs, and fetches schemas from them or from a broker.
 //!
 //! Redirects are not followed and proxies are not used, so requests and credentials go only to the configured hosts. No
-//! message has the credentials or any part of a response.
+//! message of a lookup has the credentials or any part of such a host's response.
 
-use super::{Document, LookupError, OVERHEAD_BYTES, RegistrySettings, Selector, retry_time};
+use super::rest::{self, RestError};
+use super::{
+    Cluster, Document, LookupError, OVERHEAD_BYTES, RegistrySettings, Selector, retry_time,
+};
 use crate::framing::SchemaId;
 use crate::limits::{RESPONSE_BYTES_MAX, RESPONSE_LIFETIME, STORED_BYTES_MAX};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use millstream_client::clock::now_ns;
-use millstream_client::internal::Deadline;
-use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
+use millstream_client::internal::{Deadline, RestRequest, RestResponse};
+use percent_encoding::percent_decode_str;
 use std::collections::BTreeMap;
+use std::io::ErrorKind;
 use std::path::Path;
 use std::sync::Arc;
-use ureq::Agent;
-use ureq::http::Uri;
+use ureq::http::{Request, Response, Uri};
 use ureq::tls::{PemItem, RootCerts, TlsConfig, TlsProvider, parse_pem};
+use ureq::{Agent, Body};
 
-const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.');
+const MEDIA_TYPE: &str = "application/vnd.schemaregistry.v1+json";
 
 pub struct Http {
     agent: Agent,
@@ -129,23 +133,60 @@ impl Http {
         document
     }
 
-    fn get(&self, selector: &Selector) -> Result<Document, Fault> {
+    /// Tries the servers in turn. A deletion that may have arrived is not repeated, because it could delete more.
+    pub fn call(&mut self, request: RestRequest<'_>) -> Result<RestResponse, String> {
+        let mut result = Err(String::new());
+        for _ in 0..self.servers.len() {
+            let response = self.send(request).and_then(|mut response| {
+                let (status, body) = (response.status().as_u16(), read_body(&mut response)?);
+                Ok(RestResponse { status, body })
+            });
+            let is_unsent = matches!(
+                &response,
+                Err(ureq::Error::HostNotFound | ureq::Error::ConnectionFailed)
+            ) || matches!(&response, Err(ureq::Error::Io(it)) if it.kind() == ErrorKind::ConnectionRefused);
+            let url = &self.servers[0].url;
+            result = response.map_err(|error| {
+                format!(
+                    "the schema registry at {url} is unreachable: {}",
+                    cause(&error)
+                )
+            });
+            if result.as_ref().is_ok_and(|it| it.status < 500)
+                || request.method == "DELETE" && !is_unsent
+            {
+                break;
+            }
+            self.servers.rotate_left(1);
+        }
+        result
+    }
+
+    fn send(&self, request: RestRequest<'_>) -> Result<Response<Body>, ureq::Error> {
         let Server { url, authorization } = &self.servers[0];
+        let mut head = Request::builder()
+            .method(request.method)
+            .uri(format!("{url}{}", request.target))
+            .header("Accept", format!("{MEDIA_TYPE}, application/json"))
+            .header("Confluent-Accept-Unknown-Properties", "true");
+        if let Some(authorization) = authorization {
+            head = head.header("Authorization", authorization);
+        }
+        match request.body {
+            [] => self.agent.run(head.body(())?),
+            body => (self.agent).run(head.header("Content-Type", MEDIA_TYPE).body(body)?),
+        }
+    }
+
+    fn get(&self, selector: &Selector) -> Result<Document, Fault> {
+        let url = &self.servers[0].url;
         let describe = |what: String| format!("the schema registry at {url} {what}");
         let unavailable = |what| Fault::Server(describe(what));
         let unusable = |what| Fault::Final(describe(what));
         let failed = |what| Fault::Request(describe(what));
         let path = path(selector).ok_or_else(|| unusable(format!("has no {selector}")))?;
-        let mut request = self.agent.get(format!("{url}{path}"));
-        request = request.header(
-            "Accept",
-            "application/vnd.schemaregistry.v1+json, application/json",
-        );
-        if let Some(authorization) = authorization {
-            request = request.header("Authorization", authorization);
-        }
-        let mut response = request
-            .call()
+        let mut response = self
+            .send(rest::get(&path))
             .map_err(|error| unavailable(format!("is unreachable: {}", cause(&error))))?;
         match response.status().as_u16() {
             200 => {}
@@ -165,12 +206,7 @@ impl Http {
                 )));
             }
         }
-        let body = response
-            .body_mut()
-            .with_config()
-            .limit(RESPONSE_BYTES_MAX)
-            .read_to_vec();
-        let body = body.map_err(|error| match error {
+        let body = read_body(&mut response).map_err(|error| match error {
             ureq::Error::BodyExceedsLimit(_) => {
                 unusable(format!("sends too large a response for {selector}"))
             }
@@ -206,14 +242,39 @@ impl Server {
     }
 }
 
+/// `None` if the broker has no registry.
+pub fn ask_broker(
+    cluster: &mut dyn Cluster,
+    selector: &Selector,
+) -> Result<Option<Arc<Document>>, LookupError> {
+    let missing = || LookupError::Unusable(format!("the schema registry has no {selector}"));
+    let unavailable =
+        |cause| LookupError::Unavailable(format!("the schema registry is unavailable: {cause}"));
+    let path = path(selector).ok_or_else(missing)?;
+    let response = cluster.call_registry(rest::get(&path));
+    let Some(response) = response.map_err(|error| unavailable(error.to_string()))? else {
+        return Ok(None);
+    };
+    match rest::parse(response) {
+        Ok(document) => Ok(Some(Arc::new(document))),
+        Err(RestError { status: 404, .. }) => Err(missing()),
+        Err(error @ RestError { status: 500.., .. }) => Err(unavailable(error.message)),
+        Err(error) => Err(LookupError::Unusable(error.message)),
+    }
+}
+
+fn read_body(response: &mut Response<Body>) -> Result<Vec<u8>, ureq::Error> {
+    let body = response.body_mut().with_config();
+    body.limit(RESPONSE_BYTES_MAX).read_to_vec()
+}
+
 /// `None` for a subject that would lead out of its place in the path.
 fn path(selector: &Selector) -> Option<String> {
     Some(match selector {
         Selector::Id(id @ SchemaId::Number(_)) => format!("/schemas/ids/{id}"),
         Selector::Id(id @ SchemaId::Guid(_)) => format!("/schemas/guids/{id}"),
-        Selector::Subject(name, _) if matches!(name.as_str(), "" | "." | "..") => return None,
         Selector::Subject(name, version) => {
-            let name = utf8_percent_encode(name, ESCAPED);
+            let name = rest::segment(name)?;
             match version {
                 // Old records may reference a version that is soft-deleted.
                 Some(version) => format!("/subjects/{name}/versions/{version}?deleted=true"),

@@ -2,36 +2,64 @@
 //!
 //! A [`Registry`] keeps the texts that it has fetched, and may be shared by users. A [`Catalog`] belongs to one user and
 //! keeps compiled schemas and failures. It sees nothing of the registry's topic before its own fetch has succeeded, so
-//! the brokers' ACLs decide for every catalog.
+//! the brokers' ACLs decide for every catalog. What a broker's own registry returns is not shared.
 
 mod http;
+mod rest;
 mod topic;
 
+use crate::compatibility::SchemaType;
 use crate::framing::{SchemaId, Side};
 use crate::limits::{
     COMPILED_ELEMENTS_MAX, FAILURE_LIFETIME, FAILURES_MAX, NAME_BYTES_MAX, REFERENCES_MAX,
 };
-use crate::schema::{ROOT_NAME, Schema, SchemaType, Source, check_size};
+use crate::schema::{ROOT_NAME, Schema, Source, check_size};
 use http::Http;
+use millstream_client::Error;
 use millstream_client::clock::now_ns;
-use millstream_client::internal::Deadline;
+use millstream_client::internal::{Deadline, Fetched, RestRequest, RestResponse};
+use millstream_formats::types::TopicId;
 use serde::Deserialize;
 use std::collections::BTreeMap;
 use std::fmt;
+use std::ops::Range;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use topic::Topic;
 
-pub use topic::TopicReader;
+pub use rest::{RestError, SubjectVersion};
 
 /// What a stored schema or reference costs beyond its text.
 const OVERHEAD_BYTES: usize = 256;
 
+/// The cluster, with one user's rights.
+pub trait Cluster {
+    /// Sends a request to a broker's own registry. `None` if it has none.
+    ///
+    /// # Errors
+    /// If no response arrives.
+    fn call_registry(&mut self, request: RestRequest<'_>) -> Result<Option<RestResponse>, Error>;
+
+    /// A topic's id and the offsets of its partition 0.
+    ///
+    /// # Errors
+    /// If the topic does not exist, or the user may not describe it.
+    fn locate(&mut self, topic: &str) -> Result<(TopicId, Range<i64>), Error>;
+
+    /// Fetches from that partition without waiting. The result is empty if the user's quota is exceeded.
+    ///
+    /// # Errors
+    /// If no response arrives.
+    fn fetch(&mut self, topic: &str, offset: i64) -> Result<Vec<Fetched>, Error>;
+}
+
 /// Where a registry is.
 pub struct RegistrySettings {
-    /// Comma-separated URLs, which are tried in turn. Without any, the topic is read.
+    /// Comma-separated URLs, which are tried in turn. Without any, a broker is asked or the topic is read.
     pub url: Option<String>,
+    /// Whether the brokers may have a registry of their own, which then goes before the topic.
+    pub asks_broker: bool,
     /// `user:password`.
     pub user_info: Option<String>,
     /// A PEM file with the authorities to trust in place of the system's.
@@ -45,6 +73,7 @@ pub struct RegistrySettings {
 /// A registry, by its REST API or its topic.
 pub struct Registry {
     backend: Mutex<Backend>,
+    asks_broker: bool,
     timeout: Duration,
 }
 
@@ -59,14 +88,21 @@ impl Registry {
     /// # Errors
     /// If a URL or the PEM file is invalid. The message has no credentials.
     pub fn new(settings: RegistrySettings) -> Result<Registry, String> {
+        let asks_broker = settings.asks_broker && settings.url.is_none();
         let backend = match &settings.url {
             Some(url) => Backend::Http(Http::new(url, &settings)?),
             None => Backend::Topic(Topic::new(settings.topic)),
         };
         Ok(Registry {
             backend: Mutex::new(backend),
+            asks_broker,
             timeout: settings.timeout,
         })
+    }
+
+    /// Whether requests go to a broker, which applies each user's ACLs.
+    pub fn asks_broker(&self) -> bool {
+        self.asks_broker
     }
 
     fn lock(&self) -> MutexGuard<'_, Backend> {
@@ -121,6 +157,9 @@ struct Document {
     schema: String,
     references: Option<Vec<Reference>>,
     deleted: Option<bool>,
+    /// See [`topic`].
+    #[serde(skip)]
+    is_void: bool,
 }
 
 #[derive(Deserialize)]
@@ -161,28 +200,31 @@ pub(crate) struct Registered {
 /// One user's access to a registry.
 pub struct Catalog<'a> {
     registry: Arc<Registry>,
-    reader: Box<dyn TopicReader + Send + 'a>,
+    cluster: Box<dyn Cluster + Send + 'a>,
+    /// Until the broker has shown that it has no registry.
+    asks_broker: bool,
     compiled: BTreeMap<Selector, Arc<Registered>>,
     elements: usize,
     /// With the time until which each stands.
     failures: BTreeMap<Selector, (Deadline, LookupError)>,
     /// By topic and side, the times until which the failures stand that their records have caused.
     misses: BTreeMap<(String, &'static str), Vec<Deadline>>,
-    /// A failure to read the topic, with the time until which it stands.
-    topic_failure: Option<(Deadline, LookupError)>,
+    /// A failure to read the topic or to ask the broker, with the time until which it stands.
+    outage: Option<(Deadline, LookupError)>,
 }
 
 impl<'a> Catalog<'a> {
-    /// `reader` is used only if the registry has no URL.
-    pub fn new(registry: Arc<Registry>, reader: impl TopicReader + Send + 'a) -> Catalog<'a> {
+    /// `cluster` is used only if the registry has no URL.
+    pub fn new(registry: Arc<Registry>, cluster: impl Cluster + Send + 'a) -> Catalog<'a> {
         Catalog {
+            asks_broker: registry.asks_broker,
             registry,
-            reader: Box::new(reader),
+            cluster: Box::new(cluster),
             compiled: BTreeMap::new(),
             elements: 0,
             failures: BTreeMap::new(),
             misses: BTreeMap::new(),
-            topic_failure: None,
+            outage: None,
         }
     }
 
@@ -235,9 +277,8 @@ impl<'a> Catalog<'a> {
         }
         let started_ns = now_ns();
         self.failures.retain(|_, (until, _)| until.left().is_some());
-        self.topic_failure
-            .take_if(|(until, _)| until.left().is_none());
-        if let Some((_, error)) = self.failures.get(selector).or(self.topic_failure.as_ref()) {
+        self.outage.take_if(|(until, _)| until.left().is_none());
+        if let Some((_, error)) = self.failures.get(selector).or(self.outage.as_ref()) {
             return Err(error.clone());
         }
         let found = self.load(selector, started_ns).map(Arc::new);
@@ -260,24 +301,37 @@ impl<'a> Catalog<'a> {
         found
     }
 
-    fn load(&mut self, selector: &Selector, started_ns: u64) -> Result<Registered, LookupError> {
-        let mut backend = self.registry.lock();
-        if let Backend::Topic(topic) = &mut *backend
-            && let Err(error) = topic.catch_up(&mut *self.reader, self.registry.timeout)
-        {
-            self.topic_failure = Some((retry_time(started_ns), error.clone()));
-            return Err(error);
-        }
-        let mut resolver = Resolver {
-            backend: &mut backend,
-            deadline: Deadline::after(self.registry.timeout.saturating_mul(2)),
-            seen: Vec::new(),
-            sources: Vec::new(),
-            bytes: 0,
+    /// The schema and all its sources.
+    fn fetch(&mut self, selector: &Selector, started_ns: u64) -> Result<Resolved, LookupError> {
+        let timeout = self.registry.timeout;
+        let mut outage = |error: LookupError| {
+            self.outage = Some((retry_time(started_ns), error.clone()));
+            error
         };
-        let root = resolver.add(ROOT_NAME, selector)?;
-        let sources = resolver.sources;
-        drop(backend);
+        if self.asks_broker {
+            let (cluster, has_registry) = (&mut *self.cluster, &mut self.asks_broker);
+            let resolved = resolve(selector, timeout, &mut |selector| {
+                let found = http::ask_broker(cluster, selector)?;
+                *has_registry = found.is_some();
+                found.ok_or_else(|| LookupError::Unavailable(String::new()))
+            });
+            match resolved {
+                _ if !self.asks_broker => {}
+                Err(error @ LookupError::Unavailable(_)) => return Err(outage(error)),
+                resolved => return resolved,
+            }
+        }
+        match &mut *self.registry.lock() {
+            Backend::Http(http) => resolve(selector, timeout, &mut |it| http.find(it)),
+            Backend::Topic(topic) => {
+                (topic.catch_up(&mut *self.cluster, timeout)).map_err(outage)?;
+                resolve(selector, timeout, &mut |it| topic.find(it))
+            }
+        }
+    }
+
+    fn load(&mut self, selector: &Selector, started_ns: u64) -> Result<Registered, LookupError> {
+        let (root, sources) = self.fetch(selector, started_ns)?;
         let unusable = |reason: String| LookupError::Unusable(format!("{selector}: {reason}"));
         let schema_type = match root.schema_type.as_deref() {
             None | Some("" | "AVRO") => SchemaType::Avro,
@@ -302,9 +356,27 @@ fn retry_time(started_ns: u64) -> Deadline {
     Deadline::after(FAILURE_LIFETIME.max(4 * elapsed))
 }
 
+type Find<'a> = dyn FnMut(&Selector) -> Result<Arc<Document>, LookupError> + 'a;
+type Resolved = (Arc<Document>, Vec<Source>);
+
+fn resolve<'a>(
+    selector: &Selector,
+    timeout: Duration,
+    find: &'a mut Find<'a>,
+) -> Result<Resolved, LookupError> {
+    let mut resolver = Resolver {
+        find,
+        deadline: Deadline::after(timeout.saturating_mul(2)),
+        seen: Vec::new(),
+        sources: Vec::new(),
+        bytes: 0,
+    };
+    Ok((resolver.add(ROOT_NAME, selector)?, resolver.sources))
+}
+
 /// Collects a schema and its references, each once and after its own.
 struct Resolver<'a> {
-    backend: &'a mut Backend,
+    find: &'a mut Find<'a>,
     deadline: Deadline,
     seen: Vec<(String, Selector)>,
     sources: Vec<Source>,
@@ -318,10 +390,7 @@ impl Resolver<'_> {
                 "{selector}: fetching the references takes too long"
             )));
         }
-        let document = match self.backend {
-            Backend::Http(http) => http.find(selector)?,
-            Backend::Topic(topic) => topic.find(selector)?,
-        };
+        let document = (self.find)(selector)?;
         self.bytes += document.schema.len();
         check_size(self.bytes)
             .map_err(|reason| LookupError::Unusable(format!("{selector}: {reason}")))?;

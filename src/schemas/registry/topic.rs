@@ -2,36 +2,23 @@
 //!
 //! A soft-deleted version stays, because old records still name it. A tombstone removes it. Records that cannot be
 //! parsed, and those of other types, are skipped.
+//!
+//! In Redpanda's topic, a record whose `seq` is not its offset has lost a race. But so it seems to have in a copy with
+//! other offsets, so it counts where no other record does.
 
-use super::{Document, LookupError, OVERHEAD_BYTES, Selector};
+use super::{Cluster, Document, LookupError, OVERHEAD_BYTES, Selector};
 use crate::framing::SchemaId;
 use crate::limits::{RESPONSE_BYTES_MAX, STORED_BYTES_MAX};
 use millstream_client::Error;
-use millstream_client::internal::{Deadline, Fetched};
+use millstream_client::internal::Deadline;
 use millstream_formats::batch::{records, scan};
 use millstream_formats::internal::inflate_now;
 use millstream_formats::types::TopicId;
 use millstream_formats::wire::ErrorCode;
 use serde::Deserialize;
 use std::collections::{BTreeMap, BTreeSet};
-use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
-
-/// Reads partition 0 of a topic with one user's rights.
-pub trait TopicReader {
-    /// The topic's id and the partition's offsets.
-    ///
-    /// # Errors
-    /// If the topic does not exist, or the user may not describe it.
-    fn locate(&mut self, topic: &str) -> Result<(TopicId, Range<i64>), Error>;
-
-    /// Fetches without waiting. The result is empty if the user's quota is exceeded.
-    ///
-    /// # Errors
-    /// If no response arrives.
-    fn fetch(&mut self, topic: &str, offset: i64) -> Result<Vec<Fetched>, Error>;
-}
 
 /// A subject and a version.
 type Version = (String, i32);
@@ -54,6 +41,7 @@ struct Key {
     keytype: String,
     subject: String,
     version: Option<i32>,
+    seq: Option<i64>,
 }
 
 #[derive(Deserialize)]
@@ -72,7 +60,7 @@ impl Topic {
     /// Reads to the end. It succeeds only if a fetch of this reader has, even if there is nothing new.
     pub fn catch_up(
         &mut self,
-        reader: &mut dyn TopicReader,
+        reader: &mut dyn Cluster,
         timeout: Duration,
     ) -> Result<(), LookupError> {
         let deadline = Deadline::after(timeout);
@@ -141,7 +129,7 @@ impl Topic {
                     if offset < self.next_offset {
                         continue;
                     }
-                    self.apply(record.key.unwrap_or_default(), record.value);
+                    self.apply(offset, record.key.unwrap_or_default(), record.value);
                     self.next_offset = offset.saturating_add(1);
                     if self.bytes > STORED_BYTES_MAX || deadline.left().is_none() {
                         return Ok(());
@@ -153,18 +141,20 @@ impl Topic {
         Ok(())
     }
 
-    fn apply(&mut self, key: &[u8], value: Option<&[u8]>) {
+    fn apply(&mut self, offset: i64, key: &[u8], value: Option<&[u8]>) {
         let Ok(Key {
             keytype,
             subject,
             version,
+            seq,
         }) = serde_json::from_slice(key)
         else {
             return;
         };
+        let is_void = value.is_some() && seq.is_some_and(|seq| seq != offset);
         match (keytype.as_str(), version) {
-            ("SCHEMA", Some(version)) => self.set_version((subject, version), value),
-            ("DELETE_SUBJECT", _) => {
+            ("SCHEMA", Some(version)) => self.set_version((subject, version), value, is_void),
+            ("DELETE_SUBJECT", _) if !is_void => {
                 let bytes = OVERHEAD_BYTES + subject.len();
                 if self.deleted_up_to.remove(&subject).is_some() {
                     self.bytes -= bytes;
@@ -178,7 +168,10 @@ impl Topic {
         }
     }
 
-    fn set_version(&mut self, version: Version, value: Option<&[u8]>) {
+    fn set_version(&mut self, version: Version, value: Option<&[u8]>, is_void: bool) {
+        if is_void && self.versions.get(&version).is_some_and(|it| !it.is_void) {
+            return;
+        }
         let bytes = |document: &Document| document.bytes() + 3 * (OVERHEAD_BYTES + version.0.len());
         if let Some(old) = self.versions.remove(&version) {
             self.bytes -= bytes(&old);
@@ -190,6 +183,10 @@ impl Topic {
         let Some(document) = value.and_then(|value| serde_json::from_slice::<Document>(value).ok())
         else {
             return;
+        };
+        let document = Document {
+            is_void,
+            ..document
         };
         self.bytes += bytes(&document);
         // After a hard deletion, a subject's versions start again.
@@ -213,10 +210,10 @@ impl Topic {
     pub fn find(&self, selector: &Selector) -> Result<Arc<Document>, LookupError> {
         let found = match selector {
             Selector::Id(id) => {
-                let first = self.ids.range((*id, (String::new(), i32::MIN))..).next();
-                first
-                    .filter(|(found, _)| found == id)
-                    .and_then(|(_, version)| self.versions.get(version))
+                let from = self.ids.range((*id, (String::new(), i32::MIN))..);
+                from.take_while(|(found, _)| found == id)
+                    .filter_map(|(_, version)| self.versions.get(version))
+                    .min_by_key(|document| document.is_void)
             }
             Selector::Subject(name, Some(version)) => self.versions.get(&(name.clone(), *version)),
             Selector::Subject(name, None) => {
@@ -228,7 +225,8 @@ impl Topic {
                     .versions
                     .range((name.clone(), first)..=(name.clone(), i32::MAX));
                 all.map(|(_, document)| document)
-                    .rfind(|document| document.deleted != Some(true))
+                    .filter(|document| document.deleted != Some(true))
+                    .max_by_key(|document| !document.is_void)
             }
         };
         let missing =

@@ -1,7 +1,8 @@
-//! The HTTP listener: metrics, probes, and the routes of an [`Extension`]. Nothing here runs on a shard.
+//! The HTTP listeners: one for metrics, probes and the routes of an [`Extension`], and one for the schema registry.
+//! Nothing here runs on a shard.
 //!
-//! One thread moves the bytes of all connections; whatever blocks runs in a pool. A connection carries one request and
-//! has a deadline, so the number of connections bounds what peers can cost.
+//! A listener's thread moves the bytes of all connections; whatever blocks runs in a pool. A connection carries one
+//! request and has a deadline, so the number of connections bounds what peers can cost.
 
 mod connections;
 pub(crate) mod password;
@@ -10,6 +11,7 @@ mod tls;
 
 pub use routes::{acquire, challenge, page, plain, respond, run_blocking};
 
+use super::watch::Shards;
 use super::{StartError, serve_with};
 use crate::config::{Address, BrokerConfig};
 use crate::console::{Node, Protection, Watched};
@@ -27,7 +29,7 @@ use std::thread;
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
-use tokio::runtime::Builder;
+use tokio::runtime::{Builder, Handle};
 use tokio::sync::Semaphore;
 use tokio::time::{sleep, timeout};
 use tower_service::Service;
@@ -65,8 +67,23 @@ pub fn serve_extended(
     server: Arc<Server>,
     extension: Option<Arc<dyn Extension>>,
 ) -> Result<(), StartError> {
+    if config.registry_address().is_some() {
+        let why =
+            "millstream.schema.registry.listener is set, but this program has no schema registry";
+        return Err(StartError(why.into()));
+    }
+    serve_beside(config, server, extension, &|_| Ok(()))
+}
+
+/// The same with further threads, which `attach` starts just before the shards run.
+pub(super) fn serve_beside(
+    config: BrokerConfig,
+    server: Arc<Server>,
+    extension: Option<Arc<dyn Extension>>,
+    attach: &dyn Fn(Shards) -> Result<(), StartError>,
+) -> Result<(), StartError> {
     let Some(address) = config.metrics_listener.clone() else {
-        return serve_with(config, &drop);
+        return serve_with(config, &|_, shards| attach(shards));
     };
     let listener = Listener {
         address,
@@ -76,7 +93,10 @@ pub fn serve_extended(
     // Opened first, so that the probes respond while the node waits for its controller. A failure is logged later,
     // as the node may yet fail to start.
     let bound = listener.listen().ok();
-    serve_with(config, &|node| listener.clone().attach(node, bound))
+    serve_with(config, &|node, shards| {
+        listener.clone().attach(node, bound);
+        attach(shards)
+    })
 }
 
 /// Serves the metrics of `watched` at `address`. A port in use is retried until it is free.
@@ -100,7 +120,7 @@ pub trait Extension: Send + Sync {
 
 /// What all requests share.
 pub struct Server {
-    protection: Protection,
+    protection: Arc<Protection>,
     /// Set when the shards run.
     node: OnceLock<Node>,
     scrapes: Arc<Semaphore>,
@@ -112,7 +132,7 @@ impl Server {
     /// A server whose node does not run yet.
     pub fn new(protection: Protection) -> Arc<Server> {
         Arc::new(Server {
-            protection,
+            protection: Arc::new(protection),
             node: OnceLock::new(),
             scrapes: Arc::new(Semaphore::new(SCRAPES_MAX)),
             probes: Arc::new(Semaphore::new(2)),
@@ -129,6 +149,10 @@ impl Server {
 /// The address that a request came from. Every request has it as an extension.
 #[derive(Clone, Copy)]
 pub struct Peer(pub IpAddr);
+
+/// The name in a client's certificate, by the listener's mapping rules. Only requests with one have this extension.
+#[derive(Clone)]
+pub(super) struct CertifiedName(pub(super) String);
 
 #[derive(Clone)]
 struct Listener {
@@ -173,32 +197,42 @@ impl Listener {
         }
     }
 
-    /// Binds the port and starts the thread that serves it.
     fn listen(&self) -> io::Result<SocketAddr> {
-        let socket = bind(&self.address)?;
-        let bound = socket.local_addr()?;
-        rustix::net::listen(&socket, BACKLOG)?;
-        socket.set_nonblocking(true)?;
-        let runtime = Builder::new_current_thread()
-            .enable_all()
-            .thread_name("http-scrape")
-            .build()?;
-        let socket = {
-            let _context = runtime.enter();
-            tokio::net::TcpListener::from_std(socket)?
-        };
-        let server = self.server.clone();
         let extra = self.extension.clone().map(Extension::routes);
-        let router = routes::router(server.clone()).merge(extra.unwrap_or_default());
-        let (started, start) = mpsc::channel();
-        thread::Builder::new().name("http".into()).spawn(move || {
-            // The main thread may not block the stop signals yet, and only the broker's own thread may receive them.
-            let _ = started.send(sys::signals::block());
-            runtime.block_on(accept(socket, server, router));
-        })?;
-        start.recv().map_err(io::Error::other)??;
-        Ok(bound)
+        let router = routes::router(self.server.clone()).merge(extra.unwrap_or_default());
+        let protection = self.server.protection.clone();
+        listen(&self.address, ("http", "http-scrape"), protection, router).map(|(bound, _)| bound)
     }
+}
+
+/// Binds a port and starts the thread that serves it. The names are those of that thread and of its pool.
+pub(super) fn listen(
+    address: &Address,
+    (name, pool_name): (&str, &str),
+    protection: Arc<Protection>,
+    router: Router,
+) -> io::Result<(SocketAddr, Handle)> {
+    let socket = bind(address)?;
+    let bound = socket.local_addr()?;
+    rustix::net::listen(&socket, BACKLOG)?;
+    socket.set_nonblocking(true)?;
+    let runtime = Builder::new_current_thread()
+        .enable_all()
+        .thread_name(pool_name)
+        .build()?;
+    let socket = {
+        let _context = runtime.enter();
+        tokio::net::TcpListener::from_std(socket)?
+    };
+    let handle = runtime.handle().clone();
+    let (started, start) = mpsc::channel();
+    thread::Builder::new().name(name.into()).spawn(move || {
+        // The main thread may not block the stop signals yet, and only the broker's own thread may receive them.
+        let _ = started.send(sys::signals::block());
+        runtime.block_on(accept(socket, protection, router));
+    })?;
+    start.recv().map_err(io::Error::other)??;
+    Ok((bound, handle))
 }
 
 pub(super) fn bind(address: &Address) -> io::Result<TcpListener> {
@@ -216,7 +250,7 @@ pub(super) fn bind(address: &Address) -> io::Result<TcpListener> {
     TcpListener::bind(found.next().ok_or_else(none)?)
 }
 
-async fn accept(socket: tokio::net::TcpListener, server: Arc<Server>, router: Router) {
+async fn accept(socket: tokio::net::TcpListener, protection: Arc<Protection>, router: Router) {
     let connections = Arc::new(Connections::default());
     loop {
         let (stream, peer) = match socket.accept().await {
@@ -231,9 +265,9 @@ async fn accept(socket: tokio::net::TcpListener, server: Arc<Server>, router: Ro
             }
         };
         let peer = Peer(peer.ip().to_canonical());
-        let (server, router) = (server.clone(), router.clone());
+        let (protection, router) = (protection.clone(), router.clone());
         let serve = move |registration| async move {
-            let connection = serve_connection(stream, peer, registration, server, router);
+            let connection = serve_connection(stream, peer, registration, protection, router);
             // A peer that fails or stalls is only disconnected.
             let _ = timeout(CONNECTION_TIMEOUT, connection).await;
         };
@@ -249,22 +283,28 @@ async fn serve_connection(
     socket: TcpStream,
     peer: Peer,
     registration: Registration,
-    server: Arc<Server>,
+    protection: Arc<Protection>,
     router: Router,
 ) -> io::Result<()> {
     socket.set_nodelay(true)?;
     timeout(HEAD_TIMEOUT, socket.readable()).await??;
     registration.advance(Stage::Head);
-    let stream: Box<dyn Stream> = if server.protection.uses_tls() {
-        let session = server.protection.accept_tls();
+    let mut certified = None;
+    let stream: Box<dyn Stream> = if protection.uses_tls() {
+        let session = protection.accept_tls();
         let handshake = tls::accept(session.ok_or(io::ErrorKind::NotConnected)?, socket);
-        Box::new(timeout(HEAD_TIMEOUT, handshake).await??)
+        let stream = timeout(HEAD_TIMEOUT, handshake).await??;
+        certified = stream.principal_name()?.map(CertifiedName);
+        Box::new(stream)
     } else {
         Box::new(socket)
     };
     let service = service_fn(move |mut request: hyper::Request<hyper::body::Incoming>| {
         registration.advance(Stage::Request);
         request.extensions_mut().insert(peer);
+        if let Some(name) = certified.clone() {
+            request.extensions_mut().insert(name);
+        }
         router.clone().call(request)
     });
     let connection = http1::Builder::new()

@@ -1,4 +1,4 @@
-//! Limits how fast the metrics password can be guessed.
+//! Limits how fast a password can be guessed.
 //!
 //! The requests of one network are checked one at a time, and a wrong password holds up the next check. Delaying only
 //! the refusal would not do: a guesser would open more connections, and take a late response for a refusal. Nobody is
@@ -19,9 +19,27 @@ const FAILURE_DELAY: Duration = Duration::from_millis(250);
 
 /// A queue for each network that has a check in progress.
 #[derive(Default)]
-pub(super) struct PasswordChecks(Mutex<BTreeMap<IpAddr, Arc<Semaphore>>>);
+pub(crate) struct PasswordChecks(Mutex<BTreeMap<IpAddr, Arc<Semaphore>>>);
 
 impl PasswordChecks {
+    /// Runs `check` in its peer's turn. A task of its own does that, so that closing the connection shortens nothing.
+    pub(crate) async fn run<T: Send + 'static>(
+        &self,
+        peer: IpAddr,
+        check: impl Future<Output = Option<T>> + Send + 'static,
+    ) -> Option<T> {
+        let turn = acquire(&self.queue_of(peer)).await;
+        let task = tokio::spawn(async move {
+            let outcome = check.await;
+            if outcome.is_none() {
+                sleep(FAILURE_DELAY).await;
+            }
+            drop(turn);
+            outcome
+        });
+        task.await.ok().flatten()
+    }
+
     fn queue_of(&self, peer: IpAddr) -> Arc<Semaphore> {
         let mut queues = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         queues.retain(|_, queue| Arc::strong_count(queue) > 1);
@@ -39,16 +57,12 @@ pub async fn check_metrics_password(server: &Server, peer: IpAddr, headers: &Hea
     if !headers.contains_key(header::AUTHORIZATION) {
         return false;
     }
-    let turn = acquire(&server.password_checks.queue_of(peer)).await;
-    if server.accepts_password(headers) {
-        return true;
-    }
-    tracing::info!(target: AUDIT, "audit: failed authentication from {peer}: metrics listener: wrong user name or password");
-    // A task of its own, so that the delay outlasts the connection.
-    let delay = tokio::spawn(async move {
-        sleep(FAILURE_DELAY).await;
-        drop(turn);
-    });
-    let _ = delay.await;
-    false
+    let is_right = server.accepts_password(headers);
+    let check = async move {
+        if !is_right {
+            tracing::info!(target: AUDIT, "audit: failed authentication from {peer}: metrics listener: wrong user name or password");
+        }
+        is_right.then_some(())
+    };
+    server.password_checks.run(peer, check).await.is_some()
 }

@@ -40,6 +40,11 @@ pub async fn accept(session: TlsSession, socket: TcpStream) -> io::Result<TlsStr
 }
 
 impl TlsStream {
+    /// The name in the client's certificate, if it has one. Fails if no mapping rule matches it.
+    pub fn principal_name(&self) -> io::Result<Option<String>> {
+        Ok(self.session.principal_name()?)
+    }
+
     fn poll_send(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         loop {
             if self.unsent.is_empty() {

@@ -54,6 +54,17 @@ impl Worker {
                 "Moves of partitions to other shards that were given up."
                 => [(worker.shard.id(), worker.shard_moves.counters.abandoned)];
         }
+
+        /// Whether the [schema registry](registry.md) can read its topic; its versions, and their memory
+        Shards {
+            Gauge millstream_schema_registry_current
+                "1 if the schema registry has read its topic to the end."
+                => u64::from(worker.schema_registry.figures?.is_current);
+            Gauge millstream_schema_registry_versions
+                "Versions of all subjects, including the soft-deleted ones." => worker.schema_registry.figures?.versions;
+            Gauge millstream_schema_registry_bytes
+                "The memory of the schema registry, by estimate." => worker.schema_registry.figures?.bytes;
+        }
     };
 
     /// Those that are read from its shard.

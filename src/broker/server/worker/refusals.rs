@@ -35,7 +35,10 @@ impl Worker {
                     | ApiKey::SHARE_GROUP_DESCRIBE
                     | ApiKey::STREAMS_GROUP_DESCRIBE
             );
+        // Two brokers' schema registries have appended at once, and one tries again.
+        let is_race = api == ApiKey::PRODUCE && code == crate::shard::LOG_ENDS_ELSEWHERE;
         if negotiates
+            || is_race
             || probes_group_type
             || is_metadata_lag
             || code.is_ordinary()

@@ -189,6 +189,7 @@ impl Worker {
             | Ask::NoteDirectory { .. }
             | Ask::ReportLog(_)
             | Ask::Balancer(_)
+            | Ask::SchemaRegistry(_)
             | Ask::Inspect(InspectAsk::CommittedMetadata | InspectAsk::Diagnostics(..))
             | Ask::Admin(AdminAsk::ProducerId | AdminAsk::Forward { .. }) => true,
             Ask::Quorum(ask) => matches!(**ask, QuorumAsk::Pulse(_)),
@@ -209,6 +210,9 @@ impl Worker {
         if let Ask::Inspect(InspectAsk::Diagnostics(sections, group)) = &ask {
             let part = self.diagnose(now, *sections, group.as_deref());
             return out.answer(from, Answer::Inspected(Inspected::Diagnostics(part)));
+        }
+        if let Ask::SchemaRegistry(call) = ask {
+            return self.call_registry(from, *call, out);
         }
         if let Ask::Balancer(ask) = &ask {
             match **ask {

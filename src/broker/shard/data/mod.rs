@@ -25,6 +25,9 @@ pub(crate) use partition::{AttachedCoordinator, Partition};
 pub(crate) use partitions::{
     FirstSequences, FlushCompletions, JOURNAL_SLOT, Journals, Partitions, WRITE_CHECK_US,
 };
+pub(crate) use partitions::{
+    IdLookup, LOG_ENDS_ELSEWHERE, RecordPart, RegisteredIds, SchemaId, conditional_base_offset,
+};
 pub(crate) use state::{CutStep, Life, MoveStep, Turn};
 
 pub(crate) use readers::{LookUp, REMOTE_TIER, Readers, StoredLog, To, may_repair_from_remote};

@@ -9,9 +9,10 @@ use super::state::{CutStep, Life, PartitionState};
 use super::waiters::Waiters;
 use super::work::Work;
 use crate::batch::TimeSampling;
-use crate::config::{TopicConfig, TopicTiering};
+use crate::config::{RequiredIds, TopicConfig, TopicTiering};
 use crate::log::TxnMarker;
 use crate::mail::{ControlMessage, CutLog, Outbox};
+use crate::metadata::SCHEMAS_TOPIC_NAME;
 use crate::metrics::Traffic;
 use crate::store::Store;
 use crate::types::{LeaderEpoch, Offset, PartitionId};
@@ -28,6 +29,7 @@ pub(crate) struct Partition {
     pub(crate) config: Arc<TopicConfig>,
     /// `None` unless the topic has to do with the remote tier.
     pub(crate) tiering: Option<Arc<TopicTiering>>,
+    required_ids: RequiredIds,
     pub(crate) epoch: LeaderEpoch,
     pub(crate) store: Store,
     /// The replicas that must have a record before it is committed.
@@ -157,6 +159,7 @@ impl Partition {
             log_dir,
             config,
             tiering: None,
+            required_ids: RequiredIds::default(),
             epoch,
             store,
             leadership: Leadership::Alone,
@@ -175,6 +178,23 @@ impl Partition {
             reported_in: LeaderEpoch::UNKNOWN,
             last_read: (Offset::UNKNOWN, 0),
         }
+    }
+
+    /// The parts of its records that must have a registered schema id.
+    pub(crate) fn required_ids(&self) -> RequiredIds {
+        self.required_ids
+    }
+
+    /// Applies the rules of its topic that `take` only follows for a diverted batch.
+    pub(crate) fn set_batch_rules(&mut self, required_ids: RequiredIds) {
+        self.required_ids = required_ids;
+        let has_rules = required_ids.any() || self.takes_conditions();
+        self.state.set_batch_rules(has_rules);
+    }
+
+    /// Whether it serves conditional appends.
+    pub(super) fn takes_conditions(&self) -> bool {
+        *self.topic == *SCHEMAS_TOPIC_NAME
     }
 
     /// Whether its topic has remote storage enabled, and this broker has a remote tier.

@@ -21,6 +21,10 @@ pub(crate) struct PartitionState {
     turn: Option<Turn>,
     /// The leader epoch and the first offset of [`Activity::AbandonedTail`].
     abandoned: Option<(LeaderEpoch, Offset)>,
+    /// Its topic has rules for batches that most topics lack.
+    has_batch_rules: bool,
+    /// It has such rules or a pending role. One flag for both keeps the rules free for other topics.
+    diverts_batches: bool,
 }
 
 impl PartitionState {
@@ -30,6 +34,8 @@ impl PartitionState {
             life: Life::Serving,
             turn: None,
             abandoned: None,
+            has_batch_rules: false,
+            diverts_batches: false,
         }
     }
 
@@ -143,6 +149,21 @@ impl PartitionState {
         self.is_running(Activity::PendingRole)
     }
 
+    /// Whether a producer's batch has to leave the usual path.
+    #[inline]
+    pub(super) fn diverts_batches(&self) -> bool {
+        self.diverts_batches
+    }
+
+    pub(super) fn set_batch_rules(&mut self, has_batch_rules: bool) {
+        self.has_batch_rules = has_batch_rules;
+        self.update_diversion();
+    }
+
+    fn update_diversion(&mut self) {
+        self.diverts_batches = self.has_batch_rules || self.has_pending_role();
+    }
+
     pub(crate) fn pending_role(&self) -> Option<&Turn> {
         self.turn.as_ref()
     }
@@ -151,6 +172,7 @@ impl PartitionState {
     pub(crate) fn set_pending_role(&mut self, turn: impl Into<Option<Turn>>) {
         self.turn = turn.into();
         self.running.set(Activity::PendingRole, self.turn.is_some());
+        self.update_diversion();
     }
 
     /// Returns the pending role, which the caller takes up now.
@@ -161,6 +183,7 @@ impl PartitionState {
             self.running
         );
         self.change(Activity::PendingRole, false);
+        self.update_diversion();
         self.turn.take().expect("a role is pending")
     }
 

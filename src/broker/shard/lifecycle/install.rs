@@ -17,7 +17,9 @@ use crate::shard::coordinators::configure_coordinator;
 use crate::shard::data::{Activity, Leadership, Life, Partition};
 use crate::shard::replication::meet_brokers;
 use crate::shard::upkeep::correct_checkpoints;
-use crate::shard_env::{deleted_name, emptiest, log_config, topic_config, topic_tiering};
+use crate::shard_env::{
+    deleted_name, emptiest, log_config, required_ids, topic_config, topic_tiering,
+};
 use crate::store::jobs::SetAside;
 use crate::store::quarantine::Reason;
 use crate::store::{LoadFault, LogToLoad, OpenedLog, Remembered, Store};
@@ -92,6 +94,7 @@ impl Shard {
                 store,
             )
         });
+        self.configure_batch_rules(slot);
         self.configure_tiering(slot);
         self.integrity.on_log_opened(&mut self.partitions, slot);
         self.coordinators.coordinate(&mut self.partitions, slot);
@@ -114,8 +117,15 @@ impl Shard {
         if !config.has_retention_of(&before) {
             self.upkeep.retention.look_again(slot);
         }
+        self.configure_batch_rules(slot);
         self.configure_tiering(slot);
         configure_coordinator(&mut self.partitions, slot);
+    }
+
+    fn configure_batch_rules(&mut self, slot: u32) {
+        let (partition, env) = self.partitions.slot_with_env(slot);
+        let required = required_ids(&env.config, &env.newest_image, &partition.topic);
+        partition.set_batch_rules(required);
     }
 
     fn configure_tiering(&mut self, slot: u32) {
@@ -244,6 +254,7 @@ impl Shard {
     ) -> usize {
         let config = self.topic_config(image, &topic.name);
         let tiering = topic_tiering(&self.partitions.env().config, image, &topic.name);
+        let required = required_ids(&self.partitions.env().config, image, &topic.name);
         let before = self.partitions.env().image.topic_by_id(topic.id).cloned();
         let cannot_serve = self.cannot_serve(&topic.name);
         let mut missing = 0;
@@ -273,6 +284,7 @@ impl Shard {
                 let is_current = partition.epoch == assigned.leader_epoch
                     && Arc::ptr_eq(&partition.config, &config)
                     && partition.tiering.as_deref() == tiering.as_ref()
+                    && partition.required_ids() == required
                     && before
                         .as_ref()
                         .and_then(|topic| topic.partitions.get(index))

@@ -14,7 +14,7 @@ use crate::mail::{
 use crate::metadata::{NewTopic, Refusal, Resource};
 use crate::mutation::bug::Bug;
 use crate::shard::data::Partitions;
-use crate::shard_env::{ShardEnv, topic_config};
+use crate::shard_env::{ShardEnv, required_ids, topic_config};
 use crate::share::{DeadLetter, Origin, encode_dead_letters};
 use crate::types::{Now, PartitionId, PartitionIndex};
 use crate::wire::ErrorCode;
@@ -371,6 +371,9 @@ fn destination(
     let is_enabled = env.image.config_value(&Resource::topic(name), ENABLE);
     if !is_enabled.is_some_and(|value| value.trim().eq_ignore_ascii_case("true")) {
         return Err(format!("it needs {ENABLE}=true"));
+    }
+    if required_ids(&env.config, &env.image, name).any() {
+        return Err("it requires schema ids, which a dead letter may lack".to_owned());
     }
     Ok(Some(Destination {
         partition: PartitionId {

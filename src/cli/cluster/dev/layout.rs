@@ -13,8 +13,11 @@ use std::path::{Path, PathBuf};
 pub(super) const FILE: &str = "server.properties";
 
 const NODES_DEFAULT: u16 = 3;
-/// The preferred first ports for clients, controllers and consoles.
-const PORTS_DEFAULT: [u16; 3] = [9092, 19092, 9644];
+/// The preferred first ports for clients, controllers, consoles and schema registries.
+const PORTS_DEFAULT: [u16; 4] = [9092, 19092, 9644, 8081];
+/// The position of the registries among them.
+const REGISTRIES: u16 = 3;
+pub(super) const REGISTRY: &str = "millstream.schema.registry.listener";
 
 /// A temporary directory is removed when this is dropped.
 pub(super) struct Directory {
@@ -28,6 +31,7 @@ pub(super) struct Node {
     pub(super) directory: PathBuf,
     pub(super) address: Address,
     pub(super) console: Option<Address>,
+    pub(super) registry: Option<Address>,
 }
 
 impl Directory {
@@ -81,7 +85,10 @@ impl Directory {
         self.path.join(format!("node-{id}"))
     }
 
-    fn write(&self, [clients, controllers, consoles]: &[Vec<u16>; 3]) -> Result<(), Failure> {
+    fn write(
+        &self,
+        [clients, controllers, consoles, registries]: &[Vec<u16>; 4],
+    ) -> Result<(), Failure> {
         let voters = (1..)
             .zip(controllers)
             .map(|(id, port)| format!("{id}@127.0.0.1:{port}"));
@@ -91,8 +98,8 @@ impl Directory {
         // The first node's file marks the layout as complete.
         for index in (0..clients.len()).rev() {
             let id = index as u16 + 1;
-            let (client, controller, console) =
-                (clients[index], controllers[index], consoles[index]);
+            let [client, controller, console, registry] =
+                [clients, controllers, consoles, registries].map(|ports| ports[index]);
             let text = format!(
                 "# Written by `millstream cluster dev`, which runs the node in this file's directory.\n\
                  node.id={id}\n\
@@ -102,6 +109,7 @@ impl Directory {
                  controller.listener.names=CONTROLLER\n\
                  controller.quorum.voters={voters}\n\
                  millstream.metrics.listener=127.0.0.1:{console}\n\
+                 {REGISTRY}=127.0.0.1:{registry}\n\
                  default.replication.factor={replicas}\n\
                  min.insync.replicas={min_isr}\n\
                  num.shards=1\n\
@@ -129,6 +137,7 @@ impl Directory {
                 port: listener.port,
             },
             console: config.metrics_listener.clone(),
+            registry: config.value(REGISTRY).and_then(Address::parse),
         })
     }
 }
@@ -143,8 +152,8 @@ impl Drop for Directory {
     }
 }
 
-/// Each node's port for clients, for controllers and for its console.
-fn ports(nodes: u16, first: Option<u16>) -> Result<[Vec<u16>; 3], Failure> {
+/// Each node's port for clients, for controllers, for its console and for its registry.
+fn ports(nodes: u16, first: Option<u16>) -> Result<[Vec<u16>; 4], Failure> {
     // Held until all are chosen, so that none is chosen twice.
     let mut held = Vec::new();
     let mut reserve = |port: u16| -> Result<u16, Failure> {
@@ -157,12 +166,17 @@ fn ports(nodes: u16, first: Option<u16>) -> Result<[Vec<u16>; 3], Failure> {
         held.push(listener);
         Ok(port)
     };
-    let mut ports: [Vec<u16>; 3] = Default::default();
+    let mut ports: [Vec<u16>; 4] = Default::default();
     for (kind, chosen) in (0u16..).zip(&mut ports) {
         for node in 0..nodes {
             chosen.push(match first {
                 None => reserve(PORTS_DEFAULT[usize::from(kind)] + node).or_else(|_| reserve(0))?,
                 Some(0) => reserve(0)?,
+                // Scripts for earlier releases keep only three ports per node free.
+                Some(first) if kind == REGISTRIES => {
+                    let port = first.checked_add(kind * nodes + node);
+                    reserve(port.unwrap_or(0)).or_else(|_| reserve(0))?
+                }
                 Some(first) => {
                     let port = first.checked_add(kind * nodes + node);
                     reserve(port.ok_or_else(|| {

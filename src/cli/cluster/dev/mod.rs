@@ -48,8 +48,8 @@ pub(super) struct Dev {
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=5))]
     nodes: Option<u16>,
 
-    /// The first of three consecutive ports per node: all client ports, then the controllers', then the consoles'. 0 picks
-    /// free ports [default: 9092, 19092 and 9644 upwards, or free ports where those are in use].
+    /// The first of four consecutive ports per node: all client ports, then the controllers', the consoles' and the schema
+    /// registries'. 0 picks free ports [default: 9092, 19092, 9644 and 8081 upwards, or free ports where those are in use].
     #[arg(long, value_name = "PORT")]
     port: Option<u16>,
 
@@ -156,18 +156,21 @@ impl Supervisor {
     }
 
     fn announce(&mut self, directory: &Directory, json: bool) -> Result<(), Failure> {
-        let mut table = Table::new(&[">NODE", ">PID", "ADDRESS", "CONSOLE"]);
+        let mut table = Table::new(&[">NODE", ">PID", "ADDRESS", "CONSOLE", "SCHEMA REGISTRY"]);
         let (mut addresses, mut documents) = (Vec::new(), Vec::<Value>::new());
         for (node, process) in self.running() {
             let (pid, address) = (process.pid(), node.address.to_string());
             let console = node.console.as_ref().map(|it| format!("http://{it}"));
-            documents
-                .push(json!({"id": node.id, "pid": pid, "address": address, "console": console}));
+            let registry = node.registry.as_ref().map(|it| format!("http://{it}"));
+            documents.push(json!({
+                "id": node.id, "pid": pid, "address": address, "console": console, "schema_registry": registry,
+            }));
             table.row([
                 node.id.to_string(),
                 pid.to_string(),
                 address.clone(),
                 or_none(console),
+                or_none(registry),
             ]);
             addresses.push(address);
         }
@@ -280,7 +283,8 @@ fn start_failure(error: io::Error) -> Failure {
 
 fn shared_property(text: &str) -> Result<(String, String), String> {
     let (key, value) = key_value(text)?;
-    if PER_NODE.contains(&key.as_str()) {
+    // An empty address turns every registry off.
+    if PER_NODE.contains(&key.as_str()) || key == layout::REGISTRY && !value.is_empty() {
         return Err(format!(
             "{key} is set for each node: use --port and --dir, or edit the files in --dir"
         ));

@@ -81,6 +81,10 @@ console:
   # Without SASL: a Secret with the key `password`. Without either, only `kubectl port-forward` reaches the console.
   secretName: ""
 
+schemaRegistry:
+  # Serves the schema registry at port 8081 of the Service NAME, with the clients' TLS, users and ACLs.
+  enabled: false
+
 metrics:
   # A Secret with the keys `username` and `password`, which /metrics then demands.
   secretName: ""

@@ -2,6 +2,7 @@
 
 mod activities;
 mod commit;
+mod conditional;
 mod excision;
 mod flush;
 mod group_commit;
@@ -12,13 +13,16 @@ mod produce;
 mod rejections;
 mod repair;
 mod roster;
+mod schema_ids;
 mod staging;
 mod switch;
 mod verification;
 mod wake;
 
+pub(crate) use conditional::{LOG_ENDS_ELSEWHERE, conditional_base_offset};
 pub(crate) use group_commit::{FlushCompletions, Journals};
 pub(super) use produce::Converting;
+pub(crate) use schema_ids::{IdLookup, RecordPart, RegisteredIds, SchemaId};
 pub(crate) use staging::JOURNAL_SLOT;
 pub(crate) use verification::FirstSequences;
 
@@ -40,6 +44,7 @@ use crate::wire::ErrorCode;
 use activities::Claims;
 use linger::Linger;
 use roster::Roster;
+use schema_ids::SchemaIds;
 use staging::Staging;
 use std::io;
 use switch::Switches;
@@ -76,6 +81,7 @@ pub(crate) struct Partitions {
     expire_us: u64,
     responses: Responses,
     verifications: Verifications,
+    schema_ids: SchemaIds,
     switches: Switches,
     leader_channel: LeaderChannel,
     watches: Watches,
@@ -111,6 +117,7 @@ impl Partitions {
             expire_us: 0,
             responses: Responses::default(),
             verifications: Verifications::default(),
+            schema_ids: SchemaIds::default(),
             switches: Switches::new(),
             leader_channel: LeaderChannel::default(),
             watches: Watches::default(),

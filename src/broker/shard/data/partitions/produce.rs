@@ -1,6 +1,7 @@
 //! Produce, on the shard that owns the partitions: check, append, answer when committed.
 
 use super::Partitions;
+use super::conditional::expected_end;
 use super::rejections::refuse;
 use super::verification::error_after;
 use crate::batch::{Checked, Codec, Fault, Look, Rules, Target, TimestampType};
@@ -177,7 +178,7 @@ impl Partitions {
                 Some(gather) => Place::Gathered { gather, index },
             };
             let request = (ask.version, &mut validation);
-            if let Err(refused) = self.take(now, (place, acks), part, request, out) {
+            if let Err(refused) = self.take::<false>(now, (place, acks), part, request, out) {
                 self.refuse_or_hold((place, acks), part, ask.version, refused, out);
             }
         }
@@ -198,14 +199,29 @@ impl Partitions {
         version: i16,
         out: &mut Outbox,
     ) {
-        if let Err(refused) = self.take(now, (place, acks), &mut part, (version, &mut None), out) {
+        if let Err(refused) =
+            self.take::<false>(now, (place, acks), &mut part, (version, &mut None), out)
+        {
             self.refuse_or_hold((place, acks), &mut part, version, refused, out);
         }
     }
 
+    /// [`Partitions::take`] for a partition with a pending role, or with rules that most topics lack.
+    #[inline(never)]
+    fn take_diverted(
+        &mut self,
+        now: Now,
+        client: (Place, Acks),
+        part: &mut ProducePart,
+        version: i16,
+        out: &mut Outbox,
+    ) -> Result<(), Produced> {
+        self.take::<true>(now, client, part, (version, &mut None), out)
+    }
+
     /// Checks a record set and sends it on its way into the log. `validation` is that of the request's previous one.
     #[inline(always)]
-    fn take(
+    fn take<const IS_DIVERTED: bool>(
         &mut self,
         now: Now,
         (place, acks): (Place, Acks),
@@ -218,7 +234,11 @@ impl Partitions {
             return Err(Produced::refused(ErrorCode::NOT_LEADER_OR_FOLLOWER));
         };
         partition.check_open().map_err(Produced::refused)?;
-        if partition.state.has_pending_role() {
+        if !IS_DIVERTED && partition.state.diverts_batches() {
+            std::hint::cold_path();
+            return self.take_diverted(now, (place, acks), part, version, out);
+        }
+        if IS_DIVERTED && partition.state.has_pending_role() {
             // Its next epoch begins when the log is at rest. Under steady load it never would be.
             return Err(Produced::refused(ErrorCode::NOT_LEADER_OR_FOLLOWER));
         }
@@ -236,6 +256,15 @@ impl Partitions {
             }
         };
         let records = &mut part.records;
+        if IS_DIVERTED
+            && self.slot(slot).takes_conditions()
+            && let Some(end) = expected_end(records)
+        {
+            let (checked, mut pieces) =
+                self.check_condition(now, slot, acks, records, end, rules)?;
+            self.append(now, slot, (place, acks), &checked, &mut pieces, out);
+            return Ok(());
+        }
         let length = records.len();
         let result = check_with_crc(records.chunks(), length, rules, self.short_crc);
         let checked = match &result {
@@ -255,6 +284,26 @@ impl Partitions {
             let has_claim =
                 codec != Codec::None && checked.timestamp_type == TimestampType::CreateTime;
             samples = has_claim && !converts && self.slot(slot).times.wants();
+        }
+        if IS_DIVERTED && self.slot(slot).required_ids().any() {
+            if converts || checked.header.codec_id() != 0 {
+                let conversion = Conversion {
+                    pieces: std::mem::take(records),
+                    checked: *checked,
+                    rules: *rules,
+                    target: *target,
+                    only_time: false,
+                };
+                self.inflate_and_check_ids(slot, (place, acks), conversion, out);
+                return Ok(());
+            }
+            if !self.check_ids_or_hold(now, slot, (place, acks), checked, records)? {
+                return Ok(());
+            }
+            if self.slot(slot).converting.is_empty() && self.overtakes_retry(slot, &checked.header)
+            {
+                return Err(Produced::refused(ErrorCode::OUT_OF_ORDER_SEQUENCE_NUMBER));
+            }
         }
         if converts || samples || checked.has_doubtful_times {
             let conversion = Conversion {
@@ -283,9 +332,7 @@ impl Partitions {
         conversion: Conversion,
         out: &mut Outbox,
     ) {
-        let number = self.env.next_ticket();
-        let converting = Converting::new(number, (place, acks), &conversion.checked);
-        self.slot(slot).converting.push_back(converting);
+        let number = self.reserve_turn(slot, (place, acks), &conversion.checked);
         self.env.submit(
             conversion,
             out,
@@ -296,8 +343,38 @@ impl Partitions {
         );
     }
 
+    /// Queues a batch that is not ready, and returns its number. Later batches wait for it.
+    pub(super) fn reserve_turn(
+        &mut self,
+        slot: u32,
+        client: (Place, Acks),
+        checked: &Checked,
+    ) -> u64 {
+        let number = self.env.next_ticket();
+        let converting = Converting::new(number, client, checked);
+        self.slot(slot).converting.push_back(converting);
+        number
+    }
+
+    /// Refuses a batch that is not ready, and lets later ones go on.
+    pub(super) fn refuse_turn(
+        &mut self,
+        now: Now,
+        slot: u32,
+        number: u64,
+        refused: Produced,
+        out: &mut Outbox,
+    ) {
+        let converting = &mut self.slot(slot).converting;
+        let position = converting.iter().position(|it| it.number == number);
+        let batch = position.and_then(|position| converting.remove(position));
+        let place = batch.expect("it waits for its end").place();
+        self.responses.add(place, refused, out);
+        self.append_ready(now, slot, out);
+    }
+
     /// A conversion has ended: it and what waited behind it go on.
-    fn converted(
+    pub(super) fn converted(
         &mut self,
         now: Now,
         slot: u32,
@@ -362,6 +439,10 @@ impl Partitions {
                 continue;
             }
             match first.ready.expect("just seen") {
+                Ok((checked, _)) if self.overtakes_retry(slot, &checked.header) => {
+                    let refused = Produced::refused(ErrorCode::OUT_OF_ORDER_SEQUENCE_NUMBER);
+                    self.responses.add(place, refused, out);
+                }
                 Ok((checked, mut pieces)) => {
                     self.append(now, slot, (place, acks), &checked, &mut pieces, out);
                 }

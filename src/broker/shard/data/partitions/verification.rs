@@ -91,13 +91,18 @@ impl Verifications {
             // Each transaction has its own epoch.
             return 0;
         }
-        let seen = || FirstSequence {
-            epoch: batch.header.producer_epoch,
-            sequence: batch.header.base_sequence,
+        self.note_first(now, batch.part.partition, &batch.header)
+    }
+
+    /// Keeps the lowest sequence of the producer's latest epoch, and returns it.
+    pub(super) fn note_first(&mut self, now: Now, partition: PartitionId, header: &Header) -> i32 {
+        let seen = FirstSequence {
+            epoch: header.producer_epoch,
+            sequence: header.base_sequence,
             seen_us: now.monotonic_us,
         };
-        let first = self.first_sequences.entry(batch.key()).or_insert_with(seen);
-        let seen = seen();
+        let key = (partition, header.producer_id);
+        let first = self.first_sequences.entry(key).or_insert(seen);
         if seen.epoch > first.epoch || seen.epoch == first.epoch && seen.sequence < first.sequence {
             *first = seen;
         }
@@ -106,6 +111,20 @@ impl Verifications {
 }
 
 impl Partitions {
+    /// Whether the batch would open its producer's state ahead of an earlier one that is going to be retried.
+    #[inline]
+    pub(super) fn overtakes_retry(&mut self, slot: u32, header: &Header) -> bool {
+        let first_sequences = &self.verifications.first_sequences;
+        if first_sequences.is_empty() {
+            return false;
+        }
+        let partition = self.slots[slot as usize].as_ref().expect("a slot in use");
+        let first = first_sequences.get(&(partition.id, header.producer_id));
+        first.is_some_and(|it| {
+            it.epoch == header.producer_epoch && it.sequence < header.base_sequence
+        }) && (partition.store.log().producer_epoch(header.producer_id)).is_none()
+    }
+
     pub(crate) fn produce_transactional(
         &mut self,
         now: Now,

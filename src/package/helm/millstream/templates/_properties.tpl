@@ -46,6 +46,10 @@ inter.broker.listener.name=INTERNAL
 millstream.metrics.listener=:9644
 millstream.console.listener.name=CLIENT
 millstream.console.mode={{ .Values.console.mode }}
+{{- if (.Values.schemaRegistry).enabled }}
+millstream.schema.registry.listener=:8081
+millstream.schema.registry.security.listener.name=CLIENT
+{{- end }}
 {{- if .Values.racks.enabled }}
 broker.rack=${env:RACK}
 {{- end }}

@@ -28,3 +28,6 @@ spec:
   selector: {{- include "millstream.selector" . | nindent 4 }}
   ports:
     - {name: kafka, port: 9092}
+    {{- if (.Values.schemaRegistry).enabled }}
+    - {name: registry, port: 8081}
+    {{- end }}

@@ -90,6 +90,9 @@ spec:
             - {name: external, containerPort: 9095}
             {{- end }}
             - {name: http, containerPort: 9644}
+            {{- if (.Values.schemaRegistry).enabled }}
+            - {name: registry, containerPort: 8081}
+            {{- end }}
           resources: {{- toYaml .Values.resources | nindent 12 }}
           startupProbe:
             exec:

@@ -1,0 +1,128 @@
+//! What a broker provides to its schema registry, which is a package of its own.
+//!
+//! ```text
+//! topic     `_schemas`, through the leader channel of shard 0
+//! groups    the search for another registry
+//! login     the user behind an HTTP request, and its rights
+//! calls     the requests that arrive over Kafka connections
+//! lookups   the threads that follow `_schemas` and answer the shards' lookups of schema ids
+//! ```
+//!
+//! Every broker follows `_schemas` and writes to it with conditional appends, so there is no leader to elect. Nothing here
+//! runs on a shard.
+
+mod calls;
+mod groups;
+mod login;
+mod lookups;
+mod topic;
+
+pub use login::{Denial, User};
+pub use lookups::Catalog;
+pub use topic::{AppendFailure, Batches};
+
+use super::StartError;
+use super::http::{self, Extension, Server};
+use super::watch::Shards;
+use crate::config::{Address, BrokerConfig, ListenerSpec};
+use crate::console::Protection;
+use crate::metadata::Image;
+use crate::types::ShardId;
+use axum::Router;
+use login::Logins;
+use std::io;
+use std::sync::{Arc, OnceLock};
+
+/// A broker as its registry sees it.
+pub struct Host {
+    address: Option<Address>,
+    /// The Kafka listener whose TLS settings and users the registry shares.
+    security: Arc<ListenerSpec>,
+    has_authorizer: bool,
+    /// Set just before they run.
+    shards: OnceLock<Shards>,
+    logins: Logins,
+}
+
+/// The metadata and the settings at one moment.
+struct View {
+    image: Arc<Image>,
+    config: Arc<BrokerConfig>,
+}
+
+impl Host {
+    /// `None` for a node that is only a controller.
+    pub fn new(config: &BrokerConfig) -> Option<Arc<Host>> {
+        Some(Arc::new(Host {
+            address: config.registry_address(),
+            security: config.registry_security()?.clone(),
+            has_authorizer: config.authorizer.is_some(),
+            shards: OnceLock::new(),
+            logins: Logins::default(),
+        }))
+    }
+
+    /// Runs the broker like [`http::serve_extended`], with the registry that has these routes and this catalog.
+    ///
+    /// # Errors
+    /// Whatever prevents the start, and a failed disk that the broker cannot do without.
+    pub fn serve(
+        self: Arc<Self>,
+        config: BrokerConfig,
+        (server, extension): (Arc<Server>, Option<Arc<dyn Extension>>),
+        routes: Router,
+        catalog: Arc<dyn Catalog>,
+    ) -> Result<(), StartError> {
+        // Opened before the log directories are touched: a start that fails later has consumed their clean shutdown.
+        let protection = Arc::new(Protection::with_tls_of(&self.security));
+        let scheme = if protection.uses_tls() {
+            "https"
+        } else {
+            "http"
+        };
+        let listen = |address: &Address| {
+            http::listen(
+                address,
+                ("registry-http", "registry-call"),
+                protection,
+                routes.clone(),
+            )
+            .map_err(|error| bind_failure(address, &error))
+        };
+        let bound = self.address.as_ref().map(listen).transpose()?;
+        http::serve_beside(config, server, extension, &|shards| {
+            self.shards.get_or_init(|| shards);
+            lookups::start(self.clone(), catalog.clone())
+                .map_err(|error| StartError(format!("cannot start a thread: {error}")))?;
+            if let Some((bound, runtime)) = &bound {
+                calls::start(&self, &routes, runtime);
+                let name = &self.security.name;
+                tracing::info!(
+                    "schema registry at {scheme}://{bound} with the security of listener {name}"
+                );
+            }
+            Ok(())
+        })
+    }
+
+    /// The shards, once the broker has caught up with its controller.
+    fn shards(&self) -> Result<&Shards, String> {
+        let started = self.shards.get().filter(|shards| shards.has_started());
+        started.ok_or_else(|| "the broker is starting".to_owned())
+    }
+
+    fn view(&self) -> Result<View, String> {
+        let view = self.shards()?.query(ShardId(0), |worker, _| View {
+            image: worker.engine().newest_image().clone(),
+            config: worker.engine().config().clone(),
+        });
+        view.filter(|view| view.image.metadata_version() > 0 && !view.image.is_stale)
+            .ok_or_else(|| "the broker's metadata is unavailable".to_owned())
+    }
+}
+
+pub(super) fn bind_failure(address: &Address, error: &io::Error) -> StartError {
+    StartError(format!(
+        "cannot open the schema registry at {address}: {error}; change millstream.schema.registry.listener"
+    ))
+}

@@ -1,0 +1,346 @@
+//! Topics whose records must have a registered schema id.
+//!
+//! A shard caches the ids of such a topic's subjects, and never waits for the registry. A batch with an unknown id keeps
+//! its place in its partition's queue while the registry's thread catches up with `_schemas`. It is refused for good only
+//! by a lookup that began after the batch had arrived, and so has seen every id that its producer can have been given.
+
+mod scan;
+
+pub(crate) use scan::{RecordPart, SchemaId};
+
+use super::Partitions;
+use crate::batch::{self, Checked, Codec, Fault, HEADER_BYTES};
+use crate::config::RequiredIds;
+use crate::io::Pieces;
+use crate::job::jobs;
+use crate::mail::{Outbox, Produced, WhyRefused};
+use crate::shard::data::waiters::{Acks, Place};
+use crate::sorted::{SortedMap, SortedSet};
+use crate::store::Conversion;
+use crate::types::{Now, ShardId, TopicId};
+use crate::wire::ErrorCode;
+use millstream_formats::internal::inflate;
+use scan::{IDS_MAX, ScanError, UsedIds, used_ids};
+use std::sync::Arc;
+
+/// A batch has older ids looked up again, without waiting for that.
+const REFRESH_US: u64 = 1_000_000;
+/// Older ids are not used, because their schemas may have been deleted long ago.
+const EXPIRY_US: u64 = 30_000_000;
+
+/// A shard's request for the ids of a topic's subjects.
+pub(crate) struct IdLookup {
+    pub(crate) shard: ShardId,
+    pub(crate) topic: TopicId,
+    pub(crate) name: Arc<str>,
+}
+
+/// The response to an [`IdLookup`].
+pub(crate) struct RegisteredIds {
+    pub(crate) ids: SortedSet<(RecordPart, SchemaId)>,
+    /// Why newer ones may be missing.
+    pub(crate) failure: Option<Arc<str>>,
+}
+
+type SendLookup = Box<dyn Fn(IdLookup) + Send + Sync>;
+
+#[derive(Default)]
+pub(super) struct SchemaIds {
+    /// Never blocks. Each lookup is answered once.
+    send: Option<SendLookup>,
+    topics: SortedMap<TopicId, TopicIds>,
+    next_sweep_us: u64,
+}
+
+#[derive(Default)]
+struct TopicIds {
+    ids: SortedSet<(RecordPart, SchemaId)>,
+    /// When the last lookup was answered.
+    updated_us: Option<u64>,
+    is_looking_up: bool,
+    /// The batches that had arrived when the lookup in flight was sent, and those that have come since.
+    earlier: Vec<Held>,
+    later: Vec<Held>,
+}
+
+impl TopicIds {
+    fn is_older(&self, now: Now, age_us: u64) -> bool {
+        (self.updated_us).is_none_or(|updated_us| now.monotonic_us >= updated_us + age_us)
+    }
+
+    fn first_unknown(&self, used: &UsedIds) -> Option<((RecordPart, SchemaId), i32)> {
+        let unknown = used.iter().filter(|(id, _)| !self.ids.contains(id));
+        unknown.min_by_key(|(_, index)| *index).copied()
+    }
+}
+
+/// A batch that has its turn in its partition's queue.
+struct Held {
+    slot: u32,
+    number: u64,
+    checked: Checked,
+    pieces: Pieces,
+    used: UsedIds,
+}
+
+type Scanned = (Checked, Pieces, Result<UsedIds, ScanError>);
+
+jobs! {
+    /// Checks the records of a batch that is compressed or has to be, and finds their ids.
+    ConvertAndScan(disk, conversion: Conversion, required: RequiredIds) in Cpu -> Result<Scanned, Fault> {
+        let Conversion { checked, pieces, .. } = &conversion;
+        let (header, bytes) = (checked.header, pieces.to_vec());
+        // The memory for decompression is released before the conversion waits for its own.
+        let used = used_ids_of(&inflate(&header, &bytes)?.records, header.record_count, required);
+        let (checked, pieces) = conversion.run(disk)?;
+        Ok((checked, pieces, used))
+    }
+}
+
+fn used_ids_of(records: &[u8], count: i32, required: RequiredIds) -> Result<UsedIds, ScanError> {
+    // The scan follows the fields, and a consumer may follow the records' lengths.
+    if batch::records(records).any(|record| record.is_err()) {
+        return Err(ScanError::Malformed);
+    }
+    used_ids([records].into_iter(), 0, count, required)
+}
+
+impl Partitions {
+    pub(crate) fn look_up_ids_with(&mut self, send: SendLookup) {
+        self.schema_ids.send = Some(send);
+    }
+
+    /// Returns whether an uncompressed batch may go on. If not, it has been taken to wait for a lookup.
+    pub(super) fn check_ids_or_hold(
+        &mut self,
+        now: Now,
+        slot: u32,
+        client: (Place, Acks),
+        checked: &Checked,
+        pieces: &mut Pieces,
+    ) -> Result<bool, Produced> {
+        debug_assert!(checked.header.codec() == Some(Codec::None));
+        let (count, required) = (checked.header.record_count, self.slot(slot).required_ids());
+        let used = used_ids(pieces.chunks(), HEADER_BYTES, count, required)
+            .map_err(|error| self.reject_scanned(slot, error))?;
+        if self.knows_ids(now, slot, &used)? {
+            return Ok(true);
+        }
+        let held = Held {
+            slot,
+            number: self.reserve_turn(slot, client, checked),
+            checked: *checked,
+            pieces: std::mem::take(pieces),
+            used,
+        };
+        self.hold_for_lookup(held);
+        Ok(false)
+    }
+
+    /// Takes a batch that needs a job.
+    pub(super) fn inflate_and_check_ids(
+        &mut self,
+        slot: u32,
+        client: (Place, Acks),
+        conversion: Conversion,
+        out: &mut Outbox,
+    ) {
+        let number = self.reserve_turn(slot, client, &conversion.checked);
+        let job = ConvertAndScan {
+            conversion,
+            required: self.slot(slot).required_ids(),
+        };
+        self.env.submit(
+            job,
+            out,
+            move |partitions: &mut Partitions, _, now, result, out| {
+                partitions.on_scanned(now, slot, number, result, out);
+                partitions.wake(slot);
+            },
+        );
+    }
+
+    fn on_scanned(
+        &mut self,
+        now: Now,
+        slot: u32,
+        number: u64,
+        result: Result<Scanned, Fault>,
+        out: &mut Outbox,
+    ) {
+        let (checked, pieces, used) = match result {
+            Ok(scanned) => scanned,
+            Err(fault) => return self.converted(now, slot, number, Err(fault), out),
+        };
+        let verdict = used
+            .map_err(|error| self.reject_scanned(slot, error))
+            .and_then(|used| Ok((self.knows_ids(now, slot, &used)?, used)));
+        match verdict {
+            Ok((true, _)) => self.converted(now, slot, number, Ok((checked, pieces)), out),
+            Ok((false, used)) => self.hold_for_lookup(Held {
+                slot,
+                number,
+                checked,
+                pieces,
+                used,
+            }),
+            Err(refused) => self.refuse_turn(now, slot, number, refused, out),
+        }
+    }
+
+    /// Whether the cache has all these ids. Fails if it has not, and nobody answers lookups.
+    fn knows_ids(&mut self, now: Now, slot: u32, used: &UsedIds) -> Result<bool, Produced> {
+        if used.is_empty() {
+            return Ok(true);
+        }
+        if self.schema_ids.send.is_none() {
+            return Err(unavailable("this broker does not run one"));
+        }
+        let id = self.slot(slot).id.topic;
+        let Some(topic) = self.schema_ids.topics.get(&id) else {
+            return Ok(false);
+        };
+        if topic.is_older(now, EXPIRY_US) || topic.first_unknown(used).is_some() {
+            return Ok(false);
+        }
+        if topic.is_older(now, REFRESH_US) {
+            self.look_up_ids(slot);
+        }
+        Ok(true)
+    }
+
+    fn hold_for_lookup(&mut self, held: Held) {
+        let (slot, id) = (held.slot, self.slot(held.slot).id.topic);
+        let topic = self.schema_ids.topics.entry(id).or_default();
+        topic.later.push(held);
+        self.look_up_ids(slot);
+    }
+
+    /// Sends a lookup for the topic of that partition, unless one is in flight.
+    fn look_up_ids(&mut self, slot: u32) {
+        let partition = self.slots[slot as usize].as_ref().expect("a slot in use");
+        let SchemaIds { send, topics, .. } = &mut self.schema_ids;
+        let topic = topics.entry(partition.id.topic).or_default();
+        if let Some(send) = send
+            && !topic.is_looking_up
+        {
+            topic.is_looking_up = true;
+            topic.earlier = std::mem::take(&mut topic.later);
+            send(IdLookup {
+                shard: self.env.id,
+                topic: partition.id.topic,
+                name: partition.topic.clone(),
+            });
+        }
+    }
+
+    /// Takes the response to a lookup, and decides the batches that waited for it.
+    pub(crate) fn on_registered_ids(
+        &mut self,
+        now: Now,
+        id: TopicId,
+        RegisteredIds { ids, failure }: RegisteredIds,
+        out: &mut Outbox,
+    ) {
+        let topic = self.schema_ids.topics.entry(id).or_default();
+        match failure {
+            None => topic.ids = ids,
+            // The registry may be halfway through the topic.
+            Some(_) => topic.ids.extend(ids),
+        }
+        (topic.updated_us, topic.is_looking_up) = (Some(now.monotonic_us), false);
+        let mut decided = Vec::new();
+        for held in std::mem::take(&mut topic.earlier) {
+            decided.push((topic.first_unknown(&held.used), held));
+        }
+        for held in std::mem::take(&mut topic.later) {
+            match topic.first_unknown(&held.used) {
+                None => decided.push((None, held)),
+                Some(_) => topic.later.push(held),
+            }
+        }
+        if let Some(slot) = topic.later.first().map(|held| held.slot) {
+            self.look_up_ids(slot);
+        }
+        for (unknown, held) in decided {
+            let (slot, number) = (held.slot, held.number);
+            let refused = unknown.map(|((part, id), index)| match &failure {
+                Some(cause) => {
+                    let (id, header) = (self.slot(slot).id, &held.checked.header);
+                    if header.has_producer() {
+                        self.verifications.note_first(now, id, header);
+                    }
+                    unavailable(cause)
+                }
+                None => {
+                    let (name, subject) = (part.name(), part.subject(&self.slot(slot).topic));
+                    let why = format!(
+                        "the {name} has schema id {id}, which is not registered under subject {subject}"
+                    );
+                    self.reject_record(slot, Some(index), why)
+                }
+            });
+            match refused {
+                Some(refused) => self.refuse_turn(now, slot, number, refused, out),
+                None => self.converted(now, slot, number, Ok((held.checked, held.pieces)), out),
+            }
+            self.wake(slot);
+        }
+        self.schema_ids.sweep(now);
+    }
+
+    #[cold]
+    fn reject_scanned(&mut self, slot: u32, error: ScanError) -> Produced {
+        let (index, why) = match error {
+            ScanError::NoId(part, index) => {
+                let (name, subject) = (part.name(), part.subject(&self.slot(slot).topic));
+                let why = format!(
+                    "the {name} has no schema id, and the topic requires one of subject {subject}"
+                );
+                (Some(index), why)
+            }
+            ScanError::TooManyIds => (
+                None,
+                format!("the batch has more than {IDS_MAX} different schema ids"),
+            ),
+            ScanError::Malformed => (None, "a record is malformed".to_owned()),
+        };
+        self.reject_record(slot, index, why)
+    }
+
+    fn reject_record(&mut self, slot: u32, index: Option<i32>, message: String) -> Produced {
+        let partition = self.slot(slot);
+        partition.traffic.produces_failed += 1;
+        let records = index.map(|index| (index, message.clone()));
+        Produced {
+            log_start: partition.store.log().log_start(),
+            why: Some(Box::new(WhyRefused {
+                records: records.into_iter().collect(),
+                message,
+            })),
+            ..Produced::refused(ErrorCode::INVALID_RECORD)
+        }
+    }
+}
+
+impl SchemaIds {
+    /// Forgets the topics that are no longer written to.
+    fn sweep(&mut self, now: Now) {
+        if now.monotonic_us >= self.next_sweep_us {
+            self.next_sweep_us = now.monotonic_us + EXPIRY_US;
+            self.topics
+                .retain(|_, topic| topic.is_looking_up || !topic.is_older(now, EXPIRY_US));
+        }
+    }
+}
+
+/// Every client retries this error, and without a metadata refresh.
+fn unavailable(cause: &str) -> Produced {
+    Produced {
+        why: Some(Box::new(WhyRefused {
+            records: Vec::new(),
+            message: format!("failed to look up a schema id in the registry: {cause}"),
+        })),
+        ..Produced::refused(ErrorCode::NOT_ENOUGH_REPLICAS)
+    }
+}

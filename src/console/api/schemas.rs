@@ -1,0 +1,93 @@
+//! The subjects of this broker's schema registry, and two versions of one.
+//!
+//! A registry at a URL is not shown, because the console's login there is not the viewer's.
+
+use super::{Context, Failure, Output, Paged, Result, parse};
+use crate::kafka::records::catalog;
+use axum::http::StatusCode;
+use millstream_schemas::{Catalog, RestError, indented};
+use serde::Deserialize;
+use serde_json::{Value, json};
+
+impl From<RestError> for Failure {
+    fn from(error: RestError) -> Failure {
+        let status = match error.status {
+            403 => StatusCode::FORBIDDEN,
+            404 => StatusCode::NOT_FOUND,
+            400..500 => StatusCode::BAD_REQUEST,
+            _ => StatusCode::BAD_GATEWAY,
+        };
+        Failure::new(status, error.message)
+    }
+}
+
+fn own_registry(context: &Context) -> Option<Catalog<'_>> {
+    let registry = &context.server.access.settings.registry;
+    (registry.asks_broker()).then(|| catalog(&context.viewer.client, registry.clone()))
+}
+
+pub fn list(context: &Context, body: &[u8]) -> Result<Output> {
+    let Paged { paging } = parse(body)?;
+    let Some(mut registry) = own_registry(context) else {
+        return Ok(Value::Null.into());
+    };
+    let names = registry.subjects(false)?.into_iter();
+    let selection = paging.select(names.filter(|name| paging.matches(name)).collect());
+    let mut document = selection.document(|name| json!({ "name": name }));
+    for (index, name) in selection.rows.iter().enumerate() {
+        let latest = match registry.version(name, None) {
+            // It has just been deleted, or is too large to show.
+            Err(RestError {
+                status: 404 | 413, ..
+            }) => continue,
+            latest => latest?,
+        };
+        document["rows"][index] = json!({ "name": name, "type": latest.schema_type(), "version": latest.version, "id": latest.id });
+    }
+    Ok(document.into())
+}
+
+pub fn describe(context: &Context, body: &[u8]) -> Result<Output> {
+    #[derive(Deserialize)]
+    struct Request {
+        subject: String,
+        /// By default the one before `right`, if there is one.
+        left: Option<i32>,
+        /// By default the latest.
+        right: Option<i32>,
+    }
+
+    let Request {
+        subject,
+        left,
+        right,
+    } = parse(body)?;
+    let off = || {
+        Failure::new(
+            StatusCode::NOT_FOUND,
+            "This broker's schema registry is off.",
+        )
+    };
+    let mut registry = own_registry(context).ok_or_else(off)?;
+    let (versions, level) = (
+        registry.versions(&subject, false)?,
+        registry.level(&subject)?,
+    );
+    let right = right.or(versions.last().copied());
+    let left = left.or(versions.iter().copied().rfind(|it| Some(*it) < right));
+    let mut side = |number: i32| -> Result<Value> {
+        let it = registry.version(&subject, Some(number))?;
+        Ok(json!({
+            "version": number, "id": it.id, "guid": it.guid, "type": it.schema_type(),
+            "references": it.references.as_deref().unwrap_or_default(), "text": indented(&it.schema),
+        }))
+    };
+    let (left, right) = (
+        left.map(&mut side).transpose()?,
+        right.map(&mut side).transpose()?,
+    );
+    Ok(
+        json!({ "versions": versions, "compatibility": level, "left": left, "right": right })
+            .into(),
+    )
+}

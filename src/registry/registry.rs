@@ -1,0 +1,309 @@
+//! Runs requests: a read catches up and answers, and a write also appends its decision until it is committed.
+
+use crate::config::Compatibility;
+use crate::decide::{Context, Plan};
+use crate::failure::{Code, Result};
+use crate::follower::{Follower, Outcome, Position, Snapshot, Ticket, lock};
+use crate::host::{AppendError, Caller, NewRecord, SchemasTopic, TopicError};
+use crate::limits::{BACKOFF_MAX, BATCH_BYTES_MAX, RECORD_OVERHEAD_BYTES};
+use crate::state::State;
+use millstream_client::internal::Deadline;
+use millstream_schemas::SchemaId;
+use std::sync::{Arc, Mutex};
+use std::thread;
+use std::time::Duration;
+
+/// The target of the broker's audit log.
+const AUDIT: &str = "millstream::audit";
+
+type Decision<'a, T> = &'a dyn Fn(&Context<'_>) -> Result<T>;
+
+/// What a broker's properties decide.
+#[derive(Clone, Debug)]
+pub struct Settings {
+    /// The level of subjects for which none is configured.
+    pub compatibility: Compatibility,
+    /// How long a request may take to arrive, and then to be answered. A call to the topic may outlast it.
+    pub timeout: Duration,
+}
+
+impl Default for Settings {
+    fn default() -> Settings {
+        Settings {
+            compatibility: Compatibility::default(),
+            timeout: Duration::from_secs(10),
+        }
+    }
+}
+
+/// The size of this broker's copy of the state.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Stats {
+    /// Subjects, including the soft-deleted ones.
+    pub subjects: usize,
+    /// Versions of all subjects.
+    pub versions: usize,
+    /// Distinct ids.
+    pub schemas: usize,
+    /// Memory, by estimate.
+    pub bytes: usize,
+    /// Records that are damaged, void or not supported.
+    pub skipped_records: u64,
+    /// The offset after the last applied record.
+    pub next_offset: i64,
+    /// It grows with each change of the state.
+    pub generation: u64,
+    /// Whether the whole topic has been read since the start, or since the state had to be rebuilt.
+    pub is_loaded: bool,
+}
+
+/// One broker's registry.
+pub struct Registry {
+    follower: Follower,
+    timeout: Duration,
+    /// Held while a request appends. This broker's other writes would only conflict with it.
+    writer: Mutex<()>,
+}
+
+/// A request from the moment of its arrival.
+pub(crate) struct Visit {
+    caller: Arc<dyn Caller>,
+    ticket: Ticket,
+    pub deadline: Deadline,
+}
+
+impl Visit {
+    fn decide<T>(&self, state: &State, decide: Decision<'_, T>) -> Result<T> {
+        decide(&Context::new(state, &*self.caller, &|| {
+            self.deadline.left().is_none()
+        }))
+    }
+}
+
+/// Growing pauses between attempts.
+struct Backoff(Duration);
+
+impl Backoff {
+    fn new() -> Backoff {
+        Backoff(Duration::from_millis(1))
+    }
+
+    /// Returns false if there is no time for another attempt.
+    fn pause(&mut self, deadline: Deadline) -> bool {
+        let has_time = deadline.left().is_some_and(|left| left > self.0);
+        if has_time {
+            thread::sleep(self.0);
+            self.0 = BACKOFF_MAX.min(2 * self.0);
+        }
+        has_time
+    }
+}
+
+impl Registry {
+    /// Reads nothing yet.
+    pub fn new(topic: Box<dyn SchemasTopic>, settings: Settings) -> Arc<Registry> {
+        Arc::new(Registry {
+            follower: Follower::new(topic, settings.compatibility),
+            timeout: settings.timeout,
+            writer: Mutex::default(),
+        })
+    }
+
+    /// Catches up once. A broker calls it at startup and then about once a second, so that its registry knows the ids
+    /// when the topic becomes unavailable, and notices when it is back.
+    ///
+    /// # Errors
+    /// If the topic cannot be read. That has been logged.
+    pub fn follow(&self) -> std::result::Result<(), TopicError> {
+        self.follower
+            .catch_up(self.follower.ticket(), Deadline::after(self.timeout))
+    }
+
+    /// As far as the topic has been read.
+    pub fn stats(&self) -> Stats {
+        let snapshot = self.follower.snapshot();
+        let (subjects, versions, schemas) = snapshot.state.counts();
+        Stats {
+            subjects,
+            versions,
+            schemas,
+            bytes: snapshot.state.bytes(),
+            skipped_records: snapshot.skipped_records,
+            next_offset: snapshot.position.next_offset,
+            generation: snapshot.position.generation,
+            is_loaded: snapshot.is_loaded,
+        }
+    }
+
+    /// The numbers and GUIDs of a subject's versions, as far as the topic has been read. Soft-deleted ones count, because
+    /// running serializers have cached them. It waits while records are applied, so a shard must not call it.
+    pub fn ids_of(&self, subject: &str) -> Vec<SchemaId> {
+        let state = self.follower.snapshot().state;
+        let versions = state.versions(state.resolve_alias(subject)).iter();
+        versions
+            .flat_map(|it| [SchemaId::Number(it.id), SchemaId::Guid(it.schema.guid)])
+            .collect()
+    }
+
+    pub(crate) fn timeout(&self) -> Duration {
+        self.timeout
+    }
+
+    pub(crate) fn visit(&self, caller: Arc<dyn Caller>) -> Visit {
+        Visit {
+            caller,
+            ticket: self.follower.ticket(),
+            deadline: Deadline::after(self.timeout),
+        }
+    }
+
+    /// Answers from a state that has every change that was committed before the request arrived.
+    pub(crate) fn read<T>(&self, visit: &Visit, answer: Decision<'_, T>) -> Result<T> {
+        visit.decide(&self.current(visit.ticket, visit.deadline)?.state, answer)
+    }
+
+    /// The same, but while the topic is unavailable any success will do, because the meaning of an id never changes.
+    pub(crate) fn read_id<T>(&self, visit: &Visit, answer: Decision<'_, T>) -> Result<T> {
+        let patience = self.follower.patience().filter(|_| self.stats().is_loaded);
+        let is_current =
+            patience.is_some_and(|it| self.follower.catch_up(visit.ticket, it).is_ok());
+        let snapshot = self.follower.snapshot();
+        if snapshot.is_loaded {
+            let result = visit.decide(&snapshot.state, answer);
+            if is_current || result.is_ok() {
+                return result;
+            }
+        }
+        drop(snapshot);
+        self.read(visit, answer)
+    }
+
+    /// Answers once the decision's records are committed directly after those that it was based on.
+    pub(crate) fn write<T>(&self, visit: &Visit, decide: Decision<'_, Plan<T>>) -> Result<T> {
+        let plan_on = |snapshot: Snapshot| -> Result<_> {
+            Ok((snapshot.position, visit.decide(&snapshot.state, decide)?))
+        };
+        let (mut position, mut plan) = plan_on(self.current(visit.ticket, visit.deadline)?)?;
+        if plan.records.is_empty() {
+            return Ok(plan.answer);
+        }
+        let _turn = lock(&self.writer);
+        let mut is_first = true;
+        loop {
+            if visit.deadline.left().is_none() {
+                return Err(Code::Timeout.because("The request timed out behind other changes"));
+            }
+            if std::mem::take(&mut is_first) {
+                self.check_alone()?;
+            }
+            let snapshot = self.current(self.follower.ticket(), visit.deadline)?;
+            if snapshot.position == position {
+                drop(snapshot);
+            } else {
+                (position, plan) = plan_on(snapshot)?;
+            }
+            if plan.records.is_empty() {
+                return Ok(plan.answer);
+            }
+            if self.commit(position, &plan.records, visit.deadline)? {
+                let (user, summary) = (visit.caller.name(), plan.summary);
+                tracing::info!(target: AUDIT, "audit: schema registry user {user:?} {summary}");
+                return Ok(plan.answer);
+            }
+        }
+    }
+
+    fn check_alone(&self) -> Result<()> {
+        match self.follower.topic.other_registry() {
+            Ok(None) => Ok(()),
+            Ok(Some(sign)) => Err(Code::NotPermitted.because(format!(
+                "This registry is read-only while another one is active: {sign}"
+            ))),
+            Err(error) => Err(Code::Store.because(format!(
+                "Nothing was changed; try again. A write needs every group coordinator, to rule out another registry: {error}"
+            ))),
+        }
+    }
+
+    /// Returns false if the log has moved on without the records.
+    ///
+    /// Repeating an append is safe: all attempts expect the same offset, so at most one succeeds.
+    fn commit(
+        &self,
+        position: Position,
+        records: &[NewRecord],
+        deadline: Deadline,
+    ) -> Result<bool> {
+        check_size(records)?;
+        if !self.follower.watch(position, records) {
+            return Ok(false);
+        }
+        let unknown = |cause: &str| {
+            Code::Timeout.because(format!("The change may or may not have been made: {cause}"))
+        };
+        let mut backoff = Backoff::new();
+        let mut may_be_appended = false;
+        loop {
+            let cause = match self.follower.topic.append(position.next_offset, records) {
+                Ok(()) => return Ok(true),
+                Err(AppendError::Refused(cause)) if !may_be_appended => {
+                    return Err(Code::Store
+                        .because(format!("The registry's topic cannot be written: {cause}")));
+                }
+                Err(AppendError::Refused(cause) | AppendError::Unknown(cause)) => cause,
+                Err(AppendError::Conflict) => {
+                    "the registry's topic ends with uncommitted records".into()
+                }
+            };
+            may_be_appended = true;
+            self.current(self.follower.ticket(), deadline)
+                .map_err(|failure| unknown(&failure.message))?;
+            match self.follower.outcome(position) {
+                Outcome::Committed => return Ok(true),
+                Outcome::Lost => return Ok(false),
+                Outcome::Unknown => return Err(unknown("its place in the log has been compacted")),
+                Outcome::Open if backoff.pause(deadline) => {}
+                Outcome::Open => return Err(unknown(&cause)),
+            }
+        }
+    }
+
+    /// A state that has every change that was committed before the ticket was taken.
+    fn current(&self, mut ticket: Ticket, deadline: Deadline) -> Result<Snapshot> {
+        let mut backoff = Backoff::new();
+        loop {
+            let error = match self
+                .follower
+                .catch_up(ticket, deadline)
+                .map(|()| self.follower.snapshot())
+            {
+                Ok(snapshot) if snapshot.is_loaded => return Ok(snapshot),
+                Ok(_) => TopicError("it is being loaded again".into()),
+                Err(error) => error,
+            };
+            ticket = self.follower.ticket();
+            if !backoff.pause(deadline) {
+                return Err(
+                    Code::Store.because(format!("The registry's topic cannot be read: {error}"))
+                );
+            }
+        }
+    }
+}
+
+fn check_size(records: &[NewRecord]) -> Result<()> {
+    let size = |it: &NewRecord| {
+        RECORD_OVERHEAD_BYTES + it.key.len() + it.value.as_ref().map_or(0, Vec::len)
+    };
+    if records.iter().any(|record| size(record) > BATCH_BYTES_MAX) {
+        let message =
+            format!("The schema is too large: its record may have {BATCH_BYTES_MAX} bytes");
+        return Err(Code::SchemaTooLarge.because(message));
+    }
+    if records.iter().map(size).sum::<usize>() > BATCH_BYTES_MAX {
+        return Err(Code::NotPermitted.because(format!(
+            "The change needs more than {BATCH_BYTES_MAX} bytes of records; first delete some versions permanently"
+        )));
+    }
+    Ok(())
+}

@@ -1,0 +1,130 @@
+//! Avro schemas as Java's Avro 1.12 understands them.
+
+mod parse;
+mod rules;
+mod text;
+
+use super::document::Json;
+
+/// An index into `Avro::types`. Every use of a named type has the same one.
+type Id = usize;
+/// The attributes that the specification does not define, in input order.
+type Properties = Vec<(String, Json)>;
+
+const PRIMITIVES: [&str; 8] = [
+    "null", "boolean", "int", "long", "float", "double", "bytes", "string",
+];
+
+pub struct Avro {
+    types: Vec<Type>,
+    root: Id,
+    /// The roots of the references, which the text only names.
+    referenced: Vec<Id>,
+}
+
+struct Type {
+    kind: Kind,
+    /// Records, enums and fixed types have one.
+    naming: Option<Naming>,
+    properties: Properties,
+}
+
+enum Kind {
+    Primitive(&'static str),
+    Array(Id),
+    Map(Id),
+    Union(Vec<Id>),
+    Record(Record),
+    Enum(Enum),
+    Fixed(u32),
+    /// Used before its definition. None remains after parsing.
+    Undefined,
+}
+
+struct Naming {
+    name: Name,
+    doc: Option<String>,
+    aliases: Vec<Name>,
+}
+
+/// A full name.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
+struct Name(String);
+
+struct Record {
+    is_error: bool,
+    fields: Vec<Field>,
+    /// Indexes of the fields, sorted by their names.
+    by_name: Vec<usize>,
+}
+
+struct Field {
+    name: String,
+    type_id: Id,
+    doc: Option<String>,
+    default: Option<Json>,
+    /// Unless it is ascending.
+    order: Option<String>,
+    aliases: Vec<String>,
+    properties: Properties,
+}
+
+struct Enum {
+    symbols: Vec<String>,
+    default: Option<String>,
+}
+
+impl Type {
+    fn keyword(&self) -> &'static str {
+        match &self.kind {
+            Kind::Primitive(name) => name,
+            Kind::Array(_) => "array",
+            Kind::Map(_) => "map",
+            Kind::Union(_) => "union",
+            Kind::Record(record) if record.is_error => "error",
+            Kind::Record(_) | Kind::Undefined => "record",
+            Kind::Enum(_) => "enum",
+            Kind::Fixed(_) => "fixed",
+        }
+    }
+
+    /// Its full name, or else its keyword.
+    fn name(&self) -> &str {
+        self.naming.as_ref().map_or(self.keyword(), |it| &it.name.0)
+    }
+}
+
+impl Record {
+    fn new(fields: Vec<Field>, is_error: bool) -> Record {
+        let mut by_name: Vec<usize> = (0..fields.len()).collect();
+        by_name.sort_by_key(|index| &fields[*index].name);
+        Record {
+            is_error,
+            fields,
+            by_name,
+        }
+    }
+
+    fn field(&self, name: &str) -> Option<&Field> {
+        let by_name = |index: &usize| self.fields[*index].name.as_str().cmp(name);
+        let found = self.by_name.binary_search_by(by_name).ok()?;
+        Some(&self.fields[self.by_name[found]])
+    }
+}
+
+impl Name {
+    fn new(name: &str, namespace: &str) -> Name {
+        Name(match name.rsplit_once('.').unwrap_or((namespace, name)) {
+            ("", simple) => simple.to_owned(),
+            (namespace, simple) => format!("{namespace}.{simple}"),
+        })
+    }
+
+    fn namespace(&self) -> &str {
+        self.0.rsplit_once('.').map_or("", |(it, _)| it)
+    }
+
+    fn simple(&self) -> &str {
+        self.0.rsplit_once('.').map_or(&self.0, |(_, it)| it)
+    }
+}
