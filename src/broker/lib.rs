@@ -67,6 +67,12 @@
 //! below the local log start go through a cache of local files (`shard/data/readers/remote`). Only pools wait for the
 //! store, which is in the package `millstream-remote`.
 //!
+//! # Mirrors
+//!
+//! The leader of a mirrored partition fetches from another cluster as a consumer, and appends its batches unchanged
+//! (`mirror`, run by `cluster/mirrors`). Topics, settings and group offsets follow through the package
+//! `millstream-mirror`, which is a client of both clusters and runs on no shard.
+//!
 //! # Integrity
 //!
 //! Scrubs, reads and the opening of a log find corrupt or missing ranges (`integrity`, run by `shard/integrity`). Reads
@@ -113,6 +119,7 @@ pub mod group;
 mod integrity;
 pub mod log;
 pub mod metadata;
+mod mirror;
 mod quorum;
 pub mod quota;
 pub mod replica;
@@ -153,6 +160,7 @@ pub mod internal {
     pub use crate::server::check::check_start;
     pub use crate::server::format::{check_storage, format_storage};
     pub use crate::server::http::password::check_metrics_password;
+    pub use crate::server::mirrors::StartMirrors;
     pub use crate::server::round::{Batch, Command, Host, Round};
     pub use crate::store::checkpoints::read_checkpoint_copy;
     pub use crate::store::epochs::check_leader_epochs;
@@ -178,6 +186,15 @@ pub mod internal {
         store: std::sync::Arc<dyn millstream_remote::ObjectStore>,
     ) {
         config.use_object_store(store);
+    }
+
+    /// The mirrored partitions that a worker's shard leads.
+    #[cfg(feature = "mutations")]
+    pub fn mirrored_partitions(
+        worker: &crate::server::Worker,
+        now: crate::types::Now,
+    ) -> Vec<millstream_client::internal::MirroredPartition> {
+        worker.mirrored_partitions(now)
     }
 
     /// The remote storage that a broker's configuration names, if it enables tiered storage.

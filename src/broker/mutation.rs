@@ -194,6 +194,12 @@ pub(crate) mod bug {
         RecoveredUntiered,
         /// A broker without a store stops when it has a replica of a tiered topic.
         MissingStoreEndsNode,
+        /// A mirror goes on copying without comparing its last epoch with the source's log.
+        SourceNotCompared,
+        /// A mirror skips the records that its source has deleted.
+        DroppedRecordsSkipped,
+        /// A mirror appends behind batches whose write has failed.
+        LostAppendIgnored,
     }
 
     #[cfg(feature = "mutations")]

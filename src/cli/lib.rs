@@ -7,6 +7,7 @@
 //! txns                                   transactions, and the consumers that they block
 //! tiers                                  tiered topics, and their bucket
 //! schemas                                a schema registry's subjects
+//! mirror                                 copies of another cluster's topics
 //! users                                  SCRAM credentials
 //! acls                                   who may do what
 //! quotas                                 limits for users, clients and addresses
@@ -46,6 +47,7 @@ mod log_level;
 mod logging;
 mod machine;
 mod manual;
+mod mirror;
 mod output;
 mod produce;
 mod profiles;
@@ -108,6 +110,8 @@ enum Command {
     Tiers(tiers::Tiers),
     #[command(alias = "schema")]
     Schemas(schemas::Schemas),
+    #[command(alias = "mirrors")]
+    Mirror(Box<mirror::Mirror>),
     Cluster(cluster::Cluster),
     Produce(Box<produce::Produce>),
     Consume(Box<consume::Consume>),
@@ -141,6 +145,7 @@ impl Command {
             Command::Txns(txns) => txns.run(),
             Command::Tiers(tiers) => tiers.run(),
             Command::Schemas(schemas) => schemas.run(),
+            Command::Mirror(mirror) => mirror.run(),
             Command::Cluster(cluster) => cluster.run(),
             Command::Produce(produce) => produce.run(),
             Command::Consume(consume) => consume.run(),

@@ -19,7 +19,7 @@ const OWN: &str = "millstream";
 const LIBRARY_LEVEL_MAX: LevelFilter = LevelFilter::INFO;
 
 /// The loggers besides the root and those that are named at startup.
-const MODULES: [&str; 18] = [
+const MODULES: [&str; 19] = [
     "millstream::api",
     "millstream::audit",
     "millstream::cluster",
@@ -37,6 +37,7 @@ const MODULES: [&str; 18] = [
     "millstream_auth",
     "millstream_cli",
     "millstream_console",
+    "millstream_mirror",
     "millstream_registry",
 ];
 

@@ -24,7 +24,7 @@ use std::sync::Arc;
 
 const COMPATIBILITY: &str = "millstream.schema.registry.compatibility.level";
 
-/// Runs a broker with its registry, which topics may use even if it has no listener.
+/// Runs a broker with its mirror service and its registry, which topics may use even if it has no listener.
 pub fn serve(
     host: Arc<Host>,
     config: BrokerConfig,
@@ -46,7 +46,13 @@ pub fn serve(
         local_names: is_local.then(|| known_hosts(&config)),
     });
     let routes: Router = (registry.routes()).layer(from_fn_with_state(gate, admit));
-    host.serve(config, http, routes, Arc::new(Subjects(registry)))
+    host.serve(
+        config,
+        http,
+        routes,
+        Arc::new(Subjects(registry)),
+        millstream_mirror::start,
+    )
 }
 
 struct Gate {

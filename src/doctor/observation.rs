@@ -5,6 +5,7 @@ use millstream_client::diagnostics::Diagnostics;
 use millstream_client::internal::{
     GroupKind, Health, RemoteHealth, ShareOffset, SharePartitionWindow,
 };
+use millstream_mirror::MirrorStatus;
 use std::collections::BTreeMap;
 
 /// A topic's name and a partition's index.
@@ -27,6 +28,8 @@ pub(crate) struct Observation {
     pub(crate) quorum_failure: Option<String>,
     /// `None` if the cluster's settings cannot be read.
     pub(crate) marks: Option<Marks>,
+    /// At the end of the interval.
+    pub(crate) mirrors: Vec<MirrorStatus>,
 }
 
 /// The brokers that an operator is draining.

@@ -3,7 +3,7 @@
 
 use super::pending::Pending;
 use super::request::{Context, Head, Progress};
-use super::{forwarded, loggers};
+use super::{call_mirrors, forwarded, loggers};
 use crate::controller::admin::{AdminAnswer, AdminAsk};
 use crate::io::Pieces;
 use crate::mail::Ask;
@@ -93,6 +93,7 @@ pub(super) fn ask(
             edit.and_then(|edit| check_cordoned(context, head, &resource, &edit).map(|()| edit));
         let edit =
             edit.and_then(|edit| check_dead_letter_topic(context, &resource, &edit).map(|()| edit));
+        let edit = edit.and_then(|edit| check_mirror(context, &resource, &edit).map(|()| edit));
         let verdict = match edit {
             _ if times[&resource] > 1 => Verdict::Refused(Refusal::new(
                 ErrorCode::INVALID_REQUEST,
@@ -163,6 +164,22 @@ fn check_cordoned(
         "A controller can only remove entries of {NAME}: send other changes to the broker."
     );
     Err(Refusal::new(ErrorCode::INVALID_CONFIG, why))
+}
+
+/// A replacement of all settings leaves those of a mirror alone. The controller authorizes a forwarded change.
+fn check_mirror(
+    context: &Context<'_>,
+    resource: &Resource,
+    edit: &ConfigEdit,
+) -> Result<(), Refusal> {
+    match edit {
+        ConfigEdit::Each(steps)
+            if resource.kind == Resource::TOPIC && !forwarded::has_others(context) =>
+        {
+            call_mirrors::authorize_settings(context, steps.iter().map(|(name, _)| name.as_str()))
+        }
+        _ => Ok(()),
+    }
 }
 
 /// The broker writes dead letters without a principal, so naming their topic needs Write on it. Kafka does not check that.

@@ -56,7 +56,10 @@ pub(super) fn begin(
     let repeated = repeated(request.topics.iter().map(|topic| &*topic.name));
     let (mut allowed, mut refused) = (Vec::new(), Vec::new());
     for topic in topics {
-        match authorize(context, &topic.name, &repeated) {
+        let settings = topic.configs.iter().map(|(name, _)| name.as_str());
+        let authorized = authorize(context, &topic.name, &repeated)
+            .and_then(|()| super::call_mirrors::authorize_settings(context, settings));
+        match authorized {
             Ok(()) => allowed.push(topic),
             Err(refusal) => refused.push((topic.name, Err(refusal))),
         }

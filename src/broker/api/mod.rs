@@ -19,6 +19,7 @@ mod attribution;
 mod authorize;
 mod batch_limits;
 mod brokers;
+mod call_mirrors;
 mod call_schema_registry;
 mod consumer_group_describe;
 mod consumer_group_heartbeat;

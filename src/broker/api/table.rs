@@ -9,7 +9,7 @@ use crate::wire::{
     ApiKey, Body, DecodeError, DescribeDiagnosticsRequest, QuorumRequest, RecoveryStateRequest,
 };
 use millstream_formats::internal::{
-    CallSchemaRegistryRequest, DescribeBalancerRequest, DescribeHistoryRequest,
+    CallMirrorsRequest, CallSchemaRegistryRequest, DescribeBalancerRequest, DescribeHistoryRequest,
 };
 
 type Handler = fn(&mut Context<'_>, &Head, Pieces) -> Result<Progress, DecodeError>;
@@ -288,6 +288,8 @@ pub const APIS_OF_ALL_LISTENERS: &[Api] = &[
     Api::new(CallSchemaRegistryRequest::KEY, "call_schema_registry", (0, 0), call_schema_registry::begin,
         Rights::Resources(&[(Describe, Topic), (Write, Topic), (Delete, Topic), (AlterConfigs, Topic), (AlterConfigs, Cluster)]))
         .unadvertised(),
+    Api::new(CallMirrorsRequest::KEY, "call_mirrors", (0, 0), call_mirrors::begin,
+        Rights::Cluster(DescribeConfigs, call_mirrors::denied)).unadvertised(),
     Api::new(DescribeBalancerRequest::KEY, "describe_balancer", (0, 0), describe_balancer::begin,
         Rights::Cluster(Describe, describe_balancer::denied)).forwarded_by_handler().unadvertised(),
     Api::of_controller(DescribeBalancerRequest::KEY, (0, 0), describe_balancer::begin,

@@ -440,6 +440,7 @@ impl Controllers {
                         shard.open_files_max(),
                     ));
                 request.features.push(log_reports_feature());
+                request.features.push(crate::controller::mirrors_feature());
                 request
                     .features
                     .extend(crate::controller::lacking_features(shard.config()));

@@ -72,6 +72,8 @@ pub(super) struct Decisions {
     again_us: Option<u64>,
     /// Ids that the controller has given and no producer has yet.
     producer_ids: Range<i64>,
+    /// The floor of producer ids when they were last checked against it.
+    producer_id_floor: i64,
     /// Producers that wait for an id.
     wanted_ids: VecDeque<ReturnTo>,
     is_asked_for_ids: bool,
@@ -157,6 +159,13 @@ impl Decisions {
     /// Gives up what has waited too long, and answers what the image here shows now.
     pub(super) fn settle(&mut self, now: Now, image: &Image, out: &mut Outbox) {
         self.again_us.take_if(|us| *us <= now.monotonic_us);
+        let floor = image.producer_id_floor();
+        // Only once for each floor: a controller that does not know it never gives out higher ids.
+        if std::mem::replace(&mut self.producer_id_floor, floor) != floor
+            && self.producer_ids.start < floor
+        {
+            self.producer_ids = 0..0;
+        }
         for (until_us, wish) in std::mem::take(&mut self.waiting) {
             match self.deadline_us(until_us) <= now.monotonic_us {
                 true => self.refuse(wish, out),

@@ -22,11 +22,13 @@ use crate::replica::{
 };
 use crate::shard::Shard;
 use crate::sorted::{SortedMap, SortedSet};
-use crate::types::{Desk, LeaderEpoch, NodeId, Now, Offset, PartitionId, PartitionIndex, ShardId};
+use crate::types::{
+    Desk, LeaderEpoch, NodeId, Now, Offset, PartitionId, PartitionIndex, ShardId, TopicId,
+};
 use crate::wire::{
     DecodeError, ErrorCode, FetchEpochEndOffset, FetchForgotten, FetchPartition, FetchReplicaState,
-    FetchRequest, FetchResponse, FetchTopic, ListOffsetsPartition, ListOffsetsRequest,
-    ListOffsetsResponse, ListOffsetsTopic, Records, decode_response,
+    FetchRequest, FetchResponse, FetchTopic, FetchTopicResponse, ListOffsetsPartition,
+    ListOffsetsRequest, ListOffsetsResponse, ListOffsetsTopic, Records, decode_response,
 };
 use pacer::Pacer;
 use std::sync::Arc;
@@ -346,7 +348,7 @@ impl Followers {
         };
         let (error, session, answers, sets) = {
             let (_, response) = decode_response::<FetchResponse<'_>>(frame.chunks(), FETCH)?;
-            let (answers, sets) = take_apart(&response);
+            let (answers, sets) = take_apart(&response, |topic| Some(topic.topic_id));
             (response.error_code, response.session_id, answers, sets)
         };
         shard.prefetch_appends(sets.iter().map(|set| set.id));
@@ -388,11 +390,7 @@ impl Followers {
         for set in &sets {
             self.pacer.on_fetched(now, set.id, set.length);
         }
-        let mut records = RecordSets {
-            frame,
-            position: 0,
-            sets: sets.into_iter(),
-        };
+        let mut records = RecordSets::new(frame, sets);
         for step in steps {
             let taken = match step {
                 Step::Append(id) => records.take(id),
@@ -613,13 +611,17 @@ fn request<'a>(
 }
 
 /// Where in a frame the records of a partition lie.
-struct RecordSet {
-    id: PartitionId,
+pub(super) struct RecordSet {
+    pub(super) id: PartitionId,
     start: usize,
-    length: usize,
+    pub(super) length: usize,
 }
 
-fn take_apart(response: &FetchResponse<'_>) -> (Vec<PartitionAnswer>, Vec<RecordSet>) {
+/// `topic_of` gives the id that a topic of the response has here, unless it is to be left out.
+pub(super) fn take_apart(
+    response: &FetchResponse<'_>,
+    topic_of: impl Fn(&FetchTopicResponse<'_>) -> Option<TopicId>,
+) -> (Vec<PartitionAnswer>, Vec<RecordSet>) {
     let count = response
         .responses
         .iter()
@@ -627,9 +629,12 @@ fn take_apart(response: &FetchResponse<'_>) -> (Vec<PartitionAnswer>, Vec<Record
         .sum();
     let (mut answers, mut sets) = (Vec::with_capacity(count), Vec::with_capacity(count));
     for topic in &response.responses {
+        let Some(topic_id) = topic_of(topic) else {
+            continue;
+        };
         for partition in &topic.partitions {
             let id = PartitionId {
-                topic: topic.topic_id,
+                topic: topic_id,
                 index: PartitionIndex(partition.partition_index),
             };
             let leader = &partition.current_leader;
@@ -658,7 +663,7 @@ fn take_apart(response: &FetchResponse<'_>) -> (Vec<PartitionAnswer>, Vec<Record
 }
 
 /// Cuts the record sets out of a frame without copying them. The fetcher's steps have the order of the response.
-struct RecordSets<'a> {
+pub(super) struct RecordSets<'a> {
     frame: &'a mut Pieces,
     /// The bytes that have left the frame.
     position: usize,
@@ -666,8 +671,16 @@ struct RecordSets<'a> {
 }
 
 impl RecordSets<'_> {
+    pub(super) fn new(frame: &mut Pieces, sets: Vec<RecordSet>) -> RecordSets<'_> {
+        RecordSets {
+            frame,
+            position: 0,
+            sets: sets.into_iter(),
+        }
+    }
+
     /// Skips the sets before that partition's.
-    fn take(&mut self, id: PartitionId) -> Pieces {
+    pub(super) fn take(&mut self, id: PartitionId) -> Pieces {
         let Some(set) = self.sets.find(|set| set.id == id) else {
             return Pieces::new();
         };

@@ -4,6 +4,7 @@
 //! shard 0    controllers   the metadata log -> images for every shard; registration and heartbeats;
 //!                          what only a controller may decide
 //! each one   followers     its partitions that other brokers lead: fetched, cut, marked
+//! each one   mirrors       its partitions that it leads and copies from another cluster
 //! shard 0    voters        of a voter: Raft messages and statuses for the other controllers
 //! shard 0    watch         of a controller: whether the processes of the other brokers live
 //! ```
@@ -27,6 +28,7 @@ mod lineage;
 mod link;
 mod log_reports;
 mod membership;
+mod mirrors;
 mod observer;
 pub(crate) mod peers;
 mod quorum_link;
@@ -43,6 +45,7 @@ pub use crate::compat::cluster::PeerContext;
 pub use controllers::Controllers;
 pub use in_sync::Proposal;
 pub use membership::Phase;
+pub(crate) use mirrors::Throttles;
 pub use stored_metadata::StoredMetadata;
 pub(crate) use unsupported::FeatureGate;
 pub(crate) use voters::check_voter_apis;
@@ -61,7 +64,9 @@ use installer::Installer;
 use leader_requests::LeaderRequests;
 use link::Link;
 use membership::Membership;
+use millstream_client::internal::MirroredPartition;
 use millstream_formats::internal::ReplicaLog;
+use mirrors::Mirrors;
 use peers::{News, PeerId, Peers};
 use quorum_link::QuorumLink;
 use repairs::Repairs;
@@ -134,6 +139,8 @@ enum Question {
     VoterVersions,
     /// A status, perhaps with Raft messages.
     VoterStatus,
+    /// What a mirror asks of its source.
+    Mirror(mirrors::Query),
 }
 
 /// The services that an event may have given work. Nearly all events of a busy cluster only move records.
@@ -163,6 +170,9 @@ pub struct Cluster {
     /// On shard 0.
     controllers: Option<Box<Controllers>>,
     followers: Followers,
+    /// Since the shard first led a mirrored partition.
+    mirrors: Option<Box<Mirrors>>,
+    throttles: Throttles,
     leader_requests: LeaderRequests,
     repairs: Repairs,
     starts: Starts,
@@ -184,6 +194,8 @@ impl Cluster {
             peers: Peers::new(config),
             controllers: None,
             followers: Followers::new(config.node_id, replication),
+            mirrors: None,
+            throttles: Throttles::default(),
             leader_requests: LeaderRequests::default(),
             repairs: Repairs::default(),
             starts: Starts::default(),
@@ -204,6 +216,18 @@ impl Cluster {
     pub(crate) fn with_budget(mut self, budget: Budget) -> Cluster {
         self.peers.budget = budget;
         self
+    }
+
+    /// Shares the throttles of mirrors with the broker's other shards.
+    pub(crate) fn with_throttles(mut self, throttles: Throttles) -> Cluster {
+        self.throttles = throttles;
+        self
+    }
+
+    /// The mirrored partitions that the shard leads.
+    pub(crate) fn mirrored_partitions(&self, now: Now, shard: &Shard) -> Vec<MirroredPartition> {
+        let mirrors = self.mirrors.as_ref();
+        mirrors.map_or_else(Vec::new, |mirrors| mirrors.report(now, shard))
     }
 
     /// Whether [`Cluster::on_timeout`] has to poll for a loan from the broker-wide budget.
@@ -376,6 +400,7 @@ impl Cluster {
             .chain(self.repairs.poll_timeout())
             .chain(self.starts.poll_timeout())
             .chain(self.replacement.poll_timeout())
+            .chain(self.mirrors.as_ref().and_then(|it| it.poll_timeout()))
             .min()
     }
 
@@ -383,6 +408,9 @@ impl Cluster {
     pub(crate) fn on_timeout(&mut self, shard: &mut Shard, context: &mut peers::PeerContext<'_>) {
         self.peers.budget.release_unused_loan();
         self.peers.handle_timeout(context);
+        if let Some(mirrors) = &mut self.mirrors {
+            mirrors.on_timeout(shard, context);
+        }
         if self.watch.poll_timeout().is_some() {
             self.watch.report(context.now, shard);
             self.watch.probe(shard, &mut self.peers, context);
@@ -406,6 +434,11 @@ impl Cluster {
             Some(link) if token == quorum_link::COPY_TOKEN => {
                 link.copy_written(context.now, outcome);
                 self.go_on(shard, context);
+            }
+            _ if token > peers::FOREIGN_TOKENS
+                && let Some(mirrors) = &mut self.mirrors =>
+            {
+                mirrors.on_completion(token, outcome, shard, context);
             }
             _ => {
                 self.peers.handle(token, outcome, context);
@@ -607,6 +640,14 @@ impl Cluster {
         self.followers.drive(epoch, shard, peers, context);
         if scope == Scope::Replicas {
             return;
+        }
+        if shard.take_mirror_change()
+            && (self.mirrors.is_some() || shard.led_mirrors().next().is_some())
+        {
+            let new = || Box::new(Mirrors::new(shard.config(), self.throttles.clone()));
+            self.mirrors
+                .get_or_insert_with(new)
+                .review_soon(context.now);
         }
         self.leader_requests.drive(shard, peers, context);
         self.repairs.drive(shard, peers, context);

@@ -24,7 +24,9 @@ use crate::store::jobs::Resolve;
 use crate::types::Now;
 use crate::wire::{Body, encode_request};
 use bytes::{Buf, Bytes};
+use millstream_auth::ClientSecurity;
 use millstream_auth::tls::TlsSession;
+use millstream_client::handshake::ApiVersions;
 use smallvec::smallvec;
 use std::collections::VecDeque;
 use std::io::ErrorKind;
@@ -35,6 +37,9 @@ use std::sync::Arc;
 const PAUSE_US_MIN: u64 = 50_000;
 /// The longest.
 const PAUSE_US_MAX: u64 = 1_000_000;
+
+/// The tokens of [`Peers::foreign`] are above this one.
+pub(super) const FOREIGN_TOKENS: u64 = 1 << 48;
 
 /// A peer among those of its shard.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -95,7 +100,11 @@ struct Peer {
     resolved: Addresses,
     /// How its connections are secured. One that is only watched sends nothing and has none.
     listener: Option<Arc<ListenerSpec>>,
-    /// The SASL session of the current connection.
+    /// The same for a broker of another cluster, whose versions are asked for too.
+    foreign: Option<ClientSecurity>,
+    /// Why its last connection has failed, if it is of another cluster.
+    failure: Option<String>,
+    /// The handshake and the SASL session of the current connection.
     login: Option<Login>,
     /// Why that session cannot be renewed.
     login_failure: Option<String>,
@@ -127,7 +136,9 @@ enum Stage {
 impl Peer {
     fn tls_session(&self) -> Result<Option<TlsSession>, String> {
         let Some(listener) = &self.listener else {
-            return Ok(None);
+            let tls = self.foreign.as_ref().and_then(|it| it.tls.as_ref());
+            let session = tls.map(|tls| tls.connect(&self.address.host));
+            return session.transpose().map_err(|error| error.to_string());
         };
         let session = listener
             .credentials()?
@@ -159,6 +170,42 @@ impl Peers {
             news: VecDeque::new(),
             failures: Vec::new(),
         }
+    }
+
+    /// Peers in other clusters. They have their own budget, so that a slow link holds up no replica and no heartbeat.
+    pub(super) fn foreign(config: &BrokerConfig) -> Peers {
+        Peers {
+            tokens: FOREIGN_TOKENS,
+            ..Peers::new(config)
+        }
+    }
+
+    /// Adds a broker of another cluster, which has to respond within that time.
+    pub(super) fn add_foreign(
+        &mut self,
+        address: Address,
+        security: &ClientSecurity,
+        timeout_us: u64,
+        context: &mut PeerContext<'_>,
+    ) -> PeerId {
+        let settings = CallerSettings {
+            request_timeout_us: timeout_us,
+            ..self.settings
+        };
+        let id = self.insert(address, None, settings, false);
+        self.peers.get_mut(&id).expect("just inserted").foreign = Some(security.clone());
+        self.call(id, context);
+        id
+    }
+
+    /// The API versions of a connected broker of another cluster.
+    pub(super) fn versions(&self, id: PeerId) -> Option<&ApiVersions> {
+        self.peers.get(&id)?.login.as_ref()?.versions()
+    }
+
+    /// Why the connection to a broker of another cluster was lost.
+    pub(super) fn failure(&self, id: PeerId) -> Option<&str> {
+        self.peers.get(&id)?.failure.as_deref()
     }
 
     /// Adds a broker, which is called at once.
@@ -259,12 +306,26 @@ impl Peers {
         is_watched: bool,
         context: &mut PeerContext<'_>,
     ) -> PeerId {
+        let id = self.insert(address, listener, settings, is_watched);
+        self.call(id, context);
+        id
+    }
+
+    fn insert(
+        &mut self,
+        address: Address,
+        listener: Option<Arc<ListenerSpec>>,
+        settings: CallerSettings,
+        is_watched: bool,
+    ) -> PeerId {
         self.added += 1;
         let id = PeerId(self.added);
         let peer = Peer {
             address,
             resolved: Addresses::default(),
             listener,
+            foreign: None,
+            failure: None,
             login: None,
             login_failure: None,
             stage: Stage::Pausing { until_us: 0 },
@@ -278,7 +339,6 @@ impl Peers {
             silent_calls: 0,
         };
         self.peers.insert(id, peer);
-        self.call(id, context);
         id
     }
 
@@ -505,7 +565,7 @@ impl Peers {
         self.budget.release(reservation);
     }
 
-    fn token(&mut self) -> u64 {
+    pub(super) fn token(&mut self) -> u64 {
         self.tokens += 1;
         self.tokens
     }
@@ -611,11 +671,12 @@ impl Peers {
                     .listener
                     .as_ref()
                     .and_then(|listener| listener.credentials().ok());
-                match credentials
-                    .and_then(|credentials| credentials.sasl_client())
-                    .as_ref()
-                    .map(Login::start)
-                {
+                let login = match &peer.foreign {
+                    Some(security) => Some(Login::start(security.sasl.as_ref())),
+                    None => (credentials.and_then(|credentials| credentials.sasl_client()))
+                        .map(|config| Login::start(Some(&config))),
+                };
+                match login {
                     None => self.on_ready(id, from),
                     Some(Ok((login, request))) => {
                         peer.login = Some(login);
@@ -713,7 +774,9 @@ impl Peers {
     /// There is no connection: the next attempt follows after a pause.
     fn lost(&mut self, id: PeerId, why: &str, now: Now) {
         let peer = self.peers.get_mut(&id).expect("a peer is there");
-        if !peer.is_watched && !peer.complained_of.contains(&peer.address) {
+        if peer.foreign.is_some() {
+            peer.failure = Some(why.to_owned());
+        } else if !peer.is_watched && !peer.complained_of.contains(&peer.address) {
             peer.complained_of.push(peer.address.clone());
             self.failures.push((peer.address.clone(), why.to_owned()));
         }

@@ -9,6 +9,7 @@ use super::topic::value_from_broker;
 use super::unset::behaviour_if_unset;
 use super::{PROPERTIES, broker_property, group, topic_property};
 use crate::sorted::SortedMap;
+use millstream_client::internal::MIRROR_PREFIX;
 use std::fmt::Write;
 
 /// One property as DescribeConfigs answers it.
@@ -80,7 +81,7 @@ pub fn describe_topic(overrides: &SortedMap<String, String>, broker: &BrokerConf
         .collect();
     // One that is not known has no effect, and Kafka does not show it either.
     let mut known = overrides.clone();
-    known.retain(|name, _| topic_property(name).is_some());
+    known.retain(|name, _| topic_property(name).is_some() && !name.starts_with(MIRROR_PREFIX));
     add_unlisted(&mut entries, &known, Source::DynamicTopic);
     entries.sort_by(|a, b| a.name.cmp(&b.name));
     entries

@@ -14,6 +14,7 @@ use super::property::{Property, Scope, Update, list_elements};
 use super::topic::TopicConfig;
 use super::{PROPERTIES, broker_property, client_metrics_property};
 use crate::sorted::{SortedMap, SortedSet};
+use millstream_client::internal::{MIRROR_PREFIX, PRODUCER_ID_FLOOR};
 
 /// Why settings are refused, by the error that Kafka answers.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -199,6 +200,10 @@ fn applicable(settings: &SortedMap<String, String>, own: bool) -> SortedMap<Stri
                 Some(property) => take(property, value).ok()?,
                 // The balancer's progress changes often, and reconfigures nothing.
                 None if name.starts_with(BALANCER_STATE) => return None,
+                // Nor do mirrors, whose secrets are never described.
+                None if name.starts_with(MIRROR_PREFIX) || name == PRODUCER_ID_FLOOR => {
+                    return None;
+                }
                 None => value.clone(),
             };
             Some((name.clone(), value))

@@ -11,6 +11,7 @@
 
 mod balancer;
 mod coordinators;
+mod mirrors;
 mod others;
 mod schemas;
 mod security;
@@ -40,11 +41,12 @@ const LARGEST_RECORD: &str = "2147483639";
 /// Every property, in the order in which a person would look for them.
 pub static PROPERTIES: &[Property] = &ALL;
 
-const TABLES: [&[Property]; 6] = [
+const TABLES: [&[Property]; 7] = [
     MAIN,
     balancer::TABLE,
     coordinators::TABLE,
     schemas::TABLE,
+    mirrors::TABLE,
     security::TABLE,
     others::TABLE,
 ];
@@ -54,6 +56,7 @@ static ALL: [Property;
         + balancer::TABLE.len()
         + coordinators::TABLE.len()
         + schemas::TABLE.len()
+        + mirrors::TABLE.len()
         + security::TABLE.len()
         + others::TABLE.len()] = {
     let mut all = [MAIN[0]; _];

@@ -10,8 +10,8 @@ use super::load::{ConfigError, Note, Settings};
 use super::providers;
 use super::quorum::Controllers;
 use super::sasl::{InitialUsers, LoginSettings};
-use millstream_auth::tls::{ReloadableTls, TlsSettings, TlsUse};
-use millstream_auth::{SecurityProtocol, sasl};
+use millstream_auth::tls::{ReloadableTls, TlsConnector, TlsSettings, TlsUse};
+use millstream_auth::{ClientSecurity, SecurityProtocol, sasl};
 use std::borrow::Cow;
 use std::net::IpAddr;
 use std::sync::mpsc::SyncSender;
@@ -439,6 +439,31 @@ impl BrokerConfig {
                 _ => resolved.listener_value(&spec.name, name),
             };
             value.map(str::to_owned)
+        })
+    }
+
+    /// How this broker connects to the inter-broker listener as a client, also if it is alone and has never needed to.
+    /// It reads files.
+    pub(crate) fn own_client_security(&self) -> Result<ClientSecurity, String> {
+        let spec = self.listener_with_role(ListenerRole::InterBroker);
+        let spec = spec.ok_or("this node has no inter-broker listener")?;
+        let connector = |tls| match spec.usage == TlsUse::Server && !self.requires_certificate(spec)
+        {
+            true => millstream_auth::internal::anonymous_connector(tls),
+            false => TlsConnector::new(&self.tls_settings(spec)?),
+        };
+        let mut sasl = spec.credentials()?.sasl_client();
+        if spec.protocol.uses_sasl() && sasl.is_none() {
+            const MECHANISM: &str = "sasl.mechanism.inter.broker.protocol";
+            let resolved = self.resolve_dynamic_secrets(spec)?;
+            let lookup = |name: &str| resolved.value(name).map(str::to_owned);
+            let mechanism = self.value(MECHANISM).unwrap_or_default();
+            let login = sasl::ClientConfig::for_broker(&spec.name, mechanism, &lookup);
+            sasl = Some(login.map_err(|error| format!("{MECHANISM}={mechanism}: {error}"))?);
+        }
+        Ok(ClientSecurity {
+            tls: spec.tls().map(connector).transpose()?,
+            sasl,
         })
     }
 

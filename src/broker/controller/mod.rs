@@ -55,7 +55,7 @@ pub use sessions::{Observer, Sessions};
 pub(crate) use status::{
     BrokerStatus, LOGS_PER_HEARTBEAT_MAX, StatusResponse, log_reports_feature,
 };
-pub(crate) use support::{cannot_serve, lacking_features};
+pub(crate) use support::{cannot_serve, lacking_features, mirrors_feature};
 
 use crate::metadata::{BrokerEvent, Decision, Image, Refusal, Resource, Topic};
 use crate::types::NodeId;

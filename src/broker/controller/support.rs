@@ -1,14 +1,16 @@
-//! Refuses what a registered broker cannot serve: a tiered replica without a store, and ACLs without an authorizer.
+//! Refuses what a registered broker cannot serve: a tiered replica without a store, ACLs without an authorizer, and a mirror
+//! topic that it would let clients write to.
 //!
 //! As in `capacity`, a broker declares what it lacks by features at level 0. Apache Kafka and older releases declare
 //! nothing, and their controllers do not check, so a broker must still expect such metadata.
 
 use super::{Cluster, Record};
 use crate::config::{BrokerConfig, TIERED_STORAGE_FEATURE, enables_remote_storage};
-use crate::metadata::{Broker, Image, Refusal, Resource};
+use crate::metadata::{Broker, Image, MIRRORS_FEATURE, Refusal, Resource};
 use crate::sorted::SortedMap;
 use crate::types::NodeId;
-use crate::wire::{ErrorCode, RegisteredFeature};
+use crate::wire::{ConfigRecord, ErrorCode, RegisteredFeature};
+use millstream_client::internal::{MIRROR_PREFIX, MirrorState, mirror_key, mirror_topic};
 
 const NO_STORE: &str = "millstream.lacks.tiered.storage";
 const NO_AUTHORIZER: &str = "millstream.lacks.authorizer";
@@ -28,6 +30,15 @@ pub(crate) fn lacking_features<'a>(config: &BrokerConfig) -> Vec<RegisteredFeatu
             max_supported_version: 0,
         })
         .collect()
+}
+
+/// The feature by which a broker declares that it serves mirror topics.
+pub(crate) fn mirrors_feature<'a>() -> RegisteredFeature<'a> {
+    RegisteredFeature {
+        name: MIRRORS_FEATURE.into(),
+        min_supported_version: 0,
+        max_supported_version: 0,
+    }
 }
 
 /// Whether this broker keeps its replicas of the topic offline. If it led one without a store, the records that are only
@@ -87,6 +98,9 @@ impl Cluster<'_> {
         // A new topic's records come in this order: the topic, its settings, its partitions.
         let (mut created, mut settings) = (None, SortedMap::new());
         for record in records {
+            if let Record::Config(setting) = record {
+                self.check_mirror(setting)?;
+            }
             match record {
                 Record::Topic(topic) => (created, settings) = (Some(topic), SortedMap::new()),
                 Record::Config(setting) if created.is_some() => {
@@ -111,6 +125,31 @@ impl Cluster<'_> {
             }
         }
         Ok(())
+    }
+
+    /// A topic only joins a mirror that is copying: a late request of its service must not undo a promotion.
+    fn check_mirror(&self, setting: &ConfigRecord<'_>) -> Result<(), Refusal> {
+        let refuse = |why: String| Err(Refusal::new(ErrorCode::INVALID_CONFIG, why));
+        let Some(value) = &setting.value else {
+            return Ok(());
+        };
+        let joins =
+            setting.resource_type == Resource::TOPIC && setting.name == mirror_topic::MIRROR;
+        let defines = setting.resource_type == Resource::BROKER
+            && (setting.name.strip_prefix(MIRROR_PREFIX))
+                .and_then(|rest| rest.split_once('.'))
+                .is_some_and(|(_, key)| key == mirror_key::SOURCE);
+        if joins && (self.image.mirror(value)).is_none_or(|it| it.state != MirrorState::Copying) {
+            return refuse(format!("No mirror named {value} is copying."));
+        }
+        let mut brokers = self.image.brokers().filter(|_| joins || defines);
+        match brokers.find(|broker| !declares(broker, MIRRORS_FEATURE)) {
+            None => Ok(()),
+            Some(broker) => refuse(format!(
+                "Broker {} does not know mirrors, and would let clients write to their topics. Upgrade or unregister it.",
+                broker.id
+            )),
+        }
     }
 
     /// A broker without an authorizer stops when it sees an ACL. A fenced one may have done so already.

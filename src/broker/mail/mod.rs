@@ -10,6 +10,7 @@ mod feed;
 mod inspect;
 mod leader_calls;
 mod metadata_log;
+mod mirrors;
 mod news;
 mod owners;
 mod parts;
@@ -25,6 +26,7 @@ pub(crate) use feed::{FetchParams, LogOffsets, PartitionChange, SessionFeed};
 pub use inspect::*;
 pub(crate) use leader_calls::*;
 pub use metadata_log::*;
+pub(crate) use mirrors::MirrorRequest;
 pub use news::*;
 pub use owners::*;
 pub use parts::*;
@@ -49,7 +51,7 @@ use crate::types::{
 };
 use crate::wire::ErrorCode;
 use bytes::Bytes;
-use millstream_client::internal::BalancerStatus;
+use millstream_client::internal::{BalancerStatus, MirrorReply};
 use millstream_formats::internal::ReplicaLog;
 use std::any::Any;
 use std::collections::VecDeque;
@@ -139,6 +141,11 @@ pub(crate) enum Ask {
         follower: (NodeId, i64),
         parts: Few<ReplicaPart>,
     },
+    /// The same for a consumer that names the epochs of its last records, which are compared with the logs.
+    ReadCompared {
+        parts: Few<ReplicaPart>,
+        terms: Box<(Isolation, Replicas)>,
+    },
     /// The same for a fetch session, which stays subscribed to the partitions. Answered by [`Answer::Read`].
     ReadSession(SessionRead),
     /// Find offsets by time or by name.
@@ -220,6 +227,8 @@ pub(crate) enum Ask {
     Share(ShareAsk),
     /// For this broker's schema registry (the request's own shard).
     SchemaRegistry(Box<RegistryCall>),
+    /// For this broker's mirror service (the request's own shard).
+    Mirrors(Box<MirrorRequest>),
 }
 
 /// The answer to the [`Ask`] of the same name.
@@ -283,6 +292,8 @@ pub(crate) enum Answer {
     Share(ShareAnswer),
     /// The registry's response.
     SchemaRegistry(Box<RegistryReply>),
+    /// The mirror service's response.
+    Mirrors(Box<MirrorReply>),
 }
 
 /// A share group's change of state, with the replies that wait for its result.

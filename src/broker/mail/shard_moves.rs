@@ -157,6 +157,14 @@ impl Ask {
                     replicas: replicas.clone(),
                 },
             ),
+            Ask::ReadCompared { parts, terms } => split(
+                parts,
+                |it| it.part.partition == id,
+                |parts| Ask::ReadCompared {
+                    parts,
+                    terms: terms.clone(),
+                },
+            ),
             Ask::Replicate { follower, parts } => split(
                 parts,
                 |it| it.part.partition == id,

@@ -4,6 +4,7 @@
 //! means is not known here: [`ConfigRules`] says which are lists and judges what a resource would have.
 
 use super::image::{ELR_VERSION, Image, NO_LEADER, Resource};
+use super::mirrors::{follow_change, is_mirror_setting};
 use super::partition_change::ids;
 use super::topics::{Decision, Refusal};
 use super::versions::CORDONED_DIRECTORIES;
@@ -72,7 +73,11 @@ pub fn alter_configs(
     for change in changes {
         let result = alter_one(image, change, rules).and_then(|new| {
             // A new minimum and its ClearElr record must commit in one batch.
-            if records.len() + cleared.len() + 2 * new.len() > limits::METADATA_BATCH_RECORDS_MAX {
+            let settings = new
+                .iter()
+                .filter(|it| matches!(it, MetadataRecord::Config(_)));
+            let count = new.len() + settings.count();
+            if records.len() + cleared.len() + count > limits::METADATA_BATCH_RECORDS_MAX {
                 return Err(Refusal::new(
                     ErrorCode::POLICY_VIOLATION,
                     "Unable to perform excessively large batch operation.",
@@ -105,10 +110,15 @@ fn alter_one(
     let current = image.config(resource).map_or(&none, |set| &**set);
     let (explicit, implicit) = match &change.edit {
         ConfigEdit::Replace(wanted) => {
-            let gone = current.keys().filter(|name| !wanted.contains_key(*name));
+            // DescribeConfigs hides the state of mirrors, so a client cannot send it back.
+            let is_replaced = |name: &str| !is_mirror_setting(resource.kind, name);
+            let gone = current
+                .keys()
+                .filter(|name| is_replaced(name) && !wanted.contains_key(*name));
             (
                 wanted
                     .iter()
+                    .filter(|(name, _)| is_replaced(name))
                     .map(|(name, value)| (name.clone(), Some(value.clone())))
                     .collect(),
                 gone.cloned().collect(),
@@ -130,6 +140,7 @@ fn alter_one(
     }
     (rules.check)(resource, &then)?;
     check_exists(image, resource)?;
+    let consequences = follow_change(image, resource, current, &then)?;
     let changed = explicit
         .into_iter()
         // A broker's settings are written even if nothing changes: a sign to load files anew.
@@ -145,7 +156,7 @@ fn alter_one(
             value: value.map(Into::into),
         })
     });
-    Ok(records.collect())
+    Ok(records.chain(consequences).collect())
 }
 
 /// The values that the steps lead to.

@@ -29,6 +29,7 @@ mod image;
 mod lifecycle;
 mod lineage;
 mod log;
+mod mirrors;
 mod partition_change;
 mod placement;
 mod quotas;
@@ -77,6 +78,7 @@ pub use log::{
     encode_control_batch, leader_change, parse_snapshot_name, read_bootstrap, snapshot_name,
     write_bootstrap,
 };
+pub(crate) use mirrors::{MIRRORS_FEATURE, MirrorRole, is_mirror_setting};
 pub(crate) use partition_change::elects_by_logs;
 pub use partition_change::{BrokerEvent, Election, PartitionChange, change_partitions};
 pub use placement::place_replicas;

@@ -142,7 +142,7 @@ pub(crate) fn register_controller(controller: &Controller) -> MetadataRecord<'st
     })
 }
 
-fn partition_record(
+pub(super) fn partition_record(
     topic: &Topic,
     index: PartitionIndex,
     partition: &Partition,

@@ -5,6 +5,7 @@
 //! with several faults gets the same error.
 
 use super::image::{Image, NO_LEADER, Resource};
+use super::mirrors::epoch_floor;
 use super::placement::place_replicas;
 use super::topic_index::collision_key;
 use crate::limits;
@@ -351,10 +352,13 @@ fn create_partitions(
         }
         Ok(assignments.clone())
     })?;
+    let epoch = image.mirror_settings(name).map_or(0, |it| epoch_floor(it));
     Ok(placed
         .iter()
         .enumerate()
-        .map(|(at, replicas)| partition_record(image, topic.id, present + at as i32, replicas, 0))
+        .map(|(at, replicas)| {
+            partition_record(image, topic.id, present + at as i32, replicas, epoch)
+        })
         .collect())
 }
 
@@ -595,7 +599,8 @@ fn topic_records(
             topic_name: name.to_string().into(),
         }));
     }
-    let leader_epoch = super::restore::first_leader_epoch(&topic.configs);
+    let leader_epoch =
+        super::restore::first_leader_epoch(&topic.configs).max(epoch_floor(&topic.configs));
     for (index, replicas) in assignment.iter().enumerate() {
         records.push(partition_record(
             image,

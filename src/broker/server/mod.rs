@@ -25,6 +25,7 @@ mod load_estimate;
 mod log_condition;
 mod member;
 mod metadata_log;
+pub(crate) mod mirrors;
 pub mod notify;
 mod outbound;
 mod placement;

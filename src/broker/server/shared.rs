@@ -1,8 +1,9 @@
-//! The little that shards share: memory budgets, quota ledgers, utilization and share sessions. Only the last are behind a
-//! lock that a shard may wait for, as long as a lookup takes.
+//! The little that shards share: memory budgets, quota ledgers, utilization, the throttles of mirrors and share sessions.
+//! Only the last two are behind a lock that a shard may wait for, as long as a lookup takes.
 
 use super::utilization::Utilization;
 use crate::api::share_sessions::ShareSessions;
+use crate::cluster::Throttles;
 use crate::config::BrokerConfig;
 use crate::cost::ClientMemory;
 use crate::io::Semaphore;
@@ -27,6 +28,7 @@ pub(super) struct Shared {
     pub(super) share_sessions: ShareSessions,
     pub(super) limits: SharedLimits,
     pub(super) utilization: Utilization,
+    pub(super) mirror_throttles: Throttles,
 }
 
 /// Half of a budget is divided among the shards, which use their parts without synchronization. They borrow the rest.
@@ -52,6 +54,7 @@ impl Shared {
             share_sessions: ShareSessions::default(),
             limits: SharedLimits::new(config),
             utilization: Utilization::new(config.shards),
+            mirror_throttles: Throttles::default(),
         }
     }
 }

@@ -113,6 +113,7 @@ mod history;
 mod large_requests;
 mod lifecycle;
 mod migration;
+mod mirrors;
 mod refusals;
 mod requests;
 mod routing;
@@ -147,6 +148,7 @@ pub struct Worker {
     diagnostics: diagnostics::State,
     history: history::State,
     schema_registry: schema_registry::State,
+    mirrors: mirrors::State,
     complaints: Complaints,
     load_estimate: LoadEstimate,
     metadata_cache: MetadataCache,
@@ -246,7 +248,8 @@ impl Worker {
             random: seed,
             cluster: Cluster::new(&config)
                 .with_cluster_id(&identity.cluster_id)
-                .with_budget(shared.responses.for_shard(0)),
+                .with_budget(shared.responses.for_shard(0))
+                .with_throttles(shared.mirror_throttles),
             joining: None,
             leave_until_us: None,
             connections: Places::default(),
@@ -262,6 +265,7 @@ impl Worker {
             diagnostics: diagnostics::State::default(),
             history: history::State::default(),
             schema_registry: schema_registry::State::default(),
+            mirrors: mirrors::State::default(),
             complaints: Complaints::default(),
             load_estimate: LoadEstimate::default(),
             metadata_cache: MetadataCache::default(),

@@ -33,6 +33,10 @@ impl Shard {
                 self.readers
                     .read_replica(&mut self.partitions, now, from, follower, parts, out);
             }
+            Ask::ReadCompared { parts, terms } => {
+                self.readers
+                    .read_compared(&mut self.partitions, from, &parts, &terms, out);
+            }
             Ask::ReadSession(read) => {
                 self.readers
                     .read_session(&mut self.partitions, now, from, read, out)
@@ -169,7 +173,9 @@ impl Shard {
                 let response = self.control.on_broker_status(now, *status);
                 out.answer(from, Answer::ClusterTime(response.unwrap_or_default()));
             }
-            Ask::Balancer(_) | Ask::SchemaRegistry(_) => unreachable!("the worker routes it"),
+            Ask::Balancer(_) | Ask::SchemaRegistry(_) | Ask::Mirrors(_) => {
+                unreachable!("the worker routes it")
+            }
             Ask::Quorum(ask) => {
                 if let Some(host) = &mut self.control.voter {
                     host.handle_ask(self.partitions.env_mut(), now, from, *ask, out);

@@ -5,6 +5,7 @@ mod clock;
 mod failures;
 mod jobs;
 mod log_config;
+mod mirrors;
 mod placement;
 mod tiers;
 
@@ -25,6 +26,7 @@ use crate::types::{Now, Offset, PartitionId, ShardId};
 use clock::ExpiryClock;
 use jobs::Continuation;
 use millstream_remote::{DeletionMark, RemoteStorage};
+use mirrors::MirrorNotes;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
@@ -47,6 +49,7 @@ pub(crate) struct ShardEnv {
     pub(crate) partitions_max: Option<usize>,
     /// What has become of partitions with several replicas.
     pub(crate) replica_news: Vec<ReplicaNews>,
+    pub(crate) mirrors: MirrorNotes,
     /// Replicas that are sick, and have asked to leave their ISR.
     pub(crate) aside: SortedSet<PartitionId>,
     /// A hanging disk blocks a shard of this broker.
@@ -105,6 +108,7 @@ impl ShardEnv {
             failed_dirs: SortedSet::new(),
             partitions_max: None,
             replica_news: Vec::new(),
+            mirrors: MirrorNotes::default(),
             aside: SortedSet::new(),
             has_hung_write: Arc::default(),
             clock: ExpiryClock::default(),

@@ -94,7 +94,7 @@ impl Contents {
 }
 
 impl CommandConfig {
-    pub(super) fn read(path: &str) -> Result<CommandConfig, String> {
+    pub(crate) fn read(path: &str) -> Result<CommandConfig, String> {
         CommandConfig::parse(path, &read_file(Path::new(path))?)
     }
 
@@ -149,7 +149,7 @@ impl CommandConfig {
     }
 
     /// All properties, with a login module if the password had to be asked for.
-    pub(super) fn properties_with_password(&self) -> Result<Properties, Failure> {
+    pub(crate) fn properties_with_password(&self) -> Result<Properties, Failure> {
         let mut properties = self.0.properties.clone();
         let module = self.login_module()?;
         properties.extend(module.map(|module| (JAAS.to_owned(), module)));

@@ -251,7 +251,29 @@ impl AdminClient {
         who: Committer<'_>,
         parts: Option<&Parts>,
     ) -> Result<ByName<ByPartition<CommittedOffset>>> {
+        self.request_offsets(To::Node(coordinator), ids, who, parts, false)
+    }
+
+    /// All offsets of each group. One that an open transaction is about to change is UNSTABLE_OFFSET_COMMIT, where the
+    /// broker can tell (KIP-447).
+    pub fn fetch_stable_offsets(
+        &mut self,
+        coordinator: NodeId,
+        ids: &[impl AsRef<str>],
+    ) -> Result<ByName<ByPartition<CommittedOffset>>> {
         let to = To::Node(coordinator);
+        let require_stable = self.newest(to, ApiKey::OFFSET_FETCH)? >= 7;
+        self.request_offsets(to, ids, Committer::OUTSIDE, None, require_stable)
+    }
+
+    fn request_offsets(
+        &mut self,
+        to: To,
+        ids: &[impl AsRef<str>],
+        who: Committer<'_>,
+        parts: Option<&Parts>,
+        require_stable: bool,
+    ) -> Result<ByName<ByPartition<CommittedOffset>>> {
         let topics = || {
             let topics = parts?.iter().map(|(name, partitions)| OffsetFetchTopic {
                 name: name.into(),
@@ -266,6 +288,7 @@ impl AdminClient {
                 let request = OffsetFetchRequest {
                     group_id: id.into(),
                     topics: topics(),
+                    require_stable,
                     ..Default::default()
                 };
                 let reply = self.call(to, &request)?;
@@ -283,6 +306,7 @@ impl AdminClient {
         });
         let request = OffsetFetchRequest {
             groups: groups.collect(),
+            require_stable,
             ..Default::default()
         };
         let reply = self.call_up_to(to, &request, OFFSETS_BY_NAME)?;
@@ -302,11 +326,28 @@ impl AdminClient {
         who: Committer<'_>,
         offsets: &[(&str, i32, Offset)],
     ) -> Result<ByPartition<()>> {
-        let topics = by_topic(offsets, |partition_index, offset| OffsetCommitPartition {
-            partition_index,
-            committed_offset: offset.0,
-            committed_metadata: Some("".into()),
-            ..Default::default()
+        let offsets = offsets.iter();
+        let commits = offsets
+            .map(|&(topic, index, offset)| (topic, index, (offset, LeaderEpoch::UNKNOWN, "")));
+        self.commit_offsets_with(coordinator, group, who, &Vec::from_iter(commits))
+    }
+
+    /// The same with the leader epoch and the metadata of each offset.
+    pub fn commit_offsets_with(
+        &mut self,
+        coordinator: NodeId,
+        group: &str,
+        who: Committer<'_>,
+        offsets: &[(&str, i32, (Offset, LeaderEpoch, &str))],
+    ) -> Result<ByPartition<()>> {
+        let topics = by_topic(offsets, |partition_index, (offset, epoch, metadata)| {
+            OffsetCommitPartition {
+                partition_index,
+                committed_offset: offset.0,
+                committed_leader_epoch: epoch.0,
+                committed_metadata: Some(metadata.into()),
+                ..Default::default()
+            }
         });
         let topics = topics.map(|(name, partitions)| OffsetCommitTopic {
             name,

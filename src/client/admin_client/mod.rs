@@ -29,6 +29,8 @@ mod history;
 mod internal_topics;
 mod log_dirs;
 mod marks;
+mod mirror_settings;
+mod mirrors;
 mod offsets;
 mod outcome;
 mod parallel;
@@ -64,6 +66,14 @@ pub use history::{History, HistoryEvent, Second, Stage, StagePercentiles, Stall,
 pub use internal_topics::InternalTopic;
 pub use log_dirs::LogDir;
 pub use marks::{DECOMMISSION, MAINTENANCE, Marks};
+pub use mirror_settings::{
+    EPOCH_HEADROOM, EPOCH_HEADROOM_MIN, MIRROR_PREFIX, MirrorDefinition, MirrorState,
+    PRODUCER_ID_FLOOR, SecretProperties, mirror_key, mirror_topic,
+};
+pub use mirrors::{
+    CopyState, MirrorCall, MirrorHost, MirrorReply, MirrorService, MirrorTopic, MirrorView,
+    MirroredPartition,
+};
 pub(crate) use offsets::list_offsets_request;
 pub use offsets::{At, OffsetAt, Visibility, is_stale};
 pub use outcome::{ByName, ByPartition, Outcome, check_all};

@@ -2,10 +2,12 @@
 
 use super::{AdminClient, ByPartition, Outcome, To, by_topic};
 use crate::Result;
-use millstream_formats::types::{Offset, Timestamp};
+use millstream_formats::types::{LeaderEpoch, Offset, Timestamp};
 use millstream_formats::wire::{
     DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsResponse, DeleteRecordsTopic,
     ErrorCode, ListOffsetsPartition, ListOffsetsRequest, ListOffsetsResponse, ListOffsetsTopic,
+    OffsetForLeaderEpochRequest, OffsetForLeaderEpochResponse, OffsetForLeaderPartition,
+    OffsetForLeaderTopic,
 };
 
 /// Which offset of a partition to look up.
@@ -95,6 +97,38 @@ impl AdminClient {
             }));
         }
         Ok(offsets)
+    }
+
+    /// OffsetForLeaderEpoch at a partition's leader: the newest epoch up to `epoch` and its end, if the log knows one.
+    pub fn epoch_end(
+        &mut self,
+        to: To,
+        (topic, partition): (&str, i32),
+        epoch: LeaderEpoch,
+    ) -> Result<Outcome<Option<(LeaderEpoch, Offset)>>> {
+        let partitions = vec![OffsetForLeaderPartition {
+            partition,
+            leader_epoch: epoch.0,
+            ..Default::default()
+        }];
+        let request = OffsetForLeaderEpochRequest {
+            replica_id: -1,
+            topics: vec![OffsetForLeaderTopic {
+                topic: topic.into(),
+                partitions,
+            }],
+        };
+        let reply = self.call(to, &request)?;
+        let topics = reply.body::<OffsetForLeaderEpochResponse>()?.topics;
+        let found = topics.into_iter().flat_map(|it| it.partitions).next();
+        Ok(found.map_or_else(
+            || Outcome::new(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION, None, None),
+            |it| {
+                let end = (LeaderEpoch(it.leader_epoch), Offset(it.end_offset));
+                let is_known = it.leader_epoch >= 0 && it.end_offset >= 0;
+                Outcome::new(it.error_code, None, is_known.then_some(end))
+            },
+        ))
     }
 
     /// DeleteRecords at the leader of these partitions: those before an offset, or all below the high watermark. The

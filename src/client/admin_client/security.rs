@@ -16,6 +16,7 @@ const ANY: i8 = 1;
 const MATCH: i8 = 2;
 
 /// An access control entry; the numbers are those of Kafka's protocol.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct AclBinding {
     pub resource_type: i8,
     pub resource_name: String,

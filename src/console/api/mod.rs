@@ -13,6 +13,7 @@ mod doctor;
 mod export;
 mod groups;
 mod history;
+mod mirrors;
 mod quotas;
 mod records;
 mod schemas;
@@ -71,6 +72,7 @@ const CALLS: &[(&str, Kind, Handler)] = &[
     ("quotas", Kind::Read, quotas::list),
     ("broker-settings", Kind::Read, brokers::settings),
     ("balancer", Kind::Read, balancer::describe),
+    ("mirrors", Kind::Read, mirrors::describe),
     ("doctor", Kind::Read, doctor::examine),
     ("create-topic", Kind::Change, changes::create_topic),
     ("add-partitions", Kind::Change, changes::add_partitions),

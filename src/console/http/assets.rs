@@ -30,6 +30,7 @@ const FILES: &[(&str, &str)] = embed![
     "widgets.js",
     "pages/acls.js",
     "pages/balancer.js",
+    "pages/mirrors.js",
     "pages/broker.js",
     "pages/cluster.js",
     "pages/doctor.js",

@@ -9,6 +9,7 @@ import { doctor } from "./pages/doctor.js";
 import { groups } from "./pages/groups.js";
 import { forgetSamples, latency } from "./pages/latency.js";
 import { closed, login } from "./pages/login.js";
+import { mirrors } from "./pages/mirrors.js";
 import { schemas } from "./pages/schemas.js";
 import { security } from "./pages/security.js";
 import { topics } from "./pages/topics.js";
@@ -27,6 +28,7 @@ const SECTIONS = [
   ["latency", "Latency", latency],
   ["topics", "Topics", topics],
   ["schemas", "Schemas", schemas],
+  ["mirrors", "Mirrors", mirrors],
   ["groups", "Consumer groups", groups],
   ["transactions", "Transactions", transactions],
   ["security", "Security", security],

@@ -18,6 +18,7 @@ use millstream_client::internal::{
 use millstream_client::{Error, Result};
 use millstream_formats::types::NodeId;
 use millstream_formats::wire::{ApiKey, ErrorCode};
+use millstream_mirror::{Statuses, broker_status};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -103,7 +104,20 @@ impl Collector<'_> {
         }
         self.describe_quorum();
         self.read_stalls();
+        self.read_mirrors();
         Ok(())
+    }
+
+    /// Only brokers that keep a history have mirrors. Others would log the request as an error.
+    fn read_mirrors(&mut self) {
+        let mut reports = Vec::new();
+        for node in self.reachable() {
+            if self.seen.brokers[&node].stalls.shards > 0 {
+                let (client, to) = self.client(Some(node));
+                reports.extend(broker_status(client, to));
+            }
+        }
+        self.seen.mirrors = Statuses::of(reports).mirrors;
     }
 
     /// Only brokers that serve diagnostics are asked. No check needs the history, so a failure skips none.

@@ -8,6 +8,7 @@ mod health;
 mod lag;
 #[cfg(test)]
 mod manual;
+mod mirrors;
 mod quorum;
 mod replicas;
 mod replication;
@@ -137,6 +138,10 @@ kinds! {
     AwaitedRemoteStorage "awaited_remote_storage" UnavailableReplicas Critical "broker";
     /// Remote segments are [condemned](tiered-storage.md#condemned-segments) or hidden\*
     CondemnedRemoteSegments "condemned_remote_segments" UnavailableReplicas Warning "broker";
+    /// The source of a [mirror](mirroring.md#when-the-source-contradicts-the-copy) contradicts the copy\*
+    StoppedMirror "stopped_mirror" UnavailableReplicas Critical "cluster";
+    /// A mirror is a minute behind, or its topics, group offsets or ACLs do not follow\*
+    LaggingMirror "lagging_mirror" GrowingLag Warning "cluster";
     /// `doctor` cannot reach an advertised address
     UnreachableBroker "unreachable_broker" AdvertisedAddress Critical "broker";
     /// Clients bootstrap, but never reach an advertised address\*
@@ -180,6 +185,7 @@ const RULES: &[fn(&Observation) -> Vec<Finding>] = &[
     tiers::remote_storage,
     archives::archives,
     tiers::missing_stores,
+    mirrors::mirrors,
 ];
 
 pub(crate) fn findings(seen: &Observation) -> Vec<Finding> {

@@ -65,6 +65,7 @@
 
 mod api_key;
 pub(crate) mod bounded;
+pub(crate) mod call_mirrors;
 pub(crate) mod call_schema_registry;
 mod error;
 mod error_code;

@@ -101,7 +101,7 @@ struct Charging {
 
 struct FetchPart {
     key: Key,
-    /// Of a follower's log: the epoch of its last record, and where it begins.
+    /// Of the reader's log: the epoch of its last record, and where it begins.
     replica: (LeaderEpoch, Offset),
     target: Result<ReadPart, ErrorCode>,
     result: Option<ReadResult>,
@@ -651,7 +651,14 @@ impl Fetch {
             && !std::mem::replace(&mut follower.has_told, true)
         {
             let follower = (follower.id, follower.broker_epoch);
-            return self.tell_and_ask(follower, context);
+            return self.ask_with_epochs(context, |parts| Ask::Replicate { follower, parts });
+        }
+        if self.follower.is_none() && self.parts.iter().any(|part| part.replica.0.0 >= 0) {
+            let terms = Box::new((self.isolation, self.replicas.clone()));
+            return self.ask_with_epochs(context, |parts| Ask::ReadCompared {
+                parts,
+                terms: terms.clone(),
+            });
         }
         let asked = self.parts.iter().filter_map(|part| {
             let part = *part.target.as_ref().ok()?;
@@ -671,8 +678,14 @@ impl Fetch {
         }
     }
 
-    /// The first time a follower asks, the owners note how far it has come.
-    fn tell_and_ask(&mut self, follower: (NodeId, i64), context: &mut Context<'_>) {
+    /// Has the owners compare the reader's last epochs with their logs: the first time a follower asks, when they also note
+    /// how far it has come, and for a consumer that names any.
+    #[inline(never)]
+    fn ask_with_epochs(
+        &mut self,
+        context: &mut Context<'_>,
+        ask: impl Fn(Few<ReplicaPart>) -> Ask,
+    ) {
         let asked = self.parts.iter().filter_map(|it| {
             let part = *it.target.as_ref().ok()?;
             let (last_epoch, log_start) = it.replica;
@@ -686,8 +699,7 @@ impl Fetch {
         let owners = by_owner(context, asked);
         self.missing = owners.len();
         for (owner, parts) in owners {
-            let ask = Ask::Replicate { follower, parts };
-            context.asks.asks.push((owner, ask));
+            context.asks.asks.push((owner, ask(parts)));
         }
     }
 

@@ -10,7 +10,8 @@ use millstream_client::handshake::{ApiVersions, Handshake, HandshakeError, Step}
 const CLIENT_ID: &str = "millstream";
 
 pub(super) struct Login {
-    config: ClientConfig,
+    /// Without it, the handshake only asks for the API versions.
+    config: Option<ClientConfig>,
     phase: Phase,
     held: Vec<Bytes>,
 }
@@ -25,12 +26,12 @@ enum Phase {
 
 impl Login {
     /// Returns the session and its first request.
-    pub(super) fn start(config: &ClientConfig) -> Result<(Login, Bytes), HandshakeError> {
-        let (handshake, request) = Handshake::start(CLIENT_ID, Some(config))?;
+    pub(super) fn start(config: Option<&ClientConfig>) -> Result<(Login, Bytes), HandshakeError> {
+        let (handshake, request) = Handshake::start(CLIENT_ID, config)?;
         let phase = Phase::Authenticating(Box::new(handshake));
         Ok((
             Login {
-                config: config.clone(),
+                config: config.cloned(),
                 phase,
                 held: Vec::new(),
             },
@@ -40,6 +41,14 @@ impl Login {
 
     pub(super) fn is_authenticated(&self) -> bool {
         matches!(self.phase, Phase::Authenticated { .. })
+    }
+
+    /// `None` during a handshake.
+    pub(super) fn versions(&self) -> Option<&ApiVersions> {
+        match &self.phase {
+            Phase::Authenticating(_) => None,
+            Phase::Authenticated { versions, .. } => Some(versions),
+        }
     }
 
     /// Whether the next response is the handshake's, given how many of the peer's own requests are unanswered.
@@ -58,9 +67,11 @@ impl Login {
             Phase::Authenticated {
                 versions,
                 renew_at_us: Some(at_us),
-            } if *at_us <= now_us => {
+            } if *at_us <= now_us
+                && let Some(config) = &self.config =>
+            {
                 let (handshake, first) =
-                    Handshake::reauthenticate(CLIENT_ID, &self.config, versions.clone())?;
+                    Handshake::reauthenticate(CLIENT_ID, config, versions.clone())?;
                 self.phase = Phase::Authenticating(Box::new(handshake));
                 Some(first)
             }

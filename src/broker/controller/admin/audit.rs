@@ -11,6 +11,8 @@ pub(super) fn describe(image: &Image, record: &Record) -> Option<String> {
     Some(match record {
         Record::Topic(record) => format!("created topic {:?}", record.name),
         Record::RemoveTopic(record) => format!("deleted topic {:?}", topic(record.topic_id)?),
+        // A mirror's setting raises the leader epoch.
+        Record::Partition(record) if record.partition_epoch > 0 => return None,
         Record::Partition(record) => format!(
             "added partition {}-{}",
             topic(record.topic_id)?,

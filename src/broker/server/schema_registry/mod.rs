@@ -23,6 +23,7 @@ pub use topic::{AppendFailure, Batches};
 
 use super::StartError;
 use super::http::{self, Extension, Server};
+use super::mirrors::{self, StartMirrors};
 use super::watch::Shards;
 use crate::config::{Address, BrokerConfig, ListenerSpec};
 use crate::console::Protection;
@@ -62,7 +63,8 @@ impl Host {
         }))
     }
 
-    /// Runs the broker like [`http::serve_extended`], with the registry that has these routes and this catalog.
+    /// Runs the broker like [`http::serve_extended`], with the registry that has these routes and this catalog, and with a
+    /// mirror service.
     ///
     /// # Errors
     /// Whatever prevents the start, and a failed disk that the broker cannot do without.
@@ -72,6 +74,7 @@ impl Host {
         (server, extension): (Arc<Server>, Option<Arc<dyn Extension>>),
         routes: Router,
         catalog: Arc<dyn Catalog>,
+        start_mirrors: StartMirrors,
     ) -> Result<(), StartError> {
         // Opened before the log directories are touched: a start that fails later has consumed their clean shutdown.
         let protection = Arc::new(Protection::with_tls_of(&self.security));
@@ -91,6 +94,7 @@ impl Host {
         };
         let bound = self.address.as_ref().map(listen).transpose()?;
         http::serve_beside(config, server, extension, &|shards| {
+            mirrors::attach(&shards, start_mirrors)?;
             self.shards.get_or_init(|| shards);
             lookups::start(self.clone(), catalog.clone())
                 .map_err(|error| StartError(format!("cannot start a thread: {error}")))?;

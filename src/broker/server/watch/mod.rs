@@ -25,6 +25,7 @@ use std::time::Duration;
 const PATIENCE: Duration = Duration::from_secs(2);
 
 /// The way from other threads to the shards.
+#[derive(Clone)]
 pub(super) struct Shards {
     senders: Vec<Sender<(ShardId, Event)>>,
     wakers: Arc<Vec<Waker>>,

@@ -65,6 +65,18 @@ impl Worker {
             Gauge millstream_schema_registry_bytes
                 "The memory of the schema registry, by estimate." => worker.schema_registry.figures?.bytes;
         }
+
+        /// How far a [mirror](mirroring.md) is behind its source, and its partitions that wait for an operator
+        Shards {
+            Gauge millstream_mirror_lag_records {mirror, topic, shard}
+                "Records that the source had at the last fetch and the copy has not committed."
+                => worker.mirror_samples(|it| it.lag_records)?;
+            Gauge millstream_mirror_lag_seconds {mirror, topic, shard}
+                "How long ago the copy of the slowest partition was complete."
+                => worker.mirror_samples(|it| it.lag_seconds)?;
+            Gauge millstream_mirror_stopped_partitions {mirror, topic, shard}
+                "Partitions whose source contradicts the copy." => worker.mirror_samples(|it| it.stopped)?;
+        }
     };
 
     /// Those that are read from its shard.
@@ -73,6 +85,7 @@ impl Worker {
     /// All figures of the shard.
     pub(crate) fn shard_report(&mut self, now: Now) -> ShardReport {
         let core = self.report(now);
+        self.measure_mirrors(now);
         let mut readings = Readings::default();
         readings.read(Worker::METRICS, self);
         readings.read(Worker::SHARD_METRICS, &self.shard);

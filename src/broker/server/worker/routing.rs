@@ -190,6 +190,7 @@ impl Worker {
             | Ask::ReportLog(_)
             | Ask::Balancer(_)
             | Ask::SchemaRegistry(_)
+            | Ask::Mirrors(_)
             | Ask::Inspect(InspectAsk::CommittedMetadata | InspectAsk::Diagnostics(..))
             | Ask::Admin(AdminAsk::ProducerId | AdminAsk::Forward { .. }) => true,
             Ask::Quorum(ask) => matches!(**ask, QuorumAsk::Pulse(_)),
@@ -213,6 +214,9 @@ impl Worker {
         }
         if let Ask::SchemaRegistry(call) = ask {
             return self.call_registry(from, *call, out);
+        }
+        if let Ask::Mirrors(request) = ask {
+            return self.call_mirrors(from, *request, out);
         }
         if let Ask::Balancer(ask) = &ask {
             match **ask {

@@ -10,6 +10,7 @@ mod calls;
 mod local;
 mod selection;
 
+use super::partitions::READ_ONLY;
 use crate::log::TxnMarker;
 use crate::mail::{
     Answer, Ask, DeletePart, LeaderAsk, LeaderOutcome, LeaderReply, Mail, Outbox, ReplicaNews,
@@ -220,7 +221,8 @@ impl LeaderChannel {
             return;
         };
         match error {
-            ErrorCode::NONE => {}
+            // The topic has become a mirror, so its source decides the transaction.
+            ErrorCode::NONE | READ_ONLY => {}
             ErrorCode::INVALID_PRODUCER_EPOCH => pending.result = pending.result.and(Err(error)),
             // The newer coordinator writes the missing markers.
             ErrorCode::TRANSACTION_COORDINATOR_FENCED => {

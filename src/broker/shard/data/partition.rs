@@ -12,11 +12,13 @@ use crate::batch::TimeSampling;
 use crate::config::{RequiredIds, TopicConfig, TopicTiering};
 use crate::log::TxnMarker;
 use crate::mail::{ControlMessage, CutLog, Outbox};
-use crate::metadata::SCHEMAS_TOPIC_NAME;
+use crate::metadata::{MirrorRole, SCHEMAS_TOPIC_NAME};
 use crate::metrics::Traffic;
+use crate::replica::EpochEnd;
 use crate::store::Store;
 use crate::types::{LeaderEpoch, Offset, PartitionId};
 use crate::wire::ErrorCode;
+use millstream_client::internal::EPOCH_HEADROOM_MIN;
 use std::any::Any;
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -30,6 +32,8 @@ pub(crate) struct Partition {
     /// `None` unless the topic has to do with the remote tier.
     pub(crate) tiering: Option<Arc<TopicTiering>>,
     required_ids: RequiredIds,
+    /// `None` unless its topic belongs to a mirror.
+    mirror: Option<Box<MirrorRole>>,
     pub(crate) epoch: LeaderEpoch,
     pub(crate) store: Store,
     /// The replicas that must have a record before it is committed.
@@ -160,6 +164,7 @@ impl Partition {
             config,
             tiering: None,
             required_ids: RequiredIds::default(),
+            mirror: None,
             epoch,
             store,
             leadership: Leadership::Alone,
@@ -186,10 +191,46 @@ impl Partition {
     }
 
     /// Applies the rules of its topic that `take` only follows for a diverted batch.
-    pub(crate) fn set_batch_rules(&mut self, required_ids: RequiredIds) {
-        self.required_ids = required_ids;
-        let has_rules = required_ids.any() || self.takes_conditions();
+    pub(crate) fn set_batch_rules(
+        &mut self,
+        required_ids: RequiredIds,
+        mirror: Option<MirrorRole>,
+    ) {
+        (self.required_ids, self.mirror) = (required_ids, mirror.map(Box::new));
+        let has_rules = required_ids.any() || self.takes_conditions() || self.mirror.is_some();
         self.state.set_batch_rules(has_rules);
+    }
+
+    pub(crate) fn mirror(&self) -> Option<&MirrorRole> {
+        self.mirror.as_deref()
+    }
+
+    /// Whether its log takes only the batches of a mirror's source. Its leader then begins no epoch in it.
+    pub(crate) fn is_copy(&self) -> bool {
+        self.mirror().is_some_and(|role| !role.is_sealed)
+    }
+
+    /// Where a leader's log ends that epoch, or the next older one that it has. The epoch of a copy's leader counts as
+    /// beginning at the log's end.
+    #[inline]
+    pub(crate) fn epoch_end(&self, wanted: LeaderEpoch) -> EpochEnd {
+        let log = self.store.log();
+        let (epoch, end) = log.epochs().end_offset_for(wanted, log.log_end());
+        if end == Offset::UNKNOWN && self.is_copy() && (0..=self.epoch.0).contains(&wanted.0) {
+            return EpochEnd {
+                epoch: log.epochs().latest().unwrap_or(wanted),
+                end: log.log_end(),
+            };
+        }
+        EpochEnd { epoch, end }
+    }
+
+    /// Whether a batch that repeats the producer and the sequence numbers of the one at `offset` is another batch. The id
+    /// of a producer that is older than a mirror may equal a copied one.
+    #[cold]
+    pub(super) fn collides_with_copied(&self, offset: Offset, is_same_time: bool) -> bool {
+        let epoch = self.store.log().epochs().epoch_of(offset);
+        !is_same_time && epoch.is_some_and(|epoch| epoch.0 <= self.epoch.0 - EPOCH_HEADROOM_MIN)
     }
 
     /// Whether it serves conditional appends.
@@ -202,6 +243,11 @@ impl Partition {
         self.tiering
             .as_ref()
             .is_some_and(|tiering| tiering.is_enabled)
+    }
+
+    /// Whether batches wait for a conversion, a hold or a move between directories.
+    pub(crate) fn has_queued_batches(&self) -> bool {
+        !self.converting.is_empty()
     }
 
     /// Whether produces wait for their batches.

@@ -10,7 +10,9 @@ use super::missing::MissingPartition;
 use super::strays::{AfterQuarantine, Inventory};
 use crate::config::TopicConfig;
 use crate::mail::{Answer, Change, Outbox, QuarantineEvent, ReplicaNews};
-use crate::metadata::{self, Image, NO_LEADER, NO_LOG_DIRECTORY, Topic, UNASSIGNED_DIRECTORY};
+use crate::metadata::{
+    self, Image, MirrorRole, NO_LEADER, NO_LOG_DIRECTORY, Topic, UNASSIGNED_DIRECTORY,
+};
 use crate::mutation::{Mutation, planted};
 use crate::shard::Shard;
 use crate::shard::coordinators::configure_coordinator;
@@ -125,7 +127,12 @@ impl Shard {
     fn configure_batch_rules(&mut self, slot: u32) {
         let (partition, env) = self.partitions.slot_with_env(slot);
         let required = required_ids(&env.config, &env.newest_image, &partition.topic);
-        partition.set_batch_rules(required);
+        let settings = env.newest_image.mirror_settings(&partition.topic);
+        let mirror = settings.and_then(|settings| MirrorRole::of(settings, partition.id.index));
+        if mirror.is_some() || partition.mirror().is_some() {
+            env.note_mirror_change();
+        }
+        partition.set_batch_rules(required, mirror);
     }
 
     fn configure_tiering(&mut self, slot: u32) {
@@ -255,6 +262,7 @@ impl Shard {
         let config = self.topic_config(image, &topic.name);
         let tiering = topic_tiering(&self.partitions.env().config, image, &topic.name);
         let required = required_ids(&self.partitions.env().config, image, &topic.name);
+        let mirror_settings = image.mirror_settings(&topic.name);
         let before = self.partitions.env().image.topic_by_id(topic.id).cloned();
         let cannot_serve = self.cannot_serve(&topic.name);
         let mut missing = 0;
@@ -285,6 +293,10 @@ impl Shard {
                     && Arc::ptr_eq(&partition.config, &config)
                     && partition.tiering.as_deref() == tiering.as_ref()
                     && partition.required_ids() == required
+                    && partition.mirror()
+                        == mirror_settings
+                            .and_then(|it| MirrorRole::of(it, *index))
+                            .as_ref()
                     && before
                         .as_ref()
                         .and_then(|topic| topic.partitions.get(index))
@@ -533,6 +545,9 @@ impl Shard {
             .note_topics(&done.change.touched, &before, &done.change.image);
         if self.partitions.env().config.has_tiered_storage() {
             self.tiers.note_image(&done.change.touched);
+        }
+        if before.has_mirrors() || done.change.image.has_mirrors() {
+            self.partitions.env_mut().note_mirror_image();
         }
         self.coordinators
             .delete_share_state(&mut self.partitions, &done.change.touched);

@@ -104,8 +104,9 @@ impl Shard {
         }
     }
 
-    /// Has a follower stop fetching, until [`Shard::resume_fetching`].
+    /// Has a follower or a mirror's leader stop fetching, until [`Shard::resume_fetching`].
     pub(crate) fn suspend_fetching(&mut self, id: PartitionId) {
+        self.partitions.env_mut().mirrors.departing = Some(id);
         self.partitions
             .env_mut()
             .replica_news
@@ -113,10 +114,18 @@ impl Shard {
     }
 
     pub(crate) fn resume_fetching(&mut self, now: Now, id: PartitionId, out: &mut Outbox) {
+        self.partitions
+            .env_mut()
+            .mirrors
+            .departing
+            .take_if(|departing| *departing == id);
         let Some(slot) = self.partitions.slot_of(id) else {
             return;
         };
         let (partition, env) = self.partitions.slot_with_env(slot);
+        if partition.mirror().is_some() {
+            env.note_mirror_change();
+        }
         // No image is installed during a move, so this is the leader that it has followed.
         if let Some((_, assigned)) = env.newest_image.partition(id.topic, id.index)
             && !partition.leadership.leads()

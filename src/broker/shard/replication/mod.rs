@@ -6,6 +6,7 @@ mod following;
 mod handovers;
 mod health;
 mod isr;
+mod mirrored;
 mod recopy;
 mod restore;
 mod roles;

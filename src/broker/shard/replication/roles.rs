@@ -189,7 +189,7 @@ impl Shard {
         if is_unclean && self.restore_outdated_log(slot, out) {
             return;
         }
-        if self.waits_for_archive(now, slot) {
+        if self.cut_diverged_copy(slot, out) || self.waits_for_archive(now, slot) {
             return;
         }
         let partition = self.partitions.slot(slot);
@@ -217,7 +217,10 @@ impl Shard {
                     });
             }
             Turn::Lead(assigned) => {
-                partition.store.begin_epoch(epoch, &mut out.operations);
+                let is_mirrored = partition.mirror().is_some();
+                if !partition.is_copy() {
+                    partition.store.begin_epoch(epoch, &mut out.operations);
+                }
                 partition.leadership = match assigned.replicas.len() {
                     0 | 1 => Leadership::Alone,
                     _ => {
@@ -232,6 +235,9 @@ impl Shard {
                     true => ReplicaRole::Leader,
                     false => ReplicaRole::Sole,
                 };
+                if is_mirrored {
+                    self.partitions.env_mut().note_mirror_change();
+                }
                 self.partitions.metrics_mut().elections += 1;
                 set_role(&mut self.partitions, slot, role, out);
                 self.coordinators.coordinate(&mut self.partitions, slot);

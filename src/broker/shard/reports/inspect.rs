@@ -63,8 +63,8 @@ fn producers(
 
 fn epoch_end(partitions: &mut Partitions, part: &EpochPart) -> EpochEnd {
     let slot = partitions.check_leader(part.partition, part.current)?;
-    let log = partitions.slot(slot).store.log();
-    Ok(log.epochs().end_offset_for(part.wanted, log.log_end()))
+    let found = partitions.slot(slot).epoch_end(part.wanted);
+    Ok((found.epoch, found.end))
 }
 
 impl Shard {

@@ -63,8 +63,9 @@ impl<'a> SingleFetch<'a> {
         let partition = fields.int32()?;
         let leader_epoch = if version >= 9 { fields.int32()? } else { -1 };
         let offset = fields.int64()?;
-        if flexible {
-            let _last_fetched_epoch = fields.int32()?;
+        // A last fetched epoch has to be compared with the log.
+        if flexible && fields.int32()? != -1 {
+            return None;
         }
         if version >= 5 {
             let _log_start_offset = fields.int64()?;

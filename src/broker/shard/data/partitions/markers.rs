@@ -1,7 +1,7 @@
 //! Appends transaction markers to the partitions that this shard leads. A marker is acknowledged like a produce
 //! with acks=all.
 
-use super::{Converting, Partitions};
+use super::{Converting, Partitions, READ_ONLY};
 use crate::batch::{Checked, Header, TimestampType};
 use crate::config;
 use crate::io::Pieces;
@@ -59,6 +59,9 @@ impl Partitions {
         acks: Acks,
     ) -> Result<(u32, Offset), ErrorCode> {
         let (slot, partition) = self.leading(part.partition)?;
+        if partition.is_copy() {
+            return Err(READ_ONLY);
+        }
         partition.leadership.accepts(acks)?;
         // No connection keeps the logs open for the markers of a local coordinator.
         if partition.state.has_pending_role()

@@ -22,6 +22,7 @@ mod wake;
 pub(crate) use conditional::{LOG_ENDS_ELSEWHERE, conditional_base_offset};
 pub(crate) use group_commit::{FlushCompletions, Journals};
 pub(super) use produce::Converting;
+pub(crate) use rejections::READ_ONLY;
 pub(crate) use schema_ids::{IdLookup, RecordPart, RegisteredIds, SchemaId};
 pub(crate) use staging::JOURNAL_SLOT;
 pub(crate) use verification::FirstSequences;

@@ -2,7 +2,7 @@
 
 use super::Partitions;
 use super::conditional::expected_end;
-use super::rejections::refuse;
+use super::rejections::{read_only, refuse};
 use super::verification::error_after;
 use crate::batch::{Checked, Codec, Fault, Look, Rules, Target, TimestampType};
 use crate::config::{self, Compression, TopicConfig};
@@ -241,6 +241,9 @@ impl Partitions {
         if IS_DIVERTED && partition.state.has_pending_role() {
             // Its next epoch begins when the log is at rest. Under steady load it never would be.
             return Err(Produced::refused(ErrorCode::NOT_LEADER_OR_FOLLOWER));
+        }
+        if IS_DIVERTED && let Some(role) = partition.mirror() {
+            return Err(read_only(&partition.topic, &role.mirror));
         }
         partition
             .leadership
@@ -485,6 +488,17 @@ impl Partitions {
                 partition.traffic.bytes_in += bytes;
                 self.gathered_bytes += bytes;
                 admitted
+            }
+            // The producer starts over with a new epoch.
+            Err(Rejected::Refused(Refused::Duplicate {
+                base_offset,
+                append_time,
+                ..
+            })) if partition
+                .collides_with_copied(base_offset, append_time == checked.max_timestamp) =>
+            {
+                let refused = Produced::refused(ErrorCode::OUT_OF_ORDER_SEQUENCE_NUMBER);
+                return self.responses.add(place, refused, out);
             }
             Err(Rejected::Refused(Refused::Duplicate {
                 base_offset,

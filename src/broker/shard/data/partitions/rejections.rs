@@ -148,3 +148,19 @@ pub(crate) fn refuse(refused: &Refused) -> Produced {
         Refused::Duplicate { .. } => unreachable!("a duplicate is answered like the original"),
     }
 }
+
+/// The error of a write to a mirror topic. No client retries it.
+pub(crate) const READ_ONLY: ErrorCode = ErrorCode::POLICY_VIOLATION;
+
+#[cold]
+pub(super) fn read_only(topic: &str, mirror: &str) -> Produced {
+    let message =
+        format!("{topic} is read-only: it belongs to the mirror {mirror}, until that is promoted");
+    Produced {
+        why: Some(Box::new(WhyRefused {
+            records: Vec::new(),
+            message,
+        })),
+        ..Produced::refused(READ_ONLY)
+    }
+}

@@ -10,8 +10,10 @@ use crate::integrity::{Admission, Read, Reader};
 use crate::limits::SPARE_HEADER_BUFFERS_MAX;
 use crate::log::{Isolation, Sifted};
 use crate::mail::{
-    Answer, Elsewhere, FetchParams, Outbox, ReadPart, ReadResult, Replicas, SessionRead,
+    Answer, Elsewhere, FetchParams, Outbox, ReadPart, ReadResult, ReplicaPart, Replicas,
+    SessionRead,
 };
+use crate::replica::{Comparison, compare};
 use crate::shard::data::leadership::Leadership;
 use crate::shard::data::partition::Partition;
 use crate::shard::data::partitions::Partitions;
@@ -138,6 +140,59 @@ impl Readers {
             let to = To::part_of(from, gather, part.index);
             self.read_part(partitions, to, part, isolation, replicas, out);
         }
+    }
+
+    /// [`Readers::read`] for a consumer that names the epochs of its last records.
+    pub(crate) fn read_compared(
+        &mut self,
+        partitions: &mut Partitions,
+        from: ReturnTo,
+        parts: &[ReplicaPart],
+        (isolation, replicas): &(Isolation, Replicas),
+        out: &mut Outbox,
+    ) {
+        let gather = self.open_read(from, parts.len());
+        for part in parts {
+            let to = To::part_of(from, gather, part.part.index);
+            self.read_compared_part(partitions, to, part, (*isolation, replicas), out);
+        }
+    }
+
+    /// [`Readers::read_part`], unless the consumer has read records that this log lacks (KIP-595).
+    #[inline(never)]
+    fn read_compared_part(
+        &mut self,
+        partitions: &mut Partitions,
+        to: To,
+        ReplicaPart {
+            part, last_epoch, ..
+        }: &ReplicaPart,
+        (isolation, replicas): (Isolation, &Replicas),
+        out: &mut Outbox,
+    ) -> Option<u32> {
+        if let Ok(slot) = partitions.check_leader(part.partition, part.epoch)
+            && let partition = partitions.slot(slot)
+            && part.offset >= partition.store.log().log_start()
+        {
+            let result = match compare(*last_epoch, part.offset, partition.epoch_end(*last_epoch)) {
+                Comparison::Agree => None,
+                Comparison::OutOfRange => Some(ReadResult::refused(ErrorCode::OFFSET_OUT_OF_RANGE)),
+                Comparison::Diverging(known) => Some(ReadResult {
+                    elsewhere: Some(Box::new(Elsewhere::Diverging(known.epoch, known.end))),
+                    ..read_state(partition, isolation, ErrorCode::NONE)
+                }),
+            };
+            if let Some(result) = result {
+                let want = Want {
+                    offset: part.offset,
+                    bytes_max: part.bytes_max,
+                    isolation,
+                };
+                self.read_done(partitions, &LookUp::new(to, want), result, out);
+                return Some(slot);
+            }
+        }
+        self.read_part(partitions, to, part, isolation, replicas, out)
     }
 
     /// The gather for the results of that many parts, unless there is only one.
@@ -596,6 +651,9 @@ impl Readers {
                         renewed,
                     };
                     self.read_replica_part(partitions, to, &fetcher, replica, out)
+                }
+                None if replica.last_epoch.0 >= 0 && feed.params.follower.is_none() => {
+                    self.read_compared_part(partitions, to, replica, (isolation, replicas), out)
                 }
                 None => self.read_part(partitions, to, &replica.part, isolation, replicas, out),
             };

@@ -5,7 +5,7 @@ use super::fetch::{LookUp, To};
 use super::results::read_state;
 use crate::log::Isolation;
 use crate::mail::{Elsewhere, Outbox, ReadResult, ReplicaPart, SessionFeed};
-use crate::replica::{self, Comparison, EpochEnd, FetchRefusal, FollowerFetch};
+use crate::replica::{self, Comparison, FetchRefusal, FollowerFetch};
 use crate::shard::data::leadership::Leadership;
 use crate::shard::data::partitions::Partitions;
 use crate::store::Want;
@@ -112,8 +112,7 @@ fn hear_follower(
     {
         return Err(refused(ErrorCode::OFFSET_NOT_AVAILABLE));
     }
-    let (epoch, end) = log.epochs().end_offset_for(last_epoch, log.log_end());
-    match replica::compare(last_epoch, part.offset, EpochEnd { epoch, end }) {
+    match replica::compare(last_epoch, part.offset, partition.epoch_end(last_epoch)) {
         Comparison::Agree => {}
         // Truncating cannot help a follower that ends before the log start offset.
         Comparison::Diverging(_) if part.offset < log.log_start() => {

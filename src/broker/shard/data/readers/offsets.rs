@@ -128,6 +128,8 @@ impl Readers {
         let beyond = end_told(&partition.leadership, isolation);
         let result = match part.timestamp {
             LATEST if beyond != ErrorCode::NONE => OffsetResult::refused(beyond),
+            // A copy's next records will have the source's epochs, which are lower than the partition's.
+            LATEST if partition.is_copy() => at(log.bound(isolation)),
             LATEST => named(log.bound(isolation), Some(partition.epoch)),
             EARLIEST => at(log.log_start()),
             EARLIEST_LOCAL => at(log.local_log_start()),

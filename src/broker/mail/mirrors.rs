@@ -1,0 +1,16 @@
+//! A request that a connection has brought for the broker's mirror service.
+
+use std::fmt;
+
+/// The document of a CallMirrors request, which may hold secrets.
+pub(crate) struct MirrorRequest {
+    pub(crate) document: Vec<u8>,
+    /// Whether its user has AlterConfigs on the cluster.
+    pub(crate) may_alter: bool,
+}
+
+impl fmt::Debug for MirrorRequest {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "MirrorRequest({} bytes)", self.document.len())
+    }
+}

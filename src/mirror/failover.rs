@@ -1,0 +1,245 @@
+//! An unplanned move. It needs only this cluster, and runs in the command line.
+
+use crate::Result;
+use crate::cluster::{Cluster, Reader};
+use crate::cutover::{self, Producers};
+use crate::transactions::{Commit, Doubt, Ending, MARGIN_MS, Place, doubts, endings, outcome_of};
+use millstream_client::internal::{AdminClient, At, Outcome, Part};
+use millstream_formats::types::Timestamp;
+use millstream_formats::wire::{
+    DescribedProducer, ErrorCode, WritableTxnMarker, WritableTxnMarkerTopic,
+    WriteTxnMarkersRequest, WriteTxnMarkersResponse,
+};
+use serde::Serialize;
+use std::collections::BTreeMap;
+
+/// How far the logs are searched for markers at most, from the newest: Kafka's longest transaction.
+const SEARCH_MS_MAX: i64 = 15 * 60_000;
+
+/// Where a partition's copy ends.
+#[derive(Clone, Debug, Serialize)]
+pub struct LastRecord {
+    /// The topic.
+    pub topic: String,
+    /// The partition.
+    pub partition: i32,
+    /// The offset after the last copied batch.
+    pub end: i64,
+    /// That batch's largest timestamp.
+    pub timestamp_ms: Option<i64>,
+    /// The source's last known high watermark.
+    pub source_end: Option<i64>,
+    /// A time at which the source had nothing that the copy lacks.
+    pub complete_ms: Option<i64>,
+}
+
+/// The report of a failover.
+#[derive(Clone, Debug, Serialize)]
+pub struct FailedOver {
+    /// Every partition.
+    pub partitions: Vec<LastRecord>,
+    /// How long ago the source's groups had the offsets that were copied last.
+    pub offsets_age_ms: Option<u64>,
+    /// The transactions that were open.
+    pub ended: Vec<Ending>,
+    /// The committed transactions that may be incomplete.
+    pub doubts: Vec<Doubt>,
+    /// Set if a partition was so far behind that commits before this time may be incomplete too, and were not looked for.
+    pub unsearched_before_ms: Option<i64>,
+}
+
+/// Ends a mirror whose source is gone, and opens its topics.
+///
+/// # Errors
+/// This cluster refuses, or a partition is unavailable. The mirror may then be closed, and the call can be repeated.
+pub fn fail_over(admin: &AdminClient, name: &str) -> Result<FailedOver> {
+    let mut local = Cluster::local(admin.aside(), "");
+    let sealed = cutover::seal(&mut local.admin, name)?;
+    let producers = cutover::producers(&mut local, &sealed)?;
+    let (mut partitions, mut complete) = (Vec::new(), BTreeMap::new());
+    for copy in &sealed.partitions {
+        let (part, complete_ms) = (
+            (copy.topic.clone(), copy.partition),
+            sealed.complete_ms_of(copy),
+        );
+        let last = Reader::new(&mut local, &part, (copy.end - 1).max(0)..copy.end).next()?;
+        partitions.push(LastRecord {
+            topic: copy.topic.clone(),
+            partition: copy.partition,
+            end: copy.end,
+            timestamp_ms: last
+                .map(|batch| batch.header.max_timestamp.0)
+                .filter(|ms| *ms >= 0),
+            source_end: copy.source_end,
+            complete_ms,
+        });
+        complete.insert(part, complete_ms.unwrap_or(0));
+    }
+    let open = producers.iter().flat_map(|(part, all)| {
+        all.iter()
+            .filter(|it| is_open(it))
+            .map(move |it| (part, it))
+    });
+    let open = Vec::from_iter(open);
+    let (from_ms, unsearched_before_ms) = search_window(&producers, &open, &complete);
+    let mut commits = Vec::new();
+    for (part, known) in producers
+        .iter()
+        .filter(|(_, all)| all.iter().any(has_marker))
+    {
+        find_commits(&mut local, part, known, from_ms, &mut commits)?;
+    }
+    let places = open.iter().map(|(part, it)| {
+        (
+            it.producer_id,
+            it.producer_epoch as i16,
+            Place::new(part, it.current_txn_start_offset),
+        )
+    });
+    let ended = endings(places, &commits);
+    for (part, producer) in &open {
+        let is_its = |it: &&Ending| {
+            (it.producer_id, i32::from(it.producer_epoch))
+                == (producer.producer_id, producer.producer_epoch)
+        };
+        write_marker(
+            &mut local,
+            part,
+            producer,
+            ended.iter().find(is_its).is_some_and(|it| it.is_commit),
+        )?;
+    }
+    cutover::open(&mut local, &sealed)?;
+    Ok(FailedOver {
+        partitions,
+        offsets_age_ms: sealed.offsets_age_ms,
+        ended,
+        doubts: doubts(commits, &complete),
+        unsearched_before_ms,
+    })
+}
+
+fn is_open(producer: &DescribedProducer) -> bool {
+    producer.current_txn_start_offset >= 0
+}
+
+fn has_marker(producer: &DescribedProducer) -> bool {
+    producer.coordinator_epoch >= 0
+}
+
+/// The time from which markers matter, and the same again if earlier ones would too.
+fn search_window(
+    producers: &Producers,
+    open: &[(&Part, &DescribedProducer)],
+    complete: &BTreeMap<Part, i64>,
+) -> (i64, Option<i64>) {
+    // The last timestamp of a producer without an open transaction is that of its marker.
+    let closed = || {
+        producers
+            .values()
+            .flatten()
+            .filter(|it| has_marker(it) && !is_open(it))
+    };
+    let doubted_from_ms = complete.values().min().map_or(0, |ms| ms - MARGIN_MS);
+    // The source may have been unable to write one of a transaction's markers for long.
+    let is_awaited = |marker: &&DescribedProducer| {
+        open.iter().any(|(_, it)| {
+            (it.producer_id, it.producer_epoch + 1) == (marker.producer_id, marker.producer_epoch)
+        })
+    };
+    let wanted_ms = closed()
+        .filter(is_awaited)
+        .map(|it| it.last_timestamp)
+        .fold(doubted_from_ms, i64::min);
+    let newest_ms = closed()
+        .map(|it| it.last_timestamp)
+        .max()
+        .or(complete.values().max().copied());
+    let earliest_ms = newest_ms.unwrap_or(0).saturating_sub(SEARCH_MS_MAX);
+    let has_transactions = producers.values().flatten().any(has_marker);
+    (
+        wanted_ms.max(earliest_ms),
+        (has_transactions && doubted_from_ms < earliest_ms).then_some(earliest_ms),
+    )
+}
+
+/// Adds the commit markers of a partition from that time on.
+fn find_commits(
+    local: &mut Cluster,
+    part: &Part,
+    producers: &[DescribedProducer],
+    from_ms: i64,
+    commits: &mut Vec<Commit>,
+) -> Result<()> {
+    let Some(from) = local.find_offset(part, At::Time(Timestamp(from_ms)))? else {
+        return Ok(());
+    };
+    let end = local.bounds(part)?.1;
+    let mut reader = Reader::new(local, part, from..end);
+    // The epoch of each producer's records since its last marker.
+    let mut epochs = BTreeMap::new();
+    while let Some(batch) = reader.next()? {
+        let (id, epoch) = (batch.header.producer_id.0, batch.header.producer_epoch.0);
+        let Some(is_commit) = outcome_of(&batch) else {
+            epochs.extend(batch.header.is_transactional().then_some((id, epoch)));
+            continue;
+        };
+        // A marker that raises the epoch leaves its producer without a sequence number.
+        let has_raised = |it: &DescribedProducer| {
+            (it.producer_id, it.producer_epoch, it.last_sequence) == (id, epoch.into(), -1)
+        };
+        let is_unique = match epochs.remove(&id) {
+            Some(of_records) => of_records < epoch,
+            None => epoch > 0 && producers.iter().any(has_raised),
+        };
+        let time_ms = batch.header.max_timestamp.0;
+        commits.extend((is_commit && time_ms >= from_ms).then(|| Commit {
+            producer_id: id,
+            producer_epoch: epoch - i16::from(is_unique),
+            is_unique,
+            place: Place::new(part, batch.header.base_offset.0),
+            time_ms,
+        }));
+    }
+    Ok(())
+}
+
+/// The marker raises the epoch, which fences the producer if it comes here from the source.
+fn write_marker(
+    local: &mut Cluster,
+    part: &Part,
+    producer: &DescribedProducer,
+    is_commit: bool,
+) -> Result<()> {
+    let marker = WritableTxnMarker {
+        producer_id: producer.producer_id,
+        producer_epoch: (producer.producer_epoch as i16).saturating_add(1),
+        transaction_result: is_commit,
+        topics: vec![WritableTxnMarkerTopic {
+            name: part.0.as_str().into(),
+            partition_indexes: vec![part.1],
+        }],
+        coordinator_epoch: producer.coordinator_epoch.max(0),
+        ..Default::default()
+    };
+    let request = WriteTxnMarkersRequest {
+        markers: vec![marker],
+    };
+    local.at_leader(part, |admin, to, _| {
+        let reply = admin.call(to, &request)?;
+        let topics = reply
+            .body::<WriteTxnMarkersResponse>()?
+            .markers
+            .into_iter()
+            .flat_map(|it| it.topics);
+        let code = topics
+            .flat_map(|it| it.partitions)
+            .next()
+            .map(|it| it.error_code);
+        Ok(Outcome::new(
+            code.unwrap_or(ErrorCode::UNKNOWN_SERVER_ERROR),
+            None,
+            (),
+        ))
+    })
+}

@@ -1,0 +1,62 @@
+//! Everything about mirrors but the copying of batches, which the leaders' shards do.
+//!
+//! ```text
+//! service        a broker's threads: one for its calls, one for each mirror that it coordinates, one for each job
+//! protocol       the documents of CallMirrors
+//! status         the reports of all brokers, put together
+//! cluster        a client of either cluster, by partition
+//! link           both clusters of one mirror
+//! topics         new topics, partitions and settings follow
+//! offsets        so do the offsets of groups
+//! acls           and ACLs
+//! realign        a copy that differs from its source is cut back: failback, and `mirror accept`
+//! diverged       the records that such a cut removes are saved in a topic
+//! compare        whether two logs have the same records, without I/O
+//! verify         the same for the partitions of a mirror
+//! promote        a planned move
+//! transactions   what a failover does with transactions, without I/O
+//! failover       an unplanned move
+//! cutover        the steps that both moves share
+//! ```
+//!
+//! The service is a Kafka client of its own cluster too. All that must survive it is in settings, so any broker can take
+//! over at any time, and every step can be repeated.
+
+mod acls;
+mod cluster;
+mod compare;
+mod cutover;
+mod diverged;
+mod failover;
+mod link;
+mod offsets;
+mod promote;
+mod protocol;
+mod realign;
+mod service;
+mod status;
+mod topics;
+mod transactions;
+mod verify;
+
+pub use cutover::{raise_producer_ids, reopen, set_mirror, set_topic};
+pub use failover::{FailedOver, LastRecord, fail_over};
+pub use link::whole_names;
+pub use protocol::{Job, JobStatus, Outcome, Task, TopicStatus};
+pub use service::start;
+pub use status::{MirrorStatus, Report, Statuses, broker_status, statuses};
+pub use transactions::{Doubt, Ending, MARGIN_MS, Place};
+
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+/// An error is one line for an operator.
+pub type Result<T> = std::result::Result<T, String>;
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// `topic-partition`.
+fn label((topic, index): &millstream_client::internal::Part) -> String {
+    format!("{topic}-{index}")
+}

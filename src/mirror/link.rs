@@ -1,0 +1,212 @@
+//! Both clusters of one mirror, as a broker reaches them.
+
+use crate::Result;
+use crate::cluster::Cluster;
+use millstream_client::internal::{
+    AdminClient, MirrorDefinition, MirrorHost, MirrorTopic, MirrorView, Part, Routing, TopicState,
+    mirror_topic,
+};
+use millstream_client::{ClientSecurity, Config};
+use regex::{Regex, RegexBuilder};
+use std::sync::Arc;
+use std::time::Duration;
+
+const SOURCE_TIMEOUT: Duration = Duration::from_secs(8);
+const PATTERN_BYTES_MAX: usize = 1 << 20;
+
+/// A regular expression that has to match a whole name.
+///
+/// # Errors
+/// It is malformed or too large.
+pub fn whole_names(pattern: &str) -> Result<Regex> {
+    let build = |pattern: &str| {
+        RegexBuilder::new(pattern)
+            .size_limit(PATTERN_BYTES_MAX)
+            .build()
+    };
+    // Checked alone too, so that it cannot close the group around it.
+    build(pattern)
+        .and_then(|_| build(&format!("^(?:{pattern})$")))
+        .map_err(|error| {
+            let text = error.to_string();
+            let cause = text
+                .lines()
+                .last()
+                .unwrap_or_default()
+                .trim_start_matches("error: ");
+            format!("'{pattern}' is not a regular expression ({cause}); .* matches all names")
+        })
+}
+
+pub(crate) struct Link {
+    pub(crate) definition: MirrorDefinition,
+    /// Its topics here.
+    pub(crate) topics: Vec<MirrorTopic>,
+    pub(crate) registered_brokers: usize,
+    pub(crate) source: Cluster,
+    pub(crate) local: Cluster,
+    included: Regex,
+    excluded: Regex,
+    pub(crate) groups: Regex,
+}
+
+impl Link {
+    /// Loads the security settings, and connects to nothing yet.
+    pub(crate) fn new(
+        host: &dyn MirrorHost,
+        view: &MirrorView,
+        definition: MirrorDefinition,
+    ) -> Result<Link> {
+        let security =
+            ClientSecurity::from_properties(&|name| definition.security.0.get(name).cloned());
+        let config = Config {
+            client_id: "millstream-mirror".into(),
+            timeout: SOURCE_TIMEOUT,
+            security: security.map_err(|why| {
+                format!(
+                    "broker {} cannot load the source's settings: {why}",
+                    view.node
+                )
+            })?,
+        };
+        let own_config = host.client_config();
+        let own_config = own_config.map_err(|why| {
+            format!(
+                "broker {} cannot connect to its own cluster: {why}",
+                view.node
+            )
+        })?;
+        let mut brokers = view.active_brokers.clone();
+        brokers.sort_by_key(|(node, _)| *node != view.node);
+        let addresses = brokers.into_iter().map(|(_, address)| address).collect();
+        let source = AdminClient::new(
+            Arc::new((config, definition.source.clone())),
+            Routing::Rotating,
+        );
+        let local = AdminClient::new(Arc::new((own_config, addresses)), Routing::InOrder);
+        Ok(Link {
+            source: Cluster::source(source, &definition.cluster_id),
+            local: Cluster::local(local, &view.cluster_id),
+            included: whole_names(&definition.topics)?,
+            excluded: whole_names(&definition.exclude)?,
+            groups: whole_names(&definition.groups)?,
+            topics: Vec::new(),
+            registered_brokers: view.registered_brokers,
+            definition,
+        })
+    }
+
+    /// The link of an existing mirror.
+    pub(crate) fn of(host: &dyn MirrorHost, name: &str) -> Result<Link> {
+        let mut view = current_view(host)?;
+        let (definition, topics) = take_mirror(&mut view, name)?;
+        Ok(Link {
+            topics,
+            ..Link::new(host, &view, definition)?
+        })
+    }
+
+    /// Reads the mirror's settings and topics again. Returns whether the link still fits its definition.
+    pub(crate) fn update(&mut self, host: &dyn MirrorHost) -> Result<bool> {
+        let mut view = current_view(host)?;
+        let (definition, topics) = take_mirror(&mut view, &self.definition.name)?;
+        let before = std::mem::replace(&mut self.definition, definition);
+        (self.topics, self.registered_brokers) = (topics, view.registered_brokers);
+        let MirrorDefinition {
+            state,
+            complete_ms,
+            bytes_per_second,
+            ..
+        } = self.definition;
+        Ok(self.definition
+            == MirrorDefinition {
+                state,
+                complete_ms,
+                bytes_per_second,
+                ..before
+            })
+    }
+
+    /// The source's topics that the patterns select. Those in which brokers keep their own state are never copied.
+    pub(crate) fn selected(&self) -> impl Iterator<Item = &TopicState> {
+        self.source.topics.values().filter(|topic| {
+            self.included.is_match(&topic.name)
+                && !self.excluded.is_match(&topic.name)
+                && !topic.holds_broker_state()
+        })
+    }
+
+    pub(crate) fn topic(&self, name: &str) -> Option<&MirrorTopic> {
+        let position = self
+            .topics
+            .binary_search_by(|topic| topic.name.as_str().cmp(name));
+        self.topics.get(position.ok()?)
+    }
+
+    /// The source's topic that a mirror topic is a copy of.
+    pub(crate) fn original(&self, topic: &MirrorTopic) -> Result<&TopicState> {
+        let name = &topic.name;
+        let Some(original) = self.source.topics.get(name) else {
+            return Err(format!(
+                "the source has no topic {name}, or does not show it to the mirror's user"
+            ));
+        };
+        match topic.settings.get(mirror_topic::SOURCE_ID) {
+            Some(id) if !original.id.is_zero() && *id != original.id.to_string() => Err(format!(
+                "the source's {name} was deleted and created again; delete the copy to mirror the new one"
+            )),
+            _ => Ok(original),
+        }
+    }
+
+    /// The partitions that both clusters have of the same topics, sorted.
+    pub(crate) fn parts(&self) -> Vec<Part> {
+        let topics = self
+            .topics
+            .iter()
+            .filter_map(|topic| Some((topic, self.original(topic).ok()?)));
+        let parts = topics.flat_map(|(topic, original)| {
+            original
+                .indexes()
+                .take(topic.epochs.len())
+                .map(|it| original.part(it))
+        });
+        parts.collect()
+    }
+}
+
+pub(crate) fn is_compacted(topic: &MirrorTopic) -> bool {
+    topic
+        .settings
+        .get("cleanup.policy")
+        .is_some_and(|policy| policy.contains("compact"))
+}
+
+pub(crate) fn current_view(host: &dyn MirrorHost) -> Result<MirrorView> {
+    host.view()
+        .ok_or_else(|| "the broker has no current metadata".to_owned())
+}
+
+fn take_mirror(view: &mut MirrorView, name: &str) -> Result<(MirrorDefinition, Vec<MirrorTopic>)> {
+    let position = view
+        .mirrors
+        .iter()
+        .position(|(definition, _)| definition.name == name);
+    Ok(view
+        .mirrors
+        .swap_remove(position.ok_or_else(|| format!("there is no mirror named '{name}'"))?))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_pattern_matches_whole_names() {
+        let pattern = whole_names("orders|pay.*").unwrap();
+        assert!(pattern.is_match("orders") && pattern.is_match("payments"));
+        assert!(!pattern.is_match("orders-2") && !pattern.is_match("repay"));
+        assert!(!whole_names("").unwrap().is_match("orders"));
+        assert!(whole_names("*").is_err() && whole_names("a)|(b").is_err());
+    }
+}

@@ -1,0 +1,548 @@
+//! The committed offsets of the source's groups follow.
+//!
+//! A snapshot of them is committed here only once the copy has every record and every marker that the source had just
+//! after it. An application that continues from it then finds all that it had written by then, so a failover may repeat
+//! its work but loses none.
+
+use crate::cluster::Cluster;
+use crate::link::Link;
+use crate::protocol::Following;
+use crate::status::statuses;
+use crate::{Result, label};
+use millstream_client::clock::{MILLISECOND_NS, now_ns};
+use millstream_client::internal::{
+    At, CommittedOffset, Committer, CoordinatorKey, CopyState, Deadline, GroupKind, ListedGroup,
+    Part, Visibility, group_by, is_moving,
+};
+use millstream_formats::types::{LeaderEpoch, NodeId, Offset};
+use millstream_formats::wire::ErrorCode;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+const GROUPS_PER_REQUEST: usize = 100;
+/// A snapshot that has waited this long no longer waits for stopped partitions, and gives new groups a first offset.
+const PATIENCE_MS: u64 = 10_000;
+/// How often offsets that have not changed are looked up here again: they expire.
+const RECHECK_INTERVAL: Duration = Duration::from_secs(600);
+
+type Positions = BTreeMap<Part, CommittedOffset>;
+
+#[derive(Clone, PartialEq, Eq)]
+struct GroupOffsets {
+    is_share: bool,
+    positions: Positions,
+}
+
+pub(crate) struct Snapshot {
+    taken_ns: u64,
+    groups: BTreeMap<String, GroupOffsets>,
+    /// The groups with members.
+    active: BTreeSet<String>,
+    /// Why some offsets are missing.
+    pub(crate) gaps: Vec<String>,
+    /// The source's high watermarks after it.
+    ends: BTreeMap<Part, i64>,
+    has_seeded: bool,
+}
+
+impl Snapshot {
+    /// With `is_stable`, an offset that an open transaction is about to change is a gap.
+    pub(crate) fn take(link: &mut Link, parts: &[Part], is_stable: bool) -> Snapshot {
+        let mut snapshot = Snapshot {
+            taken_ns: now_ns(),
+            groups: BTreeMap::new(),
+            active: BTreeSet::new(),
+            gaps: Vec::new(),
+            ends: BTreeMap::new(),
+            has_seeded: false,
+        };
+        if link.definition.groups.is_empty() {
+            return snapshot;
+        }
+        let mut listed = list_groups(&mut link.source, &mut snapshot.gaps);
+        listed.retain(|group| {
+            let has_offsets = group.is_of_consumers()
+                || matches!(group.described_as(), GroupKind::Share | GroupKind::Streams);
+            has_offsets && link.groups.is_match(&group.id)
+        });
+        snapshot.active = listed
+            .iter()
+            .filter(|it| has_members(it))
+            .map(|it| it.id.clone())
+            .collect();
+        let by_request = listed.into_iter().map(|it| {
+            (
+                (it.coordinator, it.described_as() == GroupKind::Share),
+                it.id,
+            )
+        });
+        for ((coordinator, is_share), ids) in group_by(by_request) {
+            for ids in ids.chunks(GROUPS_PER_REQUEST) {
+                match read_offsets(
+                    &mut link.source,
+                    coordinator,
+                    ids,
+                    (is_share, is_stable),
+                    parts,
+                ) {
+                    Ok(groups) => groups
+                        .into_iter()
+                        .for_each(|(id, positions)| match positions {
+                            Ok(positions) if positions.is_empty() => {}
+                            Ok(positions) => drop(snapshot.groups.insert(
+                                id,
+                                GroupOffsets {
+                                    is_share,
+                                    positions,
+                                },
+                            )),
+                            Err(code) => snapshot.gaps.push(format!(
+                                "the source answers {} for the group {id:?}",
+                                code.name()
+                            )),
+                        }),
+                    Err(why) => snapshot.gaps.push(why),
+                }
+            }
+        }
+        snapshot
+    }
+
+    /// A group whose members may yet commit, because it has not reached these ends.
+    pub(crate) fn busy_group(&self, ends: &BTreeMap<Part, i64>) -> Option<&str> {
+        let is_behind = |group: &GroupOffsets| {
+            // A consumer does not read past the marker that ends a log, and so may never commit that.
+            (group.positions.iter())
+                .any(|(part, it)| it.offset.map(|offset| offset.0 + 1) < ends.get(part).copied())
+        };
+        let mut active = self
+            .groups
+            .iter()
+            .filter(|(id, _)| self.active.contains(*id));
+        active
+            .find(|(_, group)| is_behind(group))
+            .map(|(id, _)| id.as_str())
+    }
+}
+
+#[derive(Default)]
+pub(crate) struct Offsets {
+    pending: Option<Snapshot>,
+    /// The source's offsets that were last dealt with.
+    followed: BTreeMap<String, GroupOffsets>,
+    recheck: Option<Deadline>,
+    /// What this broker has committed here.
+    written: BTreeMap<String, BTreeMap<Part, i64>>,
+    /// When the last snapshot that was committed was taken, and its number of groups.
+    last: Option<(u64, usize)>,
+    /// The groups that have members here.
+    in_use: BTreeSet<String>,
+}
+
+impl Offsets {
+    pub(crate) fn follow(&mut self, link: &mut Link, report: &mut Following) -> Result<()> {
+        let parts = link.parts();
+        if self.recheck.is_none_or(|due| due.left().is_none()) {
+            self.recheck = Some(Deadline::after(RECHECK_INTERVAL));
+            self.followed.clear();
+        }
+        let mut snapshot = match self.pending.take() {
+            Some(snapshot) => snapshot,
+            None => {
+                let mut snapshot = Snapshot::take(link, &parts, false);
+                if snapshot.groups != self.followed {
+                    snapshot.ends = link.source.ends(&parts);
+                }
+                snapshot
+            }
+        };
+        report.problems.extend(
+            snapshot
+                .gaps
+                .iter()
+                .map(|why| format!("group offsets do not follow: {why}")),
+        );
+        let is_late = (now_ns() - snapshot.taken_ns) / MILLISECOND_NS > PATIENCE_MS;
+        snapshot
+            .ends
+            .retain(|part, _| parts.binary_search(part).is_ok());
+        if is_late && let Ok(mut all) = statuses(&mut link.local.admin) {
+            for stopped in all
+                .take(&link.definition.name)?
+                .partitions_in(CopyState::Stopped)
+            {
+                snapshot
+                    .ends
+                    .remove(&(stopped.topic.clone(), stopped.partition));
+            }
+        }
+        // Under load the copy is a few milliseconds behind.
+        let deadline = Deadline::after(Duration::from_millis(250));
+        loop {
+            let awaited = Vec::from_iter(snapshot.ends.keys().cloned());
+            let stable = link
+                .local
+                .offsets(&awaited, At::Latest, Visibility::LastStable);
+            snapshot
+                .ends
+                .retain(|part, end| stable.get(part) < Some(end));
+            if snapshot.ends.is_empty() || is_late || !deadline.back_off() {
+                break;
+            }
+        }
+        match snapshot.ends.keys().next() {
+            None => self.commit(link, &snapshot, false)?,
+            Some(part) => {
+                if is_late {
+                    let awaited = label(part);
+                    report.notes.push(format!("group offsets wait until {awaited} has caught up and its transactions have ended"));
+                    if !snapshot.has_seeded {
+                        self.commit(link, &snapshot, true)?;
+                        snapshot.has_seeded = true;
+                    }
+                }
+                self.pending = Some(snapshot);
+            }
+        }
+        Ok(())
+    }
+
+    /// When the source's groups had the offsets that were copied last, and how many groups those were.
+    pub(crate) fn last(&self) -> Option<(u64, usize)> {
+        self.last
+    }
+
+    pub(crate) fn notes(&self) -> impl Iterator<Item = String> {
+        self.in_use
+            .iter()
+            .map(|id| format!("the group {id:?} has members here, so its offsets do not follow"))
+    }
+
+    /// Commits the last snapshot of a promotion, whatever was committed before.
+    pub(crate) fn finish(&mut self, link: &mut Link, snapshot: &Snapshot) -> Result<usize> {
+        self.pending = None;
+        self.followed.clear();
+        self.commit(link, snapshot, false)?;
+        Ok(snapshot.groups.len() - self.in_use.len())
+    }
+
+    /// With `only_first`, partitions for which a group has an offset here are left alone.
+    fn commit(&mut self, link: &mut Link, snapshot: &Snapshot, only_first: bool) -> Result<()> {
+        let changed = snapshot
+            .groups
+            .iter()
+            .filter(|(id, group)| self.followed.get(*id) != Some(group));
+        let changed = Vec::from_iter(changed);
+        let parts: BTreeSet<Part> = changed
+            .iter()
+            .flat_map(|(_, group)| group.positions.keys().cloned())
+            .collect();
+        let ends = link.local.ends(&Vec::from_iter(parts));
+        let mut gaps = Vec::new();
+        let here = if changed.is_empty() {
+            Vec::new()
+        } else {
+            list_groups(&mut link.local, &mut gaps)
+        };
+        let here: BTreeMap<&str, &ListedGroup> = here
+            .iter()
+            .map(|group| (group.id.as_str(), group))
+            .collect();
+        self.in_use.retain(|id| snapshot.groups.contains_key(id));
+        self.written
+            .retain(|id, _| snapshot.groups.contains_key(id) || !snapshot.gaps.is_empty());
+        self.followed
+            .retain(|id, _| snapshot.groups.contains_key(id));
+        // Without the whole list, a group that has had members here would pass for a new one.
+        let mut failure = gaps.pop();
+        for (id, group) in changed
+            .into_iter()
+            .filter(|_| failure.is_none())
+            .collect::<Vec<_>>()
+        {
+            let listed = here.get(id.as_str());
+            if listed.is_some_and(|it| has_members(it)) {
+                self.in_use.insert(id.clone());
+                continue;
+            }
+            self.in_use.remove(id);
+            let is_ours = listed.is_none_or(|it| it.protocol_type.is_empty());
+            match self.commit_group(link, (id, group), &ends, (is_ours, only_first)) {
+                Ok(()) if only_first => {}
+                Ok(()) => drop(self.followed.insert(id.clone(), group.clone())),
+                Err(why) => failure = Some(why),
+            }
+        }
+        if let Some(why) = failure {
+            return Err(format!("group offsets do not follow: {why}"));
+        }
+        if !only_first && snapshot.gaps.is_empty() {
+            self.last = Some((snapshot.taken_ns, snapshot.groups.len()));
+        }
+        Ok(())
+    }
+
+    fn commit_group(
+        &mut self,
+        link: &mut Link,
+        (id, group): (&String, &GroupOffsets),
+        ends: &BTreeMap<Part, i64>,
+        (is_ours, only_first): (bool, bool),
+    ) -> Result<()> {
+        let parts = Vec::from_iter(group.positions.keys().cloned());
+        let current = offsets_here(&mut link.local, id, group.is_share, &parts)?;
+        let written = self.written.entry(id.clone()).or_default();
+        let (mut commits, mut unknown_end) = (Positions::new(), None);
+        for (part, position) in &group.positions {
+            let Some(end) = ends.get(part) else {
+                unknown_end = Some(part);
+                continue;
+            };
+            let (wanted, have) = (clamped(position, *end), current.get(part));
+            if !(only_first && have.is_some())
+                && replaces(&wanted, have, is_ours, written.get(part).copied())
+            {
+                commits.insert(part.clone(), wanted);
+            }
+        }
+        write_offsets(&mut link.local, id, group.is_share, &commits)?;
+        written.extend(
+            commits
+                .into_iter()
+                .filter_map(|(part, it)| Some((part, it.offset?.0))),
+        );
+        unknown_end.map_or(Ok(()), |part| {
+            Err(format!("{} has no leader here that responds", label(part)))
+        })
+    }
+}
+
+/// An offset never points beyond the copy.
+fn clamped(position: &CommittedOffset, end: i64) -> CommittedOffset {
+    match position.offset > Some(Offset(end)) {
+        true => CommittedOffset {
+            offset: Some(Offset(end)),
+            epoch: LeaderEpoch::UNKNOWN,
+            metadata: position.metadata.clone(),
+        },
+        false => position.clone(),
+    }
+}
+
+/// An offset goes back only if no consumer here has committed it: the group has never had members, and has what this broker
+/// last wrote, if that is known.
+fn replaces(
+    wanted: &CommittedOffset,
+    have: Option<&CommittedOffset>,
+    is_ours: bool,
+    written: Option<i64>,
+) -> bool {
+    have.is_none_or(|have| {
+        let is_copied = is_ours && written.is_none_or(|offset| have.offset == Some(Offset(offset)));
+        wanted.offset > have.offset
+            || is_copied && (wanted.offset, &wanted.metadata) != (have.offset, &have.metadata)
+    })
+}
+
+/// Moves the offsets of this cluster's groups back to the new ends of these partitions. Members notice a truncation by
+/// themselves.
+pub(crate) fn rewind_groups(local: &mut Cluster, ends: &BTreeMap<Part, i64>) -> Result<()> {
+    let (parts, mut gaps) = (Vec::from_iter(ends.keys().cloned()), Vec::new());
+    let groups = list_groups(local, &mut gaps);
+    gaps.pop().map_or(Ok(()), Err)?;
+    for group in groups
+        .iter()
+        .filter(|it| it.described_as() != GroupKind::Share && !has_members(it))
+    {
+        let mut positions = offsets_here(local, &group.id, false, &parts)?;
+        positions.retain(|part, it| it.offset > Some(Offset(ends[part])));
+        positions
+            .iter_mut()
+            .for_each(|(part, it)| *it = clamped(it, ends[part]));
+        write_offsets(local, &group.id, false, &positions)?;
+    }
+    Ok(())
+}
+
+fn has_members(group: &ListedGroup) -> bool {
+    !["Empty", "Dead", ""].contains(&group.state.as_str())
+}
+
+fn list_groups(cluster: &mut Cluster, gaps: &mut Vec<String>) -> Vec<ListedGroup> {
+    let mut groups = Vec::new();
+    for node in cluster.brokers.clone() {
+        match cluster.call(|admin| admin.list_groups(node, &[], &[])?.check("list the groups")) {
+            Ok(listed) => groups.extend(listed),
+            Err(why) => gaps.push(why),
+        }
+    }
+    groups
+}
+
+type Read = Vec<(String, std::result::Result<Positions, ErrorCode>)>;
+
+/// The offsets of these groups in these sorted partitions.
+fn read_offsets(
+    cluster: &mut Cluster,
+    coordinator: NodeId,
+    ids: &[String],
+    (is_share, is_stable): (bool, bool),
+    parts: &[Part],
+) -> Result<Read> {
+    let is_wanted = |part: &Part| parts.binary_search(part).is_ok();
+    if is_share {
+        let groups = cluster
+            .call(|admin| admin.share_offsets(coordinator, ids))?
+            .into_iter();
+        let position = |offset| CommittedOffset {
+            offset,
+            epoch: LeaderEpoch::UNKNOWN,
+            metadata: String::new(),
+        };
+        return Ok(Vec::from_iter(groups.map(|(id, outcome)| {
+            let wanted = outcome
+                .result()
+                .map(|all| all.into_iter().filter(|(part, _)| is_wanted(part)));
+            (
+                id,
+                wanted.and_then(|all| {
+                    known(all.map(|(part, it)| (part, it.result().map(|it| position(it.start)))))
+                }),
+            )
+        })));
+    }
+    let groups = cluster.call(|admin| match is_stable {
+        true => admin.fetch_stable_offsets(coordinator, ids),
+        false => admin.fetch_offsets(coordinator, ids, Committer::OUTSIDE, None),
+    })?;
+    Ok(Vec::from_iter(groups.into_iter().map(|(id, outcome)| {
+        let wanted = outcome
+            .result()
+            .map(|all| all.into_iter().filter(|(part, _)| is_wanted(part)));
+        (
+            id,
+            wanted.and_then(|all| known(all.map(|(part, it)| (part, it.result())))),
+        )
+    })))
+}
+
+/// The partitions that have an offset, or the first error.
+fn known(
+    results: impl Iterator<Item = (Part, std::result::Result<CommittedOffset, ErrorCode>)>,
+) -> std::result::Result<Positions, ErrorCode> {
+    let results =
+        results.filter(|(_, result)| !result.as_ref().is_ok_and(|it| it.offset.is_none()));
+    results.map(|(part, result)| Ok((part, result?))).collect()
+}
+
+fn coordinator_of(local: &mut Cluster, id: &str) -> Result<NodeId> {
+    let key = CoordinatorKey::Group(id.to_owned());
+    let deadline = Deadline::after(local.admin.timeout());
+    local.call(|admin| {
+        deadline
+            .retry(|| admin.find_coordinator(&key), |it| is_moving(it.code))?
+            .check("find the coordinator")
+    })
+}
+
+fn offsets_here(
+    local: &mut Cluster,
+    id: &str,
+    is_share: bool,
+    parts: &[Part],
+) -> Result<Positions> {
+    let coordinator = coordinator_of(local, id)?;
+    match read_offsets(
+        local,
+        coordinator,
+        &[id.to_owned()],
+        (is_share, false),
+        parts,
+    )?
+    .pop()
+    {
+        Some((_, Ok(positions))) => Ok(positions),
+        None | Some((_, Err(ErrorCode::GROUP_ID_NOT_FOUND))) => Ok(Positions::new()),
+        Some((_, Err(code))) => Err(format!(
+            "this cluster answers {} for the group {id:?}",
+            code.name()
+        )),
+    }
+}
+
+fn write_offsets(
+    local: &mut Cluster,
+    id: &str,
+    is_share: bool,
+    positions: &Positions,
+) -> Result<()> {
+    let offsets = positions.iter().filter_map(|((topic, index), it)| {
+        Some((&**topic, *index, (it.offset?, it.epoch, &*it.metadata)))
+    });
+    let offsets = Vec::from_iter(offsets);
+    if offsets.is_empty() {
+        return Ok(());
+    }
+    let coordinator = coordinator_of(local, id)?;
+    let results = local.call(|admin| match is_share {
+        true => {
+            let starts = offsets
+                .iter()
+                .map(|&(topic, index, (offset, ..))| (topic, index, offset));
+            admin.alter_share_offsets(coordinator, id, &Vec::from_iter(starts))
+        }
+        false => admin.commit_offsets_with(coordinator, id, Committer::OUTSIDE, &offsets),
+    })?;
+    match results
+        .into_iter()
+        .find(|(_, outcome)| !outcome.code.is_none())
+    {
+        None => Ok(()),
+        Some((part, it)) => Err(format!(
+            "this cluster answers {} for {} of the group {id:?}",
+            it.code.name(),
+            label(&part)
+        )),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn at(offset: i64) -> CommittedOffset {
+        CommittedOffset {
+            offset: Some(Offset(offset)),
+            epoch: LeaderEpoch(4),
+            metadata: String::new(),
+        }
+    }
+
+    #[test]
+    fn an_offset_beyond_the_copy_loses_its_epoch() {
+        assert_eq!(clamped(&at(7), 7), at(7));
+        assert_eq!(
+            clamped(&at(8), 7),
+            CommittedOffset {
+                epoch: LeaderEpoch::UNKNOWN,
+                ..at(7)
+            }
+        );
+    }
+
+    #[test]
+    fn only_a_copied_offset_goes_back() {
+        assert!(replaces(&at(5), None, false, None));
+        assert!(replaces(&at(9), Some(&at(8)), false, None));
+        assert!(replaces(&at(5), Some(&at(8)), true, Some(8)));
+        assert!(
+            !replaces(&at(5), Some(&at(8)), true, Some(6)),
+            "a consumer without a group has moved on"
+        );
+        assert!(
+            !replaces(&at(5), Some(&at(8)), false, Some(8)),
+            "the group has had members"
+        );
+        assert!(!replaces(&at(8), Some(&at(8)), true, Some(8)));
+    }
+}

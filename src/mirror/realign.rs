@@ -1,0 +1,198 @@
+//! Brings a topic in line with its source again, on an operator's request: a failback, or `mirror accept`.
+//!
+//! The topic is read-only and copies nothing meanwhile. Its records that the source lacks are saved, groups are moved
+//! back, and only then a setting has its leaders truncate.
+
+use crate::cluster::Cluster;
+use crate::compare::Comparison;
+use crate::cutover::set_topic;
+use crate::link::{Link, is_compacted};
+use crate::offsets::rewind_groups;
+use crate::topics::membership;
+use crate::verify::{compare_range, conclude};
+use crate::{Result, diverged, label};
+use millstream_client::clock::wall_ms;
+use millstream_client::internal::{At, MirrorTopic, Part, TopicState, mirror_topic};
+use std::collections::BTreeMap;
+
+/// So many entries fit into a setting. Further partitions stay stopped until the next request.
+const ENTRIES_MAX: usize = 800;
+
+/// Makes an existing topic a mirror topic, if it shares its history with the source's.
+pub(crate) fn adopt(link: &mut Link, original: &TopicState) -> Result<()> {
+    let name = &original.name;
+    let unrelated = |why: String| {
+        format!("{name} is not mirrored, because {why}; delete it here to copy it anew")
+    };
+    let count = link.local.topics[name].partitions.len();
+    if count > original.partitions.len() {
+        return Err(unrelated(
+            "it has more partitions here than at the source".into(),
+        ));
+    }
+    for part in original
+        .indexes()
+        .take(count)
+        .map(|index| original.part(index))
+    {
+        let ((own_start, own_end), (start, _)) =
+            (link.local.bounds(&part)?, link.source.bounds(&part)?);
+        let common = common_end(link, &part)?;
+        if own_start == own_end || common == own_end && common == start {
+            continue;
+        }
+        if common <= start.max(own_start) {
+            return Err(unrelated(format!(
+                "{} has no record in common with the source",
+                label(&part)
+            )));
+        }
+        // Unrelated logs have equal epochs too. Either side may have compacted the last common batch.
+        let clusters = (&mut link.source, &mut link.local);
+        let verdict = compare_range(
+            clusters,
+            &part,
+            common - 1..common,
+            &mut Comparison::new(true),
+            &|_| Ok(()),
+        )?;
+        verdict.map_err(|why| {
+            unrelated(format!(
+                "{} has another history than at the source ({why})",
+                label(&part)
+            ))
+        })?;
+    }
+    let settings = membership(link, original);
+    let changes = settings
+        .iter()
+        .map(|(key, value)| (key.as_str(), Some(value.as_str())));
+    let changes = Vec::from_iter(changes.chain([(mirror_topic::REALIGN, Some("true"))]));
+    set_topic(&mut link.local.admin, name, &changes)?;
+    tracing::info!(
+        "mirror {} has taken over {name}, which is read-only now",
+        link.definition.name
+    );
+    Ok(())
+}
+
+pub(crate) fn realign(link: &mut Link, topic: &MirrorTopic) -> Result<()> {
+    let (name, original) = (&topic.name, link.original(topic)?.clone());
+    let is_adopted = !topic.settings.contains_key(mirror_topic::SINCE_MS);
+    let (mut cuts, mut skips, mut ends) = (Vec::new(), Vec::new(), BTreeMap::new());
+    let mut obstacle = None;
+    for (index, leader_epoch) in original.indexes().zip(&topic.epochs) {
+        let part = original.part(index);
+        // Only a leader that knows of the request has stopped appending, and it alone knows this epoch.
+        let log_end = link.local.epoch_end(&part, *leader_epoch)?;
+        let (last_epoch, log_end) =
+            log_end.ok_or_else(|| format!("the leader of {} is behind", label(&part)))?;
+        let ((own_start, own_end), (start, _)) =
+            (link.local.bounds(&part)?, link.source.bounds(&part)?);
+        let common = common_end(link, &part)?.min(log_end);
+        let has_tail = common < log_end;
+        if has_tail && cuts.len() == ENTRIES_MAX {
+            continue;
+        }
+        if has_tail {
+            if own_end < log_end {
+                return Err(format!(
+                    "the last records of {} are not replicated yet",
+                    label(&part)
+                ));
+            }
+            let from = common.max(own_start);
+            let epoch = epoch_at(link, &part, from, last_epoch)?;
+            diverged::save(link, &original, &part, from..log_end, epoch)?;
+            cuts.push(format!("{index}:{common}:{epoch}"));
+            ends.insert(part.clone(), common);
+            let is_tiered = topic
+                .settings
+                .get("remote.storage.enable")
+                .is_some_and(|it| it == "true");
+            if is_tiered && link.local.find_offset(&part, At::LatestTiered)? >= Some(common) {
+                obstacle = Some(format!(
+                    "{} has uploaded records that the source lacks",
+                    label(&part)
+                ));
+            }
+        }
+        if common < start && skips.len() < ENTRIES_MAX {
+            skips.push(format!("{index}:{common}"));
+        }
+        // The records that are cut may have replaced common ones, and the source may have removed tombstones meanwhile.
+        if is_compacted(topic) && (has_tail || is_adopted) && obstacle.is_none() {
+            let (clusters, mut comparison) =
+                ((&mut link.source, &mut link.local), Comparison::new(true));
+            let mut verdict = compare_range(
+                clusters,
+                &part,
+                start.max(own_start)..common,
+                &mut comparison,
+                &|_| Ok(()),
+            )?;
+            if verdict.is_ok() {
+                verdict = conclude(&mut link.source, &part, common, &mut comparison)?;
+            }
+            obstacle = verdict
+                .err()
+                .map(|why| format!("compaction has changed {}: {why}", label(&part)));
+        }
+    }
+    if let Some(why) = obstacle {
+        let saved = diverged::topic_for(name);
+        return Err(format!(
+            "{name} cannot be cut back, because {why}; what only it had is in {saved}, so delete it here to copy it anew"
+        ));
+    }
+    if !ends.is_empty() {
+        rewind_groups(&mut link.local, &ends)?;
+    }
+    let (cut_list, skip_list, now) = (cuts.join(","), skips.join(","), wall_ms().to_string());
+    let changes = [
+        (
+            mirror_topic::CUTS,
+            Some(&*cut_list).filter(|list| !list.is_empty()),
+        ),
+        (
+            mirror_topic::SKIPS,
+            Some(&*skip_list).filter(|list| !list.is_empty()),
+        ),
+        (mirror_topic::SINCE_MS, Some(&*now)),
+        (mirror_topic::REALIGN, None),
+    ];
+    set_topic(&mut link.local.admin, name, &changes)?;
+    let (mirror, cut, skipping) = (&link.definition.name, cuts.len(), skips.len());
+    tracing::info!(
+        "mirror {mirror} follows {name} again: {cut} partitions are cut back, and {skipping} skip deleted records"
+    );
+    Ok(())
+}
+
+/// The offset up to which the leader epochs of both logs agree (KIP-279).
+fn common_end(link: &mut Link, part: &Part) -> Result<i64> {
+    let epoch_of = |cluster: &Cluster| cluster.partition(part).map_or(-1, |it| it.leader_epoch.0);
+    let mut epoch = epoch_of(&link.source).min(epoch_of(&link.local));
+    while epoch >= 0
+        && let Some((own_epoch, own_end)) = link.local.epoch_end(part, epoch)?
+        && let Some((source_epoch, source_end)) = link.source.epoch_end(part, own_epoch)?
+    {
+        if source_epoch >= own_epoch {
+            return Ok(own_end.min(source_end));
+        }
+        epoch = source_epoch;
+    }
+    // A log without epochs can only be too short.
+    Ok(link.local.bounds(part)?.1.min(link.source.bounds(part)?.1))
+}
+
+/// The leader epoch of the record at that offset here, in a log whose last epoch is `epoch`.
+fn epoch_at(link: &mut Link, part: &Part, offset: i64, mut epoch: i32) -> Result<i32> {
+    while epoch > 0
+        && let Some((earlier, end)) = link.local.epoch_end(part, epoch - 1)?
+        && end > offset
+    {
+        epoch = earlier;
+    }
+    Ok(epoch)
+}

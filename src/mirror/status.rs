@@ -1,0 +1,200 @@
+//! The status of a cluster's mirrors, put together from the reports of its brokers.
+
+use crate::protocol::{BrokerReport, Request, TopicStatus, call};
+use millstream_client::Result;
+use millstream_client::clock::wall_ms;
+use millstream_client::internal::{
+    AdminClient, CopyState, MirrorDefinition, MirroredPartition, To, in_parallel,
+};
+use serde::Serialize;
+use std::collections::BTreeMap;
+
+/// One mirror.
+#[derive(Clone, Debug, Serialize)]
+pub struct MirrorStatus {
+    /// Without its secrets.
+    #[serde(flatten)]
+    pub definition: MirrorDefinition,
+    /// The broker that has topics, settings, offsets and ACLs follow.
+    pub coordinator: Option<i32>,
+    /// What does not follow, and why.
+    pub problems: Vec<String>,
+    /// What follows only in part.
+    pub notes: Vec<String>,
+    /// The number of groups whose offsets follow.
+    pub copied_groups: usize,
+    /// How long ago the source's groups had the offsets that were copied last.
+    pub offsets_age_ms: Option<u64>,
+    /// Of all partitions.
+    pub lag_records: u64,
+    /// Of the slowest partition.
+    pub lag_ms: u64,
+    /// By name.
+    #[serde(rename = "mirrored_topics")]
+    pub topics: Vec<TopicStatus>,
+    /// Every partition of those, also if no leader has reported it.
+    pub partitions: Vec<MirroredPartition>,
+    /// When the reports were asked for.
+    #[serde(skip)]
+    asked_ms: i64,
+}
+
+impl MirrorStatus {
+    /// The partitions in that state.
+    pub fn partitions_in(&self, state: CopyState) -> impl Iterator<Item = &MirroredPartition> {
+        self.partitions.iter().filter(move |it| it.state == state)
+    }
+
+    /// A time, in ms, at which the source had nothing in that partition that the copy lacks now.
+    pub(crate) fn complete_ms_of(&self, partition: &MirroredPartition) -> Option<i64> {
+        let seen_ms = partition
+            .complete_ago_ms
+            .map(|ago_ms| self.asked_ms.saturating_sub_unsigned(ago_ms));
+        seen_ms.max(self.definition.complete_ms)
+    }
+
+    /// The same for all partitions.
+    pub(crate) fn complete_ms(&self) -> Option<i64> {
+        self.partitions
+            .iter()
+            .map(|it| self.complete_ms_of(it))
+            .min()?
+    }
+}
+
+/// All mirrors of a cluster.
+#[derive(Clone, Debug, Default)]
+pub struct Statuses {
+    /// By name.
+    pub mirrors: Vec<MirrorStatus>,
+    pub(crate) next_producer_id: i64,
+}
+
+impl Statuses {
+    /// Puts the reports of [`broker_status`] together. The first one says which mirrors and topics exist.
+    pub fn of(reports: impl IntoIterator<Item = Report>) -> Statuses {
+        let reports = Vec::from_iter(reports);
+        let mut led: BTreeMap<(&str, i32), &MirroredPartition> = BTreeMap::new();
+        for partition in reports.iter().flat_map(|it| &it.document.partitions) {
+            let known = led
+                .entry((&partition.topic, partition.partition))
+                .or_insert(partition);
+            if partition.leader_epoch > known.leader_epoch {
+                *known = partition;
+            }
+        }
+        let Some(first) = reports.first() else {
+            return Statuses::default();
+        };
+        let mirrors = first.document.mirrors.iter().map(|mirror| {
+            let name = &mirror.definition.name;
+            let same = reports
+                .iter()
+                .flat_map(|it| &it.document.mirrors)
+                .filter(|it| it.definition.name == *name);
+            let following = { same }
+                .find_map(|it| it.following.clone())
+                .unwrap_or_default();
+            let indexes = mirror
+                .topics
+                .iter()
+                .flat_map(|topic| (0..topic.partitions).map(move |index| (topic, index)));
+            let partitions =
+                Vec::from_iter(indexes.map(
+                    |(topic, index)| match led.get(&(&*topic.name, index)) {
+                        Some(partition) => (*partition).clone(),
+                        None => MirroredPartition {
+                            mirror: name.clone(),
+                            topic: topic.name.clone(),
+                            partition: index,
+                            reason: Some("it has no leader here that responds".into()),
+                            end: -1,
+                            ..MirroredPartition::default()
+                        },
+                    },
+                ));
+            MirrorStatus {
+                definition: mirror.definition.clone(),
+                coordinator: mirror.coordinator,
+                problems: following.problems,
+                notes: following.notes,
+                copied_groups: following.groups,
+                offsets_age_ms: following.offsets_age_ms,
+                lag_records: partitions
+                    .iter()
+                    .filter_map(MirroredPartition::lag_records)
+                    .fold(0, u64::saturating_add),
+                lag_ms: partitions
+                    .iter()
+                    .filter_map(|it| it.lag_ms)
+                    .max()
+                    .unwrap_or(0),
+                topics: mirror.topics.clone(),
+                partitions,
+                asked_ms: first.asked_ms,
+            }
+        });
+        Statuses {
+            mirrors: mirrors.collect(),
+            next_producer_id: first.document.next_producer_id,
+        }
+    }
+
+    /// Takes the mirror of that name out.
+    ///
+    /// # Errors
+    /// There is none.
+    pub fn take(&mut self, name: &str) -> crate::Result<MirrorStatus> {
+        let position = self
+            .mirrors
+            .iter()
+            .position(|it| it.definition.name == name);
+        Ok(self
+            .mirrors
+            .remove(position.ok_or_else(|| format!("there is no mirror named '{name}'"))?))
+    }
+}
+
+/// One broker's report.
+#[derive(Debug)]
+pub struct Report {
+    document: BrokerReport,
+    asked_ms: i64,
+}
+
+impl Report {
+    /// Whether the broker knows no mirror.
+    pub fn is_empty(&self) -> bool {
+        self.document.mirrors.is_empty()
+    }
+}
+
+/// Asks one broker.
+///
+/// # Errors
+/// It does not respond, refuses, or has no mirror service.
+pub fn broker_status(admin: &mut AdminClient, to: To) -> Result<Report> {
+    let asked_ms = wall_ms();
+    let document = call(admin, to, &Request::Status)?;
+    Ok(Report { document, asked_ms })
+}
+
+/// Asks all brokers. The partitions of one that does not respond are waiting.
+///
+/// # Errors
+/// As [`broker_status`], for the broker that the client sticks to.
+pub fn statuses(admin: &mut AdminClient) -> Result<Statuses> {
+    let brokers = admin.brokers()?;
+    let mut first = broker_status(admin, To::Any)?;
+    if first.is_empty() {
+        return Ok(Statuses::of([first]));
+    }
+    first.document.partitions.clear();
+    let admin = &*admin;
+    let others = in_parallel(&brokers, |node| {
+        broker_status(&mut admin.aside(), To::Node(*node)).ok()
+    });
+    Ok(Statuses::of(
+        [first].into_iter().chain(others.into_iter().flatten()),
+    ))
+}

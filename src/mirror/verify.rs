@@ -1,0 +1,212 @@
+//! Reads the partitions of a mirror from both clusters, and compares them.
+
+use crate::cluster::{Cluster, Reader};
+use crate::compare::Comparison;
+use crate::link::{Link, is_compacted};
+use crate::protocol::Outcome;
+use crate::service::JobHandle;
+use crate::{Result, label, lock};
+use millstream_client::internal::{At, Part, Visibility, in_parallel};
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::sync::Mutex;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+const THREADS: usize = 4;
+const DIFFERENCES_MAX: usize = 1000;
+
+/// `Err` if the logs could not be read, and else whether they are equal.
+pub(crate) type Verdict = Result<Result<()>>;
+
+/// Compares these offsets, as far as retention leaves them on both sides. `advance` hears the bytes of each batch.
+pub(crate) fn compare_range(
+    (source, local): (&mut Cluster, &mut Cluster),
+    part: &Part,
+    mut offsets: Range<i64>,
+    comparison: &mut Comparison,
+    advance: &dyn Fn(u64) -> Result<()>,
+) -> Verdict {
+    loop {
+        let mut readers =
+            [&mut *source, &mut *local].map(|cluster| Reader::new(cluster, part, offsets.clone()));
+        loop {
+            let [of_source, of_copy] = &mut readers;
+            let next = (of_source.peek()?.cloned(), of_copy.peek()?.cloned());
+            if readers.iter().any(|reader| reader.is_overtaken) {
+                break;
+            }
+            let before = comparison.bytes;
+            let done = match comparison.step(next.0.as_ref(), next.1.as_ref()) {
+                Ok([false, false]) => return Ok(Ok(())),
+                Ok(done) => done,
+                Err(difference) => return Ok(Err(difference)),
+            };
+            for (reader, _) in readers.iter_mut().zip(done).filter(|(_, is_done)| *is_done) {
+                reader.next()?;
+            }
+            advance(comparison.bytes - before)?;
+        }
+        let start = source.bounds(part)?.0.max(local.bounds(part)?.0);
+        if start <= offsets.start {
+            return Err(format!(
+                "{} was truncated while it was compared",
+                label(part)
+            ));
+        }
+        offsets.start = start;
+    }
+}
+
+/// The verdict on a compacted partition that was compared up to `from`. Later records may have replaced compared ones.
+pub(crate) fn conclude(
+    source: &mut Cluster,
+    part: &Part,
+    from: i64,
+    comparison: &mut Comparison,
+) -> Verdict {
+    if comparison.has_unexplained() {
+        let (start, end) = source.bounds(part)?;
+        let mut reader = Reader::new(source, part, from.max(start)..end);
+        while comparison.has_unexplained()
+            && let Some(batch) = reader.next()?
+        {
+            comparison.explain_by(&batch)?;
+        }
+    }
+    Ok(comparison.finish())
+}
+
+/// Compares a mirror's partitions, each time from where it has left off.
+#[derive(Default)]
+pub(crate) struct Verifier {
+    /// The offset up to which each partition is equal.
+    verified: BTreeMap<Part, i64>,
+    batches: u64,
+    bytes: u64,
+}
+
+impl Verifier {
+    /// Compares the offsets that both sides have of these partitions, which both clusters' metadata must name.
+    pub(crate) fn verify(
+        &mut self,
+        link: &mut Link,
+        parts: &[Part],
+        job: &JobHandle,
+    ) -> Result<Outcome> {
+        let starts =
+            |cluster: &mut Cluster| cluster.offsets(parts, At::Earliest, Visibility::HighWatermark);
+        // The copy's ends come first, so that they are not beyond the source's.
+        let (own_starts, own_ends) = (starts(&mut link.local), link.local.ends(parts));
+        let (source_starts, source_ends) = (starts(&mut link.source), link.source.ends(parts));
+        let (mut work, mut differences, mut uncopied) = (Vec::new(), Vec::new(), 0);
+        for part in parts {
+            let bounds = |starts: &BTreeMap<Part, i64>, ends: &BTreeMap<Part, i64>| {
+                Some((*starts.get(part)?, *ends.get(part)?))
+            };
+            let (own_start, own_end) =
+                bounds(&own_starts, &own_ends).map_or_else(|| link.local.bounds(part), Ok)?;
+            let (start, end) = bounds(&source_starts, &source_ends)
+                .map_or_else(|| link.source.bounds(part), Ok)?;
+            if own_end > end {
+                differences.push(format!(
+                    "{}: the copy ends at offset {own_end}, and the source at {end}",
+                    label(part)
+                ));
+                continue;
+            }
+            uncopied += end - own_end;
+            let from = start
+                .max(own_start)
+                .max(self.verified.get(part).copied().unwrap_or(0));
+            if from < own_end {
+                work.push((
+                    part,
+                    from..own_end,
+                    link.topic(&part.0).is_some_and(is_compacted),
+                ));
+            }
+        }
+        let (total, read) = (work.len(), AtomicU64::new(self.bytes));
+        let (queue, shared) = (
+            Mutex::new(work.into_iter().enumerate()),
+            Mutex::new((&mut *self, &mut differences)),
+        );
+        let link = &*link;
+        let results = in_parallel(&vec![(); THREADS.min(total)], |()| {
+            let (mut source, mut local) = (link.source.aside(), link.local.aside());
+            while let Some((number, (part, offsets, is_compacted))) = { lock(&queue).next() } {
+                let advance = |bytes: u64| {
+                    let before = read.fetch_add(bytes, Ordering::Relaxed);
+                    match before >> 20 == (before + bytes) >> 20 {
+                        true => Ok(()),
+                        false => job.report(format!(
+                            "comparing partition {} of {total}: {} MiB",
+                            number + 1,
+                            before >> 20
+                        )),
+                    }
+                };
+                job.check()?;
+                let (mut comparison, end) = (Comparison::new(is_compacted), offsets.end);
+                let mut verdict = compare_range(
+                    (&mut source, &mut local),
+                    part,
+                    offsets,
+                    &mut comparison,
+                    &advance,
+                )?;
+                if verdict.is_ok() {
+                    verdict = conclude(&mut source, part, end, &mut comparison)?;
+                }
+                let (verifier, differences) = &mut *lock(&shared);
+                verifier.batches += comparison.batches;
+                verifier.bytes += comparison.bytes;
+                match verdict {
+                    Ok(()) => drop(verifier.verified.insert(part.clone(), end)),
+                    Err(difference) => differences.push(format!("{}: {difference}", label(part))),
+                }
+            }
+            Ok(())
+        });
+        results.into_iter().collect::<Result<()>>()?;
+        differences.sort();
+        differences.truncate(DIFFERENCES_MAX);
+        let note = (uncopied > 0)
+            .then(|| format!("the source's last {uncopied} offsets were not copied yet"));
+        Ok(Outcome {
+            topics: parts.chunk_by(|a, b| a.0 == b.0).count(),
+            partitions: parts.len(),
+            batches: self.batches,
+            bytes: self.bytes,
+            differences,
+            notes: Vec::from_iter(note),
+            ..Outcome::default()
+        })
+    }
+}
+
+/// `mirror verify`.
+pub(crate) fn verify(link: &mut Link, only: Option<&str>, job: &JobHandle) -> Result<Outcome> {
+    if let Some(name) = only {
+        link.topics.retain(|topic| topic.name == name);
+        if link.topics.is_empty() {
+            return Err(format!("{name} is no topic of the mirror"));
+        }
+    }
+    link.source.refresh()?;
+    link.local.refresh()?;
+    let mut outcome = Verifier::default().verify(link, &link.parts(), job)?;
+    outcome.differences.extend(
+        link.topics
+            .iter()
+            .filter_map(|topic| link.original(topic).err()),
+    );
+    let missing = link
+        .selected()
+        .filter(|it| only.is_none() && link.topic(&it.name).is_none());
+    outcome
+        .differences
+        .extend(missing.map(|topic| format!("{} is not mirrored", topic.name)));
+    outcome.differences.truncate(DIFFERENCES_MAX);
+    Ok(outcome)
+}
