@@ -136,6 +136,24 @@ groups:
           summary: "Remote records of {{ $labels.topic }} are hidden, and no known deletion explains that"
           description: By default they are deleted after a day. `millstream tiers` lists them, and `millstream tiers reclaim` takes them back.
 
+      - alert: MillstreamMirrorStopped
+        expr: sum without (instance, shard) (millstream_mirror_stopped_partitions) > 0
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "Mirror {{ $labels.mirror }} has stopped copying {{ $value }} partitions of {{ $labels.topic }}"
+          description: The source contradicts the copy. `millstream mirror status` says how, and `millstream mirror accept` follows it again.
+
+      - alert: MillstreamMirrorBehind
+        expr: max without (instance, shard, topic) (millstream_mirror_lag_seconds) > 60
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Mirror {{ $labels.mirror }} is {{ $value | humanizeDuration }} behind its source"
+          description: The source is unreachable, or the mirror is paused, throttled or too slow. `millstream mirror status` shows each topic.
+
       - alert: MillstreamGroupBehind
         expr: max by (instance, consumergroup, topic) (kafka_consumergroup_lag_seconds) > 300
         for: 5m

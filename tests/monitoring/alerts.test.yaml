@@ -23,6 +23,8 @@ tests:
       - {series: 'millstream_remote_copy_lag_segments{instance="a", topic="t"}', values: 50x180}
       - {series: 'millstream_remote_copy_lag_bytes{instance="a", topic="t"}', values: 9000-10x180}
       - {series: 'millstream_remote_condemned_segments{instance="a", topic="t"}', values: 0x180}
+      - {series: 'millstream_mirror_stopped_partitions{instance="a", mirror="east", topic="t", shard="0"}', values: 0x180}
+      - {series: 'millstream_mirror_lag_seconds{instance="a", mirror="east", topic="t", shard="0"}', values: 60x180}
       - {series: 'process_open_fds{job="millstream", instance="a"}', values: 800x180}
       - {series: 'process_max_fds{job="millstream", instance="a"}', values: 1000x180}
     promql_expr_test:
@@ -58,6 +60,10 @@ tests:
       - {series: 'millstream_remote_copy_lag_segments{instance="a", topic="t"}', values: 50x180}
       - {series: 'millstream_remote_copy_lag_bytes{instance="a", topic="t"}', values: 9000+10x180}
       - {series: 'millstream_remote_condemned_segments{instance="a", topic="t"}', values: 1x180}
+      - {series: 'millstream_mirror_stopped_partitions{instance="a", mirror="east", topic="t", shard="0"}', values: 1x180}
+      - {series: 'millstream_mirror_stopped_partitions{instance="b", mirror="east", topic="t", shard="1"}', values: 2x180}
+      - {series: 'millstream_mirror_lag_seconds{instance="a", mirror="east", topic="t", shard="0"}', values: 90x180}
+      - {series: 'millstream_mirror_lag_seconds{instance="b", mirror="east", topic="u", shard="1"}', values: 420x180}
       - {series: 'process_open_fds{job="millstream", instance="a"}', values: 900x180}
       - {series: 'process_max_fds{job="millstream", instance="a"}', values: 1000x180}
     promql_expr_test:
@@ -79,6 +85,8 @@ tests:
           - {labels: '{alertname="MillstreamRemoteStorageFailing", alertstate="firing"}', value: 2}
           - {labels: '{alertname="MillstreamUploadsBehind", alertstate="firing"}', value: 1}
           - {labels: '{alertname="MillstreamSegmentsCondemned", alertstate="firing"}', value: 1}
+          - {labels: '{alertname="MillstreamMirrorStopped", alertstate="firing"}', value: 1}
+          - {labels: '{alertname="MillstreamMirrorBehind", alertstate="firing"}', value: 1}
           - {labels: '{alertname="MillstreamGroupBehind", alertstate="firing"}', value: 1}
           - {labels: '{alertname="MillstreamOpenFiles", alertstate="firing"}', value: 1}
     alert_rule_test:
@@ -89,6 +97,20 @@ tests:
             exp_annotations:
               summary: The disk of /data on a is full in 1d 0h 0m 0s
               description: This is the forecast at the present rate. `millstream topics retention` shows what each topic comes to.
+      - alertname: MillstreamMirrorStopped
+        eval_time: 3h
+        exp_alerts:
+          - exp_labels: {severity: critical, mirror: east, topic: t}
+            exp_annotations:
+              summary: Mirror east has stopped copying 3 partitions of t
+              description: The source contradicts the copy. `millstream mirror status` says how, and `millstream mirror accept` follows it again.
+      - alertname: MillstreamMirrorBehind
+        eval_time: 3h
+        exp_alerts:
+          - exp_labels: {severity: warning, mirror: east}
+            exp_annotations:
+              summary: Mirror east is 7m 0s behind its source
+              description: The source is unreachable, or the mirror is paused, throttled or too slow. `millstream mirror status` shows each topic.
       - alertname: MillstreamGroupBehind
         eval_time: 3h
         exp_alerts:
