@@ -24,6 +24,9 @@ const SHARED_BYTES_MIN: usize = 4096;
 const READ_BYTES_MIN: usize = 16 << 10;
 const CIPHERTEXT_READ_BYTES: usize = 128 << 10;
 
+/// The array elements of one response: the metadata of about 800,000 partitions.
+const RESPONSE_ELEMENTS_MAX: usize = 8_000_000;
+
 /// The settings that all connections of a client share.
 #[derive(Clone, Debug)]
 pub struct Config {
@@ -52,6 +55,7 @@ impl<'a> Response<'a> {
         assert_eq!(R::KEY, self.api, "decoded as the response of another API");
         let mut reader = Reader::new([self.frame]);
         decode_response_header(&mut reader, R::KEY, self.version)?;
+        reader.limit_elements(RESPONSE_ELEMENTS_MAX);
         Ok(R::decode(&mut reader, self.version)?)
     }
 }

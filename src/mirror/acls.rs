@@ -5,7 +5,7 @@
 
 use crate::Result;
 use crate::link::Link;
-use millstream_client::internal::{AclBinding, Deadline};
+use millstream_client::internal::{AclBinding, Deadline, MirrorTopic};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -48,6 +48,7 @@ impl Acls {
         let wanted: BTreeSet<AclBinding> = all
             .into_iter()
             .filter(|acl| is_selected(link, acl))
+            .flat_map(|acl| narrowed(link, acl))
             .collect();
         let here = link
             .local
@@ -82,6 +83,28 @@ impl Acls {
         self.copied = wanted;
         Ok(())
     }
+}
+
+/// An ACL that also covers one of this cluster's own topics is replaced by one for each mirrored topic that it covers.
+fn narrowed(link: &Link, acl: AclBinding) -> Vec<AclBinding> {
+    let covers = |topic: &str| match (acl.resource_type, acl.pattern_type) {
+        (TOPIC, PREFIXED) => topic.starts_with(&acl.resource_name),
+        (TOPIC, _) => acl.resource_name == "*",
+        _ => false,
+    };
+    let mut topics = link.local.topics.values();
+    if !topics
+        .any(|it| covers(&it.name) && !it.holds_broker_state() && link.topic(&it.name).is_none())
+    {
+        return vec![acl];
+    }
+    let covered = link.topics.iter().filter(|it| covers(&it.name));
+    let literal = |topic: &MirrorTopic| AclBinding {
+        resource_name: topic.name.clone(),
+        pattern_type: LITERAL,
+        ..acl.clone()
+    };
+    covered.map(literal).collect()
 }
 
 fn is_selected(link: &Link, acl: &AclBinding) -> bool {

@@ -4,7 +4,7 @@ use crate::{Result, label};
 use bytes::Bytes;
 use millstream_client::Error;
 use millstream_client::internal::{
-    AdminClient, At, Deadline, FetchLimits, Outcome, Part, PartitionState, To, TopicState,
+    AdminClient, At, Deadline, FetchLimits, Fetched, Outcome, Part, PartitionState, To, TopicState,
     Visibility, Wanted, group_by, is_stale,
 };
 use millstream_formats::batch::{Header, scan};
@@ -23,7 +23,7 @@ const PARTITIONS_PER_REQUEST: usize = 2000;
 pub(crate) struct Cluster {
     pub(crate) admin: AdminClient,
     /// How messages name it.
-    name: &'static str,
+    pub(crate) name: &'static str,
     /// Empty until it is known. Metadata of another cluster is an error.
     pub(crate) id: String,
     pub(crate) brokers: Vec<NodeId>,
@@ -225,8 +225,28 @@ impl Cluster {
         Ok(found.map(|(epoch, end)| (epoch.0, end.0)))
     }
 
-    /// Batches from that offset on, including those of open transactions. `None` if the offset is out of range.
-    fn fetch(&mut self, part: &Part, offset: i64, bytes_max: usize) -> Result<Option<Bytes>> {
+    /// By producer, the first offset of each transaction that is open at that offset and is aborted later.
+    pub(crate) fn aborted_across(
+        &mut self,
+        part: &Part,
+        offset: i64,
+    ) -> Result<BTreeMap<i64, i64>> {
+        let aborted = self
+            .fetch(part, offset, 1, true)?
+            .unwrap_or_default()
+            .aborted;
+        let open = aborted.iter().filter(|it| it.first_offset < offset);
+        Ok(open.map(|it| (it.producer_id, it.first_offset)).collect())
+    }
+
+    /// Batches from that offset on. `None` if the offset is out of range.
+    fn fetch(
+        &mut self,
+        part: &Part,
+        offset: i64,
+        bytes_max: usize,
+        read_committed: bool,
+    ) -> Result<Option<Fetched>> {
         let wanted = Wanted {
             partition: part.1,
             offset,
@@ -235,7 +255,7 @@ impl Cluster {
         let limits = FetchLimits {
             wait_ms: 500,
             bytes_max: bytes_max as i32,
-            read_committed: false,
+            read_committed,
         };
         let outcome = self.try_at_leader(part, |admin, to, topic| {
             let sent = admin.send_fetch(to, (&topic.name, topic.id), &[wanted], limits)?;
@@ -246,17 +266,17 @@ impl Cluster {
             } else {
                 response.code
             };
-            Ok(Outcome::new(code, None, fetched.bytes))
+            Ok(Outcome::new(code, None, fetched))
         })?;
         match outcome.result() {
-            Ok(bytes) => Ok(Some(bytes)),
+            Ok(fetched) => Ok(Some(fetched)),
             Err(ErrorCode::OFFSET_OUT_OF_RANGE) => Ok(None),
             Err(code) => Err(self.refusal(part, code)),
         }
     }
 }
 
-/// The batches of a range of committed offsets.
+/// The batches of a range of offsets below the high watermark, including those of open transactions.
 pub(crate) struct Reader<'a> {
     cluster: &'a mut Cluster,
     part: &'a Part,
@@ -292,7 +312,9 @@ impl<'a> Reader<'a> {
             } else {
                 FETCH_BYTES
             };
-            let Some(bytes) = self.cluster.fetch(self.part, self.next, bytes_max)? else {
+            let Some(Fetched { bytes, .. }) =
+                self.cluster.fetch(self.part, self.next, bytes_max, false)?
+            else {
                 self.is_overtaken = true;
                 break;
             };

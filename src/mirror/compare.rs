@@ -22,10 +22,20 @@ const SIDES: [&str; 2] = ["the source", "the copy"];
 /// The offset, the key's hash, a hash of the whole record, and whether it is a tombstone.
 type Digest = (i64, Option<u64>, u64, bool);
 
+/// Whether either side compacts a topic.
+#[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
+pub(crate) enum Compaction {
+    #[default]
+    No,
+    /// The source does not show its settings. Only records with keys may be missing.
+    Unknown,
+    Yes,
+}
+
 /// One partition. The batches of both sides come in the order of their offsets.
 #[derive(Default)]
 pub(crate) struct Comparison {
-    is_compacted: bool,
+    compaction: Compaction,
     /// For each side, the offset of the record of each key that the other side lacks and nothing has replaced yet.
     unexplained: [HashMap<u64, i64>; 2],
     /// Those among them of each producer's open transaction: the side, the key and the offset.
@@ -35,9 +45,9 @@ pub(crate) struct Comparison {
 }
 
 impl Comparison {
-    pub(crate) fn new(is_compacted: bool) -> Comparison {
+    pub(crate) fn new(compaction: Compaction) -> Comparison {
         Comparison {
-            is_compacted,
+            compaction,
             ..Comparison::default()
         }
     }
@@ -71,7 +81,7 @@ impl Comparison {
             [Some(source), Some(copy)] if source.header == copy.header => {
                 self.explain_by(source)?
             }
-            _ if self.is_compacted => self.compare_records(pair)?,
+            _ if self.compaction != Compaction::No => self.compare_records(pair)?,
             _ if source.is_some() && copy.is_some() => {
                 return Err(format!("the batches at offset {offset} differ"));
             }
@@ -137,7 +147,12 @@ impl Comparison {
                 if other.get(&offset).is_some_and(|other| *other != whole) {
                     return Err(format!("the records at offset {offset} differ"));
                 }
-                let Some(key) = key else { continue };
+                let Some(key) = key else {
+                    if self.compaction == Compaction::Unknown && !other.contains_key(&offset) {
+                        return Err(format!("only {} has offset {offset}", SIDES[side]));
+                    }
+                    continue;
+                };
                 if other.contains_key(&offset) || is_tombstone {
                     self.unexplained[side].remove(&key);
                     continue;
@@ -249,7 +264,11 @@ mod tests {
     }
 
     fn compare(is_compacted: bool, source: &[&str], copy: &[&str]) -> Result<()> {
-        let mut comparison = Comparison::new(is_compacted);
+        let mut comparison = Comparison::new(if is_compacted {
+            Compaction::Yes
+        } else {
+            Compaction::No
+        });
         let mut sides = [source, copy].map(|side| side.iter().map(|text| batch(text)).peekable());
         loop {
             let [source, copy] = &mut sides;
@@ -286,7 +305,7 @@ mod tests {
         let mut bytes = copy.bytes.to_vec();
         *bytes.last_mut().unwrap() ^= 1;
         copy.bytes = bytes.into();
-        let verdict = Comparison::new(false).step(Some(&source), Some(&copy));
+        let verdict = Comparison::new(Compaction::No).step(Some(&source), Some(&copy));
         assert_eq!(
             verdict,
             Err("the batch at offset 0 is corrupt in the copy".into())

@@ -1,6 +1,7 @@
 //! Saves the records that a topic is about to lose in `TOPIC.diverged`, an ordinary topic with the same partitions.
 //!
 //! Each record keeps its key, value, timestamp and headers, and gets headers of its own. Aborted ones are left out.
+//! A transaction whose commit marker is lost, and which the source has aborted, is saved from its first record on.
 
 use crate::cluster::{Batch, Reader};
 use crate::link::Link;
@@ -43,7 +44,10 @@ pub(crate) fn save(
         format!("{}@{epoch}", offsets.start),
     );
     create(link, original, &target)?;
-    let from = last_saved(link, &target, &cut)?.map_or(offsets.start, |last| last + 1);
+    let aborted = link.source.aborted_across(part, offsets.start)?;
+    let first = aborted.values().min().copied().unwrap_or(offsets.start);
+    let first = first.max(link.local.bounds(part)?.0);
+    let from = last_saved(link, &target, &cut)?.map_or(first, |last| last + 1);
     let mut local = link.local.aside();
     // The markers of each producer: their offsets, and whether they commit.
     let mut markers: BTreeMap<(i64, i64), bool> = BTreeMap::new();
@@ -69,7 +73,12 @@ pub(crate) fn save(
         } else {
             Some(true)
         };
-        if header.is_control() || is_committed == Some(false) {
+        let is_aborted_there = aborted
+            .get(&producer)
+            .is_some_and(|first| *first <= header.base_offset.0);
+        let is_lost = header.last_offset().0 >= offsets.start
+            || is_aborted_there && is_committed == Some(true);
+        if header.is_control() || is_committed == Some(false) || !is_lost {
             continue;
         }
         let corrupt = |why: String| {

@@ -57,12 +57,17 @@ pub fn fail_over(admin: &AdminClient, name: &str) -> Result<FailedOver> {
     let sealed = cutover::seal(&mut local.admin, name)?;
     let producers = cutover::producers(&mut local, &sealed)?;
     let (mut partitions, mut complete) = (Vec::new(), BTreeMap::new());
+    let mut is_readable = true;
     for copy in &sealed.partitions {
         let (part, complete_ms) = (
             (copy.topic.clone(), copy.partition),
             sealed.complete_ms_of(copy),
         );
-        let last = Reader::new(&mut local, &part, (copy.end - 1).max(0)..copy.end).next()?;
+        // The batch may be in a remote tier that is down, which must not hold up a failover.
+        let read = is_readable
+            .then(|| Reader::new(&mut local, &part, (copy.end - 1).max(0)..copy.end).next());
+        is_readable = matches!(read, Some(Ok(_)));
+        let last = read.and_then(Result::ok).flatten();
         partitions.push(LastRecord {
             topic: copy.topic.clone(),
             partition: copy.partition,
@@ -88,6 +93,13 @@ pub fn fail_over(admin: &AdminClient, name: &str) -> Result<FailedOver> {
         .filter(|(_, all)| all.iter().any(has_marker))
     {
         find_commits(&mut local, part, known, from_ms, &mut commits)?;
+    }
+    for commit in commits.iter_mut().filter(|it| !it.is_unique) {
+        commit.may_be_open = open.iter().any(|(_, it)| {
+            (it.producer_id, it.producer_epoch)
+                == (commit.producer_id, commit.producer_epoch.into())
+                && it.last_timestamp <= commit.time_ms
+        });
     }
     let places = open.iter().map(|(part, it)| {
         (
@@ -197,6 +209,7 @@ fn find_commits(
             producer_id: id,
             producer_epoch: epoch - i16::from(is_unique),
             is_unique,
+            may_be_open: false,
             place: Place::new(part, batch.header.base_offset.0),
             time_ms,
         }));

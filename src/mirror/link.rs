@@ -2,17 +2,21 @@
 
 use crate::Result;
 use crate::cluster::Cluster;
+use crate::compare::Compaction;
 use millstream_client::internal::{
-    AdminClient, MirrorDefinition, MirrorHost, MirrorTopic, MirrorView, Part, Routing, TopicState,
-    mirror_topic,
+    AdminClient, MirrorDefinition, MirrorHost, MirrorTopic, MirrorView, Part, Routing, To,
+    TopicState, mirror_topic, resource,
 };
 use millstream_client::{ClientSecurity, Config};
 use regex::{Regex, RegexBuilder};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 const SOURCE_TIMEOUT: Duration = Duration::from_secs(8);
 const PATTERN_BYTES_MAX: usize = 1 << 20;
+const POLICY: &str = "cleanup.policy";
+pub(crate) const TOPICS_PER_REQUEST: usize = 200;
 
 /// A regular expression that has to match a whole name.
 ///
@@ -159,6 +163,37 @@ impl Link {
         }
     }
 
+    /// Whether either side compacts each of these topics.
+    pub(crate) fn compactions(&mut self, names: &[&str]) -> Result<BTreeMap<String, Compaction>> {
+        let mut compactions = BTreeMap::new();
+        for names in names.chunks(TOPICS_PER_REQUEST) {
+            let read = |admin: &mut AdminClient| {
+                admin.config_values(To::Any, resource::TOPIC, names, &[POLICY])
+            };
+            for (name, outcome) in self.source.call(read)? {
+                let here = self.topic(&name).and_then(|it| it.settings.get(POLICY));
+                let compacts =
+                    |policy: Option<&String>| policy.is_some_and(|it| it.contains("compact"));
+                let compaction = match outcome.ok().map(BTreeMap::from_iter) {
+                    _ if compacts(here) => Compaction::Yes,
+                    Some(settings) if compacts(settings.get(POLICY)) => Compaction::Yes,
+                    Some(_) => Compaction::No,
+                    None => Compaction::Unknown,
+                };
+                compactions.insert(name, compaction);
+            }
+        }
+        Ok(compactions)
+    }
+
+    /// The same for one.
+    pub(crate) fn compaction(&mut self, name: &str) -> Result<Compaction> {
+        Ok(self
+            .compactions(&[name])?
+            .remove(name)
+            .unwrap_or(Compaction::Unknown))
+    }
+
     /// The partitions that both clusters have of the same topics, sorted.
     pub(crate) fn parts(&self) -> Vec<Part> {
         let topics = self
@@ -173,13 +208,6 @@ impl Link {
         });
         parts.collect()
     }
-}
-
-pub(crate) fn is_compacted(topic: &MirrorTopic) -> bool {
-    topic
-        .settings
-        .get("cleanup.policy")
-        .is_some_and(|policy| policy.contains("compact"))
 }
 
 pub(crate) fn current_view(host: &dyn MirrorHost) -> Result<MirrorView> {

@@ -7,12 +7,11 @@
 use crate::cluster::Cluster;
 use crate::link::Link;
 use crate::protocol::Following;
-use crate::status::statuses;
 use crate::{Result, label};
 use millstream_client::clock::{MILLISECOND_NS, now_ns};
 use millstream_client::internal::{
-    At, CommittedOffset, Committer, CoordinatorKey, CopyState, Deadline, GroupKind, ListedGroup,
-    Part, Visibility, group_by, is_moving,
+    At, CommittedOffset, Committer, CoordinatorKey, Deadline, GroupKind, ListedGroup, Part,
+    Visibility, group_by, is_moving,
 };
 use millstream_formats::types::{LeaderEpoch, NodeId, Offset};
 use millstream_formats::wire::ErrorCode;
@@ -20,7 +19,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 const GROUPS_PER_REQUEST: usize = 100;
-/// A snapshot that has waited this long no longer waits for stopped partitions, and gives new groups a first offset.
+/// A snapshot that has waited this long no longer waits for records that the source has lost or deleted, and gives new groups a first offset.
 const PATIENCE_MS: u64 = 10_000;
 /// How often offsets that have not changed are looked up here again: they expire.
 const RECHECK_INTERVAL: Duration = Duration::from_secs(600);
@@ -137,11 +136,16 @@ pub(crate) struct Offsets {
     last: Option<(u64, usize)>,
     /// The groups that have members here.
     in_use: BTreeSet<String>,
+    /// For those that consumers here have moved beyond the source's offsets, one such partition.
+    ahead: BTreeMap<String, Part>,
 }
 
 impl Offsets {
     pub(crate) fn follow(&mut self, link: &mut Link, report: &mut Following) -> Result<()> {
         let parts = link.parts();
+        if parts.is_empty() {
+            return Ok(());
+        }
         if self.recheck.is_none_or(|due| due.left().is_none()) {
             self.recheck = Some(Deadline::after(RECHECK_INTERVAL));
             self.followed.clear();
@@ -152,6 +156,12 @@ impl Offsets {
                 let mut snapshot = Snapshot::take(link, &parts, false);
                 if snapshot.groups != self.followed {
                     snapshot.ends = link.source.ends(&parts);
+                    if let Some(part) = parts.iter().find(|it| !snapshot.ends.contains_key(*it)) {
+                        return Err(format!(
+                            "group offsets wait, because the leader of {} at the source does not respond",
+                            label(part)
+                        ));
+                    }
                 }
                 snapshot
             }
@@ -166,15 +176,22 @@ impl Offsets {
         snapshot
             .ends
             .retain(|part, _| parts.binary_search(part).is_ok());
-        if is_late && let Ok(mut all) = statuses(&mut link.local.admin) {
-            for stopped in all
-                .take(&link.definition.name)?
-                .partitions_in(CopyState::Stopped)
+        if is_late {
+            let awaited = Vec::from_iter(snapshot.ends.keys().cloned());
+            let ends = link.source.ends(&awaited);
+            // The source has lost records, so the copy may never come so far.
+            if ends
+                .iter()
+                .any(|(part, end)| snapshot.ends.get(part) > Some(end))
             {
-                snapshot
-                    .ends
-                    .remove(&(stopped.topic.clone(), stopped.partition));
+                return Ok(());
             }
+            let starts = link
+                .source
+                .offsets(&awaited, At::Earliest, Visibility::HighWatermark);
+            snapshot
+                .ends
+                .retain(|part, end| starts.get(part) < Some(end));
         }
         // Under load the copy is a few milliseconds behind.
         let deadline = Deadline::after(Duration::from_millis(250));
@@ -213,15 +230,27 @@ impl Offsets {
     }
 
     pub(crate) fn notes(&self) -> impl Iterator<Item = String> {
-        self.in_use
-            .iter()
-            .map(|id| format!("the group {id:?} has members here, so its offsets do not follow"))
+        let in_use = self.in_use.iter();
+        let in_use = in_use
+            .map(|id| format!("the group {id:?} has members here, so its offsets do not follow"));
+        in_use.chain(self.conflicts())
+    }
+
+    /// The groups that would skip records, unless their applications are the ones that have read them here.
+    pub(crate) fn conflicts(&self) -> impl Iterator<Item = String> {
+        self.ahead.iter().map(|(id, part)| {
+            format!(
+                "the group {id:?} has read further in {} here than at the source; delete it here to take the source's offsets, or there to keep these",
+                label(part)
+            )
+        })
     }
 
     /// Commits the last snapshot of a promotion, whatever was committed before.
     pub(crate) fn finish(&mut self, link: &mut Link, snapshot: &Snapshot) -> Result<usize> {
         self.pending = None;
         self.followed.clear();
+        check_unlisted(link, snapshot)?;
         self.commit(link, snapshot, false)?;
         Ok(snapshot.groups.len() - self.in_use.len())
     }
@@ -249,6 +278,7 @@ impl Offsets {
             .map(|group| (group.id.as_str(), group))
             .collect();
         self.in_use.retain(|id| snapshot.groups.contains_key(id));
+        self.ahead.retain(|id, _| snapshot.groups.contains_key(id));
         self.written
             .retain(|id, _| snapshot.groups.contains_key(id) || !snapshot.gaps.is_empty());
         self.followed
@@ -261,6 +291,7 @@ impl Offsets {
             .collect::<Vec<_>>()
         {
             let listed = here.get(id.as_str());
+            self.ahead.remove(id);
             if listed.is_some_and(|it| has_members(it)) {
                 self.in_use.insert(id.clone());
                 continue;
@@ -268,7 +299,7 @@ impl Offsets {
             self.in_use.remove(id);
             let is_ours = listed.is_none_or(|it| it.protocol_type.is_empty());
             match self.commit_group(link, (id, group), &ends, (is_ours, only_first)) {
-                Ok(()) if only_first => {}
+                Ok(()) if only_first || self.ahead.contains_key(id) => {}
                 Ok(()) => drop(self.followed.insert(id.clone(), group.clone())),
                 Err(why) => failure = Some(why),
             }
@@ -290,7 +321,7 @@ impl Offsets {
         (is_ours, only_first): (bool, bool),
     ) -> Result<()> {
         let parts = Vec::from_iter(group.positions.keys().cloned());
-        let current = offsets_here(&mut link.local, id, group.is_share, &parts)?;
+        let current = offsets_of(&mut link.local, id, group.is_share, &parts)?;
         let written = self.written.entry(id.clone()).or_default();
         let (mut commits, mut unknown_end) = (Positions::new(), None);
         for (part, position) in &group.positions {
@@ -303,6 +334,11 @@ impl Offsets {
                 && replaces(&wanted, have, is_ours, written.get(part).copied())
             {
                 commits.insert(part.clone(), wanted);
+            } else if have.is_some_and(|it| it.offset > position.offset)
+                && !link.definition.failback
+            {
+                // Before a failover, the groups of the old site have read these records for good.
+                self.ahead.insert(id.clone(), part.clone());
             }
         }
         write_offsets(&mut link.local, id, group.is_share, &commits)?;
@@ -344,24 +380,52 @@ fn replaces(
     })
 }
 
-/// Moves the offsets of this cluster's groups back to the new ends of these partitions. Members notice a truncation by
-/// themselves.
+/// Moves the offsets of this cluster's groups back to the new ends of these partitions.
 pub(crate) fn rewind_groups(local: &mut Cluster, ends: &BTreeMap<Part, i64>) -> Result<()> {
     let (parts, mut gaps) = (Vec::from_iter(ends.keys().cloned()), Vec::new());
     let groups = list_groups(local, &mut gaps);
     gaps.pop().map_or(Ok(()), Err)?;
-    for group in groups
-        .iter()
-        .filter(|it| it.described_as() != GroupKind::Share && !has_members(it))
-    {
-        let mut positions = offsets_here(local, &group.id, false, &parts)?;
+    for group in &groups {
+        let (id, is_share) = (&group.id, group.described_as() == GroupKind::Share);
+        let mut positions = offsets_of(local, id, is_share, &parts)?;
         positions.retain(|part, it| it.offset > Some(Offset(ends[part])));
+        if let Some(((topic, _), _)) = positions.first_key_value().filter(|_| has_members(group)) {
+            return Err(format!(
+                "{topic} waits, because the group {id:?} has read records that are to be cut; stop its members"
+            ));
+        }
         positions
             .iter_mut()
             .for_each(|(part, it)| *it = clamped(it, ends[part]));
-        write_offsets(local, &group.id, false, &positions)?;
+        write_offsets(local, id, is_share, &positions)?;
     }
     Ok(())
+}
+
+/// ListGroups leaves out the groups of a coordinator that is moving, without an error. So the source is asked by name for
+/// each group here that the snapshot lacks.
+fn check_unlisted(link: &mut Link, snapshot: &Snapshot) -> Result<()> {
+    let (parts, mut gaps) = (link.parts(), Vec::new());
+    for group in list_groups(&mut link.local, &mut gaps) {
+        let (id, is_share) = (&group.id, group.described_as() == GroupKind::Share);
+        if snapshot.groups.contains_key(id) || !link.groups.is_match(id) || has_members(&group) {
+            continue;
+        }
+        let key = CoordinatorKey::Group(id.clone());
+        let is_hidden = link.source.call(|admin| admin.find_coordinator(&key))?.code
+            == ErrorCode::GROUP_AUTHORIZATION_FAILED;
+        if is_hidden {
+            continue;
+        }
+        match offsets_of(&mut link.source, id, is_share, &parts) {
+            Ok(positions) if positions.is_empty() => {}
+            Ok(_) => return Err(format!("the source does not list the group {id:?}")),
+            // The source may have no share groups at all.
+            Err(_) if is_share => {}
+            Err(why) => return Err(why),
+        }
+    }
+    gaps.pop().map_or(Ok(()), Err)
 }
 
 fn has_members(group: &ListedGroup) -> bool {
@@ -435,25 +499,25 @@ fn known(
     results.map(|(part, result)| Ok((part, result?))).collect()
 }
 
-fn coordinator_of(local: &mut Cluster, id: &str) -> Result<NodeId> {
+fn coordinator_of(cluster: &mut Cluster, id: &str) -> Result<NodeId> {
     let key = CoordinatorKey::Group(id.to_owned());
-    let deadline = Deadline::after(local.admin.timeout());
-    local.call(|admin| {
+    let deadline = Deadline::after(cluster.admin.timeout());
+    cluster.call(|admin| {
         deadline
             .retry(|| admin.find_coordinator(&key), |it| is_moving(it.code))?
             .check("find the coordinator")
     })
 }
 
-fn offsets_here(
-    local: &mut Cluster,
+fn offsets_of(
+    cluster: &mut Cluster,
     id: &str,
     is_share: bool,
     parts: &[Part],
 ) -> Result<Positions> {
-    let coordinator = coordinator_of(local, id)?;
+    let coordinator = coordinator_of(cluster, id)?;
     match read_offsets(
-        local,
+        cluster,
         coordinator,
         &[id.to_owned()],
         (is_share, false),
@@ -464,7 +528,8 @@ fn offsets_here(
         Some((_, Ok(positions))) => Ok(positions),
         None | Some((_, Err(ErrorCode::GROUP_ID_NOT_FOUND))) => Ok(Positions::new()),
         Some((_, Err(code))) => Err(format!(
-            "this cluster answers {} for the group {id:?}",
+            "{} answers {} for the group {id:?}",
+            cluster.name,
             code.name()
         )),
     }

@@ -11,7 +11,7 @@ use crate::service::{Follower, JobHandle};
 use crate::verify::Verifier;
 use crate::{Result, cutover, label, lock};
 use millstream_client::internal::{
-    At, CopyState, Deadline, MirrorHost, MirrorState, Part, Visibility,
+    At, CopyState, Deadline, MirrorHost, MirrorState, Part, Visibility, mirror_topic,
 };
 use std::collections::BTreeMap;
 use std::sync::Mutex;
@@ -44,6 +44,8 @@ struct Promotion<'a> {
     /// `None` if the records are not compared.
     verifier: Option<Verifier>,
     outcome: Outcome,
+    /// The notes of the last comparison.
+    remarks: Vec<String>,
     /// The source's ends, and when they will have stayed the same for long enough.
     ends: (BTreeMap<Part, i64>, Deadline),
 }
@@ -60,6 +62,7 @@ pub(crate) fn promote(
         link: Link::of(host, name)?,
         verifier: verify.then(Verifier::default),
         outcome: Outcome::default(),
+        remarks: Vec::new(),
         ends: (BTreeMap::new(), Deadline::after(QUIET)),
     };
     // Some of the topics may be open already, so the mirror must not copy again by itself.
@@ -68,7 +71,7 @@ pub(crate) fn promote(
         if !was_interrupted {
             promotion.drain(follower)?;
         }
-        job.report("sealing the topics".into())?;
+        job.announce("sealing the topics".into())?;
         // The mirror's own thread must not commit older offsets after the last ones.
         let mut follower = lock(follower);
         let sealed = cutover::seal(&mut promotion.link.local.admin, name)?;
@@ -194,6 +197,7 @@ impl Promotion<'_> {
                 )));
             }
             (self.outcome.batches, self.outcome.bytes) = (outcome.batches, outcome.bytes);
+            self.remarks = outcome.notes;
         }
         (self.outcome.topics, self.outcome.partitions) = (link.topics.len(), parts.len());
         let stable = link
@@ -221,7 +225,7 @@ impl Promotion<'_> {
             if stable.get(part) != Some(end) {
                 return Err(format!("{name} has an open transaction at the source").into());
             }
-            if own_end != end {
+            if own_end != end && !is_accepted_gap(link, part, *own_end, *end)? {
                 return Err(format!(
                     "{name} ends at offset {own_end} here, and at {end} at the source"
                 )
@@ -254,7 +258,21 @@ impl Promotion<'_> {
         let snapshot = self.last_offsets()?;
         self.check_equal()?;
         self.outcome.groups = follower.offsets.finish(&mut self.link, &snapshot)?;
+        if let Some(conflict) = follower.offsets.conflicts().next() {
+            return Err(Obstacle::Final(conflict));
+        }
+        self.outcome.notes.append(&mut self.remarks);
         self.outcome.notes.extend(follower.offsets.notes());
         Ok(())
     }
+}
+
+/// Whether the source has deleted everything after the copy's end, and an operator has accepted that.
+fn is_accepted_gap(link: &mut Link, part: &Part, own_end: i64, end: i64) -> Result<bool> {
+    let skips = link
+        .topic(&part.0)
+        .and_then(|it| it.settings.get(mirror_topic::SKIPS));
+    let entry = format!("{}:{own_end}", part.1);
+    let is_accepted = skips.is_some_and(|list| list.split(',').any(|it| it == entry));
+    Ok(is_accepted && link.source.bounds(part)?.0 == end)
 }

@@ -3,26 +3,112 @@
 //! The topic is read-only and copies nothing meanwhile. Its records that the source lacks are saved, groups are moved
 //! back, and only then a setting has its leaders truncate.
 
-use crate::cluster::Cluster;
-use crate::compare::Comparison;
+use crate::cluster::{Cluster, Reader};
+use crate::compare::{Compaction, Comparison};
 use crate::cutover::set_topic;
-use crate::link::{Link, is_compacted};
+use crate::link::Link;
 use crate::offsets::rewind_groups;
+use crate::status::MirrorStatus;
 use crate::topics::membership;
 use crate::verify::{compare_range, conclude};
 use crate::{Result, diverged, label};
 use millstream_client::clock::wall_ms;
-use millstream_client::internal::{At, MirrorTopic, Part, TopicState, mirror_topic};
+use millstream_client::internal::{
+    AdminClient, At, MirrorTopic, Part, TopicState, Visibility, mirror_topic,
+};
+use millstream_formats::batch::Header;
 use std::collections::BTreeMap;
+use std::ops::Range;
 
 /// So many entries fit into a setting. Further partitions stay stopped until the next request.
 const ENTRIES_MAX: usize = 800;
+
+/// So many offsets before the end of two logs' common epochs are compared.
+const COMPARED_OFFSETS: i64 = 1000;
+
+/// Asks for a topic with stopped partitions to be realigned.
+///
+/// # Errors
+/// The cluster refuses, or skipping what the source has deleted could commit an aborted transaction.
+pub fn accept(admin: &AdminClient, status: &MirrorStatus, topic: &str) -> Result<()> {
+    let mut local = Cluster::local(admin.aside(), "");
+    local.refresh_topic(topic)?;
+    for copy in status
+        .partitions
+        .iter()
+        .filter(|it| it.topic == topic && it.has_gap)
+    {
+        let part = (copy.topic.clone(), copy.partition);
+        let stable = local.offsets(
+            std::slice::from_ref(&part),
+            At::Latest,
+            Visibility::LastStable,
+        );
+        let name = label(&part);
+        match stable.get(&part) {
+            None => return Err(format!("the leader of {name} does not respond")),
+            Some(first) if *first < copy.end => {
+                return Err(format!(
+                    "the transaction at offset {first} of {name} is open, and the source may have deleted its marker; \
+                     delete {topic} here to copy it anew, or fail over to keep it"
+                ));
+            }
+            Some(_) => {}
+        }
+    }
+    set_topic(
+        &mut local.admin,
+        topic,
+        &[(mirror_topic::REALIGN, Some("true"))],
+    )
+}
+
+/// Compares the last of these offsets, whose epochs agree. Unrelated logs have equal epochs too. Returns whether both have
+/// the same batch there, or their difference.
+fn compare_history(link: &mut Link, part: &Part, offsets: Range<i64>) -> Result<Result<bool>> {
+    let offsets = offsets.start.max(offsets.end - COMPARED_OFFSETS)..offsets.end;
+    let mut headers = [BTreeMap::new(), BTreeMap::new()];
+    for (cluster, headers) in [&mut link.source, &mut link.local]
+        .into_iter()
+        .zip(&mut headers)
+    {
+        let mut reader = Reader::new(cluster, part, offsets.clone());
+        while let Some(batch) = reader.next()? {
+            headers.insert(batch.header.last_offset(), batch.header);
+        }
+    }
+    // Compaction removes and rewrites batches, and leaves the offsets, the time and the producer of those that stay.
+    let mut is_shared = false;
+    for (last, ours) in &headers[1] {
+        let Some(theirs) = headers[0]
+            .range(ours.base_offset..)
+            .next()
+            .map(|(_, it)| it)
+        else {
+            break;
+        };
+        let is_thinned =
+            |it: &Header| it.record_count <= it.last_offset_delta || it.delete_horizon().is_some();
+        let is_rewritten = (theirs.last_offset(), theirs.producer_id) == (*last, ours.producer_id)
+            && (is_thinned(ours) || is_thinned(theirs));
+        if theirs.base_offset <= *last && theirs != ours && !is_rewritten {
+            return Ok(Err(format!(
+                "{} has other records than the source at offset {last}",
+                label(part)
+            )));
+        }
+        is_shared |= theirs == ours;
+    }
+    Ok(Ok(is_shared))
+}
 
 /// Makes an existing topic a mirror topic, if it shares its history with the source's.
 pub(crate) fn adopt(link: &mut Link, original: &TopicState) -> Result<()> {
     let name = &original.name;
     let unrelated = |why: String| {
-        format!("{name} is not mirrored, because {why}; delete it here to copy it anew")
+        format!(
+            "{name} is not mirrored, because {why}; save what you need of it, and delete it here to copy it anew"
+        )
     };
     let count = link.local.topics[name].partitions.len();
     if count > original.partitions.len() {
@@ -30,6 +116,7 @@ pub(crate) fn adopt(link: &mut Link, original: &TopicState) -> Result<()> {
             "it has more partitions here than at the source".into(),
         ));
     }
+    let (mut has_records, mut is_related) = (false, false);
     for part in original
         .indexes()
         .take(count)
@@ -38,30 +125,23 @@ pub(crate) fn adopt(link: &mut Link, original: &TopicState) -> Result<()> {
         let ((own_start, own_end), (start, _)) =
             (link.local.bounds(&part)?, link.source.bounds(&part)?);
         let common = common_end(link, &part)?;
-        if own_start == own_end || common == own_end && common == start {
+        if own_start == own_end {
             continue;
         }
-        if common <= start.max(own_start) {
+        if common < start {
             return Err(unrelated(format!(
-                "{} has no record in common with the source",
+                "the source has deleted records that {} lacks or shares",
                 label(&part)
             )));
         }
-        // Unrelated logs have equal epochs too. Either side may have compacted the last common batch.
-        let clusters = (&mut link.source, &mut link.local);
-        let verdict = compare_range(
-            clusters,
-            &part,
-            common - 1..common,
-            &mut Comparison::new(true),
-            &|_| Ok(()),
-        )?;
-        verdict.map_err(|why| {
-            unrelated(format!(
-                "{} has another history than at the source ({why})",
-                label(&part)
-            ))
-        })?;
+        has_records = true;
+        is_related |=
+            compare_history(link, &part, start.max(own_start)..common)?.map_err(unrelated)?;
+    }
+    if has_records && !is_related {
+        return Err(unrelated(
+            "it has no record in common with the source".into(),
+        ));
     }
     let settings = membership(link, original);
     let changes = settings
@@ -80,7 +160,7 @@ pub(crate) fn realign(link: &mut Link, topic: &MirrorTopic) -> Result<()> {
     let (name, original) = (&topic.name, link.original(topic)?.clone());
     let is_adopted = !topic.settings.contains_key(mirror_topic::SINCE_MS);
     let (mut cuts, mut skips, mut ends) = (Vec::new(), Vec::new(), BTreeMap::new());
-    let mut obstacle = None;
+    let (mut obstacle, compaction) = (None, link.compaction(name)?);
     for (index, leader_epoch) in original.indexes().zip(&topic.epochs) {
         let part = original.part(index);
         // Only a leader that knows of the request has stopped appending, and it alone knows this epoch.
@@ -94,6 +174,12 @@ pub(crate) fn realign(link: &mut Link, topic: &MirrorTopic) -> Result<()> {
         if has_tail && cuts.len() == ENTRIES_MAX {
             continue;
         }
+        // A source that was restored from a backup gives out the same epochs again.
+        if let Err(why) = compare_history(link, &part, start.max(own_start)..common)? {
+            return Err(format!(
+                "{name} cannot be cut back, because {why} in the same epoch; save what you need of it, and delete it here to copy it anew"
+            ));
+        }
         if has_tail {
             if own_end < log_end {
                 return Err(format!(
@@ -103,6 +189,12 @@ pub(crate) fn realign(link: &mut Link, topic: &MirrorTopic) -> Result<()> {
             }
             let from = common.max(own_start);
             let epoch = epoch_at(link, &part, from, last_epoch)?;
+            if !has_left_epoch(&mut link.source, &part, epoch, common)? {
+                return Err(format!(
+                    "{name} waits, because the source may write other records in epoch {epoch} of {}; elect a new leader there",
+                    label(&part)
+                ));
+            }
             diverged::save(link, &original, &part, from..log_end, epoch)?;
             cuts.push(format!("{index}:{common}:{epoch}"));
             ends.insert(part.clone(), common);
@@ -121,9 +213,11 @@ pub(crate) fn realign(link: &mut Link, topic: &MirrorTopic) -> Result<()> {
             skips.push(format!("{index}:{common}"));
         }
         // The records that are cut may have replaced common ones, and the source may have removed tombstones meanwhile.
-        if is_compacted(topic) && (has_tail || is_adopted) && obstacle.is_none() {
-            let (clusters, mut comparison) =
-                ((&mut link.source, &mut link.local), Comparison::new(true));
+        if compaction == Compaction::Yes && (has_tail || is_adopted) && obstacle.is_none() {
+            let (clusters, mut comparison) = (
+                (&mut link.source, &mut link.local),
+                Comparison::new(compaction),
+            );
             let mut verdict = compare_range(
                 clusters,
                 &part,
@@ -167,6 +261,16 @@ pub(crate) fn realign(link: &mut Link, topic: &MirrorTopic) -> Result<()> {
         "mirror {mirror} follows {name} again: {cut} partitions are cut back, and {skipping} skip deleted records"
     );
     Ok(())
+}
+
+/// Whether the source's record at that offset has another epoch, or will have. Replicas and later leaders tell the records
+/// that are cut from their successors by nothing else.
+fn has_left_epoch(source: &mut Cluster, part: &Part, epoch: i32, offset: i64) -> Result<bool> {
+    let current = source.partition(part).map_or(-1, |it| it.leader_epoch.0);
+    Ok(match source.epoch_end(part, epoch.min(current))? {
+        Some((found, end)) if end > offset => found != epoch,
+        _ => current > epoch,
+    })
 }
 
 /// The offset up to which the leader epochs of both logs agree (KIP-279).

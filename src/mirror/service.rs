@@ -158,6 +158,17 @@ impl JobHandle {
         lock(&self.status).progress = progress;
         self.check()
     }
+
+    /// The same, and waits until the command has seen it: one that has given up must not have its job change anything.
+    pub(crate) fn announce(&self, progress: String) -> Result<()> {
+        self.report(progress)?;
+        let shown_ns = now_ns();
+        while *lock(&self.polled_ns) <= shown_ns {
+            thread::sleep(Duration::from_millis(20));
+            self.check()?;
+        }
+        Ok(())
+    }
 }
 
 struct Supervisor {

@@ -1,7 +1,7 @@
 //! New topics and partitions of the source, and its effective topic settings, follow.
 
 use crate::cutover::set_topic;
-use crate::link::Link;
+use crate::link::{Link, TOPICS_PER_REQUEST};
 use crate::protocol::Following;
 use crate::{Result, realign};
 use millstream_client::admin::NewTopic;
@@ -34,7 +34,9 @@ const COPIED: [&str; 14] = [
 const SETTINGS_INTERVAL: Duration = Duration::from_secs(10);
 /// The pause after a failed attempt with a topic, which may have read the whole of it.
 const RETRY_INTERVAL: Duration = Duration::from_secs(10);
-const TOPICS_PER_REQUEST: usize = 200;
+
+/// A controller refuses changes with more than 10,000 records.
+const PARTITIONS_PER_STEP: usize = 5000;
 
 type Settings = BTreeMap<String, String>;
 
@@ -83,9 +85,12 @@ impl Topics {
             .iter()
             .filter(|(_, settings)| settings.is_none());
         if let Some((name, _)) = hidden.clone().next() {
+            let others = Some(hidden.count() - 1).filter(|count| *count > 0);
+            let others = others
+                .map(|count| format!(" and {count} more"))
+                .unwrap_or_default();
             report.notes.push(format!(
-                "the settings of {} topics such as {name} do not follow without DescribeConfigs at the source",
-                hidden.count()
+                "the settings of {name}{others} do not follow without DescribeConfigs at the source"
             ));
         }
         let refused = self.refused.iter();
@@ -216,7 +221,7 @@ impl Topics {
                         .zip(&configs)
                         .map(|(topic, configs)| NewTopic {
                             name: &topic.name,
-                            partitions: topic.partitions.len() as i32,
+                            partitions: topic.partitions.len().min(PARTITIONS_PER_STEP) as i32,
                             replication_factor: replication_factor(link, topic),
                             configs,
                         }),
@@ -265,6 +270,7 @@ impl Topics {
             )?;
         }
         if count > topic.epochs.len() {
+            let count = count.min(topic.epochs.len() + PARTITIONS_PER_STEP);
             let grown = link
                 .local
                 .call(|admin| admin.create_partitions(&[name], count as i32, false))?;

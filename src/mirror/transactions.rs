@@ -52,6 +52,8 @@ pub(crate) struct Commit {
     pub(crate) producer_epoch: i16,
     /// Whether the marker's own epoch is higher, so that this one belongs to no other transaction.
     pub(crate) is_unique: bool,
+    /// Whether records of that producer and epoch, from before the marker, are still open in another partition.
+    pub(crate) may_be_open: bool,
     pub(crate) place: Place,
     pub(crate) time_ms: i64,
 }
@@ -149,9 +151,9 @@ pub(crate) fn doubts(mut commits: Vec<Commit>, complete: &BTreeMap<Part, i64>) -
                 true => is_late(first.time_ms, &|part| {
                     markers.iter().any(|it| it.place.is_in(part))
                 }),
-                false => markers
-                    .iter()
-                    .any(|marker| is_late(marker.time_ms, &|part| marker.place.is_in(part))),
+                false => markers.iter().any(|marker| {
+                    marker.may_be_open || is_late(marker.time_ms, &|part| marker.place.is_in(part))
+                }),
             };
             doubts.extend(is_doubted.then(|| Doubt {
                 producer_id: first.producer_id,
@@ -179,6 +181,7 @@ mod tests {
             producer_id: 7,
             producer_epoch,
             is_unique,
+            may_be_open: false,
             place,
             time_ms,
         }
@@ -220,6 +223,22 @@ mod tests {
                 [0, 0]
             ),
             []
+        );
+    }
+
+    #[test]
+    fn a_commit_is_in_doubt_while_earlier_records_of_its_epoch_are_open() {
+        let early = commit(0, false, 0, 1000);
+        assert_eq!(doubted(std::slice::from_ref(&early), [9000, 9000]), []);
+        assert_eq!(
+            doubted(
+                &[Commit {
+                    may_be_open: true,
+                    ..early
+                }],
+                [9000, 9000]
+            ),
+            [(1000, 1)]
         );
     }
 

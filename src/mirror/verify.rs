@@ -2,7 +2,7 @@
 
 use crate::cluster::{Cluster, Reader};
 use crate::compare::Comparison;
-use crate::link::{Link, is_compacted};
+use crate::link::Link;
 use crate::protocol::Outcome;
 use crate::service::JobHandle;
 use crate::{Result, label, lock};
@@ -99,6 +99,7 @@ impl Verifier {
         let (own_starts, own_ends) = (starts(&mut link.local), link.local.ends(parts));
         let (source_starts, source_ends) = (starts(&mut link.source), link.source.ends(parts));
         let (mut work, mut differences, mut uncopied) = (Vec::new(), Vec::new(), 0);
+        let mut shorter = Vec::new();
         for part in parts {
             let bounds = |starts: &BTreeMap<Part, i64>, ends: &BTreeMap<Part, i64>| {
                 Some((*starts.get(part)?, *ends.get(part)?))
@@ -118,14 +119,16 @@ impl Verifier {
             let from = start
                 .max(own_start)
                 .max(self.verified.get(part).copied().unwrap_or(0));
+            if own_start > start {
+                shorter.push(part);
+            }
             if from < own_end {
-                work.push((
-                    part,
-                    from..own_end,
-                    link.topic(&part.0).is_some_and(is_compacted),
-                ));
+                work.push((part, from..own_end));
             }
         }
+        let mut names = Vec::from_iter(work.iter().map(|(part, _)| &*part.0));
+        names.dedup();
+        let compactions = link.compactions(&names)?;
         let (total, read) = (work.len(), AtomicU64::new(self.bytes));
         let (queue, shared) = (
             Mutex::new(work.into_iter().enumerate()),
@@ -134,7 +137,7 @@ impl Verifier {
         let link = &*link;
         let results = in_parallel(&vec![(); THREADS.min(total)], |()| {
             let (mut source, mut local) = (link.source.aside(), link.local.aside());
-            while let Some((number, (part, offsets, is_compacted))) = { lock(&queue).next() } {
+            while let Some((number, (part, offsets))) = { lock(&queue).next() } {
                 let advance = |bytes: u64| {
                     let before = read.fetch_add(bytes, Ordering::Relaxed);
                     match before >> 20 == (before + bytes) >> 20 {
@@ -147,7 +150,8 @@ impl Verifier {
                     }
                 };
                 job.check()?;
-                let (mut comparison, end) = (Comparison::new(is_compacted), offsets.end);
+                let compaction = compactions.get(&part.0).copied().unwrap_or_default();
+                let (mut comparison, end) = (Comparison::new(compaction), offsets.end);
                 let mut verdict = compare_range(
                     (&mut source, &mut local),
                     part,
@@ -173,13 +177,17 @@ impl Verifier {
         differences.truncate(DIFFERENCES_MAX);
         let note = (uncopied > 0)
             .then(|| format!("the source's last {uncopied} offsets were not copied yet"));
+        let deleted = shorter.first().map(|part| {
+            let (count, name) = (shorter.len(), label(part));
+            format!("the source has older records that this cluster has deleted, in {count} partitions such as {name}")
+        });
         Ok(Outcome {
             topics: parts.chunk_by(|a, b| a.0 == b.0).count(),
             partitions: parts.len(),
             batches: self.batches,
             bytes: self.bytes,
             differences,
-            notes: Vec::from_iter(note),
+            notes: note.into_iter().chain(deleted).collect(),
             ..Outcome::default()
         })
     }

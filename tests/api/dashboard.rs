@@ -185,6 +185,11 @@ fn dashboard_and_alerts_name_only_what_is_served() {
     for (name, series) in Served::by(&tiering).0 {
         served.0.entry(name).or_insert(series);
     }
+    // And with a mirror.
+    let (_source, copy) = crate::mirrors::mirrored(&["a"]);
+    for (name, series) in Served::by(copy.broker()).0 {
+        served.0.entry(name).or_insert(series);
+    }
     let dashboard = of_dashboard(include_str!("../../docs/monitoring/dashboard.json"));
     let alerts = of_alerts(include_str!("../../docs/monitoring/alerts.yaml"));
     assert!(dashboard.len() > 20 && alerts.len() >= 5, "they were read");

@@ -8,8 +8,8 @@ use crate::time;
 use clap::Args;
 use millstream::types::Timestamp;
 use millstream_client::clock::wall_ms;
-use millstream_client::internal::{CopyState, Deadline, MirrorState, mirror_topic};
-use millstream_mirror::{FailedOver, Place, Task, fail_over, set_topic};
+use millstream_client::internal::{CopyState, Deadline, MirrorState};
+use millstream_mirror::{FailedOver, Place, Task, accept, fail_over};
 use serde_json::json;
 use std::thread::sleep;
 use std::time::Duration;
@@ -103,7 +103,7 @@ impl Accept {
         if let Some(problem) = problem_of(&status.problems) {
             return Err(Failure::new(problem));
         }
-        set_topic(client, topic, &[(mirror_topic::REALIGN, Some("true"))]).map_err(Failure::new)?;
+        accept(client, &status, topic).map_err(Failure::new)?;
         let (mut has_begun, begin_by) = (false, Deadline::after(10 * PAUSE));
         loop {
             let status = mirror(client, name)?;
@@ -228,12 +228,10 @@ fn show(report: &FailedOver, out: &mut Out) -> Result<(), Failure> {
     }
     out.table(&table)?;
     out.line("")?;
-    if let Some(age_ms) = report.offsets_age_ms {
-        out.line(format!(
-            "groups continue where they were {} ago",
-            seconds(age_ms as i64)
-        ))?;
-    }
+    out.line(match report.offsets_age_ms {
+        Some(ms) => format!("groups continue where they were {} s ago", seconds(ms as i64)),
+        None => "the age of the groups' offsets is unknown; if the copy never caught up, they may be ahead of what their applications wrote".to_owned(),
+    })?;
     let places = |places: &[Place]| {
         Vec::from_iter(
             places

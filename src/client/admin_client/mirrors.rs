@@ -35,6 +35,8 @@ pub struct MirroredPartition {
     pub state: CopyState,
     /// Why it waits or has stopped.
     pub reason: Option<String>,
+    /// Whether it has stopped because the source lacks records after the copy's end.
+    pub has_gap: bool,
     /// The copy's high watermark.
     pub end: i64,
     /// The highest high watermark that this leader has seen at the source.

@@ -146,8 +146,15 @@ impl Source {
             return;
         };
         let offset = entry.copy.fetch_offset();
-        let Some(first) = Header::find(start).filter(|header| header.size() <= records.len())
-        else {
+        let header = Header::find(start);
+        if header.is_none() && start.len() == HEADER_BYTES {
+            return self.retry(
+                now,
+                id,
+                format!("the source's batch at offset {offset} is corrupt"),
+            );
+        }
+        let Some(first) = header.filter(|header| header.size() <= records.len()) else {
             // Only the first partition of a response is sure to get a whole batch. Its turn comes.
             let lane = self.lanes.get_mut(&key).expect("it has responded");
             lane.fetcher.appended(id, offset, LeaderEpoch::UNKNOWN);

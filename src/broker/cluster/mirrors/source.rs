@@ -13,7 +13,8 @@ use crate::shard::Shard;
 use crate::sorted::{SortedMap, SortedSet};
 use crate::types::{LeaderEpoch, NodeId, Now, PartitionId};
 use crate::wire::{
-    DecodeError, ErrorCode, MetadataRequest, MetadataResponse, MetadataTopic, decode_response,
+    ApiKey, DecodeError, ErrorCode, Message, MetadataRequest, MetadataResponse, MetadataTopic,
+    Reader, decode_response_header,
 };
 use millstream_auth::ClientSecurity;
 use millstream_client::internal::{
@@ -25,6 +26,11 @@ use std::sync::atomic::AtomicU64;
 /// The Metadata versions that can forbid the creation of topics.
 const METADATA: (i16, i16) = (4, 12);
 const METADATA_TIMEOUT_US: u64 = 5_000_000;
+/// About 100,000 partitions with three replicas.
+const METADATA_ELEMENTS_MAX: usize = 1_000_000;
+/// How often another of the source's brokers is asked for metadata. A leader that is cut off from its controller goes on
+/// answering fetches, and does not know that it was replaced.
+const REFRESH_US: u64 = 10_000_000;
 /// A lane that has waited this long for its broker has the metadata read again: the partitions may have moved away.
 pub(super) const SUSPECT_US: u64 = 2_000_000;
 /// How long after a failure the stores are loaded again, and how long loaded ones serve new connections.
@@ -185,6 +191,8 @@ impl Source {
         };
         if self.lanes.values().any(is_suspect) {
             self.want_metadata(now.monotonic_us);
+        } else if !self.lanes.is_empty() && self.seed.is_none() {
+            self.want_metadata(now.monotonic_us + REFRESH_US);
         }
         if (reconnects || self.entries.is_empty())
             && let Some(seed) = self.seed.take()
@@ -254,7 +262,9 @@ impl Source {
             .filter(|it| it.copy.stage == Stage::Unrouted);
         let pause_us = unrouted.map(|entry| entry.copy.fail(why.to_owned())).min();
         self.metadata_us = pause_us.map(|pause_us| now.monotonic_us + pause_us);
-        self.warn(now, why);
+        if pause_us.is_some() {
+            self.warn(now, why);
+        }
     }
 
     fn warn(&mut self, now: Now, why: &str) {
@@ -387,8 +397,10 @@ impl Source {
             .map(|(key, _)| *key);
         match (query, key) {
             (Query::Metadata(version), _) => {
-                let (_, response) =
-                    decode_response::<MetadataResponse<'_>>(frame.chunks(), version)?;
+                let mut reader = Reader::new(frame.chunks());
+                decode_response_header(&mut reader, ApiKey::METADATA, version)?;
+                reader.limit_elements(METADATA_ELEMENTS_MAX);
+                let response = MetadataResponse::decode(&mut reader, version)?;
                 self.on_metadata(peer, &response, context);
                 Ok(())
             }
@@ -440,7 +452,6 @@ impl Source {
                 ((name, partition.partition_index), route)
             }));
         }
-        let mut has_unrouted = false;
         for id in Vec::from_iter(self.entries.keys().copied()) {
             let Entry { topic, copy, .. } = &self.entries[&id];
             let route = routes.get(&(&**topic, id.index.0)).copied();
@@ -458,7 +469,6 @@ impl Source {
                     .get(&**topic)
                     .copied()
                     .filter(|error| !error.is_none());
-                has_unrouted = true;
                 self.retry_after(
                     context.now,
                     id,
@@ -469,14 +479,11 @@ impl Source {
             match copy.check_route(route) {
                 Ok(()) => self.route(id, route, context),
                 Err(Ok(stop)) => self.stop(id, stop),
-                Err(Err(why)) => {
-                    has_unrouted = true;
-                    self.retry(context.now, id, why);
-                }
+                Err(Err(why)) => self.retry(context.now, id, why),
             }
         }
         // A broker that is cut off from its controller repeats what it knew.
-        if (has_unrouted || self.metadata_us.is_some()) && self.seed.take().is_some() {
+        if self.seed.take().is_some() {
             self.seeds_tried += 1;
             context.peers.remove(seed, context.io);
         }
@@ -594,6 +601,10 @@ impl Source {
             leader_epoch: copy.leader_epoch.0,
             state,
             reason,
+            has_gap: matches!(
+                copy.stage,
+                Stage::Stopped(Stop::Dropped { .. } | Stop::Tombstones(_))
+            ),
             end: log.committed.0,
             source_end: source_end.map(|end| end.0),
             lag_ms: Some(if is_current {

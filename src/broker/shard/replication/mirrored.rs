@@ -71,15 +71,20 @@ impl Shard {
     /// Whether the source may have compacted a tombstone or a marker out of these records that applies to copied ones.
     /// None was missed `safe_for_ms` ago.
     pub(crate) fn source_may_lack_tombstones(
-        &mut self,
+        &self,
         now: Now,
         id: PartitionId,
         records: &Pieces,
         safe_for_ms: i64,
     ) -> bool {
-        let partition = self.partitions.by_id(id);
-        partition.is_some_and(|it| safe_for_ms >= it.config.delete_retention_ms)
-            && self.may_miss_tombstones(now, id, records)
+        // The source may compact a topic whose settings it does not show.
+        self.partitions.by_id(id).is_some_and(|partition| {
+            let retention_ms = partition.config.delete_retention_ms;
+            safe_for_ms >= retention_ms
+                && partition
+                    .store
+                    .may_miss_tombstones(records, retention_ms, now)
+        })
     }
 
     /// Appends the source's batches unchanged. [`CopyLog::takes_batches`] must hold.
@@ -137,6 +142,8 @@ impl Shard {
         tracing::warn!(
             "truncating {topic}-{index} to offset {offset}, where it diverges from its mirror's source"
         );
+        // It may have led in the epoch before, and a leader's log does not shrink.
+        self.step_down(slot, out);
         self.truncate_log(id, Cut::From(offset), out).is_ok()
     }
 }

@@ -124,7 +124,7 @@ impl Shard {
 
     /// Another broker leads, or nobody: what waits for this one ends with an error that has clients look for the
     /// leader.
-    fn step_down(&mut self, slot: u32, out: &mut Outbox) {
+    pub(super) fn step_down(&mut self, slot: u32, out: &mut Outbox) {
         let partition = self.partitions.slot(slot);
         let high_watermark = partition.store.log().high_watermark();
         partition.leadership = Leadership::Following { high_watermark };

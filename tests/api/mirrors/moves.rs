@@ -1,0 +1,139 @@
+//! Promotion, failover and failback.
+
+use super::{Site, mirrored};
+use crate::members::{Member, commit, until};
+use crate::records::{batch, headers, values};
+use crate::transactor::Transactor;
+use millstream::wire::ErrorCode;
+
+#[test]
+fn promotion_waits_for_transactions_and_opens_the_topics_with_the_last_offsets() {
+    let (source, mut copy) = mirrored(&["a"]);
+    let topic = source.topic("t");
+    let mut writer = Transactor::new(source.broker(), "writer");
+    assert_eq!(writer.produce(12, &topic, 0), ErrorCode::NONE);
+    let refused = copy.run("mirror promote site --wait 2s").failed(3);
+    assert!(refused.contains("open transaction"), "{refused}");
+    assert_eq!(writer.end(5, true), ErrorCode::NONE);
+    commit(&mut source.client(), "g", &topic, &[(0, 2)]);
+
+    let promoted = copy.json("mirror promote site --wait 30s");
+    assert_eq!(
+        (&promoted["partitions"], &promoted["groups"]),
+        (&1.into(), &1.into())
+    );
+    assert_eq!(copy.offset("g", "t"), 2);
+    assert!(Transactor::new(copy.broker(), "writer").id > writer.id);
+    copy.append("t", &["b"]);
+    source.append("t", &["late"]);
+    copy.restart();
+    copy.append("t", &["c"]);
+    assert_eq!(values(copy.log("t", 0, 3)), ["b", "c"]);
+    let batches = headers(copy.log("t", 0, 2));
+    assert!(batches[0].leader_epoch < batches[1].leader_epoch);
+    assert!(
+        !copy
+            .run("configs describe topic t")
+            .ok()
+            .contains("millstream.mirror=")
+    );
+}
+
+#[test]
+fn failover_aborts_open_transactions_and_fences_their_producers() {
+    let (mut source, copy) = mirrored(&["a"]);
+    let mut writer = Transactor::new(source.broker(), "writer");
+    assert_eq!(writer.produce(12, &source.topic("t"), 0), ErrorCode::NONE);
+    copy.await_equal(&source, "t", 0);
+    source.kill();
+
+    let report = copy.json("mirror failover site");
+    assert_eq!(report["partitions"][0]["end"], 2);
+    assert!(report["partitions"][0]["timestamp_ms"].is_i64(), "{report}");
+    assert_eq!(report["ended"][0]["producer_id"], writer.id);
+    assert_eq!(report["ended"][0]["is_commit"], false);
+    copy.append("t", &["b"]);
+    writer.client = copy.client();
+    assert_eq!(writer.stable(&copy.topic("t")), (4, vec![1]));
+    assert_ne!(writer.produce(12, &copy.topic("t"), 1), ErrorCode::NONE);
+}
+
+#[test]
+fn failback_copies_what_is_new_and_keeps_what_only_the_old_site_had() {
+    let (mut first, second) = mirrored(&["a", "b"]);
+    second.run("mirror pause site").ok();
+    second.await_state("paused");
+    first.append("t", &["stranded"]);
+    commit(&mut first.client(), "g", &first.topic("t"), &[(0, 3)]);
+    first.kill();
+    second.run("mirror failover site").ok();
+    second.append("t", &["c", "d"]);
+    commit(&mut second.client(), "g", &second.topic("t"), &[(0, 2)]);
+
+    first.restart();
+    let id = first.topic("t").id;
+    first.mirror(&second, "--topics t --failback");
+    first.await_equal(&second, "t", 0);
+    assert_eq!(first.topic("t").id, id);
+    assert_eq!(
+        first.run("consume t.diverged --from-beginning -n 1").ok(),
+        "stranded\n"
+    );
+    first.run("mirror promote site --wait 30s").ok();
+    assert_eq!(first.offset("g", "t"), 2);
+    first.append("t", &["e"]);
+    first.restart();
+    until(
+        || values(first.log("t", 0, 0)),
+        |all| *all == ["a", "b", "c", "d", "e"],
+    );
+}
+
+#[test]
+fn failback_keeps_a_transaction_that_the_old_site_committed_and_the_failover_aborted() {
+    let (first, second) = mirrored(&["a"]);
+    let mut writer = Transactor::new(first.broker(), "writer");
+    assert_eq!(writer.produce(12, &first.topic("t"), 0), ErrorCode::NONE);
+    first.append("t", &["b"]);
+    second.await_equal(&first, "t", 0);
+    second.run("mirror pause site").ok();
+    second.await_state("paused");
+    assert_eq!(writer.end(5, true), ErrorCode::NONE);
+    second.run("mirror failover site").ok();
+
+    first.mirror(&second, "--topics t --failback");
+    first.await_equal(&second, "t", 0);
+    assert_eq!(values(first.log("t.diverged", 0, 0)), ["value"]);
+}
+
+#[test]
+fn promotion_names_a_group_that_has_read_further_in_the_copy() {
+    let (source, copy) = mirrored(&["a", "b", "c"]);
+    let mut trial = Member::of(copy.broker(), "g");
+    trial.settle(b"");
+    assert_eq!(trial.commit(&copy.topic("t"), &[(0, 3)]), ErrorCode::NONE);
+    assert_eq!(trial.leave(), ErrorCode::NONE);
+    commit(&mut source.client(), "g", &source.topic("t"), &[(0, 1)]);
+    let refused = copy.run("mirror promote site --wait 30s").failed(1);
+    assert!(refused.contains("has read further in t-0"), "{refused}");
+
+    copy.run("groups delete g").ok();
+    copy.run("mirror promote site --wait 30s").ok();
+    assert_eq!(copy.offset("g", "t"), 1);
+}
+
+#[test]
+fn failback_leaves_a_topic_with_another_history_alone() {
+    let (source, site) = (Site::start(&[]), Site::start(&[]));
+    let topic = source.broker().topic("t", 1);
+    source.client().append(&topic, 0, batch(&["the", "irs"]));
+    site.broker().topic("t", 1);
+    site.append("t", &["ours"]);
+    site.mirror(&source, "--topics t --failback");
+    until(
+        || site.run("mirror status site").ok(),
+        |shown| shown.contains("t is not mirrored"),
+    );
+    site.append("t", &["more"]);
+    assert_eq!(values(site.log("t", 0, 0)), ["ours", "more"]);
+}
