@@ -62,9 +62,9 @@ def java(
     return ["java", *options, "-cp", f"{jars}/*:{classes}", main, *arguments]
 
 
-def tool(main: str, *arguments: str, seconds: float = 60) -> str:
+def tool(main: str, *arguments: str, seconds: float = 60, jars: Path = CACHE / "jars") -> str:
     """What one of Kafka's tools prints."""
-    done = subprocess.run(java(main, *arguments), capture_output=True, text=True, timeout=seconds)
+    done = subprocess.run(java(main, *arguments, jars=jars), capture_output=True, text=True, timeout=seconds)
     if done.returncode != 0:
         raise Failed(f"{main} {' '.join(arguments)}: {done.stdout}{done.stderr}")
     return done.stdout
@@ -125,7 +125,7 @@ class Node:
         self.host, self.port = address
         self.before: list[str] = []
         self.binary = MILLSTREAM
-        self.java_options = QUICK
+        self.java_options, self.jars = QUICK, CACHE / "jars"
         self.properties = {"node.id": str(number), "log.dirs": str(directory / "data"), **properties}
         self.process: subprocess.Popen[bytes] | None = None
         self.has_run = False
@@ -156,7 +156,7 @@ class Node:
         path.write_text(text)
         if self.kind == "millstream":
             return [str(self.binary), "serve", str(path)]
-        return java("kafka.Kafka", str(path), options=self.java_options)
+        return java("kafka.Kafka", str(path), options=self.java_options, jars=self.jars)
 
     def start(self, wait_for_port: bool = True) -> None:
         if self.has_run:
@@ -278,7 +278,7 @@ class Cluster:
         node.command()
         path = str(node.directory / "server.properties")
         arguments = ["format", "--ignore-formatted", "-t", self.id, "-c", path] + (["--release-version", release] if release else [])
-        tool("kafka.tools.StorageTool", *arguments, *self.format_arguments)
+        tool("kafka.tools.StorageTool", *arguments, *self.format_arguments, jars=node.jars)
 
     def start(self) -> None:
         # Kafka's nodes know the cluster by its id, which Millstream controllers would draw themselves.

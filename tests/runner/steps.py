@@ -187,6 +187,18 @@ def transactions(level: Level) -> Iterator[Step]:
         yield suite(f"transactions/{name}", first_level, share, f"python {toolchains}", command)
 
 
+def mirroring() -> Iterator[Step]:
+    for name, level, share, arguments in [
+        ("move", CI, BUSY, "move millstream --kills 2"),
+        ("move-3.9", CI, BUSY, "move 3.9.1 --source-brokers 1 --kills 2 --open-in-kafka"),
+        ("move-4.4", FULL, WHOLE, "move 4.4 --kills 10 --open-in-kafka"),
+        ("secured", CI, HEAVY, "secured 4.4"),
+        ("secured-millstream", FULL, HEAVY, "secured millstream"),
+        ("sites", CI, HEAVY, "sites"),
+    ]:
+        yield suite(f"mirroring/{name}", level, share, "go python kafka-versions", f"tests/mirroring/run {arguments}")
+
+
 def security() -> Iterator[Step]:
     for name, level, share, toolchains, libraries in [
         ("go", DEFAULT, LIGHT, "go", "millstream kafka-go franz-go sarama"),
@@ -325,6 +337,7 @@ def measurements(level: Level) -> Iterator[Step]:
 def all_steps(level: Level, against_kafka: bool = False) -> list[Step]:
     """The steps of all levels, with the seeds, rounds and sizes of `level`."""
     suites = [*groups(level), *clients(), *transactions(level), *security(), *systems(level, against_kafka)]
+    suites += mirroring()
     # The largest are also the longest, and small ones fill the end of a run best.
     suites = sorted([*suites, *epoll(level)], key=lambda step: -step.share)
     return [*prerequisites(level), *source_checks(level), *suites, *measurements(level)]

@@ -51,7 +51,7 @@ def entries(worker: int, account: int) -> Iterator[tuple[int, int]]:
 class Worker:
     def __init__(self, number: int, cluster: Cluster, stop: threading.Event):
         self.number, self.cluster, self.stop = number, cluster, stop
-        self.name = f"worker-{number}"
+        self.name, self.library = f"worker-{number}", WORKERS[number]
         self.position = 0
         self.attempts = 0
         # By position, the last attempt for which a commit was requested.
@@ -60,7 +60,7 @@ class Worker:
 
     def run(self) -> None:
         while True:
-            with Driver(WORKERS[self.number], self.cluster) as client:
+            with Driver(self.library, self.cluster) as client:
                 try:
                     client(f"init p {self.name} 120000")
                     self.recover()
