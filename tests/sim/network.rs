@@ -262,6 +262,11 @@ impl Network {
         self.connections[&link].slow
     }
 
+    /// The address that a connection was made to.
+    pub fn called_address(&self, link: Link) -> SocketAddr {
+        self.connections[&link].address
+    }
+
     fn socket(&mut self, kind: Kind) -> Socket {
         self.sockets_made += 1;
         self.sockets.insert(self.sockets_made, kind);

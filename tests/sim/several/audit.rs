@@ -6,6 +6,7 @@ use super::cluster::{CONTROLLER, registered_machine};
 use super::elections::Elections;
 use super::ledger::{Ledger, PartitionKey, View};
 use super::metadata_log::MetadataLog;
+use super::mirrors;
 use super::plan::{Plan, Theme};
 use super::quorum::{self, incidents::Trigger};
 use super::replicas::{Replicas, describe, partitions};
@@ -290,6 +291,12 @@ impl Audit {
             );
             ledger.counts.add("lossy elections", 1);
             ledger.counts.add("records lost legitimately", lost as u64);
+        }
+        for (topic, key, partition) in partitions(&image) {
+            if let Some(offset) = mirrors::new_cut(&before, &image, (topic, key.1)) {
+                let mut ledger = self.ledger.borrow_mut();
+                ledger.promises(key).cut(partition.leader_epoch.0, offset);
+            }
         }
         if !expanded.is_empty() {
             self.check_contents(world, |topic| expanded.contains(&topic));

@@ -27,6 +27,8 @@ pub const BROKER_PORT: u16 = 9092;
 pub const CONTROLLER_PORT: u16 = 9093;
 /// For the SASL listener of a cluster with ACLs. On all other listeners, everyone is a super user.
 pub const SASL_PORT: u16 = 9094;
+/// For the brokers of another site.
+pub const EXTERNAL_PORT: u16 = 9095;
 
 /// A copy of each log directory.
 pub type Copies = [Tree; LOG_DIRS.len()];
@@ -46,6 +48,11 @@ pub fn mount(disk: &SimDisk, copies: &Copies, first_log_dir: usize) {
 /// A machine's host.
 pub fn host(machine: usize) -> IpAddr {
     IpAddr::V4(Ipv4Addr::new(10, 0, 0, 1 + machine as u8))
+}
+
+/// The address at which another site reaches a machine's broker.
+pub fn external_address(machine: usize) -> SocketAddr {
+    SocketAddr::from(([10, 1, 0, 1 + machine as u8], EXTERNAL_PORT))
 }
 
 /// The last byte of a host's address, which is one more than the index of its machine.
@@ -115,6 +122,7 @@ pub fn listeners(plan: &Plan, machine: usize) -> Vec<(&'static str, SocketAddr)>
         plan.is_broker(machine)
             .then_some(("PLAINTEXT", BROKER_PORT)),
         (plan.is_broker(machine) && plan.has_acls).then_some(("SASL_PLAINTEXT", SASL_PORT)),
+        (plan.is_broker(machine) && plan.site.is_some()).then_some(("EXTERNAL", EXTERNAL_PORT)),
         plan.is_controller(machine)
             .then_some(("CONTROLLER", CONTROLLER_PORT)),
     ];
@@ -179,12 +187,16 @@ fn boot(plan: Plan, machine: usize, launcher: Rc<Launcher>) -> Boot<Round> {
         move |disk: &Arc<SimDisk>, sockets: Vec<Socket>, seed, now| {
             let listeners = sockets.into_iter().zip(listeners(&plan, machine));
             let listeners = listeners
-                .map(|(socket, (_, address))| Listening {
-                    socket,
-                    advertised: Endpoint {
+                .map(|(socket, (_, address))| {
+                    let address = match address.port() {
+                        EXTERNAL_PORT => external_address(machine),
+                        _ => address,
+                    };
+                    let advertised = Endpoint {
                         host: address.ip().to_string(),
                         port: address.port(),
-                    },
+                    };
+                    Listening { socket, advertised }
                 })
                 .collect();
             let launch = launcher.next.take();
@@ -216,7 +228,9 @@ fn boot(plan: Plan, machine: usize, launcher: Rc<Launcher>) -> Boot<Round> {
                     Launch::ForeignVoter => Uuid([2 + machine as u8; 16]).to_string(),
                     _ => launcher
                         .cluster_id
-                        .get_or_init(|| Uuid([1; 16]).to_string())
+                        .get_or_init(|| {
+                            Uuid([1 + 64 * plan.site.unwrap_or(0) as u8; 16]).to_string()
+                        })
                         .clone(),
                 };
                 let seat = Seat {

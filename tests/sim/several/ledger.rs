@@ -179,6 +179,11 @@ impl Ledger {
         self.deletions[number].completed = Some(current.unwrap_or_default());
     }
 
+    /// The highest offset before which the records of [`SCRATCH`] were to be deleted.
+    pub fn deleted_before(&self) -> i64 {
+        self.deletions.iter().map(|it| it.offset).max().unwrap_or(0)
+    }
+
     /// Whether retention may have deleted a record.
     pub fn has_expired(&self, key: PartitionKey, id: Option<RecordId>) -> bool {
         let sent_ms = id.and_then(|id| self.sent_ms.get(&(key, id)));

@@ -71,6 +71,7 @@ mod guard;
 mod ledger;
 mod member;
 mod metadata_log;
+mod mirrors;
 mod operator;
 mod owner;
 mod plan;

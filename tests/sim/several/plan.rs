@@ -152,6 +152,8 @@ pub struct Plan {
     pub has_balancer: bool,
     /// With it, the topics are tiered.
     pub tiering: Option<Tiering>,
+    /// Which of two mirroring clusters it is. Its brokers then have a listener for the other one.
+    pub site: Option<usize>,
     /// The machines with a broker. Those before them are only controllers, one after them is the spare.
     pub brokers: Range<usize>,
     /// The machine whose `node.id` the spare has, too.
@@ -280,6 +282,7 @@ impl Plan {
             audits_replicas: true,
             has_balancer: false,
             tiering: None,
+            site: None,
             has_acls: has_records
                 && !has(Theme::LostMetadata)
                 && !has(Theme::RestoredMetadata)

@@ -74,6 +74,14 @@ impl Promises {
         before - self.committed.len()
     }
 
+    /// The operator has a mirror truncate the partition to that offset, from that epoch on.
+    pub fn cut(&mut self, epoch: i32, offset: i64) {
+        let high_watermark = self.high_watermark.min(offset);
+        let survivors = self.committed.range(..offset).map(|(_, it)| *it).collect();
+        self.lose(epoch, survivors);
+        self.high_watermark = high_watermark;
+    }
+
     /// Drops the promises about records that retention may have deleted.
     pub fn forget(&mut self, has_expired: impl Fn(Option<RecordId>) -> bool) {
         self.committed

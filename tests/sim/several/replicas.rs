@@ -4,6 +4,7 @@
 use super::cluster::registered_machine;
 use super::elections::Elections;
 use super::ledger::{Ledger, PartitionKey};
+use super::mirrors;
 use super::stored::{self, Stored};
 use super::tiers::{Archive, Bucket};
 use super::{COMPACTED, SCRATCH, TOPIC};
@@ -60,11 +61,12 @@ impl Replicas {
         let mut logs = BTreeMap::new();
         for machine in machines {
             // A log that could not be opened is reported without segments.
-            for log in world
+            for mut log in world
                 .logs(machine)
                 .into_iter()
                 .filter(|log| log.segments > 0 || !log.is_offline)
             {
+                log.is_led = log.is_led && !mirrors::may_await_cut(world, machine, image, &log);
                 logs.insert((machine, (log.topic_id, log.partition)), log);
             }
         }
@@ -134,6 +136,9 @@ impl Replicas {
         for ((machine, key), log) in &self.logs {
             if log.is_led {
                 ledger.log_starts.insert(*key, log.log_start.0);
+            }
+            if mirrors::is_empty_copy(&self.image, log) {
+                continue;
             }
             let epoch = ledger.views[*machine].epoch(*key);
             let promises = ledger.promises(*key);

@@ -79,7 +79,7 @@ const COORDINATORS: i32 = 2;
 const POLL_US: u64 = 100_000;
 
 /// A cluster's plan, reduced to the faults that lose no committed record.
-fn draw_plan(seed: u64, random: &mut Random) -> Plan {
+pub fn draw_plan(seed: u64, random: &mut Random) -> Plan {
     let mut plan = Plan::draw(Theme::Machines.seed(seed));
     plan.themes = vec![Theme::Machines];
     plan.duplicated = None;
