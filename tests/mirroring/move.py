@@ -12,8 +12,13 @@ from pathlib import Path
 import bank
 from movers import EVENTS, LIBRARIES, PARTITIONS, Bank, Events, Group
 from clusters import MIRROR, await_copy, check_logs, new_cluster
-from harness import TIMEOUT_SECONDS, crash, expect, read
-from nodes import Cluster, say, start_together, stop_together
+from harness import TIMEOUT_SECONDS, expect, read
+from nodes import Cluster, Node, say, start_together, stop_together, wait
+
+
+def is_fenced(cluster: Cluster, node: Node) -> bool:
+    brokers = json.loads(cluster.eventually("cluster", "--json"))["brokers"]
+    return all(it["fenced"] for it in brokers if it["id"] == node.number)
 
 
 def check_in_kafka(cluster: Cluster, events: Events, ledger: Bank) -> None:
@@ -58,7 +63,12 @@ def run(work: Path, release: str, source_brokers: int, kills: int, open_in_kafka
         for number in range(kills):
             ledger.await_progress()
             cluster = (copy, source)[number % 2]
-            crash(random.choice(cluster.brokers))
+            node = random.choice(cluster.brokers)
+            node.kill()
+            if node.kind == "kafka" and source_brokers > 1:
+                # With an immediate restart, Kafka 4.4 can write both a commit and an abort for one transaction.
+                wait(f"{node} is fenced", lambda node=node: is_fenced(source, node), TIMEOUT_SECONDS, 0.5)
+            node.start()
             events.produce(source, 200)
             cluster.wait_until_whole()
         ledger.await_progress()
@@ -69,6 +79,7 @@ def run(work: Path, release: str, source_brokers: int, kills: int, open_in_kafka
         # The groups have these still to read.
         events.produce(source, 200)
         ledger.stop()
+        say(f"the source has {ledger.audit(source)} transfers")
         before = [group.handled.copy() for group in groups]
         await_copy(copy, PARTITIONS + bank.ACCOUNTS)
         expect("a write to the copy", copy.run("produce", EVENTS, given="x\n").returncode, 1)

@@ -39,6 +39,7 @@ def run(work: Path, release: str) -> None:
             "connections.max.reauth.ms": "2000",
         }
         if release == "millstream":
+            source.format_arguments.append("--standalone")
             source.format(source.brokers[0])
         for cluster in source, copy:
             cluster.start()
