@@ -133,7 +133,7 @@ impl fmt::Display for Error {
             } => {
                 write!(f, "{address} closed the connection")?;
                 if let Some(api) = api {
-                    write!(f, " at {api}")?;
+                    write!(f, " at {}", request_name(*api))?;
                 }
                 if *may_be_security {
                     write!(f, "; {SECURITY}")?;
@@ -147,7 +147,8 @@ impl fmt::Display for Error {
             } => {
                 write!(
                     f,
-                    "{address} has not answered {api} within {} s",
+                    "{address} has not answered {} within {} s",
+                    request_name(*api),
                     limit.as_secs_f64()
                 )
             }
@@ -168,6 +169,11 @@ impl fmt::Display for Error {
             }
         }
     }
+}
+
+/// Millstream's own APIs have no name in Kafka's table.
+fn request_name(api: ApiKey) -> &'static str {
+    api.api().map_or("a request", |_| api.name())
 }
 
 impl std::error::Error for Error {}

@@ -8,6 +8,7 @@
 //! link           both clusters of one mirror
 //! topics         new topics, partitions and settings follow
 //! offsets        so do the offsets of groups
+//! share_groups   the settings of share groups
 //! acls           and ACLs
 //! realign        a copy that differs from its source is cut back: failback, and `mirror accept`
 //! diverged       the records that such a cut removes are saved in a topic
@@ -34,6 +35,7 @@ mod promote;
 mod protocol;
 mod realign;
 mod service;
+mod share_groups;
 mod status;
 mod topics;
 mod transactions;

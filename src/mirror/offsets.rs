@@ -365,8 +365,8 @@ fn clamped(position: &CommittedOffset, end: i64) -> CommittedOffset {
     }
 }
 
-/// An offset goes back only if no consumer here has committed it: the group has never had members, and has what this broker
-/// last wrote, if that is known.
+/// An offset goes back only if no consumer here has committed it: the group has what this broker last wrote, or, if that is
+/// not known, has never had members.
 fn replaces(
     wanted: &CommittedOffset,
     have: Option<&CommittedOffset>,
@@ -374,7 +374,7 @@ fn replaces(
     written: Option<i64>,
 ) -> bool {
     have.is_none_or(|have| {
-        let is_copied = is_ours && written.is_none_or(|offset| have.offset == Some(Offset(offset)));
+        let is_copied = written.map_or(is_ours, |offset| have.offset == Some(Offset(offset)));
         wanted.offset > have.offset
             || is_copied && (wanted.offset, &wanted.metadata) != (have.offset, &have.metadata)
     })
@@ -432,7 +432,7 @@ fn has_members(group: &ListedGroup) -> bool {
     !["Empty", "Dead", ""].contains(&group.state.as_str())
 }
 
-fn list_groups(cluster: &mut Cluster, gaps: &mut Vec<String>) -> Vec<ListedGroup> {
+pub(crate) fn list_groups(cluster: &mut Cluster, gaps: &mut Vec<String>) -> Vec<ListedGroup> {
     let mut groups = Vec::new();
     for node in cluster.brokers.clone() {
         match cluster.call(|admin| admin.list_groups(node, &[], &[])?.check("list the groups")) {
@@ -604,8 +604,9 @@ mod tests {
             !replaces(&at(5), Some(&at(8)), true, Some(6)),
             "a consumer without a group has moved on"
         );
+        assert!(replaces(&at(5), Some(&at(8)), false, Some(8)));
         assert!(
-            !replaces(&at(5), Some(&at(8)), false, Some(8)),
+            !replaces(&at(5), Some(&at(8)), false, None),
             "the group has had members"
         );
         assert!(!replaces(&at(8), Some(&at(8)), true, Some(8)));

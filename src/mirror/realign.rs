@@ -107,7 +107,7 @@ pub(crate) fn adopt(link: &mut Link, original: &TopicState) -> Result<()> {
     let name = &original.name;
     let unrelated = |why: String| {
         format!(
-            "{name} is not mirrored, because {why}; save what you need of it, and delete it here to copy it anew"
+            "{name} is not mirrored, because {why}; save what you need, and delete {name} here to copy it anew"
         )
     };
     let count = link.local.topics[name].partitions.len();
@@ -177,7 +177,7 @@ pub(crate) fn realign(link: &mut Link, topic: &MirrorTopic) -> Result<()> {
         // A source that was restored from a backup gives out the same epochs again.
         if let Err(why) = compare_history(link, &part, start.max(own_start)..common)? {
             return Err(format!(
-                "{name} cannot be cut back, because {why} in the same epoch; save what you need of it, and delete it here to copy it anew"
+                "{name} cannot be cut back, because {why} in the same epoch; save what you need, and delete {name} here to copy it anew"
             ));
         }
         if has_tail {
@@ -196,7 +196,7 @@ pub(crate) fn realign(link: &mut Link, topic: &MirrorTopic) -> Result<()> {
                 ));
             }
             diverged::save(link, &original, &part, from..log_end, epoch)?;
-            cuts.push(format!("{index}:{common}:{epoch}"));
+            cuts.push(format!("{index}:{common}:{epoch}:{last_epoch}"));
             ends.insert(part.clone(), common);
             let is_tiered = topic
                 .settings
@@ -236,7 +236,7 @@ pub(crate) fn realign(link: &mut Link, topic: &MirrorTopic) -> Result<()> {
     if let Some(why) = obstacle {
         let saved = diverged::topic_for(name);
         return Err(format!(
-            "{name} cannot be cut back, because {why}; what only it had is in {saved}, so delete it here to copy it anew"
+            "{name} cannot be cut back, because {why}; its own records are in {saved}, so delete {name} here to copy it anew (tiering then needs `mirror alter -c`)"
         ));
     }
     if !ends.is_empty() {

@@ -10,6 +10,7 @@ use crate::offsets::Offsets;
 use crate::protocol::{
     BrokerReport, Following, JobStatus, MirrorReport, Outcome, Request, Task, TopicStatus,
 };
+use crate::share_groups::ShareGroups;
 use crate::topics::Topics;
 use crate::{Result, lock, promote, verify};
 use millstream_client::clock::{MILLISECOND_NS, now_ns, thread_time, wall_ms};
@@ -95,6 +96,7 @@ pub fn start(host: Arc<dyn MirrorHost>) -> std::io::Result<Arc<dyn MirrorService
 pub(crate) struct Follower {
     topics: Topics,
     pub(crate) offsets: Offsets,
+    share_groups: ShareGroups,
     acls: Acls,
 }
 
@@ -103,7 +105,13 @@ impl Follower {
     pub(crate) fn follow_settings(&mut self, link: &mut Link, report: &mut Following) {
         self.topics.hurry();
         self.acls.hurry();
-        let results = [self.topics.follow(link, report), self.acls.follow(link)];
+        self.share_groups.hurry();
+        let results = [
+            self.topics.follow(link, report),
+            self.share_groups.follow(link),
+            self.acls.follow(link),
+        ];
+        report.notes.extend_from_slice(&self.share_groups.notes);
         report
             .problems
             .extend(results.into_iter().filter_map(Result::err));
@@ -114,6 +122,7 @@ impl Follower {
         link.local.refresh()?;
         let results = [
             self.topics.follow(link, report),
+            self.share_groups.follow(link),
             self.offsets.follow(link, report),
             self.acls.follow(link),
         ];
@@ -121,6 +130,7 @@ impl Follower {
             .problems
             .extend(results.into_iter().filter_map(Result::err));
         report.notes.extend(self.offsets.notes());
+        report.notes.extend_from_slice(&self.share_groups.notes);
         Ok(())
     }
 }
@@ -410,6 +420,8 @@ fn check(host: &dyn MirrorHost, definition: MirrorDefinition) -> Result<Outcome>
 /// The thread of one mirror.
 fn coordinate(host: &dyn MirrorHost, name: &str, coordinated: &Weak<Coordinated>) {
     let (mut link, mut store_due) = (None, None);
+    // The CPU time of the last rounds. The least counts, so that a login or a comparison does not delay the next step.
+    let mut costs = [Duration::ZERO; 4];
     while let Some(follower) = coordinated.upgrade().map(|it| it.follower.clone()) {
         let (began, mut report) = (thread_time(), Following::default());
         let last = {
@@ -443,7 +455,9 @@ fn coordinate(host: &dyn MirrorHost, name: &str, coordinated: &Weak<Coordinated>
             }
             *shown = (report, last.map(|(read_ns, _)| read_ns));
         }
-        let pause = thread_time().saturating_sub(began) * PAUSE_PER_CPU_TIME;
+        costs.rotate_left(1);
+        costs[0] = thread_time().saturating_sub(began);
+        let pause = costs.into_iter().min().unwrap_or_default() * PAUSE_PER_CPU_TIME;
         thread::sleep(pause.clamp(ROUND_PAUSE.0, ROUND_PAUSE.1));
     }
 }

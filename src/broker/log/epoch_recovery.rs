@@ -18,6 +18,15 @@ use crate::mutation::bug::Bug;
 use crate::types::Offset;
 
 impl Log {
+    /// If the batch that is staged next follows a gap and has a new epoch, that begins before the gap. Otherwise a replica
+    /// that still has records of the older epoch there would not see that it diverges.
+    pub(crate) fn begin_epoch_before_gap(&mut self, header: &Header) {
+        let start = self.next_offset();
+        if header.base_offset > start {
+            self.epochs.expect(header.leader_epoch, start);
+        }
+    }
+
     /// Replaces epochs that the remote tier has refuted.
     pub(crate) fn correct_epochs(&mut self, epochs: Epochs) {
         self.epochs = epochs;

@@ -20,6 +20,8 @@ pub struct EpochStart {
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Epochs {
     entries: Vec<EpochStart>,
+    /// The new epochs of batches that are being appended, where they begin before those.
+    expected: Vec<EpochStart>,
 }
 
 impl Epochs {
@@ -105,11 +107,22 @@ impl Epochs {
         !is_latest && self.correct(epoch, first, last)
     }
 
+    /// If `epoch` is new, it begins at `start` at the latest once a batch of it is seen.
+    pub(crate) fn expect(&mut self, epoch: LeaderEpoch, start: Offset) {
+        let newest = self.expected.last().or(self.entries.last());
+        if newest.is_some_and(|it| it.epoch < epoch) {
+            self.expected.push(EpochStart { epoch, start });
+        }
+    }
+
     #[cold]
     fn correct(&mut self, epoch: LeaderEpoch, first: Offset, last: Offset) -> bool {
         if epoch.0 < 0 || first.0 < 0 {
             return false;
         }
+        let expected = self.expected.iter().find(|it| it.epoch == epoch);
+        let first = expected.map_or(first, |it| it.start.min(first));
+        self.expected.retain(|it| it.epoch > epoch);
         let entries = &mut self.entries;
         let from = entries.partition_point(|it| it.epoch < epoch && it.start < first);
         let to = entries.partition_point(|it| it.epoch <= epoch || it.start <= last.max(first));

@@ -28,7 +28,7 @@ pub(crate) struct MirrorRole {
     pub(crate) is_sealed: bool,
     pub(crate) awaits_realignment: bool,
     pub(crate) since: Timestamp,
-    pub(crate) cut: Option<(Offset, LeaderEpoch)>,
+    pub(crate) cut: Option<(Offset, LeaderEpoch, LeaderEpoch)>,
     pub(crate) skip: Option<Offset>,
 }
 
@@ -44,8 +44,10 @@ impl MirrorRole {
         };
         let offset = |text: &str| text.parse().ok().filter(|it| *it >= 0).map(Offset);
         let cut = entry(key::CUTS).and_then(|entry| {
-            let (at, epoch) = entry.split_once(':')?;
-            Some((offset(at)?, LeaderEpoch(epoch.parse().ok()?)))
+            let (at, epochs) = entry.split_once(':')?;
+            let (first, last) = epochs.split_once(':')?;
+            let epoch = |text: &str| text.parse().ok().map(LeaderEpoch);
+            Some((offset(at)?, epoch(first)?, epoch(last)?))
         });
         let source_id = settings.get(key::SOURCE_ID).and_then(|id| Uuid::parse(id));
         Some(MirrorRole {

@@ -146,6 +146,8 @@ pub(crate) struct PartitionCopy {
     source_start: Offset,
     /// The source's epoch in which it has refused `end` as out of range.
     refused_in: Option<(LeaderEpoch, Offset)>,
+    /// A comparison has failed since the last fetch.
+    is_contradicted: bool,
     /// The source's log start, if the copy's first batch begins before it.
     hidden_before: Option<Offset>,
     /// The end and the bytes of each append that is not committed.
@@ -169,6 +171,7 @@ impl PartitionCopy {
             end: Offset(0),
             source_start: Offset(0),
             refused_in: None,
+            is_contradicted: false,
             hidden_before: None,
             appends: VecDeque::new(),
             progress: Progress::default(),
@@ -252,6 +255,12 @@ impl PartitionCopy {
         })
     }
 
+    /// Notes a failed comparison, and returns whether it is the second. Comparisons go by the topic's name, so the first may
+    /// have met a topic that was created again, which the next metadata shows.
+    pub(crate) fn confirm_contradiction(&mut self) -> bool {
+        std::mem::replace(&mut self.is_contradicted, true)
+    }
+
     /// The offset to fetch. Whether anything was lost before the source's log start shows with its first batch, which may
     /// begin earlier.
     pub(crate) fn fetch_offset(&self) -> Offset {
@@ -283,6 +292,7 @@ impl PartitionCopy {
         self.confirm(confirmed_us);
         self.progress.observe(source_end, sent_us);
         (self.is_reported, self.refused_in) = (true, None);
+        self.is_contradicted = false;
         if source_end <= self.end {
             (self.failures, self.delay) = (0, None);
         }

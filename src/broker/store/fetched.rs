@@ -41,6 +41,14 @@ pub enum FetchFault {
     Unavailable,
 }
 
+/// Where the records of a log were produced.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Origin {
+    Cluster,
+    /// At a mirror's source, so no replica here has seen where their epochs began.
+    Mirror,
+}
+
 impl fmt::Display for FetchFault {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
@@ -69,6 +77,17 @@ impl Store {
         leader: LeaderEpoch,
         now: Now,
     ) -> Result<Fetched, FetchFault> {
+        self.append_fetched_from(Origin::Cluster, records, leader, now)
+    }
+
+    /// The same for a log of either origin.
+    pub(crate) fn append_fetched_from(
+        &mut self,
+        origin: Origin,
+        records: Pieces,
+        leader: LeaderEpoch,
+        now: Now,
+    ) -> Result<Fetched, FetchFault> {
         if self.is_shut() {
             return Err(FetchFault::Unavailable);
         }
@@ -85,6 +104,9 @@ impl Store {
         };
         for (batch, pieces) in &mut batches {
             let pieces = std::mem::take(pieces);
+            if origin == Origin::Mirror {
+                self.log.begin_epoch_before_gap(batch.header());
+            }
             let staged = self.log.stage_fetched(batch, now.wall);
             let staged = staged.expect("it was seen to follow");
             fetched.next = staged.last_offset.plus(1);

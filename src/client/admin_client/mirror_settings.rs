@@ -34,7 +34,8 @@ pub mod mirror_topic {
     pub const SINCE_MS: &str = "millstream.mirror.since.ms";
     /// Set while the topic waits for the mirror service to compare it with the source. Nothing is copied meanwhile.
     pub const REALIGN: &str = "millstream.mirror.realign";
-    /// `partition:offset:epoch,...`: a new leader truncates its log there if the record has that leader epoch.
+    /// `partition:offset:first:last,...`: a new leader truncates its log there if the record has the leader epoch `first`,
+    /// and none has one after `last`.
     pub const CUTS: &str = "millstream.mirror.cuts";
     /// `partition:offset,...`: a log that ends there may go on behind records that the source has deleted.
     pub const SKIPS: &str = "millstream.mirror.skips";

@@ -3,9 +3,8 @@
 use super::{Site, mirrored};
 use crate::delete_records::delete;
 use crate::members::{commit, until};
-use crate::records::{builder, headers, now_ms, values};
+use crate::records::{headers, values};
 use crate::transactor::Transactor;
-use millstream::types::Timestamp;
 use millstream::wire::ErrorCode;
 
 #[test]
@@ -141,20 +140,15 @@ fn tombstone_that_was_removed_before_it_was_copied_stops_the_partition() {
         ("min.cleanable.dirty.ratio", "0"),
         ("segment.ms", "1"),
     ];
-    let topic = source.broker().topic_with("t", 1, &settings);
-    let put = |key: &[u8], value: Option<&[u8]>| {
-        let mut batch = builder();
-        batch.push(Timestamp(now_ms()), Some(key), value, &[]);
-        source.client().append(&topic, 0, batch.finish());
-    };
-    put(b"key", Some(b"deleted"));
+    source.broker().topic_with("t", 1, &settings);
+    source.put("t", "key", Some("deleted"));
     copy.mirror(&source, "--topics t");
     copy.await_equal(&source, "t", 0);
     copy.run("mirror pause site").ok();
     copy.await_state("paused");
-    put(b"key", None);
+    source.put("t", "key", None);
     let first_offset = || {
-        put(b"other", Some(b"value"));
+        source.put("t", "other", Some("value"));
         headers(source.log("t", 0, 0))
             .first()
             .map(|it| it.base_offset.0)

@@ -104,6 +104,24 @@ fn group_offset_follows_but_never_beyond_the_copy() {
 }
 
 #[test]
+fn share_group_keeps_its_start_offset_and_its_settings() {
+    let (source, copy) = mirrored(&["a", "b"]);
+    source.run("configs alter group queue --set share.isolation.level=read_committed --set share.auto.offset.reset=earliest").ok();
+    assert_eq!(source.run("consume t --share-group queue -n 1").ok(), "a\n");
+    source
+        .run("configs alter group unused --set share.auto.offset.reset=earliest")
+        .ok();
+    copy.run("mirror promote site --wait 30s").ok();
+    assert_eq!(copy.run("consume t --share-group unused -n 1").ok(), "a\n");
+    let settings = copy.run("configs describe group queue").ok();
+    assert!(
+        settings.contains("read_committed") && settings.contains("earliest"),
+        "{settings}"
+    );
+    assert_eq!(copy.run("consume t --share-group queue -n 1").ok(), "b\n");
+}
+
+#[test]
 fn paused_mirror_and_absent_source_only_delay() {
     let (mut source, copy) = mirrored(&["a"]);
     copy.run("mirror pause site").ok();

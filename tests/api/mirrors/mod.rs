@@ -8,7 +8,8 @@ use crate::broker::{Broker, Directory, Topic, free_port, wait_until_closed};
 use crate::client::Client;
 use crate::command_line::{Ran, run_at};
 use crate::members::{all_loaded, find, offsets, until};
-use crate::records::batch;
+use crate::records::{batch, builder, now_ms};
+use millstream::types::Timestamp;
 use millstream::wire::{ErrorCode, MetadataRequest, MetadataResponse};
 use serde_json::Value;
 use std::process::Command;
@@ -122,6 +123,18 @@ impl Site {
             let error = until(produce, |it| *it != ErrorCode::NOT_LEADER_OR_FOLLOWER);
             assert_eq!(error, ErrorCode::NONE);
         }
+    }
+
+    /// Appends a record with a key to partition 0.
+    fn put(&self, topic: &str, key: &str, value: Option<&str>) {
+        let mut batch = builder();
+        batch.push(
+            Timestamp(now_ms()),
+            Some(key.as_bytes()),
+            value.map(str::as_bytes),
+            &[],
+        );
+        self.client().append(&self.topic(topic), 0, batch.finish());
     }
 
     /// The partition's batches from that offset on.

@@ -107,6 +107,52 @@ fn failback_keeps_a_transaction_that_the_old_site_committed_and_the_failover_abo
 }
 
 #[test]
+fn failback_across_compacted_records_truncates_only_once() {
+    let (mut first, second) = (
+        Site::start(&[]),
+        Site::start(&["log.cleaner.backoff.ms=50"]),
+    );
+    let settings = [
+        ("cleanup.policy", "compact"),
+        ("min.cleanable.dirty.ratio", "0"),
+        ("segment.ms", "1"),
+    ];
+    first.broker().topic_with("t", 1, &settings);
+    first.put("t", "common", Some("a"));
+    second.mirror(&first, "--topics t");
+    second.await_equal(&first, "t", 0);
+    second.run("mirror failover site").ok();
+    first.put("t", "stranded", Some("b"));
+    let offset_after_gap = || {
+        second.put("t", "new", Some("c"));
+        headers(second.log("t", 0, 1))[0].base_offset.0
+    };
+    until(offset_after_gap, |offset| *offset > 5);
+
+    first.mirror(&second, "--topics t --failback");
+    let end = |site: &Site| {
+        site.client()
+            .fetch(&site.topic("t"), 0, 0)
+            .response
+            .high_watermark
+    };
+    until(|| end(&first), |it| *it == end(&second));
+    // A replica that has missed the truncation learns that the old epoch ends there.
+    let epochs = first
+        .broker()
+        .partition(&first.topic("t"), 0)
+        .join("leader-epoch-checkpoint");
+    until(
+        || std::fs::read_to_string(&epochs).unwrap(),
+        |text| text.ends_with(" 1\n"),
+    );
+    // Epochs that are rebuilt from the batches have the old one go on through the gap.
+    first.with_files("mv", "data/t-0/leader-epoch-checkpoint", "lost");
+    first.run("mirror failover site").ok();
+    assert_eq!(end(&first), end(&second));
+}
+
+#[test]
 fn promotion_names_a_group_that_has_read_further_in_the_copy() {
     let (source, copy) = mirrored(&["a", "b", "c"]);
     let mut trial = Member::of(copy.broker(), "g");

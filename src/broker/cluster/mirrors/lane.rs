@@ -459,9 +459,11 @@ impl Source {
             match results.get(&(&*topic, id.index.0)) {
                 Some(found) if found.error_code.is_none() => {
                     let end = (LeaderEpoch(found.leader_epoch), Offset(found.end_offset));
-                    match self.entries[&id].copy.compare(epoch, end) {
+                    let copy = &mut self.entries.get_mut(&id).expect("it is compared").copy;
+                    match copy.compare(epoch, end) {
                         Ok(()) => self.begin_copying(now, key, id, route),
-                        Err(stop) => self.stop(id, stop),
+                        Err(stop) if copy.confirm_contradiction() => self.stop(id, stop),
+                        Err(_) => self.retry(now, id, "it is being compared with the source"),
                     }
                 }
                 found => {

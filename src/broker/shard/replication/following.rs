@@ -10,7 +10,7 @@ use crate::shard::Shard;
 use crate::shard::data::{Leadership, Partitions};
 use crate::shard::integrity::Step;
 use crate::shard::upkeep::checkpoint_log_start;
-use crate::store::FetchFault;
+use crate::store::{FetchFault, Origin};
 use crate::types::{LeaderEpoch, Now, Offset, PartitionId};
 use std::ops::Range;
 use std::sync::Arc;
@@ -83,7 +83,13 @@ impl Shard {
                 .push(ReplicaNews::Failed(id));
         };
         let epoch = partition.epoch;
-        match partition.store.append_fetched(records, epoch, now) {
+        let origin = partition
+            .mirror()
+            .map_or(Origin::Cluster, |_| Origin::Mirror);
+        match partition
+            .store
+            .append_fetched_from(origin, records, epoch, now)
+        {
             Ok(fetched) => {
                 let is_throttled = partition.config.fetched_throttled.contains(id.index);
                 partition.work.add_fetched(fetched.bytes);

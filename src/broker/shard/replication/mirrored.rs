@@ -8,7 +8,7 @@ use crate::mirror::CopyLog;
 use crate::shard::Shard;
 use crate::shard::data::{Partition, Turn};
 use crate::shard::upkeep::checkpoint_log_start;
-use crate::store::{FetchFault, Fetched};
+use crate::store::{FetchFault, Fetched, Origin};
 use crate::types::{LeaderEpoch, Now, Offset, PartitionId, Timestamp};
 use millstream_client::internal::MirrorService;
 use std::sync::Arc;
@@ -96,9 +96,10 @@ impl Shard {
     ) -> Result<Fetched, FetchFault> {
         let (slot, partition) = self.partitions.find(id).ok_or(FetchFault::Unavailable)?;
         let end = partition.store.log().next_offset();
-        let fetched = partition
-            .store
-            .append_fetched(records, partition.epoch, now)?;
+        let fetched =
+            partition
+                .store
+                .append_fetched_from(Origin::Mirror, records, partition.epoch, now)?;
         partition.traffic.messages_in += (fetched.next.0 - end.0).unsigned_abs();
         partition.traffic.bytes_in += fetched.bytes;
         self.partitions.note_staged(slot, fetched.bytes);
@@ -124,17 +125,19 @@ impl Shard {
     }
 
     /// Truncates the records that the mirror service has found not to be the source's, before the replica leads. Returns
-    /// whether the log is reopening. The source's records at that offset have another epoch, so this happens once.
+    /// whether the log is reopening. The source's records from that offset on have other epochs, so this happens once.
     pub(super) fn cut_diverged_copy(&mut self, slot: u32, out: &mut Outbox) -> bool {
         let partition = self.partitions.slot(slot);
         let cut = partition.mirror().and_then(|role| role.cut);
-        let (Some((offset, epoch)), Some(Turn::Lead(_))) = (cut, partition.state.pending_role())
+        let (Some((offset, first, last)), Some(Turn::Lead(_))) =
+            (cut, partition.state.pending_role())
         else {
             return false;
         };
         let (id, log) = (partition.id, partition.store.log());
         let has_diverged = offset < log.log_end()
-            && log.epochs().epoch_of(offset.max(log.log_start())) == Some(epoch);
+            && log.epochs().epoch_of(offset.max(log.log_start())) == Some(first)
+            && log.last_fetched_epoch() <= last;
         if !has_diverged || partition.store.is_offline() {
             return false;
         }

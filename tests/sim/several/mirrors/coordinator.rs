@@ -187,7 +187,10 @@ impl Run<'_> {
             }
             if common < log_end {
                 let epoch = self.epoch_at(part, common.max(own_start), last_epoch)?;
-                cuts.push(format!("{index}:{common}:{epoch}"));
+                if !self.has_left_epoch(part, epoch, common)? {
+                    return None;
+                }
+                cuts.push(format!("{index}:{common}:{epoch}:{last_epoch}"));
             }
             if common < start {
                 skips.push(format!("{index}:{common}"));
@@ -208,6 +211,17 @@ impl Run<'_> {
         self.count("truncations", cuts.len());
         self.count("skips", skips.len());
         Some(())
+    }
+
+    /// Whether the source's record at that offset has another epoch, or will have.
+    fn has_left_epoch(&mut self, part: Part<'_>, epoch: i32, offset: i64) -> Option<bool> {
+        let current = self.leader_epoch(self.source, part)?;
+        Some(
+            match self.epoch_end(self.source, part, epoch.min(current))? {
+                Some((found, end)) if end > offset => found != epoch,
+                _ => current > epoch,
+            },
+        )
     }
 
     /// The offset up to which the leader epochs of both logs agree (KIP-279).
