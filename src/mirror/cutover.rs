@@ -3,13 +3,13 @@
 //! Each step can be repeated. A mirror whose promotion or failover was interrupted stays closed until one is run again.
 
 use crate::cluster::Cluster;
-use crate::status::{MirrorStatus, statuses};
+use crate::status::{MirrorStatus, Statuses, broker_status, statuses};
 use crate::{Result, label};
 use millstream_client::Error;
 use millstream_client::clock::wall_ms;
 use millstream_client::internal::{
     AdminClient, ConfigChange, CopyState, Deadline, MirrorState, Outcome, PRODUCER_ID_FLOOR, Part,
-    To, group_by, mirror_key, mirror_topic, resource,
+    To, group_by, in_parallel, mirror_key, mirror_topic, resource,
 };
 use millstream_formats::wire::{DescribedProducer, ErrorCode};
 use std::collections::BTreeMap;
@@ -17,6 +17,7 @@ use std::time::Duration;
 
 /// How long the leaders may take to commit their last records.
 const SEALING_TIMEOUT: Duration = Duration::from_secs(60);
+const REMOVAL_TIMEOUT: Duration = Duration::from_secs(5);
 /// The room above the highest known producer id, for those that the source gives out later.
 const PRODUCER_ID_HEADROOM: i64 = 1 << 32;
 
@@ -243,5 +244,18 @@ pub(crate) fn open(local: &mut Cluster, status: &MirrorStatus) -> Result<()> {
         .settings()
         .into_iter()
         .map(|(key, _)| (key, None));
-    set_mirror(&mut local.admin, &Vec::from_iter(settings))
+    set_mirror(&mut local.admin, &Vec::from_iter(settings))?;
+    await_removal(local, &status.definition.name);
+    Ok(())
+}
+
+/// Waits a little for the brokers that still have the mirror, because they refuse producers with an error that is final.
+fn await_removal(local: &Cluster, name: &str) {
+    in_parallel(&local.brokers, |node| {
+        let (mut admin, deadline) = (local.admin.aside(), Deadline::after(REMOVAL_TIMEOUT));
+        let has_mirror = |report| Statuses::of([report]).take(name).is_ok();
+        while broker_status(&mut admin, To::Node(*node)).is_ok_and(has_mirror)
+            && deadline.back_off()
+        {}
+    });
 }

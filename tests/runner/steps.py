@@ -86,7 +86,7 @@ def source_checks(level: Level) -> Iterator[Step]:
     counts = f"SIM_SEEDS={seeds} SIM_FRESH={fresh} SIM_CLUSTERS={clusters} SIM_TRANSACTIONS={(20, 30, 5000)[level]}"
     counts += f" SIM_JOURNALS={(100, 100, 5000)[level]} SIM_TIERS={(2, 4, 1000)[level]}"
     counts += f" SIM_SHARES={(3, 3, 1000)[level]} SIM_EVERYTHING={(3, 6, 3000)[level]}"
-    counts += f" SIM_STAGED={(48, 48, 3000)[level]}"
+    counts += f" SIM_STAGED={(48, 48, 3000)[level]} SIM_MIRRORS={(6, 12, 1000)[level]}"
     yield rust("sim", "sim --nocapture", counts, nice=IDLE)
     clippy = "cargo clippy --locked --workspace --all-targets --features mutations -- -D warnings"
     yield Step("clippy", clippy, nice=IDLE, writes="debug")

@@ -226,7 +226,8 @@ impl Partition {
     }
 
     /// Whether a batch that repeats the producer and the sequence numbers of the one at `offset` is another batch. The id
-    /// of a producer that is older than a mirror may equal a copied one.
+    /// of a producer that is older than a mirror may equal a copied one. Only for clusters that have had a mirror: a
+    /// recovery raises the epochs too.
     #[cold]
     pub(super) fn collides_with_copied(&self, offset: Offset, is_same_time: bool) -> bool {
         let epoch = self.store.log().epochs().epoch_of(offset);

@@ -494,8 +494,9 @@ impl Partitions {
                 base_offset,
                 append_time,
                 ..
-            })) if partition
-                .collides_with_copied(base_offset, append_time == checked.max_timestamp) =>
+            })) if self.env.newest_image.producer_id_floor() > 0
+                && partition
+                    .collides_with_copied(base_offset, append_time == checked.max_timestamp) =>
             {
                 let refused = Produced::refused(ErrorCode::OUT_OF_ORDER_SEQUENCE_NUMBER);
                 return self.responses.add(place, refused, out);
