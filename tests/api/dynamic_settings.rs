@@ -353,6 +353,38 @@ const EFFECTS: &[(&str, &str)] = &[
         "millstream.maintenance.brokers",
         "broker_in_maintenance_leads_only_what_it_must_until_it_is_disabled",
     ),
+    (
+        "millstream.mirror",
+        "batches_are_copied_unchanged_with_their_epochs_producers_and_markers",
+    ),
+    (
+        "millstream.mirror.source.id",
+        "recreated_topic_stops_the_partition",
+    ),
+    (
+        "millstream.mirror.epoch",
+        "promotion_waits_for_transactions_and_opens_the_topics_with_the_last_offsets",
+    ),
+    (
+        "millstream.mirror.sealed",
+        "failover_aborts_open_transactions_and_fences_their_producers",
+    ),
+    (
+        "millstream.mirror.since.ms",
+        "tombstone_that_was_removed_before_it_was_copied_stops_the_partition",
+    ),
+    (
+        "millstream.mirror.realign",
+        "truncated_source_stops_the_partition_and_accept_keeps_the_lost_records",
+    ),
+    (
+        "millstream.mirror.cuts",
+        "failback_across_compacted_records_truncates_only_once",
+    ),
+    (
+        "millstream.mirror.skips",
+        "records_deleted_before_they_were_copied_stop_the_partition",
+    ),
 ];
 
 #[test]
@@ -387,6 +419,9 @@ fn every_setting_that_is_claimed_to_change_something_has_a_test_of_its_effect() 
         include_str!("other_brokers.rs"),
         include_str!("balancer.rs"),
         include_str!("maintenance.rs"),
+        include_str!("mirrors/contradictions.rs"),
+        include_str!("mirrors/copying.rs"),
+        include_str!("mirrors/moves.rs"),
         include_str!("schema_ids.rs"),
         include_str!("remote_copy.rs"),
         include_str!("remote_copy/recovery.rs"),
