@@ -53,7 +53,8 @@ pub(super) struct Arrivals {
     /// When the current poll and the one before it ended, in microseconds.
     polled_us: u64,
     polled_before_us: u64,
-    is_late: bool,
+    /// Whether they are far apart.
+    pub(super) is_late: bool,
     /// As last read. The wall clock may have been set since.
     wall_offset_us: i64,
     /// The earliest arrival since the current poll began.

@@ -329,6 +329,10 @@ impl<T: Task> Kernel<T> {
         self.has_waited = may_sleep || !(self.gather(completions) || more_work());
         if !self.has_waited {
             self.arrivals.end_poll(monotonic_us());
+            // The thread may have lost the CPU since it looked, and the next poll discards arrivals from before now.
+            if self.arrivals.is_late {
+                self.gather(completions);
+            }
             self.rounds_at_work = self.rounds_at_work.saturating_add(1);
             if self.rounds_at_work == BUSY_ROUNDS {
                 self.spins = false;
@@ -341,8 +345,8 @@ impl<T: Task> Kernel<T> {
             self.arrivals.end_poll(until_us);
             self.crowd.waited(until_us - from_us);
             self.spin_misses.waited(until_us - from_us, self.spin_us);
-            if may_sleep && until_us == from_us {
-                // The deadline may have passed before anything was submitted.
+            if until_us == from_us && (may_sleep || self.arrivals.is_late) {
+                // The deadline may have passed before anything was submitted, or while the thread had lost the CPU.
                 self.gather(completions);
             }
         }
