@@ -80,6 +80,12 @@ func consume(ctx context.Context, start time.Time, remainder int, received func(
 	}
 }
 
+// percentile sorts the values.
+func percentile(values []time.Duration, percent int) time.Duration {
+	slices.Sort(values)
+	return values[len(values)*percent/100]
+}
+
 func main() {
 	flag.Parse()
 	total := int(*rate * (*warmup + *duration).Seconds())
@@ -87,12 +93,14 @@ func main() {
 	defer finish()
 
 	var lock sync.Mutex
-	count, latencies := 0, make([]time.Duration, 0, total)
+	// By the second in which the record was due.
+	count, bySecond := 0, map[time.Duration][]time.Duration{}
 	received := func(due, now time.Duration) {
 		lock.Lock()
 		defer lock.Unlock()
 		if due >= *warmup {
-			latencies = append(latencies, now-due)
+			second := (due - *warmup) / time.Second
+			bySecond[second] = append(bySecond[second], now-due)
 		}
 		if count++; count == total {
 			finish()
@@ -110,13 +118,18 @@ func main() {
 	}
 
 	seconds := (time.Since(start) - *warmup).Seconds()
-	slices.Sort(latencies)
-	at := func(percent int) int64 { return latencies[len(latencies)*percent/100].Microseconds() }
+	var latencies, tails []time.Duration
+	for _, ofSecond := range bySecond {
+		latencies = append(latencies, ofSecond...)
+		tails = append(tails, percentile(ofSecond, 99))
+	}
+	at := func(percent int) int64 { return percentile(latencies, percent).Microseconds() }
 	err := json.NewEncoder(os.Stdout).Encode(map[string]any{
-		"produced":   map[string]float64{"records_per_second": float64(len(latencies)) / seconds},
-		"latency_us": map[string]any{"end_to_end": map[string]int64{"p50": at(50), "p99": at(99)}},
-		"kept_up":    seconds < duration.Seconds()+1,
-		"warnings":   []string{},
+		"produced":              map[string]float64{"records_per_second": float64(len(latencies)) / seconds},
+		"latency_us":            map[string]any{"end_to_end": map[string]int64{"p50": at(50), "p99": at(99)}},
+		"typical_second_p99_us": percentile(tails, 50).Microseconds(),
+		"kept_up":               seconds < duration.Seconds()+1,
+		"warnings":              []string{},
 	})
 	if err != nil {
 		log.Fatal(err)
