@@ -39,6 +39,10 @@ const FETCHER: FetcherConfig = FetcherConfig {
     bytes_max: 16 << 20,
     partition_bytes_max: 8 << 20,
 };
+/// The shortest time from one fetch to the next. Near a busy source, each would otherwise bring only a few records.
+const FETCH_INTERVAL_US: u64 = 4_000;
+/// A response of this size was worth its cost, and the next fetch follows at once.
+const LARGE_RESPONSE_BYTES: u64 = 512 << 10;
 /// The least that a throttled mirror asks for.
 const THROTTLED_BYTES_MIN: u64 = 16 << 10;
 /// A source fetches nothing while so many of its bytes wait for the disk.
@@ -69,6 +73,8 @@ pub(super) struct Lane {
     pub(super) fetches: u64,
     /// When the connection was begun, or the request in flight was sent.
     pub(super) waits_since_us: Option<u64>,
+    /// When the next fetch may be sent.
+    fetch_us: u64,
     /// When the last fetch was sent that the source has answered in full.
     pub(super) confirmed_us: Option<u64>,
 }
@@ -92,6 +98,7 @@ impl Lane {
             epochs: Vec::new(),
             fetches: 0,
             waits_since_us: Some(context.now.monotonic_us),
+            fetch_us: 0,
             confirmed_us: None,
         }
     }
@@ -126,6 +133,13 @@ impl Lane {
         self.members.remove(&id);
         self.fetcher.unfollow(id);
         self.confirmed_us
+    }
+
+    /// Takes note of the response to a fetch.
+    pub(super) fn pace(&mut self, sent_us: u64, bytes: u64) {
+        if bytes < LARGE_RESPONSE_BYTES {
+            self.fetch_us = sent_us + FETCH_INTERVAL_US;
+        }
     }
 
     /// The id here of a topic in a response.
@@ -240,7 +254,8 @@ impl Source {
         let mut due_us = is_any_held.then_some(now_us + SETTLE_US);
         let is_idle = |peer| context.peers.is_connected(peer) && !context.peers.is_asked(peer);
         let idle = self.lanes.iter().filter(|(_, lane)| is_idle(lane.peer));
-        for (key, peer) in Vec::from_iter(idle.map(|(key, lane)| (*key, lane.peer))) {
+        let idle = idle.map(|(key, lane)| (*key, lane.peer, lane.fetch_us.max(fetch_us)));
+        for (key, peer, fetch_us) in Vec::from_iter(idle) {
             match self.ask_next(key, fetch_us <= now_us, context) {
                 Err(why) => self.disconnect(peer, &why, context),
                 Ok(()) => {

@@ -27,8 +27,10 @@ use source::{LoadSecurity, Source};
 use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Mutex, PoisonError};
 
-/// The shortest and the longest time between two looks at all partitions, in microseconds.
-const REVIEW_US: (u64, u64) = (20_000, 1_000_000);
+/// The shortest and the longest time between two checks of the sources, in microseconds.
+const CHECK_US: (u64, u64) = (20_000, 1_000_000);
+/// Without a change, a check reviews all partitions only once so much time has passed for each.
+const REVIEW_US_PER_PARTITION: u64 = 1_000;
 
 /// What a source was asked, and in which version. Each partition comes with the number of its comparison.
 #[derive(Debug)]
@@ -63,8 +65,10 @@ pub(super) struct Mirrors {
     peers: Peers,
     sources: SortedMap<Arc<str>, Source>,
     throttles: Throttles,
-    reviewed_us: u64,
-    review_us: Option<u64>,
+    checked_us: u64,
+    check_us: Option<u64>,
+    /// From then on, a check includes a review.
+    review_us: u64,
     /// The earliest deadline, cached because it is read before every poll.
     due_us: Option<u64>,
 }
@@ -75,8 +79,9 @@ impl Mirrors {
             peers: Peers::foreign(config),
             sources: SortedMap::new(),
             throttles,
-            reviewed_us: 0,
-            review_us: None,
+            checked_us: 0,
+            check_us: None,
+            review_us: 0,
             due_us: None,
         }
     }
@@ -87,8 +92,8 @@ impl Mirrors {
 
     /// A mirror or the role of a partition has changed. Thousands of such changes share one review.
     pub(super) fn review_soon(&mut self, now: Now) {
-        let at_us = now.monotonic_us.max(self.reviewed_us + REVIEW_US.0);
-        self.review_us = Some(at_us);
+        let at_us = now.monotonic_us.max(self.checked_us + CHECK_US.0);
+        (self.check_us, self.review_us) = (Some(at_us), 0);
         self.due_us = Some(at_us.min(self.due_us.unwrap_or(u64::MAX)));
     }
 
@@ -140,13 +145,16 @@ impl Mirrors {
             peers: &mut self.peers,
             io,
         };
-        if self
-            .review_us
-            .is_some_and(|at_us| at_us <= now.monotonic_us)
-        {
-            review(&mut self.sources, &self.throttles, context);
-            self.reviewed_us = now.monotonic_us;
-            self.review_us = (!self.sources.is_empty()).then_some(now.monotonic_us + REVIEW_US.1);
+        if self.check_us.is_some_and(|at_us| at_us <= now.monotonic_us) {
+            if self.review_us <= now.monotonic_us {
+                review(&mut self.sources, &self.throttles, context);
+                let partitions = self.sources.values().map(|it| it.entries.len() as u64);
+                self.review_us =
+                    now.monotonic_us + partitions.sum::<u64>() * REVIEW_US_PER_PARTITION;
+            }
+            (self.sources.values_mut()).for_each(|source| source.watch_lanes(now));
+            self.checked_us = now.monotonic_us;
+            self.check_us = (!self.sources.is_empty()).then_some(now.monotonic_us + CHECK_US.1);
             is_due = true;
         }
         loop {
@@ -164,7 +172,7 @@ impl Mirrors {
         }
         let sources = self.sources.values().filter_map(Source::poll_timeout);
         self.due_us = sources
-            .chain(self.review_us)
+            .chain(self.check_us)
             .chain(self.peers.poll_timeout())
             .min();
     }

@@ -33,7 +33,8 @@ impl Source {
             let parts = take_apart(&it, |topic| lane.topic_of(topic));
             (it.error_code, it.session_id, it.throttle_time_ms > 0, parts)
         };
-        self.charge(context, sets.iter().map(|set| set.length as u64).sum());
+        let bytes = sets.iter().map(|set| set.length as u64).sum();
+        self.charge(context, bytes);
         context
             .shard
             .prefetch_appends(sets.iter().map(|set| set.id));
@@ -41,6 +42,7 @@ impl Source {
             error.is_none() && self.take_answer(key, answer, (sent_us, confirmed_us), context)
         });
         let lane = self.lanes.get_mut(&key).expect("it has responded");
+        lane.pace(sent_us, bytes);
         let steps = lane
             .fetcher
             .answered(now, error.0, session, answers, |_, _| EpochEnd::UNKNOWN);

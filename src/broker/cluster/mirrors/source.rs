@@ -185,6 +185,17 @@ impl Source {
             }
         }
         self.entries.retain(|_, entry| entry.is_led);
+        if (reconnects || self.entries.is_empty())
+            && let Some(seed) = self.seed.take()
+        {
+            context.peers.remove(seed, context.io);
+        }
+        self.close_unused_lanes(context);
+        !self.entries.is_empty()
+    }
+
+    /// Schedules the next look at the source's metadata.
+    pub(super) fn watch_lanes(&mut self, now: Now) {
         let is_suspect = |lane: &Lane| {
             lane.waits_since_us()
                 .is_some_and(|us| us + SUSPECT_US <= now.monotonic_us)
@@ -194,13 +205,6 @@ impl Source {
         } else if !self.lanes.is_empty() && self.seed.is_none() {
             self.want_metadata(now.monotonic_us + REFRESH_US);
         }
-        if (reconnects || self.entries.is_empty())
-            && let Some(seed) = self.seed.take()
-        {
-            context.peers.remove(seed, context.io);
-        }
-        self.close_unused_lanes(context);
-        !self.entries.is_empty()
     }
 
     /// Moves a partition to a stage without a lane.
