@@ -133,6 +133,7 @@ impl SchemasTopic for Topic {
             leader_epoch: read.leader_epoch.0,
             log_start: read.log_start.0,
             high_watermark: read.high_watermark.0,
+            id_floor: read.id_floor,
             records: Vec::new(),
             next_offset: from,
         };

@@ -5,7 +5,8 @@
 
 use crate::Result;
 use crate::link::Link;
-use millstream_client::internal::{AclBinding, Deadline, MirrorTopic};
+use crate::timer::Timer;
+use millstream_client::internal::{AclBinding, MirrorTopic};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -21,23 +22,19 @@ const PREFIXED: i8 = 4;
 
 #[derive(Default)]
 pub(crate) struct Acls {
-    due: Option<Deadline>,
+    pub(crate) timer: Timer,
     /// Those that the source had in the last round.
     copied: BTreeSet<AclBinding>,
 }
 
 impl Acls {
-    pub(crate) fn hurry(&mut self) {
-        self.due = None;
-    }
-
     pub(crate) fn follow(&mut self, link: &mut Link) -> Result<()> {
-        if !link.definition.acls || self.due.is_some_and(|due| due.left().is_some()) {
+        if !link.definition.acls || !self.timer.is_due() {
             return Ok(());
         }
         self.copy(link)
             .map_err(|why| format!("ACLs do not follow: {why}"))?;
-        self.due = Some(Deadline::after(INTERVAL));
+        self.timer.restart(INTERVAL);
         Ok(())
     }
 

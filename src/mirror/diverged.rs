@@ -17,6 +17,7 @@ use millstream_formats::wire::ErrorCode;
 use std::collections::BTreeMap;
 use std::ops::Range;
 
+pub(crate) const SUFFIX: &str = ".diverged";
 /// The record's offset in its own topic.
 const OFFSET: &[u8] = b"millstream.offset";
 /// `offset@epoch` of the first record that was cut with it. An interrupted copy goes on after the last one with the same.
@@ -26,7 +27,7 @@ const UNCOMMITTED: &[u8] = b"millstream.uncommitted";
 const BATCH_BYTES: usize = 512 << 10;
 
 pub(crate) fn topic_for(topic: &str) -> String {
-    format!("{topic}.diverged")
+    format!("{topic}{SUFFIX}")
 }
 
 pub(crate) fn save(

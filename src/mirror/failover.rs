@@ -1,20 +1,29 @@
 //! An unplanned move. It needs only this cluster, and runs in the command line.
 
-use crate::Result;
-use crate::cluster::{Cluster, Reader};
+use crate::cluster::{Batch, Cluster, Reader};
 use crate::cutover::{self, Producers};
 use crate::transactions::{Commit, Doubt, Ending, MARGIN_MS, Place, doubts, endings, outcome_of};
-use millstream_client::internal::{AdminClient, At, Outcome, Part};
+use crate::{Result, schema_ids};
+use millstream_client::internal::{AdminClient, At, Deadline, Outcome, Part};
 use millstream_formats::types::Timestamp;
 use millstream_formats::wire::{
     DescribedProducer, ErrorCode, WritableTxnMarker, WritableTxnMarkerTopic,
     WriteTxnMarkersRequest, WriteTxnMarkersResponse,
 };
 use serde::Serialize;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+use std::time::Duration;
 
 /// How far the logs are searched for markers at most, from the newest: Kafka's longest transaction.
 const SEARCH_MS_MAX: i64 = 15 * 60_000;
+/// How long a partition is searched for the records of markers. A commit whose records are not found stays in doubt.
+const LOOK_BACK_TIMEOUT: Duration = Duration::from_secs(30);
+/// The offsets that the first step of that search reads. Each further step reads twice as many.
+const LOOK_BACK_OFFSETS: i64 = 1024;
+
+/// The producer ids and epochs of the markers that would end the open transactions, under KIP-890.
+type Awaited = BTreeSet<(i64, i32)>;
 
 /// Where a partition's copy ends.
 #[derive(Clone, Debug, Serialize)]
@@ -86,13 +95,17 @@ pub fn fail_over(admin: &AdminClient, name: &str) -> Result<FailedOver> {
             .map(move |it| (part, it))
     });
     let open = Vec::from_iter(open);
-    let (from_ms, unsearched_before_ms) = search_window(&producers, &open, &complete);
+    let awaited = open
+        .iter()
+        .map(|(_, it)| (it.producer_id, it.producer_epoch + 1));
+    let awaited = Awaited::from_iter(awaited);
+    let (from_ms, unsearched_before_ms) = search_window(&producers, &awaited, &complete);
     let mut commits = Vec::new();
     for (part, known) in producers
         .iter()
         .filter(|(_, all)| all.iter().any(has_marker))
     {
-        find_commits(&mut local, part, known, from_ms, &mut commits)?;
+        commits.extend(find_commits(&mut local, part, known, &awaited, from_ms)?);
     }
     for commit in commits.iter_mut().filter(|it| !it.is_unique) {
         commit.may_be_open = open.iter().any(|(_, it)| {
@@ -121,6 +134,7 @@ pub fn fail_over(admin: &AdminClient, name: &str) -> Result<FailedOver> {
             ended.iter().find(is_its).is_some_and(|it| it.is_commit),
         )?;
     }
+    schema_ids::reserve(&mut local, &sealed)?;
     cutover::open(&mut local, &sealed)?;
     Ok(FailedOver {
         partitions,
@@ -142,7 +156,7 @@ fn has_marker(producer: &DescribedProducer) -> bool {
 /// The time from which markers matter, and the same again if earlier ones would too.
 fn search_window(
     producers: &Producers,
-    open: &[(&Part, &DescribedProducer)],
+    awaited: &Awaited,
     complete: &BTreeMap<Part, i64>,
 ) -> (i64, Option<i64>) {
     // The last timestamp of a producer without an open transaction is that of its marker.
@@ -154,13 +168,8 @@ fn search_window(
     };
     let doubted_from_ms = complete.values().min().map_or(0, |ms| ms - MARGIN_MS);
     // The source may have been unable to write one of a transaction's markers for long.
-    let is_awaited = |marker: &&DescribedProducer| {
-        open.iter().any(|(_, it)| {
-            (it.producer_id, it.producer_epoch + 1) == (marker.producer_id, marker.producer_epoch)
-        })
-    };
     let wanted_ms = closed()
-        .filter(is_awaited)
+        .filter(|it| awaited.contains(&(it.producer_id, it.producer_epoch)))
         .map(|it| it.last_timestamp)
         .fold(doubted_from_ms, i64::min);
     let newest_ms = closed()
@@ -175,32 +184,42 @@ fn search_window(
     )
 }
 
-/// Adds the commit markers of a partition from that time on.
+/// The commit markers of a partition from that time on.
 fn find_commits(
     local: &mut Cluster,
     part: &Part,
     producers: &[DescribedProducer],
+    awaited: &Awaited,
     from_ms: i64,
-    commits: &mut Vec<Commit>,
-) -> Result<()> {
+) -> Result<Vec<Commit>> {
+    let mut commits = Vec::new();
     let Some(from) = local.find_offset(part, At::Time(Timestamp(from_ms)))? else {
-        return Ok(());
+        return Ok(commits);
     };
-    let end = local.bounds(part)?.1;
+    let (start, end) = local.bounds(part)?;
+    let (mut aside, mut deadline) = (local.aside(), None);
     let mut reader = Reader::new(local, part, from..end);
-    // The epoch of each producer's records since its last marker.
+    // The epoch of each producer's last batch, or `None` if that is a marker.
     let mut epochs = BTreeMap::new();
     while let Some(batch) = reader.next()? {
         let (id, epoch) = (batch.header.producer_id.0, batch.header.producer_epoch.0);
         let Some(is_commit) = outcome_of(&batch) else {
-            epochs.extend(batch.header.is_transactional().then_some((id, epoch)));
+            epochs.extend(batch.header.is_transactional().then_some((id, Some(epoch))));
             continue;
         };
         // A marker that raises the epoch leaves its producer without a sequence number.
         let has_raised = |it: &DescribedProducer| {
             (it.producer_id, it.producer_epoch, it.last_sequence) == (id, epoch.into(), -1)
         };
-        let is_unique = match epochs.remove(&id) {
+        let of_records = epochs.insert(id, None).unwrap_or_else(|| {
+            if !(is_commit && awaited.contains(&(id, epoch.into()))) {
+                return None;
+            }
+            let deadline = *deadline.get_or_insert_with(|| Deadline::after(LOOK_BACK_TIMEOUT));
+            // They may be in a remote tier that is down.
+            epoch_of_records(&mut aside, part, (id, epoch), start..from, deadline).ok()?
+        });
+        let is_unique = match of_records {
             Some(of_records) => of_records < epoch,
             None => epoch > 0 && producers.iter().any(has_raised),
         };
@@ -214,7 +233,38 @@ fn find_commits(
             time_ms,
         }));
     }
-    Ok(())
+    Ok(commits)
+}
+
+/// The epoch of the last records that a marker's producer has written at these offsets, unless another marker has ended
+/// them. Only that tells a marker that has raised the epoch from one of the next transaction.
+fn epoch_of_records(
+    local: &mut Cluster,
+    part: &Part,
+    (id, marker_epoch): (i64, i16),
+    mut offsets: Range<i64>,
+    deadline: Deadline,
+) -> Result<Option<i16>> {
+    let mut step = LOOK_BACK_OFFSETS;
+    while !offsets.is_empty() {
+        let from = offsets.start.max(offsets.end.saturating_sub(step));
+        let (mut reader, mut last) = (Reader::new(local, part, from..offsets.end), None);
+        while let Some(Batch { header, .. }) = reader.next()? {
+            if deadline.left().is_none() {
+                return Ok(None);
+            }
+            // A new coordinator writes the same marker again.
+            let is_repeated = header.is_control() && header.producer_epoch.0 == marker_epoch;
+            if header.producer_id.0 == id && !is_repeated {
+                last = Some(header);
+            }
+        }
+        if let Some(last) = last {
+            return Ok((!last.is_control()).then_some(last.producer_epoch.0));
+        }
+        (offsets.end, step) = (from, step.saturating_mul(2));
+    }
+    Ok(None)
 }
 
 /// The marker raises the epoch, which fences the producer if it comes here from the source.

@@ -6,6 +6,7 @@
 //! status         the reports of all brokers, put together
 //! cluster        a client of either cluster, by partition
 //! link           both clusters of one mirror
+//! timer          when periodic work is due
 //! topics         new topics, partitions and settings follow
 //! offsets        so do the offsets of groups
 //! share_groups   the settings of share groups
@@ -16,6 +17,7 @@
 //! verify         the same for the partitions of a mirror
 //! promote        a planned move
 //! transactions   what a failover does with transactions, without I/O
+//! schema_ids     the ids that a failover keeps a registry from giving out
 //! failover       an unplanned move
 //! cutover        the steps that both moves share
 //! ```
@@ -34,9 +36,11 @@ mod offsets;
 mod promote;
 mod protocol;
 mod realign;
+mod schema_ids;
 mod service;
 mod share_groups;
 mod status;
+mod timer;
 mod topics;
 mod transactions;
 mod verify;

@@ -1,8 +1,8 @@
 //! Both clusters of one mirror, as a broker reaches them.
 
-use crate::Result;
 use crate::cluster::Cluster;
 use crate::compare::Compaction;
+use crate::{Result, diverged};
 use millstream_client::internal::{
     AdminClient, MirrorDefinition, MirrorHost, MirrorTopic, MirrorView, Part, Routing, To,
     TopicState, mirror_topic, resource,
@@ -131,12 +131,16 @@ impl Link {
             })
     }
 
-    /// The source's topics that the patterns select. Those in which brokers keep their own state are never copied.
+    /// The source's topics that the patterns select. Those in which brokers keep their own state are never copied. Nor
+    /// are the diverged records of a selected topic, because this cluster saves its own under the same name.
     pub(crate) fn selected(&self) -> impl Iterator<Item = &TopicState> {
-        self.source.topics.values().filter(|topic| {
-            self.included.is_match(&topic.name)
-                && !self.excluded.is_match(&topic.name)
+        let topics = &self.source.topics;
+        let is_match = |name: &str| self.included.is_match(name) && !self.excluded.is_match(name);
+        topics.values().filter(move |topic| {
+            let origin = topic.name.strip_suffix(diverged::SUFFIX);
+            is_match(&topic.name)
                 && !topic.holds_broker_state()
+                && !origin.is_some_and(|name| is_match(name) && topics.contains_key(name))
         })
     }
 

@@ -2,13 +2,15 @@
 //!
 //! A snapshot of them is committed here only once the copy has every record and every marker that the source had just
 //! after it. An application that continues from it then finds all that it had written by then, so a failover may repeat
-//! its work but loses none.
+//! its work but loses none. Until then, a group without an offset here is put at the log start, which loses none either.
 
 use crate::cluster::Cluster;
+use crate::cutover::status;
 use crate::link::Link;
 use crate::protocol::Following;
+use crate::timer::Timer;
 use crate::{Result, label};
-use millstream_client::clock::{MILLISECOND_NS, now_ns};
+use millstream_client::clock::{now_ns, wall_ms};
 use millstream_client::internal::{
     At, CommittedOffset, Committer, CoordinatorKey, Deadline, GroupKind, ListedGroup, Part,
     Visibility, group_by, is_moving,
@@ -16,11 +18,15 @@ use millstream_client::internal::{
 use millstream_formats::types::{LeaderEpoch, NodeId, Offset};
 use millstream_formats::wire::ErrorCode;
 use std::collections::{BTreeMap, BTreeSet};
+use std::thread;
 use std::time::Duration;
 
 const GROUPS_PER_REQUEST: usize = 100;
-/// A snapshot that has waited this long no longer waits for records that the source has lost or deleted, and gives new groups a first offset.
-const PATIENCE_MS: u64 = 10_000;
+/// A snapshot that has waited this long no longer waits for records that the source has lost or deleted. New groups then
+/// get their first offsets, at this interval.
+const PATIENCE: Duration = Duration::from_secs(10);
+/// The time in which the copy of an idle partition is confirmed: two waits of a fetch, and a little more.
+const CONFIRMATION: Duration = Duration::from_millis(600);
 /// How often offsets that have not changed are looked up here again: they expire.
 const RECHECK_INTERVAL: Duration = Duration::from_secs(600);
 
@@ -34,6 +40,8 @@ struct GroupOffsets {
 
 pub(crate) struct Snapshot {
     taken_ns: u64,
+    /// When its last offset had been read.
+    read_ms: i64,
     groups: BTreeMap<String, GroupOffsets>,
     /// The groups with members.
     active: BTreeSet<String>,
@@ -41,7 +49,6 @@ pub(crate) struct Snapshot {
     pub(crate) gaps: Vec<String>,
     /// The source's high watermarks after it.
     ends: BTreeMap<Part, i64>,
-    has_seeded: bool,
 }
 
 impl Snapshot {
@@ -49,11 +56,11 @@ impl Snapshot {
     pub(crate) fn take(link: &mut Link, parts: &[Part], is_stable: bool) -> Snapshot {
         let mut snapshot = Snapshot {
             taken_ns: now_ns(),
+            read_ms: 0,
             groups: BTreeMap::new(),
             active: BTreeSet::new(),
             gaps: Vec::new(),
             ends: BTreeMap::new(),
-            has_seeded: false,
         };
         if link.definition.groups.is_empty() {
             return snapshot;
@@ -104,7 +111,24 @@ impl Snapshot {
                 }
             }
         }
+        snapshot.read_ms = wall_ms();
         snapshot
+    }
+
+    /// A partition of which the copy lacks records or markers that the source had when these offsets were read.
+    fn awaited(&mut self, link: &mut Link, parts: &[Part]) -> Result<Option<Part>> {
+        let awaited = Vec::from_iter(self.ends.keys().cloned());
+        let stable = (link.local).offsets(&awaited, At::Latest, Visibility::LastStable);
+        self.ends.retain(|part, end| stable.get(part) < Some(end));
+        if let Some(part) = self.ends.keys().next() {
+            return Ok(Some(part.clone()));
+        }
+        // A log that has diverged may be long enough, with other records.
+        let status = status(&mut link.local.admin, &link.definition.name)?;
+        let mut unconfirmed = (status.partitions.iter())
+            .filter(|it| !it.has_gap && status.complete_ms_of(it) < Some(self.read_ms))
+            .map(|it| (it.topic.clone(), it.partition));
+        Ok(unconfirmed.find(|part| parts.binary_search(part).is_ok()))
     }
 
     /// A group whose members may yet commit, because it has not reached these ends.
@@ -129,7 +153,8 @@ pub(crate) struct Offsets {
     pending: Option<Snapshot>,
     /// The source's offsets that were last dealt with.
     followed: BTreeMap<String, GroupOffsets>,
-    recheck: Option<Deadline>,
+    recheck: Timer,
+    seeding: Timer,
     /// What this broker has committed here.
     written: BTreeMap<String, BTreeMap<Part, i64>>,
     /// When the last snapshot that was committed was taken, and its number of groups.
@@ -146,33 +171,29 @@ impl Offsets {
         if parts.is_empty() {
             return Ok(());
         }
-        if self.recheck.is_none_or(|due| due.left().is_none()) {
-            self.recheck = Some(Deadline::after(RECHECK_INTERVAL));
+        if self.recheck.tick(RECHECK_INTERVAL) {
             self.followed.clear();
         }
-        let mut snapshot = match self.pending.take() {
-            Some(snapshot) => snapshot,
-            None => {
-                let mut snapshot = Snapshot::take(link, &parts, false);
-                if snapshot.groups != self.followed {
-                    snapshot.ends = link.source.ends(&parts);
-                    if let Some(part) = parts.iter().find(|it| !snapshot.ends.contains_key(*it)) {
-                        return Err(format!(
-                            "group offsets wait, because the leader of {} at the source does not respond",
-                            label(part)
-                        ));
-                    }
-                }
-                snapshot
+        let pending = self.pending.take();
+        let is_new = pending.is_none();
+        let mut snapshot = pending.unwrap_or_else(|| Snapshot::take(link, &parts, false));
+        let gaps = snapshot.gaps.iter();
+        (report.problems).extend(gaps.map(|why| format!("group offsets do not follow: {why}")));
+        if is_new {
+            if snapshot.groups == self.followed {
+                return self.commit(link, &snapshot, false);
             }
-        };
-        report.problems.extend(
-            snapshot
-                .gaps
-                .iter()
-                .map(|why| format!("group offsets do not follow: {why}")),
-        );
-        let is_late = (now_ns() - snapshot.taken_ns) / MILLISECOND_NS > PATIENCE_MS;
+            snapshot.ends = link.source.ends(&parts);
+            if let Some(part) = parts.iter().find(|it| !snapshot.ends.contains_key(*it)) {
+                self.seed(link, &snapshot)?;
+                return Err(format!(
+                    "group offsets wait, because the leader of {} at the source does not respond",
+                    label(part)
+                ));
+            }
+            thread::sleep(CONFIRMATION);
+        }
+        let is_late = Duration::from_nanos(now_ns() - snapshot.taken_ns) > PATIENCE;
         snapshot
             .ends
             .retain(|part, _| parts.binary_search(part).is_ok());
@@ -193,35 +214,26 @@ impl Offsets {
                 .ends
                 .retain(|part, end| starts.get(part) < Some(end));
         }
-        // Under load the copy is a few milliseconds behind.
-        let deadline = Deadline::after(Duration::from_millis(250));
-        loop {
-            let awaited = Vec::from_iter(snapshot.ends.keys().cloned());
-            let stable = link
-                .local
-                .offsets(&awaited, At::Latest, Visibility::LastStable);
-            snapshot
-                .ends
-                .retain(|part, end| stable.get(part) < Some(end));
-            if snapshot.ends.is_empty() || is_late || !deadline.back_off() {
-                break;
-            }
+        let Some(part) = snapshot.awaited(link, &parts)? else {
+            return self.commit(link, &snapshot, false);
+        };
+        if is_late {
+            let awaited = label(&part);
+            report.notes.push(format!(
+                "group offsets wait until {awaited} has caught up and its transactions have ended"
+            ));
+            self.seed(link, &snapshot)?;
         }
-        match snapshot.ends.keys().next() {
-            None => self.commit(link, &snapshot, false)?,
-            Some(part) => {
-                if is_late {
-                    let awaited = label(part);
-                    report.notes.push(format!("group offsets wait until {awaited} has caught up and its transactions have ended"));
-                    if !snapshot.has_seeded {
-                        self.commit(link, &snapshot, true)?;
-                        snapshot.has_seeded = true;
-                    }
-                }
-                self.pending = Some(snapshot);
-            }
-        }
+        self.pending = Some(snapshot);
         Ok(())
+    }
+
+    /// Keeps `auto.offset.reset` from skipping the records of groups whose offsets have to wait.
+    fn seed(&mut self, link: &mut Link, snapshot: &Snapshot) -> Result<()> {
+        match self.seeding.tick(PATIENCE) {
+            true => self.commit(link, snapshot, true),
+            false => Ok(()),
+        }
     }
 
     /// When the source's groups had the offsets that were copied last, and how many groups those were.
@@ -255,8 +267,8 @@ impl Offsets {
         Ok(snapshot.groups.len() - self.in_use.len())
     }
 
-    /// With `only_first`, partitions for which a group has an offset here are left alone.
-    fn commit(&mut self, link: &mut Link, snapshot: &Snapshot, only_first: bool) -> Result<()> {
+    /// With `is_seed`, only offsets that are missing or below the log start are committed, as the log start.
+    fn commit(&mut self, link: &mut Link, snapshot: &Snapshot, is_seed: bool) -> Result<()> {
         let changed = snapshot
             .groups
             .iter()
@@ -266,7 +278,8 @@ impl Offsets {
             .iter()
             .flat_map(|(_, group)| group.positions.keys().cloned())
             .collect();
-        let ends = link.local.ends(&Vec::from_iter(parts));
+        let at = if is_seed { At::Earliest } else { At::Latest };
+        let limits = (link.local).offsets(&Vec::from_iter(parts), at, Visibility::HighWatermark);
         let mut gaps = Vec::new();
         let here = if changed.is_empty() {
             Vec::new()
@@ -297,9 +310,11 @@ impl Offsets {
                 continue;
             }
             self.in_use.remove(id);
-            let is_ours = listed.is_none_or(|it| it.protocol_type.is_empty());
-            match self.commit_group(link, (id, group), &ends, (is_ours, only_first)) {
-                Ok(()) if only_first || self.ahead.contains_key(id) => {}
+            // In a failback, the output of what the group has read here may be among the diverged records.
+            let is_ours =
+                link.definition.failback || listed.is_none_or(|it| it.protocol_type.is_empty());
+            match self.commit_group(link, (id, group), &limits, (is_ours, is_seed)) {
+                Ok(()) if is_seed || self.ahead.contains_key(id) => {}
                 Ok(()) => drop(self.followed.insert(id.clone(), group.clone())),
                 Err(why) => failure = Some(why),
             }
@@ -307,7 +322,7 @@ impl Offsets {
         if let Some(why) = failure {
             return Err(format!("group offsets do not follow: {why}"));
         }
-        if !only_first && snapshot.gaps.is_empty() {
+        if !is_seed && snapshot.gaps.is_empty() {
             self.last = Some((snapshot.taken_ns, snapshot.groups.len()));
         }
         Ok(())
@@ -317,27 +332,28 @@ impl Offsets {
         &mut self,
         link: &mut Link,
         (id, group): (&String, &GroupOffsets),
-        ends: &BTreeMap<Part, i64>,
-        (is_ours, only_first): (bool, bool),
+        limits: &BTreeMap<Part, i64>,
+        (is_ours, is_seed): (bool, bool),
     ) -> Result<()> {
         let parts = Vec::from_iter(group.positions.keys().cloned());
         let current = offsets_of(&mut link.local, id, group.is_share, &parts)?;
         let written = self.written.entry(id.clone()).or_default();
         let (mut commits, mut unknown_end) = (Positions::new(), None);
         for (part, position) in &group.positions {
-            let Some(end) = ends.get(part) else {
+            let Some(limit) = limits.get(part) else {
                 unknown_end = Some(part);
                 continue;
             };
-            let (wanted, have) = (clamped(position, *end), current.get(part));
-            if !(only_first && have.is_some())
+            let (mut wanted, have) = (clamped(position, *limit), current.get(part));
+            if is_seed {
+                // Kafka Streams keeps its stream time there.
+                wanted.metadata.clear();
+            }
+            if !(is_seed && have.is_some_and(|it| it.offset >= wanted.offset))
                 && replaces(&wanted, have, is_ours, written.get(part).copied())
             {
                 commits.insert(part.clone(), wanted);
-            } else if have.is_some_and(|it| it.offset > position.offset)
-                && !link.definition.failback
-            {
-                // Before a failover, the groups of the old site have read these records for good.
+            } else if have.is_some_and(|it| it.offset > position.offset) && !is_seed {
                 self.ahead.insert(id.clone(), part.clone());
             }
         }
@@ -366,7 +382,7 @@ fn clamped(position: &CommittedOffset, end: i64) -> CommittedOffset {
 }
 
 /// An offset goes back only if no consumer here has committed it: the group has what this broker last wrote, or, if that is
-/// not known, has never had members.
+/// not known, `is_ours`.
 fn replaces(
     wanted: &CommittedOffset,
     have: Option<&CommittedOffset>,

@@ -102,6 +102,8 @@ pub struct TopicStatus {
     pub partitions: i32,
     /// Whether it waits to be compared with the source.
     pub is_realigning: bool,
+    /// When it joined the mirror, or was last realigned.
+    pub since_ms: Option<i64>,
 }
 
 /// How topics, settings, offsets and ACLs follow.

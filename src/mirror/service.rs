@@ -11,11 +11,12 @@ use crate::protocol::{
     BrokerReport, Following, JobStatus, MirrorReport, Outcome, Request, Task, TopicStatus,
 };
 use crate::share_groups::ShareGroups;
+use crate::timer::Timer;
 use crate::topics::Topics;
 use crate::{Result, lock, promote, verify};
 use millstream_client::clock::{MILLISECOND_NS, now_ns, thread_time, wall_ms};
 use millstream_client::internal::{
-    ConfigChange, Deadline, MirrorCall, MirrorDefinition, MirrorHost, MirrorReply, MirrorService,
+    ConfigChange, MirrorCall, MirrorDefinition, MirrorHost, MirrorReply, MirrorService,
     MirrorState, MirrorView, SecretProperties, To, mirror_key, mirror_topic, resource,
 };
 use millstream_formats::batch::crc32c;
@@ -36,6 +37,7 @@ const ROUND_PAUSE: (Duration, Duration) = (Duration::from_millis(500), Duration:
 const PAUSE_PER_CPU_TIME: u32 = 200;
 /// How often the time is stored at which the copy was complete.
 const STORE_INTERVAL_MS: i64 = 60_000;
+const STORE_RETRY_INTERVAL: Duration = Duration::from_secs(10);
 /// A status has so many problems, and as many notes.
 const REMARKS_MAX: usize = 100;
 
@@ -104,8 +106,8 @@ impl Follower {
     /// Has settings and ACLs follow now, whatever their intervals.
     pub(crate) fn follow_settings(&mut self, link: &mut Link, report: &mut Following) {
         self.topics.hurry();
-        self.acls.hurry();
-        self.share_groups.hurry();
+        self.acls.timer.expire();
+        self.share_groups.timer.expire();
         let results = [
             self.topics.follow(link, report),
             self.share_groups.follow(link),
@@ -283,6 +285,8 @@ impl Supervisor {
                 name: topic.name.clone(),
                 partitions: topic.epochs.len() as i32,
                 is_realigning: topic.settings.contains_key(mirror_topic::REALIGN),
+                since_ms: (topic.settings.get(mirror_topic::SINCE_MS))
+                    .and_then(|ms| ms.parse().ok()),
             });
             let following = self.coordinated.get(&definition.name).map(|coordinated| {
                 let (following, read_ns) = lock(&coordinated.report).clone();
@@ -419,7 +423,7 @@ fn check(host: &dyn MirrorHost, definition: MirrorDefinition) -> Result<Outcome>
 
 /// The thread of one mirror.
 fn coordinate(host: &dyn MirrorHost, name: &str, coordinated: &Weak<Coordinated>) {
-    let (mut link, mut store_due) = (None, None);
+    let (mut link, mut store_timer) = (None, Timer::default());
     // The CPU time of the last rounds. The least counts, so that a login or a comparison does not delay the next step.
     let mut costs = [Duration::ZERO; 4];
     while let Some(follower) = coordinated.upgrade().map(|it| it.follower.clone()) {
@@ -430,7 +434,7 @@ fn coordinate(host: &dyn MirrorHost, name: &str, coordinated: &Weak<Coordinated>
                 host,
                 name,
                 &mut link,
-                &mut store_due,
+                &mut store_timer,
                 &mut follower,
                 &mut report,
             ) {
@@ -466,7 +470,7 @@ fn round(
     host: &dyn MirrorHost,
     name: &str,
     link: &mut Option<Link>,
-    store_due: &mut Option<Deadline>,
+    store_timer: &mut Timer,
     follower: &mut Follower,
     report: &mut Following,
 ) -> Result<()> {
@@ -480,9 +484,8 @@ fn round(
     }
     let stored_ms = link.definition.complete_ms;
     if stored_ms.is_none_or(|ms| ms + STORE_INTERVAL_MS < wall_ms())
-        && store_due.is_none_or(|due| due.left().is_none())
+        && store_timer.tick(STORE_RETRY_INTERVAL)
     {
-        *store_due = Some(Deadline::after(Duration::from_secs(10)));
         let complete_ms = status(&mut link.local.admin, name)?.complete_ms();
         // Each reading of the same moment differs a little.
         if let Some(complete_ms) = complete_ms.filter(|ms| Some(ms - 1000) > stored_ms) {

@@ -4,7 +4,8 @@
 use crate::Result;
 use crate::link::{Link, TOPICS_PER_REQUEST};
 use crate::offsets::list_groups;
-use millstream_client::internal::{AdminClient, ConfigChange, Deadline, GroupKind, To, resource};
+use crate::timer::Timer;
+use millstream_client::internal::{AdminClient, ConfigChange, GroupKind, To, resource};
 use millstream_formats::wire::{ListConfigResourcesRequest, ListConfigResourcesResponse};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -22,18 +23,14 @@ const COPIED: [&str; 7] = [
 
 #[derive(Default)]
 pub(crate) struct ShareGroups {
-    due: Option<Deadline>,
+    pub(crate) timer: Timer,
     /// The settings that did not follow in the last round.
     pub(crate) notes: Vec<String>,
 }
 
 impl ShareGroups {
-    pub(crate) fn hurry(&mut self) {
-        self.due = None;
-    }
-
     pub(crate) fn follow(&mut self, link: &mut Link) -> Result<()> {
-        if link.definition.groups.is_empty() || self.due.is_some_and(|due| due.left().is_some()) {
+        if link.definition.groups.is_empty() || !self.timer.is_due() {
             return Ok(());
         }
         let mut gaps = Vec::new();
@@ -47,7 +44,9 @@ impl ShareGroups {
         for ids in Vec::from_iter(ids).chunks(TOPICS_PER_REQUEST) {
             self.copy(link, ids)?;
         }
-        self.due = gaps.is_empty().then(|| Deadline::after(INTERVAL));
+        if gaps.is_empty() {
+            self.timer.restart(INTERVAL);
+        }
         Ok(())
     }
 

@@ -50,7 +50,11 @@ impl MirrorStatus {
         let seen_ms = partition
             .complete_ago_ms
             .map(|ago_ms| self.asked_ms.saturating_sub_unsigned(ago_ms));
-        seen_ms.max(self.definition.complete_ms)
+        // The stored time says nothing about a topic that has joined later.
+        let position = (self.topics).binary_search_by(|it| it.name.cmp(&partition.topic));
+        let since_ms = position.ok().and_then(|at| self.topics[at].since_ms);
+        let stored_ms = self.definition.complete_ms;
+        seen_ms.max(stored_ms.filter(|ms| since_ms.is_some_and(|since_ms| since_ms <= *ms)))
     }
 
     /// The same for all partitions.
@@ -197,4 +201,36 @@ pub fn statuses(admin: &mut AdminClient) -> Result<Statuses> {
     Ok(Statuses::of(
         [first].into_iter().chain(others.into_iter().flatten()),
     ))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::protocol::MirrorReport;
+
+    #[test]
+    fn stored_time_does_not_count_for_a_topic_that_has_joined_later() {
+        let topic = |name: &str, since_ms| TopicStatus {
+            name: name.into(),
+            partitions: 1,
+            since_ms: Some(since_ms),
+            ..TopicStatus::default()
+        };
+        let mirror = MirrorReport {
+            definition: MirrorDefinition {
+                complete_ms: Some(5000),
+                ..MirrorDefinition::default()
+            },
+            topics: vec![topic("new", 6000), topic("old", 1000)],
+            ..MirrorReport::default()
+        };
+        let document = BrokerReport {
+            mirrors: vec![mirror],
+            ..BrokerReport::default()
+        };
+        let asked_ms = 7000;
+        let status = &Statuses::of([Report { document, asked_ms }]).mirrors[0];
+        let times = status.partitions.iter().map(|it| status.complete_ms_of(it));
+        assert_eq!(Vec::from_iter(times), [None, Some(5000)]);
+    }
 }

@@ -3,6 +3,7 @@
 use crate::cutover::set_topic;
 use crate::link::{Link, TOPICS_PER_REQUEST};
 use crate::protocol::Following;
+use crate::timer::Timer;
 use crate::{Result, realign};
 use millstream_client::admin::NewTopic;
 use millstream_client::clock::wall_ms;
@@ -42,7 +43,7 @@ type Settings = BTreeMap<String, String>;
 
 #[derive(Default)]
 pub(crate) struct Topics {
-    settings_due: Option<Deadline>,
+    settings_timer: Timer,
     /// The settings that each topic is to have; `None` if the source does not show them.
     wanted: BTreeMap<String, Option<Settings>>,
     /// Values that this cluster has refused, by topic and setting.
@@ -117,7 +118,7 @@ impl Topics {
 
     /// Has the next round read the settings of all topics.
     pub(crate) fn hurry(&mut self) {
-        self.settings_due = None;
+        self.settings_timer.expire();
         self.failures.clear();
     }
 
@@ -130,8 +131,7 @@ impl Topics {
             .map(|it| it.name.clone())
             .chain(new.iter().map(|it| it.name.clone()))
             .collect();
-        if self.settings_due.is_none_or(|due| due.left().is_none()) {
-            self.settings_due = Some(Deadline::after(SETTINGS_INTERVAL));
+        if self.settings_timer.tick(SETTINGS_INTERVAL) {
             self.wanted.clear();
         }
         self.wanted.retain(|name, _| all.contains(name));

@@ -314,6 +314,10 @@ impl Replica {
             let deleted = fetched.log_start.clamp(0, i64::from(i32::MAX / 2)) as i32;
             Arc::make_mut(&mut current.state).reserve_ids(deleted);
         }
+        let reserved = fetched.id_floor.saturating_sub(1);
+        if reserved > current.state.highest_id() {
+            Arc::make_mut(&mut current.state).reserve_ids(reserved);
+        }
         (self.log_start, self.leader_epoch) = (fetched.log_start, fetched.leader_epoch);
         let mut last = None;
         let mut result = Ok(());

@@ -46,6 +46,8 @@ pub struct Fetched {
     pub log_start: i64,
     /// The offset after the last committed record.
     pub high_watermark: i64,
+    /// No new schema may get a lower id, because a failover may have lost those.
+    pub id_floor: i32,
     /// In the order of their offsets, without control records. Those before `from` are ignored.
     pub records: Vec<Record>,
     /// Where the next read begins.

@@ -61,8 +61,8 @@ fn reply(head: &Head, response: MirrorReply) -> Progress {
     })
 }
 
-/// Whoever may write a topic's mirror settings reads the source with the mirror's credentials, so the rights on the topic
-/// are not enough.
+/// Requires AlterConfigs on the cluster for a topic's mirror settings. They let the topic read the source with the
+/// mirror's credentials, so rights on the topic alone are not enough.
 pub(super) fn authorize_settings<'a>(
     context: &Context<'_>,
     mut names: impl Iterator<Item = &'a str>,

@@ -14,7 +14,7 @@ use super::property::{Property, Scope, Update, list_elements};
 use super::topic::TopicConfig;
 use super::{PROPERTIES, broker_property, client_metrics_property};
 use crate::sorted::{SortedMap, SortedSet};
-use millstream_client::internal::{MIRROR_PREFIX, PRODUCER_ID_FLOOR};
+use millstream_client::internal::{MIRROR_PREFIX, PRODUCER_ID_FLOOR, SCHEMA_ID_FLOOR};
 
 /// Why settings are refused, by the error that Kafka answers.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -201,9 +201,8 @@ fn applicable(settings: &SortedMap<String, String>, own: bool) -> SortedMap<Stri
                 // The balancer's progress changes often, and reconfigures nothing.
                 None if name.starts_with(BALANCER_STATE) => return None,
                 // Nor do mirrors, whose secrets are never described.
-                None if name.starts_with(MIRROR_PREFIX) || name == PRODUCER_ID_FLOOR => {
-                    return None;
-                }
+                None if name.starts_with(MIRROR_PREFIX) => return None,
+                None if name == PRODUCER_ID_FLOOR || name == SCHEMA_ID_FLOOR => return None,
                 None => value.clone(),
             };
             Some((name.clone(), value))

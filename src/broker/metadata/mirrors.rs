@@ -10,7 +10,7 @@ use crate::sorted::SortedMap;
 use crate::types::{LeaderEpoch, Offset, PartitionIndex, Timestamp, TopicId, Uuid};
 use crate::wire::{ErrorCode, MetadataRecord, ProducerIdsRecord};
 use millstream_client::internal::{
-    MIRROR_PREFIX, MirrorDefinition, PRODUCER_ID_FLOOR, mirror_topic as key,
+    MIRROR_PREFIX, MirrorDefinition, PRODUCER_ID_FLOOR, SCHEMA_ID_FLOOR, mirror_topic as key,
 };
 use std::sync::Arc;
 
@@ -75,7 +75,9 @@ pub(super) fn epoch_floor(settings: &Settings) -> i32 {
 pub(crate) fn is_mirror_setting(kind: i8, name: &str) -> bool {
     match kind {
         Resource::TOPIC => key::ALL.contains(&name),
-        Resource::BROKER => name.starts_with(MIRROR_PREFIX) || name == PRODUCER_ID_FLOOR,
+        Resource::BROKER => {
+            name.starts_with(MIRROR_PREFIX) || [PRODUCER_ID_FLOOR, SCHEMA_ID_FLOOR].contains(&name)
+        }
         _ => false,
     }
 }
@@ -100,6 +102,11 @@ impl Image {
     /// The id below which brokers give none to a new producer.
     pub(crate) fn producer_id_floor(&self) -> i64 {
         number(self.cluster_config(), PRODUCER_ID_FLOOR).unwrap_or(0)
+    }
+
+    /// The id below which the registry gives none to a new schema.
+    pub(crate) fn schema_id_floor(&self) -> i32 {
+        number(self.cluster_config(), SCHEMA_ID_FLOOR).unwrap_or(0)
     }
 }
 

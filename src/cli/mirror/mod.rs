@@ -117,7 +117,7 @@ fn run_task(
         if let Some(result) = status.result {
             return result.map_err(Failure::new);
         }
-        // A job that no longer waits may be changing the mirror, and is seen through.
+        // Past its waiting phase a job may be changing the mirror, so the timeout does not apply.
         if deadline.is_some_and(|it| it.left().is_none()) && status.progress.starts_with("waiting")
         {
             return Err(Failure::not_safe(format!("gave up {}", status.progress))

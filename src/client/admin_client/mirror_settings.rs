@@ -13,6 +13,8 @@ use std::fmt;
 pub const MIRROR_PREFIX: &str = "millstream.mirror.";
 /// No new producer gets a lower id. It is a dynamic default of the cluster, and outlives the mirrors.
 pub const PRODUCER_ID_FLOOR: &str = "millstream.producer.id.floor";
+/// The same for the registry's new schemas.
+pub const SCHEMA_ID_FLOOR: &str = "millstream.schema.id.floor";
 
 /// How far a copy's leader epoch is set above its source's, so that copied batches and those written later never share an
 /// epoch, and clients that come from the source accept the copy's metadata.

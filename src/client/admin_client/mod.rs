@@ -68,7 +68,7 @@ pub use log_dirs::LogDir;
 pub use marks::{DECOMMISSION, MAINTENANCE, Marks};
 pub use mirror_settings::{
     EPOCH_HEADROOM, EPOCH_HEADROOM_MIN, MIRROR_PREFIX, MirrorDefinition, MirrorState,
-    PRODUCER_ID_FLOOR, SecretProperties, mirror_key, mirror_topic,
+    PRODUCER_ID_FLOOR, SCHEMA_ID_FLOOR, SecretProperties, mirror_key, mirror_topic,
 };
 pub use mirrors::{
     CopyState, MirrorCall, MirrorHost, MirrorReply, MirrorService, MirrorTopic, MirrorView,

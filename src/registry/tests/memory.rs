@@ -82,6 +82,7 @@ impl SchemasTopic for Memory {
             leader_epoch: log.epoch,
             log_start: log.start,
             high_watermark: log.end,
+            id_floor: 0,
             records: rest[..count].to_vec(),
             next_offset: match rest.get(count) {
                 Some(next) => next.offset,

@@ -49,6 +49,24 @@ fn truncated_source_stops_the_partition_and_accept_keeps_the_lost_records() {
 }
 
 #[test]
+fn new_group_begins_at_the_log_start_of_a_diverged_copy() {
+    let (mut source, copy) = mirrored(&["a"]);
+    source.with_files("cp -a", "data", "backup");
+    source.append("t", &["lost", "too"]);
+    copy.await_equal(&source, "t", 0);
+    source.with_files("mv", "backup", "data");
+    source.restart();
+    source.append("t", &["b"]);
+    copy.await_state("stopped");
+    // With this offset, the group would skip "lost" after a failover.
+    commit(&mut source.client(), "g", &source.topic("t"), &[(0, 2)]);
+    assert_eq!(until(|| copy.offset("g", "t"), |offset| *offset >= 0), 0);
+
+    copy.run("mirror accept site --topic t").ok();
+    until(|| copy.offset("g", "t"), |offset| *offset == 2);
+}
+
+#[test]
 fn recreated_topic_stops_the_partition() {
     let (source, copy) = mirrored(&["a"]);
     source.run("topics delete t").ok();

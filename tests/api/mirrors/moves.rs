@@ -3,8 +3,10 @@
 use super::{Site, mirrored};
 use crate::members::{Member, commit, until};
 use crate::records::{batch, headers, values};
+use crate::schema_registry::{LISTENER, Registry};
 use crate::transactor::Transactor;
 use millstream::wire::ErrorCode;
+use std::time::Duration;
 
 #[test]
 fn promotion_waits_for_transactions_and_opens_the_topics_with_the_last_offsets() {
@@ -59,6 +61,60 @@ fn failover_aborts_open_transactions_and_fences_their_producers() {
 }
 
 #[test]
+fn failover_completes_a_commit_whose_records_were_written_long_before_it() {
+    let (source, copy) = (Site::start(&[]), Site::start(&[]));
+    let (ahead, behind) = (source.broker().topic("t", 1), source.broker().topic("u", 1));
+    let mut writer = Transactor::new(source.broker(), "writer");
+    assert_eq!(writer.produce(12, &ahead, 0), ErrorCode::NONE);
+    assert_eq!(writer.produce(12, &behind, 0), ErrorCode::NONE);
+    copy.mirror(&source, "--topics t|u");
+    copy.await_equal(&source, "u", 0);
+    // The search for markers begins a second before the slowest partition was complete.
+    std::thread::sleep(Duration::from_secs(2));
+    source.run("topics delete u").ok();
+    assert_eq!(writer.end(5, true), ErrorCode::NONE);
+    let produce = || writer.produce(12, &ahead, 0);
+    until(produce, |error| error.is_none());
+    copy.await_equal(&source, "t", 0);
+
+    let report = copy.json("mirror failover site");
+    let mut ended = report["ended"].as_array().unwrap().iter();
+    let in_u = ended.find(|it| it["open_at"][0]["topic"] == "u").unwrap();
+    assert_eq!(in_u["is_commit"], true, "{report}");
+}
+
+#[test]
+fn failover_keeps_the_registry_from_repeating_an_id_that_the_copy_has_missed() {
+    let (source, mut copy) = (Site::start(&[LISTENER]), Site::start(&[LISTENER]));
+    let copied = Registry::of(source.broker()).register("t-value", "First");
+    copy.mirror(&source, "--topics _schemas");
+    copy.await_equal(&source, "_schemas", 0);
+    copy.run("mirror failover site").ok();
+    copy.restart();
+    let registry = Registry::of(copy.broker());
+    assert_eq!(registry.register("u-value", "First"), copied);
+    assert_eq!(registry.register("v-value", "Second"), copied + 10_001);
+    assert_eq!(registry.register("w-value", "Third"), copied + 10_002);
+}
+
+#[test]
+fn failback_moves_a_group_back_to_the_offset_of_the_new_site() {
+    let (first, second) = mirrored(&["a", "b", "c"]);
+    commit(&mut first.client(), "g", &first.topic("t"), &[(0, 1)]);
+    until(|| second.offset("g", "t"), |offset| *offset == 1);
+    second.run("mirror failover site").ok();
+    let mut member = Member::of(first.broker(), "g");
+    member.settle(b"");
+    assert_eq!(member.commit(&first.topic("t"), &[(0, 3)]), ErrorCode::NONE);
+    assert_eq!(member.leave(), ErrorCode::NONE);
+
+    first.mirror(&second, "--topics t --failback");
+    first.await_state("copying");
+    first.run("mirror promote site --wait 30s").ok();
+    assert_eq!(first.offset("g", "t"), 1);
+}
+
+#[test]
 fn failback_copies_what_is_new_and_keeps_what_only_the_old_site_had() {
     let (mut first, second) = mirrored(&["a", "b"]);
     second.run("mirror pause site").ok();
@@ -87,6 +143,12 @@ fn failback_copies_what_is_new_and_keeps_what_only_the_old_site_had() {
         || values(first.log("t", 0, 0)),
         |all| *all == ["a", "b", "c", "d", "e"],
     );
+
+    // Each site saves its own diverged records, whatever the pattern.
+    second.append("t", &["stray"]);
+    second.mirror(&first, "--topics t.* --failback");
+    second.await_equal(&first, "t", 0);
+    assert_eq!(values(second.log("t.diverged", 0, 0)), ["stray"]);
 }
 
 #[test]

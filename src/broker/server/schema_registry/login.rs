@@ -107,7 +107,7 @@ impl Default for Logins {
 }
 
 impl Host {
-    /// Finds out who has sent a request.
+    /// Authenticates the sender of a request.
     ///
     /// # Errors
     /// See [`Denial`].

@@ -36,6 +36,8 @@ pub struct Batches {
     pub log_start: Offset,
     /// It covers every append that was acknowledged before the read began.
     pub high_watermark: Offset,
+    /// No new schema may get a lower id.
+    pub id_floor: i32,
     /// Committed batches with their decompressed records. There is one at least if the offset is within those bounds.
     pub batches: Vec<(Header, Bytes)>,
 }
@@ -99,6 +101,7 @@ impl Host {
             leader_epoch: current.leader_epoch,
             log_start,
             high_watermark,
+            id_floor: image.schema_id_floor(),
             batches,
         }))
     }

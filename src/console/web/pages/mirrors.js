@@ -46,6 +46,12 @@ function stateBadge(state) {
   return badge(TONES[state] ?? "plain", state);
 }
 
+/** @param {Mirror} mirror */
+function mirrorBadge({ state, stopped, problems }) {
+  if (stopped) return badge("bad", `${count(stopped)} stopped`);
+  return problems.length ? badge("warn", state) : stateBadge(state);
+}
+
 /** @param {number | null} ms */
 function behind(ms) {
   return ms === null ? UNKNOWN : duration(ms);
@@ -56,7 +62,7 @@ function mirrorTable(rows) {
   return table("Mirrors", [
     { title: "Mirror", cell: (mirror) => mirror.name },
     { title: "Source", class: "optional", cell: (mirror) => mirror.source.join(", ") },
-    { title: "State", cell: (mirror) => (mirror.stopped ? badge("bad", `${count(mirror.stopped)} stopped`) : stateBadge(mirror.state)) },
+    { title: "State", cell: mirrorBadge },
     { title: "Topics", class: "number optional", cell: (mirror) => count(mirror.topics) },
     { title: "Lag", class: "number", cell: (mirror) => count(mirror.lag_records) },
     { title: "Behind", class: "number", cell: (mirror) => behind(mirror.lag_ms) },

@@ -324,7 +324,7 @@ impl Partitions {
 }
 
 impl SchemaIds {
-    /// Forgets the topics that are no longer written to.
+    /// Evicts the cached ids of idle topics.
     fn sweep(&mut self, now: Now) {
         if now.monotonic_us >= self.next_sweep_us {
             self.next_sweep_us = now.monotonic_us + EXPIRY_US;
