@@ -5,7 +5,6 @@
 
 use crate::cluster::{Batch, Reader};
 use crate::link::Link;
-use crate::topics::replication_factor;
 use crate::transactions::outcome_of;
 use crate::{Result, label};
 use millstream_client::admin::NewTopic;
@@ -147,10 +146,15 @@ fn create(link: &mut Link, original: &TopicState, target: &Part) -> Result<()> {
         ("message.timestamp.after.max.ms", i64::MAX.to_string()),
         ("message.timestamp.before.max.ms", i64::MAX.to_string()),
     ];
+    // The records must be as safe as they were.
+    let own = link.local.topics.get(&original.name).into_iter();
+    let replicas = own
+        .flat_map(|it| &it.partitions)
+        .map(|it| it.replicas.len());
     let topic = NewTopic {
         name: &target.0,
         partitions: original.partitions.len() as i32,
-        replication_factor: replication_factor(link, original),
+        replication_factor: replicas.max().map_or(-1, |count| count as i16),
         configs: &configs.map(|(key, value)| (key.to_owned(), value)),
     };
     let (name, partitions) = (topic.name, topic.partitions);

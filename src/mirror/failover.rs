@@ -47,7 +47,7 @@ pub struct LastRecord {
 pub struct FailedOver {
     /// Every partition.
     pub partitions: Vec<LastRecord>,
-    /// How long ago the source's groups had the offsets that were copied last.
+    /// How long ago the source's groups had the offsets that were copied last. Unknown if a partition was never complete.
     pub offsets_age_ms: Option<u64>,
     /// The transactions that were open.
     pub ended: Vec<Ending>,
@@ -136,9 +136,10 @@ pub fn fail_over(admin: &AdminClient, name: &str) -> Result<FailedOver> {
     }
     schema_ids::reserve(&mut local, &sealed)?;
     cutover::open(&mut local, &sealed)?;
+    let has_caught_up = partitions.iter().all(|it| it.complete_ms.is_some());
     Ok(FailedOver {
         partitions,
-        offsets_age_ms: sealed.offsets_age_ms,
+        offsets_age_ms: sealed.offsets_age_ms.filter(|_| has_caught_up),
         ended,
         doubts: doubts(commits, &complete),
         unsearched_before_ms,

@@ -198,6 +198,18 @@ impl Link {
             .unwrap_or(Compaction::Unknown))
     }
 
+    /// A partition of a selected topic that has yet to be created here.
+    pub(crate) fn uncreated(&self) -> Option<Part> {
+        self.selected().find_map(|original| {
+            let count = match self.topic(&original.name) {
+                Some(topic) => topic.epochs.len(),
+                None if self.local.topics.contains_key(&original.name) => return None,
+                None => 0,
+            };
+            Some(original.part(original.indexes().nth(count)?))
+        })
+    }
+
     /// The partitions that both clusters have of the same topics, sorted.
     pub(crate) fn parts(&self) -> Vec<Part> {
         let topics = self

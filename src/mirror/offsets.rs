@@ -117,6 +117,9 @@ impl Snapshot {
 
     /// A partition of which the copy lacks records or markers that the source had when these offsets were read.
     fn awaited(&mut self, link: &mut Link, parts: &[Part]) -> Result<Option<Part>> {
+        if let Some(part) = link.uncreated() {
+            return Ok(Some(part));
+        }
         let awaited = Vec::from_iter(self.ends.keys().cloned());
         let stable = (link.local).offsets(&awaited, At::Latest, Visibility::LastStable);
         self.ends.retain(|part, end| stable.get(part) < Some(end));
@@ -192,6 +195,8 @@ impl Offsets {
                 ));
             }
             thread::sleep(CONFIRMATION);
+            // The groups' applications may have written to a new topic.
+            link.source.refresh()?;
         }
         let is_late = Duration::from_nanos(now_ns() - snapshot.taken_ns) > PATIENCE;
         snapshot
@@ -311,8 +316,10 @@ impl Offsets {
             }
             self.in_use.remove(id);
             // In a failback, the output of what the group has read here may be among the diverged records.
-            let is_ours =
-                link.definition.failback || listed.is_none_or(|it| it.protocol_type.is_empty());
+            // The protocol type of a share group does not tell whether it has had members.
+            let is_ours = link.definition.failback
+                || group.is_share
+                || listed.is_none_or(|it| it.protocol_type.is_empty());
             match self.commit_group(link, (id, group), &limits, (is_ours, is_seed)) {
                 Ok(()) if is_seed || self.ahead.contains_key(id) => {}
                 Ok(()) => drop(self.followed.insert(id.clone(), group.clone())),

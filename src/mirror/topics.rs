@@ -32,6 +32,8 @@ const COPIED: [&str; 14] = [
     "segment.bytes",
     "segment.ms",
 ];
+/// Those that decide which records a topic keeps.
+const DELETING: [&str; 3] = ["cleanup.policy", "retention.bytes", "retention.ms"];
 const SETTINGS_INTERVAL: Duration = Duration::from_secs(10);
 /// The pause after a failed attempt with a topic, which may have read the whole of it.
 const RETRY_INTERVAL: Duration = Duration::from_secs(10);
@@ -48,6 +50,8 @@ pub(crate) struct Topics {
     wanted: BTreeMap<String, Option<Settings>>,
     /// Values that this cluster has refused, by topic and setting.
     refused: BTreeMap<(String, String), (String, String)>,
+    /// The topics and settings that a failback has kept in this round.
+    kept: Vec<(String, String)>,
     /// Why a topic has failed, and when it is tried again.
     failures: BTreeMap<String, (String, Deadline)>,
 }
@@ -59,6 +63,7 @@ impl Topics {
             .selected()
             .filter(|topic| link.topic(&topic.name).is_none());
         let new = Vec::from_iter(new.cloned());
+        self.kept.clear();
         self.read_settings(link, &new)?;
         self.failures.retain(|_, (_, retry)| retry.left().is_some());
         for topic in link.topics.clone() {
@@ -94,6 +99,9 @@ impl Topics {
                 "the settings of {name}{others} do not follow without DescribeConfigs at the source"
             ));
         }
+        report.notes.extend(self.kept.drain(..).map(|(topic, key)| {
+            format!("{key} of {topic} does not follow, because it may delete records that only this cluster has; `mirror alter -c` sets it")
+        }));
         let refused = self.refused.iter();
         report
             .notes
@@ -290,8 +298,45 @@ impl Topics {
         }
     }
 
+    /// Removes the source's settings that would delete more than the topic's own. A second site may have kept less.
+    fn keep_history(
+        &mut self,
+        link: &mut Link,
+        topic: &MirrorTopic,
+        settings: &mut Settings,
+    ) -> Result<()> {
+        let keys = Vec::from_iter(DELETING.into_iter().filter(|key| {
+            settings
+                .get(*key)
+                .is_some_and(|value| topic.settings.get(*key) != Some(value))
+                && !link.definition.topic_configs.contains_key(*key)
+        }));
+        if keys.is_empty() {
+            return Ok(());
+        }
+        let own = link.local.call(|admin| {
+            let found = admin
+                .config_values(To::Any, resource::TOPIC, &[&topic.name], &keys)?
+                .pop();
+            found
+                .map(|(_, it)| it.check("describe the settings"))
+                .transpose()
+        })?;
+        for key in keys {
+            let own = own.as_ref().and_then(|own| own.get(key));
+            if own.is_none_or(|own| deletes_more(&settings[key], own)) {
+                settings.remove(key);
+                self.kept.push((topic.name.clone(), key.to_owned()));
+            }
+        }
+        Ok(())
+    }
+
     fn update_settings(&mut self, link: &mut Link, topic: &MirrorTopic) -> Result<()> {
-        let (name, settings) = (&topic.name, self.settings_of(link, &topic.name));
+        let (name, mut settings) = (&topic.name, self.settings_of(link, &topic.name));
+        if link.definition.failback {
+            self.keep_history(link, topic, &mut settings)?;
+        }
         let changed = settings
             .iter()
             .filter(|(key, value)| topic.settings.get(*key) != Some(value));
@@ -322,6 +367,16 @@ impl Topics {
     }
 }
 
+/// Whether a value of one of [`DELETING`] removes records that the other keeps.
+fn deletes_more(value: &str, other: &str) -> bool {
+    match (value.parse::<i64>(), other.parse::<i64>()) {
+        (Ok(limit), Ok(other)) => limit >= 0 && (other < 0 || limit < other),
+        _ => value
+            .split(',')
+            .any(|policy| !other.contains(policy.trim())),
+    }
+}
+
 /// The settings that make a topic the copy of that one.
 pub(crate) fn membership(link: &Link, original: &TopicState) -> Settings {
     let mut settings = Settings::from([
@@ -343,7 +398,7 @@ fn epoch_floor(original: &TopicState) -> i32 {
 }
 
 /// The mirror's, or else the source's as far as this cluster has brokers.
-pub(crate) fn replication_factor(link: &Link, original: &TopicState) -> i16 {
+fn replication_factor(link: &Link, original: &TopicState) -> i16 {
     let replicas = original
         .partitions
         .iter()

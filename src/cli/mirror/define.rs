@@ -7,11 +7,18 @@ use crate::failure::{Failure, warn};
 use crate::output::{Out, plural};
 use clap::Args;
 use millstream_client::admin::NewTopic;
-use millstream_client::internal::{MirrorDefinition, MirrorState, SecretProperties, mirror_key};
-use millstream_mirror::{Outcome, Task, raise_producer_ids, reopen, set_mirror, whole_names};
+use millstream_client::internal::{
+    Deadline, InternalTopic, MirrorDefinition, MirrorState, SecretProperties, mirror_key,
+};
+use millstream_mirror::{
+    MirrorStatus, Outcome, Task, raise_producer_ids, reopen, set_mirror, whole_names,
+};
 use serde_json::json;
+use std::time::Duration;
 
 const NAME_BYTES_MAX: usize = 64;
+/// How long `delete` waits for diverged records to be saved.
+const REALIGNMENT_WAIT: Duration = Duration::from_secs(10);
 
 /// Begins to copy the topics of another cluster. Run it against the cluster that gets the copy.
 #[derive(Args)]
@@ -264,27 +271,53 @@ pub(super) struct Delete {
     /// Delete its topics here too. The source is not touched.
     #[arg(long)]
     with_topics: bool,
+    /// Also delete _schemas, and topics whose diverged records are not saved yet.
+    #[arg(long, requires = "with_topics")]
+    force: bool,
 }
 
 impl Delete {
+    /// Refuses to delete topics without consent.
+    fn check(&self, status: &MirrorStatus) -> Result<(), Failure> {
+        let refuse = |why: String, flag: &str| {
+            Err(Failure::not_safe(why).advise(format!(
+                "{flag}; `mirror promote` and `mirror failover` keep the topics"
+            )))
+        };
+        let (name, count) = (&self.name, status.topics.len());
+        if count > 0 && !self.with_topics {
+            let topics = plural(count as u64, "topic");
+            return refuse(
+                format!("mirror '{name}' has {count} {topics}"),
+                "--with-topics deletes them",
+            );
+        }
+        for topic in status.topics.iter().filter(|_| !self.force) {
+            let contents = if topic.is_realigning {
+                "may have records that only this cluster has"
+            } else if InternalTopic::named(&topic.name).is_some() {
+                "holds the registry's schemas"
+            } else {
+                continue;
+            };
+            return refuse(format!("{} {contents}", topic.name), "--force deletes it");
+        }
+        Ok(())
+    }
+
     pub(super) fn run(self, client: &mut Client, out: &mut Out) -> Result<(), Failure> {
         let name = &self.name;
-        let has_topics = |count: usize| {
-            Failure::not_safe(format!(
-                "mirror '{name}' has {count} {}",
-                plural(count as u64, "topic")
-            ))
-            .advise("--with-topics deletes them; `mirror promote` and `mirror failover` keep them")
+        let is_ready = |status: &MirrorStatus| {
+            self.force || !self.with_topics || status.topics.iter().all(|it| !it.is_realigning)
         };
-        match mirror(client, name)?.topics.len() {
-            count @ 1.. if !self.with_topics => return Err(has_topics(count)),
-            _ => set_paused(client, name)?,
-        }
+        self.check(
+            &Deadline::after(REALIGNMENT_WAIT)
+                .retry(|| mirror(client, name), |it| !is_ready(it))?,
+        )?;
+        set_paused(client, name)?;
         // A paused mirror gets no more topics.
         let status = mirror(client, name)?;
-        if !status.topics.is_empty() && !self.with_topics {
-            return Err(has_topics(status.topics.len()));
-        }
+        self.check(&status)?;
         for topics in status.topics.chunks(500) {
             for (topic, outcome) in
                 client.delete_topics(&Vec::from_iter(topics.iter().map(|it| &it.name)))?

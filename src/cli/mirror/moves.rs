@@ -230,7 +230,7 @@ fn show(report: &FailedOver, out: &mut Out) -> Result<(), Failure> {
     out.line("")?;
     out.line(match report.offsets_age_ms {
         Some(ms) => format!("groups continue where they were {} s ago", seconds(ms as i64)),
-        None => "the age of the groups' offsets is unknown; if the copy never caught up, groups begin at the log start".to_owned(),
+        None => "the age of the groups' offsets is unknown; a partition without a COMPLETE-AGE may lack what their applications wrote".to_owned(),
     })?;
     let places = |places: &[Place]| {
         Vec::from_iter(

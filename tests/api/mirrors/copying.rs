@@ -104,6 +104,19 @@ fn group_offset_follows_but_never_beyond_the_copy() {
 }
 
 #[test]
+fn group_offset_waits_for_a_topic_that_cannot_be_created() {
+    let (source, copy) = mirrored(&["a", "b"]);
+    // Its name collides with the source's, in which the dot is an underscore.
+    copy.broker().topic("out.put", 1);
+    copy.run("mirror alter site --topics t|out_put").ok();
+    source.broker().topic("out_put", 1);
+    commit(&mut source.client(), "g", &source.topic("t"), &[(0, 2)]);
+    assert_eq!(until(|| copy.offset("g", "t"), |offset| *offset >= 0), 0);
+    copy.run("topics delete out.put").ok();
+    until(|| copy.offset("g", "t"), |offset| *offset == 2);
+}
+
+#[test]
 fn share_group_keeps_its_start_offset_and_its_settings() {
     let (source, copy) = mirrored(&["a", "b"]);
     source.run("configs alter group queue --set share.isolation.level=read_committed --set share.auto.offset.reset=earliest").ok();

@@ -89,6 +89,8 @@ fn failover_keeps_the_registry_from_repeating_an_id_that_the_copy_has_missed() {
     let copied = Registry::of(source.broker()).register("t-value", "First");
     copy.mirror(&source, "--topics _schemas");
     copy.await_equal(&source, "_schemas", 0);
+    let refused = copy.run("mirror delete site --with-topics").failed(3);
+    assert!(refused.contains("--force"), "{refused}");
     copy.run("mirror failover site").ok();
     copy.restart();
     let registry = Registry::of(copy.broker());
@@ -112,6 +114,25 @@ fn failback_moves_a_group_back_to_the_offset_of_the_new_site() {
     first.await_state("copying");
     first.run("mirror promote site --wait 30s").ok();
     assert_eq!(first.offset("g", "t"), 1);
+}
+
+#[test]
+fn failback_does_not_shorten_the_retention_of_the_old_site() {
+    let (first, second) = mirrored(&["a"]);
+    second.run("mirror failover site").ok();
+    second
+        .run("configs alter topic t --set retention.ms=4560000 --set segment.ms=7200000")
+        .ok();
+    first.mirror(&second, "--topics t --failback");
+    let settings = || first.run("configs describe topic t").ok();
+    let followed = until(settings, |shown| shown.contains("7200000"));
+    assert!(!followed.contains("4560000"), "{followed}");
+    until(
+        || first.run("mirror status site").ok(),
+        |shown| shown.contains("retention.ms of t does not follow"),
+    );
+    first.run("mirror alter site -c retention.ms=4560000").ok();
+    until(settings, |shown| shown.contains("4560000"));
 }
 
 #[test]
