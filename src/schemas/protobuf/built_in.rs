@@ -1,5 +1,39 @@
 //! The files that Confluent's registry has built in, so that no schema references them.
 
+use prost_reflect::DescriptorPool;
+
+const PACKAGES: [&str; 3] = ["confluent.type", "google.protobuf", "google.type"];
+
+pub fn is_package(name: &str) -> bool {
+    PACKAGES.contains(&name)
+}
+
+/// The file that would declare a type, if its full name is in one of their packages.
+pub fn file_of(name: &str) -> Option<String> {
+    let (package, rest) = PACKAGES
+        .iter()
+        .find_map(|it| Some((it, name.strip_prefix(it)?.strip_prefix('.')?)))?;
+    if *package == "google.protobuf" {
+        let pool = DescriptorPool::global();
+        let message = pool.get_message_by_name(name).map(|it| it.parent_file());
+        let file = message.or_else(|| Some(pool.get_enum_by_name(name)?.parent_file()))?;
+        return Some(file.name().to_owned());
+    }
+    let stem = match rest.split('.').next()? {
+        "CalendarPeriod" => "calendar_period",
+        "LocalizedText" => "localized_text",
+        "PhoneNumber" => "phone_number",
+        "PostalAddress" => "postal_address",
+        "TimeZone" => "datetime",
+        other => other,
+    };
+    Some(format!(
+        "{}/{}.proto",
+        package.replace('.', "/"),
+        stem.to_lowercase()
+    ))
+}
+
 /// The text of the file that an import names.
 pub fn source(name: &str) -> Option<String> {
     let (folder, stem) = name.strip_suffix(".proto")?.rsplit_once('/')?;

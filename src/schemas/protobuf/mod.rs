@@ -192,6 +192,9 @@ impl Compiler {
             self.add_built_in(import)?;
         }
         let mut file = self.reducer.file(&parsed)?;
+        if !built_in::is_package(file.package()) {
+            self.add_unimported(&file.message_type)?;
+        }
         file.name = Some(name.to_owned());
         if STANDARD.decode(text.trim()).is_err() {
             self.add_implied(parsed.package(), &parsed.message_type);
@@ -213,6 +216,23 @@ impl Compiler {
                 self.implied.insert(name);
             }
         }
+    }
+
+    /// Confluent's registry accepts a built-in type without its import.
+    fn add_unimported(&mut self, messages: &[DescriptorProto]) -> Result<(), String> {
+        for message in messages {
+            self.add_unimported(&message.nested_type)?;
+            for field in &message.field {
+                let name = field.type_name().trim_start_matches('.');
+                if let Some(file) = built_in::file_of(name)
+                    && self.pool.get_message_by_name(name).is_none()
+                    && self.pool.get_enum_by_name(name).is_none()
+                {
+                    self.add_built_in(&file)?;
+                }
+            }
+        }
+        Ok(())
     }
 
     fn add_built_in(&mut self, name: &str) -> Result<(), String> {

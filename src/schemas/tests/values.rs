@@ -350,6 +350,11 @@ fn protobuf_schemas_that_registries_hold_are_read() {
             b"\x0a\x02\x22\x00",
             r#"{"c":{"red":0.0,"green":0.0,"blue":0.0,"alpha":0.0}}"#,
         ),
+        (
+            "message M { google.type.TimeZone z = 1; .google.protobuf.Duration d = 2; }",
+            b"\x12\x02\x08\x01",
+            r#"{"d":"1s"}"#,
+        ),
     ] {
         assert_eq!(decode(&proto3(body), bytes).unwrap(), json);
         assert_eq!(encode(&proto3(body), json).unwrap(), bytes);

@@ -47,8 +47,9 @@ impl Within<'_> {
         for it in &mut scope.enums {
             self.options(&mut it.options);
             it.reserved = single_ranges(&it.reserved);
+            // In proto3, zero must come first.
             it.constants
-                .sort_by(|a, b| (a.number, &a.name).cmp(&(b.number, &b.name)));
+                .sort_by_cached_key(|it| (it.number != 0, it.number, it.name.clone()));
             it.constants
                 .iter_mut()
                 .for_each(|it| self.options(&mut it.options));

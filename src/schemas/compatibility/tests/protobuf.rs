@@ -108,6 +108,26 @@ fn normalized_text_has_full_names_and_one_order() {
 }
 
 #[test]
+fn normalized_enum_begins_with_zero() {
+    let normalized = parse(Protobuf, ORDER).normalized();
+    let [zero, negative] = ["NEW = 0", "GONE = -1"].map(|it| normalized.find(it).unwrap());
+    assert!(zero < negative, "{normalized}");
+}
+
+#[test]
+fn a_descriptor_with_too_many_values_is_refused() {
+    let file = FileDescriptorProto {
+        public_dependency: vec![0; 200_000],
+        ..Default::default()
+    };
+    assert_invalid(
+        Protobuf,
+        &STANDARD.encode(file.encode_to_vec()),
+        "100000 values",
+    );
+}
+
+#[test]
 fn a_descriptor_is_valid_and_means_the_same_as_its_text() {
     for text in [ORDER, LEGACY] {
         let schema = parse(Protobuf, text);

@@ -20,7 +20,8 @@ type Result<T> = std::result::Result<T, String>;
 pub fn decode(bytes: &[u8], strictness: Strictness) -> Result<File> {
     let descriptor = message_type("FileDescriptorProto");
     let mut messages = Counter::new(2 * ELEMENTS_MAX, "parts", strictness);
-    count_messages(&descriptor, bytes, 0, &mut messages)?;
+    let mut values = Counter::new(5 * ELEMENTS_MAX, "values", strictness);
+    count_parts(&descriptor, bytes, 0, (&mut messages, &mut values))?;
     let decoded = DynamicMessage::decode(descriptor, bytes).map_err(|error| error.to_string())?;
     let file = Part(&decoded);
     let syntax = match file.text("syntax").unwrap_or_default() {
@@ -61,14 +62,15 @@ pub fn decode(bytes: &[u8], strictness: Strictness) -> Result<File> {
     })
 }
 
-/// Bounds what decoding allocates: a message takes hundreds of bytes, and can be sent in two.
-fn count_messages(
+/// Bounds what decoding allocates: a message takes hundreds of bytes, and can be sent in two. A value of a packed
+/// field can be sent in one.
+fn count_parts(
     descriptor: &MessageDescriptor,
     mut bytes: &[u8],
     depth: usize,
-    count: &mut Counter,
+    (messages, values): (&mut Counter, &mut Counter),
 ) -> Result<()> {
-    count.add(1)?;
+    messages.add(1)?;
     if depth > PROTO_DEPTH_MAX {
         return Err(format!("it is nested deeper than {PROTO_DEPTH_MAX} levels"));
     }
@@ -85,10 +87,17 @@ fn count_messages(
                     .ok()
                     .and_then(|it| it.try_into().ok());
                 let content = length.and_then(|length: usize| bytes.split_off(..length));
-                count_messages(&inner, content.ok_or("it is cut short")?, depth + 1, count)?;
+                let content = content.ok_or("it is cut short")?;
+                count_parts(&inner, content, depth + 1, (messages, values))?;
             }
-            _ => skip_field(wire_type, number, &mut bytes, DecodeContext::default())
-                .map_err(|error| error.to_string())?,
+            (kind, _) => {
+                let before = bytes.len();
+                skip_field(wire_type, number, &mut bytes, DecodeContext::default())
+                    .map_err(|error| error.to_string())?;
+                let is_packed = wire_type == WireType::LengthDelimited
+                    && !matches!(kind, None | Some(Kind::String | Kind::Bytes));
+                values.add(if is_packed { before - bytes.len() } else { 1 })?;
+            }
         }
     }
     Ok(())
