@@ -180,15 +180,15 @@ impl Catalog for Subjects {
         self.0.follow().map_err(|error| error.0)
     }
 
-    fn ids_of(&self, subject: &str) -> (Vec<i32>, Vec<[u8; 16]>) {
+    fn ids_of(&self, subject: &str) -> Option<(Vec<i32>, Vec<[u8; 16]>)> {
         let (mut numbers, mut guids) = (Vec::new(), Vec::new());
-        for id in self.0.ids_of(subject) {
+        for id in self.0.ids_of(subject)? {
             match id {
                 SchemaId::Number(number) => numbers.push(number),
                 SchemaId::Guid(guid) => guids.push(guid),
             }
         }
-        (numbers, guids)
+        Some((numbers, guids))
     }
 
     fn size(&self) -> (usize, usize) {

@@ -136,13 +136,15 @@ impl Registry {
     }
 
     /// The numbers and GUIDs of a subject's versions, as far as the topic has been read. Soft-deleted ones count, because
-    /// running serializers have cached them. It waits while records are applied, so a shard must not call it.
-    pub fn ids_of(&self, subject: &str) -> Vec<SchemaId> {
-        let state = self.follower.snapshot().state;
+    /// running serializers have cached them. It waits while records are applied, so a shard must not call it. `None` while
+    /// the state is being loaded.
+    pub fn ids_of(&self, subject: &str) -> Option<Vec<SchemaId>> {
+        let Snapshot {
+            state, is_loaded, ..
+        } = self.follower.snapshot();
         let versions = state.versions(state.resolve_alias(subject)).iter();
-        versions
-            .flat_map(|it| [SchemaId::Number(it.id), SchemaId::Guid(it.schema.guid)])
-            .collect()
+        let ids = versions.flat_map(|it| [SchemaId::Number(it.id), SchemaId::Guid(it.schema.guid)]);
+        is_loaded.then(|| ids.collect())
     }
 
     pub(crate) fn timeout(&self) -> Duration {

@@ -84,6 +84,7 @@ impl State {
             Change::Version(subject, number, version) => {
                 self.remove_version(&subject, number);
                 if let Some(version) = version {
+                    warning = warning.or_else(|| self.collision(&version));
                     self.insert_version(subject, version);
                 }
             }
@@ -128,6 +129,15 @@ impl State {
     /// Makes sure that new ids are higher than this one.
     pub fn reserve_ids(&mut self, highest: i32) {
         self.highest_id = self.highest_id.max(highest);
+    }
+
+    /// Says so if the version's id already names another schema, which only the topic's other writers can bring about.
+    fn collision(&self, version: &Version) -> Option<String> {
+        let (subject, holder) = self.with_id(version.id).next()?;
+        (holder.content().text != version.content().text).then(|| {
+            let id = version.id;
+            format!("its id {id} already names another schema, of the subject {subject:.200}")
+        })
     }
 
     fn insert_version(&mut self, subject: Arc<str>, mut version: Version) {

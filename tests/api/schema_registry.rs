@@ -367,6 +367,34 @@ fn every_broker_registers_and_no_id_is_given_twice() {
 }
 
 #[test]
+fn deposed_leader_does_not_answer_from_its_old_log() {
+    let three = Three::start(&[LISTENER]);
+    let registries = [1, 2, 3].map(|id| Registry::of(three.broker(id)));
+    registries[0].register("s", "First");
+    let topic = Topic {
+        name: TOPIC.into(),
+        id: Default::default(),
+    };
+    three.move_to(&topic, &[3]);
+    three.move_to(&topic, &[3, 2, 1]);
+    three.broker(3).pause();
+    three.move_to(&topic, &[2, 1]);
+    let request = format!("GET /schemas/ids/{}", registries[0].register("t", "Second"));
+    let connections = [(); 4].map(|()| registries[2].connect());
+    for mut connection in &connections {
+        let head = format!("{request} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n");
+        connection.write_all(head.as_bytes()).unwrap();
+    }
+    three.broker(3).resume();
+    for mut connection in connections {
+        let mut response = String::new();
+        connection.read_to_string(&mut response).unwrap();
+        assert!(!response.starts_with("HTTP/1.1 404"), "{response}");
+    }
+    assert_eq!(registries[2].call(&request, "").0, 200);
+}
+
+#[test]
 fn nothing_is_written_while_another_registry_has_members() {
     let three = Three::start(&[
         LISTENER,

@@ -5,7 +5,9 @@ use super::source::unidentified_partitions;
 use super::{RecoverError, Source, tiering};
 use crate::config::BrokerConfig;
 use crate::io::Disk;
-use crate::metadata::{Image, NO_LEADER, OFFSETS_TOPIC_NAME, Resource, SHARE_STATE_TOPIC_NAME};
+use crate::metadata::{
+    Image, NO_LEADER, OFFSETS_TOPIC_NAME, Resource, SCHEMAS_TOPIC_NAME, SHARE_STATE_TOPIC_NAME,
+};
 use crate::mutation::bug::Bug;
 use crate::random::Random;
 use crate::sorted::{SortedMap, SortedSet};
@@ -236,7 +238,7 @@ fn add_topic(
             ("segment.bytes", &segment_bytes),
         ],
         txn::TOPIC_NAME => &[("cleanup.policy", "compact")],
-        METADATA_TOPIC => &[
+        METADATA_TOPIC | SCHEMAS_TOPIC_NAME => &[
             ("cleanup.policy", "delete"),
             ("retention.ms", "-1"),
             ("retention.bytes", "-1"),

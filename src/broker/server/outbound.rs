@@ -1,18 +1,27 @@
 //! Blocking connections to other nodes, for the threads beside the shards. They are secured like the listener that
 //! they reach.
 
-use crate::config::{Address, ListenerSpec};
+use crate::config::{Address, BrokerConfig, ListenerRole, ListenerSpec};
 use crate::limits;
+use crate::metadata::Image;
+use crate::shard::address_of;
 use crate::sys::monotonic_us;
+use crate::types::NodeId;
 use millstream_auth::sasl::ClientConfig;
 use millstream_auth::tls::TlsStream;
 use millstream_client::handshake::{Handshake, Step};
 use std::io::{self, Read, Write};
 use std::net::{TcpStream, ToSocketAddrs};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 /// An authenticated connection. Everything on it fails once its deadline has passed.
-pub(super) struct Outbound(Box<dyn Stream>);
+pub(super) struct Outbound {
+    stream: Box<dyn Stream>,
+    /// Shared with the socket, which TLS may own.
+    deadline_us: Arc<AtomicU64>,
+}
 
 trait Stream: Read + Write + Send {}
 
@@ -36,22 +45,45 @@ impl Outbound {
                 TcpStream::connect_timeout(target, time_left(deadline_us)? / targets.len() as u32)
             });
         }
+        let deadline_us = Arc::new(AtomicU64::new(deadline_us));
         let socket = TimedSocket {
             stream: connected?,
-            deadline_us,
+            deadline_us: deadline_us.clone(),
         };
         socket.stream.set_nodelay(true)?;
-        let mut outbound = match &credentials.tls {
-            Some(tls) => Outbound(Box::new(TlsStream::establish(
+        let stream: Box<dyn Stream> = match &credentials.tls {
+            Some(tls) => Box::new(TlsStream::establish(
                 tls.connect(listener.server_name(&address.host))?,
                 socket,
-            )?)),
-            None => Outbound(Box::new(socket)),
+            )?),
+            None => Box::new(socket),
+        };
+        let mut outbound = Outbound {
+            stream,
+            deadline_us,
         };
         if let Some(sasl) = &credentials.sasl_client() {
             outbound.log_in(client_id, sasl)?;
         }
         Ok(outbound)
+    }
+
+    /// Opens a connection to a broker's inter-broker listener.
+    pub(super) fn to_broker(
+        (image, config): (&Image, &BrokerConfig),
+        broker: NodeId,
+        client_id: &str,
+        deadline_us: u64,
+    ) -> io::Result<Outbound> {
+        let unreachable = || io::Error::other("it has no inter-broker listener");
+        let listener = config.listener_with_role(ListenerRole::InterBroker);
+        let listener = listener.ok_or_else(unreachable)?;
+        let address = address_of(image, broker, &listener.name).ok_or_else(unreachable)?;
+        Outbound::open(&address, listener, client_id, deadline_us)
+    }
+
+    pub(super) fn set_deadline(&self, deadline_us: u64) {
+        self.deadline_us.store(deadline_us, Ordering::Relaxed);
     }
 
     fn log_in(&mut self, client_id: &str, sasl: &ClientConfig) -> io::Result<()> {
@@ -75,9 +107,9 @@ impl Outbound {
         request: &[u8],
         response_bytes_max: usize,
     ) -> io::Result<Vec<u8>> {
-        self.0.write_all(request)?;
+        self.stream.write_all(request)?;
         let mut length = [0; 4];
-        self.0
+        self.stream
             .read_exact(&mut length)
             .map_err(|error| match error.kind() {
                 io::ErrorKind::UnexpectedEof => io::Error::other(
@@ -92,7 +124,7 @@ impl Outbound {
             )));
         }
         let mut response = vec![0; length];
-        self.0.read_exact(&mut response)?;
+        self.stream.read_exact(&mut response)?;
         Ok(response)
     }
 }
@@ -107,21 +139,25 @@ pub(super) fn time_left(deadline_us: u64) -> io::Result<Duration> {
 
 struct TimedSocket {
     stream: TcpStream,
-    deadline_us: u64,
+    deadline_us: Arc<AtomicU64>,
+}
+
+impl TimedSocket {
+    fn time_left(&self) -> io::Result<Duration> {
+        time_left(self.deadline_us.load(Ordering::Relaxed))
+    }
 }
 
 impl Read for TimedSocket {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        self.stream
-            .set_read_timeout(Some(time_left(self.deadline_us)?))?;
+        self.stream.set_read_timeout(Some(self.time_left()?))?;
         self.stream.read(buffer)
     }
 }
 
 impl Write for TimedSocket {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        self.stream
-            .set_write_timeout(Some(time_left(self.deadline_us)?))?;
+        self.stream.set_write_timeout(Some(self.time_left()?))?;
         self.stream.write(bytes)
     }
 

@@ -86,7 +86,7 @@ impl<'a> Context<'a> {
     fn check_time(&self) -> Result<()> {
         match (self.is_late)() {
             true => Err(Code::Timeout
-                .because("Comparing the schema with the subject's versions takes too long")),
+                .because("The request has timed out, waiting for the registry's topic or comparing the subject's versions")),
             false => Ok(()),
         }
     }

@@ -195,6 +195,11 @@ impl Context<'_> {
             references: candidate.content.references.clone(),
             contract,
         };
+        if candidate.normalize {
+            // Full names may exceed a limit that the submitted ones did not.
+            self.parse_stored(&content)
+                .map_err(Failure::invalid_schema)?;
+        }
         let schema = Schema::new(content, None);
         let mut known = self.state.with_guid(schema.guid);
         if let Some((_, equal)) = known.find(|(_, it)| *it.content() == schema.content) {

@@ -375,6 +375,16 @@ fn damaged_records_leave_the_same_state_before_and_after_compaction() {
 }
 
 #[test]
+fn an_id_with_two_schemas_is_reported() {
+    let (topic, client) = start();
+    store(&topic, "a", 1, 1, numbered(1));
+    store(&topic, "b", 1, 1, numbered(1));
+    store(&topic, "c", 1, 1, numbered(2));
+    client.registry.follow().unwrap();
+    assert_eq!(client.registry.stats().skipped_records, 1);
+}
+
+#[test]
 fn the_id_in_a_damaged_record_is_not_given_again() {
     let (topic, client) = start();
     store(&topic, "s", 1, 41, json!({ "schema": 5 }));

@@ -131,6 +131,7 @@ fn a_guid_is_the_md5_of_the_schema_and_goes_to_clients_that_accept_it() {
     let ids: Vec<String> = client
         .registry
         .ids_of("s")
+        .unwrap()
         .iter()
         .map(ToString::to_string)
         .collect();
@@ -305,7 +306,7 @@ fn a_version_is_deleted_in_two_steps() {
     );
     assert_eq!(client.get("/subjects/s/versions/latest").ok()["id"], 2);
     assert_eq!(client.get("/schemas/ids/3").ok(), numbered(3));
-    assert_eq!(client.registry.ids_of("s").len(), 6);
+    assert_eq!(client.registry.ids_of("s").unwrap().len(), 6);
 
     // It returns with its id, as a new version that replaces the deleted one.
     assert_eq!(client.register("s", &numbered(3)), 3);

@@ -1,11 +1,9 @@
 //! Looks for another registry. Those of Confluent and Karapace elect their writer in a group of protocol type `sr`.
 
-use super::{Host, View};
-use crate::config::ListenerRole;
+use super::{CLIENT_ID, Host, View};
 use crate::group::ListFilter;
 use crate::metadata::{NO_LEADER, OFFSETS_TOPIC_NAME};
 use crate::server::outbound::Outbound;
-use crate::shard::address_of;
 use crate::sorted::SortedSet;
 use crate::sys::monotonic_us;
 use crate::types::NodeId;
@@ -17,8 +15,6 @@ use std::time::Duration;
 const PROTOCOL_TYPE: &str = "sr";
 /// The states of a classic group that has members.
 const STATES: [&str; 3] = ["PreparingRebalance", "CompletingRebalance", "Stable"];
-/// A Millstream broker lists all groups to this client with ClusterAction alone (`api::authorize`).
-const CLIENT_ID: &str = "millstream-registry";
 /// The first version that filters by state.
 const VERSION: i16 = 4;
 const RESPONSE_BYTES_MAX: usize = 32 << 20;
@@ -93,12 +89,9 @@ impl Host {
 }
 
 fn ask_broker(view: &View, broker: NodeId) -> io::Result<Option<String>> {
-    let unreachable = || io::Error::other("it has no inter-broker listener");
-    let listener = view.config.listener_with_role(ListenerRole::InterBroker);
-    let listener = listener.ok_or_else(unreachable)?;
-    let address = address_of(&view.image, broker, &listener.name).ok_or_else(unreachable)?;
+    let deadline_us = monotonic_us() + ATTEMPT_US;
     let mut connection =
-        Outbound::open(&address, listener, CLIENT_ID, monotonic_us() + ATTEMPT_US)?;
+        Outbound::to_broker((&view.image, &view.config), broker, CLIENT_ID, deadline_us)?;
     let request = ListGroupsRequest {
         states_filter: STATES.into_iter().map(Into::into).collect(),
         ..Default::default()

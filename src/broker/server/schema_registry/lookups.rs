@@ -33,8 +33,8 @@ pub trait Catalog: Send + Sync {
     /// Why the topic is unavailable.
     fn catch_up(&self) -> Result<(), String>;
 
-    /// The ids and the GUIDs of a subject's versions.
-    fn ids_of(&self, subject: &str) -> (Vec<i32>, Vec<[u8; 16]>);
+    /// The ids and the GUIDs of a subject's versions. `None` while the state is being loaded.
+    fn ids_of(&self, subject: &str) -> Option<(Vec<i32>, Vec<[u8; 16]>)>;
 
     /// The versions of all subjects, and their bytes in memory.
     fn size(&self) -> (usize, usize);
@@ -140,9 +140,11 @@ impl Lookups {
                 })
             });
             for IdLookup { shard, topic, name } in waiting {
+                let ids = ids_of_topic(&*self.catalog, &name);
+                let loading = || ids.is_none().then(|| "_schemas is being loaded".into());
                 let registered = RegisteredIds {
-                    ids: ids_of_topic(&*self.catalog, &name),
-                    failure: failure.clone(),
+                    failure: failure.clone().or_else(loading),
+                    ids: ids.unwrap_or_default(),
                 };
                 self.shards().run(shard, move |worker, now, out| {
                     (worker.engine()).on_registered_ids(now, topic, registered, out);
@@ -152,14 +154,13 @@ impl Lookups {
     }
 }
 
-fn ids_of_topic(catalog: &dyn Catalog, topic: &str) -> SortedSet<(RecordPart, SchemaId)> {
+fn ids_of_topic(catalog: &dyn Catalog, topic: &str) -> Option<SortedSet<(RecordPart, SchemaId)>> {
     let of_part = |part: RecordPart| {
-        let (numbers, guids) = catalog.ids_of(&part.subject(topic));
+        let (numbers, guids) = catalog.ids_of(&part.subject(topic))?;
         let ids = numbers.into_iter().map(SchemaId::Number);
         let ids = ids.chain(guids.into_iter().map(SchemaId::Guid));
-        ids.map(move |id| (part, id))
+        Some(ids.map(move |id| (part, id)))
     };
-    of_part(RecordPart::Key)
-        .chain(of_part(RecordPart::Value))
-        .collect()
+    let ids = of_part(RecordPart::Key)?.chain(of_part(RecordPart::Value)?);
+    Some(ids.collect())
 }

@@ -2,6 +2,7 @@
 //!
 //! ```text
 //! topic     `_schemas`, through the leader channel of shard 0
+//! witness   another broker, which confirms that this one knows the leader of `_schemas`
 //! groups    the search for another registry
 //! login     the user behind an HTTP request, and its rights
 //! calls     the requests that arrive over Kafka connections
@@ -16,6 +17,7 @@ mod groups;
 mod login;
 mod lookups;
 mod topic;
+mod witness;
 
 pub use login::{Denial, User};
 pub use lookups::Catalog;
@@ -33,6 +35,10 @@ use axum::Router;
 use login::Logins;
 use std::io;
 use std::sync::{Arc, OnceLock};
+use witness::Witness;
+
+/// A Millstream broker lists all groups to this client with ClusterAction alone (`api::authorize`).
+const CLIENT_ID: &str = "millstream-registry";
 
 /// A broker as its registry sees it.
 pub struct Host {
@@ -43,6 +49,7 @@ pub struct Host {
     /// Set just before they run.
     shards: OnceLock<Shards>,
     logins: Logins,
+    witness: Witness,
 }
 
 /// The metadata and the settings at one moment.
@@ -60,6 +67,7 @@ impl Host {
             has_authorizer: config.authorizer.is_some(),
             shards: OnceLock::new(),
             logins: Logins::default(),
+            witness: Witness::default(),
         }))
     }
 

@@ -23,6 +23,8 @@ const SHARD_PATIENCE: Duration = Duration::from_secs(1);
 const FETCH_BYTES_MAX: u32 = 4 << 20;
 /// The pause between two looks at something that is about to change.
 const POLL: Duration = Duration::from_millis(5);
+/// The pause after another broker has not confirmed the leader.
+const CONFIRM_PAUSE_US: u64 = 25_000;
 const LATEST: i64 = -1;
 const EARLIEST: i64 = -2;
 
@@ -59,12 +61,8 @@ impl Host {
     /// If no leader answers, or a batch is corrupt.
     pub fn read(&self, from: Offset) -> Result<Option<Batches>, String> {
         let deadline_us = monotonic_us() + CALL_US;
-        let Some(partition) = self
-            .view()?
-            .image
-            .topic(TOPIC)
-            .map(|it| first_partition(it))
-        else {
+        let view = self.confirmed_view(deadline_us)?;
+        let Some(partition) = view.image.topic(TOPIC).map(|it| first_partition(it)) else {
             return Ok(None);
         };
         let failed = |refusal: Refusal| format!("failed to read {TOPIC}: {}", refusal.message);
@@ -104,6 +102,18 @@ impl Host {
             id_floor: image.schema_id_floor(),
             batches,
         }))
+    }
+
+    /// A view that has the leader of every append that was acknowledged before this call.
+    fn confirmed_view(&self, deadline_us: u64) -> Result<View, String> {
+        loop {
+            let view = self.view()?;
+            match self.witness.confirm(&view, deadline_us) {
+                Ok(()) => return Ok(view),
+                Err(why) if monotonic_us() + CONFIRM_PAUSE_US >= deadline_us => return Err(why),
+                Err(_) => sleep(Duration::from_micros(CONFIRM_PAUSE_US)),
+            }
+        }
     }
 
     /// Commits keys and values as one batch, if the log ends at `expected_end`. A missing topic is created.
