@@ -110,6 +110,10 @@ fn group_offset_waits_for_a_topic_that_cannot_be_created() {
     copy.broker().topic("out.put", 1);
     copy.run("mirror alter site --topics t|out_put").ok();
     source.broker().topic("out_put", 1);
+    until(
+        || copy.run("mirror status site").ok(),
+        |shown| shown.contains("create out_put"),
+    );
     commit(&mut source.client(), "g", &source.topic("t"), &[(0, 2)]);
     assert_eq!(until(|| copy.offset("g", "t"), |offset| *offset >= 0), 0);
     copy.run("topics delete out.put").ok();
