@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # package.sh: the Debian package from its installation to its purge, in a Debian of its own.
 #
-# It packs the build of the profile `dist` as it is, and builds it only where there is none. The Debian lies in memory, with
+# It packs MILLSTREAM (default target/dist/millstream). The Debian lies in memory, with
 # processes, mounts and a loopback interface of its own, so nothing of it outlives this script.
 set -u
 source "$(dirname "$0")/clients/broker.sh"
@@ -128,15 +128,14 @@ work_dir package
 export WORK DEBIAN=$WORK/debian
 mkdir "$DEBIAN"
 
+expect "there is a binary" install -D "$MILLSTREAM" "$WORK/dist/millstream"
 cd "$ROOT" || exit
-built=()
-[ -x "${CARGO_TARGET_DIR:-target}/dist/millstream" ] && built=(--no-build)
-expect "the package is built" src/package/deb "${built[@]}" --fast --output "$WORK/now.deb"
+CARGO_TARGET_DIR=$WORK expect "the package is built" src/package/deb --no-build --fast --output "$WORK/now.deb"
 # A newer one, whose settings are others.
 dpkg-deb --raw-extract "$WORK/now.deb" "$WORK/next"
 sed -i 's/^Version: .*/Version: 99.0.0-1/' "$WORK/next/DEBIAN/control"
 echo '# What is new.' >>"$WORK/next/etc/millstream/server.properties"
-expect "a newer one is made" dpkg-deb -Zgzip --build "$WORK/next" "$WORK/next.deb"
+expect "a newer one is made" dpkg-deb -Znone --build "$WORK/next" "$WORK/next.deb"
 
 export -f say fail expect same inside has mode lacks of_unit start stop pretend_systemd upgrade story debian
 unshare --mount --pid --fork --kill-child bash -uc debian &

@@ -1,5 +1,5 @@
 //! The table of APIs in docs/kafka.md is made from what is served: a change of one without the other fails.
-//! `BLESS=1 cargo test --test api api_table` writes it.
+//! `BLESS=1 cargo api api_table` writes it.
 
 use millstream::api::{APIS as SERVED, Access};
 use millstream::wire::ApiKey;

@@ -305,6 +305,8 @@ build_release() {
     # light, and optimizing the rest would take several times as long as the test.
     python3 "$ROOT/tests/runner/crates.py" "$ROOT/Cargo.lock" "${CARGO_TARGET_DIR:-$ROOT/target}/debug" \
         "$release/source/target/debug" || exit 1
+    sed -i '/^\[profile\./,$d' "$release/source/Cargo.toml"
+    sed -n '/^\[profile\./,$p' "$ROOT/Cargo.toml" >>"$release/source/Cargo.toml"
     local package unoptimized=()
     for package in auth bench broker client doctor formats remote; do
         unoptimized+=(--config "profile.dev.package.millstream-$package.opt-level=0")

@@ -19,7 +19,7 @@ from pathlib import Path
 from crates import CrateCache
 from rust_tests import TARGET
 from scheduler import Level, Outcome, Result, Scheduler, Step, log_of
-from steps import BROKER, KAFKA_SECTIONS, SHIPPED, Provider, all_steps, plan, select
+from steps import KAFKA_SECTIONS, Provider, all_steps, plan, select, select_shipped
 
 CACHE = Path(os.environ.get("CACHE") or Path.home() / ".cache/millstream").resolve()
 # Every process of a run inherits this variable, by which leftovers are found.
@@ -38,8 +38,9 @@ FAILURE_LINES_SHOWN = 8
 def argument_parser() -> argparse.ArgumentParser:
     parser = argparse.ArgumentParser("tests/run", description=__doc__)
     option = parser.add_argument
-    option("--ci", dest="level", action="store_const", const=Level.CI, help="add the slow steps and the dist build")
+    option("--ci", dest="level", action="store_const", const=Level.CI, help="add the slow steps")
     option("--full", dest="level", action="store_const", const=Level.FULL, help="run every step in its long form")
+    option("--shipped", action="store_true", help="test the dist build: clients, load, costs, hostile input, packages")
     option("--only", metavar="NAME,...", help="run these sections or steps, such as clients,cluster/faults")
     option("--against", choices=["millstream", "kafka"], help="kafka: check the suites themselves on Apache Kafka")
     option("--list", action="store_true", help="list the steps, each with the first run that includes it")
@@ -90,14 +91,11 @@ def idle_seconds() -> float:
     return sum(int(row[4]) + int(row[5]) for row in rows if row[0] in names) / os.sysconf("SC_CLK_TCK")
 
 
-def providers(level: Level, against_kafka: bool) -> dict[str, Provider]:
-    """Where the suites get their brokers. In CI most take the debug build, which is ready long before `dist`."""
-    given = os.environ.get("MILLSTREAM")
-    debug, dist = (Provider(f"build/{profile}", str(TARGET / profile / "millstream")) for profile in ("debug", "dist"))
-    if given or against_kafka:
-        only = Provider("setup/java" if against_kafka else None, os.path.abspath(given or dist.binary))
-        return {BROKER: only, SHIPPED: only}
-    return {BROKER: dist if level == Level.FULL else debug, SHIPPED: debug if level == Level.DEFAULT else dist}
+def provider(on_dist: bool, against_kafka: bool = False) -> Provider:
+    """Where the suites get their broker."""
+    given, directory = os.environ.get("MILLSTREAM"), "dist" if on_dist or against_kafka else "debug"
+    step = "setup/java" if against_kafka else None if given else f"build/{directory}"
+    return Provider(step, os.path.abspath(given or TARGET / directory / "millstream"))
 
 
 def execute(steps: list[Step], logs: Path, timeout_seconds: int) -> list[Result]:
@@ -149,21 +147,24 @@ def main() -> int:
     parser = argument_parser()
     options = parser.parse_args()
     against_kafka = options.against == "kafka"
-    level = max(options.level, Level.CI) if against_kafka else options.level
+    level = max(options.level, Level.CI) if against_kafka or options.shipped else options.level
     steps = all_steps(level, against_kafka)
     if options.list:
         for step in sorted(steps, key=lambda step: step.name):
-            print(f"{step.name:32}{['default', '--ci', '--full', 'when needed'][step.level]}")
+            first = ["default", "--ci", "--full", "when needed"][step.level]
+            print(f"{step.name:32}{first}{', --shipped' if step.shipped else ''}")
         return 0
+    names = options.only.split(",") if options.only else []
     try:
-        selected = select(steps, level, options.only.split(",") if options.only else [])
+        selected = select_shipped(steps, names) if options.shipped else select(steps, level, names)
     except LookupError as error:
         parser.error(str(error))
     if against_kafka and not options.only:
         selected = {step for step in selected if step.section in KAFKA_SECTIONS}
     highest = max([level, *(step.level for step in selected if step.level != Level.ON_DEMAND)])
+    is_full = (level if options.shipped else highest) == Level.FULL
 
-    steps = plan(steps, selected, providers(highest, against_kafka))
+    steps = plan(steps, selected, provider(is_full or options.shipped, against_kafka))
     os.environ.update(GO_VARIABLES, KIND=options.against, CACHE=str(CACHE), CARGO_TERM_COLOR="never")
     for number in signal.SIGINT, signal.SIGTERM:
         signal.signal(number, lambda received, _: sys.exit(128 + received))
@@ -174,7 +175,7 @@ def main() -> int:
     profiles = {TARGET / step.writes for step in steps if step.writes in ("debug", "dist")}
     for directory in profiles:
         crates.restore(directory)
-    results = execute(steps, logs, 0 if highest == Level.FULL else STEP_TIMEOUT_SECONDS)
+    results = execute(steps, logs, 0 if is_full else STEP_TIMEOUT_SECONDS)
     try:
         for directory in profiles:
             # Only CI starts from fresh clones, and it builds without incremental state.

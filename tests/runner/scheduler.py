@@ -46,6 +46,8 @@ class Step:
     reads: str | None = None
     # The binary under test, which the command finds in MILLSTREAM.
     binary: str | None = None
+    # `tests/run --shipped` repeats it on the `dist` build.
+    shipped: bool = False
 
     @property
     def section(self) -> str:

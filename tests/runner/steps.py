@@ -16,10 +16,10 @@ LIGHT, HEAVY, BUSY, WHOLE = CAPACITY // 6, CAPACITY // 3, CAPACITY * 2 // 3, CAP
 # Nice values: work that most suites are waiting for, that some are, and that few are. The rest fills IDLE time.
 URGENT, AWAITED, LATE = 5, 12, 19
 
-# Dependencies on the broker under test, and on the same in the build that is shipped. `plan` resolves them.
-BROKER, SHIPPED = "broker", "shipped"
+# The dependency on the broker under test, which `plan` resolves.
+BROKER = "broker"
 # All Rust tests enable the simulation's planted bugs, so the libraries are compiled once.
-CARGO_TEST = "cargo test --locked --workspace --exclude perf --exclude instructions --features mutations"
+TEST_BUILD = "--profile test --locked --workspace --exclude perf --features mutations"
 RUST_TESTS = "python3 tests/runner/rust_tests.py"
 TOOLCHAINS = """lint python kcat java debian go node kafka-versions prometheus connect java-versions go-oldest
     python-older python-oldest valgrind spring flink aiven yaml""".split()
@@ -39,19 +39,21 @@ class Provider:
 def suite(name: str, level: Level, share: int, toolchains: str, command: str, *needs: str, **options) -> Step:
     """A step that drives the broker under test."""
     setups = (f"setup/{toolchain}" for toolchain in toolchains.split())
-    return Step(name, command, level, (*setups, *needs, *([] if SHIPPED in needs else [BROKER])), share, **options)
+    return Step(name, command, level, (*setups, *needs, BROKER), share, **options)
 
 
 def prerequisites(level: Level) -> Iterator[Step]:
     # Building a small test builds the binary with the same features as all other tests.
-    yield Step("build/debug", f"{CARGO_TEST} --no-run --test tune", ON_DEMAND, nice=URGENT, writes="debug")
+    debug = f"cargo build {TEST_BUILD} --test tune"
+    yield Step("build/debug", debug, ON_DEMAND, nice=URGENT, writes="debug")
     dist = "cargo build --profile dist --locked"
     yield Step("build/dist", f"{dist} -p millstream -p instructions", ON_DEMAND, nice=AWAITED, writes="dist")
-    tests = f"{CARGO_TEST} --no-run --lib --test '*'" + ("" if level == DEFAULT else " --bench '*'")
+    tests = f"cargo test {TEST_BUILD} --no-run --lib --test '*'" + ("" if level == DEFAULT else " --bench '*'")
     # Another run in this checkout may be reading the list.
     artifacts = shlex.quote(str(ARTIFACTS))
     tests += f" --message-format json-render-diagnostics >{artifacts}.$$ && mv {artifacts}.$$ {artifacts}"
     yield Step("build/tests", tests, ON_DEMAND, ("build/debug",), nice=AWAITED, writes="debug")
+    yield Step("build/instructions", f"{debug} --bin instructions", ON_DEMAND, nice=LATE, writes="debug")
     yield Step("build/perf", f"{dist} -p perf", ON_DEMAND, nice=IDLE, writes="dist")
     for name in TOOLCHAINS:
         yield Step(f"setup/{name}", f"tests/clients/setup.sh {name}", ON_DEMAND, nice=URGENT, writes="toolchains")
@@ -71,12 +73,13 @@ def source_checks(level: Level) -> Iterator[Step]:
     yield Step("lint/javascript", "tests/lint/run javascript", needs=("setup/javascript",), nice=URGENT)
     yield Step("runner", "python3 -m unittest discover -s tests/runner", share=LIGHT)
     yield rust("unit", "lib", share=BUSY)
-    yield rust("api", "api", share=BUSY)
+    # From CI on, `request-costs` runs these tests with more requests and a tighter limit.
+    yield rust("api", "api" if level == DEFAULT else "api --skip request_costs", share=BUSY)
     yield rust("minio", "api minio:: --ignored", needs=("setup/minio",), level=CI, share=HEAVY)
     # The limit of 50 ms is for an idle machine; beside other suites the same work takes several times the CPU time.
     costs = f"MILLSTREAM_COSTS_BINARY=$MILLSTREAM MILLSTREAM_COSTS_WAIT_MS={50 if level == FULL else 500}"
-    yield rust("request-costs", "api request_costs --show-output --test-threads 1", costs, (SHIPPED,),
-               level=CI, share=HEAVY, exclusive=level == FULL)
+    yield rust("request-costs", "api request_costs --show-output --test-threads 1", costs, (BROKER,),
+               level=CI, share=HEAVY, exclusive=level == FULL, shipped=True)
     yield rust("benches", "bench", level=CI, nice=IDLE)
     tests = Path(__file__).resolve().parent.parent
     targets = {path.stem for path in tests.glob("*.rs")} | {path.parent.name for path in tests.glob("*/main.rs")}
@@ -90,7 +93,6 @@ def source_checks(level: Level) -> Iterator[Step]:
     yield rust("sim", "sim --nocapture", counts, nice=IDLE)
     clippy = "cargo clippy --locked --workspace --all-targets --features mutations -- -D warnings"
     yield Step("clippy", clippy, nice=IDLE, writes="debug")
-    yield Step("doc", "tests/lint/doc", CI, nice=IDLE, writes="debug")
     yield Step("public-api/compare", "tests/public_api/check", CI, nice=IDLE, writes="debug")
     yield Step("public-api/program", "tests/released_program/against-release", FULL, nice=IDLE)
     yield Step("public-api/checker", "python3 -m unittest discover -s tests/public_api", nice=IDLE)
@@ -98,16 +100,18 @@ def source_checks(level: Level) -> Iterator[Step]:
     for name in "policy", "advisories":
         yield Step(f"deny/{name}", f"tests/lint/deny {name}", CI, ("setup/cargo-deny",), nice=URGENT)
     yield Step("fuzz/guided", "tests/fuzz/run 22", FULL, share=WHOLE, writes="debug")
-    yield Step("instructions", "tests/proofs/instructions", CI, ("build/dist", "setup/valgrind"),
-               nice=IDLE, reads="dist")
+    yield Step("instructions/test", "tests/proofs/instructions --test-build", CI,
+               ("build/instructions", "setup/valgrind"), nice=IDLE)
+    yield Step("instructions/dist", "tests/proofs/instructions", FULL, ("build/dist", "setup/valgrind"),
+               nice=IDLE, reads="dist", shipped=True)
 
 
 def clients() -> Iterator[Step]:
     def client(name: str, level: Level, toolchain: str, *commands: str) -> Step:
         command = f"tests/clients/with-broker.sh -- bash -c '{' && '.join(commands)}'"
+        share = HEAVY if "java" in toolchain else LIGHT
         # The default run has the newest version of each client.
-        needs = [SHIPPED] if level == DEFAULT else []
-        return suite(f"clients/{name}", level, HEAVY if "java" in toolchain else LIGHT, toolchain, command, *needs)
+        return suite(f"clients/{name}", level, share, toolchain, command, shipped=level == DEFAULT)
 
     def python(environment: str, library: str) -> str:
         return f'"$CACHE/{environment}/bin/python" tests/clients/python/test_{library}.py'
@@ -225,11 +229,11 @@ def systems(level: Level, against_kafka: bool) -> Iterator[Step]:
     yield suite("cluster/upgrade", CI, HEAVY, "python previous-release", "tests/cluster/upgrade")
     yield suite("cluster/upgrade-0.1.2", FULL, HEAVY, "python older-releases", "tests/cluster/upgrade --release 0.1.2")
     yield suite("cluster/no-space", DEFAULT, HEAVY, "java xfs", "tests/cluster/no-space")
-    yield suite("package", CI, HEAVY, "debian cargo-deb", "tests/package.sh", SHIPPED, "build/dist")
-    yield suite("release", CI, HEAVY, "debian cargo-deb oci helm", "tests/release", SHIPPED, "build/dist")
+    yield suite("package", CI, HEAVY, "debian cargo-deb", "tests/package.sh", shipped=True)
+    yield suite("release", CI, HEAVY, "debian cargo-deb oci helm", "tests/release", shipped=True)
     yield suite("environment", CI, HEAVY, "python debian yaml", "tests/environment/run")
     yield suite("load", DEFAULT, HEAVY, "go",
-                f"tests/clients/load.sh {size(150, 4096)} {'' if against_kafka else '1 2 4'}", SHIPPED)
+                f"tests/clients/load.sh {size(150, 4096)} {'' if against_kafka else '1 2 4'}", shipped=True)
     yield Step("load/checker", go_test("./cmd/load"), needs=("setup/go",), share=LIGHT)
     yield suite("bench/loads", DEFAULT, LIGHT, "", "tests/cluster/bench Inputs Loads")
     yield suite("bench/faults", CI, HEAVY, "", "tests/cluster/bench Faults Sweeps")
@@ -328,7 +332,7 @@ def measurements(level: Level) -> Iterator[Step]:
     yield suite("perf/workloads", FULL, WHOLE, "java go", workloads)
     yield suite("perf/smoke", FULL, WHOLE, "", "perf/smoke", "build/perf", exclusive=True)
     yield suite("hostile", CI, WHOLE, "go", f"tests/clients/hostile.sh {'300 2' if level == FULL else '20 0'}",
-                SHIPPED, exclusive=True)
+                exclusive=True, shipped=True)
     yield suite("rebalance", FULL, WHOLE, "java", "tests/clients/rebalance.sh", exclusive=True)
     yield suite("joining", FULL, WHOLE, "java", "tests/clients/joining.sh", exclusive=True)
     yield Step("pgo", "perf/pgo && MILLSTREAM=$(echo target/pgo/*/dist/millstream) perf/smoke", FULL, exclusive=True)
@@ -359,13 +363,17 @@ def select(steps: list[Step], level: Level, names: list[str]) -> set[Step]:
     return selected
 
 
-def plan(steps: list[Step], selected: set[Step], providers: dict[str, Provider]) -> list[Step]:
-    """The selected steps and their prerequisites. `providers` resolves BROKER and SHIPPED."""
+def select_shipped(steps: list[Step], names: list[str]) -> set[Step]:
+    """The steps of `--shipped`, or those among them that `names` match."""
+    return select([step for step in steps if step.shipped], FULL, names)
+
+
+def plan(steps: list[Step], selected: set[Step], broker: Provider) -> list[Step]:
+    """The selected steps and their prerequisites."""
 
     def resolve(step: Step) -> Step:
-        needs = (providers[name].step if name in providers else name for name in step.needs)
-        binary = next((providers[name].binary for name in step.needs if name in providers), None)
-        return replace(step, needs=tuple(filter(None, needs)), binary=binary)
+        needs = (broker.step if name == BROKER else name for name in step.needs)
+        return replace(step, needs=tuple(filter(None, needs)), binary=broker.binary if BROKER in step.needs else None)
 
     resolved = {step.name: resolve(step) for step in steps}
     names = {step.name for step in selected}

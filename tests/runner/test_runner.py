@@ -10,9 +10,9 @@ from pathlib import Path
 from unittest import mock
 
 import rust_tests
-from main import providers, summarize
+from main import provider, summarize
 from scheduler import CAPACITY, Level, Outcome, Result, Scheduler, Step, startable
-from steps import all_steps, plan, select
+from steps import all_steps, plan, select, select_shipped
 
 PASSED, FAILED, SKIPPED = Outcome
 
@@ -77,23 +77,33 @@ class RunnerTest(unittest.TestCase):
         self.assertEqual(names("cluster/upgrade"), {"cluster/upgrade"})
         self.assertRaises(LookupError, names, "clusters")
 
-    def test_plans_are_complete_and_the_default_needs_no_dist_build(self):
+    def test_plans_are_complete_and_only_the_full_run_needs_the_dist_build(self):
         for level in Level.DEFAULT, Level.CI, Level.FULL:
             steps = all_steps(level)
-            planned = plan(steps, select(steps, level, []), providers(level, False))
+            planned = plan(steps, select(steps, level, []), provider(level == Level.FULL))
             names = {step.name for step in planned}
             self.assertEqual(len(names), len(planned))
             self.assertLessEqual({name for step in planned for name in step.needs}, names)
-            self.assertEqual(any(step.writes == "dist" for step in planned), level != Level.DEFAULT)
+            self.assertEqual(any(step.writes == "dist" for step in planned), level == Level.FULL)
 
     def test_each_suite_gets_the_binary_of_the_build_that_it_waits_for(self):
-        for level, faults, load in (0, "debug", "debug"), (1, "debug", "dist"), (2, "dist", "dist"):
-            steps = all_steps(Level(level))
-            planned = {step.name: step for step in plan(steps, set(steps), providers(Level(level), False))}
-            for name, profile in ("cluster/faults", faults), ("load", load):
+        steps = all_steps(Level.CI)
+        for profile in "debug", "dist":
+            planned = {step.name: step for step in plan(steps, set(steps), provider(profile == "dist"))}
+            for name in "cluster/faults", "load", "package", "request-costs":
                 self.assertIn(f"build/{profile}", planned[name].needs)
                 self.assertEqual(Path(planned[name].binary).parent.name, profile)
         self.assertEqual(self.outcomes(Step("a", '[ "$MILLSTREAM" = /b ]', binary="/b")), [PASSED])
+
+    def test_ci_runs_the_shipped_steps_on_the_test_build(self):
+        steps = all_steps(Level.CI)
+        shipped = {step.name for step in select_shipped(steps, [])}
+        self.assertLessEqual({"clients/kcat", "hostile", "load", "package", "release", "request-costs"}, shipped)
+        in_ci = {step.name for step in select(steps, Level.CI, [])}
+        self.assertEqual(shipped - in_ci, {"instructions/dist"})
+        self.assertIn("instructions/test", in_ci)
+        self.assertEqual([step.name for step in select_shipped(steps, ["instructions"])], ["instructions/dist"])
+        self.assertRaises(LookupError, select_shipped, steps, ["sim"])
 
     def test_rust_target_fails_if_one_executable_fails_or_none_was_built(self):
         def status(name, *artifacts):

@@ -1,5 +1,5 @@
 //! The list of findings in docs/troubleshooting.md is made from the rows: a change of one without the other fails.
-//! `BLESS=1 cargo unit manual_lists` writes it.
+//! `BLESS=1 cargo unit millstream-doctor manual_lists` writes it.
 
 use super::DESCRIPTIONS;
 use crate::report::Check;

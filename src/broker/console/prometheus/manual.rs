@@ -1,5 +1,5 @@
 //! The lists of metrics in docs/monitoring.md are made from the rows: a change of one without the other fails.
-//! `BLESS=1 cargo unit manual_lists` writes them.
+//! `BLESS=1 cargo unit millstream-broker manual_lists` writes them.
 
 use super::TABLES;
 use crate::metrics::table::{Family, Table};
