@@ -126,7 +126,6 @@ mod operator_commands;
 mod other_brokers;
 mod produce;
 mod produce_checks;
-mod public_paths;
 mod quarantine;
 mod read_share_group_state;
 mod read_share_group_state_summary;

@@ -9,6 +9,7 @@ mod messages;
 mod node;
 mod shapes;
 mod store;
+mod system;
 mod workers;
 
 use std::path::PathBuf;
