@@ -84,10 +84,10 @@ impl Led {
             .iter_mut()
             .filter(|it| it.log_start > Offset(0))
         {
-            let durable = shard.durable_log_start(partition.id);
+            let durable = shard.replicas().durable_log_start(partition.id);
             if let Some(durable) = durable.filter(|start| *start < partition.log_start) {
                 partition.log_start = durable;
-                if !shard.is_log_start_settled(partition.id) {
+                if !shard.replicas().is_log_start_settled(partition.id) {
                     plan.wait_ms_max = plan.wait_ms_max.min(LOG_START_WAIT_MS);
                 }
                 self.unconfirmed_starts.push(partition.id);
@@ -199,15 +199,19 @@ impl Followers {
                     .fetcher(id)
                     .and_then(|it| it.appended(id, end, last_epoch));
                 if let Some(marks) = marks {
-                    shard.on_leader_marks(context.now, id, marks, context.out);
+                    shard
+                        .follower()
+                        .on_leader_marks(context.now, id, marks, context.out);
                 }
             }
             ReplicaNews::Failed(id) => {
-                let position = shard.position_here(id);
+                let position = shard.replicas().position_here(id);
                 if let Some(fetcher) = self.fetcher(id)
                     && let Some(marks) = fetcher.append_failed_with_marks(context.now, id, position)
                 {
-                    shard.on_leader_marks(context.now, id, marks, context.out);
+                    shard
+                        .follower()
+                        .on_leader_marks(context.now, id, marks, context.out);
                 }
             }
             ReplicaNews::BeginsEarlier(id, first) => {
@@ -221,14 +225,16 @@ impl Followers {
                 fetcher.append_failed(context.now, id, None);
             }
             ReplicaNews::Moved { id, position } => {
-                shard.want_start_review(id);
+                shard.replicator().want_start_review(id);
                 let Some(fetcher) = self.fetcher(id) else {
                     return;
                 };
                 fetcher.moved(id, position);
                 // A closed log ignores the leader's offsets, and a session reports each change only once.
                 if let Some(marks) = fetcher.marks(id) {
-                    shard.on_leader_marks(context.now, id, marks, context.out);
+                    shard
+                        .follower()
+                        .on_leader_marks(context.now, id, marks, context.out);
                 }
             }
             ReplicaNews::Change { .. }
@@ -276,7 +282,7 @@ impl Followers {
                 continue;
             }
             if let Some(until_us) = used_up_until_us {
-                let is_throttled = |id| shard.is_fetched_throttled(id);
+                let is_throttled = |id| shard.replicas().is_fetched_throttled(id);
                 led.fetcher.hold_back(now, until_us, is_throttled);
             }
             let wait_ms =
@@ -299,7 +305,7 @@ impl Followers {
         shard: &Shard,
         context: &mut PeerContext<'_>,
     ) {
-        let fetched = shard.bytes_fetched_throttled();
+        let fetched = shard.replicas().bytes_fetched_throttled();
         let bytes = fetched - std::mem::replace(&mut self.counted, fetched);
         let Some(bound) = bound.filter(|_| bytes > 0) else {
             return;
@@ -351,7 +357,9 @@ impl Followers {
             let (answers, sets) = take_apart(&response, |topic| Some(topic.topic_id));
             (response.error_code, response.session_id, answers, sets)
         };
-        shard.prefetch_appends(sets.iter().map(|set| set.id));
+        shard
+            .follower()
+            .prefetch_appends(sets.iter().map(|set| set.id));
         let (mut corrupt, mut tiered) = (Vec::new(), Vec::new());
         let results = answers
             .iter()
@@ -372,7 +380,7 @@ impl Followers {
                 );
             }
         }
-        let epochs = |id, epoch| shard.epoch_end_here(id, epoch);
+        let epochs = |id, epoch| shard.replicas().epoch_end_here(id, epoch);
         let steps = led.fetcher.answered(now, error.0, session, answers, epochs);
         for id in corrupt {
             if let Some(leader) = self.followed.get(&id) {
@@ -473,7 +481,9 @@ impl Followers {
         shard: &mut Shard,
         context: &mut PeerContext<'_>,
     ) {
-        if shard.may_miss_tombstones(context.now, id, &records)
+        if shard
+            .follower()
+            .may_miss_tombstones(context.now, id, &records)
             && let Some(leader) = self
                 .fetcher(id)
                 .and_then(|fetcher| fetcher.restart_copy(id))
@@ -483,12 +493,15 @@ impl Followers {
                 "copying {partition} again from offset {start}: the replica lags by more than delete.retention.ms, \
                  and the leader has compacted records that it lacks"
             );
-            if let Err(error) = shard.recopy(context.now, id, leader, context.out) {
+            if let Err(error) = shard
+                .replicator()
+                .recopy(context.now, id, leader, context.out)
+            {
                 tracing::warn!("failed to copy {partition} again: {}", error.name());
             }
             return;
         }
-        shard.append_fetched(context.now, id, records);
+        shard.follower().append_fetched(context.now, id, records);
     }
 
     /// Truncates a log that diverges from its leader's, unless that takes an operator's consent.
@@ -499,7 +512,7 @@ impl Followers {
         shard: &mut Shard,
         context: &mut PeerContext<'_>,
     ) {
-        let Some(offsets) = shard.protected_offsets(id, offset) else {
+        let Some(offsets) = shard.replicas().protected_offsets(id, offset) else {
             self.protected.remove(&id);
             return cut(shard, id, Cut::From(offset), context);
         };
@@ -528,7 +541,7 @@ impl Followers {
     ) {
         match step {
             Step::Append(id) => {
-                if !(shard.is_tiered(id)
+                if !(shard.replicas().is_tiered(id)
                     && self.begin_tier_inquiry(peer, (id, false), shard, peers, context))
                 {
                     self.append(id, records, shard, context);
@@ -539,13 +552,17 @@ impl Followers {
             Step::AskOffsets(id, epoch) => {
                 self.ask_offset(peer, (id, epoch), None, shard, peers, context);
             }
-            Step::Mark(id, marks) => shard.on_leader_marks(context.now, id, marks, context.out),
+            Step::Mark(id, marks) => {
+                shard
+                    .follower()
+                    .on_leader_marks(context.now, id, marks, context.out)
+            }
         }
     }
 }
 
 fn cut(shard: &mut Shard, id: PartitionId, cut: Cut, context: &mut PeerContext<'_>) {
-    if let Err(error) = shard.truncate_log(id, cut, context.out) {
+    if let Err(error) = shard.replicator().truncate_log(id, cut, context.out) {
         let (partition, offset) = (partition_name(shard, id), cut.at());
         tracing::warn!(
             "failed to truncate {partition} to offset {offset}: {}",

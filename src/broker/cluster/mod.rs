@@ -464,7 +464,13 @@ impl Cluster {
                     answer,
                 },
                 _,
-            ) => shard.on_isr_response(context.now, id, partition_epoch, answer, context.out),
+            ) => shard.replicator().on_isr_response(
+                context.now,
+                id,
+                partition_epoch,
+                answer,
+                context.out,
+            ),
             (Answer::Admin(AdminAnswer::Broker(response)), Some(controllers)) => {
                 controllers.answered_locally(&response, context)
             }
@@ -543,7 +549,7 @@ impl Cluster {
         };
         let mut pending = std::mem::take(&mut self.spare_news);
         while shard.has_replica_news() {
-            shard.swap_replica_news(&mut pending);
+            shard.replicator().swap_replica_news(&mut pending);
             for news in pending.drain(..) {
                 if !matches!(news, ReplicaNews::Appended { .. }) {
                     scope = Scope::Everything;
@@ -641,8 +647,8 @@ impl Cluster {
         if scope == Scope::Replicas {
             return;
         }
-        if shard.take_mirror_change()
-            && (self.mirrors.is_some() || shard.led_mirrors().next().is_some())
+        if shard.replicator().take_mirror_change()
+            && (self.mirrors.is_some() || shard.replicas().led_mirrors().next().is_some())
         {
             let new = || Box::new(Mirrors::new(shard.config(), self.throttles.clone()));
             self.mirrors

@@ -82,7 +82,9 @@ impl Repairs {
                 let step = shard
                     .repairer()
                     .review_gaps(context.now, id, &sources, context.out);
-                shard.continue_repair(context.now, step, context.out);
+                shard
+                    .replicator()
+                    .continue_repair(context.now, step, context.out);
             }
             let corruptions = shard.repairer().corruptions(id);
             let has_gap = corruptions.iter().any(|it| it.flaw == Flaw::Missing);
@@ -231,7 +233,9 @@ impl Repairs {
             shard
                 .repairer()
                 .salvage_fetched(context.now, id, (source, offset), &records);
-        shard.continue_repair(context.now, step, context.out);
+        shard
+            .replicator()
+            .continue_repair(context.now, step, context.out);
         if is_match && let Some((due_us, attempts)) = self.schedule.get_mut(&id) {
             (*due_us, *attempts) = (0, attempts.saturating_sub(1));
         }

@@ -67,7 +67,7 @@ impl Starts {
         context: &mut PeerContext<'_>,
     ) {
         let now_us = context.now.monotonic_us;
-        while let Some(id) = shard.pop_start_review() {
+        while let Some(id) = shard.replicator().pop_start_review() {
             self.schedule(id, now_us, 0);
         }
         if self
@@ -77,7 +77,7 @@ impl Starts {
             let interval_us = shard.config().retention_check_ms.saturating_mul(1000);
             let next_us = now_us.saturating_add(interval_us.max(PAUSE_US));
             self.check_us = is_following.then_some(next_us);
-            for id in shard.doubted_starts() {
+            for id in shard.replicas().doubted_starts() {
                 if !self.reviews.contains_key(&id) {
                     self.schedule(id, next_us, 0);
                 }
@@ -106,7 +106,10 @@ impl Starts {
         peers: &mut Peers,
         context: &mut PeerContext<'_>,
     ) {
-        let Some(review) = shard.review_start(context.now, id, context.out) else {
+        let Some(review) = shard
+            .replicator()
+            .review_start(context.now, id, context.out)
+        else {
             return;
         };
         let pause_us = (PAUSE_US << count.min(16)).min(match review.is_leader {
@@ -195,9 +198,13 @@ impl Starts {
             Some(Reply::Failed) | None => None,
         };
         if let Some(finding) = finding {
-            shard.on_start_finding(id, &ticket, (node, finding), context.out);
+            shard
+                .replicator()
+                .on_start_finding(id, &ticket, (node, finding), context.out);
             // Readers may wait for this answer. New inquiries are left to the next scheduled review.
-            shard.review_start(context.now, id, context.out);
+            shard
+                .replicator()
+                .review_start(context.now, id, context.out);
         }
         self.ask_next(peer, shard, peers, context);
     }

@@ -22,12 +22,12 @@ pub use crate::types::ReturnTo;
 
 use super::convert::{engine_mail, with_outbox};
 use super::task::{TaskOutcome, engine_completion};
-use crate::io::Completion;
+use crate::io::{Completion, Pieces};
 use crate::log::Cut;
-use crate::replica::{ChangeAnswer, Marks};
+use crate::replica::{self, ChangeAnswer, Marks, Position};
 use crate::shard::{FoundPartition, Shard};
 use crate::store::{OpenedLog, Remembered};
-use crate::types::{Now, PartitionId, Uuid};
+use crate::types::{LeaderEpoch, Now, PartitionId, Uuid};
 use crate::wire::ErrorCode;
 use std::ops::Deref;
 
@@ -80,13 +80,41 @@ impl Shard {
         out: &mut Outbox,
     ) {
         with_outbox(out, |out| {
-            self.on_isr_response(now, id, partition_epoch, answer, out)
+            self.replicator()
+                .on_isr_response(now, id, partition_epoch, answer, out)
         })
+    }
+
+    /// Appends what was fetched from the leader of that epoch.
+    pub fn append_fetched(&mut self, now: Now, id: PartitionId, records: Pieces) {
+        self.follower().append_fetched(now, id, records)
+    }
+
+    /// Whether this broker fetches only so much a second of that partition and others.
+    pub fn is_fetched_throttled(&self, id: PartitionId) -> bool {
+        self.replicas().is_fetched_throttled(id)
+    }
+
+    /// Bytes of throttled partitions that were fetched since the start.
+    pub fn bytes_fetched_throttled(&self) -> u64 {
+        self.replicas().bytes_fetched_throttled()
+    }
+
+    /// Where the records of that epoch, or of the next older one, end in the log here.
+    pub fn epoch_end_here(&mut self, id: PartitionId, epoch: LeaderEpoch) -> replica::EpochEnd {
+        self.replicas().epoch_end_here(id, epoch)
+    }
+
+    /// Where the log here stands.
+    pub fn position_here(&mut self, id: PartitionId) -> Option<Position> {
+        self.replicas().position_here(id)
     }
 
     /// The leader's marks hold for this follower, too.
     pub fn follow_marks(&mut self, now: Now, id: PartitionId, marks: Marks, out: &mut Outbox) {
-        with_outbox(out, |out| self.on_leader_marks(now, id, marks, out))
+        with_outbox(out, |out| {
+            self.follower().on_leader_marks(now, id, marks, out)
+        })
     }
 
     /// Has a partition's log end before what its leader does not have. Fails if it is not served here.
@@ -96,7 +124,7 @@ impl Shard {
         cut: Cut,
         out: &mut Outbox,
     ) -> Result<(), ErrorCode> {
-        with_outbox(out, |out| self.truncate_log(id, cut, out))
+        with_outbox(out, |out| self.replicator().truncate_log(id, cut, out))
     }
 
     /// Callers that wait for other members are told to look for another coordinator, and so are all later ones.

@@ -228,7 +228,10 @@ impl Shard {
             Mail::Stop(step) => self.stop_step(now, step, out),
             Mail::Checkpoint(mail) => self.handle_checkpoint_mail(now, *mail, out),
             Mail::Unreadable { file, why } => self.partitions.segment_unreadable(&file, &why, out),
-            Mail::CutNoted { partition } => self.cut_noted(now, partition, out),
+            Mail::CutNoted { partition } => {
+                let step = self.replicator().cut_noted(now, partition, out);
+                self.finish_truncation(now, step, out);
+            }
             Mail::PlaceNoted {
                 partition,
                 is_written,
@@ -316,7 +319,7 @@ impl Shard {
             }
             (Token::Ticket(ticket), Outcome::Done(output)) => {
                 self.partitions.env_mut().take_continuation(ticket)(self, now, output, out);
-                self.report_closed(out);
+                self.lifecycle.report_closed(&mut self.partitions, out);
             }
             (token, _) => unreachable!("{token:?} is not a shard's"),
         }
@@ -374,7 +377,10 @@ impl Shard {
     /// An operation of a partition has completed: a new role, a truncation, a move or a stop may be waiting for it.
     #[inline]
     pub(super) fn settle(&mut self, now: Now, slot: u32, out: &mut Outbox) {
-        self.take_turn_if_due(now, slot, out);
+        // Checked here, so that most completions build no replicator.
+        if self.partitions.slot(slot).state.has_pending_role() {
+            self.replicator().take_turn_if_due(now, slot, out);
+        }
         self.slot_is_quiet(slot, out);
     }
 

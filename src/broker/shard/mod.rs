@@ -9,11 +9,11 @@
 //! | `upkeep` | Retention, compaction, DeleteRecords, moves between log directories | `data`, `integrity` |
 //! | `tiers` | Tiered storage: the metadata of remote segments, uploads and remote retention | `data`, `integrity`, `upkeep` |
 //! | `control` | What exists once per broker, on shard 0 | |
-//! | `replication` | Roles, in-sync sets, fetched records, truncation | `data`, `integrity`, `upkeep`, and through the [`Shard`] `coordinators` and `lifecycle` |
+//! | `replication` | Roles, in-sync sets, fetched records, truncation | `data`, `integrity`, `upkeep`, `tiers`, `coordinators` |
 //! | `lifecycle` | Installing an image: opening, reopening, failing, deleting and closing logs; moves between shards | all above |
 //! | `reports` | Metrics, diagnostics and read-only requests | all above |
 //!
-//! All but the last three own their state and never see the [`Shard`]. Those coordinate several of them, so they have
+//! All but the last two own their state and never see the [`Shard`]. Those coordinate several of them, so they have
 //! methods of it. `tests/tidy.rs` checks the imports, but not what a method reaches through the shard's fields.
 //!
 //! Before a service works on a partition, it asks whether its activity may begin. `data/activity.rs` has the table.
@@ -68,7 +68,7 @@ use data::{Partitions, Readers};
 use integrity::{IntegrityService, Repairer};
 use lifecycle::Lifecycle;
 use quotas::Quotas;
-use replication::ReplicaState;
+use replication::{Follower, ReplicaView, ReplicationService, Replicator};
 use shares::{ShareContext, Shares};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -85,7 +85,7 @@ pub struct Shard {
     upkeep: Upkeep,
     tiers: Tiers,
     control: ControlPlane,
-    replication: ReplicaState,
+    replication: ReplicationService,
     lifecycle: Lifecycle,
     quotas: Quotas,
 }
@@ -118,7 +118,7 @@ impl Shard {
             integrity: IntegrityService::default(),
             upkeep: Upkeep::default(),
             tiers: Tiers::default(),
-            replication: ReplicaState::default(),
+            replication: ReplicationService::default(),
             lifecycle: Lifecycle::default(),
         }
     }
@@ -162,6 +162,11 @@ impl Shard {
         &self.partitions.env().image
     }
 
+    /// The image that the partitions have their roles from. Clients may not see it yet.
+    pub(crate) fn newest_image(&self) -> &Arc<Image> {
+        &self.partitions.env().newest_image
+    }
+
     /// The offset of the last metadata record in [`Shard::image`].
     pub(crate) fn image_offset(&self) -> Offset {
         self.partitions.env().image_offset
@@ -185,7 +190,7 @@ impl Shard {
         &self.partitions.env().owners
     }
 
-    /// The integrity service. A step that it returns goes to [`Shard::continue_repair`].
+    /// The integrity service. A step that it returns goes to [`Replicator::continue_repair`].
     #[inline]
     pub(crate) fn repairer(&mut self) -> Repairer<'_> {
         Repairer {
@@ -193,6 +198,48 @@ impl Shard {
             partitions: &mut self.partitions,
             readers: &mut self.readers,
         }
+    }
+
+    #[inline]
+    pub(crate) fn replicas(&self) -> ReplicaView<'_> {
+        let partitions = &self.partitions;
+        ReplicaView { partitions }
+    }
+
+    #[inline]
+    pub(crate) fn follower(&mut self) -> Follower<'_> {
+        let partitions = &mut self.partitions;
+        Follower { partitions }
+    }
+
+    /// The replication service. A step that it returns goes to [`Shard::finish_truncation`].
+    #[inline]
+    pub(crate) fn replicator(&mut self) -> Replicator<'_> {
+        Replicator {
+            service: &mut self.replication,
+            partitions: &mut self.partitions,
+            coordinators: &mut self.coordinators,
+            integrity: &mut self.integrity,
+            cleaner: &mut self.upkeep.cleaner,
+            tiers: &mut self.tiers,
+            shutdown: &mut self.lifecycle,
+        }
+    }
+
+    /// Whether the partition's log is there to be read and written.
+    pub fn is_served(&mut self, id: PartitionId) -> bool {
+        self.partitions.serving(id).is_ok()
+    }
+
+    /// What has become of partitions that other brokers have, since this was last asked.
+    pub fn take_replica_news(&mut self) -> Vec<mail::ReplicaNews> {
+        std::mem::take(&mut self.partitions.env_mut().replica_news)
+    }
+
+    /// Whether [`Shard::take_replica_news`] would return any.
+    #[inline]
+    pub fn has_replica_news(&self) -> bool {
+        !self.partitions.env().replica_news.is_empty()
     }
 
     /// Lends the share partitions what they work with.

@@ -8,6 +8,7 @@ use crate::shard::control::{Checkpoints, Sweeper};
 use crate::shard::coordinators::Coordinators;
 use crate::shard::data::{FlushCompletions, Journals, Partitions, Readers};
 use crate::shard::integrity::{Confirmations, IntegrityService, Salvages, Scrubber};
+use crate::shard::replication::{FinishedJob, ReplicationService, Seeds};
 use crate::shard::shares::Shares;
 use crate::shard::tiers::Tiers;
 use crate::shard::upkeep::Moves;
@@ -57,7 +58,14 @@ services! { |shard, now, out, then|
     Salvages, Partitions => {
         then(&mut shard.integrity.salvages, &mut shard.partitions, out);
         let step = shard.integrity.salvages.take_step();
-        shard.continue_repair(now, step, out);
+        shard.replicator().continue_repair(now, step, out);
+    };
+    Seeds, ShardEnv => then(&mut shard.replication.seeds, shard.partitions.env_mut(), out);
+    ReplicationService, Option<FinishedJob> => {
+        let mut job = None;
+        then(&mut shard.replication, &mut job, out);
+        let step = job.and_then(|job| shard.replicator().on_job(now, job, out));
+        shard.finish_truncation(now, step, out);
     };
     Checkpoints, ShardEnv => then(&mut shard.control.checkpoints, shard.partitions.env_mut(), out);
     Sweeper, ShardEnv => then(&mut shard.control.sweeper, shard.partitions.env_mut(), out);

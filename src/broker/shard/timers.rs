@@ -59,9 +59,15 @@ timers! { |shard, now, out|
         shard.coordinators.do_what_is_due_of_groups(&mut shard.partitions, now, out);
     "loading coordinators": shard.coordinators.has_ready_loads(&shard.readers).then_some(0) =>
         shard.coordinators.go_on_loading_groups(&mut shard.partitions, &mut shard.readers, now, out);
-    "tiered storage": shard.tiers.poll_timeout() => shard.handle_tiers_timeout(now, out);
-    "remote archives": shard.tiers.copier.has_resumable().then_some(0) => shard.resume_after_archives(now, out);
-    "remote restores": shard.tiers.restores.poll_timeout() => shard.continue_restores(now, out);
+    "tiered storage": shard.tiers.poll_timeout() => {
+        shard.tiers.handle_timeout(&mut shard.partitions, now, out);
+        // A role, a truncation or a shutdown may have waited for the appends that a check has held.
+        while let Some(slot) = shard.partitions.pop_woken() {
+            shard.settle(now, slot, out);
+        }
+    };
+    "remote archives": shard.tiers.copier.has_resumable().then_some(0) => shard.replicator().resume_after_archives(now, out);
+    "remote restores": shard.tiers.restores.poll_timeout() => shard.replicator().continue_restores(now, out);
     "calls to leaders": shard.partitions.leader_channel().poll_timeout() => {
         let (leaders, env) = shard.partitions.leader_channel_with_env();
         let results = leaders.route(env, now, out);

@@ -6,6 +6,7 @@ use crate::io::Token;
 use crate::job::{self, Job, JobOutput};
 use crate::mail::Outbox;
 use crate::store::jobs::Remove;
+use crate::store::{LoadFault, LoadTiered, LogToLoad, OpenedLog};
 use crate::types::Now;
 use std::any::Any;
 use std::io::ErrorKind;
@@ -64,6 +65,24 @@ impl ShardEnv {
         self.submit(job, out, then);
         if let Some((_, Operation::Task(job))) = out.operations.last_mut() {
             job.set_log_dir(log_dir.try_into().ok());
+        }
+    }
+
+    /// Submits the job that loads a local or a tiered log.
+    pub(crate) fn open_log<S: Service>(
+        &mut self,
+        load: LogToLoad,
+        is_tiered: bool,
+        out: &mut Outbox,
+        then: impl FnOnce(&mut S, &mut S::Context, Now, Result<OpenedLog, LoadFault>, &mut Outbox)
+        + Send
+        + Sync
+        + 'static,
+    ) {
+        if is_tiered {
+            self.submit(LoadTiered(load), out, then);
+        } else {
+            self.submit(load, out, then);
         }
     }
 

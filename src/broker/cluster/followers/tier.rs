@@ -99,19 +99,21 @@ impl Followers {
         match answer.map(|(epoch, offset)| inquiry.on_answer(epoch, offset)) {
             None | Some(TierStep::GiveUp) => fetcher.give_up_tier(context.now, ticket),
             Some(TierStep::Ask(inquiry)) => self.ask_tier(peer, inquiry, shard, peers, context),
-            Some(TierStep::Restart(start)) => shard.fetch_seed(ticket, start, context.out),
+            Some(TierStep::Restart(start)) => {
+                shard.replicator().fetch_seed(ticket, start, context.out)
+            }
         }
         Ok(())
     }
 
     /// Restarts the logs whose leader epochs and producer snapshots have arrived.
     pub(super) fn take_seeds(&mut self, shard: &mut Shard, context: &mut PeerContext<'_>) {
-        while let Some((ticket, seed)) = shard.pop_seed() {
+        while let Some((ticket, seed)) = shard.replicator().pop_seed() {
             let fetcher = self.fetcher(ticket.id);
             let Some(fetcher) = fetcher.filter(|it| it.may_restart_after_tier(ticket)) else {
                 continue;
             };
-            match seed.map(|seed| shard.restart_log(ticket.id, seed, context.out)) {
+            match seed.map(|seed| shard.replicator().restart_log(ticket.id, seed, context.out)) {
                 Some(Ok(())) => {
                     fetcher.restart_after_tier(ticket.id);
                     let partition = partition_name(shard, ticket.id);

@@ -434,7 +434,7 @@ impl Source {
                     continue;
                 }
             };
-            let log = context.shard.copy_log(id);
+            let log = context.shard.replicas().copy_log(id);
             let Some(log) = log.filter(|log| log.takes_batches && log.written == log.end) else {
                 self.retry(now, id, "its log is busy");
                 continue;

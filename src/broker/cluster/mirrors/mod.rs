@@ -223,7 +223,7 @@ fn review(
 ) {
     let image = context.shard.newest_image().clone();
     sources.values_mut().for_each(Source::begin_review);
-    for (id, topic, epoch, role) in context.shard.led_mirrors() {
+    for (id, topic, epoch, role) in context.shard.replicas().led_mirrors() {
         if !sources.contains_key(&role.mirror) {
             let name = &role.mirror;
             sources.insert(name.clone(), Source::new(name.clone(), throttles.of(name)));

@@ -37,6 +37,7 @@ impl Source {
         self.charge(context, bytes);
         context
             .shard
+            .follower()
             .prefetch_appends(sets.iter().map(|set| set.id));
         answers.retain(|answer| {
             error.is_none() && self.take_answer(key, answer, (sent_us, confirmed_us), context)
@@ -111,6 +112,7 @@ impl Source {
         let copy = &mut self.entries.get_mut(&id).expect("it is copying").copy;
         let log = context
             .shard
+            .replicas()
             .copy_log(id)
             .filter(|log| log.takes_batches && copy.matches(log));
         let Some(log) = log else {
@@ -121,7 +123,10 @@ impl Source {
         match copy.admit(first, &log) {
             Admission::Append => return true,
             Admission::BeginAt(offset) => {
-                context.shard.begin_copy_at(id, offset, context.io.out);
+                context
+                    .shard
+                    .replicator()
+                    .begin_copy_at(id, offset, context.io.out);
                 self.retry(
                     context.now,
                     id,
@@ -169,11 +174,12 @@ impl Source {
         let safe_for_ms = copy.safe_for_ms(now, self.definition.complete_ms.map(Timestamp));
         if context
             .shard
+            .replicas()
             .source_may_lack_tombstones(now, id, &records, safe_for_ms)
         {
             return self.stop(id, Stop::Tombstones(offset));
         }
-        match context.shard.append_copied(now, id, records) {
+        match context.shard.replicator().append_copied(now, id, records) {
             Ok(fetched) if fetched.bytes > 0 => {
                 copy.on_appended(fetched.next, fetched.bytes);
                 let lane = self.lanes.get_mut(&key).expect("it has responded");
@@ -213,7 +219,7 @@ impl Source {
                 &mut entry.copy,
                 entry.lane.and_then(|key| self.lanes.get_mut(&key)),
             );
-            let Some(log) = context.shard.copy_log(*id) else {
+            let Some(log) = context.shard.replicas().copy_log(*id) else {
                 failed.extend(lane.map(|_| *id));
                 return false;
             };
@@ -222,6 +228,7 @@ impl Source {
             if let Some(offset) = copy.take_hidden(&log) {
                 context
                     .shard
+                    .replicator()
                     .hide_copied_before(*id, offset, context.io.out);
             }
             match (copy.stage, lane) {

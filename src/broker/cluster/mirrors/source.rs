@@ -545,6 +545,7 @@ impl Source {
         let entries = self.entries.iter();
         entries.filter_map(move |(id, entry)| {
             let log = shard
+                .replicas()
                 .copy_log(*id)
                 .filter(|log| log.leader_epoch == entry.copy.leader_epoch)?;
             Some(self.describe(now, *id, entry, &log, shard))
@@ -591,6 +592,7 @@ impl Source {
                 .complete_ms
                 .filter(|ms| *ms >= copy.role.since.0);
             let newest = shard
+                .replicas()
                 .newest_copied_time(id)
                 .map(|time| time.0)
                 .filter(|ms| *ms >= 0);

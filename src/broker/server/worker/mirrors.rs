@@ -33,7 +33,7 @@ impl Worker {
         service: Arc<dyn MirrorService>,
         submit: Submit,
     ) {
-        *self.shard.mirror_service() = Some(service);
+        *self.shard.replicator().mirror_service() = Some(service);
         self.mirrors.submit = Some(submit);
     }
 

@@ -155,7 +155,7 @@ impl Shard {
                 let others = replicas.filter(|node| *node != env.config.node_id);
                 store.expect_start_answers(others.collect());
             }
-            self.want_start_review(id);
+            self.replicator().want_start_review(id);
         }
     }
 
@@ -303,7 +303,7 @@ impl Shard {
                         == Some(assigned);
                 if !is_current {
                     self.configure(slot, &config);
-                    self.take_role(now, slot, assigned, image, out);
+                    self.replicator().take_role(now, slot, assigned, image, out);
                 }
                 continue;
             }
@@ -468,7 +468,12 @@ impl Shard {
         if replicas > 1
             && (has_lost_records || assigned.is_some_and(|(_, it)| it.leader == NO_LEADER))
         {
-            self.report_log(slot, epoch, has_lost_records.then_some(high_watermark), out);
+            self.replicator().report_log(
+                slot,
+                epoch,
+                has_lost_records.then_some(high_watermark),
+                out,
+            );
         }
         self.begin_role(now, id, image, out);
     }
@@ -510,7 +515,8 @@ impl Shard {
             && (assigned.leader != NO_LEADER || may_salvage && assigned.isr.is_empty())
         {
             let assigned = assigned.clone();
-            self.take_role(now, slot, &assigned, image, out);
+            self.replicator()
+                .take_role(now, slot, &assigned, image, out);
         }
         self.partitions
             .env_mut()
@@ -671,7 +677,7 @@ impl Shard {
 
     /// Takes a partition out of its slot. No client is left waiting for it.
     pub(super) fn vacate(&mut self, slot: u32, out: &mut Outbox) -> Partition {
-        self.send_clients_away(slot, out);
+        self.replicator().send_clients_away(slot, out);
         self.upkeep.cleaner.forget_store(&mut self.partitions, slot);
         let partition = self.partitions.remove(slot);
         self.readers.forget(slot);

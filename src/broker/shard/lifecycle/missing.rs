@@ -290,9 +290,13 @@ impl Shard {
         };
         let is_tiered = self.may_have_remote_records(&next.topic);
         let Some((offset, snapshot)) = self.lifecycle.missing.snapshots.take(next.id) else {
-            return self.open_log(load, is_tiered, out, |shard, now, loaded, out| {
-                shard.loaded(now, next, loaded, out)
-            });
+            let env = self.partitions.env_mut();
+            return env.open_log(
+                load,
+                is_tiered,
+                out,
+                |shard: &mut Shard, _, now, loaded, out| shard.loaded(now, next, loaded, out),
+            );
         };
         let job = LoadWithSnapshot {
             load,

@@ -7,7 +7,8 @@ use crate::metadata::{Image, Resource};
 use crate::shard::Shard;
 use crate::shard::control::Checkpoints;
 use crate::sorted::{SortedMap, SortedSet};
-use crate::store::{LoadFault, LoadOnlyCopy, LoadTiered, LogToLoad, OpenedLog};
+use crate::store::quarantine::OutdatedLog;
+use crate::store::{LoadFault, LoadOnlyCopy, LogToLoad, OpenedLog};
 use crate::types::{Now, PartitionId, ShardId};
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -65,6 +66,20 @@ impl Shard {
         self.partitions.env_mut().failed_dirs = failed_dirs;
     }
 
+    /// Registers an outdated log that the start has found.
+    pub(crate) fn note_outdated_log(&mut self, id: PartitionId, log: &OutdatedLog) {
+        self.replication.recopies.note_outdated_log(id, log);
+    }
+
+    /// The broker starts as its own controller: its replicas take their roles, or are reported as offline.
+    pub(crate) fn assume_roles(&mut self, now: Now, out: &mut Outbox) {
+        let image = self.image().clone();
+        self.replicator().assume_roles(now, out);
+        for id in self.lifecycle.missing.ids() {
+            self.partitions.env_mut().note_directory(id, None, &image);
+        }
+    }
+
     /// Limits this shard to its share of `loads_max` concurrent loads during the start, and counts them in `counts`.
     pub(crate) fn limit_loads(&mut self, loads_max: usize, counts: Arc<LogCounts>) {
         let share = loads_max / data_shards(self.partitions.env().shards).len();
@@ -91,20 +106,18 @@ impl Shard {
         let is_tiered = self.may_have_remote_records(&creation.partition.topic);
         let is_only_copy = load.is_replicated && self.has_only_copy(creation.partition.id);
         let then = move |shard: &mut Shard,
+                         _: &mut (),
                          now: Now,
                          loaded: Result<OpenedLog, LoadFault>,
                          out: &mut Outbox| {
             *shard.lifecycle.opening.loading.entry(log_dir).or_default() -= 1;
             shard.created(now, creation, loaded, out);
         };
+        let env = self.partitions.env_mut();
         if is_only_copy {
-            self.partitions.env_mut().submit(
-                LoadOnlyCopy { load, is_tiered },
-                out,
-                move |shard: &mut Shard, _, now, loaded, out| then(shard, now, loaded, out),
-            );
+            env.submit(LoadOnlyCopy { load, is_tiered }, out, then);
         } else {
-            self.open_log(load, is_tiered, out, then);
+            env.open_log(load, is_tiered, out, then);
         }
     }
 
@@ -134,27 +147,6 @@ impl Shard {
                 .filter_map(|name| config.get(*name))
                 .any(|value| value.trim().eq_ignore_ascii_case("true"))
         })
-    }
-
-    pub(crate) fn open_log(
-        &mut self,
-        load: LogToLoad,
-        is_tiered: bool,
-        out: &mut Outbox,
-        then: impl FnOnce(&mut Shard, Now, Result<OpenedLog, LoadFault>, &mut Outbox)
-        + Send
-        + Sync
-        + 'static,
-    ) {
-        let env = self.partitions.env_mut();
-        let then = move |shard: &mut Shard, _: &mut (), now, loaded, out: &mut Outbox| {
-            then(shard, now, loaded, out)
-        };
-        if is_tiered {
-            env.submit(LoadTiered(load), out, then);
-        } else {
-            env.submit(load, out, then);
-        }
     }
 
     pub(super) fn load_next_log(&mut self, out: &mut Outbox) {

@@ -1,12 +1,11 @@
 //! A partition whose log was closed, for a truncation or a move, gets its new store or goes offline.
 
 use super::missing::MissingPartition;
-use crate::mail::{Outbox, QuarantineEvent, ReplicaNews};
+use crate::mail::{Outbox, ReplicaNews};
 use crate::shard::Shard;
-use crate::shard::data::{Activity, Leadership, Life};
-use crate::shard::replication::follower_moved;
-use crate::store::quarantine::Swap;
-use crate::store::{LoadFault, OpenedLog, Remembered, Store};
+use crate::shard::data::{Activity, Life};
+use crate::shard::replication::{Step, follower_moved};
+use crate::store::{LoadFault, OpenedLog, Remembered};
 use crate::types::Now;
 use std::path::PathBuf;
 
@@ -20,41 +19,21 @@ impl Shard {
         opened: OpenedLog,
         out: &mut Outbox,
     ) {
-        self.install_store(slot, directory, opened, out);
+        self.replicator()
+            .install_store(slot, directory, opened, out);
         let state = &self.partitions.slot(slot).state;
         if !state.is_running(Activity::Deletion) {
             self.serve_again(now, slot, out);
         }
     }
 
-    pub(crate) fn install_store(
-        &mut self,
-        slot: u32,
-        directory: PathBuf,
-        opened: OpenedLog,
-        out: &mut Outbox,
-    ) {
-        let id = self.partitions.slot(slot).id;
-        let swap = self.replication.recopies.take_swap(id);
-        let partition = self.partitions.slot(slot);
-        let before = &partition.store;
-        if opened.log.has_quarantined {
-            QuarantineEvent::Admitted.send(out);
+    /// Serves a truncated log again, or takes its partition offline.
+    pub(crate) fn finish_truncation(&mut self, now: Now, step: Option<Step>, out: &mut Outbox) {
+        match step {
+            None => {}
+            Some(Step::Serve { slot }) => self.serve_again(now, slot, out),
+            Some(Step::Fail { slot, log, fault }) => self.lose_store(now, slot, log, &fault, out),
         }
-        let mut log = opened.log;
-        log.begin_high_watermark(match swap {
-            Some(Swap::Restore(outdated)) => outdated.high_watermark(),
-            _ => before.log().high_watermark(),
-        });
-        let mut store = Store::new(slot, directory, log, opened.active, opened.recovery_point);
-        store.set_log_dir(partition.log_dir);
-        store.inherit(before, &mut out.operations);
-        // After an unclean election other records take the place of committed ones.
-        if let Leadership::Following { high_watermark } = &mut partition.leadership {
-            *high_watermark = store.log().high_watermark();
-        }
-        partition.store = store;
-        self.integrity.on_log_opened(&mut self.partitions, slot);
     }
 
     pub(crate) fn serve_again(&mut self, now: Now, slot: u32, out: &mut Outbox) {
@@ -70,7 +49,7 @@ impl Shard {
         }
         self.partitions.commit(now, slot, out);
         follower_moved(&mut self.partitions, slot);
-        self.take_turn_if_due(now, slot, out);
+        self.replicator().take_turn_if_due(now, slot, out);
         self.slot_is_quiet(slot, out);
     }
 

@@ -140,7 +140,7 @@ impl Shard {
                     .state
                     .set_pending_role(Turn::Follow(assigned.leader, address));
             }
-            self.take_turn_if_due(now, slot, out);
+            self.replicator().take_turn_if_due(now, slot, out);
         }
     }
 
@@ -213,7 +213,7 @@ impl Shard {
             self.resume_fetching(now, id, out);
             // This enters it into the timers of replicated partitions.
             self.partitions.commit(now, slot, out);
-            self.want_start_review(id);
+            self.replicator().want_start_review(id);
             self.tiers.on_attached(&self.partitions, now, id);
         }
         topic

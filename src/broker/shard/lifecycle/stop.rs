@@ -1,9 +1,11 @@
 //! A shard's part in the clean stop, which `control/stop.rs` leads, and what else waits until a partition has nothing in
 //! flight.
 
+use super::Lifecycle;
 use crate::mail::{ClosedLog, Mail, Outbox, StopStep};
 use crate::shard::Shard;
 use crate::shard::data::{Activity, Life, Partitions};
+use crate::shard::replication::Shutdown;
 use crate::shard_env::Stopping;
 use crate::types::{Now, Offset, ShardId};
 
@@ -80,7 +82,7 @@ impl Shard {
                         .give_compaction_up(&mut self.partitions, slot, out);
                     close_when_quiet(&mut self.partitions, slot, out);
                 }
-                self.report_closed(out);
+                self.lifecycle.report_closed(&mut self.partitions, out);
             }
             StopStep::Closed(logs) => {
                 self.control
@@ -106,34 +108,49 @@ impl Shard {
         let partition = self.partitions.slot(slot);
         match partition.state.life() {
             Life::Serving | Life::Cutting(_) | Life::Moving(_) if stopping => {
-                close_when_quiet(&mut self.partitions, slot, out);
-                self.report_closed(out);
+                self.lifecycle.close_log(&mut self.partitions, slot, out);
             }
             Life::Serving => {}
-            Life::Cutting(step) => self.go_on_cutting(slot, step, out),
+            Life::Cutting(step) => self.replicator().go_on_cutting(slot, step, out),
             Life::Moving(step) => self.go_on_placing(slot, step, out),
             // A read was begun before, or went on, when its log was closed already.
-            Life::Closed => self.report_closed(out),
+            Life::Closed => self.lifecycle.report_closed(&mut self.partitions, out),
             Life::Closing => {
                 partition.state.enter(Life::Closed);
-                self.report_closed(out);
+                self.lifecycle.report_closed(&mut self.partitions, out);
             }
             Life::Dying { .. } => {
                 self.bury_when_quiet(slot, out);
-                self.report_closed(out);
+                self.lifecycle.report_closed(&mut self.partitions, out);
             }
         }
     }
 
+    /// Callers that wait for other members are told to look for another coordinator, and so are all later ones.
+    /// Replies that wait for the disk leave as usual; those that wait for other brokers would wait in vain.
+    pub(crate) fn unload_coordinators(&mut self, out: &mut Outbox) {
+        self.coordinators
+            .give_all_groups_up(&mut self.partitions, out)
+    }
+}
+
+impl Shutdown for Lifecycle {
+    fn close_log(&mut self, partitions: &mut Partitions, slot: u32, out: &mut Outbox) {
+        close_when_quiet(partitions, slot, out);
+        self.report_closed(partitions, out);
+    }
+}
+
+impl Lifecycle {
     /// Tells shard 0 once all partitions are closed and nothing is in flight, neither theirs nor a task.
-    pub(crate) fn report_closed(&mut self, out: &mut Outbox) {
-        if !has_closed_all(&mut self.partitions)
-            || self.partitions.env().has_jobs()
-            || self.partitions.close_staging(out)
+    pub(crate) fn report_closed(&mut self, partitions: &mut Partitions, out: &mut Outbox) {
+        if !has_closed_all(partitions)
+            || partitions.env().has_jobs()
+            || partitions.close_staging(out)
         {
             return;
         }
-        let logs = self.partitions.drain().map(|partition| {
+        let logs = partitions.drain().map(|partition| {
             let first_segment = partition.store.implied_log_start();
             ClosedLog {
                 log_dir: partition.log_dir,
@@ -144,8 +161,7 @@ impl Shard {
             }
         });
         // Before the first image no log was opened: the files go on saying what they said.
-        let found = (self.partitions.env().id == ShardId(0))
-            .then(|| std::mem::take(&mut self.lifecycle.found));
+        let found = (partitions.env().id == ShardId(0)).then(|| std::mem::take(&mut self.found));
         let found = found.into_iter().flatten().map(|(id, found)| ClosedLog {
             log_dir: found.log_dir,
             topic: found.topic,
@@ -153,20 +169,10 @@ impl Shard {
             first_segment: Offset(0),
             remembered: found.remembered,
         });
-        let logs = logs
-            .chain(self.lifecycle.missing.closed())
-            .chain(found)
-            .collect();
+        let logs = logs.chain(self.missing.closed()).chain(found).collect();
 
-        self.partitions.env_mut().stopping = Stopping::No;
+        partitions.env_mut().stopping = Stopping::No;
         out.mail
             .push_back((ShardId(0), Mail::Stop(StopStep::Closed(logs))));
-    }
-
-    /// Callers that wait for other members are told to look for another coordinator, and so are all later ones.
-    /// Replies that wait for the disk leave as usual; those that wait for other brokers would wait in vain.
-    pub(crate) fn unload_coordinators(&mut self, out: &mut Outbox) {
-        self.coordinators
-            .give_all_groups_up(&mut self.partitions, out)
     }
 }

@@ -1,12 +1,12 @@
 //! The roles of replicas that wait for the remote tier before they lead (`shard/tiers/copier/resume.rs`).
 
+use super::Replicator;
 use crate::mail::Outbox;
-use crate::shard::Shard;
 use crate::shard::tiers::Resume;
 use crate::types::Now;
 
-impl Shard {
-    /// Whether the partition's pending role has to wait. [`Shard::resume_after_archives`] ends that. If not, its
+impl Replicator<'_> {
+    /// Whether the partition's pending role has to wait. [`Replicator::resume_after_archives`] ends that. If not, its
     /// appends may have to.
     pub(super) fn waits_for_archive(&mut self, now: Now, slot: u32) -> bool {
         let (partition, env) = self.partitions.slot_with_env(slot);
@@ -16,20 +16,12 @@ impl Shard {
         );
         if waits {
             let copier = &mut self.tiers.copier;
-            copier.on_segments_changed(&self.partitions, now, id);
+            copier.on_segments_changed(self.partitions, now, id);
         } else {
             let copier = &mut self.tiers.copier;
-            copier.begin_check(&mut self.partitions, now, slot);
+            copier.begin_check(self.partitions, now, slot);
         }
         waits
-    }
-
-    /// A role, a truncation or a shutdown may have waited for the appends that a check has held.
-    pub(crate) fn handle_tiers_timeout(&mut self, now: Now, out: &mut Outbox) {
-        self.tiers.handle_timeout(&mut self.partitions, now, out);
-        while let Some(slot) = self.partitions.pop_woken() {
-            self.settle(now, slot, out);
-        }
     }
 
     pub(crate) fn resume_after_archives(&mut self, now: Now, out: &mut Outbox) {

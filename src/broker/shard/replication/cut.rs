@@ -8,19 +8,21 @@
 //! crash in between, `correct_checkpoints` lowers it. Either way, no checkpoint covers an offset at which
 //! a new record is appended.
 
+use super::{FinishedJob, ReplicationService, Replicator, Step};
 use crate::log::{Cut, LogSeed};
-use crate::mail::{CheckpointMail, ControlMessage, Outbox};
-use crate::shard::Shard;
-use crate::shard::data::{Activity, CutStep, Life};
+use crate::mail::{CheckpointMail, ControlMessage, Outbox, QuarantineEvent};
+use crate::shard::data::{Activity, CutStep, Leadership, Life};
 use crate::shard::upkeep::checkpoint_log_start;
+use crate::shard_env::Stopping;
 use crate::store::quarantine::{Swap, SwapAndLoad};
-use crate::store::{LoadFault, LogToLoad, OpenedLog};
+use crate::store::{LoadFault, LogToLoad, OpenedLog, Store};
 use crate::types::{Now, PartitionId, ShardId, Timestamp};
 use crate::wire::ErrorCode;
+use std::path::PathBuf;
 
-impl Shard {
+impl Replicator<'_> {
     /// Has a partition's log end before what its leader does not have. Until that is done the partition is not
-    /// served: [`Shard::is_served`].
+    /// served.
     ///
     /// # Errors
     /// It is not served here.
@@ -33,7 +35,7 @@ impl Shard {
         self.begin_truncation(id, cut, None, out)
     }
 
-    /// Empties a tiered log, which then continues after a remote segment. Otherwise like [`Shard::truncate_log`].
+    /// Empties a tiered log, which then continues after a remote segment. Otherwise like [`Replicator::truncate_log`].
     pub(crate) fn restart_log(
         &mut self,
         id: PartitionId,
@@ -58,59 +60,73 @@ impl Shard {
         partition.state.enter(Life::Cutting(CutStep::Emptying(cut)));
         partition.store.shut_for_truncation(partition.epoch);
         match swap {
-            Some(swap) => self.replication.recopies.swaps.insert(id, swap),
-            None => self.replication.recopies.swaps.remove(&id),
+            Some(swap) => self.service.recopies.swaps.insert(id, swap),
+            None => self.service.recopies.swaps.remove(&id),
         };
         self.send_clients_away(slot, out);
-        self.upkeep
-            .cleaner
-            .give_compaction_up(&mut self.partitions, slot, out);
-        self.slot_is_quiet(slot, out);
+        self.cleaner.give_compaction_up(self.partitions, slot, out);
+        self.advance_truncation(slot, out);
         Ok(())
     }
 
-    /// Whether the partition's log is there to be read and written.
-    pub fn is_served(&mut self, id: PartitionId) -> bool {
-        self.partitions.serving(id).is_ok()
+    /// Continues a truncation if the partition has nothing in flight. A shutdown abandons it.
+    fn advance_truncation(&mut self, slot: u32, out: &mut Outbox) {
+        let (partition, env) = self.partitions.slot_with_env(slot);
+        let Life::Cutting(step) = partition.state.life() else {
+            return;
+        };
+        if partition.store.is_staging() {
+            partition.store.close_staging(&mut out.operations);
+        }
+        if !partition.is_quiet() {
+            return;
+        }
+        match env.stopping {
+            Stopping::Closing { .. } => self.shutdown.close_log(self.partitions, slot, out),
+            Stopping::No | Stopping::Ended => self.go_on_cutting(slot, step, out),
+        }
     }
 
     /// The checkpoints that a truncation waits for are on disk.
-    pub(crate) fn cut_noted(&mut self, now: Now, id: PartitionId, out: &mut Outbox) {
+    pub(crate) fn cut_noted(
+        &mut self,
+        now: Now,
+        id: PartitionId,
+        out: &mut Outbox,
+    ) -> Option<Step> {
         // The broker may have begun to stop, or the topic may be gone.
-        let Some((slot, partition)) = self.partitions.find(id) else {
-            return;
-        };
+        let (slot, partition) = self.partitions.find(id)?;
         match partition.state.life() {
             Life::Cutting(CutStep::Noting(cut)) => {
                 partition
                     .state
                     .enter(Life::Cutting(CutStep::Noted(cut, now.wall)));
-                self.slot_is_quiet(slot, out);
+                self.advance_truncation(slot, out);
             }
             Life::Cutting(CutStep::Truncated) if partition.store.is_offline() => {
-                self.slot_is_quiet(slot, out);
+                self.advance_truncation(slot, out);
             }
             Life::Cutting(CutStep::Truncated) => {
                 partition.store.resume_serving();
-                self.serve_again(now, slot, out);
+                return Some(Step::Serve { slot });
             }
             _ => {}
         }
+        None
     }
 
     /// The log is there again, shorter; or it is not, and is tried again like one that the start has not opened.
-    fn reopened(
+    pub(super) fn reopened(
         &mut self,
-        now: Now,
         slot: u32,
         cut: Cut,
         loaded: Result<OpenedLog, LoadFault>,
         out: &mut Outbox,
-    ) {
+    ) -> Option<Step> {
         self.partitions.end(slot, Activity::Reopen);
         let partition = self.partitions.slot(slot);
         if partition.state.is_running(Activity::Deletion) {
-            return;
+            return None;
         }
         let log_dir = partition.log_dir;
         let loaded = self.partitions.env().unless_failed(&[log_dir], loaded);
@@ -123,16 +139,17 @@ impl Shard {
                 if cut.at() <= was || matches!(cut, Cut::All(_)) {
                     tracing::info!(directory = %directory.display(), "the log was cut from {was} to {log_end}");
                 }
-                let swap = self.replication.recopies.swaps.get(&partition.id);
+                let swap = self.service.recopies.swaps.get(&partition.id);
                 let is_extended = matches!(swap, Some(Swap::Extend(_)));
                 self.install_store(slot, directory, opened, out);
                 if is_extended {
                     let partition = self.partitions.slot(slot);
                     partition.store.forget_checkpointed_start();
                     out.send_control(partition.log_start());
-                    checkpoint_log_start(&mut self.partitions, slot, out);
+                    checkpoint_log_start(self.partitions, slot, out);
                 }
                 self.lower_high_watermark_checkpoint(slot, out);
+                None
             }
             Err(fault) => {
                 // Some of it may be gone.
@@ -140,12 +157,44 @@ impl Shard {
                 let directory = partition.store.directory().to_owned();
                 let (id, before) = (partition.id, partition.store.remembered());
                 let mut remembered = before.without(cut);
-                if !self.replication.recopies.is_restoring(id) {
+                if !self.service.recopies.is_restoring(id) {
                     remembered.high_watermark = before.high_watermark;
                 }
-                self.lose_store(now, slot, (directory, remembered), &fault, out);
+                let log = (directory, remembered);
+                Some(Step::Fail { slot, log, fault })
             }
         }
+    }
+
+    /// Gives a partition the store of its reopened log, and ends the swap that the reopening has made.
+    pub(crate) fn install_store(
+        &mut self,
+        slot: u32,
+        directory: PathBuf,
+        opened: OpenedLog,
+        out: &mut Outbox,
+    ) {
+        let id = self.partitions.slot(slot).id;
+        let swap = self.service.recopies.take_swap(id);
+        let partition = self.partitions.slot(slot);
+        let before = &partition.store;
+        if opened.log.has_quarantined {
+            QuarantineEvent::Admitted.send(out);
+        }
+        let mut log = opened.log;
+        log.begin_high_watermark(match swap {
+            Some(Swap::Restore(outdated)) => outdated.high_watermark(),
+            _ => before.log().high_watermark(),
+        });
+        let mut store = Store::new(slot, directory, log, opened.active, opened.recovery_point);
+        store.set_log_dir(partition.log_dir);
+        store.inherit(before, &mut out.operations);
+        // After an unclean election other records take the place of committed ones.
+        if let Leadership::Following { high_watermark } = &mut partition.leadership {
+            *high_watermark = store.log().high_watermark();
+        }
+        partition.store = store;
+        self.integrity.on_log_opened(self.partitions, slot);
     }
 
     /// Keeps a truncated log shut until no checkpoint lies beyond its end. On a full disk the write is retried.
@@ -156,7 +205,7 @@ impl Shard {
         partition.store.shut();
         let log = partition.cut_log(partition.store.log().log_end());
         out.send_control(ControlMessage::Cut { from, log });
-        self.slot_is_quiet(slot, out);
+        self.advance_truncation(slot, out);
     }
 
     /// Nothing of the partition is in flight.
@@ -178,7 +227,7 @@ impl Shard {
         partition.state.enter(Life::Cutting(CutStep::Noting(cut)));
         let log = partition.cut_log(cut.at());
         let from = self.partitions.env().id;
-        if self.replication.recopies.is_restoring(log.partition) {
+        if self.service.recopies.is_restoring(log.partition) {
             out.send_control(ControlMessage::Cut { from, log });
         } else {
             let request = CheckpointMail::PrepareTruncation { from, log };
@@ -202,16 +251,14 @@ impl Shard {
             now,
         };
         let is_tiered = partition.store.log().is_tiered();
-        let then = move |shard: &mut Shard, now, loaded, out: &mut Outbox| {
-            shard.reopened(now, slot, cut, loaded, out)
+        let then = move |_: &mut ReplicationService, job: &mut _, _, loaded, _: &mut Outbox| {
+            let loaded = Box::new(loaded);
+            *job = Some(FinishedJob::Reopen { slot, cut, loaded });
         };
-        match self.replication.recopies.swaps.get(&id).cloned() {
-            Some(swap) => self.partitions.env_mut().submit(
-                SwapAndLoad { swap, load },
-                out,
-                move |shard: &mut Shard, _, now, loaded, out| then(shard, now, loaded, out),
-            ),
-            None => self.open_log(load, is_tiered, out, then),
+        let env = self.partitions.env_mut();
+        match self.service.recopies.swaps.get(&id).cloned() {
+            Some(swap) => env.submit(SwapAndLoad { swap, load }, out, then),
+            None => env.open_log(load, is_tiered, out, then),
         }
     }
 }

@@ -1,19 +1,17 @@
 //! A replica that follows another broker: what it has fetched goes into its log, and the fetcher hears how far that is.
 
+use super::{Follower, ReplicaView, Replicator};
 use crate::io::Pieces;
 use crate::log::{Cut, Misplaced};
 use crate::mail::{Outbox, ReplicaNews};
-use crate::metadata::Image;
 use crate::metrics::Replicated;
 use crate::replica::{EpochEnd, Marks, Position};
-use crate::shard::Shard;
 use crate::shard::data::{Leadership, Partitions};
 use crate::shard::integrity::Step;
 use crate::shard::upkeep::checkpoint_log_start;
 use crate::store::{FetchFault, Origin};
 use crate::types::{LeaderEpoch, Now, Offset, PartitionId};
 use std::ops::Range;
-use std::sync::Arc;
 
 /// A follower's log has gone on. Its leader is asked for more when nothing is on its way into it, nor onto the
 /// disk where `flush.messages` demands that: the next fetch confirms these records.
@@ -64,14 +62,14 @@ pub(crate) fn follower_moved(partitions: &mut Partitions, slot: u32) {
         .push(ReplicaNews::Moved { id, position });
 }
 
-impl Shard {
-    /// Precedes [`Shard::append_fetched`] for the partitions of a response.
+impl Follower<'_> {
+    /// Precedes [`Follower::append_fetched`] for the partitions of a response.
     pub(crate) fn prefetch_appends(&self, ids: impl ExactSizeIterator<Item = PartitionId>) {
         self.partitions.prefetch_appends(ids);
     }
 
     /// Appends what was fetched from the leader of that epoch.
-    pub fn append_fetched(&mut self, now: Now, id: PartitionId, records: Pieces) {
+    pub(crate) fn append_fetched(&mut self, now: Now, id: PartitionId, records: Pieces) {
         let is_stopping = self.partitions.env().is_stopping();
         let serving = self.partitions.serving(id).ok();
         // A log that is closed, or about to be, takes nothing more.
@@ -103,7 +101,7 @@ impl Shard {
                     bytes_for_moves: if moves_here { fetched.bytes } else { 0 },
                     bytes_throttled: if is_throttled { fetched.bytes } else { 0 },
                 });
-                follower_appended(&mut self.partitions, slot);
+                follower_appended(self.partitions, slot);
             }
             Err(FetchFault::Misplaced(Misplaced { first, last, next }))
                 if (Offset(0)..next).contains(&first) && last >= next =>
@@ -122,17 +120,6 @@ impl Shard {
                     .push(ReplicaNews::Failed(id));
             }
         }
-    }
-
-    /// Whether this broker fetches only so much a second of that partition and others.
-    pub fn is_fetched_throttled(&self, id: PartitionId) -> bool {
-        let partition = self.partitions.by_id(id);
-        partition.is_some_and(|it| it.config.fetched_throttled.contains(id.index))
-    }
-
-    /// Bytes of throttled partitions that were fetched since the start.
-    pub fn bytes_fetched_throttled(&self) -> u64 {
-        self.partitions.metrics().all_replicated().bytes_throttled
     }
 
     /// The leader's marks hold for this follower, too.
@@ -155,31 +142,37 @@ impl Shard {
         if marks.log_start > store.agreed_start().offset()
             && store.delete_before(marks.log_start, &mut out.operations) == Ok(true)
         {
-            checkpoint_log_start(&mut self.partitions, slot, out);
+            checkpoint_log_start(self.partitions, slot, out);
         }
+    }
+}
+
+impl ReplicaView<'_> {
+    /// Whether this broker fetches only so much a second of that partition and others.
+    pub(crate) fn is_fetched_throttled(&self, id: PartitionId) -> bool {
+        let partition = self.partitions.by_id(id);
+        partition.is_some_and(|it| it.config.fetched_throttled.contains(id.index))
+    }
+
+    /// Bytes of throttled partitions that were fetched since the start.
+    pub(crate) fn bytes_fetched_throttled(&self) -> u64 {
+        self.partitions.metrics().all_replicated().bytes_throttled
     }
 
     /// Where the records of that epoch, or of the next older one, end in the log here.
-    pub fn epoch_end_here(&mut self, id: PartitionId, epoch: LeaderEpoch) -> EpochEnd {
+    pub(crate) fn epoch_end_here(&self, id: PartitionId, epoch: LeaderEpoch) -> EpochEnd {
         let log = self
             .partitions
-            .find(id)
-            .map(|(_, partition)| partition.store.log());
+            .by_id(id)
+            .map(|partition| partition.store.log());
         let found = log.map(|log| log.epochs().end_offset_for(epoch, log.log_end()));
         let (epoch, end) = found.unwrap_or((LeaderEpoch::UNKNOWN, Offset::UNKNOWN));
         EpochEnd { epoch, end }
     }
 
     /// Where the log here stands.
-    pub fn position_here(&mut self, id: PartitionId) -> Option<Position> {
-        self.partitions
-            .find(id)
-            .map(|(_, it)| position(it.store.log()))
-    }
-
-    /// The image that the partitions have their roles from. Clients may not see it yet.
-    pub(crate) fn newest_image(&self) -> &Arc<Image> {
-        &self.partitions.env().newest_image
+    pub(crate) fn position_here(&self, id: PartitionId) -> Option<Position> {
+        self.partitions.by_id(id).map(|it| position(it.store.log()))
     }
 
     /// The committed offsets that a truncation would remove, if no operator has given them up (`controller::uncompared`).
@@ -200,14 +193,16 @@ impl Shard {
         Some(in_doubt.map_or(durable, |offsets| offsets.start.min(durable)))
     }
 
-    /// Whether only the leader's announcement or a copy, and no pending write, can raise [`Shard::durable_log_start`].
+    /// Whether only the leader's announcement or a copy, and no pending write, can raise [`ReplicaView::durable_log_start`].
     pub(crate) fn is_log_start_settled(&self, id: PartitionId) -> bool {
         self.partitions.by_id(id).is_some_and(|it| {
             let in_doubt = it.store.agreed_start().unexpired_in_doubt();
             in_doubt.is_some_and(|offsets| offsets.start <= it.store.durably_deleted_end())
         })
     }
+}
 
+impl Replicator<'_> {
     /// Does what a repair needs of the replica's role.
     pub(crate) fn continue_repair(&mut self, now: Now, step: Option<Step>, out: &mut Outbox) {
         match step {
@@ -215,7 +210,8 @@ impl Shard {
             Some(Step::Report { slot, epoch }) => self.report_log(slot, epoch, None, out),
             Some(Step::Append { slot, batches }) => {
                 let id = self.partitions.slot(slot).id;
-                self.append_fetched(now, id, batches);
+                let partitions = &mut *self.partitions;
+                Follower { partitions }.append_fetched(now, id, batches);
                 self.take_turn_if_due(now, slot, out);
             }
             Some(Step::Reopen { id, end }) => {

@@ -1,11 +1,11 @@
 //! A leader that copies its partition from a mirror's source. `cluster/mirrors` fetches for it.
 
+use super::{ReplicaView, Replicator};
 use crate::io::Pieces;
 use crate::log::Cut;
 use crate::mail::Outbox;
 use crate::metadata::MirrorRole;
 use crate::mirror::CopyLog;
-use crate::shard::Shard;
 use crate::shard::data::{Partition, Turn};
 use crate::shard::upkeep::checkpoint_log_start;
 use crate::store::{FetchFault, Fetched, Origin};
@@ -13,16 +13,7 @@ use crate::types::{LeaderEpoch, Now, Offset, PartitionId, Timestamp};
 use millstream_client::internal::MirrorService;
 use std::sync::Arc;
 
-impl Shard {
-    /// Whether a mirror, or the role of a mirrored partition, has changed since the last call.
-    pub(crate) fn take_mirror_change(&mut self) -> bool {
-        std::mem::take(&mut self.partitions.env_mut().mirrors.has_changed)
-    }
-
-    pub(crate) fn mirror_service(&mut self) -> &mut Option<Arc<dyn MirrorService>> {
-        &mut self.partitions.env_mut().mirrors.service
-    }
-
+impl ReplicaView<'_> {
     /// The mirrored partitions that this shard leads, each with its topic's name and its leader epoch.
     pub(crate) fn led_mirrors(
         &self,
@@ -86,6 +77,18 @@ impl Shard {
                     .may_miss_tombstones(records, retention_ms, now)
         })
     }
+}
+
+impl Replicator<'_> {
+    /// Whether a mirror, or the role of a mirrored partition, has changed since the last call.
+    #[inline]
+    pub(crate) fn take_mirror_change(&mut self) -> bool {
+        std::mem::take(&mut self.partitions.env_mut().mirrors.has_changed)
+    }
+
+    pub(crate) fn mirror_service(&mut self) -> &mut Option<Arc<dyn MirrorService>> {
+        &mut self.partitions.env_mut().mirrors.service
+    }
 
     /// Appends the source's batches unchanged. [`CopyLog::takes_batches`] must hold.
     pub(crate) fn append_copied(
@@ -120,7 +123,7 @@ impl Shard {
                 .advance_log_start(offset, &mut out.operations)
                 == Ok(true)
         {
-            checkpoint_log_start(&mut self.partitions, slot, out);
+            checkpoint_log_start(self.partitions, slot, out);
         }
     }
 

@@ -3,11 +3,11 @@
 //! The old log waits in quarantine. If the replica wins an unclean election before the copy is complete, it leads with
 //! the old log, as a Kafka replica would that had not fetched yet.
 
+use super::{Follower, Replicator};
 use crate::io::Pieces;
 use crate::log::Cut;
 use crate::mail::Outbox;
 use crate::replica::Marks;
-use crate::shard::Shard;
 use crate::shard::data::Partition;
 use crate::sorted::SortedMap;
 use crate::store::quarantine::{OutdatedLog, Swap};
@@ -44,6 +44,17 @@ impl Recopies {
             .then(|| outdated.end())
     }
 
+    /// Registers an outdated log that was found at start-up.
+    pub(crate) fn note_outdated_log(&mut self, id: PartitionId, log: &OutdatedLog) {
+        let outdated = &mut self.outdated;
+        if outdated
+            .get(&id)
+            .is_none_or(|known| known.since() < log.since())
+        {
+            outdated.insert(id, log.clone());
+        }
+    }
+
     /// Sets a partition's outdated log, and returns the one that it had.
     pub(crate) fn replace_outdated(
         &mut self,
@@ -61,7 +72,7 @@ impl Recopies {
     }
 }
 
-impl Shard {
+impl Follower<'_> {
     /// Whether appending these records could leave a compacted log with records whose tombstone or transaction marker
     /// the leader has already removed.
     pub(crate) fn may_miss_tombstones(
@@ -78,18 +89,9 @@ impl Shard {
                     .may_miss_tombstones(records, retention_ms, now)
         })
     }
+}
 
-    /// Registers an outdated log that was found at start-up.
-    pub(crate) fn note_outdated_log(&mut self, id: PartitionId, log: &OutdatedLog) {
-        let outdated = &mut self.replication.recopies.outdated;
-        if outdated
-            .get(&id)
-            .is_none_or(|known| known.since() < log.since())
-        {
-            outdated.insert(id, log.clone());
-        }
-    }
-
+impl Replicator<'_> {
     /// Restarts the replica at the leader's log start. A copy that starts over keeps its original fallback.
     pub(crate) fn recopy(
         &mut self,
@@ -109,7 +111,7 @@ impl Shard {
         );
         self.truncate_log(id, Cut::All(leader.log_start), out)?;
         let fallback = self.take_fallback(slot);
-        let recopies = &mut self.replication.recopies;
+        let recopies = &mut self.service.recopies;
         if fallback.is_none() {
             recopies.swaps.insert(id, Swap::SetAside(outdated.clone()));
         }
@@ -131,7 +133,7 @@ impl Shard {
 
     fn take_fallback(&mut self, slot: u32) -> Option<OutdatedLog> {
         let id = self.partitions.slot(slot).id;
-        let outdated = self.replication.recopies.outdated.remove(&id)?;
+        let outdated = self.service.recopies.outdated.remove(&id)?;
         let store = &self.partitions.slot(slot).store;
         outdated
             .is_fallback_for(store.directory(), store.log())

@@ -3,10 +3,10 @@
 //! `millstream tiers restore` records the tail segment last (`tiers/restore.rs`), so an index that has it is complete.
 //! Followers then find their offsets moved to tiered storage.
 
+use super::{FinishedJob, ReplicationService, Replicator};
 use crate::job::jobs;
 use crate::log::LogSeed;
 use crate::mail::Outbox;
-use crate::shard::Shard;
 use crate::shard::data::{Leadership, Turn};
 use crate::shard::tiers::is_being_restored;
 use crate::tiers::check_indexes;
@@ -24,7 +24,7 @@ jobs! {
     }
 }
 
-impl Shard {
+impl Replicator<'_> {
     /// Downloads the state of the restored partitions that are ready for it.
     pub(crate) fn continue_restores(&mut self, now: Now, out: &mut Outbox) {
         while let Some(id) = self.tiers.restores.next(now) {
@@ -36,9 +36,8 @@ impl Shard {
             self.partitions.env_mut().submit(
                 FetchTail { storage, tail },
                 out,
-                move |shard: &mut Shard, _, now, seed, out| {
-                    shard.tiers.restores.download_ended();
-                    shard.start_after_tail(now, id, seed, out);
+                move |_: &mut ReplicationService, job, _, seed, _| {
+                    *job = Some(FinishedJob::FetchTail { id, seed });
                 },
             );
         }
@@ -49,7 +48,7 @@ impl Shard {
         let env = self.partitions.env();
         let (_, assigned) = env.image.partition(id.topic, id.index)?;
         let is_mine = assigned.leader == env.config.node_id && env.owner(id) == env.id;
-        if !is_mine || env.is_stopping() || !is_being_restored(&self.partitions, id) {
+        if !is_mine || env.is_stopping() || !is_being_restored(self.partitions, id) {
             return None;
         }
         let tail = env.remote_segments(id)?.iter().last()?.clone();
@@ -69,13 +68,14 @@ impl Shard {
         }
     }
 
-    fn start_after_tail(
+    pub(super) fn start_after_tail(
         &mut self,
         now: Now,
         id: PartitionId,
         seed: Result<LogSeed, String>,
         out: &mut Outbox,
     ) {
+        self.tiers.restores.download_ended();
         let Some(tail) = self.tail_to_start_after(now, id) else {
             return;
         };

@@ -4,6 +4,7 @@
 //! way into the log any more, because an epoch begins at the log's end. What follows elsewhere (connections to
 //! leaders, questions to the controller) hears of it by [`ReplicaNews`].
 
+use super::Replicator;
 use super::following::position;
 use super::isr::{leadership_config, take_followers};
 use super::start::set_role;
@@ -12,12 +13,11 @@ use crate::log::{Cut, ReplicaRole};
 use crate::mail::{Ask, Mail, Outbox, ReplicaNews};
 use crate::metadata::{self, Image, NO_LEADER};
 use crate::replica::{self, ChangeAnswer};
-use crate::shard::Shard;
 use crate::shard::data::{Activity, Leadership, Turn};
 use crate::types::{Desk, LeaderEpoch, NodeId, Now, Offset, PartitionId, ShardId};
 use millstream_formats::internal::ReplicaLog;
 
-impl Shard {
+impl Replicator<'_> {
     /// Takes the role that the metadata give this broker.
     pub(crate) fn take_role(
         &mut self,
@@ -65,7 +65,7 @@ impl Shard {
                 partition.state.set_pending_role(Turn::Report);
                 self.take_turn(now, slot, image, out);
             } else {
-                take_followers(&mut self.partitions, now, slot, assigned, image, out);
+                take_followers(self.partitions, now, slot, assigned, image, out);
             }
             return;
         }
@@ -91,13 +91,13 @@ impl Shard {
             .push(ReplicaNews::Unfollow(id));
         if assigned.leader != me {
             if assigned.replicas.len() > 1 {
-                set_role(&mut self.partitions, slot, ReplicaRole::Follower, out);
+                set_role(self.partitions, slot, ReplicaRole::Follower, out);
             }
             self.step_down(slot, out);
         } else {
             self.partitions.wake_watchers(slot, out);
             self.coordinators
-                .on_new_leader_epoch(&mut self.partitions, slot, out);
+                .on_new_leader_epoch(self.partitions, slot, out);
         }
         self.take_turn(now, slot, image, out);
     }
@@ -116,9 +116,6 @@ impl Shard {
             };
             partition.epoch = LeaderEpoch::UNKNOWN;
             self.take_role(now, slot, assigned, &image, out);
-        }
-        for id in self.lifecycle.missing.ids() {
-            self.partitions.env_mut().note_directory(id, None, &image);
         }
     }
 
@@ -143,7 +140,7 @@ impl Shard {
 
     /// Takes up the role that a partition waits for, if nothing is on its way into its log.
     pub(super) fn take_turn(&mut self, now: Now, slot: u32, image: &Image, out: &mut Outbox) {
-        let config = leadership_config(&mut self.partitions, slot);
+        let config = leadership_config(self.partitions, slot);
         let me = self.partitions.env().config.node_id;
         let partition = self.partitions.slot(slot);
 
@@ -200,7 +197,7 @@ impl Shard {
             Turn::Report => {
                 self.integrity
                     .salvages
-                    .resume(&mut self.partitions, now, slot, out);
+                    .resume(self.partitions, now, slot, out);
                 self.report_log(slot, epoch, None, out);
             }
             Turn::Follow(leader, address) => {
@@ -239,8 +236,8 @@ impl Shard {
                     self.partitions.env_mut().note_mirror_change();
                 }
                 self.partitions.metrics_mut().elections += 1;
-                set_role(&mut self.partitions, slot, role, out);
-                self.coordinators.coordinate(&mut self.partitions, slot);
+                set_role(self.partitions, slot, role, out);
+                self.coordinators.coordinate(self.partitions, slot);
                 self.partitions.commit(now, slot, out);
             }
         }
@@ -258,7 +255,7 @@ impl Shard {
         partition.reported_in = epoch;
         let (id, log) = (partition.id, partition.store.log());
         // An incomplete copy would lead with the log that it is to replace.
-        let fallback_end = self.replication.recopies.fallback_end(partition);
+        let fallback_end = self.service.recopies.fallback_end(partition);
         let (last_epoch, log_end) = match fallback_end {
             Some(end) => {
                 let last = Offset(end.min(log.log_end()).0 - 1);
@@ -280,26 +277,16 @@ impl Shard {
             is_empty: fallback_end.is_none() && log.log_start() == log.log_end(),
         };
         let (from, ask) = (
-            Desk::Cluster.of(self.id()),
+            Desk::Cluster.of(self.partitions.env().id),
             Ask::ReportLog(Box::new(report)),
         );
         out.mail.push_back((ShardId(0), Mail::Ask { from, ask }));
     }
 
-    /// What has become of partitions that other brokers have, since this was last asked.
-    pub fn take_replica_news(&mut self) -> Vec<ReplicaNews> {
-        std::mem::take(&mut self.partitions.env_mut().replica_news)
-    }
-
-    /// Exchanges them for an empty buffer.
+    /// Exchanges the pending [`ReplicaNews`] for an empty buffer.
+    #[inline]
     pub(crate) fn swap_replica_news(&mut self, buffer: &mut Vec<ReplicaNews>) {
         std::mem::swap(&mut self.partitions.env_mut().replica_news, buffer);
-    }
-
-    /// Whether there are any.
-    #[inline]
-    pub fn has_replica_news(&self) -> bool {
-        !self.partitions.env().replica_news.is_empty()
     }
 
     /// The controller has answered a change that was made on that partition epoch.
@@ -326,8 +313,7 @@ impl Shard {
     pub(crate) fn send_clients_away(&mut self, slot: u32, out: &mut Outbox) {
         self.partitions.send_producers_away(slot, out);
         self.partitions.wake_watchers(slot, out);
-        self.coordinators
-            .give_groups_up(&mut self.partitions, slot, out);
+        self.coordinators.give_groups_up(self.partitions, slot, out);
     }
 }
 

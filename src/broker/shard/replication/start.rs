@@ -1,12 +1,12 @@
 //! A replica whose log starts after its agreed start (`log/agreed_start.rs`) gets the records in between back, or learns that
 //! they are gone. A leader asks all other replicas, and a follower its leader. `cluster::starts` sends the requests.
 
+use super::{ReplicaView, Replicator};
 use crate::config::RetentionClock;
 use crate::log::{Cut, NoSource, ReplicaRole, StartCause};
 use crate::mail::{Outbox, ReplicaNews};
 use crate::metadata::NO_LEADER;
 use crate::replica::{StartFinding, StartInquiry, StartQuery};
-use crate::shard::Shard;
 use crate::shard::data::Partitions;
 use crate::shard::upkeep::retention_rules;
 use crate::store::Extension;
@@ -32,7 +32,17 @@ pub(crate) struct StartReview {
     pub(crate) inquiries: Vec<(NodeId, StartTicket, StartInquiry)>,
 }
 
-impl Shard {
+impl ReplicaView<'_> {
+    /// All partitions whose start is in doubt.
+    pub(crate) fn doubted_starts(&self) -> impl Iterator<Item = PartitionId> {
+        let partitions = self.partitions.iter().map(|(_, partition)| partition);
+        partitions
+            .filter(|it| it.store.agreed_start().in_doubt().is_some())
+            .map(|it| it.id)
+    }
+}
+
+impl Replicator<'_> {
     /// Has a partition reviewed soon, if its start is in doubt.
     pub(crate) fn want_start_review(&mut self, id: PartitionId) {
         if self
@@ -40,7 +50,7 @@ impl Shard {
             .by_id(id)
             .is_some_and(|it| it.store.agreed_start().in_doubt().is_some())
         {
-            self.replication.doubted_starts.push(id);
+            self.service.doubted_starts.push(id);
             let news = &mut self.partitions.env_mut().replica_news;
             news.push(ReplicaNews::LeaderRequests);
         }
@@ -48,15 +58,7 @@ impl Shard {
 
     #[inline]
     pub(crate) fn pop_start_review(&mut self) -> Option<PartitionId> {
-        self.replication.doubted_starts.pop()
-    }
-
-    /// All partitions whose start is in doubt.
-    pub(crate) fn doubted_starts(&self) -> impl Iterator<Item = PartitionId> {
-        let partitions = self.partitions.iter().map(|(_, partition)| partition);
-        partitions
-            .filter(|it| it.store.agreed_start().in_doubt().is_some())
-            .map(|it| it.id)
+        self.service.doubted_starts.pop()
     }
 
     /// Returns nothing if no answer is outstanding.

@@ -1,11 +1,13 @@
 //! What replicas take from the remote tier: the state with which a log restarts.
 
+use super::{ReplicaView, Replicator};
 use crate::job::jobs;
 use crate::log::{Epochs, LogSeed, empty_snapshot, is_snapshot};
 use crate::mail::{Outbox, ReplicaNews};
 use crate::replica::{TierStart, TierTicket};
-use crate::shard::Shard;
 use crate::shard::data::StoredLog;
+use crate::shard_env::ShardEnv;
+use crate::sorted::SortedMap;
 use crate::tiers::RemoteSegments;
 use crate::types::{LeaderEpoch, Offset, PartitionId};
 use millstream_remote::{
@@ -15,7 +17,7 @@ use std::ops::{Range, RangeInclusive};
 use std::sync::Arc;
 
 jobs! {
-    /// What a log needs whose `skipped` offsets are only remote (`Shard::restart_log`). `segment` has the last of them.
+    /// What a log needs whose `skipped` offsets are only remote (`Replicator::restart_log`). `segment` has the last of them.
     FetchSeed(
         _disk, storage: RemoteStorage, segments: Arc<RemoteSegments>, segment: Arc<SegmentMetadata>, skipped: Range<Offset>
     ) in RemoteRead -> Result<LogSeed> {
@@ -116,68 +118,86 @@ fn checked_epochs(
     agrees.then_some(epochs)
 }
 
-impl Shard {
-    pub(crate) fn is_tiered(&self, id: PartitionId) -> bool {
-        self.config().has_tiered_storage()
-            && self.partitions.by_id(id).is_some_and(|it| it.is_tiered())
-    }
+#[derive(Default)]
+pub(crate) struct Seeds {
+    /// For the fetchers: what logs restart with, or nothing where that could not be had.
+    fetched: Vec<(TierTicket, Option<LogSeed>)>,
+    /// The inquiries whose seed is being downloaded. That may outlast an inquiry, so the partition's next one takes it over.
+    downloading: SortedMap<PartitionId, TierTicket>,
+}
 
-    /// Downloads what the log restarts with. [`Shard::pop_seed`] has the result.
-    pub(crate) fn fetch_seed(&mut self, ticket: TierTicket, start: TierStart, out: &mut Outbox) {
-        if !self.is_tiered(ticket.id) {
-            return self.seed_fetched(ticket, None);
-        }
-        self.partitions.env_mut().refresh_remote_metadata(
-            ticket.id,
-            out,
-            move |shard: &mut Shard, _: &mut (), _, out| shard.download_seed(ticket, start, out),
-        );
-    }
-
-    fn download_seed(&mut self, ticket: TierTicket, start: TierStart, out: &mut Outbox) {
-        if let Some(earlier) = self.replication.downloading_seeds.get_mut(&ticket.id) {
+impl Seeds {
+    fn download_seed(
+        &mut self,
+        env: &mut ShardEnv,
+        ticket: TierTicket,
+        start: TierStart,
+        out: &mut Outbox,
+    ) {
+        if let Some(earlier) = self.downloading.get_mut(&ticket.id) {
             if (earlier.leader_epoch, earlier.own_end) != (ticket.leader_epoch, ticket.own_end) {
-                return self.seed_fetched(ticket, None);
+                return self.seed_fetched(env, ticket, None);
             }
             *earlier = ticket;
             return;
         }
-        let env = self.partitions.env_mut();
         let segments = env.remote_segments(ticket.id).cloned();
         let point = segments.as_ref().and_then(|it| restart_point(it, start));
         let (Some(segments), Some((local_start, segment)), Some(storage)) =
             (segments, point, env.remote_storage.clone())
         else {
-            return self.seed_fetched(ticket, None);
+            return self.seed_fetched(env, ticket, None);
         };
-        self.replication.downloading_seeds.insert(ticket.id, ticket);
+        self.downloading.insert(ticket.id, ticket);
         let job = FetchSeed {
             storage,
             segments,
             segment: segment.clone(),
             skipped: start.log_start..local_start,
         };
-        env.submit(job, out, move |shard: &mut Shard, _, _, seed, _| {
-            let latest = shard.replication.downloading_seeds.remove(&ticket.id);
+        env.submit(job, out, move |seeds: &mut Seeds, env, _, seed, _| {
+            let latest = seeds.downloading.remove(&ticket.id);
             if let Err(error) = &seed {
                 let (topic, index, id) = (&segment.topic, ticket.id.index, segment.id);
                 tracing::warn!(
                     "failed to restart {topic}-{index} from remote segment {id}: {error}"
                 );
             }
-            shard.seed_fetched(latest.unwrap_or(ticket), seed.ok());
+            seeds.seed_fetched(env, latest.unwrap_or(ticket), seed.ok());
         });
     }
 
-    fn seed_fetched(&mut self, ticket: TierTicket, seed: Option<LogSeed>) {
-        self.replication.seeds.push((ticket, seed));
-        let news = &mut self.partitions.env_mut().replica_news;
-        news.push(ReplicaNews::LeaderRequests);
+    fn seed_fetched(&mut self, env: &mut ShardEnv, ticket: TierTicket, seed: Option<LogSeed>) {
+        self.fetched.push((ticket, seed));
+        env.replica_news.push(ReplicaNews::LeaderRequests);
+    }
+}
+
+impl ReplicaView<'_> {
+    pub(crate) fn is_tiered(&self, id: PartitionId) -> bool {
+        self.partitions.env().config.has_tiered_storage()
+            && self.partitions.by_id(id).is_some_and(|it| it.is_tiered())
+    }
+}
+
+impl Replicator<'_> {
+    /// Downloads what the log restarts with. [`Replicator::pop_seed`] has the result.
+    pub(crate) fn fetch_seed(&mut self, ticket: TierTicket, start: TierStart, out: &mut Outbox) {
+        let partitions = &*self.partitions;
+        let is_tiered = ReplicaView { partitions }.is_tiered(ticket.id);
+        let env = self.partitions.env_mut();
+        if !is_tiered {
+            return self.service.seeds.seed_fetched(env, ticket, None);
+        }
+        env.refresh_remote_metadata(ticket.id, out, move |seeds: &mut Seeds, env, _, out| {
+            seeds.download_seed(env, ticket, start, out)
+        });
     }
 
-    /// The result of a [`Shard::fetch_seed`]. It has no seed if that has failed, or the partition's role has changed.
+    /// The result of a [`Replicator::fetch_seed`]. It has no seed if that has failed, or the partition's role has changed.
+    #[inline]
     pub(crate) fn pop_seed(&mut self) -> Option<(TierTicket, Option<LogSeed>)> {
-        let (ticket, seed) = self.replication.seeds.pop()?;
+        let (ticket, seed) = self.service.seeds.fetched.pop()?;
         let follows = self.partitions.by_id(ticket.id).is_some_and(|it| {
             it.epoch == ticket.leader_epoch
                 && !it.state.has_pending_role()
