@@ -325,14 +325,15 @@ impl Shard {
         }
     }
 
-    /// See [`Partitions::enable_staging`](super::data::Partitions::enable_staging).
+    /// Turns staging on, if it is configured. The caller then has to run every job on the overlay of the returned files.
     pub(crate) fn enable_staging(&mut self) -> Option<Arc<StagedFiles>> {
-        self.partitions.enable_staging()
+        let (staging, context) = &mut self.partitions.staging_with_context();
+        staging.enable(context)
     }
 
     #[cfg(feature = "mutations")]
     pub(crate) fn staged_appends(&self) -> u64 {
-        self.partitions.staging_counters().appends
+        self.partitions.staging.counters().appends
     }
 
     /// Completes the appends of all partitions in a write of a staging journal.
@@ -344,10 +345,8 @@ impl Shard {
         outcome: Outcome<JobOutput>,
         out: &mut Outbox,
     ) {
-        let Some(journaled) = self
-            .partitions
-            .on_journal_appended(now, log_dir, outcome, out)
-        else {
+        let (staging, context) = &mut self.partitions.staging_with_context();
+        let Some(journaled) = staging.on_appended(context, now, log_dir, outcome, out) else {
             return;
         };
         for &slot in journaled.slots() {
@@ -357,7 +356,8 @@ impl Shard {
                 self.settle(now, slot, out);
             }
         }
-        self.partitions.end_journal_write(now, journaled, out);
+        let (staging, context) = &mut self.partitions.staging_with_context();
+        staging.end_write(context, now, journaled, out);
     }
 
     /// Includes [`Shard::settle`], which has nothing to do for most partitions.

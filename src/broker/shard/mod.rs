@@ -129,7 +129,8 @@ impl Shard {
 
     /// Its thread has lately waited for its core for that share of the time.
     pub(crate) fn set_contention(&mut self, percent: u64) {
-        self.partitions.set_contention(percent);
+        let config = self.config().clone();
+        self.partitions.linger.set_contention(&config, percent);
     }
 
     /// Sets the function that brings memory into the processor's caches ahead of its use.

@@ -31,7 +31,10 @@ impl Shard {
 
     /// Sets where lookups of schema ids go. `send` must not block.
     pub(crate) fn look_up_ids_with(&mut self, send: impl Fn(IdLookup) + Send + Sync + 'static) {
-        self.partitions.look_up_ids_with(Box::new(send));
+        let id = self.id();
+        self.partitions
+            .schema_ids
+            .look_up_ids_with(id, Box::new(send));
     }
 
     /// Takes the response to a lookup.

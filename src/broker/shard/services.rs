@@ -39,7 +39,7 @@ services! { |shard, now, out, then|
     Partitions, () => then(&mut shard.partitions, &mut (), out);
     Journals, FlushCompletions => {
         let mut completions = Vec::new();
-        then(shard.partitions.journals_mut(), &mut completions, out);
+        then(&mut shard.partitions.journals, &mut completions, out);
         for completion in completions {
             shard.on_completion(now, completion, out);
         }

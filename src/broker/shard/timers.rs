@@ -35,9 +35,12 @@ timers! { |shard, now, out|
     "checkpoints": shard.control.checkpoints.poll_timeout() =>
         shard.control.checkpoints.write_checkpoints(shard.partitions.env_mut(), now, out);
     "producer expiry": shard.partitions.producer_expiry_due_us() => shard.partitions.expire_producers(now);
-    "flush.ms": shard.partitions.flush_due_us() => shard.partitions.flush_what_is_due(now, out);
-    "replica linger": shard.partitions.linger_due_us() => shard.partitions.end_lingering();
-    "staging": shard.partitions.staging_due_us() => shard.partitions.tick_staging(now, out);
+    "flush.ms": shard.partitions.flushes.poll_timeout() => shard.partitions.flush_what_is_due(now, out);
+    "replica linger": shard.partitions.linger.poll_timeout() => shard.partitions.end_lingering();
+    "staging": shard.partitions.staging.poll_timeout() => {
+        let (staging, context) = &mut shard.partitions.staging_with_context();
+        staging.handle_timeout(context, now, out);
+    };
     "produce timeouts": shard.partitions.acks_due_us() => shard.partitions.give_late_acks_up(now, out);
     "topic deletions": shard.upkeep.deletions.poll_timeout() =>
         shard.upkeep.deletions.answer_deletions(&mut shard.partitions, now, out);
@@ -47,7 +50,7 @@ timers! { |shard, now, out|
         shard.control.on_controller_timeout(shard.partitions.env_mut(), now, out);
     "followers": shard.partitions.replica_timers().followers_due_us() =>
         look_after_followers(&mut shard.partitions, now, out);
-    "pending writes": shard.partitions.write_check_due_us() =>
+    "pending writes": shard.partitions.writers.poll_timeout() =>
         for slot in shard.replication.health.check_writes(&mut shard.partitions, now) {
             shard.replication.handovers.cannot_append(&mut shard.partitions, now, slot);
         };

@@ -58,12 +58,15 @@ impl Coordinators {
                 producer_epoch: epoch,
                 adds_partition,
             };
-            partitions.send_verification(
+            let led = (partitions.slot(slot).topic.clone(), request.partition);
+            let (leaders, env) = partitions.leader_channel_with_env();
+            leaders.verify(
+                env,
                 now,
                 ticket,
                 Requester::TxnOffsetCommit,
                 verification,
-                request.partition,
+                led,
             );
             self.unverified.insert(ticket, request);
             return;

@@ -281,14 +281,16 @@ impl LeaderChannel {
     }
 
     /// Asks a transaction coordinator about a partition that this shard leads. The requester gets one result for the ticket.
-    pub(super) fn verify(
+    pub(crate) fn verify(
         &mut self,
-        retry_until_us: u64,
+        env: &ShardEnv,
+        now: Now,
         ticket: u64,
         requester: Requester,
         verification: Verification,
         (topic, partition): (Arc<str>, PartitionId),
     ) {
+        let retry_until_us = now.monotonic_us + env.config.verification_retry_ms_max() * 1000;
         let payload = Payload::Verification {
             verification,
             requester,

@@ -151,7 +151,7 @@ impl Shard {
         let has_appends = !partition.is_at_rest()
             || partition.has_waiters()
             || store.awaited_write().is_some()
-            || self.partitions.is_verifying(id);
+            || self.partitions.verifications.is_verifying(id);
         if store.durability().owes_checkpoint() || store.is_sealing() {
             InFlight::LongSync
         } else if has_appends && partition.leadership.waits_for_others() {
@@ -179,7 +179,7 @@ impl Shard {
         partition.traffic = traffic;
         Box::new(Detached {
             partition,
-            first_sequences: self.partitions.take_first_sequences(id),
+            first_sequences: self.partitions.verifications.take_first_sequences(id),
             scrub_progress,
             outdated_log: self.replication.recopies.replace_outdated(id, None),
         })

@@ -144,10 +144,11 @@ impl Shutdown for Lifecycle {
 impl Lifecycle {
     /// Tells shard 0 once all partitions are closed and nothing is in flight, neither theirs nor a task.
     pub(crate) fn report_closed(&mut self, partitions: &mut Partitions, out: &mut Outbox) {
-        if !has_closed_all(partitions)
-            || partitions.env().has_jobs()
-            || partitions.close_staging(out)
-        {
+        if !has_closed_all(partitions) || partitions.env().has_jobs() {
+            return;
+        }
+        let (staging, context) = &mut partitions.staging_with_context();
+        if staging.close(context, out) {
             return;
         }
         let logs = partitions.drain().map(|partition| {

@@ -77,7 +77,7 @@ impl Health {
     pub(crate) fn check_writes(&mut self, partitions: &mut Partitions, now: Now) -> Vec<u32> {
         let before = std::mem::take(&mut self.pending);
         let (mut waiting, mut moving) = (SortedSet::new(), SortedSet::new());
-        for slot in partitions.take_writers() {
+        for slot in partitions.writers.take() {
             let Some(partition) = partitions.get(slot) else {
                 continue;
             };
@@ -92,7 +92,7 @@ impl Health {
                     .map_or(0, |(_, checks)| checks + 1);
                 self.pending.insert(slot, (write, checks));
                 waiting.insert(log_dir);
-                partitions.note_writer(now, slot);
+                partitions.writers.insert(now, slot);
             }
         }
         let stalled = self.update_directories(partitions, &waiting, &moving);

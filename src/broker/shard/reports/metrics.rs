@@ -42,30 +42,30 @@ impl Shard {
         /// Syncs and bytes of the [journal](durability.md#the-journal), and the flushes that used and bypassed it
         Disk {
             Counter millstream_journal_commits_total {shard}
-                "Syncs of journals." => [(shard.id(), shard.partitions.journal_counters().commits)];
+                "Syncs of journals." => [(shard.id(), shard.partitions.journals.counters().commits)];
             Counter millstream_journal_bytes_total {shard}
-                "Bytes written to journals." => [(shard.id(), shard.partitions.journal_counters().bytes)];
+                "Bytes written to journals." => [(shard.id(), shard.partitions.journals.counters().bytes)];
             Counter millstream_journal_flushes_total {shard}
                 "Flushes of partitions that went through a journal."
-                => [(shard.id(), shard.partitions.journal_counters().flushes)];
+                => [(shard.id(), shard.partitions.journals.counters().flushes)];
             Counter millstream_journal_overflows_total {shard}
                 "Flushes that bypassed a journal because it was full or could not be written."
-                => [(shard.id(), shard.partitions.journal_counters().overflows)];
+                => [(shard.id(), shard.partitions.journals.counters().overflows)];
         }
 
         /// [Staged](durability.md#staging) appends, their writes, and the appends that found the journal full
         Disk {
             Counter millstream_staging_appends_total {shard}
                 "Appends that went through a staging journal."
-                => [(shard.id(), shard.partitions.staging_counters().appends)];
+                => [(shard.id(), shard.partitions.staging.counters().appends)];
             Counter millstream_staging_journal_writes_total {shard}
-                "Writes to staging journals." => [(shard.id(), shard.partitions.staging_counters().journal_writes)];
+                "Writes to staging journals." => [(shard.id(), shard.partitions.staging.counters().journal_writes)];
             Counter millstream_staging_segment_writes_total {shard}
                 "Background writes of staged records to their segments."
-                => [(shard.id(), shard.partitions.staging_counters().segment_writes)];
+                => [(shard.id(), shard.partitions.staging.counters().segment_writes)];
             Counter millstream_staging_overflows_total {shard}
                 "Appends that bypassed a staging journal because it was full."
-                => [(shard.id(), shard.partitions.staging_counters().overflows)];
+                => [(shard.id(), shard.partitions.staging.counters().overflows)];
         }
 
         /// Downloads, on a broker with tiered storage
@@ -202,7 +202,7 @@ impl Shard {
             - LATE_TRANSACTION_MARGIN_MS;
         let mut report = TransactionReport {
             pending_markers: partitions.leader_channel().pending_markers(),
-            verification_failures: partitions.verification_failures(),
+            verification_failures: partitions.verifications.failures(),
             ..TransactionReport::default()
         };
         let prepared = self.coordinators.prepared_ids();

@@ -9,16 +9,22 @@
 
 use super::Partitions;
 use crate::mail::Outbox;
-use crate::shard::data::Activity;
+use crate::shard::data::{Activity, Partition};
+use crate::sorted::SortedSet;
 use crate::types::Now;
 
 /// After so long a sync that found no room is tried again, milliseconds.
 const SYNC_AGAIN_MS: i64 = 1_000;
 
-impl Partitions {
+#[derive(Default)]
+pub(crate) struct Flushes {
+    /// Partitions by when they are flushed.
+    pub(super) due: SortedSet<(u64, u32)>,
+}
+
+impl Flushes {
     /// Sees to it that a partition is flushed in time, if it has something to flush.
-    pub(super) fn mind_flush(&mut self, slot: u32, now: Now) {
-        let partition = self.slot(slot);
+    pub(super) fn schedule(&mut self, slot: u32, partition: &mut Partition, now: Now) {
         let owes_sync = partition.store.owes_sync();
         let flush_ms = match owes_sync {
             true => partition.config.flush_ms.min(SYNC_AGAIN_MS),
@@ -36,14 +42,20 @@ impl Partitions {
             .monotonic_us
             .saturating_add(flush_ms.unsigned_abs().saturating_mul(1000));
         partition.flush_due_us = Some(due_us);
-        self.flushes.insert((due_us, slot));
+        self.due.insert((due_us, slot));
     }
 
+    pub(crate) fn poll_timeout(&self) -> Option<u64> {
+        self.due.first().map(|(due_us, _)| *due_us)
+    }
+}
+
+impl Partitions {
     pub(crate) fn flush_what_is_due(&mut self, now: Now, out: &mut Outbox) {
-        while let Some((due_us, slot)) = self.flushes.first().copied()
+        while let Some((due_us, slot)) = self.flushes.due.first().copied()
             && due_us <= now.monotonic_us
         {
-            self.flushes.pop_first();
+            self.flushes.due.pop_first();
             // The partition may be gone, and another one in its slot; after a stop all are.
             if let Some(Some(partition)) = self.slots.get_mut(slot as usize)
                 && partition.flush_due_us == Some(due_us)
@@ -54,9 +66,5 @@ impl Partitions {
                 }
             }
         }
-    }
-
-    pub(crate) fn flush_due_us(&self) -> Option<u64> {
-        self.flushes.first().map(|(due_us, _)| *due_us)
     }
 }

@@ -3,7 +3,7 @@
 //! One commit is in flight per journal, and flushes that come meanwhile join the next. Partitions are listed by slot. A
 //! slot may have been vacated or reused since, so its store decides whether anything is to be done.
 
-use super::Partitions;
+use super::Slots;
 use crate::io::{Completion, Outcome, Token};
 use crate::job::JobOutput;
 use crate::mail::Outbox;
@@ -27,8 +27,6 @@ const GROWTH_BYTES: u64 = 1024 * 1024;
 const HURRIED_SYNCS: usize = 3;
 /// After an error the journal is bypassed for so long, in microseconds.
 const RETRY_US: u64 = 1_000_000;
-
-type Slots = [Option<Partition>];
 
 /// The ends of the flushes of a commit, for their stores.
 pub(crate) type FlushCompletions = Vec<Completion<JobOutput>>;
@@ -106,16 +104,10 @@ impl Journals {
         });
         journal
     }
-}
 
-impl Partitions {
-    pub(crate) fn journals_mut(&mut self) -> &mut Journals {
-        &mut self.journals
-    }
-
-    pub(crate) fn journal_counters(&self) -> JournalCounters {
+    pub(crate) fn counters(&self) -> JournalCounters {
         let sum = |value: fn(&JournalCounters) -> u64| {
-            self.journals.all.iter().map(|it| value(&it.counters)).sum()
+            self.all.iter().map(|it| value(&it.counters)).sum()
         };
         JournalCounters {
             commits: sum(|it| it.commits),
@@ -127,23 +119,33 @@ impl Partitions {
 
     /// Follows each completion of a store whose flushes are awaited.
     #[inline(never)]
-    pub(super) fn advance_flushes(&mut self, slot: u32, out: &mut Outbox) {
-        let partition = self.slots[slot as usize].as_mut().expect("a slot in use");
-        let journal = self.journals.all.get_mut(partition.log_dir);
-        let random = journal.is_some().then_some(&mut self.env.random);
+    pub(super) fn advance_flushes(
+        &mut self,
+        env: &mut ShardEnv,
+        slot: u32,
+        partition: &mut Partition,
+        out: &mut Outbox,
+    ) {
+        let journal = self.all.get_mut(partition.log_dir);
+        let random = journal.is_some().then_some(&mut env.random);
         let is_queued = partition.store.advance_flushes(random, &mut out.operations);
         if let Some(journal) = journal {
             journal.queue.extend(is_queued.then_some(slot));
-            self.journals.is_due |=
-                is_queued && !journal.is_busy || journal.syncing.contains(&slot);
+            self.is_due |= is_queued && !journal.is_busy || journal.syncing.contains(&slot);
         }
     }
 
     #[inline(never)]
-    pub(super) fn drive_journals(&mut self, now: Now, out: &mut Outbox) {
-        self.journals.is_due = false;
-        for journal in &mut self.journals.all {
-            journal.advance_checkpoint(&mut self.slots, out);
+    pub(super) fn drive(
+        &mut self,
+        slots: &mut Slots,
+        env: &mut ShardEnv,
+        now: Now,
+        out: &mut Outbox,
+    ) {
+        self.is_due = false;
+        for journal in &mut self.all {
+            journal.advance_checkpoint(slots, out);
             if journal.is_busy || journal.queue.is_empty() {
                 continue;
             }
@@ -151,11 +153,11 @@ impl Partitions {
                 .retry_us
                 .is_some_and(|retry_us| now.monotonic_us < retry_us)
             {
-                journal.bypass_all(&mut self.slots, out);
+                journal.bypass_all(slots, out);
             } else if let Some(file) = journal.file.clone() {
-                journal.commit(file, &mut self.slots, &mut self.env, out);
+                journal.commit(file, slots, env, out);
             } else {
-                journal.open(&mut self.slots, &mut self.env, out);
+                journal.open(slots, env, out);
             }
         }
     }

@@ -18,6 +18,7 @@ mod staging;
 mod switch;
 mod verification;
 mod wake;
+mod writers;
 
 pub(crate) use conditional::{LOG_ENDS_ELSEWHERE, conditional_base_offset};
 pub(crate) use group_commit::{FlushCompletions, Journals};
@@ -26,13 +27,13 @@ pub(crate) use rejections::READ_ONLY;
 pub(crate) use schema_ids::{IdLookup, RecordPart, RegisteredIds, SchemaId};
 pub(crate) use staging::JOURNAL_SLOT;
 pub(crate) use verification::FirstSequences;
+pub(crate) use writers::WRITE_CHECK_US;
 
 use super::leader_channel::LeaderChannel;
 use super::partition::Partition;
 use super::readers::{Subscriptions, Watches};
 use super::replica_timers::ReplicaTimers;
 use super::responses::Responses;
-use super::slot_set::SlotSet;
 use crate::io::{Crc32c, File, Outcome};
 use crate::job::JobOutput;
 use crate::mail::Outbox;
@@ -43,6 +44,7 @@ use crate::store::{Event, is_of_the_disk};
 use crate::types::{LeaderEpoch, Now, PartitionId, PartitionIndex, Prefetch, TopicId};
 use crate::wire::ErrorCode;
 use activities::Claims;
+use flush::Flushes;
 use linger::Linger;
 use roster::Roster;
 use schema_ids::SchemaIds;
@@ -50,9 +52,15 @@ use staging::Staging;
 use std::io;
 use switch::Switches;
 use verification::Verifications;
+use writers::Writers;
 
-/// How often pending writes are checked, in microseconds.
-pub(crate) const WRITE_CHECK_US: u64 = 200_000;
+type Slots = [Option<Partition>];
+
+/// [`Partitions::slot`] for a caller that borrows other fields too.
+#[inline(always)]
+fn occupied(slots: &mut Slots, slot: u32) -> &mut Partition {
+    slots[slot as usize].as_mut().expect("a slot in use")
+}
 
 pub(crate) struct Partitions {
     env: ShardEnv,
@@ -64,25 +72,20 @@ pub(crate) struct Partitions {
     woken: Vec<u32>,
     /// Partitions whose store has something to begin at the end of the round.
     to_drive: Vec<u32>,
-    linger: Linger,
-    /// Partitions that have written since the last check of pending writes, and when the next one is due.
-    writers: SlotSet,
-    write_check_us: Option<u64>,
-    /// The writers of all checks since the last sample of their work.
-    unsampled: SlotSet,
+    pub(crate) linger: Linger,
+    pub(crate) writers: Writers,
     /// Bytes that were given to stores since that was last begun.
     gathered_bytes: u64,
-    /// Partitions by when `flush.ms` has them flushed.
-    flushes: SortedSet<(u64, u32)>,
-    journals: Journals,
-    staging: Staging,
+    pub(crate) flushes: Flushes,
+    pub(crate) journals: Journals,
+    pub(crate) staging: Staging,
     /// Partitions by when a produce has waited for followers too long, and the next check of `switches`.
     late_acks: SortedSet<(u64, u32)>,
     /// When producers that have not been heard of are forgotten next.
     expire_us: u64,
     responses: Responses,
-    verifications: Verifications,
-    schema_ids: SchemaIds,
+    pub(crate) verifications: Verifications,
+    pub(crate) schema_ids: SchemaIds,
     switches: Switches,
     leader_channel: LeaderChannel,
     watches: Watches,
@@ -109,11 +112,9 @@ impl Partitions {
             claims: Claims::default(),
             woken: Vec::new(),
             to_drive: Vec::new(),
-            writers: SlotSet::default(),
-            write_check_us: None,
-            unsampled: SlotSet::default(),
+            writers: Writers::default(),
             gathered_bytes: 0,
-            flushes: SortedSet::new(),
+            flushes: Flushes::default(),
             late_acks: SortedSet::new(),
             expire_us: 0,
             responses: Responses::default(),
@@ -201,7 +202,7 @@ impl Partitions {
             partition
         });
         if let Some(due_us) = flush_due_us {
-            self.flushes.insert((due_us, slot));
+            self.flushes.due.insert((due_us, slot));
         }
         self.verifications.restore(first_sequences);
         slot
@@ -286,57 +287,40 @@ impl Partitions {
         if !self.to_drive.is_empty() {
             self.drive_stores(now, out);
         } else if self.journals.is_due {
-            self.drive_journals(now, out);
+            self.journals
+                .drive(&mut self.slots, &mut self.env, now, out);
         }
     }
 
     #[inline(never)]
     fn drive_stores(&mut self, now: Now, out: &mut Outbox) {
-        let should_stage = self.should_stage(now);
-        for at in 0..self.to_drive.len() {
-            let slot = self.to_drive[at];
+        let prefetch = self.exceed_cache().then_some(self.prefetch);
+        let (staging, env) = (&mut self.staging, &mut self.env);
+        let should_stage = staging.should_stage(env, now, self.to_drive.len());
+        for &slot in &self.to_drive {
             // It may have been closed meanwhile.
-            if let Some(partition) = self.get_mut(slot) {
+            if let Some(Some(partition)) = self.slots.get_mut(slot as usize) {
                 partition.is_to_drive = false;
-                if !(should_stage && self.stage(now, slot, out)) {
-                    let has_journal = self.journals.is_on();
-                    let (partition, env) = self.slot_with_env(slot);
-                    let random = has_journal.then_some(&mut env.random);
+                if !(should_stage && staging.stage(env, now, slot, partition, prefetch, out)) {
+                    let random = self.journals.is_on().then_some(&mut env.random);
                     partition
                         .store
                         .start_appends(now, random, &mut out.operations);
                 }
-                self.note_writer(now, slot);
+                self.writers.insert(now, slot);
             }
         }
         self.to_drive.clear();
         if should_stage {
-            self.write_staging_journals(now, out);
+            staging.write_journals(now, out);
         }
-    }
-
-    pub(crate) fn write_check_due_us(&self) -> Option<u64> {
-        self.write_check_us
-    }
-
-    /// Has the next check of pending writes include that slot.
-    pub(crate) fn note_writer(&mut self, now: Now, slot: u32) {
-        self.writers.insert(slot);
-        self.write_check_us
-            .get_or_insert(now.monotonic_us + WRITE_CHECK_US);
-    }
-
-    pub(crate) fn take_writers(&mut self) -> Vec<u32> {
-        self.write_check_us = None;
-        let writers = self.writers.take();
-        writers.iter().for_each(|slot| self.unsampled.insert(*slot));
-        writers
     }
 
     /// The partitions that have written since the last call, with their estimated work in nanoseconds. Readers alone keep
     /// the shards of their connections busy, not the owner.
     pub(crate) fn take_work(&mut self) -> Vec<(PartitionId, u64)> {
-        let work = self.unsampled.take().into_iter().filter_map(|slot| {
+        let slots = self.writers.unsampled.take();
+        let work = slots.into_iter().filter_map(|slot| {
             let partition = self.get_mut(slot)?;
             Some((partition.id, partition.work.sample(&partition.traffic)))
         });
@@ -395,9 +379,7 @@ impl Partitions {
     }
 
     pub(crate) fn slot(&mut self, slot: u32) -> &mut Partition {
-        self.slots[slot as usize]
-            .as_mut()
-            .expect("slots in use are filled")
+        occupied(&mut self.slots, slot)
     }
 
     /// The partition's slot, if the client's leader epoch is ours (KIP-320).
@@ -427,10 +409,7 @@ impl Partitions {
     }
 
     pub(crate) fn slot_with_env(&mut self, slot: u32) -> (&mut Partition, &mut ShardEnv) {
-        (
-            self.slots[slot as usize].as_mut().expect("a slot in use"),
-            &mut self.env,
-        )
+        (occupied(&mut self.slots, slot), &mut self.env)
     }
 
     pub(crate) fn producer_expiry_due_us(&self) -> Option<u64> {
@@ -489,11 +468,15 @@ impl Partitions {
 
     /// Begins what a completion has made due.
     fn follow_up(&mut self, now: Now, slot: u32, out: &mut Outbox) {
-        if self.slot(slot).store.durability().has_awaited_flushes() {
-            self.advance_flushes(slot, out);
+        let partition = occupied(&mut self.slots, slot);
+        if partition.store.durability().has_awaited_flushes() {
+            self.journals
+                .advance_flushes(&mut self.env, slot, partition, out);
         }
-        self.note_drive(slot);
-        self.mind_flush(slot, now);
+        if partition.claim_drive() {
+            self.to_drive.push(slot);
+        }
+        self.flushes.schedule(slot, partition, now);
     }
 
     /// A task could not read a partition's log.

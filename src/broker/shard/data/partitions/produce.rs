@@ -1,9 +1,9 @@
 //! Produce, on the shard that owns the partitions: check, append, answer when committed.
 
-use super::Partitions;
 use super::conditional::expected_end;
 use super::rejections::{read_only, refuse};
 use super::verification::error_after;
+use super::{Partitions, linger, occupied};
 use crate::batch::{Checked, Codec, Fault, Look, Rules, Target, TimestampType};
 use crate::config::{self, Compression, TopicConfig};
 use crate::io::Pieces;
@@ -11,6 +11,7 @@ use crate::limits::INFLATED_BYTES_MAX;
 use crate::log::{AppendOrigin, Refused, TxnMarker};
 use crate::mail::{Outbox, ProduceAsk, ProducePart, Produced};
 use crate::mutation::{Mutation, planted};
+use crate::shard::data::Partition;
 use crate::shard::data::waiters::{Acks, Appended, PendingAck, Place};
 use crate::shard_env::ShardEnv;
 use crate::store::{Admitted, Conversion, Rejected};
@@ -19,7 +20,7 @@ use crate::wire::ErrorCode;
 use millstream_formats::internal::check_with_crc;
 use std::sync::Arc;
 
-/// The number of the entry of [`Partitions::hold_appends`].
+/// The number of the entry of [`Partition::hold_appends`].
 const HOLD: u64 = u64::MAX;
 /// The same for [`Partitions::begin_switch`].
 const BARRIER: u64 = u64::MAX - 1;
@@ -106,6 +107,28 @@ impl Converting {
     }
 }
 
+impl Partition {
+    /// Queues a batch that is not ready, and returns its number. Later batches wait for it.
+    pub(super) fn reserve_turn(
+        &mut self,
+        env: &mut ShardEnv,
+        client: (Place, Acks),
+        checked: &Checked,
+    ) -> u64 {
+        let number = env.next_ticket();
+        let converting = Converting::new(number, client, checked);
+        self.converting.push_back(converting);
+        number
+    }
+
+    /// Queues the batches of a partition that is at rest, and refuses its markers, until [`Partitions::release_appends`]
+    /// or [`Partitions::refuse_held_appends`]. It is not at rest meanwhile.
+    pub(crate) fn hold_appends(&mut self) {
+        let hold = Converting::without_batch(HOLD);
+        self.converting.push_front(hold);
+    }
+}
+
 /// How the batches of one request are validated for one topic.
 struct Validation {
     /// The configuration that it was derived from. Only compared: none is replaced during a request.
@@ -170,7 +193,8 @@ impl Partitions {
         };
         let acks = Acks::new(ask.acks, ask.timeout_ms, now);
         self.prefetch_appends(ask.parts.iter().map(|part| part.partition));
-        let (before, mut validation) = (self.before_lingering(), None);
+        let before = (self.linger.is_on()).then_some((self.to_drive.len(), self.gathered_bytes));
+        let mut validation = None;
         for part in &mut ask.parts {
             let index = part.index;
             let place = match gather {
@@ -182,10 +206,17 @@ impl Partitions {
                 self.refuse_or_hold((place, acks), part, ask.version, refused, out);
             }
         }
-        if let Some(before) = before
+        if let Some((queued_from, gathered_bytes)) = before
             && let (Acks::All { .. }, Some(first)) = (acks, ask.parts.first())
+            && let Some(slot) = self.slot_of(first.partition)
         {
-            self.linger(now, first.partition, before);
+            let request = linger::Request {
+                slot,
+                queued_from,
+                bytes: self.gathered_bytes - gathered_bytes,
+            };
+            self.linger
+                .on_request(&self.slots, &mut self.to_drive, now, request);
         }
     }
 
@@ -300,10 +331,22 @@ impl Partitions {
                 self.inflate_and_check_ids(slot, (place, acks), conversion, out);
                 return Ok(());
             }
-            if !self.check_ids_or_hold(now, slot, (place, acks), checked, records)? {
+            let partition = occupied(&mut self.slots, slot);
+            let (ids, env) = (&mut self.schema_ids, &mut self.env);
+            if !ids.check_ids_or_hold(
+                (slot, partition),
+                env,
+                now,
+                (place, acks),
+                checked,
+                records,
+            )? {
                 return Ok(());
             }
-            if self.slot(slot).converting.is_empty() && self.overtakes_retry(slot, &checked.header)
+            if partition.converting.is_empty()
+                && self
+                    .verifications
+                    .overtakes_retry(partition, &checked.header)
             {
                 return Err(Produced::refused(ErrorCode::OUT_OF_ORDER_SEQUENCE_NUMBER));
             }
@@ -335,7 +378,8 @@ impl Partitions {
         conversion: Conversion,
         out: &mut Outbox,
     ) {
-        let number = self.reserve_turn(slot, (place, acks), &conversion.checked);
+        let (partition, env) = self.slot_with_env(slot);
+        let number = partition.reserve_turn(env, (place, acks), &conversion.checked);
         self.env.submit(
             conversion,
             out,
@@ -344,19 +388,6 @@ impl Partitions {
                 partitions.wake(slot);
             },
         );
-    }
-
-    /// Queues a batch that is not ready, and returns its number. Later batches wait for it.
-    pub(super) fn reserve_turn(
-        &mut self,
-        slot: u32,
-        client: (Place, Acks),
-        checked: &Checked,
-    ) -> u64 {
-        let number = self.env.next_ticket();
-        let converting = Converting::new(number, client, checked);
-        self.slot(slot).converting.push_back(converting);
-        number
     }
 
     /// Refuses a batch that is not ready, and lets later ones go on.
@@ -397,13 +428,6 @@ impl Partitions {
         self.append_ready(now, slot, out);
     }
 
-    /// Queues the batches of a partition that is at rest, and refuses its markers, until [`Partitions::release_appends`]
-    /// or [`Partitions::refuse_held_appends`]. It is not at rest meanwhile.
-    pub(crate) fn hold_appends(&mut self, slot: u32) {
-        let hold = Converting::without_batch(HOLD);
-        self.slot(slot).converting.push_front(hold);
-    }
-
     pub(crate) fn release_appends(&mut self, now: Now, slot: u32, out: &mut Outbox) {
         let converting = &mut self.slot(slot).converting;
         if converting.front().is_some_and(Converting::is_hold) {
@@ -437,12 +461,18 @@ impl Partitions {
                 self.responses.add(place, Produced::refused(error), out);
                 continue;
             }
-            if self.slot(slot).store.is_shut() && matches!(first.ready, Some(Ok(_))) {
-                self.hold_checked(slot, first, out);
+            let partition = occupied(&mut self.slots, slot);
+            if partition.store.is_shut() && matches!(first.ready, Some(Ok(_))) {
+                self.switches
+                    .hold_checked(partition, &mut self.responses, first, out);
                 continue;
             }
             match first.ready.expect("just seen") {
-                Ok((checked, _)) if self.overtakes_retry(slot, &checked.header) => {
+                Ok((checked, _))
+                    if self
+                        .verifications
+                        .overtakes_retry(partition, &checked.header) =>
+                {
                     let refused = Produced::refused(ErrorCode::OUT_OF_ORDER_SEQUENCE_NUMBER);
                     self.responses.add(place, refused, out);
                 }

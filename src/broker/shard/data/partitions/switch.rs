@@ -7,12 +7,13 @@
 //! 3. They take the usual path in their order of arrival when the switch has ended or has taken too long. A log that is
 //!    still closed then refuses them.
 
-use super::Partitions;
 use super::produce::Converting;
 use super::verification::Batch;
+use super::{Partitions, occupied};
 use crate::mail::{Outbox, ProducePart, Produced};
-use crate::shard::data::Life;
+use crate::shard::data::responses::Responses;
 use crate::shard::data::waiters::{Acks, Place};
+use crate::shard::data::{Life, Partition};
 use crate::sorted::SortedMap;
 use crate::types::{LeaderEpoch, Now, PartitionId};
 use crate::wire::ErrorCode;
@@ -95,6 +96,70 @@ impl<T> Switches<T> {
     }
 }
 
+impl Switches {
+    /// Shuts the store if all batches before the barrier are written. Returns whether it has.
+    fn shut_if_written(
+        &mut self,
+        partition: &mut Partition,
+        responses: &mut Responses,
+        out: &mut Outbox,
+    ) -> bool {
+        let is_written = partition.store.log().staged() == 0 || partition.store.is_shut();
+        if !is_written || !(partition.converting.front()).is_some_and(Converting::is_barrier) {
+            return false;
+        }
+        partition.store.shut();
+        partition.converting.pop_front();
+        while let Some(batch) = partition.converting.pop_front_if(|it| it.is_ready()) {
+            self.hold_checked(partition, responses, batch, out);
+        }
+        true
+    }
+
+    /// Takes a queued batch that has found the store shut.
+    #[cold]
+    pub(super) fn hold_checked(
+        &mut self,
+        partition: &Partition,
+        responses: &mut Responses,
+        batch: Converting,
+        out: &mut Outbox,
+    ) {
+        let (id, error) = (partition.id, partition.check_open().err());
+        match self.all.get_mut(&id) {
+            Some(switch) => {
+                switch.bytes += batch.bytes() + OVERHEAD_BYTES;
+                switch.checked.push(batch);
+            }
+            None => {
+                let error = error.unwrap_or(ErrorCode::NOT_LEADER_OR_FOLLOWER);
+                responses.add(batch.place(), Produced::refused(error), out);
+            }
+        }
+    }
+
+    /// The queue for a record set that has met with that error, if a switch is the cause and there is room. `is_shut`
+    /// says whether its partition's store is.
+    pub(super) fn queue(
+        &mut self,
+        part: &ProducePart,
+        error: ErrorCode,
+        is_shut: bool,
+    ) -> Option<&mut Vec<Unchecked>> {
+        if error != ErrorCode::NOT_LEADER_OR_FOLLOWER || !is_shut {
+            return None;
+        }
+        self.reserve(part.partition, part.records.len())
+    }
+
+    /// The entry for the next check among the deadlines of produces.
+    fn next_check(&self, now: Now) -> Option<(u64, u32)> {
+        // Rounded, so that switches share their checks.
+        let due_us = (now.monotonic_us + 1).next_multiple_of(CHECK_US);
+        (!self.all.is_empty()).then_some((due_us, SWITCH_CHECK_SLOT))
+    }
+}
+
 impl Partitions {
     /// Has a leader's new batches wait until [`Partitions::end_switch`]. [`Partitions::shut_for_switch`] comes next.
     pub(crate) fn begin_switch(&mut self, now: Now, slot: u32) {
@@ -102,57 +167,15 @@ impl Partitions {
         partition.converting.push_back(Converting::barrier());
         let (id, epoch) = (partition.id, partition.epoch);
         self.switches.begin(id, epoch, now.monotonic_us);
-        self.schedule_switch_check(now);
+        self.late_acks.extend(self.switches.next_check(now));
     }
 
-    /// Shuts the store if all batches before the barrier are written. Returns whether it has.
+    /// See [`Switches::shut_if_written`].
     #[cold]
     pub(crate) fn shut_for_switch(&mut self, slot: u32, out: &mut Outbox) -> bool {
-        let partition = self.slot(slot);
-        let is_written = partition.store.log().staged() == 0 || partition.store.is_shut();
-        if !is_written || !(partition.converting.front()).is_some_and(Converting::is_barrier) {
-            return false;
-        }
-        partition.store.shut();
-        partition.converting.pop_front();
-        while let Some(batch) = (self.slot(slot).converting).pop_front_if(|it| it.is_ready()) {
-            self.hold_checked(slot, batch, out);
-        }
-        true
-    }
-
-    /// Takes a queued batch that has found the store shut.
-    #[cold]
-    pub(super) fn hold_checked(&mut self, slot: u32, batch: Converting, out: &mut Outbox) {
-        let partition = self.slot(slot);
-        let (id, error) = (partition.id, partition.check_open().err());
-        match self.switches.all.get_mut(&id) {
-            Some(switch) => {
-                switch.bytes += batch.bytes() + OVERHEAD_BYTES;
-                switch.checked.push(batch);
-            }
-            None => {
-                let error = error.unwrap_or(ErrorCode::NOT_LEADER_OR_FOLLOWER);
-                self.responses
-                    .add(batch.place(), Produced::refused(error), out);
-            }
-        }
-    }
-
-    pub(super) fn is_shut_for_switch(&self, id: PartitionId) -> bool {
-        self.switches.all.contains_key(&id) && self.by_id(id).is_some_and(|it| it.store.is_shut())
-    }
-
-    /// The queue for a record set that has met with that error, if a switch is the cause and there is room.
-    pub(super) fn switch_queue(
-        &mut self,
-        part: &ProducePart,
-        error: ErrorCode,
-    ) -> Option<&mut Vec<Unchecked>> {
-        if error != ErrorCode::NOT_LEADER_OR_FOLLOWER || !self.is_shut_for_switch(part.partition) {
-            return None;
-        }
-        self.switches.reserve(part.partition, part.records.len())
+        let partition = occupied(&mut self.slots, slot);
+        self.switches
+            .shut_if_written(partition, &mut self.responses, out)
     }
 
     /// Answers a record set that was not taken, unless it can wait for a switch.
@@ -166,7 +189,10 @@ impl Partitions {
         refused: Produced,
         out: &mut Outbox,
     ) {
-        match self.switch_queue(part, refused.error) {
+        let is_shut = self
+            .by_id(part.partition)
+            .is_some_and(|it| it.store.is_shut());
+        match self.switches.queue(part, refused.error, is_shut) {
             Some(queue) => {
                 let records = std::mem::take(&mut part.records);
                 let part = ProducePart { records, ..*part };
@@ -218,15 +244,7 @@ impl Partitions {
         for id in self.switches.due(now.monotonic_us, is_running) {
             self.end_switch(now, id, out);
         }
-        self.schedule_switch_check(now);
-    }
-
-    fn schedule_switch_check(&mut self, now: Now) {
-        if !self.switches.all.is_empty() {
-            // Rounded, so that switches share their checks.
-            let due_us = (now.monotonic_us + 1).next_multiple_of(CHECK_US);
-            self.late_acks.insert((due_us, SWITCH_CHECK_SLOT));
-        }
+        self.late_acks.extend(self.switches.next_check(now));
     }
 }
 

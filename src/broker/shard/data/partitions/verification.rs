@@ -5,13 +5,16 @@
 //! - A producer's later batches wait behind the held one. Other producers do not wait.
 //! - A confirmation is void once the transaction's marker is staged or the leader epoch changes.
 
-use super::Partitions;
 use super::switch::Unchecked;
+use super::{Partitions, occupied};
 use crate::batch::Header;
 use crate::log::TxnMarker;
 use crate::mail::{Outbox, ProduceAsk, ProducePart, Produced, WhyRefused, transactional_header};
-use crate::shard::data::leader_channel::{Requester, Verification};
+use crate::shard::data::Partition;
+use crate::shard::data::leader_channel::{LeaderChannel, Requester, Verification};
+use crate::shard::data::responses::Responses;
 use crate::shard::data::waiters::{Acks, Place};
+use crate::shard_env::ShardEnv;
 use crate::sorted::SortedMap;
 use crate::types::{LeaderEpoch, Now, PartitionId, ProducerEpoch, ProducerId, ReturnTo};
 use crate::wire::ErrorCode;
@@ -26,7 +29,7 @@ type Key = (PartitionId, ProducerId);
 
 /// A shard's batches that wait for a transaction coordinator.
 #[derive(Default)]
-pub(super) struct Verifications {
+pub(crate) struct Verifications {
     held: SortedMap<Key, Held>,
     /// A producer without state in the log may start at any sequence. If its first batch fails with a retriable
     /// error, the next one must not take its place.
@@ -71,6 +74,27 @@ impl Batch {
     fn adds_partition(&self) -> bool {
         self.version >= IMPLICIT_ADD_FROM
     }
+
+    /// Whether it has to wait for its coordinator. Fails if it would have to, and cannot succeed.
+    fn needs_verification(&self, partition: &Partition, env: &ShardEnv) -> Result<bool, ErrorCode> {
+        let (id, epoch) = (self.header.producer_id, self.header.producer_epoch);
+        let log = partition.store.log();
+        if log.has_open_transaction(id, epoch)
+            || !self.adds_partition() && !env.config.verifies_transactions()
+        {
+            Ok(false)
+        } else if partition.state.has_pending_role() || env.is_leaving {
+            Err(ErrorCode::NOT_LEADER_OR_FOLLOWER)
+        } else if log.producer_epoch(id) > Some(epoch) {
+            Err(ErrorCode::INVALID_PRODUCER_EPOCH)
+        } else {
+            Ok(true)
+        }
+    }
+
+    fn reject(&self, responses: &mut Responses, error: ErrorCode, out: &mut Outbox) {
+        responses.add(self.place, Produced::refused(error), out);
+    }
 }
 
 impl Verifications {
@@ -108,23 +132,102 @@ impl Verifications {
         }
         first.sequence
     }
-}
 
-impl Partitions {
+    /// Asks the batch's coordinator, and keeps the batch until the response.
+    fn hold(
+        &mut self,
+        partition: &Partition,
+        env: &mut ShardEnv,
+        leaders: &mut LeaderChannel,
+        now: Now,
+        batch: Batch,
+    ) {
+        let key @ (id, producer_id) = batch.key();
+        let is_known = partition.store.log().producer_epoch(producer_id).is_some();
+        if !is_known && batch.header.base_sequence >= 0 {
+            self.first_sequence(now, &batch);
+        }
+        let ticket = env.next_ticket();
+        let verification = Verification {
+            transactional_id: batch.transactional_id.clone(),
+            producer_id,
+            producer_epoch: batch.header.producer_epoch,
+            adds_partition: batch.adds_partition(),
+        };
+        let led = (partition.topic.clone(), id);
+        leaders.verify(env, now, ticket, Requester::Produce, verification, led);
+        let held = Held {
+            ticket,
+            leader_epoch: partition.epoch,
+            first: batch,
+            later: Vec::new(),
+        };
+        self.held.insert(key, held);
+    }
+
     /// Whether the batch would open its producer's state ahead of an earlier one that is going to be retried.
     #[inline]
-    pub(super) fn overtakes_retry(&mut self, slot: u32, header: &Header) -> bool {
-        let first_sequences = &self.verifications.first_sequences;
+    pub(super) fn overtakes_retry(&self, partition: &Partition, header: &Header) -> bool {
+        let first_sequences = &self.first_sequences;
         if first_sequences.is_empty() {
             return false;
         }
-        let partition = self.slots[slot as usize].as_ref().expect("a slot in use");
+
         let first = first_sequences.get(&(partition.id, header.producer_id));
         first.is_some_and(|it| {
             it.epoch == header.producer_epoch && it.sequence < header.base_sequence
         }) && (partition.store.log().producer_epoch(header.producer_id)).is_none()
     }
 
+    fn check_verified(
+        &mut self,
+        partition: &Partition,
+        now: Now,
+        leader_epoch: LeaderEpoch,
+        batch: &Batch,
+    ) -> Result<(), ErrorCode> {
+        let producer_id = batch.header.producer_id;
+        if partition.epoch != leader_epoch {
+            return Err(ErrorCode::NOT_LEADER_OR_FOLLOWER);
+        }
+        let is_known = partition.store.log().producer_epoch(producer_id).is_some()
+            || partition
+                .converting
+                .iter()
+                .any(|batch| batch.is_of(producer_id));
+        let sequence = batch.header.base_sequence;
+        if !is_known && sequence > 0 && sequence > self.first_sequence(now, batch) {
+            return Err(ErrorCode::OUT_OF_ORDER_SEQUENCE_NUMBER);
+        }
+        Ok(())
+    }
+
+    fn take_held(&mut self, key: Key, condition: impl FnOnce(&Held) -> bool) -> Option<Held> {
+        let held = &mut self.held;
+        condition(held.get(&key)?).then(|| held.remove(&key))?
+    }
+
+    /// Whether batches of that partition wait for a coordinator.
+    pub(crate) fn is_verifying(&self, id: PartitionId) -> bool {
+        self.held.keys().any(|key| key.0 == id)
+    }
+
+    pub(crate) fn take_first_sequences(&mut self, id: PartitionId) -> FirstSequences {
+        let mut taken = Vec::new();
+        self.first_sequences.retain(|key, first| {
+            taken.extend((key.0 == id).then_some((*key, *first)));
+            key.0 != id
+        });
+        FirstSequences(taken)
+    }
+
+    /// The number of batches that were rejected after a request to their coordinator.
+    pub(crate) fn failures(&self) -> u64 {
+        self.failures
+    }
+}
+
+impl Partitions {
     pub(crate) fn produce_transactional(
         &mut self,
         now: Now,
@@ -158,52 +261,20 @@ impl Partitions {
     }
 
     pub(super) fn append_or_hold(&mut self, now: Now, batch: Batch, out: &mut Outbox) {
-        let key @ (id, producer_id) = batch.key();
-        if let Some(held) = self.verifications.held.get_mut(&key) {
+        if let Some(held) = self.verifications.held.get_mut(&batch.key()) {
             return held.later.push(batch);
         }
-        let partition = match self.leading(id) {
-            Ok((_, partition)) => partition,
+        let partition = match self.leading(batch.part.partition) {
+            Ok((slot, _)) => occupied(&mut self.slots, slot),
             Err(error) => return self.reject_or_await_switch(batch, error, out),
         };
-        let (log, epoch) = (partition.store.log(), batch.header.producer_epoch);
-        let (known_epoch, leader_epoch) = (log.producer_epoch(producer_id), partition.epoch);
-        let is_changing_role = partition.state.has_pending_role();
-        if log.has_open_transaction(producer_id, epoch)
-            || !batch.adds_partition() && !self.env.config.verifies_transactions()
-        {
-            return self.produce_part(
-                now,
-                (batch.place, batch.acks),
-                batch.part,
-                batch.version,
-                out,
-            );
+        let (env, leaders) = (&mut self.env, &mut self.leader_channel);
+        let client = (batch.place, batch.acks);
+        match batch.needs_verification(partition, env) {
+            Ok(true) => self.verifications.hold(partition, env, leaders, now, batch),
+            Ok(false) => self.produce_part(now, client, batch.part, batch.version, out),
+            Err(error) => batch.reject(&mut self.responses, error, out),
         }
-        if is_changing_role || self.env.is_leaving {
-            return self.reject(&batch, ErrorCode::NOT_LEADER_OR_FOLLOWER, out);
-        }
-        if known_epoch > Some(epoch) {
-            return self.reject(&batch, ErrorCode::INVALID_PRODUCER_EPOCH, out);
-        }
-        if known_epoch.is_none() && batch.header.base_sequence >= 0 {
-            self.verifications.first_sequence(now, &batch);
-        }
-        let ticket = self.env.next_ticket();
-        let verification = Verification {
-            transactional_id: batch.transactional_id.clone(),
-            producer_id,
-            producer_epoch: epoch,
-            adds_partition: batch.adds_partition(),
-        };
-        self.send_verification(now, ticket, Requester::Produce, verification, id);
-        let held = Held {
-            ticket,
-            leader_epoch,
-            first: batch,
-            later: Vec::new(),
-        };
-        self.verifications.held.insert(key, held);
     }
 
     /// Takes the coordinator's response for a held batch.
@@ -215,7 +286,10 @@ impl Partitions {
         error: ErrorCode,
         out: &mut Outbox,
     ) {
-        let Some(held) = self.take_held(key, |held| held.ticket == ticket) else {
+        let Some(held) = self
+            .verifications
+            .take_held(key, |held| held.ticket == ticket)
+        else {
             return;
         };
         let batch = held.first;
@@ -223,43 +297,22 @@ impl Partitions {
             self.verifications.failures += 1;
             self.responses
                 .add(batch.place, verification_failure(error, &batch), out);
-        } else if let Err(error) = self.check_verified(now, held.leader_epoch, &batch) {
-            self.reject_or_await_switch(batch, error, out);
         } else {
-            self.produce_part(
-                now,
-                (batch.place, batch.acks),
-                batch.part,
-                batch.version,
-                out,
-            );
+            let slot = self.leading(key.0).map(|(slot, _)| slot);
+            let checked = slot.and_then(|slot| {
+                let partition = occupied(&mut self.slots, slot);
+                self.verifications
+                    .check_verified(partition, now, held.leader_epoch, &batch)
+            });
+            let client = (batch.place, batch.acks);
+            match checked {
+                Ok(()) => self.produce_part(now, client, batch.part, batch.version, out),
+                Err(error) => self.reject_or_await_switch(batch, error, out),
+            }
         }
         for batch in held.later {
             self.append_or_hold(now, batch, out);
         }
-    }
-
-    fn check_verified(
-        &mut self,
-        now: Now,
-        leader_epoch: LeaderEpoch,
-        batch: &Batch,
-    ) -> Result<(), ErrorCode> {
-        let (id, producer_id) = batch.key();
-        let (_, partition) = self.leading(id)?;
-        if partition.epoch != leader_epoch {
-            return Err(ErrorCode::NOT_LEADER_OR_FOLLOWER);
-        }
-        let is_known = partition.store.log().producer_epoch(producer_id).is_some()
-            || partition
-                .converting
-                .iter()
-                .any(|batch| batch.is_of(producer_id));
-        let sequence = batch.header.base_sequence;
-        if !is_known && sequence > 0 && sequence > self.verifications.first_sequence(now, batch) {
-            return Err(ErrorCode::OUT_OF_ORDER_SEQUENCE_NUMBER);
-        }
-        Ok(())
     }
 
     /// A marker is staged: no batch of its transaction may follow it.
@@ -277,15 +330,18 @@ impl Partitions {
         let key = (partition.id, marker.producer_id);
         self.verifications.first_sequences.remove(&key);
         let is_ended = |batch: &Batch| marker.may_end(batch.header.producer_epoch);
-        let Some(held) = self.take_held(key, |held| is_ended(&held.first)) else {
+        let Some(held) = self
+            .verifications
+            .take_held(key, |held| is_ended(&held.first))
+        else {
             return;
         };
         for batch in std::iter::once(held.first).chain(held.later) {
             // WriteTxnMarkers v1 does not say whether the epoch was bumped. For a producer that bumps it, the marker
             // may belong to the previous transaction, so the coordinator is asked again.
             if is_ended(&batch) && !batch.adds_partition() {
-                self.reject(
-                    &batch,
+                batch.reject(
+                    &mut self.responses,
                     error_after(marker, batch.header.producer_epoch),
                     out,
                 );
@@ -299,64 +355,20 @@ impl Partitions {
     pub(crate) fn reject_held_batches(&mut self, out: &mut Outbox) {
         for held in std::mem::take(&mut self.verifications.held).into_values() {
             for batch in std::iter::once(held.first).chain(held.later) {
-                self.reject(&batch, ErrorCode::NOT_LEADER_OR_FOLLOWER, out);
+                batch.reject(&mut self.responses, ErrorCode::NOT_LEADER_OR_FOLLOWER, out);
             }
         }
-    }
-
-    fn take_held(&mut self, key: Key, condition: impl FnOnce(&Held) -> bool) -> Option<Held> {
-        let held = &mut self.verifications.held;
-        condition(held.get(&key)?).then(|| held.remove(&key))?
-    }
-
-    fn reject(&mut self, batch: &Batch, error: ErrorCode, out: &mut Outbox) {
-        self.responses
-            .add(batch.place, Produced::refused(error), out);
     }
 
     /// A batch that waits for a switch of log directories is verified afterwards.
     #[cold]
     fn reject_or_await_switch(&mut self, batch: Batch, error: ErrorCode, out: &mut Outbox) {
-        match self.switch_queue(&batch.part, error) {
+        let partition = self.by_id(batch.part.partition);
+        let is_shut = partition.is_some_and(|it| it.store.is_shut());
+        match self.switches.queue(&batch.part, error, is_shut) {
             Some(queue) => queue.push(Unchecked::Transactional(batch)),
-            None => self.reject(&batch, error, out),
+            None => batch.reject(&mut self.responses, error, out),
         }
-    }
-
-    /// Whether batches of that partition wait for a coordinator.
-    pub(crate) fn is_verifying(&self, id: PartitionId) -> bool {
-        self.verifications.held.keys().any(|key| key.0 == id)
-    }
-
-    pub(crate) fn take_first_sequences(&mut self, id: PartitionId) -> FirstSequences {
-        let mut taken = Vec::new();
-        self.verifications.first_sequences.retain(|key, first| {
-            taken.extend((key.0 == id).then_some((*key, *first)));
-            key.0 != id
-        });
-        FirstSequences(taken)
-    }
-
-    /// The number of batches that were rejected after a request to their coordinator.
-    pub(crate) fn verification_failures(&self) -> u64 {
-        self.verifications.failures
-    }
-
-    pub(crate) fn send_verification(
-        &mut self,
-        now: Now,
-        ticket: u64,
-        requester: Requester,
-        verification: Verification,
-        partition: PartitionId,
-    ) {
-        let retry_until_us = now.monotonic_us + self.env.config.verification_retry_ms_max() * 1000;
-        let (_, led) = self
-            .find(partition)
-            .expect("only a partition's leader verifies it");
-        let led = (led.topic.clone(), partition);
-        self.leader_channel
-            .verify(retry_until_us, ticket, requester, verification, led);
     }
 }
 

@@ -73,7 +73,7 @@ impl Copier {
             };
             self.checks.by_partition.insert(id, check);
         }
-        partitions.hold_appends(slot);
+        partitions.slot(slot).hold_appends();
         self.checks.due_us = Some(now.monotonic_us);
         self.note_deadline(now.monotonic_us);
     }

@@ -6,16 +6,16 @@
 
 mod trials;
 
-use super::Partitions;
+use super::{Partitions, Slots};
 use crate::config::BrokerConfig;
-use crate::types::{Now, Offset, PartitionId};
+use crate::types::{Now, Offset};
 use trials::Trials;
 
 /// So many bytes are replicated without further delay.
 const LINGER_BYTES_MAX: u64 = 32 * 1024;
 
 #[derive(Default)]
-pub(super) struct Linger {
+pub(crate) struct Linger {
     /// The longest wait in microseconds; 0 while nothing may linger.
     wait_us: u64,
     /// `None` if appends linger whatever the load.
@@ -28,10 +28,13 @@ pub(super) struct Linger {
     previous: (u32, Offset),
 }
 
-/// The state of [`Partitions`] before a request.
-pub(super) struct Before {
-    to_drive: usize,
-    gathered_bytes: u64,
+/// What a produce request has queued.
+pub(super) struct Request {
+    /// Its first partition.
+    pub(super) slot: u32,
+    /// Where its entries begin among the partitions to drive.
+    pub(super) queued_from: usize,
+    pub(super) bytes: u64,
 }
 
 impl Linger {
@@ -48,73 +51,76 @@ impl Linger {
             },
         }
     }
-}
 
-impl Partitions {
     /// The shard's thread has lately waited for its core for that share of the time.
-    pub(crate) fn set_contention(&mut self, percent: u64) {
-        let (wait_us, percent_min) = self.env.config.replica_linger();
+    pub(crate) fn set_contention(&mut self, config: &BrokerConfig, percent: u64) {
+        let (wait_us, percent_min) = config.replica_linger();
         // Lingering lowers the contention that has caused it.
-        let weight = if self.linger.wait_us > 0 { 2 } else { 1 };
-        self.linger.wait_us = if weight * percent >= percent_min {
+        let weight = if self.wait_us > 0 { 2 } else { 1 };
+        self.wait_us = if weight * percent >= percent_min {
             wait_us
         } else {
             0
         };
     }
 
-    /// What [`Partitions::linger`] needs to know, if anything may linger.
     #[inline(always)]
-    pub(super) fn before_lingering(&self) -> Option<Before> {
-        (self.linger.wait_us > 0).then_some(Before {
-            to_drive: self.to_drive.len(),
-            gathered_bytes: self.gathered_bytes,
-        })
+    pub(super) fn is_on(&self) -> bool {
+        self.wait_us > 0
     }
 
-    /// Follows a request with `acks=all` whose first partition is that. Holds its appends back, or releases the earlier ones.
+    /// Follows a request with `acks=all`. Holds its appends back, or releases the earlier ones.
     #[inline(never)]
-    pub(super) fn linger(&mut self, now: Now, first: PartitionId, before: Before) {
-        let is_replicated = |slot: &u32| {
-            self.get(*slot)
-                .is_some_and(|it| it.leadership.waits_for_others())
-        };
-        let Some(slot) = self.slot_of(first).filter(is_replicated) else {
+    pub(super) fn on_request(
+        &mut self,
+        slots: &Slots,
+        to_drive: &mut Vec<u32>,
+        now: Now,
+        request: Request,
+    ) {
+        let Request {
+            slot,
+            queued_from,
+            bytes,
+        } = request;
+        let get = |slot: u32| slots.get(slot as usize)?.as_ref();
+        let replicated = |slot| get(slot).filter(|it| it.leadership.waits_for_others());
+        let Some(first) = replicated(slot) else {
             return;
         };
-        let are_all_replicated = self.to_drive[before.to_drive..].iter().all(is_replicated);
-        let end = self.slot(slot).store.log().next_offset();
-        let (previous_slot, previous_end) =
-            std::mem::replace(&mut self.linger.previous, (slot, end));
-        let overlaps = (self.get(previous_slot))
-            .is_some_and(|it| it.store.log().high_watermark() < previous_end);
-        let (linger, bytes) = (
-            &mut self.linger,
-            self.gathered_bytes - before.gathered_bytes,
-        );
-        let trials = linger.trials.as_mut();
-        let is_allowed =
-            trials.is_none_or(|it| it.on_request(now, bytes, overlaps, linger.wait_us));
-        let due_us = *linger
-            .due_us
-            .get_or_insert(now.monotonic_us + linger.wait_us);
-        linger.bytes += bytes;
+        let are_all_replicated = to_drive[queued_from..]
+            .iter()
+            .all(|slot| replicated(*slot).is_some());
+        let end = first.store.log().next_offset();
+        let (previous_slot, previous_end) = std::mem::replace(&mut self.previous, (slot, end));
+        let overlaps =
+            get(previous_slot).is_some_and(|it| it.store.log().high_watermark() < previous_end);
+        let trials = self.trials.as_mut();
+        let is_allowed = trials.is_none_or(|it| it.on_request(now, bytes, overlaps, self.wait_us));
+        let due_us = *self.due_us.get_or_insert(now.monotonic_us + self.wait_us);
+        self.bytes += bytes;
         let is_early =
-            now.monotonic_us + linger.wait_us / 2 < due_us && linger.bytes < LINGER_BYTES_MAX;
+            now.monotonic_us + self.wait_us / 2 < due_us && self.bytes < LINGER_BYTES_MAX;
         if is_allowed && is_early && are_all_replicated {
-            linger.slots.extend(self.to_drive.drain(before.to_drive..));
+            self.slots.extend(to_drive.drain(queued_from..));
         } else {
-            self.end_lingering();
+            self.release(to_drive);
         }
     }
 
-    pub(crate) fn linger_due_us(&self) -> Option<u64> {
-        self.linger.due_us
+    pub(crate) fn poll_timeout(&self) -> Option<u64> {
+        self.due_us
     }
 
+    fn release(&mut self, to_drive: &mut Vec<u32>) {
+        to_drive.append(&mut self.slots);
+        (self.bytes, self.due_us) = (0, None);
+    }
+}
+
+impl Partitions {
     /// The appends begin at the end of this round.
     pub(crate) fn end_lingering(&mut self) {
-        self.to_drive.append(&mut self.linger.slots);
-        (self.linger.bytes, self.linger.due_us) = (0, None);
+        self.linger.release(&mut self.to_drive);
     }
 }

@@ -8,13 +8,15 @@ mod scan;
 
 pub(crate) use scan::{RecordPart, SchemaId};
 
-use super::Partitions;
+use super::{Partitions, Slots, occupied};
 use crate::batch::{self, Checked, Codec, Fault, HEADER_BYTES};
 use crate::config::RequiredIds;
 use crate::io::Pieces;
 use crate::job::jobs;
 use crate::mail::{Outbox, Produced, WhyRefused};
+use crate::shard::data::Partition;
 use crate::shard::data::waiters::{Acks, Place};
+use crate::shard_env::ShardEnv;
 use crate::sorted::{SortedMap, SortedSet};
 use crate::store::Conversion;
 use crate::types::{Now, ShardId, TopicId};
@@ -45,9 +47,9 @@ pub(crate) struct RegisteredIds {
 type SendLookup = Box<dyn Fn(IdLookup) + Send + Sync>;
 
 #[derive(Default)]
-pub(super) struct SchemaIds {
+pub(crate) struct SchemaIds {
     /// Never blocks. Each lookup is answered once.
-    send: Option<SendLookup>,
+    send: Option<(ShardId, SendLookup)>,
     topics: SortedMap<TopicId, TopicIds>,
     next_sweep_us: u64,
 }
@@ -68,7 +70,7 @@ impl TopicIds {
         (self.updated_us).is_none_or(|updated_us| now.monotonic_us >= updated_us + age_us)
     }
 
-    fn first_unknown(&self, used: &UsedIds) -> Option<((RecordPart, SchemaId), i32)> {
+    fn first_unknown(&self, used: &UsedIds) -> Option<UnknownId> {
         let unknown = used.iter().filter(|(id, _)| !self.ids.contains(id));
         unknown.min_by_key(|(_, index)| *index).copied()
     }
@@ -82,6 +84,9 @@ struct Held {
     pieces: Pieces,
     used: UsedIds,
 }
+
+/// An id, and the index of the first record that has it.
+type UnknownId = ((RecordPart, SchemaId), i32);
 
 type Scanned = (Checked, Pieces, Result<UsedIds, ScanError>);
 
@@ -106,37 +111,6 @@ fn used_ids_of(records: &[u8], count: i32, required: RequiredIds) -> Result<Used
 }
 
 impl Partitions {
-    pub(crate) fn look_up_ids_with(&mut self, send: SendLookup) {
-        self.schema_ids.send = Some(send);
-    }
-
-    /// Returns whether an uncompressed batch may go on. If not, it has been taken to wait for a lookup.
-    pub(super) fn check_ids_or_hold(
-        &mut self,
-        now: Now,
-        slot: u32,
-        client: (Place, Acks),
-        checked: &Checked,
-        pieces: &mut Pieces,
-    ) -> Result<bool, Produced> {
-        debug_assert!(checked.header.codec() == Some(Codec::None));
-        let (count, required) = (checked.header.record_count, self.slot(slot).required_ids());
-        let used = used_ids(pieces.chunks(), HEADER_BYTES, count, required)
-            .map_err(|error| self.reject_scanned(slot, error))?;
-        if self.knows_ids(now, slot, &used)? {
-            return Ok(true);
-        }
-        let held = Held {
-            slot,
-            number: self.reserve_turn(slot, client, checked),
-            checked: *checked,
-            pieces: std::mem::take(pieces),
-            used,
-        };
-        self.hold_for_lookup(held);
-        Ok(false)
-    }
-
     /// Takes a batch that needs a job.
     pub(super) fn inflate_and_check_ids(
         &mut self,
@@ -145,7 +119,11 @@ impl Partitions {
         conversion: Conversion,
         out: &mut Outbox,
     ) {
-        let number = self.reserve_turn(slot, client, &conversion.checked);
+        let number = occupied(&mut self.slots, slot).reserve_turn(
+            &mut self.env,
+            client,
+            &conversion.checked,
+        );
         let job = ConvertAndScan {
             conversion,
             required: self.slot(slot).required_ids(),
@@ -172,65 +150,23 @@ impl Partitions {
             Ok(scanned) => scanned,
             Err(fault) => return self.converted(now, slot, number, Err(fault), out),
         };
+        let partition = occupied(&mut self.slots, slot);
         let verdict = used
-            .map_err(|error| self.reject_scanned(slot, error))
-            .and_then(|used| Ok((self.knows_ids(now, slot, &used)?, used)));
+            .map_err(|error| reject_scanned(partition, error))
+            .and_then(|used| Ok((self.schema_ids.knows_ids(partition, now, &used)?, used)));
         match verdict {
             Ok((true, _)) => self.converted(now, slot, number, Ok((checked, pieces)), out),
-            Ok((false, used)) => self.hold_for_lookup(Held {
-                slot,
-                number,
-                checked,
-                pieces,
-                used,
-            }),
+            Ok((false, used)) => self.schema_ids.hold_for_lookup(
+                partition,
+                Held {
+                    slot,
+                    number,
+                    checked,
+                    pieces,
+                    used,
+                },
+            ),
             Err(refused) => self.refuse_turn(now, slot, number, refused, out),
-        }
-    }
-
-    /// Whether the cache has all these ids. Fails if it has not, and nobody answers lookups.
-    fn knows_ids(&mut self, now: Now, slot: u32, used: &UsedIds) -> Result<bool, Produced> {
-        if used.is_empty() {
-            return Ok(true);
-        }
-        if self.schema_ids.send.is_none() {
-            return Err(unavailable("this broker does not run one"));
-        }
-        let id = self.slot(slot).id.topic;
-        let Some(topic) = self.schema_ids.topics.get(&id) else {
-            return Ok(false);
-        };
-        if topic.is_older(now, EXPIRY_US) || topic.first_unknown(used).is_some() {
-            return Ok(false);
-        }
-        if topic.is_older(now, REFRESH_US) {
-            self.look_up_ids(slot);
-        }
-        Ok(true)
-    }
-
-    fn hold_for_lookup(&mut self, held: Held) {
-        let (slot, id) = (held.slot, self.slot(held.slot).id.topic);
-        let topic = self.schema_ids.topics.entry(id).or_default();
-        topic.later.push(held);
-        self.look_up_ids(slot);
-    }
-
-    /// Sends a lookup for the topic of that partition, unless one is in flight.
-    fn look_up_ids(&mut self, slot: u32) {
-        let partition = self.slots[slot as usize].as_ref().expect("a slot in use");
-        let SchemaIds { send, topics, .. } = &mut self.schema_ids;
-        let topic = topics.entry(partition.id.topic).or_default();
-        if let Some(send) = send
-            && !topic.is_looking_up
-        {
-            topic.is_looking_up = true;
-            topic.earlier = std::mem::take(&mut topic.later);
-            send(IdLookup {
-                shard: self.env.id,
-                topic: partition.id.topic,
-                name: partition.topic.clone(),
-            });
         }
     }
 
@@ -242,26 +178,9 @@ impl Partitions {
         RegisteredIds { ids, failure }: RegisteredIds,
         out: &mut Outbox,
     ) {
-        let topic = self.schema_ids.topics.entry(id).or_default();
-        match failure {
-            None => topic.ids = ids,
-            // The registry may be halfway through the topic.
-            Some(_) => topic.ids.extend(ids),
-        }
-        (topic.updated_us, topic.is_looking_up) = (Some(now.monotonic_us), false);
-        let mut decided = Vec::new();
-        for held in std::mem::take(&mut topic.earlier) {
-            decided.push((topic.first_unknown(&held.used), held));
-        }
-        for held in std::mem::take(&mut topic.later) {
-            match topic.first_unknown(&held.used) {
-                None => decided.push((None, held)),
-                Some(_) => topic.later.push(held),
-            }
-        }
-        if let Some(slot) = topic.later.first().map(|held| held.slot) {
-            self.look_up_ids(slot);
-        }
+        let decided = self
+            .schema_ids
+            .on_lookup(&mut self.slots, now, id, ids, failure.is_none());
         for (unknown, held) in decided {
             let (slot, number) = (held.slot, held.number);
             let refused = unknown.map(|((part, id), index)| match &failure {
@@ -277,7 +196,7 @@ impl Partitions {
                     let why = format!(
                         "the {name} has schema id {id}, which is not registered under subject {subject}"
                     );
-                    self.reject_record(slot, Some(index), why)
+                    reject_record(self.slot(slot), Some(index), why)
                 }
             });
             match refused {
@@ -288,42 +207,121 @@ impl Partitions {
         }
         self.schema_ids.sweep(now);
     }
-
-    #[cold]
-    fn reject_scanned(&mut self, slot: u32, error: ScanError) -> Produced {
-        let (index, why) = match error {
-            ScanError::NoId(part, index) => {
-                let (name, subject) = (part.name(), part.subject(&self.slot(slot).topic));
-                let why = format!(
-                    "the {name} has no schema id, and the topic requires one of subject {subject}"
-                );
-                (Some(index), why)
-            }
-            ScanError::TooManyIds => (
-                None,
-                format!("the batch has more than {IDS_MAX} different schema ids"),
-            ),
-            ScanError::Malformed => (None, "a record is malformed".to_owned()),
-        };
-        self.reject_record(slot, index, why)
-    }
-
-    fn reject_record(&mut self, slot: u32, index: Option<i32>, message: String) -> Produced {
-        let partition = self.slot(slot);
-        partition.traffic.produces_failed += 1;
-        let records = index.map(|index| (index, message.clone()));
-        Produced {
-            log_start: partition.store.log().log_start(),
-            why: Some(Box::new(WhyRefused {
-                records: records.into_iter().collect(),
-                message,
-            })),
-            ..Produced::refused(ErrorCode::INVALID_RECORD)
-        }
-    }
 }
 
 impl SchemaIds {
+    pub(crate) fn look_up_ids_with(&mut self, shard: ShardId, send: SendLookup) {
+        self.send = Some((shard, send));
+    }
+
+    /// Returns whether an uncompressed batch may go on. If not, it has been taken to wait for a lookup.
+    pub(super) fn check_ids_or_hold(
+        &mut self,
+        (slot, partition): (u32, &mut Partition),
+        env: &mut ShardEnv,
+        now: Now,
+        client: (Place, Acks),
+        checked: &Checked,
+        pieces: &mut Pieces,
+    ) -> Result<bool, Produced> {
+        debug_assert!(checked.header.codec() == Some(Codec::None));
+        let (count, required) = (checked.header.record_count, partition.required_ids());
+        let used = used_ids(pieces.chunks(), HEADER_BYTES, count, required)
+            .map_err(|error| reject_scanned(partition, error))?;
+        if self.knows_ids(partition, now, &used)? {
+            return Ok(true);
+        }
+        let held = Held {
+            slot,
+            number: partition.reserve_turn(env, client, checked),
+            checked: *checked,
+            pieces: std::mem::take(pieces),
+            used,
+        };
+        self.hold_for_lookup(partition, held);
+        Ok(false)
+    }
+
+    /// Whether the cache has all these ids. Fails if it has not, and nobody answers lookups.
+    fn knows_ids(
+        &mut self,
+        partition: &Partition,
+        now: Now,
+        used: &UsedIds,
+    ) -> Result<bool, Produced> {
+        if used.is_empty() {
+            return Ok(true);
+        }
+        if self.send.is_none() {
+            return Err(unavailable("this broker does not run one"));
+        }
+        let id = partition.id.topic;
+        let Some(topic) = self.topics.get(&id) else {
+            return Ok(false);
+        };
+        if topic.is_older(now, EXPIRY_US) || topic.first_unknown(used).is_some() {
+            return Ok(false);
+        }
+        if topic.is_older(now, REFRESH_US) {
+            self.look_up_ids(partition);
+        }
+        Ok(true)
+    }
+
+    fn hold_for_lookup(&mut self, partition: &Partition, held: Held) {
+        let topic = self.topics.entry(partition.id.topic).or_default();
+        topic.later.push(held);
+        self.look_up_ids(partition);
+    }
+
+    /// Sends a lookup for the topic of that partition, unless one is in flight.
+    fn look_up_ids(&mut self, partition: &Partition) {
+        let topic = self.topics.entry(partition.id.topic).or_default();
+        if let Some((shard, send)) = &self.send
+            && !topic.is_looking_up
+        {
+            topic.is_looking_up = true;
+            topic.earlier = std::mem::take(&mut topic.later);
+            send(IdLookup {
+                shard: *shard,
+                topic: partition.id.topic,
+                name: partition.topic.clone(),
+            });
+        }
+    }
+
+    /// Updates the cache. Returns the batches that wait no longer, each with its first unknown id.
+    fn on_lookup(
+        &mut self,
+        slots: &mut Slots,
+        now: Now,
+        id: TopicId,
+        ids: SortedSet<(RecordPart, SchemaId)>,
+        is_complete: bool,
+    ) -> Vec<(Option<UnknownId>, Held)> {
+        let topic = self.topics.entry(id).or_default();
+        match is_complete {
+            true => topic.ids = ids,
+            // The registry may be halfway through the topic.
+            false => topic.ids.extend(ids),
+        }
+        (topic.updated_us, topic.is_looking_up) = (Some(now.monotonic_us), false);
+        let mut decided = Vec::new();
+        for held in std::mem::take(&mut topic.earlier) {
+            decided.push((topic.first_unknown(&held.used), held));
+        }
+        for held in std::mem::take(&mut topic.later) {
+            match topic.first_unknown(&held.used) {
+                None => decided.push((None, held)),
+                Some(_) => topic.later.push(held),
+            }
+        }
+        if let Some(slot) = topic.later.first().map(|held| held.slot) {
+            self.look_up_ids(occupied(slots, slot));
+        }
+        decided
+    }
+
     /// Evicts the cached ids of idle topics.
     fn sweep(&mut self, now: Now) {
         if now.monotonic_us >= self.next_sweep_us {
@@ -331,6 +329,38 @@ impl SchemaIds {
             self.topics
                 .retain(|_, topic| topic.is_looking_up || !topic.is_older(now, EXPIRY_US));
         }
+    }
+}
+
+#[cold]
+fn reject_scanned(partition: &mut Partition, error: ScanError) -> Produced {
+    let (index, why) = match error {
+        ScanError::NoId(part, index) => {
+            let (name, subject) = (part.name(), part.subject(&partition.topic));
+            let why = format!(
+                "the {name} has no schema id, and the topic requires one of subject {subject}"
+            );
+            (Some(index), why)
+        }
+        ScanError::TooManyIds => (
+            None,
+            format!("the batch has more than {IDS_MAX} different schema ids"),
+        ),
+        ScanError::Malformed => (None, "a record is malformed".to_owned()),
+    };
+    reject_record(partition, index, why)
+}
+
+fn reject_record(partition: &mut Partition, index: Option<i32>, message: String) -> Produced {
+    partition.traffic.produces_failed += 1;
+    let records = index.map(|index| (index, message.clone()));
+    Produced {
+        log_start: partition.store.log().log_start(),
+        why: Some(Box::new(WhyRefused {
+            records: records.into_iter().collect(),
+            message,
+        })),
+        ..Produced::refused(ErrorCode::INVALID_RECORD)
     }
 }
 

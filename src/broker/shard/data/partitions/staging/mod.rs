@@ -7,14 +7,16 @@ mod extents;
 mod journal;
 mod load;
 
-use super::Partitions;
-use crate::io::{Outcome, StagedFiles};
+use super::{Partitions, Slots, occupied};
+use crate::io::{Crc32c, Outcome, StagedFiles};
 use crate::job::JobOutput;
 use crate::mail::Outbox;
-use crate::metrics::StagingCounters;
+use crate::metrics::{Logs, StagingCounters};
+use crate::shard::data::Partition;
+use crate::shard_env::ShardEnv;
 use crate::store::is_of_the_disk;
 use crate::store::journal::staging::{self, OpenStaging, RemoveStaging, WriteOut};
-use crate::types::Now;
+use crate::types::{Now, Prefetch};
 use journal::{Journal, Write};
 use load::Load;
 use std::io;
@@ -32,13 +34,22 @@ const CHECK_US: u64 = 500_000;
 /// After an error no journal is created for so long.
 const RETRY_US: u64 = 10_000_000;
 
-pub(super) struct Staging {
+pub(crate) struct Staging {
     /// By log directory; empty while staging is off.
     journals: Vec<Journal>,
     load: Load,
     files: Arc<StagedFiles>,
     tick_us: Option<u64>,
     counters: StagingCounters,
+}
+
+/// What [`Staging`] uses of the partitions.
+pub(crate) struct StagingContext<'a> {
+    env: &'a mut ShardEnv,
+    slots: &'a mut Slots,
+    woken: &'a mut Vec<u32>,
+    metrics: &'a mut Logs,
+    short_crc: Crc32c,
 }
 
 /// A write of a journal that has ended. Each of its partitions is passed to [`Partitions::on_journaled`].
@@ -64,85 +75,89 @@ impl Staging {
             counters: StagingCounters::default(),
         }
     }
-}
 
-impl Partitions {
     /// Turns staging on, if it is configured. The caller then has to run every job on the overlay of the returned files.
-    pub(crate) fn enable_staging(&mut self) -> Option<Arc<StagedFiles>> {
-        self.env.config.staging_bytes()?;
-        let name = staging::directory_name(self.env.id);
-        let log_dirs = self.env.placement.log_dirs.iter().enumerate();
+    pub(crate) fn enable(&mut self, context: &mut StagingContext<'_>) -> Option<Arc<StagedFiles>> {
+        context.env.config.staging_bytes()?;
+        let name = staging::directory_name(context.env.id);
+        let log_dirs = context.env.placement.log_dirs.iter().enumerate();
         let journals = log_dirs
-            .map(|(at, (path, _))| Journal::new(at, path.join(&name).into(), self.short_crc));
-        self.staging.journals = journals.collect();
-        self.staging.load = Load::new(self.env.config.staging_min_writes_per_second());
-        Some(self.staging.files.clone())
+            .map(|(at, (path, _))| Journal::new(at, path.join(&name).into(), context.short_crc));
+        self.journals = journals.collect();
+        self.load = Load::new(context.env.config.staging_min_writes_per_second());
+        Some(self.files.clone())
     }
 
-    pub(crate) fn staging_counters(&self) -> StagingCounters {
-        self.staging.counters
+    pub(crate) fn counters(&self) -> StagingCounters {
+        self.counters
     }
 
-    pub(crate) fn staging_due_us(&self) -> Option<u64> {
-        self.staging.tick_us
+    pub(crate) fn poll_timeout(&self) -> Option<u64> {
+        self.tick_us
     }
 
     /// Counts the partitions that are about to be driven. Returns whether their appends should be staged.
     #[inline]
-    pub(super) fn should_stage(&mut self, now: Now) -> bool {
-        let Staging { load, journals, .. } = &mut self.staging;
-        load.count(self.to_drive.len(), now.monotonic_us)
-            && !journals.is_empty()
-            && !self.env.is_stopping()
-            && !self.env.is_leaving
+    pub(super) fn should_stage(&mut self, env: &ShardEnv, now: Now, partitions: usize) -> bool {
+        self.load.count(partitions, now.monotonic_us)
+            && !self.journals.is_empty()
+            && !env.is_stopping()
+            && !env.is_leaving
     }
 
     /// Adds a partition's queued batches to the next write of its journal, or prepares that for its later ones. Returns
     /// whether they were added.
     #[inline]
-    pub(super) fn stage(&mut self, now: Now, slot: u32, out: &mut Outbox) -> bool {
-        let is_cold = self.exceed_cache();
-        let partition = self.slots[slot as usize].as_mut().expect("a slot in use");
+    pub(super) fn stage(
+        &mut self,
+        env: &mut ShardEnv,
+        now: Now,
+        slot: u32,
+        partition: &mut Partition,
+        prefetch: Option<Prefetch>,
+        out: &mut Outbox,
+    ) -> bool {
         let store = &mut partition.store;
         let Some(space) = store.staging_space() else {
             return false;
         };
-        let journal = &mut self.staging.journals[partition.log_dir];
+        let journal = &mut self.journals[partition.log_dir];
         if journal.is_draining || !partition.state.is_serving() {
             return false;
         }
         if journal.file.is_none() {
             let log_dir = journal.log_dir;
-            self.open_staging(now, log_dir, out);
+            self.open_journal(env, now, log_dir, out);
             return false;
         }
         if !store.is_marked_for_staging() {
-            let (files, random) = (&self.staging.files, &mut self.env.random);
+            let (files, random) = (&self.files, &mut env.random);
             store.begin_staging(&journal.directory, files, random, &mut out.operations);
             return false;
         }
         if journal.writer.len() + space > journal.room {
-            self.staging.counters.overflows += 1;
+            self.counters.overflows += 1;
             return false;
         }
-        if is_cold {
-            store.prefetch_run(self.prefetch);
+        if let Some(prefetch) = prefetch {
+            store.prefetch_run(prefetch);
         }
         store.stage(&mut journal.writer);
         journal.waiting.push(slot);
         true
     }
 
-    /// Begins the writes that [`Partitions::stage`] has prepared.
-    pub(super) fn write_staging_journals(&mut self, now: Now, out: &mut Outbox) {
-        for journal in &mut self.staging.journals {
+    /// Begins the writes that [`Staging::stage`] has prepared.
+    pub(super) fn write_journals(&mut self, now: Now, out: &mut Outbox) {
+        for journal in &mut self.journals {
             journal.write(now, out);
         }
     }
 
     /// Takes the end of an operation on a journal.
-    pub(crate) fn on_journal_appended(
+    pub(crate) fn on_appended(
         &mut self,
+        context: &mut StagingContext<'_>,
         now: Now,
         log_dir: usize,
         outcome: Outcome<JobOutput>,
@@ -156,21 +171,239 @@ impl Partitions {
         else {
             unreachable!("a journal is only appended to");
         };
-        self.metrics.appended(took_ns);
-        let journal = self.staging_journal(log_dir);
+        context.metrics.appended(took_ns);
+        let journal = &mut self.journals[log_dir];
         let (write, result) = journal.on_appended(pieces, result, out)?;
         match &result {
             Ok(()) => {
-                self.staging.counters.journal_writes += 1;
-                self.staging.counters.appends += write.slots.len() as u64;
+                self.counters.journal_writes += 1;
+                self.counters.appends += write.slots.len() as u64;
             }
-            Err(error) => self.staging_failed(now, log_dir, error, out),
+            Err(error) => self.on_failure(context, now, log_dir, error, out),
         }
         Some(Journaled {
             log_dir,
             write,
             is_written: result.is_ok(),
         })
+    }
+
+    /// Follows the last [`Partitions::on_journaled`] of a write.
+    pub(crate) fn end_write(
+        &mut self,
+        context: &mut StagingContext<'_>,
+        now: Now,
+        journaled: Journaled,
+        out: &mut Outbox,
+    ) {
+        let journal = &mut self.journals[journaled.log_dir];
+        journal.end_write(journaled.write);
+        journal.write(now, out);
+        if journal.is_urgent() && !journal.is_draining {
+            self.write_out(context, now, journaled.log_dir, out);
+        }
+    }
+
+    /// Writes the runs that are due, and removes idle and drained journals.
+    pub(crate) fn handle_timeout(
+        &mut self,
+        context: &mut StagingContext<'_>,
+        now: Now,
+        out: &mut Outbox,
+    ) {
+        self.tick_us = None;
+        for log_dir in 0..self.journals.len() {
+            let journal = &mut self.journals[log_dir];
+            if journal.file.is_none() || context.env.failed_dirs.contains(&log_dir) {
+                continue;
+            }
+            self.tick_us = Some(now.monotonic_us + TICK_US);
+            journal.reclaim();
+            journal.adjust_span();
+            let is_over = journal.is_draining || now.monotonic_us >= journal.used_us + IDLE_US;
+            if is_over && journal.is_unused() {
+                self.remove_journal(context, log_dir, out);
+            } else {
+                self.write_out(context, now, log_dir, out);
+            }
+        }
+    }
+
+    /// Removes the journals of a shard whose logs are closed, except those with records that only they have. Returns
+    /// whether that takes a job.
+    pub(crate) fn close(&mut self, context: &mut StagingContext<'_>, out: &mut Outbox) -> bool {
+        self.tick_us = None;
+        let mut has_job = false;
+        for log_dir in 0..self.journals.len() {
+            let journal = &mut self.journals[log_dir];
+            journal.reclaim();
+            let has_failed = context.env.failed_dirs.contains(&log_dir);
+            if journal.file.is_some() && journal.is_unused() && !has_failed {
+                self.remove_journal(context, log_dir, out);
+                has_job = true;
+            }
+        }
+        has_job
+    }
+
+    #[cold]
+    fn open_journal(&mut self, env: &mut ShardEnv, now: Now, log_dir: usize, out: &mut Outbox) {
+        let journal = &mut self.journals[log_dir];
+        if journal.is_changing || now.monotonic_us < journal.retry_us {
+            return;
+        }
+        journal.is_changing = true;
+        let job = OpenStaging {
+            directory: journal.directory.clone(),
+            bytes_max: env.config.staging_bytes().expect("staging is on"),
+            shards: env.shards,
+        };
+        let then =
+            move |partitions: &mut Partitions, _: &mut (), now: Now, opened, _: &mut Outbox| {
+                let journal = &mut partitions.staging.journals[log_dir];
+                journal.is_changing = false;
+                match opened {
+                    Ok(file) => {
+                        journal.open(file, now);
+                        let tick_us = &mut partitions.staging.tick_us;
+                        tick_us.get_or_insert(now.monotonic_us + TICK_US);
+                    }
+                    Err(error) => {
+                        if journal.retry_us == 0 {
+                            let directory = journal.directory.display();
+                            tracing::warn!("small batches are not staged: {directory}: {error}");
+                        }
+                        journal.retry_us = now.monotonic_us + RETRY_US;
+                    }
+                }
+            };
+        env.submit_in(log_dir, job, out, then);
+    }
+
+    fn remove_journal(
+        &mut self,
+        context: &mut StagingContext<'_>,
+        log_dir: usize,
+        out: &mut Outbox,
+    ) {
+        let journal = &mut self.journals[log_dir];
+        let (directory, retry_us) = (journal.directory.clone(), journal.retry_us);
+        *journal = Journal::new(log_dir, directory.clone(), context.short_crc);
+        (journal.is_changing, journal.retry_us) = (true, retry_us);
+        let then = move |partitions: &mut Partitions, _: &mut (), _, result, _: &mut Outbox| {
+            let journal = &mut partitions.staging.journals[log_dir];
+            journal.is_changing = false;
+            if let Err(error) = result {
+                let directory = journal.directory.display();
+                tracing::warn!("{directory} stays until the next start: {error}");
+            }
+        };
+        context
+            .env
+            .submit_in(log_dir, RemoveStaging { directory }, out, then);
+    }
+
+    /// Has a job write the runs that are due, unless one is at work.
+    fn write_out(
+        &mut self,
+        context: &mut StagingContext<'_>,
+        now: Now,
+        log_dir: usize,
+        out: &mut Outbox,
+    ) {
+        let journal = &mut self.journals[log_dir];
+        if journal.is_writing_out || context.env.failed_dirs.contains(&log_dir) {
+            return;
+        }
+        let (mut segments, mut slots) = (Vec::new(), Vec::new());
+        for run in journal.take_due(now) {
+            if let Some(Some(partition)) = context.slots.get_mut(run.slot as usize)
+                && partition.store.begin_write_out(&run.file)
+            {
+                slots.push(run.slot);
+            }
+            segments.push(run.file);
+        }
+        if segments.is_empty() && now.monotonic_us < journal.checked_us + CHECK_US {
+            return;
+        }
+        (journal.is_writing_out, journal.checked_us) = (true, now.monotonic_us);
+        self.counters.segment_writes += segments.len() as u64;
+        let job = WriteOut {
+            directory: journal.directory.clone(),
+            segments,
+            may_use_reserve: journal.is_draining,
+            // Every shard may have a journal's worth of records to write.
+            free_bytes_min: journal.size() * u64::from(context.env.shards),
+        };
+        let then = move |partitions: &mut Partitions, _: &mut (), now, result, out: &mut Outbox| {
+            let (staging, context) = &mut partitions.staging_with_context();
+            staging.written_out(context, now, log_dir, &slots, result, out);
+        };
+        context.env.submit_in(log_dir, job, out, then);
+    }
+
+    fn written_out(
+        &mut self,
+        context: &mut StagingContext<'_>,
+        now: Now,
+        log_dir: usize,
+        slots: &[u32],
+        result: io::Result<()>,
+        out: &mut Outbox,
+    ) {
+        for slot in slots {
+            occupied(context.slots, *slot).store.end_write_out();
+            context.woken.push(*slot);
+        }
+        let journal = &mut self.journals[log_dir];
+        journal.is_writing_out = false;
+        journal.reclaim();
+        // A journal that drains has had its try, until the next tick.
+        let is_due = !journal.is_draining
+            && (result.is_err() || journal.is_urgent() || journal.is_behind(now));
+        if let Err(error) = &result {
+            self.on_failure(context, now, log_dir, error, out);
+        }
+        if is_due {
+            self.write_out(context, now, log_dir, out);
+        }
+    }
+
+    /// Ends the use of a journal. Its runs are written as soon as that is possible.
+    #[cold]
+    fn on_failure(
+        &mut self,
+        context: &mut StagingContext<'_>,
+        now: Now,
+        log_dir: usize,
+        error: &io::Error,
+        out: &mut Outbox,
+    ) {
+        let journal = &mut self.journals[log_dir];
+        journal.retry_us = now.monotonic_us + RETRY_US;
+        if !std::mem::replace(&mut journal.is_draining, true) {
+            let directory = journal.directory.display();
+            tracing::warn!("small batches are no longer staged: {directory}: {error}");
+        }
+        if is_of_the_disk(error) {
+            let why = format!("writing staged records: {error}");
+            context.env.tell_of_log_dir(log_dir, &why, out);
+        }
+    }
+}
+
+impl Partitions {
+    #[inline]
+    pub(crate) fn staging_with_context(&mut self) -> (&mut Staging, StagingContext<'_>) {
+        let context = StagingContext {
+            env: &mut self.env,
+            slots: &mut self.slots,
+            woken: &mut self.woken,
+            metrics: &mut self.metrics,
+            short_crc: self.short_crc,
+        };
+        (&mut self.staging, context)
     }
 
     /// Returns whether the partition's log has grown.
@@ -194,181 +427,5 @@ impl Partitions {
             self.follow_up(now, slot, out);
         }
         growth.is_some()
-    }
-
-    /// Follows the last [`Partitions::on_journaled`] of a write.
-    pub(crate) fn end_journal_write(&mut self, now: Now, journaled: Journaled, out: &mut Outbox) {
-        let journal = self.staging_journal(journaled.log_dir);
-        journal.end_write(journaled.write);
-        journal.write(now, out);
-        if journal.is_urgent() && !journal.is_draining {
-            self.write_out(now, journaled.log_dir, out);
-        }
-    }
-
-    /// Writes the runs that are due, and removes idle and drained journals.
-    pub(crate) fn tick_staging(&mut self, now: Now, out: &mut Outbox) {
-        self.staging.tick_us = None;
-        for log_dir in 0..self.staging.journals.len() {
-            let journal = &mut self.staging.journals[log_dir];
-            if journal.file.is_none() || self.env.failed_dirs.contains(&log_dir) {
-                continue;
-            }
-            self.staging.tick_us = Some(now.monotonic_us + TICK_US);
-            journal.reclaim();
-            journal.adjust_span();
-            let is_over = journal.is_draining || now.monotonic_us >= journal.used_us + IDLE_US;
-            if is_over && journal.is_unused() {
-                self.remove_staging(log_dir, out);
-            } else {
-                self.write_out(now, log_dir, out);
-            }
-        }
-    }
-
-    /// Removes the journals of a shard whose logs are closed, except those with records that only they have. Returns
-    /// whether that takes a job.
-    pub(crate) fn close_staging(&mut self, out: &mut Outbox) -> bool {
-        self.staging.tick_us = None;
-        let mut has_job = false;
-        for log_dir in 0..self.staging.journals.len() {
-            let journal = &mut self.staging.journals[log_dir];
-            journal.reclaim();
-            let has_failed = self.env.failed_dirs.contains(&log_dir);
-            if journal.file.is_some() && journal.is_unused() && !has_failed {
-                self.remove_staging(log_dir, out);
-                has_job = true;
-            }
-        }
-        has_job
-    }
-
-    fn staging_journal(&mut self, log_dir: usize) -> &mut Journal {
-        &mut self.staging.journals[log_dir]
-    }
-
-    #[cold]
-    fn open_staging(&mut self, now: Now, log_dir: usize, out: &mut Outbox) {
-        let journal = &mut self.staging.journals[log_dir];
-        if journal.is_changing || now.monotonic_us < journal.retry_us {
-            return;
-        }
-        journal.is_changing = true;
-        let job = OpenStaging {
-            directory: journal.directory.clone(),
-            bytes_max: self.env.config.staging_bytes().expect("staging is on"),
-            shards: self.env.shards,
-        };
-        let then =
-            move |partitions: &mut Partitions, _: &mut (), now: Now, opened, _: &mut Outbox| {
-                let journal = partitions.staging_journal(log_dir);
-                journal.is_changing = false;
-                match opened {
-                    Ok(file) => {
-                        journal.open(file, now);
-                        let tick_us = &mut partitions.staging.tick_us;
-                        tick_us.get_or_insert(now.monotonic_us + TICK_US);
-                    }
-                    Err(error) => {
-                        if journal.retry_us == 0 {
-                            let directory = journal.directory.display();
-                            tracing::warn!("small batches are not staged: {directory}: {error}");
-                        }
-                        journal.retry_us = now.monotonic_us + RETRY_US;
-                    }
-                }
-            };
-        self.env.submit_in(log_dir, job, out, then);
-    }
-
-    fn remove_staging(&mut self, log_dir: usize, out: &mut Outbox) {
-        let journal = &mut self.staging.journals[log_dir];
-        let (directory, retry_us) = (journal.directory.clone(), journal.retry_us);
-        *journal = Journal::new(log_dir, directory.clone(), self.short_crc);
-        (journal.is_changing, journal.retry_us) = (true, retry_us);
-        let then = move |partitions: &mut Partitions, _: &mut (), _, result, _: &mut Outbox| {
-            let journal = partitions.staging_journal(log_dir);
-            journal.is_changing = false;
-            if let Err(error) = result {
-                let directory = journal.directory.display();
-                tracing::warn!("{directory} stays until the next start: {error}");
-            }
-        };
-        self.env
-            .submit_in(log_dir, RemoveStaging { directory }, out, then);
-    }
-
-    /// Has a job write the runs that are due, unless one is at work.
-    fn write_out(&mut self, now: Now, log_dir: usize, out: &mut Outbox) {
-        let journal = &mut self.staging.journals[log_dir];
-        if journal.is_writing_out || self.env.failed_dirs.contains(&log_dir) {
-            return;
-        }
-        let (mut segments, mut slots) = (Vec::new(), Vec::new());
-        for run in journal.take_due(now) {
-            if let Some(Some(partition)) = self.slots.get_mut(run.slot as usize)
-                && partition.store.begin_write_out(&run.file)
-            {
-                slots.push(run.slot);
-            }
-            segments.push(run.file);
-        }
-        if segments.is_empty() && now.monotonic_us < journal.checked_us + CHECK_US {
-            return;
-        }
-        (journal.is_writing_out, journal.checked_us) = (true, now.monotonic_us);
-        self.staging.counters.segment_writes += segments.len() as u64;
-        let job = WriteOut {
-            directory: journal.directory.clone(),
-            segments,
-            may_use_reserve: journal.is_draining,
-            // Every shard may have a journal's worth of records to write.
-            free_bytes_min: journal.size() * u64::from(self.env.shards),
-        };
-        let then = move |partitions: &mut Partitions, _: &mut (), now, result, out: &mut Outbox| {
-            partitions.written_out(now, log_dir, &slots, result, out);
-        };
-        self.env.submit_in(log_dir, job, out, then);
-    }
-
-    fn written_out(
-        &mut self,
-        now: Now,
-        log_dir: usize,
-        slots: &[u32],
-        result: io::Result<()>,
-        out: &mut Outbox,
-    ) {
-        for slot in slots {
-            self.slot(*slot).store.end_write_out();
-            self.wake(*slot);
-        }
-        let journal = self.staging_journal(log_dir);
-        journal.is_writing_out = false;
-        journal.reclaim();
-        // A journal that drains has had its try, until the next tick.
-        let is_due = !journal.is_draining
-            && (result.is_err() || journal.is_urgent() || journal.is_behind(now));
-        if let Err(error) = &result {
-            self.staging_failed(now, log_dir, error, out);
-        }
-        if is_due {
-            self.write_out(now, log_dir, out);
-        }
-    }
-
-    /// Ends the use of a journal. Its runs are written as soon as that is possible.
-    #[cold]
-    fn staging_failed(&mut self, now: Now, log_dir: usize, error: &io::Error, out: &mut Outbox) {
-        let journal = self.staging_journal(log_dir);
-        journal.retry_us = now.monotonic_us + RETRY_US;
-        if !std::mem::replace(&mut journal.is_draining, true) {
-            let directory = journal.directory.display();
-            tracing::warn!("small batches are no longer staged: {directory}: {error}");
-        }
-        if is_of_the_disk(error) {
-            let why = format!("writing staged records: {error}");
-            self.env.tell_of_log_dir(log_dir, &why, out);
-        }
     }
 }
