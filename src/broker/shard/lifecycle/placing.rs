@@ -116,7 +116,14 @@ impl Shard {
             false => Ok(opened),
         });
         match (opened, self.partitions.slot(slot).state.life()) {
-            (Ok(opened), _) => self.replace_store(now, slot, directory, opened, out),
+            (Ok(opened), _) => {
+                self.replicator()
+                    .install_store(slot, directory, opened, out);
+                let state = &self.partitions.slot(slot).state;
+                if !state.is_running(Activity::Deletion) {
+                    self.serve_again(now, slot, out);
+                }
+            }
             (Err(_), Life::Dying { install }) => {
                 // The closed store still names the source.
                 let topic = self.vacate(slot, out).topic;

@@ -3,30 +3,13 @@
 use super::missing::MissingPartition;
 use crate::mail::{Outbox, ReplicaNews};
 use crate::shard::Shard;
-use crate::shard::data::{Activity, Life};
+use crate::shard::data::Life;
 use crate::shard::replication::{Step, follower_moved};
-use crate::store::{LoadFault, OpenedLog, Remembered};
+use crate::store::{LoadFault, Remembered};
 use crate::types::Now;
 use std::path::PathBuf;
 
 impl Shard {
-    /// The log of a partition that was closed is open again, in that directory.
-    pub(crate) fn replace_store(
-        &mut self,
-        now: Now,
-        slot: u32,
-        directory: PathBuf,
-        opened: OpenedLog,
-        out: &mut Outbox,
-    ) {
-        self.replicator()
-            .install_store(slot, directory, opened, out);
-        let state = &self.partitions.slot(slot).state;
-        if !state.is_running(Activity::Deletion) {
-            self.serve_again(now, slot, out);
-        }
-    }
-
     /// Serves a truncated log again, or takes its partition offline.
     pub(crate) fn finish_truncation(&mut self, now: Now, step: Option<Step>, out: &mut Outbox) {
         match step {
