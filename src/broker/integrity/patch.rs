@@ -36,8 +36,10 @@ impl Integrity<'_> {
         let epochs = self.log.epochs();
         let fill = |(length, next)| Patch::Fill { length, next };
         if range.flaw == Flaw::Missing {
-            let hidden = hidden_epochs(&range.offsets, records, epochs, is_compacted);
-            let epochs = hidden.as_ref().filter(|_| is_in_sync).unwrap_or(epochs);
+            let hidden = is_in_sync
+                .then(|| hidden_epochs(&range.offsets, records, epochs, is_compacted))
+                .flatten();
+            let epochs = hidden.as_ref().unwrap_or(epochs);
             let first = Header::find(records).map(|header| header.base_offset);
             let search = self.search(range);
             let filling = match search.lacked {

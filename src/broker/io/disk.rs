@@ -149,3 +149,20 @@ pub trait Task: Send + std::fmt::Debug + 'static {
     /// Performs the task; may block as long as it needs.
     fn run(self, disk: &dyn Disk) -> Self::Outcome;
 }
+
+/// Writes all of `bytes`, going on after short writes.
+pub(crate) fn write_all_at(
+    disk: &dyn Disk,
+    file: &File,
+    position: u64,
+    bytes: &[u8],
+) -> Result<()> {
+    let mut done = 0;
+    while done < bytes.len() {
+        match disk.write_at(file, position + done as u64, &bytes[done..])? {
+            0 => return Err(ErrorKind::WriteZero.into()),
+            count => done += count,
+        }
+    }
+    Ok(())
+}

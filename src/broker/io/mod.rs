@@ -23,6 +23,7 @@ mod staged_disk;
 
 pub use address::literal_address;
 pub(crate) use appended::AppendedBytes;
+pub(crate) use disk::write_all_at;
 pub use disk::{Disk, Entry, FileInfo, OpenMode, Space, Task};
 pub use handle::{Closer, File, Pipe, Socket};
 pub(crate) use handle::{FileIdentity, SocketIdentity};

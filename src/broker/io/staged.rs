@@ -6,7 +6,7 @@
 //! - They never change, so any thread may write them at any time, also while another one does.
 //! - A *run* is what was pushed between two snapshots. A write takes whole runs, the oldest first.
 
-use super::{Disk, File, FileIdentity, Pieces};
+use super::{Disk, File, FileIdentity, Pieces, write_all_at};
 use bytes::Bytes;
 use std::collections::VecDeque;
 use std::io::{ErrorKind, Result};
@@ -152,15 +152,8 @@ impl StagedBytes {
         for run in runs {
             let file = self.writer.as_ref().and_then(FileIdentity::upgrade);
             let file = file.ok_or(ErrorKind::NotFound)?;
-            let mut rest = &run[..];
-            while !rest.is_empty() {
-                let count = disk.write_at(&file, position, rest)?;
-                if count == 0 {
-                    return Err(ErrorKind::WriteZero.into());
-                }
-                position += count as u64;
-                rest = &rest[count..];
-            }
+            write_all_at(disk, &file, position, &run)?;
+            position += run.len() as u64;
             self.release(position);
         }
         Ok(())

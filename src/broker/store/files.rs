@@ -357,14 +357,7 @@ pub fn write_whole(disk: &dyn Disk, path: &Path, content: &[u8]) -> Result<()> {
 
 /// Writes all of `bytes`, going on after short writes.
 pub fn write_all_at(disk: &dyn Disk, file: &File, position: u64, bytes: &[u8]) -> Result<()> {
-    let mut done = 0;
-    while done < bytes.len() {
-        match disk.write_at(file, position + done as u64, &bytes[done..])? {
-            0 => return Err(ErrorKind::WriteZero.into()),
-            count => done += count,
-        }
-    }
-    Ok(())
+    crate::io::write_all_at(disk, file, position, bytes)
 }
 
 /// The whole content of a file that is expected to be small.

@@ -112,7 +112,7 @@ impl Durability {
         false
     }
 
-    /// Marks the segment of a log that [owes its topic id](Durability::owes_topic_id), unless that was tried before. The
+    /// Marks the segment of a log that [owes its topic id](Durability::owes_topic_id), unless it has a marker. The
     /// caller creates the marker with all names, which syncs the topic id too and ends as [`super::Step::Marker`].
     pub(in crate::store) fn mark_empty_log(
         &mut self,
@@ -148,7 +148,7 @@ impl Durability {
         let is_marked = marker.segment == log.segment && marker.is_durable && !marker.is_retired;
         let has_durable_start = self.named == Some(log.segment)
             && self.inherited.is_empty()
-            && self.flush != Flush::Failed;
+            && self.flush != Flush::Postponed;
         let bytes = self
             .uncovered_bytes(log)
             .filter(|bytes| (1..=JOURNALED_BYTES_MAX).contains(bytes));
@@ -224,7 +224,7 @@ impl Durability {
 
     /// A flush or a checkpoint has failed before its sync.
     pub(super) fn postpone_sync(&mut self) {
-        self.flush = Flush::Failed;
+        self.flush = Flush::Postponed;
         if let Some(marker) = self.marker_mut() {
             marker.syncing = marker.synced;
         }
@@ -393,7 +393,7 @@ impl Durability {
         if self.is_flushing() || log.health.is_offline() {
             return;
         }
-        let is_postponed = self.flush == Flush::Failed;
+        let is_postponed = self.flush == Flush::Postponed;
         let Some(marker) = self.marker_mut().filter(|marker| marker.job.is_none()) else {
             return;
         };

@@ -150,7 +150,7 @@ enum Flush {
         names: Option<Offset>,
     },
     /// It is to be repeated, or a checkpoint is.
-    Failed,
+    Postponed,
 }
 
 impl Durability {
@@ -228,7 +228,7 @@ impl Durability {
     /// Whether a seal or a flush waits for [`Durability::flush`].
     #[inline]
     pub(super) fn owes_sync(&self) -> bool {
-        self.flush == Flush::Failed || !self.parked.is_empty()
+        self.flush == Flush::Postponed || !self.parked.is_empty()
     }
 
     /// Returns whether a flush has begun.
