@@ -3,15 +3,15 @@
 
 use super::boot::StartError;
 use super::member::Seat;
-use super::outbound::Outbound;
+use super::outbound::{Outbound, Reply};
 use crate::config::{Address, BrokerConfig, Controllers, ListenerRole, ListenerSpec};
 use crate::limits;
 use crate::metadata::MetaProperties;
 use crate::sys;
 use crate::types::{Few, TopicId};
 use crate::wire::{
-    DescribeClusterRequest, DescribeClusterResponse, ErrorCode, FetchPartition, FetchRequest,
-    FetchResponse, FetchTopic, decode_response, encode_request,
+    Body, DescribeClusterRequest, DescribeClusterResponse, ErrorCode, FetchPartition, FetchRequest,
+    FetchResponse, FetchTopic,
 };
 use std::io;
 use std::time::Duration;
@@ -115,23 +115,12 @@ fn stored_cluster_id(config: &BrokerConfig) -> Option<String> {
 
 /// Asks one controller.
 pub(super) fn ask(server: &Address, listener: &ListenerSpec) -> io::Result<String> {
-    let mut connection = Outbound::open(
-        server,
-        listener,
-        "millstream",
-        sys::monotonic_us() + ATTEMPT_US,
-    )?;
     let request = DescribeClusterRequest {
         endpoint_type: CONTROLLERS,
         ..Default::default()
     };
-    let frame = encode_request(VERSION, 0, Some("millstream"), &request);
-    let answer = connection.call(
-        &frame.expect("the version has all of it").bytes,
-        limits::DESCRIPTION_BYTES_MAX,
-    )?;
-    let decoded = decode_response::<DescribeClusterResponse<'_>>([&answer[..]], VERSION);
-    let (_, response) = decoded.map_err(|error| io::Error::other(error.to_string()))?;
+    let reply = call(server, listener, VERSION, &request, ATTEMPT_US)?;
+    let response: DescribeClusterResponse = reply.body()?;
     match response.error_code {
         ErrorCode::NONE if !response.cluster_id.is_empty() => Ok(response.cluster_id.to_string()),
         ErrorCode::CLUSTER_AUTHORIZATION_FAILED => Err(io::Error::new(
@@ -146,8 +135,6 @@ pub(super) fn ask(server: &Address, listener: &ListenerSpec) -> io::Result<Strin
 /// Asks a controller whether it belongs to this cluster, by a fetch that names the cluster and reads nothing. That needs
 /// only ClusterAction, where Apache Kafka demands Alter for DescribeCluster. Returns the cluster's id if it does.
 fn confirm(server: &Address, listener: &ListenerSpec, cluster_id: &str) -> io::Result<String> {
-    let deadline_us = sys::monotonic_us() + ATTEMPT_US;
-    let mut connection = Outbound::open(server, listener, "millstream", deadline_us)?;
     let request = FetchRequest {
         cluster_id: Some(cluster_id.into()),
         topics: Few::from_iter([FetchTopic {
@@ -162,12 +149,8 @@ fn confirm(server: &Address, listener: &ListenerSpec, cluster_id: &str) -> io::R
         }]),
         ..Default::default()
     };
-    let frame =
-        encode_request(FETCH_VERSION, 0, Some("millstream"), &request).map_err(io::Error::other)?;
-    let answer = connection.call(&frame.bytes, limits::DESCRIPTION_BYTES_MAX)?;
-    let (_, response) = decode_response::<FetchResponse<'_>>([&answer[..]], FETCH_VERSION)
-        .map_err(io::Error::other)?;
-    match response.error_code {
+    let reply = call(server, listener, FETCH_VERSION, &request, ATTEMPT_US)?;
+    match reply.body::<FetchResponse>()?.error_code {
         ErrorCode::NONE => Ok(cluster_id.to_owned()),
         ErrorCode::INCONSISTENT_CLUSTER_ID => Ok(UNNAMED_CLUSTER.to_owned()),
         ErrorCode::CLUSTER_AUTHORIZATION_FAILED => Err(io::Error::other(
@@ -175,4 +158,17 @@ fn confirm(server: &Address, listener: &ListenerSpec, cluster_id: &str) -> io::R
         )),
         error => Err(io::Error::other(error.message())),
     }
+}
+
+/// Sends one request to a controller, on a new connection.
+pub(super) fn call<'a>(
+    server: &Address,
+    listener: &ListenerSpec,
+    version: i16,
+    request: &impl Body<'a>,
+    timeout_us: u64,
+) -> io::Result<Reply> {
+    let deadline_us = sys::monotonic_us() + timeout_us;
+    let mut connection = Outbound::open(server, listener, "millstream", deadline_us)?;
+    connection.call(version, request, limits::DESCRIPTION_BYTES_MAX)
 }

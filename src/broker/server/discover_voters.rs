@@ -6,15 +6,13 @@
 //! id draws the cluster id and starts, and the others learn it from that one.
 
 use super::boot::StartError;
-use super::outbound::Outbound;
 use super::{discover, serve};
 use crate::cluster::check_voter_apis;
 use crate::config::{Address, BrokerConfig, ListenerRole, ListenerSpec, VoterConfig};
-use crate::limits;
 use crate::quorum::duplicate_id;
 use crate::sys;
 use crate::types::{NodeId, Uuid};
-use crate::wire::{ApiVersionsRequest, ApiVersionsResponse, decode_response, encode_request};
+use crate::wire::{ApiVersionsRequest, ApiVersionsResponse};
 use std::io::{self, Read, Write};
 use std::net::{Ipv6Addr, TcpListener, TcpStream, ToSocketAddrs};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -209,15 +207,12 @@ fn read_greeting(server: &Address) -> io::Result<Option<Waiter>> {
 
 /// Refuses a controller of Apache Kafka. One that cannot be asked now is checked when the voter connects to it.
 fn check_apis(server: &Address, listener: &ListenerSpec) -> Result<(), StartError> {
-    let deadline_us = sys::monotonic_us() + ATTEMPT.as_micros() as u64;
-    let request = encode_request(0, 0, Some("millstream"), &ApiVersionsRequest::default())
-        .expect("version 0 has no field");
-    let response = Outbound::open(server, listener, "millstream", deadline_us)
-        .and_then(|mut connection| connection.call(&request.bytes, limits::DESCRIPTION_BYTES_MAX));
-    let response = response.unwrap_or_default();
-    match decode_response::<ApiVersionsResponse<'_>>([&response[..]], 0) {
-        Ok((_, response)) => check_voter_apis(&response)
-            .map_err(|why| StartError(format!("cannot form a quorum with {server}: {why}"))),
-        Err(_) => Ok(()),
+    let request = ApiVersionsRequest::default();
+    if let Ok(reply) = discover::call(server, listener, 0, &request, ATTEMPT.as_micros() as u64)
+        && let Ok(response) = reply.body::<ApiVersionsResponse>()
+    {
+        check_voter_apis(&response)
+            .map_err(|why| StartError(format!("cannot form a quorum with {server}: {why}")))?;
     }
+    Ok(())
 }

@@ -1,5 +1,8 @@
 //! Blocking connections to other nodes, for the threads beside the shards. They are secured like the listener that
 //! they reach.
+//!
+//! Unlike the tools' client, a connection has one deadline for all its steps, limits the size of each response, and
+//! negotiates no versions.
 
 use crate::config::{Address, BrokerConfig, ListenerRole, ListenerSpec};
 use crate::limits;
@@ -7,6 +10,7 @@ use crate::metadata::Image;
 use crate::shard::address_of;
 use crate::sys::monotonic_us;
 use crate::types::NodeId;
+use crate::wire::{Body, decode_response, encode_request};
 use millstream_auth::sasl::ClientConfig;
 use millstream_auth::tls::TlsStream;
 use millstream_client::handshake::{Handshake, Step};
@@ -19,8 +23,24 @@ use std::time::Duration;
 /// An authenticated connection. Everything on it fails once its deadline has passed.
 pub(super) struct Outbound {
     stream: Box<dyn Stream>,
+    client_id: &'static str,
     /// Shared with the socket, which TLS may own.
     deadline_us: Arc<AtomicU64>,
+}
+
+/// A response that owns its frame.
+pub(super) struct Reply {
+    version: i16,
+    /// Without its size prefix. `Records::Range` points into it.
+    pub(super) frame: Vec<u8>,
+}
+
+impl Reply {
+    pub(super) fn body<'a, R: Body<'a>>(&'a self) -> io::Result<R> {
+        let (_, body) =
+            decode_response([&self.frame[..]], self.version).map_err(io::Error::other)?;
+        Ok(body)
+    }
 }
 
 trait Stream: Read + Write + Send {}
@@ -32,7 +52,7 @@ impl Outbound {
     pub(super) fn open(
         address: &Address,
         listener: &ListenerSpec,
-        client_id: &str,
+        client_id: &'static str,
         deadline_us: u64,
     ) -> io::Result<Outbound> {
         let credentials = listener.credentials().map_err(io::Error::other)?;
@@ -60,10 +80,11 @@ impl Outbound {
         };
         let mut outbound = Outbound {
             stream,
+            client_id,
             deadline_us,
         };
         if let Some(sasl) = &credentials.sasl_client() {
-            outbound.log_in(client_id, sasl)?;
+            outbound.log_in(sasl)?;
         }
         Ok(outbound)
     }
@@ -72,7 +93,7 @@ impl Outbound {
     pub(super) fn to_broker(
         (image, config): (&Image, &BrokerConfig),
         broker: NodeId,
-        client_id: &str,
+        client_id: &'static str,
         deadline_us: u64,
     ) -> io::Result<Outbound> {
         let unreachable = || io::Error::other("it has no inter-broker listener");
@@ -86,11 +107,24 @@ impl Outbound {
         self.deadline_us.store(deadline_us, Ordering::Relaxed);
     }
 
-    fn log_in(&mut self, client_id: &str, sasl: &ClientConfig) -> io::Result<()> {
+    /// Sends a request in this version and waits for its response.
+    pub(super) fn call<'a>(
+        &mut self,
+        version: i16,
+        request: &impl Body<'a>,
+        response_bytes_max: usize,
+    ) -> io::Result<Reply> {
+        let request =
+            encode_request(version, 0, Some(self.client_id), request).map_err(io::Error::other)?;
+        let frame = self.exchange(&request.bytes, response_bytes_max)?;
+        Ok(Reply { version, frame })
+    }
+
+    fn log_in(&mut self, sasl: &ClientConfig) -> io::Result<()> {
         let (mut handshake, mut request) =
-            Handshake::start(client_id, Some(sasl)).map_err(io::Error::other)?;
+            Handshake::start(self.client_id, Some(sasl)).map_err(io::Error::other)?;
         loop {
-            let response = self.call(&request, limits::DESCRIPTION_BYTES_MAX)?;
+            let response = self.exchange(&request, limits::DESCRIPTION_BYTES_MAX)?;
             match handshake
                 .handle_response(&response)
                 .map_err(io::Error::other)?
@@ -102,11 +136,7 @@ impl Outbound {
     }
 
     /// Sends a whole frame and returns the response without its size.
-    pub(super) fn call(
-        &mut self,
-        request: &[u8],
-        response_bytes_max: usize,
-    ) -> io::Result<Vec<u8>> {
+    fn exchange(&mut self, request: &[u8], response_bytes_max: usize) -> io::Result<Vec<u8>> {
         self.stream.write_all(request)?;
         let mut length = [0; 4];
         self.stream

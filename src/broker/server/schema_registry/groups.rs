@@ -7,7 +7,7 @@ use crate::server::outbound::Outbound;
 use crate::sorted::SortedSet;
 use crate::sys::monotonic_us;
 use crate::types::NodeId;
-use crate::wire::{ListGroupsRequest, ListGroupsResponse, decode_response, encode_request};
+use crate::wire::{ListGroupsRequest, ListGroupsResponse};
 use std::io;
 use std::thread;
 use std::time::Duration;
@@ -96,11 +96,8 @@ fn ask_broker(view: &View, broker: NodeId) -> io::Result<Option<String>> {
         states_filter: STATES.into_iter().map(Into::into).collect(),
         ..Default::default()
     };
-    let request =
-        encode_request(VERSION, 0, Some(CLIENT_ID), &request).map_err(io::Error::other)?;
-    let frame = connection.call(&request.bytes, RESPONSE_BYTES_MAX)?;
-    let (_, response) =
-        decode_response::<ListGroupsResponse>([&frame[..]], VERSION).map_err(io::Error::other)?;
+    let reply = connection.call(VERSION, &request, RESPONSE_BYTES_MAX)?;
+    let response: ListGroupsResponse = reply.body()?;
     if !response.error_code.is_none() {
         return Err(io::Error::other(response.error_code.message()));
     }

@@ -10,9 +10,8 @@ use crate::server::outbound::Outbound;
 use crate::sys::monotonic_us;
 use crate::types::{LeaderEpoch, NodeId, PartitionIndex};
 use crate::wire::{
-    Body, DescribeTopicPartitionsCursor, DescribeTopicPartitionsRequest,
-    DescribeTopicPartitionsResponse, MetadataRequest, MetadataResponse, MetadataTopic,
-    decode_response, encode_request,
+    DescribeTopicPartitionsCursor, DescribeTopicPartitionsRequest, DescribeTopicPartitionsResponse,
+    MetadataRequest, MetadataResponse, MetadataTopic,
 };
 use std::io;
 use std::sync::{Mutex, PoisonError};
@@ -96,9 +95,8 @@ fn knows_more(connection: &mut Outbound, epoch: Option<LeaderEpoch>) -> io::Resu
                 partition_index: 0,
             }),
         };
-        let frame = call(connection, 0, &request)?;
-        let (_, response) = decode_response::<DescribeTopicPartitionsResponse<'_>>([&frame[..]], 0)
-            .map_err(io::Error::other)?;
+        let reply = connection.call(0, &request, RESPONSE_BYTES_MAX)?;
+        let response: DescribeTopicPartitionsResponse = reply.body()?;
         return Ok((response.topics.iter()).any(|it| it.name.as_deref() == Some(TOPIC)));
     };
     let topic = MetadataTopic {
@@ -110,18 +108,8 @@ fn knows_more(connection: &mut Outbound, epoch: Option<LeaderEpoch>) -> io::Resu
         allow_auto_topic_creation: false,
         ..Default::default()
     };
-    let frame = call(connection, METADATA_VERSION, &request)?;
-    let (_, response) = decode_response::<MetadataResponse<'_>>([&frame[..]], METADATA_VERSION)
-        .map_err(io::Error::other)?;
+    let reply = connection.call(METADATA_VERSION, &request, RESPONSE_BYTES_MAX)?;
+    let response: MetadataResponse = reply.body()?;
     let mut partitions = response.topics.iter().flat_map(|it| &it.partitions);
     Ok(partitions.any(|it| it.partition_index == 0 && it.leader_epoch > epoch.0))
-}
-
-fn call<'a>(
-    connection: &mut Outbound,
-    version: i16,
-    request: &impl Body<'a>,
-) -> io::Result<Vec<u8>> {
-    let request = encode_request(version, 0, Some(CLIENT_ID), request).map_err(io::Error::other)?;
-    connection.call(&request.bytes, RESPONSE_BYTES_MAX)
 }

@@ -8,15 +8,14 @@ use crate::console::Cluster;
 use crate::log::{Source, time_at};
 use crate::metadata::Image;
 use crate::metrics::TransactionReport;
-use crate::server::outbound::{Outbound, time_left};
+use crate::server::outbound::{Outbound, Reply, time_left};
 use crate::shard::address_of;
 use crate::sorted::SortedMap;
 use crate::sys::monotonic_us;
 use crate::types::{Few, NodeId, Offset, PartitionId, PartitionIndex, Timestamp};
 use crate::wire::{
     Body, FetchPartition, FetchRequest, FetchResponse, FetchTopic, ListOffsetsPartition,
-    ListOffsetsRequest, ListOffsetsResponse, ListOffsetsTopic, Records, decode_response,
-    encode_request,
+    ListOffsetsRequest, ListOffsetsResponse, ListOffsetsTopic, Records,
 };
 use crossbeam_channel::{Sender, unbounded};
 use std::io::{self, Read};
@@ -200,10 +199,8 @@ impl Connection {
             topics: topics.collect(),
             ..Default::default()
         };
-        let frame = self.call(LIST_OFFSETS_VERSION, &request)?;
-        let (_, response) =
-            decode_response::<ListOffsetsResponse>([&frame[..]], LIST_OFFSETS_VERSION)
-                .map_err(io::Error::other)?;
+        let reply = self.call(LIST_OFFSETS_VERSION, &request)?;
+        let response: ListOffsetsResponse = reply.body()?;
         let mut offsets = SortedMap::new();
         for listed in &response.topics {
             let Some(topic) = image.topic(&listed.name) else {
@@ -241,15 +238,14 @@ impl Connection {
             }]),
             ..Default::default()
         };
-        let frame = self.call(FETCH_VERSION, &request)?;
-        let (_, response) = decode_response::<FetchResponse>([&frame[..]], FETCH_VERSION)
-            .map_err(io::Error::other)?;
+        let reply = self.call(FETCH_VERSION, &request)?;
+        let response: FetchResponse = reply.body()?;
         let partition = response
             .responses
             .first()
             .and_then(|topic| topic.partitions.first());
         let batch = partition.and_then(|partition| match &partition.records {
-            Records::Range { start, length } => frame.get(*start..start + length),
+            Records::Range { start, length } => reply.frame.get(*start..start + length),
             Records::Bytes(bytes) => Some(&bytes[..]),
             Records::Null | Records::Hole(_) => None,
         });
@@ -257,13 +253,10 @@ impl Connection {
         Ok(timestamp.filter(|timestamp| timestamp.0 >= 0))
     }
 
-    /// Returns the response's frame without its size.
-    fn call<'a>(&mut self, version: i16, request: &impl Body<'a>) -> io::Result<Vec<u8>> {
-        let request =
-            encode_request(version, 0, Some(CLIENT_ID), request).map_err(io::Error::other)?;
-        let frame = self.outbound.call(&request.bytes, self.bytes_left)?;
-        self.bytes_left -= frame.len();
-        Ok(frame)
+    fn call<'a>(&mut self, version: i16, request: &impl Body<'a>) -> io::Result<Reply> {
+        let reply = self.outbound.call(version, request, self.bytes_left)?;
+        self.bytes_left -= reply.frame.len();
+        Ok(reply)
     }
 }
 
