@@ -8,7 +8,9 @@ use crate::handshake::{ApiVersions, Handshake, HandshakeError, Step};
 use crate::{ClientSecurity, Error, NEVER, Outgoing, Result};
 use bytes::Bytes;
 use millstream_auth::tls::{TlsError, TlsSession};
-use millstream_formats::wire::{ApiKey, Body, Reader, decode_response_header, encode_request};
+use millstream_formats::wire::{
+    ApiKey, Body, Frame, Reader, Versions, decode_response_header, encode_request,
+};
 use std::collections::VecDeque;
 use std::io::{self, ErrorKind, Read, Write};
 use std::ops::Range;
@@ -52,11 +54,15 @@ pub struct Response<'a> {
 impl<'a> Response<'a> {
     /// Decodes the body. `R` must belong to [`Response::api`].
     pub fn body<R: Body<'a>>(&self) -> Result<R> {
-        assert_eq!(R::KEY, self.api, "decoded as the response of another API");
+        Ok(R::decode(&mut self.body_reader(R::KEY)?, self.version)?)
+    }
+
+    fn body_reader(&self, api: ApiKey) -> Result<Reader<'a>> {
+        assert_eq!(api, self.api, "decoded as the response of another API");
         let mut reader = Reader::new([self.frame]);
-        decode_response_header(&mut reader, R::KEY, self.version)?;
+        decode_response_header(&mut reader, api, self.version)?;
         reader.limit_elements(RESPONSE_ELEMENTS_MAX);
-        Ok(R::decode(&mut reader, self.version)?)
+        Ok(reader)
     }
 }
 
@@ -130,19 +136,23 @@ impl Connection {
 
     /// The highest version of `Q`, up to `cap`, that both sides support.
     pub fn version<'a, Q: Body<'a>>(&self, cap: i16) -> Result<i16> {
+        self.common_version(Q::KEY, Q::VERSIONS, cap)
+    }
+
+    fn common_version(&self, api: ApiKey, own: Versions, cap: i16) -> Result<i16> {
         let address = &self.address;
-        let Some((first, last)) = self.versions.get(Q::KEY) else {
+        let Some((first, last)) = self.versions.get(api) else {
             return Err(Error::Unsupported(format!(
                 "{address} does not serve {}",
-                Q::KEY.name()
+                api.name()
             )));
         };
-        let (own_first, own_last) = (Q::VERSIONS.first, Q::VERSIONS.last.min(cap));
+        let (own_first, own_last) = (own.first, own.last.min(cap));
         let version = last.min(own_last);
         if version < first.max(own_first) {
             return Err(Error::Unsupported(format!(
                 "{address} serves {} in versions {first} to {last}, this client has {own_first} to {own_last}",
-                Q::KEY.name()
+                api.name()
             )));
         }
         Ok(version)
@@ -182,20 +192,21 @@ impl Connection {
         request: &Q,
         batches: &[Bytes],
     ) -> Result<()> {
-        let correlation_id = self.correlation_id.wrapping_add(1) & i32::MAX;
-        let frame = encode_request(
-            version,
-            correlation_id,
-            Some(&self.config.client_id),
-            request,
-        )?;
-        assert_eq!(frame.holes.len(), batches.len(), "one batch per hole");
-        self.correlation_id = correlation_id;
-        self.in_flight.push_back(InFlight {
-            correlation_id,
+        let sent = InFlight {
+            correlation_id: self.correlation_id.wrapping_add(1) & i32::MAX,
             api: Q::KEY,
             version,
-        });
+        };
+        let client_id = Some(self.config.client_id.as_str());
+        let frame = encode_request(version, sent.correlation_id, client_id, request)?;
+        self.queue(sent, frame, batches)
+    }
+
+    /// Not generic, so that it is compiled once for all requests.
+    fn queue(&mut self, request: InFlight, frame: Frame, batches: &[Bytes]) -> Result<()> {
+        assert_eq!(frame.holes.len(), batches.len(), "one batch per hole");
+        self.correlation_id = request.correlation_id;
+        self.in_flight.push_back(request);
         let mut written = 0;
         for (hole, batch) in frame.holes.iter().zip(batches) {
             self.write_buffer()

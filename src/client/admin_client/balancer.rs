@@ -78,10 +78,7 @@ pub struct PartitionMove {
 impl AdminClient {
     /// DescribeBalancer. With `dry_run`, a disabled balancer plans as if it were enabled.
     pub fn describe_balancer(&mut self, dry_run: bool) -> Result<Outcome<BalancerStatus>> {
-        let reply = self.with_connection(To::Any, |connection| {
-            connection.send_as(0, &DescribeBalancerRequest { dry_run })?;
-            connection.receive()
-        })?;
+        let reply = self.call_extension(To::Any, &DescribeBalancerRequest { dry_run })?;
         let response: DescribeBalancerResponse = reply.body()?;
         let status = match response.error_code.is_none() {
             true => serde_json::from_slice(&response.document).map_err(|error| {

@@ -171,8 +171,21 @@ impl AdminClient {
 
     /// Sends a request of version `cap` or lower.
     pub fn send<'a, Q: Body<'a>>(&mut self, to: To, request: &Q, cap: i16) -> Result<Sent> {
+        self.send_with(to, &|connection| connection.send(request, cap))
+    }
+
+    /// Calls one of Millstream's own APIs, without negotiating its version.
+    pub(super) fn call_extension<'a>(&mut self, to: To, request: &impl Body<'a>) -> Result<Reply> {
+        self.with_connection(to, |connection| {
+            connection.send_as(0, request)?;
+            connection.receive()
+        })
+    }
+
+    /// Not generic, so that it is compiled once for all requests.
+    fn send_with(&mut self, to: To, send: &dyn Fn(&mut Connection) -> Result<()>) -> Result<Sent> {
         let address = self.reach_idle(to)?;
-        self.on(&address, |connection| connection.send(request, cap))?;
+        self.on(&address, send)?;
         self.unanswered.insert(address.clone());
         Ok(Sent { address })
     }

@@ -229,10 +229,7 @@ impl AdminClient {
     }
 
     fn history_page(&mut self, to: To, from: i64) -> Result<History> {
-        let reply = self.with_connection(to, |connection| {
-            connection.send_as(0, &DescribeHistoryRequest { from })?;
-            connection.receive()
-        })?;
+        let reply = self.call_extension(to, &DescribeHistoryRequest { from })?;
         let response: DescribeHistoryResponse = reply.body()?;
         check(response.error_code, None, || "describe the history".into())?;
         serde_json::from_slice(&response.document)

@@ -117,10 +117,7 @@ impl AdminClient {
         let request = CallMirrorsRequest {
             document: document.into(),
         };
-        let reply = self.with_connection(to, |connection| {
-            connection.send_as(0, &request)?;
-            connection.receive()
-        })?;
+        let reply = self.call_extension(to, &request)?;
         let response: CallMirrorsResponse = reply.body()?;
         let document = response.document.to_vec();
         Ok(Outcome::new(

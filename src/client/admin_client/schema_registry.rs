@@ -41,11 +41,7 @@ impl AdminClient {
             target: request.target.into(),
             body: request.body.into(),
         };
-        let reply = self.with_connection(to, |connection| {
-            connection.send_as(0, &request)?;
-            connection.receive()
-        });
-        let reply = match reply {
+        let reply = match self.call_extension(to, &request) {
             Err(Error::Closed {
                 api: Some(CallSchemaRegistryRequest::KEY),
                 ..
