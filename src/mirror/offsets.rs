@@ -151,6 +151,14 @@ impl Snapshot {
     }
 }
 
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum CommitMode {
+    /// Commits the source's offsets.
+    Follow,
+    /// Commits the log start, and only where the offset is missing or below it.
+    Seed,
+}
+
 #[derive(Default)]
 pub(crate) struct Offsets {
     pending: Option<Snapshot>,
@@ -184,7 +192,7 @@ impl Offsets {
         (report.problems).extend(gaps.map(|why| format!("group offsets do not follow: {why}")));
         if is_new {
             if snapshot.groups == self.followed {
-                return self.commit(link, &snapshot, false);
+                return self.commit(link, &snapshot, CommitMode::Follow);
             }
             snapshot.ends = link.source.ends(&parts);
             if let Some(part) = parts.iter().find(|it| !snapshot.ends.contains_key(*it)) {
@@ -220,7 +228,7 @@ impl Offsets {
                 .retain(|part, end| starts.get(part) < Some(end));
         }
         let Some(part) = snapshot.awaited(link, &parts)? else {
-            return self.commit(link, &snapshot, false);
+            return self.commit(link, &snapshot, CommitMode::Follow);
         };
         if is_late {
             let awaited = label(&part);
@@ -236,7 +244,7 @@ impl Offsets {
     /// Keeps `auto.offset.reset` from skipping the records of groups whose offsets have to wait.
     fn seed(&mut self, link: &mut Link, snapshot: &Snapshot) -> Result<()> {
         match self.seeding.tick(PATIENCE) {
-            true => self.commit(link, snapshot, true),
+            true => self.commit(link, snapshot, CommitMode::Seed),
             false => Ok(()),
         }
     }
@@ -268,12 +276,12 @@ impl Offsets {
         self.pending = None;
         self.followed.clear();
         check_unlisted(link, snapshot)?;
-        self.commit(link, snapshot, false)?;
+        self.commit(link, snapshot, CommitMode::Follow)?;
         Ok(snapshot.groups.len() - self.in_use.len())
     }
 
-    /// With `is_seed`, only offsets that are missing or below the log start are committed, as the log start.
-    fn commit(&mut self, link: &mut Link, snapshot: &Snapshot, is_seed: bool) -> Result<()> {
+    fn commit(&mut self, link: &mut Link, snapshot: &Snapshot, mode: CommitMode) -> Result<()> {
+        let is_seed = mode == CommitMode::Seed;
         let changed = snapshot
             .groups
             .iter()
@@ -320,7 +328,7 @@ impl Offsets {
             let is_ours = link.definition.failback
                 || group.is_share
                 || listed.is_none_or(|it| it.protocol_type.is_empty());
-            match self.commit_group(link, (id, group), &limits, (is_ours, is_seed)) {
+            match self.commit_group(link, (id, group), &limits, is_ours, mode) {
                 Ok(()) if is_seed || self.ahead.contains_key(id) => {}
                 Ok(()) => drop(self.followed.insert(id.clone(), group.clone())),
                 Err(why) => failure = Some(why),
@@ -340,8 +348,10 @@ impl Offsets {
         link: &mut Link,
         (id, group): (&String, &GroupOffsets),
         limits: &BTreeMap<Part, i64>,
-        (is_ours, is_seed): (bool, bool),
+        is_ours: bool,
+        mode: CommitMode,
     ) -> Result<()> {
+        let is_seed = mode == CommitMode::Seed;
         let parts = Vec::from_iter(group.positions.keys().cloned());
         let current = offsets_of(&mut link.local, id, group.is_share, &parts)?;
         let written = self.written.entry(id.clone()).or_default();
