@@ -89,7 +89,7 @@ pub(crate) struct Balancer {
     plan_due_us: u64,
     /// The request that the host has yet to submit.
     request: Option<Box<PlanRequest>>,
-    /// The id of the request that is being planned, and whether its plans are still wanted.
+    /// The time of the request that is being planned, and whether its plans are still wanted.
     planning: Option<(u64, bool)>,
     is_evening: bool,
     /// A controller's full disk kept the last turn from starting moves.
@@ -141,7 +141,8 @@ impl Balancer {
     }
 
     pub(crate) fn on_planned(&mut self, plans: Plans) {
-        let Some((_, is_wanted)) = self.planning.take_if(|(id, _)| *id == plans.id) else {
+        let Some((_, is_wanted)) = self.planning.take_if(|(us, _)| *us == plans.requested_us)
+        else {
             return;
         };
         self.offline = plans.offline;
@@ -383,7 +384,7 @@ impl Balancer {
             (load, released.map(|(.., bytes)| bytes).sum())
         });
         self.request = Some(Box::new(PlanRequest {
-            id: now_us,
+            requested_us: now_us,
             image: image.clone(),
             config,
             survey: self.survey.clone(),

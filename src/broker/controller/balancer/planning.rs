@@ -23,7 +23,7 @@ pub(super) type OfflineReplicas = SortedMap<(PartitionId, NodeId), u64>;
 /// All that a plan is made from.
 pub(crate) struct PlanRequest {
     /// The time of the request in microseconds, which tells its plans from those of earlier ones.
-    pub(super) id: u64,
+    pub(super) requested_us: u64,
     pub(super) image: Image,
     pub(super) config: BalancerConfig,
     pub(super) survey: Survey,
@@ -39,7 +39,7 @@ pub(crate) struct PlanRequest {
 }
 
 pub(crate) struct Plans {
-    pub(super) id: u64,
+    pub(super) requested_us: u64,
     pub(super) plan: Plan,
     /// What a disabled balancer would do if it were enabled.
     pub(super) preview: Option<Plan>,
@@ -75,13 +75,13 @@ pub(super) struct PlannedMove {
 
 impl fmt::Debug for PlanRequest {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "PlanRequest({})", self.id)
+        write!(f, "PlanRequest({})", self.requested_us)
     }
 }
 
 impl fmt::Debug for Plans {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "Plans({})", self.id)
+        write!(f, "Plans({})", self.requested_us)
     }
 }
 
@@ -98,7 +98,7 @@ impl PlanRequest {
         let (mut model, is_enabled) = (self.model(), self.config.is_enabled);
         let wants_preview = self.wants_preview && !is_enabled;
         Plans {
-            id: self.id,
+            requested_us: self.requested_us,
             plan: self.plan(&mut model, is_enabled, self.evens_traffic),
             preview: wants_preview.then(|| self.plan(&mut model, true, true)),
             offline: model.offline,
@@ -213,9 +213,13 @@ impl PlanRequest {
             {
                 continue;
             }
-            let since_us = self.offline.get(&(id, *node)).copied().unwrap_or(self.id);
+            let since_us = self
+                .offline
+                .get(&(id, *node))
+                .copied()
+                .unwrap_or(self.requested_us);
             offline.insert((id, *node), since_us);
-            let is_due = |timeout_ms: u64| (self.id - since_us) / 1000 >= timeout_ms;
+            let is_due = |timeout_ms: u64| (self.requested_us - since_us) / 1000 >= timeout_ms;
             if self.config.rebuild_timeout_ms.is_some_and(is_due) && !self.survey.is_outage {
                 failed.push(self.index(*node));
             }
