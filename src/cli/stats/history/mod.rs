@@ -64,7 +64,8 @@ impl Past {
 
     pub(super) fn run(self, connect: &Connect, node: Option<i32>) -> Result<(), Failure> {
         let seconds = self.history.or(self.stalls).unwrap_or(HISTORY_SECONDS);
-        let histories = Histories::fetch(&mut Client::new(connect), node, seconds)?;
+        let read = |client: &mut Client, node| of_broker(client, node, seconds);
+        let histories = Histories::fetch(&mut Client::new(connect), node, &read)?;
         if let Some(failures) = histories.failures() {
             warn(failures);
         }
@@ -90,11 +91,11 @@ pub(crate) struct Histories {
 }
 
 impl Histories {
-    /// The last `seconds` of one broker or of all. It fails only if none of them answers.
+    /// Calls `read` for one broker or for all. It fails only if none of them answers.
     pub(crate) fn fetch(
         client: &mut Client,
         node: Option<i32>,
-        seconds: u32,
+        read: &(dyn Fn(&mut Client, NodeId) -> Result<History, Failure> + Sync),
     ) -> Result<Histories, Failure> {
         let mut cluster = client.cluster()?;
         let brokers = &mut cluster.brokers;
@@ -103,7 +104,7 @@ impl Histories {
         let connect = client.options();
         let results = in_parallel(brokers, |broker| match broker.is_fenced && node.is_none() {
             true => Err(Failure::connection("it is down or fenced")),
-            false => of_broker(&mut Client::new(connect), NodeId(broker.broker_id), seconds),
+            false => read(&mut Client::new(connect), NodeId(broker.broker_id)),
         });
         let mut all = Histories {
             cluster_id: cluster.cluster_id.to_string(),
