@@ -18,8 +18,26 @@ const IDLE_SHARE_MIN: f64 = 0.15;
 pub(super) struct Warning {
     /// Warnings of one kind differ only in their details. `None` if the text has none.
     #[serde(skip)]
-    kind: Option<&'static str>,
+    kind: Option<Kind>,
     pub(super) text: String,
+}
+
+#[derive(PartialEq)]
+enum Kind {
+    Rate,
+    QuotaSearch,
+    Quota,
+    Stall,
+    SaturatedGenerator,
+    LateGenerator,
+    NoIdleTime,
+    Clocks,
+    Writeback,
+    Retries,
+    ClosedLoop,
+    NoAcks,
+    /// A count of records, with its label.
+    Delivery(&'static str),
 }
 
 impl Warning {
@@ -62,7 +80,7 @@ pub(super) fn of(report: &Report, settings: &Settings) -> Vec<Warning> {
     ];
     if let Some(target) = report.target_rate.filter(|_| !report.kept_up) {
         warn(
-            "rate",
+            Kind::Rate,
             format!(
                 "The load of {} records/s was not sustained, so latency grows with the length of the run.",
                 count(target)
@@ -76,14 +94,14 @@ pub(super) fn of(report: &Report, settings: &Settings) -> Vec<Warning> {
             .iter()
             .for_each(|trial| all.add(trial.throttling));
         warn(
-            "quota search",
+            Kind::QuotaSearch,
             format!(
                 "The search did not find the cluster's limit, because {all}. Raise the quota, or use another user or --client-id."
             ),
         );
     } else if report.throttling.occurred() {
         warn(
-            "quota",
+            Kind::Quota,
             format!(
                 "The result is not the cluster's best, because {}.",
                 report.throttling
@@ -91,10 +109,13 @@ pub(super) fn of(report: &Report, settings: &Settings) -> Vec<Warning> {
         );
     }
     if let Some(text) = report.causes.warning() {
-        warn("stall", text);
+        warn(Kind::Stall, text);
     }
     for (number, what) in counted.into_iter().filter(|(number, _)| *number > 0) {
-        warn(what, format!("{what}: {}.", count(number as f64)));
+        warn(
+            Kind::Delivery(what),
+            format!("{what}: {}.", count(number as f64)),
+        );
     }
     let p99 = |metric| {
         report
@@ -104,11 +125,11 @@ pub(super) fn of(report: &Report, settings: &Settings) -> Vec<Warning> {
     };
     let delay = p99(Metric::GeneratorDelay);
     if report.generator.is_bottleneck {
-        warn("saturated generator", "The generator is the bottleneck: one of its threads was saturated or late. Give it idle cores, and raise --threads along with --producers or --consumers.".into());
+        warn(Kind::SaturatedGenerator, "The generator is the bottleneck: one of its threads was saturated or late. Give it idle cores, and raise --threads along with --producers or --consumers.".into());
     } else if report.target_rate.is_some() && delay > NOTABLE_DELAY_US.max(p99(Metric::Produce) / 3)
     {
         warn(
-            "late generator",
+            Kind::LateGenerator,
             format!(
                 "The generator itself ran {} late at p99, which is part of the latencies. Give it idle cores.",
                 micros(delay as f64)
@@ -119,7 +140,7 @@ pub(super) fn of(report: &Report, settings: &Settings) -> Vec<Warning> {
         && report.target_rate.is_some()
     {
         warn(
-            "idle",
+            Kind::NoIdleTime,
             format!(
                 "This machine was idle for only {} of the time, so the latencies include waits for its CPUs.",
                 percent(idle)
@@ -133,7 +154,7 @@ pub(super) fn of(report: &Report, settings: &Settings) -> Vec<Warning> {
             .is_some_and(|latency| uncertainty_us > latency.p50 / 2)
     {
         warn(
-            "clocks",
+            Kind::Clocks,
             format!(
                 "The workers' clocks make end-to-end latencies uncertain by {}, over half of their median. Run the coordinator closer to the workers.",
                 micros(uncertainty_us as f64)
@@ -145,7 +166,7 @@ pub(super) fn of(report: &Report, settings: &Settings) -> Vec<Warning> {
         && disk.ended_before_writeback(report.seconds)
     {
         warn(
-            "writeback",
+            Kind::Writeback,
             format!(
                 "The run ended before writeback had caught up: the disks wrote {}, and {} stayed in memory. For a sustained result, raise --duration or set --page-cache.",
                 bytes(disk.written_bytes_per_second * report.seconds),
@@ -155,7 +176,7 @@ pub(super) fn of(report: &Report, settings: &Settings) -> Vec<Warning> {
     }
     if let Some(error) = &delivery.last_error {
         warn(
-            "retries",
+            Kind::Retries,
             format!(
                 "Errors that were retried: {}. The last: {error}.",
                 count(delivery.retries as f64)
@@ -163,11 +184,11 @@ pub(super) fn of(report: &Report, settings: &Settings) -> Vec<Warning> {
         );
     }
     if report.produced.records > 0 && report.target_rate.is_none() {
-        warn("closed loop", "--rate unlimited is a closed loop: record latencies show the depth of the queue and understate stalls.".into());
+        warn(Kind::ClosedLoop, "--rate unlimited is a closed loop: record latencies show the depth of the queue and understate stalls.".into());
     }
     if report.produced.records > 0 && settings.acks == 0 {
         warn(
-            "acks",
+            Kind::NoAcks,
             "With acks=0, a record counts as acknowledged when it is handed to the connection, and no response reveals a producer quota."
                 .into(),
         );
@@ -182,7 +203,7 @@ mod tests {
     #[test]
     fn warnings_are_alike_by_kind_and_are_text_in_json() {
         let [slow, slower] = ["The load of 10", "The load of 20"].map(|text| Warning {
-            kind: Some("rate"),
+            kind: Some(Kind::Rate),
             text: text.into(),
         });
         assert!(slow.is_like(&slower));
