@@ -11,11 +11,10 @@ const BLOCK_BYTES: usize = 4096;
 /// pread(2) with O_DIRECT; `None` where the file system does not offer that.
 pub(super) fn read_at(file: &File, position: u64, into: &mut [u8]) -> Option<Result<usize>> {
     // The flag belongs to an open file, which other readers share.
-    let path = format!("/proc/self/fd/{}", file.number());
     let direct = OpenOptions::new()
         .read(true)
         .custom_flags(libc::O_DIRECT)
-        .open(path)
+        .open(super::files::proc_link(file))
         .ok()?;
     let skipped = (position % BLOCK_BYTES as u64) as usize;
     let length = (skipped + into.len()).next_multiple_of(BLOCK_BYTES);

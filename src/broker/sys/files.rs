@@ -220,6 +220,11 @@ const RESERVED_SHARE: u64 = 16;
 /// The unit of `st_blocks`, whatever the file system (stat(3type)).
 const STAT_BLOCK_BYTES: u64 = 512;
 
+/// The symbolic link in `/proc` that points to an open file.
+pub(super) fn proc_link(file: &File) -> String {
+    format!("/proc/self/fd/{}", file.number())
+}
+
 fn open_descriptor(path: &Path, flags: OFlag) -> Result<OwnedFd> {
     let flags = flags | OFlag::O_CLOEXEC;
     within_limit(|| {
@@ -435,7 +440,7 @@ mod tests {
     fn a_dropped_file_is_closed_soon() {
         let directory = Directory::new();
         let file = Files.open(&directory.path("a"), OpenMode::Create).unwrap();
-        let link = format!("/proc/self/fd/{}", file.number());
+        let link = proc_link(&file);
         let ours = fs::read_link(&link).unwrap();
         drop(file);
         for _ in 0..1_000 {

@@ -244,10 +244,10 @@ impl<T: Task> Kernel<T> {
                 if more {
                     socket::cork(&socket);
                 }
-                let from_us = monotonic_us();
+                let from_us = self.slow_calls.now_us();
                 let result = self.send_file(&socket, &range);
                 self.slow_calls
-                    .inline("sendfile", &range.file, from_us, monotonic_us());
+                    .inline("sendfile", &range.file, from_us, self.slow_calls.now_us());
                 if !more {
                     socket::uncork(&socket);
                 }
@@ -663,10 +663,10 @@ impl<T: Task> Kernel<T> {
         let mut already = 0;
         let place = self.load_if_cold(&file, position..position + length as u64, patience);
         if patience == Patience::Hot && place.is_none() {
-            let from_us = monotonic_us();
+            let from_us = self.slow_calls.now_us();
             let read = read_resident(&file, position, length, &mut buffer);
             self.slow_calls
-                .inline("preadv2", &file, from_us, monotonic_us());
+                .inline("preadv2", &file, from_us, self.slow_calls.now_us());
             match read {
                 // The rest is not in the page cache, or the file ends: the back end tells which.
                 Ok(count) if count > 0 && count < length => already = count,

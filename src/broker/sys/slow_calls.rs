@@ -1,5 +1,6 @@
 //! Calls on files that have taken long, for the stall accounting.
 
+use super::monotonic_us;
 use crate::io::File;
 
 /// A shorter call is ordinary work.
@@ -26,6 +27,12 @@ pub(super) struct SlowCalls {
 }
 
 impl SlowCalls {
+    /// The monotonic time, or 0 without reading the clock while recording is disabled.
+    #[inline]
+    pub(super) fn now_us(&self) -> u64 {
+        if self.is_enabled { monotonic_us() } else { 0 }
+    }
+
     /// Notes a call that the shard's thread has made.
     #[inline]
     pub(super) fn inline(&mut self, name: &'static str, file: &File, from_us: u64, until_us: u64) {
@@ -56,7 +63,7 @@ impl SlowCalls {
             (last.from_us, last.until_us) = (last.from_us.min(times.0), times.1);
             return;
         }
-        let path = std::fs::read_link(format!("/proc/self/fd/{}", file.number()));
+        let path = std::fs::read_link(super::files::proc_link(file));
         self.calls.push(SlowCall {
             name,
             file: path.ok().map(|path| path.display().to_string()),

@@ -4,7 +4,7 @@
 //! behind writeback, and the partition's producers with it.
 
 use crate::io::File;
-use crate::sys::monotonic_us;
+use crate::sys::{files, monotonic_us};
 use std::fs::{self, FileTimes};
 use std::io::Result;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -33,7 +33,7 @@ impl Refresh {
 }
 
 fn touch_directory(segment: &File) -> Result<()> {
-    let mut directory = fs::read_link(format!("/proc/self/fd/{}", segment.number()))?;
+    let mut directory = fs::read_link(files::proc_link(segment))?;
     directory.pop();
     fs::read_dir(&directory)?.take(ENTRIES_MAX).for_each(drop);
     // Only a change of the inode reads its block; stat(2) is answered from the inode cache.
