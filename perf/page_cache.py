@@ -11,6 +11,11 @@ BALLAST_STEP_BYTES = 64 << 20
 READ_BYTES = 1 << 20
 
 
+def proc_bytes(file: str, key: str) -> int:
+    """A size from a file below /proc that counts in KiB."""
+    return int(re.findall(rf"{key}:\s*(\d+)", Path("/proc", file).read_text())[0]) << 10
+
+
 def evict(files: list[Path]) -> None:
     """Drops files from the page cache."""
     for path in files:
@@ -47,7 +52,7 @@ class Ballast:
 
     def leave(self, wanted: float) -> None:
         """Holds all available memory but so many bytes."""
-        available = int(re.findall(r"MemAvailable: *(\d+)", Path("/proc/meminfo").read_text())[0]) << 10
+        available = proc_bytes("meminfo", "MemAvailable")
         count = max(0, len(self.steps) + int((available - wanted) // BALLAST_STEP_BYTES))
         del self.steps[count:]
         flags = mmap.MAP_PRIVATE | mmap.MAP_ANONYMOUS | mmap.MAP_POPULATE

@@ -3,6 +3,7 @@
 use crate::Result;
 use crate::process::on_cores;
 use millstream_client::clock::process_time;
+use millstream_client::internal::procfs::{self, CpuTicks};
 use nix::unistd::{Pid, getppid};
 use serde::Serialize;
 use std::fs::{read_dir, read_to_string};
@@ -26,8 +27,8 @@ impl Usage {
         let status = read_to_string(format!("/proc/{pid}/status"))?;
         Ok(Usage {
             cpu_s: cpu.as_secs_f64(),
-            resident_bytes: field(&status, "VmRSS:") << 10,
-            anonymous_bytes: field(&status, "RssAnon:") << 10,
+            resident_bytes: procfs::bytes(&status, "VmRSS:").unwrap_or(0),
+            anonymous_bytes: procfs::bytes(&status, "RssAnon:").unwrap_or(0),
             switches: 0,
         })
     }
@@ -35,10 +36,9 @@ impl Usage {
 
 /// Of the threads that are alive.
 pub fn context_switches(pid: Pid) -> Result<u64> {
-    let of_thread = |status: String| {
-        field(&status, "voluntary_ctxt_switches:") + field(&status, "nonvoluntary_ctxt_switches:")
-    };
-    Ok(thread_statuses(pid)?.map(of_thread).sum())
+    let keys = ["voluntary_ctxt_switches:", "nonvoluntary_ctxt_switches:"];
+    let of_thread = |status: String| keys.map(|key| procfs::number(&status, key).unwrap_or(0));
+    Ok(thread_statuses(pid)?.flat_map(of_thread).sum())
 }
 
 /// Whether any thread is in uninterruptible sleep.
@@ -50,13 +50,6 @@ pub fn waits_for_disk(pid: Pid) -> Result<bool> {
 fn thread_statuses(pid: Pid) -> Result<impl Iterator<Item = String>> {
     let threads = read_dir(format!("/proc/{pid}/task"))?.flatten();
     Ok(threads.filter_map(|thread| read_to_string(thread.path().join("status")).ok()))
-}
-
-/// The number after `name` at the start of a line, or 0.
-pub fn field(text: &str, name: &str) -> u64 {
-    let rest = text.lines().find_map(|line| line.strip_prefix(name));
-    rest.and_then(|rest| rest.split_whitespace().next()?.parse().ok())
-        .unwrap_or(0)
 }
 
 /// The cost of a trivial system call on this core. It is sampled several times, because of interrupts.
@@ -74,13 +67,8 @@ pub fn system_call_ns(core: usize) -> Result<[f64; 9]> {
 
 /// The steal time of all cores since boot.
 pub fn stolen_s() -> Result<f64> {
-    let ticks = stolen_ticks(&read_to_string("/proc/stat")?);
-    Ok(ticks.ok_or("/proc/stat has no steal time")? as f64 / 100.0)
-}
-
-fn stolen_ticks(stat: &str) -> Option<u64> {
-    let all = stat.lines().find(|line| line.starts_with("cpu "))?;
-    all.split_whitespace().nth(8)?.parse().ok()
+    let ticks = CpuTicks::parse(&read_to_string("/proc/stat")?);
+    Ok(ticks.ok_or("/proc/stat has no steal time")?.steal as f64 / 100.0)
 }
 
 #[cfg(test)]
@@ -99,22 +87,6 @@ mod tests {
                 && after.anonymous_bytes > 0
         );
         assert!(context_switches(Pid::this()).unwrap() > 0);
-    }
-
-    #[test]
-    fn fields_are_matched_by_their_whole_name() {
-        let status =
-            "VmRSS:\t  12 kB\nnonvoluntary_ctxt_switches:\t4\nvoluntary_ctxt_switches:\t3\n";
-        assert_eq!(field(status, "voluntary_ctxt_switches:"), 3);
-        assert_eq!(field(status, "nonvoluntary_ctxt_switches:"), 4);
-        assert_eq!(field(status, "Missing:"), 0);
-    }
-
-    #[test]
-    fn steal_time_is_that_of_all_cores() {
-        let stat = "cpu  1 2 3 4 5 6 7 712 9 10\ncpu0 1 2 3 4 5 6 7 300 9 10\nintr 5\n";
-        assert_eq!(stolen_ticks(stat), Some(712));
-        assert_eq!(stolen_ticks("cpu  1 2 3\n"), None);
         assert!(stolen_s().is_ok());
     }
 }

@@ -3,6 +3,7 @@
 use crate::units::bytes;
 use crate::{Properties, Result, interrupt, progress};
 use millstream_client::clock::process_time;
+use millstream_client::internal::procfs::{self, CpuTicks, StealTracker};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fs::{File, read_dir, read_to_string};
@@ -15,17 +16,11 @@ pub(crate) const PAGE_CACHE_BYTES_MIN: u64 = 512 << 20;
 const BLOCK_BYTES: usize = 64 << 20;
 /// The unit of /sys/block/*/stat on every device.
 const SECTOR_BYTES: u64 = 512;
-/// The unit of /proc/stat.
-const TICK_US: u64 = 10_000;
 const IDLE_TICKS_MIN: u64 = 50;
 
 /// The processor, memory and kernel.
 pub(crate) fn facts() -> Properties {
-    let line = |path: &str, name: &str| {
-        let text = read_to_string(path).ok()?;
-        let rest = text.lines().find_map(|line| line.strip_prefix(name))?;
-        Some(rest.trim_matches([' ', '\t', ':']).to_owned())
-    };
+    let line = |path, key| Some(procfs::value(&read_to_string(path).ok()?, key)?.to_owned());
     let cores = std::thread::available_parallelism().ok();
     let gibibytes = meminfo_bytes("MemTotal:").map(|bytes| bytes as f64 / f64::from(1 << 30));
     let release = line("/proc/sys/kernel/osrelease", "");
@@ -76,17 +71,12 @@ pub(crate) fn hold_memory(left_bytes: u64) -> Result<Vec<Vec<u8>>> {
 /// Free and reclaimable memory, within the limits of this process's control groups.
 fn available_bytes() -> Option<u64> {
     let mut available = meminfo_bytes("MemAvailable:")?;
-    for line in read_to_string("/proc/self/cgroup")
-        .unwrap_or_default()
-        .lines()
-    {
-        let (mount, path, limit, anonymous) = match line.splitn(3, ':').collect::<Vec<_>>()[..] {
-            [_, "", path] => ("", path, "memory.max", "anon "),
-            [_, "memory", path] => ("memory", path, "memory.limit_in_bytes", "total_rss "),
-            _ => continue,
-        };
-        for group in Path::new(path.trim_start_matches('/')).ancestors() {
-            let group = Path::new("/sys/fs/cgroup").join(mount).join(group);
+    let groups = read_to_string("/proc/self/cgroup").unwrap_or_default();
+    for group in procfs::cgroup_directories(&groups, "memory") {
+        for (limit, anonymous) in [
+            ("memory.max", "anon "),
+            ("memory.limit_in_bytes", "total_rss "),
+        ] {
             if let Some((limit, used)) =
                 field(group.join(limit), "").zip(field(group.join("memory.stat"), anonymous))
             {
@@ -142,52 +132,26 @@ pub(crate) fn cpu_time(pids: &[i32]) -> Option<Duration> {
 }
 
 /// The time of all CPUs together since the machine started.
-#[derive(Clone, Copy)]
-pub(crate) struct CpuTicks {
-    /// Includes the time in which a task waited for a disk.
-    idle: u64,
-    all: u64,
+pub(crate) fn cpu_ticks() -> Option<CpuTicks> {
+    CpuTicks::parse(&read_to_string("/proc/stat").ok()?)
 }
 
-impl CpuTicks {
-    pub(crate) fn read() -> Option<CpuTicks> {
-        CpuTicks::parse(&read_to_string("/proc/stat").ok()?)
-    }
-
-    fn parse(stat: &str) -> Option<CpuTicks> {
-        // The columns after the eighth count guests' time again.
-        let columns = stat.split_whitespace().skip(1).take(8);
-        let ticks: Vec<u64> = columns.map(|it| it.parse().ok()).collect::<Option<_>>()?;
-        Some(CpuTicks {
-            idle: ticks.get(3..5)?.iter().sum(),
-            all: ticks.iter().sum(),
-        })
-    }
-
-    /// `None` if too few ticks have passed to tell.
-    pub(crate) fn idle_share_since(self, before: CpuTicks) -> Option<f64> {
-        let all = self.all.saturating_sub(before.all);
-        (all >= IDLE_TICKS_MIN).then(|| self.idle.saturating_sub(before.idle) as f64 / all as f64)
-    }
+/// `None` if too few ticks have passed to tell.
+pub(crate) fn idle_share(before: CpuTicks, after: CpuTicks) -> Option<f64> {
+    let idle = after.idle.saturating_sub(before.idle);
+    let all = idle.saturating_add(after.busy.saturating_sub(before.busy));
+    (all >= IDLE_TICKS_MIN).then(|| idle as f64 / all as f64)
 }
 
 /// The time that a hypervisor has taken from each CPU.
 #[derive(Default)]
-pub(crate) struct StealMeter(Vec<u64>);
+pub(crate) struct StealMeter(StealTracker);
 
 impl StealMeter {
     /// The most that any CPU has lost since the last call.
     pub(crate) fn take_us(&mut self) -> u64 {
         let stat = read_to_string("/proc/stat").unwrap_or_default();
-        let cpus = stat.lines().skip(1).take_while(|it| it.starts_with("cpu"));
-        let ticks = cpus.filter_map(|line| line.split_whitespace().nth(8)?.parse().ok());
-        let before = std::mem::replace(&mut self.0, ticks.collect());
-        let grown = self
-            .0
-            .iter()
-            .zip(before)
-            .map(|(now, before)| now.saturating_sub(before));
-        grown.max().unwrap_or(0).saturating_mul(TICK_US)
+        self.0.update(&stat)
     }
 }
 
@@ -195,12 +159,7 @@ impl StealMeter {
 pub(crate) fn run_delay_ns(schedstat: &File) -> Option<u64> {
     let mut buffer = [0; 96];
     let length = schedstat.read_at(&mut buffer, 0).ok()?;
-    str::from_utf8(&buffer[..length])
-        .ok()?
-        .split(' ')
-        .nth(1)?
-        .parse()
-        .ok()
+    procfs::run_delay_ns(&buffer[..length])
 }
 
 /// The time that was lost on this machine in an interval.
@@ -266,19 +225,16 @@ impl ContentionMeter {
 }
 
 fn pressure_us(resource: &str) -> Option<u64> {
-    let text = read_to_string(format!("/proc/pressure/{resource}")).ok()?;
-    text.lines().next()?.rsplit_once("total=")?.1.parse().ok()
+    procfs::pressure_us(&read_to_string(format!("/proc/pressure/{resource}")).ok()?)
 }
 
 fn meminfo_bytes(name: &str) -> Option<u64> {
-    Some(field("/proc/meminfo", name)? * 1024)
+    procfs::bytes(&read_to_string("/proc/meminfo").ok()?, name)
 }
 
 /// The number after `name` at the start of a line.
 fn field(path: impl AsRef<Path>, name: &str) -> Option<u64> {
-    let text = read_to_string(path).ok()?;
-    let rest = text.lines().find_map(|line| line.strip_prefix(name))?;
-    rest.split_whitespace().next()?.parse().ok()
+    procfs::number(&read_to_string(path).ok()?, name)
 }
 
 #[cfg(test)]
@@ -298,8 +254,8 @@ mod tests {
     fn waits_for_a_disk_are_idle_time_and_steal_is_not() {
         let before = CpuTicks::parse("cpu  5 0 5 5 5 0 0 5 0 0\ncpu0 1").unwrap();
         let after = CpuTicks::parse("cpu  45 0 15 20 15 0 5 25 40 0\ncpu0 1").unwrap();
-        assert_eq!(after.idle_share_since(before), Some(0.25));
-        assert_eq!(after.idle_share_since(after), None);
+        assert_eq!(idle_share(before, after), Some(0.25));
+        assert_eq!(idle_share(after, after), None);
         assert!(CpuTicks::parse("cpu 1 2 3").is_none());
     }
 }

@@ -3,6 +3,7 @@
 
 use crate::{Result, progress};
 use millstream_client::clock::{SECOND_NS, now_ns};
+use millstream_client::internal::procfs;
 use nix::sys::signal::{SigSet, Signal};
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 use std::time::Duration;
@@ -12,7 +13,9 @@ static IS_INTERRUPTED: AtomicBool = AtomicBool::new(false);
 
 pub(crate) fn install(is_worker: bool) -> Result<()> {
     let mut signals = SigSet::from_iter([Signal::SIGINT, Signal::SIGTERM]);
-    if !ignores_hangup() {
+    let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
+    // Linux queues a blocked signal even if it is ignored.
+    if !procfs::ignores_hangup(&status) {
         signals.add(Signal::SIGHUP);
     }
     signals.thread_block()?;
@@ -35,15 +38,6 @@ pub(crate) fn install(is_worker: bool) -> Result<()> {
             std::process::exit(1);
         })?;
     Ok(())
-}
-
-/// Whether the process runs under nohup(1). Linux queues a blocked signal even if it is ignored.
-fn ignores_hangup() -> bool {
-    let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
-    let mask = status
-        .lines()
-        .find_map(|line| u64::from_str_radix(line.strip_prefix("SigIgn:")?.trim(), 16).ok());
-    mask.is_some_and(|mask| mask & 1 << (Signal::SIGHUP as u32 - 1) != 0)
 }
 
 /// Call it before creating anything that must be removed.

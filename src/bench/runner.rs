@@ -6,7 +6,7 @@
 use crate::causes::{BrokerHistory, Cohorts, Collector, RUN_SPANS, Span, keep_longest, to_seconds};
 use crate::cluster::Cluster;
 use crate::generator::{Control, ScheduleEnd, Status};
-use crate::host::{self, ContentionMeter, CpuTicks, DiskCounters};
+use crate::host::{self, ContentionMeter, DiskCounters};
 use crate::report::{
     BrokerStages, Delivery, DiskLoad, Drain, HistogramLog, Interval, Phase, Report, Trial,
     TrialTrace, WorkerLoad,
@@ -400,13 +400,13 @@ impl Runner<'_> {
         self.probe.read();
         self.begin(rate, end);
         let cpu_before = host::cpu_time(&self.settings.broker_pid);
-        let ticks_before = self.has_local_brokers().then(CpuTicks::read).flatten();
+        let ticks_before = self.has_local_brokers().then(host::cpu_ticks).flatten();
         let disk_before = self.disk_counters;
         phases(self)?;
         self.current.disk =
             DiskLoad::between(disk_before, self.disk_counters, self.current.sample.seconds);
         self.current.idle_share =
-            ticks_before.and_then(|before| CpuTicks::read()?.idle_share_since(before));
+            ticks_before.and_then(|before| host::idle_share(before, host::cpu_ticks()?));
         let broker_cpu = host::cpu_time(&self.settings.broker_pid)
             .zip(cpu_before)
             .and_then(|(after, before)| after.checked_sub(before));

@@ -37,6 +37,8 @@ mod metadata;
 mod mock;
 mod outgoing;
 pub mod partitioner;
+#[doc(hidden)]
+mod procfs;
 pub mod producer;
 pub mod reactor;
 mod round;
@@ -63,6 +65,11 @@ pub mod internal {
     pub use crate::metadata::address;
     pub use crate::producer::blocking::{BlockingProducer, SendError, Written};
     pub use crate::share_consumer::{Delivery, ShareConfig, ShareConsumer, ShareListener, Verdict};
+
+    /// Parsers for the files of `/proc`.
+    pub mod procfs {
+        pub use crate::procfs::*;
+    }
 
     /// The client behind an [`Admin`](crate::admin::Admin).
     pub fn client_of(admin: &mut crate::admin::Admin) -> &mut AdminClient {

@@ -2,7 +2,7 @@
 
 use crate::contest::Contest;
 use crate::servers::{Server, list};
-use crate::usage::field;
+use millstream_client::internal::procfs;
 use serde::Serialize;
 use std::path::Path;
 use std::process::Command;
@@ -38,18 +38,14 @@ pub struct Machine {
 impl Machine {
     pub fn this(contest: &Contest) -> Machine {
         let (setup, cpuinfo) = (&contest.setup, read("/proc/cpuinfo"));
-        let cpu = |name: &str| {
-            let line = cpuinfo.lines().find(|line| line.starts_with(name));
-            line.and_then(|line| line.split(": ").nth(1))
-                .unwrap_or_default()
-        };
+        let cpu = |key| procfs::value(&cpuinfo, key).unwrap_or_default();
         let settings = SETTINGS.map(|path| {
             (
                 path,
                 Vec::from_iter(read(path).split_whitespace()).join(" "),
             )
         });
-        let memory_kib = field(&read("/proc/meminfo"), "MemTotal:");
+        let memory_kib = procfs::number(&read("/proc/meminfo"), "MemTotal:").unwrap_or(0);
         Machine {
             date: output("date", &["+%F %H:%M"]),
             processor: format!("{} x {}", setup.cores.len(), cpu("model name")),

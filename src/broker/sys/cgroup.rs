@@ -1,29 +1,13 @@
 //! The limits of this process's control groups, of either version.
 
+use millstream_client::internal::procfs::cgroup_directories;
 use std::fs::read_to_string;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 /// The directories of the process's groups for `controller`, and of their ancestors.
 pub(super) fn directories(controller: &str) -> Vec<PathBuf> {
     let groups = read_to_string("/proc/self/cgroup").unwrap_or_default();
-    directories_in(&groups, controller)
-}
-
-fn directories_in(groups: &str, controller: &str) -> Vec<PathBuf> {
-    let mut directories = Vec::new();
-    for line in groups.lines() {
-        let (mount, path) = match line.splitn(3, ':').collect::<Vec<_>>()[..] {
-            [_, "", path] => ("", path),
-            [_, names, path] if names.split(',').any(|name| name == controller) => {
-                (controller, path)
-            }
-            _ => continue,
-        };
-        let root = Path::new("/sys/fs/cgroup").join(mount);
-        let ancestors = Path::new(path.trim_start_matches('/')).ancestors();
-        directories.extend(ancestors.map(|group| root.join(group)));
-    }
-    directories
+    cgroup_directories(&groups, controller)
 }
 
 /// The lowest CPU quota, in CPUs.
@@ -50,7 +34,7 @@ mod tests {
     #[test]
     fn quotas_of_both_versions_are_found() {
         assert_eq!(
-            directories_in("3:cpuset:/x\n2:cpu,cpuacct:/a\n0::/\n", "cpu"),
+            cgroup_directories("3:cpuset:/x\n2:cpu,cpuacct:/a\n0::/\n", "cpu"),
             [
                 "/sys/fs/cgroup/cpu/a",
                 "/sys/fs/cgroup/cpu",

@@ -4,6 +4,7 @@
 //! The kernel counts for how long a thread was ready to run and had to wait (`schedstat`, proc(5)). On a core of its own
 //! that is next to nothing.
 
+use millstream_client::internal::procfs;
 use std::fs::File;
 
 pub(super) const SCHEDSTAT: &str = "/proc/thread-self/schedstat";
@@ -69,8 +70,7 @@ impl Contention {
 pub(super) fn waited_ns(file: &File) -> Option<u64> {
     let mut text = [0; 64];
     let length = rustix::io::pread(file, &mut text, 0).ok()?;
-    let field = text[..length].split(|&byte| byte == b' ').nth(1)?;
-    std::str::from_utf8(field).ok()?.parse().ok()
+    procfs::run_delay_ns(&text[..length])
 }
 
 #[derive(Default)]

@@ -1,18 +1,19 @@
 //! How much memory this process can have, the page cache of its files included.
 
 use super::cgroup;
+use millstream_client::internal::procfs;
 use std::fs::read_to_string;
 use std::path::PathBuf;
 
 /// The machine's memory, or the lowest limit of the process's control groups if that is less.
 pub(crate) fn limit_bytes() -> Option<u64> {
     let meminfo = read_to_string("/proc/meminfo").ok()?;
-    let total_kib = field(&meminfo, "MemTotal:")?;
+    let total = procfs::bytes(&meminfo, "MemTotal:")?;
     let groups = cgroup::directories("memory").into_iter();
     let limits = groups
         .flat_map(|group| ["memory.max", "memory.limit_in_bytes"].map(|file| group.join(file)))
         .filter_map(|file| read_to_string(file).ok()?.trim().parse::<u64>().ok());
-    limits.chain([total_kib * 1024]).min()
+    limits.chain([total]).min()
 }
 
 /// The memory that the page cache of this process's files can use.
@@ -36,7 +37,7 @@ impl CacheRoomProbe {
         let min_free = read_to_string("/proc/sys/vm/min_free_kbytes").unwrap_or_default();
         CacheRoomProbe {
             groups: cgroup::directories("memory"),
-            reserved_bytes: 2 * 1024 * field(&min_free, "").unwrap_or(0),
+            reserved_bytes: 2 * procfs::bytes(&min_free, "").unwrap_or(0),
         }
     }
 
@@ -55,7 +56,7 @@ impl CacheRoomProbe {
 }
 
 fn machine_room(meminfo: &str, reserved_bytes: u64) -> Option<CacheRoom> {
-    let bytes = |name| Some(field(meminfo, name)? * 1024);
+    let bytes = |name| procfs::bytes(meminfo, name);
     let free_bytes = bytes("MemFree:")?.saturating_sub(reserved_bytes);
     Some(CacheRoom {
         capacity_bytes: free_bytes + bytes("Active(file):")? + bytes("Inactive(file):")?,
@@ -66,25 +67,20 @@ fn machine_room(meminfo: &str, reserved_bytes: u64) -> Option<CacheRoom> {
 /// `None` if the group has no limit.
 fn group_room(read: &dyn Fn(&str) -> Option<String>) -> Option<CacheRoom> {
     // Version 1 writes no limit as a number close to 2^63.
-    let number = |name| field(&read(name)?, "").filter(|bytes| *bytes < 1 << 62);
+    let number = |name| procfs::number(&read(name)?, "").filter(|bytes| *bytes < 1 << 62);
     let limit = ["memory.max", "memory.high", "memory.limit_in_bytes"]
         .into_iter()
         .filter_map(number)
         .min()?;
     let used = number("memory.current").or_else(|| number("memory.usage_in_bytes"))?;
     let stat = read("memory.stat")?;
-    let cached = |name| field(&stat, &format!("total_{name}")).or_else(|| field(&stat, name));
+    let counter = |name: &str| procfs::number(&stat, name);
+    let cached = |name| counter(&format!("total_{name}")).or_else(|| counter(name));
     let free_bytes = limit.saturating_sub(used);
     Some(CacheRoom {
         capacity_bytes: free_bytes + cached("active_file ")? + cached("inactive_file ")?,
         free_bytes,
     })
-}
-
-/// The number after `name` at the start of a line.
-fn field(text: &str, name: &str) -> Option<u64> {
-    let rest = text.lines().find_map(|line| line.strip_prefix(name))?;
-    rest.split_whitespace().next()?.parse().ok()
 }
 
 #[cfg(test)]

@@ -6,6 +6,7 @@
 //! a disk that keeps up, stands a little above the background threshold and never waits. So pressure begins
 //! halfway from there to where waiting begins.
 
+use millstream_client::internal::procfs;
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -47,7 +48,7 @@ pub(super) fn start_sampling() {
     });
 }
 
-/// Whether Dirty + Writeback stood so high at the last sample.
+/// Whether Dirty + Writeback stood so high at the last sample, which can be a second old after an idle period.
 pub(super) fn pressure() -> bool {
     // Only a change is written, so that shards share the cache line.
     if !IS_ASKED.load(Ordering::Relaxed) {
@@ -103,16 +104,9 @@ impl Threshold {
 }
 
 fn judge(meminfo: &str, thresholds: Thresholds) -> Option<bool> {
-    let kib = |name: &str| -> Option<u64> {
-        let line = meminfo.lines().find_map(|line| line.strip_prefix(name))?;
-        line.trim_start_matches(':')
-            .split_whitespace()
-            .next()?
-            .parse()
-            .ok()
-    };
-    let waiting = kib("Dirty")? + kib("Writeback")?;
-    let available = kib("MemAvailable")?;
+    let kib = |key| procfs::number(meminfo, key);
+    let waiting = kib("Dirty:")? + kib("Writeback:")?;
+    let available = kib("MemAvailable:")?;
     let hard = thresholds.hard.kib(available);
     let background = match thresholds.background.kib(available) {
         below if below < hard => below,

@@ -13,6 +13,7 @@ use crate::io::Socket;
 use bytes::BytesMut;
 use io_uring::types::Fd;
 use io_uring::{cqueue, opcode, squeue};
+use millstream_client::internal::procfs;
 use std::cell::UnsafeCell;
 use std::io::{Error, Result};
 use std::ops::Range;
@@ -88,7 +89,7 @@ struct Inbox {
 
 impl ProvidedBuffers {
     pub(super) fn new(wants_timestamps: bool) -> ProvidedBuffers {
-        let release = std::fs::read_to_string("/proc/sys/kernel/osrelease").unwrap_or_default();
+        let release = super::error::kernel_release().unwrap_or_default();
         let has_timestamps = wants_timestamps && has_sound_recvmsg(&release);
         let memory = Arc::new(Memory {
             bytes: Box::into_raw(vec![0; MEMORY_BYTES].into_boxed_slice()),
@@ -171,9 +172,7 @@ impl ProvidedBuffers {
 
 /// Before Linux 6.6, RECVMSG with POLL_FIRST and a provided buffer uses an uninitialized iterator (its commit c21a8027ad8a).
 fn has_sound_recvmsg(release: &str) -> bool {
-    let mut numbers = release.split(|symbol: char| !symbol.is_ascii_digit());
-    let mut next = || numbers.next()?.parse::<u32>().ok();
-    (next(), next()) >= (Some(6), Some(6))
+    procfs::kernel_version(release) >= Some((6, 6))
 }
 
 /// Whether [`take`] has a result.

@@ -1,6 +1,7 @@
 //! What Linux counts about the time that a thread, or the whole machine, has lost. A counter that is missing reads as 0.
 
 use super::{cgroup, contention, signals};
+use millstream_client::internal::procfs::{self, StealTracker};
 use std::fs::{File, read_to_string};
 use std::path::{Path, PathBuf};
 
@@ -77,13 +78,13 @@ pub(crate) struct Losses {
 }
 
 impl Losses {
-    pub(crate) const STEAL_STEP_US: u64 = 10_000;
+    pub(crate) const STEAL_STEP_US: u64 = procfs::TICK_US;
 }
 
 #[derive(Default)]
 struct Counters {
-    /// By CPU.
-    steal_us: Vec<u64>,
+    /// Since the previous reading.
+    steal_us: u64,
     throttled_us: u64,
     direct_reclaims: u64,
     memory_pressure_us: u64,
@@ -94,6 +95,7 @@ pub(crate) struct MachineUsage {
     proc: PathBuf,
     cpu_stats: Vec<PathBuf>,
     memory_events: Vec<PathBuf>,
+    steal: StealTracker,
     last: Counters,
 }
 
@@ -114,6 +116,7 @@ impl MachineUsage {
             proc: proc.to_owned(),
             cpu_stats: existing(cpu_groups, &["cpu.stat"]),
             memory_events: existing(memory_groups, &["memory.events", "memory.failcnt"]),
+            steal: StealTracker::default(),
             last: Counters::default(),
         };
         usage.last = usage.read();
@@ -125,19 +128,18 @@ impl MachineUsage {
         let now = self.read();
         let last = std::mem::replace(&mut self.last, now);
         let now = &self.last;
-        let steals = now.steal_us.iter().zip(&last.steal_us);
         let pressure_us = (now.memory_pressure_us).saturating_sub(last.memory_pressure_us);
         let has_reclaimed = now.direct_reclaims > last.direct_reclaims;
         Losses {
-            steal_us: (steals.map(|(now, last)| now.saturating_sub(*last)).max()).unwrap_or(0),
-            has_steal: now.steal_us.iter().any(|us| *us > 0),
+            steal_us: now.steal_us,
+            has_steal: self.steal.has_steal(),
             throttled_us: now.throttled_us.saturating_sub(last.throttled_us),
             reclaim_us: if has_reclaimed { pressure_us } else { 0 },
             was_stopped: signals::take_continued(),
         }
     }
 
-    fn read(&self) -> Counters {
+    fn read(&mut self) -> Counters {
         let text = |path: &PathBuf| read_to_string(path).unwrap_or_default();
         let proc = |name| text(&self.proc.join(name));
         let throttled_us = self.cpu_stats.iter().map(text).map(|stat| {
@@ -150,11 +152,11 @@ impl MachineUsage {
         });
         let is_stall = |key: &str| key.starts_with("allocstall") || key == "compact_stall";
         Counters {
-            steal_us: steal_by_cpu(&proc("stat")),
+            steal_us: self.steal.update(&proc("stat")),
             throttled_us: throttled_us.fold(0, u64::saturating_add),
             direct_reclaims: limit_hits
                 .fold(sum_of(&proc("vmstat"), is_stall), u64::saturating_add),
-            memory_pressure_us: pressure_total(&proc("pressure/memory")).unwrap_or(0),
+            memory_pressure_us: procfs::pressure_us(&proc("pressure/memory")).unwrap_or(0),
         }
     }
 }
@@ -165,25 +167,6 @@ fn sum_of(text: &str, is_wanted: impl Fn(&str) -> bool) -> u64 {
     let values = pairs.filter(|(key, _)| is_wanted(key));
     let numbers = values.filter_map(|(_, value)| value.parse().ok());
     numbers.fold(0, u64::saturating_add)
-}
-
-fn steal_by_cpu(stat: &str) -> Vec<u64> {
-    // The first line has the sums.
-    let cpus = stat.lines().skip(1).take_while(|it| it.starts_with("cpu"));
-    let steps = cpus.filter_map(|line| line.split_whitespace().nth(8)?.parse::<u64>().ok());
-    steps
-        .map(|steps| steps.saturating_mul(Losses::STEAL_STEP_US))
-        .collect()
-}
-
-fn pressure_total(pressure: &str) -> Option<u64> {
-    pressure
-        .lines()
-        .next()?
-        .rsplit_once("total=")?
-        .1
-        .parse()
-        .ok()
 }
 
 #[cfg(test)]

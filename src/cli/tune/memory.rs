@@ -2,6 +2,7 @@
 
 use super::finding::{Asked, Finding, Unknown};
 use super::parse::{chosen, cores, meminfo, number, size};
+use millstream_client::internal::procfs;
 
 /// The first Linux with everything that a shard's ring needs (`IORING_SETUP_DEFER_TASKRUN`).
 const RELEASE_MIN: (u32, u32) = (6, 1);
@@ -37,11 +38,9 @@ fn within(asked: &Asked, range: Range) -> Result<Vec<Finding>, Unknown> {
 
 fn release(asked: &Asked) -> Result<(String, (u32, u32)), Unknown> {
     let text = asked.machine.read("/proc/sys/kernel/osrelease")?;
-    let mut numbers = text.split(|symbol: char| !symbol.is_ascii_digit());
-    let mut next = || numbers.next()?.parse().ok();
-    match (next(), next()) {
-        (Some(major), Some(minor)) => Ok((text, (major, minor))),
-        _ => Err(Unknown("the kernel's release is no number".into())),
+    match procfs::kernel_version(&text) {
+        Some(version) => Ok((text, version)),
+        None => Err(Unknown("the kernel's release is no number".into())),
     }
 }
 

@@ -4,6 +4,7 @@
 use super::finding::Unknown;
 use super::machine::Machine;
 use millstream::sorted::SortedSet;
+use millstream_client::internal::procfs;
 
 /// Lists that name higher cores are not believed: Linux has at most 8192 (`CONFIG_NR_CPUS`).
 const CORES_MAX: usize = 8192;
@@ -27,19 +28,14 @@ pub(super) fn triple(machine: &dyn Machine, path: &str) -> Result<[i64; 3], Unkn
 /// A line `name: value unit` of /proc/meminfo in bytes.
 pub(super) fn meminfo(machine: &dyn Machine, name: &str) -> Result<u64, Unknown> {
     let text = machine.read("/proc/meminfo")?;
-    let kib = text.lines().find_map(|line| {
-        let value = line.strip_prefix(name)?.strip_prefix(':')?;
-        value.split_whitespace().next()?.parse::<u64>().ok()
-    });
-    kib.map(|kib| kib.saturating_mul(1024))
+    procfs::bytes(&text, &format!("{name}:"))
         .ok_or_else(|| Unknown(format!("/proc/meminfo does not say {name}")))
 }
 
 /// A line `name: value` of /proc/self/status.
 pub(super) fn status(machine: &dyn Machine, name: &str) -> Result<String, Unknown> {
     let text = machine.read("/proc/self/status")?;
-    text.lines()
-        .find_map(|line| Some(line.strip_prefix(name)?.strip_prefix(':')?.trim()))
+    procfs::value(&text, &format!("{name}:"))
         .map(str::to_owned)
         .ok_or_else(|| Unknown(format!("/proc/self/status does not say {name}")))
 }

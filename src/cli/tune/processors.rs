@@ -7,6 +7,7 @@ use millstream::config::AppendMode;
 use millstream::internal::listed_cpus;
 use millstream::sorted::SortedSet;
 use millstream::sys::shard_cpu_order;
+use millstream_client::internal::procfs::CpuTicks;
 
 /// What the host may keep of the time in which the processors had work, %: more shows at p99.9.
 const STOLEN_PERCENT_MAX: f64 = 0.1;
@@ -213,16 +214,10 @@ pub(super) fn affinity(asked: &Asked) -> Result<Vec<Finding>, Unknown> {
 
 pub(super) fn stolen(asked: &Asked) -> Result<Vec<Finding>, Unknown> {
     let text = asked.machine.read("/proc/stat")?;
-    // proc_stat(5): ticks of all processors since the machine started.
-    let all = text.lines().find_map(|line| line.strip_prefix("cpu "));
-    let ticks = all.into_iter().flat_map(str::split_whitespace);
-    let ticks: Vec<u64> = ticks.map_while(|it| it.parse().ok()).collect();
-    let [user, nice, system, _, _, irq, softirq, stolen, ..] = ticks[..] else {
+    let Some(ticks) = CpuTicks::parse(&text) else {
         return Err(Unknown("/proc/stat does not say what the host kept".into()));
     };
-    let worked = [user, nice, system, irq, softirq];
-    let wanted = worked.into_iter().fold(stolen, u64::saturating_add);
-    let percent = stolen as f64 / wanted.max(1) as f64 * 100.0;
+    let percent = ticks.steal as f64 / ticks.busy.max(1) as f64 * 100.0;
     let now = format!("{percent:.2} % of the time wanted");
     let wanted = format!("at most {STOLEN_PERCENT_MAX} %");
     Ok(vec![match percent <= STOLEN_PERCENT_MAX {
