@@ -3,6 +3,7 @@
 use super::exposition::Text;
 use super::{Scrape, Table};
 use crate::metrics::table::metric_table;
+use millstream_client::internal::procfs;
 use std::fs;
 
 pub(super) const METRICS: Table = metric_table! { scrape: Scrape => Text;
@@ -47,9 +48,7 @@ fn read(file: &str) -> Option<String> {
 
 /// The first number on the line that begins with `key`.
 fn number(file: &str, key: &str) -> Option<u64> {
-    let text = read(file)?;
-    let line = text.lines().find_map(|line| line.strip_prefix(key))?;
-    line.split_whitespace().next()?.parse().ok()
+    procfs::number(&read(file)?, key)
 }
 
 /// A field of `stat`, numbered from 1 as in proc(5). The second is the name, which may contain anything.

@@ -9,6 +9,7 @@ use crate::key_value;
 use crate::output::{Out, Table, or_none};
 use clap::Args;
 use layout::{Directory, Node};
+use millstream_client::internal::procfs;
 use nix::sys::signal::{SigSet, Signal};
 use process::Process;
 use serde_json::{Value, json};
@@ -253,7 +254,9 @@ impl Supervisor {
 /// Turns SIGINT, SIGTERM and SIGHUP into messages. Call it before any other thread starts.
 fn stop_signals() -> io::Result<Receiver<()>> {
     let mut signals = SigSet::from_iter([Signal::SIGINT, Signal::SIGTERM]);
-    if !ignores_hangup() {
+    let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
+    // Linux queues a blocked signal even if it is ignored.
+    if !procfs::ignores_hangup(&status) {
         signals.add(Signal::SIGHUP);
     }
     signals.thread_block()?;
@@ -262,14 +265,6 @@ fn stop_signals() -> io::Result<Receiver<()>> {
         .name("signals".into())
         .spawn(move || while signals.wait().is_ok() && sender.send(()).is_ok() {})?;
     Ok(receiver)
-}
-
-/// Whether the process runs under nohup(1). Linux queues a blocked signal even if it is ignored.
-fn ignores_hangup() -> bool {
-    let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
-    let mask = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
-    let mask = mask.and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok());
-    mask.is_some_and(|mask| mask & (1 << (Signal::SIGHUP as u32 - 1)) != 0)
 }
 
 /// Unlike `eprintln!`, survives a closed terminal, so that the cleanup still runs.
