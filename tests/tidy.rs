@@ -72,7 +72,7 @@ const IMPORTS: &[(&str, &[&str])] = &[
         ],
     ),
     (
-        HOST,
+        "controller_host",
         &[PURE, "io", "job", "store", "mail", "shard_env", "config"],
     ),
     (
@@ -84,6 +84,7 @@ const IMPORTS: &[(&str, &[&str])] = &[
             "store",
             "mail",
             "shard_env",
+            "controller_host",
             "config",
             "metrics",
         ],
@@ -95,19 +96,13 @@ const IMPORTS: &[(&str, &[&str])] = &[
             PURE, "io", "job", "store", "net", "mail", "shard", "config", "metrics",
         ],
     ),
-    // `server` only for the released path `console::start`.
-    (
-        "console",
-        &["metadata", "metrics", "config", "group", "server"],
-    ),
+    ("monitoring", &["metadata", "metrics", "config", "group"]),
     ("recover", &[PURE, "io", "store", "shard", "config"]),
     ("server", &[ALL]),
     ("compat", &[ALL]),
+    ("reexports", &[]),
     ("lib", &[ALL]),
 ];
-
-/// The folders `controller/host` and `quorum/host`, which run their pure rooms on a shard.
-const HOST: &str = "host";
 
 /// What each folder of `shard` may name of the others. `Shard` is the type that holds them all.
 const SHARD_FOLDERS: &[(&str, &[&str])] = &[
@@ -120,7 +115,7 @@ const SHARD_FOLDERS: &[(&str, &[&str])] = &[
     ("tiers", &["data", "integrity", "upkeep"]),
     (
         "replication",
-        &["Shard", "data", "integrity", "tiers", "upkeep"],
+        &["data", "coordinators", "integrity", "tiers", "upkeep"],
     ),
     (
         "lifecycle",
@@ -151,7 +146,9 @@ const SHARD_FOLDERS: &[(&str, &[&str])] = &[
 ];
 
 /// The vocabulary that every room shares.
-const EVERYWHERE: &[&str] = &["types", "limits", "cost", "sorted", "mutation", "random"];
+const EVERYWHERE: &[&str] = &[
+    "types", "limits", "cost", "sorted", "mutation", "random", "prelude",
+];
 /// Stands for every pure room.
 const PURE: &str = "the pure rooms";
 const PURE_ROOMS: &[&str] = &[
@@ -179,7 +176,21 @@ const ALL: &str = "all";
 const FILE_BYTES_MAX: usize = 48 * 1024;
 
 /// The packages whose modules are rooms.
-const ROOMS: [&str; 2] = ["src/broker", "src/formats"];
+const ROOMS: [&str; 4] = ["src/broker", "src/control", "src/formats", "src/model"];
+
+/// The prefix of the released log targets in each folder whose module path is another.
+const LOG_TARGETS: &[(&str, &str)] = &[
+    (
+        "src/broker/controller_host/single",
+        "millstream::controller::host",
+    ),
+    (
+        "src/broker/controller_host/voter",
+        "millstream::quorum::host",
+    ),
+    ("src/control", "millstream"),
+    ("src/model", "millstream"),
+];
 
 /// What names a clock. Time is handed in as an argument; only `sys` and the simulation make it.
 const CLOCKS: &[&str] = &[
@@ -233,16 +244,25 @@ fn folders_of_the_shard_import_only_what_their_table_allows() {
 }
 
 #[test]
-fn pure_rooms_do_not_use_their_hosts() {
-    let uses_host = |file: &&Source| {
-        PURE_ROOMS.contains(&file.room.as_str()) && !paths_below(HOST, &file.code).is_empty()
-    };
-    nothing(
-        rooms()
-            .iter()
-            .filter(uses_host)
-            .map(|file| format!("{}: uses a host", file.name)),
-    );
+fn log_statements_keep_their_released_targets() {
+    nothing(rooms().iter().filter_map(|file| {
+        let target = LOG_TARGETS.iter().find_map(|(folder, prefix)| {
+            let path = file.name.strip_prefix(folder)?.trim_end_matches(".rs");
+            Some(format!(
+                "{prefix}{}",
+                path.trim_end_matches("/mod").replace('/', "::")
+            ))
+        })?;
+        let constant = format!("const LOG_TARGET: &str = {target:?};");
+        let is_misnamed =
+            has_word(&file.code, "LOG_TARGET") && !read(Path::new(&file.name)).contains(&constant);
+        (is_misnamed || untargeted_logs(&file.code) > 0).then(|| {
+            format!(
+                "{}: log with `target: LOG_TARGET` and `{constant}`",
+                file.name
+            )
+        })
+    }));
 }
 
 #[test]
@@ -417,6 +437,19 @@ fn may_import(room: &str, target: &str) -> bool {
         || allowed.contains(&PURE) && PURE_ROOMS.contains(&target)
 }
 
+/// The number of log statements that would take their module's path as their target.
+fn untargeted_logs(code: &str) -> usize {
+    let levels = ["trace", "debug", "info", "warn", "error"].into_iter();
+    let ends = levels.flat_map(|level| {
+        positions(code, level)
+            .into_iter()
+            .map(move |at| at + level.len())
+    });
+    ends.filter_map(|end| code[end..].strip_prefix("!("))
+        .filter(|arguments| !arguments.trim_start().starts_with("target:"))
+        .count()
+}
+
 fn has_word(code: &str, word: &str) -> bool {
     !positions(code, word).is_empty()
 }
@@ -553,10 +586,6 @@ fn package(room: &str) -> &'static str {
 
 /// The room of a file, or the package of one that has no rooms.
 fn room(path: &Path) -> String {
-    let hosts = ["src/broker/controller/host", "src/broker/quorum/host"];
-    if hosts.iter().any(|folder| path.starts_with(folder)) {
-        return HOST.to_owned();
-    }
     let has_rooms = ROOMS.iter().any(|package| path.starts_with(package));
     let name = path.components().nth(if has_rooms { 2 } else { 1 });
     let name = name.expect("a file in src").as_os_str();
@@ -740,13 +769,22 @@ fn a_planted_import_between_folders_of_the_shard_is_seen() {
         forbidden_in_shard("data", planted),
         ["Shard", "control", "upkeep"]
     );
-    assert_eq!(forbidden_in_shard("replication", planted), ["control"]);
+    assert_eq!(
+        forbidden_in_shard("replication", planted),
+        ["Shard", "control"]
+    );
     assert!(forbidden_in_shard("lifecycle", planted).is_empty());
     assert_eq!(
         forbidden_in_shard("upkeep", "use crate::shard::Checkpoints;"),
         ["Checkpoints"]
     );
     assert_eq!(forbidden_in_shard("new", "").len(), 1);
+}
+
+#[test]
+fn log_statement_without_a_target_is_seen() {
+    assert_eq!(untargeted_logs("tracing::warn!(a); info!(b); error(c)"), 2);
+    assert_eq!(untargeted_logs("tracing::warn!(\n target: T, a)"), 0);
 }
 
 #[test]
@@ -774,7 +812,7 @@ fn the_table_says_no_where_it_must() {
         ("api", "shard"),
         ("server", "compat"),
         ("controller", "store"),
-        (HOST, "shard"),
+        ("controller_host", "shard"),
         ("store", "shard"),
         ("net", "log"),
         ("store", "metrics"),
@@ -888,5 +926,5 @@ fn rooms_are_told_by_their_path() {
     assert_eq!(room(Path::new("src/formats/types.rs")), "types");
     assert_eq!(room(Path::new("src/broker/net/connection/mod.rs")), "net");
     assert_eq!(room(Path::new("src/cli/log/dump.rs")), "cli");
-    assert_eq!(room(Path::new("src/broker/quorum/host/mod.rs")), HOST);
+    assert_eq!(room(Path::new("src/control/quorum/voter.rs")), "quorum");
 }

@@ -2,6 +2,10 @@
 //!
 //! This page is the architecture. Each module may import only what the tables in `tests/tidy.rs` allow.
 //!
+//! Two packages lie below this one, and know nothing of shards or sockets. `millstream-model` has the configuration,
+//! the metadata image, ACLs and the rules of replication. `millstream-control` has the coordinators, the controller and
+//! the quorum. Their modules are re-exported here.
+//!
 //! # Shards
 //!
 //! One pinned thread per core runs a *shard*: its own connections, partitions and io_uring. A connection's shard asks
@@ -33,7 +37,7 @@
 //! # Metadata and the quorum
 //!
 //! The active [`controller`] decides each change on the current image and appends it to the metadata log. A single
-//! controller commits by a local sync (`controller/host`); three or five voters commit by Raft (`quorum/host`). Both run
+//! controller commits by a local sync; three or five voters commit by Raft. `controller_host` runs both
 //! on shard 0. A broker follows the log of either, or of Apache Kafka's controllers ([`cluster`]), replays it into a new
 //! [`metadata::Image`], and installs that on every shard, which opens, configures and deletes logs accordingly.
 //!
@@ -101,39 +105,33 @@
 //! | stray | A partition's directory without a topic |
 //! | standing | How far a consumer group has come |
 
+// -- the packages below this one
+mod reexports;
+use millstream_control::{prelude, quorum};
+use millstream_model::{cost, random};
+pub use reexports::{config, controller, group, metadata, mutation, replica, security, text, txn};
 // -- vocabulary
-pub mod config;
-mod cost;
 pub mod metrics;
-pub mod mutation;
-mod random;
-pub mod text;
 pub use millstream_formats::{limits, sorted, types};
 // -- the kernel, fenced
 pub mod io;
 mod job;
 pub mod sys;
 // -- pure: bytes and decisions
-pub mod controller;
-pub mod group;
 mod integrity;
 pub mod log;
-pub mod metadata;
 mod mirror;
-mod quorum;
 pub mod quota;
-pub mod replica;
-pub mod security;
 mod share;
 mod share_state;
 mod tiers;
-pub mod txn;
 pub use millstream_formats::{batch, wire};
 // -- the machine
 pub mod api;
 pub mod cluster;
-pub mod console;
+mod controller_host;
 mod mail;
+mod monitoring;
 pub mod net;
 pub mod recover;
 pub mod server;
@@ -143,20 +141,25 @@ pub mod store;
 // -- the released API
 mod compat;
 
+/// The pages of metrics.
+pub mod console {
+    pub use crate::monitoring::{
+        AskStandings, AskTimes, LogDirRoom, Node, Page, Protection, Watched, histograms, stats,
+    };
+    pub use crate::server::http::start;
+}
+
 /// What the other packages of the workspace need beyond the released API. It may change in any release.
 #[doc(hidden)]
 pub mod internal {
+    use crate::prelude::*;
+
     pub use crate::api::loggers::{LogLevels, ROOT_LOGGER, install_log_levels};
-    pub use crate::config::client_file::ClientFile;
-    pub use crate::config::environment::{Environment, FileView};
-    pub use crate::config::shard_cpus::listed_cpus;
     pub use crate::job::BoxedJob as Task;
     pub use crate::log::offline::{
         BatchOrderCheck, IndexFiles, LogIndexCheck, verify_closed_segment,
     };
     pub use crate::log::tier::is_snapshot;
-    pub use crate::metadata::restore::RESTORE_LEADER_EPOCH;
-    pub use crate::mutation::bug::Bug;
     pub use crate::server::check::check_start;
     pub use crate::server::format::{check_storage, format_storage};
     pub use crate::server::http::password::check_metrics_password;
@@ -171,6 +174,11 @@ pub mod internal {
         History, Located, RemoteSegments, SegmentIndexer, SegmentRun, TailSegment, check_indexes,
         newest_segment, segment_runs, tail_segment,
     };
+    pub use millstream_model::config::client_file::ClientFile;
+    pub use millstream_model::config::environment::{Environment, FileView};
+    pub use millstream_model::config::shard_cpus::listed_cpus;
+    pub use millstream_model::metadata::restore::RESTORE_LEADER_EPOCH;
+    pub use millstream_model::mutation::bug::Bug;
 
     /// What a broker provides to its schema registry.
     pub mod schema_registry {

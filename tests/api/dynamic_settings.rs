@@ -432,7 +432,7 @@ fn every_setting_that_is_claimed_to_change_something_has_a_test_of_its_effect() 
         include_str!("share_acknowledge.rs"),
         include_str!("share_group_heartbeat.rs"),
         include_str!("streams_group_heartbeat.rs"),
-        include_str!("../../src/broker/controller/tests/balancer.rs"),
+        include_str!("../../src/control/controller/tests/balancer.rs"),
     ];
     for (name, test) in EFFECTS {
         let head = format!("#[test]\nfn {test}()");

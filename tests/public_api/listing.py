@@ -7,7 +7,7 @@ An item is named by its first public path. One that has none, but that a public 
 import json
 import re
 from collections import Counter, defaultdict, deque
-from collections.abc import Iterable, Iterator
+from collections.abc import Container, Iterable, Iterator
 from itertools import groupby
 from pathlib import Path
 from typing import Any
@@ -37,9 +37,10 @@ def angled(parts: Iterable[str]) -> str:
 
 
 class Workspace:
-    """Libraries by name, each after those it depends on."""
+    """Libraries by name, each after those it depends on. Items of `internal` ones count only where others expose them."""
 
-    def __init__(self, files: dict[str, Path]):
+    def __init__(self, files: dict[str, Path], internal: Container[str] = ()):
+        self.internal = internal
         self.crates: dict[str, Json] = {name: json.loads(path.read_bytes()) for name, path in files.items()}
         # By the path of the definition, which is how one crate's JSON refers to an item of another.
         self.definitions: dict[tuple[str, ...], Key] = {}
@@ -111,6 +112,8 @@ class Workspace:
     def facts(self) -> set[Fact]:
         facts = set()
         for library, crate in self.crates.items():
+            if library in self.internal:
+                continue
             for path, target in self.exports((library, crate["root"])):
                 if isinstance(target, str):
                     facts.add((f"{library}::{path}", target if target == "module" else f"re-export of {target}"))

@@ -4,6 +4,7 @@ use super::request::{Context, Head};
 use super::throttle;
 use crate::controller::admin::{AdminAnswer, AdminAsk};
 use crate::mail::Ask;
+use crate::prelude::*;
 use crate::wire::ApiKey;
 
 /// For an API that counts against `controller_mutation_rate`, its first version with THROTTLING_QUOTA_EXCEEDED.
@@ -47,10 +48,10 @@ pub(super) fn apply_throttle(
     let AdminAnswer::ForClient(result) = answer else {
         return answer;
     };
-    head.throttle_time_ms = head.throttle_time_ms.max(result.throttle_time_ms);
+    head.throttle_time_ms = head.throttle_time_ms.max(result.throttle_time_ms());
     // A forwarding broker's connection carries the requests of other clients too.
     if !head.is_forwarded {
-        context.session.hold(context.now, result.throttle_time_ms);
+        context.session.hold(context.now, result.throttle_time_ms());
     }
-    result.answer
+    result.into_answer()
 }

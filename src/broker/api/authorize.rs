@@ -6,6 +6,7 @@
 use super::grants::Grants;
 use super::request::Context;
 use crate::metadata::{AclIndex, Resource, Topic};
+use crate::prelude::*;
 use crate::security::{
     AUDIT, Authorizer, CLUSTER_NAME, Operation, Principal, Requester, ResourceType, Rule,
     TopicFilter,
@@ -292,10 +293,10 @@ impl<'a> Context<'a> {
         let authorizer = self
             .authorizer()
             .filter(|authorizer| !authorizer.is_super_user())?;
-        Some(TopicFilter {
-            client: self.requester(),
-            allow_if_no_acl: authorizer.allow_if_no_acl,
-        })
+        Some(TopicFilter::new(
+            self.requester(),
+            authorizer.allow_if_no_acl,
+        ))
     }
 
     /// Changes are audited unless the node has no security that could tell clients apart.
@@ -304,10 +305,7 @@ impl<'a> Context<'a> {
     }
 
     pub(super) fn requester(&self) -> Requester {
-        Requester {
-            principal: self.session.principal().clone(),
-            address: self.session.peer,
-        }
+        Requester::new(self.session.principal().clone(), self.session.peer)
     }
 
     /// Logs a change outside of the metadata log. Names in it must be quoted with `{:?}`.
@@ -359,7 +357,7 @@ impl<'a> Context<'a> {
         let config = self.config.authorizer.as_ref()?;
         // As in Kafka, only super users are served until the current ACLs are loaded.
         let is_loaded = self.image.metadata_version() > 0
-            && (!self.image.is_stale || is_between_nodes(self.session.caller.api));
+            && (!self.image.is_stale() || is_between_nodes(self.session.caller.api));
         Some(Authorizer {
             acls: if is_loaded {
                 self.image.acl_index()

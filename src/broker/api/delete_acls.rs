@@ -7,6 +7,7 @@ use crate::controller::admin::{AdminAnswer, AdminAsk};
 use crate::io::Pieces;
 use crate::mail::{Answer, Ask};
 use crate::metadata::{Acl, Refusal};
+use crate::prelude::*;
 use crate::security::AclFilter;
 use crate::wire::{
     DecodeError, DeleteAclsFilterResult, DeleteAclsMatchingAcl, DeleteAclsRequest,
@@ -25,14 +26,16 @@ pub(super) fn begin(
             vec![Err(no_authorizer()); request.filters.len()],
         ));
     }
-    let filters = request.filters.into_iter().map(|filter| AclFilter {
-        resource_type: filter.resource_type_filter,
-        resource_name: filter.resource_name_filter.map(Into::into),
-        pattern_type: filter.pattern_type_filter,
-        principal: filter.principal_filter.map(Into::into),
-        host: filter.host_filter.map(Into::into),
-        operation: filter.operation,
-        permission: filter.permission_type,
+    let filters = request.filters.into_iter().map(|filter| {
+        AclFilter::new(
+            filter.resource_type_filter,
+            filter.resource_name_filter.map(Into::into),
+            filter.pattern_type_filter,
+            filter.principal_filter.map(Into::into),
+            filter.host_filter.map(Into::into),
+            filter.operation,
+            filter.permission_type,
+        )
     });
     let ask = Ask::Admin(AdminAsk::DeleteAcls(filters.collect()));
     context.asks.asks.push((Context::CONTROLLER, ask));

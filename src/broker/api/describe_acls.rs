@@ -3,6 +3,7 @@
 
 use super::request::{Context, Head, Progress};
 use crate::io::Pieces;
+use crate::prelude::*;
 use crate::security::AclFilter;
 use crate::sorted::SortedMap;
 use crate::wire::{
@@ -23,15 +24,15 @@ pub(super) fn begin(
             ..Default::default()
         }));
     }
-    let filter = AclFilter {
-        resource_type: request.resource_type_filter,
-        resource_name: request.resource_name_filter.map(Into::into),
-        pattern_type: request.pattern_type_filter,
-        principal: request.principal_filter.map(Into::into),
-        host: request.host_filter.map(Into::into),
-        operation: request.operation,
-        permission: request.permission_type,
-    };
+    let filter = AclFilter::new(
+        request.resource_type_filter,
+        request.resource_name_filter.map(Into::into),
+        request.pattern_type_filter,
+        request.principal_filter.map(Into::into),
+        request.host_filter.map(Into::into),
+        request.operation,
+        request.permission_type,
+    );
     let mut patterns: SortedMap<(i8, &str, i8), Vec<AclDescription<'_>>> = SortedMap::new();
     for acl in context
         .image

@@ -10,6 +10,7 @@ use crate::controller::admin::AdminAsk;
 use crate::io::Pieces;
 use crate::mail::Ask;
 use crate::net::{Part, Parts, Reply};
+use crate::prelude::*;
 use crate::security::Requester;
 use crate::wire::{Reader, decode_response_header};
 use bytes::Bytes;
@@ -77,9 +78,10 @@ pub struct OriginalClient {
 
 impl OriginalClient {
     pub(super) fn new(requester: Requester, client_id: Option<&str>) -> Box<OriginalClient> {
+        let (principal, address) = requester.into_parts();
         Box::new(OriginalClient {
-            caller: Caller::new(requester.principal),
-            address: requester.address,
+            caller: Caller::new(principal),
+            address,
             client_id: client_id.map(Arc::from),
         })
     }

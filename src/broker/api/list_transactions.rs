@@ -5,6 +5,7 @@ use super::request::{Context, Head, Progress};
 use super::{listing, txn_calls};
 use crate::io::Pieces;
 use crate::mail::Ask;
+use crate::prelude::*;
 use crate::security::{Operation, ResourceType};
 use crate::txn::{ListFilter, Listed, Reply, State};
 use crate::types::{ProducerId, ShardId, Timestamp};
@@ -42,12 +43,12 @@ pub(super) fn begin(
     let states = State::ALL
         .into_iter()
         .filter(|state| names.iter().any(|name| name == state.name()));
-    let filter = Arc::new(ListFilter {
-        states: (!names.is_empty()).then(|| states.collect()),
-        producer_ids: (!ids.is_empty()).then(|| ids.iter().copied().map(ProducerId).collect()),
-        started_before: (request.duration_filter >= 0)
+    let filter = Arc::new(ListFilter::new(
+        (!names.is_empty()).then(|| states.collect()),
+        (!ids.is_empty()).then(|| ids.iter().copied().map(ProducerId).collect()),
+        (request.duration_filter >= 0)
             .then(|| Timestamp(context.now.wall.0.saturating_sub(request.duration_filter))),
-    });
+    ));
     for shard in 0..context.shards {
         context
             .asks

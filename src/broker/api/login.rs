@@ -15,6 +15,7 @@ use crate::config::{InitialUsers, ListenerRole};
 use crate::io::Pieces;
 use crate::metadata::Image;
 use crate::net::Reply;
+use crate::prelude::*;
 use crate::security::{AUDIT, Principal};
 use crate::types::Now;
 use crate::wire::{ApiKey, ApiVersionsResponse, ErrorCode};
@@ -233,7 +234,7 @@ pub(super) fn evaluate(context: &mut Context<'_>, token: &[u8]) -> Result<Round,
         initial_users: context.config.initial_users().filter(|_| {
             let listener = context.config.listener(context.session.listener);
             listener.role == ListenerRole::Controller
-                && (context.image.is_stale || context.image.metadata_version() == 0)
+                && (context.image.is_stale() || context.image.metadata_version() == 0)
         }),
     };
     let login = &mut context.session.login;

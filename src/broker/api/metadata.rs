@@ -16,6 +16,7 @@ use crate::io::Pieces;
 use crate::mail::Ask;
 use crate::metadata::{self, NO_LEADER, Partition, Topic};
 use crate::net::Reply;
+use crate::prelude::*;
 use crate::security::{Operation, ResourceType};
 use crate::sorted::{SortedMap, SortedSet};
 use crate::types::{NodeId, PartitionIndex, Uuid};
@@ -142,7 +143,7 @@ impl AutoCreate {
     pub(super) fn answered(self, context: &mut Context<'_>, answer: AdminAnswer) -> Progress {
         // The mutation quota delays the topic, not the client's other requests.
         let answer = match answer {
-            AdminAnswer::ForClient(result) => result.answer,
+            AdminAnswer::ForClient(result) => result.into_answer(),
             answer => answer,
         };
         let AdminAnswer::Created(created) = answer else {

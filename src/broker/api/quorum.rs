@@ -18,6 +18,7 @@ use crate::mail::{
 };
 use crate::metadata::{LogPosition, METADATA_TOPIC_NAME};
 use crate::net::{Part, Reply};
+use crate::prelude::*;
 use crate::security::Requester;
 use crate::types::{Few, LeaderEpoch, NodeId, Offset, Timestamp, TopicId};
 use crate::wire::{
@@ -539,7 +540,7 @@ pub(super) fn envelope(
         }))
     };
     // The client's rights are not known yet, and such a voter does not lead.
-    if context.image.is_stale {
+    if context.image.is_stale() {
         return refuse(ErrorCode::NOT_CONTROLLER).map(routine);
     }
     let requester = match Requester::of_envelope(&envelope) {

@@ -12,6 +12,7 @@ use crate::mail::{Ask, Owners, Seen, TopicOwners};
 use crate::metadata::{Image, Topic};
 use crate::metrics::Requests;
 use crate::net::{Pool, Reply};
+use crate::prelude::*;
 use crate::security::Operation;
 use crate::types::{Few, Now, PartitionId, PartitionIndex, ShardId};
 use crate::wire::{
@@ -443,7 +444,7 @@ impl Context<'_> {
 
     /// Whether it came in by the controller listener of a node in a quorum of several.
     pub(super) fn is_for_voter(&self) -> bool {
-        self.is_for_controllers() && self.config.voter.is_some()
+        self.is_for_controllers() && self.config.voter().is_some()
     }
 
     /// Whether a client calls itself as it did before, and has no quota: then nothing has to be noted or

@@ -5,6 +5,7 @@ use super::pending::Pending;
 use super::request::{Context, Progress};
 use crate::controller::admin::{AdminAnswer, AdminAsk};
 use crate::mail::{Answer, Ask};
+use crate::prelude::*;
 use crate::txn::{self, Call, End, InitProducer, Producer, Reply};
 use crate::wire::ErrorCode;
 

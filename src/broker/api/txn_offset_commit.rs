@@ -5,6 +5,7 @@ use super::offset_commit::{self, Asked};
 use super::request::{Context, Head, Progress};
 use crate::group::{Call, Commit, CommitPartition, TxnCommit};
 use crate::io::Pieces;
+use crate::prelude::*;
 use crate::security::Operation;
 use crate::types::{LeaderEpoch, Offset, PartitionIndex, ProducerEpoch, ProducerId};
 use crate::wire::{
@@ -43,12 +44,12 @@ pub(super) fn begin(
             partitions: offset_commit::validate(topic, partitions, &mut topics),
         });
     }
-    let call = TxnCommit {
-        transactional_id: request.transactional_id.into(),
-        producer_id: ProducerId(request.producer_id),
-        producer_epoch: ProducerEpoch(request.producer_epoch),
-        adds_partition: head.version >= 5,
-        commit: Commit {
+    let call = TxnCommit::new(
+        request.transactional_id.into(),
+        ProducerId(request.producer_id),
+        ProducerEpoch(request.producer_epoch),
+        head.version >= 5,
+        Commit {
             group: request.group_id.into_owned(),
             member: request.member_id.into_owned(),
             instance: request.group_instance_id.map(Into::into),
@@ -57,8 +58,8 @@ pub(super) fn begin(
             knows_member_epochs: true,
             topics,
         },
-    };
-    if call.commit.topics.is_empty() {
+    );
+    if call.commit().topics.is_empty() {
         return Ok(head.reply(&response(&all, head.version)));
     }
     let respond = move |head: &Head, reply| {

@@ -25,6 +25,7 @@ use crate::io::Pieces;
 use crate::mail::{Answer, Ask, BalancerAsk, InspectAsk, Inspected, Mail};
 use crate::metadata::{Image, LOST_DIRECTORY, NO_LOG_DIRECTORY, STEP_ASIDE_DIRECTORY, versions};
 use crate::mutation::{Mutation, planted};
+use crate::prelude::*;
 use crate::replica::ChangeAnswer;
 use crate::shard::Shard;
 use crate::types::{Desk, NodeId, Now, Offset, PartitionId, ReturnTo, ShardId, Timestamp, Uuid};

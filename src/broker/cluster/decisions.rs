@@ -9,6 +9,7 @@ use crate::controller::admin::{AdminAnswer, AdminAsk};
 use crate::io::Pieces;
 use crate::mail::{Answer, Outbox};
 use crate::metadata::{CreatedTopic, Image, NewTopic, Refusal};
+use crate::prelude::*;
 use crate::security::Requester;
 use crate::sorted::SortedMap;
 use crate::types::{NodeId, Now, ProducerId, ReturnTo};
@@ -98,10 +99,10 @@ impl Decisions {
     /// This broker itself wants something.
     pub(super) fn ask(&mut self, now: Now, from: ReturnTo, ask: AdminAsk, out: &mut Outbox) {
         let (ask, client) = match ask {
-            AdminAsk::ForClient(change) => (
-                change.ask,
-                Some(Box::new((change.requester, change.client_id))),
-            ),
+            AdminAsk::ForClient(change) => {
+                let (ask, requester, client_id) = change.into_parts();
+                (ask, Some(Box::new((requester, client_id))))
+            }
             ask => (ask, None),
         };
         match ask {

@@ -16,6 +16,7 @@ use crate::config::Replication;
 use crate::io::Pieces;
 use crate::log::Cut;
 use crate::mail::{Ask, Mail, ReplicaNews, Way};
+use crate::prelude::*;
 use crate::quota::UsedUp;
 use crate::replica::{
     EpochEnd, FetchPlan, Fetcher, FetcherConfig, LeaderOffsets, PartitionAnswer, Step,

@@ -17,6 +17,7 @@ use crate::config::{Address, ListenerRole, Replication};
 use crate::io::{Outcome, Pieces, Token};
 use crate::job::{self, JobOutput};
 use crate::metadata::{self, Identity, Image, LogPosition, State};
+use crate::prelude::*;
 use crate::shard::Shard;
 use crate::store::MetadataWrite;
 use crate::types::{LeaderEpoch, Now, Offset};

@@ -9,6 +9,7 @@ use crate::config::BrokerConfig;
 use crate::io::Disk;
 use crate::log::{self, FileKind, Stage};
 use crate::metadata::{self, QuorumState, State};
+use crate::prelude::*;
 use crate::store::files;
 use crate::types::{Offset, Uuid};
 use std::io::{self, ErrorKind};
@@ -60,7 +61,7 @@ impl StoredMetadata {
         StoredMetadata {
             directory: config.metadata_log_dir.join(metadata::DIRECTORY),
             segment_bytes_max: config.metadata_bytes_between_snapshots,
-            is_written: config.voter.is_none(),
+            is_written: config.voter().is_none(),
             state: State::new(),
             last_batch: None,
         }

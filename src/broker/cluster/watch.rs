@@ -14,6 +14,7 @@
 
 use super::peers::{PeerContext, PeerId, Peers};
 use crate::mail::{Pulse, PulseSource};
+use crate::prelude::*;
 use crate::shard::{Shard, address_of};
 use crate::sorted::SortedMap;
 use crate::types::{NodeId, Now};

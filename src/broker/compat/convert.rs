@@ -9,6 +9,7 @@ use crate::log::Isolation;
 use crate::mail::{
     self, Answer as EngineAnswer, Ask as EngineAsk, ControlMessage, Mail as EngineMail, Seen,
 };
+use crate::prelude::*;
 use crate::security::{Principal, Requester};
 use crate::shard::Shard;
 use crate::types::{LeaderEpoch, Offset, PartitionId};
@@ -64,7 +65,7 @@ conversions! {
     ]
     fn engine_ask(Ask) {
         Ask::Forward { frame, client } => {
-            let requester = Box::new(Requester { principal: Principal::anonymous(), address: client });
+            let requester = Box::new(Requester::new(Principal::anonymous(), client));
             EngineAsk::Admin(AdminAsk::Forward { frame, requester })
         }
         Ask::Install(change) => EngineAsk::Install(owners::attach(&change)),

@@ -6,8 +6,8 @@ pub use crate::controller::admin::{AdminAnswer, AdminAsk, Alteration, TopicDelet
 pub use crate::controller::brokers::{
     BrokerAnswer, BrokerAsk, alteration, alteration_answered, by_directory,
 };
-pub use crate::controller::host::{Controller, ControllerSeed};
 pub use crate::controller::settings::judge;
+pub use crate::controller_host::single::{Controller, ControllerSeed};
 pub use crate::mail::{
     ClosedLog, CutLog, Debit, DeletePart, Elsewhere, EpochEnd, EpochPart, HighWatermark,
     InspectAsk, Inspected, LogAnswer, LogAsk, LogReader, LogSize, MarkerPart, MovePart, OffsetPart,

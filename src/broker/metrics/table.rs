@@ -4,7 +4,7 @@
 //! | Table | Its readers see | They run |
 //! |---|---|---|
 //! | `Shard::METRICS`, `Worker::METRICS` | The state of one shard | On that shard, into [`Readings`] |
-//! | Those of `console::prometheus` | The reports of all shards, the groups and the metadata | Off the shards |
+//! | Those of `monitoring::prometheus` | The reports of all shards, the groups and the metadata | Off the shards |
 
 use crate::sorted::SortedMap;
 use std::fmt::Display;

@@ -10,6 +10,7 @@ use crate::io::Disk;
 use crate::metadata::{
     self, Image, LogPosition, NO_LEADER, Partition, State, UNASSIGNED_DIRECTORY, VoterNode,
 };
+use crate::prelude::*;
 use crate::random::Random;
 use crate::sorted::SortedMap;
 use crate::types::{LeaderEpoch, NodeId, Offset, PartitionId, Timestamp, Uuid};
@@ -66,7 +67,7 @@ pub fn plan(
             .iter()
             .any(|entry| entry.name == crate::quorum::JOURNAL_NAME)
     };
-    let is_voter = config.voter.is_some() || (config.bootstrap_name().is_some() && has_journal());
+    let is_voter = config.voter().is_some() || (config.bootstrap_name().is_some() && has_journal());
     // A surviving voter's log is intact, and yet it cannot form a quorum.
     let copy = if is_voter {
         let copies = newest_copy(brokers).into_iter().chain(newest_copy(&own));

@@ -9,6 +9,7 @@ use crate::metadata::{
     Image, NO_LEADER, OFFSETS_TOPIC_NAME, Resource, SCHEMAS_TOPIC_NAME, SHARE_STATE_TOPIC_NAME,
 };
 use crate::mutation::bug::Bug;
+use crate::prelude::*;
 use crate::random::Random;
 use crate::sorted::{SortedMap, SortedSet};
 use crate::txn;

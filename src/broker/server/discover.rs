@@ -7,6 +7,7 @@ use super::outbound::{Outbound, Reply};
 use crate::config::{Address, BrokerConfig, Controllers, ListenerRole, ListenerSpec};
 use crate::limits;
 use crate::metadata::MetaProperties;
+use crate::prelude::*;
 use crate::sys;
 use crate::types::{Few, TopicId};
 use crate::wire::{
@@ -37,7 +38,7 @@ pub(super) fn find_cluster(config: &BrokerConfig) -> Result<Option<Seat>, StartE
     let Controllers::Others(servers) = &config.controllers else {
         return Ok(None);
     };
-    if let Some(voter) = &config.voter {
+    if let Some(voter) = config.voter() {
         let cluster_id =
             super::discover_voters::find_cluster_id(config, voter, stored_cluster_id(config))?;
         return Ok(Some(Seat {

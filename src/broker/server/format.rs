@@ -8,6 +8,7 @@ use crate::config::BrokerConfig;
 use crate::config::environment::{ClusterId, Format};
 use crate::io::Disk;
 use crate::metadata::{self, MetaProperties};
+use crate::prelude::*;
 use crate::store::files;
 use crate::sys::Files;
 use crate::wire::{MetadataRecord, UserScramCredentialRecord};
@@ -89,7 +90,7 @@ fn is_new(disk: &dyn Disk, path: &Path) -> bool {
 fn logs_in_to_voters_by_scram(config: &BrokerConfig) -> bool {
     let mechanism = config.value("sasl.mechanism.controller.protocol");
     let mechanism = mechanism.unwrap_or_default().trim().to_ascii_uppercase();
-    config.voter.is_some() && mechanism.starts_with("SCRAM")
+    config.voter().is_some() && mechanism.starts_with("SCRAM")
 }
 
 /// Files that cannot be read are left to the start, which reports them.

@@ -9,6 +9,7 @@ use super::metadata_log::read_state;
 use crate::config::{BrokerConfig, InitialUsers, ListenerRole, ListenerSpec, ScramUsers};
 use crate::io::Disk;
 use crate::metadata::{self, Image};
+use crate::prelude::*;
 use crate::store::files;
 use crate::wire::MetadataRecord;
 use millstream_auth::internal::scram_credential;
@@ -25,7 +26,7 @@ pub(super) fn load(
 ) -> Result<(), StartError> {
     let listener = config.listener_with_role(ListenerRole::Controller);
     let login = listener.and_then(|listener| own_login(listener));
-    let Some(login) = login.filter(|_| config.voter.is_some()) else {
+    let Some(login) = login.filter(|_| config.voter().is_some()) else {
         return Ok(());
     };
     let mut users = InitialUsers::default();

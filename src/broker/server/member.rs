@@ -15,9 +15,10 @@ use super::voter_start;
 use crate::api::{Endpoint, Identity};
 use crate::cluster::{Joining, StoredMetadata};
 use crate::config::{Address, BrokerConfig};
+use crate::controller_host::voter::VoterHost;
 use crate::io::{Disk, Socket};
 use crate::metadata::{self, CleanShutdown, Image};
-use crate::quorum::host::VoterHost;
+use crate::prelude::*;
 use crate::random::Random;
 use crate::server::Worker;
 use crate::shard::{

@@ -8,7 +8,7 @@ use super::boot::{StartError, at, make_directories};
 use super::recent_metadata::recent_batches;
 use crate::config::{BrokerConfig, TopicConfig};
 use crate::controller::Rules;
-use crate::controller::host::{Controller, ControllerSeed, Reserve};
+use crate::controller_host::single::{Controller, ControllerSeed, Reserve};
 use crate::io::Disk;
 use crate::log::{self, FileKind, LogConfig, Stage};
 use crate::metadata::{

@@ -4,6 +4,7 @@ use super::StartError;
 use super::watch::Shards;
 use crate::mail::{Answer, MirrorRequest};
 use crate::metadata::Image;
+use crate::prelude::*;
 use crate::shard::address_of;
 use crate::types::{ReturnTo, ShardId};
 use millstream_client::Config;
@@ -59,7 +60,7 @@ impl MirrorHost for Host {
             let shard = worker.engine();
             (shard.image().clone(), shard.config().clone(), cluster_id)
         })?;
-        if image.metadata_version() == 0 || image.is_stale {
+        if image.metadata_version() == 0 || image.is_stale() {
             return None;
         }
         let active = image

@@ -5,6 +5,7 @@
 
 use super::boot::StartError;
 use crate::config::{BrokerConfig, ShardCpus};
+use crate::prelude::*;
 use crate::sys::cgroup;
 use crate::sys::cpu_claims::CpuClaims;
 use crate::sys::topology::{Cpu, Topology};
@@ -43,7 +44,7 @@ impl Placement {
             quota,
             taken: taken.as_deref(),
         };
-        let Choice { cpus, reason } = machine.choose(&config.shard_cpus, config.shards.into())?;
+        let Choice { cpus, reason } = machine.choose(config.shard_cpus(), config.shards.into())?;
         let mut pinned = ids(&cpus);
         claims.claim(&pinned);
         if pinned.is_empty() {
@@ -72,7 +73,7 @@ impl Placement {
             quota: None,
             taken: None,
         };
-        (machine.choose(&config.shard_cpus, config.shards.into())).map(drop)
+        (machine.choose(config.shard_cpus(), config.shards.into())).map(drop)
     }
 
     /// The number of CPUs that the shards can use.

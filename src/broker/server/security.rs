@@ -4,6 +4,7 @@ use super::{StartError, initial_users};
 use crate::cluster::StoredMetadata;
 use crate::config::{BrokerConfig, ListenerSpec};
 use crate::metadata::{Acl, Image};
+use crate::prelude::*;
 use crate::security::Principal;
 use crate::shard::effective;
 use crate::sys::{self, Files};

@@ -16,9 +16,10 @@ use super::watch::{self, Shards};
 use super::worker::Event;
 use crate::api::Endpoint;
 use crate::config::{self, BrokerConfig, Listener};
-use crate::console::Node;
 use crate::io::Socket;
 use crate::job::BoxedJob;
+use crate::monitoring::Node;
+use crate::prelude::*;
 use crate::sys::{
     self, BackendKind, Files, InlineWrites, Kernel, KernelConfig, KernelError, Residency,
     TaskThreads, Waker,
@@ -375,7 +376,7 @@ pub(super) fn open_listeners(config: &BrokerConfig) -> Result<Vec<Listening>, St
 /// Kafka's sample file. The start also fails later if the metadata has other brokers.
 fn may_serve_alone(config: &BrokerConfig) -> bool {
     config.is_broker()
-        && config.voter.is_none()
+        && config.voter().is_none()
         && (config.has_local_quorum() || super::preflight::has_metadata_log(config))
 }
 

@@ -9,6 +9,7 @@ use crate::cost::ClientMemory;
 use crate::io::Semaphore;
 use crate::limits;
 use crate::net::Budget;
+use crate::prelude::*;
 use crate::shard::SharedLimits;
 
 /// The default request budget grows by this much with each shard beyond [`limits::REQUEST_BUDGET_BYTES`].

@@ -9,6 +9,7 @@ use super::metadata_log::read_state;
 use crate::config::{BrokerConfig, VoterConfig};
 use crate::io::Disk;
 use crate::metadata::{self, Endpoint, QuorumState, Refused, State};
+use crate::prelude::*;
 use crate::quorum::{Format, FoundLog, JOURNAL_END_NAME, JOURNAL_NAME, Journal, Seed};
 use crate::random::Random;
 use crate::store::files;
@@ -22,7 +23,7 @@ pub(super) fn read(
     node: &Node,
     seed: u64,
 ) -> Result<Option<Seed>, StartError> {
-    let Some(voter) = &config.voter else {
+    let Some(voter) = config.voter() else {
         return Ok(None);
     };
     let path = config.metadata_log_dir.join(metadata::DIRECTORY);

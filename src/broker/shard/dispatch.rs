@@ -1,7 +1,7 @@
 //! Passes each message and completion to the part of the shard that handles it.
 
 use super::Shard;
-use crate::controller::host::Controller;
+use crate::controller_host::single::Controller;
 use crate::io::{Completion, Outcome, StagedFiles, Token};
 use crate::job::JobOutput;
 use crate::mail::{Answer, Ask, CheckpointMail, LeaderOutcome, Mail, Outbox, QuarantineEvent};

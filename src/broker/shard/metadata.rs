@@ -1,12 +1,12 @@
 //! The shard's entry points for the acceptor and for the controller or voter that it runs.
 
 use super::Shard;
-use crate::controller::host::Controller;
+use crate::controller_host::single::Controller;
+use crate::controller_host::voter::VoterHost;
 use crate::io::Socket;
 use crate::mail::Outbox;
 use crate::metadata::Image;
 use crate::quorum::Voter;
-use crate::quorum::host::VoterHost;
 use crate::shard::control::Acceptor;
 use crate::types::{NodeId, Now, Offset};
 use std::io;

@@ -1,9 +1,9 @@
 //! The parts of a shard that submit jobs, and where their continuations find them.
 
 use super::Shard;
-use crate::controller::host::Controller;
+use crate::controller_host::single::Controller;
+use crate::controller_host::voter::VoterHost;
 use crate::mail::Outbox;
-use crate::quorum::host::VoterHost;
 use crate::shard::control::{Checkpoints, Sweeper};
 use crate::shard::coordinators::Coordinators;
 use crate::shard::data::{FlushCompletions, Journals, Partitions, Readers};

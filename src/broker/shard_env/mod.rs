@@ -19,6 +19,7 @@ pub(crate) use tiers::topic_tiering;
 use crate::config::BrokerConfig;
 use crate::mail::{Mail, Outbox, Owners, ReplicaNews, TopicOwners};
 use crate::metadata::Image;
+use crate::prelude::*;
 use crate::random::Random;
 use crate::sorted::{SortedMap, SortedSet};
 use crate::tiers::RemoteSegments;

@@ -172,12 +172,12 @@ fn behaviour_26_describe_configs_lists_every_config_with_source_type_documentati
         (
             TOPIC,
             &*topic.name,
-            include_str!("../../../src/broker/config/tests/kafka-topic.txt"),
+            include_str!("../../../src/model/config/tests/kafka-topic.txt"),
         ),
         (
             BROKER,
             "1",
-            include_str!("../../../src/broker/config/tests/kafka-broker.txt"),
+            include_str!("../../../src/model/config/tests/kafka-broker.txt"),
         ),
     ] {
         let request = DescribeConfigsRequest {

@@ -1,4 +1,4 @@
-//! No request exhausts a broker's memory or holds up its shard: the limits of `src/broker/cost.rs`.
+//! No request exhausts a broker's memory or holds up its shard: the limits of `src/model/cost.rs`.
 //!
 //! `MILLSTREAM_COSTS_BINARY` names an optimized binary, for which [`walk`] tries more requests. `MILLSTREAM_COSTS_WAIT_MS`
 //! is the shard's CPU time for which another client may wait; the default suits unoptimized builds.

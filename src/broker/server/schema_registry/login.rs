@@ -8,6 +8,7 @@ use super::calls::LoggedIn;
 use super::{Host, View};
 use crate::api::login::credentials_in;
 use crate::metadata::Image;
+use crate::prelude::*;
 use crate::security::{AUDIT, Authorizer, Operation, Principal, ResourceType};
 use crate::server::http::password::PasswordChecks;
 use crate::server::http::{CertifiedName, Peer, run_blocking};

@@ -28,8 +28,9 @@ use super::http::{self, Extension, Server};
 use super::mirrors::{self, StartMirrors};
 use super::watch::Shards;
 use crate::config::{Address, BrokerConfig, ListenerSpec};
-use crate::console::Protection;
 use crate::metadata::Image;
+use crate::monitoring::Protection;
+use crate::prelude::*;
 use crate::types::ShardId;
 use axum::Router;
 use login::Logins;
@@ -128,7 +129,7 @@ impl Host {
             image: worker.engine().newest_image().clone(),
             config: worker.engine().config().clone(),
         });
-        view.filter(|view| view.image.metadata_version() > 0 && !view.image.is_stale)
+        view.filter(|view| view.image.metadata_version() > 0 && !view.image.is_stale())
             .ok_or_else(|| "the broker's metadata is unavailable".to_owned())
     }
 }

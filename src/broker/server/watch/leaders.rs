@@ -4,10 +4,10 @@
 //! Each leader is queried on a thread of its own: a silent one delays neither a shard nor the other leaders' results.
 
 use crate::config::{Address, ListenerSpec};
-use crate::console::Cluster;
 use crate::log::{Source, time_at};
 use crate::metadata::Image;
 use crate::metrics::TransactionReport;
+use crate::monitoring::Cluster;
 use crate::server::outbound::{Outbound, Reply, time_left};
 use crate::shard::address_of;
 use crate::sorted::SortedMap;

@@ -4,11 +4,12 @@ mod leaders;
 
 use super::worker::{Call, Event, Times, Worker};
 use crate::config::{BrokerConfig, ListenerRole};
-use crate::console::{AskReports, LogDirRoom, Node, Watched};
 use crate::group::Bookmark;
 use crate::io::Disk;
 use crate::mail::{Outbox, TimePart};
 use crate::metrics::{FETCH_OF_FOLLOWER, ShardReport, TransactionReport};
+use crate::monitoring::{AskReports, LogDirRoom, Node, Watched};
+use crate::prelude::*;
 use crate::sorted::SortedSet;
 use crate::sys::{Files, Waker, clock, monotonic_us};
 use crate::types::{Now, Offset, PartitionId, ShardId, Timestamp};

@@ -9,6 +9,7 @@ use crate::cost::{self, UnreadResponse};
 use crate::mail::{Answer, Mail, Outbox, Produced};
 use crate::metrics::{Arrival, Meter, WaitFor};
 use crate::net::{Disconnect, Frame, Part, Reply, SlotId};
+use crate::prelude::*;
 use crate::types::{Desk, Few, Now, ReturnTo, ShardId};
 use crate::wire::ApiKey;
 

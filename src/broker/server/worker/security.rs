@@ -5,6 +5,7 @@ use crate::config::BrokerConfig;
 use crate::io::{HandshakeStep, Outcome};
 use crate::job::JobOutput;
 use crate::mail::Outbox;
+use crate::prelude::*;
 use crate::security::Principal;
 use crate::types::Now;
 use millstream_auth::SecurityProtocol;

@@ -7,6 +7,7 @@ use crate::config::BrokerConfig;
 use crate::io::{Operation, Socket, Token};
 use crate::mail::{Mail, Outbox, data_shards};
 use crate::metadata::Image;
+use crate::prelude::*;
 use crate::sorted::SortedMap;
 use crate::types::{Now, ShardId};
 use rates::ConnectionRates;

@@ -15,11 +15,11 @@ pub(super) use quarantine::Sweeper;
 pub use stop::LOCK;
 
 use crate::config::BrokerConfig;
-use crate::controller::host::{Controller, ControllerFigures};
 use crate::controller::{BrokerStatus, StatusResponse};
+use crate::controller_host::single::{Controller, ControllerFigures};
+use crate::controller_host::voter::VoterHost;
 use crate::mail::{ControlMessage, Outbox};
 use crate::metadata::State;
-use crate::quorum::host::VoterHost;
 use crate::shard_env::ShardEnv;
 use crate::types::Now;
 use stop::StopReports;

@@ -4,7 +4,7 @@
 
 use super::ControlPlane;
 use super::checkpoints::{CLEANED, HIGH_WATERMARKS, LOG_STARTS, RECOVERY_POINTS};
-use crate::controller::host::Controller;
+use crate::controller_host::single::Controller;
 use crate::log::{self, OffsetCheckpoint};
 use crate::mail::{ClosedLog, Mail, Outbox, StopStep};
 use crate::metadata::CleanShutdown;

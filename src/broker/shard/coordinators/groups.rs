@@ -14,6 +14,7 @@ use crate::group::{
 };
 use crate::mail::{Answer, Outbox};
 use crate::metadata::{Image, OFFSETS_TOPIC_NAME};
+use crate::prelude::*;
 use crate::shard::data::Partitions;
 use crate::types::{
     Now, Offset, PartitionId, PartitionIndex, ProducerId, ReturnTo, Timestamp, TopicId,
@@ -182,7 +183,7 @@ pub(super) fn new_machine(
     streams_budget: &StreamsBudget,
 ) -> Box<dyn StateMachine> {
     let mut coordinator = Coordinator::new(group_config(broker, topic));
-    coordinator.streams_budget = streams_budget.clone();
+    coordinator.set_streams_budget(streams_budget.clone());
     StateMachine::configure(&mut coordinator, broker, topic);
     Box::new(coordinator)
 }
@@ -190,13 +191,13 @@ pub(super) fn new_machine(
 impl StateMachine for Coordinator {
     fn configure(&mut self, broker: &BrokerConfig, topic: &TopicConfig) {
         Coordinator::configure(self, group_config(broker, topic));
-        self.share_settings = group::share::Settings {
+        self.set_share_settings(group::share::Settings {
             session_timeout_ms: broker.group_setting(None, "share.session.timeout.ms"),
             heartbeat_interval_ms: broker.group_setting(None, "share.heartbeat.interval.ms"),
             assignment_interval_ms: broker.share_assignment_interval_ms(),
             size_max: broker.share_group_size_max(),
-        };
-        self.streams_session_ms = broker.group_setting(None, "streams.session.timeout.ms");
+        });
+        self.set_streams_session_ms(broker.group_setting(None, "streams.session.timeout.ms"));
     }
 
     fn replay(
@@ -213,7 +214,7 @@ impl StateMachine for Coordinator {
     }
 
     fn replay_marker(&mut self, producer: ProducerId, is_commit: bool) {
-        Coordinator::replay_marker(self, producer, is_commit);
+        self.end_pending_offsets(producer, is_commit);
     }
 
     fn loaded(&mut self, context: &mut Context<'_>) -> Step {
@@ -246,11 +247,11 @@ impl StateMachine for Coordinator {
     }
 
     fn on_append(&mut self, last: Offset) {
-        self.unreplicated.on_append(last);
+        self.unreplicated().on_append(last);
     }
 
     fn on_high_watermark(&mut self, high_watermark: Offset) {
-        self.unreplicated.on_high_watermark(high_watermark);
+        self.unreplicated().on_high_watermark(high_watermark);
     }
 
     fn members(&self) -> usize {

@@ -5,6 +5,7 @@ use super::groups::{answer, step};
 use super::runtime::{Coordinators, Step, active_coordinator, runtime_of};
 use crate::group::{Call, Coordinator, TxnCommit};
 use crate::mail::Outbox;
+use crate::prelude::*;
 use crate::shard::data::{Partitions, Requester, Verification};
 use crate::txn::Producer;
 use crate::types::{Now, PartitionId, ReturnTo};
@@ -37,12 +38,11 @@ impl Coordinators {
             Ok((slot, _)) => slot,
             Err(error) => return request.refuse(error, out),
         };
-        let TxnCommit {
-            producer_id: id,
-            producer_epoch: epoch,
-            adds_partition,
-            ..
-        } = request.commit;
+        let (id, epoch) = (
+            request.commit.producer_id(),
+            request.commit.producer_epoch(),
+        );
+        let adds_partition = request.commit.adds_partition();
         let log = partitions.slot(slot).store.log();
         if log.producer_epoch(id).is_some_and(|newest| epoch < newest) {
             return request.refuse(ErrorCode::INVALID_PRODUCER_EPOCH, out);
@@ -53,7 +53,7 @@ impl Coordinators {
             let ticket = partitions.env_mut().next_ticket();
             runtime_of(partitions, slot).guards.insert((id, ticket));
             let verification = Verification {
-                transactional_id: request.commit.transactional_id.clone(),
+                transactional_id: request.commit.transactional_id().clone(),
                 producer_id: id,
                 producer_epoch: epoch,
                 adds_partition,
@@ -99,8 +99,11 @@ impl Coordinators {
         let runtime = partitions
             .find(request.partition)
             .and_then(|(_, partition)| partition.runtime_mut());
-        let is_guarded = runtime
-            .is_some_and(|runtime| runtime.guards.remove(&(request.commit.producer_id, ticket)));
+        let is_guarded = runtime.is_some_and(|runtime| {
+            runtime
+                .guards
+                .remove(&(request.commit.producer_id(), ticket))
+        });
         let error = match error {
             ErrorCode::NONE => {
                 return self.commit_in_transaction(partitions, now, request, is_guarded, out);

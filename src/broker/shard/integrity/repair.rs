@@ -5,6 +5,7 @@ use crate::batch::Header;
 use crate::integrity::{FileCheck, GapVerdict, Patch};
 use crate::log::Corruption;
 use crate::mail::{ControlMessage, Outbox, QuarantineEvent};
+use crate::prelude::*;
 use crate::shard::data::{Activity, Partitions, REMOTE_TIER};
 use crate::store::gaps::{AddSegment, ForgetGap};
 use crate::store::integrity::Overwrite;

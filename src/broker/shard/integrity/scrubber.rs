@@ -6,6 +6,7 @@
 use crate::job::jobs;
 use crate::log::{FileKind, OpenTransactions, file_name};
 use crate::mail::{Outbox, data_shards};
+use crate::prelude::*;
 use crate::shard::data::{Activity, Partitions, Readers};
 use crate::sorted::SortedMap;
 use crate::store::files;

@@ -14,6 +14,7 @@ use crate::metadata::{
     self, Image, MirrorRole, NO_LEADER, NO_LOG_DIRECTORY, Topic, UNASSIGNED_DIRECTORY,
 };
 use crate::mutation::{Mutation, planted};
+use crate::prelude::*;
 use crate::shard::Shard;
 use crate::shard::coordinators::configure_coordinator;
 use crate::shard::data::{Activity, Leadership, Life, Partition};

@@ -2,6 +2,7 @@
 
 use crate::config::BrokerConfig;
 use crate::metadata::{Image, Resource};
+use crate::prelude::*;
 use crate::shard::Shard;
 use crate::sorted::SortedMap;
 use crate::types::NodeId;

@@ -5,6 +5,7 @@ use crate::io::Pieces;
 use crate::log::{Cut, Misplaced};
 use crate::mail::{Outbox, ReplicaNews};
 use crate::metrics::Replicated;
+use crate::prelude::*;
 use crate::replica::{EpochEnd, Marks, Position};
 use crate::shard::data::{Leadership, Partitions};
 use crate::shard::integrity::Step;

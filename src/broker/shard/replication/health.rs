@@ -7,6 +7,7 @@
 
 use crate::mail::ReplicaNews;
 use crate::metadata::{LOST_DIRECTORY, NO_LEADER, STEP_ASIDE_DIRECTORY, versions};
+use crate::prelude::*;
 use crate::shard::data::{Activity, Partitions, WRITE_CHECK_US};
 use crate::sorted::{SortedMap, SortedSet};
 use crate::store::AwaitedWrite;

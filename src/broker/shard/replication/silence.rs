@@ -5,6 +5,7 @@
 //! A single follower that cannot reach it leaves the ISR.
 
 use crate::mail::ReplicaNews;
+use crate::prelude::*;
 use crate::shard::data::{Leadership, Partitions};
 use crate::sorted::SortedSet;
 use crate::types::Now;

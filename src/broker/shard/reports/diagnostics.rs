@@ -1,6 +1,7 @@
 //! The partitions' and coordinators' part of a shard's diagnostics.
 
 use crate::metrics::{Growth, ShardDiagnostics};
+use crate::prelude::*;
 use crate::shard::Shard;
 use crate::shard::coordinators::group_coordinator;
 use crate::types::Now;

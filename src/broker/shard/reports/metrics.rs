@@ -1,6 +1,6 @@
 //! A shard's figures of its partitions, for the console.
 
-use crate::controller::host::ControllerFigures;
+use crate::controller_host::single::ControllerFigures;
 use crate::group::{Bookmark, StandingPage};
 use crate::limits::GROUP_STANDINGS_PER_PAGE;
 use crate::metadata::{NO_LEADER, OFFSETS_TOPIC_NAME};
@@ -10,6 +10,7 @@ use crate::metrics::{
     PartitionTransactions, RemoteReadCounters, Report, Row, ShardReport, TransactionReport,
     Unsynced,
 };
+use crate::prelude::*;
 use crate::shard::Shard;
 use crate::shard::coordinators::{group_coordinator, transaction_coordinator};
 use crate::types::{Now, PartitionIndex, ShardId};

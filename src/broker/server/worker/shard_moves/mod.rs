@@ -29,6 +29,7 @@ mod planner;
 use super::Worker;
 use crate::mail::{Outbox, ShardMove, ShardMoveMail, ShardSample};
 use crate::metrics::ShardMoveCounters;
+use crate::prelude::*;
 use crate::types::{Now, ShardId};
 use coordinator::Coordinator;
 use departure::Departure;

@@ -5,6 +5,7 @@
 
 use crate::config::BrokerConfig;
 use crate::metadata::Image;
+use crate::prelude::*;
 use crate::quota::{Least, Ledger, Window};
 use std::net::IpAddr;
 

@@ -6,6 +6,7 @@ use super::Partitions;
 use super::switch::SWITCH_CHECK_SLOT;
 use crate::mail::{Outbox, Produced, ReplicaNews, WhyRefused};
 use crate::metrics::{Logs, WaitFor};
+use crate::prelude::*;
 use crate::shard::data::leadership::Leadership;
 use crate::shard::data::waiters::{Acks, PendingAck};
 use crate::types::{Now, Offset};

@@ -9,6 +9,7 @@ use crate::job::JobOutput;
 use crate::mail::Outbox;
 use crate::metrics::JournalCounters;
 use crate::mutation::bug::Bug;
+use crate::prelude::*;
 use crate::shard::data::Activity;
 use crate::shard::data::partition::Partition;
 use crate::shard::data::slot_set::SlotSet;

@@ -11,6 +11,7 @@ use crate::limits::INFLATED_BYTES_MAX;
 use crate::log::{AppendOrigin, Refused, TxnMarker};
 use crate::mail::{Outbox, ProduceAsk, ProducePart, Produced};
 use crate::mutation::{Mutation, planted};
+use crate::prelude::*;
 use crate::shard::data::Partition;
 use crate::shard::data::waiters::{Acks, Appended, PendingAck, Place};
 use crate::shard_env::ShardEnv;

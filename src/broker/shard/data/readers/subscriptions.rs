@@ -19,6 +19,7 @@ use crate::mail::{
     LogOffsets, Outbox, PartitionChange, ReadPart, ReadResult, Replicas, SessionFeed,
 };
 use crate::mutation::{Mutation, planted};
+use crate::prelude::*;
 use crate::shard::data::leadership::Leadership;
 use crate::shard::data::partition::Partition;
 use crate::store::{Found, Store, Want};

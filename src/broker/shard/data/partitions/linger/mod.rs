@@ -8,6 +8,7 @@ mod trials;
 
 use super::{Partitions, Slots};
 use crate::config::BrokerConfig;
+use crate::prelude::*;
 use crate::types::{Now, Offset};
 use trials::Trials;
 

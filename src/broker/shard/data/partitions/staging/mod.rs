@@ -12,6 +12,7 @@ use crate::io::{Crc32c, Outcome, StagedFiles};
 use crate::job::JobOutput;
 use crate::mail::Outbox;
 use crate::metrics::{Logs, StagingCounters};
+use crate::prelude::*;
 use crate::shard::data::Partition;
 use crate::shard_env::ShardEnv;
 use crate::store::is_of_the_disk;

@@ -7,6 +7,7 @@ use super::downloads::{LoadChunk, LoadIndex, StoredLog};
 use crate::config::BrokerConfig;
 use crate::log::ChunkPlan;
 use crate::mail::{Outbox, data_shards};
+use crate::prelude::*;
 use crate::shard::data::partitions::Partitions;
 use crate::shard::data::readers::Readers;
 use crate::sorted::SortedSet;

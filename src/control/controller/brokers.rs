@@ -1,0 +1,403 @@
+//! What brokers ask of a controller here: to belong to the cluster, to have in-sync sets changed.
+//!
+//! [`crate::controller`] decides; the records take the way of every other change.
+
+use super::active::{ActiveController, Then};
+use super::admin::AdminAnswer;
+use super::{Cluster, ELECTIONS_MAX, Record, Registration};
+use crate::config::BrokerConfig;
+use crate::metadata::{Decision, Refusal};
+use crate::prelude::*;
+use crate::replica::{ChangeAnswer, IsrChange};
+use crate::sorted::SortedMap;
+use crate::types::{LeaderEpoch, NodeId, Now, PartitionId, ReturnTo, Uuid};
+use crate::wire::{
+    AllocateProducerIdsRequest, AllocateProducerIdsResponse, AlterPartitionChange,
+    AlterPartitionRequest, AlterPartitionResponse, AlterPartitionResult, AlterPartitionTopic,
+    AssignReplicasToDirsRequest, AssignReplicasToDirsResponse, AssignedDirectory,
+    AssignedPartition, AssignedTopic, BrokerHeartbeatRequest, BrokerHeartbeatResponse,
+    BrokerRegistrationResponse, ErrorCode, InSyncReplica,
+};
+
+const LOG_TARGET: &str = "millstream::controller::brokers";
+
+/// What a broker asks of its controller.
+#[derive(Clone, Debug)]
+pub enum BrokerAsk {
+    /// To belong to the cluster.
+    Register(Box<Registration>),
+    /// To go on belonging to it.
+    Beat(BrokerHeartbeatRequest),
+    /// For other in-sync sets.
+    AlterPartitions(AlterPartitionRequest),
+    /// To note where replicas lie.
+    AssignReplicas(AssignReplicasToDirsRequest),
+    /// For producer ids.
+    AllocateProducerIds(AllocateProducerIdsRequest),
+    /// For another in-sync set of a partition that this broker leads itself.
+    #[deprecated = "send `AlterPartitions`"]
+    OwnInSyncSet(PartitionId, IsrChange),
+    /// To note in which directory a replica of this broker lies.
+    #[deprecated = "send `AssignReplicas`"]
+    OwnReplica(PartitionId, Uuid),
+}
+
+/// What the controller answers.
+#[derive(Clone, Debug)]
+pub enum BrokerAnswer {
+    /// To a registration.
+    Registered(BrokerRegistrationResponse),
+    /// To a heartbeat.
+    Beaten(BrokerHeartbeatResponse),
+    /// In-sync sets as they are.
+    Altered(AlterPartitionResponse),
+    /// Whether replicas are noted.
+    Assigned(AssignReplicasToDirsResponse),
+    /// Producer ids.
+    ProducerIds(AllocateProducerIdsResponse),
+    /// The in-sync set of a partition that this broker leads.
+    OwnInSyncSet(PartitionId, i32, ChangeAnswer),
+}
+
+impl BrokerAsk {
+    /// It is refused for that reason.
+    #[expect(deprecated, reason = "released requests stay served")]
+    pub(super) fn refuse(&self, error: ErrorCode) -> BrokerAnswer {
+        let answer = match self {
+            BrokerAsk::Register(_) => BrokerAnswer::Registered(Default::default()),
+            BrokerAsk::Beat(_) => BrokerAnswer::Beaten(Default::default()),
+            BrokerAsk::AlterPartitions(_) => BrokerAnswer::Altered(Default::default()),
+            BrokerAsk::AssignReplicas(_) | BrokerAsk::OwnReplica(..) => {
+                BrokerAnswer::Assigned(Default::default())
+            }
+            BrokerAsk::AllocateProducerIds(_) => BrokerAnswer::ProducerIds(Default::default()),
+            BrokerAsk::OwnInSyncSet(id, change) => {
+                BrokerAnswer::OwnInSyncSet(*id, change.partition_epoch, ChangeAnswer::Lost)
+            }
+        };
+        answer.failed(error)
+    }
+}
+
+impl BrokerAnswer {
+    /// The same answer, had its change not been durable.
+    pub(super) fn failed(self, error: ErrorCode) -> BrokerAnswer {
+        match self {
+            BrokerAnswer::Registered(_) => BrokerAnswer::Registered(BrokerRegistrationResponse {
+                error_code: error,
+                ..Default::default()
+            }),
+            BrokerAnswer::Beaten(_) => BrokerAnswer::Beaten(BrokerHeartbeatResponse {
+                error_code: error,
+                ..Default::default()
+            }),
+            BrokerAnswer::Altered(_) => BrokerAnswer::Altered(AlterPartitionResponse {
+                error_code: error,
+                ..Default::default()
+            }),
+            BrokerAnswer::Assigned(_) => BrokerAnswer::Assigned(AssignReplicasToDirsResponse {
+                error_code: error,
+                ..Default::default()
+            }),
+            BrokerAnswer::ProducerIds(_) => {
+                BrokerAnswer::ProducerIds(AllocateProducerIdsResponse {
+                    error_code: error,
+                    ..Default::default()
+                })
+            }
+            BrokerAnswer::OwnInSyncSet(id, epoch, _) => {
+                BrokerAnswer::OwnInSyncSet(id, epoch, ChangeAnswer::Refused(error.0))
+            }
+        }
+    }
+}
+
+impl ActiveController {
+    /// Decides what a broker asks for.
+    #[expect(deprecated, reason = "released requests stay served")]
+    pub(super) fn decide_for_broker(
+        &mut self,
+        now: Now,
+        config: &BrokerConfig,
+        from: ReturnTo,
+        ask: &BrokerAsk,
+    ) -> (Vec<Record>, Then) {
+        let end = self.state.position.end;
+        let cluster = Cluster {
+            image: &self.state.image,
+            rules: &self.rules,
+        };
+        let sessions = &mut self.sessions;
+        let (records, answer) = match ask {
+            BrokerAsk::Register(asked) => {
+                let decision = cluster.register(sessions, now, end, asked);
+                settle(ask, decision, |epoch| {
+                    BrokerAnswer::Registered(BrokerRegistrationResponse {
+                        broker_epoch: epoch,
+                        ..Default::default()
+                    })
+                })
+            }
+            BrokerAsk::Beat(beat) => {
+                let mut decision = self.heartbeat(now, config, beat);
+                let cluster = Cluster {
+                    image: &self.state.image,
+                    rules: &self.rules,
+                };
+                // A heartbeat that changes nothing unfences nobody.
+                if config.is_broker() && !decision.records.is_empty() {
+                    let schemas = config.registry_address().map(|_| {
+                        (
+                            crate::metadata::SCHEMAS_TOPIC_NAME,
+                            config.offsets_topic_replication_factor,
+                        )
+                    });
+                    let of_coordinators = [
+                        (
+                            crate::metadata::OFFSETS_TOPIC_NAME,
+                            config.offsets_topic_replication_factor,
+                        ),
+                        (
+                            crate::txn::TOPIC_NAME,
+                            config.transactions().log_replication_factor,
+                        ),
+                        (
+                            crate::metadata::SHARE_STATE_TOPIC_NAME,
+                            config.share_state().log_replication_factor,
+                        ),
+                    ];
+                    for (name, factor) in of_coordinators.into_iter().chain(schemas) {
+                        decision = cluster.grow_internal_topic(
+                            decision,
+                            NodeId(beat.broker_id),
+                            name,
+                            factor as usize,
+                        );
+                    }
+                }
+                settle(ask, decision, BrokerAnswer::Beaten)
+            }
+            BrokerAsk::AlterPartitions(wanted) => {
+                let decision = cluster.alter_partitions_or_resign(sessions, now, wanted);
+                settle(ask, decision, BrokerAnswer::Altered)
+            }
+            BrokerAsk::AssignReplicas(lie) => {
+                settle(ask, cluster.assign_replicas(lie), BrokerAnswer::Assigned)
+            }
+            BrokerAsk::AllocateProducerIds(asked) => {
+                let decision = cluster.allocate_producer_ids_from(asked, self.lowest_producer_id);
+                settle(ask, decision, BrokerAnswer::ProducerIds)
+            }
+            BrokerAsk::OwnReplica(id, directory) => {
+                let lies = AssignReplicasToDirsRequest {
+                    broker_id: self.rules.node.0,
+                    broker_epoch: self.broker_epoch(),
+                    directories: by_directory([(*id, *directory)]),
+                };
+                settle(ask, cluster.assign_replicas(&lies), BrokerAnswer::Assigned)
+            }
+            BrokerAsk::OwnInSyncSet(id, change) => {
+                let request = AlterPartitionRequest {
+                    broker_id: self.rules.node.0,
+                    broker_epoch: self.broker_epoch(),
+                    topics: vec![AlterPartitionTopic {
+                        topic_id: id.topic,
+                        partitions: vec![alteration(*id, change)],
+                    }],
+                };
+                settle(ask, cluster.alter_partitions(&request), |response| {
+                    let answer = alteration_answered(*id, &response);
+                    BrokerAnswer::OwnInSyncSet(*id, change.partition_epoch, answer)
+                })
+            }
+        };
+        (records, Then::Answer(from, AdminAnswer::Broker(answer)))
+    }
+
+    /// What nobody asks for: brokers that have been silent for too long are fenced, partitions that may take any
+    /// replica for a leader get one, first replicas lead again, the balancer takes its turn.
+    pub(super) fn decide_by_time(&mut self, now: Now, config: &BrokerConfig) -> Vec<Record> {
+        self.sessions.look(now);
+        let cluster = Cluster {
+            image: &self.state.image,
+            rules: &self.rules,
+        };
+        if self
+            .sessions
+            .poll_timeout()
+            .is_some_and(|at| at <= now.monotonic_us)
+        {
+            let decision = cluster.fence_silent(&mut self.sessions, now);
+            self.fencing = decision.outcome;
+            return decision.records;
+        }
+        if self.may_elect_uncleanly {
+            let mut records = cluster.elect_uncleanly().records;
+            records.extend(cluster.release_unclean_topics().take(ELECTIONS_MAX));
+            self.may_elect_uncleanly = records.len() >= ELECTIONS_MAX;
+            if !records.is_empty() {
+                return records;
+            }
+        }
+        let is_prompt = config.returns_leaders_promptly();
+        if self.balance_due_us <= now.monotonic_us {
+            self.balance_due_us = now.monotonic_us.saturating_add(self.balance_interval_us);
+            let skipped = self.sessions.skip_round();
+            return (self.leader_moves).decide_periodic(cluster, now, is_prompt, skipped);
+        }
+        let records = self
+            .leader_moves
+            .decide_due(cluster, now, is_prompt, |id| self.sessions.is_skipped(id));
+        if !records.is_empty() {
+            return records;
+        }
+        let may_write = self.shortage.has_room();
+        (self.balancer).decide_due((cluster, &self.sessions), now, config, may_write)
+    }
+
+    /// The process of a broker that had registered with this epoch has ended.
+    pub fn process_ended(&mut self, id: NodeId, epoch: i64) {
+        self.sessions.process_ended(id, epoch);
+    }
+
+    /// When [`ActiveController::decide_by_time`] has something to do, microseconds.
+    pub fn poll_timeout(&self) -> Option<u64> {
+        let sessions = self.sessions.poll_timeout();
+        let look = self.sessions.look_timeout();
+        sessions
+            .into_iter()
+            .chain(look)
+            .chain([self.balance_due_us])
+            .chain(self.leader_moves.poll_timeout())
+            .chain(self.balancer.poll_timeout())
+            .chain(self.token_sweep_due_us())
+            .chain(self.may_elect_uncleanly.then_some(0))
+            .min()
+    }
+}
+
+/// The records and the answer of a decision.
+fn settle<T>(
+    ask: &BrokerAsk,
+    decision: Decision<Result<T, Refusal>>,
+    answer: impl FnOnce(T) -> BrokerAnswer,
+) -> (Vec<Record>, BrokerAnswer) {
+    match decision.outcome {
+        Ok(outcome) => (decision.records, answer(outcome)),
+        Err(refusal) if let BrokerAsk::Register(request) = ask => {
+            let id = request.broker.id;
+            tracing::warn!(
+                target: LOG_TARGET,
+                "refused the registration of broker {id}: {:?}",
+                refusal.message
+            );
+            (Vec::new(), ask.refuse(refusal.code))
+        }
+        Err(refusal) => {
+            tracing::debug!(
+                target: LOG_TARGET,
+                "a broker is refused: {}: {}",
+                refusal.code.name(),
+                refusal.message
+            );
+            (Vec::new(), ask.refuse(refusal.code))
+        }
+    }
+}
+
+/// What a leader wants a partition to become, as AlterPartition has it.
+pub fn alteration(id: PartitionId, change: &IsrChange) -> AlterPartitionChange {
+    let members = change.isr.iter().map(|member| InSyncReplica {
+        broker_id: member.id.0,
+        broker_epoch: member.broker_epoch,
+    });
+    AlterPartitionChange {
+        partition_index: id.index.0,
+        leader_epoch: change.leader_epoch.0,
+        new_isr_with_epochs: members.collect(),
+        leader_recovery_state: i8::from(change.recovering),
+        partition_epoch: change.partition_epoch,
+        ..Default::default()
+    }
+}
+
+/// What the answer to an AlterPartition says of a partition.
+pub fn alteration_answered(id: PartitionId, response: &AlterPartitionResponse) -> ChangeAnswer {
+    if response.error_code != ErrorCode::NONE {
+        return ChangeAnswer::Refused(response.error_code.0);
+    }
+    let topics = response.topics.iter();
+    let mut partitions = topics
+        .filter(|topic| topic.topic_id == id.topic)
+        .flat_map(|topic| &topic.partitions);
+    alteration_result(partitions.find(|it| it.partition_index == id.index.0))
+}
+
+/// The outcome of an ISR change by its entry in the response, if it has one.
+pub fn alteration_result(result: Option<&AlterPartitionResult>) -> ChangeAnswer {
+    match result {
+        None => ChangeAnswer::Lost,
+        Some(it) if it.error_code != ErrorCode::NONE => ChangeAnswer::Refused(it.error_code.0),
+        Some(it) => ChangeAnswer::Changed {
+            leader_epoch: LeaderEpoch(it.leader_epoch),
+            partition_epoch: it.partition_epoch,
+            isr: it.isr.iter().copied().map(NodeId).collect(),
+        },
+    }
+}
+
+/// Replicas with their directories as AssignReplicasToDirs has them; sorted by partition.
+pub fn by_directory(lie: impl IntoIterator<Item = (PartitionId, Uuid)>) -> Vec<AssignedDirectory> {
+    let mut directories: SortedMap<Uuid, Vec<AssignedTopic>> = SortedMap::new();
+    for (id, directory) in lie {
+        let topics = directories.entry(directory).or_default();
+        let partition = AssignedPartition {
+            partition_index: id.index.0,
+        };
+        match topics.last_mut() {
+            Some(topic) if topic.topic_id == id.topic => topic.partitions.push(partition),
+            _ => topics.push(AssignedTopic {
+                topic_id: id.topic,
+                partitions: vec![partition],
+            }),
+        }
+    }
+    let directories = directories.into_iter();
+    directories
+        .map(|(id, topics)| AssignedDirectory { id, topics })
+        .collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::types::PartitionIndex;
+
+    #[test]
+    fn replicas_are_told_by_directory_and_topic() {
+        let id = |topic: u8, index| PartitionId {
+            topic: Uuid([topic; 16]),
+            index: PartitionIndex(index),
+        };
+        let (one, other) = (Uuid([8; 16]), Uuid([9; 16]));
+        let told = [
+            (id(1, 0), one),
+            (id(1, 1), other),
+            (id(1, 2), one),
+            (id(2, 0), one),
+        ];
+        let all = by_directory(told);
+        let found = all.iter().flat_map(|directory| {
+            directory.topics.iter().map(|topic| {
+                let indexes = topic.partitions.iter().map(|it| it.partition_index);
+                (directory.id, topic.topic_id, indexes.collect::<Vec<_>>())
+            })
+        });
+        let expected = [
+            (one, Uuid([1; 16]), vec![0, 2]),
+            (one, Uuid([2; 16]), vec![0]),
+            (other, Uuid([1; 16]), vec![1]),
+        ];
+        assert_eq!(found.collect::<Vec<_>>(), expected);
+    }
+}

@@ -1,0 +1,95 @@
+//! Grows the coordinators' topics to their configured replication factor when a cluster gets enough brokers.
+//!
+//! A single node creates them with one replica, so that it can serve clients. Only a new broker triggers the
+//! reassignment: restarts do not undo an operator's own assignment.
+
+use super::{Cluster, Draft, Reassignment};
+use crate::metadata::{Decision, Image};
+use crate::prelude::*;
+use crate::sorted::SortedMap;
+use crate::types::NodeId;
+
+const LOG_TARGET: &str = "millstream::controller::offsets_topic";
+
+impl Cluster<'_> {
+    /// Adds the reassignments to the decision on a heartbeat, if that unfences a broker without replicas.
+    pub(crate) fn grow_internal_topic<T>(
+        &self,
+        heartbeat: Decision<T>,
+        broker: NodeId,
+        name: &str,
+        factor: usize,
+    ) -> Decision<T> {
+        let is_fenced = |image: &Image| image.broker(broker).is_none_or(|known| known.fenced);
+        if heartbeat.records.is_empty()
+            || !is_fenced(self.image)
+            || self.image.broker_load(broker).replicas > 0
+        {
+            return heartbeat;
+        }
+        let mut draft = Draft::new(self.image);
+        draft.add(heartbeat.records);
+        let plan = plan(&draft.image, name, factor);
+        if !is_fenced(&draft.image) && !plan.is_empty() {
+            let records = draft.cluster(self.rules).reassign(&plan, true).records;
+            // The broker joins even if the replicas do not fit.
+            if let Err(refusal) = self.check_capacity(&records) {
+                tracing::warn!(
+                    target: LOG_TARGET,
+                    "cannot grow {name} to {factor} replicas: {}",
+                    refusal.message
+                );
+                return draft.decide(heartbeat.outcome);
+            }
+            tracing::info!(
+                target: LOG_TARGET,
+                "growing {} partitions of {name} to {factor} replicas: broker {broker} has joined",
+                plan.len()
+            );
+            draft.add(records);
+        }
+        draft.decide(heartbeat.outcome)
+    }
+}
+
+/// Keeps all replicas, and adds active brokers: those of unused racks first, then those that were added least often.
+fn plan(image: &Image, name: &str, factor: usize) -> Vec<Reassignment> {
+    let usable = image
+        .brokers()
+        .filter(|broker| broker.is_active() && image.gets_new_replicas(broker));
+    let mut added: SortedMap<NodeId, usize> = usable.map(|broker| (broker.id, 0)).collect();
+    let Some(topic) = image.topic(name).filter(|_| added.len() >= factor) else {
+        return Vec::new();
+    };
+    let rack = |id: NodeId| image.broker(id).and_then(|broker| broker.rack.as_deref());
+    let mut plan = Vec::new();
+    for (index, partition) in &topic.partitions {
+        if partition.replicas.len() >= factor
+            || !partition.adding.is_empty()
+            || !partition.removing.is_empty()
+        {
+            continue;
+        }
+        let mut replicas = partition.replicas.clone();
+        while replicas.len() < factor {
+            let in_rack = |id| {
+                replicas
+                    .iter()
+                    .filter(|other| rack(**other) == rack(id))
+                    .count()
+            };
+            let free = added.iter_mut().filter(|(id, _)| !replicas.contains(id));
+            let (id, count) = free
+                .min_by_key(|(id, count)| (in_rack(**id), **count))
+                .expect("there are enough brokers");
+            *count += 1;
+            replicas.push(*id);
+        }
+        plan.push(Reassignment {
+            topic: name.into(),
+            index: *index,
+            replicas: Some(replicas),
+        });
+    }
+    plan
+}

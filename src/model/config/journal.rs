@@ -1,0 +1,43 @@
+//! The settings by which small batches share work: group commit, staging and lingering.
+
+use super::BrokerConfig;
+use crate::prelude::*;
+use easy_ext::ext;
+
+/// A smaller setting is rounded up to this: two blocks in each half.
+const JOURNAL_BYTES_MIN: u64 = 16 * 1024;
+/// A smaller setting is rounded up to this: room for a few appends of the largest size that is staged.
+const STAGING_BYTES_MIN: u64 = 32 * 1024;
+
+#[ext(BrokerConfigExt)]
+pub impl BrokerConfig {
+    /// The maximum size of a shard's staging journal in each log directory; `None` if nothing is staged.
+    fn staging_bytes(&self) -> Option<u64> {
+        const NAME: &str = "millstream.staging.bytes";
+        let mut bytes: u64 = self.number(NAME);
+        if !self.is_set(NAME) {
+            // All journals together get half a budget.
+            let shares = 2 * usize::from(self.shards) * self.log_dirs.len().max(1);
+            bytes = (self.fitted_budget(bytes as usize * shares) / shares) as u64;
+        }
+        (bytes > 0).then_some(bytes.max(STAGING_BYTES_MIN))
+    }
+
+    fn staging_min_writes_per_second(&self) -> u64 {
+        self.number("millstream.staging.min.writes.per.second")
+    }
+
+    /// The longest time for which small batches linger, in microseconds, and the contention that it takes, in percent.
+    fn replica_linger(&self) -> (u64, u64) {
+        (
+            self.number("millstream.replica.linger.us"),
+            self.number("millstream.replica.linger.contention.percent"),
+        )
+    }
+
+    /// The maximum size of a shard's journal in each log directory; `None` if every flush syncs its segment.
+    fn journal_bytes(&self) -> Option<u64> {
+        let bytes: u64 = self.number("millstream.journal.bytes");
+        (bytes > 0).then_some(bytes.max(JOURNAL_BYTES_MIN))
+    }
+}

@@ -1,0 +1,210 @@
+//! An ordered map whose clones share memory in chunks. A change copies one chunk and the list of chunks, and a
+//! comparison of two versions skips the chunks that they share.
+
+use std::borrow::Borrow;
+use std::cmp::Ordering;
+use std::sync::Arc;
+
+/// A chunk with more entries is split.
+const CHUNK_ENTRIES_MAX: usize = 64;
+
+#[derive(Clone, Debug)]
+pub struct SharedMap<K, V> {
+    /// In key order; none is empty.
+    chunks: Vec<Arc<Vec<(K, V)>>>,
+    len: usize,
+}
+
+impl<K, V> Default for SharedMap<K, V> {
+    fn default() -> Self {
+        SharedMap {
+            chunks: Vec::new(),
+            len: 0,
+        }
+    }
+}
+
+impl<K: Ord + Clone, V: Clone + PartialEq> PartialEq for SharedMap<K, V> {
+    fn eq(&self, other: &Self) -> bool {
+        self.iter().eq(other.iter())
+    }
+}
+
+impl<K: Ord + Clone, V: Clone> SharedMap<K, V> {
+    pub fn len(&self) -> usize {
+        self.len
+    }
+
+    /// The chunk that has the key or would get it, and the result of searching that chunk.
+    #[inline]
+    fn search<Q: Ord + ?Sized>(&self, key: &Q) -> (usize, Result<usize, usize>)
+    where
+        K: Borrow<Q>,
+    {
+        let Some((_, rest)) = self.chunks.split_first() else {
+            return (0, Err(0));
+        };
+        let chunk = rest.partition_point(|chunk| chunk[0].0.borrow() <= key);
+        (
+            chunk,
+            self.chunks[chunk].binary_search_by(|entry| entry.0.borrow().cmp(key)),
+        )
+    }
+
+    #[inline]
+    pub fn get<Q: Ord + ?Sized>(&self, key: &Q) -> Option<&V>
+    where
+        K: Borrow<Q>,
+    {
+        let (chunk, found) = self.search(key);
+        found.ok().map(|index| &self.chunks[chunk][index].1)
+    }
+
+    pub(super) fn get_mut(&mut self, key: &K) -> Option<&mut V> {
+        let (chunk, found) = self.search(key);
+        found
+            .ok()
+            .map(|index| &mut Arc::make_mut(&mut self.chunks[chunk])[index].1)
+    }
+
+    pub(super) fn contains_key(&self, key: &K) -> bool {
+        self.get(key).is_some()
+    }
+
+    pub fn insert(&mut self, key: K, value: V) {
+        let (chunk, found) = self.search(&key);
+        if self.chunks.is_empty() {
+            self.chunks.push(Arc::default());
+        }
+        let entries = Arc::make_mut(&mut self.chunks[chunk]);
+        match found {
+            Ok(index) => entries[index].1 = value,
+            Err(index) => {
+                entries.insert(index, (key, value));
+                self.len += 1;
+            }
+        }
+        if entries.len() > CHUNK_ENTRIES_MAX {
+            let upper = entries.split_off(CHUNK_ENTRIES_MAX / 2);
+            // With ascending keys, the lower half never grows again.
+            entries.shrink_to_fit();
+            self.chunks.insert(chunk + 1, Arc::new(upper));
+        }
+    }
+
+    pub fn remove<Q: Ord + ?Sized>(&mut self, key: &Q) -> Option<V>
+    where
+        K: Borrow<Q>,
+    {
+        let (chunk, found) = self.search(key);
+        let index = found.ok()?;
+        let (_, value) = Arc::make_mut(&mut self.chunks[chunk]).remove(index);
+        if self.chunks[chunk].is_empty() {
+            self.chunks.remove(chunk);
+        }
+        self.len -= 1;
+        Some(value)
+    }
+
+    pub fn iter(&self) -> impl Iterator<Item = (&K, &V)> {
+        self.iter_from(0, 0)
+    }
+
+    /// The entries with greater keys.
+    pub fn after<'a, Q: Ord + ?Sized>(
+        &'a self,
+        key: &Q,
+    ) -> impl Iterator<Item = (&'a K, &'a V)> + use<'a, K, V, Q>
+    where
+        K: Borrow<Q>,
+    {
+        let (chunk, found) = self.search(key);
+        self.iter_from(chunk, found.map_or_else(|next| next, |index| index + 1))
+    }
+
+    /// The last entry whose key is not greater.
+    pub fn floor(&self, key: &K) -> Option<(&K, &V)> {
+        let (chunk, found) = self.search(key);
+        let index = found.map_or_else(|next| next.checked_sub(1), Some)?;
+        let (key, value) = &self.chunks[chunk][index];
+        Some((key, value))
+    }
+
+    fn iter_from(&self, chunk: usize, index: usize) -> impl Iterator<Item = (&K, &V)> {
+        let entries = self.chunks[chunk..].iter().flat_map(|chunk| chunk.iter());
+        entries.skip(index).map(|(key, value)| (key, value))
+    }
+}
+
+impl<K: Ord, V> SharedMap<K, Arc<V>> {
+    /// In order, the keys that only one map has or whose value the maps do not share.
+    pub(super) fn changed_keys<'a>(&'a self, other: &'a Self) -> Vec<&'a K> {
+        let mut changed = Vec::new();
+        let (mut left_chunks, mut right_chunks) = (self.chunks.iter(), other.chunks.iter());
+        let mut left: &[(K, Arc<V>)] = &[];
+        let mut right = left;
+        loop {
+            if left.is_empty()
+                && let Some(chunk) = left_chunks.next()
+            {
+                left = chunk;
+            }
+            if right.is_empty()
+                && let Some(chunk) = right_chunks.next()
+            {
+                right = chunk;
+            }
+            let (key, order, is_shared) = match (left.first(), right.first()) {
+                (None, None) => return changed,
+                _ if std::ptr::eq(left, right) => {
+                    (left, right) = (&[], &[]);
+                    continue;
+                }
+                (Some(a), None) => (&a.0, Ordering::Less, false),
+                (None, Some(b)) => (&b.0, Ordering::Greater, false),
+                (Some(a), Some(b)) => match a.0.cmp(&b.0) {
+                    Ordering::Greater => (&b.0, Ordering::Greater, false),
+                    order => (&a.0, order, order.is_eq() && Arc::ptr_eq(&a.1, &b.1)),
+                },
+            };
+            if !is_shared {
+                changed.push(key);
+            }
+            left = &left[usize::from(order.is_le())..];
+            right = &right[usize::from(order.is_ge())..];
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::sorted::SortedMap;
+
+    #[test]
+    fn matches_a_plain_map_and_reports_exactly_the_changed_keys() {
+        let (mut map, mut model) = (SharedMap::default(), SortedMap::new());
+        let mut step = 0_u64;
+        for round in 0..400 {
+            let (before, model_before) = (map.clone(), model.clone());
+            for _ in 0..round % 40 {
+                step += 1;
+                let key = step * 7919 % 1000;
+                if round > 300 || step.is_multiple_of(3) {
+                    assert_eq!(map.remove(&key), model.remove(&key));
+                } else {
+                    map.insert(key, Arc::new(step));
+                    model.insert(key, Arc::new(step));
+                }
+                assert_eq!(map.get(&key), model.get(&key));
+            }
+            assert_eq!(map.len(), model.len());
+            assert!(before.iter().eq(model_before.iter()));
+            assert!(map.after(&round).eq(model.range(round + 1..)));
+            assert_eq!(map.floor(&round), model.range(..=round).next_back());
+            let changed = (0..1000).filter(|key| model.get(key) != model_before.get(key));
+            assert!(map.changed_keys(&before).into_iter().copied().eq(changed));
+        }
+        assert!(map.chunks.is_empty());
+    }
+}
