@@ -102,6 +102,16 @@ pub fn integer<T: TryFrom<i128>>(text: &str) -> Option<T> {
 
 /// The digits without zeros at either end, and the power of ten of the last. Zero is `("0", 0)`.
 fn significand(text: &str) -> Option<(String, i64)> {
+    let (digits, scale, exponent) = split(text)?;
+    let zeros = digits.len() - digits.trim_end_matches('0').len();
+    Some(match digits.trim_matches('0') {
+        "" => ("0".into(), 0),
+        digits => (digits.into(), i64::from(exponent) - scale + zeros as i64),
+    })
+}
+
+/// A number's digits, how many of them follow the point, and its exponent.
+pub fn split(text: &str) -> Option<(String, i64, i32)> {
     let text = text.strip_prefix(['-', '+']).unwrap_or(text);
     let (number, exponent) = text.split_once(['e', 'E']).unwrap_or((text, "0"));
     let (whole, fraction) = number.split_once('.').unwrap_or((number, ""));
@@ -109,10 +119,5 @@ fn significand(text: &str) -> Option<(String, i64)> {
     if digits.is_empty() || !digits.bytes().all(|digit| digit.is_ascii_digit()) {
         return None;
     }
-    let exponent = i64::from(exponent.parse::<i32>().ok()?) - fraction.len() as i64;
-    let zeros = digits.len() - digits.trim_end_matches('0').len();
-    Some(match digits.trim_matches('0') {
-        "" => ("0".into(), 0),
-        digits => (digits.into(), exponent + zeros as i64),
-    })
+    Some((digits, fraction.len() as i64, exponent.parse().ok()?))
 }

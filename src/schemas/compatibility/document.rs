@@ -362,16 +362,13 @@ pub struct Decimal {
 
 impl Decimal {
     pub fn parse(number: &str) -> Option<Decimal> {
-        let (mantissa, exponent) = number.split_once(['e', 'E']).unwrap_or((number, "0"));
-        let (whole, fraction) = mantissa.split_once('.').unwrap_or((mantissa, ""));
-        let digits = format!("{whole}{fraction}");
-        let digits = digits.trim_start_matches(['-', '0']).to_owned();
+        let (digits, scale, exponent) = crate::number::split(number)?;
+        let digits = digits.trim_start_matches('0').to_owned();
         // The margin keeps the exponent of the printed form within an `i32`.
-        let exponent: i32 = exponent.parse().ok()?;
         (exponent.unsigned_abs() < 1 << 30).then(|| Decimal {
             is_negative: number.starts_with('-') && !digits.is_empty(),
             digits,
-            exponent: i64::from(exponent) - fraction.len() as i64,
+            exponent: i64::from(exponent) - scale,
         })
     }
 
