@@ -25,6 +25,17 @@ pub enum Framing {
     Bare,
 }
 
+impl Framing {
+    /// What the command line and the console call them.
+    pub const NAMES: [&str; 3] = ["prefix", "header", "none"];
+
+    /// By one of [`Framing::NAMES`].
+    pub fn from_name(name: &str) -> Option<Framing> {
+        let index = Framing::NAMES.iter().position(|it| *it == name)?;
+        Some([Framing::Prefix, Framing::Header, Framing::Bare][index])
+    }
+}
+
 /// A key or value.
 pub struct Encoded {
     /// The payload.

@@ -3,7 +3,7 @@
 use crate::client::Connect;
 use crate::failure::Failure;
 use crate::schemas::catalog;
-use clap::{Args, ValueEnum};
+use clap::Args;
 use millstream_schemas::{Catalog, Format, Framing, Scalar, Schema, SchemaId, Selector, Side};
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -41,8 +41,8 @@ pub(crate) struct SchemaOptions {
 
     /// Where records name the chosen schema. consume finds that out if they fit only one way [default: prefix, or header
     /// for a record that has that header; none for a schema file].
-    #[arg(long, value_enum)]
-    framing: Option<FramingName>,
+    #[arg(long, value_parser = Framing::NAMES)]
+    framing: Option<String>,
 
     /// The schema registry [default: schema.registry.url of --command-config; without one, the brokers' own, or
     /// else the registry's topic].
@@ -52,13 +52,6 @@ pub(crate) struct SchemaOptions {
     /// The topic in which a registry keeps its schemas [default: _schemas].
     #[arg(long, value_name = "TOPIC", conflicts_with = "schema_registry")]
     schema_topic: Option<String>,
-}
-
-#[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
-enum FramingName {
-    Prefix,
-    Header,
-    None,
 }
 
 /// A format whose file has not been read.
@@ -73,11 +66,7 @@ enum FormatName {
 
 impl SchemaOptions {
     pub(crate) fn framing(&self) -> Option<Framing> {
-        self.framing.map(|name| match name {
-            FramingName::Prefix => Framing::Prefix,
-            FramingName::Header => Framing::Header,
-            FramingName::None => Framing::Bare,
-        })
+        self.framing.as_deref().and_then(Framing::from_name)
     }
 
     /// Whether a flag says where schemas come from.

@@ -81,14 +81,12 @@ impl Formats {
 
 impl FormatChoice {
     fn framing(&self, side: &str) -> Result<Option<Framing>> {
-        match self.framing.as_str() {
-            "" => Ok(None),
-            "prefix" => Ok(Some(Framing::Prefix)),
-            "header" => Ok(Some(Framing::Header)),
-            "none" => Ok(Some(Framing::Bare)),
-            name => Err(Failure::invalid(format!(
+        let name = self.framing.as_str();
+        match Framing::from_name(name) {
+            None if !name.is_empty() => Err(Failure::invalid(format!(
                 "The {side} framing '{name:.40}' is unknown."
             ))),
+            framing => Ok(framing),
         }
     }
 
