@@ -7,7 +7,7 @@
 use crate::config::Compatibility;
 use crate::host::{Fetched, NewRecord, Record, SchemasTopic, TopicError};
 use crate::limits::{LOADED_BYTES_MAX, STALL, WARNINGS_MAX};
-use crate::record::{self, Parsed};
+use crate::record::{self, Change, Parsed};
 use crate::state::State;
 use millstream_client::internal::Deadline;
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -52,6 +52,8 @@ pub struct Snapshot {
     /// existed, because compaction removes records whose successors come later.
     pub is_loaded: bool,
     pub skipped_records: u64,
+    /// Skipped records, and versions whose id already names another schema.
+    pub warnings: u64,
 }
 
 struct Replica {
@@ -108,6 +110,7 @@ impl Follower {
                     position: Position::default(),
                     is_loaded: false,
                     skipped_records: 0,
+                    warnings: 0,
                 },
                 default_level,
                 log_start: 0,
@@ -295,6 +298,7 @@ impl Replica {
             },
             is_loaded: false,
             skipped_records: 0,
+            warnings: 0,
         };
         self.last = None;
         (self.watched.equal, self.watched.differs) = (0, false);
@@ -332,9 +336,11 @@ impl Replica {
                 next_offset = record.offset;
                 break;
             }
+            let is_applied = matches!(parsed.change, Change::Version(.., Some(_)));
             if let Some(reason) = Arc::make_mut(&mut current.state).apply(record, parsed) {
-                current.skipped_records += 1;
-                if current.skipped_records <= WARNINGS_MAX {
+                current.skipped_records += u64::from(!is_applied);
+                current.warnings += 1;
+                if current.warnings <= WARNINGS_MAX {
                     let (offset, reason) = (record.offset, reason.escape_debug());
                     tracing::warn!(
                         "the schema registry does not use all of the record at offset {offset}: {reason}"

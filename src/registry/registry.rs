@@ -49,6 +49,8 @@ pub struct Stats {
     pub bytes: usize,
     /// Records that are damaged, void or not supported.
     pub skipped_records: u64,
+    #[cfg(test)]
+    pub(crate) warnings: u64,
     /// The offset after the last applied record.
     pub next_offset: i64,
     /// It grows with each change of the state.
@@ -129,6 +131,8 @@ impl Registry {
             schemas,
             bytes: snapshot.state.bytes(),
             skipped_records: snapshot.skipped_records,
+            #[cfg(test)]
+            warnings: snapshot.warnings,
             next_offset: snapshot.position.next_offset,
             generation: snapshot.position.generation,
             is_loaded: snapshot.is_loaded,

@@ -381,7 +381,8 @@ fn an_id_with_two_schemas_is_reported() {
     store(&topic, "b", 1, 1, numbered(1));
     store(&topic, "c", 1, 1, numbered(2));
     client.registry.follow().unwrap();
-    assert_eq!(client.registry.stats().skipped_records, 1);
+    let stats = client.registry.stats();
+    assert_eq!((stats.warnings, stats.skipped_records), (1, 0));
 }
 
 #[test]
