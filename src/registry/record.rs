@@ -11,7 +11,7 @@ use crate::limits::{PARALLEL_RECORDS_MIN, PARSER_THREADS, SETTINGS_BYTES_MAX};
 use crate::schema::{Content, Guid, Reference, Schema, TypeName, in_default_context};
 use crate::state::Version;
 use base64::prelude::{BASE64_STANDARD, Engine};
-use millstream_schemas::SchemaId;
+use millstream_schemas::{KeyFields, SchemaId};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 use std::borrow::Cow;
@@ -60,21 +60,6 @@ pub struct Parsed {
     pub id: Option<i32>,
     /// Why the record is skipped.
     pub skipped: Option<String>,
-}
-
-#[derive(Serialize, Deserialize)]
-struct KeyFields<'a> {
-    #[serde(borrow)]
-    keytype: Cow<'a, str>,
-    #[serde(skip_serializing_if = "is_default")]
-    subject: Option<Cow<'a, str>>,
-    #[serde(skip_serializing_if = "is_default")]
-    version: Option<i32>,
-    #[serde(default)]
-    magic: i32,
-    /// Redpanda's writers race without a condition. A value counts only at the offset that its writer expected.
-    #[serde(skip_serializing)]
-    seq: Option<i64>,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -139,7 +124,7 @@ impl Key {
             keytype: keytype.into(),
             subject: subject.map(Cow::Borrowed),
             version,
-            magic: version.is_some().into(),
+            magic: i32::from(version.is_some()),
             seq: None,
         })
     }
@@ -250,8 +235,8 @@ fn parse(record: &Record) -> Parsed {
     };
     let fields = from_json::<KeyFields<'_>>(&record.key, SETTINGS_BYTES_MAX);
     let fields = fields.map_err(|reason| format!("its key is damaged: {reason}"));
-    let (key, seq) = match fields.and_then(|fields| Ok((Key::of(&fields)?, fields.seq))) {
-        Ok((Some(key), seq)) => (key, seq),
+    let (key, fields) = match fields.and_then(|fields| Ok((Key::of(&fields)?, fields))) {
+        Ok((Some(key), fields)) => (key, fields),
         Ok((None, _)) => return parsed,
         Err(reason) => {
             parsed.skipped = Some(reason);
@@ -259,8 +244,8 @@ fn parse(record: &Record) -> Parsed {
         }
     };
     let value = record.value.as_deref().filter(|value| !value.is_empty());
-    let is_void = value.is_some() && seq.is_some_and(|seq| seq != record.offset);
-    if is_void {
+    let seq = fields.seq;
+    if fields.is_void(record.offset, value) {
         parsed.skipped = Some(
             "its seq is not its offset: it lost a race in Redpanda, or was copied without its offset".into(),
         );

@@ -4,9 +4,10 @@ use crate::contract::Contract;
 use crate::limits::ENTRY_BYTES;
 use md5::{Digest, Md5};
 use millstream_schemas::SchemaType;
-use serde::{Deserialize, Serialize};
 use std::borrow::Cow;
 use std::sync::OnceLock;
+
+pub use millstream_schemas::Reference;
 
 pub type Guid = [u8; 16];
 
@@ -48,13 +49,6 @@ impl TypeName {
         let unknown = || format!("the type '{:.40}' is not AVRO, JSON or PROTOBUF", self.0);
         known.map(|(_, kind)| *kind).ok_or_else(unknown)
     }
-}
-
-#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
-pub struct Reference {
-    pub name: String,
-    pub subject: String,
-    pub version: i32,
 }
 
 /// What an id stands for.

@@ -44,7 +44,8 @@ pub use encoder::{Encoded, Encoder, Framing};
 pub use framing::{SchemaId, Side};
 pub use json::indented;
 pub use registry::{
-    Catalog, Cluster, LookupError, Registry, RegistrySettings, RestError, Selector, SubjectVersion,
+    Catalog, Cluster, KeyFields, LookupError, Reference, Registry, RegistrySettings, RestError,
+    Selector, SubjectVersion,
 };
 pub use scalar::{Scalar, hex};
 pub use schema::Schema;

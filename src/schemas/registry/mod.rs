@@ -5,6 +5,7 @@
 //! the brokers' ACLs decide for every catalog. What a broker's own registry returns is not shared.
 
 mod http;
+mod record;
 mod rest;
 mod topic;
 
@@ -28,6 +29,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use topic::Topic;
 
+pub use record::{KeyFields, Reference};
 pub use rest::{RestError, SubjectVersion};
 
 /// What a stored schema or reference costs beyond its text.
@@ -160,13 +162,6 @@ struct Document {
     /// See [`topic`].
     #[serde(skip)]
     is_void: bool,
-}
-
-#[derive(Deserialize)]
-struct Reference {
-    name: String,
-    subject: String,
-    version: i32,
 }
 
 impl Document {

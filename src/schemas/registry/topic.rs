@@ -6,7 +6,7 @@
 //! In Redpanda's topic, a record whose `seq` is not its offset has lost a race. But so it seems to have in a copy with
 //! other offsets, so it counts where no other record does.
 
-use super::{Cluster, Document, LookupError, OVERHEAD_BYTES, Selector};
+use super::{Cluster, Document, KeyFields, LookupError, OVERHEAD_BYTES, Selector};
 use crate::framing::SchemaId;
 use crate::limits::{RESPONSE_BYTES_MAX, STORED_BYTES_MAX};
 use millstream_client::Error;
@@ -16,6 +16,7 @@ use millstream_formats::internal::inflate_now;
 use millstream_formats::types::TopicId;
 use millstream_formats::wire::ErrorCode;
 use serde::Deserialize;
+use serde::de::IgnoredAny;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -34,14 +35,6 @@ pub struct Topic {
     /// By subject: the last version that the subject's soft deletion covers.
     deleted_up_to: BTreeMap<String, i32>,
     bytes: usize,
-}
-
-#[derive(Deserialize)]
-struct Key {
-    keytype: String,
-    subject: String,
-    version: Option<i32>,
-    seq: Option<i64>,
 }
 
 #[derive(Deserialize)]
@@ -142,17 +135,14 @@ impl Topic {
     }
 
     fn apply(&mut self, offset: i64, key: &[u8], value: Option<&[u8]>) {
-        let Ok(Key {
-            keytype,
-            subject,
-            version,
-            seq,
-        }) = serde_json::from_slice(key)
-        else {
+        let Ok(key) = serde_json::from_slice::<KeyFields<'_, IgnoredAny>>(key) else {
             return;
         };
-        let is_void = value.is_some() && seq.is_some_and(|seq| seq != offset);
-        match (keytype.as_str(), version) {
+        let is_void = key.is_void(offset, value);
+        let Some(subject) = key.subject.map(String::from) else {
+            return;
+        };
+        match (&*key.keytype, key.version) {
             ("SCHEMA", Some(version)) => self.set_version((subject, version), value, is_void),
             ("DELETE_SUBJECT", _) if !is_void => {
                 let bytes = OVERHEAD_BYTES + subject.len();
