@@ -92,9 +92,10 @@ impl Loader<'_> {
 
     /// Avro names no files, so a missing type is looked for in all `.avsc` files of the folder.
     fn add_avro(&mut self, root: Source) -> Result<(), String> {
+        let mut outlines = vec![avro::Outline::of(&root.text)];
         self.sources.push(root);
         let mut neighbours = None;
-        while let Some(spellings) = avro::first_undefined(&self.sources) {
+        while let Some(spellings) = avro::first_undefined(&outlines) {
             let neighbours = match &neighbours {
                 Some(known) => known,
                 None => neighbours.insert(self.avro_definitions()?),
@@ -105,6 +106,7 @@ impl Loader<'_> {
             };
             let file = choose_file(name, files)?;
             let source = self.open(file.to_owned(), &self.folder.join(file))?;
+            outlines.insert(0, avro::Outline::of(&source.text));
             self.sources.insert(0, source);
         }
         Ok(())
@@ -121,7 +123,7 @@ impl Loader<'_> {
                 return Err(format!("its folder has more than {NEIGHBOURS_MAX} schemas"));
             }
             let text = read(&self.folder.join(&file), SchemaType::Avro).unwrap_or_default();
-            for (name, definition) in avro::definitions(&text) {
+            for (name, definition) in avro::Outline::of(&text).definitions {
                 let files = definitions.entry(name).or_default();
                 files.insert(file.clone(), definition);
             }

@@ -8,8 +8,8 @@
 
 use crate::json::{Mismatch, Result};
 use crate::limits::DEPTH_MAX;
-use apache_avro::Uuid;
 use std::fmt;
+use uuid::Uuid;
 
 /// Which part of a record.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

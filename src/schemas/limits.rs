@@ -14,8 +14,8 @@ pub const ELEMENTS_MAX: usize = 20_000;
 pub const NAME_BYTES_MAX: usize = 512;
 /// Tokens of a `.proto` file. Its parser keeps a source location for each.
 pub const TOKENS_MAX: usize = 100_000;
-/// Bytes that parsing an Avro schema may allocate, by estimate.
-pub const PARSER_BYTES_MAX: usize = 64 << 20;
+/// Types of an Avro schema, each counted once for every enclosing record, whose definition's text repeats it.
+pub const NESTED_TYPES_MAX: usize = 1 << 17;
 /// Bytes of a compiled pattern of a JSON Schema.
 pub const PATTERN_BYTES_MAX: usize = 64 << 20;
 

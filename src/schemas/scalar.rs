@@ -2,8 +2,8 @@
 
 use crate::json::non_finite;
 use crate::number::Loss;
-use apache_avro::Uuid;
 use std::fmt::Write;
+use uuid::Uuid;
 
 /// A type that needs no schema.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

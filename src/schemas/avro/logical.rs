@@ -1,20 +1,22 @@
 //! Avro's logical types as people write them: ISO 8601 times, decimals as exact strings, UUIDs.
 
+use super::Type;
+use crate::compatibility::avro as parsed;
 use crate::framing::{read_zigzag, take, write_zigzag};
 use crate::json::{self, Mismatch, Output, Result};
 use crate::limits::{DECIMAL_BYTES_MAX, SCALE_MAX};
-use apache_avro::Uuid;
 use jiff::civil::{DateTime, Time};
 use jiff::fmt::temporal::Pieces;
 use jiff::tz::Offset;
 use jiff::{SignedDuration, Timestamp};
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
+use uuid::Uuid;
 
-pub const MICROSECOND_NS: i64 = 1000;
-pub const MILLISECOND_NS: i64 = 1_000_000;
+const MICROSECOND_NS: i64 = 1000;
+const MILLISECOND_NS: i64 = 1_000_000;
 const SECOND_NS: i64 = 1_000_000_000;
-pub const DAY_NS: i64 = 86_400 * SECOND_NS;
+const DAY_NS: i64 = 86_400 * SECOND_NS;
 
 #[derive(Clone, Copy)]
 pub enum Logical {
@@ -45,6 +47,40 @@ struct Duration {
 }
 
 impl Logical {
+    /// By the specification, an unknown or invalid logical type is ignored.
+    pub(super) fn of(schema: &parsed::Type, base: &Type) -> Option<Logical> {
+        let time = |unit_ns| Logical::Time { unit_ns };
+        let timestamp = |unit_ns, is_local| Logical::Timestamp { unit_ns, is_local };
+        Some(match (schema.property("logicalType")?.as_str()?, base) {
+            ("decimal", Type::Bytes | Type::Fixed(1..)) => Logical::decimal(schema)?,
+            ("big-decimal", Type::Bytes) => Logical::BigDecimal,
+            ("uuid", Type::Fixed(16)) => Logical::Uuid,
+            ("duration", Type::Fixed(12)) => Logical::Duration,
+            ("date", Type::Int) => timestamp(DAY_NS, true),
+            ("time-millis", Type::Int) => time(MILLISECOND_NS),
+            ("time-micros", Type::Long) => time(MICROSECOND_NS),
+            ("timestamp-millis", Type::Long) => timestamp(MILLISECOND_NS, false),
+            ("timestamp-micros", Type::Long) => timestamp(MICROSECOND_NS, false),
+            ("timestamp-nanos", Type::Long) => timestamp(1, false),
+            ("local-timestamp-millis", Type::Long) => timestamp(MILLISECOND_NS, true),
+            ("local-timestamp-micros", Type::Long) => timestamp(MICROSECOND_NS, true),
+            ("local-timestamp-nanos", Type::Long) => timestamp(1, true),
+            _ => return None,
+        })
+    }
+
+    /// Kafka Connect writes negative scales, and some tools quote theirs.
+    fn decimal(schema: &parsed::Type) -> Option<Logical> {
+        let precision: i64 = schema.property("precision")?.as_number()?;
+        let scale: i64 = match schema.property("scale") {
+            None => 0,
+            Some(scale) => scale.as_number().or_else(|| scale.as_str()?.parse().ok())?,
+        };
+        let is_valid = precision >= scale.max(1) && scale.unsigned_abs() <= SCALE_MAX as u64;
+        let precision = usize::try_from(precision).ok()?;
+        is_valid.then_some(Logical::Decimal { precision, scale })
+    }
+
     /// `None` if no calendar has this time.
     pub fn format_time(self, count: i64) -> Option<String> {
         let (Logical::Timestamp { unit_ns, .. } | Logical::Time { unit_ns }) = self else {
@@ -231,15 +267,10 @@ struct Decimal {
 
 impl Decimal {
     fn parse(text: &str) -> Option<Decimal> {
-        let (number, exponent) = text.split_once(['e', 'E']).unwrap_or((text, "0"));
-        let magnitude = number.strip_prefix('-');
-        let number = magnitude.unwrap_or(number);
-        let (whole, fraction) = number.split_once('.').unwrap_or((number, ""));
-        let digits = [whole, fraction].concat();
-        let scale = fraction.len() as i64 - i64::from(exponent.parse::<i16>().ok()?);
-        let is_valid = !digits.is_empty() && digits.bytes().all(|digit| digit.is_ascii_digit());
-        is_valid.then(|| Decimal {
-            is_negative: magnitude.is_some(),
+        let (digits, scale, exponent) = crate::number::split(text)?;
+        let scale = scale - i64::from(i16::try_from(exponent).ok()?);
+        (!text.starts_with('+')).then(|| Decimal {
+            is_negative: text.starts_with('-'),
             digits: digits.trim_start_matches('0').into(),
             scale,
         })

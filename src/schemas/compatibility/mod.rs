@@ -10,7 +10,7 @@
 //! Texts and verdicts follow Confluent's registry. Its texts keep aliases, defaults, options and the order of
 //! attributes, which the libraries that decode records drop, so schemas are parsed here. No reference is ever fetched.
 
-mod avro;
+pub mod avro;
 mod document;
 mod json_schema;
 mod limits;

@@ -1,13 +1,17 @@
 //! Avro schemas as Java's Avro 1.12 understands them.
 
+mod lenient;
 mod parse;
 mod rules;
 mod text;
 
 use super::document::Json;
 
+pub use lenient::Lenient;
+pub use parse::check_distinct;
+
 /// An index into `Avro::types`. Every use of a named type has the same one.
-type Id = usize;
+pub type Id = usize;
 /// The attributes that the specification does not define, in input order.
 type Properties = Vec<(String, Json)>;
 
@@ -16,28 +20,28 @@ const PRIMITIVES: [&str; 8] = [
 ];
 
 pub struct Avro {
-    types: Vec<Type>,
-    root: Id,
+    pub types: Vec<Type>,
+    pub root: Id,
     /// The roots of the references, which the text only names.
     referenced: Vec<Id>,
 }
 
-struct Type {
-    kind: Kind,
+pub struct Type {
+    pub kind: Kind,
     /// Records, enums and fixed types have one.
     naming: Option<Naming>,
     properties: Properties,
 }
 
-enum Kind {
+pub enum Kind {
     Primitive(&'static str),
     Array(Id),
     Map(Id),
     Union(Vec<Id>),
     Record(Record),
     Enum(Enum),
-    Fixed(u32),
-    /// Used before its definition. None remains after parsing.
+    Fixed(usize),
+    /// Used before its definition. Only the lenient mode leaves any.
     Undefined,
 }
 
@@ -51,26 +55,26 @@ struct Naming {
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 struct Name(String);
 
-struct Record {
+pub struct Record {
     is_error: bool,
-    fields: Vec<Field>,
+    pub fields: Vec<Field>,
     /// Indexes of the fields, sorted by their names.
     by_name: Vec<usize>,
 }
 
-struct Field {
-    name: String,
-    type_id: Id,
+pub struct Field {
+    pub name: String,
+    pub type_id: Id,
     doc: Option<String>,
-    default: Option<Json>,
+    pub default: Option<Json>,
     /// Unless it is ascending.
     order: Option<String>,
     aliases: Vec<String>,
     properties: Properties,
 }
 
-struct Enum {
-    symbols: Vec<String>,
+pub struct Enum {
+    pub symbols: Vec<String>,
     default: Option<String>,
 }
 
@@ -88,8 +92,17 @@ impl Type {
         }
     }
 
+    pub fn is_named(&self) -> bool {
+        self.naming.is_some()
+    }
+
+    pub fn property(&self, name: &str) -> Option<&Json> {
+        let found = self.properties.iter().find(|(it, _)| it == name);
+        found.map(|(_, value)| value)
+    }
+
     /// Its full name, or else its keyword.
-    fn name(&self) -> &str {
+    pub fn name(&self) -> &str {
         self.naming.as_ref().map_or(self.keyword(), |it| &it.name.0)
     }
 }

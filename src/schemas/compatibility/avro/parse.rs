@@ -1,5 +1,6 @@
 //! Parses and validates an Avro schema.
 
+use super::lenient::{self, Lenient};
 use super::{Avro, Enum, Field, Id, Kind, Name, Naming, PRIMITIVES, Properties, Record, Type};
 use crate::compatibility::document::{Dialect, Documents, Json, too_deep};
 use crate::compatibility::limits::{Counter, JSON_DEPTH_MAX, STEPS_MAX, Strictness};
@@ -27,16 +28,7 @@ impl Avro {
         dependencies: &[Dependency<'_>],
         strictness: Strictness,
     ) -> Result<Avro, String> {
-        let mut parser = Parser {
-            documents: Documents::new(Dialect::Avro, strictness),
-            types: Vec::new(),
-            ids: HashMap::new(),
-            defined: HashSet::new(),
-            unchecked: Vec::new(),
-            elements: Counter::new(ELEMENTS_MAX, "types, fields and symbols", strictness),
-            steps: Counter::new(STEPS_MAX, "steps to check its defaults", strictness),
-            strictness: Strictness::Stored,
-        };
+        let mut parser = Parser::new(strictness, None);
         let referenced = dependencies
             .iter()
             .map(|it| parser.document(it.text).map_err(in_reference(it)));
@@ -51,9 +43,23 @@ impl Avro {
             referenced,
         })
     }
+
+    /// Parses the last text, which may use the types of the others. Forward references stay unresolved.
+    pub fn parse_lenient(texts: &[&str], state: &mut Lenient) -> Result<Avro, String> {
+        let mut parser = Parser::new(Strictness::Stored, Some(state));
+        let mut roots = Vec::new();
+        for text in texts {
+            roots.push(parser.schema(&lenient::document(text)?, "")?);
+        }
+        Ok(Avro {
+            types: parser.types,
+            root: roots.pop().ok_or("there is no schema")?,
+            referenced: roots,
+        })
+    }
 }
 
-struct Parser {
+struct Parser<'a> {
     documents: Documents,
     types: Vec<Type>,
     /// The named types that were defined or used.
@@ -66,19 +72,40 @@ struct Parser {
     steps: Counter,
     /// References are stored schemas.
     strictness: Strictness,
+    lenient: Option<&'a mut Lenient>,
+    enclosing_records: usize,
 }
 
-impl Parser {
+impl Parser<'_> {
+    fn new(limits: Strictness, lenient: Option<&mut Lenient>) -> Parser<'_> {
+        Parser {
+            documents: Documents::new(Dialect::Avro, limits),
+            types: Vec::new(),
+            ids: HashMap::new(),
+            defined: HashSet::new(),
+            unchecked: Vec::new(),
+            elements: Counter::new(ELEMENTS_MAX, "types, fields and symbols", limits),
+            steps: Counter::new(STEPS_MAX, "steps to check its defaults", limits),
+            strictness: Strictness::Stored,
+            lenient,
+            enclosing_records: 0,
+        }
+    }
+
     fn document(&mut self, text: &str) -> Result<Id, String> {
         let schema = self.documents.parse(text, self.strictness)?;
         self.schema(&schema, "")
     }
 
     fn schema(&mut self, schema: &Json, namespace: &str) -> Result<Id, String> {
+        if let Some(lenient) = &mut self.lenient {
+            lenient.count(self.enclosing_records)?;
+        }
+        let may_be_type = self.lenient.is_none() || schema.get("type").is_some();
         let keyword = match schema {
             Json::String(name) => name,
             Json::Array(branches) => return self.union(branches, namespace),
-            Json::Object(_) => match member(schema, "type")? {
+            Json::Object(_) if may_be_type => match member(schema, "type")? {
                 // Other parsers than Java's accept a whole schema there.
                 inner @ (Json::Object(_) | Json::Array(_))
                     if self.strictness == Strictness::Stored =>
@@ -128,9 +155,24 @@ impl Parser {
     fn reference(&mut self, name: &str, namespace: &str) -> Result<Id, String> {
         let error = || format!("the type {name:.80} begins with a dot");
         self.strictness.require(!name.starts_with('.'), error)?;
-        let (inner, outer) = (full_name(name, namespace)?, Name::new(name, ""));
+        let (inner, outer) = (self.full_name(name, namespace)?, self.full_name(name, "")?);
+        if let Some(lenient) = &mut self.lenient
+            && !self.defined.contains(&inner)
+        {
+            lenient.forward.insert(self.types.len(), [inner.0, outer.0]);
+            return Ok(self.add(Kind::Undefined, Vec::new()));
+        }
         let is_outer = !self.defined.contains(&inner) && self.defined.contains(&outer);
         self.id_of(if is_outer { outer } else { inner })
+    }
+
+    fn full_name(&self, name: &str, namespace: &str) -> Result<Name, String> {
+        let full = Name::new(name, namespace);
+        if self.lenient.is_none() {
+            return check_length(&full.0).map(|()| full);
+        }
+        check_length(name).and(check_length(namespace))?;
+        Ok(name.strip_prefix('.').map_or(full, |it| Name(it.into())))
     }
 
     fn id_of(&mut self, name: Name) -> Result<Id, String> {
@@ -150,6 +192,11 @@ impl Parser {
 
     fn definition(&mut self, schema: &Json, keyword: &str, namespace: &str) -> Result<Id, String> {
         let naming = self.naming(schema, namespace)?;
+        if let Some(lenient) = &mut self.lenient {
+            lenient.define(&naming.name, schema);
+            self.ids.remove(&naming.name);
+            self.defined.remove(&naming.name);
+        }
         let id = self.id_of(naming.name.clone())?;
         let is_first = self.defined.insert(naming.name.clone());
         let mut properties = properties(schema, &TYPE_ATTRIBUTES);
@@ -159,12 +206,14 @@ impl Parser {
                 Kind::Enum(self.enumeration(schema)?)
             }
             "fixed" => {
-                let size = member(schema, "size")?.as_number::<i32>();
-                let size = size.and_then(|it| it.try_into().ok());
+                let size = member(schema, "size")?.as_number::<usize>();
+                let size = size.filter(|it| self.lenient.is_some() || i32::try_from(*it).is_ok());
                 Kind::Fixed(size.ok_or_else(|| format!("{} has an invalid size", naming.name.0))?)
             }
             _ => {
+                self.enclosing_records += 1;
                 let fields = self.fields(schema, naming.name.namespace())?;
+                self.enclosing_records -= 1;
                 Kind::Record(Record::new(fields, keyword == "error"))
             }
         };
@@ -183,17 +232,21 @@ impl Parser {
     }
 
     fn naming(&mut self, schema: &Json, enclosing: &str) -> Result<Naming, String> {
-        let namespace = schema.get("namespace").and_then(Json::as_str);
-        let name = full_name(text(schema, "name")?, namespace.unwrap_or(enclosing))?;
+        let namespace = match schema.get("namespace") {
+            None | Some(Json::Null) => None,
+            Some(_) if self.lenient.is_some() => Some(text(schema, "namespace")?),
+            Some(namespace) => namespace.as_str(),
+        };
+        let name = self.full_name(text(schema, "name")?, namespace.unwrap_or(enclosing))?;
         for part in name.0.split('.') {
             self.require_identifier(part)?;
         }
-        if PRIMITIVES.contains(&name.0.as_str()) {
+        if self.lenient.is_none() && PRIMITIVES.contains(&name.0.as_str()) {
             return Err(format!("{} is the name of a primitive type", name.0));
         }
         let mut aliases = Vec::new();
         for alias in self.aliases(schema)? {
-            let alias = full_name(&alias, name.namespace())?;
+            let alias = self.full_name(&alias, name.namespace())?;
             self.require_identifier(alias.simple())?;
             aliases.push(alias);
         }
@@ -231,7 +284,10 @@ impl Parser {
             Kind::Primitive("float" | "double")
         );
         let default = field.get("default").map(|default| {
-            let quoted = default.as_str().filter(|_| is_float).and_then(quoted_float);
+            let quoted = default
+                .as_str()
+                .filter(|_| is_float && self.lenient.is_none());
+            let quoted = quoted.and_then(quoted_float);
             quoted.map_or_else(|| default.clone(), Json::float)
         });
         Ok(Field {
@@ -250,6 +306,7 @@ impl Parser {
         self.elements.add(listed.len())?;
         let mut symbols = Vec::with_capacity(listed.len());
         for symbol in listed {
+            self.lenient.as_mut().map_or(Ok(()), |it| it.count(0))?;
             let symbol = symbol.as_str().ok_or("a symbol is not a string")?;
             self.require_identifier(symbol)?;
             symbols.push(symbol.to_owned());
@@ -266,7 +323,7 @@ impl Parser {
     }
 
     fn aliases(&mut self, schema: &Json) -> Result<Vec<String>, String> {
-        let Some(listed) = schema.get("aliases") else {
+        let Some(listed) = schema.get("aliases").filter(|_| self.lenient.is_none()) else {
             return Ok(Vec::new());
         };
         let items = listed.as_array().unwrap_or_default();
@@ -297,13 +354,10 @@ impl Parser {
         what: &str,
         names: impl Iterator<Item = &'a str>,
     ) -> Result<(), String> {
-        let mut seen = HashSet::new();
-        for name in names {
-            self.strictness.require(seen.insert(name), || {
-                format!("the {what} {name} occurs twice")
-            })?;
+        match self.strictness {
+            Strictness::New => check_distinct(what, names),
+            Strictness::Stored => Ok(()),
         }
-        Ok(())
     }
 
     /// Whether two definitions agree, apart from their documentation and aliases.
@@ -436,9 +490,15 @@ fn is_quoted_non_finite(of: &Type, default: &Json) -> bool {
         && matches!(default.as_str(), Some("NaN" | "Infinity" | "-Infinity"))
 }
 
-fn full_name(name: &str, namespace: &str) -> Result<Name, String> {
-    let name = Name::new(name, namespace);
-    check_length(&name.0).map(|()| name)
+pub fn check_distinct<'a>(
+    what: &str,
+    mut names: impl Iterator<Item = &'a str>,
+) -> Result<(), String> {
+    let mut seen = HashSet::new();
+    match names.find(|name| !seen.insert(*name)) {
+        Some(name) => Err(format!("the {what} {name} occurs twice")),
+        None => Ok(()),
+    }
 }
 
 fn check_length(name: &str) -> Result<(), String> {
