@@ -6,7 +6,7 @@
 //! - **Output.** Encoding enforces [`ENCODED_AT_ONCE_BYTES_MAX`]. A handler that expands each name into a description
 //!   uses `api::listing`, which works in turns of [`TURN_NS`] and stops at [`RESPONSE_BYTES_MAX`].
 //! - **All connections.** Large requests share [`WAITING_REQUEST_BYTES`] until they are answered, large responses
-//!   [`RESPONSE_MEMORY_BYTES`] until they are sent, and large group members [`MEMBER_MEMORY_BYTES`] until they leave.
+//!   `RESPONSE_MEMORY_BYTES` until they are sent, and large group members `MEMBER_MEMORY_BYTES` until they leave.
 //!   The last two are [`FairBudget`]s: a principal that reaches one leaves room for the others.
 //!
 //! Shards read no clock, so time is estimated from the work done. `tests/api/request_costs` holds every API to these
@@ -80,7 +80,7 @@ pub(crate) const RESPONSE_MEMORY_BYTES: usize = 320 * MIB;
 const READ_BYTES_PER_CHECK_MIN: usize = 2 * MIB;
 const READ_CHECK_US: u64 = 2_000_000;
 
-/// Smaller responses do not count against [`RESPONSE_MEMORY_BYTES`]: each connection may buffer that much anyway.
+/// Smaller responses do not count against `RESPONSE_MEMORY_BYTES`: each connection may buffer that much anyway.
 pub const LARGE_RESPONSE_BYTES: usize = crate::limits::UNSENT_BYTES_MAX;
 
 /// Bytes of stored state that a request may have copied again by repeating a partition.

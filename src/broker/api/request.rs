@@ -47,7 +47,7 @@ pub(crate) struct Context<'a> {
     pub(crate) spare_fetches: &'a mut Spares<Fetch>,
     /// The same of produces.
     pub(crate) spare_produces: &'a mut Spares<Produce>,
-    /// How long requests take on this shard now, as a multiple of [`expected_ns`].
+    /// How long requests take on this shard now, as a multiple of `expected_ns`.
     pub(crate) slowness: f64,
     /// The shard's memory for bytes that come and go.
     pub(crate) pool: &'a mut Pool,

@@ -72,11 +72,11 @@ pub enum QuorumAsk {
     View(Option<LeaderEpoch>),
     /// Waits for a proof that this node leads. -> [`QuorumAnswer::LeaderView`].
     LeaderView,
-    /// A fetch from the leader of that epoch. -> [`Answer::MetadataLog`], or a view if this node is not that leader.
+    /// A fetch from the leader of that epoch. -> `Answer::MetadataLog`, or a view if this node is not that leader.
     Log(LeaderEpoch, LogAsk, Option<LogReader>),
-    /// -> [`Answer::MetadataSnapshot`].
+    /// -> `Answer::MetadataSnapshot`.
     Snapshot(LogPosition, usize),
-    /// -> [`Answer::Admin`].
+    /// -> `Answer::Admin`.
     Admin(AdminAsk),
     /// With its deadline in microseconds. -> [`QuorumAnswer::VoterChanged`].
     ChangeVoter(VoterChange, u64),

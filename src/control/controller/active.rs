@@ -1,7 +1,7 @@
 //! The active controller: turns requests and the passing of time into metadata records.
 //!
 //! It lives from an election to a resignation, and knows nothing of how records become durable. A single controller
-//! ([`super::controller`]) advances its state after each sync; the leader of a quorum ([`super::leadership`]) advances it
+//! (`controller_host::single`) advances its state after each sync; the leader of a quorum (`controller_host::voter`) advances it
 //! at once, and so decides on uncommitted state.
 
 use super::admin::{AdminAnswer, AdminAsk, Alteration, MutationBuckets, TopicDeleted, TopicName};

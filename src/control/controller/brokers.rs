@@ -260,7 +260,7 @@ impl ActiveController {
         self.sessions.process_ended(id, epoch);
     }
 
-    /// When [`ActiveController::decide_by_time`] has something to do, microseconds.
+    /// When `ActiveController::decide_by_time` has something to do, microseconds.
     pub fn poll_timeout(&self) -> Option<u64> {
         let sessions = self.sessions.poll_timeout();
         let look = self.sessions.look_timeout();

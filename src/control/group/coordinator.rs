@@ -94,7 +94,7 @@ pub struct Coordinator {
     pub(crate) streams_session_ms: i32,
     pub(crate) streams_budget: StreamsBudget,
     pub(crate) share_settings: share::Settings,
-    /// Begun by the current call, for [`Coordinator::take_state_change`].
+    /// Begun by the current call, for `Coordinator::take_state_change`.
     pub(in crate::group) state_change: Option<StateChange>,
     /// Others have their turns until then, µs on the monotonic clock.
     rest_until_us: u64,

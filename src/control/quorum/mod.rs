@@ -9,13 +9,13 @@
 //! ```
 //!
 //! - A Raft term is a leader epoch of the metadata log. The leader assigns offsets when it proposes.
-//! - The journal ([`journal`]) and the snapshot that it names are the voter's durable state. The segment beside them
+//! - The journal (`journal`) and the snapshot that it names are the voter's durable state. The segment beside them
 //!   is derived from both, and is rewritten at every start.
 //! - Raft knows a controller by a random member id that is drawn with its journal. A node that has lost its disk is
-//!   therefore another member, which cannot vote until the leader has refilled and admitted it ([`admission`]).
-//! - A quorum is founded only when all of its voters report that they belong to none ([`founding`]).
-//! - A voter stops rather than follow a leader whose log lacks what it has committed ([`history`]).
-//! - A leader proves that it still leads before it responds to a request that changes nothing ([`read_index`]).
+//!   therefore another member, which cannot vote until the leader has refilled and admitted it (`admission`).
+//! - A quorum is founded only when all of its voters report that they belong to none (`founding`).
+//! - A voter stops rather than follow a leader whose log lacks what it has committed (`history`).
+//! - A leader proves that it still leads before it responds to a request that changes nothing (`read_index`).
 
 mod admission;
 mod codec;

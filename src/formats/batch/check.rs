@@ -57,7 +57,7 @@ pub enum Look {
     Header,
     /// They are inflated, and each is checked.
     Inside,
-    /// Nothing: [`super::convert`] will.
+    /// Nothing: `super::convert` will.
     Later,
 }
 
@@ -73,7 +73,7 @@ pub struct Checked {
     pub max_timestamp: Timestamp,
     /// The topic's; goes into the stored header.
     pub timestamp_type: TimestampType,
-    /// The header's word for the records' times cannot be taken: [`super::convert`] has to look inside.
+    /// The header's word for the records' times cannot be taken: `super::convert` has to look inside.
     pub has_doubtful_times: bool,
 }
 

@@ -1,6 +1,6 @@
 //! The 61 bytes before a batch's records: each field's place, decoded and encoded.
 //!
-//! Decoding never fails: whether the values make sense is for [`super::check`] and for recovery.
+//! Decoding never fails: whether the values make sense is for `super::check` and for recovery.
 
 use super::crc::Crc;
 use super::legacy;
@@ -172,7 +172,7 @@ impl Header {
         }
     }
 
-    /// Whether it is that of a message from before format 2: [`super::contents`] reads it.
+    /// Whether it is that of a message from before format 2: `super::contents` reads it.
     pub fn is_legacy(&self) -> bool {
         self.magic < MAGIC_V2
     }

@@ -1,10 +1,10 @@
 //! Configuration under Kafka's names.
 //!
 //! [`PROPERTIES`] is one table: name, type, default, bounds, documentation, and what Millstream does
-//! with the property. The loader ([`load`]), DescribeConfigs ([`describe_topic`], [`describe_broker`]),
+//! with the property. The loader (`load`), DescribeConfigs ([`describe_topic`], [`describe_broker`]),
 //! `millstream configs` and the README all read it.
 //!
-//! [`load`] takes the text of a `server.properties` and the `--override`s and gives a [`BrokerConfig`]:
+//! `load` takes the text of a `server.properties` and the `--override`s and gives a [`BrokerConfig`]:
 //! plain typed fields. [`TopicConfig::resolve`] puts a topic's own settings over the broker's. Apart
 //! from `security`, nothing here reads a file, the environment or a clock;
 //! what the machine knows comes in as [`Machine`].

@@ -1,4 +1,4 @@
-//! Carries a share group's [`StateChange`] from the group coordinator to the share coordinator, and the result back.
+//! Carries a share group's `StateChange` from the group coordinator to the share coordinator, and the result back.
 //!
 //! The change is a reply that the shard addresses to itself, so the runtime releases it when its intent is committed.
 

@@ -82,7 +82,7 @@ impl ClassicProfile {
 /// What a member has.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(in crate::group) struct Current {
-    /// The epoch of the assignment that it has or is on its way to; [`LEAVES_FOR_A_WHILE`] of a static
+    /// The epoch of the assignment that it has or is on its way to; `LEAVES_FOR_A_WHILE` of a static
     /// member that is away.
     pub(in crate::group) epoch: i32,
     /// The epoch before: a member that has not heard of the new one still says this one.
