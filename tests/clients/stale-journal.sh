@@ -4,7 +4,7 @@
 #                  Back under Millstream, the old journal must not touch that segment.
 #   kafka-fence    Apache Kafka refuses to start beside a staging journal, and changes no log. After `log replay` it
 #                  serves every record.
-#   release-fence  The same with the previous release.
+#   release-fence  The same with 0.1.3, the last release without staging.
 set -u -o pipefail
 # shellcheck source=/dev/null
 source "$(dirname "$0")/broker.sh"
@@ -12,7 +12,7 @@ source "$(dirname "$0")/broker.sh"
 work_dir stale-journal
 export PROPERTIES=1
 tested=$MILLSTREAM
-previous=$CACHE/releases/$(tail -n 1 "$ROOT/tests/cluster/releases.txt" | cut -d' ' -f2)/millstream
+previous=$CACHE/releases/$(grep '^0\.1\.3 ' "$ROOT/tests/cluster/releases.txt" | cut -d' ' -f2)/millstream
 
 client() { "$tested" "$@" -b "$BROKER"; }
 produce() { printf '{"key":"k","value":"%s"}\n' "$1" | client produce t --input json || fail "cannot produce $1"; }

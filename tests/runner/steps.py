@@ -227,7 +227,9 @@ def systems(level: Level, against_kafka: bool) -> Iterator[Step]:
                 f"tests/clients/applications.sh {size('1 10', '1 5 10')}")
     yield suite("compare", CI, HEAVY, "go kcat java", f"tests/clients/compare.sh {size(24, 96)}")
     yield suite("cluster/upgrade", CI, HEAVY, "python previous-release", "tests/cluster/upgrade")
-    yield suite("cluster/upgrade-0.1.2", FULL, HEAVY, "python older-releases", "tests/cluster/upgrade --release 0.1.2")
+    for version in "0.1.2", "0.1.3":
+        yield suite(f"cluster/upgrade-{version}", FULL, HEAVY, "python older-releases",
+                    f"tests/cluster/upgrade --release {version}")
     yield suite("cluster/no-space", DEFAULT, HEAVY, "java xfs", "tests/cluster/no-space")
     yield suite("package", CI, HEAVY, "debian cargo-deb", "tests/package.sh", shipped=True)
     yield suite("release", CI, HEAVY, "debian cargo-deb oci helm", "tests/release", shipped=True)
@@ -249,8 +251,9 @@ def systems(level: Level, against_kafka: bool) -> Iterator[Step]:
     for file_system in ("ext4", "xfs"):
         yield suite(f"proofs/power-cuts-{file_system}", CI, HEAVY, "xfs",
                     f"tests/proofs/power_cuts {size(3, 50)} {file_system}")
-    yield suite("proofs/stale-journal", FULL, HEAVY, "java", "tests/clients/stale-journal.sh stale kafka-fence")
-    yield suite("proofs/staging-fence", CI, LIGHT, "previous-release", "tests/clients/stale-journal.sh release-fence")
+    yield suite("proofs/stale-journal", FULL, HEAVY, "java older-releases",
+                "tests/clients/stale-journal.sh stale release-fence")
+    yield suite("proofs/staging-fence", CI, HEAVY, "java", "tests/clients/stale-journal.sh kafka-fence")
 
     yield suite("cluster/faults", DEFAULT, BUSY, "java python debian",
                 f"tests/cluster/faults --rounds {[3, 9, 200][level]}")
