@@ -70,9 +70,16 @@ fn file_byte(position: u64) -> u8 {
 }
 
 fn file_bytes(position: u64, length: usize) -> Vec<u8> {
-    (position..position + length as u64)
-        .map(file_byte)
-        .collect()
+    // `file_byte` repeats with this period, and copying is fast without optimization too.
+    const PERIOD: usize = 1 << 19;
+    static FILE: std::sync::LazyLock<Vec<u8>> =
+        std::sync::LazyLock::new(|| (0..PERIOD as u64).map(file_byte).collect());
+    let mut bytes = Vec::with_capacity(length);
+    while bytes.len() < length {
+        let rest = &FILE[(position as usize + bytes.len()) % PERIOD..];
+        bytes.extend_from_slice(&rest[..rest.len().min(length - bytes.len())]);
+    }
+    bytes
 }
 
 fn now_at(monotonic_us: u64) -> Now {
