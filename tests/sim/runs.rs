@@ -68,7 +68,7 @@ impl std::fmt::Display for Failure {
             .concat();
         write!(
             f,
-            "{}\nseed {}: {}\nreplay: {variables}SIM_SEED={} cargo test --features mutations --test sim {} -- --nocapture",
+            "{}\nseed {}: {}\nreplay: {variables}SIM_SEED={} cargo sim {} -- --nocapture",
             self.tail, self.seed, self.said, self.seed, self.test
         )
     }

@@ -1,0 +1,33 @@
+"""The release script packs a binary that it has built only after `tests/run --shipped` has passed on it."""
+
+import importlib.machinery
+import sys
+import tempfile
+import types
+import unittest
+from pathlib import Path
+from unittest import mock
+
+PACKAGE = Path(__file__).resolve().parents[2] / "src/package"
+
+
+class Packing(Exception):
+    pass
+
+
+class ReleaseTest(unittest.TestCase):
+    def test_shipped_tests_decide_whether_the_binary_is_packed(self):
+        root = Path(self.enterContext(tempfile.TemporaryDirectory()))
+        script = types.ModuleType("release")
+        with mock.patch.object(sys, "path", [str(PACKAGE), *sys.path]), mock.patch.dict(sys.modules, release=script):
+            importlib.machinery.SourceFileLoader("release", str(PACKAGE / "release")).exec_module(script)
+        script.ROOT, script.licences = root, mock.Mock()
+        script.build_with_system_openssl = lambda _: Path("/built")
+        release = mock.Mock(**{"debian_package.side_effect": Packing})
+        runner = root / "tests/run"
+        runner.parent.mkdir()
+        for status, outcome in (0, Packing), (1, script.Refused):
+            runner.write_text(f'#!/bin/sh\necho "$MILLSTREAM $*" >"$0.call"\nexit {status}\n')
+            runner.chmod(0o755)
+            self.assertRaises(outcome, script.Release.make, release, None, [], [])
+            self.assertEqual(runner.with_suffix(".call").read_text(), "/built --shipped\n")
