@@ -37,7 +37,7 @@ def angled(parts: Iterable[str]) -> str:
 
 
 class Workspace:
-    """Libraries by name, each after those it depends on. Items of `internal` ones count only where others expose them."""
+    """Libraries by name, each after those it depends on. The paths of `internal` ones are not public."""
 
     def __init__(self, files: dict[str, Path], internal: Container[str] = ()):
         self.internal = internal
