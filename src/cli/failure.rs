@@ -8,7 +8,7 @@ use std::io;
 use std::process::ExitCode;
 
 /// Why a command ended without having done what it was asked.
-#[derive(Clone, Debug)]
+#[derive(Debug)]
 pub(super) struct Failure {
     what: String,
     advice: Option<String>,

@@ -12,11 +12,11 @@ use millstream::types::NodeId;
 use millstream::wire::ErrorCode;
 use millstream_client::Error;
 use millstream_client::diagnostics::Sections;
-use millstream_client::internal::{ConfigDetails, History, Stage};
+use millstream_client::internal::{ConfigDetails, Stage};
 use millstream_doctor::internal::HISTORY_SECONDS;
 use serde_json::{Map, Value, json};
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, OnceLock, mpsc};
+use std::sync::{Arc, mpsc};
 
 /// The files that are the output of a command.
 const COMMANDS: [(&str, &str); 9] = [
@@ -46,19 +46,6 @@ struct Cluster {
     deadline: Deadline,
 }
 
-/// Each broker's last hour, fetched once for its own file and for the trace.
-struct HistoryCache(BTreeMap<NodeId, OnceLock<Result<History, Failure>>>);
-
-impl HistoryCache {
-    fn get(&self, client: &mut Client, node: NodeId) -> Result<History, Failure> {
-        let mut fetch = || history::of_broker(client, node, HISTORY_SECONDS);
-        match self.0.get(&node) {
-            Some(cached) => cached.get_or_init(fetch).clone(),
-            None => fetch(),
-        }
-    }
-}
-
 /// Fails if no bootstrap server responds.
 pub(super) fn parts(
     connect: &Connect,
@@ -79,9 +66,6 @@ pub(super) fn parts(
         properties: to_text(properties),
         deadline,
     });
-    let empty = brokers.iter().map(|node| (*node, OnceLock::new()));
-    let histories = Arc::new(HistoryCache(empty.collect()));
-    let cache = histories.clone();
     let mut parts = vec![
         cluster.command(
             "doctor.json",
@@ -89,7 +73,7 @@ pub(super) fn parts(
         ),
         cluster.call("acls.json", acl_counts),
         cluster.call("balancer.json", balancer),
-        cluster.part("trace.json", move |client| trace(client, &cache)),
+        cluster.part("trace.json", trace),
     ];
     parts.extend(COMMANDS.map(|(name, command)| cluster.command(name, command)));
     for node in brokers {
@@ -102,10 +86,9 @@ pub(super) fn parts(
             let name = format!("brokers/{node}/{name}.json");
             cluster.call(&name, move |client| call(client, node))
         }));
-        let cache = histories.clone();
         parts.push(
             cluster.part(&format!("brokers/{node}/history.json"), move |client| {
-                cache.get(client, node).map(Content::History)
+                history::of_broker(client, node, HISTORY_SECONDS).map(Content::History)
             }),
         );
         parts.push(cluster.command(
@@ -174,8 +157,8 @@ impl Cluster {
 }
 
 /// The slowest second of the brokers that answer.
-fn trace(client: &mut Client, cache: &HistoryCache) -> Result<Content, Failure> {
-    let histories = Histories::fetch(client, None, &|client, node| cache.get(client, node))?;
+fn trace(client: &mut Client) -> Result<Content, Failure> {
+    let histories = Histories::fetch(client, None, HISTORY_SECONDS)?;
     let trace = Trace::new(&histories, None, Stage::Produce)?.into_json();
     Ok(match histories.failures() {
         Some(failures) => Content::Partial(trace, failures),

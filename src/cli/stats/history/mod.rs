@@ -64,8 +64,7 @@ impl Past {
 
     pub(super) fn run(self, connect: &Connect, node: Option<i32>) -> Result<(), Failure> {
         let seconds = self.history.or(self.stalls).unwrap_or(HISTORY_SECONDS);
-        let read = |client: &mut Client, node| of_broker(client, node, seconds);
-        let histories = Histories::fetch(&mut Client::new(connect), node, &read)?;
+        let histories = Histories::fetch(&mut Client::new(connect), node, seconds)?;
         if let Some(failures) = histories.failures() {
             warn(failures);
         }
@@ -91,11 +90,11 @@ pub(crate) struct Histories {
 }
 
 impl Histories {
-    /// Calls `read` for one broker or for all. It fails only if none of them answers.
+    /// The last `seconds` of one broker or of all. It fails only if none of them answers.
     pub(crate) fn fetch(
         client: &mut Client,
         node: Option<i32>,
-        read: &(dyn Fn(&mut Client, NodeId) -> Result<History, Failure> + Sync),
+        seconds: u32,
     ) -> Result<Histories, Failure> {
         let mut cluster = client.cluster()?;
         let brokers = &mut cluster.brokers;
@@ -104,7 +103,7 @@ impl Histories {
         let connect = client.options();
         let results = in_parallel(brokers, |broker| match broker.is_fenced && node.is_none() {
             true => Err(Failure::connection("it is down or fenced")),
-            false => read(&mut Client::new(connect), NodeId(broker.broker_id)),
+            false => of_broker(&mut Client::new(connect), NodeId(broker.broker_id), seconds),
         });
         let mut all = Histories {
             cluster_id: cluster.cluster_id.to_string(),
