@@ -4,6 +4,7 @@
 //! `millstream::wire` and so on everywhere else.
 
 pub mod batch;
+mod cold;
 pub mod limits;
 pub mod sorted;
 pub mod types;
@@ -17,6 +18,7 @@ pub mod internal {
     pub use crate::batch::contents::{Inflated, inflate, inflate_now, inflate_with};
     pub use crate::batch::stream::RecordStream;
     pub use crate::batch::thin::thin_records;
+    pub use crate::cold::{ColdCollect, ColdSort};
     pub use crate::wire::alter_share_group_offsets::*;
     pub use crate::wire::bounded::{ArrayEncoder, decode_request, encode_response_within};
     pub use crate::wire::call_mirrors::*;
