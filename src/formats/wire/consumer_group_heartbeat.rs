@@ -2,6 +2,7 @@
 //! that the broker assigns (KIP-848). Version 1 has regular expressions, and member ids that the client
 //! makes (KIP-1082).
 
+use super::codec::inlined::{read_field, write_field};
 use super::message::*;
 use super::{ErrorCode, Str};
 use crate::types::Uuid;

@@ -4,6 +4,7 @@
 //! of a follower's log (KIP-595), v13 names topics by id, v15 moves the replica into a tagged field
 //! (KIP-903), v16 tells new leaders (KIP-951), v17 and v18 serve KRaft's own replicas.
 
+use super::codec::inlined::{read_field, write_field};
 use super::message::*;
 use super::{ErrorCode, Records, Str};
 use crate::types::{Few, Uuid};

@@ -291,6 +291,20 @@ impl<'a> Nullable<'a> for Octets<'a> {
     }
 }
 
+/// Reads and checks the length of an array. Returns it with the argument of [`Reader::end_element`], or `None` for null.
+fn begin_array(
+    reader: &mut Reader<'_>,
+    form: Form,
+    element_bytes_min: usize,
+) -> Result<Option<(usize, usize)>, DecodeError> {
+    let Some(count) = reader.long_length(form.flexible)? else {
+        return Ok(None);
+    };
+    // Elements that cannot all be there are refused before any memory is taken for them.
+    reader.need(count.saturating_mul(element_bytes_min.max(1)))?;
+    Ok(Some((count, reader.count_elements(count)?)))
+}
+
 /// An array in memory: a list of any length, or one that mostly has one element.
 macro_rules! array {
     ($list:ty) => {
@@ -315,12 +329,10 @@ macro_rules! array {
                 reader: &mut Reader<'a>,
                 form: Form,
             ) -> Result<Option<Self>, DecodeError> {
-                let Some(count) = reader.long_length(form.flexible)? else {
+                let Some((count, enclosing_bytes)) = begin_array(reader, form, T::bytes_min(form))?
+                else {
                     return Ok(None);
                 };
-                // Elements that cannot all be there are refused before any memory is taken for them.
-                reader.need(count.saturating_mul(T::bytes_min(form).max(1)))?;
-                let enclosing_bytes = reader.count_elements(count)?;
                 let mut elements = <$list>::with_capacity(count);
                 for _ in 0..count {
                     elements.push(T::read(reader, form)?);
@@ -335,10 +347,12 @@ macro_rules! array {
                 form: Form,
             ) -> Result<(), EncodeError> {
                 writer.long_length(value.map(|list| list.len()), form.flexible)?;
-                value
-                    .into_iter()
-                    .flatten()
-                    .try_for_each(|element| element.write(writer, form))
+                if let Some(elements) = value {
+                    for element in elements {
+                        element.write(writer, form)?;
+                    }
+                }
+                Ok(())
             }
         }
     };

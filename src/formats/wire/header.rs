@@ -1,9 +1,10 @@
 //! What stands before a request and before a response, and whole frames.
 
 use super::api_key::ApiKey;
+use super::codec::read_tagged;
 use super::error::{DecodeError, EncodeError};
 use super::field::Kind;
-use super::message::{Body, Message, read_tagged};
+use super::message::{Body, Message};
 use super::writer::{Hole, Refusal};
 use super::{Reader, Str, Writer};
 use crate::limits;

@@ -1,5 +1,6 @@
 //! Heartbeat (12): a member of a classic group is alive, and learns of a rebalance.
 
+use super::codec::inlined::{read_field, write_field};
 use super::message::*;
 use super::{ErrorCode, Str};
 

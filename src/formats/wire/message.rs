@@ -29,11 +29,11 @@
 //! a varint, 0 for null and 1 for a value.
 //!
 //! The macro makes the structs, their defaults, reading and writing for every version, and
-//! [`Field::KIND`]: the table as data, which the tests walk over.
+//! [`Field::KIND`]: the table as data, which the tests walk over. The generated code calls [`codec`] once per field.
 
 use super::api_key::ApiKey;
 use super::error::{DecodeError, EncodeError, Obstacle, Problem};
-use super::field::{Field, Form, Kind, Versions};
+use super::field::{Field, Form, Versions};
 use super::{Reader, Writer};
 
 /// A message: the structure at the root of a table.
@@ -118,11 +118,23 @@ macro_rules! given {
     };
 }
 
-/// The statement, if there is a tag.
+/// The first tokens if there is a tag, else the second.
 macro_rules! if_tagged {
-    ([] $statement:block) => {};
-    ([$tag:literal] $statement:block) => {
-        $statement
+    ([] { $($tagged:tt)* } else { $($untagged:tt)* }) => { $($untagged)* };
+    ([$($tag:literal)+] { $($tagged:tt)* } else { $($untagged:tt)* }) => { $($tagged)* };
+}
+
+/// Whether a field differs from its default.
+macro_rules! is_set {
+    ($field:expr; $($default:expr)?) => { codec::is_set(&$field, given!($($default)?; Default::default())) };
+}
+
+/// The check, unless the field is in every version or may be dropped.
+macro_rules! if_rejectable {
+    ([0+] $check:tt) => {};
+    ($versions:tt ignorable $check:tt) => {};
+    ($versions:tt $check:tt) => {
+        $check
     };
 }
 
@@ -155,69 +167,66 @@ macro_rules! structure {
             }
         }
 
-        #[allow(unused_variables, unused_mut)] // a structure may have no fields, or no tagged ones
-        impl<'a> $crate::wire::Field<'a> for $name $(<$life>)? {
-            const KIND: $crate::wire::Kind = $crate::wire::Kind::Structure(
-                stringify!($name),
-                &[$(
-                    $crate::wire::Row {
-                        name: stringify!($field),
-                        kind: <$type as $crate::wire::Field>::KIND,
-                        versions: versions!($($versions)*),
-                        tag: given!($(Some($tag))?; None),
-                        nullable: given!(
-                            $(versions!($($nullable)*))?; $crate::wire::Versions::ALL
-                        ),
-                        ignorable: given!($(stringify!($ignorable).len() > 0)?; false),
-                    },
-                )*],
-            );
+        impl $(<$life>)? $name $(<$life>)? {
+            /// The table. The methods below bind each row to the name of its field.
+            const ROWS: &'static [$crate::wire::Row; <[&str]>::len(&[$(stringify!($field)),*])] = &[$(
+                $crate::wire::Row {
+                    name: stringify!($field),
+                    kind: <$type as $crate::wire::Field>::KIND,
+                    versions: versions!($($versions)*),
+                    tag: given!($(Some($tag))?; None),
+                    nullable: given!($(versions!($($nullable)*))?; $crate::wire::Versions::ALL),
+                    ignorable: given!($(given!(true; $ignorable))?; false),
+                },
+            )*];
+        }
 
+        // A structure may have no fields, or no tagged ones.
+        #[allow(unused_mut, unused_labels, unreachable_code, unused_variables)]
+        impl<'a> $crate::wire::Field<'a> for $name $(<$life>)? {
+            const KIND: $crate::wire::Kind = $crate::wire::Kind::Structure(stringify!($name), Self::ROWS);
+
+            #[inline]
             fn bytes_min(form: $crate::wire::Form) -> usize {
-                let mut bytes = usize::from(form.flexible);
-                $(
-                    if $crate::wire::message::untagged(given!($(Some($tag))?; None)) && versions!($($versions)*).contain(form.version)
-                    {
-                        bytes += <$type as $crate::wire::Field>::bytes_min(form);
-                    }
-                )*
-                bytes
+                let [$($field),*] = Self::ROWS;
+                form.flexible as usize $(+ codec::field_bytes_min::<$type>($field, form))*
             }
 
             fn read(
                 reader: &mut $crate::wire::Reader<'a>,
                 form: $crate::wire::Form,
             ) -> Result<Self, $crate::wire::DecodeError> {
+                let [$($field),*] = Self::ROWS;
                 let mut value = Self::default();
-                $(
-                    if $crate::wire::message::untagged(given!($(Some($tag))?; None)) && versions!($($versions)*).contain(form.version)
-                    {
-                        value.$field = $crate::wire::message::read_field(
-                            reader,
-                            form,
-                            given!($(versions!($($nullable)*))?; $crate::wire::Versions::ALL),
-                        )
-                        .map_err(|error| error.at(stringify!($name), stringify!($field)))?;
+                let failure = &mut None;
+                'fields: {
+                    $(if_tagged!([$($tag)?] {} else {
+                        if !read_field(&mut value.$field, $field, reader, form, failure) {
+                            break 'fields;
+                        }
+                    });)*
+                    if form.flexible && !reader.skip_zero() {
+                        let known = if_tagged!([$($($tag)?)*] {
+                            |reader: &mut $crate::wire::Reader<'a>, tag| {
+                                $($(
+                                    if tag == $tag && $field.versions.contain(form.version) {
+                                        value.$field = $crate::wire::Field::read_in_tag(reader, form)
+                                            .map_err(|error| error.at(stringify!($name), stringify!($field)))?;
+                                        return Ok(true);
+                                    }
+                                )?)*
+                                Ok(false)
+                            }
+                        } else {
+                            codec::no_tags
+                        });
+                        if !codec::read_tags(reader, failure, known) {
+                            break 'fields;
+                        }
                     }
-                )*
-                if form.flexible {
-                    $crate::wire::message::read_tagged(reader, |reader, tag| {
-                        $(
-                            if_tagged!([$($tag)?] {
-                                if tag == given!($($tag)?; u32::MAX)
-                                    && versions!($($versions)*).contain(form.version)
-                                {
-                                    value.$field = $crate::wire::Field::read_in_tag(reader, form)
-                                        .map_err(|error| error.at(stringify!($name), stringify!($field)))?;
-                                    return Ok(true);
-                                }
-                            });
-                        )*
-                        Ok(false)
-                    })
-                    .map_err(|error| error.at(stringify!($name), "tagged fields"))?;
+                    return Ok(value);
                 }
-                Ok(value)
+                Err(codec::decode_error(failure, stringify!($name)))
             }
 
             fn write(
@@ -225,84 +234,82 @@ macro_rules! structure {
                 writer: &mut $crate::wire::Writer,
                 form: $crate::wire::Form,
             ) -> Result<(), $crate::wire::EncodeError> {
+                let [$($field),*] = Self::ROWS;
                 let mut tags = 0u32;
-                $(
-                    if versions!($($versions)*).contain(form.version) {
-                        if $crate::wire::message::untagged(given!($(Some($tag))?; None)) {
-                            $crate::wire::message::write_field(
-                                &self.$field,
-                                writer,
-                                form,
-                                given!($(versions!($($nullable)*))?; $crate::wire::Versions::ALL),
-                            )
-                            .map_err(|error| error.at(stringify!($name), stringify!($field)))?;
-                        } else if $crate::wire::message::is_set(&self.$field, given!($($default)?; Default::default())) {
-                            tags += 1;
-                        }
-                    } else if !given!($(stringify!($ignorable).len() > 0)?; false)
-                        && $crate::wire::message::is_set(&self.$field, given!($($default)?; Default::default()))
-                    {
-                        return Err($crate::wire::EncodeError::new($crate::wire::Obstacle::Absent)
-                            .at(stringify!($name), stringify!($field)));
-                    }
-                )*
-                if form.flexible {
-                    writer.uvarint(tags);
+                let failure = &mut None;
+                'fields: {
                     $(
+                        if_rejectable!([$($versions)*] $($ignorable)? {
+                            if !$field.versions.contain(form.version) && is_set!(self.$field; $($default)?) {
+                                codec::reject_absent($field, failure);
+                                break 'fields;
+                            }
+                        });
                         if_tagged!([$($tag)?] {
-                            if versions!($($versions)*).contain(form.version)
-                                && $crate::wire::message::is_set(&self.$field, given!($($default)?; Default::default()))
-                            {
-                                writer
-                                    .tagged(given!($($tag)?; u32::MAX), |writer| {
-                                        self.$field.write_in_tag(writer, form)
-                                    })
-                                    .map_err(|error| error.at(stringify!($name), stringify!($field)))?;
+                            let is_sent = $field.versions.contain(form.version) && is_set!(self.$field; $($default)?);
+                            tags += u32::from(is_sent);
+                            let $field = is_sent.then_some($field);
+                        } else {
+                            if !write_field(&self.$field, $field, writer, form, failure) {
+                                break 'fields;
                             }
                         });
                     )*
+                    if form.flexible {
+                        writer.uvarint(tags);
+                        $($(
+                            if let Some(row) = $field
+                                && !codec::write_tag($tag, &self.$field, row, writer, form, failure)
+                            {
+                                break 'fields;
+                            }
+                        )?)*
+                    }
+                    return Ok(());
                 }
-                Ok(())
+                Err(codec::encode_error(failure, stringify!($name)))
             }
         }
 
+        // Few structures are ever null, and `#[inline]` generates code only for those.
         impl<'a> $crate::wire::Nullable<'a> for $name $(<$life>)? {
+            #[inline]
             fn nullable_bytes_min(_: $crate::wire::Form) -> usize {
                 1
             }
 
+            #[inline]
             fn read_nullable(
                 reader: &mut $crate::wire::Reader<'a>,
                 form: $crate::wire::Form,
             ) -> Result<Option<Self>, $crate::wire::DecodeError> {
-                let is_there = reader.int8()? >= 0;
-                $crate::wire::message::read_if_there(is_there, reader, form)
+                codec::read_optional(reader, form, false)
             }
 
+            #[inline]
             fn write_nullable(
                 value: Option<&Self>,
                 writer: &mut $crate::wire::Writer,
                 form: $crate::wire::Form,
             ) -> Result<(), $crate::wire::EncodeError> {
-                writer.int8(if value.is_some() { 1 } else { -1 });
-                value.map_or(Ok(()), |value| $crate::wire::Field::write(value, writer, form))
+                codec::write_optional(value, writer, form, false)
             }
 
+            #[inline]
             fn read_nullable_in_tag(
                 reader: &mut $crate::wire::Reader<'a>,
                 form: $crate::wire::Form,
             ) -> Result<Option<Self>, $crate::wire::DecodeError> {
-                let is_there = reader.uvarint()? > 0;
-                $crate::wire::message::read_if_there(is_there, reader, form)
+                codec::read_optional(reader, form, true)
             }
 
+            #[inline]
             fn write_nullable_in_tag(
                 value: Option<&Self>,
                 writer: &mut $crate::wire::Writer,
                 form: $crate::wire::Form,
             ) -> Result<(), $crate::wire::EncodeError> {
-                writer.uvarint(u32::from(value.is_some()));
-                value.map_or(Ok(()), |value| $crate::wire::Field::write(value, writer, form))
+                codec::write_optional(value, writer, form, true)
             }
         }
     };
@@ -343,95 +350,5 @@ macro_rules! body {
     };
 }
 
-pub(super) use {body, given, if_tagged, message, structure, versions};
-
-/// Whether a field without this tag stands in the table's order.
-pub(super) const fn untagged(tag: Option<u32>) -> bool {
-    tag.is_none()
-}
-
-/// Whether a field holds something else than its default.
-pub(super) fn is_set<T: PartialEq>(value: &T, default: T) -> bool {
-    *value != default
-}
-
-/// Reads a field, which may be null only in the versions `nullable`.
-pub(super) fn read_field<'a, T: Field<'a>>(
-    reader: &mut Reader<'a>,
-    form: Form,
-    nullable: Versions,
-) -> Result<T, DecodeError> {
-    let enclosing_bytes = reader.begin_structure();
-    let value = T::read(reader, form)?;
-    if const {
-        matches!(
-            T::KIND,
-            Kind::Structure(..) | Kind::Nullable(Kind::Structure(..))
-        )
-    } {
-        reader.end_element(enclosing_bytes);
-    }
-    if value.is_null() && !nullable.contain(form.version) {
-        return Err(reader.error(Problem::Null));
-    }
-    Ok(value)
-}
-
-/// Writes a field, which may be null only in the versions `nullable`.
-pub(super) fn write_field<'a, T: Field<'a>>(
-    value: &T,
-    writer: &mut Writer,
-    form: Form,
-    nullable: Versions,
-) -> Result<(), EncodeError> {
-    if value.is_null() && !nullable.contain(form.version) {
-        return Err(EncodeError::new(Obstacle::Null));
-    }
-    value.write(writer, form)
-}
-
-/// Tagged fields of one structure, as in Kafka: far more than any message has.
-const TAGGED_FIELDS_MAX: u32 = 10_000;
-
-/// A tagged field takes about as long to read as this many bytes of text, even if it is empty.
-const TAGGED_FIELD_TEXT_BYTES: usize = 16;
-
-/// Reads the tagged fields at the end of a structure. `known` reads a tag's field and returns true,
-/// or returns false for a tag that it does not know, which is passed over.
-pub(super) fn read_tagged<'a>(
-    reader: &mut Reader<'a>,
-    mut known: impl FnMut(&mut Reader<'a>, u32) -> Result<bool, DecodeError>,
-) -> Result<(), DecodeError> {
-    let count = reader.uvarint()?;
-    if count > TAGGED_FIELDS_MAX {
-        return Err(reader.error(Problem::Elements(count as usize)));
-    }
-    for _ in 0..count {
-        reader.count_text(TAGGED_FIELD_TEXT_BYTES)?;
-        let tag = reader.uvarint()?;
-        let announced = reader.uvarint()? as usize;
-        reader.need(announced)?;
-        let start = reader.position();
-        if !known(reader, tag)? {
-            reader.skip(announced)?;
-        }
-        let taken = reader.position() - start;
-        if taken != announced {
-            return Err(reader.error(Problem::TagSize {
-                tag,
-                announced,
-                taken,
-            }));
-        }
-    }
-    Ok(())
-}
-
-/// Reads a structure that may be null, behind the number that says whether it is there.
-pub(super) fn read_if_there<'a, T: Field<'a>>(
-    is_there: bool,
-    reader: &mut Reader<'a>,
-    form: Form,
-) -> Result<Option<T>, DecodeError> {
-    is_there.then(|| T::read(reader, form)).transpose()
-}
+pub(super) use super::codec::{self, read_field, write_field};
+pub(super) use {body, given, if_rejectable, if_tagged, is_set, message, structure, versions};

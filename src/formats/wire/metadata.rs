@@ -3,6 +3,7 @@
 //! A null topic list asks for all topics, an empty one for none; in v0, which has no null, an empty
 //! list asks for all.
 
+use super::codec::inlined::{read_field, write_field};
 use super::message::*;
 use super::{ErrorCode, Str};
 use crate::types::Uuid;

@@ -67,6 +67,7 @@ mod api_key;
 pub(crate) mod bounded;
 pub(crate) mod call_mirrors;
 pub(crate) mod call_schema_registry;
+mod codec;
 mod error;
 mod error_code;
 mod field;

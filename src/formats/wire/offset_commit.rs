@@ -6,6 +6,7 @@
 //! Kafka 4 starts at version 2. Version 1, which librdkafka before 1.3 sends, has a time of commit per
 //! partition instead.
 
+use super::codec::inlined::{read_field, write_field};
 use super::message::*;
 use super::{ErrorCode, Str};
 use crate::types::Uuid;

@@ -3,6 +3,7 @@
 //! A request with acks 0 gets no response at all. v12 promises implicit partition adds for
 //! transactions (KIP-890), v13 names topics by id (KIP-516).
 
+use super::codec::inlined::{read_field, write_field};
 use super::message::*;
 use super::{ErrorCode, Records, Str};
 use crate::types::{Few, Uuid};

@@ -165,6 +165,18 @@ impl<'a> Reader<'a> {
         }
     }
 
+    /// Skips the next byte if it is 0 and lies in the current chunk, as the count of tagged fields usually does.
+    #[inline]
+    pub(super) fn skip_zero(&mut self) -> bool {
+        let [0, after @ ..] = self.current else {
+            return false;
+        };
+        self.current = after;
+        self.position += 1;
+        self.remaining -= 1;
+        true
+    }
+
     #[inline(never)]
     fn long_uvarint(&mut self) -> Result<u32, DecodeError> {
         let mut value: u32 = 0;

@@ -3,6 +3,7 @@
 //! A response holds whole batches and the ranges in them that the member has acquired. v2 adds the
 //! acquire mode (KIP-1206) and the renewal of locks (KIP-1222).
 
+use super::codec::inlined::{read_field, write_field};
 use super::message::*;
 use super::{ErrorCode, Records, Str};
 use crate::types::{Few, Uuid};
