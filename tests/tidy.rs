@@ -19,6 +19,7 @@ const IMPORTS: &[(&str, &[&str])] = &[
     ("mutation", &[]),
     ("text", &[]),
     ("random", &[]),
+    ("fixtures", &["wire"]),
     ("config", &["text"]),
     ("metrics", &[]),
     // the kernel, fenced
@@ -96,7 +97,11 @@ const IMPORTS: &[(&str, &[&str])] = &[
             PURE, "io", "job", "store", "net", "mail", "shard", "config", "metrics",
         ],
     ),
-    ("monitoring", &["metadata", "metrics", "config", "group"]),
+    // `server` only for the test that lists all metrics in the manual.
+    (
+        "monitoring",
+        &["metadata", "metrics", "config", "group", "server"],
+    ),
     ("recover", &[PURE, "io", "store", "shard", "config"]),
     ("server", &[ALL]),
     ("compat", &[ALL]),
@@ -147,7 +152,7 @@ const SHARD_FOLDERS: &[(&str, &[&str])] = &[
 
 /// The vocabulary that every room shares.
 const EVERYWHERE: &[&str] = &[
-    "types", "limits", "cost", "sorted", "mutation", "random", "prelude",
+    "types", "limits", "cost", "sorted", "mutation", "random", "prelude", "fixtures",
 ];
 /// Stands for every pure room.
 const PURE: &str = "the pure rooms";

@@ -204,7 +204,7 @@ impl UsedUp {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::types::Timestamp;
+    use millstream_model::fixtures::at_us;
 
     const KAFKAS: Window = Window {
         samples: 11,
@@ -310,10 +310,7 @@ mod tests {
 
     #[test]
     fn a_quota_is_used_up_for_its_time_or_until_it_is_changed() {
-        let at = |ms: u64| Now {
-            monotonic_us: ms * 1000,
-            wall: Timestamp(0),
-        };
+        let at = |ms: u64| at_us(ms * 1000);
         let used_up = UsedUp::new(at(5), 10, 100);
         assert_eq!(used_up.until_us(at(14), Some(100)), Some(15_000));
         assert_eq!(used_up.until_us(at(15), Some(100)), None);

@@ -10,6 +10,7 @@
 
 pub mod config;
 pub mod cost;
+pub mod fixtures;
 pub mod metadata;
 pub mod mutation;
 pub mod random;

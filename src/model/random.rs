@@ -20,6 +20,11 @@ impl Random {
         mixed ^ (mixed >> 31)
     }
 
+    /// A number below `bound`, which is positive.
+    pub fn below(&mut self, bound: u64) -> u64 {
+        self.draw() % bound
+    }
+
     /// 128 bits more.
     pub fn bytes(&mut self) -> [u8; 16] {
         let high = u128::from(self.draw()) << 64;

@@ -70,11 +70,6 @@ impl Manifest {
         range.map_or(0, |range| range.end - range.start)
     }
 
-    /// Whether downloads of the indexes are checked, which they are unless Apache Kafka uploaded the segment.
-    pub fn has_checksums(&self) -> bool {
-        self.checksums.is_some()
-    }
-
     /// Whether the `.log` object differs from the segment file.
     pub fn is_compressed(&self) -> bool {
         self.chunk_ends.is_some()

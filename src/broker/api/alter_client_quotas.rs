@@ -50,7 +50,7 @@ pub(super) fn begin(
         validate_only: request.validate_only,
     };
     let ask = Ask::Admin(AdminAsk::Alter(alteration));
-    context.asks.asks.push((Context::CONTROLLER, ask));
+    context.ask_controller(ask);
     let head = *head;
     let waiting = AlterClientQuotas { head, entities };
     Ok(Progress::Wait(Pending::AlterClientQuotas(waiting)))

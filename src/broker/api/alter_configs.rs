@@ -128,10 +128,7 @@ pub(super) fn ask(
         changes,
         validate_only,
     };
-    context
-        .asks
-        .asks
-        .push((Context::CONTROLLER, Ask::Admin(ask)));
+    context.ask_controller(Ask::Admin(ask));
     Progress::Wait(Pending::AlterConfigs(waiting))
 }
 

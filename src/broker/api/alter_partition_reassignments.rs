@@ -54,7 +54,7 @@ pub(super) fn begin(
         topics: topics.collect(),
     };
     let ask = Ask::Admin(AdminAsk::Alter(alteration));
-    context.asks.asks.push((Context::CONTROLLER, ask));
+    context.ask_controller(ask);
     Ok(Progress::Wait(Pending::AlterPartitionReassignments(
         waiting,
     )))

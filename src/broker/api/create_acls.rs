@@ -36,7 +36,7 @@ pub(super) fn begin(
         permission: creation.permission_type,
     });
     let ask = Ask::Admin(AdminAsk::Alter(Alteration::CreateAcls(acls.collect())));
-    context.asks.asks.push((Context::CONTROLLER, ask));
+    context.ask_controller(ask);
     let head = *head;
     Ok(Progress::Wait(Pending::boxed(
         move |_, answer| match answer {

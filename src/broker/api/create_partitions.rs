@@ -50,10 +50,7 @@ pub(super) fn begin(
         topics,
         validate_only: request.validate_only,
     };
-    context
-        .asks
-        .asks
-        .push((Context::CONTROLLER, Ask::Admin(ask)));
+    context.ask_controller(Ask::Admin(ask));
     Ok(Progress::Wait(Pending::CreatePartitions(
         CreatePartitions {
             head: *head,

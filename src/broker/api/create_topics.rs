@@ -68,10 +68,7 @@ pub(super) fn begin(
         topics: allowed,
         validate_only: request.validate_only,
     };
-    context
-        .asks
-        .asks
-        .push((Context::CONTROLLER, Ask::Admin(ask)));
+    context.ask_controller(Ask::Admin(ask));
     Ok(Progress::Wait(Pending::CreateTopics(CreateTopics {
         head: *head,
         refused,

@@ -19,7 +19,7 @@ pub(super) fn submit(
     respond: impl FnOnce(Vec<Result<(), Refusal>>) -> Progress + Send + 'static,
 ) -> Progress {
     let ask = Ask::Admin(AdminAsk::Alter(Alteration::Credentials(changes)));
-    context.asks.asks.push((Context::CONTROLLER, ask));
+    context.ask_controller(ask);
     Progress::Wait(Pending::boxed(move |_, answer| match answer {
         Answer::Admin(answer) => respond(answer.altered()),
         _ => unreachable!("the controller responds to an admin request"),

@@ -38,7 +38,7 @@ pub(super) fn begin(
         )
     });
     let ask = Ask::Admin(AdminAsk::DeleteAcls(filters.collect()));
-    context.asks.asks.push((Context::CONTROLLER, ask));
+    context.ask_controller(ask);
     let head = *head;
     Ok(Progress::Wait(Pending::boxed(
         move |_, answer| match answer {

@@ -52,10 +52,7 @@ pub(super) fn begin(
                 .is_none()
         });
     }
-    context.asks.asks.push((
-        Context::CONTROLLER,
-        Ask::Admin(AdminAsk::DeleteTopics { topics }),
-    ));
+    context.ask_controller(Ask::Admin(AdminAsk::DeleteTopics { topics }));
     Ok(Progress::Wait(Pending::DeleteTopics(DeleteTopics {
         head: *head,
         refused,

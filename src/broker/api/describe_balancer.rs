@@ -24,7 +24,7 @@ pub(super) fn begin(
         forwarded::ask(context, frame.to_vec().into());
     } else {
         let ask = Ask::Balancer(Box::new(BalancerAsk::Describe { dry_run }));
-        context.asks.asks.push((Context::CONTROLLER, ask));
+        context.ask_controller(ask);
     }
     let head = *head;
     Ok(Progress::Wait(Pending::boxed(

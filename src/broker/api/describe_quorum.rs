@@ -37,7 +37,7 @@ pub(super) fn begin(
         return Ok(super::voters::describe_quorum(context, head));
     }
     let ask = Ask::Inspect(InspectAsk::QuorumProgress);
-    context.asks.asks.push((Context::CONTROLLER, ask));
+    context.ask_controller(ask);
     let waiting = DescribeQuorum { head: *head };
     Ok(Progress::Wait(Pending::DescribeQuorum(waiting)))
 }

@@ -50,7 +50,7 @@ pub(super) fn begin(
         topics.collect()
     });
     let ask = Ask::Admin(AdminAsk::ElectLeaders { kind, partitions });
-    context.asks.asks.push((Context::CONTROLLER, ask));
+    context.ask_controller(ask);
     Ok(Progress::Wait(Pending::ElectLeaders(waiting)))
 }
 

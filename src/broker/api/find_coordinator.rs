@@ -88,10 +88,7 @@ pub(super) fn begin(
         topics: vec![internal_topics::made_on_the_way(context, topic.to_owned())],
         validate_only: false,
     };
-    context
-        .asks
-        .asks
-        .push((Context::CONTROLLER, Ask::Admin(ask)));
+    context.ask_controller(Ask::Admin(ask));
     Ok(Progress::Wait(Pending::FindCoordinator(find)))
 }
 

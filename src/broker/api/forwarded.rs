@@ -37,7 +37,7 @@ pub(super) fn has_others(context: &Context<'_>) -> bool {
 pub(super) fn ask(context: &mut Context<'_>, frame: Bytes) {
     let requester = Box::new(context.requester());
     let ask = Ask::Admin(AdminAsk::Forward { frame, requester });
-    context.asks.asks.push((Context::CONTROLLER, ask));
+    context.ask_controller(ask);
 }
 
 /// Replies with the controller's response, which has its header.

@@ -41,10 +41,7 @@ pub(super) fn begin(
             move |error, producer| respond(&head, error, producer),
         ));
     }
-    context
-        .asks
-        .asks
-        .push((Context::CONTROLLER, Ask::Admin(AdminAsk::ProducerId)));
+    context.ask_controller(Ask::Admin(AdminAsk::ProducerId));
     Ok(Progress::Wait(Pending::InitProducerId(InitProducerId {
         head,
     })))

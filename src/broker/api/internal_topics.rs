@@ -62,14 +62,8 @@ pub(super) fn coordinator<'a>(
     context: &'a Context<'_>,
     group: &str,
 ) -> Result<(&'a Arc<Topic>, PartitionId), ErrorCode> {
-    let topic = context
-        .image
-        .topic(OFFSETS_TOPIC_NAME)
-        .filter(|topic| !topic.partitions.is_empty())
-        .ok_or(ErrorCode::NOT_COORDINATOR)?;
-    let partition = PartitionId {
-        topic: topic.id,
-        index: metadata::coordinating_partition(group, topic.partitions.len() as i32),
-    };
-    Ok((topic, partition))
+    let topic = context.image.topic(OFFSETS_TOPIC_NAME);
+    topic
+        .and_then(|topic| Some((topic, metadata::coordinator_in(topic, group)?)))
+        .ok_or(ErrorCode::NOT_COORDINATOR)
 }

@@ -82,10 +82,7 @@ pub(super) fn begin(
                 topics: made.collect(),
                 validate_only: false,
             };
-            context
-                .asks
-                .asks
-                .push((Context::CONTROLLER, Ask::Admin(ask)));
+            context.ask_controller(Ask::Admin(ask));
             attribution::attribute_changes(context, head);
             return Ok(Progress::Wait(Pending::Metadata(AutoCreate {
                 head: *head,

@@ -61,7 +61,7 @@ pub(super) fn decide(
         _ => return Ok(head.not_served()),
     };
     let ask = Ask::Admin(AdminAsk::Broker(ask));
-    context.asks.asks.push((Context::CONTROLLER, ask));
+    context.ask_controller(ask);
     Ok(wait(FromBroker::Decision(*head)))
 }
 
@@ -76,7 +76,7 @@ pub(super) fn report_pulse(context: &mut Context<'_>, node: NodeId, source: Puls
     };
     context.session.pulse = Some(Box::new(pulse));
     let ask = Ask::Quorum(Box::new(QuorumAsk::Pulse(pulse)));
-    context.asks.asks.push((Context::CONTROLLER, ask));
+    context.ask_controller(ask);
 }
 
 /// A heartbeat of Millstream's broker is two asks, which are answered in their order: its status, and Kafka's fields.
@@ -102,10 +102,7 @@ fn heartbeat(
             logs: request.logs,
             load: request.load,
         };
-        context
-            .asks
-            .asks
-            .push((Context::CONTROLLER, Ask::BrokerStatus(Box::new(status))));
+        context.ask_controller(Ask::BrokerStatus(Box::new(status)));
     }
     let ask = BrokerAsk::Beat(BrokerHeartbeatRequest {
         broker_id: request.broker_id,
@@ -116,10 +113,7 @@ fn heartbeat(
         offline_log_dirs: request.offline_log_dirs,
         cordoned_log_dirs: request.cordoned_log_dirs,
     });
-    context
-        .asks
-        .asks
-        .push((Context::CONTROLLER, Ask::Admin(AdminAsk::Broker(ask))));
+    context.ask_controller(Ask::Admin(AdminAsk::Broker(ask)));
     if !is_extended {
         return wait(FromBroker::Decision(head));
     }
@@ -245,7 +239,7 @@ pub(super) fn fetch(
                 Some(reader) => Ask::ObserveMetadataLog(ask, Box::new(reader)),
                 None => Ask::MetadataLog(ask),
             };
-            context.asks.asks.push((Context::CONTROLLER, ask));
+            context.ask_controller(ask);
             Progress::Wait(Pending::boxed(move |_, answer| match answer {
                 Answer::MetadataLog(answer) => log_answered(&leader, &head, &answer),
                 _ => routine(lead_elsewhere(
@@ -431,7 +425,7 @@ pub(super) fn fetch_snapshot(
         } else {
             Ask::MetadataSnapshot(id, position)
         };
-        context.asks.asks.push((Context::CONTROLLER, ask));
+        context.ask_controller(ask);
         Progress::Wait(Pending::boxed(move |_, answer| {
             let Answer::MetadataSnapshot(part) = answer else {
                 unreachable!("nobody asked for {answer:?}")

@@ -8,10 +8,10 @@ use super::request::{Context, Head, Progress, respond_with};
 use crate::config::{self, Controllers};
 use crate::io::Pieces;
 use crate::mail::{Answer, Ask, InspectAsk, Inspected};
-use crate::metadata::{Image, Resource, State};
+use crate::metadata::{Image, Resource, State, config_record};
 use crate::types::ShardId;
 use crate::wire::{
-    ConfigRecord, DecodeError, MetadataRecord, RecoveryStateRequest, RecoveryStateResponse,
+    DecodeError, MetadataRecord, RecoveryStateRequest, RecoveryStateResponse,
     RemoveDelegationTokenRecord, RemoveUserScramCredentialRecord, encode_response,
 };
 
@@ -125,12 +125,7 @@ fn secret_removals(image: &Image) -> Vec<MetadataRecord<'static>> {
         .filter(|(resource, _)| resource.kind == Resource::BROKER)
     {
         for name in settings.keys().filter(|name| config::may_be_secret(name)) {
-            records.push(MetadataRecord::Config(ConfigRecord {
-                resource_type: resource.kind,
-                resource_name: resource.name.clone().into(),
-                name: name.clone().into(),
-                value: None,
-            }));
+            records.push(config_record(resource.kind, &resource.name, name, None));
         }
     }
     records
@@ -153,13 +148,8 @@ mod tests {
             .into_iter()
             .chain(public)
         {
-            let record = ConfigRecord {
-                resource_type: Resource::BROKER,
-                resource_name: "".into(),
-                name: name.into(),
-                value: Some("1".into()),
-            };
-            image.replay(&MetadataRecord::Config(record)).unwrap();
+            let record = config_record(Resource::BROKER, "", name, Some("1"));
+            image.replay(&record).unwrap();
         }
         for record in secret_removals(&image) {
             image.replay(&record).unwrap();

@@ -464,6 +464,10 @@ impl Context<'_> {
 
     /// The shard that owns the metadata log.
     pub(super) const CONTROLLER: ShardId = ShardId(0);
+
+    pub(super) fn ask_controller(&mut self, ask: Ask) {
+        self.asks.asks.push((Self::CONTROLLER, ask));
+    }
 }
 
 /// What a client may see at that isolation level. Kafka refuses a request with any other.

@@ -132,7 +132,7 @@ pub(super) fn replicated(context: &mut Context<'_>, bytes: u64) -> bool {
         bytes,
         bound,
     };
-    context.asks.asks.push((Context::CONTROLLER, ask));
+    context.ask_controller(ask);
     true
 }
 
@@ -212,10 +212,7 @@ fn debit(
 fn ask(context: &mut Context<'_>, debits: Vec<Debit>) -> bool {
     let any = !debits.is_empty();
     if any {
-        context
-            .asks
-            .asks
-            .push((Context::CONTROLLER, Ask::Charge(debits)));
+        context.ask_controller(Ask::Charge(debits));
     }
     any
 }

@@ -67,10 +67,7 @@ fn retry_with_fresh_id(
     mut call: Call,
     respond: impl FnOnce(ErrorCode, Producer) -> Progress + Send + 'static,
 ) -> Progress {
-    context
-        .asks
-        .asks
-        .push((Context::CONTROLLER, Ask::Admin(AdminAsk::ProducerId)));
+    context.ask_controller(Ask::Admin(AdminAsk::ProducerId));
     Progress::Wait(Pending::boxed(move |context, answer| {
         let Answer::Admin(AdminAnswer::ProducerId(Ok(id))) = answer else {
             return respond(ErrorCode::COORDINATOR_LOAD_IN_PROGRESS, Producer::NONE);

@@ -21,7 +21,7 @@ pub(super) fn begin(
     let request: UnregisterBrokerRequest = head.decode(&frame)?;
     let alteration = Alteration::Unregister(NodeId(request.broker_id));
     let ask = Ask::Admin(AdminAsk::Alter(alteration));
-    context.asks.asks.push((Context::CONTROLLER, ask));
+    context.ask_controller(ask);
     let waiting = UnregisterBroker { head: *head };
     Ok(Progress::Wait(Pending::UnregisterBroker(waiting)))
 }

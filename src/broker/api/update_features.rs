@@ -39,7 +39,7 @@ pub(super) fn begin(
         validate_only: request.validate_only,
     };
     let ask = Ask::Admin(AdminAsk::Alter(alteration));
-    context.asks.asks.push((Context::CONTROLLER, ask));
+    context.ask_controller(ask);
     let features = request.feature_updates.iter();
     Ok(Progress::Wait(Pending::UpdateFeatures(UpdateFeatures {
         head: *head,

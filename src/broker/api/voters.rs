@@ -34,10 +34,7 @@ fn ask(
     ask: QuorumAsk,
     then: impl FnOnce(&mut Context<'_>, QuorumAnswer) -> Progress + Send + 'static,
 ) -> Progress {
-    context
-        .asks
-        .asks
-        .push((Context::CONTROLLER, Ask::Quorum(Box::new(ask))));
+    context.ask_controller(Ask::Quorum(Box::new(ask)));
     Progress::Wait(Pending::boxed(|context, answer| match answer {
         Answer::Quorum(answer) => then(context, *answer),
         answer => unreachable!("nobody asked for {answer:?}"),

@@ -46,14 +46,10 @@ impl Absent {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::types::Timestamp;
+    use millstream_model::fixtures::at_us;
 
     #[test]
     fn an_absent_leader_is_called_ever_more_rarely_and_its_successor_at_once() {
-        let at = |monotonic_us| Now {
-            monotonic_us,
-            wall: Timestamp(0),
-        };
         let leader = |node: i32| {
             let port = 9000 + node;
             Leader::new(node, 3, "controller", port).expect("a leader")
@@ -61,14 +57,14 @@ mod tests {
         let mut absent = Absent::default();
         let mut now_us = 0;
         for pause_us in [100_000, 200_000, 400_000, 800_000, 1_000_000, 1_000_000] {
-            absent.miss(at(now_us), &leader(1));
-            assert!(absent.is_pausing(at(now_us + pause_us - 1), &leader(1)));
-            assert!(!absent.is_pausing(at(now_us), &leader(2)));
+            absent.miss(at_us(now_us), &leader(1));
+            assert!(absent.is_pausing(at_us(now_us + pause_us - 1), &leader(1)));
+            assert!(!absent.is_pausing(at_us(now_us), &leader(2)));
             now_us += pause_us;
-            assert!(!absent.is_pausing(at(now_us), &leader(1)));
+            assert!(!absent.is_pausing(at_us(now_us), &leader(1)));
         }
         absent.reached();
-        absent.miss(at(now_us), &leader(1));
-        assert!(!absent.is_pausing(at(now_us + PAUSE_US_MIN), &leader(1)));
+        absent.miss(at_us(now_us), &leader(1));
+        assert!(!absent.is_pausing(at_us(now_us + PAUSE_US_MIN), &leader(1)));
     }
 }

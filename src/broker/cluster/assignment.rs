@@ -204,7 +204,8 @@ fn home_shards(topic: &Topic, shards: usize) -> Vec<usize> {
 mod tests {
     use super::*;
     use crate::types::Uuid;
-    use crate::wire::{PartitionRecord, RemoveTopicRecord, TopicRecord};
+    use crate::wire::{RemoveTopicRecord, TopicRecord};
+    use millstream_model::fixtures::new_partition;
 
     struct Broker {
         assigner: ShardAssigner,
@@ -238,16 +239,8 @@ mod tests {
                 .unwrap();
             for partition_id in 0..partitions {
                 let replicas = replicas(partition_id);
-                let record = PartitionRecord {
-                    partition_id,
-                    topic_id,
-                    leader: replicas[0],
-                    leader_epoch: 0,
-                    isr: replicas.clone(),
-                    replicas,
-                    ..Default::default()
-                };
-                self.image.replay(&record.into()).unwrap();
+                let record = new_partition(topic_id, partition_id, &replicas);
+                self.image.replay(&record).unwrap();
             }
             self.assigner
                 .update(&before, &self.image, [topic_id])

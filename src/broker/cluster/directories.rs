@@ -152,18 +152,12 @@ impl Directories {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::types::{PartitionIndex, Timestamp};
+    use millstream_model::fixtures::{at_us, test_partition};
 
     #[test]
     fn what_was_not_answered_is_told_again_unless_it_has_changed() {
-        let id = PartitionId {
-            topic: Uuid([1; 16]),
-            index: PartitionIndex(0),
-        };
-        let now = Now {
-            monotonic_us: 7,
-            wall: Timestamp(0),
-        };
+        let id = test_partition(1, 0);
+        let now = at_us(7);
         let mut directories = Directories::default();
         let told: Places = [(id, Uuid([8; 16]))].into_iter().collect();
         directories.lost(told.clone(), now);

@@ -43,16 +43,13 @@ impl FetchErrors {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::types::Timestamp;
+    use millstream_model::fixtures::at_us;
 
     #[test]
     fn only_a_persistent_error_is_logged_and_only_once() {
         let mut errors = FetchErrors::default();
         let mut is_logged = |seconds: u64, error| {
-            let now = Now {
-                monotonic_us: seconds * 1_000_000,
-                wall: Timestamp(0),
-            };
+            let now = at_us(seconds * 1_000_000);
             errors.record(now, None, error)
         };
         assert!(!is_logged(0, ErrorCode::UNKNOWN_TOPIC_ID));

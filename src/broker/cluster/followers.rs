@@ -755,16 +755,13 @@ pub(super) fn offsets(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::types::Uuid;
+    use millstream_model::fixtures::test_partition;
 
     #[test]
     fn a_fetch_identifies_its_sender_and_keeps_the_fair_order() {
         let order = [(2, 1), (1, 0), (2, 0)];
         let partitions = order.map(|(topic, index)| crate::replica::FetchPartition {
-            id: PartitionId {
-                topic: Uuid([topic; 16]),
-                index: PartitionIndex(index),
-            },
+            id: test_partition(topic, index),
             leader_epoch: LeaderEpoch(0),
             offset: Offset(0),
             last_epoch: LeaderEpoch::UNKNOWN,

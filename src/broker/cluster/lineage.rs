@@ -73,11 +73,13 @@ fn regressed_partition(old: &Image, new: &Image) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::metadata::topic_record;
     use crate::types::{LeaderEpoch, Offset, Timestamp, TopicId, Uuid};
     use crate::wire::{
-        MetadataRecord, NoOpRecord, PartitionChangeRecord, PartitionRecord, ProducerIdsRecord,
-        RegisterBrokerRecord, RemoveTopicRecord, TopicRecord,
+        MetadataRecord, NoOpRecord, PartitionChangeRecord, ProducerIdsRecord, RegisterBrokerRecord,
+        RemoveTopicRecord,
     };
+    use millstream_model::fixtures::new_partition;
 
     const TOPIC: TopicId = Uuid([5; 16]);
 
@@ -99,16 +101,7 @@ mod tests {
     }
 
     fn partition(partition_id: i32) -> MetadataRecord<'static> {
-        MetadataRecord::Partition(PartitionRecord {
-            partition_id,
-            topic_id: TOPIC,
-            replicas: vec![1, 2, 3],
-            isr: vec![1, 2, 3],
-            leader: 1,
-            leader_epoch: 0,
-            partition_epoch: 0,
-            ..Default::default()
-        })
+        new_partition(TOPIC, partition_id, &[1, 2, 3])
     }
 
     fn election(leader: i32) -> MetadataRecord<'static> {
@@ -122,12 +115,6 @@ mod tests {
 
     #[test]
     fn a_snapshot_of_a_fork_is_told_from_one_of_a_successor() {
-        let topic = |name: &'static str, topic_id| {
-            MetadataRecord::Topic(TopicRecord {
-                name: name.into(),
-                topic_id,
-            })
-        };
         let no_op = || MetadataRecord::NoOp(NoOpRecord {});
         let producer_ids = MetadataRecord::ProducerIds(ProducerIdsRecord {
             next_producer_id: 1000,
@@ -136,7 +123,7 @@ mod tests {
         let removal = MetadataRecord::RemoveTopic(RemoveTopicRecord { topic_id: TOPIC });
         let backup = after(
             &State::new(),
-            &[registration(0, 1), topic("old", TOPIC), partition(0)],
+            &[registration(0, 1), topic_record("old", TOPIC), partition(0)],
         );
         for (lost, forked) in [
             (election(2), no_op()),
@@ -145,7 +132,7 @@ mod tests {
             (registration(3, 2), no_op()),
             (registration(3, 2), registration(3, 3)),
             (producer_ids, no_op()),
-            (topic("young", Uuid([6; 16])), no_op()),
+            (topic_record("young", Uuid([6; 16])), no_op()),
         ] {
             let applied = after(&backup, std::slice::from_ref(&lost));
             assert!(

@@ -9,7 +9,7 @@ use crate::metadata::{self, Broker, Identity, Image};
 use crate::types::{Now, Offset, Uuid};
 use crate::wire::{
     BrokerHeartbeatRequest, BrokerHeartbeatResponse, BrokerRegistrationRequest,
-    BrokerRegistrationResponse, ErrorCode, RegisteredEndpoint, RegisteredFeature,
+    BrokerRegistrationResponse, ErrorCode, RegisteredFeature,
 };
 
 /// The pause after a registration that was refused, in microseconds, as in Kafka.
@@ -218,16 +218,7 @@ impl Membership {
             broker_id: identity.node.0,
             cluster_id: self.cluster_id.as_str().into(),
             incarnation_id: identity.incarnation,
-            listeners: identity
-                .endpoints
-                .iter()
-                .map(|at| RegisteredEndpoint {
-                    name: at.name.as_str().into(),
-                    host: at.host.as_str().into(),
-                    port: at.port,
-                    security_protocol: at.security_protocol,
-                })
-                .collect(),
+            listeners: metadata::endpoints_to_wire(&identity.endpoints),
             features: metadata::supported_features()
                 .into_iter()
                 .map(|(name, min, max)| RegisteredFeature {
@@ -355,16 +346,10 @@ impl Membership {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::types::{NodeId, Timestamp};
+    use crate::types::NodeId;
+    use millstream_model::fixtures::at_us;
 
     const INTERVAL_US: u64 = 2_000_000;
-
-    fn at(monotonic_us: u64) -> Now {
-        Now {
-            monotonic_us,
-            wall: Timestamp(0),
-        }
-    }
 
     fn begun() -> Membership {
         let identity = Identity {
@@ -376,7 +361,14 @@ mod tests {
             log_dirs: vec![Uuid([8; 16])],
             cordoned_log_dirs: Vec::new(),
         };
-        Membership::new(identity, "c".into(), -1, INTERVAL_US / 1000, 60_000, at(0))
+        Membership::new(
+            identity,
+            "c".into(),
+            -1,
+            INTERVAL_US / 1000,
+            60_000,
+            at_us(0),
+        )
     }
 
     fn register(it: &mut Membership, now: Now, epoch: i64) {
@@ -414,10 +406,10 @@ mod tests {
 
     fn serving() -> Membership {
         let mut it = begun();
-        register(&mut it, at(1), 40);
-        assert!(beat(&mut it, at(1), &answer(true, true)).want_fence);
-        it.opened(at(2));
-        assert!(!beat(&mut it, at(2), &answer(true, false)).want_fence);
+        register(&mut it, at_us(1), 40);
+        assert!(beat(&mut it, at_us(1), &answer(true, true)).want_fence);
+        it.opened(at_us(2));
+        assert!(!beat(&mut it, at_us(2), &answer(true, false)).want_fence);
         assert_eq!(it.phase(), Phase::Serving);
         it
     }
@@ -426,14 +418,14 @@ mod tests {
     fn a_broker_is_unfenced_when_its_logs_are_open_and_stops_when_it_may() {
         let mut it = serving();
         assert!(
-            it.next(at(INTERVAL_US), Offset(9), LogDirs::default())
+            it.next(at_us(INTERVAL_US), Offset(9), LogDirs::default())
                 .is_none()
         );
         assert_eq!(it.poll_timeout(), Some(2 + INTERVAL_US));
-        it.leave(at(3));
-        assert!(beat(&mut it, at(3), &answer(true, false)).want_shut_down);
+        it.leave(at_us(3));
+        assert!(beat(&mut it, at_us(3), &answer(true, false)).want_shut_down);
         assert_eq!(it.phase(), Phase::Leaving);
-        let now = at(3 + LEAVE_AGAIN_US);
+        let now = at_us(3 + LEAVE_AGAIN_US);
         let last = BrokerHeartbeatResponse {
             should_shut_down: true,
             ..answer(true, false)
@@ -445,18 +437,18 @@ mod tests {
     #[test]
     fn a_broker_that_has_read_its_registration_says_so_at_once() {
         let mut it = begun();
-        register(&mut it, at(1), 40);
-        beat(&mut it, at(1), &answer(false, true));
-        it.applied(at(2), Offset(39));
+        register(&mut it, at_us(1), 40);
+        beat(&mut it, at_us(1), &answer(false, true));
+        it.applied(at_us(2), Offset(39));
         assert_eq!(it.poll_timeout(), Some(1 + INTERVAL_US));
-        it.applied(at(3), Offset(40));
+        it.applied(at_us(3), Offset(40));
         assert_eq!(it.poll_timeout(), Some(3));
-        let Some(Said::Beat(said)) = it.next(at(3), Offset(40), LogDirs::default()) else {
+        let Some(Said::Beat(said)) = it.next(at_us(3), Offset(40), LogDirs::default()) else {
             panic!("a heartbeat is due");
         };
         assert_eq!(said.current_metadata_offset, 40);
-        it.beaten(at(4), &answer(false, true));
-        it.applied(at(5), Offset(41));
+        it.beaten(at_us(4), &answer(false, true));
+        it.applied(at_us(5), Offset(41));
         assert_eq!(it.poll_timeout(), Some(4 + INTERVAL_US));
     }
 
@@ -467,16 +459,16 @@ mod tests {
             error_code,
             ..Default::default()
         };
-        it.next(at(1), Offset(-1), LogDirs::default())
+        it.next(at_us(1), Offset(-1), LogDirs::default())
             .expect("a registration");
         let duplicate = refused(ErrorCode::DUPLICATE_BROKER_REGISTRATION);
-        assert_eq!(it.registered(at(1), &duplicate), Ok(()));
+        assert_eq!(it.registered(at_us(1), &duplicate), Ok(()));
         assert_eq!(it.poll_timeout(), Some(1 + REGISTER_AGAIN_US));
-        let late = at(60_000_000);
+        let late = at_us(60_000_000);
         assert!(it.is_overdue(late));
         assert_eq!(it.registered(late, &duplicate), Err(duplicate.error_code));
         let foreign = refused(ErrorCode::INCONSISTENT_CLUSTER_ID);
-        assert_eq!(it.registered(at(2), &foreign), Err(foreign.error_code));
+        assert_eq!(it.registered(at_us(2), &foreign), Err(foreign.error_code));
     }
 
     #[test]
@@ -486,15 +478,15 @@ mod tests {
             ..Default::default()
         };
         let (mut starting, late_us) = (begun(), 100_000_000);
-        register(&mut starting, at(1), 40);
-        beat(&mut starting, at(late_us), &stale);
-        let retry = at(late_us + INTERVAL_US);
+        register(&mut starting, at_us(1), 40);
+        beat(&mut starting, at_us(late_us), &stale);
+        let retry = at_us(late_us + INTERVAL_US);
         assert!(!starting.is_overdue(retry));
         register(&mut starting, retry, 50);
         assert_eq!(starting.epoch(), 50);
 
         let mut running = serving();
-        beat(&mut running, at(late_us), &stale);
+        beat(&mut running, at_us(late_us), &stale);
         assert_eq!((running.phase(), running.epoch()), (Phase::Serving, 40));
     }
 
@@ -505,21 +497,24 @@ mod tests {
             failed: vec![Uuid([8; 16])],
             cordoned: Some(vec![Uuid([9; 16])]),
         };
-        let Some(Said::Beat(told)) = it.next(at(3), Offset(9), news.clone()) else {
+        let Some(Said::Beat(told)) = it.next(at_us(3), Offset(9), news.clone()) else {
             panic!("there are news");
         };
         assert_eq!(told.offline_log_dirs, news.failed);
         assert_eq!(told.cordoned_log_dirs, news.cordoned);
-        it.beaten(at(4), &answer(true, false));
-        assert!(it.next(at(5), Offset(9), news).is_none());
+        it.beaten(at_us(4), &answer(true, false));
+        assert!(it.next(at_us(5), Offset(9), news).is_none());
     }
 
     #[test]
     fn a_broker_that_serves_registers_again_and_goes_on() {
         let mut it = serving();
-        it.register_again(at(5));
-        register(&mut it, at(5), 77);
+        it.register_again(at_us(5));
+        register(&mut it, at_us(5), 77);
         assert_eq!((it.phase(), it.epoch()), (Phase::Serving, 77));
-        assert_eq!(beat(&mut it, at(5), &answer(true, false)).broker_epoch, 77);
+        assert_eq!(
+            beat(&mut it, at_us(5), &answer(true, false)).broker_epoch,
+            77
+        );
     }
 }

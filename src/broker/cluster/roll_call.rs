@@ -70,21 +70,13 @@ impl RollCall {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::types::Timestamp;
+    use millstream_model::fixtures::at_us;
 
     #[test]
     fn shard_is_blocked_after_a_session_of_silence_but_not_after_one_pause() {
         let (mut call, mut out) = (RollCall::default(), Outbox::default());
         let mut check = |call: &mut RollCall, second: u64| {
-            call.check(
-                Now {
-                    monotonic_us: second * 1_000_000,
-                    wall: Timestamp(0),
-                },
-                3,
-                9000,
-                &mut out,
-            )
+            call.check(at_us(second * 1_000_000), 3, 9000, &mut out)
         };
         assert!(!check(&mut call, 1));
         call.answered();

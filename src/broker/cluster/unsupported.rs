@@ -132,10 +132,10 @@ fn acls(config: &BrokerConfig, image: &Image) -> Option<Finding> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::metadata::{config_record, topic_record};
     use crate::types::Uuid;
-    use crate::wire::{
-        AccessControlEntryRecord, ConfigRecord, MetadataRecord, PartitionRecord, TopicRecord,
-    };
+    use crate::wire::{AccessControlEntryRecord, MetadataRecord};
+    use millstream_model::fixtures::new_partition;
 
     fn member(setting: (&str, &str)) -> BrokerConfig {
         BrokerConfig::of(&[
@@ -150,25 +150,14 @@ mod tests {
         let topic_id = Uuid([7; 16]);
         let mut image = Image::new();
         for record in [
-            MetadataRecord::Topic(TopicRecord {
-                name: name.into(),
-                topic_id,
-            }),
-            MetadataRecord::Partition(PartitionRecord {
-                topic_id,
-                replicas: vec![replica],
-                isr: vec![replica],
-                leader: replica,
-                partition_id: 0,
-                leader_epoch: 0,
-                ..Default::default()
-            }),
-            MetadataRecord::Config(ConfigRecord {
-                resource_type: Resource::TOPIC,
-                resource_name: name.into(),
-                name: "remote.storage.enable".into(),
-                value: Some(is_tiered.into()),
-            }),
+            topic_record(name, topic_id),
+            new_partition(topic_id, 0, &[replica]),
+            config_record(
+                Resource::TOPIC,
+                name,
+                "remote.storage.enable",
+                Some(is_tiered),
+            ),
         ] {
             image.replay(&record).unwrap();
         }

@@ -104,4 +104,4 @@ pub(crate) use unconfirmed::Summary;
 pub(crate) use verify::{Corruption, Flaw, IntactPrefix, Verifier, has_stray_epoch, is_displaced};
 
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;

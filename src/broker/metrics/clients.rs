@@ -182,14 +182,12 @@ impl ClientTable {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use millstream_model::fixtures::at_us;
     use std::net::Ipv4Addr;
 
     #[test]
     fn closed_clients_are_bounded_and_expire() {
-        let at = |period: u64| Now {
-            monotonic_us: period * PERIOD_US,
-            wall: Timestamp(0),
-        };
+        let at = |period: u64| at_us(period * PERIOD_US);
         let mut activity = Activity::default();
         activity.requested(3);
         assert!(!activity.usage.is_active);

@@ -457,14 +457,8 @@ pub struct ShardTraffic {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::types::{Timestamp, Uuid};
-
-    fn at(monotonic_us: u64) -> Now {
-        Now {
-            monotonic_us,
-            wall: Timestamp(0),
-        }
-    }
+    use crate::types::Uuid;
+    use millstream_model::fixtures::at_us;
 
     fn row(requests: &Requests, stage: &str, class: &str) -> (u64, u64) {
         let rows = requests.rows();
@@ -478,8 +472,8 @@ mod tests {
     #[test]
     fn a_request_shows_in_its_api_and_in_the_stages_of_its_class() {
         let mut requests = Requests::default();
-        let mut meter = requests.begun(0, 13, 100, at(120));
-        meter.answered(at(150));
+        let mut meter = requests.begun(0, 13, 100, at_us(120));
+        meter.answered(at_us(150));
         requests.sent(meter, 160);
         assert_eq!(row(&requests, "queue", "produce"), (1, 20));
         assert_eq!(row(&requests, "send", "produce"), (1, 10));
@@ -494,9 +488,9 @@ mod tests {
     fn fetches_of_followers_are_told_from_those_of_consumers() {
         let mut requests = Requests::default();
         for api in [1, FETCH_OF_FOLLOWER, FETCH_OF_FOLLOWER] {
-            let mut meter = requests.begun(api, 17, 100, at(120));
-            meter.answered(at(150));
-            requests.fetched(api == FETCH_OF_FOLLOWER, 120, at(150));
+            let mut meter = requests.begun(api, 17, 100, at_us(120));
+            meter.answered(at_us(150));
+            requests.fetched(api == FETCH_OF_FOLLOWER, 120, at_us(150));
             requests.sent(meter, 160);
         }
         for stage in ["queue", "fetch_wait", "send"] {
@@ -512,8 +506,8 @@ mod tests {
     fn moments_are_counted_round() {
         let mut requests = Requests::default();
         let came_us = (7 << CAME_BITS) - 5;
-        let mut meter = requests.begun(1, 13, came_us, at(came_us + 1));
-        meter.answered(at(came_us + 20));
+        let mut meter = requests.begun(1, 13, came_us, at_us(came_us + 1));
+        meter.answered(at_us(came_us + 20));
         requests.sent(meter, came_us + 50);
         assert_eq!(row(&requests, "send", "fetch"), (1, 30));
         assert_eq!(requests.apis()[0].total_us.sum(), 50);
@@ -522,8 +516,8 @@ mod tests {
     #[test]
     fn an_answer_that_took_minutes_tells_its_total_and_not_its_send() {
         let mut requests = Requests::default();
-        let mut meter = requests.begun(11, 9, 100, at(100));
-        meter.answered(at(100 + 300_000_000));
+        let mut meter = requests.begun(11, 9, 100, at_us(100));
+        meter.answered(at_us(100 + 300_000_000));
         requests.sent(meter, 300_000_110);
         assert_eq!(row(&requests, "send", "other"), (0, 0));
         assert_eq!(requests.apis()[0].total_us.sum(), 300_000_010);
@@ -533,14 +527,14 @@ mod tests {
     fn what_no_api_has_is_not_measured_and_harms_nothing() {
         let mut requests = Requests::default();
         for key in [-1, API_KEYS as i16 + 1, i16::MIN, i16::MAX] {
-            let meter = requests.begun(key, -1, 0, at(5));
+            let meter = requests.begun(key, -1, 0, at_us(5));
             requests.sent(meter, 9);
             requests.refused(key, 35);
         }
         requests.sent(Meter::default(), 9);
         requests.refused(18, 35);
         assert!(requests.apis().is_empty());
-        requests.begun(18, i16::MAX, 0, at(5));
+        requests.begun(18, i16::MAX, 0, at_us(5));
         requests.refused(18, 35);
         assert_eq!(requests.apis()[0].versions, [(API_VERSIONS as i16 - 1, 1)]);
         assert_eq!(requests.apis()[0].errors, [(35, 1)]);

@@ -2,20 +2,14 @@
 
 use super::*;
 use crate::metadata::MirrorRole;
-use crate::types::{LeaderEpoch, NodeId, Now, Offset, PartitionIndex, Timestamp, Uuid};
+use crate::types::{LeaderEpoch, NodeId, Offset, PartitionIndex, Timestamp, Uuid};
+use millstream_model::fixtures::at_ms;
 
 const ROUTE: Route = Route {
     leader: NodeId(1),
     epoch: LeaderEpoch(5),
     topic_id: Uuid([1; 16]),
 };
-
-fn at(ms: u64) -> Now {
-    Now {
-        monotonic_us: ms * 1000,
-        wall: Timestamp(ms as i64),
-    }
-}
 
 fn log(start: i64, end: i64) -> CopyLog {
     CopyLog {
@@ -63,7 +57,7 @@ fn a_route_needs_the_same_topic_and_room_for_its_epochs() {
 fn the_source_must_have_the_copys_last_epoch_up_to_its_end() {
     let mut copy = copy(&[]);
     let asked = copy
-        .begin_comparison(at(0), ROUTE, Offset(0), &log(0, 100))
+        .begin_comparison(at_ms(0), ROUTE, Offset(0), &log(0, 100))
         .unwrap();
     let verdict = |epoch, end| copy.compare(asked, (LeaderEpoch(epoch), Offset(end)));
     let end = Offset(100);
@@ -83,7 +77,7 @@ fn the_source_must_have_the_copys_last_epoch_up_to_its_end() {
 fn only_a_new_copy_or_an_operator_skips_deleted_records() {
     let admitted = |settings, log: CopyLog, first| {
         let mut copy = copy(settings);
-        copy.begin_comparison(at(0), ROUTE, Offset(50), &log);
+        copy.begin_comparison(at_ms(0), ROUTE, Offset(50), &log);
         assert_eq!(copy.fetch_offset(), Offset(50));
         copy.admit(Offset(first), &log)
     };
@@ -114,7 +108,7 @@ fn a_source_without_epochs_that_ends_early_stops_the_copy() {
         ..ROUTE
     };
     assert_eq!(
-        copy.begin_comparison(at(0), route, Offset(0), &log(0, 100)),
+        copy.begin_comparison(at_ms(0), route, Offset(0), &log(0, 100)),
         None
     );
     assert_eq!(copy.out_of_range(route), Ok(()));
@@ -147,8 +141,8 @@ fn a_copy_is_complete_as_of_the_last_fetch_whose_records_are_committed() {
 #[test]
 fn tombstones_are_safe_from_the_latest_time_that_is_known() {
     let mut copy = copy(&[("millstream.mirror.since.ms", "1000")]);
-    assert_eq!(copy.safe_for_ms(at(9000), None), 8000);
-    assert_eq!(copy.safe_for_ms(at(9000), Some(Timestamp(2000))), 7000);
-    copy.begin_comparison(at(5000), ROUTE, Offset(0), &log(0, 0));
-    assert_eq!(copy.safe_for_ms(at(9000), Some(Timestamp(2000))), 4000);
+    assert_eq!(copy.safe_for_ms(at_ms(9000), None), 8000);
+    assert_eq!(copy.safe_for_ms(at_ms(9000), Some(Timestamp(2000))), 7000);
+    copy.begin_comparison(at_ms(5000), ROUTE, Offset(0), &log(0, 0));
+    assert_eq!(copy.safe_for_ms(at_ms(9000), Some(Timestamp(2000))), 4000);
 }

@@ -10,9 +10,10 @@ use crate::metrics::{
 };
 use crate::sorted::{SortedMap, SortedSet};
 use crate::types::{
-    InSyncChanges, Keeper, LeaderEpoch, NodeId, Now, Offset, Outlook, PartitionIndex, ShardId,
+    InSyncChanges, Keeper, LeaderEpoch, NodeId, Offset, Outlook, PartitionIndex, ShardId,
     Timestamp, TopicId,
 };
+use millstream_model::fixtures::at_us;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 
 pub(super) fn watched() -> Watched {
@@ -52,21 +53,17 @@ pub(super) fn said(report: Report) -> Said {
 
 /// A shard with three produces of version 13 that took 40, 41 and 42 us and a fetch of version 18.
 pub(super) fn report(shard: u16) -> Report {
-    let at = |monotonic_us| Now {
-        monotonic_us,
-        wall: Timestamp(0),
-    };
     let mut requests = Requests::default();
     for extra in 0..3 {
-        let mut meter = requests.begun(0, 13, 1_000, at(1_010));
-        meter.answered(at(1_030));
+        let mut meter = requests.begun(0, 13, 1_000, at_us(1_010));
+        meter.answered(at_us(1_030));
         requests.sent(meter, 1_040 + extra);
     }
-    let fetch = requests.begun(1, 18, 2_000, at(2_000));
-    requests.fetched(false, 2_000, at(2_500));
+    let fetch = requests.begun(1, 18, 2_000, at_us(2_000));
+    requests.fetched(false, 2_000, at_us(2_500));
     requests.sent(fetch, 2_600);
-    let replicas = requests.begun(FETCH_OF_FOLLOWER, 17, 2_000, at(2_000));
-    requests.fetched(true, 2_000, at(2_900));
+    let replicas = requests.begun(FETCH_OF_FOLLOWER, 17, 2_000, at_us(2_000));
+    requests.fetched(true, 2_000, at_us(2_900));
     requests.sent(replicas, 3_000);
     requests.refused(0, 3);
     requests.counters.bytes_received = 77;

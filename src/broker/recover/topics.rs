@@ -7,6 +7,7 @@ use crate::config::BrokerConfig;
 use crate::io::Disk;
 use crate::metadata::{
     Image, NO_LEADER, OFFSETS_TOPIC_NAME, Resource, SCHEMAS_TOPIC_NAME, SHARE_STATE_TOPIC_NAME,
+    config_record, topic_record,
 };
 use crate::mutation::bug::Bug;
 use crate::prelude::*;
@@ -14,7 +15,7 @@ use crate::random::Random;
 use crate::sorted::{SortedMap, SortedSet};
 use crate::txn;
 use crate::types::{NodeId, PartitionIndex, TopicId, Uuid};
-use crate::wire::{ConfigRecord, MetadataRecord, PartitionRecord, RemoveTopicRecord, TopicRecord};
+use crate::wire::{MetadataRecord, PartitionRecord, RemoveTopicRecord};
 use millstream_remote::METADATA_TOPIC;
 
 /// Bounds the partitions that a directory's name can make the recovery create.
@@ -251,26 +252,15 @@ fn add_topic(
             ("retention.bytes", "-1"),
         ],
     };
-    apply(
-        image,
-        MetadataRecord::Topic(TopicRecord {
-            name: name.into(),
-            topic_id,
-        }),
-    )?;
+    apply(image, topic_record(name, topic_id))?;
     settings
         .iter()
         .try_for_each(|setting| set(image, name, *setting))
 }
 
 fn set(image: &mut Image, topic: &str, (key, value): (&str, &str)) -> Result<(), RecoverError> {
-    let record = ConfigRecord {
-        resource_type: Resource::TOPIC,
-        resource_name: topic.into(),
-        name: key.into(),
-        value: Some(value.into()),
-    };
-    apply(image, MetadataRecord::Config(record))
+    let record = config_record(Resource::TOPIC, topic, key, Some(value));
+    apply(image, record)
 }
 
 /// Partitions have no gaps: one without a directory is placed like the topic's last one.

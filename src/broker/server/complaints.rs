@@ -62,21 +62,14 @@ impl Complaints {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::types::Timestamp;
-
-    fn at(monotonic_us: u64) -> Now {
-        Now {
-            monotonic_us,
-            wall: Timestamp(0),
-        }
-    }
+    use millstream_model::fixtures::at_us;
 
     #[test]
     fn a_flood_of_complaints_is_a_few_lines_per_window() {
         let mut complaints = Complaints::default();
         let said = |complaints: &mut Complaints, from: u64| {
             let times = from..from + 1000;
-            times.filter(|us| complaints.may_say(at(*us))).count()
+            times.filter(|us| complaints.may_say(at_us(*us))).count()
         };
         assert_eq!(said(&mut complaints, 5), 10);
         assert_eq!(said(&mut complaints, 2000), 0);
@@ -89,7 +82,7 @@ mod tests {
     fn the_same_refusal_of_the_same_client_is_said_once() {
         let mut complaints = Complaints::default();
         let mut is_news =
-            |us, client, code| complaints.is_news(at(us), Some(client), ApiKey::PRODUCE, code);
+            |us, client, code| complaints.is_news(at_us(us), Some(client), ApiKey::PRODUCE, code);
         assert!(is_news(5, "a", ErrorCode::MESSAGE_TOO_LARGE));
         assert!(!is_news(6, "a", ErrorCode::MESSAGE_TOO_LARGE));
         assert!(is_news(6, "b", ErrorCode::MESSAGE_TOO_LARGE));
@@ -103,7 +96,7 @@ mod tests {
         for client in 0..10 * REMEMBERED_MAX {
             let name = client.to_string();
             complaints.is_news(
-                at(5),
+                at_us(5),
                 Some(&name),
                 ApiKey::FETCH,
                 ErrorCode::INVALID_REQUEST,

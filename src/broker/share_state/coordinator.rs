@@ -526,7 +526,7 @@ fn too_many_batches() -> Refusal {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::types::{PartitionId, PartitionIndex, Uuid};
+    use millstream_model::fixtures::test_partition;
 
     #[test]
     fn a_replayed_snapshot_lowers_the_leader_epoch_only_after_a_tombstone() {
@@ -537,10 +537,7 @@ mod tests {
         });
         let key = ShareKey {
             group: "g".into(),
-            partition: PartitionId {
-                topic: Uuid([1; 16]),
-                index: PartitionIndex(0),
-            },
+            partition: test_partition(1, 0),
         };
         let mut replay = |entry: Entry| {
             let (record_key, value) = records::encode(&key, &entry);

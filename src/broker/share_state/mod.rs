@@ -31,7 +31,7 @@ pub(crate) mod rpc;
 pub(crate) use call::*;
 pub(crate) use coordinator::{Config, Coordinator, Pruning, Step};
 
-use crate::metadata::{Image, SHARE_STATE_TOPIC_NAME, coordinating_partition};
+use crate::metadata::{Image, SHARE_STATE_TOPIC_NAME, coordinator_in};
 use crate::types::PartitionId;
 
 /// The topic that holds the coordinators' state.
@@ -39,11 +39,5 @@ pub(crate) const TOPIC_NAME: &str = SHARE_STATE_TOPIC_NAME;
 
 /// The partition whose leader coordinates a share partition, if the topic exists.
 pub(crate) fn coordinator_partition(image: &Image, key: &ShareKey) -> Option<PartitionId> {
-    let topic = image
-        .topic(TOPIC_NAME)
-        .filter(|topic| !topic.partitions.is_empty())?;
-    Some(PartitionId {
-        topic: topic.id,
-        index: coordinating_partition(&key.to_string(), topic.partitions.len() as i32),
-    })
+    coordinator_in(image.topic(TOPIC_NAME)?, &key.to_string())
 }

@@ -5,15 +5,13 @@ use super::*;
 use crate::batch::{Builder, HEADER_BYTES, Header};
 use crate::log::Epochs;
 use crate::random::Random;
-use crate::types::{LeaderEpoch, NodeId, Offset, PartitionId, PartitionIndex, Timestamp, Uuid};
+use crate::types::{LeaderEpoch, NodeId, Offset, PartitionId, Timestamp, Uuid};
 use SegmentState::{CopyFinished, CopyStarted, DeleteFinished, DeleteStarted};
+use millstream_model::fixtures::test_partition;
 use millstream_remote::{SegmentMetadata, SegmentState, decode_record, encode_record};
 
 fn partition(index: i32) -> PartitionId {
-    PartitionId {
-        topic: Uuid([9; 16]),
-        index: PartitionIndex(index),
-    }
+    test_partition(9, index)
 }
 
 /// From the first epoch's start to `last`.

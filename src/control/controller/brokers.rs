@@ -371,14 +371,11 @@ pub fn by_directory(lie: impl IntoIterator<Item = (PartitionId, Uuid)>) -> Vec<A
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::types::PartitionIndex;
+    use millstream_model::fixtures::test_partition;
 
     #[test]
     fn replicas_are_told_by_directory_and_topic() {
-        let id = |topic: u8, index| PartitionId {
-            topic: Uuid([topic; 16]),
-            index: PartitionIndex(index),
-        };
+        let id = test_partition;
         let (one, other) = (Uuid([8; 16]), Uuid([9; 16]));
         let told = [
             (id(1, 0), one),

@@ -3,6 +3,7 @@
 //! BrokerRegistration has no field for the limit of open files, so a broker declares it in the name of a feature that
 //! it supports at level 0 only. Every controller accepts and stores such a feature.
 
+use super::support::marker_feature;
 use super::{Cluster, Record};
 use crate::limits;
 use crate::metadata::{Broker, Refusal};
@@ -15,11 +16,7 @@ const OPEN_FILES: &str = "millstream.open.files.";
 
 /// The feature that declares a broker's limit of open files, if it has one.
 pub fn open_files_feature<'a>(files_max: usize) -> Option<RegisteredFeature<'a>> {
-    (files_max < usize::MAX).then(|| RegisteredFeature {
-        name: format!("{OPEN_FILES}{files_max}").into(),
-        min_supported_version: 0,
-        max_supported_version: 0,
-    })
+    (files_max < usize::MAX).then(|| marker_feature(format!("{OPEN_FILES}{files_max}")))
 }
 
 fn open_files_max(broker: &Broker) -> Option<usize> {

@@ -5,6 +5,7 @@
 use super::active::ActiveController;
 use super::balancer::LoadRequest;
 use super::log_election::{Timeout, partition_of};
+use super::support::marker_feature;
 use super::{Answer, Cluster, Draft};
 use crate::config::BrokerConfig;
 use crate::metadata::{Broker, LOG_REPORTS};
@@ -40,11 +41,7 @@ pub(super) type Statuses = SortedMap<NodeId, (BrokerStatus, u64)>;
 
 /// The feature by which a broker declares that it sends statuses.
 pub fn log_reports_feature<'a>() -> RegisteredFeature<'a> {
-    RegisteredFeature {
-        name: LOG_REPORTS.into(),
-        min_supported_version: 0,
-        max_supported_version: 0,
-    }
+    marker_feature(LOG_REPORTS)
 }
 
 impl ActiveController {

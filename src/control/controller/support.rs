@@ -16,6 +16,15 @@ use millstream_client::internal::{MIRROR_PREFIX, MirrorState, mirror_key, mirror
 const NO_STORE: &str = "millstream.lacks.tiered.storage";
 const NO_AUTHORIZER: &str = "millstream.lacks.authorizer";
 
+/// A feature without levels, whose name says everything.
+pub(super) fn marker_feature<'a>(name: impl Into<String>) -> RegisteredFeature<'a> {
+    RegisteredFeature {
+        name: name.into().into(),
+        min_supported_version: 0,
+        max_supported_version: 0,
+    }
+}
+
 /// The features by which a broker declares what it neither serves nor ignores.
 pub fn lacking_features<'a>(config: &BrokerConfig) -> Vec<RegisteredFeature<'a>> {
     let lacks_authorizer = config.authorizer.is_none() && !config.ignores_unsupported("acls");
@@ -24,22 +33,12 @@ pub fn lacking_features<'a>(config: &BrokerConfig) -> Vec<RegisteredFeature<'a>>
         (NO_AUTHORIZER, lacks_authorizer),
     ];
     let lacking = all.into_iter().filter(|(_, is_lacking)| *is_lacking);
-    lacking
-        .map(|(name, _)| RegisteredFeature {
-            name: name.into(),
-            min_supported_version: 0,
-            max_supported_version: 0,
-        })
-        .collect()
+    lacking.map(|(name, _)| marker_feature(name)).collect()
 }
 
 /// The feature by which a broker declares that it serves mirror topics.
 pub fn mirrors_feature<'a>() -> RegisteredFeature<'a> {
-    RegisteredFeature {
-        name: MIRRORS_FEATURE.into(),
-        min_supported_version: 0,
-        max_supported_version: 0,
-    }
+    marker_feature(MIRRORS_FEATURE)
 }
 
 /// Whether this broker keeps its replicas of the topic offline. If it led one without a store, the records that are only

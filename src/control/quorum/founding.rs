@@ -270,7 +270,8 @@ pub(super) fn leader_change(leader: NodeId, members: &[Member]) -> ControlRecord
 mod tests {
     use super::*;
     use crate::config::Address;
-    use crate::types::{Timestamp, Uuid};
+    use crate::types::Uuid;
+    use millstream_model::fixtures::at_us;
 
     /// The plan of a new controller that has found only itself behind a shared name.
     fn plan_alone(format: Format, voters: &[NodeId]) -> Result<(Vec<Member>, u64), String> {
@@ -311,10 +312,7 @@ mod tests {
         };
         let mut peers = Peers::new(&config);
         peers.servers[0].1 = Probe::Answered(own.member.id);
-        let now = Now {
-            monotonic_us: 0,
-            wall: Timestamp(0),
-        };
+        let now = at_us(0);
         plan(now, &own, &state, &found, &config, &peers)
     }
 

@@ -215,12 +215,13 @@ fn intact_body(bytes: &[u8]) -> Option<&[u8]> {
 }
 
 #[cfg(test)]
-mod tests {
+pub(super) mod tests {
     use super::*;
     use crate::quorum::members::Role;
     use crate::types::LeaderEpoch;
 
-    fn frames() -> Vec<Vec<u8>> {
+    /// The only voter of a quorum, and its first checkpoint.
+    pub(crate) fn single_voter() -> (Member, Applied) {
         let member = Member {
             id: 7,
             node: NodeId(1),
@@ -239,6 +240,11 @@ mod tests {
             end: Offset(5),
             epoch: LeaderEpoch(1),
         };
+        (member, checkpoint)
+    }
+
+    fn frames() -> Vec<Vec<u8>> {
+        let (member, checkpoint) = single_voter();
         let state = |term| HardState {
             term,
             vote: 7,

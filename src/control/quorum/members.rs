@@ -1,9 +1,9 @@
 //! The members of a quorum, and the Raft configuration that they stand for.
 
 use crate::config::Address;
-use crate::metadata::{Endpoint, VoterNode, registered_endpoints};
+use crate::metadata::{Endpoint, VoterNode, endpoints_to_wire, registered_endpoints};
 use crate::types::{NodeId, Uuid};
-use crate::wire::{QuorumMember, RegisteredEndpoint};
+use crate::wire::QuorumMember;
 use raft::eraftpb::{ConfChange, ConfChangeType, ConfState};
 
 /// How many controllers a quorum has at most, observers included.
@@ -83,16 +83,6 @@ pub(super) fn address_of(endpoints: &[Endpoint], listener: &str) -> Option<Addre
         host: endpoint.host.clone(),
         port: endpoint.port,
     })
-}
-
-pub(super) fn endpoints_to_wire(endpoints: &[Endpoint]) -> Vec<RegisteredEndpoint<'_>> {
-    let wire = endpoints.iter().map(|endpoint| RegisteredEndpoint {
-        name: endpoint.name.as_str().into(),
-        host: endpoint.host.as_str().into(),
-        port: endpoint.port,
-        security_protocol: endpoint.security_protocol,
-    });
-    wire.collect()
 }
 
 /// A list of members with distinct ids and at least one voter.

@@ -2,12 +2,15 @@
 
 use super::codec;
 use super::founding::Format;
-use super::members::{self, MEMBERS_MAX, Member, MemberId};
+use super::members::{MEMBERS_MAX, Member, MemberId};
 use crate::config::{Address, VoterConfig};
-use crate::metadata::{Endpoint, LogPosition, registered_endpoints, registered_features};
+use crate::metadata::{
+    Endpoint, LogPosition, endpoints_to_wire, features_to_wire, registered_endpoints,
+    registered_features,
+};
 use crate::sorted::SortedMap;
 use crate::types::{LeaderEpoch, NodeId, Now, Offset, Timestamp, Uuid};
-use crate::wire::{Message, QuorumStatus, Reader, RegisteredFeature};
+use crate::wire::{Message, QuorumStatus, Reader};
 
 /// How long a status counts as current, in microseconds.
 pub(super) const CURRENT_US: u64 = 2_000_000;
@@ -36,18 +39,10 @@ pub struct Status {
 
 impl Status {
     pub fn encode(&self) -> Vec<u8> {
-        let features = self
-            .features
-            .iter()
-            .map(|(name, min, max)| RegisteredFeature {
-                name: name.as_str().into(),
-                min_supported_version: *min,
-                max_supported_version: *max,
-            });
         let mut bytes = codec::encode(&QuorumStatus {
             member: self.member.to_wire(),
             incarnation_id: self.incarnation,
-            features: features.collect(),
+            features: features_to_wire(&self.features),
             quorum_id: self.quorum_id.unwrap_or(Uuid::ZERO),
             epoch: self.epoch as i32,
             log_end: self.log.end.0,
@@ -55,7 +50,7 @@ impl Status {
             format: self.format as i8,
             has_partitions: self.has_partitions,
             auto_join: self.auto_join,
-            leader: members::endpoints_to_wire(&self.leader),
+            leader: endpoints_to_wire(&self.leader),
         });
         bytes.extend(self.is_disk_full.then_some(DISK_FULL));
         bytes

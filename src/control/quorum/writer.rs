@@ -469,9 +469,8 @@ fn quorum_state(term: u64, log: &MemoryLog) -> QuorumState {
 mod tests {
     use super::*;
     use crate::quorum::Journal;
-    use crate::quorum::members::Role;
-    use crate::quorum::storage::Applied;
-    use crate::types::{LeaderEpoch, NodeId, Offset, Timestamp};
+    use crate::quorum::journal::tests::single_voter;
+    use millstream_model::fixtures::at_us;
 
     /// A writer whose checkpoint is due whenever an entry has been applied, and its journal.
     struct Fixture {
@@ -484,33 +483,13 @@ mod tests {
 
     impl Fixture {
         fn new() -> Fixture {
-            let member = Member {
-                id: 7,
-                node: NodeId(1),
-                directory: Uuid::ZERO,
-                endpoints: Vec::new(),
-                role: Role::Voter,
-            };
-            let mut applied = Applied {
-                quorum_id: Uuid([1; 16]),
-                index: 1,
-                term: 1,
-                members: vec![member.clone()],
-                ..Applied::default()
-            };
-            applied.state.position = LogPosition {
-                end: Offset(5),
-                epoch: LeaderEpoch(1),
-            };
+            let (member, applied) = single_voter();
             let log = MemoryLog::new(applied, HardState::default());
             let rules = CheckpointRules {
                 journal_bytes: 1,
                 interval_us: 0,
             };
-            let now = Now {
-                monotonic_us: 0,
-                wall: Timestamp(0),
-            };
+            let now = at_us(0);
             let mut fixture = Fixture {
                 writer: Writer::new(rules, &log, None, now),
                 member,

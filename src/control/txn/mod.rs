@@ -32,7 +32,7 @@ pub use call::*;
 pub use coordinator::{Config, Context, Coordinator, Markers, Step};
 pub use state::{Outcome, Producer, State};
 
-use crate::metadata::{Image, TRANSACTIONS_TOPIC_NAME, coordinating_partition};
+use crate::metadata::{Image, TRANSACTIONS_TOPIC_NAME, coordinator_in};
 use crate::types::PartitionId;
 
 /// The topic that holds the coordinators' state.
@@ -40,13 +40,7 @@ pub const TOPIC_NAME: &str = TRANSACTIONS_TOPIC_NAME;
 
 /// The partition whose leader coordinates a transactional id, if the topic exists.
 pub fn coordinator_partition(image: &Image, transactional_id: &str) -> Option<PartitionId> {
-    let topic = image
-        .topic(TOPIC_NAME)
-        .filter(|topic| !topic.partitions.is_empty())?;
-    Some(PartitionId {
-        topic: topic.id,
-        index: coordinating_partition(transactional_id, topic.partitions.len() as i32),
-    })
+    coordinator_in(image.topic(TOPIC_NAME)?, transactional_id)
 }
 
 #[cfg(test)]

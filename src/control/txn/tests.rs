@@ -7,6 +7,7 @@ use crate::prelude::*;
 use crate::types::{Now, PartitionIndex, ProducerId, ReturnTo, ShardId, Timestamp};
 use crate::wire::ErrorCode;
 use Outcome::{Abort, Commit};
+use millstream_model::fixtures::at_us;
 
 const CONFIG: Config = Config {
     id_expiration_ms: 600_000,
@@ -30,10 +31,7 @@ struct Harness {
 impl Harness {
     /// Transactional id "a" has producer id 7 at that epoch, and no transaction.
     fn new(cluster_version: i16, epoch: i16) -> Harness {
-        let now = Now {
-            wall: Timestamp(0),
-            monotonic_us: 0,
-        };
+        let now = at_us(0);
         let mut harness = Harness {
             coordinator: Coordinator::new(CONFIG),
             context: Context {

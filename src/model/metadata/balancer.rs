@@ -2,8 +2,9 @@
 //! without understanding them. The active controller writes them, and the target of each copy throttles it.
 
 use super::image::{Image, Partition, Resource};
+use super::records::config_record;
 use crate::types::{NodeId, PartitionId, PartitionIndex, Uuid};
-use crate::wire::{ConfigRecord, MetadataRecord};
+use crate::wire::MetadataRecord;
 use easy_ext::ext;
 
 /// `topic id:partition:from:to:goal`, separated by commas.
@@ -90,28 +91,20 @@ pub fn record_balancer_state(
     let changed = values
         .into_iter()
         .filter(|(name, value)| image.config_value(&Resource::cluster(), name) != value.as_deref());
-    let records = changed.map(|(name, value)| {
-        MetadataRecord::Config(ConfigRecord {
-            resource_type: Resource::BROKER,
-            resource_name: "".into(),
-            name: name.into(),
-            value: value.map(Into::into),
-        })
-    });
+    let records =
+        changed.map(|(name, value)| config_record(Resource::BROKER, "", name, value.as_deref()));
     records.collect()
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::fixtures::test_partition;
 
     #[test]
     fn the_longest_list_of_copies_fits_into_a_setting() {
         let copy = ReplicaCopy {
-            partition: PartitionId {
-                topic: Uuid([255; 16]),
-                index: PartitionIndex(i32::MAX),
-            },
+            partition: test_partition(255, i32::MAX),
             from: NodeId(i32::MAX),
             to: NodeId(i32::MAX - 1),
             goal: "decommission".into(),

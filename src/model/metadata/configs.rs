@@ -6,13 +6,14 @@
 use super::image::{ELR_VERSION, Image, NO_LEADER, Resource};
 use super::mirrors::{follow_change, is_mirror_setting};
 use super::partition_change::ids;
+use super::records::config_record;
 use super::topics::{Decision, Refusal};
 use super::versions::CORDONED_DIRECTORIES;
 use crate::limits;
 use crate::mutation::{Mutation, planted};
 use crate::sorted::{SortedMap, SortedSet};
 use crate::types::NodeId;
-use crate::wire::{ClearElrRecord, ConfigRecord, ErrorCode, MetadataRecord, PartitionChangeRecord};
+use crate::wire::{ClearElrRecord, ErrorCode, MetadataRecord, PartitionChangeRecord};
 
 /// The changes of one resource's settings. A resource is changed as a whole or not at all.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -148,14 +149,8 @@ fn alter_one(
             resource.kind == Resource::BROKER || current.get(name) != value.as_ref()
         })
         .chain(implicit.into_iter().map(|name| (name, None)));
-    let records = changed.map(|(name, value)| {
-        MetadataRecord::Config(ConfigRecord {
-            resource_type: resource.kind,
-            resource_name: resource.name.clone().into(),
-            name: name.into(),
-            value: value.map(Into::into),
-        })
-    });
+    let records = changed
+        .map(|(name, value)| config_record(resource.kind, &resource.name, &name, value.as_deref()));
     Ok(records.chain(consequences).collect())
 }
 

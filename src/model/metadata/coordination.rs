@@ -1,7 +1,8 @@
 //! Which partition of an internal topic coordinates a group. Clients never see the rule, but a data
 //! directory that moves between Apache Kafka and here does: it is Kafka's.
 
-use crate::types::PartitionIndex;
+use super::Topic;
+use crate::types::{PartitionId, PartitionIndex};
 
 /// The partition, of `partitions` that the topic has (at least 1), where this group is coordinated.
 ///
@@ -12,6 +13,14 @@ pub fn coordinating_partition(group: &str, partitions: i32) -> PartitionIndex {
     // The number without a positive counterpart counts as 0 in Kafka.
     let hash = java_hash(group).checked_abs().unwrap_or(0);
     PartitionIndex(hash % partitions)
+}
+
+/// The partition of an internal topic that coordinates `key`, if the topic has any.
+pub fn coordinator_in(topic: &Topic, key: &str) -> Option<PartitionId> {
+    (!topic.partitions.is_empty()).then(|| PartitionId {
+        topic: topic.id,
+        index: coordinating_partition(key, topic.partitions.len() as i32),
+    })
 }
 
 /// Java's `String.hashCode`: of UTF-16 units, wrapping around.

@@ -1,10 +1,11 @@
 //! Decides changes to SCRAM credentials (KIP-554) and delegation tokens (KIP-48).
 
+use super::records::scram_record;
 use super::{Decision, DelegationToken, Image, Refusal, Scram};
 use crate::types::Timestamp;
 use crate::wire::{
     DelegationTokenRecord, ErrorCode, MetadataRecord, RemoveDelegationTokenRecord,
-    RemoveUserScramCredentialRecord, UserScramCredentialRecord,
+    RemoveUserScramCredentialRecord,
 };
 use easy_ext::ext;
 
@@ -155,14 +156,7 @@ fn decide(image: &Image, change: CredentialChange) -> Result<MetadataRecord<'sta
             user,
             mechanism,
             credential: Some(credential),
-        } => MetadataRecord::UserScramCredential(UserScramCredentialRecord {
-            name: user.into(),
-            mechanism,
-            salt: credential.salt.into(),
-            stored_key: credential.stored_key.into(),
-            server_key: credential.server_key.into(),
-            iterations: credential.iterations,
-        }),
+        } => scram_record(user, mechanism, credential),
         CredentialChange::Scram {
             user,
             mechanism,

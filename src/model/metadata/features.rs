@@ -5,13 +5,12 @@
 
 use super::image::{Broker, ELR_VERSION, Image, METADATA_VERSION, NO_LEADER, Resource};
 use super::log::State;
+use super::records::{config_record, feature_record};
 use super::topics::{Decision, Refusal};
 use super::versions::{self, FEATURES, KRAFT_VERSION};
 use crate::sorted::SortedMap;
 use crate::types::NodeId;
-use crate::wire::{
-    ConfigRecord, ErrorCode, FeatureLevelRecord, MetadataRecord, PartitionChangeRecord,
-};
+use crate::wire::{ErrorCode, MetadataRecord, PartitionChangeRecord};
 
 /// In which direction a level may go.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -274,12 +273,7 @@ fn put(
     if toggles_elr && update.level > 0 {
         // With ELR the minimum must be the cluster's, known to the controller (KIP-966).
         let set_min_isr = |broker: &str, value: Option<String>| {
-            MetadataRecord::Config(ConfigRecord {
-                resource_type: Resource::BROKER,
-                resource_name: broker.to_owned().into(),
-                name: MIN_ISR.into(),
-                value: value.map(Into::into),
-            })
+            config_record(Resource::BROKER, broker, MIN_ISR, value.as_deref())
         };
         if !state.image.cluster_config().contains_key(MIN_ISR) {
             records.push(set_min_isr("", Some(min_isr.to_string())));
@@ -293,10 +287,7 @@ fn put(
             }
         }
     }
-    records.push(MetadataRecord::FeatureLevel(FeatureLevelRecord {
-        name: update.name.clone().into(),
-        feature_level: update.level,
-    }));
+    records.push(feature_record(&update.name, update.level));
 }
 
 /// While the feature is disabled, a lower `min.insync.replicas` lets a leader commit without its ELR, and nothing records
@@ -318,16 +309,14 @@ fn clear_elr_of_online_partitions(image: &Image) -> impl Iterator<Item = Metadat
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::wire::ConfigRecord;
     use crate::wire::{RegisterBrokerRecord, RegisteredFeature};
 
     /// A cluster at that metadata.version, with one feature.
     fn state(metadata_version: i16, elr: i16) -> State {
         let mut state = State::new();
         for (name, feature_level) in [(METADATA_VERSION, metadata_version), (ELR_VERSION, elr)] {
-            let record = MetadataRecord::FeatureLevel(FeatureLevelRecord {
-                name: name.into(),
-                feature_level,
-            });
+            let record = feature_record(name, feature_level);
             state.image.replay(&record).unwrap();
         }
         state.quorum.kraft_version = 1;

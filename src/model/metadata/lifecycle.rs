@@ -5,14 +5,14 @@
 use super::image::{Broker, Controller, Endpoint, Image, Partition, Resource};
 use super::log::State;
 use super::partition_change::{BrokerEvent, PartitionChange, change_partitions};
+use super::records::{config_record, feature_record};
 use super::snapshot::{register_broker, register_controller};
 use super::versions::{CONTROLLED_SHUTDOWN, CONTROLLER_REGISTRATION, ELR, FEATURES, KRAFT_VERSION};
 use crate::limits;
 use crate::types::{NodeId, PartitionIndex, ProducerId, Timestamp, TopicId, Uuid};
 use crate::wire::{
-    AbortTransactionRecord, BeginTransactionRecord, BrokerRegistrationChangeRecord, ConfigRecord,
-    EndTransactionRecord, FeatureLevelRecord, MetadataRecord, PartitionChangeRecord,
-    ProducerIdsRecord,
+    AbortTransactionRecord, BeginTransactionRecord, BrokerRegistrationChangeRecord,
+    EndTransactionRecord, MetadataRecord, PartitionChangeRecord, ProducerIdsRecord,
 };
 use std::ops::Range;
 
@@ -64,12 +64,12 @@ pub fn bootstrap_for<'a>(
     });
     if elr {
         // With ELR the minimum must be known to the controller, so it is set for the whole cluster.
-        records.push(MetadataRecord::Config(ConfigRecord {
-            resource_type: Resource::BROKER,
-            resource_name: "".into(),
-            name: "min.insync.replicas".into(),
-            value: Some(insync_replicas_min.to_string().into()),
-        }));
+        records.push(config_record(
+            Resource::BROKER,
+            "",
+            "min.insync.replicas",
+            Some(&insync_replicas_min.to_string()),
+        ));
     }
     records.push(MetadataRecord::EndTransaction(EndTransactionRecord {}));
     records
@@ -87,12 +87,7 @@ pub fn bootstrap_features() -> Vec<MetadataRecord<'static>> {
     FEATURES
         .iter()
         .filter(|(name, ..)| *name != KRAFT_VERSION)
-        .map(|(name, _, _, level)| {
-            MetadataRecord::FeatureLevel(FeatureLevelRecord {
-                name: (*name).into(),
-                feature_level: *level,
-            })
-        })
+        .map(|(name, _, _, level)| feature_record(name, *level))
         .collect()
 }
 

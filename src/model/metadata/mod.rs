@@ -33,6 +33,7 @@ pub(crate) mod mirrors;
 pub(crate) mod partition_change;
 mod placement;
 mod quotas;
+mod records;
 mod replay;
 pub mod restore;
 mod shared_map;
@@ -52,8 +53,7 @@ pub use configs::{
     CORDONED_LOG_DIRS, ConfigChange, ConfigEdit, ConfigRules, ConfigStep, SettingsCheck,
     alter_configs,
 };
-pub use coordination::coordinating_partition;
-pub use coordination::java_hash;
+pub use coordination::{coordinating_partition, coordinator_in, java_hash};
 pub use credentials::CredentialChange;
 pub use credentials::{TokenLimits, alter_credentials, remove_expired_tokens};
 pub use features::{FeatureUpdate, UpgradeType, update_features};
@@ -87,6 +87,7 @@ pub use quotas::{
     QuotasOf, REQUEST_PERCENTAGE, USER, alter_client_quotas, client_quota, describe_client_quotas,
     leftover_quotas,
 };
+pub use records::*;
 pub use replay::{ReplayError, registered_endpoints, registered_features};
 pub use shared_map::SharedMap;
 pub use snapshot::register_controller;

@@ -5,10 +5,11 @@
 //! guesses would be written on into the log.
 
 use super::image::{
-    Acl, Broker, Controller, DelegationToken, Endpoint, Image, Partition, ProducerIds, Resource,
-    Scram, Topic, UNASSIGNED_DIRECTORY,
+    Broker, Controller, DelegationToken, Endpoint, Image, Partition, ProducerIds, Resource, Scram,
+    Topic, UNASSIGNED_DIRECTORY,
 };
 use super::partition_change::LEADER_UNCHANGED;
+use super::records::recorded_acl;
 use super::topics::check_topic_name;
 use crate::types::{LeaderEpoch, NodeId, PartitionIndex, TopicId, Uuid};
 use crate::wire::{
@@ -144,15 +145,7 @@ impl Image {
                 Arc::make_mut(&mut self.scram).remove(&(record.mechanism, record.name.to_string()));
             }
             MetadataRecord::AccessControlEntry(record) => {
-                let acl = Acl {
-                    resource_type: record.resource_type,
-                    resource_name: record.resource_name.to_string(),
-                    pattern_type: record.pattern_type,
-                    principal: record.principal.to_string(),
-                    host: record.host.to_string(),
-                    operation: record.operation,
-                    permission: record.permission_type,
-                };
+                let acl = recorded_acl(record);
                 Arc::make_mut(&mut self.acls).insert(record.id, acl);
             }
             MetadataRecord::RemoveAccessControlEntry(record) => {

@@ -1,30 +1,28 @@
 //! An image as the records that make it, in Kafka's order.
 
-use super::image::{Broker, Controller, Endpoint, Image, METADATA_VERSION, Partition, Topic};
+use super::image::{Broker, Controller, Image, METADATA_VERSION, Partition, Topic};
+use super::records::{
+    acl_record, config_record, endpoints_to_wire, feature_record, features_to_wire, scram_record,
+    topic_record,
+};
 use super::versions::{CONTROLLED_SHUTDOWN, CORDONED_DIRECTORIES, DIRECTORIES, ELR};
 use crate::types::{NodeId, PartitionIndex};
 use crate::wire::{
-    AccessControlEntryRecord, ClientQuotaRecord, ClientQuotaRecordEntity, ConfigRecord,
-    FeatureLevelRecord, MetadataRecord, PartitionRecord, ProducerIdsRecord, RegisterBrokerRecord,
-    RegisterControllerRecord, RegisteredEndpoint, RegisteredFeature, TopicRecord,
-    UserScramCredentialRecord,
+    ClientQuotaRecord, ClientQuotaRecordEntity, MetadataRecord, PartitionRecord, ProducerIdsRecord,
+    RegisterBrokerRecord, RegisterControllerRecord,
 };
 
 /// The records from which [`Image::replay`] makes this image again. An open transaction is left out.
 pub fn snapshot_records(image: &Image) -> Vec<MetadataRecord<'static>> {
     let mut records: Vec<MetadataRecord<'static>> = Vec::new();
     let version = image.metadata_version();
-    let feature = |(name, level): (&String, &i16)| FeatureLevelRecord {
-        name: name.clone().into(),
-        feature_level: *level,
-    };
     // metadata.version first: it says how the rest is written.
     let (first, others): (Vec<_>, Vec<_>) = image
         .features()
         .iter()
         .partition(|(name, _)| *name == METADATA_VERSION);
-    let features = first.into_iter().chain(others).map(feature);
-    records.extend(features.map(MetadataRecord::FeatureLevel));
+    let features = first.into_iter().chain(others);
+    records.extend(features.map(|(name, level)| feature_record(name, *level)));
     records.extend(
         image
             .brokers()
@@ -36,22 +34,19 @@ pub fn snapshot_records(image: &Image) -> Vec<MetadataRecord<'static>> {
             .map(|controller| register_controller(controller)),
     );
     for topic in image.topics() {
-        records.push(MetadataRecord::Topic(TopicRecord {
-            name: topic.name.to_string().into(),
-            topic_id: topic.id,
-        }));
+        records.push(topic_record(&topic.name, topic.id));
         for (index, partition) in &topic.partitions {
             records.push(partition_record(topic, *index, partition, version));
         }
     }
     for (resource, config) in image.configs() {
         for (key, value) in config.iter() {
-            records.push(MetadataRecord::Config(ConfigRecord {
-                resource_type: resource.kind,
-                resource_name: resource.name.clone().into(),
-                name: key.clone().into(),
-                value: Some(value.clone().into()),
-            }));
+            records.push(config_record(
+                resource.kind,
+                &resource.name,
+                key,
+                Some(value),
+            ));
         }
     }
     for (entity, quotas) in image.quotas() {
@@ -76,30 +71,10 @@ pub fn snapshot_records(image: &Image) -> Vec<MetadataRecord<'static>> {
         }));
     }
     for (id, acl) in image.acls() {
-        records.push(MetadataRecord::AccessControlEntry(
-            AccessControlEntryRecord {
-                id: *id,
-                resource_type: acl.resource_type,
-                resource_name: acl.resource_name.clone().into(),
-                pattern_type: acl.pattern_type,
-                principal: acl.principal.clone().into(),
-                host: acl.host.clone().into(),
-                operation: acl.operation,
-                permission_type: acl.permission,
-            },
-        ));
+        records.push(acl_record(*id, acl));
     }
     for ((mechanism, user), scram) in image.scram() {
-        records.push(MetadataRecord::UserScramCredential(
-            UserScramCredentialRecord {
-                name: user.clone().into(),
-                mechanism: *mechanism,
-                salt: scram.salt.clone().into(),
-                stored_key: scram.stored_key.clone().into(),
-                server_key: scram.server_key.clone().into(),
-                iterations: scram.iterations,
-            },
-        ));
+        records.push(scram_record(user.clone(), *mechanism, scram.clone()));
     }
     for (id, token) in image.tokens() {
         records.push(token.to_record(id));
@@ -114,8 +89,8 @@ pub fn register_broker(broker: &Broker, version: i16) -> MetadataRecord<'static>
         is_migrating_zk_broker: false,
         incarnation_id: broker.incarnation,
         broker_epoch: broker.epoch,
-        end_points: endpoints(&broker.endpoints),
-        features: features(&broker.features),
+        end_points: endpoints_to_wire(&broker.endpoints),
+        features: features_to_wire(&broker.features),
         rack: broker.rack.clone().map(Into::into),
         fenced: broker.fenced,
         in_controlled_shutdown: broker.in_controlled_shutdown && version >= CONTROLLED_SHUTDOWN,
@@ -137,8 +112,8 @@ pub fn register_controller(controller: &Controller) -> MetadataRecord<'static> {
         controller_id: controller.id.0,
         incarnation_id: controller.incarnation,
         zk_migration_ready: controller.zk_migration_ready,
-        end_points: endpoints(&controller.endpoints),
-        features: features(&controller.features),
+        end_points: endpoints_to_wire(&controller.endpoints),
+        features: features_to_wire(&controller.features),
     })
 }
 
@@ -172,25 +147,4 @@ pub(super) fn partition_record(
 
 fn ids(nodes: &[NodeId]) -> Vec<i32> {
     nodes.iter().map(|node| node.0).collect()
-}
-
-fn endpoints(of: &[Endpoint]) -> Vec<RegisteredEndpoint<'static>> {
-    of.iter()
-        .map(|endpoint| RegisteredEndpoint {
-            name: endpoint.name.clone().into(),
-            host: endpoint.host.clone().into(),
-            port: endpoint.port,
-            security_protocol: endpoint.security_protocol,
-        })
-        .collect()
-}
-
-fn features(of: &[(String, i16, i16)]) -> Vec<RegisteredFeature<'static>> {
-    of.iter()
-        .map(|(name, min, max)| RegisteredFeature {
-            name: name.clone().into(),
-            min_supported_version: *min,
-            max_supported_version: *max,
-        })
-        .collect()
 }

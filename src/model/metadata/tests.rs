@@ -1,5 +1,6 @@
 //! Stories of a cluster: what is decided, written, read back and refused.
 
+use super::records::{config_record, feature_record, topic_record};
 use super::versions::{KRAFT_VERSION, record_version};
 use super::*;
 use crate::batch;
@@ -9,9 +10,8 @@ use crate::types::{
 };
 use crate::wire::{
     AccessControlEntryRecord, BeginTransactionRecord, ClearElrRecord, ClientQuotaRecord,
-    ClientQuotaRecordEntity, ConfigRecord, ErrorCode, FeatureLevelRecord, MetadataRecord,
-    PartitionChangeRecord, Reader, RegisterBrokerRecord, RemoveTopicRecord, TopicRecord,
-    UnregisterControllerRecord, UserScramCredentialRecord,
+    ClientQuotaRecordEntity, ErrorCode, MetadataRecord, PartitionChangeRecord, Reader,
+    RegisterBrokerRecord, RemoveTopicRecord, UnregisterControllerRecord, UserScramCredentialRecord,
 };
 
 const NODE: NodeId = NodeId(1);
@@ -573,10 +573,7 @@ fn what_others_have_in_sync_is_not_taken_from_them_by_a_start_or_a_stop() {
 #[test]
 fn a_log_before_elr_is_stopped_and_started_without_it() {
     let mut node = Node::empty();
-    node.append(&[MetadataRecord::FeatureLevel(FeatureLevelRecord {
-        name: METADATA_VERSION.into(),
-        feature_level: 7,
-    })]);
+    node.append(&[feature_record(METADATA_VERSION, 7)]);
     node.start();
     node.create(topic("t")).expect("made");
     node.stop();
@@ -634,10 +631,7 @@ fn an_open_transaction_does_not_show_and_is_aborted_by_the_next_start() {
     let mut node = Node::started();
     node.append(&[
         MetadataRecord::BeginTransaction(BeginTransactionRecord::default()),
-        MetadataRecord::Topic(TopicRecord {
-            name: "half".into(),
-            topic_id: Uuid([5; 16]),
-        }),
+        topic_record("half", Uuid([5; 16])),
     ]);
     assert!(node.image().in_transaction());
     assert_eq!(node.image().topic_count(), 0);
@@ -654,23 +648,11 @@ fn a_record_that_does_not_follow_is_an_error_and_changes_nothing() {
     let id = node.create(topic("t")).expect("made").id;
     let before = node.image().clone();
     let records = [
-        MetadataRecord::Topic(TopicRecord {
-            name: "t".into(),
-            topic_id: Uuid([8; 16]),
-        }),
-        MetadataRecord::Topic(TopicRecord {
-            name: "u".into(),
-            topic_id: id,
-        }),
+        topic_record("t", Uuid([8; 16])),
+        topic_record("u", id),
         // Names become directories.
-        MetadataRecord::Topic(TopicRecord {
-            name: "../../etc".into(),
-            topic_id: Uuid([8; 16]),
-        }),
-        MetadataRecord::Topic(TopicRecord {
-            name: "\r".into(),
-            topic_id: Uuid([8; 16]),
-        }),
+        topic_record("../../etc", Uuid([8; 16])),
+        topic_record("\r", Uuid([8; 16])),
         MetadataRecord::RemoveTopic(RemoveTopicRecord {
             topic_id: Uuid([8; 16]),
         }),
@@ -825,12 +807,7 @@ fn furnished() -> Node {
             server_key: vec![4].into(),
             iterations: 4096,
         }),
-        MetadataRecord::Config(ConfigRecord {
-            resource_type: 32,
-            resource_name: "group".into(),
-            name: "consumer.session.timeout.ms".into(),
-            value: Some("45000".into()),
-        }),
+        config_record(32, "group", "consumer.session.timeout.ms", Some("45000")),
     ]);
     node.stop();
     node
@@ -929,23 +906,17 @@ fn a_cluster_with_other_voters_is_not_taken_over() {
         state.image.replay(&record).expect("fits");
         check(&state).expect_err("refused")
     };
-    let feature = |name: &'static str, level| {
-        MetadataRecord::FeatureLevel(FeatureLevelRecord {
-            name: name.into(),
-            feature_level: level,
-        })
-    };
     assert_eq!(
-        with(feature(METADATA_VERSION, 34)),
+        with(feature_record(METADATA_VERSION, 34)),
         Refused::MetadataVersion(34)
     );
     assert_eq!(
-        with(feature(METADATA_VERSION, 0)),
+        with(feature_record(METADATA_VERSION, 0)),
         Refused::MetadataVersion(0)
     );
     for (name, level) in [("share.version", 3), ("other.version", 1)] {
         assert_eq!(
-            with(feature(name, level)),
+            with(feature_record(name, level)),
             Refused::Feature {
                 name: name.into(),
                 level
@@ -959,10 +930,7 @@ fn each_level_of_kafka_4_4_is_served_and_written_in_its_own_versions() {
     for (level, registration) in [(29, 3), (30, 4), (31, 4), (32, 4), (33, 4)] {
         let mut node = Node::empty();
         let mut features = bootstrap_features();
-        features[0] = MetadataRecord::FeatureLevel(FeatureLevelRecord {
-            name: METADATA_VERSION.into(),
-            feature_level: level,
-        });
+        features[0] = feature_record(METADATA_VERSION, level);
         node.append(&bootstrap(&features));
         node.start();
         node.create(topic("t")).expect("made");
@@ -1077,12 +1045,7 @@ fn a_replica_found_in_another_directory_is_noted_once() {
 fn config_values_are_set_and_deleted() {
     let mut image = Image::new();
     let set = |key: &'static str, value: Option<&'static str>| {
-        MetadataRecord::Config(ConfigRecord {
-            resource_type: Resource::TOPIC,
-            resource_name: "t".into(),
-            name: key.into(),
-            value: value.map(Into::into),
-        })
+        config_record(Resource::TOPIC, "t", key, value)
     };
     for record in [set("a", Some("1")), set("b", Some("2")), set("a", None)] {
         image.replay(&record).expect("fits");

@@ -7,15 +7,13 @@
 use super::image::{Image, NO_LEADER, Resource};
 use super::mirrors::epoch_floor;
 use super::placement::place_replicas;
+use super::records::{config_record, topic_record};
 use super::topic_index::collision_key;
 use crate::limits;
 use crate::prelude::*;
 use crate::sorted::{SortedMap, SortedSet};
 use crate::types::{NodeId, PartitionIndex, TopicId, Uuid};
-use crate::wire::{
-    ClearElrRecord, ConfigRecord, ErrorCode, MetadataRecord, PartitionRecord, RemoveTopicRecord,
-    TopicRecord,
-};
+use crate::wire::{ClearElrRecord, ErrorCode, MetadataRecord, PartitionRecord, RemoveTopicRecord};
 
 /// The longest name of a topic; with "-", the partition and ".<32 hex>-delete" it still fits into 255
 /// bytes.
@@ -583,17 +581,9 @@ fn topic_records(
     assignment: &[Vec<NodeId>],
 ) -> Vec<MetadataRecord<'static>> {
     let mut records = Vec::with_capacity(1 + topic.configs.len() + assignment.len());
-    records.push(MetadataRecord::Topic(TopicRecord {
-        name: name.to_string().into(),
-        topic_id: topic.id,
-    }));
+    records.push(topic_record(name, topic.id));
     for (key, value) in &topic.configs {
-        records.push(MetadataRecord::Config(ConfigRecord {
-            resource_type: Resource::TOPIC,
-            resource_name: name.to_string().into(),
-            name: key.clone().into(),
-            value: Some(value.clone().into()),
-        }));
+        records.push(config_record(Resource::TOPIC, name, key, Some(value)));
     }
     if image.keeps_elr() && topic.configs.contains_key("min.insync.replicas") {
         records.push(MetadataRecord::ClearElr(ClearElrRecord {

@@ -4,13 +4,11 @@ use super::authorizer::parse_range;
 use super::{CLUSTER_NAME, Operation, ResourceType};
 use crate::cost;
 use crate::limits::METADATA_BATCH_RECORDS_MAX;
-use crate::metadata::{Acl, AclIndex, Decision, Image, Refusal};
+use crate::metadata::{Acl, AclIndex, Decision, Image, Refusal, acl_record};
 use crate::prelude::*;
 use crate::sorted::{SortedMap, SortedSet};
 use crate::types::Uuid;
-use crate::wire::{
-    AccessControlEntryRecord, ErrorCode, MetadataRecord, RemoveAccessControlEntryRecord,
-};
+use crate::wire::{ErrorCode, MetadataRecord, RemoveAccessControlEntryRecord};
 use easy_ext::ext;
 
 /// 4.4-IV1, the first metadata.version whose hosts may be address ranges.
@@ -157,18 +155,7 @@ pub fn create_acls(
         while image.acls().contains_key(&id) {
             id = Uuid::from_random(random());
         }
-        records.push(MetadataRecord::AccessControlEntry(
-            AccessControlEntryRecord {
-                id,
-                resource_type: acl.resource_type,
-                resource_name: acl.resource_name.clone().into(),
-                pattern_type: acl.pattern_type,
-                principal: acl.principal.clone().into(),
-                host: acl.host.clone().into(),
-                operation: acl.operation,
-                permission_type: acl.permission,
-            },
-        ));
+        records.push(acl_record(id, acl));
     }
     Decision { records, outcome }
 }

@@ -459,7 +459,7 @@ mod tests {
     use super::*;
     use crate::log::Isolation;
     use crate::mail::Replicas;
-    use crate::types::Timestamp;
+    use millstream_model::fixtures::at_us;
 
     fn key(partition: i32) -> Key {
         Key {
@@ -576,10 +576,7 @@ mod tests {
             bytes_max: 1000,
             follows_commits: false,
         };
-        let now = Now {
-            monotonic_us: 0,
-            wall: Timestamp(0),
-        };
+        let now = at_us(0);
         let stale = session.begin_fetch(now, params, 0);
         let read = stale.into_iter().filter_map(|id| {
             let partition = session.entry(id)?.key.partition;

@@ -161,14 +161,11 @@ impl History {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::types::{PartitionIndex, Timestamp, Uuid};
+    use millstream_model::fixtures::{at_us, test_partition};
 
     /// Each of two shards has 1,500 replicas, which have been produced to at 100 bytes per second.
     fn report(reporter: &mut LoadReporter, seconds: u64, request: LoadRequest) -> LoadReport {
-        let now = Now {
-            monotonic_us: seconds * 1_000_000,
-            wall: Timestamp(0),
-        };
+        let now = at_us(seconds * 1_000_000);
         reporter.on_request(now, request, 2, &mut Outbox::default());
         reporter.on_disks(
             now,
@@ -179,10 +176,7 @@ mod tests {
         );
         for first in [0, 1500] {
             let replicas = (first..first + 1500).map(|index| {
-                let id = PartitionId {
-                    topic: Uuid::ZERO,
-                    index: PartitionIndex(index),
-                };
+                let id = test_partition(0, index);
                 (id, 7, 100 * seconds)
             });
             let part = ShardLoad {

@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::log::LogConfig;
+use crate::log::tests::timeless_config;
 use crate::types::{LeaderEpoch, Timestamp};
 
 const TWO: NodeId = NodeId(2);
@@ -17,17 +18,11 @@ fn epochs() -> Epochs {
 /// An empty log at that offset, in epoch 5.
 fn log_at(start: i64) -> Log {
     let config = LogConfig {
-        segment_bytes: 1000,
-        segment_ms: i64::MAX,
-        segment_jitter_ms: 0,
-        jitter_seed: 0,
         index_interval_bytes: 100,
         index_bytes_max: 1000,
-        compact: false,
-        producer_expiration_ms: i64::MAX,
-        flush_messages: i64::MAX,
         recent_batches: 1,
         index_cache_bytes: 0,
+        ..timeless_config(1000)
     };
     let mut log = Log::empty(config, Offset(start), Timestamp(0));
     log.lead(LeaderEpoch(5));

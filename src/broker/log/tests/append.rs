@@ -71,10 +71,7 @@ fn index_entries_have_kafkas_bytes() {
 fn a_segment_rolls_when_full_and_not_when_it_just_fits() {
     let bytes = batch(1, 100, NOW.0);
     let segment_bytes = 3 * bytes.len() as u64;
-    let mut store = Store::new(LogConfig {
-        segment_bytes,
-        ..config()
-    });
+    let mut store = Store::new(with_segment_bytes(segment_bytes));
     let rolled: Vec<bool> = (0..7)
         .map(|_| store.append(&bytes).unwrap().roll_first)
         .collect();
@@ -125,10 +122,7 @@ fn a_full_index_rolls_the_segment() {
 #[test]
 fn staged_batches_wait_for_the_roll() {
     let bytes = batch(2, 100, NOW.0);
-    let mut store = Store::new(LogConfig {
-        segment_bytes: 2 * bytes.len() as u64,
-        ..config()
-    });
+    let mut store = Store::new(with_segment_bytes(2 * bytes.len() as u64));
     let staged: Vec<Staged> = (0..5)
         .map(|_| store.stage(&bytes, EPOCH).unwrap())
         .collect();
@@ -255,10 +249,7 @@ fn sequences_go_on_from_zero_after_their_largest() {
 
 #[test]
 fn a_duplicate_that_was_due_to_roll_rolls_the_next_batch() {
-    let mut store = Store::new(LogConfig {
-        segment_bytes: from_producer(5, 0, 0, 1).len() as u64,
-        ..config()
-    });
+    let mut store = Store::new(with_segment_bytes(from_producer(5, 0, 0, 1).len() as u64));
     let bytes = from_producer(5, 0, 0, 1);
     store.append(&bytes).unwrap();
     assert!(matches!(
@@ -383,10 +374,7 @@ fn out_of_range_is_below_the_start_and_above_the_end() {
 #[test]
 fn the_oldest_segment_can_go_and_the_active_one_cannot() {
     let bytes = batch(2, 10, NOW.0);
-    let mut store = Store::new(LogConfig {
-        segment_bytes: bytes.len() as u64,
-        ..config()
-    });
+    let mut store = Store::new(with_segment_bytes(bytes.len() as u64));
     for _ in 0..3 {
         store.append(&bytes).unwrap();
     }
@@ -402,10 +390,7 @@ fn the_oldest_segment_can_go_and_the_active_one_cannot() {
 #[test]
 fn places_of_large_batches_are_known_without_a_look_at_the_file() {
     let large = batch(3, 2_000, NOW.0);
-    let mut store = Store::new(LogConfig {
-        segment_bytes: large.len() as u64 * 10,
-        ..config()
-    });
+    let mut store = Store::new(with_segment_bytes(large.len() as u64 * 10));
     for _ in 0..30 {
         store.append(&large).unwrap();
     }

@@ -522,10 +522,7 @@ fn delete_horizons_do_not_make_a_segment_exceed_2_gib() {
 fn merged_segments_have_room_to_double() {
     let one: &[Records<'_>] = &[&[("a", Some("1"))]];
     let mut store = log_of(&[one; 5]);
-    store.log.set_config(LogConfig {
-        segment_bytes: i32::MAX as u64,
-        ..config()
-    });
+    store.log.set_config(with_segment_bytes(i32::MAX as u64));
     let mut plan = store.log.plan_compaction(&RULES, NOW);
     for source in &mut plan.sources {
         source.size = 500 << 20;

@@ -5,10 +5,7 @@ use super::*;
 #[test]
 fn an_only_replica_keeps_the_batches_after_a_corrupt_one() {
     let size = from_producer(5, 0, 0, 2).len() as u64;
-    let config = LogConfig {
-        segment_bytes: 3 * size,
-        ..config()
-    };
+    let config = with_segment_bytes(3 * size);
     let mut store = Store::new(config.clone());
     for at in 0..6 {
         store.append(&from_producer(5, 0, at * 2, 2)).unwrap();

@@ -4,10 +4,7 @@ use super::*;
 
 /// Each batch has a segment of its own.
 fn tiny_segments() -> LogConfig {
-    LogConfig {
-        segment_bytes: 100,
-        ..config()
-    }
+    with_segment_bytes(100)
 }
 
 /// Producer 7 begins a transaction at offset 1, among plain batches up to offset 4.

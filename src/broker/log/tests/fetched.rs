@@ -361,10 +361,7 @@ fn a_log_that_begins_anew_has_nothing_of_before() {
 #[test]
 fn a_gap_at_a_roll_lies_inside_the_new_segment() {
     let size = batch(2, 10, NOW.0).len() as u64;
-    let mut store = Store::new(LogConfig {
-        segment_bytes: size,
-        ..config()
-    });
+    let mut store = Store::new(with_segment_bytes(size));
     for offset in [0, 50] {
         store
             .append_fetched(&placed(&batch(2, 10, NOW.0), Offset(offset), EPOCH))

@@ -39,6 +39,24 @@ fn config() -> LogConfig {
     }
 }
 
+fn with_segment_bytes(segment_bytes: u64) -> LogConfig {
+    LogConfig {
+        segment_bytes,
+        ..config()
+    }
+}
+
+/// Nothing rolls or expires by time.
+pub(crate) fn timeless_config(segment_bytes: u64) -> LogConfig {
+    LogConfig {
+        segment_bytes,
+        segment_ms: i64::MAX,
+        index_bytes_max: 1 << 20,
+        producer_expiration_ms: i64::MAX,
+        ..config()
+    }
+}
+
 /// A batch of records as a producer sends it; each record's timestamp is one more than the last's.
 fn batch(records: usize, value_bytes: usize, time: i64) -> Vec<u8> {
     fill(builder(), records, value_bytes, time)

@@ -440,10 +440,7 @@ fn only_live_batches_contradict_the_leader_epoch_checkpoint() {
 #[test]
 fn a_replica_is_cut_where_a_segment_has_lost_its_end() {
     let each = batch(1, 100, NOW.0);
-    let config = LogConfig {
-        segment_bytes: 4 * each.len() as u64,
-        ..config()
-    };
+    let config = with_segment_bytes(4 * each.len() as u64);
     let mut store = Store::new(config.clone());
     for _ in 0..6 {
         store.append(&each).expect("it fits");

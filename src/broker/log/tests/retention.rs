@@ -13,10 +13,7 @@ fn rules(bytes: i64, ms: i64) -> RetentionRules {
 /// Ten segments of a batch each, whose records are a day apart; the last one was written a day ago.
 fn ten_days() -> (Store, i64) {
     let size = batch(1, 1000, 0).len() as u64;
-    let config = LogConfig {
-        segment_bytes: size + 1,
-        ..config()
-    };
+    let config = with_segment_bytes(size + 1);
     let mut store = Store::new(config);
     for day in (1..=10).rev() {
         store
@@ -53,10 +50,7 @@ fn segments_go_whose_newest_record_is_too_old() {
 #[test]
 fn a_record_from_the_future_keeps_its_segment_and_those_behind_it() {
     let size = batch(1, 1000, 0).len() as u64;
-    let config = LogConfig {
-        segment_bytes: size + 1,
-        ..config()
-    };
+    let config = with_segment_bytes(size + 1);
     let mut store = Store::new(config);
     let future = NOW.0 + 1000 * DAY;
     for time in [NOW.0 - 9 * DAY, future, NOW.0 - 8 * DAY] {
@@ -220,10 +214,7 @@ fn it_agrees_with_the_passes_done_one_after_the_other() {
         (state >> 33) % below
     };
     for _ in 0..300 {
-        let config = LogConfig {
-            segment_bytes: 2_000,
-            ..config()
-        };
+        let config = with_segment_bytes(2_000);
         let mut store = Store::new(config);
         for _ in 0..draw(20) {
             let time = NOW.0 - draw(30) as i64 * DAY + 3 * DAY;

@@ -3,10 +3,7 @@
 use super::*;
 
 fn small_segments() -> LogConfig {
-    LogConfig {
-        segment_bytes: 100,
-        ..config()
-    }
+    with_segment_bytes(100)
 }
 
 /// Offsets 0 to 5 in the epochs 0 to 5, a segment each, of which those from 3 on are local. Only offset 0 has a producer.

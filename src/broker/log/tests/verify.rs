@@ -225,10 +225,7 @@ fn a_salvage_appends_nothing_of_another_history() {
 
 /// Three producers whose transactions overlap each other and several segments.
 fn with_transactions() -> Store {
-    let mut store = Store::new(LogConfig {
-        segment_bytes: 1_000,
-        ..config()
-    });
+    let mut store = Store::new(with_segment_bytes(1_000));
     for offset in 0..60 {
         let of = |sequence| {
             Builder::new(Offset(offset), EPOCH)

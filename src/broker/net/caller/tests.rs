@@ -3,11 +3,12 @@
 use super::*;
 use crate::io::{Closer, Disk};
 use crate::limits::PIECE_BYTES;
-use crate::types::{Few, Timestamp};
+use crate::types::Few;
 use crate::wire::{
     FetchPartitionResponse, FetchResponse, FetchTopicResponse, Records, decode_response,
     encode_response,
 };
+use millstream_model::fixtures::at_us;
 use std::io::ErrorKind;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -61,10 +62,7 @@ enum Said {
 impl Shard {
     /// A caller that has begun to connect.
     fn new() -> Shard {
-        let now = Now {
-            monotonic_us: 0,
-            wall: Timestamp(0),
-        };
+        let now = at_us(0);
         let mut shard = Shard {
             now_us: 0,
             caller: Caller::new(ID, "127.0.0.1:9092".parse().unwrap(), SETTINGS, now),
@@ -90,10 +88,7 @@ impl Shard {
 
     fn with(&mut self, act: impl FnOnce(&mut Caller, &mut CallerContext<'_, NoTask>)) {
         let mut context = CallerContext {
-            now: Now {
-                monotonic_us: self.now_us,
-                wall: Timestamp(0),
-            },
+            now: at_us(self.now_us),
             pool: &mut self.pool,
             budget: &mut self.budget,
             metrics: &mut self.metrics,

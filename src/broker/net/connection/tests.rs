@@ -6,8 +6,8 @@ use crate::io::{Closer, Disk, File, FileRange, Pipe};
 use crate::limits::{COLD_READ_BYTES_MAX, IOVECS_MAX, PIECE_BYTES, SENDFILE_BYTES_MIN};
 use crate::metrics::Meter;
 use crate::net::{Part, Parts};
-use crate::types::Timestamp;
 use bytes::Bytes;
+use millstream_model::fixtures::at_us;
 use std::io::ErrorKind;
 use std::sync::Arc;
 
@@ -41,15 +41,11 @@ impl Answering for Connection {
     }
 }
 
-struct Random(u64);
+struct Random(crate::random::Random);
 
 impl Random {
     fn next(&mut self) -> u64 {
-        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mut z = self.0;
-        z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        z = (z ^ (z >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        z ^ (z >> 31)
+        self.0.draw()
     }
 
     fn below(&mut self, bound: usize) -> usize {
@@ -82,13 +78,6 @@ fn file_bytes(position: u64, length: usize) -> Vec<u8> {
     bytes
 }
 
-fn now_at(monotonic_us: u64) -> Now {
-    Now {
-        monotonic_us,
-        wall: Timestamp(0),
-    }
-}
-
 /// What a produce begins with.
 const PRODUCE: &[u8] = &[0, 0];
 
@@ -111,7 +100,7 @@ struct Shard {
 impl Shard {
     fn new(budget: usize) -> Shard {
         Shard {
-            now: now_at(0),
+            now: at_us(0),
             pool: Pool::new(64),
             budget: Budget::new(budget),
             metrics: Requests::default(),
@@ -209,7 +198,7 @@ struct World {
 
 impl World {
     fn new(seed: u64) -> World {
-        let mut random = Random(seed);
+        let mut random = Random(crate::random::Random::new(seed));
         let budget = [300, 5_000, 100_000, 10_000_000][random.below(4)];
         let mut shard = Shard::new(budget);
         let mut peers = Vec::new();
@@ -939,10 +928,10 @@ fn who_is_held_back_is_answered_but_not_read_until_the_time_has_come() {
     connection.handle(Outcome::Ready(Interest::Readable), &mut shard.context());
     assert!(shard.operations.is_empty(), "it still reads");
     assert_eq!(connection.poll_timeout(), Some(5_000));
-    shard.now = now_at(4_999);
+    shard.now = at_us(4_999);
     connection.handle_timeout(&mut shard.context());
     assert!(shard.operations.is_empty(), "it reads too early");
-    shard.now = now_at(5_000);
+    shard.now = at_us(5_000);
     connection.handle_timeout(&mut shard.context());
     assert!(matches!(shard.operation(), Operation::Receive { .. }));
     assert!(connection.disconnect().is_none());
@@ -955,20 +944,20 @@ fn only_who_does_nothing_is_idle() {
     let mut connection = shard.connection(1, SETTINGS);
     shard.operation();
     assert_eq!(connection.poll_timeout(), Some(idle_us));
-    shard.now = now_at(10);
+    shard.now = at_us(10);
     shard.deliver(&mut connection, &framed(b"a long poll"));
     shard.operation();
     assert_eq!(connection.poll_timeout(), None);
-    shard.now = now_at(10 + idle_us);
+    shard.now = at_us(10 + idle_us);
     connection.handle_timeout(&mut shard.context());
     assert!(connection.disconnect().is_none());
 
     connection.answer_nothing(SlotId(0), &mut shard.context());
     assert_eq!(connection.poll_timeout(), Some(10 + 2 * idle_us));
-    shard.now = now_at(9 + 2 * idle_us);
+    shard.now = at_us(9 + 2 * idle_us);
     connection.handle_timeout(&mut shard.context());
     assert!(connection.disconnect().is_none());
-    shard.now = now_at(10 + 2 * idle_us);
+    shard.now = at_us(10 + 2 * idle_us);
     connection.handle_timeout(&mut shard.context());
     assert!(matches!(connection.disconnect(), Some(Disconnect::Idle)));
     assert_eq!(connection.poll_timeout(), None);
@@ -984,7 +973,7 @@ fn who_holds_the_budget_with_half_a_frame_gives_way_to_others() {
     half.resize(30_000, 0);
     shard.deliver(&mut slow, &half);
     assert_eq!(shard.budget.free(), 10_000);
-    shard.now = now_at(SLOW_FRAME_US);
+    shard.now = at_us(SLOW_FRAME_US);
     assert_eq!(slow.poll_timeout(), Some(SLOW_FRAME_US));
     slow.handle_timeout(&mut shard.context());
     assert!(slow.disconnect().is_none(), "nobody waits");
@@ -992,7 +981,7 @@ fn who_holds_the_budget_with_half_a_frame_gives_way_to_others() {
     shard.deliver(&mut healthy, &framed(&[7; 20_000]));
     assert!(shard.frames.is_empty());
     assert_eq!(shard.budget.waiting(), 1);
-    shard.now = now_at(2 * SLOW_FRAME_US);
+    shard.now = at_us(2 * SLOW_FRAME_US);
     slow.handle_timeout(&mut shard.context());
     assert!(matches!(slow.disconnect(), Some(Disconnect::TooSlow)));
     assert_eq!(shard.budget.next_admitted(), Some(2));
@@ -1134,7 +1123,7 @@ fn a_request_is_measured_from_its_readable_socket_to_the_last_byte_of_its_answer
     let mut shard = Shard::new(10_000);
     let mut connection = shard.connection(1, SETTINGS);
     shard.operation();
-    shard.now = now_at(1_000);
+    shard.now = at_us(1_000);
     let both = framed(PRODUCE).repeat(2);
     shard.deliver(&mut connection, &both);
     shard.operation();
@@ -1147,7 +1136,7 @@ fn a_request_is_measured_from_its_readable_socket_to_the_last_byte_of_its_answer
         let values = &row.expect("a stage of that name").values;
         (values.count(), values.value_at(0.0), values.value_at(1.0))
     };
-    shard.now = now_at(1_020);
+    shard.now = at_us(1_020);
     let frames = std::mem::take(&mut shard.frames);
     for frame in frames {
         let meter = shard.metrics.begun(0, 3, frame.came_us, shard.now);
@@ -1156,20 +1145,20 @@ fn a_request_is_measured_from_its_readable_socket_to_the_last_byte_of_its_answer
     assert_eq!(times(&shard, "queue"), (2, 20, 20));
     // The second answer is there first, and waits for the other.
     let reply = || Bytes::from_static(b"answer").into();
-    shard.now = now_at(1_030);
+    shard.now = at_us(1_030);
     connection.answer(SlotId(1), reply(), &mut shard.context());
     assert!(shard.operations.is_empty());
-    shard.now = now_at(1_050);
+    shard.now = at_us(1_050);
     connection.answer(SlotId(0), reply(), &mut shard.context());
     assert!(matches!(shard.operation(), Operation::Send { .. }));
     // The first, and half of the second.
-    shard.now = now_at(1_060);
+    shard.now = at_us(1_060);
     connection.handle(Outcome::Sent(Ok(9)), &mut shard.context());
     assert_eq!(times(&shard, "send"), (1, 10, 10));
     shard.operation();
     connection.handle(Outcome::Ready(Interest::Writable), &mut shard.context());
     shard.operation();
-    shard.now = now_at(1_100);
+    shard.now = at_us(1_100);
     connection.handle(Outcome::Sent(Ok(3)), &mut shard.context());
     assert_eq!(times(&shard, "send"), (2, 10, 70));
     let total = &shard.metrics.apis()[0].total_us;
@@ -1185,7 +1174,7 @@ fn an_answer_without_bytes_is_measured_when_it_is_given() {
     let came_us = shard.frames.pop().unwrap().came_us;
     let meter = shard.metrics.begun(0, 3, came_us, shard.now);
     connection.begun(SlotId(0), meter, false);
-    shard.now = now_at(40);
+    shard.now = at_us(40);
     connection.answer_nothing(SlotId(0), &mut shard.context());
     let total = &shard.metrics.apis()[0].total_us;
     assert_eq!((total.count(), total.value_at(1.0)), (1, 40));
@@ -1201,14 +1190,14 @@ fn what_comes_while_a_client_is_held_back_does_not_count_as_waiting() {
     // It stays in the socket.
     connection.handle(Outcome::Ready(Interest::Readable), &mut shard.context());
     assert!(shard.operations.is_empty());
-    shard.now = now_at(5_000);
+    shard.now = at_us(5_000);
     connection.handle_timeout(&mut shard.context());
     let Operation::Receive { mut buffers, .. } = shard.operation() else {
         panic!("not received");
     };
     buffers[0].extend_from_slice(&framed(b"early"));
     let result = Ok(buffers[0].len());
-    shard.now = now_at(5_003);
+    shard.now = at_us(5_003);
     connection.handle(Outcome::Received { buffers, result }, &mut shard.context());
     assert_eq!(shard.frames.pop().unwrap().came_us, 5_000);
 }

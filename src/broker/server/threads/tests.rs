@@ -2,7 +2,8 @@
 
 use crate::io::{Closer, Disk, Entry, File, FileInfo, OpenMode, Operation, Space, Token};
 use crate::job::BoxedJob;
-use crate::log::{Cut, LogConfig, Sealed};
+use crate::log::tests::timeless_config;
+use crate::log::{Cut, Sealed};
 use crate::store::{LogToLoad, Remembered, Seal, jobs};
 use crate::sys::{Kernel, KernelConfig, TaskThreads, monotonic_us};
 use crate::types::{Offset, Timestamp, Uuid};
@@ -141,19 +142,7 @@ fn disk_tasks() -> Vec<BoxedJob> {
     let truncation = LogToLoad {
         directory: "t-0".into(),
         topic: Uuid([7; 16]),
-        config: LogConfig {
-            segment_bytes: 1 << 20,
-            segment_ms: i64::MAX,
-            segment_jitter_ms: 0,
-            jitter_seed: 0,
-            index_interval_bytes: 4096,
-            index_bytes_max: 1 << 20,
-            compact: false,
-            producer_expiration_ms: i64::MAX,
-            flush_messages: i64::MAX,
-            recent_batches: 4,
-            index_cache_bytes: 1 << 20,
-        },
+        config: timeless_config(1 << 20),
         remembered: Remembered::default(),
         is_replicated: true,
         cut: Some(Cut::From(Offset(0))),

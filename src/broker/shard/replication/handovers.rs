@@ -77,14 +77,11 @@ impl Handovers {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::types::{PartitionIndex, Uuid};
+    use millstream_model::fixtures::test_partition;
 
     #[test]
     fn leadership_that_returns_without_progress_is_handed_over_after_growing_pauses() {
-        let id = PartitionId {
-            topic: Uuid([1; 16]),
-            index: PartitionIndex(0),
-        };
+        let id = test_partition(1, 0);
         let mut handovers = Handovers::default();
         for (epoch, high_watermark, second, is_admitted) in [
             (0, 5, 0, true),

@@ -581,7 +581,7 @@ impl Entry {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::types::Timestamp;
+    use millstream_model::fixtures::at_us;
 
     #[test]
     fn read_ahead_follows_the_pace_of_the_members() {
@@ -589,10 +589,7 @@ mod tests {
         assert_eq!(delivery.read_ahead(2000), 2000);
         for (acquired, expected) in [(3, 128), (500, 1000), (50_000, 2000), (1, 128)] {
             (delivery.acquired, delivery.expires_us) = (acquired, Some(0));
-            delivery.forget_expired_batches(Now {
-                monotonic_us: 0,
-                wall: Timestamp(0),
-            });
+            delivery.forget_expired_batches(at_us(0));
             assert_eq!(delivery.read_ahead(2000), expected);
         }
         // A burst widens it within the period.

@@ -2,29 +2,18 @@
 
 use super::*;
 use crate::batch::{Builder, Header};
-use crate::log::LogConfig;
+use crate::log::tests::timeless_config;
 use crate::tiers::{SegmentIndexer, copy};
-use crate::types::{NodeId, PartitionId, PartitionIndex, Uuid};
+use crate::types::{NodeId, Uuid};
 use SegmentState::{CopyFinished, CopyStarted, DeleteStarted};
+use millstream_model::fixtures::test_partition;
 use millstream_remote::{decode_record, encode_record};
 
 pub(crate) const NOW: Timestamp = Timestamp(1_700_000_000_000);
 
 /// A log that is local from `start` on, with a segment of one 100-byte batch for each of these epochs.
 pub(crate) fn log_of(start: i64, epochs: &[i32]) -> Log {
-    let config = LogConfig {
-        segment_bytes: 100,
-        segment_ms: i64::MAX,
-        segment_jitter_ms: 0,
-        jitter_seed: 0,
-        index_interval_bytes: 4096,
-        index_bytes_max: 1 << 20,
-        compact: false,
-        producer_expiration_ms: i64::MAX,
-        flush_messages: i64::MAX,
-        recent_batches: 4,
-        index_cache_bytes: 1 << 20,
-    };
+    let config = timeless_config(100);
     let mut log = Log::empty(config, Offset(0), NOW);
     log.set_tiered(true);
     for epoch in epochs {
@@ -58,10 +47,7 @@ pub(crate) fn remote_of(segments: &[(SegmentState, i64, &[i32])]) -> Arc<RemoteS
         leader_epochs.dedup_by_key(|(epoch, _)| *epoch);
         let mut segment = SegmentMetadata {
             topic: "t".into(),
-            partition: PartitionId {
-                topic: Uuid([9; 16]),
-                index: PartitionIndex(0),
-            },
+            partition: test_partition(9, 0),
             id: Uuid([id; 16]),
             start_offset: Offset(start),
             end_offset: Offset(start + epochs.len() as i64 - 1),

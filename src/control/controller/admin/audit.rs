@@ -2,7 +2,7 @@
 
 use crate::config;
 use crate::controller::Record;
-use crate::metadata::{Acl, Image, Resource};
+use crate::metadata::{Image, Resource, recorded_acl};
 use crate::wire::{ConfigRecord, PartitionChangeRecord};
 
 /// What `record` does to `image`. `None` if another record of the same change says it.
@@ -21,15 +21,7 @@ pub(super) fn describe(image: &Image, record: &Record) -> Option<String> {
         Record::PartitionChange(record) => partition_change(topic(record.topic_id)?, record)?,
         Record::Config(record) => config_change(record),
         Record::AccessControlEntry(record) => {
-            let acl = Acl {
-                resource_type: record.resource_type,
-                resource_name: record.resource_name.to_string(),
-                pattern_type: record.pattern_type,
-                principal: record.principal.to_string(),
-                host: record.host.to_string(),
-                operation: record.operation,
-                permission: record.permission_type,
-            };
+            let acl = recorded_acl(record);
             format!("created ACL {acl}")
         }
         Record::RemoveAccessControlEntry(record) => {

@@ -85,11 +85,7 @@ fn act(world: &mut World, random: &mut Random, runs: &mut [u8]) -> &'static str 
             "a failed directory"
         }
         4 if random.below(4) == 0 => {
-            let cluster = Cluster {
-                image: &world.image,
-                rules: &world.rules,
-            };
-            let decision = cluster.unregister(&mut world.sessions, NodeId(id));
+            let decision = world.unregister(NodeId(id));
             let _ = world.apply(decision);
             "an unregistered broker"
         }

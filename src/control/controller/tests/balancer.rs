@@ -2,10 +2,9 @@
 
 use super::*;
 use crate::config::{self, BrokerConfig, Machine, Outside};
-use crate::controller::Reassignment;
 use crate::controller::balancer::{Balancer, Latencies, LoadRequest};
 use crate::controller::brokers::by_directory;
-use crate::metadata::{PartitionChange, ReplicaCopy, place_replicas};
+use crate::metadata::{PartitionChange, ReplicaCopy, config_record, place_replicas};
 use crate::prelude::*;
 use crate::types::PartitionId;
 use crate::wire::AssignReplicasToDirsRequest;
@@ -56,12 +55,7 @@ impl Balanced {
     }
 
     fn set(&mut self, name: &'static str, value: &'static str) {
-        self.apply(vec![MetadataRecord::Config(ConfigRecord {
-            resource_type: 4,
-            resource_name: "".into(),
-            name: name.into(),
-            value: Some(value.into()),
-        })]);
+        self.apply(vec![config_record(4, "", name, Some(value))]);
     }
 
     fn apply(&mut self, records: Vec<MetadataRecord<'static>>) {
@@ -221,11 +215,7 @@ fn disabling_cancels_its_own_copies_and_not_an_operators() {
     cluster.run(10);
     let mut running = cluster.status(false).moves;
     running.retain(|it| it.state == "copying");
-    let replaced = Reassignment {
-        topic: "t".into(),
-        index: cluster.copies()[0].partition.index,
-        replicas: Some(nodes(&[1, 2, 3, 4])),
-    };
+    let replaced = reassignment(cluster.copies()[0].partition.index, Some(&[1, 2, 3, 4]));
     let records = cluster.world.cluster().reassign(&[replaced], true).records;
     cluster.apply(records);
     cluster.set(ENABLE, "false");
@@ -401,11 +391,7 @@ fn planned_move_of_a_partition_that_has_changed_is_void() {
     cluster.run(10);
     // The operator replaces the running copies, and drains the broker before the next plan.
     let moves: Vec<_> = (0..12)
-        .map(|index| Reassignment {
-            topic: "t".into(),
-            index: PartitionIndex(index),
-            replicas: Some(nodes(&[2, 3])),
-        })
+        .map(|index| reassignment(PartitionIndex(index), Some(&[2, 3])))
         .collect();
     let records = cluster.world.cluster().reassign(&moves, true).records;
     cluster.apply(records);

@@ -189,11 +189,7 @@ fn a_broker_that_leads_nothing_stops_at_once() {
 #[test]
 fn an_unregistered_broker_has_no_part_in_anything() {
     let mut world = World::of(2);
-    let cluster = Cluster {
-        image: &world.image,
-        rules: &world.rules,
-    };
-    let decision = cluster.unregister(&mut world.sessions, NodeId(1));
+    let decision = world.unregister(NodeId(1));
     world.apply(decision).expect("unregistered");
     assert_eq!(world.standing(), (2, vec![2], vec![]));
     assert!(world.image.broker(NodeId(1)).is_none());

@@ -1,6 +1,6 @@
 //! A decision on many partitions of a topic copies that topic once, not once per partition.
 
-use super::{World, nodes};
+use super::{World, reassignment};
 use crate::controller::{Draft, ElectionKind, Reassignment};
 use crate::types::{NodeId, PartitionIndex};
 use std::sync::Arc;
@@ -37,11 +37,7 @@ fn isr_changes() {
 }
 
 fn reversed(index: PartitionIndex) -> Reassignment {
-    Reassignment {
-        topic: "t".into(),
-        index,
-        replicas: Some(nodes(&[2, 1])),
-    }
+    reassignment(index, Some(&[2, 1]))
 }
 
 #[test]

@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::controller::log_election::{LogElections, Timeout};
-use crate::controller::{ElectionKind, Reassignment, partition_of};
+use crate::controller::{ElectionKind, partition_of};
 use crate::metadata::{BrokerEvent, LOG_REPORTS, STEP_ASIDE_DIRECTORY};
 use crate::prelude::*;
 use crate::types::PartitionId;
@@ -353,11 +353,7 @@ fn a_sole_replica_that_gains_others_during_an_unclean_restart_is_compared_with_t
     asked.broker.features.push((LOG_REPORTS.into(), 0, 0));
     world.register(&asked).unwrap();
     assert_eq!(world.partition().elr, nodes(&[1]));
-    let wanted = Reassignment {
-        topic: "t".into(),
-        index: PartitionIndex(0),
-        replicas: Some(nodes(&[1, 2])),
-    };
+    let wanted = reassignment(PartitionIndex(0), Some(&[1, 2]));
     let records = world.cluster().reassign(&[wanted], true).records;
     let records = world
         .cluster()

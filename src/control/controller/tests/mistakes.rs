@@ -1,26 +1,21 @@
 //! Operators' mistakes that must not cost committed records.
 
-use super::{World, directory, nodes, registration};
-use crate::controller::{Cluster, ElectionKind, Reassignment};
+use super::{World, directory, nodes, reassignment, registration};
+use crate::controller::ElectionKind;
 use crate::limits::METADATA_BATCH_RECORDS_MAX;
 use crate::metadata::{
     ConfigChange, ConfigEdit, ConfigRules, ConfigStep, Decision, ELR_VERSION, FeatureUpdate,
     LOST_DIRECTORY, METADATA_VERSION, MorePartitions, NO_LOG_DIRECTORY, OFFSETS_TOPIC_NAME,
-    Refusal, Resource, State, UpgradeType, alter_configs, grow_topics, registration_change,
-    update_features, versions,
+    Refusal, Resource, State, UpgradeType, alter_configs, feature_record, grow_topics,
+    registration_change, update_features, versions,
 };
 use crate::types::{NodeId, Offset, PartitionIndex, Uuid};
 use crate::wire::{
     AssignReplicasToDirsRequest, AssignedDirectory, AssignedPartition, AssignedTopic, ErrorCode,
-    FeatureLevelRecord, MetadataRecord,
 };
 
 fn reassign(world: &mut World, replicas: Option<&[i32]>) -> Result<(), ErrorCode> {
-    let wanted = Reassignment {
-        topic: "t".into(),
-        index: PartitionIndex(0),
-        replicas: replicas.map(nodes),
-    };
+    let wanted = reassignment(PartitionIndex(0), replicas);
     let decision = world.cluster().reassign(&[wanted], true);
     world
         .apply(decision)
@@ -120,10 +115,7 @@ fn enabling_elr_clears_what_another_controller_left_when_it_disabled_it() {
     let mut world = World::of(2);
     world.configure("min.insync.replicas", "2");
     world.lose(&[2]);
-    let disabled = MetadataRecord::FeatureLevel(FeatureLevelRecord {
-        name: ELR_VERSION.into(),
-        feature_level: 0,
-    });
+    let disabled = feature_record(ELR_VERSION, 0);
     world.image.replay(&disabled).unwrap();
     set_elr_version(&mut world, 1);
     assert_eq!(world.standing(), (1, vec![1], vec![]));
@@ -323,11 +315,7 @@ fn unregistering_the_only_in_sync_replica_holds_an_enabled_unclean_election() {
     let mut world = World::of(2);
     world.configure("unclean.leader.election.enable", "true");
     world.sync(&[1]);
-    let cluster = Cluster {
-        image: &world.image,
-        rules: &world.rules,
-    };
-    let decision = cluster.unregister(&mut world.sessions, NodeId(1));
+    let decision = world.unregister(NodeId(1));
     world.apply(decision).expect("unregistered");
     assert_eq!(world.standing().0, 2);
 }
@@ -366,10 +354,7 @@ fn the_remote_log_metadata_topic_keeps_its_partition_count() {
 fn without_elr_fields_an_empty_replica_leads_only_when_all_logs_are_lost() {
     let mut world = World::of(2);
     set_elr_version(&mut world, 0);
-    let older = MetadataRecord::FeatureLevel(FeatureLevelRecord {
-        name: METADATA_VERSION.into(),
-        feature_level: versions::ELR - 1,
-    });
+    let older = feature_record(METADATA_VERSION, versions::ELR - 1);
     world.image.replay(&older).unwrap();
     world.lose(&[2]);
     world.lose(&[1]);

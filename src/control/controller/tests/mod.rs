@@ -12,17 +12,17 @@ mod mistakes;
 mod moves;
 mod successors;
 
-use super::{Cluster, Registration, Rules, Sessions};
+use super::{Cluster, Reassignment, Registration, Rules, Sessions};
 use crate::metadata::{
-    Broker, Decision, Image, NewTopic, Partition, Refusal, TopicDefaults, bootstrap, create_topics,
-    versions,
+    Broker, Decision, Image, NewTopic, Partition, Refusal, TopicDefaults, bootstrap, config_record,
+    create_topics, versions,
 };
-use crate::types::{NodeId, Now, Offset, PartitionIndex, Timestamp, Uuid};
+use crate::types::{NodeId, Now, Offset, PartitionIndex, Uuid};
 use crate::wire::{
     AlterPartitionChange, AlterPartitionRequest, AlterPartitionResult, AlterPartitionTopic,
-    BrokerHeartbeatRequest, BrokerHeartbeatResponse, ConfigRecord, ErrorCode, InSyncReplica,
-    MetadataRecord,
+    BrokerHeartbeatRequest, BrokerHeartbeatResponse, ErrorCode, InSyncReplica, MetadataRecord,
 };
+use millstream_model::fixtures::at_us;
 
 const SESSION_MS: u64 = 9000;
 
@@ -42,10 +42,7 @@ impl World {
         for record in &records {
             image.replay(record).expect("the first records");
         }
-        let now = Now {
-            monotonic_us: 5_000_000,
-            wall: Timestamp(0),
-        };
+        let now = at_us(5_000_000);
         World {
             sessions: Sessions::new(SESSION_MS, &image, NodeId(0), now),
             image,
@@ -75,6 +72,14 @@ impl World {
             image: &self.image,
             rules: &self.rules,
         }
+    }
+
+    fn unregister(&mut self, id: NodeId) -> Decision<Result<(), Refusal>> {
+        let cluster = Cluster {
+            image: &self.image,
+            rules: &self.rules,
+        };
+        cluster.unregister(&mut self.sessions, id)
     }
 
     fn apply<T>(&mut self, decision: Decision<T>) -> T {
@@ -186,12 +191,7 @@ impl World {
 
     /// Sets something for all brokers.
     fn configure(&mut self, name: &'static str, value: &'static str) {
-        let record = MetadataRecord::Config(ConfigRecord {
-            resource_type: 4,
-            resource_name: "".into(),
-            name: name.into(),
-            value: Some(value.into()),
-        });
+        let record = config_record(4, "", name, Some(value));
         self.image.replay(&record).expect("a setting");
         self.end = self.end.plus(1);
     }
@@ -275,5 +275,14 @@ fn registration(id: i32, run: u8) -> Registration {
             log_dirs: vec![directory(id)],
             cordoned_log_dirs: None,
         },
+    }
+}
+
+/// Moves a partition of topic `t`, or cancels its move.
+fn reassignment(index: PartitionIndex, replicas: Option<&[i32]>) -> Reassignment {
+    Reassignment {
+        topic: "t".into(),
+        index,
+        replicas: replicas.map(nodes),
     }
 }

@@ -1,7 +1,6 @@
 //! Partitions on the move.
 
 use super::*;
-use crate::controller::Reassignment;
 use crate::metadata::{MorePartitions, grow_topics};
 
 /// Broker 5 holds nothing of "t" at first, nor does 4.
@@ -13,11 +12,7 @@ fn world() -> World {
 }
 
 fn reassign(world: &mut World, replicas: Option<&[i32]>, may_change_factor: bool) -> ErrorCode {
-    let wanted = Reassignment {
-        topic: "t".into(),
-        index: PartitionIndex(0),
-        replicas: replicas.map(nodes),
-    };
+    let wanted = reassignment(PartitionIndex(0), replicas);
     let decision = world.cluster().reassign(&[wanted], may_change_factor);
     let result = world.apply(decision).remove(0);
     result.err().map_or(ErrorCode::NONE, |why| why.code)

@@ -1,22 +1,11 @@
 //! Assignors: what must hold for all, drawn from a seed, and how they share.
 
 use super::*;
+use crate::random::Random;
 use crate::types::{PartitionIndex, Uuid};
 
 fn topic(at: usize) -> TopicId {
     Uuid((at as u128 + 1).to_be_bytes())
-}
-
-struct Draw(u64);
-
-impl Draw {
-    fn below(&mut self, bound: u64) -> u64 {
-        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mut mixed = self.0;
-        mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        (mixed ^ (mixed >> 31)) % bound
-    }
 }
 
 /// A group whose target changes as members come and go.
@@ -85,7 +74,7 @@ impl World {
 
 #[test]
 fn members_that_want_the_same_have_the_same_within_one() {
-    let mut draw = Draw(1);
+    let mut draw = Random::new(1);
     for _ in 0..200 {
         let counts: Vec<i32> = (0..draw.below(5)).map(|_| draw.below(9) as i32).collect();
         let mut world = World::new(&counts);
@@ -100,7 +89,7 @@ fn members_that_want_the_same_have_the_same_within_one() {
 
 #[test]
 fn only_what_must_move_does_when_one_joins_or_leaves() {
-    let mut draw = Draw(2);
+    let mut draw = Random::new(2);
     for _ in 0..100 {
         let counts: Vec<i32> = (0..draw.below(4) + 1)
             .map(|_| draw.below(30) as i32)
@@ -215,7 +204,7 @@ fn evenest(world: &World) -> usize {
 
 #[test]
 fn members_that_want_different_topics_share_as_evenly_as_they_can() {
-    let mut draw = Draw(3);
+    let mut draw = Random::new(3);
     for _ in 0..300 {
         let counts: Vec<i32> = (0..draw.below(4) + 1)
             .map(|_| draw.below(4) as i32)
@@ -320,7 +309,7 @@ fn static_members_come_first_in_ranges_by_their_instance_ids() {
 
 #[test]
 fn ranges_are_of_the_members_that_want_the_topic() {
-    let mut draw = Draw(4);
+    let mut draw = Random::new(4);
     for _ in 0..100 {
         let counts: Vec<i32> = (0..draw.below(5)).map(|_| draw.below(9) as i32).collect();
         let mut world = World::new(&counts);

@@ -225,7 +225,8 @@ fn distinct_wishes<'a>(
 mod tests {
     use super::*;
     use crate::types::Uuid;
-    use crate::wire::{MetadataRecord, PartitionRecord, RegisterBrokerRecord, TopicRecord};
+    use crate::wire::{MetadataRecord, RegisterBrokerRecord, TopicRecord};
+    use millstream_model::fixtures::new_partition;
 
     /// Topics on brokers of which two say their racks.
     fn image() -> Image {
@@ -238,16 +239,7 @@ mod tests {
             let topic = MetadataRecord::Topic(TopicRecord { name, topic_id });
             image.replay(&topic).expect("a topic");
             for partition_id in 0..partitions {
-                let partition = MetadataRecord::Partition(PartitionRecord {
-                    partition_id,
-                    topic_id,
-                    replicas: replicas.to_vec(),
-                    isr: replicas.to_vec(),
-                    leader: replicas[0],
-                    leader_epoch: 0,
-                    partition_epoch: 0,
-                    ..Default::default()
-                });
+                let partition = new_partition(topic_id, partition_id, replicas);
                 image.replay(&partition).expect("a partition");
             }
         }

@@ -5,12 +5,14 @@ use crate::group::classic::Classic;
 use crate::group::coordinator::{Context, Step};
 use crate::group::offsets::Committed;
 use crate::group::{AnyRequest, Call, Delete, GroupConfig, Request};
+use crate::metadata::topic_record;
 use crate::prelude::*;
 use crate::types::{
     Desk, LeaderEpoch, Now, Offset, PartitionIndex, ProducerId, ReturnTo, ShardId, Timestamp,
     TopicId, Uuid,
 };
-use crate::wire::{MetadataRecord, PartitionRecord, RemoveTopicRecord, TopicRecord};
+use crate::wire::{MetadataRecord, RemoveTopicRecord};
+use millstream_model::fixtures::new_partition;
 
 const TOPIC: TopicId = Uuid([1; 16]);
 
@@ -37,25 +39,10 @@ impl World {
     }
 
     fn create_topic(&mut self, topic_id: TopicId) {
-        let topic = TopicRecord {
-            name: "t".into(),
-            topic_id,
-        };
-        self.image.replay(&MetadataRecord::Topic(topic)).unwrap();
+        self.image.replay(&topic_record("t", topic_id)).unwrap();
         for partition_id in 0..2 {
-            let partition = PartitionRecord {
-                partition_id,
-                topic_id,
-                replicas: vec![1],
-                isr: vec![1],
-                leader: 1,
-                leader_epoch: 0,
-                partition_epoch: 0,
-                ..Default::default()
-            };
-            self.image
-                .replay(&MetadataRecord::Partition(partition))
-                .unwrap();
+            let partition = new_partition(topic_id, partition_id, &[1]);
+            self.image.replay(&partition).unwrap();
         }
         self.coordinator.hashes.change(None);
     }

@@ -125,10 +125,7 @@ fn only_an_empty_group_is_deleted_and_its_offsets_go_with_it() {
 #[test]
 fn a_deleted_group_leaves_no_timer_behind() {
     let mut bench = Bench::new();
-    let required = Join {
-        requires_member_id: true,
-        ..join("")
-    };
+    let required = join_requiring_id();
     let ticket = bench.send(required.into());
     let given = bench.joined(ticket).member;
     assert!(bench.coordinator.timers.next_us().is_some());

@@ -73,10 +73,7 @@ fn without_a_delay_the_first_member_is_answered_when_time_is_looked_at() {
 #[test]
 fn a_member_id_is_the_client_id_or_the_instance_id_and_a_uuid() {
     let mut bench = Bench::new();
-    let required = Join {
-        requires_member_id: true,
-        ..join("")
-    };
+    let required = join_requiring_id();
     let ticket = bench.send(required.into());
     let joined = bench.joined(ticket);
     assert_eq!(joined.error, ErrorCode::MEMBER_ID_REQUIRED);
@@ -97,10 +94,7 @@ fn a_member_id_is_the_client_id_or_the_instance_id_and_a_uuid() {
 #[test]
 fn a_dynamic_member_is_given_an_id_and_joins_with_it() {
     let mut bench = Bench::new();
-    let required = Join {
-        requires_member_id: true,
-        ..join("")
-    };
+    let required = join_requiring_id();
     let ticket = bench.send(required.into());
     let given = bench.joined(ticket);
     assert_eq!(given.generation, -1);
@@ -118,10 +112,7 @@ fn a_dynamic_member_is_given_an_id_and_joins_with_it() {
 fn a_rebalance_waits_for_who_was_given_an_id() {
     let mut bench = Bench::new();
     let members = bench.stable_group(1);
-    let required = Join {
-        requires_member_id: true,
-        ..join("")
-    };
+    let required = join_requiring_id();
     let ticket = bench.send(required.into());
     let given = bench.joined(ticket).member;
     // The leader joins: it alone would be enough.
@@ -136,10 +127,7 @@ fn a_rebalance_waits_for_who_was_given_an_id() {
 fn an_id_that_is_not_used_is_taken_back_and_ends_the_wait_for_it() {
     let mut bench = Bench::new();
     let members = bench.stable_group(1);
-    let required = Join {
-        requires_member_id: true,
-        ..join("")
-    };
+    let required = join_requiring_id();
     let ticket = bench.send(required.into());
     let given = bench.joined(ticket).member;
     let leader = bench.send(join(&members[0]).into());
@@ -434,22 +422,18 @@ fn a_new_members_join_times_out_after_five_minutes() {
 #[test]
 fn ids_given_out_are_bounded() {
     let mut bench = Bench::new();
-    let required = || Join {
-        requires_member_id: true,
-        ..join("")
-    };
     for _ in 0..PENDING_MEMBERS_MAX {
         assert_eq!(
-            error_of(&mut bench, required()),
+            error_of(&mut bench, join_requiring_id()),
             ErrorCode::MEMBER_ID_REQUIRED
         );
     }
-    let refused = error_of(&mut bench, required());
+    let refused = error_of(&mut bench, join_requiring_id());
     assert_eq!(refused, ErrorCode::GROUP_MAX_SIZE_REACHED);
     // They are taken back, and there is room again.
     bench.pass_ms(SESSION_MS as u64 + 1_000);
     assert_eq!(
-        error_of(&mut bench, required()),
+        error_of(&mut bench, join_requiring_id()),
         ErrorCode::MEMBER_ID_REQUIRED
     );
 }
@@ -457,10 +441,7 @@ fn ids_given_out_are_bounded() {
 #[test]
 fn a_group_whose_first_members_all_leave_is_empty_when_the_delay_is_over() {
     let mut bench = Bench::new();
-    let required = Join {
-        requires_member_id: true,
-        ..join("")
-    };
+    let required = join_requiring_id();
     let ticket = bench.send(required.into());
     let id = bench.joined(ticket).member;
     let ticket = bench.send(join(&id).into());

@@ -25,6 +25,7 @@ use super::coordinator::{Context, Coordinator, Record, Step};
 use super::kind::Kind;
 use super::records::StoredGroup;
 use crate::metadata::Image;
+use crate::random::Random;
 use crate::sorted::SortedMap;
 use crate::types::{Now, Offset, ReturnTo, ShardId, Timestamp, TopicId};
 use crate::wire::{ErrorCode, GroupRecord};
@@ -50,7 +51,7 @@ struct Bench {
     /// The ids of all topics that there ever were.
     made: Vec<TopicId>,
     now_us: u64,
-    seed: u64,
+    random: Random,
     tickets: u64,
     /// Calls without an answer, by ticket.
     waiting: SortedMap<u64, Call>,
@@ -85,7 +86,7 @@ impl Bench {
             image_offset: 0,
             made: Vec::new(),
             now_us: 1_000_000,
-            seed: 1,
+            random: Random::new(1),
             tickets: 0,
             waiting: SortedMap::new(),
             replies: SortedMap::new(),
@@ -102,18 +103,10 @@ impl Bench {
         }
     }
 
-    fn draw(&mut self) -> u64 {
-        self.seed = self.seed.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mut mixed = self.seed;
-        mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        mixed ^ (mixed >> 31)
-    }
-
     /// Something happens to the coordinator.
     fn act(&mut self, act: impl FnOnce(&mut Coordinator, &mut Context<'_>) -> Step) -> Step {
         let now = self.now();
-        let random = (u128::from(self.draw()) << 64 | u128::from(self.draw())).to_be_bytes();
+        let random = self.random.bytes();
         let mut context = Context {
             now,
             image: &self.image,
@@ -482,4 +475,12 @@ fn leave(members: &[(&str, Option<&str>)]) -> Call {
         group: "g".to_string(),
         members: members.collect(),
     })
+}
+
+/// A first join, in a version that is answered with MEMBER_ID_REQUIRED.
+fn join_requiring_id() -> Join {
+    Join {
+        requires_member_id: true,
+        ..join("")
+    }
 }

@@ -76,7 +76,7 @@ impl World {
             size_max: if seed.is_multiple_of(7) { 3 } else { i32::MAX },
             ..GroupConfig::default()
         });
-        bench.seed = seed;
+        bench.random = Random::new(seed);
         let clients = (0..CLIENTS).map(|at| Client {
             group: GROUPS[at % 2],
             // Two of a group use the same.
@@ -101,11 +101,11 @@ impl World {
     }
 
     fn chance(&mut self, percent: u64) -> bool {
-        self.bench.draw() % 100 < percent
+        self.bench.random.draw() % 100 < percent
     }
 
     fn below(&mut self, bound: u64) -> u64 {
-        self.bench.draw() % bound
+        self.bench.random.draw() % bound
     }
 
     /// Sends a call. Seldom the log does not take what it leads to.

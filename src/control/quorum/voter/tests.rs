@@ -2,12 +2,9 @@
 
 use super::*;
 use crate::quorum::journal;
-use crate::types::Timestamp;
+use millstream_model::fixtures::at_us;
 
-const NOW: Now = Now {
-    monotonic_us: 0,
-    wall: Timestamp(0),
-};
+const NOW: Now = at_us(0);
 
 fn member(id: MemberId) -> Member {
     Member {

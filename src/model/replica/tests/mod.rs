@@ -5,25 +5,14 @@ mod leadership;
 mod model;
 mod world;
 
+use crate::fixtures::{at_ms, test_partition};
 use crate::metadata::{Broker, Partition};
 use crate::replica::Brokers;
 use crate::sorted::SortedMap;
-use crate::types::{
-    LeaderEpoch, NodeId, Now, Offset, PartitionId, PartitionIndex, Timestamp, Uuid,
-};
-
-fn at_ms(ms: u64) -> Now {
-    Now {
-        monotonic_us: ms * 1000,
-        wall: Timestamp(ms as i64),
-    }
-}
+use crate::types::{LeaderEpoch, NodeId, Offset, PartitionId, Uuid};
 
 fn partition_id(index: usize) -> PartitionId {
-    PartitionId {
-        topic: Uuid([7; 16]),
-        index: PartitionIndex(index as i32),
-    }
+    test_partition(7, index as i32)
 }
 
 /// The brokers that the metadata knows.

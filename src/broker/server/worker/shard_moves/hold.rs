@@ -135,7 +135,7 @@ impl Holds {
 mod tests {
     use super::*;
     use crate::mail::{InspectAsk, Inspected};
-    use crate::types::{PartitionIndex, Uuid};
+    use millstream_model::fixtures::test_partition;
 
     const REQUEST: ReturnTo = ReturnTo {
         shard: ShardId(0),
@@ -146,10 +146,7 @@ mod tests {
     const TARGET: ShardId = ShardId(2);
 
     fn partition(index: i32) -> PartitionId {
-        PartitionId {
-            topic: Uuid([1; 16]),
-            index: PartitionIndex(index),
-        }
+        test_partition(1, index)
     }
 
     /// Answers the next ask for producers. Returns its shard and the partitions that it names.

@@ -109,7 +109,7 @@ impl Planner {
 mod tests {
     use super::*;
     use crate::random::Random;
-    use crate::types::{PartitionIndex, Uuid};
+    use millstream_model::fixtures::test_partition;
 
     /// Shards whose utilization is the load of their partitions, plus other work.
     struct Broker {
@@ -153,10 +153,7 @@ mod tests {
                 of_shard.busy += load;
                 // The estimate is a third of the truth.
                 of_shard.partitions += load / 3.0;
-                let id = PartitionId {
-                    topic: Uuid([1; 16]),
-                    index: PartitionIndex(index),
-                };
+                let id = test_partition(1, index);
                 of_shard.candidates.push((id, load / 3.0));
             }
             self.planner.plan(self.now_us, &loads)

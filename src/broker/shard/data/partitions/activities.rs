@@ -85,13 +85,10 @@ impl Partitions {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::types::{PartitionIndex, Uuid};
+    use millstream_model::fixtures::test_partition;
 
     fn id(index: i32) -> PartitionId {
-        PartitionId {
-            topic: Uuid::ZERO,
-            index: PartitionIndex(index),
-        }
+        test_partition(0, index)
     }
 
     #[test]

@@ -150,13 +150,7 @@ fn search(of_topic: &[(PartitionIndex, u32)], index: PartitionIndex) -> Result<u
 mod tests {
     use super::*;
     use crate::types::Uuid;
-
-    fn id(topic: u8, index: i32) -> PartitionId {
-        PartitionId {
-            topic: Uuid([topic; 16]),
-            index: PartitionIndex(index),
-        }
-    }
+    use millstream_model::fixtures::test_partition;
 
     #[test]
     fn partitions_are_found_wherever_a_topic_begins_and_whatever_it_lacks() {
@@ -164,8 +158,10 @@ mod tests {
         let third = (0..100).map(|at| at * 4 + 2);
         let gaps = [0, 1, 5, 6, 40, i32::MAX];
         let mut roster = Roster::new(4);
-        let ids = third.map(|index| id(1, index));
-        let ids: Vec<_> = ids.chain(gaps.map(|index| id(2, index))).collect();
+        let ids = third.map(|index| test_partition(1, index));
+        let ids: Vec<_> = ids
+            .chain(gaps.map(|index| test_partition(2, index)))
+            .collect();
         for (slot, id) in ids.iter().enumerate().rev() {
             roster.insert(*id, slot as u32);
         }
@@ -173,7 +169,13 @@ mod tests {
             assert_eq!(roster.get(*id), Some(slot as u32), "{id:?}");
         }
         assert!(roster.slots().eq(0..ids.len() as u32));
-        for absent in [id(1, 0), id(1, 402), id(2, 2), id(2, -1), id(3, 0)] {
+        for absent in [
+            test_partition(1, 0),
+            test_partition(1, 402),
+            test_partition(2, 2),
+            test_partition(2, -1),
+            test_partition(3, 0),
+        ] {
             assert_eq!(roster.get(absent), None, "{absent:?}");
         }
     }
@@ -182,9 +184,9 @@ mod tests {
     fn a_topic_is_walked_from_a_partition_on_and_goes_as_a_whole() {
         let mut roster = Roster::new(1);
         for (slot, index) in [7, 3, 5].into_iter().enumerate() {
-            roster.insert(id(1, index), slot as u32);
+            roster.insert(test_partition(1, index), slot as u32);
         }
-        roster.insert(id(2, 0), 9);
+        roster.insert(test_partition(2, 0), 9);
         let walk = |roster: &Roster, first| -> Vec<_> {
             let from_there = roster.of_topic(Uuid([1; 16]), PartitionIndex(first));
             from_there.map(|(index, slot)| (index.0, slot)).collect()
@@ -194,7 +196,7 @@ mod tests {
         assert_eq!(walk(&roster, 8), []);
         assert_eq!(roster.remove(Uuid([1; 16])), [1, 2, 0]);
         assert_eq!(walk(&roster, 0), []);
-        assert_eq!(roster.get(id(2, 0)), Some(9));
+        assert_eq!(roster.get(test_partition(2, 0)), Some(9));
         assert!(roster.remove(Uuid([1; 16])).is_empty());
     }
 }

@@ -251,14 +251,11 @@ impl Partitions {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::types::{PartitionIndex, Uuid};
+    use millstream_model::fixtures::test_partition;
 
     fn two_switches() -> (Switches<()>, [PartitionId; 2]) {
         let mut switches = Switches::new();
-        let ids = [0, 1].map(|index| PartitionId {
-            topic: Uuid([1; 16]),
-            index: PartitionIndex(index),
-        });
+        let ids = [0, 1].map(|index| test_partition(1, index));
         switches.begin(ids[0], LeaderEpoch(0), 0);
         switches.begin(ids[1], LeaderEpoch(0), 1000);
         (switches, ids)

@@ -405,6 +405,7 @@ impl Copier {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use millstream_model::fixtures::test_partition;
     use millstream_remote::{MemoryStore, ObjectStore, RemoteConfig};
 
     #[test]
@@ -418,10 +419,7 @@ mod tests {
         ]);
         let store = Arc::new(MemoryStore::default());
         let storage = RemoteStorage::new(&config.unwrap(), store.clone());
-        let [purged, kept] = [1, 10].map(|index| PartitionId {
-            topic: Uuid([1; 16]),
-            index: PartitionIndex(index),
-        });
+        let [purged, kept] = [1, 10].map(|index| test_partition(1, index));
         for PartitionId { topic, index } in [purged, kept] {
             for start in 0..=BATCH_SEGMENTS {
                 let key = format!("t-{topic}/{index}/{start:020}-{}.log", Uuid([2; 16]));

@@ -8,6 +8,7 @@ mod rules;
 use super::*;
 use crate::io::Closer;
 use crate::log::LogConfig;
+use crate::log::tests::timeless_config;
 use crate::random::Random;
 use crate::types::Timestamp;
 use disk::{Disk, Write};
@@ -77,17 +78,8 @@ fn file_of(segment: Offset) -> File {
 
 fn empty_log() -> Log {
     let config = LogConfig {
-        segment_bytes: 1 << 30,
-        segment_ms: i64::MAX,
-        segment_jitter_ms: 0,
-        jitter_seed: 0,
-        index_interval_bytes: 4096,
-        index_bytes_max: 1 << 20,
-        compact: false,
-        producer_expiration_ms: i64::MAX,
-        flush_messages: i64::MAX,
         recent_batches: 1,
-        index_cache_bytes: 1 << 20,
+        ..timeless_config(1 << 30)
     };
     Log::empty(config, Offset(0), Timestamp(0))
 }

@@ -1,6 +1,7 @@
 //! Each goal by example, and the invariants on random clusters.
 
 use super::*;
+use crate::random::Random;
 
 const GIB: u64 = 1 << 30;
 const ALL: Options = Options {
@@ -10,17 +11,6 @@ const ALL: Options = Options {
     is_evening: false,
     disk_limit: 0.8,
 };
-
-struct Random(u64);
-
-impl Random {
-    fn below(&mut self, bound: u64) -> u64 {
-        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mixed = (self.0 ^ (self.0 >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        let mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        (mixed ^ (mixed >> 31)) % bound
-    }
-}
 
 struct Cluster {
     brokers: Vec<Broker>,
@@ -43,7 +33,7 @@ impl Cluster {
         Cluster {
             brokers: brokers.collect(),
             partitions: Vec::new(),
-            random: Random(seed),
+            random: Random::new(seed),
         }
     }
 
@@ -291,7 +281,7 @@ fn disk_that_other_files_fill_is_told_apart() {
 #[test]
 fn random_clusters_end_within_a_tenth_of_even() {
     for seed in 0..100 {
-        let random = &mut Random(seed);
+        let random = &mut Random::new(seed);
         let racks = [1, 3][random.below(2) as usize];
         let brokers = 3 * (2 + random.below(3) as usize);
         let mut cluster = Cluster::new(brokers, racks, seed);
@@ -313,7 +303,7 @@ fn random_clusters_end_within_a_tenth_of_even() {
 #[test]
 fn varying_load_leads_to_no_endless_moves() {
     for seed in 0..100 {
-        let random = &mut Random(seed);
+        let random = &mut Random::new(seed);
         let brokers = 3 + random.below(8) as usize;
         let mut cluster = Cluster::new(brokers, 1 + random.below(4) as usize, seed);
         let (count, factor) = (1 + random.below(150), 1 + random.below(3));

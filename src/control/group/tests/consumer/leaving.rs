@@ -9,13 +9,6 @@ fn static_join(member: &str, topics: &[&str]) -> ConsumerHeartbeat {
     }
 }
 
-fn static_beat(member: &str, epoch: i32) -> ConsumerHeartbeat {
-    ConsumerHeartbeat {
-        instance: Some("i".to_string()),
-        ..beat(member, epoch)
-    }
-}
-
 #[test]
 fn what_a_member_that_leaves_had_goes_to_the_others() {
     let mut bench = Bench::new();

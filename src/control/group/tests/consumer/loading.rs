@@ -318,11 +318,11 @@ fn no_changed_byte_of_a_record_makes_a_coordinator_fail() {
         ..joins("a", &[])
     });
     bench.pass_ms(10);
-    bench.beats(beat_static("a", 1));
+    bench.beats(static_beat("a", 1));
     bench.beats(joins("b", &["t"]));
     let ticket = bench.send(join("").into());
     let classic = bench.joined(ticket).member.to_string();
-    let told = bench.beats(beat_static("a", 2)).assignment;
+    let told = bench.beats(static_beat("a", 2)).assignment;
     let log = bench.log.clone();
     let mut loaded = 0;
     for (place, record) in log.iter().enumerate() {
@@ -371,11 +371,4 @@ fn no_changed_byte_of_a_record_makes_a_coordinator_fail() {
         }
     }
     assert!(loaded > 500, "{loaded}");
-}
-
-fn beat_static(member: &str, epoch: i32) -> ConsumerHeartbeat {
-    ConsumerHeartbeat {
-        instance: Some("i".to_string()),
-        ..beat(member, epoch)
-    }
 }

@@ -51,7 +51,7 @@ impl World {
             consumer_assignment_interval_ms: [0, 1_000][(seed % 2) as usize],
             ..GroupConfig::default()
         });
-        bench.seed = seed;
+        bench.random = Random::new(seed);
         bench.add_topic("t", PARTITIONS as i32);
         let clients = (0..CLIENTS).map(|at| Mixed {
             id: String::new(),
@@ -71,7 +71,7 @@ impl World {
     }
 
     fn below(&mut self, bound: usize) -> usize {
-        (self.bench.draw() % bound as u64) as usize
+        (self.bench.random.draw() % bound as u64) as usize
     }
 
     fn step(&mut self) {

@@ -14,11 +14,10 @@ mod topics;
 
 use super::*;
 use crate::group::partitions::Partitions;
+use crate::metadata::{config_record, topic_record};
 use crate::types::{PartitionIndex, TopicId, Uuid};
-use crate::wire::{
-    ConfigRecord, MetadataRecord, PartitionRecord, RegisterBrokerRecord, RemoveTopicRecord,
-    TopicRecord,
-};
+use crate::wire::{MetadataRecord, RegisterBrokerRecord, RemoveTopicRecord};
+use millstream_model::fixtures::new_partition;
 
 /// How soon a member of a small group that has its partitions is told to come again.
 const INTERVAL_MS: i32 = 500;
@@ -47,10 +46,7 @@ impl Bench {
         }
         let id = topic_id(name, incarnation);
         self.made.push(id);
-        self.replay_metadata(MetadataRecord::Topic(TopicRecord {
-            name: name.to_string().into(),
-            topic_id: id,
-        }));
+        self.replay_metadata(topic_record(name, id));
         self.add_partitions(id, 0..partitions);
         self.tell(true);
         id
@@ -58,16 +54,7 @@ impl Bench {
 
     fn add_partitions(&mut self, topic_id: TopicId, partitions: std::ops::Range<i32>) {
         for partition_id in partitions {
-            self.replay_metadata(MetadataRecord::Partition(PartitionRecord {
-                partition_id,
-                topic_id,
-                replicas: vec![1],
-                isr: vec![1],
-                leader: 1,
-                leader_epoch: 0,
-                partition_epoch: 0,
-                ..Default::default()
-            }));
+            self.replay_metadata(new_partition(topic_id, partition_id, &[1]));
         }
     }
 
@@ -101,12 +88,7 @@ impl Bench {
 
     /// Sets one of a group's own settings.
     fn configure_group(&mut self, group: &str, key: &str, value: &str) {
-        self.replay_metadata(MetadataRecord::Config(ConfigRecord {
-            resource_type: 32,
-            resource_name: group.to_string().into(),
-            name: key.to_string().into(),
-            value: Some(value.to_string().into()),
-        }));
+        self.replay_metadata(config_record(32, group, key, Some(value)));
     }
 
     fn add_broker(&mut self, id: i32, rack: &str) {
@@ -254,4 +236,11 @@ fn converge(bench: &mut Bench, clients: &mut [Client]) {
         }
     }
     panic!("it comes to no end: {clients:?}");
+}
+
+fn static_beat(member: &str, epoch: i32) -> ConsumerHeartbeat {
+    ConsumerHeartbeat {
+        instance: Some("i".to_string()),
+        ..beat(member, epoch)
+    }
 }

@@ -72,9 +72,9 @@ impl World {
             consumer_assignment_interval_ms: interval_ms,
             ..GroupConfig::default()
         });
-        bench.seed = seed;
+        bench.random = Random::new(seed);
         for topic in &TOPICS[..2] {
-            let partitions = bench.draw() % 7 + 1;
+            let partitions = bench.random.draw() % 7 + 1;
             bench.add_topic(topic, partitions as i32);
         }
         let clients = (0..CLIENTS).map(|at| Consuming {
@@ -102,11 +102,11 @@ impl World {
     }
 
     fn chance(&mut self, percent: u64) -> bool {
-        self.bench.draw() % 100 < percent
+        self.bench.random.draw() % 100 < percent
     }
 
     fn below(&mut self, bound: usize) -> usize {
-        (self.bench.draw() % bound as u64) as usize
+        (self.bench.random.draw() % bound as u64) as usize
     }
 
     fn step(&mut self) {
@@ -250,7 +250,7 @@ impl World {
     fn change_its_mind(&mut self, at: usize) {
         let topics = TOPICS
             .iter()
-            .filter(|_| self.bench.draw().is_multiple_of(2));
+            .filter(|_| self.bench.random.draw().is_multiple_of(2));
         let topics = topics.map(|topic| topic.to_string()).collect();
         let regex = match self.below(3) {
             0 => REGEXES[self.below(REGEXES.len())].to_string(),

@@ -305,7 +305,7 @@ impl Journal {
 mod tests {
     use super::*;
     use crate::io::{Closer, StagedFiles};
-    use crate::types::Timestamp;
+    use millstream_model::fixtures::at_us;
 
     const PAGE: u64 = 4096;
 
@@ -313,11 +313,6 @@ mod tests {
 
     impl Closer for Nobody {
         fn close(&self, _: i32) {}
-    }
-
-    fn at(monotonic_us: u64) -> Now {
-        let wall = Timestamp(0);
-        Now { monotonic_us, wall }
     }
 
     #[test]
@@ -328,7 +323,7 @@ mod tests {
             file: file.clone(),
             size: 8 * PAGE,
         };
-        journal.open(staging, at(0));
+        journal.open(staging, at_us(0));
         let staged = Arc::new(StagedFiles::default()).register("/segment".into(), &file);
         staged.bytes().push(0, [&b"batch"[..]].into_iter(), 0);
         let growth = RunGrowth {
@@ -336,14 +331,14 @@ mod tests {
             before: 0,
             after: 5,
         };
-        journal.note_growth(0, 0, || file.clone(), growth, at(0));
+        journal.note_growth(0, 0, || file.clone(), growth, at_us(0));
         let mut state = |head: u64, now_us: u64| {
             (journal.head, journal.used_us) = (head * PAGE, now_us);
             journal.extents.locate(0, head * PAGE);
             journal.reclaim();
             (
                 journal.room as u64 / PAGE,
-                journal.take_due(at(now_us)).len(),
+                journal.take_due(at_us(now_us)).len(),
             )
         };
         assert_eq!(state(1, RUN_AGE_US - 1), (7, 0));
