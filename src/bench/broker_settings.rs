@@ -5,6 +5,7 @@ use crate::units::join_distinct;
 use crate::workload::may_be_secret;
 use millstream_client::admin::Admin;
 use millstream_client::internal::{ConfigDetails, ConfigProperty, To, client_of, resource};
+use millstream_formats::internal::ColdCollect;
 use millstream_formats::types::NodeId;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -48,7 +49,7 @@ impl BrokerSettings {
         let overridden = shown
             .clone()
             .filter(|it| it.config_source != DEFAULT_CONFIG);
-        let overridden: BTreeSet<&str> = overridden.map(|it| &*it.name).collect();
+        let overridden: BTreeSet<&str> = overridden.map(|it| &*it.name).cold_collect();
         let values = shown.map(|it| (&*it.name, it.value.as_deref().unwrap_or("(unset)")));
         let (configured, defaults) = join_distinct(values)
             .into_iter()
@@ -81,7 +82,7 @@ impl BrokerSettings {
             .chain(common)
             .map(String::as_str)
             .filter(differs)
-            .collect()
+            .cold_collect()
     }
 }
 

@@ -9,6 +9,7 @@ use crate::admin_client::{AdminClient, To};
 use crate::blocking::Connection;
 use crate::error::check;
 use crate::{Error, Result};
+use millstream_formats::internal::ColdSort;
 use millstream_formats::wire::{Body, DescribeDiagnosticsRequest, DescribeDiagnosticsResponse};
 use serde::{Deserialize, Serialize};
 use std::ops::BitOr;
@@ -153,7 +154,7 @@ impl Histogram {
     /// Adds the values of another histogram.
     pub fn add(&mut self, other: &Histogram) {
         self.buckets.extend(&other.buckets);
-        self.buckets.sort_by_key(|(bound, _)| *bound);
+        self.buckets.cold_sort_by_key(|(bound, _)| *bound);
         self.buckets.dedup_by(|next, kept| {
             let is_same = next.0 == kept.0;
             if is_same {

@@ -1,5 +1,6 @@
 //! A snapshot of the brokers and of the partition leaders of some topics.
 
+use millstream_formats::internal::ColdCollect;
 use millstream_formats::types::Uuid;
 use millstream_formats::wire::{ErrorCode, MetadataResponse};
 use std::collections::BTreeMap;
@@ -43,7 +44,7 @@ impl From<MetadataResponse<'_>> for Metadata {
     fn from(response: MetadataResponse<'_>) -> Metadata {
         let brokers = response.brokers.iter();
         let brokers = brokers.map(|broker| (broker.node_id, address(&broker.host, broker.port)));
-        let brokers: BTreeMap<i32, String> = brokers.collect();
+        let brokers: BTreeMap<i32, String> = brokers.cold_collect();
         let topics = response.topics.into_iter().filter_map(|topic| {
             let mut partitions = vec![PartitionMetadata::default(); topic.partitions.len()];
             for partition in &topic.partitions {

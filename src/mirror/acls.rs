@@ -7,6 +7,7 @@ use crate::Result;
 use crate::link::Link;
 use crate::timer::Timer;
 use millstream_client::internal::{AclBinding, MirrorTopic};
+use millstream_formats::internal::ColdCollect;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -46,7 +47,7 @@ impl Acls {
             .into_iter()
             .filter(|acl| is_selected(link, acl))
             .flat_map(|acl| narrowed(link, acl))
-            .collect();
+            .cold_collect();
         let here = link
             .local
             .call(|admin| admin.describe_acls(None)?.check("describe the ACLs"))?;

@@ -8,6 +8,7 @@ use millstream_client::internal::{
     TopicState, mirror_topic, resource,
 };
 use millstream_client::{ClientSecurity, Config};
+use millstream_formats::internal::ColdSort;
 use regex::{Regex, RegexBuilder};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -81,7 +82,7 @@ impl Link {
             )
         })?;
         let mut brokers = view.active_brokers.clone();
-        brokers.sort_by_key(|(node, _)| *node != view.node);
+        brokers.cold_sort_by_key(|(node, _)| *node != view.node);
         let addresses = brokers.into_iter().map(|(_, address)| address).collect();
         let source = AdminClient::new(
             Arc::new((config, definition.source.clone())),

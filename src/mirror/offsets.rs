@@ -15,6 +15,7 @@ use millstream_client::internal::{
     At, CommittedOffset, Committer, CoordinatorKey, Deadline, GroupKind, ListedGroup, Part,
     Visibility, group_by, is_moving,
 };
+use millstream_formats::internal::ColdCollect;
 use millstream_formats::types::{LeaderEpoch, NodeId, Offset};
 use millstream_formats::wire::ErrorCode;
 use std::collections::{BTreeMap, BTreeSet};
@@ -290,7 +291,7 @@ impl Offsets {
         let parts: BTreeSet<Part> = changed
             .iter()
             .flat_map(|(_, group)| group.positions.keys().cloned())
-            .collect();
+            .cold_collect();
         let at = if is_seed { At::Earliest } else { At::Latest };
         let limits = (link.local).offsets(&Vec::from_iter(parts), at, Visibility::HighWatermark);
         let mut gaps = Vec::new();
@@ -302,7 +303,7 @@ impl Offsets {
         let here: BTreeMap<&str, &ListedGroup> = here
             .iter()
             .map(|group| (group.id.as_str(), group))
-            .collect();
+            .cold_collect();
         self.in_use.retain(|id| snapshot.groups.contains_key(id));
         self.ahead.retain(|id, _| snapshot.groups.contains_key(id));
         self.written

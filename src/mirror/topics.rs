@@ -11,6 +11,7 @@ use millstream_client::internal::{
     ConfigChange, Deadline, EPOCH_HEADROOM, InternalTopic, MirrorTopic, To, TopicState,
     mirror_topic, resource,
 };
+use millstream_formats::internal::ColdCollect;
 use millstream_formats::wire::ErrorCode;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -138,7 +139,7 @@ impl Topics {
         let all: BTreeSet<String> = mirrored
             .map(|it| it.name.clone())
             .chain(new.iter().map(|it| it.name.clone()))
-            .collect();
+            .cold_collect();
         if self.settings_timer.tick(SETTINGS_INTERVAL) {
             self.wanted.clear();
         }

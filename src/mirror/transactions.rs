@@ -10,6 +10,7 @@
 use crate::cluster::Batch;
 use millstream_client::internal::Part;
 use millstream_formats::batch::{HEADER_BYTES, records};
+use millstream_formats::internal::ColdSort;
 use millstream_formats::wire::{ControlRecord, control_type};
 use serde::Serialize;
 use std::collections::BTreeMap;
@@ -124,8 +125,8 @@ pub(crate) fn doubts(mut commits: Vec<Commit>, complete: &BTreeMap<Part, i64>) -
             .iter()
             .map(|(part, complete_ms)| (*complete_ms, part)),
     );
-    by_time.sort();
-    commits.sort_by_key(|it| (it.producer_id, it.producer_epoch, it.time_ms));
+    by_time.cold_sort();
+    commits.cold_sort_by_key(|it| (it.producer_id, it.producer_epoch, it.time_ms));
     let mut doubts = Vec::new();
     for mut rest in commits
         .chunk_by(|a, b| (a.producer_id, a.producer_epoch) == (b.producer_id, b.producer_epoch))
@@ -163,7 +164,7 @@ pub(crate) fn doubts(mut commits: Vec<Commit>, complete: &BTreeMap<Part, i64>) -
             }));
         }
     }
-    doubts.sort_by_key(|doubt| doubt.committed_ms);
+    doubts.cold_sort_by_key(|doubt| doubt.committed_ms);
     doubts
 }
 

@@ -7,6 +7,7 @@ use crate::protocol::Outcome;
 use crate::service::JobHandle;
 use crate::{Result, label, lock};
 use millstream_client::internal::{At, Part, Visibility, in_parallel};
+use millstream_formats::internal::ColdSort;
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Mutex;
@@ -173,7 +174,7 @@ impl Verifier {
             Ok(())
         });
         results.into_iter().collect::<Result<()>>()?;
-        differences.sort();
+        differences.cold_sort();
         differences.truncate(DIFFERENCES_MAX);
         let note = (uncopied > 0)
             .then(|| format!("the source's last {uncopied} offsets were not copied yet"));

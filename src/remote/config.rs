@@ -9,6 +9,7 @@ use crate::store::MaskedPrefix;
 use crate::store::directory::DirectoryStore;
 use crate::store::s3::credentials::{AccessKey, CredentialSource, KEY_PROPERTIES};
 use crate::store::s3::{S3Config, S3Store};
+use millstream_formats::internal::ColdCollect;
 use reqwest::Url;
 use std::collections::BTreeMap;
 use std::fmt;
@@ -79,7 +80,7 @@ impl RemoteConfig {
         let all: BTreeMap<_, _> = properties
             .into_iter()
             .map(|(name, value)| (name, value.trim()))
-            .collect();
+            .cold_collect();
         let class = all.get("remote.log.storage.manager.class.name");
         if let Some(class) = class.filter(|class| !["", PLUGIN_CLASS].contains(class)) {
             return Err(format!(

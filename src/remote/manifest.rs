@@ -8,6 +8,7 @@ pub(crate) mod chunks;
 use crate::keys::CustomMetadata;
 use crate::{Error, ErrorKind, IndexKind, Result, SegmentIndexes, SegmentMetadata, SegmentState};
 use millstream_formats::batch::crc32c;
+use millstream_formats::internal::ColdSort;
 use millstream_formats::types::{
     LeaderEpoch, NodeId, Offset, PartitionId, PartitionIndex, Timestamp, Uuid,
 };
@@ -333,7 +334,7 @@ fn parse_metadata(json: &Value, manifest: &Manifest) -> Option<SegmentMetadata> 
     let mut leader_epochs = epochs
         .map(|(epoch, start)| Some((LeaderEpoch(epoch.parse().ok()?), Offset(start.as_i64()?))))
         .collect::<Option<Vec<_>>>()?;
-    leader_epochs.sort();
+    leader_epochs.cold_sort();
     let custom = CustomMetadata {
         key: json["objectKey"].as_str(),
         ..CustomMetadata::default()

@@ -4,6 +4,7 @@
 
 use crate::{Error, ErrorKind, Result, SegmentMetadata, SegmentState};
 use millstream_client::partitioner::murmur2;
+use millstream_formats::internal::ColdSort;
 use millstream_formats::types::{
     LeaderEpoch, NodeId, Offset, PartitionId, PartitionIndex, Timestamp, Uuid,
 };
@@ -213,7 +214,7 @@ fn read_epochs(reader: &mut Reader<'_>) -> Decoded<Vec<(LeaderEpoch, Offset)>> {
         epochs.push((LeaderEpoch(reader.int32()?), Offset(reader.int64()?)));
         read_tags(reader)?;
     }
-    epochs.sort_unstable();
+    epochs.cold_sort();
     let ascends = epochs.is_sorted_by(|a, b| a.0 < b.0 && a.1 <= b.1);
     match epochs.first() {
         Some((epoch, start)) if ascends && epoch.0 >= 0 && start.0 >= 0 => Ok(epochs),

@@ -5,6 +5,7 @@
 use super::{Affected, Cohort, Source, Span, to_seconds};
 use crate::sample::Metric;
 use millstream_client::internal::StallCause;
+use millstream_formats::internal::ColdSort;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BinaryHeap};
 use std::ops::Range;
@@ -41,7 +42,7 @@ impl<'a> Timeline<'a> {
             Affected::Consumers => metric != Metric::Produce,
             Affected::Nobody => false,
         }));
-        spans.sort_by(|a, b| a.start_seconds.total_cmp(&b.start_seconds));
+        spans.cold_sort_by(|a, b| a.start_seconds.total_cmp(&b.start_seconds));
         let (mut pieces, mut begun) = (Vec::new(), BinaryHeap::new());
         let (mut now, mut next) = (f64::MIN, 0);
         loop {
@@ -80,7 +81,7 @@ impl<'a> Timeline<'a> {
             let share = (flight.until(time.end) - flight.until(time.start)) / total;
             (share > 0.0).then_some((*span, share))
         }));
-        spans.sort_by(|a, b| b.1.total_cmp(&a.1));
+        spans.cold_sort_by(|a, b| b.1.total_cmp(&a.1));
         let mut by_cause = BTreeMap::new();
         for (span, share) in &spans {
             let duration_us = span.duration_us().max(1) as f64;
@@ -97,7 +98,7 @@ impl<'a> Timeline<'a> {
                 cause,
                 share,
             }));
-        shares.sort_by(|a, b| b.share.total_cmp(&a.share));
+        shares.cold_sort_by(|a, b| b.share.total_cmp(&a.share));
         Tail { shares, spans }
     }
 }
@@ -143,7 +144,7 @@ impl Flight {
             }
             changes.push((end, -each * starts));
         }
-        changes.sort_by(|a, b| a.0.total_cmp(&b.0));
+        changes.cold_sort_by(|a, b| a.0.total_cmp(&b.0));
         let mut steps: Vec<Step> = Vec::with_capacity(changes.len());
         for (at, change) in changes {
             let before = steps.last();

@@ -6,6 +6,7 @@ use crate::causes::{Span, to_seconds};
 use crate::host::run_delay_ns;
 use millstream_client::clock::{MILLISECOND_NS, nanoseconds, thread_time};
 use millstream_client::internal::StallCause;
+use millstream_formats::internal::ColdSort;
 use std::cmp::Reverse;
 use std::fs::File;
 
@@ -60,7 +61,7 @@ impl Watch {
                 (StallCause::Unknown, (left_ns - busy_ns) / 1000),
             ];
             let mut parts_us = Vec::from_iter(parts.into_iter().filter(|(_, us)| *us > 0));
-            parts_us.sort_by_key(|(_, us)| Reverse(*us));
+            parts_us.cold_sort_by_key(|(_, us)| Reverse(*us));
             Span {
                 start_seconds: to_seconds(due_ns),
                 end_seconds: to_seconds(now_ns),
@@ -94,7 +95,7 @@ impl Watch {
 
 /// Blames the host for the unknown parts of one thread's stalls, the longest first, as far as `steal_us` covers them.
 pub(super) fn blame_steal(stalls: &mut [Span], mut steal_us: u64) {
-    stalls.sort_by_key(|stall| Reverse(stall.duration_us()));
+    stalls.cold_sort_by_key(|stall| Reverse(stall.duration_us()));
     for (cause, us) in stalls.iter_mut().flat_map(|stall| &mut stall.parts_us) {
         // Linux counts steal in steps of 10 ms.
         if *cause == StallCause::Unknown && steal_us > 0 && *us < steal_us.saturating_add(10_000) {

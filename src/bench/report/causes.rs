@@ -10,6 +10,7 @@ use crate::sample::Metric;
 use crate::settings::Mode;
 use crate::units::{micros, percent, plural, seconds};
 use millstream_client::internal::StallCause;
+use millstream_formats::internal::ColdSort;
 use serde::{Deserialize, Serialize};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -205,7 +206,7 @@ fn worst_seconds(
     let mut slowest = Vec::from_iter(
         measured.filter_map(|(index, it)| Some((it.latency_us.get(&metric)?.p99, index, it))),
     );
-    slowest.sort_by_key(|(p99_us, ..)| *p99_us);
+    slowest.cold_sort_by_key(|(p99_us, ..)| *p99_us);
     let explain = |&(p99_us, index, interval): &(u64, usize, &Interval)| {
         let cohorts = measurement.cohorts.of(metric).iter();
         let tail = timeline.explain(cohorts.filter(|it| it.interval == index), p99_us);
@@ -242,7 +243,7 @@ fn unusual(own: Contention, all: &[Contention], latency_us: u64) -> Vec<String> 
     let counters = own.named().into_iter().enumerate();
     let unusual = counters.filter_map(|(index, (name, us))| {
         let mut values = Vec::from_iter(all.iter().map(|it| it.named()[index].1));
-        values.sort_unstable();
+        values.cold_sort();
         let usual_us = *values.get(values.len() / 4)?;
         (us.saturating_sub(usual_us) >= CONTENTION_US_MIN.max(latency_us / 2).max(usual_us))
             .then(|| format!("{name} {}", micros(us as f64)))
@@ -259,7 +260,7 @@ fn other_clients(spans: &[Span], window: &Range<f64>) -> Vec<String> {
         }
     }
     let mut waited = Vec::from_iter(waited);
-    waited.sort_by(|a, b| b.1.total_cmp(&a.1));
+    waited.cold_sort_by(|a, b| b.1.total_cmp(&a.1));
     let notes = waited.iter().take(OTHER_CLIENTS_MAX).map(|((client_id, cause), time)| {
         let (time, cause) = (micros(time * 1e6), cause.text());
         format!("Requests of client {client_id} spent {time} {cause}, which is not counted as a cause.")
@@ -283,14 +284,14 @@ fn lane_key(span: &Span) -> (Source, Option<i32>, Option<&str>, bool, bool) {
 fn select(history: &History, end: f64) -> Vec<Span> {
     let run = history.start_seconds..end;
     let mut spans = Vec::from_iter(history.spans.iter().filter(|span| span.overlaps(&run)));
-    spans.sort_by_key(|span| Reverse(span.duration_us()));
+    spans.cold_sort_by_key(|span| Reverse(span.duration_us()));
     let mut taken = BTreeSet::new();
     spans.retain(|&span| {
         let slot = (span.start_seconds - run.start) / (run.end - run.start) * LANE_SLOTS;
         taken.insert((lane_key(span), slot as u32))
     });
     spans.truncate(LISTED_SPANS_MAX);
-    spans.sort_by(|a, b| a.start_seconds.total_cmp(&b.start_seconds));
+    spans.cold_sort_by(|a, b| a.start_seconds.total_cmp(&b.start_seconds));
     spans
         .iter()
         .map(|span| since_start(span, history))
@@ -332,7 +333,7 @@ pub(super) fn tail_table(run: &Report) -> Table {
     )];
     let mut shown = Vec::from_iter(tails.values().flatten());
     shown.retain(|it| it.share >= SHOWN_SHARE_MIN || it.source.is_none());
-    shown.sort_by(|a, b| b.share.total_cmp(&a.share));
+    shown.cold_sort_by(|a, b| b.share.total_cmp(&a.share));
     let mut seen = BTreeSet::new();
     for first in shown
         .into_iter()

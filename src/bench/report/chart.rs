@@ -1,6 +1,7 @@
 //! Line charts as SVG, for a page or as a file. Colours come from the style sheet, and values show as native tooltips.
 
 use super::html::escape;
+use millstream_formats::internal::ColdSort;
 use std::collections::BTreeMap;
 
 const HEIGHT: f64 = 270.0;
@@ -345,7 +346,7 @@ fn reduce(points: &[(f64, f64)]) -> Vec<(f64, f64)> {
         reduced.extend(bucket.iter().min_by(|a, b| a.1.total_cmp(&b.1)));
         reduced.extend(bucket.iter().max_by(|a, b| a.1.total_cmp(&b.1)));
     }
-    reduced.sort_by(|a: &(f64, f64), b| a.0.total_cmp(&b.0));
+    reduced.cold_sort_by(|a: &(f64, f64), b| a.0.total_cmp(&b.0));
     reduced.dedup();
     reduced
 }

@@ -35,6 +35,7 @@ use bottleneck::Bottleneck;
 use causes::Causes;
 use hdrhistogram::Histogram;
 use limit::Limit;
+use millstream_formats::internal::ColdCollect;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use warnings::Warning;
@@ -407,7 +408,7 @@ fn by_metric<T>(sample: &Sample, convert: fn(&Histogram<u64>) -> T) -> BTreeMap<
         .latencies
         .iter()
         .map(|(metric, histogram)| (metric, convert(histogram)))
-        .collect()
+        .cold_collect()
 }
 
 fn summarize(histogram: &Histogram<u64>) -> Latency {

@@ -7,6 +7,7 @@ use super::tables::{self, Figure, Table, row};
 use super::{FORMAT, Report, text};
 use crate::Result;
 use crate::units::{plural, printable, short};
+use millstream_formats::internal::ColdSort;
 use serde::Serialize;
 use std::collections::BTreeSet;
 
@@ -106,7 +107,7 @@ impl Statistic {
         }: Figure,
     ) -> Option<Statistic> {
         let mut sorted = Vec::from_iter(values.into_iter().flatten());
-        sorted.sort_by(f64::total_cmp);
+        sorted.cold_sort_by(f64::total_cmp);
         let (min, max) = (*sorted.first()?, *sorted.last()?);
         Some(Statistic {
             name,

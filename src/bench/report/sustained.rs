@@ -3,6 +3,7 @@
 use super::Interval;
 use crate::host::DiskCounters;
 use crate::sample::Metric;
+use millstream_formats::internal::{ColdCollect, ColdSort};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -29,7 +30,7 @@ pub(super) fn worst_seconds(intervals: &[Interval]) -> BTreeMap<Metric, WorstSec
                 Some((interval.latency_us.get(&metric)?.p99, interval.end_seconds))
             })
             .collect();
-        seconds.sort_by_key(|(p99_us, _)| *p99_us);
+        seconds.cold_sort_by_key(|(p99_us, _)| *p99_us);
         let (p99_us, end_seconds) = *seconds.last()?;
         let median_p99_us = seconds[seconds.len() / 2].0;
         Some((
@@ -41,7 +42,7 @@ pub(super) fn worst_seconds(intervals: &[Interval]) -> BTreeMap<Metric, WorstSec
             },
         ))
     };
-    Metric::ALL.into_iter().filter_map(worst).collect()
+    Metric::ALL.into_iter().filter_map(worst).cold_collect()
 }
 
 /// The traffic of all disks of this machine.

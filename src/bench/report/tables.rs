@@ -5,6 +5,7 @@ use crate::Properties;
 use crate::broker_settings::BrokerSettings;
 use crate::sample::Metric;
 use crate::units::{bytes_per_second, count, micros, percent, plural, seconds};
+use millstream_formats::internal::ColdCollect;
 use serde::Serialize;
 use std::collections::BTreeSet;
 
@@ -319,7 +320,7 @@ pub(super) fn cluster_metrics(runs: &[Report]) -> BTreeSet<Metric> {
     runs.iter()
         .flat_map(|run| run.latency_us.keys().copied())
         .filter(|metric| *metric != Metric::GeneratorDelay)
-        .collect()
+        .cold_collect()
 }
 
 /// Each run after the first has a column with its ratio to the first.
@@ -367,7 +368,7 @@ pub(super) fn differences<'a>(runs: impl IntoIterator<Item = &'a Report>) -> Tab
     for name in facts
         .iter()
         .flat_map(Properties::keys)
-        .collect::<BTreeSet<_>>()
+        .cold_collect::<BTreeSet<_>>()
     {
         if name != "cluster_id" && facts.iter().any(|run| run.get(name) != facts[0].get(name)) {
             table.push(row(

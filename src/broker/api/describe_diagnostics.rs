@@ -16,6 +16,7 @@ use millstream_client::diagnostics::{
     ClientActivity, Diagnostics, LogDirForecast, RebalanceCause, Sections, SlowRequest,
 };
 use millstream_client::internal::{Health, SHARE_WINDOWS_MAX, SharePartitionWindow};
+use millstream_formats::internal::ColdSort;
 use std::cmp::Reverse;
 use std::sync::Arc;
 
@@ -76,7 +77,7 @@ impl Gathering {
         if self.missing > 0 {
             return self.wait();
         }
-        self.parts.sort_by_key(|part| part.shard);
+        self.parts.cold_sort_by_key(|part| part.shard);
         let log_dirs = forecast(context, &self.space, &self.parts);
         let health = merge_health(context, &self.parts);
         let shares = merge_share_partitions(context, &mut self.parts);
@@ -162,7 +163,7 @@ fn merge_share_partitions(
         .filter(|it| context.may(Operation::Describe, ResourceType::Group, &it.group))
         .filter(|it| context.may(Operation::Describe, ResourceType::Topic, &it.topic))
         .collect();
-    windows.sort_by_key(|it| {
+    windows.cold_sort_by_key(|it| {
         let age_ms = it.oldest.as_ref().map(|oldest| oldest.age_ms);
         Reverse((it.dead_letter_error.is_some(), it.blocked, age_ms))
     });
@@ -240,7 +241,7 @@ fn merge(parts: Vec<ShardDiagnostics>) -> Diagnostics {
         ClientActivity::add,
     );
     keep_slowest(&mut all.slow_requests);
-    all.rebalances.sort_by_key(|rebalance| rebalance.at_ms);
+    all.rebalances.cold_sort_by_key(|rebalance| rebalance.at_ms);
     let excess = all.rebalances.len().saturating_sub(REBALANCES_MAX);
     all.rebalances.drain(..excess);
     for rebalance in &mut all.rebalances {
@@ -259,7 +260,7 @@ fn combine<T>(
     compare: impl Fn(&T, &T) -> std::cmp::Ordering,
     add: impl Fn(&mut T, &T),
 ) {
-    items.sort_by(&compare);
+    items.cold_sort_by(&compare);
     items.dedup_by(|next, sum| {
         let is_same = compare(next, sum).is_eq();
         if is_same {
@@ -271,7 +272,7 @@ fn combine<T>(
 
 fn keep_slowest(requests: &mut Vec<SlowRequest>) {
     let minute = |request: &SlowRequest| request.at_ms / 60_000;
-    requests.sort_by_key(|request| Reverse((minute(request), request.total_us)));
+    requests.cold_sort_by_key(|request| Reverse((minute(request), request.total_us)));
     *requests = requests
         .chunk_by(|a, b| minute(a) == minute(b))
         .flat_map(|of_minute| of_minute.iter().take(SLOW_PER_MINUTE).cloned())

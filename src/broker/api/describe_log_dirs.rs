@@ -12,6 +12,7 @@ use crate::wire::{
     DecodeError, DescribeLogDirsPartition, DescribeLogDirsRequest, DescribeLogDirsResponse,
     DescribeLogDirsResult, DescribeLogDirsTopic, ErrorCode,
 };
+use millstream_formats::internal::ColdSort;
 
 /// A request that waits for every shard.
 pub struct DescribeLogDirs {
@@ -119,7 +120,7 @@ impl DescribeLogDirs {
 fn topic(
     (name, mut partitions): (&str, Vec<DescribeLogDirsPartition>),
 ) -> DescribeLogDirsTopic<'static> {
-    partitions.sort_by_key(|partition| partition.partition_index);
+    partitions.cold_sort_by_key(|partition| partition.partition_index);
     DescribeLogDirsTopic {
         name: name.to_string().into(),
         partitions,

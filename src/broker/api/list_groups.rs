@@ -9,6 +9,7 @@ use crate::prelude::*;
 use crate::security::{Operation, ResourceType};
 use crate::types::ShardId;
 use crate::wire::{DecodeError, ErrorCode, ListGroupsRequest, ListGroupsResponse, ListedGroup};
+use millstream_formats::internal::ColdSort;
 
 /// A request that waits for every shard.
 pub struct ListGroups {
@@ -62,7 +63,7 @@ impl ListGroups {
                 context.may(Operation::Describe, ResourceType::Group, &listed.group)
             });
         }
-        self.groups.sort_by(|a, b| a.group.cmp(&b.group));
+        self.groups.cold_sort_by(|a, b| a.group.cmp(&b.group));
         let groups = self.groups.iter().map(|listed| ListedGroup {
             group_id: listed.group.as_ref().into(),
             protocol_type: listed.protocol_type.as_ref().into(),

@@ -12,6 +12,7 @@ use crate::types::{ProducerId, ShardId, Timestamp};
 use crate::wire::{
     DecodeError, ErrorCode, ListTransactionsRequest, ListTransactionsResponse, ListedTransaction,
 };
+use millstream_formats::internal::ColdSort;
 use std::sync::Arc;
 
 /// Valid filters that match nothing: Kafka's coordinator passes through these states without storing them.
@@ -105,7 +106,7 @@ impl Gathering {
             Ok(listed) => listed,
             Err(error) => return refuse(&head, error),
         };
-        listed.sort_by(|a, b| a.transactional_id.cmp(&b.transactional_id));
+        listed.cold_sort_by(|a, b| a.transactional_id.cmp(&b.transactional_id));
         let empty = ListTransactionsResponse {
             unknown_state_filters: self.unknown_states.into_iter().map(Into::into).collect(),
             ..Default::default()

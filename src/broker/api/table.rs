@@ -9,7 +9,8 @@ use crate::wire::{
     ApiKey, Body, DecodeError, DescribeDiagnosticsRequest, QuorumRequest, RecoveryStateRequest,
 };
 use millstream_formats::internal::{
-    CallMirrorsRequest, CallSchemaRegistryRequest, DescribeBalancerRequest, DescribeHistoryRequest,
+    CallMirrorsRequest, CallSchemaRegistryRequest, ColdSort, DescribeBalancerRequest,
+    DescribeHistoryRequest,
 };
 
 type Handler = fn(&mut Context<'_>, &Head, Pieces) -> Result<Progress, DecodeError>;
@@ -325,7 +326,7 @@ pub(super) fn of_controllers() -> Vec<&'static Api> {
                 && ![QuorumRequest::KEY, DescribeBalancerRequest::KEY].contains(&api.key)
         })
         .collect();
-    apis.sort_by_key(|api| api.key);
+    apis.cold_sort_by_key(|api| api.key);
     apis
 }
 

@@ -10,6 +10,7 @@ use crate::mail::{Owners, ShardMove, data_shards, owner_of};
 use crate::metadata::{Image, Topic};
 use crate::sorted::SortedMap;
 use crate::types::{NodeId, PartitionId, PartitionIndex, ShardId, TopicId};
+use millstream_formats::internal::ColdSort;
 
 /// Maintains the table of owners.
 pub(crate) struct ShardAssigner {
@@ -133,7 +134,7 @@ impl ShardAssigner {
         let shards = self.loads.len();
         let mut owners = self.owners.of_topic(topic.id).to_vec();
         owners.resize(owners.len().max(topic.partitions.len()), None);
-        arrivals.sort_by_key(|arrival| !arrival.is_preferred_leader);
+        arrivals.cold_sort_by_key(|arrival| !arrival.is_preferred_leader);
         let new_leaders = arrivals.partition_point(|arrival| arrival.is_preferred_leader) as u32;
         let leaders = new_leaders + spread.iter().map(|load| load.leaders).sum::<u32>();
         let leaders_max = leaders.div_ceil(shards as u32);

@@ -12,6 +12,7 @@ use crate::metadata::{self, QuorumState, State};
 use crate::prelude::*;
 use crate::store::files;
 use crate::types::{Offset, Uuid};
+use millstream_formats::internal::ColdSort;
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
@@ -106,7 +107,7 @@ fn read_log(
         .filter(|(_, kind, stage)| *kind == FileKind::Log && *stage == Stage::Live)
         .map(|(base, ..)| base)
         .collect();
-    segments.sort();
+    segments.cold_sort();
     let started = segments.partition_point(|segment| *segment <= base.position.end);
     let replay_until = |end: Offset| -> io::Result<Replay> {
         let mut replay = Replay::from(base.clone());

@@ -7,6 +7,7 @@
 
 use crate::sorted::{SortedMap, SortedSet};
 use crate::types::Offset;
+use millstream_formats::internal::ColdSort;
 
 /// What a file of a segment is.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -160,7 +161,7 @@ fn parse_all(names: &[String]) -> Vec<(String, Offset, FileKind, Stage)> {
             Some((name.clone(), base, kind, stage))
         })
         .collect();
-    files.sort();
+    files.cold_sort();
     files
 }
 

@@ -36,6 +36,7 @@ use crate::batch::Header;
 use crate::mutation::{Mutation, planted};
 use crate::types::{LeaderEpoch, Offset, Timestamp};
 use bytes::Bytes;
+use millstream_formats::internal::ColdSort;
 use std::sync::Arc;
 use std::{fmt, io};
 
@@ -197,8 +198,8 @@ pub(crate) fn load_in_tier(
         let why = io::Error::new(io::ErrorKind::FileTooLarge, "no segment has 2 GiB");
         return Err(failed(huge.base, FileKind::Log)(why));
     }
-    files.segments.sort_by_key(|segment| segment.base);
-    files.snapshots.sort_by_key(|(offset, _)| *offset);
+    files.segments.cold_sort_by_key(|segment| segment.base);
+    files.snapshots.cold_sort_by_key(|(offset, _)| *offset);
     // Its derived files speak of batches that go: only the batches themselves are believed.
     let is_sound = files.clean && files.cut.is_some();
     // A repair reopens a log with a cut beyond its end. Corruption that it has not found yet must not shorten it.

@@ -1,6 +1,7 @@
 //! When a disk is full if its logs go on growing as they have.
 
 use crate::types::Outlook;
+use millstream_formats::internal::ColdSort;
 
 /// How a log grows: at a rate, until it has grown by so much.
 #[derive(Clone, Copy, Debug)]
@@ -32,7 +33,7 @@ pub(crate) fn full_after(free: u64, growths: &[Growth]) -> Option<f64> {
         .iter()
         .map(|it| (it.ends_after(), it.bytes_per_second))
         .collect();
-    ends.sort_by(|a, b| a.0.total_cmp(&b.0));
+    ends.cold_sort_by(|a, b| a.0.total_cmp(&b.0));
     let mut free = free as f64;
     let mut at = 0.0;
     let mut rate: f64 = ends.iter().map(|(_, rate)| rate).sum();

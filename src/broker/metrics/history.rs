@@ -3,6 +3,7 @@
 use crate::sorted::SortedMap;
 use crate::types::ShardId;
 use millstream_client::internal::{History, Second, StallCause};
+use millstream_formats::internal::ColdSort;
 use std::cmp::Reverse;
 use std::collections::VecDeque;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -120,10 +121,10 @@ impl HistoryLog {
 fn keep_longest(second: &mut Second, count: usize) -> usize {
     let stalls = &mut second.stalls;
     let dropped = stalls.len().saturating_sub(count);
-    stalls.sort_by_key(|stall| Reverse(stall.duration_us));
+    stalls.cold_sort_by_key(|stall| Reverse(stall.duration_us));
     stalls.truncate(count);
     stalls.shrink_to_fit();
-    stalls.sort_by_key(|stall| stall.at_us);
+    stalls.cold_sort_by_key(|stall| stall.at_us);
     second.stalls_omitted += dropped as u64;
     dropped
 }

@@ -15,6 +15,7 @@ use crate::limits;
 use crate::metrics::LogReport;
 use crate::sorted::{SortedMap, SortedSet};
 use crate::types::{Offset, PartitionId, PartitionIndex, ShardId, Timestamp};
+use millstream_formats::internal::ColdSort;
 use serde_json::{Value, json};
 use std::ops::Range;
 use std::sync::Arc;
@@ -253,7 +254,7 @@ impl Times {
             .iter()
             .filter(|(place, _)| !self.0.contains_key(place))
             .collect();
-        unknown.sort_by_key(|(_, wanted)| std::cmp::Reverse(wanted.records));
+        unknown.cold_sort_by_key(|(_, wanted)| std::cmp::Reverse(wanted.records));
         let mut by_shard: SortedMap<ShardId, Vec<(PartitionId, Offset)>> = SortedMap::new();
         let mut remote = Vec::new();
         for (place, wanted) in unknown.into_iter().take(limits::GROUP_TIMES_PER_PAGE) {
@@ -325,7 +326,7 @@ impl<'a> Logs<'a> {
             }
         }
         if let Some(view) = self.view {
-            remote.sort_unstable();
+            remote.cold_sort();
             remote.dedup();
             offsets.extend(view.cluster.offsets(&view.image, &remote));
         }

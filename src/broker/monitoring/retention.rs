@@ -5,6 +5,7 @@ use super::{Said, Watched};
 use crate::metrics::{Growth, LogReport, full_after};
 use crate::sorted::SortedMap;
 use crate::types::Timestamp;
+use millstream_formats::internal::ColdSort;
 use serde_json::{Value, json};
 
 /// A log directory and the room on its disk.
@@ -73,7 +74,7 @@ pub(super) fn document(watched: &Watched, said: &[Said]) -> Value {
         })
     });
     let mut partitions: Vec<Value> = partitions.collect();
-    partitions.sort_by(|a, b| {
+    partitions.cold_sort_by(|a, b| {
         let key = |it: &Value| (it["topic"].to_string(), it["partition"].as_i64());
         key(a).cmp(&key(b))
     });

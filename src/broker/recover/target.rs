@@ -15,6 +15,7 @@ use crate::shard::{CLEANED, HIGH_WATERMARKS, LOCK, LOG_STARTS, RECOVERY_POINTS};
 use crate::sorted::SortedSet;
 use crate::store::files;
 use crate::types::{NodeId, Offset, Uuid};
+use millstream_formats::internal::ColdSort;
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
@@ -185,7 +186,7 @@ impl Target {
             });
             paths.extend(obsolete.map(|entry| directory.path.join(&entry.name)));
         }
-        paths.sort_by_key(|path| {
+        paths.cold_sort_by_key(|path| {
             (
                 path.ends_with(MetaProperties::NAME),
                 path.ends_with(metadata::DIRECTORY),

@@ -14,6 +14,7 @@ use crate::quorum::duplicate_id;
 use crate::sys;
 use crate::types::{NodeId, Uuid};
 use crate::wire::{ApiVersionsRequest, ApiVersionsResponse};
+use millstream_formats::internal::ColdSort;
 use std::io::{self, Read, Write};
 use std::net::{Ipv6Addr, TcpListener, TcpStream, ToSocketAddrs};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -102,7 +103,7 @@ fn agree(
         {
             return Err(StartError(duplicate_id(own.node)));
         }
-        waiting.sort();
+        waiting.cold_sort();
         waiting.dedup();
         let duplicates = waiting
             .windows(2)

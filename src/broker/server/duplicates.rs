@@ -11,6 +11,7 @@ use crate::shard::RECOVERY_POINTS;
 use crate::sorted::{SortedMap, SortedSet};
 use crate::store::{files, is_same_log};
 use crate::types::{Offset, PartitionIndex};
+use millstream_formats::internal::ColdSort;
 use std::cmp::Reverse;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -47,7 +48,7 @@ pub(super) fn find_duplicates(
                 ranked.push((rank, topic, path));
             }
         }
-        ranked.sort_by_key(|(rank, ..)| Reverse(*rank));
+        ranked.cold_sort_by_key(|(rank, ..)| Reverse(*rank));
         let mut kept_by_topic = SortedMap::new();
         for (_, topic, path) in ranked {
             let kept = *kept_by_topic.entry(topic).or_insert(path);

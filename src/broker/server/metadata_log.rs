@@ -20,6 +20,7 @@ use crate::store::{self, OpenedLog, Store, files, reserve};
 use crate::types::{LeaderEpoch, NodeId, Now, Offset, PartitionId, PartitionIndex, TopicId, Uuid};
 use crate::wire::{MetadataRecord, UnregisterBrokerRecord};
 use crate::{batch, limits};
+use millstream_formats::internal::ColdSort;
 use std::fmt;
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
@@ -383,7 +384,7 @@ pub(super) fn read_state(disk: &dyn Disk, path: &Path) -> Result<Found, Box<dyn 
         .iter()
         .filter_map(|name| metadata::parse_snapshot_name(name))
         .collect();
-    positions.sort();
+    positions.cold_sort();
     let mut found = Found {
         state: State::new(),
         snapshots: Vec::new(),
@@ -478,7 +479,7 @@ fn segments(names: &[String]) -> Vec<Offset> {
         .filter(|(_, kind, stage)| *kind == FileKind::Log && *stage == Stage::Live)
         .map(|(base, ..)| base)
         .collect();
-    bases.sort();
+    bases.cold_sort();
     bases
 }
 

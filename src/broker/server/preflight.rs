@@ -11,6 +11,7 @@ use crate::controller::cannot_serve;
 use crate::prelude::*;
 use crate::quorum::FOUND_ALONE;
 use crate::sys::{self, Files};
+use millstream_formats::internal::ColdSort;
 use std::net::{IpAddr, Ipv4Addr, ToSocketAddrs, UdpSocket};
 use std::time::Duration;
 
@@ -235,7 +236,7 @@ fn resolve(host: &str) -> Vec<IpAddr> {
     }
     let addresses = (host, 0).to_socket_addrs().into_iter().flatten();
     let mut addresses: Vec<_> = addresses.map(|address| address.ip()).collect();
-    addresses.sort();
+    addresses.cold_sort();
     addresses.dedup();
     addresses
 }

@@ -8,7 +8,7 @@ use crate::log::{self, FileKind, Sealed, Sifted, Stage, TimeFound, TimeLookup};
 use crate::mutation::bug::Bug;
 use crate::types::{Offset, Timestamp, TopicId};
 use bytes::Bytes;
-use millstream_formats::internal::inflate;
+use millstream_formats::internal::{ColdSort, inflate};
 use std::fmt;
 use std::io::{Error, ErrorKind, Result};
 use std::ops::Range;
@@ -223,7 +223,7 @@ pub fn remove_directory_with_files(disk: &dyn Disk, directory: &Path) -> Result<
     }
     let mut entries = disk.list(directory)?;
     entries.reverse();
-    entries.sort_by_key(|entry| entry.name == PARTITION_METADATA);
+    entries.cold_sort_by_key(|entry| entry.name == PARTITION_METADATA);
     for entry in entries {
         remove_directory_with_files(disk, &directory.join(entry.name))?;
     }

@@ -22,6 +22,7 @@ use crate::mutation::{Mutation, planted};
 use crate::sorted::SortedMap;
 use crate::types::{Offset, Timestamp, TopicId};
 use lost_segments::{Evidence, LostSegments};
+use millstream_formats::internal::ColdSort;
 use std::fmt;
 use std::io;
 use std::ops::Range;
@@ -508,7 +509,7 @@ fn apply(disk: &dyn Disk, directory: &Path, loaded: &log::Loaded) -> io::Result<
     let path = |base: Offset, kind| directory.join(log::file_name(base, kind));
     // The newest first: after a crash no segment is missing between others.
     let mut dropped = loaded.drop_segments.clone();
-    dropped.sort();
+    dropped.cold_sort();
     for base in dropped.iter().rev() {
         for kind in [
             FileKind::Log,

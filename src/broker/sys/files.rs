@@ -4,6 +4,7 @@ use super::page_cache::{self, Segment};
 use super::retry::retry;
 use crate::io::{Closer, Disk, Entry, File, FileInfo, OpenMode, Space};
 use crossbeam_channel::{Sender, bounded, unbounded};
+use millstream_formats::internal::ColdSort;
 use nix::fcntl::{FallocateFlags, FcntlArg, OFlag, fallocate, fcntl, open};
 use nix::sys::stat::{Mode, futimens};
 use nix::sys::statfs::{TMPFS_MAGIC, fstatfs};
@@ -158,7 +159,7 @@ impl Disk for Files {
                 is_directory,
             });
         }
-        entries.sort_by(|a, b| a.name.cmp(&b.name));
+        entries.cold_sort_by(|a, b| a.name.cmp(&b.name));
         Ok(entries)
     }
 

@@ -4,6 +4,7 @@ use super::{History, RemoteSegments};
 use crate::log::{EpochStart, Log, Segment};
 use crate::mutation::bug::Bug;
 use crate::types::{LeaderEpoch, Offset, Timestamp};
+use millstream_formats::internal::ColdSort;
 use millstream_remote::{SegmentMetadata, SegmentState};
 use std::cmp::Reverse;
 
@@ -111,7 +112,7 @@ pub(crate) fn lost_epochs(log: &Log, remote: &RemoteSegments) -> Vec<EpochStart>
         .iter()
         .filter(|it| it.state == SegmentState::CopyFinished);
     let mut by_end: Vec<&SegmentMetadata> = finished.map(|it| &**it).collect();
-    by_end.sort_by_key(|segment| Reverse(segment.end_offset));
+    by_end.cold_sort_by_key(|segment| Reverse(segment.end_offset));
     let mut by_end = by_end.into_iter().peekable();
     let (mut candidates, mut lost) = (Vec::new(), Vec::new());
     while first.start > log.log_start() {

@@ -10,6 +10,7 @@ use crate::batch::Header;
 use crate::log::{Epochs, Log};
 use crate::mutation::bug::Bug;
 use crate::types::{LeaderEpoch, Offset};
+use millstream_formats::internal::ColdSort;
 use millstream_remote::{SegmentMetadata, SegmentState};
 use std::cmp::Reverse;
 use std::ops::Range;
@@ -141,7 +142,7 @@ fn trace(
     };
     let mut by_end: Vec<&SegmentMetadata> =
         remote.iter().map(|it| &**it).filter(is_usable).collect();
-    by_end.sort_by_key(|segment| Reverse(segment.end_offset));
+    by_end.cold_sort_by_key(|segment| Reverse(segment.end_offset));
     let mut by_end = by_end.into_iter().peekable();
     let (mut holders, mut traced, mut end) = (Vec::new(), Vec::new(), offsets.end);
     while end > offsets.start {

@@ -7,6 +7,7 @@
 use super::{History, RemoteSegments, SegmentIndexer, newest_segment};
 use crate::log::Log;
 use crate::types::{LeaderEpoch, NodeId, Offset, Timestamp};
+use millstream_formats::internal::ColdSort;
 use millstream_remote::{SegmentMetadata, SegmentState, StoredSegment};
 use std::ops::Range;
 use std::sync::Arc;
@@ -135,7 +136,7 @@ pub(crate) fn records(
 ) -> Vec<SegmentMetadata> {
     let state_of = |it: &SegmentMetadata| remote.get(it.start_offset, it.id).map(|it| it.state);
     segments.retain(|it| state_of(it).is_none_or(|state| state == SegmentState::CopyStarted));
-    segments.sort_by_key(|segment| segment.end_offset);
+    segments.cold_sort_by_key(|segment| segment.end_offset);
     let mut neighbours = SegmentIndexer::default();
     for segment in &segments {
         let epochs = segment.leader_epochs.iter();

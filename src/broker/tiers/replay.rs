@@ -11,6 +11,7 @@ use super::{RemoteSegments, SegmentIndexer};
 use crate::batch::{self, Header};
 use crate::sorted::SortedMap;
 use crate::types::{LeaderEpoch, Offset, PartitionId, Uuid};
+use millstream_formats::internal::ColdSort;
 use millstream_remote::{MetadataRecord, SegmentMetadata, SegmentState, decode_record};
 use std::sync::Arc;
 
@@ -341,7 +342,7 @@ impl Followed {
                 lost.push(segment);
             }
         }
-        lost.sort_by_key(|segment| segment.end_offset);
+        lost.cold_sort_by_key(|segment| segment.end_offset);
         for segment in &mut lost {
             if segment.state == SegmentState::CopyFinished
                 && self.indexer.segments().is_shadowed(segment)

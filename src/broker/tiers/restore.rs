@@ -13,6 +13,7 @@ use crate::log::{
     Aborted, Epochs, TxnMarker, empty_snapshot, parse_aborted, producers_in_snapshot,
 };
 use crate::types::{LeaderEpoch, Offset, ProducerEpoch, ProducerId};
+use millstream_formats::internal::ColdSort;
 use millstream_remote::{SegmentIndexes, SegmentMetadata};
 use std::ops::Range;
 use std::sync::Arc;
@@ -135,7 +136,7 @@ pub fn tail_segment(
         .iter()
         .filter_map(|it| Some((it.open_since?, it.id, it.epoch)))
         .collect();
-    open.sort_unstable();
+    open.cold_sort();
     let mut log = Vec::new();
     let mut transaction_index = Vec::new();
     for (at, &(first, producer, producer_epoch)) in open.iter().enumerate() {

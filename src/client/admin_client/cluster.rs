@@ -4,6 +4,7 @@ use super::{AdminClient, Outcome, To, TopicState, owned};
 use crate::blocking::{Connection, Reply};
 use crate::metadata::address;
 use crate::{NEWEST, Result};
+use millstream_formats::internal::ColdSort;
 use millstream_formats::sorted::SortedMap;
 use millstream_formats::types::NodeId;
 use millstream_formats::wire::{
@@ -208,7 +209,7 @@ fn addresses(response: &MetadataResponse<'_>) -> SortedMap<NodeId, String> {
 fn cluster_state(response: MetadataResponse<'_>) -> ClusterState {
     let brokers = addresses(&response);
     let mut topics: Vec<TopicState> = response.topics.into_iter().map(Into::into).collect();
-    topics.sort_by(|a, b| a.name.cmp(&b.name));
+    topics.cold_sort_by(|a, b| a.name.cmp(&b.name));
     ClusterState {
         cluster_id: response.cluster_id.unwrap_or_default().into_owned(),
         brokers,

@@ -3,6 +3,7 @@
 use super::{AdminClient, QuorumHealth, To, resource};
 use crate::Result;
 use crate::diagnostics::Sections;
+use millstream_formats::internal::ColdSort;
 use millstream_formats::types::NodeId;
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -225,7 +226,7 @@ impl Health {
         remote
             .unserved_topics
             .extend_from_slice(&other.unserved_topics);
-        remote.unserved_topics.sort_unstable();
+        remote.unserved_topics.cold_sort();
         remote.unserved_topics.dedup();
     }
 }

@@ -2,6 +2,7 @@
 
 use super::{AdminClient, ConfigDetails, Outcome, To, resource};
 use crate::Result;
+use millstream_formats::internal::ColdSort;
 
 /// The property that lists the brokers in maintenance.
 pub const MAINTENANCE: &str = "millstream.maintenance.brokers";
@@ -49,7 +50,7 @@ impl AdminClient {
 
 fn parse_ids(list: &str) -> Vec<i32> {
     let mut ids: Vec<i32> = list.split(',').filter_map(parse_id).collect();
-    ids.sort_unstable();
+    ids.cold_sort();
     ids.dedup();
     ids
 }

@@ -93,6 +93,7 @@ pub use streams_groups::MemberTasks;
 pub use topics::{CreatedTopic, PartitionState, TopicState};
 pub use transactions::{ListedTransactions, OPEN_STATES, Transaction, TransactionFilter};
 
+use millstream_formats::internal::ColdSort;
 use millstream_formats::sorted::SortedMap;
 use millstream_formats::wire::Str;
 
@@ -127,7 +128,7 @@ fn sorted_parts<'a>(topics: impl IntoIterator<Item = (Str<'a>, Vec<i32>)>) -> Pa
     for (name, indexes) in topics {
         let known = parts.entry(name.into_owned()).or_default();
         known.extend(indexes);
-        known.sort_unstable();
+        known.cold_sort();
     }
     parts
 }

@@ -2,6 +2,7 @@
 
 use super::{AdminClient, Outcome, Part, To};
 use crate::{NEWEST, Result};
+use millstream_formats::internal::ColdSort;
 use millstream_formats::sorted::SortedMap;
 use millstream_formats::wire::{
     ApiKey, DescribeTopicPartitionsCursor, DescribeTopicPartitionsRequest,
@@ -66,7 +67,7 @@ impl AdminClient {
         }
         let mut found = EligibleLeaders::new();
         let mut names: Vec<&str> = topics.iter().map(AsRef::as_ref).collect();
-        names.sort_unstable();
+        names.cold_sort();
         let mut cursor = None;
         while !names.is_empty() {
             let topics = names

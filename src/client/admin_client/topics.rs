@@ -3,6 +3,7 @@
 use super::{AdminClient, ByName, InternalTopic, Outcome, Part, To, strings};
 use crate::Result;
 use crate::admin::NewTopic;
+use millstream_formats::internal::ColdSort;
 use millstream_formats::types::{LeaderEpoch, NodeId, TopicId};
 use millstream_formats::wire::{
     ApiKey, CreatePartitionsRequest, CreatePartitionsResponse, CreatePartitionsTopic, CreateTopic,
@@ -97,7 +98,7 @@ impl From<MetadataTopicResponse<'_>> for TopicState {
             offline: it.offline_replicas,
         });
         let mut partitions: Vec<PartitionState> = partitions.collect();
-        partitions.sort_by_key(|partition| partition.index);
+        partitions.cold_sort_by_key(|partition| partition.index);
         TopicState {
             name: topic.name.unwrap_or_default().into_owned(),
             id: topic.topic_id,

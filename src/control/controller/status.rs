@@ -13,7 +13,7 @@ use crate::prelude::*;
 use crate::sorted::SortedMap;
 use crate::types::{NodeId, Now, Offset, Timestamp};
 use crate::wire::{BrokerHeartbeatRequest, BrokerHeartbeatResponse, RegisteredFeature};
-use millstream_formats::internal::{LoadReport, ReplicaLog};
+use millstream_formats::internal::{ColdSort, LoadReport, ReplicaLog};
 
 /// The most logs in one heartbeat. Each leads to at most two records.
 pub const LOGS_PER_HEARTBEAT_MAX: usize = 2000;
@@ -85,7 +85,7 @@ impl ActiveController {
                     .saturating_add_unsigned(now.monotonic_us.saturating_sub(*at_us) / 1000)
             })
             .collect();
-        clocks.sort_unstable();
+        clocks.cold_sort();
         (2 * clocks.len() > brokers).then(|| Timestamp(clocks[(clocks.len() - 1) / 2]))
     }
 

@@ -10,6 +10,7 @@ use super::voter::Voter;
 use crate::metadata::Refusal;
 use crate::types::{NodeId, Now, Offset, Timestamp, Uuid};
 use crate::wire::ErrorCode;
+use millstream_formats::internal::ColdSort;
 use raft::eraftpb::ConfChange;
 
 /// How long a silent observer stays a member, in microseconds, as in Kafka.
@@ -252,7 +253,7 @@ impl Voter {
     fn with(&self, member: Member) -> Vec<Member> {
         let mut members = self.without(member.id);
         members.push(member);
-        members.sort_by_key(|member| (member.node, member.id));
+        members.cold_sort_by_key(|member| (member.node, member.id));
         members
     }
 

@@ -11,6 +11,7 @@ use crate::metadata::{self, Quorum, State};
 use crate::mutation::{Mutation, planted};
 use crate::types::{LeaderEpoch, NodeId, Now, Offset};
 use crate::wire::{ControlRecord, LeaderChangeMessage, LeaderChangeVoter};
+use millstream_formats::internal::ColdSort;
 use std::cmp::Reverse;
 
 /// The advice to a new controller that waits for others behind a shared name.
@@ -143,7 +144,7 @@ pub(super) fn plan(
             ..voter.member.clone()
         })
         .collect();
-    members.sort_by_key(|member| member.node);
+    members.cold_sort_by_key(|member| member.node);
     Ok((members, epoch))
 }
 
@@ -160,7 +161,7 @@ fn duplicate_node(own: &Status, peers: &Peers) -> Option<NodeId> {
             members.extend(peers.get(*id).map(|peer| (peer.status.member.node, *id)));
         }
     }
-    members.sort();
+    members.cold_sort();
     members.dedup();
     let pair = members.windows(2).find(|pair| pair[0].0 == pair[1].0)?;
     Some(pair[0].0)
@@ -186,7 +187,7 @@ fn expected_voters(
             nodes.push(node.ok_or_else(|| format!("waiting for the controller at {address}: all voters have to run once to found the quorum"))?);
         }
     }
-    nodes.sort();
+    nodes.cold_sort();
     nodes.dedup();
     Ok(nodes)
 }

@@ -17,6 +17,7 @@ use super::topic::TopicConfig;
 use crate::sorted::SortedMap;
 use crate::types::NodeId;
 use easy_ext::ext;
+use millstream_formats::internal::ColdSort;
 use std::fmt;
 use std::net::IpAddr;
 use std::os::unix::ffi::OsStrExt;
@@ -610,7 +611,7 @@ pub(super) fn cordoned_log_dirs(value: &str, log_dirs: &[PathBuf]) -> Result<Vec
             None => return Err(format!("{name} is not in log.dirs")),
         }
     }
-    indexes.sort_unstable();
+    indexes.cold_sort();
     indexes.dedup();
     Ok(indexes)
 }

@@ -2,6 +2,7 @@
 
 use super::java_properties::{Pair, misread_utf8, parse_text, text_of};
 use super::providers::{Outside, fill_in};
+use millstream_formats::internal::ColdCollect;
 use std::collections::BTreeMap;
 
 /// The parsed file.
@@ -24,7 +25,7 @@ impl ClientFile {
         let raw: BTreeMap<&str, &str> = pairs
             .iter()
             .map(|pair| (pair.key.as_str(), pair.value.trim()))
-            .collect();
+            .cold_collect();
         let resolved = raw.iter().map(|(&key, &value)| {
             let filled = fill_in(value, &|name| raw.get(name).copied(), outside)
                 .map_err(|error| format!("{key}: {error}"))?;
@@ -37,7 +38,7 @@ impl ClientFile {
         let lines: BTreeMap<String, usize> = pairs
             .iter()
             .map(|pair| (pair.key.clone(), pair.line))
-            .collect();
+            .cold_collect();
         let overridden = pairs
             .iter()
             .filter(|pair| pair.value.trim() != raw[pair.key.as_str()])

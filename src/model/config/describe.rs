@@ -10,6 +10,7 @@ use super::unset::behaviour_if_unset;
 use super::{PROPERTIES, broker_property, group, topic_property};
 use crate::sorted::SortedMap;
 use millstream_client::internal::MIRROR_PREFIX;
+use millstream_formats::internal::ColdSort;
 use std::fmt::Write;
 
 /// One property as DescribeConfigs answers it.
@@ -83,7 +84,7 @@ pub fn describe_topic(overrides: &SortedMap<String, String>, broker: &BrokerConf
     let mut known = overrides.clone();
     known.retain(|name, _| topic_property(name).is_some() && !name.starts_with(MIRROR_PREFIX));
     add_unlisted(&mut entries, &known, Source::DynamicTopic);
-    entries.sort_by(|a, b| a.name.cmp(&b.name));
+    entries.cold_sort_by(|a, b| a.name.cmp(&b.name));
     entries
 }
 
@@ -122,7 +123,7 @@ pub fn describe_broker(broker: &BrokerConfig) -> Vec<Entry> {
                 .unwrap_or_else(|| unlisted(name, "", places[0].0, true)),
         });
     }
-    entries.sort_by(|a, b| a.name.cmp(&b.name));
+    entries.cold_sort_by(|a, b| a.name.cmp(&b.name));
     entries
 }
 
@@ -179,7 +180,7 @@ pub fn describe_group(settings: &SortedMap<String, String>, broker: &BrokerConfi
         })
         .collect();
     add_unlisted(&mut entries, settings, Source::Group);
-    entries.sort_by(|a, b| a.name.cmp(&b.name));
+    entries.cold_sort_by(|a, b| a.name.cmp(&b.name));
     entries
 }
 
@@ -199,7 +200,7 @@ pub fn describe_client_metrics(settings: &SortedMap<String, String>) -> Vec<Entr
         })
         .collect();
     add_unlisted(&mut entries, settings, Source::ClientMetrics);
-    entries.sort_by(|a, b| a.name.cmp(&b.name));
+    entries.cold_sort_by(|a, b| a.name.cmp(&b.name));
     entries
 }
 

@@ -11,6 +11,7 @@ use super::security::is_security_property;
 use super::tiering::{fit_defaults, is_plugin_setting, plugin_prefixes};
 use super::{PROPERTIES, broker_property, tolerated};
 use crate::sorted::SortedMap;
+use millstream_formats::internal::ColdSort;
 use std::fmt;
 
 /// Reads a configuration: `file` is the name to show and the bytes of a `server.properties`, and each
@@ -210,7 +211,7 @@ impl Settings {
     fn normalise(&mut self, notes: &mut Vec<Note>) -> Result<(), ConfigError> {
         let plugins = plugin_prefixes(self);
         let mut in_order: Vec<_> = self.values.iter_mut().collect();
-        in_order.sort_by_key(|(_, (place, _))| match place {
+        in_order.cold_sort_by_key(|(_, (place, _))| match place {
             Place::File(_, line) => *line,
             _ => usize::MAX,
         });

@@ -21,6 +21,7 @@ use crate::prelude::*;
 use crate::types::{NodeId, PartitionIndex, Uuid};
 use crate::wire::{MetadataRecord, PartitionChangeRecord};
 use easy_ext::ext;
+use millstream_formats::internal::ColdSort;
 
 /// Which replicas an election may choose.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -251,7 +252,7 @@ impl<'a> PartitionChange<'a> {
         let stays_eligible = self.replicas.len() == 1 || planted(Mutation::EligibleTakenBlindly);
         let mut eligible: Vec<NodeId> = self.elr.clone();
         eligible.extend(&self.before.isr);
-        eligible.sort();
+        eligible.cold_sort();
         eligible.dedup();
         eligible.retain(|id| {
             !self.isr.contains(id)

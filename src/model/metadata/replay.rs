@@ -16,6 +16,7 @@ use crate::wire::{
     BrokerRegistrationChangeRecord, MetadataRecord, PartitionChangeRecord, PartitionRecord,
     RegisterBrokerRecord, RegisterControllerRecord, RegisteredEndpoint, RegisteredFeature,
 };
+use millstream_formats::internal::ColdSort;
 use std::fmt;
 use std::sync::Arc;
 
@@ -162,7 +163,7 @@ impl Image {
                         (part.entity_type.to_string(), name)
                     })
                     .collect();
-                entity.sort();
+                entity.cold_sort();
                 let quotas = Arc::make_mut(&mut self.quotas);
                 if !record.remove {
                     quotas

@@ -8,6 +8,7 @@ mod direct;
 use super::{ObjectInfo, ObjectStore, Page, check_key, read_source};
 use crate::{Error, ErrorKind, Result};
 use direct::Transfer;
+use millstream_formats::internal::ColdSort;
 use std::fs::{self, File};
 use std::io::{self, ErrorKind as IoKind, Read, Write};
 use std::ops::Range;
@@ -140,7 +141,7 @@ impl DirectoryStore {
                 keys.push(key);
             }
         }
-        keys.sort_unstable();
+        keys.cold_sort();
         for key in keys {
             if objects.len() == PAGE_OBJECTS {
                 break;

@@ -4,6 +4,7 @@ use super::logical::Logical;
 use super::{Avro, Field, Type};
 use crate::compatibility::avro::{self as parsed, Id, Kind, Lenient, check_distinct};
 use crate::schema::Source;
+use millstream_formats::internal::ColdCollect;
 use std::collections::{BTreeMap, HashMap, HashSet};
 
 impl Avro {
@@ -16,7 +17,7 @@ impl Avro {
         let named: Vec<Id> = (0..types.len())
             .filter(|id| types[*id].is_named())
             .collect();
-        let mut indexes: BTreeMap<Id, usize> = named.iter().copied().zip(0..).collect();
+        let mut indexes: BTreeMap<Id, usize> = named.iter().copied().zip(0..).cold_collect();
         // A forward reference means the last definition of its name.
         let by_name: HashMap<&str, usize> =
             named.iter().map(|id| types[*id].name()).zip(0..).collect();

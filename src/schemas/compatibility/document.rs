@@ -3,6 +3,7 @@
 //! `serde_json::Value` would round numbers, and refuses the comments and the `NaN` that Jackson accepts.
 
 use super::limits::{Counter, JSON_DEPTH_MAX, JSON_VALUES_MAX, Strictness};
+use millstream_formats::internal::ColdSort;
 use std::fmt::{self, Write};
 
 /// Characters of a number, as in Jackson.
@@ -44,7 +45,7 @@ impl Json {
                 value,
             })
             .collect();
-        members.sort_by(|a, b| a.name.cmp(&b.name));
+        members.cold_sort_by(|a, b| a.name.cmp(&b.name));
         members.dedup_by(|later, first| {
             let is_duplicate = later.name == first.name;
             if is_duplicate {
@@ -87,7 +88,7 @@ impl Json {
             return Vec::new();
         };
         let mut members: Vec<&Member> = members.iter().collect();
-        members.sort_by_key(|it| it.position);
+        members.cold_sort_by_key(|it| it.position);
         members.iter().map(|it| (&*it.name, &it.value)).collect()
     }
 

@@ -19,6 +19,7 @@ use http::Http;
 use millstream_client::Error;
 use millstream_client::clock::now_ns;
 use millstream_client::internal::{Deadline, Fetched, RestRequest, RestResponse};
+use millstream_formats::internal::ColdSort;
 use millstream_formats::types::TopicId;
 use serde::Deserialize;
 use std::collections::BTreeMap;
@@ -338,7 +339,7 @@ impl<'a> Catalog<'a> {
         if let Selector::Id(id) = selector {
             ids.push(*id);
         }
-        ids.sort_unstable();
+        ids.cold_sort();
         ids.dedup();
         let schema = Arc::new(Schema::compile(schema_type, sources).map_err(unusable)?);
         Ok(Registered { schema, ids })

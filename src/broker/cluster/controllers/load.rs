@@ -7,7 +7,7 @@ use crate::mail::{BalancerAsk, Outbox, ShardLoad};
 use crate::metrics::Snapshot;
 use crate::sorted::SortedMap;
 use crate::types::{Now, PartitionId, ShardId};
-use millstream_formats::internal::{LoadReport, ReplicaLoad};
+use millstream_formats::internal::{ColdSort, LoadReport, ReplicaLoad};
 
 /// The longest time between heartbeats that report: each step of the throttle needs every broker's latencies.
 pub(super) const INTERVAL_MS: u64 = 250;
@@ -129,7 +129,7 @@ impl History {
         let Some(mut replicas) = load.replicas else {
             return;
         };
-        replicas.sort_unstable();
+        replicas.cold_sort();
         // A partition that moves between shards may be listed by both.
         replicas.dedup_by_key(|(id, ..)| *id);
         let now_us = now.monotonic_us;

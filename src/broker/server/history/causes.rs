@@ -7,6 +7,7 @@ use crate::metrics::{Wait, WaitFor};
 use crate::sys::{Losses, SlowCall};
 use millstream_client::diagnostics::clip;
 use millstream_client::internal::{Stall, StallCause};
+use millstream_formats::internal::ColdSort;
 use std::cmp::Reverse;
 use std::ops::Range;
 
@@ -33,7 +34,7 @@ impl Parts {
     }
 
     fn into_stall(mut self, from_us: u64) -> Stall {
-        self.0.sort_by_key(|(_, us)| Reverse(*us));
+        self.0.cold_sort_by_key(|(_, us)| Reverse(*us));
         Stall {
             at_us: from_us as i64,
             duration_us: self.0.iter().map(|(_, us)| us).sum(),
@@ -169,7 +170,7 @@ fn describe_call(stall: &mut Stall, call: &SlowCall) {
 }
 
 pub(super) fn union(mut spans: Vec<Range<u64>>) -> Vec<Range<u64>> {
-    spans.sort_by_key(|span| span.start);
+    spans.cold_sort_by_key(|span| span.start);
     spans.dedup_by(|next, kept| {
         let touches = next.start <= kept.end;
         if touches {

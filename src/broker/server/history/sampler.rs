@@ -10,6 +10,7 @@ use crossbeam_channel::{Receiver, RecvTimeoutError, Sender, unbounded};
 use millstream_client::internal::{
     HistoryEvent, Second, Stage, StagePercentiles, Stall, StallCause,
 };
+use millstream_formats::internal::ColdSort;
 use std::cmp::Reverse;
 use std::ops::Range;
 use std::sync::Arc;
@@ -209,7 +210,7 @@ impl Tracked {
     ) -> Vec<Stall> {
         // The longest have the first claim on the losses.
         let rounds = &mut sample.slow_rounds;
-        rounds.sort_by_key(|round| Reverse(round.ended_us - round.due_us));
+        rounds.cold_sort_by_key(|round| Reverse(round.ended_us - round.due_us));
         let mut stalls = Vec::from_iter(rounds.iter().map(|round| explain_round(round, losses)));
         losses.was_stopped &= stalls.iter().all(|it| it.cause != StallCause::Stopped);
 
@@ -218,7 +219,10 @@ impl Tracked {
             .extend(rounds.iter().map(|round| round.due_us..round.ended_us));
         self.disk_operations.append(&mut sample.disk_operations);
         let with_others = union([&self.stalls[..], long_stalls].concat());
-        sample.figures.waits.sort_by_key(|(wait, _)| wait.from_us);
+        sample
+            .figures
+            .waits
+            .cold_sort_by_key(|(wait, _)| wait.from_us);
         for (mut wait, client_id) in sample.figures.waits.drain(..) {
             if matches!(wait.what, WaitFor::LocalCommit | WaitFor::Replication(_)) {
                 wait.from_us = wait.from_us.max(self.commits_until_us);

@@ -13,6 +13,7 @@ use crate::wire::{
     DescribeTopicPartitionsCursor, DescribeTopicPartitionsRequest, DescribeTopicPartitionsResponse,
     MetadataRequest, MetadataResponse, MetadataTopic,
 };
+use millstream_formats::internal::ColdSort;
 use std::io;
 use std::sync::{Mutex, PoisonError};
 
@@ -37,7 +38,7 @@ impl Witness {
             .filter(|it| !it.fenced && it.id != view.config.node_id);
         let mut candidates = Vec::from_iter(others.map(|it| it.id));
         let is_in_sync = |id: &NodeId| partition.is_some_and(|it| it.isr.contains(id));
-        candidates.sort_by_key(|id| !is_in_sync(id));
+        candidates.cold_sort_by_key(|id| !is_in_sync(id));
 
         let mut last = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let mut kept = last.take().filter(|(id, _)| {
@@ -45,7 +46,7 @@ impl Witness {
         });
         if let Some((id, _)) = &kept {
             // If it fails, it may hang, so it gets a new connection only after the others.
-            candidates.sort_by_key(|it| it == id);
+            candidates.cold_sort_by_key(|it| it == id);
             candidates.insert(0, *id);
         }
         let mut failure = None;

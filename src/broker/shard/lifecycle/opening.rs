@@ -10,6 +10,7 @@ use crate::sorted::{SortedMap, SortedSet};
 use crate::store::quarantine::OutdatedLog;
 use crate::store::{LoadFault, LoadOnlyCopy, LogToLoad, OpenedLog};
 use crate::types::{Now, PartitionId, ShardId};
+use millstream_formats::internal::ColdSort;
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
@@ -216,7 +217,7 @@ impl Shard {
             })
             .collect();
         // Internal topics come first, because groups depend on them.
-        replicas.sort_by_key(|(is_internal, _)| !is_internal);
+        replicas.cold_sort_by_key(|(is_internal, _)| !is_internal);
         let files = self.open_files_max();
         let max = files.saturating_sub(
             limits::FILES_BESIDE_PARTITIONS + 8 * usize::from(self.partitions.env().shards),

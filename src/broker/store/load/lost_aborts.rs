@@ -9,6 +9,7 @@ use crate::sorted::SortedSet;
 use crate::store::files::{self, FileSource};
 use crate::store::is_disk_full;
 use crate::types::Offset;
+use millstream_formats::internal::ColdSort;
 use std::io::Result;
 use std::path::Path;
 
@@ -51,7 +52,7 @@ pub(super) fn adopt(disk: &dyn Disk, directory: &Path, names: &mut Vec<String>) 
             continue;
         }
         // An interrupted start may have adopted them already.
-        entries.sort_by_key(|it| it.marker);
+        entries.cold_sort_by_key(|it| it.marker);
         entries.dedup_by_key(|it| it.marker);
         let index: Vec<u8> = entries.iter().flat_map(Aborted::encode).collect();
         let name = log::file_name(previous, FileKind::TxnIndex);

@@ -15,6 +15,7 @@ use crate::sorted::SortedSet;
 use crate::store::files::{self, FileSource};
 use crate::store::{is_disk_full, segment_list};
 use crate::types::Offset;
+use millstream_formats::internal::ColdSort;
 use std::io::{ErrorKind, Result};
 use std::ops::Range;
 use std::path::{Path, PathBuf};
@@ -258,7 +259,7 @@ impl<'a> LostSegments<'a> {
             }
         }
         // Of several claims after one segment, the one that begins earliest comes first.
-        claims.sort_by_key(|(segment, difference)| match difference {
+        claims.cold_sort_by_key(|(segment, difference)| match difference {
             Difference::Missing(start) => (*segment, *start),
             _ => (*segment, Offset::UNKNOWN),
         });

@@ -8,6 +8,7 @@ use crate::sorted::{SortedMap, SortedSet};
 use crate::store::files;
 use crate::store::full_disk::is_disk_full;
 use crate::types::Timestamp;
+use millstream_formats::internal::ColdSort;
 use std::io::{Error, ErrorKind, Result};
 use std::path::{Path, PathBuf};
 
@@ -58,7 +59,7 @@ impl Sweep {
     pub fn run(&mut self, disk: &dyn Disk) {
         let mut failures = Vec::new();
         let mut found = self.list(disk, &mut failures);
-        found.sort_by_key(|entry| entry.since);
+        found.cold_sort_by_key(|entry| entry.since);
         let mut held = vec![0; self.log_dirs.len()];
         for entry in found.iter().filter(|entry| entry.since.is_some()) {
             held[entry.log_dir] += entry.bytes;

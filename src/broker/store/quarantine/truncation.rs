@@ -11,6 +11,7 @@ use crate::log::{self, FileKind, Loaded};
 use crate::store::files::{self, FileSource};
 use crate::store::full_disk::is_disk_full;
 use crate::types::{Offset, Timestamp};
+use millstream_formats::internal::ColdSort;
 use std::io::{Error, ErrorKind, Result};
 use std::ops::Range;
 use std::path::{Path, PathBuf};
@@ -84,7 +85,7 @@ fn removed_parts(disk: &dyn Disk, directory: &Path, loaded: &Loaded) -> Result<V
     if parts.iter().all(|part| part.bytes.is_empty()) {
         parts.clear();
     }
-    parts.sort_by(|a, b| b.file_name.cmp(&a.file_name));
+    parts.cold_sort_by(|a, b| b.file_name.cmp(&a.file_name));
     Ok(parts)
 }
 

@@ -8,7 +8,7 @@ use crate::metadata::Image;
 use crate::prelude::*;
 use crate::sorted::SortedMap;
 use crate::types::{NodeId, Now, PartitionId, PartitionIndex};
-use millstream_formats::internal::{LoadReport, ReplicaLoad};
+use millstream_formats::internal::{ColdSort, LoadReport, ReplicaLoad};
 use std::sync::Arc;
 
 /// The most replicas in one heartbeat.
@@ -195,7 +195,7 @@ impl Reports {
         let page = report.replicas.iter().take(REPLICAS_PER_REPORT_MAX);
         self.pages.extend(page.map(replica_size));
         if !report.has_more_replicas || self.pages.len() > assigned + REPLICAS_PER_REPORT_MAX {
-            self.pages.sort_by_key(|(id, _)| *id);
+            self.pages.cold_sort_by_key(|(id, _)| *id);
             self.load.replicas = std::mem::take(&mut self.pages).into();
             self.listed_us = Some(now_us);
         }

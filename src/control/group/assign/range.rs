@@ -7,6 +7,7 @@ use super::Subscriber;
 use crate::group::partitions::Partitions;
 use crate::sorted::SortedMap;
 use crate::types::{PartitionIndex, TopicId};
+use millstream_formats::internal::ColdSort;
 
 /// Gives out all partitions that anybody wants.
 pub(super) fn assign(
@@ -14,7 +15,7 @@ pub(super) fn assign(
     members: &[Subscriber<'_>],
 ) -> Vec<Partitions> {
     let mut order: Vec<usize> = (0..members.len()).collect();
-    order.sort_by_key(|at| {
+    order.cold_sort_by_key(|at| {
         let member = &members[*at];
         // None is less than anything: turned around, static members are first.
         (member.instance.is_none(), member.instance, member.id)

@@ -10,6 +10,7 @@ use crate::types::{ReturnTo, Uuid};
 use crate::wire::ErrorCode;
 use bytes::Bytes;
 use millstream_client::diagnostics::RebalanceCause;
+use millstream_formats::internal::ColdSort;
 use std::sync::Arc;
 
 /// The id of a member that has none yet: what it goes by, and a version 4 UUID.
@@ -144,7 +145,7 @@ impl Classic {
     fn rejoin_cause(&self, join: &Join, number: MemberNumber) -> RebalanceCause {
         let topics = |protocols: &[Protocol]| {
             let mut topics = subscribed_topics(&protocols.first()?.metadata)?;
-            topics.sort_unstable();
+            topics.cold_sort();
             Some(topics)
         };
         let member = self.roster.get(number).filter(|_| self.is_of_consumers());

@@ -11,6 +11,7 @@ use crate::group::membership::INITIAL_EPOCH;
 use crate::metadata::{Image, Topic};
 use crate::sorted::{SortedMap, SortedSet};
 use crate::types::TopicId;
+use millstream_formats::internal::ColdSort;
 use std::sync::Arc;
 use twox_hash::XxHash3_64;
 
@@ -80,7 +81,7 @@ fn hash_topic(topic: &Topic, image: &Image) -> i64 {
         let mut racks: Vec<&str> = brokers
             .filter_map(|broker| broker.rack.as_deref())
             .collect();
-        racks.sort_unstable();
+        racks.cold_sort();
         for rack in racks {
             bytes.extend((rack.encode_utf16().count() as i32).to_le_bytes());
             put_text(&mut bytes, rack);

@@ -9,7 +9,7 @@ use crate::group::kind::GroupType;
 use crate::group::request::{Refusal, Request, check_id};
 use crate::security::Operation;
 use millstream_formats::internal::{
-    DescribedStreamsGroup, DescribedStreamsMember, DescribedStreamsSubtopology,
+    ColdSort, DescribedStreamsGroup, DescribedStreamsMember, DescribedStreamsSubtopology,
     DescribedStreamsTopology, StreamsEndpointPartitions, StreamsTopicInfo, StreamsTopicPartitions,
     Text,
 };
@@ -119,12 +119,12 @@ fn input_partitions(
 fn describe_topology(topology: &Topology, layout: Option<&Layout>) -> DescribedStreamsTopology {
     let names = |names: &[Text]| {
         let mut names = names.to_vec();
-        names.sort_unstable();
+        names.cold_sort();
         names
     };
     let internal = |topics: &[StreamsTopicInfo]| {
         let mut topics = topics.to_vec();
-        topics.sort_by(|left, right| left.name.cmp(&right.name));
+        topics.cold_sort_by(|left, right| left.name.cmp(&right.name));
         for topic in &mut topics {
             let count = layout.and_then(|layout| layout.internal_topics.get(&topic.name));
             topic.partitions = count.copied().unwrap_or(topic.partitions);

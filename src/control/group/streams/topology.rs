@@ -10,7 +10,7 @@ use crate::metadata::{Image, NewTopic, java_hash};
 use crate::sorted::{SortedMap, SortedSet};
 use crate::wire::ErrorCode;
 use millstream_formats::internal::{
-    StreamsStatus, StreamsSubtopology, StreamsTopicInfo, StreamsTopology, Text,
+    ColdSort, StreamsStatus, StreamsSubtopology, StreamsTopicInfo, StreamsTopology, Text,
 };
 use std::fmt::Display;
 use std::sync::Arc;
@@ -121,7 +121,7 @@ impl Topology {
         // Kafka keeps them in a HashMap, and the counts of some repartition topics depend on the order of its buckets.
         let buckets = (subtopologies.len() * 4).div_ceil(3);
         let buckets = buckets.next_power_of_two().max(16);
-        subtopologies.sort_by_cached_key(|subtopology| {
+        subtopologies.cold_sort_by_cached_key(|subtopology| {
             let hash = java_hash(&subtopology.subtopology_id).cast_unsigned();
             (hash ^ (hash >> 16)) as usize % buckets
         });

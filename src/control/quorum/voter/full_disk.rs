@@ -2,6 +2,7 @@
 
 use super::Voter;
 use crate::types::{NodeId, Now};
+use millstream_formats::internal::ColdSort;
 
 const LOG_TARGET: &str = "millstream::quorum::voter::full_disk";
 
@@ -43,7 +44,7 @@ impl Voter {
         if !self.is_disk_full && majority_has_room {
             full.clear();
         }
-        full.sort();
+        full.cold_sort();
         (full, majority_has_room)
     }
 

@@ -10,6 +10,7 @@ use crate::config::quorum::has_role;
 use crate::sorted::SortedMap;
 use millstream_auth::sasl::jaas::{self, LoginModule};
 use millstream_auth::sasl::{ClientConfig, Mechanism};
+use millstream_formats::internal::ColdCollect;
 use std::collections::BTreeMap;
 use std::path::Path;
 
@@ -341,7 +342,7 @@ fn options_for(mechanism: Mechanism, modules: &[LoginModule]) -> BTreeMap<String
     logins
         .chain(all.filter(is_own).flat_map(|module| &module.options))
         .map(|(name, value)| (name.clone(), value.clone()))
-        .collect()
+        .cold_collect()
 }
 
 fn render(mechanism: Mechanism, options: &BTreeMap<String, String>) -> String {

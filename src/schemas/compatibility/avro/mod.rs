@@ -6,6 +6,7 @@ mod rules;
 mod text;
 
 use super::document::Json;
+use millstream_formats::internal::ColdSort;
 
 pub use lenient::Lenient;
 pub use parse::check_distinct;
@@ -110,7 +111,7 @@ impl Type {
 impl Record {
     fn new(fields: Vec<Field>, is_error: bool) -> Record {
         let mut by_name: Vec<usize> = (0..fields.len()).collect();
-        by_name.sort_by_key(|index| &fields[*index].name);
+        by_name.cold_sort_by_key(|index| &fields[*index].name);
         Record {
             is_error,
             fields,

@@ -3,6 +3,7 @@
 use super::{Avro, Field, Id, Kind, Name, Naming, PRIMITIVES, Properties, Type};
 use crate::compatibility::document::{Json, too_deep};
 use crate::compatibility::limits::JSON_DEPTH_MAX;
+use millstream_formats::internal::ColdSort;
 use std::collections::HashSet;
 
 const COMPLEX_TYPES: [&str; 6] = ["record", "enum", "array", "map", "union", "fixed"];
@@ -132,14 +133,14 @@ impl<'a> Printer<'a> {
             return members.extend(properties.iter().map(|(name, it)| (&**name, it.clone())));
         }
         let mut sorted: Vec<_> = properties.iter().collect();
-        sorted.sort_by_key(|(name, _)| (!leading.contains(&name.as_str()), name));
+        sorted.cold_sort_by_key(|(name, _)| (!leading.contains(&name.as_str()), name));
         members.extend(sorted.iter().map(|(name, it)| (&**name, it.sorted())));
     }
 
     fn ordered<'b, T: Ord>(&self, aliases: &'b [T]) -> Vec<&'b T> {
         let mut aliases: Vec<&T> = aliases.iter().collect();
         if self.normalizes {
-            aliases.sort();
+            aliases.cold_sort();
         }
         aliases
     }

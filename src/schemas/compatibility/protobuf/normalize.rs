@@ -7,6 +7,7 @@ use super::{
     Extend, Field, FieldType, File, Label, Message, Reserved, Scope, Setting, Syntax, Value, parse,
     qualify,
 };
+use millstream_formats::internal::ColdSort;
 use std::collections::{BTreeMap, HashMap};
 
 pub(super) fn file(file: &File, symbols: &Symbols<'_>) -> File {
@@ -16,7 +17,7 @@ pub(super) fn file(file: &File, symbols: &Symbols<'_>) -> File {
         scope: &file.package,
     };
     file.syntax = file.syntax.filter(|it| *it == Syntax::Proto3);
-    file.imports.sort();
+    file.imports.cold_sort();
     file.imports.dedup();
     within.options(&mut file.options);
     within.declarations(&mut file.scope);
@@ -49,7 +50,7 @@ impl Within<'_> {
             it.reserved = single_ranges(&it.reserved);
             // In proto3, zero must come first.
             it.constants
-                .sort_by_cached_key(|it| (it.number != 0, it.number, it.name.clone()));
+                .cold_sort_by_cached_key(|it| (it.number != 0, it.number, it.name.clone()));
             it.constants
                 .iter_mut()
                 .for_each(|it| self.options(&mut it.options));
@@ -82,7 +83,7 @@ impl Within<'_> {
         }
         message
             .oneofs
-            .sort_by_key(|it| it.fields.first().map(|it| it.number));
+            .cold_sort_by_key(|it| it.fields.first().map(|it| it.number));
         for (ranges, mut options) in std::mem::take(&mut message.extensions) {
             within.options(&mut options);
             // Options are not copied to each range, which would take quadratic memory.
@@ -95,12 +96,12 @@ impl Within<'_> {
                 false => message.extensions.push((ranges, options)),
             }
         }
-        message.extensions.sort_by(|a, b| a.0.cmp(&b.0));
+        message.extensions.cold_sort_by(|a, b| a.0.cmp(&b.0));
         within.declarations(&mut message.scope);
     }
 
     fn fields(self, fields: &mut [Field]) {
-        fields.sort_by_key(|it| it.number);
+        fields.cold_sort_by_key(|it| it.number);
         for field in fields {
             self.options(&mut field.options);
             match &mut field.kind {
@@ -161,7 +162,7 @@ impl Within<'_> {
                 .into_iter()
                 .map(|(name, parts)| Setting::new(&name, merge(parts, true))),
         );
-        options.sort_by_cached_key(|it| it.name.join(".").replace(['(', ')'], ""));
+        options.cold_sort_by_cached_key(|it| it.name.join(".").replace(['(', ')'], ""));
         options
             .iter_mut()
             .for_each(|it| normalize_value(&mut it.value));
@@ -222,7 +223,7 @@ fn normalize_value(value: &mut Value) {
         Value::List(items) => items.iter_mut().for_each(normalize_value),
         Value::Message(members) => {
             members.retain(|(_, it)| !matches!(it, Value::List(items) if items.is_empty()));
-            members.sort_by(|a, b| a.0.cmp(&b.0));
+            members.cold_sort_by(|a, b| a.0.cmp(&b.0));
             for (_, member) in members {
                 normalize_value(member);
                 if let Value::List(items) = member
@@ -257,6 +258,6 @@ fn single_ranges(statements: &[Vec<Reserved>]) -> Vec<Vec<Reserved>> {
         name => vec![name.clone()],
     });
     let mut single: Vec<_> = single.collect();
-    single.sort();
+    single.cold_sort();
     single
 }

@@ -6,6 +6,7 @@ use super::{
 };
 use crate::compatibility::limits::{PROTO_DEPTH_MAX, Strictness};
 use crate::limits::NAME_BYTES_MAX;
+use millstream_formats::internal::ColdSort;
 use std::collections::HashMap;
 
 type Result<T = ()> = std::result::Result<T, String>;
@@ -78,7 +79,7 @@ impl<'a> Parser<'a> {
                 return Err(self.unexpected("a declaration"));
             }
         }
-        file.imports.sort_by_key(|(kind, _)| *kind);
+        file.imports.cold_sort_by_key(|(kind, _)| *kind);
         Ok(file)
     }
 
@@ -208,7 +209,7 @@ impl<'a> Parser<'a> {
         self.expect("=")?;
         let number = self.integer()?;
         let mut options = self.inline_options()?;
-        options.sort_by_key(|it| {
+        options.cold_sort_by_key(|it| {
             ["default", "json_name"]
                 .iter()
                 .position(|name| it.name == [*name])

@@ -20,6 +20,7 @@ use crate::sorted::SortedMap;
 use crate::store::files;
 use crate::store::jobs::Replace;
 use crate::types::{NodeId, Now, PartitionId, PartitionIndex, ShardId, TopicId, Uuid};
+use millstream_formats::internal::ColdSort;
 use millstream_remote::{Error, RemoteStorage, SegmentMetadata, SegmentState, StoredSegment};
 use std::io;
 use std::path::{Path, PathBuf};
@@ -223,7 +224,7 @@ impl Copier {
         }
         let mut removed = touched.to_vec();
         removed.retain(|id| image.topic_by_id(*id).is_none());
-        removed.sort_unstable();
+        removed.cold_sort();
         removed.dedup();
         for topic_id in removed {
             let Some(topic) = before.topic_by_id(topic_id) else {

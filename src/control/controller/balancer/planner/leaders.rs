@@ -1,6 +1,7 @@
 //! The goals that only reorder replicas: even numbers of preferred leaders, then even traffic at the same numbers.
 
 use super::{AIM, Placement, TOLERANCE, is_count_within};
+use millstream_formats::internal::ColdSort;
 use std::cmp::Reverse;
 
 const PASSES_MAX: usize = 8;
@@ -66,14 +67,14 @@ impl Placement<'_> {
         }
         let mut exchanges = Exchanges::new(self);
         let mut busiest = self.free.clone();
-        busiest.sort_by_key(|index| Reverse(rate(*index)));
+        busiest.cold_sort_by_key(|index| Reverse(rate(*index)));
         for index in busiest {
             let from = self.replicas[index][0];
             if exchanges.is_used[index] || traffic[from] as f64 <= mean {
                 continue;
             }
             let mut successors: Vec<usize> = self.successors(index).collect();
-            successors.sort_by_key(|to| traffic[*to]);
+            successors.cold_sort_by_key(|to| traffic[*to]);
             let found = successors.into_iter().find_map(|to| {
                 let returned = match counts[from] > counts[to] {
                     true => None,
@@ -145,7 +146,7 @@ impl Exchanges {
                     .map(|to| (leader, to, rate, index)),
             );
         }
-        offers.sort_unstable();
+        offers.cold_sort();
         Exchanges {
             skipped: vec![0; offers.len()],
             offers,

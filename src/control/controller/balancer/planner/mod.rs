@@ -10,6 +10,8 @@
 //! A move for evenness has to narrow the gap between two brokers by a margin, which is wider for the first move than for
 //! those that follow. Load that varies by less than these margins therefore moves nothing back.
 
+use millstream_formats::internal::ColdSort;
+
 mod leaders;
 mod replicas;
 #[cfg(test)]
@@ -197,7 +199,7 @@ impl<'a> Placement<'a> {
         let mut free: Vec<usize> = (0..partitions.len())
             .filter(|index| partitions[*index].mobility == Mobility::Free)
             .collect();
-        free.sort_by_cached_key(|index| partitions[*index].rank);
+        free.cold_sort_by_cached_key(|index| partitions[*index].rank);
         Placement {
             brokers,
             partitions,
@@ -236,7 +238,7 @@ impl<'a> Placement<'a> {
             }
         }
         let moves = &mut self.plan.moves;
-        moves.sort_by_cached_key(|it| (it.goal(), self.partitions[it.partition].rank));
+        moves.cold_sort_by_cached_key(|it| (it.goal(), self.partitions[it.partition].rank));
         self.plan
     }
 }

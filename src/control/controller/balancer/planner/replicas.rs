@@ -1,6 +1,7 @@
 //! The goals that copy replicas.
 
 use super::{AIM, Goal, Mobility, Obstacle, Placement, Role, Step, TOLERANCE, is_count_within};
+use millstream_formats::internal::ColdSort;
 use std::cmp::Reverse;
 
 /// A full disk is drained to this much below the limit, and only a drain fills one beyond that.
@@ -65,7 +66,7 @@ impl Placement<'_> {
                 .extend(drains.map(|(goal, from)| (goal, Reverse(partition.bytes), index, from)));
         }
         // The largest go first, while there is the most room, and the small ones level what they leave.
-        leaving.sort_unstable();
+        leaving.cold_sort();
         let mean = self.mean_load();
         for (goal, _, index, from) in leaving {
             if self.partitions[index].mobility == Mobility::Fixed {
@@ -81,7 +82,7 @@ impl Placement<'_> {
                 self.plan.blocked.push((index, goal, obstacle));
             }
         }
-        self.plan.blocked.sort_by_key(|(index, ..)| *index);
+        self.plan.blocked.cold_sort_by_key(|(index, ..)| *index);
         self.plan.blocked.dedup_by_key(|(index, ..)| *index);
     }
 
@@ -91,7 +92,7 @@ impl Placement<'_> {
             .iter()
             .map(|it| self.brokers[*it].rack)
             .collect();
-        racks.sort_unstable();
+        racks.cold_sort();
         racks.dedup();
         if racks.len() < 2 {
             return;
@@ -137,7 +138,7 @@ impl Placement<'_> {
             held.retain(|index| {
                 self.partitions[*index].bytes > 0 && self.sources(*index).any(|it| it == from)
             });
-            held.sort_by_key(|index| self.partitions[*index].bytes);
+            held.cold_sort_by_key(|index| self.partitions[*index].bytes);
             // The largest that are no more than needed, then the smallest of the rest.
             let fitting = held.iter().rev().map(|index| (*index, true));
             for (index, must_fit) in fitting.chain(held.iter().map(|index| (*index, false))) {
