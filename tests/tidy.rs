@@ -978,6 +978,6 @@ fn rooms_are_told_by_their_path() {
     assert_eq!(room(Path::new("src/formats/wire/produce.rs")), "wire");
     assert_eq!(room(Path::new("src/formats/types.rs")), "types");
     assert_eq!(room(Path::new("src/broker/net/connection/mod.rs")), "net");
-    assert_eq!(room(Path::new("src/cli/log/dump.rs")), "cli");
+    assert_eq!(room(Path::new("src/cli/core/log/dump.rs")), "cli");
     assert_eq!(room(Path::new("src/control/quorum/voter.rs")), "quorum");
 }

@@ -28,37 +28,27 @@
 
 mod acls;
 mod bench;
-mod client;
 mod cluster;
 mod completion;
 mod configs;
-mod consume;
 mod daemon;
 mod debug;
 mod doctor;
 mod environment;
-mod failure;
 #[doc(hidden)]
 pub mod foreign;
 mod groups;
 mod image;
-mod log;
 mod log_level;
-mod logging;
 mod machine;
 mod manual;
 mod mirror;
-mod output;
-mod produce;
 mod profiles;
 mod quotas;
 mod schemas;
 mod serve;
-mod size;
 mod stats;
-mod text;
 mod tiers;
-mod time;
 mod topics;
 mod tune;
 mod txns;
@@ -66,6 +56,10 @@ mod users;
 
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 use failure::Failure;
+use millstream_cli_core::text::key_value;
+use millstream_cli_core::{
+    client, consume, failure, log, logging, output, produce, size, text, time,
+};
 use std::ffi::OsString;
 use std::process::ExitCode;
 
@@ -176,15 +170,6 @@ fn without_topic_prefix(mut arguments: Vec<OsString>) -> Vec<OsString> {
         arguments.remove(1);
     }
     arguments
-}
-
-fn key_value(text: &str) -> Result<(String, String), String> {
-    match text.split_once('=') {
-        Some((key, value)) if !key.trim().is_empty() => {
-            Ok((key.trim().to_owned(), value.to_owned()))
-        }
-        _ => Err("not of the form key=value".into()),
-    }
 }
 
 #[cfg(test)]

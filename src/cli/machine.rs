@@ -1,6 +1,7 @@
 //! What the machine says of itself: the cores this process may use and the name others know it by.
 
-use millstream::config::{Machine, Outside};
+use crate::client::properties::OUTSIDE;
+use millstream::config::Machine;
 use std::net::ToSocketAddrs;
 
 /// This machine.
@@ -9,11 +10,7 @@ pub(super) fn this() -> Machine {
         host_name,
         // Counts the affinity mask and the cgroup's quota.
         cores: std::thread::available_parallelism().map_or(1, |cores| cores.get()),
-        outside: Outside {
-            variable: |name| std::env::var(name).ok(),
-            read: |path| std::fs::read(path),
-            real_path: |path| path.canonicalize(),
-        },
+        outside: OUTSIDE,
     }
 }
 

@@ -696,7 +696,7 @@ fn a_broker_in_the_background_serves_the_root_of_a_volume() {
 
 #[test]
 fn a_key_chooses_the_partition_that_its_client_would() {
-    // The keys and partitions of the unit test in src/cli/produce/partitioner.rs, over the wire.
+    // The keys and partitions of the unit test in src/cli/core/produce/partitioner.rs, over the wire.
     for (partitioner, expected) in [
         ("murmur2", [0, 5, 4, 4]),
         ("crc32", [6, 0, 3, 5]),

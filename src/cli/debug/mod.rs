@@ -13,10 +13,8 @@
 mod archive;
 mod child;
 mod local;
-mod redact;
 mod remote;
 
-use crate::client::properties::Properties;
 use crate::client::{Connect, Deadline};
 use crate::failure::{Failure, warn};
 use crate::output::{Out, plural};
@@ -24,10 +22,10 @@ use crate::time;
 use archive::Archive;
 use clap::{Args, Subcommand};
 use millstream::types::Timestamp;
+use millstream_cli_core::redact;
 use millstream_client::clock::wall_ms;
-use millstream_client::internal::History;
-use redact::Redactor;
-use serde_json::{Value, json};
+use redact::{Content, Redactor};
+use serde_json::json;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, mpsc};
@@ -85,17 +83,6 @@ struct Bundle {
 struct Part {
     name: String,
     collect: Box<dyn FnOnce() -> Result<Content, Failure> + Send>,
-}
-
-enum Content {
-    Json(Value),
-    /// What a command printed, and the warnings or the error that make it incomplete.
-    Partial(Value, String),
-    /// It is too large for a `Value`.
-    History(History),
-    Text(String),
-    /// The contents of a server.properties.
-    Properties(Properties),
 }
 
 impl Part {

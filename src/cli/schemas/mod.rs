@@ -1,14 +1,12 @@
 //! `millstream schemas`: the subjects of the brokers' schema registry, or of one at a URL.
 
-mod access;
 mod submit;
-
-pub(crate) use access::catalog;
 
 use crate::client::Connect;
 use crate::failure::Failure;
 use crate::output::{Out, Table, list, or_none, plural};
 use clap::{Args, Subcommand};
+use millstream_cli_core::registry::catalog;
 use millstream_schemas::{Catalog, RestError, SchemaId, SubjectVersion, indented};
 use serde_json::{Value, json};
 use submit::SchemaFile;
@@ -74,21 +72,6 @@ fn version(text: &str) -> Result<Version, &'static str> {
         Ok(number @ 1..) => Ok(Version(Some(number))),
         _ if text == "latest" => Ok(Version(None)),
         _ => Err("neither a positive number nor `latest`"),
-    }
-}
-
-impl From<RestError> for Failure {
-    fn from(error: RestError) -> Failure {
-        let message = error.message.trim_end_matches('.');
-        match (error.status, error.code) {
-            (_, 40401) => {
-                Failure::missing(message).advise("`millstream schemas list` shows the subjects")
-            }
-            (404, _) => Failure::missing(message),
-            (401, _) => Failure::new(format!("the schema registry needs a login: {message}"))
-                .advise("set basic.auth.user.info in --command-config"),
-            _ => Failure::new(message),
-        }
     }
 }
 

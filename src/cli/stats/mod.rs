@@ -2,7 +2,6 @@
 //! and shows what came in between: rates, and quantiles of the times of each API and stage.
 
 pub(crate) mod history;
-mod page;
 mod slow;
 mod view;
 
@@ -18,6 +17,7 @@ use millstream::console::histograms::HistogramLog;
 use millstream::console::stats::Stats as Figures;
 use millstream::sys::clock;
 use millstream::types::NodeId;
+use millstream_cli_core::page;
 use millstream_client::internal::Cluster;
 use serde_json::Value;
 use std::fs::File;

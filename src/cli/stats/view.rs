@@ -1,6 +1,7 @@
 //! What came between two looks, as lines for people and as JSON.
 
 use crate::failure::Failure;
+pub(crate) use crate::output::fractional_size as size;
 use crate::output::{Out, Table, plural};
 use millstream::config::Address;
 use millstream::console::histograms::HistogramLog;
@@ -372,22 +373,6 @@ fn tell_unsynced(object: &mut Value, unsynced: Unsynced) {
     object["unsynced_records"] = unsynced.records.into();
     object["unsynced_bytes"] = unsynced.bytes.into();
     object["unsynced_ms"] = unsynced.ms.into();
-}
-
-/// Bytes in the unit that suits them, powers of ten.
-pub(crate) fn size(bytes: f64) -> String {
-    const UNITS: [&str; 5] = ["B", "kB", "MB", "GB", "TB"];
-    let mut bytes = bytes;
-    let mut unit = 0;
-    while bytes >= 999.5 && unit + 1 < UNITS.len() {
-        bytes /= 1000.0;
-        unit += 1;
-    }
-    match (unit, bytes) {
-        (0, _) | (_, 100.0..) => format!("{bytes:.0} {}", UNITS[unit]),
-        (_, 10.0..) => format!("{bytes:.1} {}", UNITS[unit]),
-        _ => format!("{bytes:.2} {}", UNITS[unit]),
-    }
 }
 
 #[cfg(test)]

@@ -90,12 +90,6 @@ impl Store {
     }
 }
 
-impl From<millstream_remote::Error> for Failure {
-    fn from(error: millstream_remote::Error) -> Failure {
-        Failure::new(error.to_string())
-    }
-}
-
 /// Maps the items on several threads, and keeps their order. It stops at the first failure.
 fn in_parallel<T: Sync, R: Send>(
     items: &[T],

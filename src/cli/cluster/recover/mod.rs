@@ -9,7 +9,7 @@ use crate::output::{Out, list};
 use crate::{key_value, serve};
 use clap::Args;
 use gather::Gathered;
-use millstream::recover::{self, Options, Plan, RecoverError};
+use millstream::recover::{self, Options, Plan};
 use millstream::sys::{self, Files};
 use std::path::PathBuf;
 
@@ -95,11 +95,5 @@ impl Recover {
     fn gives_up_unheard(&self, plan: &Plan) -> bool {
         let mut unheard = plan.unheard.iter();
         unheard.all(|node| self.without.contains(&node.0))
-    }
-}
-
-impl From<RecoverError> for Failure {
-    fn from(error: RecoverError) -> Failure {
-        Failure::new(error.to_string())
     }
 }

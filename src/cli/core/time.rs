@@ -13,7 +13,7 @@ const CYCLE_MS: i64 = 146_097 * DAY_MS;
 const EPOCH: DateTime = civil::datetime(1970, 1, 1, 0, 0, 0, 0);
 
 /// RFC 3339 in UTC with milliseconds; `none` for no time.
-pub(super) fn format(time: Timestamp) -> String {
+pub fn format(time: Timestamp) -> String {
     if time.0 < 0 {
         return "none".to_owned();
     }
@@ -25,7 +25,7 @@ pub(super) fn format(time: Timestamp) -> String {
 
 /// A time in RFC 3339 (`2026-11-22`, `2026-11-22T10:00`, with seconds, a fraction, `Z` or an offset;
 /// without one it is UTC), `-` and a duration for so long ago, or `@` and ms since 1970.
-pub(super) fn parse(text: &str, now: Timestamp) -> Option<Timestamp> {
+pub fn parse(text: &str, now: Timestamp) -> Option<Timestamp> {
     if let Some(ms) = text.strip_prefix('@') {
         let plain = ms.bytes().all(|symbol| symbol.is_ascii_digit());
         return plain.then(|| ms.parse().ok()).flatten().map(Timestamp);
@@ -71,7 +71,7 @@ fn epoch_ms(time: DateTime) -> Option<i64> {
 }
 
 /// An ISO 8601 duration such as `P1DT2H30M1.5S`. As in Java, only seconds have a fraction.
-pub(super) fn iso_duration_ms(text: &str) -> Option<i64> {
+pub fn iso_duration_ms(text: &str) -> Option<i64> {
     if text.contains(['.', ',']) && !text.ends_with(['S', 's']) {
         return None;
     }
@@ -81,7 +81,7 @@ pub(super) fn iso_duration_ms(text: &str) -> Option<i64> {
 }
 
 /// A duration such as `90s`, `15m`, `2h`, `7d`, `500ms`, or several: `1h30m`.
-pub(super) fn duration_ms(text: &str) -> Option<i64> {
+pub fn duration_ms(text: &str) -> Option<i64> {
     const UNITS: [(&str, i64); 5] = [
         ("ms", 1),
         ("s", SECOND_MS),

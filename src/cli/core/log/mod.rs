@@ -19,7 +19,7 @@ use std::io::{Write, stdout};
 
 /// Shows and checks log directories, partitions and single files, offline.
 #[derive(Args)]
-pub(super) struct LogFiles {
+pub struct LogFiles {
     #[command(subcommand)]
     command: Command,
 }
@@ -33,12 +33,12 @@ enum Command {
 }
 
 impl LogFiles {
-    pub(super) fn run(self) -> Result<(), Failure> {
+    pub fn run(self) -> Result<(), Failure> {
         self.print(Box::new(stdout()))
     }
 
     /// Runs the command and prints to `writer`.
-    pub(super) fn print(self, writer: Box<dyn Write>) -> Result<(), Failure> {
+    pub fn print(self, writer: Box<dyn Write>) -> Result<(), Failure> {
         match self.command {
             Command::Dump(dump) => dump.print(writer),
             Command::Verify(verify) => verify.print(writer),

@@ -53,7 +53,7 @@ fn verbatim(failure: Failure) -> Error {
 }
 
 /// The value of an outcome, or the broker's refusal of `subject`.
-pub(crate) fn accepted<T>(outcome: Outcome<T>, subject: &str) -> Result<T, Failure> {
+pub fn accepted<T>(outcome: Outcome<T>, subject: &str) -> Result<T, Failure> {
     match outcome.code.is_none() {
         true => Ok(outcome.value),
         false => Err(Failure::refused(
@@ -65,7 +65,7 @@ pub(crate) fn accepted<T>(outcome: Outcome<T>, subject: &str) -> Result<T, Failu
 }
 
 /// The value of a part of a snapshot, or why `subject` is missing.
-pub(crate) fn required<'a, T>(part: &'a Result<T, Error>, subject: &str) -> Result<&'a T, Failure> {
+pub fn required<'a, T>(part: &'a Result<T, Error>, subject: &str) -> Result<&'a T, Failure> {
     part.as_ref().map_err(|error| match error {
         Error::Broker { code, message, .. } => Failure::refused(subject, *code, message.as_deref()),
         error => error.clone().into(),

@@ -3,13 +3,13 @@
 //! A property's value is kept only if the property is known and is not a password. Free text has no such list, so it
 //! loses the secrets that the given configuration holds, and whatever has the shape of one.
 
-use super::Content;
 use crate::client::properties::{Properties, to_text};
 use millstream::config::{Property, broker_property};
 use millstream_auth::sasl::jaas;
+use millstream_client::internal::History;
 use serde_json::Value;
 
-pub(super) const REDACTED: &str = "[redacted]";
+pub const REDACTED: &str = "[redacted]";
 
 /// Parts of the names of secrets, in lower case. `user_` begins the accounts of a PLAIN login module.
 const SECRET_NAMES: [&str; 13] = [
@@ -37,14 +37,14 @@ const NAME_SUFFIX_BYTES_MAX: usize = 100;
 const PEM_BEGIN: &str = "-----BEGIN";
 
 #[derive(Default)]
-pub(super) struct Redactor {
+pub struct Redactor {
     /// Longest first, so that one that contains another is removed whole.
     secrets: Vec<String>,
 }
 
 impl Redactor {
     /// Remembers the secrets among the properties of a broker or a client.
-    pub(super) fn learn(&mut self, properties: &Properties) {
+    pub fn learn(&mut self, properties: &Properties) {
         for (name, value) in properties {
             let lower = name.to_ascii_lowercase();
             let is_secret = match known(name) {
@@ -67,7 +67,7 @@ impl Redactor {
     }
 
     /// The text of a part's file.
-    pub(super) fn render(&self, content: Content) -> String {
+    pub fn render(&self, content: Content) -> String {
         match content {
             Content::Json(mut document) | Content::Partial(mut document, _) => {
                 self.json(&mut document);
@@ -116,7 +116,7 @@ impl Redactor {
         }
     }
 
-    pub(super) fn text(&self, text: &str) -> String {
+    pub fn text(&self, text: &str) -> String {
         let mut text = text.to_owned();
         for secret in &self.secrets {
             text = text.replace(secret, REDACTED);
@@ -213,6 +213,18 @@ fn without_keys(word: &str) -> String {
         kept.extend([if is_key { REDACTED } else { run }, &piece[run.len()..]]);
     }
     kept
+}
+
+/// One file of the archive, before it is redacted.
+pub enum Content {
+    Json(Value),
+    /// What a command printed, and the warnings or the error that make it incomplete.
+    Partial(Value, String),
+    /// It is too large for a `Value`.
+    History(History),
+    Text(String),
+    /// The contents of a server.properties.
+    Properties(Properties),
 }
 
 #[cfg(test)]

@@ -19,7 +19,7 @@ const PARTITION_BYTES_MAX: usize = 64 * 1024;
 impl Client {
     /// When the first record at or behind each of these offsets was written. What cannot be told is left
     /// out: the offset is not in the log, a leader has moved.
-    pub(crate) fn times(
+    pub fn times(
         &mut self,
         topic: &TopicState,
         wanted: &SortedMap<i32, Offset>,

@@ -11,20 +11,20 @@ use std::io::{BufWriter, Write, stdout};
 const BUFFER_BYTES: usize = 64 * 1024;
 
 /// Where a command's results go.
-pub(super) struct Out {
+pub struct Out {
     writer: BufWriter<Box<dyn Write>>,
     /// Whether a program reads them.
-    pub(super) json: bool,
+    pub json: bool,
 }
 
 impl Out {
     /// Standard output.
-    pub(super) fn new(json: bool) -> Out {
+    pub fn new(json: bool) -> Out {
         Out::to(Box::new(stdout()), json)
     }
 
     /// Somewhere else.
-    pub(super) fn to(writer: Box<dyn Write>, json: bool) -> Out {
+    pub fn to(writer: Box<dyn Write>, json: bool) -> Out {
         Out {
             writer: BufWriter::with_capacity(BUFFER_BYTES, writer),
             json,
@@ -32,44 +32,44 @@ impl Out {
     }
 
     /// A line for people, whatever the names in it are made of.
-    pub(super) fn line(&mut self, line: impl AsRef<str>) -> Result<(), Failure> {
+    pub fn line(&mut self, line: impl AsRef<str>) -> Result<(), Failure> {
         writeln!(self.writer, "{}", for_terminal(line.as_ref()))?;
         Ok(())
     }
 
     /// A table for people.
-    pub(super) fn table(&mut self, table: &Table) -> Result<(), Failure> {
+    pub fn table(&mut self, table: &Table) -> Result<(), Failure> {
         self.writer.write_all(table.text().as_bytes())?;
         Ok(())
     }
 
     /// A document for programs, over several lines.
-    pub(super) fn document(&mut self, value: &Value) -> Result<(), Failure> {
+    pub fn document(&mut self, value: &Value) -> Result<(), Failure> {
         writeln!(self.writer, "{value:#}")?;
         Ok(())
     }
 
     /// One of many objects, on a line of its own.
-    pub(super) fn object(&mut self, value: &Value) -> Result<(), Failure> {
+    pub fn object(&mut self, value: &Value) -> Result<(), Failure> {
         writeln!(self.writer, "{value}")?;
         Ok(())
     }
 
     /// Bytes as they are.
-    pub(super) fn bytes(&mut self, bytes: &[u8]) -> Result<(), Failure> {
+    pub fn bytes(&mut self, bytes: &[u8]) -> Result<(), Failure> {
         self.writer.write_all(bytes)?;
         Ok(())
     }
 
     /// Shows what was written so far.
-    pub(super) fn flush(&mut self) -> Result<(), Failure> {
+    pub fn flush(&mut self) -> Result<(), Failure> {
         self.writer.flush()?;
         Ok(())
     }
 }
 
 /// Rows under titles. Numbers stand at the right of their column, words at the left.
-pub(super) struct Table {
+pub struct Table {
     columns: Vec<(&'static str, Align)>,
     rows: Vec<Vec<String>>,
 }
@@ -82,7 +82,7 @@ enum Align {
 
 impl Table {
     /// A table with these titles; one that begins with `>` has numbers under it.
-    pub(super) fn new(titles: &[&'static str]) -> Table {
+    pub fn new(titles: &[&'static str]) -> Table {
         Table {
             columns: titles
                 .iter()
@@ -96,7 +96,7 @@ impl Table {
     }
 
     /// Adds a row.
-    pub(super) fn row(&mut self, cells: impl IntoIterator<Item = String>) {
+    pub fn row(&mut self, cells: impl IntoIterator<Item = String>) {
         let shown = |cell: String| match for_terminal(&cell) {
             Cow::Owned(shown) => shown,
             Cow::Borrowed(_) => cell,
@@ -107,7 +107,7 @@ impl Table {
     }
 
     /// Titles and rows, two spaces between columns, none at the ends of lines.
-    pub(super) fn text(&self) -> String {
+    pub fn text(&self) -> String {
         let titles: Vec<String> = self
             .columns
             .iter()
@@ -150,7 +150,7 @@ fn width(cell: &str) -> usize {
 }
 
 /// Numbers separated by commas; a dash if there are none.
-pub(super) fn list<T: ToString>(items: &[T]) -> String {
+pub fn list<T: ToString>(items: &[T]) -> String {
     if items.is_empty() {
         return "-".to_owned();
     }
@@ -159,13 +159,13 @@ pub(super) fn list<T: ToString>(items: &[T]) -> String {
 }
 
 /// The noun for so many things.
-pub(super) fn plural(count: u64, noun: &str) -> String {
+pub fn plural(count: u64, noun: &str) -> String {
     let ending = if count == 1 { "" } else { "s" };
     format!("{noun}{ending}")
 }
 
 /// The number, or a dash where Kafka writes a negative one for "none".
-pub(super) fn known(number: i64) -> String {
+pub fn known(number: i64) -> String {
     match number {
         0.. => number.to_string(),
         _ => "-".to_owned(),
@@ -173,7 +173,7 @@ pub(super) fn known(number: i64) -> String {
 }
 
 /// The number, or null where Kafka writes a negative one for "none".
-pub(super) fn known_json(number: i64) -> Value {
+pub fn known_json(number: i64) -> Value {
     match number {
         0.. => number.into(),
         _ => Value::Null,
@@ -181,21 +181,37 @@ pub(super) fn known_json(number: i64) -> Value {
 }
 
 /// What it is, or a dash.
-pub(super) fn or_none<T: ToString>(it: Option<T>) -> String {
+pub fn or_none<T: ToString>(it: Option<T>) -> String {
     it.map_or("-".to_owned(), |it| it.to_string())
 }
 
 /// Bytes in the unit that suits them.
-pub(super) fn size(bytes: u64) -> String {
-    crate::stats::size(bytes as f64)
+pub fn size(bytes: u64) -> String {
+    fractional_size(bytes as f64)
 }
 
 /// Milliseconds as seconds: with tenths below ten, whole beyond.
-pub(super) fn seconds(ms: i64) -> String {
+pub fn seconds(ms: i64) -> String {
     match ms {
         0 => "0".to_owned(),
         ..10_000 => format!("{:.1}", ms as f64 / 1e3),
         _ => (ms / 1000).to_string(),
+    }
+}
+
+/// Bytes in the unit that suits them, powers of ten.
+pub fn fractional_size(bytes: f64) -> String {
+    const UNITS: [&str; 5] = ["B", "kB", "MB", "GB", "TB"];
+    let mut bytes = bytes;
+    let mut unit = 0;
+    while bytes >= 999.5 && unit + 1 < UNITS.len() {
+        bytes /= 1000.0;
+        unit += 1;
+    }
+    match (unit, bytes) {
+        (0, _) | (_, 100.0..) => format!("{bytes:.0} {}", UNITS[unit]),
+        (_, 10.0..) => format!("{bytes:.1} {}", UNITS[unit]),
+        _ => format!("{bytes:.2} {}", UNITS[unit]),
     }
 }
 

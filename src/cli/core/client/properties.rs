@@ -7,7 +7,7 @@ use super::librdkafka;
 use super::login::{self, JAAS, LoginFlags, PASSWORD, PROTOCOL, USERNAME};
 use super::options::address;
 use crate::failure::{Failure, warn};
-use crate::machine;
+use millstream::config::Outside;
 use millstream::internal::ClientFile;
 use millstream_client::ClientSecurity;
 use std::collections::{BTreeMap, BTreeSet};
@@ -17,9 +17,16 @@ use std::io::Read;
 use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, Once, OnceLock, PoisonError};
 
+/// The environment variables and files that config providers read.
+pub const OUTSIDE: Outside = Outside {
+    variable: |name| std::env::var(name).ok(),
+    read: |path| std::fs::read(path),
+    real_path: |path| path.canonicalize(),
+};
+
 /// Far more than a file with inline PEM certificates needs.
 const FILE_BYTES_MAX: u64 = 16 << 20;
-pub(crate) const SERVERS: &str = "bootstrap.servers";
+pub const SERVERS: &str = "bootstrap.servers";
 /// TLS settings that are parsed for a client too, but only affect a listener.
 const LISTENER_PROPERTIES: [&str; 4] = [
     "ssl.client.auth",
@@ -29,11 +36,11 @@ const LISTENER_PROPERTIES: [&str; 4] = [
 ];
 
 /// Values by name.
-pub(crate) type Properties = BTreeMap<String, String>;
+pub type Properties = BTreeMap<String, String>;
 
 /// Clones share what has been read and reported.
 #[derive(Clone)]
-pub(crate) struct CommandConfig(Arc<Contents>);
+pub struct CommandConfig(Arc<Contents>);
 
 struct Contents {
     path: String,
@@ -94,16 +101,16 @@ impl Contents {
 }
 
 impl CommandConfig {
-    pub(crate) fn read(path: &str) -> Result<CommandConfig, String> {
+    pub fn read(path: &str) -> Result<CommandConfig, String> {
         CommandConfig::parse(path, &read_file(Path::new(path))?)
     }
 
-    pub(crate) fn parse(path: &str, bytes: &[u8]) -> Result<CommandConfig, String> {
+    pub fn parse(path: &str, bytes: &[u8]) -> Result<CommandConfig, String> {
         let ClientFile {
             mut properties,
             lines,
             warnings,
-        } = ClientFile::parse(bytes, &machine::this().outside)?;
+        } = ClientFile::parse(bytes, &OUTSIDE)?;
         let mut written: Vec<(usize, String, String)> = lines
             .into_iter()
             .map(|(key, line)| (line, label(&key, &properties[&key], line), key))
@@ -149,7 +156,7 @@ impl CommandConfig {
     }
 
     /// All properties, with a login module if the password had to be asked for.
-    pub(crate) fn properties_with_password(&self) -> Result<Properties, Failure> {
+    pub fn properties_with_password(&self) -> Result<Properties, Failure> {
         let mut properties = self.0.properties.clone();
         let module = self.login_module()?;
         properties.extend(module.map(|module| (JAAS.to_owned(), module)));
@@ -190,7 +197,7 @@ impl CommandConfig {
     }
 
     /// The bootstrap servers; none only if no key seems meant to name any.
-    pub(crate) fn servers(&self) -> Result<Vec<String>, Failure> {
+    pub fn servers(&self) -> Result<Vec<String>, Failure> {
         let refuse = |key: &Key, why: &str| {
             let failure = Failure::new(format!("{}: {} {why}", self.0.path, key.label));
             Err(failure.advise(format!(
@@ -283,16 +290,16 @@ fn read_file(path: &Path) -> Result<Vec<u8>, String> {
 }
 
 /// A file's properties as they are written, without consulting config providers.
-pub(crate) fn read_unresolved(path: &Path) -> Result<Properties, String> {
+pub fn read_unresolved(path: &Path) -> Result<Properties, String> {
     let properties = read_file(path).and_then(|bytes| ClientFile::unresolved(&bytes));
     properties.map_err(|error| format!("{}: {error}", path.display()))
 }
 
 /// The same for a copy, which cannot be warned of later: prints the warnings of lines that are probably misread.
-pub(crate) fn import(path: &Path) -> Result<Properties, String> {
+pub fn import(path: &Path) -> Result<Properties, String> {
     let at_path = |error| format!("{}: {error}", path.display());
     let bytes = read_file(path).map_err(at_path)?;
-    if let Ok(file) = ClientFile::parse(&bytes, &machine::this().outside) {
+    if let Ok(file) = ClientFile::parse(&bytes, &OUTSIDE) {
         for (line, text) in file.warnings {
             warn(format_args!("{}:{line}: {text}", path.display()));
         }
@@ -301,7 +308,7 @@ pub(crate) fn import(path: &Path) -> Result<Properties, String> {
 }
 
 /// The text of a properties file, in ASCII.
-pub(crate) fn to_text(properties: &Properties) -> String {
+pub fn to_text(properties: &Properties) -> String {
     let escape = |text: &str, special: &str| -> String {
         let units = text.encode_utf16().map(|unit| match u8::try_from(unit) {
             Ok(byte) if special.as_bytes().contains(&byte) => format!("\\{}", char::from(byte)),

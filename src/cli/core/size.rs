@@ -12,7 +12,7 @@ const BYTE_SUFFIXES: [&str; 4] = [
 ];
 
 /// A positive number of bytes that fits `T`, for a flag's `value_parser`.
-pub(crate) fn bytes<T: TryFrom<u64>>(text: &str) -> Result<T, String> {
+pub fn bytes<T: TryFrom<u64>>(text: &str) -> Result<T, String> {
     match parse_size(text)? {
         0 => Err("must be at least 1 byte".into()),
         bytes => T::try_from(bytes).map_err(|_| "too large".into()),
@@ -21,7 +21,7 @@ pub(crate) fn bytes<T: TryFrom<u64>>(text: &str) -> Result<T, String> {
 
 /// `key=value`. If the property counts bytes or milliseconds and the value has a unit, the value becomes the number that
 /// brokers take.
-pub(crate) fn property(text: &str) -> Result<(String, String), String> {
+pub fn property(text: &str) -> Result<(String, String), String> {
     let (key, value) = key_value(text)?;
     if key.ends_with(".ms")
         && let Some(ms) = time::duration_ms(&value)

@@ -8,7 +8,7 @@ use millstream_client::internal::Visibility;
 
 impl Client {
     /// Like [`Client::offsets`], but waits up to the timeout while one of the partitions has no leader.
-    pub(crate) fn await_offsets(
+    pub fn await_offsets(
         &mut self,
         topic: &mut TopicState,
         wanted: &SortedMap<i32, At>,
@@ -29,7 +29,7 @@ impl Client {
 
     /// The offsets of these partitions at these times. With `committed`, the end is where the first
     /// undecided transaction begins.
-    pub(crate) fn offsets(
+    pub fn offsets(
         &mut self,
         topic: &mut TopicState,
         wanted: &SortedMap<i32, At>,

@@ -2,7 +2,7 @@
 
 use crate::client::Connect;
 use crate::failure::Failure;
-use crate::schemas::catalog;
+use crate::registry::catalog;
 use clap::Args;
 use millstream_schemas::{Catalog, Format, Framing, Scalar, Schema, SchemaId, Selector, Side};
 use std::path::PathBuf;

@@ -21,10 +21,10 @@ use ureq::{Agent, Error};
 const PAGE_BYTES_MAX: u64 = 256 * 1024 * 1024;
 
 /// The property that selects HTTPS, on the broker and in `--command-config`.
-pub(super) const SSL_ENABLE: &str = "millstream.metrics.ssl.enable";
+pub const SSL_ENABLE: &str = "millstream.metrics.ssl.enable";
 
 /// The TLS settings and the password for a metrics listener.
-pub(super) struct Access {
+pub struct Access {
     agent: Agent,
     uses_tls: bool,
     login: Option<BasicAuth>,
@@ -32,11 +32,7 @@ pub(super) struct Access {
 
 impl Access {
     /// Reads `--command-config`. HTTPS is used if either that or the broker asks for it.
-    pub(super) fn new(
-        connect: &Connect,
-        broker_uses_tls: bool,
-        host: &str,
-    ) -> Result<Access, Failure> {
+    pub fn new(connect: &Connect, broker_uses_tls: bool, host: &str) -> Result<Access, Failure> {
         let property = |name: &str| connect.property(name).map(|value| value.trim().to_owned());
         let mut tls = None;
         if broker_uses_tls
@@ -76,7 +72,7 @@ impl Access {
 }
 
 /// Fetches a page of JSON.
-pub(super) fn get(
+pub fn get(
     address: &Address,
     access: &Access,
     path: &str,

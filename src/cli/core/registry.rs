@@ -18,7 +18,7 @@ const FETCH_BYTES_MAX: usize = 1 << 20;
 
 /// `url` and `topic` are those of the flags. Call it before the first connection, which reports the properties that
 /// nothing has read.
-pub(crate) fn catalog(
+pub fn catalog(
     connect: &Connect,
     url: Option<String>,
     topic: Option<&str>,

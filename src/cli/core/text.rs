@@ -6,7 +6,7 @@ use base64::{Engine, alphabet};
 use std::borrow::Cow;
 
 /// The bytes that a text with escapes stands for: `\t \n \r \0 \\ \xNN`.
-pub(super) fn unescape(text: &str) -> Result<Vec<u8>, String> {
+pub fn unescape(text: &str) -> Result<Vec<u8>, String> {
     let mut bytes = Vec::new();
     let mut symbols = text.chars();
     while let Some(symbol) = symbols.next() {
@@ -36,7 +36,7 @@ pub(super) fn unescape(text: &str) -> Result<Vec<u8>, String> {
 }
 
 /// A separator: at least one byte.
-pub(super) fn separator(text: &str) -> Result<Vec<u8>, String> {
+pub fn separator(text: &str) -> Result<Vec<u8>, String> {
     let bytes = unescape(text)?;
     match bytes.is_empty() {
         true => Err("at least one character".into()),
@@ -46,7 +46,7 @@ pub(super) fn separator(text: &str) -> Result<Vec<u8>, String> {
 
 /// What others have named, for a terminal: without control characters, which would end the line, colour
 /// what follows or worse, and without those that turn the direction of writing.
-pub(super) fn for_terminal(text: &str) -> Cow<'_, str> {
+pub fn for_terminal(text: &str) -> Cow<'_, str> {
     let is_harmful = |symbol: char| {
         symbol.is_control() || matches!(symbol, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
     };
@@ -64,17 +64,27 @@ pub(super) fn for_terminal(text: &str) -> Cow<'_, str> {
 }
 
 /// Base64 (RFC 4648, with padding).
-pub(super) fn base64(bytes: &[u8]) -> String {
+pub fn base64(bytes: &[u8]) -> String {
     STANDARD.encode(bytes)
 }
 
 /// The bytes of base64, with or without padding; `None` if it is something else.
-pub(super) fn from_base64(text: &str) -> Option<Vec<u8>> {
+pub fn from_base64(text: &str) -> Option<Vec<u8>> {
     const LENIENT: GeneralPurpose = GeneralPurpose::new(
         &alphabet::STANDARD,
         NO_PAD.with_decode_allow_trailing_bits(true),
     );
     LENIENT.decode(text.trim_end_matches('=')).ok()
+}
+
+/// Parses an argument of the form `key=value`.
+pub fn key_value(text: &str) -> Result<(String, String), String> {
+    match text.split_once('=') {
+        Some((key, value)) if !key.trim().is_empty() => {
+            Ok((key.trim().to_owned(), value.to_owned()))
+        }
+        _ => Err("not of the form key=value".into()),
+    }
 }
 
 #[cfg(test)]

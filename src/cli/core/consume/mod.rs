@@ -28,7 +28,7 @@ use topics::{Subscription, Topics};
 
 /// Consumes topics and prints their records until interrupted.
 #[derive(Args)]
-pub(super) struct Consume {
+pub struct Consume {
     #[command(flatten)]
     connect: Connect,
 
@@ -168,7 +168,7 @@ enum From {
 }
 
 impl Consume {
-    pub(super) fn run(mut self) -> Result<(), Failure> {
+    pub fn run(mut self) -> Result<(), Failure> {
         self.from = self
             .from
             .or(self.from_beginning.then_some(From::At(At::Earliest)));

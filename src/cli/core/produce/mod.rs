@@ -32,10 +32,7 @@ use std::path::PathBuf;
 const BATCH_BYTES_DEFAULT: u32 = 512 * 1024;
 
 /// The lines of an input that comes in these parts.
-pub(super) fn lines_of(
-    parts: Vec<Vec<u8>>,
-    delimiter: Option<&[u8]>,
-) -> Result<Vec<Vec<u8>>, String> {
+pub fn lines_of(parts: Vec<Vec<u8>>, delimiter: Option<&[u8]>) -> Result<Vec<Vec<u8>>, String> {
     /// Gives its parts one read at a time, or what there is room for.
     struct Parts(VecDeque<Vec<u8>>);
 
@@ -69,7 +66,7 @@ pub(super) fn lines_of(
 }
 
 /// What a line is: a JSON object, or headers, a key up to a colon and a value.
-pub(super) fn record_of(line: &[u8], json: bool) -> Result<(), String> {
+pub fn record_of(line: &[u8], json: bool) -> Result<(), String> {
     let syntax = Syntax {
         key_separator: Some(b":".to_vec()),
         headers: true,
@@ -81,7 +78,7 @@ pub(super) fn record_of(line: &[u8], json: bool) -> Result<(), String> {
 
 /// Produces each line of the input as a record.
 #[derive(Args)]
-pub(super) struct Produce {
+pub struct Produce {
     #[command(flatten)]
     connect: Connect,
 
@@ -208,7 +205,7 @@ enum AcksName {
 }
 
 impl Produce {
-    pub(super) fn run(self) -> Result<(), Failure> {
+    pub fn run(self) -> Result<(), Failure> {
         let source: Box<dyn Read> = match &self.file {
             None => Box::new(stdin().lock()),
             Some(path) => Box::new(
@@ -431,7 +428,7 @@ impl Produce {
 }
 
 /// Writes values to the partitions that they name, in order and with acks=all. A retry may repeat some.
-pub(super) fn write_values(
+pub fn write_values(
     client: Client,
     topic: super::client::TopicState,
     values: impl Iterator<Item = (i32, Vec<u8>)>,

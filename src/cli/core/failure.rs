@@ -1,15 +1,17 @@
 //! What goes wrong in a command: one line that says what, and what to do about it.
 
 use super::text::for_terminal;
+use millstream::recover::RecoverError;
 use millstream::wire::{DecodeError, EncodeError, ErrorCode};
 use millstream_client::internal::is_moving;
+use millstream_schemas::RestError;
 use std::fmt;
 use std::io;
 use std::process::ExitCode;
 
 /// Why a command ended without having done what it was asked.
 #[derive(Debug)]
-pub(super) struct Failure {
+pub struct Failure {
     what: String,
     advice: Option<String>,
     kind: Kind,
@@ -34,7 +36,7 @@ enum Kind {
 
 impl Failure {
     /// The command failed.
-    pub(super) fn new(what: impl Into<String>) -> Failure {
+    pub fn new(what: impl Into<String>) -> Failure {
         Failure {
             what: what.into(),
             advice: None,
@@ -43,7 +45,7 @@ impl Failure {
     }
 
     /// The connection to a broker failed.
-    pub(super) fn connection(what: impl Into<String>) -> Failure {
+    pub fn connection(what: impl Into<String>) -> Failure {
         Failure {
             kind: Kind::Connection,
             ..Failure::new(what)
@@ -51,7 +53,7 @@ impl Failure {
     }
 
     /// What was asked for is not there.
-    pub(super) fn missing(what: impl Into<String>) -> Failure {
+    pub fn missing(what: impl Into<String>) -> Failure {
         Failure {
             kind: Kind::Missing,
             ..Failure::new(what)
@@ -59,7 +61,7 @@ impl Failure {
     }
 
     /// A check found that an operation is not safe.
-    pub(super) fn not_safe(what: impl Into<String>) -> Failure {
+    pub fn not_safe(what: impl Into<String>) -> Failure {
         Failure {
             kind: Kind::Unsafe,
             ..Failure::new(what)
@@ -67,7 +69,7 @@ impl Failure {
     }
 
     /// A broker's refusal of `subject`, with its own words and ours.
-    pub(super) fn refused(subject: &str, code: ErrorCode, message: Option<&str>) -> Failure {
+    pub fn refused(subject: &str, code: ErrorCode, message: Option<&str>) -> Failure {
         let words = match message {
             Some(message) if !message.is_empty() => message,
             _ => code.message(),
@@ -92,28 +94,28 @@ impl Failure {
     }
 
     /// Adds what to do.
-    pub(super) fn advise(mut self, advice: impl Into<String>) -> Failure {
+    pub fn advise(mut self, advice: impl Into<String>) -> Failure {
         self.advice = Some(advice.into());
         self
     }
 
     /// Whether another broker, or a later attempt, may do better.
-    pub(super) fn is_connection(&self) -> bool {
+    pub fn is_connection(&self) -> bool {
         self.kind == Kind::Connection
     }
 
     /// Whether the broker or coordinator could not be reached.
-    pub(super) fn is_unreachable(&self) -> bool {
+    pub fn is_unreachable(&self) -> bool {
         matches!(self.kind, Kind::Connection | Kind::NoCoordinator)
     }
 
     /// Whether what was asked for is not there.
-    pub(super) fn is_missing(&self) -> bool {
+    pub fn is_missing(&self) -> bool {
         self.kind == Kind::Missing
     }
 
     /// Says it on stderr and gives the exit code.
-    pub(super) fn report(&self) -> ExitCode {
+    pub fn report(&self) -> ExitCode {
         match self.kind {
             Kind::Unread => ExitCode::SUCCESS,
             Kind::Failed | Kind::Connection | Kind::NoCoordinator | Kind::Missing => {
@@ -129,7 +131,7 @@ impl Failure {
 }
 
 /// Reports on stderr a problem that does not end the command.
-pub(super) fn warn(message: impl fmt::Display) {
+pub fn warn(message: impl fmt::Display) {
     eprintln!("millstream: {}", for_terminal(&message.to_string()));
 }
 
@@ -226,6 +228,33 @@ fn advice(code: ErrorCode) -> Option<&'static str> {
         ErrorCode::REQUEST_TIMED_OUT => "try again, or give it longer with --timeout",
         _ => return None,
     })
+}
+
+impl From<RestError> for Failure {
+    fn from(error: RestError) -> Failure {
+        let message = error.message.trim_end_matches('.');
+        match (error.status, error.code) {
+            (_, 40401) => {
+                Failure::missing(message).advise("`millstream schemas list` shows the subjects")
+            }
+            (404, _) => Failure::missing(message),
+            (401, _) => Failure::new(format!("the schema registry needs a login: {message}"))
+                .advise("set basic.auth.user.info in --command-config"),
+            _ => Failure::new(message),
+        }
+    }
+}
+
+impl From<millstream_remote::Error> for Failure {
+    fn from(error: millstream_remote::Error) -> Failure {
+        Failure::new(error.to_string())
+    }
+}
+
+impl From<RecoverError> for Failure {
+    fn from(error: RecoverError) -> Failure {
+        Failure::new(error.to_string())
+    }
 }
 
 #[cfg(test)]

@@ -16,10 +16,10 @@ const CURRENT: &str = "current";
 const NAME_BYTES_MAX: usize = 64;
 
 /// The directory of the profiles, which need not exist.
-pub(crate) struct ProfileStore(PathBuf);
+pub struct ProfileStore(PathBuf);
 
 impl ProfileStore {
-    pub(crate) fn of_user() -> Result<ProfileStore, String> {
+    pub fn of_user() -> Result<ProfileStore, String> {
         let directory = |variable| {
             let path = std::env::var_os(variable).map(PathBuf::from);
             path.filter(|path| path.is_absolute())
@@ -30,7 +30,7 @@ impl ProfileStore {
         Ok(ProfileStore(base.join("millstream/profiles")))
     }
 
-    pub(crate) fn path(&self, name: &str) -> Result<PathBuf, String> {
+    pub fn path(&self, name: &str) -> Result<PathBuf, String> {
         let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"._-".contains(&byte);
         let is_valid = name.starts_with(|first: char| first.is_ascii_alphanumeric())
             && name.len() <= NAME_BYTES_MAX
@@ -44,7 +44,7 @@ impl ProfileStore {
         Ok(self.0.join(format!("{name}{EXTENSION}")))
     }
 
-    pub(crate) fn existing_path(&self, name: &str) -> Result<PathBuf, String> {
+    pub fn existing_path(&self, name: &str) -> Result<PathBuf, String> {
         let path = self.path(name)?;
         match path.try_exists() {
             Ok(true) => Ok(path),
@@ -61,7 +61,7 @@ impl ProfileStore {
     }
 
     /// Sorted.
-    pub(crate) fn names(&self) -> Result<Vec<String>, String> {
+    pub fn names(&self) -> Result<Vec<String>, String> {
         let entries = match fs::read_dir(&self.0) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
             entries => entries.map_err(|error| failed(&self.0, error))?,
@@ -76,21 +76,21 @@ impl ProfileStore {
     }
 
     /// A home directory that cannot be read, as in many containers, has no current profile.
-    pub(crate) fn current(&self) -> Option<String> {
+    pub fn current(&self) -> Option<String> {
         let text = fs::read_to_string(self.0.join(CURRENT)).ok()?;
         Some(text.trim().to_owned()).filter(|name| !name.is_empty())
     }
 
-    pub(crate) fn set_current(&self, name: Option<&str>) -> Result<(), String> {
+    pub fn set_current(&self, name: Option<&str>) -> Result<(), String> {
         let text = name.map(|name| format!("{name}\n")).unwrap_or_default();
         self.write(&self.0.join(CURRENT), &text)
     }
 
-    pub(crate) fn save(&self, name: &str, text: &str) -> Result<(), String> {
+    pub fn save(&self, name: &str, text: &str) -> Result<(), String> {
         self.write(&self.path(name)?, text)
     }
 
-    pub(crate) fn delete(&self, name: &str) -> Result<(), String> {
+    pub fn delete(&self, name: &str) -> Result<(), String> {
         let path = self.existing_path(name)?;
         if self.current().as_deref() == Some(name) {
             self.set_current(None)?;

@@ -16,7 +16,7 @@ const APPLY_POLL: Duration = Duration::from_millis(20);
 const APPLY_USUAL: Duration = Duration::from_millis(200);
 
 /// Lookups in a topic that end the command if they find nothing.
-pub(crate) trait Partitions {
+pub trait Partitions {
     /// The partition of this index.
     fn partition(&self, index: i32) -> Result<&PartitionState, Failure>;
 
@@ -42,7 +42,7 @@ impl Partitions for TopicState {
 
 impl Client {
     /// One topic that is there and whose partitions have leaders; waits for both if it may be created.
-    pub(crate) fn topic(&mut self, name: &str, create: bool) -> Result<TopicState, Failure> {
+    pub fn topic(&mut self, name: &str, create: bool) -> Result<TopicState, Failure> {
         let deadline = Deadline::after(self.timeout());
         loop {
             let mut topics = self.topics(Some(&[name]), create)?;
@@ -64,7 +64,7 @@ impl Client {
     }
 
     /// Some properties of topics, as they are in force.
-    pub(crate) fn topic_settings(
+    pub fn topic_settings(
         &mut self,
         topics: &[&str],
         properties: &[&str],
@@ -79,7 +79,7 @@ impl Client {
 
     /// Waits until the broker shows a change that the controller has committed, so that the next command sees it too.
     /// `is_applied` gets each topic's state, if it exists. The change stands either way, so failures are not reported.
-    pub(crate) fn await_topics(
+    pub fn await_topics(
         &mut self,
         names: &[&str],
         is_applied: impl Fn(Option<&TopicState>) -> bool,
@@ -107,14 +107,14 @@ impl Client {
     }
 
     /// The leader of a partition may have moved: waits a moment and looks again.
-    pub(crate) fn topic_again(&mut self, name: &str) -> Result<TopicState, Failure> {
+    pub fn topic_again(&mut self, name: &str) -> Result<TopicState, Failure> {
         sleep(RETRY_BACKOFF);
         self.topic(name, false)
     }
 }
 
 /// There is no such topic.
-pub(crate) fn unknown(name: &str) -> Failure {
+pub fn unknown(name: &str) -> Failure {
     Failure::missing(format!("there is no topic '{name}'"))
         .advise("`millstream topics list` shows what there is")
 }

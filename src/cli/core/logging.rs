@@ -42,7 +42,7 @@ const MODULES: [&str; 19] = [
 ];
 
 /// Starts the log, with the levels of `--log`, else of `RUST_LOG`.
-pub(super) fn start(flag: Option<Targets>) -> Result<(), String> {
+pub fn start(flag: Option<Targets>) -> Result<(), String> {
     let targets = match (flag, std::env::var("RUST_LOG")) {
         (Some(targets), _) => targets,
         (None, Ok(text)) => parse(&text).map_err(|error| format!("RUST_LOG: {error}"))?,
@@ -66,7 +66,7 @@ pub(super) fn start(flag: Option<Targets>) -> Result<(), String> {
     Ok(())
 }
 
-pub(super) fn parse(text: &str) -> Result<Targets, String> {
+pub fn parse(text: &str) -> Result<Targets, String> {
     text.parse().map_err(|error| format!("{error}"))
 }
 

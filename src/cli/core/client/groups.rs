@@ -21,7 +21,7 @@ const NO_COORDINATOR: &str = "check with `millstream cluster` that __consumer_of
     or that offsets.topic.replication.factor brokers are running to create it";
 
 /// There is no such group.
-pub(crate) fn unknown_group(id: &str) -> Failure {
+pub fn unknown_group(id: &str) -> Failure {
     Failure::new(format!("there is no group '{id}'"))
         .advise("`millstream groups list` shows what there is")
 }
@@ -41,7 +41,7 @@ impl Client {
 
     /// Asks a group's coordinator what `make` makes for a version; again, if it is another
     /// broker now or not ready, by the error that `code` finds in the answer.
-    pub(crate) fn ask_coordinator<'a, Q: Body<'a>>(
+    pub fn ask_coordinator<'a, Q: Body<'a>>(
         &mut self,
         group: &str,
         make: impl Fn(i16) -> Q,
@@ -52,7 +52,7 @@ impl Client {
 
     /// Like [`Client::ask_coordinator`], for a request whose response the coordinator may hold back for `delay_max`.
     /// That delay does not count towards the timeout.
-    pub(crate) fn ask_coordinator_delayed<'a, Q: Body<'a>>(
+    pub fn ask_coordinator_delayed<'a, Q: Body<'a>>(
         &mut self,
         group: &str,
         delay_max: Duration,
@@ -75,7 +75,7 @@ impl Client {
     }
 
     /// Whether a group's coordinator serves an API.
-    pub(crate) fn coordinator_serves(&mut self, group: &str, key: ApiKey) -> Result<bool, Failure> {
+    pub fn coordinator_serves(&mut self, group: &str, key: ApiKey) -> Result<bool, Failure> {
         let deadline = Deadline::after(self.timeout());
         let node = self.await_coordinator(&CoordinatorKey::Group(group.into()), deadline);
         let node = node.map_err(|error| lookup_failure(group, error))?;
@@ -83,7 +83,7 @@ impl Client {
     }
 
     /// The groups of all brokers, by id; only those of these states and types, if any are given.
-    pub(crate) fn groups(
+    pub fn groups(
         &mut self,
         states: &[String],
         types: &[String],
@@ -108,7 +108,7 @@ impl Client {
     }
 
     /// A group of any type; none if there is none of that name.
-    pub(crate) fn describe_group(&mut self, id: &str) -> Result<Option<Group>, Failure> {
+    pub fn describe_group(&mut self, id: &str) -> Result<Option<Group>, Failure> {
         for (kind, api) in [
             (GroupKind::Consumer, ApiKey::CONSUMER_GROUP_DESCRIBE),
             (GroupKind::Classic, ApiKey::DESCRIBE_GROUPS),
@@ -145,7 +145,7 @@ impl Client {
     /// What a group has committed: for these partitions, or for all.
     ///
     /// The error is the group's own, where it may be otherwise for another asker.
-    pub(crate) fn committed(
+    pub fn committed(
         &mut self,
         group: &str,
         who: Committer<'_>,
@@ -174,7 +174,7 @@ impl Client {
     }
 
     /// Commits. Tells how it went for each partition.
-    pub(crate) fn commit(
+    pub fn commit(
         &mut self,
         group: &str,
         who: Committer<'_>,
@@ -186,7 +186,7 @@ impl Client {
     }
 
     /// Sets start offsets of a share group. Tells how it went for each partition.
-    pub(crate) fn set_start_offsets(
+    pub fn set_start_offsets(
         &mut self,
         group: &str,
         offsets: &SortedMap<Part, Offset>,
@@ -223,10 +223,7 @@ impl Client {
     }
 
     /// The partitions of a share group.
-    pub(crate) fn start_offsets(
-        &mut self,
-        group: &str,
-    ) -> Result<SortedMap<Part, ShareOffset>, Failure> {
+    pub fn start_offsets(&mut self, group: &str) -> Result<SortedMap<Part, ShareOffset>, Failure> {
         let (_, fetched) = self.at_group(
             group,
             |admin, node| {
@@ -251,7 +248,7 @@ impl Client {
     }
 
     /// Deletes a share group's state in these topics.
-    pub(crate) fn delete_start_offsets(
+    pub fn delete_start_offsets(
         &mut self,
         group: &str,
         topics: &[&String],
@@ -262,7 +259,7 @@ impl Client {
     }
 
     /// Deletes a group.
-    pub(crate) fn delete_group(&mut self, id: &str) -> Result<ErrorCode, Failure> {
+    pub fn delete_group(&mut self, id: &str) -> Result<ErrorCode, Failure> {
         let delete = |admin: &mut AdminClient, node| {
             let deleted = admin.delete_groups(node, &[id])?.pop();
             Ok(deleted.map_or(ErrorCode::UNKNOWN_SERVER_ERROR, |(_, it)| it.code))
@@ -271,7 +268,7 @@ impl Client {
     }
 
     /// Deletes what a group has committed for these partitions. Tells how it went for each.
-    pub(crate) fn delete_offsets(
+    pub fn delete_offsets(
         &mut self,
         group: &str,
         parts: &Parts,

@@ -10,7 +10,7 @@ use std::io::IsTerminal;
 const HEADING: &str = "Login";
 const PASSWORD_VARIABLE: &str = "MILLSTREAM_PASSWORD";
 
-pub(crate) const PROTOCOL: &str = "security.protocol";
+pub const PROTOCOL: &str = "security.protocol";
 pub(super) const JAAS: &str = "sasl.jaas.config";
 pub(super) const USERNAME: &str = "sasl.username";
 pub(super) const PASSWORD: &str = "sasl.password";
@@ -21,7 +21,7 @@ const MECHANISMS: [&str; 3] = ["SCRAM-SHA-512", "SCRAM-SHA-256", "PLAIN"];
 
 // The fields are not named like the flags: clap would mix them up with subcommands' arguments of the same name.
 #[derive(Args, Default)]
-pub(crate) struct LoginFlags {
+pub struct LoginFlags {
     /// Log in with SASL as this user. The password comes from --password, MILLSTREAM_PASSWORD or a prompt.
     #[arg(long = "user", value_name = "NAME", value_parser = not_empty, help_heading = HEADING, global = true)]
     sasl_user: Option<String>,
@@ -65,7 +65,7 @@ impl LoginFlags {
     }
 
     /// Replaces the properties that the flags stand for. Flags add TLS or SASL, but never turn either off.
-    pub(crate) fn apply(&self, properties: &mut Properties) -> Result<(), String> {
+    pub fn apply(&self, properties: &mut Properties) -> Result<(), String> {
         if self.is_empty() {
             return Ok(());
         }
@@ -141,7 +141,7 @@ impl LoginFlags {
 }
 
 /// The user that these properties log in as, if they name one.
-pub(crate) fn user(properties: &Properties) -> Option<String> {
+pub fn user(properties: &Properties) -> Option<String> {
     let module = properties.get(JAAS);
     let module = module.and_then(|text| jaas::parse_property(text).ok());
     let from_module = module.and_then(|mut module| module.options.remove("username"));
@@ -167,7 +167,7 @@ pub(super) fn missing_login_module(properties: &Properties) -> Result<Option<Str
 }
 
 /// Adds the password to properties that lack it.
-pub(crate) fn add_password(properties: &mut Properties) -> Result<(), String> {
+pub fn add_password(properties: &mut Properties) -> Result<(), String> {
     if let Some(module) = missing_login_module(properties)? {
         remove(properties, &[USERNAME, PASSWORD]);
         set(properties, JAAS, &module);

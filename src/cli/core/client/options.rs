@@ -26,7 +26,7 @@ const DEFAULT_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// How the cluster is found, and how results are shown.
 #[derive(Clone, Debug)]
-pub(crate) struct Connect {
+pub struct Connect {
     bootstrap: Vec<String>,
     timeout: Option<Duration>,
     client_id: Option<String>,
@@ -34,7 +34,7 @@ pub(crate) struct Connect {
     command_config: Option<CommandConfig>,
     /// The same without the current profile.
     named_config: Option<CommandConfig>,
-    pub(crate) json: bool,
+    pub json: bool,
 }
 
 #[derive(Args)]
@@ -208,19 +208,19 @@ impl Connect {
     }
 
     /// A property of `--command-config`, which counts as applied.
-    pub(crate) fn property(&self, name: &str) -> Option<String> {
+    pub fn property(&self, name: &str) -> Option<String> {
         self.command_config.as_ref()?.get(name)
     }
 
     /// All of `--command-config`, of which none counts as applied.
-    pub(crate) fn properties(&self) -> BTreeMap<String, String> {
+    pub fn properties(&self) -> BTreeMap<String, String> {
         let file = self.command_config.as_ref();
         file.map(|file| file.properties().clone())
             .unwrap_or_default()
     }
 
     /// The same with the password, which may have to be asked for.
-    pub(crate) fn properties_with_password(&self) -> Result<Properties, Failure> {
+    pub fn properties_with_password(&self) -> Result<Properties, Failure> {
         let file = self.command_config.as_ref();
         file.map_or(
             Ok(Properties::new()),
@@ -229,7 +229,7 @@ impl Connect {
     }
 
     /// These options for a command that must not reach a cluster that the user has not named.
-    pub(crate) fn without_current_profile(&self) -> Connect {
+    pub fn without_current_profile(&self) -> Connect {
         Connect {
             command_config: self.named_config.clone(),
             ..self.clone()
@@ -237,7 +237,7 @@ impl Connect {
     }
 
     /// The flag, else the property. A property that cannot be parsed or differs from the flag is left for the warning.
-    pub(crate) fn setting<T: PartialEq>(
+    pub fn setting<T: PartialEq>(
         &self,
         flag: Option<T>,
         name: &str,
@@ -252,7 +252,7 @@ impl Connect {
     }
 
     /// The bootstrap servers without the default or the current profile, which may be those of an unrelated cluster.
-    pub(crate) fn named_servers(&self) -> Result<Vec<String>, Failure> {
+    pub fn named_servers(&self) -> Result<Vec<String>, Failure> {
         self.without_current_profile().configured_servers()
     }
 
@@ -268,7 +268,7 @@ impl Connect {
         }
     }
 
-    pub(crate) fn servers(&self) -> Result<Vec<String>, Failure> {
+    pub fn servers(&self) -> Result<Vec<String>, Failure> {
         let mut servers = self.configured_servers()?;
         if servers.is_empty() {
             servers.push(DEFAULT_SERVER.to_owned());
@@ -276,7 +276,7 @@ impl Connect {
         Ok(servers)
     }
 
-    pub(crate) fn timeout(&self) -> Duration {
+    pub fn timeout(&self) -> Duration {
         let millis = |text: &str| {
             let ms = text.parse::<u32>().ok().filter(|ms| *ms > 0)?;
             Some(Duration::from_millis(ms.into()))
@@ -286,14 +286,14 @@ impl Connect {
             .unwrap_or(DEFAULT_TIMEOUT)
     }
 
-    pub(crate) fn client_id(&self) -> Option<String> {
+    pub fn client_id(&self) -> Option<String> {
         self.setting(self.client_id.clone(), "client.id", |id| {
             Some(id.to_owned())
         })
     }
 
     /// Counts the properties for the brokers' metrics listeners as applied, which are read only after connecting.
-    pub(crate) fn expect_metrics(&self) {
+    pub fn expect_metrics(&self) {
         // It also limits requests to a listener that is named directly, without a Kafka connection.
         self.timeout();
         let names = ["ssl.enable", "username", "password"];
@@ -308,12 +308,12 @@ impl Connect {
     }
 
     /// Warns of the keys of `--command-config` that have not been applied, once. Connecting does so too.
-    pub(crate) fn report_ignored(&self) {
+    pub fn report_ignored(&self) {
         self.command_config.iter().for_each(CommandConfig::report);
     }
 
     /// These options with a timeout of at most `limit`.
-    pub(crate) fn with_timeout_max(&self, limit: Duration) -> Connect {
+    pub fn with_timeout_max(&self, limit: Duration) -> Connect {
         Connect {
             timeout: Some(self.timeout().min(limit)),
             ..self.clone()
@@ -321,7 +321,7 @@ impl Connect {
     }
 
     /// These options with other bootstrap servers and client properties.
-    pub(crate) fn with_cluster(
+    pub fn with_cluster(
         &self,
         bootstrap: &[String],
         properties: &BTreeMap<String, String>,
@@ -336,12 +336,12 @@ impl Connect {
     }
 
     /// A connection to one address, for commands that cannot rely on the cluster's metadata.
-    pub(crate) fn open(&self, address: &str) -> Result<Connection, Failure> {
+    pub fn open(&self, address: &str) -> Result<Connection, Failure> {
         Ok(Connection::open(&self.config()?, address)?)
     }
 
     /// The client package's admin client for this cluster.
-    pub(crate) fn admin(&self) -> Result<Admin, Failure> {
+    pub fn admin(&self) -> Result<Admin, Failure> {
         let servers = self.servers()?;
         Ok(Admin::new(self.config()?, servers))
     }
@@ -358,7 +358,7 @@ impl Connect {
     }
 }
 
-pub(crate) fn address(text: &str) -> Result<String, String> {
+pub fn address(text: &str) -> Result<String, String> {
     let text = text.trim();
     match text.rsplit_once(':') {
         Some((host, port))
@@ -480,7 +480,7 @@ mod tests {
 
     #[test]
     fn librdkafkas_tls_properties_apply_and_errors_use_their_names() {
-        let fixtures = "../auth/tls/fixtures";
+        let fixtures = "../../auth/tls/fixtures";
         let file = format!(
             "security.protocol=ssl\nssl.ca.location={fixtures}/root.crt\nssl.certificate.location={fixtures}/broker.pem\n\
              ssl.key.location={fixtures}/broker.pem\nssl.endpoint.identification.algorithm=none\n\

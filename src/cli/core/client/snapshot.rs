@@ -17,17 +17,17 @@ impl Source for Client {
 
 impl Client {
     /// A snapshot with only the metadata.
-    pub(crate) fn snapshot(&mut self) -> Result<Snapshot, Failure> {
+    pub fn snapshot(&mut self) -> Result<Snapshot, Failure> {
         Ok(Snapshot::new(self, None, is_usable)?)
     }
 
     /// Adds the metadata to a snapshot.
-    pub(crate) fn load_topics(&mut self, snapshot: &mut Snapshot) -> Result<(), Failure> {
+    pub fn load_topics(&mut self, snapshot: &mut Snapshot) -> Result<(), Failure> {
         Ok(snapshot.load_metadata(self, None, is_usable)?)
     }
 
     /// Loads a property of these topics, if the broker serves DescribeConfigs.
-    pub(crate) fn load_topic_config(
+    pub fn load_topic_config(
         &mut self,
         snapshot: &mut Snapshot,
         topics: &[impl AsRef<str>],
