@@ -307,10 +307,14 @@ pub fn catch_all<B: Copy + Debug + Sync, T>(
 ) {
     let mut missed = Vec::new();
     for &(mutation, seeds) in mutations {
-        let caught = Mutex::new(None);
+        let try_seed = |index| run(index, Some(mutation), Detail::Count).err();
+        // A search begins at a seed that is known to catch the bug, so other cores would mostly work in vain.
+        let first = try_seed(0);
+        let remaining = if first.is_some() { 0 } else { seeds - 1 };
+        let caught = Mutex::new(first);
         on_all_cores(
-            seeds,
-            |seed| run(seed, Some(mutation), Detail::Count).err(),
+            remaining,
+            |index| try_seed(index + 1),
             |failure| {
                 let is_missed = failure.is_none();
                 if let Some(failure) = failure {
