@@ -14,6 +14,7 @@ use std::path::{Path, PathBuf};
 const IMPORTS: &[(&str, &[&str])] = &[
     ("types", &[]),
     ("limits", &[]),
+    ("cold", &[]),
     ("cost", &[]),
     ("sorted", &[]),
     ("mutation", &[]),

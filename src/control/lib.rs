@@ -15,6 +15,8 @@ use millstream_model::{config, cost, metadata, mutation, random, replica, securi
 
 /// The extension traits of released types, including those of `millstream-model`.
 pub mod prelude {
+    pub use crate::controller::admin::client_changes::AdminAnswerExt as _;
+    pub use crate::controller::admin::client_changes::AdminAskExt as _;
     pub use crate::controller::admin::client_changes::ClientChangeExt as _;
     pub use crate::controller::admin::client_changes::ClientResultExt as _;
     pub use crate::controller::sessions::SessionsExt as _;

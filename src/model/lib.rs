@@ -53,6 +53,7 @@ pub mod prelude {
     pub use crate::metadata::lineage::ImageExt as _;
     pub use crate::metadata::mirrors::ImageExt as _;
     pub use crate::metadata::partition_change::PartitionChangeExt as _;
+    pub use crate::random::RandomExt as _;
     pub use crate::replica::fetcher::FetcherExt as _;
     pub use crate::replica::leadership::LeadershipExt as _;
     pub use crate::replica::membership::IsrChangeExt as _;

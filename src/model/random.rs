@@ -1,6 +1,7 @@
 //! Random bits from a seed, for ids: SplitMix64 (Steele, Lea, Flood 2014). The start draws the seed
 //! from the system, the simulation from its own seed; nothing secret depends on it.
 
+use easy_ext::ext;
 /// A sequence of random numbers.
 #[derive(Clone, Debug)]
 pub struct Random(u64);
@@ -20,14 +21,17 @@ impl Random {
         mixed ^ (mixed >> 31)
     }
 
-    /// A number below `bound`, which is positive.
-    pub fn below(&mut self, bound: u64) -> u64 {
-        self.draw() % bound
-    }
-
     /// 128 bits more.
     pub fn bytes(&mut self) -> [u8; 16] {
         let high = u128::from(self.draw()) << 64;
         (high | u128::from(self.draw())).to_be_bytes()
+    }
+}
+
+#[ext(RandomExt)]
+pub impl Random {
+    /// A number below `bound`, which is positive.
+    fn below(&mut self, bound: u64) -> u64 {
+        self.draw() % bound
     }
 }

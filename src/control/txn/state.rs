@@ -55,7 +55,7 @@ pub impl Producer {
         epoch: ProducerEpoch(-1),
     };
 
-    fn new(id: i64, epoch: i16) -> Producer {
+    fn new(id: i64, epoch: i16) -> Self {
         Producer {
             id: ProducerId(id),
             epoch: ProducerEpoch(epoch),

@@ -35,6 +35,10 @@ impl<K: Ord + Clone, V: Clone> SharedMap<K, V> {
         self.len
     }
 
+    pub fn is_empty(&self) -> bool {
+        self.len() == 0
+    }
+
     /// The chunk that has the key or would get it, and the result of searching that chunk.
     #[inline]
     fn search<Q: Ord + ?Sized>(&self, key: &Q) -> (usize, Result<usize, usize>)

@@ -148,9 +148,10 @@ impl ActiveController {
     }
 }
 
-impl AdminAsk {
+#[ext(AdminAskExt)]
+pub impl AdminAsk {
     /// Attributes this change to a client, which has that `controller_mutation_rate`.
-    pub fn for_client(
+    fn for_client(
         self,
         requester: Requester,
         client_id: Option<Arc<str>>,
@@ -171,9 +172,10 @@ impl AdminAsk {
     }
 }
 
-impl AdminAnswer {
+#[ext(AdminAnswerExt)]
+pub impl AdminAnswer {
     /// Logs the changes behind this answer, which have committed.
-    pub fn audited(self) -> AdminAnswer {
+    fn audited(self) -> AdminAnswer {
         let AdminAnswer::ForClient(mut result) = self else {
             return self;
         };
