@@ -58,7 +58,10 @@ fn answer(question: &[u8]) -> Vec<u8> {
     let seed = u32::from_be_bytes(*number);
     let mut frame = (4 + wanted).to_be_bytes().to_vec();
     frame.extend(number);
-    frame.extend((0..wanted).map(|at| (at.wrapping_mul(31) ^ seed.wrapping_mul(7)) as u8));
+    let period: Vec<u8> = (0..256)
+        .map(|at| ((at * 31) ^ seed.wrapping_mul(7)) as u8)
+        .collect();
+    frame.extend(&period.repeat(wanted as usize / 256 + 1)[..wanted as usize]);
     frame
 }
 

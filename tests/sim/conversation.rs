@@ -252,7 +252,7 @@ impl<T> Conversation<T> {
             if self.input.len() < 4 + size {
                 return;
             }
-            let frame: Vec<u8> = self.input.drain(..4 + size).skip(4).collect();
+            let frame = self.input.drain(..4 + size).as_slice()[4..].to_vec();
             let correlation = i32::from_be_bytes(frame[..4].try_into().expect("four bytes"));
             let asked = self
                 .asked

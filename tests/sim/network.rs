@@ -17,7 +17,7 @@ use crate::weather::NetworkWeather;
 use bytes::{Bytes, BytesMut};
 use millstream::io::{Interest, Socket};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::io::{Error, Result};
+use std::io::{Error, Read, Result};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 
@@ -490,7 +490,7 @@ impl Network {
                 return;
             }
             pipe.used += count as u64;
-            let bytes = connection.client_out.drain(..count).collect();
+            let bytes = take_front(&mut connection.client_out, count);
             let data = Happening::Data(link, Side::Broker, bytes);
             self.fly(link, Side::Broker, now_us, data);
         }
@@ -754,7 +754,7 @@ impl Network {
             pipe.arrived.len()
         };
         if count > 0 {
-            let bytes = pipe.arrived.drain(..count).collect();
+            let bytes = take_front(&mut pipe.arrived, count);
             let more = !pipe.arrived.is_empty() || pipe.fin_arrived;
             self.told.push((actor, Told::Received(link, bytes)));
             let at = now_us + self.latency();
@@ -1169,4 +1169,11 @@ impl Connection {
             Side::Client => &mut self.to_client,
         }
     }
+}
+
+/// Removes the first bytes of a queue. Collecting a `drain` would copy them one by one.
+fn take_front(queue: &mut VecDeque<u8>, count: usize) -> Vec<u8> {
+    let mut bytes = vec![0; count];
+    queue.read_exact(&mut bytes).expect("the queue has them");
+    bytes
 }
