@@ -8,6 +8,7 @@
 use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::sync::LazyLock;
 
 /// What each room may name by `crate::`, besides itself and [`EVERYWHERE`]. A room that is not here may
 /// not exist. The command line, a package above all rooms, may name every one.
@@ -592,6 +593,7 @@ fn unlisted(
 
 // -- reading
 
+#[derive(Clone)]
 struct Source {
     name: String,
     /// `src/formats/wire/produce.rs` and `src/formats/wire/mod.rs` belong to `wire`, `src/formats/types.rs` to `types`.
@@ -601,6 +603,11 @@ struct Source {
 }
 
 fn sources() -> Vec<Source> {
+    static SOURCES: LazyLock<Vec<Source>> = LazyLock::new(read_sources);
+    SOURCES.clone()
+}
+
+fn read_sources() -> Vec<Source> {
     let paths = rust_files()
         .into_iter()
         .filter(|path| path.starts_with("src"));
