@@ -212,8 +212,9 @@ fn known_seed(bug: Bug) -> u64 {
     match bug {
         Bug::Released(Mutation::FlushNotAwaited) => 8,
         Bug::Released(Mutation::StaleIndex | Mutation::LossUnderstated) => 18,
-        Bug::Released(Mutation::NewestCompactedAway) => 26,
-        Bug::Released(Mutation::CommittedBeforeWritten) => 47,
+        Bug::Released(Mutation::NewestCompactedAway) => 44,
+        Bug::Released(Mutation::CommittedBeforeWritten) => 80,
+        Bug::TrimmedToStaleLength => 24,
         _ => 0,
     }
 }

@@ -82,7 +82,7 @@ const REPLICATION: &[Search] = &[
     search(
         Released(Mutation::EmptiedLogNamesNoEpoch),
         Theme::UncleanElections,
-        443,
+        558,
     ),
     search(
         Released(Mutation::CompactedGapKept),
@@ -94,7 +94,7 @@ const REPLICATION: &[Search] = &[
     search(
         Released(Mutation::AdoptedWithoutTopicId),
         Theme::Topics,
-        444,
+        996,
     ),
     search(Released(Mutation::LostLogElected), Theme::Disks, 93),
     search(
@@ -111,7 +111,7 @@ const REPLICATION: &[Search] = &[
     search(
         Released(Mutation::CancelDropsEligibleReplica),
         Theme::Reassignments,
-        27260,
+        33424,
     ),
     search(
         Released(Mutation::ElectedWithoutCandidates),
@@ -150,7 +150,7 @@ const QUORUM: &[Search] = &[
     search(
         Released(Mutation::AppendAcknowledgedBeforeSync),
         Theme::Commits,
-        38,
+        176,
     )
     .with_harm("history"),
     search(
