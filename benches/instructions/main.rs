@@ -124,7 +124,22 @@ fn counted(work: &mut dyn FnMut()) {
     }
 }
 
+/// Turns on a callgrind that was started with `--instr-atstart=no`, under which a case is set up many times faster.
+fn start_instrumentation() {
+    let mut vgdb = std::process::Command::new("vgdb")
+        .arg(format!("--pid={}", std::process::id()))
+        .args(["--max-invoke-ms=0", "instrumentation", "on"])
+        .spawn()
+        .expect("vgdb comes with valgrind");
+    // Valgrind polls for commands only while the program runs, so this must not block.
+    while vgdb.try_wait().expect("vgdb is a child").is_none() {}
+    assert!(vgdb.wait().is_ok_and(|status| status.success()));
+}
+
 fn bench(mut work: impl FnMut()) {
+    if std::env::var_os("START_INSTRUMENTATION").is_some() {
+        start_instrumentation();
+    }
     (0..WARM_UP).for_each(|_| work());
     machine::take_traffic();
     counted(&mut work);
