@@ -138,26 +138,25 @@ impl Switches {
         }
     }
 
-    /// The queue for a record set that has met with that error, if a switch is the cause and there is room. `is_shut`
-    /// says whether its partition's store is.
-    pub(super) fn queue(
-        &mut self,
-        part: &ProducePart,
-        error: ErrorCode,
-        is_shut: bool,
-    ) -> Option<&mut Vec<Unchecked>> {
-        if error != ErrorCode::NOT_LEADER_OR_FOLLOWER || !is_shut {
-            return None;
-        }
-        self.reserve(part.partition, part.records.len())
-    }
-
     /// The entry for the next check among the deadlines of produces.
     fn next_check(&self, now: Now) -> Option<(u64, u32)> {
         // Rounded, so that switches share their checks.
         let due_us = (now.monotonic_us + 1).next_multiple_of(CHECK_US);
         (!self.all.is_empty()).then_some((due_us, SWITCH_CHECK_SLOT))
     }
+}
+
+/// The queue for a record set that was refused with that error, if a switch is the cause and there is room.
+pub(super) fn switch_queue<'a>(
+    partitions: &'a mut Partitions,
+    part: &ProducePart,
+    error: ErrorCode,
+) -> Option<&'a mut Vec<Unchecked>> {
+    let id = part.partition;
+    if error != ErrorCode::NOT_LEADER_OR_FOLLOWER || !partitions.by_id(id)?.store.is_shut() {
+        return None;
+    }
+    partitions.switches.reserve(id, part.records.len())
 }
 
 impl Partitions {
@@ -189,10 +188,7 @@ impl Partitions {
         refused: Produced,
         out: &mut Outbox,
     ) {
-        let is_shut = self
-            .by_id(part.partition)
-            .is_some_and(|it| it.store.is_shut());
-        match self.switches.queue(part, refused.error, is_shut) {
+        match switch_queue(self, part, refused.error) {
             Some(queue) => {
                 let records = std::mem::take(&mut part.records);
                 let part = ProducePart { records, ..*part };

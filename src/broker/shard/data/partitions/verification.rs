@@ -5,7 +5,7 @@
 //! - A producer's later batches wait behind the held one. Other producers do not wait.
 //! - A confirmation is void once the transaction's marker is staged or the leader epoch changes.
 
-use super::switch::Unchecked;
+use super::switch::{Unchecked, switch_queue};
 use super::{Partitions, occupied};
 use crate::batch::Header;
 use crate::log::TxnMarker;
@@ -364,9 +364,7 @@ impl Partitions {
     /// A batch that waits for a switch of log directories is verified afterwards.
     #[cold]
     fn reject_or_await_switch(&mut self, batch: Batch, error: ErrorCode, out: &mut Outbox) {
-        let partition = self.by_id(batch.part.partition);
-        let is_shut = partition.is_some_and(|it| it.store.is_shut());
-        match self.switches.queue(&batch.part, error, is_shut) {
+        match switch_queue(self, &batch.part, error) {
             Some(queue) => queue.push(Unchecked::Transactional(batch)),
             None => batch.reject(&mut self.responses, error, out),
         }

@@ -290,7 +290,7 @@ impl SchemaIds {
         }
     }
 
-    /// Updates the cache. Returns the batches that wait no longer, each with its first unknown id.
+    /// Updates the cache. Returns the batches that are done waiting, each with its first unknown id.
     fn on_lookup(
         &mut self,
         slots: &mut Slots,
