@@ -1,6 +1,7 @@
 //! Values shared by the unit tests of this package and of those above it.
 
-use crate::types::{Now, PartitionId, PartitionIndex, Timestamp, TopicId, Uuid};
+use crate::prelude::*;
+use crate::types::{Now, PartitionId, Timestamp, TopicId, Uuid};
 use crate::wire::{MetadataRecord, PartitionRecord};
 
 /// A time at which the wall clock reads 0.
@@ -25,10 +26,7 @@ pub fn new_partition(topic_id: TopicId, index: i32, replicas: &[i32]) -> Metadat
 
 /// A partition of the topic whose id repeats that byte.
 pub fn test_partition(topic: u8, index: i32) -> PartitionId {
-    PartitionId {
-        topic: Uuid([topic; 16]),
-        index: PartitionIndex(index),
-    }
+    PartitionId::new(Uuid([topic; 16]), index)
 }
 
 /// A time at which both clocks agree.

@@ -50,6 +50,7 @@ pub mod prelude {
     pub use crate::metadata::image::BrokerExt as _;
     pub use crate::metadata::image::ImageExt as _;
     pub use crate::metadata::image::PartitionExt as _;
+    pub use crate::metadata::image::{LogPositionExt as _, PartitionIdExt as _};
     pub use crate::metadata::lineage::ImageExt as _;
     pub use crate::metadata::mirrors::ImageExt as _;
     pub use crate::metadata::partition_change::PartitionChangeExt as _;

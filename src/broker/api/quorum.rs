@@ -203,10 +203,7 @@ pub(super) fn fetch(
     };
     let wait_us = u64::from(request.max_wait_ms.max(0).unsigned_abs()) * 1000;
     let ask = LogAsk {
-        after: LogPosition {
-            end: Offset(asked.fetch_offset),
-            epoch: LeaderEpoch(asked.last_fetched_epoch),
-        },
+        after: LogPosition::new(asked.fetch_offset, asked.last_fetched_epoch),
         until_us: context.now.monotonic_us + wait_us,
     };
     // Records of a later epoch show that this log is outdated, which its owner has to learn.
@@ -410,10 +407,7 @@ pub(super) fn fetch_snapshot(
             ..Default::default()
         }));
     };
-    let id = LogPosition {
-        end: Offset(asked.snapshot_id.end_offset),
-        epoch: LeaderEpoch(asked.snapshot_id.epoch),
-    };
+    let id = LogPosition::new(asked.snapshot_id.end_offset, asked.snapshot_id.epoch);
     let position = usize::try_from(asked.position).unwrap_or(usize::MAX);
     let head = *head;
     Ok(with_leader(context, None, move |context, leader| {

@@ -9,8 +9,9 @@ use super::throttle;
 use crate::io::Pieces;
 use crate::metadata::Refusal;
 use crate::net::{Part, Parts, Reply};
+use crate::prelude::*;
 use crate::share::Budget;
-use crate::types::{Few, PartitionId, PartitionIndex};
+use crate::types::{Few, PartitionId};
 use crate::wire::{DecodeError, ErrorCode, Records};
 use millstream_formats::internal::{
     ShareAcquiredRecords, ShareFetchPartitionResponse, ShareFetchRequest, ShareFetchResponse,
@@ -115,16 +116,14 @@ fn enter_session(
         INITIAL_EPOCH => share_sessions::open(context, group, member_id)?,
         epoch => share_sessions::advance(context, group, member_id, epoch)?,
     };
-    let added = named().map(|(topic, partition)| PartitionId {
-        topic,
-        index: PartitionIndex(partition.partition_index),
-    });
+    let added =
+        named().map(|(topic, partition)| PartitionId::new(topic, partition.partition_index));
     share_sessions::add(context, &session, added)?;
     let forgotten = request.forgotten_topics_data.iter().flat_map(|topic| {
-        topic.partitions.iter().map(|index| PartitionId {
-            topic: topic.topic_id,
-            index: PartitionIndex(*index),
-        })
+        topic
+            .partitions
+            .iter()
+            .map(|index| PartitionId::new(topic.topic_id, *index))
     });
     share_sessions::forget(context, &session, forgotten.collect());
     Ok(session)

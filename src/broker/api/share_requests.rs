@@ -17,10 +17,11 @@ use crate::mail::{
     Answer, Ask, Delivery, ShareAnswer, ShareAsk, ShareCollection, ShareFetch, ShareOutcome,
 };
 use crate::metadata::Refusal;
+use crate::prelude::*;
 use crate::security::Operation;
 use crate::share::{AcknowledgeType, Acknowledgement, Budget};
 use crate::sorted::SortedMap;
-use crate::types::{Few, Offset, PartitionId, PartitionIndex};
+use crate::types::{Few, Offset, PartitionId};
 use crate::wire::{ApiKey, ErrorCode, Str};
 use millstream_formats::internal::{
     ShareAcknowledgementBatch, ShareLeader, ShareNodeEndpoint, ShareTopic,
@@ -86,10 +87,7 @@ impl ShareRequest {
         for topic in topics {
             let found = context.topic_by_id(Operation::Read, topic.topic_id);
             for partition in &topic.partitions {
-                let id = PartitionId {
-                    topic: topic.topic_id,
-                    index: PartitionIndex(partition.partition_index),
-                };
+                let id = PartitionId::new(topic.topic_id, partition.partition_index);
                 let part = self.parts.entry(id).or_default();
                 let batches = &partition.acknowledgement_batches;
                 if batches.is_empty() && self.head.key == ApiKey::SHARE_FETCH {

@@ -8,8 +8,9 @@
 
 use crate::mail::{Owners, ShardMove, data_shards, owner_of};
 use crate::metadata::{Image, Topic};
+use crate::prelude::*;
 use crate::sorted::SortedMap;
-use crate::types::{NodeId, PartitionId, PartitionIndex, ShardId, TopicId};
+use crate::types::{NodeId, PartitionId, ShardId, TopicId};
 use millstream_formats::internal::ColdSort;
 
 /// Maintains the table of owners.
@@ -184,10 +185,7 @@ impl ShardAssigner {
 fn home_shards(topic: &Topic, shards: usize) -> Vec<usize> {
     /// 2^16 divided by the golden ratio: its multiples spread any number of starting points evenly.
     const GOLDEN_STEP: usize = 40_503;
-    let first = PartitionId {
-        topic: topic.id,
-        index: PartitionIndex(0),
-    };
+    let first = PartitionId::new(topic.id, 0);
     let start = usize::from(owner_of(first, shards as u16).0);
     let mut next_by_leader = SortedMap::new();
     let homes = topic.partitions.values().map(|partition| {

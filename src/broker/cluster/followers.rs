@@ -651,10 +651,7 @@ pub(super) fn take_apart(
             continue;
         };
         for partition in &topic.partitions {
-            let id = PartitionId {
-                topic: topic_id,
-                index: PartitionIndex(partition.partition_index),
-            };
+            let id = PartitionId::new(topic_id, partition.partition_index);
             let leader = &partition.current_leader;
             let diverging = &partition.diverging_epoch;
             answers.push(PartitionAnswer {

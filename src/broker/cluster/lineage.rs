@@ -74,7 +74,8 @@ fn regressed_partition(old: &Image, new: &Image) -> Option<String> {
 mod tests {
     use super::*;
     use crate::metadata::topic_record;
-    use crate::types::{LeaderEpoch, Offset, Timestamp, TopicId, Uuid};
+    use crate::prelude::*;
+    use crate::types::{LeaderEpoch, Timestamp, TopicId, Uuid};
     use crate::wire::{
         MetadataRecord, NoOpRecord, PartitionChangeRecord, ProducerIdsRecord, RegisterBrokerRecord,
         RemoveTopicRecord,
@@ -147,10 +148,7 @@ mod tests {
 
     #[test]
     fn neither_the_offset_nor_the_epoch_goes_backwards() {
-        let at = |end, epoch| LogPosition {
-            end: Offset(end),
-            epoch: LeaderEpoch(epoch),
-        };
+        let at = LogPosition::new;
         let offered = [
             at(10, 2),
             at(11, 2),

@@ -13,6 +13,7 @@ use crate::limits::{METADATA_BYTES_MAX, PUBLISHED_METADATA_BYTES};
 use crate::mail::HISTORY_REJECTED;
 use crate::metadata::{LogFault, LogPosition, METADATA_TOPIC_NAME, State};
 use crate::mutation::{Mutation, planted};
+use crate::prelude::*;
 use crate::types::{Few, LeaderEpoch, NodeId, Offset, TopicId, Uuid};
 use crate::wire::{
     ErrorCode, FetchEpochEndOffset, FetchPartition, FetchReplicaState, FetchRequest, FetchResponse,
@@ -450,10 +451,7 @@ impl Observer {
 }
 
 fn position(id: &FetchSnapshotId) -> LogPosition {
-    LogPosition {
-        end: Offset(id.end_offset),
-        epoch: LeaderEpoch(id.epoch),
-    }
+    LogPosition::new(id.end_offset, id.epoch)
 }
 
 /// Adds a range of a frame.

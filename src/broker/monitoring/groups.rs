@@ -13,8 +13,9 @@ use super::{ClusterView, Said, Watched};
 use crate::group::{Standing, StandingOffset};
 use crate::limits;
 use crate::metrics::LogReport;
+use crate::prelude::*;
 use crate::sorted::{SortedMap, SortedSet};
-use crate::types::{Offset, PartitionId, PartitionIndex, ShardId, Timestamp};
+use crate::types::{Offset, PartitionId, ShardId, Timestamp};
 use millstream_formats::internal::ColdSort;
 use serde_json::{Value, json};
 use std::ops::Range;
@@ -339,8 +340,5 @@ fn readable(log: &LogReport) -> Range<Offset> {
 }
 
 fn partition_id(log: &LogReport) -> PartitionId {
-    PartitionId {
-        topic: log.topic_id,
-        index: PartitionIndex(log.partition),
-    }
+    PartitionId::new(log.topic_id, log.partition)
 }

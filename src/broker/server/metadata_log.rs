@@ -14,10 +14,11 @@ use crate::log::{self, FileKind, LogConfig, Stage};
 use crate::metadata::{
     self, Identity, Image, LogPosition, Quorum, QuorumState, Snapshot, Snapshots, State, VoterNode,
 };
+use crate::prelude::*;
 use crate::shard_env::log_config;
 use crate::sorted::SortedSet;
 use crate::store::{self, OpenedLog, Store, files, reserve};
-use crate::types::{LeaderEpoch, NodeId, Now, Offset, PartitionId, PartitionIndex, TopicId, Uuid};
+use crate::types::{LeaderEpoch, NodeId, Now, Offset, PartitionId, TopicId, Uuid};
 use crate::wire::{MetadataRecord, UnregisterBrokerRecord};
 use crate::{batch, limits};
 use millstream_formats::internal::ColdSort;
@@ -492,9 +493,6 @@ fn metadata_log_config(config: &BrokerConfig) -> LogConfig {
         flush_messages: i64::MAX,
         ..config.topic_defaults.clone()
     };
-    let id = PartitionId {
-        topic: TopicId::METADATA_TOPIC,
-        index: PartitionIndex(0),
-    };
+    let id = PartitionId::new(TopicId::METADATA_TOPIC, 0);
     log_config(config, &topic, id)
 }

@@ -178,4 +178,14 @@ impl ShardEnv {
     pub(crate) fn tell_all(&self, mail: impl Fn() -> Mail, out: &mut Outbox) {
         out.broadcast(self.shards, mail);
     }
+
+    /// Removes a partition from its replica fetcher.
+    pub(crate) fn stop_fetching(&mut self, id: PartitionId) {
+        self.replica_news.push(ReplicaNews::Unfollow(id));
+    }
+
+    /// Tells the replica fetcher that the log did not take what was fetched.
+    pub(crate) fn fail_fetch(&mut self, id: PartitionId) {
+        self.replica_news.push(ReplicaNews::Failed(id));
+    }
 }

@@ -2,7 +2,8 @@
 
 use crate::log::EpochStart;
 use crate::metadata::Refusal;
-use crate::types::{LeaderEpoch, Offset, PartitionId, PartitionIndex, Uuid};
+use crate::prelude::*;
+use crate::types::{LeaderEpoch, Offset, PartitionId, Uuid};
 use std::fmt;
 use std::sync::Arc;
 
@@ -18,10 +19,7 @@ impl ShareKey {
     pub(crate) fn parse(text: &str) -> Option<ShareKey> {
         let (rest, index) = text.rsplit_once(':')?;
         let (group, topic) = rest.rsplit_once(':')?;
-        let partition = PartitionId {
-            topic: Uuid::parse(topic)?,
-            index: PartitionIndex(index.parse().ok()?),
-        };
+        let partition = PartitionId::new(Uuid::parse(topic)?, index.parse().ok()?);
         (!group.trim().is_empty()).then(|| ShareKey {
             group: group.into(),
             partition,

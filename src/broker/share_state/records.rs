@@ -3,7 +3,8 @@
 use super::batches::normalize;
 use super::{ShareKey, StateBatch};
 use crate::log::EpochStart;
-use crate::types::{LeaderEpoch, Offset, PartitionId, PartitionIndex};
+use crate::prelude::*;
+use crate::types::{LeaderEpoch, Offset, PartitionId};
 use crate::wire::{DecodeError, Message, Reader, Writer};
 use millstream_formats::internal::{
     ShareSnapshotValue, ShareStateBatch, ShareStateKey, ShareUpdateValue,
@@ -50,10 +51,7 @@ pub(super) fn decode(key: &[u8], value: Option<&[u8]>) -> Result<(ShareKey, Entr
     let key = ShareStateKey::decode(&mut reader, 0).map_err(text)?;
     let key = ShareKey {
         group: (*key.group_id).into(),
-        partition: PartitionId {
-            topic: key.topic_id,
-            index: PartitionIndex(key.partition),
-        },
+        partition: PartitionId::new(key.topic_id, key.partition),
     };
     Ok((key, entry))
 }

@@ -10,8 +10,9 @@ use super::{
     StateSummary, StoredState, WriteState,
 };
 use crate::metadata::Refusal;
+use crate::prelude::*;
 use crate::sorted::SortedMap;
-use crate::types::{LeaderEpoch, Offset, PartitionId, PartitionIndex, TopicId};
+use crate::types::{LeaderEpoch, Offset, PartitionId, TopicId};
 use crate::wire::{Body, ErrorCode, Str};
 use millstream_formats::internal::{
     DeleteShareGroupStateRequest, DeleteShareGroupStateResponse, DeleteStatePartition,
@@ -66,7 +67,7 @@ macro_rules! request {
                     for entry in &topic.partitions {
                         let $key = ShareKey {
                             group: group.clone(),
-                            partition: partition_id(topic.topic_id, entry.partition),
+                            partition: PartitionId::new(topic.topic_id, entry.partition),
                         };
                         let $of = entry;
                         calls.push(Call::$variant($back));
@@ -186,7 +187,7 @@ macro_rules! response {
                     for entry in &topic.partitions {
                         let $of = entry;
                         let outcome = check(entry.error_code, entry.error_message.as_ref());
-                        let id = partition_id(topic.topic_id, entry.partition);
+                        let id = PartitionId::new(topic.topic_id, entry.partition);
                         outcomes.insert(id, outcome.map(|()| $back));
                     }
                 }
@@ -261,13 +262,6 @@ fn check(code: ErrorCode, message: Option<&Str<'_>>) -> Result<(), Refusal> {
             code,
             message.map_or(code.message(), |text| &**text),
         )),
-    }
-}
-
-fn partition_id(topic: TopicId, index: i32) -> PartitionId {
-    PartitionId {
-        topic,
-        index: PartitionIndex(index),
     }
 }
 

@@ -249,11 +249,7 @@ fn echo_goes_through_two_kernels() {
                 return;
             }
             let parts = buffers.into_iter().map(BytesMut::freeze).collect();
-            let sent = machine.run(Operation::Send {
-                socket: socket.clone(),
-                parts,
-                more: false,
-            });
+            let sent = machine.run(send_parts(&socket, parts));
             assert!(matches!(sent, Outcome::Sent(Ok(_))));
         }
     });
@@ -263,11 +259,10 @@ fn echo_goes_through_two_kernels() {
     machine.wait(&socket, Interest::Writable);
     for round in 0..50u8 {
         let question = vec![round; usize::from(round) + 1];
-        let sent = machine.run(Operation::Send {
-            socket: socket.clone(),
-            parts: smallvec![Bytes::from(question.clone()), Bytes::new()],
-            more: false,
-        });
+        let sent = machine.run(send_parts(
+            &socket,
+            smallvec![Bytes::from(question.clone()), Bytes::new()],
+        ));
         assert!(matches!(sent, Outcome::Sent(Ok(count)) if count == question.len()));
         let mut answer = Vec::new();
         while answer.len() < question.len() {
@@ -342,11 +337,10 @@ fn sends_push_back_when_the_peer_reads_slowly_and_go_on_when_it_reads() {
     let mut blocked = 0;
     while sent < bytes.len() {
         let middle = sent + (bytes.len() - sent) / 2;
-        let operation = Operation::Send {
-            socket: socket.clone(),
-            parts: smallvec![bytes.slice(sent..middle), bytes.slice(middle..)],
-            more: false,
-        };
+        let operation = send_parts(
+            &socket,
+            smallvec![bytes.slice(sent..middle), bytes.slice(middle..)],
+        );
         match machine.run(operation) {
             Outcome::Sent(Ok(count)) => sent += count,
             Outcome::Sent(Err(error)) => {
@@ -367,13 +361,9 @@ fn sends_push_back_when_the_peer_reads_slowly_and_go_on_when_it_reads() {
 fn a_shut_down_socket_completes_its_poll_and_a_shut_down_listener_its_accept() {
     let mut machine = Machine::new();
     let (socket, _peer) = machine.connection();
-    machine.kernel.submit(
-        Token::Connection(1),
-        Operation::Poll {
-            socket: socket.clone(),
-            interest: Interest::Readable,
-        },
-    );
+    machine
+        .kernel
+        .submit(Token::Connection(1), readable(&socket));
     assert!(machine.is_quiet());
     machine.kernel.submit(
         Token::Connection(2),
@@ -665,11 +655,7 @@ fn sendfile_sends_what_is_resident_and_nothing_that_is_cold() {
     let send = |machine: &mut Machine, position: usize| {
         let operation = Operation::SendFile {
             socket: socket.clone(),
-            range: FileRange {
-                file: file.clone(),
-                position: position as u64,
-                length: (bytes.len() - position) as u64,
-            },
+            range: file_range(&file, position as u64, (bytes.len() - position) as u64),
             more: false,
         };
         match machine.run(operation) {
@@ -714,11 +700,7 @@ fn a_pipe_carries_what_is_cold_into_a_socket_and_is_used_again() {
     let mut sent = 0;
     let mut seen = Vec::new();
     while sent < bytes.len() {
-        let range = FileRange {
-            file: file.clone(),
-            position: sent as u64,
-            length: (bytes.len() - sent) as u64,
-        };
+        let range = file_range(&file, sent as u64, (bytes.len() - sent) as u64);
         let Outcome::Filled(Ok(Some((pipe, mut left)))) = machine.run(Operation::Fill { range })
         else {
             panic!("not filled");
@@ -757,11 +739,7 @@ fn a_pipe_carries_what_is_cold_into_a_socket_and_is_used_again() {
     assert!(reader.join().unwrap() == bytes);
 
     // At the file's end a pipe comes back empty; one that is dropped full is closed.
-    let range = FileRange {
-        file: file.clone(),
-        position: bytes.len() as u64,
-        length: 10,
-    };
+    let range = file_range(&file, bytes.len() as u64, 10);
     let outcome = machine.run(Operation::Fill { range });
     assert!(
         matches!(outcome, Outcome::Filled(Ok(Some((_, 0))))),
@@ -775,11 +753,7 @@ fn pipes_are_bounded() {
     let file = file_of(&directory, b"12345");
     let mut machine = Machine::new();
     let fill = |machine: &mut Machine| {
-        let range = FileRange {
-            file: file.clone(),
-            position: 0,
-            length: 5,
-        };
+        let range = file_range(&file, 0, 5);
         match machine.run(Operation::Fill { range }) {
             Outcome::Filled(result) => result.unwrap(),
             other => panic!("{other:?}"),
@@ -808,11 +782,7 @@ fn sendfile_sends_the_resident_beginning_of_a_range() {
     let (socket, _peer) = machine.connection();
     let operation = Operation::SendFile {
         socket,
-        range: FileRange {
-            file: file.clone(),
-            position: 0,
-            length: bytes.len() as u64,
-        },
+        range: file_range(&file, 0, bytes.len() as u64),
         more: true,
     };
     let outcome = machine.run(operation);
@@ -835,11 +805,7 @@ fn the_end_of_a_file_waits_for_what_follows_it_and_no_longer() {
         let began = Instant::now();
         let sent = machine.run(Operation::SendFile {
             socket: socket.clone(),
-            range: FileRange {
-                file: file.clone(),
-                position: 0,
-                length: 5000,
-            },
+            range: file_range(&file, 0, 5000),
             more: true,
         });
         assert!(matches!(sent, Outcome::SentFile(Ok(Some(5000)))));
@@ -851,11 +817,10 @@ fn the_end_of_a_file_waits_for_what_follows_it_and_no_longer() {
         );
         assert!(is_corked());
         peer.set_nonblocking(false).unwrap();
-        let sent = machine.run(Operation::Send {
-            socket: socket.clone(),
-            parts: [Bytes::from_static(b"end")].into_iter().collect(),
-            more: false,
-        });
+        let sent = machine.run(send_parts(
+            &socket,
+            [Bytes::from_static(b"end")].into_iter().collect(),
+        ));
         assert!(matches!(sent, Outcome::Sent(Ok(3))));
         assert!(!is_corked());
         let mut all = vec![0; 5003];
@@ -927,6 +892,22 @@ fn a_deadline_ends_the_sleep_and_not_before() {
         let took_us = monotonic_us() - began_us;
         assert!(completions.is_empty());
         assert!((30_000..5_000_000).contains(&took_us), "{took_us} us");
+    }
+}
+
+fn send_parts(socket: &Socket, parts: smallvec::SmallVec<[Bytes; 2]>) -> Operation<Work> {
+    Operation::Send {
+        socket: socket.clone(),
+        parts,
+        more: false,
+    }
+}
+
+fn file_range(file: &File, position: u64, length: u64) -> FileRange {
+    FileRange {
+        file: file.clone(),
+        position,
+        length,
     }
 }
 
@@ -1125,11 +1106,9 @@ fn a_kernel_ends_with_operations_in_flight() {
     let mut machine = Machine::new();
     let (socket, peer) = machine.connection();
     for number in 0..3_000 {
-        let operation = Operation::Poll {
-            socket: socket.clone(),
-            interest: Interest::Readable,
-        };
-        machine.kernel.submit(Token::Ticket(number), operation);
+        machine
+            .kernel
+            .submit(Token::Ticket(number), readable(&socket));
     }
     let operation = Operation::Read {
         file,
@@ -1152,11 +1131,9 @@ fn more_completions_than_the_ring_holds_all_arrive() {
     });
     let (socket, mut peer) = machine.connection();
     for number in 0..500 {
-        let operation = Operation::Poll {
-            socket: socket.clone(),
-            interest: Interest::Readable,
-        };
-        machine.kernel.submit(Token::Ticket(number), operation);
+        machine
+            .kernel
+            .submit(Token::Ticket(number), readable(&socket));
     }
     assert!(machine.is_quiet());
     peer.write_all(b"x").unwrap();

@@ -156,10 +156,7 @@ impl ActiveController {
     }
 
     fn cluster(&self) -> Cluster<'_> {
-        Cluster {
-            image: &self.state.image,
-            rules: &self.rules,
-        }
+        Cluster::new(&self.state.image, &self.rules)
     }
 
     /// The epoch of this broker's registration.
@@ -329,10 +326,7 @@ impl ActiveController {
                 return (decision.records, decision.outcome);
             }
             Alteration::Unregister(broker) => {
-                let cluster = Cluster {
-                    image: &self.state.image,
-                    rules: &self.rules,
-                };
+                let cluster = Cluster::new(&self.state.image, &self.rules);
                 cluster.unregister(&mut self.sessions, broker)
             }
             Alteration::Reassign {

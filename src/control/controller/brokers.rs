@@ -123,10 +123,7 @@ impl ActiveController {
         ask: &BrokerAsk,
     ) -> (Vec<Record>, Then) {
         let end = self.state.position.end;
-        let cluster = Cluster {
-            image: &self.state.image,
-            rules: &self.rules,
-        };
+        let cluster = Cluster::new(&self.state.image, &self.rules);
         let sessions = &mut self.sessions;
         let (records, answer) = match ask {
             BrokerAsk::Register(asked) => {
@@ -140,10 +137,7 @@ impl ActiveController {
             }
             BrokerAsk::Beat(beat) => {
                 let mut decision = self.heartbeat(now, config, beat);
-                let cluster = Cluster {
-                    image: &self.state.image,
-                    rules: &self.rules,
-                };
+                let cluster = Cluster::new(&self.state.image, &self.rules);
                 // A heartbeat that changes nothing unfences nobody.
                 if config.is_broker() && !decision.records.is_empty() {
                     let schemas = config.registry_address().map(|_| {
@@ -218,10 +212,7 @@ impl ActiveController {
     /// replica for a leader get one, first replicas lead again, the balancer takes its turn.
     pub(super) fn decide_by_time(&mut self, now: Now, config: &BrokerConfig) -> Vec<Record> {
         self.sessions.look(now);
-        let cluster = Cluster {
-            image: &self.state.image,
-            rules: &self.rules,
-        };
+        let cluster = Cluster::new(&self.state.image, &self.rules);
         if self
             .sessions
             .poll_timeout()

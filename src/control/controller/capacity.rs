@@ -9,7 +9,7 @@ use crate::limits;
 use crate::metadata::{Broker, Refusal};
 use crate::prelude::*;
 use crate::sorted::SortedMap;
-use crate::types::{NodeId, PartitionId, PartitionIndex};
+use crate::types::{NodeId, PartitionId};
 use crate::wire::{ErrorCode, RegisteredFeature};
 
 const OPEN_FILES: &str = "millstream.open.files.";
@@ -50,10 +50,7 @@ impl Cluster<'_> {
                 ),
                 _ => continue,
             };
-            let id = PartitionId {
-                topic,
-                index: PartitionIndex(index),
-            };
+            let id = PartitionId::new(topic, index);
             for node in replicas.into_iter().flatten().copied().map(NodeId) {
                 if !self.image.has_replica(id, node) {
                     *added.entry(node).or_default() += 1;

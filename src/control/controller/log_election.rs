@@ -73,10 +73,7 @@ enum Wait {
 }
 
 pub fn partition_of(log: &ReplicaLog) -> PartitionId {
-    PartitionId {
-        topic: log.topic_id,
-        index: PartitionIndex(log.partition),
-    }
+    PartitionId::new(log.topic_id, log.partition)
 }
 
 /// A later epoch beats a longer log, whose records beyond that epoch's start were never committed.

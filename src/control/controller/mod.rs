@@ -87,7 +87,11 @@ pub struct Cluster<'a> {
     pub rules: &'a Rules,
 }
 
-impl Cluster<'_> {
+impl<'a> Cluster<'a> {
+    fn new(image: &'a Image, rules: &'a Rules) -> Self {
+        Cluster { image, rules }
+    }
+
     /// Whether a topic would rather lose records than have no leader.
     fn is_unclean(&self, topic: &Topic) -> bool {
         let places = [
@@ -158,10 +162,7 @@ impl Draft {
     }
 
     fn cluster<'a>(&'a self, rules: &'a Rules) -> Cluster<'a> {
-        Cluster {
-            image: &self.image,
-            rules,
-        }
+        Cluster::new(&self.image, rules)
     }
 
     fn decide<T>(self, outcome: T) -> Decision<T> {

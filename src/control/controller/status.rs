@@ -114,10 +114,7 @@ impl ActiveController {
             .map(|(status, _)| std::mem::take(&mut status.logs))
             .unwrap_or_default();
         if logs.is_empty() {
-            let cluster = Cluster {
-                image,
-                rules: &self.rules,
-            };
+            let cluster = Cluster::new(image, &self.rules);
             return cluster.heartbeat(&mut self.sessions, now, end, request);
         }
         let mut draft = Draft::new(image);

@@ -106,6 +106,7 @@ impl EpochHistory {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::prelude::*;
 
     /// From the epoch, the offset and the CRC of each first batch.
     fn history(starts: &[(i32, i64, u32)]) -> EpochHistory {
@@ -121,10 +122,7 @@ mod tests {
     }
 
     fn at(end: i64, epoch: i32) -> LogPosition {
-        LogPosition {
-            end: Offset(end),
-            epoch: LeaderEpoch(epoch),
-        }
+        LogPosition::new(end, epoch)
     }
 
     #[test]

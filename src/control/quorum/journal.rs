@@ -217,8 +217,8 @@ fn intact_body(bytes: &[u8]) -> Option<&[u8]> {
 #[cfg(test)]
 pub(super) mod tests {
     use super::*;
+    use crate::prelude::*;
     use crate::quorum::members::Role;
-    use crate::types::LeaderEpoch;
 
     /// The only voter of a quorum, and its first checkpoint.
     pub(crate) fn single_voter() -> (Member, Applied) {
@@ -236,10 +236,7 @@ pub(super) mod tests {
             members: vec![member.clone()],
             ..Default::default()
         };
-        checkpoint.state.position = LogPosition {
-            end: Offset(5),
-            epoch: LeaderEpoch(1),
-        };
+        checkpoint.state.position = LogPosition::new(5, 1);
         (member, checkpoint)
     }
 

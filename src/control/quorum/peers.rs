@@ -8,8 +8,9 @@ use crate::metadata::{
     Endpoint, LogPosition, endpoints_to_wire, features_to_wire, registered_endpoints,
     registered_features,
 };
+use crate::prelude::*;
 use crate::sorted::SortedMap;
-use crate::types::{LeaderEpoch, NodeId, Now, Offset, Timestamp, Uuid};
+use crate::types::{NodeId, Now, Timestamp, Uuid};
 use crate::wire::{Message, QuorumStatus, Reader};
 
 /// How long a status counts as current, in microseconds.
@@ -66,10 +67,7 @@ impl Status {
             features: registered_features(&status.features),
             quorum_id: Some(status.quorum_id).filter(|id| *id != Uuid::ZERO),
             epoch: codec::term(status.epoch)?,
-            log: LogPosition {
-                end: Offset(status.log_end),
-                epoch: LeaderEpoch(status.log_epoch),
-            },
+            log: LogPosition::new(status.log_end, status.log_epoch),
             format: *[Format::None, Format::Bootstrap, Format::InitialVoters]
                 .get(usize::try_from(status.format).ok()?)?,
             has_partitions: status.has_partitions,

@@ -5,7 +5,8 @@ use super::history::EpochHistory;
 use super::members::{self, Member};
 use crate::batch;
 use crate::metadata::{LogPosition, State};
-use crate::types::{LeaderEpoch, Offset, Uuid};
+use crate::prelude::*;
+use crate::types::{Offset, Uuid};
 use crate::wire::QuorumCheckpoint;
 use raft::eraftpb::{Entry, EntryType, HardState, Snapshot};
 use raft::{GetEntriesContext, RaftState, Storage, StorageError};
@@ -41,10 +42,7 @@ impl Applied {
     /// Reads a checkpoint. The state has only its position; the snapshot is returned beside it.
     pub(super) fn decode(bytes: &[u8]) -> Option<(Applied, Vec<u8>)> {
         let checkpoint: QuorumCheckpoint<'_> = codec::decode(bytes)?;
-        let position = LogPosition {
-            end: Offset(checkpoint.log_end),
-            epoch: LeaderEpoch(checkpoint.log_epoch),
-        };
+        let position = LogPosition::new(checkpoint.log_end, checkpoint.log_epoch);
         let applied = Applied {
             quorum_id: checkpoint.quorum_id,
             index: codec::index(checkpoint.index)?,

@@ -3,7 +3,8 @@
 
 use super::image::{Image, Partition, Resource};
 use super::records::config_record;
-use crate::types::{NodeId, PartitionId, PartitionIndex, Uuid};
+use crate::prelude::*;
+use crate::types::{NodeId, PartitionId, Uuid};
 use crate::wire::MetadataRecord;
 use easy_ext::ext;
 
@@ -30,10 +31,7 @@ impl ReplicaCopy {
         let mut number = || fields.next()?.parse::<i32>().ok();
         let (index, from, to) = (number()?, number()?, number()?);
         Some(ReplicaCopy {
-            partition: PartitionId {
-                topic,
-                index: PartitionIndex(index),
-            },
+            partition: PartitionId::new(topic, index),
             from: NodeId(from),
             to: NodeId(to),
             goal: fields.next()?.to_owned(),

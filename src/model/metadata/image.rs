@@ -576,3 +576,22 @@ pub struct LogPosition {
     /// The epoch of the last batch, 0 if there is none.
     pub epoch: LeaderEpoch,
 }
+
+#[ext(LogPositionExt)]
+pub impl LogPosition {
+    /// From the numbers in a message or a file.
+    fn new(end: i64, epoch: i32) -> LogPosition {
+        let (end, epoch) = (Offset(end), LeaderEpoch(epoch));
+        LogPosition { end, epoch }
+    }
+}
+
+#[ext(PartitionIdExt)]
+pub impl PartitionId {
+    /// From the index in a message or a record.
+    #[inline]
+    fn new(topic: TopicId, index: i32) -> PartitionId {
+        let index = PartitionIndex(index);
+        PartitionId { topic, index }
+    }
+}

@@ -11,6 +11,7 @@ use super::snapshot::snapshot_records;
 use super::versions::record_version;
 use crate::batch::{self, Builder, Fault, HEADER_BYTES, Header};
 use crate::limits;
+use crate::prelude::*;
 use crate::types::{LeaderEpoch, NodeId, Offset, Timestamp, Uuid};
 use crate::wire::{
     ControlRecord, DecodeError, KRaftVersionRecord, LeaderChangeMessage, LeaderChangeVoter,
@@ -95,10 +96,7 @@ impl Default for State {
         State {
             image: Image::new(),
             quorum: Quorum::default(),
-            position: LogPosition {
-                end: Offset(0),
-                epoch: LeaderEpoch(0),
-            },
+            position: LogPosition::new(0, 0),
             timestamp: Timestamp(0),
         }
     }
@@ -423,10 +421,7 @@ pub fn parse_snapshot_name(name: &str) -> Option<LogPosition> {
     if end.len() != 20 || epoch.len() != 10 || !digits(end) || !digits(epoch) {
         return None;
     }
-    let position = LogPosition {
-        end: Offset(end.parse().ok()?),
-        epoch: LeaderEpoch(epoch.parse().ok()?),
-    };
+    let position = LogPosition::new(end.parse().ok()?, epoch.parse().ok()?);
     (position.end <= Offset::MAX).then_some(position)
 }
 

@@ -4,6 +4,7 @@ use super::records::{config_record, feature_record, topic_record};
 use super::versions::{KRAFT_VERSION, record_version};
 use super::*;
 use crate::batch;
+use crate::prelude::*;
 use crate::sorted::SortedMap;
 use crate::types::{
     LeaderEpoch, NodeId, Offset, PartitionId, PartitionIndex, ProducerId, Timestamp, Uuid,
@@ -958,10 +959,7 @@ fn each_level_of_kafka_4_4_is_served_and_written_in_its_own_versions() {
 #[test]
 fn what_a_format_leaves_counts_when_the_first_leader_has_written_it() {
     let file = write_bootstrap(&bootstrap_features());
-    let nothing = LogPosition {
-        end: Offset(0),
-        epoch: LeaderEpoch(0),
-    };
+    let nothing = LogPosition::new(0, 0);
     let state = State::from_snapshot(&file, nothing).expect("ours");
     assert_eq!(state.image, Image::new());
     assert_eq!(
@@ -974,10 +972,7 @@ fn what_a_format_leaves_counts_when_the_first_leader_has_written_it() {
 fn a_partition_that_is_not_there_is_shown_without_a_leader() {
     let mut node = Node::started();
     let id = node.create(of("t", 2, 1)).expect("made").id;
-    let gone = |index| PartitionId {
-        topic: id,
-        index: PartitionIndex(index),
-    };
+    let gone = |index| PartitionId::new(id, index);
     // One that is not in the image any more changes nothing.
     let shown = node
         .image()

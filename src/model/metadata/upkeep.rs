@@ -141,7 +141,7 @@ const PART_SUFFIX: &str = ".part";
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::types::LeaderEpoch;
+    use crate::prelude::*;
 
     const RULES: SnapshotRules = SnapshotRules {
         bytes_between: 1000,
@@ -159,10 +159,7 @@ mod tests {
 
     fn of(end: i64, bytes: u64, made: u64) -> Snapshot {
         Snapshot {
-            position: LogPosition {
-                end: Offset(end),
-                epoch: LeaderEpoch(1),
-            },
+            position: LogPosition::new(end, 1),
             bytes,
             made: now(made).wall,
         }

@@ -57,6 +57,14 @@ impl Random {
     }
 }
 
+/// A shard with one connection that waits for its first bytes.
+fn connected(budget: usize) -> (Shard, Connection) {
+    let mut shard = Shard::new(budget);
+    let connection = shard.connection(1, SETTINGS);
+    shard.operation();
+    (shard, connection)
+}
+
 fn file() -> File {
     File::new(9, Arc::new(NoCloser))
 }
@@ -626,9 +634,7 @@ fn bytes_part(bytes: &'static [u8]) -> Part {
 
 #[test]
 fn small_ranges_leave_with_the_header_and_large_ones_by_sendfile() {
-    let mut shard = Shard::new(1000);
-    let mut connection = shard.connection(1, SETTINGS);
-    shard.operation();
+    let (mut shard, mut connection) = connected(1000);
     shard.deliver(&mut connection, &framed(b"fetch"));
     shard.operation();
     let large = SENDFILE_BYTES_MIN as u64;
@@ -770,9 +776,7 @@ fn a_cold_range_goes_through_a_pipe_in_steps_and_is_read_where_there_is_none() {
 
 #[test]
 fn what_a_short_sendfile_leaves_goes_by_sendfile_however_small() {
-    let mut shard = Shard::new(1000);
-    let mut connection = shard.connection(1, SETTINGS);
-    shard.operation();
+    let (mut shard, mut connection) = connected(1000);
     shard.deliver(&mut connection, &framed(b"fetch"));
     shard.operation();
     let large = SENDFILE_BYTES_MIN as u64;
@@ -802,9 +806,7 @@ fn what_a_short_sendfile_leaves_goes_by_sendfile_however_small() {
 
 #[test]
 fn a_finished_reply_does_not_wait_for_the_next_ones_disk() {
-    let mut shard = Shard::new(1000);
-    let mut connection = shard.connection(1, SETTINGS);
-    shard.operation();
+    let (mut shard, mut connection) = connected(1000);
     let two = framed(PRODUCE).repeat(2);
     shard.deliver(&mut connection, &two);
     shard.operation();
@@ -825,9 +827,7 @@ fn a_finished_reply_does_not_wait_for_the_next_ones_disk() {
 
 #[test]
 fn a_file_that_ends_early_disconnects() {
-    let mut shard = Shard::new(1000);
-    let mut connection = shard.connection(1, SETTINGS);
-    shard.operation();
+    let (mut shard, mut connection) = connected(1000);
     shard.deliver(&mut connection, &framed(b"fetch"));
     shard.operation();
     let parts = vec![file_range(0, 100_000)];
@@ -848,9 +848,7 @@ fn a_file_that_ends_early_disconnects() {
 
 #[test]
 fn reading_stops_while_too_many_requests_are_open() {
-    let mut shard = Shard::new(1_000_000);
-    let mut connection = shard.connection(1, SETTINGS);
-    shard.operation();
+    let (mut shard, mut connection) = connected(1_000_000);
     let many: Vec<u8> = (0..PIPELINED_REQUESTS_MAX + 10)
         .flat_map(|_| framed(PRODUCE))
         .collect();
@@ -868,9 +866,7 @@ fn reading_stops_while_too_many_requests_are_open() {
 
 #[test]
 fn only_produces_begin_before_those_ahead_of_them_are_answered() {
-    let mut shard = Shard::new(1_000);
-    let mut connection = shard.connection(1, SETTINGS);
-    shard.operation();
+    let (mut shard, mut connection) = connected(1_000);
     let all = [PRODUCE, PRODUCE, b"fetch", b"metadata", PRODUCE, PRODUCE];
     let stream: Vec<u8> = all.iter().flat_map(|body| framed(body)).collect();
     shard.deliver(&mut connection, &stream);
@@ -891,9 +887,7 @@ fn only_produces_begin_before_those_ahead_of_them_are_answered() {
 
 #[test]
 fn reading_stops_while_the_peer_does_not_read() {
-    let mut shard = Shard::new(1_000_000);
-    let mut connection = shard.connection(1, SETTINGS);
-    shard.operation();
+    let (mut shard, mut connection) = connected(1_000_000);
     shard.deliver(&mut connection, &framed(b"request"));
     shard.operation();
     let reply = Bytes::from(vec![0; UNSENT_BYTES_MAX]).into();
@@ -915,9 +909,7 @@ fn reading_stops_while_the_peer_does_not_read() {
 
 #[test]
 fn who_is_held_back_is_answered_but_not_read_until_the_time_has_come() {
-    let mut shard = Shard::new(1000);
-    let mut connection = shard.connection(1, SETTINGS);
-    shard.operation();
+    let (mut shard, mut connection) = connected(1000);
     shard.deliver(&mut connection, &framed(b"request"));
     assert!(matches!(shard.operation(), Operation::Poll { .. }));
     connection.hold_back(5_000);
@@ -940,9 +932,7 @@ fn who_is_held_back_is_answered_but_not_read_until_the_time_has_come() {
 #[test]
 fn only_who_does_nothing_is_idle() {
     let idle_us = SETTINGS.idle_us.unwrap();
-    let mut shard = Shard::new(1000);
-    let mut connection = shard.connection(1, SETTINGS);
-    shard.operation();
+    let (mut shard, mut connection) = connected(1000);
     assert_eq!(connection.poll_timeout(), Some(idle_us));
     shard.now = at_us(10);
     shard.deliver(&mut connection, &framed(b"a long poll"));
@@ -1030,9 +1020,7 @@ fn a_thousand_announced_giants_take_no_budget() {
 
 #[test]
 fn what_is_asked_before_the_peer_closes_is_answered() {
-    let mut shard = Shard::new(1000);
-    let mut connection = shard.connection(1, SETTINGS);
-    shard.operation();
+    let (mut shard, mut connection) = connected(1000);
     shard.deliver(&mut connection, &framed(b"produce"));
     shard.operation();
     connection.handle(Outcome::Ready(Interest::Readable), &mut shard.context());
@@ -1056,9 +1044,7 @@ fn what_is_asked_before_the_peer_closes_is_answered() {
 
 #[test]
 fn a_megabyte_frame_takes_few_receives_and_pieces() {
-    let mut shard = Shard::new(10_000_000);
-    let mut connection = shard.connection(1, SETTINGS);
-    shard.operation();
+    let (mut shard, mut connection) = connected(10_000_000);
     let body = vec![5; 1_000_000];
     shard.deliver(&mut connection, &framed(&body));
     let frame = shard.frames.pop().unwrap();
@@ -1093,9 +1079,7 @@ fn a_request_that_waits_without_its_pieces_makes_room_for_others() {
 
 #[test]
 fn a_refused_request_ends_the_connection_after_those_before_it() {
-    let mut shard = Shard::new(1000);
-    let mut connection = shard.connection(1, SETTINGS);
-    shard.operation();
+    let (mut shard, mut connection) = connected(1000);
     let three = framed(PRODUCE).repeat(3);
     shard.deliver(&mut connection, &three);
     shard.operation();
@@ -1120,9 +1104,7 @@ fn a_refused_request_ends_the_connection_after_those_before_it() {
 
 #[test]
 fn a_request_is_measured_from_its_readable_socket_to_the_last_byte_of_its_answer() {
-    let mut shard = Shard::new(10_000);
-    let mut connection = shard.connection(1, SETTINGS);
-    shard.operation();
+    let (mut shard, mut connection) = connected(10_000);
     shard.now = at_us(1_000);
     let both = framed(PRODUCE).repeat(2);
     shard.deliver(&mut connection, &both);
@@ -1167,9 +1149,7 @@ fn a_request_is_measured_from_its_readable_socket_to_the_last_byte_of_its_answer
 
 #[test]
 fn an_answer_without_bytes_is_measured_when_it_is_given() {
-    let mut shard = Shard::new(1_000);
-    let mut connection = shard.connection(1, SETTINGS);
-    shard.operation();
+    let (mut shard, mut connection) = connected(1_000);
     shard.deliver(&mut connection, &framed(b"acks=0"));
     let came_us = shard.frames.pop().unwrap().came_us;
     let meter = shard.metrics.begun(0, 3, came_us, shard.now);
@@ -1183,9 +1163,7 @@ fn an_answer_without_bytes_is_measured_when_it_is_given() {
 
 #[test]
 fn what_comes_while_a_client_is_held_back_does_not_count_as_waiting() {
-    let mut shard = Shard::new(1_000);
-    let mut connection = shard.connection(1, SETTINGS);
-    shard.operation();
+    let (mut shard, mut connection) = connected(1_000);
     connection.hold_back(5_000);
     // It stays in the socket.
     connection.handle(Outcome::Ready(Interest::Readable), &mut shard.context());

@@ -8,11 +8,12 @@ use crate::log::{Source, time_at};
 use crate::metadata::Image;
 use crate::metrics::TransactionReport;
 use crate::monitoring::Cluster;
+use crate::prelude::*;
 use crate::server::outbound::{Outbound, Reply, time_left};
 use crate::shard::address_of;
 use crate::sorted::SortedMap;
 use crate::sys::monotonic_us;
-use crate::types::{Few, NodeId, Offset, PartitionId, PartitionIndex, Timestamp};
+use crate::types::{Few, NodeId, Offset, PartitionId, Timestamp};
 use crate::wire::{
     Body, FetchPartition, FetchRequest, FetchResponse, FetchTopic, ListOffsetsPartition,
     ListOffsetsRequest, ListOffsetsResponse, ListOffsetsTopic, Records,
@@ -208,10 +209,7 @@ impl Connection {
             };
             for partition in &listed.partitions {
                 if partition.error_code.is_none() && partition.offset >= 0 {
-                    let id = PartitionId {
-                        topic: topic.id,
-                        index: PartitionIndex(partition.partition_index),
-                    };
+                    let id = PartitionId::new(topic.id, partition.partition_index);
                     offsets.insert(id, Offset(partition.offset));
                 }
             }

@@ -10,7 +10,7 @@
 
 use super::missing::tell_of_missing;
 use crate::io::File;
-use crate::mail::{Mail, Outbox, ReplicaNews};
+use crate::mail::{Mail, Outbox};
 use crate::metadata::versions;
 use crate::prelude::*;
 use crate::shard::Shard;
@@ -60,10 +60,7 @@ impl Shard {
         tell_of_missing(id, true, out);
         let image = self.partitions.env().image.clone();
         self.partitions.env_mut().note_directory(id, None, &image);
-        self.partitions
-            .env_mut()
-            .replica_news
-            .push(ReplicaNews::Unfollow(id));
+        self.partitions.env_mut().stop_fetching(id);
         self.appends_failed(slot, why, out);
         self.partitions.wake_watchers(slot, out);
     }

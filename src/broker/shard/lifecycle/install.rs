@@ -9,7 +9,7 @@
 use super::missing::MissingPartition;
 use super::strays::{AfterQuarantine, Inventory};
 use crate::config::TopicConfig;
-use crate::mail::{Answer, Change, Outbox, QuarantineEvent, ReplicaNews};
+use crate::mail::{Answer, Change, Outbox, QuarantineEvent};
 use crate::metadata::{
     self, Image, MirrorRole, NO_LEADER, NO_LOG_DIRECTORY, Topic, UNASSIGNED_DIRECTORY,
 };
@@ -587,10 +587,7 @@ impl Shard {
         partition.state.enter(Life::Dying { install });
         let id = partition.id;
         self.lifecycle.unserved.remove(id);
-        self.partitions
-            .env_mut()
-            .replica_news
-            .push(ReplicaNews::Unfollow(id));
+        self.partitions.env_mut().stop_fetching(id);
         self.partitions.wake_watchers(slot, out);
         self.coordinators
             .give_groups_up(&mut self.partitions, slot, out);

@@ -1,7 +1,7 @@
 //! A partition whose log was closed, for a truncation or a move, gets its new store or goes offline.
 
 use super::missing::MissingPartition;
-use crate::mail::{Outbox, ReplicaNews};
+use crate::mail::Outbox;
 use crate::shard::Shard;
 use crate::shard::data::Life;
 use crate::shard::replication::{Step, follower_moved};
@@ -46,10 +46,7 @@ impl Shard {
         out: &mut Outbox,
     ) {
         let partition = self.vacate(slot, out);
-        self.partitions
-            .env_mut()
-            .replica_news
-            .push(ReplicaNews::Unfollow(partition.id));
+        self.partitions.env_mut().stop_fetching(partition.id);
         self.partitions.unlist(partition.id);
         self.replication.recopies.abandon_swap(partition.id);
         let missing = MissingPartition {

@@ -5,7 +5,7 @@
 //! when nothing else on the shard waits for it or will look for it. Long polls and fetch sessions are woken, and find it
 //! at its new owner. A follower stops fetching, and begins again where its log ends.
 
-use crate::mail::{DetachedPartition, Outbox, ReplicaNews};
+use crate::mail::{DetachedPartition, Outbox};
 use crate::metadata::{
     NO_LEADER, OFFSETS_TOPIC_NAME, SHARE_STATE_TOPIC_NAME, TRANSACTIONS_TOPIC_NAME,
 };
@@ -108,10 +108,7 @@ impl Shard {
     /// Has a follower or a mirror's leader stop fetching, until [`Shard::resume_fetching`].
     pub(crate) fn suspend_fetching(&mut self, id: PartitionId) {
         self.partitions.env_mut().mirrors.departing = Some(id);
-        self.partitions
-            .env_mut()
-            .replica_news
-            .push(ReplicaNews::Unfollow(id));
+        self.partitions.env_mut().stop_fetching(id);
     }
 
     pub(crate) fn resume_fetching(&mut self, now: Now, id: PartitionId, out: &mut Outbox) {

@@ -45,10 +45,7 @@ pub(crate) fn follower_failed(partitions: &mut Partitions, slot: u32) {
     let partition = partitions.slot(slot);
     if !partition.leadership.leads() {
         let id = partition.id;
-        partitions
-            .env_mut()
-            .replica_news
-            .push(ReplicaNews::Failed(id));
+        partitions.env_mut().fail_fetch(id);
     }
 }
 
@@ -75,11 +72,7 @@ impl Follower<'_> {
         let serving = self.partitions.serving(id).ok();
         // A log that is closed, or about to be, takes nothing more.
         let Some((slot, partition)) = serving.filter(|_| !is_stopping) else {
-            return self
-                .partitions
-                .env_mut()
-                .replica_news
-                .push(ReplicaNews::Failed(id));
+            return self.partitions.env_mut().fail_fetch(id);
         };
         let epoch = partition.epoch;
         let origin = partition
@@ -115,10 +108,7 @@ impl Follower<'_> {
             Err(fault) => {
                 let directory = partition.store.directory().display();
                 tracing::error!(%directory, "what the leader sent is not appended: {fault}");
-                self.partitions
-                    .env_mut()
-                    .replica_news
-                    .push(ReplicaNews::Failed(id));
+                self.partitions.env_mut().fail_fetch(id);
             }
         }
     }

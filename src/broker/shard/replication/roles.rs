@@ -86,10 +86,7 @@ impl Replicator<'_> {
         partition.epoch = assigned.leader_epoch;
         partition.state.set_pending_role(turn);
         let id = partition.id;
-        self.partitions
-            .env_mut()
-            .replica_news
-            .push(ReplicaNews::Unfollow(id));
+        self.partitions.env_mut().stop_fetching(id);
         if assigned.leader != me {
             if assigned.replicas.len() > 1 {
                 set_role(self.partitions, slot, ReplicaRole::Follower, out);

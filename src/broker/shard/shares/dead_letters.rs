@@ -377,10 +377,7 @@ fn destination(
         return Err("it requires schema ids, which a dead letter may lack".to_owned());
     }
     Ok(Some(Destination {
-        partition: PartitionId {
-            topic: topic.id,
-            index: PartitionIndex(source.0 % topic.partitions.len() as i32),
-        },
+        partition: PartitionId::new(topic.id, source.0 % topic.partitions.len() as i32),
         batch_bytes_max: topic_config(&env.config, &env.image, name).max_message_bytes as usize,
         memory: None,
     }))

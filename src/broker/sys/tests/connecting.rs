@@ -14,11 +14,7 @@ impl Machine {
     }
 
     fn send(&mut self, socket: &Socket, bytes: &'static [u8]) -> std::io::Result<usize> {
-        let operation = Operation::Send {
-            socket: socket.clone(),
-            parts: smallvec![Bytes::from_static(bytes)],
-            more: false,
-        };
+        let operation = send_parts(socket, smallvec![Bytes::from_static(bytes)]);
         match self.run(operation) {
             Outcome::Sent(result) => result,
             other => panic!("{other:?}"),

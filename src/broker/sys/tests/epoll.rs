@@ -150,11 +150,7 @@ fn blocked_disk_threads_do_not_hold_up_other_files() {
         readers.push((reader, capacity as usize));
         workers.submit(inflight::InFlight::Fill {
             token: Token::Ticket(number.into()),
-            range: FileRange {
-                file: file.clone(),
-                position: 0,
-                length: 4096,
-            },
+            range: file_range(&file, 0, 4096),
             pipe: crate::io::Pipe::new(read_end, writer.into_raw_fd(), Arc::new(Closes)),
         });
     }

@@ -243,11 +243,7 @@ fn miss_reads_ahead_and_the_following_records_go_by_sendfile() {
         return;
     };
     let (file, bytes) = fixture.cold_segment(8 * MIB);
-    let range = |position| FileRange {
-        file: file.clone(),
-        position,
-        length: MIB,
-    };
+    let range = |position| file_range(&file, position, MIB);
     let filled = fixture.machine.run(Operation::Fill { range: range(0) });
     assert!(matches!(filled, Outcome::Filled(Ok(Some((_, 1..))))));
     eventually(|| cached(&file, 0..8 * MIB) == 3 * MIB);

@@ -18,11 +18,10 @@ fn together(machine: &mut Machine, operations: Vec<Operation<Work>>) -> Vec<Outc
 }
 
 fn send(socket: &Socket, parts: &[&[u8]]) -> Operation<Work> {
-    Operation::Send {
-        socket: socket.clone(),
-        parts: parts.iter().map(|it| Bytes::copy_from_slice(it)).collect(),
-        more: false,
-    }
+    send_parts(
+        socket,
+        parts.iter().map(|it| Bytes::copy_from_slice(it)).collect(),
+    )
 }
 
 #[test]

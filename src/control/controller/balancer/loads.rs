@@ -7,7 +7,7 @@ use super::throttle::{Latencies, Sample};
 use crate::metadata::Image;
 use crate::prelude::*;
 use crate::sorted::SortedMap;
-use crate::types::{NodeId, Now, PartitionId, PartitionIndex};
+use crate::types::{NodeId, Now, PartitionId};
 use millstream_formats::internal::{ColdSort, LoadReport, ReplicaLoad};
 use std::sync::Arc;
 
@@ -203,10 +203,7 @@ impl Reports {
 }
 
 fn replica_size(replica: &ReplicaLoad) -> (PartitionId, ReplicaSize) {
-    let id = PartitionId {
-        topic: replica.topic_id,
-        index: PartitionIndex(replica.partition),
-    };
+    let id = PartitionId::new(replica.topic_id, replica.partition);
     let size = ReplicaSize {
         bytes: bounded(replica.bytes),
         bytes_per_second: bounded(replica.bytes_per_second),

@@ -1,7 +1,7 @@
 //! The balancer against brokers that report at once, and whose copies complete when the test says so.
 
 use super::*;
-use crate::config::{self, BrokerConfig, Machine, Outside};
+use crate::config::BrokerConfig;
 use crate::controller::balancer::{Balancer, Latencies, LoadRequest};
 use crate::controller::brokers::by_directory;
 use crate::metadata::{PartitionChange, ReplicaCopy, config_record, place_replicas};
@@ -39,15 +39,10 @@ impl Balanced {
         }
         let replicas: [&[i32]; 3] = [&[1, 2, 3], &[2, 3, 1], &[3, 1, 2]];
         world.create("t", &replicas.repeat(4));
-        let machine = Machine {
-            host_name: || "localhost".into(),
-            cores: 1,
-            outside: Outside::NOTHING,
-        };
         Balanced {
             world,
             balancer: Balancer::new(),
-            config: config::load(None, &[], &machine).expect("defaults").config,
+            config: BrokerConfig::of(&[]).expect("defaults"),
             silent: Vec::new(),
             has_producers: false,
             records: 0,

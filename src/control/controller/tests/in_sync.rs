@@ -129,10 +129,7 @@ fn a_leader_that_has_recovered_says_so_and_gets_company() {
 
 fn resign(world: &mut World, isr: &[i32]) -> ErrorCode {
     let request = world.wish(isr);
-    let cluster = Cluster {
-        image: &world.image,
-        rules: &world.rules,
-    };
+    let cluster = Cluster::new(&world.image, &world.rules);
     let decision = cluster.alter_partitions_or_resign(&mut world.sessions, world.now, &request);
     world.apply(decision).expect("a known broker").topics[0].partitions[0].error_code
 }

@@ -99,10 +99,7 @@ impl World {
     }
 
     fn assign_to(&mut self, id: i32, directory: Uuid) {
-        let partition = PartitionId {
-            topic: self.image.topic("t").unwrap().id,
-            index: PartitionIndex(0),
-        };
+        let partition = PartitionId::new(self.image.topic("t").unwrap().id, 0);
         let request = AssignReplicasToDirsRequest {
             broker_id: id,
             broker_epoch: self.epoch(id),

@@ -68,17 +68,11 @@ impl World {
     }
 
     fn cluster(&self) -> Cluster<'_> {
-        Cluster {
-            image: &self.image,
-            rules: &self.rules,
-        }
+        Cluster::new(&self.image, &self.rules)
     }
 
     fn unregister(&mut self, id: NodeId) -> Decision<Result<(), Refusal>> {
-        let cluster = Cluster {
-            image: &self.image,
-            rules: &self.rules,
-        };
+        let cluster = Cluster::new(&self.image, &self.rules);
         cluster.unregister(&mut self.sessions, id)
     }
 
@@ -91,10 +85,7 @@ impl World {
     }
 
     fn register(&mut self, asked: &Registration) -> Result<i64, Refusal> {
-        let cluster = Cluster {
-            image: &self.image,
-            rules: &self.rules,
-        };
+        let cluster = Cluster::new(&self.image, &self.rules);
         let decision = cluster.register(&mut self.sessions, self.now, self.end, asked);
         self.apply(decision)
     }
@@ -112,10 +103,7 @@ impl World {
             ..Default::default()
         };
         set(&mut request);
-        let cluster = Cluster {
-            image: &self.image,
-            rules: &self.rules,
-        };
+        let cluster = Cluster::new(&self.image, &self.rules);
         let decision = cluster.heartbeat(&mut self.sessions, self.now, self.end, &request);
         self.apply(decision)
     }
@@ -144,10 +132,7 @@ impl World {
     }
 
     fn fence_silent(&mut self) -> Vec<NodeId> {
-        let cluster = Cluster {
-            image: &self.image,
-            rules: &self.rules,
-        };
+        let cluster = Cluster::new(&self.image, &self.rules);
         let decision = cluster.fence_silent(&mut self.sessions, self.now);
         self.apply(decision)
     }

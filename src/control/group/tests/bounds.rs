@@ -78,10 +78,7 @@ fn a_restart_that_makes_the_group_larger_than_a_batch_is_refused_and_changes_not
     bench.pass_ms(3_000);
     let joined = bench.joined(ticket);
     let members = bench.sync_all(&[joined]);
-    let large = Join {
-        protocols: vec![protocol("range", &[0; 2000])],
-        ..join_static("", "a")
-    };
+    let large = join_static("", "a").offering("range", &[0; 2000]);
     let ticket = bench.send(large.into());
     assert_eq!(bench.joined(ticket).error, ErrorCode::UNKNOWN_SERVER_ERROR);
     assert_eq!(bench.heartbeat(&members[0], 1), ErrorCode::NONE);

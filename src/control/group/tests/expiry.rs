@@ -69,10 +69,7 @@ fn offsets_of_a_topic_that_members_no_longer_read_expire_after_their_commit() {
 #[test]
 fn while_it_is_not_known_what_members_read_nothing_expires() {
     let mut bench = bench();
-    let odd = Join {
-        protocols: vec![protocol("range", b"?")],
-        ..join("")
-    };
+    let odd = join("").offering("range", b"?");
     let ticket = bench.send(odd.into());
     bench.pass_ms(3_000);
     let joined = bench.joined(ticket);

@@ -266,10 +266,7 @@ fn an_unchanged_join_of_a_follower_only_hears_of_the_generation() {
     assert_eq!((joined.error, joined.generation), (ErrorCode::NONE, 1));
     assert_eq!(bench.state("g"), "Stable");
 
-    let changed = Join {
-        protocols: vec![protocol("range", &subscription(&["t", "u"]))],
-        ..join(&members[1])
-    };
+    let changed = join(&members[1]).offering("range", &subscription(&["t", "u"]));
     let ticket = bench.send(changed.into());
     assert!(bench.is_waiting(ticket));
     assert_eq!(bench.state("g"), "PreparingRebalance");
@@ -290,10 +287,7 @@ fn who_did_not_hear_that_it_joined_is_told_again_while_the_leader_assigns() {
     }
     assert_eq!(bench.state("g"), "CompletingRebalance");
 
-    let changed = Join {
-        protocols: vec![protocol("range", b"else")],
-        ..join(&second.member)
-    };
+    let changed = join(&second.member).offering("range", b"else");
     let ticket = bench.send(changed.into());
     assert!(bench.is_waiting(ticket));
     assert_eq!(bench.state("g"), "PreparingRebalance");
@@ -304,10 +298,7 @@ fn who_does_not_rejoin_in_time_is_left_behind() {
     let mut bench = Bench::new();
     let members = bench.stable_group(3);
     let third = bench.send(join(&members[2]).into());
-    let changed = Join {
-        protocols: vec![protocol("range", b"else")],
-        ..join(&members[1])
-    };
+    let changed = join(&members[1]).offering("range", b"else");
     assert_eq!(bench.joined(third).generation, 1);
     let second = bench.send(changed.into());
     let third = bench.send(join(&members[2]).into());

@@ -396,6 +396,14 @@ fn protocol(name: &str, metadata: &[u8]) -> Protocol {
     }
 }
 
+impl Join {
+    /// The same join with only that protocol.
+    fn offering(self, name: &str, metadata: &[u8]) -> Join {
+        let protocols = vec![protocol(name, metadata)];
+        Join { protocols, ..self }
+    }
+}
+
 /// A subscription of consumers, version 0.
 fn subscription(topics: &[&str]) -> Vec<u8> {
     let mut bytes = vec![0, 0];

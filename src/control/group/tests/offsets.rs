@@ -240,10 +240,7 @@ fn offsets_of_topics_that_consumers_read_stay() {
 #[test]
 fn consumers_that_cannot_be_understood_may_read_anything() {
     let mut bench = Bench::new();
-    let odd = Join {
-        protocols: vec![protocol("range", b"?")],
-        ..join("")
-    };
+    let odd = join("").offering("range", b"?");
     let ticket = bench.send(odd.into());
     bench.pass_ms(3_000);
     let joined = bench.joined(ticket);
@@ -264,10 +261,7 @@ fn a_subscription_is_read_as_version_0_whatever_follows() {
         let mut said = subscription(&["t"]);
         said[1] = 1;
         said.extend(tail);
-        let join = Join {
-            protocols: vec![protocol("range", &said)],
-            ..join("")
-        };
+        let join = join("").offering("range", &said);
         bench.send(join.into());
     }
     bench.pass_ms(GATHER_MS);

@@ -212,10 +212,7 @@ fn a_static_member_that_does_not_rejoin_stays_until_its_session_ends() {
     bench.pass_ms(GATHER_MS);
     let joined = tickets.map(|ticket| bench.joined(ticket));
     let members = bench.sync_all(&joined);
-    let changed = Join {
-        protocols: vec![protocol("range", b"else")],
-        ..join_static(&members[1], "a")
-    };
+    let changed = join_static(&members[1], "a").offering("range", b"else");
     let ticket = bench.send(changed.into());
     bench.pass_ms(REBALANCE_MS as u64);
     let joined = bench.joined(ticket);

@@ -1,6 +1,7 @@
 //! Tests of single voters, whose messages are passed by hand.
 
 use super::*;
+use crate::prelude::*;
 use crate::quorum::journal;
 use millstream_model::fixtures::at_us;
 
@@ -25,10 +26,7 @@ fn checkpoint(index: u64) -> Applied {
         members: (1..=3).map(member).collect(),
         ..Applied::default()
     };
-    applied.state.position = LogPosition {
-        end: Offset(5),
-        epoch: LeaderEpoch(1),
-    };
+    applied.state.position = LogPosition::new(5, 1);
     applied
 }
 

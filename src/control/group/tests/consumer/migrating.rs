@@ -46,10 +46,7 @@ pub(super) fn classic_join(member: &str, owned: &[i32]) -> Join {
         rack_id: None,
     };
     let metadata = subscription.to_bytes(1).expect("a version");
-    Join {
-        protocols: vec![protocol("range", &metadata)],
-        ..join(member)
-    }
+    join(member).offering("range", &metadata)
 }
 
 /// A stable classic group with partitions of "t" assigned to its members, the leader first.
@@ -339,15 +336,9 @@ fn what_a_classic_member_must_say_it_must_say_to_a_consumer_group_too() {
         ..classic_join("", &[])
     };
     assert_eq!(error(&mut bench, other_type), inconsistent);
-    let other_protocol = Join {
-        protocols: vec![protocol("other", &subscription(&["t"]))],
-        ..classic_join("", &[])
-    };
+    let other_protocol = classic_join("", &[]).offering("other", &subscription(&["t"]));
     assert_eq!(error(&mut bench, other_protocol), inconsistent);
-    let malformed = Join {
-        protocols: vec![protocol("range", b"x")],
-        ..classic_join("", &[])
-    };
+    let malformed = classic_join("", &[]).offering("range", b"x");
     assert_eq!(error(&mut bench, malformed), inconsistent);
 
     let generation = joined.generation;
