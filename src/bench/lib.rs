@@ -75,7 +75,7 @@ pub mod internal {
     pub use super::report::chart::{Axis, Chart, Scale, Series, svg_document};
     pub use super::report::html::percentile_label;
     pub use super::sample::{Latencies, Metric};
-    pub use super::settings::{acks, codec};
+    pub use super::settings::{acks, codec, key_value};
     pub use super::units::{bytes, count, micros, parse_size, seconds, short};
 
     /// Like [`Options::run`], but leaves the warning about unused properties to the caller.

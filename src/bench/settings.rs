@@ -467,7 +467,8 @@ fn size_range(text: &str) -> Result<RangeInclusive<usize>, String> {
     }
 }
 
-fn key_value(text: &str) -> Result<(String, String), &'static str> {
+/// Parses `key=value`. The key is trimmed and must not be empty.
+pub fn key_value(text: &str) -> Result<(String, String), String> {
     let (key, value) = text
         .split_once('=')
         .filter(|(key, _)| !key.trim().is_empty())

@@ -30,20 +30,6 @@ fn colour(system: &str) -> usize {
         .unwrap_or(COLOURS.len())
 }
 
-fn line(
-    label: &str,
-    colour: usize,
-    stroke: &'static str,
-    points: impl IntoIterator<Item = (f64, f64)>,
-) -> Series {
-    Series {
-        label: label.into(),
-        colour,
-        stroke,
-        points: points.into_iter().collect(),
-    }
-}
-
 fn chart(title: &str, x: Axis, y: Axis, series: Vec<Series>) -> Chart<'_> {
     Chart {
         title,
@@ -77,7 +63,7 @@ pub fn latency(result: &CaseResult) -> String {
                     histogram.value_at_quantile(quantile) as f64 / 1e3,
                 )
             });
-            series.push(line(
+            series.push(Series::new(
                 &format!("{}{suffix}", runs.system),
                 colour(&runs.system),
                 stroke,
@@ -113,7 +99,7 @@ pub fn by_size(title: &str, results: &[&CaseResult]) -> String {
                         value(result.summary(system, *quantity)?),
                     ))
                 });
-                series.push(line(
+                series.push(Series::new(
                     &format!("{system}{suffix}"),
                     colour(system),
                     stroke,
@@ -149,7 +135,7 @@ pub fn over_time(result: &CaseResult) -> String {
             let us = |slice: &Slice| {
                 Some(slice.latencies.get(metric)?.value_at_quantile(quantile) as f64 / 1e3)
             };
-            line(
+            Series::new(
                 label,
                 colour(&runs.system),
                 stroke,
@@ -165,7 +151,7 @@ pub fn over_time(result: &CaseResult) -> String {
         let rate = |label, colour, bytes: fn(&Slice) -> u64| {
             let points =
                 slices().map(|(at, slice)| (at, bytes(slice) as f64 / 1e6 / outcome.slice_s));
-            line(
+            Series::new(
                 label,
                 colour,
                 "",
@@ -181,9 +167,9 @@ pub fn over_time(result: &CaseResult) -> String {
             .flat_map(|rate| &rate.points)
             .fold(0.0, |top, point| point.1.max(top));
         let events = outcome.events.iter();
-        rates.extend(
-            events.map(|(at, event)| line(event, EVENT_COLOUR, "dashed", [(*at, 0.0), (*at, top)])),
-        );
+        rates.extend(events.map(|(at, event)| {
+            Series::new(event, EVENT_COLOUR, "dashed", [(*at, 0.0), (*at, top)])
+        }));
         let title = format!("{}: {}, last round", result.case.title, runs.system);
         charts.push((
             format!("{title}, {} latency", metric.name()),
@@ -203,7 +189,7 @@ pub fn over_time(result: &CaseResult) -> String {
 pub fn since_start(title: &str, warmings: &[&Warming]) -> String {
     let watched = warmings.iter().filter(|warming| warming.is_watched);
     let series = watched.map(|warming| {
-        line(
+        Series::new(
             &warming.system,
             colour(&warming.system),
             "",

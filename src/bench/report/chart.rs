@@ -99,6 +99,23 @@ pub struct Series {
     pub points: Vec<(f64, f64)>,
 }
 
+impl Series {
+    /// A line through `points`.
+    pub fn new(
+        label: &str,
+        colour: usize,
+        stroke: &'static str,
+        points: impl IntoIterator<Item = (f64, f64)>,
+    ) -> Series {
+        Series {
+            label: label.into(),
+            colour,
+            stroke,
+            points: points.into_iter().collect(),
+        }
+    }
+}
+
 /// A labelled, shaded range of the x axis.
 pub struct Band {
     pub(super) label: &'static str,

@@ -213,12 +213,7 @@ fn percentiles(runs: &[Report]) -> String {
             .into_iter()
             .flatten()
             .map(|(percentile, us)| (*percentile, *us as f64));
-        Series {
-            label: label.to_owned(),
-            colour,
-            stroke: "",
-            points: points.collect(),
-        }
+        Series::new(label, colour, "", points)
     };
     let chart = |title: &str, series| {
         Chart {
@@ -304,12 +299,8 @@ fn explanation(run: &Report) -> String {
                     value(interval.latency_us.get(&metric)?) as f64,
                 ))
             });
-            series.push(Series {
-                label: format!("{} {name}", metric.name()),
-                colour: metric as usize,
-                stroke,
-                points: points.collect(),
-            });
+            let label = format!("{} {name}", metric.name());
+            series.push(Series::new(&label, metric as usize, stroke, points));
         }
     }
     let chart = Chart {
@@ -336,12 +327,7 @@ fn timeline(run: &Report) -> String {
             .intervals
             .iter()
             .filter_map(|interval| Some((interval.end_seconds, value(interval)?)));
-        Series {
-            label: label.to_owned(),
-            colour,
-            stroke,
-            points: points.collect(),
-        }
+        Series::new(label, colour, stroke, points)
     };
     let rates = vec![
         series("target", GREY, "faint", &|interval| interval.target_rate),
@@ -405,12 +391,7 @@ fn overlaid_timelines(runs: &[Report]) -> String {
                 .map_or(0.0, |first| first.end_seconds - first.seconds);
             let points = measured()
                 .filter_map(|interval| Some((interval.end_seconds - start, value(run, interval)?)));
-            Series {
-                label: run.name.clone(),
-                colour,
-                stroke: "",
-                points: points.collect(),
-            }
+            Series::new(&run.name, colour, "", points)
         });
         time_chart(title, y, &[], series.collect())
     };

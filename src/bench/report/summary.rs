@@ -348,12 +348,7 @@ impl Summary {
                 .split_once('=')
                 .map_or("median", |(flag, _)| flag);
             let label = if label.is_empty() { flag } else { label };
-            series.push(Series {
-                label: label.to_owned(),
-                colour,
-                stroke: "",
-                points,
-            });
+            series.push(Series::new(label, colour, "", points));
         }
         let chart = Chart {
             title: name,
