@@ -1,7 +1,6 @@
 //! ACLs: the list, and adding and deleting bindings.
 
 use super::{Context, Failure, Output, Paged, Result, confirm, parse};
-use axum::http::StatusCode;
 use millstream::metadata::Acl;
 use millstream::security::{Operation, Principal, ResourceType, host_address};
 use millstream::wire::ErrorCode;
@@ -73,11 +72,7 @@ pub fn add(context: &Context, body: &[u8]) -> Result<Output> {
     }
     acls.iter_mut().try_for_each(Rule::normalize)?;
     let bindings: Vec<AclBinding> = acls.iter().map(Rule::binding).collect::<Result<_>>()?;
-    let results = context
-        .viewer
-        .client
-        .for_change(None)
-        .create_acls(&bindings)?;
+    let results = context.admin().create_acls(&bindings)?;
     for (rule, _) in acls
         .iter()
         .zip(&results)
@@ -100,10 +95,10 @@ pub fn delete(context: &Context, body: &[u8]) -> Result<Output> {
 
     let Request { acl, confirmation } = parse(body)?;
     confirm(&acl.principal, &confirmation)?;
-    let mut admin = context.viewer.client.for_change(None);
+    let mut admin = context.admin();
     let result = admin.delete_acls(&[acl.binding()?])?.pop();
     if !result.unwrap_or_default().check("delete the ACL")? {
-        return Err(Failure::new(StatusCode::NOT_FOUND, "There is no such ACL."));
+        return Err(Failure::not_found("There is no such ACL."));
     }
     context.audit(format_args!("deleted the ACL {acl}"));
     Ok(json!({}).into())

@@ -1,8 +1,7 @@
 //! A broker's settings, and its maintenance mark.
 
-use super::changes::connect;
+use super::changes::{alter_config, connect};
 use super::{Context, Failure, Output, Result, parse};
-use axum::http::StatusCode;
 use millstream::config::Source;
 use millstream_client::internal::{
     AdminClient, ConfigChange, ConfigDetails, ConfigProperty, MAINTENANCE, To, resource,
@@ -122,15 +121,8 @@ pub fn alter_setting(context: &Context, body: &[u8]) -> Result<Output> {
     };
     // The value may be a secret, so it is not logged.
     if let Some(node) = broker {
-        let mut admin = connect(&context.view(Some(&[]))?, broker, "broker")?;
-        let result = admin.alter_configs(
-            To::Any,
-            resource::BROKER,
-            &node.to_string(),
-            &[(&name, change)],
-            false,
-        )?;
-        result.check("change the setting")?;
+        let admin = connect(&context.view(Some(&[]))?, broker, "broker")?;
+        alter_config(admin, (resource::BROKER, &node.to_string()), &name, change)?;
         context.audit(format_args!("{verb} {name:?} of broker {node}"));
     } else {
         alter_default(context, &name, change)?;
@@ -155,10 +147,7 @@ pub fn set_maintenance(context: &Context, body: &[u8]) -> Result<Output> {
             .query_own(AdminClient::describe_cluster)?;
         let brokers = cluster.check("describe the cluster")?.brokers;
         if brokers.iter().all(|known| known.broker_id != broker) {
-            return Err(Failure::new(
-                StatusCode::NOT_FOUND,
-                "There is no such broker.",
-            ));
+            return Err(Failure::not_found("There is no such broker."));
         }
         (ConfigChange::Append(&id), "started")
     } else {
@@ -171,13 +160,6 @@ pub fn set_maintenance(context: &Context, body: &[u8]) -> Result<Output> {
 
 /// Changes a dynamic default of all brokers.
 pub fn alter_default(context: &Context, name: &str, change: ConfigChange<'_>) -> Result<()> {
-    let mut admin = context.viewer.client.for_change(None);
-    let result = admin.alter_configs(
-        To::Any,
-        resource::BROKER,
-        ALL_BROKERS,
-        &[(name, change)],
-        false,
-    )?;
-    Ok(result.check("change the setting")?)
+    let all = (resource::BROKER, ALL_BROKERS);
+    alter_config(context.admin(), all, name, change)
 }

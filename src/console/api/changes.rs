@@ -37,6 +37,16 @@ pub fn connect(view: &View<'_>, node: Option<i32>, role: &str) -> Result<AdminCl
     Ok(view.client.for_change(Some(address)))
 }
 
+pub fn alter_config(
+    mut admin: AdminClient,
+    (kind, resource): (i8, &str),
+    name: &str,
+    change: ConfigChange<'_>,
+) -> Result<()> {
+    let result = admin.alter_configs(To::Any, kind, resource, &[(name, change)], false)?;
+    Ok(result.check("change the setting")?)
+}
+
 pub fn create_topic(context: &Context, body: &[u8]) -> Result<Output> {
     #[derive(Deserialize)]
     struct Request {
@@ -54,7 +64,7 @@ pub fn create_topic(context: &Context, body: &[u8]) -> Result<Output> {
         replication_factor: request.replication_factor.unwrap_or(-1),
         configs: &request.settings,
     };
-    let mut admin = context.viewer.client.for_change(None);
+    let mut admin = context.admin();
     let results = admin.create_topics(&[topic], &[], false)?;
     check_all(results, &format!("create topic {}", request.topic))?;
     context.audit(format_args!("created topic {:?}", request.topic));
@@ -71,7 +81,7 @@ pub fn add_partitions(context: &Context, body: &[u8]) -> Result<Output> {
 
     let Request { topic, partitions } = parse(body)?;
     users_topic(&context.view(Some(&[&topic]))?, &topic)?;
-    let mut admin = context.viewer.client.for_change(None);
+    let mut admin = context.admin();
     let results = admin.create_partitions(&[&topic], partitions, false)?;
     let operation = format!("grow topic {topic} to {partitions} partitions");
     check_all(results, &operation)?;
@@ -102,10 +112,7 @@ pub fn alter_setting(context: &Context, body: &[u8]) -> Result<Output> {
             internal.contents()
         )));
     }
-    let mut admin = context.viewer.client.for_change(None);
-    let result =
-        admin.alter_configs(To::Any, resource::TOPIC, &topic, &[(&name, change)], false)?;
-    result.check("change the setting")?;
+    alter_config(context.admin(), (resource::TOPIC, &topic), &name, change)?;
     context.audit(format_args!("changed {name:?} of topic {topic:?}"));
     Ok(json!({}).into())
 }

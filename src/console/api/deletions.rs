@@ -14,18 +14,16 @@ struct Topic {
     confirmation: String,
 }
 
+fn confirmed_topic(body: &[u8]) -> Result<String> {
+    let request: Topic = parse(body)?;
+    confirm(&request.topic, &request.confirmation)?;
+    Ok(request.topic)
+}
+
 pub fn delete_topic(context: &Context, body: &[u8]) -> Result<Output> {
-    let Topic {
-        topic,
-        confirmation,
-    } = parse(body)?;
-    confirm(&topic, &confirmation)?;
+    let topic = confirmed_topic(body)?;
     users_topic(&context.view(Some(&[&topic]))?, &topic)?;
-    let results = context
-        .viewer
-        .client
-        .for_change(None)
-        .delete_topics(&[&topic])?;
+    let results = context.admin().delete_topics(&[&topic])?;
     check_all(results, &format!("delete topic {topic}"))?;
     context.audit(format_args!("deleted topic {topic:?}"));
     Ok(json!({}).into())
@@ -33,11 +31,7 @@ pub fn delete_topic(context: &Context, body: &[u8]) -> Result<Output> {
 
 /// Deletes the records below the high watermarks. Nothing is deleted while a partition has no leader.
 pub fn empty_topic(context: &Context, body: &[u8]) -> Result<Output> {
-    let Topic {
-        topic,
-        confirmation,
-    } = parse(body)?;
-    confirm(&topic, &confirmation)?;
+    let topic = confirmed_topic(body)?;
     let view = context.view(Some(&[&topic]))?;
     let leaders = users_topic(&view, &topic)?.indexes().map(|index| {
         let offline = || {

@@ -31,6 +31,7 @@ use axum::http::StatusCode;
 use millstream::security::AUDIT;
 use millstream::wire::ErrorCode;
 use millstream_client::Error;
+use millstream_client::internal::AdminClient;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
@@ -98,7 +99,7 @@ const CALLS: &[(&str, Kind, Handler)] = &[
 pub fn find(name: &str) -> Result<(Kind, Handler)> {
     let found = CALLS.iter().find(|(known, ..)| *known == name);
     let found = found.map(|(_, kind, handler)| (*kind, *handler));
-    found.ok_or_else(|| Failure::new(StatusCode::NOT_FOUND, "There is no such call."))
+    found.ok_or_else(|| Failure::not_found("There is no such call."))
 }
 
 /// Who calls.
@@ -111,6 +112,11 @@ pub struct Context {
 impl Context {
     fn view(&self, topics: Option<&[&str]>) -> Result<View<'_>> {
         Ok(View::new(&self.viewer.client, topics)?)
+    }
+
+    /// A connection to this broker for a change.
+    fn admin(&self) -> AdminClient {
+        self.viewer.client.for_change(None)
     }
 
     fn may_grant(&self) -> bool {
@@ -178,6 +184,10 @@ impl Failure {
 
     pub fn invalid(message: impl Into<String>) -> Failure {
         Failure::new(StatusCode::BAD_REQUEST, message)
+    }
+
+    pub fn not_found(message: impl Into<String>) -> Failure {
+        Failure::new(StatusCode::NOT_FOUND, message)
     }
 
     pub fn forbidden(message: impl Into<String>) -> Failure {

@@ -1,7 +1,6 @@
 //! Client quotas: the list, and setting and removing those of one entity.
 
 use super::{Context, Failure, Output, Paged, Result, confirm, parse};
-use axum::http::StatusCode;
 use millstream_client::internal::{AdminClient, ClientQuota, QuotaEntity};
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -51,8 +50,7 @@ pub fn delete(context: &Context, body: &[u8]) -> Result<Output> {
     let found = describe(context)?
         .into_iter()
         .find(|quota| quota.entity == entity);
-    let quota =
-        found.ok_or_else(|| Failure::new(StatusCode::NOT_FOUND, "There is no such quota."))?;
+    let quota = found.ok_or_else(|| Failure::not_found("There is no such quota."))?;
     let removals: Vec<_> = quota
         .values
         .into_iter()
@@ -66,7 +64,7 @@ fn alter(
     entity: &QuotaEntity,
     changes: &[(String, Option<f64>)],
 ) -> Result<Output> {
-    let mut admin = context.viewer.client.for_change(None);
+    let mut admin = context.admin();
     admin
         .alter_quotas(entity, changes)?
         .check("change the quota")?;

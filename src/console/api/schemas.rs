@@ -62,12 +62,7 @@ pub fn describe(context: &Context, body: &[u8]) -> Result<Output> {
         left,
         right,
     } = parse(body)?;
-    let off = || {
-        Failure::new(
-            StatusCode::NOT_FOUND,
-            "This broker's schema registry is off.",
-        )
-    };
+    let off = || Failure::not_found("This broker's schema registry is off.");
     let mut registry = own_registry(context).ok_or_else(off)?;
     let (versions, level) = (
         registry.versions(&subject, false)?,

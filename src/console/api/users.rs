@@ -1,7 +1,6 @@
 //! SCRAM users: the list, and creating, changing and deleting their credentials.
 
 use super::{Context, Failure, Output, Paged, Result, confirm, parse};
-use axum::http::StatusCode;
 use millstream::wire::ErrorCode;
 use millstream_auth::sasl::ScramMechanism;
 use millstream_client::internal::AdminClient;
@@ -42,7 +41,7 @@ pub fn list(context: &Context, body: &[u8]) -> Result<Output> {
 /// With both mechanisms, as `millstream users set` does.
 pub fn create(context: &Context, body: &[u8]) -> Result<Output> {
     let request: Password = parse(body)?;
-    let mut admin = context.viewer.client.for_change(None);
+    let mut admin = context.admin();
     if !credentials(&mut admin, &request.user)?.is_empty() {
         return Err(Failure::invalid("This user exists already."));
     }
@@ -54,7 +53,7 @@ pub fn create(context: &Context, body: &[u8]) -> Result<Output> {
 /// Of every mechanism that the user has, so that none keeps the old password.
 pub fn change_password(context: &Context, body: &[u8]) -> Result<Output> {
     let request: Password = parse(body)?;
-    let mut admin = context.viewer.client.for_change(None);
+    let mut admin = context.admin();
     let credentials = existing(&mut admin, &request.user)?;
     request.set(context, &mut admin, &credentials)
 }
@@ -68,7 +67,7 @@ pub fn delete(context: &Context, body: &[u8]) -> Result<Output> {
 
     let Request { user, confirmation } = parse(body)?;
     confirm(&user, &confirmation)?;
-    let mut admin = context.viewer.client.for_change(None);
+    let mut admin = context.admin();
     for (mechanism, _) in existing(&mut admin, &user)? {
         let name = mechanism.name();
         let result = admin.delete_credential(&user, mechanism)?;
@@ -105,7 +104,7 @@ impl Password {
 
 fn existing(admin: &mut AdminClient, user: &str) -> Result<Vec<Credential>> {
     let found = Some(credentials(admin, user)?).filter(|found| !found.is_empty());
-    found.ok_or_else(|| Failure::new(StatusCode::NOT_FOUND, "There is no such user."))
+    found.ok_or_else(|| Failure::not_found("There is no such user."))
 }
 
 fn credentials(admin: &mut AdminClient, user: &str) -> Result<Vec<Credential>> {
