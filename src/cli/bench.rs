@@ -117,14 +117,7 @@ fn stages_between(before: &Stats, after: &Stats) -> BrokerStages {
         (after.worked_us.saturating_sub(before.worked_us) as f64 / elapsed_us).min(1.0)
     });
     let stages = after.stages.iter().map(|stage| {
-        let earlier = before
-            .stages
-            .iter()
-            .find(|earlier| earlier.stage == stage.stage && earlier.class == stage.class);
-        let times = earlier.map_or_else(
-            || stage.times.clone(),
-            |earlier| stage.times.since(&earlier.times),
-        );
+        let times = stats::times_since(stage, before);
         let [p50_us, p99_us, max_us] = [0.5, 0.99, 1.0]
             .map(|quantile| times.value_at(quantile) as f64 * stage.unit_ns as f64 / 1e3);
         Stage {

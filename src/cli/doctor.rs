@@ -2,7 +2,7 @@
 
 use crate::client::Connect;
 use crate::failure::Failure;
-use crate::output::{Out, plural, seconds};
+use crate::output::{Out, counted, seconds};
 use clap::Args;
 use millstream_doctor::internal::{Report, examine};
 use millstream_doctor::{Options, Severity};
@@ -51,7 +51,7 @@ impl Doctor {
         out.flush()?;
         match report.findings.len() {
             0 => Ok(()),
-            findings => Err(Failure::not_safe(count(findings, "finding"))),
+            findings => Err(Failure::not_safe(counted(findings, "finding"))),
         }
     }
 }
@@ -60,9 +60,9 @@ fn show(report: &Report, out: &mut Out) -> Result<(), Failure> {
     out.line(format!(
         "cluster {}: {}, {} and {}, watched for {} s",
         report.cluster_id,
-        count(report.brokers, "broker"),
-        count(report.topics, "topic"),
-        count(report.groups, "group"),
+        counted(report.brokers, "broker"),
+        counted(report.topics, "topic"),
+        counted(report.groups, "group"),
         seconds(report.interval_ms as i64),
     ))?;
     for note in &report.notes {
@@ -124,8 +124,4 @@ fn show_entry(
         out.line(format!("{label:8}  {fact}"))?;
     }
     out.line(format!("fix       {fix}"))
-}
-
-fn count(number: usize, noun: &str) -> String {
-    format!("{number} {}", plural(number as u64, noun))
 }

@@ -8,7 +8,7 @@ use millstream::internal::ROOT_LOGGER;
 use millstream::metadata::Resource;
 use millstream::types::NodeId;
 use millstream_client::internal::{AdminClient, ConfigChange, ConfigDetails, Routing};
-use serde_json::{Map, Value, json};
+use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -99,13 +99,13 @@ impl LogLevel {
                 Err(failure) => failures.push(failure),
             }
         }
-        show(&mut out, done)?;
-        out.flush()?;
-        let last = failures.pop();
-        for failure in failures {
-            failure.report();
+        if !out.json && !done.is_empty() {
+            out.table(&table(done.clone()))?;
         }
-        last.map_or(Ok(()), Err)
+        let nodes = done
+            .iter()
+            .map(|(node, levels)| json!({ "id": node.0, "levels": levels }));
+        out.conclude(|| json!({ "nodes": Value::from_iter(nodes) }), failures)
     }
 }
 
@@ -158,17 +158,7 @@ pub(super) fn describe(client: &mut AdminClient, node: NodeId) -> Result<Levels,
     Ok(levels)
 }
 
-fn show(out: &mut Out, nodes: Vec<(NodeId, Levels)>) -> Result<(), Failure> {
-    if out.json {
-        let nodes = nodes.into_iter().map(|(node, levels)| {
-            let levels = levels.into_iter().map(|(name, level)| (name, level.into()));
-            json!({ "id": node.0, "levels": levels.collect::<Map<String, Value>>() })
-        });
-        return out.document(&json!({ "nodes": nodes.collect::<Vec<Value>>() }));
-    }
-    if nodes.is_empty() {
-        return Ok(());
-    }
+fn table(nodes: Vec<(NodeId, Levels)>) -> Table {
     let mut table = Table::new(&[">NODE", "MODULE", "LEVEL"]);
     for (node, mut levels) in nodes {
         let root = levels.remove_entry(ROOT_LOGGER);
@@ -176,5 +166,5 @@ fn show(out: &mut Out, nodes: Vec<(NodeId, Levels)>) -> Result<(), Failure> {
             table.row([node.to_string(), module, level]);
         }
     }
-    out.table(&table)
+    table
 }

@@ -104,19 +104,19 @@ fn check(config: BrokerConfig) -> Result<(), StartError> {
     Ok(())
 }
 
-struct PropertiesFile {
+pub(super) struct PropertiesFile {
     name: String,
     bytes: Vec<u8>,
 }
 
 impl PropertiesFile {
-    fn read(path: &Path) -> Result<PropertiesFile, String> {
+    pub(super) fn read(path: &Path) -> Result<PropertiesFile, String> {
         let name = path.display().to_string();
         let bytes = std::fs::read(path).map_err(|error| format!("{name}: {error}"))?;
         Ok(PropertiesFile { name, bytes })
     }
 
-    fn contents(&self) -> (&str, &[u8]) {
+    pub(super) fn contents(&self) -> (&str, &[u8]) {
         (&self.name, &self.bytes)
     }
 }

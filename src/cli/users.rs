@@ -1,6 +1,6 @@
 //! `millstream users`: the cluster's SCRAM credentials. A password is salted here and never sent.
 
-use crate::client::{Client, Connect};
+use crate::client::{Client, Connect, accepted};
 use crate::failure::Failure;
 use crate::output::{Out, Table};
 use clap::{Args, Subcommand, ValueEnum};
@@ -105,14 +105,11 @@ fn list(client: &mut Client, mut users: Vec<String>, out: &mut Out) -> Result<()
             &json!({ "credentials": credentials.iter().map(to_json).collect::<Vec<Value>>() }),
         );
     }
-    let mut table = Table::new(&["USER", "MECHANISM", ">ITERATIONS"]);
-    for credential in credentials {
-        table.row([
-            credential.user,
-            credential.mechanism.name().to_owned(),
-            credential.iterations.to_string(),
-        ]);
-    }
+    let table = Table::of(&credentials)
+        .column("USER", |credential| &credential.user)
+        .column("MECHANISM", |credential| credential.mechanism.name())
+        .column(">ITERATIONS", |credential| credential.iterations)
+        .build();
     out.table(&table)
 }
 
@@ -159,19 +156,13 @@ fn select(
 
 /// The credentials of these users, or of all if none is given.
 fn describe(client: &mut Client, users: &[String]) -> Result<Vec<Credential>, Failure> {
-    let described = client.describe_users(users)?;
-    check("users", described.code, described.message.as_deref())?;
     let mut credentials = Vec::new();
-    for (user, result) in described.value {
+    for (user, result) in accepted(client.describe_users(users)?, "users")? {
         if result.code == ErrorCode::RESOURCE_NOT_FOUND {
             continue;
         }
-        check(
-            &format!("user '{user}'"),
-            result.code,
-            result.message.as_deref(),
-        )?;
-        credentials.extend(result.value.iter().filter_map(|info| {
+        let infos = accepted(result, &format!("user '{user}'"))?;
+        credentials.extend(infos.iter().filter_map(|info| {
             let mechanism = ScramMechanism::from_id(info.mechanism)?;
             Some(Credential {
                 user: user.clone(),
@@ -194,8 +185,7 @@ fn alter(
 ) -> Result<(), Failure> {
     for mechanism in mechanisms {
         let subject = format!("the {} credential of '{user}'", mechanism.name());
-        let result = change(*mechanism)?;
-        check(&subject, result.code, result.message.as_deref())?;
+        accepted(change(*mechanism)?, &subject)?;
         if !out.json {
             out.line(format!("{verb} {subject}"))?;
         }
@@ -208,14 +198,6 @@ fn alter(
         out.document(&json!({ "user": user, verb: names }))?;
     }
     Ok(())
-}
-
-fn check(subject: &str, code: ErrorCode, message: Option<&str>) -> Result<(), Failure> {
-    if code.is_none() {
-        Ok(())
-    } else {
-        Err(Failure::refused(subject, code, message))
-    }
 }
 
 fn no_such_user(user: &str) -> Failure {

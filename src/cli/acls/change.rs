@@ -49,11 +49,7 @@ impl Bindings {
         self.check_effective()?;
         let created = client.create_acls(&bindings(&acls))?;
         let results = acls.into_iter().zip(created).map(|(acl, result)| {
-            check(
-                &format!("ACL {acl}"),
-                result.code,
-                result.message.as_deref(),
-            )?;
+            check(result, &format!("ACL {acl}"))?;
             Ok(Some(acl))
         });
         report(out, results)
@@ -71,12 +67,8 @@ impl Bindings {
         let acls = self.acls(&hosts)?;
         let deleted = client.delete_acls(&bindings(&acls))?;
         let results = acls.into_iter().zip(deleted).map(|(acl, result)| {
-            check(
-                &format!("ACL {acl}"),
-                result.code,
-                result.message.as_deref(),
-            )?;
-            Ok(result.value.then_some(acl))
+            let has_matched = check(result, &format!("ACL {acl}"))?;
+            Ok(has_matched.then_some(acl))
         });
         report(out, results)
     }

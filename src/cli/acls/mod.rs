@@ -10,7 +10,8 @@ use clap::{Args, Subcommand};
 use millstream::metadata::Acl;
 use millstream::security::{CLUSTER_NAME, Operation, Principal, ResourceType};
 use millstream::wire::ErrorCode;
-use serde_json::{Value, json};
+use millstream_client::internal::Outcome;
+use serde_json::Value;
 use std::fmt::Debug;
 
 /// Lists, adds, removes and explains access control lists.
@@ -134,8 +135,7 @@ fn describe(
     resource: Option<(ResourceType, &str)>,
 ) -> Result<Vec<Acl>, Failure> {
     let described = client.describe_acls(resource.map(|(kind, name)| (kind.code(), name)))?;
-    check("the ACLs", described.code, described.message.as_deref())?;
-    let acls = described.value.into_iter().map(|acl| Acl {
+    let acls = check(described, "the ACLs")?.into_iter().map(|acl| Acl {
         resource_type: acl.resource_type,
         resource_name: acl.resource_name,
         pattern_type: acl.pattern_type,
@@ -147,10 +147,10 @@ fn describe(
     Ok(acls.collect())
 }
 
-fn check(subject: &str, code: ErrorCode, message: Option<&str>) -> Result<(), Failure> {
-    let failure = || Failure::refused(subject, code, message);
-    match code {
-        ErrorCode::NONE => Ok(()),
+fn check<T>(outcome: Outcome<T>, subject: &str) -> Result<T, Failure> {
+    let failure = || Failure::refused(subject, outcome.code, outcome.message.as_deref());
+    match outcome.code {
+        ErrorCode::NONE => Ok(outcome.value),
         ErrorCode::SECURITY_DISABLED => Err(failure().advise("set authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer on every node")),
         ErrorCode::UNSUPPORTED_VERSION => Err(failure().advise("raise it with `millstream cluster features upgrade`, or name single addresses")),
         _ => Err(failure()),
@@ -208,24 +208,16 @@ fn cells(acl: &Acl) -> [String; 7] {
 }
 
 fn to_json(acl: &Acl) -> Value {
-    let [
-        resource_type,
-        name,
-        pattern,
-        principal,
-        host,
-        operation,
-        permission,
-    ] = cells(acl);
-    json!({
-        "resource_type": resource_type,
-        "resource_name": name,
-        "pattern_type": pattern,
-        "principal": principal,
-        "host": host,
-        "operation": operation,
-        "permission": permission,
-    })
+    let keys = [
+        "resource_type",
+        "resource_name",
+        "pattern_type",
+        "principal",
+        "host",
+        "operation",
+        "permission",
+    ];
+    keys.into_iter().zip(cells(acl)).collect()
 }
 
 /// A name without a type is a user's.

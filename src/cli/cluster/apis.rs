@@ -39,15 +39,12 @@ impl ApiVersions {
             out.document(&json!({ "apis": apis }))?;
             return out.flush();
         }
-        let mut table = Table::new(&[">KEY", "API", ">FIRST", ">LAST"]);
-        for (key, (first, last)) in apis {
-            table.row([
-                key.to_string(),
-                ApiKey(key).name().to_owned(),
-                first.to_string(),
-                last.to_string(),
-            ]);
-        }
+        let table = Table::of(apis)
+            .column(">KEY", |(key, _)| key)
+            .column("API", |(key, _)| ApiKey(key).name())
+            .column(">FIRST", |(_, (first, _))| first)
+            .column(">LAST", |(_, (_, last))| last)
+            .build();
         out.table(&table)?;
         out.flush()
     }

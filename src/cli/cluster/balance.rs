@@ -6,7 +6,9 @@ use crate::output::{Out, Table, list, or_none, plural, size};
 use clap::Args;
 use millstream::wire::ErrorCode;
 use millstream_client::clock::now_ns;
-use millstream_client::internal::{BalancerStatus, BrokerShare, ConfigChange, PartitionMove};
+use millstream_client::internal::{
+    BalancerStatus, BrokerBalance, BrokerShare, ConfigChange, PartitionMove,
+};
 use std::thread::sleep;
 use std::time::Duration;
 
@@ -247,55 +249,40 @@ fn show(out: &mut Out, status: &BalancerStatus, dry_run: bool) -> Result<(), Fai
 }
 
 fn brokers(status: &BalancerStatus) -> Table {
-    let mut table = Table::new(&[
-        ">BROKER",
-        "RACK",
-        "STATE",
-        ">LEADERS",
-        ">REPLICAS",
-        ">BYTES",
-        ">BYTES-IN/S",
-        ">DISK",
-    ]);
-    for broker in &status.brokers {
-        let change =
-            |value: fn(&BrokerShare) -> String| match (value(&broker.before), value(&broker.after))
-            {
-                (before, after) if before == after => before,
-                (before, after) => format!("{before} -> {after}"),
-            };
-        let disk = broker
-            .disk_bytes
-            .zip(broker.free_bytes)
-            .map(|(total, free)| {
-                format!("{:.0}%", 100.0 - 100.0 * free as f64 / total.max(1) as f64)
-            });
-        table.row([
-            broker.id.to_string(),
-            or_none(broker.rack.as_ref()),
-            broker.state.clone(),
-            change(|it| it.leaders.to_string()),
-            change(|it| it.replicas.to_string()),
-            change(|it| size(it.bytes)),
-            change(|it| size(it.bytes_per_second)),
-            or_none(disk),
-        ]);
-    }
-    table
+    let change = |it: &BrokerBalance, value: fn(&BrokerShare) -> String| {
+        let (before, after) = (value(&it.before), value(&it.after));
+        match before == after {
+            true => before,
+            false => format!("{before} -> {after}"),
+        }
+    };
+    let disk = |it: &BrokerBalance| {
+        let used = 100.0 - 100.0 * it.free_bytes? as f64 / it.disk_bytes?.max(1) as f64;
+        Some(format!("{used:.0}%"))
+    };
+    Table::of(&status.brokers)
+        .column(">BROKER", |it| it.id)
+        .optional("RACK", |it| it.rack.as_ref())
+        .column("STATE", |it| &it.state)
+        .column(">LEADERS", |it| change(it, |it| it.leaders.to_string()))
+        .column(">REPLICAS", |it| change(it, |it| it.replicas.to_string()))
+        .column(">BYTES", |it| change(it, |it| size(it.bytes)))
+        .column(">BYTES-IN/S", |it| {
+            change(it, |it| size(it.bytes_per_second))
+        })
+        .optional(">DISK", disk)
+        .build()
 }
 
 fn moves(status: &BalancerStatus) -> Table {
-    let mut table = Table::new(&[
-        "TOPIC",
-        ">PARTITION",
-        "REPLICAS",
-        "NEW-REPLICAS",
-        "GOAL",
-        ">BYTES",
-        "STATE",
-    ]);
-    for it in status.moves.iter().take(MOVES_SHOWN) {
-        let state = match &it.reason {
+    Table::of(status.moves.iter().take(MOVES_SHOWN))
+        .column("TOPIC", |it| &it.topic)
+        .column(">PARTITION", |it| it.partition)
+        .column("REPLICAS", |it| list(&it.from))
+        .column("NEW-REPLICAS", |it| list(&it.to))
+        .column("GOAL", |it| &it.goal)
+        .column(">BYTES", |it| size(it.bytes))
+        .column("STATE", |it| match &it.reason {
             Some(reason) => format!("{}: {reason}", it.state),
             None if it.state == "copying" => {
                 format!(
@@ -304,18 +291,8 @@ fn moves(status: &BalancerStatus) -> Table {
                 )
             }
             None => it.state.clone(),
-        };
-        table.row([
-            it.topic.clone(),
-            it.partition.to_string(),
-            list(&it.from),
-            list(&it.to),
-            it.goal.clone(),
-            size(it.bytes),
-            state,
-        ]);
-    }
-    table
+        })
+        .build()
 }
 
 #[cfg(test)]

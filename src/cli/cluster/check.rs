@@ -5,7 +5,7 @@ use super::quorum::{self, majority};
 use super::selection::name_partitions;
 use crate::client::{Client, Connect, Part, required};
 use crate::failure::Failure;
-use crate::output::{Out, list, plural};
+use crate::output::{Out, counted, list, plural};
 use clap::Args;
 use millstream::config::Address;
 use millstream::wire::DescribeClusterBroker;
@@ -177,9 +177,8 @@ fn quorum_reason(voters: &[i32], remaining: &[i32], stop: &[i32]) -> Option<Reas
     let mut behind = voters.to_vec();
     behind.retain(|id| !remaining.contains(id) && !stop.contains(id));
     let mut message = format!(
-        "the metadata quorum would lose its majority: it needs {needed} of {} {}, and {} would be left",
-        voters.len(),
-        plural(voters.len() as u64, "voter"),
+        "the metadata quorum would lose its majority: it needs {needed} of {}, and {} would be left",
+        counted(voters.len(), "voter"),
         remaining.len(),
     );
     if !behind.is_empty() {
@@ -227,10 +226,9 @@ impl Harm {
             Harm::UnderMinIsr => ("under_min_in_sync", "would be below min.insync.replicas"),
             Harm::Reassignment => ("reassignment", "would be interrupted in a reassignment"),
         };
-        let count = partitions.len();
+        let count = counted(partitions.len(), "partition");
         let named = name_partitions(partitions.iter().map(|it| &it.part));
-        let noun = plural(count as u64, "partition");
-        let mut message = format!("{count} {noun} {consequence}: {named}");
+        let mut message = format!("{count} {consequence}: {named}");
         let lacks_spare = |it: &&Partition| it.replicas.len() <= it.min_in_sync;
         if partitions.iter().any(lacks_spare) {
             message += "; a topic needs more replicas than its min.insync.replicas to spare one";

@@ -58,11 +58,8 @@ impl Decommission {
             if registered.iter().all(|it| it.broker_id != id) {
                 return Err(unknown(id));
             }
-            match out.json {
-                true => out.document(&json!({ "broker": id, "decommissioned": false }))?,
-                false => out.line(format!("broker {id} stays in the cluster"))?,
-            }
-            return out.flush();
+            let document = json!({ "broker": id, "decommissioned": false });
+            return out.finish(format!("broker {id} stays in the cluster"), &document);
         }
         check(&mut client, &status, id)?;
         set_defaults(&mut client, &[(DECOMMISSION, ConfigChange::Append(&text))])?;
@@ -74,24 +71,18 @@ impl Decommission {
         if was_voter && !out.json {
             out.line(format!("removed voter {id}"))?;
         }
-        if out.json {
-            out.document(&json!({
-                "broker": id,
-                "decommissioned": true,
-                "was_voter": was_voter,
-                "is_running": is_running,
-            }))?;
+        let document = json!({
+            "broker": id, "decommissioned": true, "was_voter": was_voter, "is_running": is_running,
+        });
+        let advice = if is_running {
+            "stop it now"
         } else {
-            let advice = if is_running {
-                "stop it now"
-            } else {
-                "do not start it again"
-            };
-            out.line(format!(
-                "broker {id} is decommissioned; {advice}: a new process would join as an empty broker"
-            ))?;
-        }
-        out.flush()
+            "do not start it again"
+        };
+        let line = format!(
+            "broker {id} is decommissioned; {advice}: a new process would join as an empty broker"
+        );
+        out.finish(line, &document)
     }
 }
 
@@ -244,12 +235,8 @@ impl Unregister {
         if replicas == 0 {
             clear_marks(&mut client, id)?;
         }
-        let mut out = Out::new(connect.json);
-        match out.json {
-            true => out.document(&json!({ "broker": id, "unregistered": true }))?,
-            false => out.line(format!("unregistered broker {id}"))?,
-        }
-        out.flush()
+        let document = json!({ "broker": id, "unregistered": true });
+        Out::new(connect.json).finish(format!("unregistered broker {id}"), &document)
     }
 }
 

@@ -6,7 +6,7 @@
 use super::selection::{Selection, name_partitions};
 use crate::client::{Client, Connect, Deadline, Part, To, accepted, group_by};
 use crate::failure::Failure;
-use crate::output::{Out, Table, plural};
+use crate::output::{Out, Table, counted};
 use crate::stats::size;
 use clap::{ArgGroup, Args};
 use millstream::sorted::SortedMap;
@@ -95,7 +95,7 @@ impl MoveReplicas {
         if !out.json && !moves.is_empty() {
             show(&mut out, &moves)?;
         }
-        let count = format!("{} {}", moves.len(), plural(moves.len() as u64, "move"));
+        let count = counted(moves.len(), "move");
         let summary = if moves.is_empty() {
             match self.follow || self.cancel {
                 true => "no move is running".to_owned(),
@@ -113,17 +113,13 @@ impl MoveReplicas {
         } else {
             "dry run; use --execute to apply".to_owned()
         };
-        if out.json {
-            out.document(&json!({
-                "broker": self.broker,
-                "moves": Value::from_iter(moves.iter().map(Move::document)),
-                "executed": (self.execute || self.follow) && !moves.is_empty(),
-                "cancelled": self.cancel && !moves.is_empty(),
-            }))?;
-        } else {
-            out.line(summary)?;
-        }
-        out.flush()
+        let document = json!({
+            "broker": self.broker,
+            "moves": Value::from_iter(moves.iter().map(Move::document)),
+            "executed": (self.execute || self.follow) && !moves.is_empty(),
+            "cancelled": self.cancel && !moves.is_empty(),
+        });
+        out.finish(summary, &document)
     }
 
     fn layout(&self, client: &mut Client) -> Result<Layout, Failure> {
@@ -355,8 +351,8 @@ impl MoveReplicas {
             if !out.json && (shown != left.len() || next_line.left().is_none()) {
                 (shown, next_line) = (left.len(), Deadline::after(PROGRESS_INTERVAL));
                 let bytes: f64 = left.iter().map(|it| layout.bytes_to_copy(&it.part)).sum();
-                let noun = plural(shown as u64, "move");
-                out.line(format!("{shown} {noun} left, {} to copy", size(bytes)))?;
+                let count = counted(shown, "move");
+                out.line(format!("{count} left, {} to copy", size(bytes)))?;
                 out.flush()?;
             }
             sleep(PAUSE);
@@ -410,16 +406,13 @@ impl Move {
 }
 
 fn show(out: &mut Out, moves: &[Move]) -> Result<(), Failure> {
-    let mut table = Table::new(&["TOPIC", ">PARTITION", "FROM", "TO", ">BYTES"]);
-    for it in moves {
-        table.row([
-            it.part.0.clone(),
-            it.part.1.to_string(),
-            it.from.clone(),
-            it.to.clone(),
-            it.bytes.to_string(),
-        ]);
-    }
+    let table = Table::of(moves)
+        .column("TOPIC", |it| &it.part.0)
+        .column(">PARTITION", |it| it.part.1)
+        .column("FROM", |it| &it.from)
+        .column("TO", |it| &it.to)
+        .column(">BYTES", |it| it.bytes)
+        .build();
     out.table(&table)?;
     out.flush()
 }

@@ -3,7 +3,7 @@
 use super::selection::{Selection, name_partitions};
 use crate::client::{Client, Connect, Part, To, TopicState, group_by};
 use crate::failure::Failure;
-use crate::output::{Out, Table, or_none, plural};
+use crate::output::{Out, Table, counted};
 use clap::Args;
 use millstream::sorted::SortedMap;
 use millstream::types::NodeId;
@@ -113,9 +113,7 @@ impl Elect {
         };
         let reply = client.call(To::Controller, &request)?;
         let response: ElectLeadersResponse = reply.body()?;
-        if !response.error_code.is_none() {
-            return Err(Failure::refused("the elections", response.error_code, None));
-        }
+        Failure::check("the elections", response.error_code, None)?;
         for topic in &response.replica_election_results {
             for result in &topic.partition_result {
                 let part = (topic.topic.to_string(), result.partition_id);
@@ -177,19 +175,18 @@ fn show(out: &mut Out, elections: &SortedMap<Part, Election>) -> Result<(), Fail
     } else if elections.is_empty() {
         out.line("no election is needed")?;
     } else {
-        let mut table = Table::new(&["TOPIC", ">PARTITION", ">OLD-LEADER", ">LEADER", "ERROR"]);
-        for ((topic, index), it) in elections {
-            table.row([
-                topic.clone(),
-                index.to_string(),
-                or_none(it.before),
-                or_none(it.after),
-                or_none((!it.error.is_none()).then(|| it.error.name())),
-            ]);
-        }
+        let table = Table::of(elections)
+            .column("TOPIC", |((topic, _), _)| topic)
+            .column(">PARTITION", |((_, index), _)| index)
+            .optional(">OLD-LEADER", |(_, it)| it.before)
+            .optional(">LEADER", |(_, it)| it.after)
+            .optional("ERROR", |(_, it)| {
+                (!it.error.is_none()).then(|| it.error.name())
+            })
+            .build();
         out.table(&table)?;
         let held = elections.values().filter(|it| it.error.is_none()).count();
-        out.line(format!("{held} {} held", plural(held as u64, "election")))?;
+        out.line(format!("{} held", counted(held, "election")))?;
     }
     out.flush()
 }

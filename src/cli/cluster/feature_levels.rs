@@ -109,14 +109,11 @@ impl Change {
             out.document(&json!({"features": documents, "executed": !levels.dry_run}))?;
             return out.flush();
         }
-        let mut table = Table::new(&["FEATURE", ">FROM", ">TO"]);
-        for (name, to) in &wanted {
-            table.row([
-                name.clone(),
-                level(&before, name).to_string(),
-                to.to_string(),
-            ]);
-        }
+        let table = Table::of(&wanted)
+            .column("FEATURE", |(name, _)| name)
+            .column(">FROM", |(name, _)| level(&before, name))
+            .column(">TO", |(_, to)| to)
+            .build();
         out.table(&table)?;
         if levels.dry_run {
             out.line("dry run; the controller would accept this")?;
@@ -181,14 +178,8 @@ fn update(
     };
     let reply = client.call(To::Controller, &request)?;
     let response: UpdateFeaturesResponse = reply.body()?;
-    if !response.error_code.is_none() {
-        let message = response.error_message.as_deref();
-        return Err(Failure::refused(
-            "the features",
-            response.error_code,
-            message,
-        ));
-    }
+    let message = response.error_message.as_deref();
+    Failure::check("the features", response.error_code, message)?;
     // Controllers before Kafka 4.0 decide each feature by itself.
     match response.results.iter().find(|it| !it.error_code.is_none()) {
         Some(it) => Err(

@@ -75,19 +75,20 @@ pub(super) fn run(connect: &Connect) -> Result<(), Failure> {
         }))?;
         return out.flush();
     }
-    let mut table = Table::new(&["FEATURE", ">SUPPORTED FROM", ">TO", ">FINALIZED", "NOTE"]);
-    let level = |level: Option<i16>| level.map_or("-".to_owned(), |level| level.to_string());
-    for (name, feature) in &features {
-        table.row([
-            (*name).to_owned(),
-            level(feature.supported.map(|(first, _)| first)),
-            level(feature.supported.map(|(_, last)| last)),
-            level(feature.finalized),
-            feature.unserved.map_or("-".to_owned(), |kind| {
-                format!("this broker does not serve {kind} groups")
-            }),
-        ]);
-    }
+    let table = Table::of(&features)
+        .column("FEATURE", |(name, _)| name)
+        .optional(">SUPPORTED FROM", |(_, it)| {
+            it.supported.map(|(first, _)| first)
+        })
+        .optional(">TO", |(_, it)| it.supported.map(|(_, last)| last))
+        .optional(">FINALIZED", |(_, it)| it.finalized)
+        .optional("NOTE", |(_, it)| {
+            Some(format!(
+                "this broker does not serve {} groups",
+                it.unserved?
+            ))
+        })
+        .build();
     out.table(&table)?;
     out.flush()
 }

@@ -4,7 +4,7 @@ use super::plan::{Move, Placed, Wish, plan};
 use super::throttle::{Limits, Throttle};
 use crate::client::{Client, Connect, Part, Parts, Snapshot, To, accepted, unknown};
 use crate::failure::{Failure, warn};
-use crate::output::{Out, Table, list, or_none, plural};
+use crate::output::{Out, Table, counted, list};
 use clap::Args;
 use millstream::sorted::{SortedMap, SortedSet};
 use millstream::types::NodeId;
@@ -72,12 +72,12 @@ impl MoveReplicas {
                 let stop = under_way.into_keys().map(|part| (part, None)).collect();
                 alter(&mut client, stop)?;
             }
-            return follow(&mut client, &mut out, &self, &limits, Vec::new());
+            let document = json!({ "moves": [], "executed": false });
+            return follow(&mut client, out, &self, &limits, &document);
         }
         if !under_way.is_empty() {
-            let count = under_way.len();
-            let noun = plural(count as u64, "partition");
-            return Err(Failure::new(format!("{count} {noun} are on the move"))
+            let count = counted(under_way.len(), "partition");
+            return Err(Failure::new(format!("{count} are on the move"))
                 .advise("wait with --follow, or call them off with --cancel"));
         }
         let mut snapshot = Snapshot::new(&mut client, None, |_| true)?;
@@ -107,11 +107,8 @@ impl MoveReplicas {
             limits.lift(&mut client)?;
             return Err(failure);
         }
-        let documents = match out.json {
-            true => vec![document(moves, &sizes, true)],
-            false => Vec::new(),
-        };
-        follow(&mut client, &mut out, &self, &limits, documents)
+        let document = document(moves, &sizes, true);
+        follow(&mut client, out, &self, &limits, &document)
     }
 
     /// The partitions that are moving, with what they have and get, as far as they are meant.
@@ -250,10 +247,8 @@ fn alter(client: &mut Client, changes: Vec<(Part, Option<Vec<i32>>)>) -> Result<
     };
     let reply = client.call(To::Controller, &request)?;
     let response: AlterPartitionReassignmentsResponse = reply.body()?;
-    if !response.error_code.is_none() {
-        let message = response.error_message.as_deref();
-        return Err(Failure::refused("the moves", response.error_code, message));
-    }
+    let message = response.error_message.as_deref();
+    Failure::check("the moves", response.error_code, message)?;
     for topic in &response.responses {
         // One that has ended meanwhile need not be called off.
         let fine = |code| {
@@ -274,10 +269,10 @@ fn alter(client: &mut Client, changes: Vec<(Part, Option<Vec<i32>>)>) -> Result<
 /// Waits until nothing is on the move, and says how it goes on. Then the moves' throttle is taken back.
 fn follow(
     client: &mut Client,
-    out: &mut Out,
+    mut out: Out,
     wish: &MoveReplicas,
     limits: &Limits,
-    documents: Vec<Value>,
+    document: &Value,
 ) -> Result<(), Failure> {
     let mut before = None;
     loop {
@@ -286,22 +281,14 @@ fn follow(
             break;
         }
         if before != Some(moving) && !out.json {
-            let noun = plural(moving as u64, "partition");
-            out.line(format!("{moving} {noun} on the move"))?;
+            out.line(format!("{} on the move", counted(moving, "partition")))?;
             out.flush()?;
         }
         before = Some(moving);
         sleep(PAUSE);
     }
     limits.lift(client)?;
-    match out.json {
-        true => {
-            let document = documents.into_iter().next();
-            out.document(&document.unwrap_or_else(|| json!({ "moves": [], "executed": false })))?;
-        }
-        false => out.line("nothing is on the move")?,
-    }
-    out.flush()
+    out.finish("nothing is on the move", document)
 }
 
 /// Bytes of the partitions that are copied, as their leaders have them.
@@ -344,22 +331,13 @@ fn show(out: &mut Out, moves: &[Move], sizes: &SortedMap<Part, i64>) -> Result<(
     if moves.is_empty() {
         return Ok(());
     }
-    let mut table = Table::new(&[
-        "TOPIC",
-        ">PARTITION",
-        "REPLICAS",
-        "NEW-REPLICAS",
-        ">COPIED-BYTES",
-    ]);
-    for it in moves {
-        table.row([
-            it.part.0.clone(),
-            it.part.1.to_string(),
-            list(&it.from),
-            list(&it.to),
-            or_none(bytes(it, sizes)),
-        ]);
-    }
+    let table = Table::of(moves)
+        .column("TOPIC", |it| &it.part.0)
+        .column(">PARTITION", |it| it.part.1)
+        .column("REPLICAS", |it| list(&it.from))
+        .column("NEW-REPLICAS", |it| list(&it.to))
+        .optional(">COPIED-BYTES", |it| bytes(it, sizes))
+        .build();
     out.table(&table)
 }
 

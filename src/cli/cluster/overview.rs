@@ -4,7 +4,7 @@ use super::lag::{Lag, Lags};
 use super::{maintenance, quorum};
 use crate::client::{Client, Connect, Snapshot, required};
 use crate::failure::{Failure, warn};
-use crate::output::{Out, Table, list, or_none, plural, seconds};
+use crate::output::{Out, Table, list, plural, seconds};
 use millstream::types::NodeId;
 use millstream::wire::DescribeClusterBroker;
 use millstream_client::internal::{Availability, Degraded, MIN_ISR, ReplicaCounts, present};
@@ -64,36 +64,36 @@ pub(super) fn run(connect: &Connect) -> Result<(), Failure> {
         response.cluster_id,
         plural(partitions as u64, "partition"),
     ))?;
-    let mut table = Table::new(&[
-        ">BROKER",
-        "ADDRESS",
-        "RACK",
-        "STATE",
-        ">LEADS",
-        ">REPLICAS",
-        ">OUT-OF-SYNC",
-        ">LAG",
-        ">LAG-BYTES",
-        ">LAG-SECONDS",
-    ]);
-    for broker in &brokers {
-        table.row(broker.row());
-    }
+    let table = Table::of(&brokers)
+        .column(">BROKER", |it| it.told.broker_id)
+        .column("ADDRESS", |it| format!("{}:{}", it.told.host, it.told.port))
+        .optional("RACK", |it| it.told.rack.as_ref())
+        .column("STATE", Broker::states)
+        .column(">LEADS", |it| it.counts.leaders)
+        .column(">REPLICAS", |it| it.counts.replicas)
+        .column(">OUT-OF-SYNC", |it| it.counts.out_of_sync)
+        .optional(">LAG", |it| it.lag.records)
+        .optional(">LAG-BYTES", |it| it.lag.bytes)
+        .optional(">LAG-SECONDS", |it| it.lag.ms.map(seconds))
+        .build();
     out.table(&table)?;
     if !degraded.is_empty() {
         out.line("")?;
-        let mut table = Table::new(&[
-            "TOPIC",
-            ">PARTITION",
-            ">LEADER",
-            "REPLICAS",
-            "IN-SYNC",
-            "ELIGIBLE",
-            "STATE",
-        ]);
-        for partition in &degraded {
-            table.row(degraded_row(&snapshot, partition));
-        }
+        let table = Table::of(&degraded)
+            .column("TOPIC", |it| it.topic)
+            .column(">PARTITION", |it| it.partition.index)
+            .column(">LEADER", |it| {
+                it.partition
+                    .leader
+                    .map_or("none".to_owned(), |it| it.to_string())
+            })
+            .column("REPLICAS", |it| list(&it.partition.replicas))
+            .column("IN-SYNC", |it| list(&it.partition.in_sync))
+            .column("ELIGIBLE", |it| {
+                list(&eligible_leaders(&snapshot, it).unwrap_or_default())
+            })
+            .column("STATE", state)
+            .build();
         out.table(&table)?;
     }
     out.flush()
@@ -111,7 +111,7 @@ struct Broker<'a> {
 }
 
 impl Broker<'_> {
-    fn row(&self) -> [String; 10] {
+    fn states(&self) -> String {
         let states = [
             (self.told.is_fenced, "fenced"),
             (self.is_silent, "silent"),
@@ -119,18 +119,7 @@ impl Broker<'_> {
             (self.is_controller, "controller"),
         ];
         let states = states.iter().filter(|(is, _)| *is).map(|(_, name)| *name);
-        [
-            self.told.broker_id.to_string(),
-            format!("{}:{}", self.told.host, self.told.port),
-            self.told.rack.as_deref().unwrap_or("-").to_owned(),
-            list(&states.collect::<Vec<_>>()),
-            self.counts.leaders.to_string(),
-            self.counts.replicas.to_string(),
-            self.counts.out_of_sync.to_string(),
-            or_none(self.lag.records),
-            or_none(self.lag.bytes),
-            or_none(self.lag.ms.map(seconds)),
-        ]
+        list(&states.collect::<Vec<_>>())
     }
 
     fn document(&self) -> Value {
@@ -186,21 +175,6 @@ fn state(degraded: &Degraded<'_>) -> &'static str {
         Availability::UnderMinIsr => "under min.insync.replicas",
         Availability::UnderReplicated => "under-replicated",
     }
-}
-
-fn degraded_row(snapshot: &Snapshot, degraded: &Degraded<'_>) -> [String; 7] {
-    let partition = degraded.partition;
-    [
-        degraded.topic.to_owned(),
-        partition.index.to_string(),
-        partition
-            .leader
-            .map_or("none".to_owned(), |it| it.to_string()),
-        list(&partition.replicas),
-        list(&partition.in_sync),
-        list(&eligible_leaders(snapshot, degraded).unwrap_or_default()),
-        state(degraded).to_owned(),
-    ]
 }
 
 pub(super) fn degraded_document(snapshot: &Snapshot, degraded: &Degraded<'_>) -> Value {

@@ -395,6 +395,15 @@ mod tests {
             .collect()
     }
 
+    fn moving(racks: &[Option<&str>], emptied: &[i32], filled: &[i32]) -> Wish {
+        Wish {
+            brokers: brokers(racks),
+            emptied: emptied.iter().copied().collect(),
+            filled: filled.iter().copied().collect(),
+            ..Wish::default()
+        }
+    }
+
     fn after(before: &[Placed], moves: &[Move]) -> Vec<Placed> {
         let mut placed = before.to_vec();
         for it in moves {
@@ -428,11 +437,7 @@ mod tests {
     fn a_new_broker_gets_its_share_and_nothing_else_moves() {
         for (count, factor) in [(60, 3), (61, 2), (7, 1), (100, 3)] {
             let before = in_turn(count, factor, 3);
-            let wish = Wish {
-                brokers: brokers(&[None; 4]),
-                filled: [4].into_iter().collect(),
-                ..Wish::default()
-            };
+            let wish = moving(&[None; 4], &[], &[4]);
             let moves = plan(&before, &wish).unwrap();
             let share = (count * factor) as usize / 4;
             assert_eq!(copies(&moves), share, "{count} partitions of {factor}");
@@ -449,11 +454,7 @@ mod tests {
     #[test]
     fn what_is_even_stays() {
         let before = in_turn(60, 3, 5);
-        let wish = Wish {
-            brokers: brokers(&[None; 5]),
-            filled: (1..=5).collect(),
-            ..Wish::default()
-        };
+        let wish = moving(&[None; 5], &[], &[1, 2, 3, 4, 5]);
         assert_eq!(plan(&before, &wish), Ok(Vec::new()));
     }
 
@@ -469,11 +470,7 @@ mod tests {
                     may_move: true,
                 })
                 .collect();
-            let wish = Wish {
-                brokers: brokers(&[None; 3]),
-                filled: (1..=3).collect(),
-                ..Wish::default()
-            };
+            let wish = moving(&[None; 3], &[], &[1, 2, 3]);
             let moves = plan(&before, &wish).unwrap();
             let sum: usize = loads.iter().sum();
             let (floor, ceiling) = (sum / 3, sum.div_ceil(3));
@@ -486,11 +483,7 @@ mod tests {
     #[test]
     fn an_emptied_brokers_replicas_go_to_the_others_evenly() {
         let before = in_turn(60, 2, 4);
-        let wish = Wish {
-            brokers: brokers(&[None; 4]),
-            emptied: [2].into_iter().collect(),
-            ..Wish::default()
-        };
+        let wish = moving(&[None; 4], &[2], &[]);
         let moves = plan(&before, &wish).unwrap();
         assert_eq!(copies(&moves), 30);
         let loads = loads(&after(&before, &moves), 4);
@@ -504,12 +497,7 @@ mod tests {
     #[test]
     fn a_broker_takes_the_place_of_another() {
         let before = in_turn(30, 3, 3);
-        let wish = Wish {
-            brokers: brokers(&[None; 4]),
-            emptied: [1].into_iter().collect(),
-            filled: [4].into_iter().collect(),
-            ..Wish::default()
-        };
+        let wish = moving(&[None; 4], &[1], &[4]);
         let moves = plan(&before, &wish).unwrap();
         assert_eq!(copies(&moves), 30);
         let replaced = |it: &Move| {
@@ -571,22 +559,14 @@ mod tests {
                 ..it
             })
             .collect();
-        let all = Wish {
-            brokers: brokers(&racks),
-            filled: (1..=6).collect(),
-            ..Wish::default()
-        };
+        let all = moving(&racks, &[], &[1, 2, 3, 4, 5, 6]);
         let moves = plan(&before, &all).unwrap();
         let spread = after(&before, &moves);
         assert!(has_each(&spread));
         assert_eq!(copies(&moves), 90);
         assert!(loads(&spread, 6).iter().all(|it| it.0 == 30));
         // One of them goes: only its neighbour can take what it had.
-        let wish = Wish {
-            brokers: brokers(&racks),
-            emptied: [6].into_iter().collect(),
-            ..Wish::default()
-        };
+        let wish = moving(&racks, &[6], &[]);
         let moves = plan(&spread, &wish).unwrap();
         assert!(moves.iter().all(|it| it.adding().eq([5])));
         assert!(has_each(&after(&spread, &moves)));
@@ -603,11 +583,7 @@ mod tests {
         for partition in &mut before[3..] {
             partition.may_move = false;
         }
-        let wish = Wish {
-            brokers: brokers(&[None; 3]),
-            filled: (1..=3).collect(),
-            ..Wish::default()
-        };
+        let wish = moving(&[None; 3], &[], &[1, 2, 3]);
         let moves = plan(&before, &wish).unwrap();
         assert_eq!(copies(&moves), 1);
         assert_eq!((moves[0].part.0.as_str(), &moves[0].to), ("a", &vec![3]));

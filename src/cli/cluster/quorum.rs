@@ -165,32 +165,22 @@ pub(super) fn run(connect: &Connect) -> Result<(), Failure> {
         "leader {}  epoch {}  high watermark {}",
         quorum.leader, quorum.epoch, quorum.high_watermark
     ))?;
-    let mut table = Table::new(&[
-        ">NODE",
-        "ROLE",
-        ">LOG END",
-        ">LAG",
-        "CAUGHT UP AT",
-        "ADDRESS",
-        "DIRECTORY",
-    ]);
     let voters = quorum.voters.iter().map(|it| (it, "voter"));
     let observers = quorum.observers.iter().map(|it| (it, "observer"));
-    for (it, role) in voters.chain(observers) {
-        let role = match it.replica_id == quorum.leader {
+    let table = Table::of(voters.chain(observers))
+        .column(">NODE", |(it, _)| it.replica_id)
+        .column("ROLE", |(it, role)| match it.replica_id == quorum.leader {
             true => "leader",
             false => role,
-        };
-        table.row([
-            it.replica_id.to_string(),
-            role.to_owned(),
-            it.log_end_offset.to_string(),
-            lag(it).map_or("-".to_owned(), |lag| lag.to_string()),
-            time::format(Timestamp(it.last_caught_up_timestamp)),
-            address(&quorum, it.replica_id).unwrap_or_else(|| "-".to_owned()),
-            it.replica_directory_id.to_string(),
-        ]);
-    }
+        })
+        .column(">LOG END", |(it, _)| it.log_end_offset)
+        .optional(">LAG", |(it, _)| lag(it))
+        .column("CAUGHT UP AT", |(it, _)| {
+            time::format(Timestamp(it.last_caught_up_timestamp))
+        })
+        .optional("ADDRESS", |(it, _)| address(&quorum, it.replica_id))
+        .column("DIRECTORY", |(it, _)| it.replica_directory_id)
+        .build();
     out.table(&table)?;
     out.flush()
 }

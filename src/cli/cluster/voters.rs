@@ -56,22 +56,17 @@ impl Change {
         };
         outcome.voters.sort_unstable();
         let (id, voters) = (outcome.id, list(&outcome.voters));
-        let mut out = Out::new(connect.json);
-        if out.json {
-            out.document(&json!({
-                "node": id,
-                "directory": outcome.directory.to_string(),
-                "changed": outcome.changed,
-                "voters": outcome.voters,
-            }))?;
-        } else if outcome.changed {
-            out.line(format!("{verb} voter {id}; the voters are {voters}"))?;
-        } else {
-            out.line(format!(
-                "node {id} is already a voter; the voters are {voters}"
-            ))?;
-        }
-        out.flush()
+        let document = json!({
+            "node": id,
+            "directory": outcome.directory.to_string(),
+            "changed": outcome.changed,
+            "voters": outcome.voters,
+        });
+        let line = match outcome.changed {
+            true => format!("{verb} voter {id}; the voters are {voters}"),
+            false => format!("node {id} is already a voter; the voters are {voters}"),
+        };
+        Out::new(connect.json).finish(line, &document)
     }
 }
 
@@ -123,14 +118,8 @@ fn add(client: &mut Client, quorum: &Quorum, candidate: Candidate) -> Result<Out
         };
         let reply = client.call(To::Any, &request)?;
         let response: AddRaftVoterResponse = reply.body()?;
-        if !response.error_code.is_none() {
-            let (subject, message) = (format!("adding voter {id}"), response.error_message);
-            return Err(Failure::refused(
-                &subject,
-                response.error_code,
-                message.as_deref(),
-            ));
-        }
+        let (code, message) = (response.error_code, response.error_message);
+        Failure::check(&format!("adding voter {id}"), code, message.as_deref())?;
         voters.push(id);
     }
     Ok(Outcome {
@@ -171,14 +160,8 @@ pub(super) fn remove(client: &mut Client, quorum: &Quorum, id: i32) -> Result<Ou
     };
     let reply = client.call(To::Any, &request)?;
     let response: RemoveRaftVoterResponse = reply.body()?;
-    if !response.error_code.is_none() {
-        let (subject, message) = (format!("removing voter {id}"), response.error_message);
-        return Err(Failure::refused(
-            &subject,
-            response.error_code,
-            message.as_deref(),
-        ));
-    }
+    let (code, message) = (response.error_code, response.error_message);
+    Failure::check(&format!("removing voter {id}"), code, message.as_deref())?;
     Ok(Outcome {
         id,
         directory,

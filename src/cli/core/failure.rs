@@ -93,6 +93,14 @@ impl Failure {
         }
     }
 
+    /// Fails with [`Failure::refused`] unless `code` is `NONE`.
+    pub fn check(subject: &str, code: ErrorCode, message: Option<&str>) -> Result<(), Failure> {
+        match code {
+            ErrorCode::NONE => Ok(()),
+            _ => Err(Failure::refused(subject, code, message)),
+        }
+    }
+
     /// Adds what to do.
     pub fn advise(mut self, advice: impl Into<String>) -> Failure {
         self.advice = Some(advice.into());

@@ -66,32 +66,55 @@ impl Out {
         self.writer.flush()?;
         Ok(())
     }
+
+    /// Ends a command that acts on several resources: prints the document if JSON is wanted, and reports all failures
+    /// but the last, which is returned.
+    pub fn conclude(
+        mut self,
+        document: impl FnOnce() -> Value,
+        mut failures: Vec<Failure>,
+    ) -> Result<(), Failure> {
+        if self.json {
+            self.document(&document())?;
+        }
+        self.flush()?;
+        let last = failures.pop();
+        for failure in failures {
+            failure.report();
+        }
+        last.map_or(Ok(()), Err)
+    }
+
+    /// Ends a command whose result is one line, or the document if JSON is wanted.
+    pub fn finish(mut self, line: impl AsRef<str>, document: &Value) -> Result<(), Failure> {
+        match self.json {
+            true => self.document(document)?,
+            false => self.line(line)?,
+        }
+        self.flush()
+    }
 }
 
 /// Rows under titles. Numbers stand at the right of their column, words at the left.
 pub struct Table {
-    columns: Vec<(&'static str, Align)>,
+    titles: Vec<&'static str>,
     rows: Vec<Vec<String>>,
-}
-
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Align {
-    Left,
-    Right,
 }
 
 impl Table {
     /// A table with these titles; one that begins with `>` has numbers under it.
     pub fn new(titles: &[&'static str]) -> Table {
         Table {
-            columns: titles
-                .iter()
-                .map(|title| match title.strip_prefix('>') {
-                    Some(title) => (title, Align::Right),
-                    None => (*title, Align::Left),
-                })
-                .collect(),
+            titles: titles.to_vec(),
             rows: Vec::new(),
+        }
+    }
+
+    /// Starts a table with one row per item, which is then defined column by column.
+    pub fn of<T: Copy>(items: impl IntoIterator<Item = T>) -> TableBuilder<T> {
+        TableBuilder {
+            titles: Vec::new(),
+            rows: items.into_iter().map(|item| (item, Vec::new())).collect(),
         }
     }
 
@@ -102,19 +125,16 @@ impl Table {
             Cow::Borrowed(_) => cell,
         };
         let row: Vec<String> = cells.into_iter().map(shown).collect();
-        assert_eq!(row.len(), self.columns.len(), "a cell per column");
+        assert_eq!(row.len(), self.titles.len(), "a cell per column");
         self.rows.push(row);
     }
 
     /// Titles and rows, two spaces between columns, none at the ends of lines.
     pub fn text(&self) -> String {
-        let titles: Vec<String> = self
-            .columns
-            .iter()
-            .map(|(title, _)| (*title).to_owned())
-            .collect();
+        let titles = self.titles.iter().map(|it| it.trim_start_matches('>'));
+        let titles: Vec<String> = titles.map(str::to_owned).collect();
         let lines: Vec<&Vec<String>> = [&titles].into_iter().chain(&self.rows).collect();
-        let widths: Vec<usize> = (0..self.columns.len())
+        let widths: Vec<usize> = (0..self.titles.len())
             .map(|at| {
                 let widths = lines.iter().map(|row| width(&row[at]));
                 let widths = widths.filter(|width| *width <= COLUMN_WIDTH_MAX);
@@ -129,15 +149,45 @@ impl Table {
                     line.push_str("  ");
                 }
                 let space = " ".repeat(widths[at].saturating_sub(width(cell)));
-                match self.columns[at].1 {
-                    Align::Left => line.extend([cell.as_str(), &space]),
-                    Align::Right => line.extend([space.as_str(), cell]),
+                match self.titles[at].starts_with('>') {
+                    false => line.extend([cell.as_str(), &space]),
+                    true => line.extend([space.as_str(), cell]),
                 }
             }
             text.push_str(line.trim_end());
             text.push('\n');
         }
         text
+    }
+}
+
+/// The columns of a [`Table`], each defined by its title and the cell of an item.
+pub struct TableBuilder<T> {
+    titles: Vec<&'static str>,
+    rows: Vec<(T, Vec<String>)>,
+}
+
+impl<T: Copy> TableBuilder<T> {
+    /// Adds a column. A title that begins with `>` aligns it to the right.
+    pub fn column<C: ToString>(mut self, title: &'static str, cell: impl Fn(T) -> C) -> Self {
+        self.titles.push(title);
+        for (item, cells) in &mut self.rows {
+            cells.push(cell(*item).to_string());
+        }
+        self
+    }
+
+    /// Adds a column that shows a dash for `None`.
+    pub fn optional<C: ToString>(self, title: &'static str, cell: impl Fn(T) -> Option<C>) -> Self {
+        self.column(title, |item| or_none(cell(item)))
+    }
+
+    pub fn build(self) -> Table {
+        let mut table = Table::new(&self.titles);
+        for (_, cells) in self.rows {
+            table.row(cells);
+        }
+        table
     }
 }
 
@@ -164,6 +214,11 @@ pub fn plural(count: u64, noun: &str) -> String {
     format!("{noun}{ending}")
 }
 
+/// A count with its noun, such as `2 partitions`.
+pub fn counted(count: usize, noun: &str) -> String {
+    format!("{count} {}", plural(count as u64, noun))
+}
+
 /// The number, or a dash where Kafka writes a negative one for "none".
 pub fn known(number: i64) -> String {
     match number {
@@ -183,6 +238,11 @@ pub fn known_json(number: i64) -> Value {
 /// What it is, or a dash.
 pub fn or_none<T: ToString>(it: Option<T>) -> String {
     it.map_or("-".to_owned(), |it| it.to_string())
+}
+
+/// The text, or a dash if it is empty.
+pub fn or_dash(text: &str) -> String {
+    or_none((!text.is_empty()).then_some(text))
 }
 
 /// Bytes in the unit that suits them.

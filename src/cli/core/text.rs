@@ -5,6 +5,8 @@ use base64::engine::general_purpose::{NO_PAD, STANDARD};
 use base64::{Engine, alphabet};
 use std::borrow::Cow;
 
+pub use millstream_bench::internal::key_value;
+
 /// The bytes that a text with escapes stands for: `\t \n \r \0 \\ \xNN`.
 pub fn unescape(text: &str) -> Result<Vec<u8>, String> {
     let mut bytes = Vec::new();
@@ -75,16 +77,6 @@ pub fn from_base64(text: &str) -> Option<Vec<u8>> {
         NO_PAD.with_decode_allow_trailing_bits(true),
     );
     LENIENT.decode(text.trim_end_matches('=')).ok()
-}
-
-/// Parses an argument of the form `key=value`.
-pub fn key_value(text: &str) -> Result<(String, String), String> {
-    match text.split_once('=') {
-        Some((key, value)) if !key.trim().is_empty() => {
-            Ok((key.trim().to_owned(), value.to_owned()))
-        }
-        _ => Err("not of the form key=value".into()),
-    }
 }
 
 #[cfg(test)]

@@ -1,12 +1,11 @@
 //! `groups delete`: whole groups, or what they have committed of some topics.
 
 use super::scope::{self, Scope};
-use super::{Chosen, conclude, parts_json, parts_text};
-use crate::client::{Client, Committer, Connect, Part, Parts, unknown_group};
+use super::{Chosen, parts_json, parts_text};
+use crate::client::{Client, Committer, Connect, Part, Parts, group_by, unknown_group};
 use crate::failure::Failure;
 use crate::output::Out;
 use clap::Args;
-use millstream::sorted::SortedMap;
 use millstream::wire::ErrorCode;
 use millstream_client::internal::GroupKind;
 use serde_json::{Value, json};
@@ -61,7 +60,7 @@ impl Delete {
                 false => out.line(what)?,
             }
         }
-        conclude(out, || json!({ "groups": done }), failures)
+        out.conclude(|| json!({ "groups": done }), failures)
     }
 
     fn group(&self, client: &mut Client, id: &str) -> Result<Deleted, Failure> {
@@ -181,17 +180,13 @@ fn refused(id: &str, code: ErrorCode) -> Deleted {
 
 /// Of what is committed, what is named.
 fn chosen(scopes: &[Scope], committed: &[Part]) -> Parts {
-    let mut parts: SortedMap<String, Vec<i32>> = SortedMap::new();
-    for (topic, index) in committed {
-        let is_named = scopes.iter().any(|scope| {
+    let named = committed.iter().filter(|(topic, index)| {
+        scopes.iter().any(|scope| {
             let of = scope.partitions.as_ref();
             scope.topic == *topic && of.is_none_or(|indexes| indexes.contains(index))
-        });
-        if is_named {
-            parts.entry(topic.clone()).or_default().push(*index);
-        }
-    }
-    parts
+        })
+    });
+    group_by(named.cloned())
 }
 
 #[cfg(test)]

@@ -4,15 +4,15 @@
 use super::positions::{self, Position};
 use super::shares;
 use super::watched::Watched;
-use super::{Chosen, conclude, or_dash, parts_count, parts_json, parts_text};
+use super::{Chosen, parts_count, parts_json, parts_text};
 use crate::client::{Client, Connect, Group, GroupMember, Part, unknown_group};
 use crate::failure::Failure;
-use crate::output::{Out, Table, or_none, seconds};
+use crate::output::{Out, Table, or_dash, or_none, seconds};
 use crate::time;
 use clap::Args;
 use millstream::sorted::SortedMap;
-use millstream_client::internal::GroupKind;
-use serde_json::{Map, Value, json};
+use millstream_client::internal::{GroupKind, MemberTasks};
+use serde_json::{Value, json};
 
 /// Shows the committed offsets and lag of groups, their members, or their state.
 #[derive(Args)]
@@ -125,7 +125,7 @@ fn show(connect: &Connect, chosen: &Chosen, view: View, verbose: bool) -> Result
         }
         json!({ "groups": groups })
     };
-    conclude(out, document, failures)
+    out.conclude(document, failures)
 }
 
 fn offsets_table(found: &[Found], verbose: bool) -> Table {
@@ -135,44 +135,28 @@ fn offsets_table(found: &[Found], verbose: bool) -> Table {
     };
     // Only a Millstream tells.
     let has_times = positions().any(|(_, (_, it))| it.committed.is_some());
-    let mut titles = vec![
-        "GROUP",
-        "TOPIC",
-        ">PARTITION",
-        ">CURRENT-OFFSET",
-        ">LOG-END-OFFSET",
-        ">LAG",
-        ">LAG-SECONDS",
-    ];
+    let mut table = Table::of(positions())
+        .column("GROUP", |(group, _)| &group.id)
+        .column("TOPIC", |(_, (part, _))| &part.0)
+        .column(">PARTITION", |(_, (part, _))| part.1)
+        .optional(">CURRENT-OFFSET", |(_, (_, it))| it.offset)
+        .optional(">LOG-END-OFFSET", |(_, (_, it))| it.end)
+        .optional(">LAG", |(_, (_, it))| it.lag())
+        .optional(">LAG-SECONDS", |(_, (_, it))| it.behind_ms.map(seconds));
     if verbose {
-        titles.extend([">LEADER-EPOCH", "METADATA"]);
+        table = table
+            .optional(">LEADER-EPOCH", |(_, (_, it))| it.epoch)
+            .column("METADATA", |(_, (_, it))| or_dash(&it.metadata));
     }
     if has_times {
-        titles.push("LAST-COMMIT");
+        table = table.optional("LAST-COMMIT", |(_, (_, it))| it.committed.map(time::format));
     }
-    titles.extend(["CONSUMER-ID", "HOST", "CLIENT-ID"]);
-    let mut table = Table::new(&titles);
-    for (group, ((topic, index), it)) in positions() {
-        let mut row = vec![
-            group.id.clone(),
-            topic.clone(),
-            index.to_string(),
-            or_none(it.offset),
-            or_none(it.end),
-            or_none(it.lag()),
-            it.behind_ms.map_or("-".to_owned(), seconds),
-        ];
-        if verbose {
-            row.extend([or_none(it.epoch), or_dash(&it.metadata)]);
-        }
-        if has_times {
-            row.push(it.committed.map_or("-".to_owned(), time::format));
-        }
-        let owner = it.owner.clone();
-        row.extend(owner.unwrap_or_else(|| std::array::from_fn(|_| "-".to_owned())));
-        table.row(row);
-    }
+    let owner = |it: &Position, at: usize| or_none(it.owner.as_ref().map(|owner| &owner[at]));
     table
+        .column("CONSUMER-ID", |(_, (_, it))| owner(it, 0))
+        .column("HOST", |(_, (_, it))| owner(it, 1))
+        .column("CLIENT-ID", |(_, (_, it))| owner(it, 2))
+        .build()
 }
 
 fn members_table(found: &[Found], verbose: bool) -> Table {
@@ -181,115 +165,79 @@ fn members_table(found: &[Found], verbose: bool) -> Table {
         groups.flat_map(|(group, _)| group.members.iter().map(move |it| (group, it)))
     };
     let has_statics = members().any(|(_, it)| it.instance.is_some());
-    let mut titles = vec!["GROUP", "CONSUMER-ID"];
+    let mut table = Table::of(members())
+        .column("GROUP", |(group, _)| &group.id)
+        .column("CONSUMER-ID", |(_, it)| &it.id);
     if has_statics {
-        titles.push("GROUP-INSTANCE-ID");
+        table = table.column("GROUP-INSTANCE-ID", |(_, it)| {
+            or_dash(it.instance.as_deref().unwrap_or_default())
+        });
     }
-    titles.extend(["HOST", "CLIENT-ID", ">#PARTITIONS"]);
-    let has_tasks = members().any(|(_, it)| it.tasks.is_some());
-    if has_tasks {
-        titles.extend(["PROCESS", "ENDPOINT", "ACTIVE-TASKS", "STANDBY-TASKS"]);
+    table = table
+        .column("HOST", |(_, it)| &it.host)
+        .column("CLIENT-ID", |(_, it)| or_dash(&it.client_id))
+        .column(">#PARTITIONS", |(_, it)| parts_count(&it.assigned));
+    if members().any(|(_, it)| it.tasks.is_some()) {
+        let of_tasks = |cell: fn(&MemberTasks) -> String| {
+            move |(_, it): (&Group, &GroupMember)| or_none(it.tasks.as_ref().map(cell))
+        };
+        let endpoint = |it: &MemberTasks| or_dash(it.endpoint.as_deref().unwrap_or_default());
+        table = table
+            .column("PROCESS", of_tasks(|it| it.process.clone()))
+            .column("ENDPOINT", of_tasks(endpoint))
+            .column("ACTIVE-TASKS", of_tasks(|it| parts_text(&it.active)))
+            .column("STANDBY-TASKS", of_tasks(|it| parts_text(&it.standby)));
     }
     if verbose {
-        titles.extend([
-            ">CURRENT-EPOCH",
-            "CURRENT-ASSIGNMENT",
-            ">TARGET-EPOCH",
-            "TARGET-ASSIGNMENT",
-        ]);
+        table = table
+            .optional(">CURRENT-EPOCH", |(_, it)| it.epoch)
+            .column("CURRENT-ASSIGNMENT", |(_, it)| parts_text(&it.assigned))
+            .column(">TARGET-EPOCH", |(group, _)| target_epoch(group))
+            .optional("TARGET-ASSIGNMENT", |(_, it)| {
+                it.target.as_ref().map(parts_text)
+            });
     }
-    let mut table = Table::new(&titles);
-    for (group, it) in members() {
-        let mut row = vec![group.id.clone(), it.id.clone()];
-        if has_statics {
-            row.push(or_dash(it.instance.as_deref().unwrap_or_default()));
-        }
-        row.extend([
-            it.host.clone(),
-            or_dash(&it.client_id),
-            parts_count(&it.assigned).to_string(),
-        ]);
-        match &it.tasks {
-            Some(tasks) => row.extend([
-                tasks.process.clone(),
-                or_dash(tasks.endpoint.as_deref().unwrap_or_default()),
-                parts_text(&tasks.active),
-                parts_text(&tasks.standby),
-            ]),
-            None if has_tasks => row.extend(["-"; 4].map(String::from)),
-            None => {}
-        }
-        if verbose {
-            row.extend([
-                or_none(it.epoch),
-                parts_text(&it.assigned),
-                or_none(group.epochs.map(|(_, assignment)| assignment)),
-                it.target.as_ref().map_or("-".to_owned(), parts_text),
-            ]);
-        }
-        table.row(row);
-    }
-    table
+    table.build()
 }
 
 fn state_table(found: &[Found], verbose: bool) -> Table {
-    let mut titles = vec![
-        "GROUP",
-        ">COORDINATOR",
-        "TYPE",
-        "ASSIGNMENT-STRATEGY",
-        "STATE",
-    ];
+    let mut table = Table::of(found.iter().map(|(group, _)| group))
+        .column("GROUP", |it| &it.id)
+        .column(">COORDINATOR", |it| it.coordinator)
+        .column("TYPE", |it| it.kind.name())
+        .column("ASSIGNMENT-STRATEGY", |it| or_dash(&it.assignor))
+        .column("STATE", |it| &it.state);
     if verbose {
-        titles.extend([">GROUP-EPOCH", ">TARGET-ASSIGNMENT-EPOCH"]);
+        table = table
+            .optional(">GROUP-EPOCH", |it| it.epochs.unzip().0)
+            .column(">TARGET-ASSIGNMENT-EPOCH", target_epoch);
     }
-    titles.push(">#MEMBERS");
-    let mut table = Table::new(&titles);
-    for (group, _) in found {
-        let mut row = vec![
-            group.id.clone(),
-            group.coordinator.to_string(),
-            group.kind.name().to_owned(),
-            or_dash(&group.assignor),
-            group.state.clone(),
-        ];
-        if verbose {
-            row.extend([
-                or_none(group.epochs.map(|(epoch, _)| epoch)),
-                or_none(group.epochs.map(|(_, assignment)| assignment)),
-            ]);
-        }
-        row.push(group.members.len().to_string());
-        table.row(row);
-    }
-    table
+    table.column(">#MEMBERS", |it| it.members.len()).build()
+}
+
+fn target_epoch(group: &Group) -> String {
+    or_none(group.epochs.map(|(_, assignment)| assignment))
 }
 
 fn document((group, positions): &Found, view: View) -> Value {
-    let mut document = Map::new();
-    let mut put = |name: &str, value: Value| document.insert(name.to_owned(), value);
-    put("group", group.id.clone().into());
-    put("type", group.kind.name().into());
-    put("state", group.state.clone().into());
-    put("protocol_type", group.protocol_type.clone().into());
-    put("assignor", group.assignor.clone().into());
-    put("coordinator", group.coordinator.0.into());
-    put("epoch", json!(group.epochs.map(|(epoch, _)| epoch)));
-    let assignment_epoch = group.epochs.map(|(_, assignment)| assignment);
-    put("assignment_epoch", json!(assignment_epoch));
+    let (epoch, assignment_epoch) = group.epochs.unzip();
+    let mut document = json!({
+        "group": group.id,
+        "type": group.kind.name(),
+        "state": group.state,
+        "protocol_type": group.protocol_type,
+        "assignor": group.assignor,
+        "coordinator": group.coordinator.0,
+        "epoch": epoch,
+        "assignment_epoch": assignment_epoch,
+        "members": group.members.len(),
+    });
     match view {
-        View::State => {
-            put("members", group.members.len().into());
-        }
-        View::Members => {
-            put("members", group.members.iter().map(member).collect());
-        }
-        View::Offsets => {
-            put("members", group.members.len().into());
-            put("offsets", positions.iter().map(offset).collect());
-        }
+        View::State => {}
+        View::Members => document["members"] = group.members.iter().map(member).collect(),
+        View::Offsets => document["offsets"] = positions.iter().map(offset).collect(),
     }
-    Value::Object(document)
+    document
 }
 
 fn member(member: &GroupMember) -> Value {

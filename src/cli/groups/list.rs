@@ -1,9 +1,8 @@
 //! `groups list`.
 
-use super::or_dash;
 use crate::client::{Client, Connect};
 use crate::failure::Failure;
-use crate::output::{Out, Table};
+use crate::output::{Out, Table, or_dash};
 use clap::Args;
 use serde_json::{Value, json};
 
@@ -40,16 +39,13 @@ impl List {
             out.document(&json!({ "groups": groups }))?;
             return out.flush();
         }
-        let mut table = Table::new(&["GROUP", "TYPE", "STATE", "PROTOCOL", ">COORDINATOR"]);
-        for group in &groups {
-            table.row([
-                group.id.clone(),
-                or_dash(&group.kind.to_ascii_lowercase()),
-                or_dash(&group.state),
-                or_dash(&group.protocol_type),
-                group.coordinator.to_string(),
-            ]);
-        }
+        let table = Table::of(&groups)
+            .column("GROUP", |group| &group.id)
+            .column("TYPE", |group| or_dash(&group.kind.to_ascii_lowercase()))
+            .column("STATE", |group| or_dash(&group.state))
+            .column("PROTOCOL", |group| or_dash(&group.protocol_type))
+            .column(">COORDINATOR", |group| group.coordinator)
+            .build();
         out.table(&table)?;
         out.flush()
     }

@@ -13,7 +13,7 @@ mod watched;
 
 use super::client::{Client, Connect, Parts};
 use super::failure::Failure;
-use super::output::{Out, list as numbers};
+use super::output::list as numbers;
 use clap::{Args, Subcommand};
 use serde_json::{Value, json};
 
@@ -104,33 +104,6 @@ pub(super) fn parts_json(parts: &Parts) -> Value {
 /// How many partitions.
 fn parts_count(parts: &Parts) -> usize {
     parts.values().map(Vec::len).sum()
-}
-
-/// Text, or a dash where there is none.
-fn or_dash(text: &str) -> String {
-    match text.is_empty() {
-        true => "-".to_owned(),
-        false => text.to_owned(),
-    }
-}
-
-/// Shows what was done, then what was not: all failures but the last on stderr here.
-fn conclude(
-    mut out: Out,
-    document: impl FnOnce() -> Value,
-    mut failures: Vec<Failure>,
-) -> Result<(), Failure> {
-    if out.json {
-        out.document(&document())?;
-    }
-    out.flush()?;
-    let Some(last) = failures.pop() else {
-        return Ok(());
-    };
-    for failure in failures {
-        failure.report();
-    }
-    Err(last)
 }
 
 #[cfg(test)]

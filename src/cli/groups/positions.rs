@@ -2,7 +2,7 @@
 //! in records and in time, and who consumes it.
 
 use super::watched::Watched;
-use crate::client::{At, Client, Committer, Group, GroupMember, Part, Partitions, Parts};
+use crate::client::{At, Client, Committer, Group, GroupMember, Part, Partitions, Parts, group_by};
 use crate::failure::Failure;
 use millstream::sorted::SortedMap;
 use millstream::sys::clock;
@@ -73,13 +73,7 @@ pub(super) fn of(
 }
 
 fn owner(member: &GroupMember) -> [String; 3] {
-    let GroupMember {
-        id,
-        host,
-        client_id,
-        ..
-    } = member;
-    [id.clone(), host.clone(), client_id.clone()]
+    [&member.id, &member.host, &member.client_id].map(String::clone)
 }
 
 /// Asks where the logs end, as far as there are logs.
@@ -140,11 +134,7 @@ fn add_times(
 
 /// Partitions by their topics.
 pub(super) fn parts<'a>(of: impl IntoIterator<Item = &'a Part>) -> Parts {
-    let mut parts = Parts::new();
-    for (topic, index) in of {
-        parts.entry(topic.clone()).or_default().push(*index);
-    }
-    parts
+    group_by(of.into_iter().cloned())
 }
 
 #[cfg(test)]

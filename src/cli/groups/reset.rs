@@ -6,7 +6,7 @@ pub(super) use seek::Seek;
 
 use super::csv::{self, Plan};
 use super::scope::{self, Scope};
-use super::{Chosen, conclude, positions};
+use super::{Chosen, positions};
 use crate::client::{At, Client, Committer, Connect, Part, Partitions, Parts, TopicState};
 use crate::failure::{Failure, warn};
 use crate::output::{Out, Table};
@@ -261,22 +261,13 @@ impl Reset {
                 out.bytes(format!("{line}\n").as_bytes())?;
             }
         } else if !out.json && !moves.is_empty() {
-            let mut table = Table::new(&[
-                "GROUP",
-                "TOPIC",
-                ">PARTITION",
-                ">CURRENT-OFFSET",
-                ">NEW-OFFSET",
-            ]);
-            for (id, ((topic, index), it)) in all() {
-                table.row([
-                    id.clone(),
-                    topic.clone(),
-                    index.to_string(),
-                    it.from.map_or("-".to_owned(), |offset| offset.to_string()),
-                    it.to.to_string(),
-                ]);
-            }
+            let table = Table::of(all())
+                .column("GROUP", |(id, _)| id)
+                .column("TOPIC", |(_, ((topic, _), _))| topic)
+                .column(">PARTITION", |(_, ((_, index), _))| index)
+                .optional(">CURRENT-OFFSET", |(_, (_, it))| it.from)
+                .column(">NEW-OFFSET", |(_, (_, it))| it.to)
+                .build();
             out.table(&table)?;
             if self.dry_run || !self.execute {
                 out.line("dry run; use --execute to apply")?;
@@ -302,7 +293,7 @@ impl Reset {
                 .collect();
             json!({ "executed": self.execute, "groups": groups })
         };
-        conclude(out, document, failures)
+        out.conclude(document, failures)
     }
 }
 

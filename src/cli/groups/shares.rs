@@ -1,10 +1,9 @@
 //! The partitions of a share group in `groups describe`: start offset and lag from its coordinator, and from
 //! Millstream's leaders what is in flight and who holds the oldest record.
 
-use super::or_dash;
 use crate::client::{Client, Group, GroupMember, Part, To};
 use crate::failure::{Failure, warn};
-use crate::output::{Table, or_none, seconds};
+use crate::output::{Table, or_dash, seconds};
 use millstream::sorted::SortedMap;
 use millstream_client::internal::{OldestShareRecord, SharePartitionWindow};
 use serde_json::{Value, json};
@@ -64,43 +63,28 @@ pub(super) fn of(client: &mut Client, group: &Group) -> Result<Queues, Failure> 
 }
 
 pub(super) fn table(groups: &[(Group, Queues)]) -> Table {
-    let mut table = Table::new(&[
-        "GROUP",
-        "TOPIC",
-        ">PARTITION",
-        ">START-OFFSET",
-        ">LAG",
-        ">IN-FLIGHT",
-        ">DELAYED",
-        "OLDEST",
-        ">ATTEMPTS",
-        ">SECONDS",
-        "CONSUMER-ID",
-        "HOST",
-        "CLIENT-ID",
-    ]);
-    for (group, queues) in groups {
-        for ((topic, index), queue) in queues {
-            let (window, oldest, holder) =
-                (queue.window.as_ref(), queue.oldest(), queue.holder(group));
-            table.row([
-                group.id.clone(),
-                topic.clone(),
-                index.to_string(),
-                or_none(queue.start),
-                or_none(queue.lag),
-                or_none(window.map(|it| it.in_flight)),
-                or_none(window.map(|it| it.delayed)),
-                or_none(oldest.map(|it| &it.state)),
-                or_none(oldest.map(|it| it.attempts)),
-                or_none(oldest.map(|it| seconds(it.age_ms.cast_signed()))),
-                or_none(oldest.and_then(|it| it.member.as_ref())),
-                or_none(holder.map(|it| &it.host)),
-                or_dash(holder.map_or("", |it| &it.client_id)),
-            ]);
-        }
-    }
-    table
+    let rows = groups
+        .iter()
+        .flat_map(|(group, queues)| queues.iter().map(move |(part, queue)| (group, part, queue)));
+    Table::of(rows)
+        .column("GROUP", |(group, ..)| &group.id)
+        .column("TOPIC", |(_, part, _)| &part.0)
+        .column(">PARTITION", |(_, part, _)| part.1)
+        .optional(">START-OFFSET", |(.., it)| it.start)
+        .optional(">LAG", |(.., it)| it.lag)
+        .optional(">IN-FLIGHT", |(.., it)| Some(it.window.as_ref()?.in_flight))
+        .optional(">DELAYED", |(.., it)| Some(it.window.as_ref()?.delayed))
+        .optional("OLDEST", |(.., it)| Some(&it.oldest()?.state))
+        .optional(">ATTEMPTS", |(.., it)| Some(it.oldest()?.attempts))
+        .optional(">SECONDS", |(.., it)| {
+            Some(seconds(it.oldest()?.age_ms.cast_signed()))
+        })
+        .optional("CONSUMER-ID", |(.., it)| it.oldest()?.member.as_ref())
+        .optional("HOST", |(group, _, it)| Some(&it.holder(group)?.host))
+        .optional("CLIENT-ID", |(group, _, it)| {
+            Some(or_dash(&it.holder(group)?.client_id))
+        })
+        .build()
 }
 
 pub(super) fn document(group: &Group, queues: &Queues) -> Value {

@@ -5,7 +5,7 @@ pub(crate) mod history;
 mod slow;
 mod view;
 
-pub(crate) use view::size;
+pub(crate) use view::{size, times_since};
 
 use super::client::{Client, Connect, To, resource};
 use super::failure::Failure;

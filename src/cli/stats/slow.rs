@@ -1,9 +1,10 @@
 //! `millstream stats --slow`: the slowest requests of each minute. They name clients, so they come over the Kafka
 //! connection and not from the metrics port.
 
+use super::history::milliseconds as ms;
 use crate::client::Connect;
 use crate::failure::Failure;
-use crate::output::{Out, Table, or_none};
+use crate::output::{Out, Table};
 use crate::time;
 use millstream::types::Timestamp;
 use millstream_client::diagnostics::Sections;
@@ -34,34 +35,20 @@ pub(super) fn run(connect: &Connect, node: Option<i32>) -> Result<(), Failure> {
             "no request to broker {node} has been slow in the last 15 minutes"
         ))?;
     } else {
-        let mut table = Table::new(&[
-            "TIME",
-            "REQUEST",
-            ">TOTAL",
-            ">QUEUE",
-            ">PROCESS",
-            ">SEND",
-            ">WAIT",
-            "PARTITION",
-            "HOST",
-            "CLIENT",
-        ]);
-        let ms = |us: u64| format!("{:.2}", us as f64 / 1e3);
-        for request in requests {
-            let partition = request.topic.as_ref().zip(request.partition);
-            table.row([
-                time::format(Timestamp(request.at_ms)),
-                request.api.clone(),
-                ms(request.total_us),
-                or_none(request.queue_us.map(ms)),
-                ms(request.process_us),
-                or_none(request.send_us.map(ms)),
-                ms(request.wait_us),
-                or_none(partition.map(|(topic, index)| format!("{topic}-{index}"))),
-                request.client_host.clone(),
-                request.client_id.clone(),
-            ]);
-        }
+        let table = Table::of(requests)
+            .column("TIME", |it| time::format(Timestamp(it.at_ms)))
+            .column("REQUEST", |it| &it.api)
+            .column(">TOTAL", |it| ms(it.total_us))
+            .optional(">QUEUE", |it| it.queue_us.map(ms))
+            .column(">PROCESS", |it| ms(it.process_us))
+            .optional(">SEND", |it| it.send_us.map(ms))
+            .column(">WAIT", |it| ms(it.wait_us))
+            .optional("PARTITION", |it| {
+                Some(format!("{}-{}", it.topic.as_ref()?, it.partition?))
+            })
+            .column("HOST", |it| &it.client_host)
+            .column("CLIENT", |it| &it.client_id)
+            .build();
         out.table(&table)?;
     }
     out.flush()

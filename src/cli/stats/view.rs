@@ -53,17 +53,9 @@ impl<'a> Change<'a> {
             );
             (name.as_str(), change)
         });
-        let stages = now.stages.iter().map(|stage| {
-            let same = |it: &&StageStats| it.stage == stage.stage && it.class == stage.class;
-            let before = before.stages.iter().find(same);
-            let times = before.map_or_else(
-                || stage.times.clone(),
-                |before| stage.times.since(&before.times),
-            );
-            StageStats {
-                times,
-                ..stage.clone()
-            }
+        let stages = now.stages.iter().map(|stage| StageStats {
+            times: times_since(stage, before),
+            ..stage.clone()
         });
         let topics = now.topics.iter().map(|(name, traffic)| {
             let before = before.topics.get(name).copied().unwrap_or_default();
@@ -247,15 +239,12 @@ impl<'a> Change<'a> {
         if busiest.is_empty() {
             return self.show_unsynced(out, most);
         }
-        let mut table = Table::new(&["TOPIC", ">MESSAGES/S", ">IN/S", ">OUT/S"]);
-        for (name, traffic) in busiest {
-            table.row([
-                (*name).to_owned(),
-                whole(self.rate(traffic.messages_in)),
-                size(self.rate(traffic.bytes_in)),
-                size(self.rate(traffic.bytes_out)),
-            ]);
-        }
+        let table = Table::of(busiest)
+            .column("TOPIC", |(name, _)| name)
+            .column(">MESSAGES/S", |(_, it)| whole(self.rate(it.messages_in)))
+            .column(">IN/S", |(_, it)| size(self.rate(it.bytes_in)))
+            .column(">OUT/S", |(_, it)| size(self.rate(it.bytes_out)))
+            .build();
         out.line("")?;
         out.table(&table)?;
         self.show_unsynced(out, most)
@@ -269,15 +258,12 @@ impl<'a> Change<'a> {
         if topics.is_empty() {
             return Ok(());
         }
-        let mut table = Table::new(&["UNSYNCED", ">RECORDS", ">BYTES", ">OLDEST"]);
-        for (name, unsynced) in topics {
-            table.row([
-                name.clone(),
-                thousands(unsynced.records),
-                size(unsynced.bytes as f64),
-                age(unsynced.ms),
-            ]);
-        }
+        let table = Table::of(topics)
+            .column("UNSYNCED", |(name, _)| name)
+            .column(">RECORDS", |(_, unsynced)| thousands(unsynced.records))
+            .column(">BYTES", |(_, unsynced)| size(unsynced.bytes as f64))
+            .column(">OLDEST", |(_, unsynced)| age(unsynced.ms))
+            .build();
         out.line("")?;
         out.table(&table)
     }
@@ -289,6 +275,15 @@ impl<'a> Change<'a> {
         });
         let rate = whole(self.rate(times.count()));
         [rate].into_iter().chain(quantiles).collect()
+    }
+}
+
+/// The times that a stage has recorded since `before`.
+pub(crate) fn times_since(stage: &StageStats, before: &Stats) -> Snapshot {
+    let same = |it: &&StageStats| it.stage == stage.stage && it.class == stage.class;
+    match before.stages.iter().find(same) {
+        Some(before) => stage.times.since(&before.times),
+        None => stage.times.clone(),
     }
 }
 
@@ -339,23 +334,12 @@ pub(super) fn whole(number: f64) -> String {
     if number > 0.0 && number < 10.0 {
         return format!("{number:.1}");
     }
-    apart(&format!("{number:.0}"))
+    millstream_bench::internal::count(number.round_ties_even())
 }
 
 /// A count, its thousands apart.
 fn thousands(count: u64) -> String {
-    apart(&count.to_string())
-}
-
-fn apart(digits: &str) -> String {
-    let mut text = String::new();
-    for (at, digit) in digits.chars().enumerate() {
-        if at > 0 && (digits.len() - at).is_multiple_of(3) {
-            text.push(',');
-        }
-        text.push(digit);
-    }
-    text
+    millstream_bench::internal::count(count as f64)
 }
 
 /// A time in the unit that suits it.

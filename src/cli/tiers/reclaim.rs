@@ -6,7 +6,7 @@
 use super::show::tiered_topics;
 use crate::client::{At, Client, Connect, Deadline, To, TopicState, accepted, group_by, resource};
 use crate::failure::Failure;
-use crate::output::{Out, Table, or_none, size};
+use crate::output::{Out, Table, size};
 use crate::time;
 use clap::Args;
 use millstream::sorted::{SortedMap, SortedSet};
@@ -143,27 +143,19 @@ fn obstacle(
 }
 
 pub(super) fn table(condemned: &[ArchiveIssue]) -> Table {
-    let mut table = Table::new(&[
-        "TOPIC",
-        ">PARTITION",
-        "CONDEMNED",
-        ">SEGMENTS",
-        ">BYTES",
-        ">RECLAIM FROM",
-        "DELETED AT",
-    ]);
-    for issue in condemned {
-        table.row([
-            issue.range.topic.clone(),
-            issue.range.partition.to_string(),
-            format!("{}-{}", issue.range.first, issue.range.last),
-            issue.segments.to_string(),
-            size(issue.bytes),
-            or_none(issue.reclaimable_from),
-            or_none(issue.deleted_at_ms.map(|ms| time::format(Timestamp(ms)))),
-        ]);
-    }
-    table
+    Table::of(condemned)
+        .column("TOPIC", |issue| &issue.range.topic)
+        .column(">PARTITION", |issue| issue.range.partition)
+        .column("CONDEMNED", |issue| {
+            format!("{}-{}", issue.range.first, issue.range.last)
+        })
+        .column(">SEGMENTS", |issue| issue.segments)
+        .column(">BYTES", |issue| size(issue.bytes))
+        .optional(">RECLAIM FROM", |issue| issue.reclaimable_from)
+        .optional("DELETED AT", |issue| {
+            issue.deleted_at_ms.map(|ms| time::format(Timestamp(ms)))
+        })
+        .build()
 }
 
 pub(super) fn document(issue: &ArchiveIssue) -> Value {

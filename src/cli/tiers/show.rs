@@ -6,7 +6,7 @@ use crate::client::{
 };
 use crate::cluster::live_brokers;
 use crate::failure::{Failure, warn};
-use crate::output::{Out, Table, or_none, size};
+use crate::output::{Out, Table, size};
 use millstream::batch::{contents, records, scan};
 use millstream::internal::SegmentIndexer;
 use millstream::sorted::{SortedMap, SortedSet};
@@ -384,59 +384,37 @@ fn read_values(
 }
 
 fn topic_table(rows: &[Row<'_>]) -> Table {
-    let mut table = Table::new(&[
-        "TOPIC",
-        ">PARTITIONS",
-        ">LOCAL BYTES",
-        ">REMOTE BYTES",
-        ">REMOTE SEGMENTS",
-        ">BACKLOG",
-    ]);
-    for rows in rows.chunk_by(|a, b| a.topic == b.topic) {
-        let sum = |value: fn(&Row<'_>) -> Option<u64>| {
-            rows.iter()
-                .try_fold(0u64, |sum, row| sum.checked_add(value(row)?))
-        };
-        table.row([
-            rows[0].topic.to_owned(),
-            rows.len().to_string(),
-            or_none(sum(|row| row.local_bytes).map(size)),
-            or_none(sum(|row| row.remote_bytes).map(size)),
-            or_none(sum(|row| row.remote_segments)),
-            or_none(sum(|row| row.backlog())),
-        ]);
-    }
-    table
+    let sum = |rows: &[Row<'_>], value: fn(&Row<'_>) -> Option<u64>| {
+        rows.iter()
+            .try_fold(0u64, |sum, row| sum.checked_add(value(row)?))
+    };
+    Table::of(rows.chunk_by(|a, b| a.topic == b.topic))
+        .column("TOPIC", |rows| rows[0].topic)
+        .column(">PARTITIONS", |rows| rows.len())
+        .optional(">LOCAL BYTES", |rows| {
+            sum(rows, |row| row.local_bytes).map(size)
+        })
+        .optional(">REMOTE BYTES", |rows| {
+            sum(rows, |row| row.remote_bytes).map(size)
+        })
+        .optional(">REMOTE SEGMENTS", |rows| {
+            sum(rows, |row| row.remote_segments)
+        })
+        .optional(">BACKLOG", |rows| sum(rows, |row| row.backlog()))
+        .build()
 }
 
 fn partition_table(rows: &[Row<'_>]) -> Table {
-    let mut table = Table::new(&[
-        "TOPIC",
-        ">PARTITION",
-        ">START",
-        ">LOCAL START",
-        ">REMOTE END",
-        ">END",
-        ">LOCAL BYTES",
-        ">REMOTE BYTES",
-    ]);
-    for row in rows {
-        let numbers = [
-            Some(row.id.index.0.into()),
-            row.start,
-            row.local_start,
-            row.remote_end,
-            row.end,
-        ]
-        .map(or_none);
-        table.row(
-            [row.topic.to_owned()]
-                .into_iter()
-                .chain(numbers)
-                .chain([row.local_bytes, row.remote_bytes].map(|it| or_none(it.map(size)))),
-        );
-    }
-    table
+    Table::of(rows)
+        .column("TOPIC", |row| row.topic)
+        .column(">PARTITION", |row| row.id.index.0)
+        .optional(">START", |row| row.start)
+        .optional(">LOCAL START", |row| row.local_start)
+        .optional(">REMOTE END", |row| row.remote_end)
+        .optional(">END", |row| row.end)
+        .optional(">LOCAL BYTES", |row| row.local_bytes.map(size))
+        .optional(">REMOTE BYTES", |row| row.remote_bytes.map(size))
+        .build()
 }
 
 fn document(row: &Row<'_>) -> Value {

@@ -3,7 +3,7 @@
 use super::Store;
 use super::archive::{self, ArchivedPartition, Depth};
 use crate::failure::Failure;
-use crate::output::{Out, Table, or_none, plural, size};
+use crate::output::{Out, Table, counted, size};
 use crate::time;
 use clap::Args;
 use millstream::metadata::check_topic_name;
@@ -38,16 +38,10 @@ impl Verify {
             false => show(&mut out, &partitions)?,
         }
         out.flush()?;
-        match partitions
-            .iter()
-            .flat_map(ArchivedPartition::problems)
-            .count() as u64
-        {
+        let problems = partitions.iter().flat_map(ArchivedPartition::problems);
+        match problems.count() {
             0 => Ok(()),
-            count => Err(Failure::new(format!(
-                "{count} {} in remote storage",
-                plural(count, "problem")
-            ))),
+            count => Err(format!("{} in remote storage", counted(count, "problem")).into()),
         }
     }
 }
@@ -81,34 +75,19 @@ fn give_up_command(partition: &ArchivedPartition) -> Option<String> {
 }
 
 fn show(out: &mut Out, partitions: &[ArchivedPartition]) -> Result<(), Failure> {
-    let mut table = Table::new(&[
-        "TOPIC",
-        "ID",
-        ">PARTITION",
-        ">START",
-        ">END",
-        ">SEGMENTS",
-        ">BYTES",
-        "STATE",
-    ]);
-    for partition in partitions {
-        let [start, end] = ends(partition).map(or_none);
-        let state = if partition.problems().next().is_some() {
-            "damaged"
-        } else {
-            "ok"
-        };
-        table.row([
-            partition.topic.to_string(),
-            partition.id.topic.to_string(),
-            partition.id.index.to_string(),
-            start,
-            end,
-            partition.intact.len().to_string(),
-            size(bytes(partition)),
-            state.to_owned(),
-        ]);
-    }
+    let table = Table::of(partitions)
+        .column("TOPIC", |it| &it.topic)
+        .column("ID", |it| it.id.topic)
+        .column(">PARTITION", |it| it.id.index)
+        .optional(">START", |it| ends(it)[0])
+        .optional(">END", |it| ends(it)[1])
+        .column(">SEGMENTS", |it| it.intact.len())
+        .column(">BYTES", |it| size(bytes(it)))
+        .column("STATE", |it| match it.problems().next() {
+            Some(_) => "damaged",
+            None => "ok",
+        })
+        .build();
     out.table(&table)?;
     for partition in partitions {
         for problem in partition.problems() {

@@ -1,13 +1,13 @@
 //! `topics alter` and `topics delete-records`.
 
-use super::change::{conclude, refused};
+use super::change::refused;
 use super::guard::Guard;
-use crate::client::{At, Client, Connect, Partitions, To, is_stale};
+use crate::client::{At, Client, Connect, Partitions, To, group_by, is_stale};
 use crate::failure::Failure;
-use crate::output::{Out, Table, plural};
+use crate::output::{Out, Table, counted};
 use clap::Args;
 use millstream::sorted::SortedMap;
-use millstream::types::{NodeId, Offset};
+use millstream::types::Offset;
 use serde_json::{Value, json};
 
 /// Adds partitions to topics, which can change the partition that a key maps to.
@@ -56,14 +56,11 @@ impl Alter {
                 } else {
                     "has"
                 };
-                out.line(format!(
-                    "'{name}' {verb} {} {}",
-                    self.partitions,
-                    plural(self.partitions as u64, "partition")
-                ))?;
+                let partitions = counted(self.partitions as usize, "partition");
+                out.line(format!("'{name}' {verb} {partitions}"))?;
             }
         }
-        conclude(out, done, failures)
+        out.conclude(|| json!({ "topics": done }), failures)
     }
 }
 
@@ -107,12 +104,8 @@ impl DeleteRecords {
         let mut starts = SortedMap::new();
         let mut attempts = 0;
         while !left.is_empty() {
-            let mut by_leader: SortedMap<NodeId, Vec<i32>> = SortedMap::new();
-            for index in &left {
-                let leader = topic.leader(*index)?;
-                by_leader.entry(leader).or_default().push(*index);
-            }
-            for (leader, partitions) in by_leader {
+            let led = left.iter().map(|&index| Ok((topic.leader(index)?, index)));
+            for (leader, partitions) in group_by(led.collect::<Result<Vec<_>, Failure>>()?) {
                 let to = To::Node(leader);
                 for (index, start) in client.delete_records(to, &self.topic, &partitions, before)? {
                     if start.code.is_none() {
@@ -146,15 +139,12 @@ impl DeleteRecords {
             out.document(&json!({ "topic": self.topic, "partitions": partitions }))?;
             return out.flush();
         }
-        let mut table = Table::new(&["TOPIC", ">PARTITION", ">START", ">END"]);
-        for (index, start) in &starts {
-            table.row([
-                self.topic.clone(),
-                index.to_string(),
-                start.to_string(),
-                end(index).to_string(),
-            ]);
-        }
+        let table = Table::of(&starts)
+            .column("TOPIC", |_| &self.topic)
+            .column(">PARTITION", |(index, _)| index)
+            .column(">START", |(_, start)| start)
+            .column(">END", |(index, _)| end(index))
+            .build();
         out.table(&table)?;
         out.flush()
     }

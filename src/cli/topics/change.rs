@@ -10,7 +10,7 @@ use clap::Args;
 use millstream::wire::ErrorCode;
 use millstream_client::admin::NewTopic;
 use millstream_client::internal::Outcome;
-use serde_json::{Value, json};
+use serde_json::json;
 
 /// Creates topics.
 #[derive(Args)]
@@ -96,7 +96,7 @@ impl Create {
                 ),
             })?;
         }
-        conclude(out, done, failures)
+        out.conclude(|| json!({ "topics": done }), failures)
     }
 }
 
@@ -123,7 +123,7 @@ impl Delete {
             checked.map_err(|failure| failures.push(failure)).is_ok()
         });
         if names.is_empty() {
-            return conclude(Out::new(connect.json), Vec::new(), failures);
+            return Out::new(connect.json).conclude(|| json!({ "topics": [] }), failures);
         }
         let mut client = Client::new(connect);
         let results = client.delete_topics(&names)?;
@@ -149,32 +149,13 @@ impl Delete {
                 out.line(format!("deleted '{name}'"))?;
             }
         }
-        conclude(out, done, failures)
+        out.conclude(|| json!({ "topics": done }), failures)
     }
 }
 
 pub(super) fn refused<T>(topic: &str, result: &Outcome<T>) -> Failure {
     let subject = format!("topic '{topic}'");
     Failure::refused(&subject, result.code, result.message.as_deref())
-}
-
-/// Shows what was done, then what was not: all failures but the last on stderr here.
-pub(super) fn conclude(
-    mut out: Out,
-    done: Vec<Value>,
-    mut failures: Vec<Failure>,
-) -> Result<(), Failure> {
-    if out.json {
-        out.document(&json!({ "topics": done }))?;
-    }
-    out.flush()?;
-    let Some(last) = failures.pop() else {
-        return Ok(());
-    };
-    for failure in failures {
-        failure.report();
-    }
-    Err(last)
 }
 
 fn assignment(text: &str) -> Result<Assignment, String> {

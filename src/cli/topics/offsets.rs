@@ -76,27 +76,23 @@ fn table(rows: &[Row<'_>], at: bool) -> Table {
         it.offset
             .map_or("none".to_owned(), |offset| offset.to_string())
     };
-    let mut table = match at {
-        true => Table::new(&["TOPIC", ">PARTITION", ">OFFSET", "TIMESTAMP"]),
-        false => Table::new(&["TOPIC", ">PARTITION", ">START", ">END", ">OFFSETS"]),
+    let table = Table::of(rows)
+        .column("TOPIC", |(topic, ..)| topic)
+        .column(">PARTITION", |(_, index, ..)| index);
+    let table = match at {
+        true => table
+            .column(">OFFSET", |(.., found, _)| number(found))
+            .column("TIMESTAMP", |(.., found, _)| {
+                time::format(found.timestamp.unwrap_or(Timestamp::NONE))
+            }),
+        false => table
+            .column(">START", |(.., start, _)| number(start))
+            .optional(">END", |(.., end)| end.as_ref().map(number))
+            .optional(">OFFSETS", |&(.., start, end)| {
+                Some(end?.offset?.0 - start.offset?.0)
+            }),
     };
-    for (topic, index, first, end) in rows {
-        let (topic, index) = ((*topic).clone(), index.to_string());
-        match end {
-            None => {
-                let timestamp = first.timestamp.unwrap_or(Timestamp::NONE);
-                table.row([topic, index, number(first), time::format(timestamp)]);
-            }
-            Some(end) => {
-                let count = match (first.offset, end.offset) {
-                    (Some(start), Some(end)) => (end.0 - start.0).to_string(),
-                    _ => "-".to_owned(),
-                };
-                table.row([topic, index, number(first), number(end), count]);
-            }
-        }
-    }
-    table
+    table.build()
 }
 
 fn json_row((topic, index, first, end): &Row<'_>) -> Value {

@@ -147,26 +147,15 @@ impl Forecast {
             out.document(&json!({ "partitions": rows, "log_dirs": self.log_dirs }))?;
             return out.flush();
         }
-        let mut table = Table::new(&[
-            "TOPIC",
-            ">PARTITION",
-            ">SIZE",
-            ">PER DAY",
-            ">WILL BE",
-            "NEXT",
-            "KEPT BY",
-        ]);
-        for row in &rows {
-            table.row([
-                row["topic"].as_str().unwrap_or_default().to_owned(),
-                row["partition"].to_string(),
-                bytes(&row["bytes"]),
-                bytes(&row["bytes_per_day"]),
-                bytes(&row["bytes_max"]),
-                moment(&row["next_ms"]),
-                keeper(row),
-            ]);
-        }
+        let table = Table::of(rows)
+            .column("TOPIC", |row| row["topic"].as_str().unwrap_or_default())
+            .column(">PARTITION", |row| &row["partition"])
+            .column(">SIZE", |row| bytes(&row["bytes"]))
+            .column(">PER DAY", |row| bytes(&row["bytes_per_day"]))
+            .column(">WILL BE", |row| bytes(&row["bytes_max"]))
+            .column("NEXT", |row| moment(&row["next_ms"]))
+            .column("KEPT BY", keeper)
+            .build();
         out.table(&table)?;
         for dir in &self.log_dirs {
             let mut path = dir["path"].as_str().unwrap_or_default().to_owned();

@@ -6,6 +6,7 @@ use crate::output::{Out, Table, list};
 use clap::Args;
 use millstream::sorted::SortedMap;
 use millstream::wire::{ApiKey, ErrorCode};
+use millstream_client::internal::PartitionState;
 use serde_json::{Map, Value, json};
 
 /// A value that was set on the topic itself.
@@ -40,15 +41,12 @@ impl List {
             out.document(&json!({ "topics": topics }))?;
             return out.flush();
         }
-        let mut table = Table::new(&["TOPIC", ">PARTITIONS", ">REPLICAS", "ID"]);
-        for topic in &topics {
-            table.row([
-                topic.name.clone(),
-                topic.partitions.len().to_string(),
-                replication_factor(topic).to_string(),
-                topic.id.to_string(),
-            ]);
-        }
+        let table = Table::of(&topics)
+            .column("TOPIC", |topic| &topic.name)
+            .column(">PARTITIONS", |topic| topic.partitions.len())
+            .column(">REPLICAS", replication_factor)
+            .column("ID", |topic| topic.id)
+            .build();
         out.table(&table)?;
         out.flush()
     }
@@ -177,35 +175,22 @@ fn describe_text(
     for (name, value) in configs.into_iter().flatten() {
         out.line(format!("  {name}={value}"))?;
     }
-    const TITLES: [&str; 7] = [
-        ">PARTITION",
-        ">LEADER",
-        ">EPOCH",
-        "REPLICAS",
-        "IN-SYNC",
-        "OFFLINE",
-        "ELIGIBLE",
-    ];
+    let leader = |it: &PartitionState| it.leader.map_or("none".to_owned(), |id| id.to_string());
+    let mut table = Table::of(&topic.partitions)
+        .column(">PARTITION", |it| it.index)
+        .column(">LEADER", leader)
+        .column(">EPOCH", |it| it.leader_epoch)
+        .column("REPLICAS", |it| list(&it.replicas))
+        .column("IN-SYNC", |it| list(&it.in_sync))
+        .column("OFFLINE", |it| list(&it.offline));
     // Where there is one replica, no other may take the lead.
-    let is_replicated = replication_factor(topic) > 1;
-    let columns = TITLES.len() - usize::from(!is_replicated);
-    let mut table = Table::new(&TITLES[..columns]);
-    for partition in &topic.partitions {
-        let eligible = eligible.and_then(|it| it.get(&topic.part(partition.index)));
-        let cells = [
-            partition.index.to_string(),
-            partition
-                .leader
-                .map_or("none".to_owned(), |leader| leader.to_string()),
-            partition.leader_epoch.to_string(),
-            list(&partition.replicas),
-            list(&partition.in_sync),
-            list(&partition.offline),
-            list(eligible.map_or(&[][..], |it| it)),
-        ];
-        table.row(cells.into_iter().take(columns));
+    if replication_factor(topic) > 1 {
+        table = table.column("ELIGIBLE", |it| {
+            let eligible = eligible.and_then(|all| all.get(&topic.part(it.index)));
+            list(eligible.map_or(&[][..], |it| it))
+        });
     }
-    out.table(&table)
+    out.table(&table.build())
 }
 
 /// What was set on each topic itself. Empty where the broker does not tell configurations.

@@ -71,12 +71,12 @@ pub(super) struct Finding {
 }
 
 impl Finding {
-    fn new(status: Status, now: String, wanted: String, say: String) -> Finding {
+    fn new(status: Status, now: impl ToString, wanted: impl ToString, say: String) -> Finding {
         Finding {
             status,
             subject: String::new(),
-            now,
-            wanted,
+            now: now.to_string(),
+            wanted: wanted.to_string(),
             say,
             changes: Vec::new(),
             by_hand: Vec::new(),
@@ -84,12 +84,7 @@ impl Finding {
     }
 
     pub(super) fn ok(now: impl ToString, wanted: impl ToString) -> Finding {
-        Finding::new(
-            Status::Ok,
-            now.to_string(),
-            wanted.to_string(),
-            String::new(),
-        )
+        Finding::new(Status::Ok, now, wanted, String::new())
     }
 
     pub(super) fn advice(
@@ -97,12 +92,7 @@ impl Finding {
         wanted: impl ToString,
         say: impl Into<String>,
     ) -> Finding {
-        Finding::new(
-            Status::Advice,
-            now.to_string(),
-            wanted.to_string(),
-            say.into(),
-        )
+        Finding::new(Status::Advice, now, wanted, say.into())
     }
 
     /// Names what it is about.
@@ -126,6 +116,14 @@ impl Finding {
         self
     }
 
+    /// Drops the advice if `is_ok`, and keeps only the current and the wanted value.
+    pub(super) fn unless(self, is_ok: bool) -> Finding {
+        match is_ok {
+            true => Finding::ok(self.now, self.wanted),
+            false => self,
+        }
+    }
+
     /// Every command that the advice comes to.
     pub(super) fn commands(&self) -> Vec<String> {
         let changes = self.changes.iter().map(Change::command);
@@ -144,7 +142,7 @@ pub(super) struct Unknown(pub(super) String);
 
 impl From<Unknown> for Finding {
     fn from(Unknown(why): Unknown) -> Finding {
-        Finding::new(Status::Unknown, String::new(), String::new(), why)
+        Finding::new(Status::Unknown, "", "", why)
     }
 }
 

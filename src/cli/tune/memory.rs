@@ -30,10 +30,9 @@ fn within(asked: &Asked, range: Range) -> Result<Vec<Finding>, Unknown> {
         true => range.least.to_string(),
         false => format!("{} to {}", range.least, range.most),
     };
-    Ok(vec![match (range.least..=range.most).contains(&now) {
-        true => Finding::ok(now, wanted),
-        false => Finding::advice(now, wanted, range.say).change(range.path, range.set),
-    }])
+    let advice = Finding::advice(now, wanted, range.say).change(range.path, range.set);
+    let is_within = (range.least..=range.most).contains(&now);
+    Ok(vec![advice.unless(is_within)])
 }
 
 fn release(asked: &Asked) -> Result<(String, (u32, u32)), Unknown> {
@@ -47,14 +46,10 @@ fn release(asked: &Asked) -> Result<(String, (u32, u32)), Unknown> {
 pub(super) fn kernel_release(asked: &Asked) -> Result<Vec<Finding>, Unknown> {
     let (text, number) = release(asked)?;
     let wanted = format!("{}.{} or later", RELEASE_MIN.0, RELEASE_MIN.1);
-    Ok(vec![match number >= RELEASE_MIN {
-        true => Finding::ok(text, wanted),
-        false => Finding::advice(
-            text,
-            wanted,
-            "Millstream cannot use io_uring on this kernel and falls back to epoll: boot a newer one.",
-        ),
-    }])
+    let say =
+        "Millstream cannot use io_uring on this kernel and falls back to epoll: boot a newer one.";
+    let advice = Finding::advice(text, wanted, say);
+    Ok(vec![advice.unless(number >= RELEASE_MIN)])
 }
 
 pub(super) fn io_backend(asked: &Asked) -> Result<Vec<Finding>, Unknown> {
@@ -118,15 +113,9 @@ fn background(asked: &Asked) -> Result<(u64, String), Unknown> {
 pub(super) fn dirty_background(asked: &Asked) -> Result<Vec<Finding>, Unknown> {
     let (bytes, now) = background(asked)?;
     let wanted = format!("at most {}", size(BACKGROUND_BYTES_MAX));
-    Ok(vec![match bytes <= BACKGROUND_BYTES_MAX {
-        true => Finding::ok(now, wanted),
-        false => Finding::advice(
-            now,
-            wanted,
-            "Begin to write back earlier, so that the disk works steadily and a flush or a throttled append waits for less.",
-        )
-        .change(BACKGROUND_BYTES, 1 << 30),
-    }])
+    let say = "Begin to write back earlier, so that the disk works steadily and a flush or a throttled append waits for less.";
+    let advice = Finding::advice(now, wanted, say).change(BACKGROUND_BYTES, 1 << 30);
+    Ok(vec![advice.unless(bytes <= BACKGROUND_BYTES_MAX)])
 }
 
 pub(super) fn dirty_limit(asked: &Asked) -> Result<Vec<Finding>, Unknown> {
@@ -136,15 +125,9 @@ pub(super) fn dirty_limit(asked: &Asked) -> Result<Vec<Finding>, Unknown> {
     let wanted = format!("at least {}, twice the background's", size(least));
     // A percent of the share was rounded away.
     let is_enough = bytes.saturating_add(least / 50) >= least;
-    Ok(vec![match is_enough {
-        true => Finding::ok(now, wanted),
-        false => Finding::advice(
-            now,
-            wanted,
-            "Writers are throttled from midway between the background threshold and this one on: leave a burst room between them.",
-        )
-        .change("/proc/sys/vm/dirty_ratio", 40),
-    }])
+    let say = "Writers are throttled from midway between the background threshold and this one on: leave a burst room between them.";
+    let advice = Finding::advice(now, wanted, say).change("/proc/sys/vm/dirty_ratio", 40);
+    Ok(vec![advice.unless(is_enough)])
 }
 
 pub(super) fn dirty_expire(asked: &Asked) -> Result<Vec<Finding>, Unknown> {
@@ -202,10 +185,8 @@ fn choice(
     let text = asked.machine.read(path)?;
     let now = chosen(&text);
     let wanted = fine.join(" or ");
-    Ok(vec![match fine.contains(&now) {
-        true => Finding::ok(now, wanted),
-        false => Finding::advice(now, wanted, say).change(path, set),
-    }])
+    let advice = Finding::advice(now, wanted, say).change(path, set);
+    Ok(vec![advice.unless(fine.contains(&now))])
 }
 
 pub(super) fn huge_pages(asked: &Asked) -> Result<Vec<Finding>, Unknown> {
@@ -245,10 +226,8 @@ fn zero_on_numa(asked: &Asked, path: &str, say: &str) -> Result<Vec<Finding>, Un
     }
     let now = number(asked.machine, path)?;
     let value = format!("{now} on {nodes} nodes");
-    Ok(vec![match now == 0 {
-        true => Finding::ok(value, 0),
-        false => Finding::advice(value, 0, say).change(path, 0),
-    }])
+    let advice = Finding::advice(value, 0, say).change(path, 0);
+    Ok(vec![advice.unless(now == 0)])
 }
 
 pub(super) fn numa_balancing(asked: &Asked) -> Result<Vec<Finding>, Unknown> {
@@ -288,15 +267,12 @@ fn limit(bytes: Option<u64>) -> String {
 pub(super) fn open_files(asked: &Asked) -> Result<Vec<Finding>, Unknown> {
     let [_, hard] = limits(asked, "Max open files")?;
     let wanted = format!("{FILES_MIN} or more");
-    Ok(vec![match hard.is_none_or(|hard| hard >= FILES_MIN) {
-        true => Finding::ok(limit(hard), wanted),
-        false => Finding::advice(
-            limit(hard),
-            wanted,
-            "The broker raises its soft limit to this hard one and cannot go beyond: raise it where the broker is started.",
-        )
-        .by_hand(format!("LimitNOFILE={FILES_MIN} in the systemd unit, or ulimit -Hn {FILES_MIN}")),
-    }])
+    let say = "The broker raises its soft limit to this hard one and cannot go beyond: raise it where the broker is started.";
+    let advice = Finding::advice(limit(hard), wanted, say).by_hand(format!(
+        "LimitNOFILE={FILES_MIN} in the systemd unit, or ulimit -Hn {FILES_MIN}"
+    ));
+    let is_enough = hard.is_none_or(|hard| hard >= FILES_MIN);
+    Ok(vec![advice.unless(is_enough)])
 }
 
 pub(super) fn locked_memory(asked: &Asked) -> Result<Vec<Finding>, Unknown> {

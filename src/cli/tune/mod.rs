@@ -22,7 +22,8 @@ mod tests;
 
 use super::failure::Failure;
 use super::machine::this;
-use super::output::{Out, Table};
+use super::output::{Out, Table, or_dash};
+use crate::serve::PropertiesFile;
 use apply::Applied;
 use checks::CHECKS;
 use clap::Args;
@@ -100,14 +101,8 @@ fn configuration(file: Option<&Path>) -> Result<BrokerConfig, Failure> {
         host_name: || "localhost".into(),
         ..this()
     };
-    let loaded = match file {
-        None => config::load(None, &[], &machine),
-        Some(path) => {
-            let name = path.display().to_string();
-            let text = std::fs::read(path).map_err(|error| format!("{name}: {error}"))?;
-            config::load(Some((&name, &text)), &[], &machine)
-        }
-    };
+    let file = file.map(PropertiesFile::read).transpose()?;
+    let loaded = config::load(file.as_ref().map(PropertiesFile::contents), &[], &machine);
     let loaded = loaded.map_err(|error| Failure::new(error.to_string()))?;
     Ok(loaded.config)
 }
@@ -125,20 +120,13 @@ fn count(lines: &[Line], status: Status) -> usize {
 }
 
 fn show(out: &mut Out, lines: &[Line]) -> Result<(), Failure> {
-    let mut table = Table::new(&["STATUS", "CHECK", "OF", "NOW", "WANTED"]);
-    for (check, finding) in lines {
-        let dash = |text: &str| match text {
-            "" => "-".to_owned(),
-            text => text.to_owned(),
-        };
-        table.row([
-            finding.status.name().to_owned(),
-            check.id.to_owned(),
-            dash(&finding.subject),
-            dash(&finding.now),
-            dash(&finding.wanted),
-        ]);
-    }
+    let table = Table::of(lines)
+        .column("STATUS", |(_, finding)| finding.status.name())
+        .column("CHECK", |(check, _)| check.id)
+        .column("OF", |(_, finding)| or_dash(&finding.subject))
+        .column("NOW", |(_, finding)| or_dash(&finding.now))
+        .column("WANTED", |(_, finding)| or_dash(&finding.wanted))
+        .build();
     out.table(&table)?;
     for status in [Status::Advice, Status::Unknown] {
         for line in lines.iter().filter(|(_, it)| it.status == status) {
@@ -173,17 +161,16 @@ fn show_words(out: &mut Out, (check, finding): &Line, commands: &[String]) -> Re
 }
 
 fn show_applied(out: &mut Out, lines: &[Line], applied: &[Applied]) -> Result<(), Failure> {
-    let mut table = Table::new(&["SETTING", "OLD", "NEW"]);
-    for done in applied {
-        table.row([
-            done.change.sysctl().unwrap_or(done.change.path.clone()),
-            done.old.clone(),
-            match &done.new {
-                Ok(new) => new.clone(),
-                Err(why) => format!("not written: {why}"),
-            },
-        ]);
-    }
+    let table = Table::of(applied)
+        .column("SETTING", |done| {
+            done.change.sysctl().unwrap_or(done.change.path.clone())
+        })
+        .column("OLD", |done| &done.old)
+        .column("NEW", |done| match &done.new {
+            Ok(new) => new.clone(),
+            Err(why) => format!("not written: {why}"),
+        })
+        .build();
     match applied.is_empty() {
         true => out.line("No setting of the running kernel is to be changed.")?,
         false => out.table(&table)?,

@@ -22,10 +22,8 @@ fn at_least_backlog(asked: &Asked, path: &str, say: &str) -> Result<Vec<Finding>
     let now = number(asked.machine, path)?;
     let backlog = i64::from(asked.config.socket_listen_backlog);
     let wanted = format!("at least {backlog}, socket.listen.backlog.size");
-    Ok(vec![match now >= backlog {
-        true => Finding::ok(now, wanted),
-        false => Finding::advice(now, wanted, say).change(path, backlog.max(4096)),
-    }])
+    let advice = Finding::advice(now, wanted, say).change(path, backlog.max(4096));
+    Ok(vec![advice.unless(now >= backlog)])
 }
 
 pub(super) fn somaxconn(asked: &Asked) -> Result<Vec<Finding>, Unknown> {
@@ -55,15 +53,9 @@ fn fixed_buffer(
         return Ok(vec![Finding::ok(now, "any: the kernel sizes the buffers")]);
     };
     let wanted = format!("at least {bytes}, {property}");
-    Ok(vec![match now >= bytes {
-        true => Finding::ok(now, wanted),
-        false => Finding::advice(
-            now,
-            wanted,
-            format!("The kernel cuts {property} down to this: raise it, or set {property}=-1."),
-        )
-        .change(path, bytes),
-    }])
+    let say = format!("The kernel cuts {property} down to this: raise it, or set {property}=-1.");
+    let advice = Finding::advice(now, wanted, say).change(path, bytes);
+    Ok(vec![advice.unless(now >= bytes)])
 }
 
 pub(super) fn receive_buffer(asked: &Asked) -> Result<Vec<Finding>, Unknown> {
@@ -88,15 +80,10 @@ fn tuned_buffer(asked: &Asked, path: &str, least: i64) -> Result<Vec<Finding>, U
     let [low, first, most] = triple(asked.machine, path)?;
     let now = format!("{low} {first} {most}");
     let wanted = format!("up to {least} or more");
-    Ok(vec![match most >= least {
-        true => Finding::ok(now, wanted),
-        false => Finding::advice(
-            now,
-            wanted,
-            "A connection carries at most its buffer in each round trip: let the kernel grow it to the bandwidth times the delay of your network.",
-        )
-        .change(path, format!("{low} {first} {BUFFER_BYTES_WANTED}")),
-    }])
+    let say = "A connection carries at most its buffer in each round trip: let the kernel grow it to the bandwidth times the delay of your network.";
+    let advice = Finding::advice(now, wanted, say)
+        .change(path, format!("{low} {first} {BUFFER_BYTES_WANTED}"));
+    Ok(vec![advice.unless(most >= least)])
 }
 
 pub(super) fn tcp_receive(asked: &Asked) -> Result<Vec<Finding>, Unknown> {
@@ -109,10 +96,8 @@ pub(super) fn tcp_send(asked: &Asked) -> Result<Vec<Finding>, Unknown> {
 
 fn zero(asked: &Asked, path: &str, say: &str) -> Result<Vec<Finding>, Unknown> {
     let now = number(asked.machine, path)?;
-    Ok(vec![match now == 0 {
-        true => Finding::ok(now, 0),
-        false => Finding::advice(now, 0, say).change(path, 0),
-    }])
+    let advice = Finding::advice(now, 0, say).change(path, 0);
+    Ok(vec![advice.unless(now == 0)])
 }
 
 pub(super) fn busy_read(asked: &Asked) -> Result<Vec<Finding>, Unknown> {
@@ -136,15 +121,9 @@ pub(super) fn congestion_control(asked: &Asked) -> Result<Vec<Finding>, Unknown>
     const FINE: &[&str] = &["cubic", "bbr", "dctcp"];
     let now = asked.machine.read(PATH)?;
     let wanted = FINE.join(", ");
-    Ok(vec![match FINE.contains(&now.as_str()) {
-        true => Finding::ok(now, wanted),
-        false => Finding::advice(
-            now,
-            wanted,
-            "cubic is the kernel's default; bbr does better between sites with loss, dctcp in a data centre whose switches mark (ECN).",
-        )
-        .change(PATH, "cubic"),
-    }])
+    let say = "cubic is the kernel's default; bbr does better between sites with loss, dctcp in a data centre whose switches mark (ECN).";
+    let advice = Finding::advice(&now, wanted, say).change(PATH, "cubic");
+    Ok(vec![advice.unless(FINE.contains(&now.as_str()))])
 }
 
 pub(super) fn queue_discipline(asked: &Asked) -> Result<Vec<Finding>, Unknown> {
@@ -192,7 +171,7 @@ pub(super) fn cards(asked: &Asked) -> Result<Vec<String>, Unknown> {
 }
 
 /// A finding for each card.
-fn each(
+pub(super) fn each(
     asked: &Asked,
     judge: impl Fn(&str) -> Result<Finding, Unknown>,
 ) -> Result<Vec<Finding>, Unknown> {
@@ -238,15 +217,10 @@ pub(super) fn speed(asked: &Asked) -> Result<Vec<Finding>, Unknown> {
             ));
         }
         let wanted = format!("{SPEED_MIN} Mbit/s or more");
-        Ok(match now >= SPEED_MIN {
-            true => Finding::ok(format!("{now} Mbit/s"), wanted),
-            false => Finding::advice(
-                format!("{now} Mbit/s"),
-                wanted,
-                "One shard moves more than this card carries: look at the cable, the switch's port and what was negotiated, or expect the card to be the limit.",
-            )
-            .by_hand(format!("ethtool {card}")),
-        })
+        let say = "One shard moves more than this card carries: look at the cable, the switch's port and what was negotiated, or expect the card to be the limit.";
+        let advice = Finding::advice(format!("{now} Mbit/s"), wanted, say)
+            .by_hand(format!("ethtool {card}"));
+        Ok(advice.unless(now >= SPEED_MIN))
     })
 }
 
@@ -270,15 +244,10 @@ pub(super) fn rings(asked: &Asked) -> Result<Vec<Finding>, Unknown> {
             rings_of(&text).ok_or_else(|| Unknown("ethtool -g names no rings".into()))?;
         let now = format!("rx {receive} tx {send}");
         let wanted = format!("rx {receive_max} tx {send_max}");
-        Ok(match receive >= receive_max && send >= send_max {
-            true => Finding::ok(now, wanted),
-            false => Finding::advice(
-                now,
-                wanted,
-                "A larger ring drops fewer packets in a burst (see rx_dropped and rx_missed); it costs memory and, filled, delay.",
-            )
-            .by_hand(format!("ethtool -G {card} rx {receive_max} tx {send_max}")),
-        })
+        let say = "A larger ring drops fewer packets in a burst (see rx_dropped and rx_missed); it costs memory and, filled, delay.";
+        let advice = Finding::advice(now, wanted, say)
+            .by_hand(format!("ethtool -G {card} rx {receive_max} tx {send_max}"));
+        Ok(advice.unless(receive >= receive_max && send >= send_max))
     })
 }
 

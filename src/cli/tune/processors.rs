@@ -1,7 +1,7 @@
 //! Shards, their cores, and who else uses these.
 
 use super::finding::{Asked, Finding, Unknown};
-use super::network::{cards, interrupts};
+use super::network::{each, interrupts};
 use super::parse::{core_list, cores, status};
 use millstream::config::AppendMode;
 use millstream::internal::listed_cpus;
@@ -48,15 +48,10 @@ pub(super) fn shards(asked: &Asked) -> Result<Vec<Finding>, Unknown> {
     let shards = usize::from(asked.config.shards);
     let now = format!("{shards} on {allowed} cores");
     let wanted = format!("at most {allowed}");
-    Ok(vec![match shards <= allowed {
-        true => Finding::ok(now, wanted),
-        false => Finding::advice(
-            now,
-            wanted,
-            "Shards that share a core take turns on it and never spin: leave num.shards out, or give the broker more cores.",
-        )
-        .by_hand(format!("num.shards={allowed} in server.properties")),
-    }])
+    let say = "Shards that share a core take turns on it and never spin: leave num.shards out, or give the broker more cores.";
+    let advice = Finding::advice(now, wanted, say)
+        .by_hand(format!("num.shards={allowed} in server.properties"));
+    Ok(vec![advice.unless(shards <= allowed)])
 }
 
 pub(super) fn append_mode(asked: &Asked) -> Result<Vec<Finding>, Unknown> {
@@ -163,7 +158,12 @@ pub(super) fn affinity(asked: &Asked) -> Result<Vec<Finding>, Unknown> {
     let allowed = allowed(asked)?;
     let shards = shards_cores(asked)?;
     let free: SortedSet<usize> = allowed.difference(&shards).copied().collect();
-    let judge = |card: &String| -> Result<Finding, Unknown> {
+    let pin = |finding: Finding, ((number, _), core): (&(String, SortedSet<usize>), &usize)| {
+        finding.by_hand(format!(
+            "echo {core} > /proc/irq/{number}/smp_affinity_list"
+        ))
+    };
+    each(asked, |card| {
         let interrupts = interrupts(asked, card)?;
         let on: SortedSet<usize> = interrupts
             .iter()
@@ -177,11 +177,7 @@ pub(super) fn affinity(asked: &Asked) -> Result<Vec<Finding>, Unknown> {
                 format!("spread over {}", core_list(&allowed)),
                 "One core serves the whole card: give each queue's interrupt a core of its own, that of the shard whose connections it brings or one without a shard.",
             );
-            return Ok(spread.fold(finding, |finding, ((number, _), core)| {
-                finding.by_hand(format!(
-                    "echo {core} > /proc/irq/{number}/smp_affinity_list"
-                ))
-            }));
+            return Ok(spread.fold(finding, pin));
         }
         if !free.is_empty() && !on.is_disjoint(&shards) {
             let wanted = format!("on {}, where no shard is", core_list(&free));
@@ -191,25 +187,10 @@ pub(super) fn affinity(asked: &Asked) -> Result<Vec<Finding>, Unknown> {
                 "Interrupts take time from the shards on their cores, and there are cores without one.",
             );
             let moved = interrupts.iter().filter(|(_, on)| !on.is_disjoint(&shards));
-            return Ok(moved.zip(free.iter().cycle()).fold(
-                finding,
-                |finding, ((number, _), core)| {
-                    finding.by_hand(format!(
-                        "echo {core} > /proc/irq/{number}/smp_affinity_list"
-                    ))
-                },
-            ));
+            return Ok(moved.zip(free.iter().cycle()).fold(finding, pin));
         }
         Ok(Finding::ok(now, "spread, off the shards if cores are free"))
-    };
-    let found = cards(asked)?
-        .iter()
-        .map(|card| {
-            let finding = judge(card).unwrap_or_else(Finding::from);
-            finding.of(card)
-        })
-        .collect();
-    Ok(found)
+    })
 }
 
 pub(super) fn stolen(asked: &Asked) -> Result<Vec<Finding>, Unknown> {
@@ -220,13 +201,7 @@ pub(super) fn stolen(asked: &Asked) -> Result<Vec<Finding>, Unknown> {
     let percent = ticks.steal as f64 / ticks.busy.max(1) as f64 * 100.0;
     let now = format!("{percent:.2} % of the time wanted");
     let wanted = format!("at most {STOLEN_PERCENT_MAX} %");
-    Ok(vec![match percent <= STOLEN_PERCENT_MAX {
-        true => Finding::ok(now, wanted),
-        false => Finding::advice(
-            now,
-            wanted,
-            "The host runs others on these processors, or holds the machine to a quota: ask for dedicated ones. The column %steal says when it happens.",
-        )
-        .by_hand("mpstat -P ALL 1"),
-    }])
+    let say = "The host runs others on these processors, or holds the machine to a quota: ask for dedicated ones. The column %steal says when it happens.";
+    let advice = Finding::advice(now, wanted, say).by_hand("mpstat -P ALL 1");
+    Ok(vec![advice.unless(percent <= STOLEN_PERCENT_MAX)])
 }

@@ -192,15 +192,10 @@ pub(super) fn free_space(asked: &Asked) -> Result<Vec<Finding>, Unknown> {
         let percent = (u128::from(space.usable) * 100 / u128::from(space.total)) as u64;
         let now = format!("{percent} % ({})", size(space.usable));
         let wanted = format!("{FREE_PERCENT_MIN} % or more");
-        Ok(match percent >= FREE_PERCENT_MIN {
-            true => Finding::ok(now, wanted),
-            false => Finding::advice(
-                now,
-                wanted,
-                "Make room before produces fail; file systems also grow slower and fragment when nearly full.",
-            )
-            .by_hand("shorten retention.ms or retention.bytes, or add a directory to log.dirs"),
-        })
+        let say = "Make room before produces fail; file systems also grow slower and fragment when nearly full.";
+        let advice = Finding::advice(now, wanted, say)
+            .by_hand("shorten retention.ms or retention.bytes, or add a directory to log.dirs");
+        Ok(advice.unless(percent >= FREE_PERCENT_MIN))
     })
 }
 
@@ -234,18 +229,12 @@ pub(super) fn scheduler(asked: &Asked) -> Result<Vec<Finding>, Unknown> {
             false => (&["none", "mq-deadline", "kyber"], "none"),
         };
         let wanted = fine.join(", ");
-        Ok(match fine.contains(&now) {
-            true => Finding::ok(now, wanted),
-            false => Finding::advice(
-                now,
-                wanted,
-                match turns {
-                    true => "A disk that turns needs its requests in order.",
-                    false => "A fast device sorts its requests itself.",
-                },
-            )
-            .change(path, set),
-        })
+        let say = match turns {
+            true => "A disk that turns needs its requests in order.",
+            false => "A fast device sorts its requests itself.",
+        };
+        let advice = Finding::advice(now, wanted, say).change(path, set);
+        Ok(advice.unless(fine.contains(&now)))
     })
 }
 
@@ -254,15 +243,10 @@ pub(super) fn read_ahead(asked: &Asked) -> Result<Vec<Finding>, Unknown> {
         let path = format!("{}/read_ahead_kb", queue(asked, directory)?);
         let now = number(asked.machine, &path)?;
         let wanted = format!("{} to {} KiB", READ_AHEAD_KIB.start(), READ_AHEAD_KIB.end());
-        Ok(match READ_AHEAD_KIB.contains(&now) {
-            true => Finding::ok(format!("{now} KiB"), wanted),
-            false => Finding::advice(
-                format!("{now} KiB"),
-                wanted,
-                "A consumer of old records reads in order, 256 KiB at a time: have the next ones under way, but do not read what nobody asks for.",
-            )
-            .change(path, READ_AHEAD_KIB_SET),
-        })
+        let say = "A consumer of old records reads in order, 256 KiB at a time: have the next ones under way, but do not read what nobody asks for.";
+        let advice =
+            Finding::advice(format!("{now} KiB"), wanted, say).change(path, READ_AHEAD_KIB_SET);
+        Ok(advice.unless(READ_AHEAD_KIB.contains(&now)))
     })
 }
 

@@ -34,34 +34,28 @@ pub(super) struct Abort {
 
 impl Abort {
     pub(super) fn run(self, connect: &Connect) -> Result<(), Failure> {
-        let (mut client, mut out) = (Client::new(connect), Out::new(connect.json));
-        let (line, document) = match (self.id, self.topic, self.partition, self.start_offset) {
+        let (mut client, out) = (Client::new(connect), Out::new(connect.json));
+        match (self.id, self.topic, self.partition, self.start_offset) {
             (Some(id), ..) => {
                 let producer = abort_ongoing(&mut client, &id)?;
-                (
+                out.finish(
                     format!(
                         "fenced producer {producer} of '{id}'; its uncommitted records are aborted"
                     ),
-                    json!({ "transactional_id": id, "producer_id": producer }),
+                    &json!({ "transactional_id": id, "producer_id": producer }),
                 )
             }
             (None, Some(topic), Some(partition), Some(offset)) => {
                 let producer = abort_hanging(&mut client, &topic, partition, offset)?;
-                (
+                out.finish(
                     format!(
                         "aborted the transaction of producer {producer} at offset {offset} of {topic}-{partition}"
                     ),
-                    json!({ "topic": topic, "partition": partition, "start_offset": offset, "producer_id": producer }),
+                    &json!({ "topic": topic, "partition": partition, "start_offset": offset, "producer_id": producer }),
                 )
             }
             _ => unreachable!("clap requires one of the two forms"),
-        };
-        if out.json {
-            out.document(&document)?;
-        } else {
-            out.line(line)?;
         }
-        out.flush()
     }
 }
 

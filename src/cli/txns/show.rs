@@ -5,7 +5,7 @@ use super::partitions::{OpenTransaction, open_transactions};
 use crate::client::{At, Client, Connect};
 use crate::failure::Failure;
 use crate::groups::{parts_json, parts_text};
-use crate::output::{Out, Table, known_json, or_none};
+use crate::output::{Out, Table, known_json};
 use crate::time;
 use clap::{ArgGroup, Args};
 use millstream_client::internal::{OPEN_STATES, Transaction, TransactionFilter};
@@ -126,31 +126,19 @@ fn print_transactions(
         out.document(&json!({ "transactions": transactions.collect::<Value>() }))?;
         return out.flush();
     }
-    let mut titles = vec![
-        "TRANSACTIONAL-ID",
-        "STATE",
-        ">PRODUCER",
-        ">COORDINATOR",
-        "OPEN-SINCE",
-    ];
+    let mut table = Table::of(transactions)
+        .column("TRANSACTIONAL-ID", |it| &it.id)
+        .column("STATE", |it| &it.state)
+        .column(">PRODUCER", |it| it.producer_id)
+        .column(">COORDINATOR", |it| it.coordinator)
+        .optional("OPEN-SINCE", |it| it.open_since().map(time::format));
     if is_detailed {
-        titles.extend([">EPOCH", ">TIMEOUT-MS", "PARTITIONS"]);
+        table = table
+            .column(">EPOCH", |it| it.producer_epoch)
+            .column(">TIMEOUT-MS", |it| it.timeout_ms)
+            .column("PARTITIONS", |it| parts_text(&it.partitions));
     }
-    let mut table = Table::new(&titles);
-    for transaction in transactions {
-        let cells = [
-            transaction.id.clone(),
-            transaction.state.clone(),
-            transaction.producer_id.to_string(),
-            transaction.coordinator.to_string(),
-            or_none(transaction.open_since().map(time::format)),
-            transaction.producer_epoch.to_string(),
-            transaction.timeout_ms.to_string(),
-            parts_text(&transaction.partitions),
-        ];
-        table.row(cells.into_iter().take(titles.len()));
-    }
-    out.table(&table)?;
+    out.table(&table.build())?;
     out.flush()
 }
 
@@ -173,28 +161,20 @@ fn print_open(rows: &[(OpenTransaction, i64)], mut out: Out) -> Result<(), Failu
         out.document(&json!({ "open_transactions": rows.collect::<Value>() }))?;
         return out.flush();
     }
-    let mut table = Table::new(&[
-        "TOPIC",
-        ">PARTITION",
-        ">START-OFFSET",
-        ">BLOCKED",
-        "TRANSACTIONAL-ID",
-        ">PRODUCER",
-        "STATE",
-        "OPEN-SINCE",
-    ]);
-    for (open, blocked) in rows {
-        table.row([
-            open.topic.clone(),
-            open.partition.to_string(),
-            open.producer.current_txn_start_offset.to_string(),
-            blocked.to_string(),
-            or_none(open.owner.as_ref().map(|owner| &owner.id)),
-            open.producer.producer_id.to_string(),
-            open.state().to_owned(),
-            time::format(open.since()),
-        ]);
-    }
+    let table = Table::of(rows)
+        .column("TOPIC", |(open, _)| &open.topic)
+        .column(">PARTITION", |(open, _)| open.partition)
+        .column(">START-OFFSET", |(open, _)| {
+            open.producer.current_txn_start_offset
+        })
+        .column(">BLOCKED", |(_, blocked)| blocked)
+        .optional("TRANSACTIONAL-ID", |(open, _)| {
+            open.owner.as_ref().map(|owner| &owner.id)
+        })
+        .column(">PRODUCER", |(open, _)| open.producer.producer_id)
+        .column("STATE", |(open, _)| open.state())
+        .column("OPEN-SINCE", |(open, _)| time::format(open.since()))
+        .build();
     out.table(&table)?;
     out.flush()
 }

@@ -2,7 +2,7 @@
 
 use super::gather::Gathered;
 use crate::failure::Failure;
-use crate::output::{Out, Table, list, or_none};
+use crate::output::{Out, Table, list};
 use millstream::metadata::{Resource, Topic};
 use millstream::recover::{Outcome, Plan, RecoveredPartition, Source};
 use serde_json::{Map, Value, json};
@@ -22,30 +22,24 @@ pub(super) fn show(
     if gathered.sources.is_empty() {
         out.line("no other broker was named: this plan is right only for a single node or the only survivor")?;
     } else {
-        let mut table = Table::new(&[">BROKER", "SOURCE", ">METADATA-END", ">REPLICAS"]);
-        for source in &gathered.sources {
-            table.row([
-                source.node.to_string(),
-                source.origin.to_string(),
-                or_none(metadata_end(source)),
-                source.replicas.len().to_string(),
-            ]);
-        }
+        let table = Table::of(&gathered.sources)
+            .column(">BROKER", |source| source.node)
+            .column("SOURCE", |source| &source.origin)
+            .optional(">METADATA-END", metadata_end)
+            .column(">REPLICAS", |source| source.replicas.len())
+            .build();
         out.table(&table)?;
     }
     out.line("")?;
-    let mut table = Table::new(&["TOPIC", "ID", ">PARTITIONS", "SETTINGS"]);
-    for (topic, partitions) in topics(plan) {
-        let settings: Vec<String> = settings(plan, topic)
-            .map(|(key, value)| format!("{key}={value}"))
-            .collect();
-        table.row([
-            topic.name.to_string(),
-            topic.id.to_string(),
-            partitions.len().to_string(),
-            list(&settings),
-        ]);
-    }
+    let table = Table::of(topics(plan))
+        .column("TOPIC", |(topic, _)| &topic.name)
+        .column("ID", |(topic, _)| topic.id)
+        .column(">PARTITIONS", |(_, partitions)| partitions.len())
+        .column("SETTINGS", |(topic, _)| {
+            let pairs = settings(plan, topic).map(|(key, value)| format!("{key}={value}"));
+            list(&Vec::from_iter(pairs))
+        })
+        .build();
     out.table(&table)?;
     out.line("")?;
     for (topic, partitions) in topics(plan) {

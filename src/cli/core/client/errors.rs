@@ -54,14 +54,8 @@ fn verbatim(failure: Failure) -> Error {
 
 /// The value of an outcome, or the broker's refusal of `subject`.
 pub fn accepted<T>(outcome: Outcome<T>, subject: &str) -> Result<T, Failure> {
-    match outcome.code.is_none() {
-        true => Ok(outcome.value),
-        false => Err(Failure::refused(
-            subject,
-            outcome.code,
-            outcome.message.as_deref(),
-        )),
-    }
+    Failure::check(subject, outcome.code, outcome.message.as_deref())?;
+    Ok(outcome.value)
 }
 
 /// The value of a part of a snapshot, or why `subject` is missing.

@@ -6,7 +6,7 @@ use millstream::log::{Source, time_at};
 use millstream::sorted::SortedMap;
 use millstream::types::{NodeId, Offset, Timestamp};
 use millstream_client::internal::{FetchLimits, Wanted};
-use std::io;
+use std::io::{self, Read};
 
 const LIMITS: FetchLimits = FetchLimits {
     wait_ms: 0,
@@ -77,10 +77,7 @@ impl Source for Bytes<'_> {
 
     fn read_at(&self, position: u64, into: &mut [u8]) -> io::Result<usize> {
         let start = usize::try_from(position).unwrap_or(usize::MAX);
-        let rest = self.0.get(start..).unwrap_or_default();
-        let count = rest.len().min(into.len());
-        into[..count].copy_from_slice(&rest[..count]);
-        Ok(count)
+        self.0.get(start..).unwrap_or_default().read(into)
     }
 }
 

@@ -171,7 +171,7 @@ fn per_second(count: u64, second: &Second) -> f64 {
     count as f64 * 1e3 / second.length_ms.max(1) as f64
 }
 
-fn milliseconds(us: u64) -> String {
+pub(super) fn milliseconds(us: u64) -> String {
     format!("{:.2}", us as f64 / 1e3)
 }
 

@@ -77,29 +77,13 @@ fn table<'a>(
     seconds: impl IntoIterator<Item = &'a Second>,
     stage: Stage,
 ) -> Table {
-    let mut table = Table::new(&[
-        title,
-        ">RECORDS/S",
-        ">IN/S",
-        ">OUT/S",
-        ">P50",
-        ">P99",
-        ">MAX",
-        ">BUSY",
-        ">STALLED",
-        ">WAITED",
-        "CAUSES",
-        "EVENTS",
-    ]);
     let lost = |parts: &[(StallCause, u64)]| match total_us(parts) {
         0 => "-".to_owned(),
         us => milliseconds(us),
     };
     let words = |words: Vec<String>| or_none((!words.is_empty()).then(|| words.join(", ")));
-    for second in seconds {
-        let times = percentiles(second, stage);
-        let busiest = second.busy_percent.iter().max();
-        // The main cause of the stalls, and that of the waits, the longer first.
+    // The main cause of the stalls, and that of the waits, the longer first.
+    let causes = |second: &Second| {
         let causes = [&second.stalled_us, &second.waited_us].into_iter();
         let causes = causes.filter_map(|parts| parts.iter().max_by_key(|(_, us)| *us));
         let mut causes = Vec::from_iter(causes);
@@ -109,32 +93,33 @@ fn table<'a>(
             .silent_shards
             .iter()
             .map(|shard| format!("shard {shard} silent"));
+        let causes = causes.iter().map(|(cause, _)| cause.name().to_owned());
+        words(causes.chain(silent).collect())
+    };
+    let events = |second: &Second| {
         let events = second.events.iter().map(|(event, count)| match event {
             HistoryEvent::ScrubbedBytes => format!("scrubbed {}", size(*count as f64)),
             _ => format!("{} {count}", event.name()),
         });
-        table.row([
-            time::format(Timestamp(second.at_ms)),
-            whole(per_second(second.records_in, second)),
-            size(per_second(second.bytes_received, second)),
-            size(per_second(second.bytes_sent, second)),
-            or_none(times.map(|it| milliseconds(it.p50_us))),
-            or_none(times.map(|it| milliseconds(it.p99_us))),
-            or_none(times.map(|it| milliseconds(it.max_us))),
-            or_none(busiest.map(|percent| format!("{percent} %"))),
-            lost(&second.stalled_us),
-            lost(&second.waited_us),
-            words(
-                causes
-                    .iter()
-                    .map(|(cause, _)| cause.name().to_owned())
-                    .chain(silent)
-                    .collect(),
-            ),
-            words(events.collect()),
-        ]);
-    }
-    table
+        words(events.collect())
+    };
+    let times = |second: &Second| percentiles(second, stage).copied();
+    Table::of(seconds)
+        .column(title, |it| time::format(Timestamp(it.at_ms)))
+        .column(">RECORDS/S", |it| whole(per_second(it.records_in, it)))
+        .column(">IN/S", |it| size(per_second(it.bytes_received, it)))
+        .column(">OUT/S", |it| size(per_second(it.bytes_sent, it)))
+        .optional(">P50", |it| times(it).map(|it| milliseconds(it.p50_us)))
+        .optional(">P99", |it| times(it).map(|it| milliseconds(it.p99_us)))
+        .optional(">MAX", |it| times(it).map(|it| milliseconds(it.max_us)))
+        .optional(">BUSY", |it| {
+            Some(format!("{} %", it.busy_percent.iter().max()?))
+        })
+        .column(">STALLED", |it| lost(&it.stalled_us))
+        .column(">WAITED", |it| lost(&it.waited_us))
+        .column("CAUSES", causes)
+        .column("EVENTS", events)
+        .build()
 }
 
 /// The broker's lists of pairs become objects.

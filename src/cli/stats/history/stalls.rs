@@ -2,7 +2,7 @@
 
 use super::{Histories, heading, milliseconds, stall_json};
 use crate::failure::Failure;
-use crate::output::{Out, Table, or_none};
+use crate::output::{Out, Table};
 use crate::time;
 use millstream::types::Timestamp;
 use millstream_client::internal::{History, Stall, StallCause};
@@ -87,32 +87,25 @@ fn totals(history: &History, of_waits: bool) -> Vec<CauseTotal> {
 }
 
 fn cause_table(title: &'static str, totals: &[CauseTotal]) -> Table {
-    let mut table = Table::new(&[title, ">TOTAL", ">SHARE", ">LONGEST", "MEANING"]);
-    for total in totals {
-        let longest = total.longest.as_ref();
-        table.row([
-            total.cause.name().to_owned(),
-            milliseconds(total.us),
-            format!("{:.1} %", total.share * 100.0),
-            or_none(longest.map(|it| milliseconds(it.duration_us))),
-            total.cause.text().to_owned(),
-        ]);
-    }
-    table
+    Table::of(totals)
+        .column(title, |total| total.cause.name())
+        .column(">TOTAL", |total| milliseconds(total.us))
+        .column(">SHARE", |total| format!("{:.1} %", total.share * 100.0))
+        .optional(">LONGEST", |total| {
+            Some(milliseconds(total.longest.as_ref()?.duration_us))
+        })
+        .column("MEANING", |total| total.cause.text())
+        .build()
 }
 
 fn stall_table(title: &'static str, stalls: &[&Stall]) -> Table {
-    let mut table = Table::new(&[title, ">SHARD", ">DURATION", "CAUSES", "DETAIL"]);
-    for stall in stalls {
-        table.row([
-            time::format(Timestamp(stall.at_us / 1_000)),
-            stall.shard.to_string(),
-            milliseconds(stall.duration_us),
-            main_parts(stall),
-            or_none(detail(stall)),
-        ]);
-    }
-    table
+    Table::of(stalls.iter().copied())
+        .column(title, |it| time::format(Timestamp(it.at_us / 1_000)))
+        .column(">SHARD", |it| it.shard)
+        .column(">DURATION", |it| milliseconds(it.duration_us))
+        .column("CAUSES", main_parts)
+        .optional("DETAIL", detail)
+        .build()
 }
 
 /// The main cause, or all that have a tenth of the time, with their shares.
