@@ -30,6 +30,11 @@ ROOT = Path(__file__).resolve().parent.parent.parent
 MILLSTREAM = Path(os.environ.get("MILLSTREAM", ROOT / "target/dist/millstream")).resolve()
 CACHE = Path(os.environ.get("CACHE", Path.home() / ".cache/millstream")).resolve()
 JAVA_LOG = ROOT / "tests/clients/java/log4j2.xml"
+# The binary of each version, the newest last.
+RELEASES = {
+    version: CACHE / "releases" / commit / "millstream"
+    for version, commit in map(str.split, Path(__file__).with_name("releases.txt").read_text().splitlines())
+}
 
 # A JVM on a busy machine.
 START_SECONDS = 180
