@@ -136,6 +136,7 @@ mod registration;
 mod released;
 mod released_bucket;
 mod released_cluster;
+mod released_staging;
 mod released_voters;
 mod remote_copy;
 mod remote_followers;

@@ -26,9 +26,12 @@ const SETTINGS: [&str; 7] = [
     "log.initial.task.delay.ms=0",
 ];
 
-fn start(voters: &mut Voters, unpacked: &Directory) {
+pub fn start(voters: &mut Voters, unpacked: &Directory, more: &[&str]) {
     let root = unpacked.path().join("bucket");
-    let settings = AGELESS.into_iter().chain(SETTINGS).map(String::from);
+    let settings = [&AGELESS[..], &SETTINGS, more]
+        .concat()
+        .into_iter()
+        .map(String::from);
     voters.settings = settings
         .chain([format!("rsm.config.storage.root={}", root.display())])
         .collect();
@@ -36,7 +39,7 @@ fn start(voters: &mut Voters, unpacked: &Directory) {
     voters.wait_for_voters(&[1, 2, 3]);
 }
 
-fn run(voters: &Voters, command: &str) -> String {
+pub fn run(voters: &Voters, command: &str) -> String {
     let arguments: Vec<&str> = command.split(' ').collect();
     run_at(voters.node(1), &arguments, b"").ok()
 }
@@ -95,7 +98,7 @@ fn released_voters_keep_their_bucket_journals_groups_and_running_copies() {
     let unpacked = unpack_archive(ARCHIVE);
     let (directories, mut expected) = take_nodes(&unpacked);
     let mut voters = Voters::on(directories.into());
-    start(&mut voters, &unpacked);
+    start(&mut voters, &unpacked, &[]);
     assert_serves(voters.node(1), &expected);
     assert_keeps_the_topology(&voters);
     let unfinished = run(&voters, "consume jobs --share-group workers --count 2");
@@ -103,7 +106,7 @@ fn released_voters_keep_their_bucket_journals_groups_and_running_copies() {
     assert_finishes_the_copies(&voters);
 
     (1..=3).for_each(|id| voters.take(id).kill());
-    start(&mut voters, &unpacked);
+    start(&mut voters, &unpacked, &[]);
     // The finished copies have changed the replication factor of `uneven`.
     expected
         .as_object_mut()
