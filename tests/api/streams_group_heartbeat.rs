@@ -204,6 +204,24 @@ fn task_moves_only_after_it_is_revoked_and_a_lost_response_is_repeated() {
 }
 
 #[test]
+fn first_tasks_after_a_change_of_the_standby_count_include_the_standbys() {
+    let directory = Directory::new();
+    let broker = with_input(&directory, 2, &[]);
+    let [mut a, mut b] = ["a", "b"].map(|id| {
+        let mut thread = Thread::new(&broker, id, counter());
+        thread.request.process_id = Some(id.into());
+        thread
+    });
+    settle(&mut [&mut a, &mut b]);
+    let mut alter = |name, value| set(&mut b.client, GROUP, "app", name, value);
+    alter("streams.assignment.interval.ms", "1000");
+    alter("streams.num.standby.replicas", "1");
+    let owning_nothing = || a.send(|request| request.active_tasks = Some(Vec::new()));
+    let response = crate::members::until(owning_nothing, |it| it.standby_tasks.is_some());
+    assert_eq!(named(&response.standby_tasks.unwrap()), b.active());
+}
+
+#[test]
 fn standbys_are_in_other_processes_and_take_over_without_a_gap() {
     let directory = Directory::new();
     let broker = with_input(&directory, 6, &[]);

@@ -491,13 +491,18 @@ impl Streams {
     ) -> StreamsGroupHeartbeatResponse {
         let (request, settings) = (&input.beat.request, &input.beat.settings);
         let before = &input.sender.current;
+        let is_delayed = self.membership.epoch > self.assignment_epoch();
+        // Tasks that the member lacks are not repeated while a new target is pending, which may assign others.
+        let is_outdated = |owned: &Tasks| match is_delayed {
+            true => !owned.is_subset(&current.assigned),
+            false => *owned != current.assigned,
+        };
         let is_misinformed = request.member_epoch != before.epoch
-            || (input.sender.owned.as_ref()).is_some_and(|owned| *owned != current.assigned);
+            || input.sender.owned.as_ref().is_some_and(is_outdated);
         let sends_tasks =
             request.member_epoch == JOINS || before.assigned != current.assigned || is_misinformed;
         let [active_tasks, standby_tasks, warmup_tasks] =
             Role::ALL.map(|role| sends_tasks.then(|| tasks::to_list(&current.assigned, role)));
-        let is_delayed = self.membership.epoch > self.assignment_epoch();
         let layout = input.configured.layout.as_ref().ok();
         // Kafka Streams gives missing source topics a multiple of the interval to appear, so it stays as configured.
         let is_waiting = layout.is_some() && (is_delayed || current.state == State::Unreleased);
