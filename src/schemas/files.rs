@@ -5,6 +5,7 @@ use crate::json_schema;
 use crate::limits::{NEIGHBOURS_MAX, REFERENCES_MAX, SCHEMA_BYTES_MAX};
 use crate::schema::{ROOT_NAME, Source, check_size, guess_type};
 use crate::{avro, json, protobuf};
+use millstream_model::text::Decoder;
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::Read;
@@ -163,15 +164,20 @@ fn read(path: &Path, schema_type: SchemaType) -> Result<String, String> {
     decode(&read_bytes(path)?, schema_type)
 }
 
+/// Converts UTF-16 to UTF-8, and CR line ends to LF.
 fn read_bytes(path: &Path) -> Result<Vec<u8>, String> {
-    let mut bytes = Vec::new();
+    let mut saved = Vec::new();
     let limit = SCHEMA_BYTES_MAX as u64 + 1;
-    let read = File::open(path).and_then(|file| file.take(limit).read_to_end(&mut bytes));
+    let read = File::open(path).and_then(|file| file.take(limit).read_to_end(&mut saved));
     check_size(read.map_err(|error| error.to_string())?)?;
-    Ok(bytes
-        .strip_prefix(b"\xef\xbb\xbf")
-        .unwrap_or(&bytes)
-        .to_vec())
+    let mut bytes = Vec::new();
+    let decoded = Decoder::new(true).take(&saved, true, &mut bytes);
+    decoded.map_err(|error| error.to_string())?;
+    // Only LF ends a `//` comment, which would otherwise swallow the rest of the file.
+    if !bytes.trim_ascii_end().contains(&b'\n') {
+        (bytes.iter_mut().filter(|it| **it == b'\r')).for_each(|it| *it = b'\n');
+    }
+    Ok(bytes)
 }
 
 /// Comments may have any encoding. So may the strings of a `.proto` file, which do not affect the wire format.

@@ -13,6 +13,9 @@ use std::sync::Arc;
 pub(crate) const ROOT_NAME: &str = "schema";
 /// Bytes of a JSON Schema that count as one element.
 const JSON_BYTES_PER_ELEMENT: usize = 256;
+/// Members that tell a JSON Schema from an Avro schema.
+const JSON_KEYWORDS: &str = "$schema $id $ref properties required allOf anyOf oneOf enum const pattern minLength \
+                             maxLength minItems maxItems uniqueItems prefixItems";
 
 /// The text of a schema, and the name by which another one references it.
 #[derive(Clone)]
@@ -127,21 +130,32 @@ pub(crate) fn check_size(bytes: usize) -> Result<(), String> {
 pub(crate) fn guess_type(text: &str) -> SchemaType {
     let text = json::without_comments(text);
     if !text.trim_start().starts_with(['{', '[', '"']) {
-        SchemaType::Protobuf
-    } else if is_json_schema(&json::tree(&text).unwrap_or_default()) {
-        SchemaType::Json
-    } else {
-        SchemaType::Avro
+        return SchemaType::Protobuf;
+    }
+    match json::tree(&text) {
+        Ok(tree) if is_json_schema(&tree) => SchemaType::Json,
+        Ok(_) => SchemaType::Avro,
+        Err(_) => guess_type_of_malformed(&text),
     }
 }
 
+/// By the first quoted word that only one format has, so that the right parser reports the error.
+fn guess_type_of_malformed(text: &str) -> SchemaType {
+    let type_of = |word: &str| match word {
+        "enum" => None,
+        "record" | "fields" | "symbols" | "fixed" | "map" | "namespace" => Some(SchemaType::Avro),
+        "object" | "number" | "integer" => Some(SchemaType::Json),
+        _ => (JSON_KEYWORDS.split(' ').any(|it| it == word)).then_some(SchemaType::Json),
+    };
+    let mut words = text.split(['"', '\'', '\u{201c}', '\u{201d}']);
+    words.find_map(type_of).unwrap_or(SchemaType::Avro)
+}
+
 fn is_json_schema(schema: &Value) -> bool {
-    let keywords = "$schema $id $ref properties required allOf anyOf oneOf enum const pattern minLength maxLength \
-                    minItems maxItems uniqueItems prefixItems";
     match schema["type"].as_str() {
         Some("record" | "enum" | "fixed" | "map") => false,
         Some("object" | "number" | "integer") => true,
         Some("array") if is_json_schema(&schema["items"]) => true,
-        _ => keywords.split(' ').any(|it| schema.get(it).is_some()),
+        _ => JSON_KEYWORDS.split(' ').any(|it| schema.get(it).is_some()),
     }
 }

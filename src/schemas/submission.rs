@@ -1,9 +1,11 @@
 //! A schema file in the form in which Confluent's serializers would register it.
 //!
 //! Avro's generated classes define every type themselves, so the types of neighbouring files are inlined. Protobuf and
-//! JSON Schema keep their imports, each of which becomes a subject with the name of its file.
+//! JSON Schema keep their imports, each of which becomes a subject with the name of its file, unless registries have
+//! that file built in.
 
 use crate::compatibility::{Dependency, ParsedSchema, SchemaType};
+use crate::protobuf::built_in;
 use crate::schema::Source;
 use crate::{files, json};
 use std::collections::BTreeMap;
@@ -31,7 +33,7 @@ impl Submission {
     /// Reads a file, and with `has_imports` those that it takes types from.
     ///
     /// # Errors
-    /// If a file cannot be read, or files import each other.
+    /// If a file cannot be read or is empty, or files import each other.
     pub fn read(
         path: &Path,
         schema_type: Option<SchemaType>,
@@ -39,12 +41,17 @@ impl Submission {
     ) -> Result<Submission, String> {
         let read = || {
             let (schema_type, root) = files::load_alone(path, schema_type)?;
+            if json::without_comments(&root.text).trim().is_empty() {
+                return Err("the file is empty, or has only comments".into());
+            }
             let mut sources = match has_imports {
                 true => files::with_neighbours(path, schema_type, root)?,
                 false => vec![root],
             };
-            sources.retain(|it| !it.name.starts_with("google/protobuf/"));
-            if schema_type != SchemaType::Protobuf {
+            if schema_type == SchemaType::Protobuf {
+                sources.retain(|it| !built_in::is_file(&it.name));
+                sources.iter().try_for_each(check_strings)?;
+            } else {
                 (sources.iter_mut()).for_each(|it| it.text = json::without_comments(&it.text));
             }
             let mut imports = match schema_type {
@@ -59,6 +66,16 @@ impl Submission {
             })
         };
         read().map_err(|error: String| format!("{}: {error}", path.display()))
+    }
+}
+
+/// Decoding tolerates `.proto` strings in another encoding, but a registry would store them damaged.
+fn check_strings(source: &Source) -> Result<(), String> {
+    let is_damaged = |text: &str| text.contains(char::REPLACEMENT_CHARACTER);
+    let parse = || ParsedSchema::parse_stored(SchemaType::Protobuf, &source.text, &[]);
+    match is_damaged(&source.text) && parse().is_ok_and(|it| is_damaged(it.canonical())) {
+        true => Err(format!("{} has a string that is not UTF-8", source.name)),
+        false => Ok(()),
     }
 }
 

@@ -1,6 +1,7 @@
 //! Round trips, and schemas and payloads that are built to do harm. Test threads have the console's 2 MiB of stack.
 
 mod avro_oracle;
+mod submission;
 mod values;
 
 use super::*;

@@ -8,6 +8,16 @@ pub fn is_package(name: &str) -> bool {
     PACKAGES.contains(&name)
 }
 
+/// Whether serializers import this file without a reference.
+pub fn is_file(name: &str) -> bool {
+    match name {
+        "confluent/meta.proto" => true,
+        // Decoding knows it, but registries do not.
+        "google/type/localized_text.proto" => false,
+        _ => name.starts_with(super::WELL_KNOWN_FOLDER) || source(name).is_some(),
+    }
+}
+
 /// The file that would declare a type, if its full name is in one of their packages.
 pub fn file_of(name: &str) -> Option<String> {
     let (package, rest) = PACKAGES

@@ -1,6 +1,6 @@
 //! Protobuf schemas, from `.proto` text or a base64 `FileDescriptorProto`, and the messages in them.
 
-mod built_in;
+pub mod built_in;
 mod read;
 mod reduce;
 mod write;
