@@ -38,7 +38,7 @@ mod submission;
 #[cfg(test)]
 mod tests;
 
-pub use compatibility::{Dependency, Incompatibility, ParsedSchema, SchemaType};
+pub use compatibility::{Dependency, Incompatibility, Meaning, ParsedSchema, SchemaType};
 pub use decoder::{Decoded, Decoder, Doubt, Format, Outcome, Payload};
 pub use encoder::{Encoded, Encoder, Framing};
 pub use framing::{SchemaId, Side};

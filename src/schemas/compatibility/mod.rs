@@ -20,6 +20,7 @@ mod solver;
 mod tests;
 
 use crate::limits::{REFERENCES_MAX, SCHEMA_BYTES_MAX};
+use crate::protobuf::built_in;
 use avro::Avro;
 use json_schema::JsonSchema;
 use limits::Strictness;
@@ -62,6 +63,27 @@ pub struct Dependency<'a> {
     pub name: &'a str,
     /// The referenced schema.
     pub text: &'a str,
+}
+
+impl Dependency<'_> {
+    /// Whether it repeats a built-in Protobuf file, so that a schema means the same without this reference.
+    pub fn is_built_in(&self) -> bool {
+        let types = |text: &str| {
+            Protobuf::parse(text, &[], Strictness::Stored).map(Protobuf::meaning_of_types)
+        };
+        // The other built-in files only declare options, or always come from a client's library.
+        let source = built_in::source(&self.name.replace("/types/", "/type/"));
+        built_in::is_file(self.name) && source.is_none_or(|it| types(&it) == types(self.text))
+    }
+}
+
+/// Two texts that are equal for Protobuf schemas with the same meaning.
+#[derive(Default, PartialEq, Eq, Debug)]
+pub struct Meaning {
+    /// Everything but the order.
+    pub content: String,
+    /// The order of messages, fields and constants, which `normalize=true` ignores.
+    pub order: String,
 }
 
 /// A reason why one schema cannot read the data of another.
@@ -176,6 +198,27 @@ impl ParsedSchema {
         match &self.model {
             Model::Avro(schema) => schema.resolved(true).ok(),
             Model::Protobuf(_) | Model::Json(_) => None,
+        }
+    }
+
+    /// Whether it was given as a Protobuf descriptor.
+    pub fn is_descriptor(&self) -> bool {
+        matches!(&self.model, Model::Protobuf(schema) if schema.is_descriptor)
+    }
+
+    /// Only for Protobuf. For the other formats, the normalized text serves.
+    pub fn meaning(&self) -> Option<Meaning> {
+        match &self.model {
+            Model::Protobuf(schema) => Some(schema.meaning()),
+            Model::Avro(_) | Model::Json(_) => None,
+        }
+    }
+
+    /// The meaning of the text that Karapace stores for a Protobuf schema.
+    pub fn meaning_in_karapace(&self) -> Option<Meaning> {
+        match &self.model {
+            Model::Protobuf(schema) => Some(schema.meaning_in_karapace()),
+            Model::Avro(_) | Model::Json(_) => None,
         }
     }
 

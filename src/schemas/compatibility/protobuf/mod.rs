@@ -5,10 +5,12 @@
 //! descriptor       from and to a `FileDescriptorProto`
 //! symbols          resolves names, and validates
 //! normalize        one spelling and one order
+//! meaning          what lookups compare
 //! rules            compatibility
 //! ```
 
 mod descriptor;
+mod meaning;
 mod normalize;
 mod parse;
 mod rules;
@@ -28,6 +30,7 @@ const NUMBER_MAX: i32 = (1 << 29) - 1;
 pub struct Protobuf {
     file: File,
     referenced: Vec<File>,
+    pub is_descriptor: bool,
 }
 
 impl Protobuf {
@@ -40,13 +43,20 @@ impl Protobuf {
             elements: Counter::new(ELEMENTS_MAX, "types and fields", strictness),
             tokens: Counter::new(TOKENS_MAX, "tokens", strictness),
         };
-        strictness.require(!text.trim().is_empty(), || "it is empty".into())?;
+        strictness.require(
+            !parse::after_blanks(text.trim_start_matches('\u{feff}')).is_empty(),
+            || "it is empty, or has only comments".into(),
+        )?;
         let file = parse_file(text, &mut size, strictness)?;
         let referenced = dependencies
             .iter()
             .map(|it| parse_file(it.text, &mut size, Strictness::Stored).map_err(in_reference(it)));
         let referenced = referenced.collect::<Result<_, _>>()?;
-        let schema = Protobuf { file, referenced };
+        let schema = Protobuf {
+            file,
+            referenced,
+            is_descriptor: descriptor_bytes(text).is_some(),
+        };
         if strictness == Strictness::New {
             Symbols::new(&schema).validate(&schema.file)?;
         }
@@ -58,7 +68,7 @@ impl Protobuf {
     }
 
     pub fn normalized(&self) -> String {
-        text::print(&normalize::file(&self.file, &Symbols::new(self)))
+        text::print(&normalize::file(self.file.clone(), &Symbols::new(self)))
     }
 
     pub fn serialized(&self) -> String {
@@ -73,14 +83,19 @@ struct Size {
 
 /// A descriptor goes through its text, so that both forms are checked alike.
 fn parse_file(text: &str, size: &mut Size, strictness: Strictness) -> Result<File, String> {
-    match STANDARD_NO_PAD.decode(text.trim().trim_end_matches('=')) {
-        Ok(bytes) if !bytes.is_empty() => {
+    match descriptor_bytes(text) {
+        Some(bytes) => {
             let file = descriptor::decode(&bytes, strictness)
                 .map_err(|error| format!("it is neither .proto text nor a descriptor: {error}"))?;
             parse::file(&text::print(&file), size, strictness)
         }
-        _ => parse::file(text, size, strictness),
+        None => parse::file(text, size, strictness),
     }
+}
+
+fn descriptor_bytes(text: &str) -> Option<Vec<u8>> {
+    let bytes = STANDARD_NO_PAD.decode(text.trim().trim_end_matches('='));
+    bytes.ok().filter(|it| !it.is_empty())
 }
 
 #[derive(Clone, Default)]
@@ -232,7 +247,26 @@ impl Message {
 
     /// The key and the value, if it is the entry of a map, as descriptors declare them.
     fn as_map_entry(&self) -> Option<(&str, &str)> {
-        let ([key, value], true) = (&self.fields[..], self.is_map_entry) else {
+        self.field_type_pair().filter(|_| self.is_map_entry)
+    }
+
+    /// The same if it only has the shape of an entry. Karapace stores entries without their option.
+    fn as_unmarked_map_entry(&self) -> Option<(&str, &str)> {
+        let fields = self
+            .all_fields()
+            .map(|(it, _)| (it.name.as_str(), it.number));
+        let is_optional = |it: &Field| matches!(it.label, None | Some(Label::Optional));
+        self.field_type_pair().filter(|_| {
+            self.name.ends_with("Entry")
+                && self.oneofs.is_empty()
+                && self.scope.messages.is_empty()
+                && fields.eq([("key", 1), ("value", 2)])
+                && self.fields.iter().all(is_optional)
+        })
+    }
+
+    fn field_type_pair(&self) -> Option<(&str, &str)> {
+        let [key, value] = &self.fields[..] else {
             return None;
         };
         match (&key.kind, &value.kind) {
@@ -259,6 +293,27 @@ impl Setting {
         let name = vec![name.to_owned()];
         Setting { name, value }
     }
+
+    fn is_word(&self, word: &str) -> bool {
+        matches!(&self.value, Value::Word(it) if it == word)
+    }
+}
+
+/// A field's default name in JSON.
+fn camel_case(field: &str) -> String {
+    let mut words = field.split('_');
+    let mut name = words.next().unwrap_or_default().to_owned();
+    for word in words {
+        let mut letters = word.chars();
+        name.extend(letters.next().map(|it| it.to_ascii_uppercase()));
+        name.extend(letters);
+    }
+    name
+}
+
+/// The name of the message that `protoc` declares for a map field.
+fn entry_name(field: &str) -> String {
+    camel_case(&format!("_{field}_entry"))
 }
 
 /// The full name of something in a scope, without a leading dot.

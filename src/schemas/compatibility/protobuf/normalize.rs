@@ -10,8 +10,7 @@ use super::{
 use millstream_formats::internal::ColdSort;
 use std::collections::{BTreeMap, HashMap};
 
-pub(super) fn file(file: &File, symbols: &Symbols<'_>) -> File {
-    let mut file = file.clone();
+pub(super) fn file(mut file: File, symbols: &Symbols<'_>) -> File {
     let within = Within {
         symbols,
         scope: &file.package,
@@ -169,7 +168,7 @@ impl Within<'_> {
     }
 }
 
-fn parenthesized(part: &str) -> Option<&str> {
+pub(super) fn parenthesized(part: &str) -> Option<&str> {
     part.strip_prefix('(')?.strip_suffix(')')
 }
 
@@ -212,7 +211,7 @@ fn merge(parts: Vec<Setting>, is_single: bool) -> Value {
     )
 }
 
-fn normalize_value(value: &mut Value) {
+pub(super) fn normalize_value(value: &mut Value) {
     match value {
         Value::Word(word) => {
             if let Some(number) = normal_number(word) {

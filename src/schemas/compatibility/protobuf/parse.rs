@@ -143,9 +143,10 @@ impl<'a> Parser<'a> {
         };
         self.block(|parser| parser.member(&mut message))?;
         self.scope_bytes -= message.name.len();
-        message.is_map_entry = message.options.iter().any(|it| {
-            it.name == ["map_entry"] && matches!(&it.value, Value::Word(word) if word == "true")
-        });
+        message.is_map_entry = message
+            .options
+            .iter()
+            .any(|it| it.name == ["map_entry"] && it.is_word("true"));
         Ok(message)
     }
 
@@ -517,16 +518,21 @@ impl<'a> Parser<'a> {
     }
 
     fn skip_blanks(&mut self) {
-        loop {
-            self.rest = self.rest.trim_start();
-            let length = match self.rest.as_bytes() {
-                [b'/', b'/', ..] => self.rest.find('\n').or(Some(self.rest.len())),
-                [b'/', b'*', ..] => self.rest[2..].find("*/").map(|at| at + 4),
-                _ => None,
-            };
-            let Some(length) = length else { return };
-            self.rest = &self.rest[length..];
-        }
+        self.rest = after_blanks(self.rest);
+    }
+}
+
+/// The text after its leading whitespace and comments.
+pub(super) fn after_blanks(mut rest: &str) -> &str {
+    loop {
+        rest = rest.trim_start();
+        let length = match rest.as_bytes() {
+            [b'/', b'/', ..] => rest.find('\n').or(Some(rest.len())),
+            [b'/', b'*', ..] => rest[2..].find("*/").map(|at| at + 4),
+            _ => None,
+        };
+        let Some(length) = length else { return rest };
+        rest = &rest[length..];
     }
 }
 

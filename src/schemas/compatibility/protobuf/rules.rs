@@ -1,10 +1,11 @@
 //! Whether one Protobuf schema reads the data of another, with the verdicts and the codes of Confluent's registry.
 //!
 //! Fields are matched by number and messages by name. Enums, services, options and reserved numbers do not count.
-//! Unlike there, a message may move into an imported file of the same package, which changes no bytes.
+//! Unlike there, a message may move into an imported file of the same package, and a map may replace a list of its
+//! entries or the reverse. Neither changes any bytes.
 
 use super::symbols::{Symbol, Symbols, scalar};
-use super::{Field, FieldType, Label, Message, Protobuf, Scope, qualify};
+use super::{Field, FieldType, Label, Message, Protobuf, Scope, entry_name, qualify};
 use crate::compatibility::Incompatibility;
 use crate::compatibility::limits::BYTES_PER_STEP;
 use crate::compatibility::solver::{self, Result};
@@ -43,6 +44,7 @@ impl Protobuf {
                 return declarations(
                     sides([&read.package, &written.package]),
                     &written.scope,
+                    &[],
                     check,
                 );
             };
@@ -104,6 +106,18 @@ impl<'a> Side<'a> {
         }
     }
 
+    /// A list of unmarked entries as a map. Any other shape stays.
+    fn list_as_map(self, shape: Shape<'a>, label: Option<Label>) -> Shape<'a> {
+        let (Shape::Message(scope, _), Some(Label::Repeated)) = (shape, label) else {
+            return shape;
+        };
+        let entry = Side { scope, ..self };
+        let types = entry
+            .message("")
+            .and_then(|it| it.1.as_unmarked_map_entry());
+        types.map_or(shape, |(key, value)| Shape::Map(entry, key, value))
+    }
+
     fn shape(self, name: &'a str) -> Shape<'a> {
         if let Some(scalar) = scalar(name) {
             return Shape::Scalar(scalar, name);
@@ -131,12 +145,17 @@ impl<'a> Side<'a> {
     }
 }
 
-/// Every message of the writer must remain.
+/// Every message of the writer must remain, if only as the entry that a map among the reader's fields implies.
 fn declarations<'a>(
     [reader, writer]: [Side<'a>; 2],
     written: &Scope,
+    read_fields: &[Field],
     check: &mut Check<'a>,
 ) -> Result {
+    let maps = read_fields
+        .iter()
+        .filter(|it| matches!(it.kind, FieldType::Map(..)));
+    let implied: HashSet<String> = maps.map(|it| entry_name(&it.name)).collect();
     for message in written
         .messages
         .iter()
@@ -148,6 +167,7 @@ fn declarations<'a>(
             (Some((read, _)), Some((written, _))) => {
                 check.require(step, Pair::Messages(read, written))?
             }
+            _ if message.as_unmarked_map_entry().is_some() && implied.contains(&message.name) => {}
             _ => check.fail(step, "MESSAGE_REMOVED", "the reader lacks this message"),
         }
     }
@@ -174,7 +194,11 @@ fn messages<'a>(
         let step = format_args!(".{:.80}", field.name);
         if let Some((written, _)) = theirs.get(number) {
             check.spend(sides[0].cost_of(field) + sides[1].cost_of(written))?;
-            let shapes = [sides[0].shape_of(field), sides[1].shape_of(written)];
+            let shapes = match [sides[0].shape_of(field), sides[1].shape_of(written)] {
+                [map @ Shape::Map(..), other] => [map, sides[1].list_as_map(other, written.label)],
+                [other, map @ Shape::Map(..)] => [sides[0].list_as_map(other, field.label), map],
+                shapes => shapes,
+            };
             types(step, shapes, [field.label, written.label], check)?;
         } else if field.label == Some(Label::Required) {
             let reason = format_args!("the reader requires field {number}, which the writer lacks");
@@ -201,7 +225,7 @@ fn messages<'a>(
         }
     }
     oneofs(read, &theirs, check);
-    declarations(sides, &written.scope, check)
+    declarations(sides, &written.scope, &read.fields, check)
 }
 
 /// The fields of a oneof must have excluded each other for the writer too.

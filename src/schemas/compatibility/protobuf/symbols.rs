@@ -52,11 +52,15 @@ pub(super) struct Symbols<'a> {
 
 impl<'a> Symbols<'a> {
     pub fn new(schema: &'a Protobuf) -> Symbols<'a> {
+        Symbols::of(&schema.file, &schema.referenced)
+    }
+
+    pub fn of(file: &'a File, referenced: &'a [File]) -> Symbols<'a> {
         let mut symbols = Symbols {
             types: HashMap::new(),
             extensions: HashMap::new(),
         };
-        for file in schema.referenced.iter().chain([&schema.file]) {
+        for file in referenced.iter().chain([file]) {
             symbols.add_scope(&file.scope, &file.package, &file.package);
         }
         symbols

@@ -38,6 +38,11 @@ fn assert_reloads(kind: SchemaType, schema: &ParsedSchema) {
             schema.canonical()
         );
     }
+    assert_eq!(
+        stored.meaning().map(|it| it.content),
+        schema.meaning().map(|it| it.content)
+    );
+    schema.meaning_in_karapace();
     schema.serialized();
 }
 

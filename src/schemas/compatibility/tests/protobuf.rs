@@ -176,6 +176,7 @@ fn faults_that_other_registries_accept_are_refused_only_in_new_schemas() {
         "edition = \"2023\";",
         "editions are not supported",
     );
+    assert_invalid(Protobuf, "/* a */ // b\rmessage A {}", "only comments");
     assert_invalid(Protobuf, "message A {", "found the end");
     assert_invalid(Protobuf, "nonsense", "neither .proto text nor a descriptor");
     parse(
@@ -211,6 +212,21 @@ fn fields_are_matched_by_number() {
         |it| proto3(&format!("message M {{ {it} }}")),
         table,
     );
+}
+
+#[test]
+fn map_is_compatible_with_a_list_of_its_entries() {
+    let table = "
+        repeated AEntry a = 1; ENTRY | map<string, int64> a = 1; |
+        map<string, int64> a = 1; | repeated AEntry a = 1; ENTRY |
+        repeated AEntry a = 1; ENTRY | map<string, float> a = 1; | FIELD_SCALAR_KIND_CHANGED M.a
+        AEntry a = 1; ENTRY | map<string, int32> a = 1; | FIELD_KIND_CHANGED M.a
+        repeated AEntry a = 1; ENTRY | | MESSAGE_REMOVED M.AEntry
+        map<string, int32> a = 1; | repeated AEntry a = 1; message AEntry { string key = 2; int32 value = 1; } | FIELD_KIND_CHANGED M.a
+    ";
+    let entry = "message AEntry { string key = 1; int32 value = 2; }";
+    let complete = |it: &str| proto3(&format!("message M {{ {it} }}")).replace("ENTRY", entry);
+    assert_verdicts(Protobuf, complete, table);
 }
 
 #[test]

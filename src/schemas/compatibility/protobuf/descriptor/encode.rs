@@ -8,7 +8,7 @@ use crate::compatibility::protobuf::normalize::Within;
 use crate::compatibility::protobuf::symbols::{Symbol, Symbols, groups, scalar};
 use crate::compatibility::protobuf::{
     Enum, Field, FieldType, File, Import, Label, Message, Reserved, Scope, Service, Setting,
-    Syntax, Value, parse, qualify, text,
+    Syntax, Value, entry_name, parse, qualify, text,
 };
 use prost_reflect::prost::Message as _;
 use prost_reflect::prost_types::field_descriptor_proto::{Label as LabelCode, Type};
@@ -308,16 +308,6 @@ fn map_entry(field: &Field) -> Option<Message> {
         fields: fields.into(),
         ..Message::default()
     })
-}
-
-fn entry_name(field: &str) -> String {
-    let mut name = String::new();
-    for word in field.split('_') {
-        let mut letters = word.chars();
-        name.extend(letters.next().map(|it| it.to_ascii_uppercase()));
-        name.extend(letters);
-    }
-    name + "Entry"
 }
 
 /// The `end` of each lies `beyond` its last number.
