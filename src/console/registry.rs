@@ -119,6 +119,10 @@ impl Caller for Rights {
             Resource::Cluster => self.0.may(operation, ResourceType::Cluster, CLUSTER_NAME),
         }
     }
+
+    fn is_denied_write(&self, topic: &str) -> bool {
+        self.0.is_denied(security::Operation::Write, topic)
+    }
 }
 
 struct Topic(Arc<Host>);

@@ -107,6 +107,9 @@ pub trait Caller: Send + Sync {
     ///
     /// It must not block or log denials: a list calls it for each subject.
     fn may(&self, operation: Operation, resource: Resource<'_>) -> bool;
+
+    /// Whether an ACL explicitly denies Write on the topic. A missing Allow does not count.
+    fn is_denied_write(&self, topic: &str) -> bool;
 }
 
 /// The operations of Kafka's ACLs that the registry asks for.

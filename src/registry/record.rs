@@ -297,6 +297,7 @@ fn parse_value(
                 number,
                 id: fields.id,
                 is_deleted: fields.deleted,
+                is_from_karapace: content.kind.is_protobuf() && has_type_after_schema(value),
                 timestamp,
                 schema: Arc::new(Schema::new(content, guid)),
             };
@@ -319,6 +320,12 @@ fn parse_value(
         Key::ClearSubject(scope) => Change::ClearSubject(scope),
         Key::HighestId => Change::HighestId(other()?.id.unwrap_or_default()),
     })
+}
+
+/// Only Karapace writes these fields in this order. Quotes in strings are escaped, so only field names match.
+fn has_type_after_schema(value: &[u8]) -> bool {
+    let find = |name: &[u8]| value.windows(name.len()).position(|it| it == name);
+    find(b"\"schema\":").is_some_and(|schema| find(b"\"schemaType\":") > Some(schema))
 }
 
 impl SchemaFields<'_> {

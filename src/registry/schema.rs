@@ -82,6 +82,15 @@ pub struct Fingerprint {
     pub normalized: u64,
     /// Of the normalized text with the types of its references, if it is Avro.
     pub resolved: Option<u64>,
+    /// It tells only Protobuf schemas apart.
+    pub meaning: MeaningHash,
+}
+
+/// Hashes of the parts of a [`millstream_schemas::Meaning`].
+#[derive(Clone, Copy, Debug)]
+pub struct MeaningHash {
+    pub content: u64,
+    pub order: u64,
 }
 
 /// Content that versions share.

@@ -19,6 +19,8 @@ pub struct Version {
     pub id: i32,
     /// Soft-deleted: hidden from its subject, but still served by id.
     pub is_deleted: bool,
+    /// Karapace wrote its record, so a Protobuf text may lack parts of the schema that was registered.
+    pub is_from_karapace: bool,
     pub timestamp: i64,
     pub schema: Arc<Schema>,
 }

@@ -186,6 +186,20 @@ fn user_of_the_connection_needs_no_right_on_the_topic_of_the_registry() {
         as_alice("consume orders --decode --from-beginning -n 1").ok(),
         record
     );
+
+    // Only a Deny protects the subjects of TopicRecordNameStrategy.
+    as_alice(&format!("schemas register pay-eu-shop.Address {file}")).ok();
+    let deny = AclCreation {
+        principal: "User:alice".into(),
+        ..topic_acl("pay-eu", Operation::All, Acl::DENY)
+    };
+    assert_eq!(create(&mut broker.client(), 3, &[deny]), [ErrorCode::NONE]);
+    let mut number = 0;
+    let add_subject = || {
+        number += 1;
+        as_alice(&format!("schemas register pay-eu-shop.R{number} {file}")).err
+    };
+    until(add_subject, |it| it.contains("Write on the topic pay-eu "));
 }
 
 #[test]

@@ -1,7 +1,7 @@
 //! Parses the schema of a request, and finds the stored version that it equals.
 //!
 //! Each registry stores a schema in its own formatting. So if no version has the same text, the stored texts are parsed
-//! and compared in ours.
+//! and compared in ours. Protobuf's meaning is compared last, so it never takes a schema away from an equal version.
 
 use super::Context;
 use crate::config::Config;
@@ -9,10 +9,10 @@ use crate::contract::Contract;
 use crate::failure::{Code, Failure, Result};
 use crate::host::Operation;
 use crate::limits::{NAME_BYTES_MAX, REFERENCES_MAX};
-use crate::schema::{Content, Fingerprint, Reference, Schema, in_default_context};
+use crate::schema::{Content, Fingerprint, MeaningHash, Reference, Schema, in_default_context};
 use crate::state::{LATEST, Version};
-use millstream_schemas::{Dependency, ParsedSchema};
-use std::cell::OnceCell;
+use millstream_schemas::{Dependency, Meaning, ParsedSchema};
+use std::cell::{LazyCell, OnceCell};
 use std::hash::{BuildHasher, RandomState};
 use std::sync::LazyLock;
 
@@ -87,6 +87,14 @@ fn fingerprint(schema: &ParsedSchema) -> Fingerprint {
         resolved: schema
             .normalized_and_resolved()
             .map(|it| HASHER.hash_one(it)),
+        meaning: hash_meaning(schema.meaning().unwrap_or_default()),
+    }
+}
+
+fn hash_meaning(meaning: Meaning) -> MeaningHash {
+    MeaningHash {
+        content: HASHER.hash_one(meaning.content),
+        order: HASHER.hash_one(meaning.order),
     }
 }
 
@@ -103,16 +111,10 @@ impl<'a> Context<'a> {
         let config = self.state.config(Some(subject));
         let candidate = self.candidate(&submitted.content, submitted.normalize, &config)?;
         let own = &candidate.content.contract;
-        for contract in [own, &self.inherit(subject, own, &config)] {
-            let is_eligible = |it: &Version| {
-                (with_deleted || !it.is_deleted)
-                    && contract.matches(&it.content().contract, it.number)
-            };
-            if let Some(found) = self.find_equal(&candidate, versions, is_eligible)? {
-                return Ok(found);
-            }
-        }
-        Err(Failure::no_schema())
+        let contracts = [own, &self.inherit(subject, own, &config)];
+        let is_eligible = |it: &Version| with_deleted || !it.is_deleted;
+        let found = self.find(&candidate, &contracts, versions, is_eligible)?;
+        found.ok_or_else(Failure::no_schema)
     }
 
     /// The contract that a new version gets: its own or else the latest version's, between defaults and overrides.
@@ -160,6 +162,108 @@ impl<'a> Context<'a> {
             sources,
             parsed: OnceCell::new(),
         })
+    }
+
+    /// The eligible version that a request stands for. The contracts are tried in order.
+    pub(super) fn find<'v>(
+        &self,
+        candidate: &Candidate<'_>,
+        contracts: &[&Contract],
+        versions: &'v [Version],
+        is_eligible: impl Fn(&Version) -> bool,
+    ) -> Result<Option<&'v Version>> {
+        for by_meaning in [false, true] {
+            for &contract in contracts {
+                let matches = |it: &Version| {
+                    is_eligible(it) && contract.matches(&it.content().contract, it.number)
+                };
+                let found = match by_meaning {
+                    false => self.find_equal(candidate, versions, matches)?,
+                    true => self.find_equivalent(candidate, versions, matches)?,
+                };
+                let Some(found) = found else { continue };
+                if found.content().contract == *contract {
+                    return Ok(Some(found));
+                }
+                // Confluent's registry prefers the exact contract to one that adds `confluent:version`.
+                let is_exact = |it: &Version| is_eligible(it) && it.content().contract == *contract;
+                let is_copy = |it: &&Version| {
+                    let [own, other] = [*it, found].map(Version::content);
+                    (&own.kind, &own.text, &own.references)
+                        == (&other.kind, &other.text, &other.references)
+                };
+                let exact = versions.iter().rfind(|it| is_exact(it) && is_copy(it));
+                return Ok(exact.or(Some(found)));
+            }
+        }
+        Ok(None)
+    }
+
+    /// The latest eligible Protobuf version that means the same as the candidate, in another spelling.
+    fn find_equivalent<'v>(
+        &self,
+        candidate: &Candidate<'_>,
+        versions: &'v [Version],
+        is_eligible: impl Fn(&Version) -> bool,
+    ) -> Result<Option<&'v Version>> {
+        let Content {
+            kind, references, ..
+        } = &candidate.content;
+        if !kind.is_protobuf() {
+            return Ok(None);
+        }
+        let Parsed {
+            schema,
+            fingerprint: wanted,
+            ..
+        } = candidate.parsed()?;
+        let in_karapace = LazyCell::new(|| schema.meaning_in_karapace().map(hash_meaning));
+        for version in versions.iter().rev() {
+            let content = version.content();
+            let is_comparable = content.kind == *kind
+                && is_eligible(version)
+                && references.iter().all(|it| content.references.contains(it));
+            if !is_comparable {
+                continue;
+            }
+            let Some(stored) = self.fingerprint_of(&version.schema)? else {
+                continue;
+            };
+            let means = |wanted: MeaningHash| {
+                wanted.content == stored.meaning.content
+                    && (candidate.normalize || wanted.order == stored.meaning.order)
+            };
+            // As in Confluent's registry, an author's own spelling makes a new version. A compiler's or another
+            // registry's does not.
+            let ignores_spelling = || {
+                candidate.normalize
+                    || schema.is_descriptor()
+                    || version.is_from_karapace
+                    || HASHER.hash_one(&content.text) != stored.canonical
+            };
+            let is_equivalent = stored.canonical == wanted.canonical
+                || means(wanted.meaning) && ignores_spelling()
+                || version.is_from_karapace && (*in_karapace).is_some_and(means);
+            if is_equivalent && self.adds_only_built_in_files(&content.references, references)? {
+                return Ok(Some(version));
+            }
+        }
+        Ok(None)
+    }
+
+    /// Serializers send no references to built-in files, but other tools register them.
+    fn adds_only_built_in_files(&self, stored: &[Reference], sent: &[Reference]) -> Result<bool> {
+        for reference in stored.iter().filter(|it| !sent.contains(it)) {
+            self.check_time()?;
+            let file = self.target(reference).map(|it| Dependency {
+                name: &reference.name,
+                text: &it.content().text,
+            });
+            if !file.is_ok_and(|it| it.is_built_in()) {
+                return Ok(false);
+            }
+        }
+        Ok(true)
     }
 
     /// The latest eligible version with the candidate's schema and references. An equal text is preferred.

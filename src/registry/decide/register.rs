@@ -57,19 +57,17 @@ impl Context<'_> {
             number => number,
         };
         let is_configured = !is_default(&config.defaults()) || !is_default(&config.overrides());
-        let contracts = [own, &contract].into_iter().skip(is_configured.into());
-        for contract in contracts {
-            let is_eligible = |it: &Version| {
-                !it.is_deleted
-                    && number.is_none_or(|number| number == it.number)
-                    && request.id.is_none_or(|id| id == it.id)
-                    && contract.matches(&it.content().contract, it.number)
-            };
-            if let Some(existing) = self.find_equal(&candidate, versions, is_eligible)? {
-                return Ok(Plan::unchanged(existing.clone()));
-            }
+        let contracts = &[own, &contract][usize::from(is_configured)..];
+        let is_eligible = |it: &Version| {
+            !it.is_deleted
+                && number.is_none_or(|number| number == it.number)
+                && request.id.is_none_or(|id| id == it.id)
+        };
+        if let Some(existing) = self.find(&candidate, contracts, versions, is_eligible)? {
+            return Ok(Plan::unchanged(existing.clone()));
         }
 
+        self.require_new_version(subject)?;
         self.check_writable(Some(subject))?;
         self.check_room(subject)?;
         if versions.len() >= VERSIONS_MAX {
@@ -122,6 +120,7 @@ impl Context<'_> {
             number,
             id,
             is_deleted: false,
+            is_from_karapace: false,
             timestamp: 0,
             schema,
         };

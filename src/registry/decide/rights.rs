@@ -3,6 +3,9 @@
 //! `TOPIC-key` and `TOPIC-value` belong to their topic. Other subjects are shared: serializers register imported files
 //! and record names under them, so every producer may add to them and every client may read them. What affects all
 //! subjects needs AlterConfigs on the cluster.
+//!
+//! `TOPIC-RECORD` cannot be told from a shared name with a hyphen, so it needs no right on the topic. Only an explicit
+//! Deny on the topic protects it, and only from new versions: the user's own schemas may reference the existing ones.
 
 use super::Context;
 use crate::failure::{Code, Failure, Result};
@@ -13,8 +16,21 @@ fn topic_of(subject: &str) -> Option<&str> {
     let topic = subject
         .strip_suffix("-value")
         .or_else(|| subject.strip_suffix("-key"))?;
+    is_topic_name(topic).then_some(topic)
+}
+
+/// The topic under TopicRecordNameStrategy. Avro's and Protobuf's names have no hyphen, but those of imported files may.
+fn topic_of_record(subject: &str) -> Option<&str> {
+    let (topic, record) = subject.rsplit_once('-')?;
+    let is_file = [".proto", ".json", ".avsc"]
+        .iter()
+        .any(|it| record.ends_with(it));
+    (is_topic_name(topic) && !is_file).then_some(topic)
+}
+
+fn is_topic_name(name: &str) -> bool {
     let is_legal = |byte: u8| byte.is_ascii_alphanumeric() || b"._-".contains(&byte);
-    (!topic.is_empty() && topic.bytes().all(is_legal)).then_some(topic)
+    !name.is_empty() && name.bytes().all(is_legal)
 }
 
 impl Context<'_> {
@@ -66,6 +82,17 @@ impl Context<'_> {
             (None, _) => "AlterConfigs on the cluster".into(),
         };
         Err(self.denial(&format!("subject '{subject}'"), &needed))
+    }
+
+    /// What a new version needs besides Write on the subject.
+    pub(super) fn require_new_version(&self, subject: &str) -> Result<()> {
+        match topic_of_record(subject) {
+            Some(topic) if self.caller.is_denied_write(topic) && !self.is_administrator() => {
+                let purpose = format!("a new version of subject '{subject}'");
+                Err(self.denial(&purpose, &format!("Write on the topic {topic}")))
+            }
+            _ => Ok(()),
+        }
     }
 
     pub fn require_version(&self, subject: &str, number: i32) -> Result<()> {

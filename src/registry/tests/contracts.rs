@@ -167,5 +167,5 @@ fn a_version_in_the_request_makes_an_old_schema_the_latest() {
         client.get("/schemas/ids/3").ok()["metadata"]["properties"],
         json!({ "confluent:version": "3" })
     );
-    assert_eq!(client.post("/subjects/s", &numbered(1)).ok()["version"], 3);
+    assert_eq!(client.post("/subjects/s", &numbered(1)).ok()["version"], 1);
 }

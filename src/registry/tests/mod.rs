@@ -4,6 +4,7 @@ mod contracts;
 mod faults;
 mod formats;
 mod limits;
+mod lookups;
 mod memory;
 mod race;
 mod rights;
@@ -42,6 +43,10 @@ impl Caller for User {
                 }
         };
         self.0.as_ref().is_none_or(|acls| acls.iter().any(allows))
+    }
+
+    fn is_denied_write(&self, _: &str) -> bool {
+        false
     }
 }
 

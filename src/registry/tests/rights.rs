@@ -165,3 +165,39 @@ fn what_affects_everybody_needs_the_cluster() {
         .try_register("t-value", &with(numbered(3), json!({ "id": i32::MAX })))
         .fails(40301);
 }
+
+/// A user with a Deny on the topic `pay-eu`.
+struct Denied(User);
+
+impl Caller for Denied {
+    fn name(&self) -> &str {
+        self.0.name()
+    }
+
+    fn may(&self, operation: Operation, resource: Resource<'_>) -> bool {
+        self.0.may(operation, resource)
+    }
+
+    fn is_denied_write(&self, topic: &str) -> bool {
+        topic == "pay-eu"
+    }
+}
+
+#[test]
+fn deny_on_a_topic_stops_new_versions_of_its_record_subjects() {
+    let (root, subject) = (start().1, "pay-eu-shop.R");
+    let [producer, admin] = [(Write, "clicks"), (AlterConfigs, "")].map(|acl| Client {
+        user: Arc::new(Denied(User(Some(vec![acl])))),
+        ..root.clone()
+    });
+    admin.register(subject, &numbered(1));
+    root.put("/config/other", json!({ "alias": subject })).ok();
+    for name in [subject, "other", "pay-eu-shop.New"] {
+        producer.try_register(name, &numbered(2)).fails(40301);
+    }
+    assert_eq!(producer.register(subject, &numbered(1)), 1);
+    producer.register("clicks-value", &referring("Click", subject));
+    for name in ["pay-shop.R", "pay-eu-west-shop.R", "pay-eu-types.proto"] {
+        producer.register(name, &numbered(2));
+    }
+}

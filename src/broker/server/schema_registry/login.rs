@@ -9,7 +9,7 @@ use super::{Host, View};
 use crate::api::login::credentials_in;
 use crate::metadata::Image;
 use crate::prelude::*;
-use crate::security::{AUDIT, Authorizer, Operation, Principal, ResourceType};
+use crate::security::{AUDIT, Authorizer, Operation, Principal, ResourceType, Rule};
 use crate::server::http::password::PasswordChecks;
 use crate::server::http::{CertifiedName, Peer, run_blocking};
 use crate::sorted::SortedMap;
@@ -66,6 +66,12 @@ impl User {
     /// Whether it is allowed on at least one topic.
     pub fn may_on_any_topic(&self, operation: Operation) -> bool {
         (self.authorizer()).is_none_or(|it| it.allows_on_any(operation, ResourceType::Topic))
+    }
+
+    /// Whether an ACL explicitly denies it on the topic.
+    pub fn is_denied(&self, operation: Operation, topic: &str) -> bool {
+        let rule = (self.authorizer()).map(|it| it.decide(operation, ResourceType::Topic, topic));
+        rule.is_some_and(|rule| matches!(rule, Rule::Acl(_)) && !rule.allows())
     }
 
     fn authorizer(&self) -> Option<Authorizer<'_>> {
