@@ -154,6 +154,15 @@ groups:
           summary: "Mirror {{ $labels.mirror }} is {{ $value | humanizeDuration }} behind its source"
           description: The source is unreachable, or the mirror is paused, throttled or too slow. `millstream mirror status` shows each topic.
 
+      - alert: MillstreamMirrorIncomplete
+        expr: max without (instance) (millstream_mirror_problems) > 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Mirror {{ $labels.mirror }} does not copy all topics, settings, group offsets or ACLs"
+          description: After a failover, groups may repeat or skip records. `millstream mirror status` lists the problems.
+
       - alert: MillstreamGroupBehind
         expr: max by (instance, consumergroup, topic) (kafka_consumergroup_lag_seconds) > 300
         for: 5m

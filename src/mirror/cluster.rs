@@ -5,12 +5,13 @@ use bytes::Bytes;
 use millstream_client::Error;
 use millstream_client::internal::{
     AdminClient, At, Deadline, FetchLimits, Fetched, Outcome, Part, PartitionState, To, TopicState,
-    Visibility, Wanted, group_by, is_stale,
+    Visibility, Wanted, group_by, is_stale, resource,
 };
 use millstream_formats::batch::{Header, scan};
 use millstream_formats::types::{LeaderEpoch, NodeId};
 use millstream_formats::wire::ErrorCode;
 use std::collections::{BTreeMap, VecDeque};
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -19,6 +20,9 @@ const PATIENCE: Duration = Duration::from_secs(15);
 const FETCH_BYTES: usize = 4 << 20;
 /// Larger requests hold up a broker's other clients.
 const PARTITIONS_PER_REQUEST: usize = 2000;
+/// How long a reader gets empty responses before it looks for a gap at the log's end.
+const GAP_SUSPECTED: Duration = Duration::from_secs(2);
+const SOURCE: &str = "the source";
 
 pub(crate) struct Cluster {
     pub(crate) admin: AdminClient,
@@ -28,6 +32,10 @@ pub(crate) struct Cluster {
     pub(crate) id: String,
     pub(crate) brokers: Vec<NodeId>,
     pub(crate) topics: Arc<BTreeMap<String, TopicState>>,
+    /// The offsets at the end of each log at which compaction was last found to have left no batch.
+    gaps: BTreeMap<Part, Range<i64>>,
+    /// Whether the last fetch exceeded a quota.
+    is_throttled: bool,
 }
 
 /// A whole batch.
@@ -40,7 +48,7 @@ pub(crate) struct Batch {
 impl Cluster {
     pub(crate) fn source(admin: AdminClient, id: &str) -> Cluster {
         Cluster {
-            name: "the source",
+            name: SOURCE,
             ..Cluster::local(admin, id)
         }
     }
@@ -52,6 +60,8 @@ impl Cluster {
             id: id.to_owned(),
             brokers: Vec::new(),
             topics: Arc::default(),
+            gaps: BTreeMap::new(),
+            is_throttled: false,
         }
     }
 
@@ -63,6 +73,8 @@ impl Cluster {
             id: self.id.clone(),
             brokers: self.brokers.clone(),
             topics: self.topics.clone(),
+            gaps: BTreeMap::new(),
+            is_throttled: false,
         }
     }
 
@@ -239,6 +251,36 @@ impl Cluster {
         Ok(open.map(|it| (it.producer_id, it.first_offset)).collect())
     }
 
+    /// Whether compaction has removed every batch from the first of these offsets on, as Redpanda's can. A quota and a
+    /// read from the remote tier cause empty responses too, but the first is reported, and Kafka tiers no compacted topic.
+    pub(crate) fn is_compacted_away(&mut self, part: &Part, offsets: Range<i64>) -> Result<bool> {
+        const POLICY: &str = "cleanup.policy";
+        if self.gaps.get(part) == Some(&offsets) {
+            return Ok(true);
+        }
+        let described = self
+            .admin
+            .config_values(To::Any, resource::TOPIC, &[&part.0], &[POLICY]);
+        let policy = described
+            .ok()
+            .and_then(|mut it| it.pop()?.1.ok()?.remove(POLICY));
+        if !policy.is_some_and(|it| it.contains("compact")) {
+            return Ok(false);
+        }
+        // The first fetch is cheap for a copy that merely lags.
+        for bytes_max in [1, FETCH_BYTES, FETCH_BYTES] {
+            let fetched = self.fetch(part, offsets.start, bytes_max, false)?;
+            if self.is_throttled
+                || !fetched
+                    .is_some_and(|it| it.bytes.is_empty() && it.high_watermark >= offsets.end)
+            {
+                return Ok(false);
+            }
+        }
+        self.gaps.insert(part.clone(), offsets);
+        Ok(true)
+    }
+
     /// Batches from that offset on. `None` if the offset is out of range.
     fn fetch(
         &mut self,
@@ -257,9 +299,11 @@ impl Cluster {
             bytes_max: bytes_max as i32,
             read_committed,
         };
+        let mut is_throttled = false;
         let outcome = self.try_at_leader(part, |admin, to, topic| {
             let sent = admin.send_fetch(to, (&topic.name, topic.id), &[wanted], limits)?;
-            let (mut response, _) = admin.receive_fetch(sent)?;
+            let (mut response, throttle) = admin.receive_fetch(sent)?;
+            is_throttled = !throttle.is_zero();
             let fetched = response.value.pop().unwrap_or_default();
             let code = if response.code.is_none() {
                 fetched.error
@@ -268,6 +312,7 @@ impl Cluster {
             };
             Ok(Outcome::new(code, None, fetched))
         })?;
+        self.is_throttled = is_throttled;
         match outcome.result() {
             Ok(fetched) => Ok(Some(fetched)),
             Err(ErrorCode::OFFSET_OUT_OF_RANGE) => Ok(None),
@@ -288,11 +333,7 @@ pub(crate) struct Reader<'a> {
 }
 
 impl<'a> Reader<'a> {
-    pub(crate) fn new(
-        cluster: &'a mut Cluster,
-        part: &'a Part,
-        offsets: std::ops::Range<i64>,
-    ) -> Reader<'a> {
+    pub(crate) fn new(cluster: &'a mut Cluster, part: &'a Part, offsets: Range<i64>) -> Reader<'a> {
         Reader {
             cluster,
             part,
@@ -306,6 +347,7 @@ impl<'a> Reader<'a> {
     pub(crate) fn peek(&mut self) -> Result<Option<&Batch>> {
         // A throttled client, and one that reads from the remote tier, gets empty responses for a while.
         let deadline = Deadline::after(4 * PATIENCE);
+        let gap_suspected = Deadline::after(GAP_SUSPECTED);
         while self.batches.is_empty() && self.next < self.end && !self.is_overtaken {
             let bytes_max = if self.end - self.next == 1 {
                 1
@@ -328,6 +370,15 @@ impl<'a> Reader<'a> {
                     let bytes = bytes.slice(position..position + header.size());
                     self.batches.push_back(Batch { header, bytes });
                 }
+            }
+            if self.next == before
+                && self.cluster.name == SOURCE
+                && gap_suspected.left().is_none()
+                && self
+                    .cluster
+                    .is_compacted_away(self.part, before..self.end)?
+            {
+                self.next = self.end;
             }
             if self.next == before && !deadline.back_off() {
                 return Err(format!(

@@ -3,6 +3,7 @@
 //! Each step can be repeated. A mirror whose promotion or failover was interrupted stays closed until one is run again.
 
 use crate::cluster::Cluster;
+use crate::reconcile::cutover::{self as steps, Step, state_setting};
 use crate::status::{MirrorStatus, Statuses, broker_status, statuses};
 use crate::{Result, label};
 use millstream_client::Error;
@@ -76,11 +77,19 @@ pub fn set_mirror(admin: &mut AdminClient, settings: &[(String, Option<String>)]
     set(admin, (resource::BROKER, ""), &Vec::from_iter(changes))
 }
 
-fn state_setting(name: &str, state: MirrorState) -> (String, Option<String>) {
-    (
-        mirror_key::of(name, mirror_key::STATE),
-        Some(state.name().to_owned()),
-    )
+fn perform(admin: &mut AdminClient, steps: &[Step]) -> Result<()> {
+    steps.iter().try_for_each(|step| match step {
+        Step::Mirror(changes) => set_mirror(admin, changes),
+        Step::Unset(topic, keys) => set_topic(
+            admin,
+            topic,
+            &Vec::from_iter(keys.iter().map(|key| (*key, None))),
+        ),
+    })
+}
+
+fn topic_names(status: &MirrorStatus) -> Vec<String> {
+    Vec::from_iter(status.topics.iter().map(|it| it.name.clone()))
 }
 
 pub(crate) fn status(admin: &mut AdminClient, name: &str) -> Result<MirrorStatus> {
@@ -149,15 +158,21 @@ pub(crate) fn seal(admin: &mut AdminClient, name: &str) -> Result<MirrorStatus> 
 /// # Errors
 /// As [`set_topic`].
 pub fn reopen(admin: &mut AdminClient, status: &MirrorStatus) -> Result<()> {
-    let name = &status.definition.name;
-    let mut settings = vec![state_setting(name, MirrorState::Copying)];
-    if status.definition.state == MirrorState::Closing {
-        for topic in &status.topics {
-            set_topic(admin, &topic.name, &[(mirror_topic::SEALED, None)])?;
-        }
-        settings.push((mirror_key::of(name, mirror_key::FAILBACK), None));
-    }
-    set_mirror(admin, &settings)
+    perform(
+        admin,
+        &steps::reopen(&status.definition, topic_names(status)),
+    )
+}
+
+/// Removes a mirror whose topics are deleted.
+///
+/// # Errors
+/// As [`set_topic`].
+pub fn remove(admin: &mut AdminClient, status: &MirrorStatus) -> Result<()> {
+    perform(
+        admin,
+        &steps::open(&status.definition, Vec::new(), &status.ledger_keys),
+    )
 }
 
 /// Has new producers get ids above `highest`, and above those of a Millstream source, which follow its clock.
@@ -232,19 +247,10 @@ pub(crate) fn open(local: &mut Cluster, status: &MirrorStatus) -> Result<()> {
     }
     let highest = producers.values().flatten().map(|it| it.producer_id).max();
     raise_producer_ids(&mut local.admin, highest.unwrap_or(0))?;
-    for topic in &status.topics {
-        set_topic(
-            &mut local.admin,
-            &topic.name,
-            &mirror_topic::ALL.map(|key| (key, None)),
-        )?;
-    }
-    let settings = status
-        .definition
-        .settings()
-        .into_iter()
-        .map(|(key, _)| (key, None));
-    set_mirror(&mut local.admin, &Vec::from_iter(settings))?;
+    perform(
+        &mut local.admin,
+        &steps::open(&status.definition, topic_names(status), &status.ledger_keys),
+    )?;
     await_removal(local, &status.definition.name);
     Ok(())
 }

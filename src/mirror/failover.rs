@@ -2,8 +2,9 @@
 
 use crate::cluster::{Batch, Cluster, Reader};
 use crate::cutover::{self, Producers};
+use crate::reconcile::cutover::abridge;
 use crate::transactions::{Commit, Doubt, Ending, MARGIN_MS, Place, doubts, endings, outcome_of};
-use crate::{Result, schema_ids};
+use crate::{Result, offsets, schema_ids};
 use millstream_client::internal::{AdminClient, At, Deadline, Outcome, Part};
 use millstream_formats::types::Timestamp;
 use millstream_formats::wire::{
@@ -49,6 +50,8 @@ pub struct FailedOver {
     pub partitions: Vec<LastRecord>,
     /// How long ago the source's groups had the offsets that were copied last. Unknown if a partition was never complete.
     pub offsets_age_ms: Option<u64>,
+    /// The groups that may skip records, and why.
+    pub warnings: Vec<String>,
     /// The transactions that were open.
     pub ended: Vec<Ending>,
     /// The committed transactions that may be incomplete.
@@ -135,11 +138,23 @@ pub fn fail_over(admin: &AdminClient, name: &str) -> Result<FailedOver> {
         )?;
     }
     schema_ids::reserve(&mut local, &sealed)?;
+    let errors = offsets::raise_to_log_starts(
+        &mut local,
+        &sealed.definition,
+        &Vec::from_iter(complete.keys().cloned()),
+    );
+    let errors = errors
+        .iter()
+        .map(|why| format!("a group's offset may be below the log start: {why}"));
+    let warnings = [sealed.endangered_groups.clone(), abridge(errors.collect())].concat();
     cutover::open(&mut local, &sealed)?;
     let has_caught_up = partitions.iter().all(|it| it.complete_ms.is_some());
     Ok(FailedOver {
         partitions,
-        offsets_age_ms: sealed.offsets_age_ms.filter(|_| has_caught_up),
+        offsets_age_ms: sealed
+            .offsets_age_of_all_topics_ms()
+            .filter(|_| has_caught_up),
+        warnings,
         ended,
         doubts: doubts(commits, &complete),
         unsearched_before_ms,

@@ -6,9 +6,12 @@
 //! status         the reports of all brokers, put together
 //! cluster        a client of either cluster, by partition
 //! link           both clusters of one mirror
+//! reconcile      the decisions on offsets, settings, ACLs and cutovers, without I/O
+//! requests       what those decisions read and change, on a link
 //! timer          when periodic work is due
 //! topics         new topics, partitions and settings follow
 //! offsets        so do the offsets of groups
+//! txn_offsets    the offsets of groups that have members here
 //! share_groups   the settings of share groups
 //! acls           and ACLs
 //! realign        a copy that differs from its source is cut back: failback, and `mirror accept`
@@ -36,6 +39,8 @@ mod offsets;
 mod promote;
 mod protocol;
 mod realign;
+pub mod reconcile;
+mod requests;
 mod schema_ids;
 mod service;
 mod share_groups;
@@ -43,9 +48,10 @@ mod status;
 mod timer;
 mod topics;
 mod transactions;
+mod txn_offsets;
 mod verify;
 
-pub use cutover::{raise_producer_ids, reopen, set_mirror, set_topic};
+pub use cutover::{raise_producer_ids, remove, reopen, set_mirror, set_topic};
 pub use failover::{FailedOver, LastRecord, fail_over};
 pub use link::whole_names;
 pub use protocol::{Job, JobStatus, Outcome, Task, TopicStatus};

@@ -2,6 +2,7 @@
 
 use crate::cluster::Cluster;
 use crate::compare::Compaction;
+use crate::reconcile::ledger::Ledger;
 use crate::{Result, diverged};
 use millstream_client::internal::{
     AdminClient, MirrorDefinition, MirrorHost, MirrorTopic, MirrorView, Part, Routing, To,
@@ -47,7 +48,9 @@ pub(crate) struct Link {
     pub(crate) definition: MirrorDefinition,
     /// Its topics here.
     pub(crate) topics: Vec<MirrorTopic>,
+    pub(crate) ledger: Ledger,
     pub(crate) registered_brokers: usize,
+    pub(crate) default_replication_factor: i16,
     pub(crate) source: Cluster,
     pub(crate) local: Cluster,
     included: Regex,
@@ -96,7 +99,9 @@ impl Link {
             excluded: whole_names(&definition.exclude)?,
             groups: whole_names(&definition.groups)?,
             topics: Vec::new(),
+            ledger: Ledger::read(&definition.name, &view.settings.0),
             registered_brokers: view.registered_brokers,
+            default_replication_factor: view.default_replication_factor,
             definition,
         })
     }
@@ -115,6 +120,7 @@ impl Link {
     pub(crate) fn update(&mut self, host: &dyn MirrorHost) -> Result<bool> {
         let mut view = current_view(host)?;
         let (definition, topics) = take_mirror(&mut view, &self.definition.name)?;
+        self.ledger = Ledger::read(&definition.name, &view.settings.0);
         let before = std::mem::replace(&mut self.definition, definition);
         (self.topics, self.registered_brokers) = (topics, view.registered_brokers);
         let MirrorDefinition {

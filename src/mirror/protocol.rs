@@ -35,6 +35,9 @@ pub enum Task {
         name: String,
         /// Whether the records are compared first.
         verify: bool,
+        /// Whether records that the copy has deleted, and groups that may skip records, are accepted.
+        #[serde(default)]
+        force: bool,
     },
 }
 
@@ -58,6 +61,8 @@ pub struct Outcome {
     pub differences: Vec<String>,
     /// What else an operator should know.
     pub notes: Vec<String>,
+    /// What a forced promotion has accepted.
+    pub losses: Vec<String>,
 }
 
 /// A task on its broker.
@@ -88,6 +93,7 @@ pub(crate) struct MirrorReport {
     pub(crate) definition: MirrorDefinition,
     pub(crate) coordinator: Option<i32>,
     pub(crate) topics: Vec<TopicStatus>,
+    pub(crate) ledger_keys: Vec<String>,
     /// From its coordinator.
     pub(crate) following: Option<Following>,
 }
@@ -112,6 +118,8 @@ pub struct TopicStatus {
 pub(crate) struct Following {
     pub(crate) problems: Vec<String>,
     pub(crate) notes: Vec<String>,
+    /// The groups that may skip records after a failover.
+    pub(crate) endangered_groups: Vec<String>,
     pub(crate) groups: usize,
     /// How long ago the source's groups had the offsets that were copied last.
     pub(crate) offsets_age_ms: Option<u64>,

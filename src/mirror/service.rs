@@ -6,18 +6,21 @@
 use crate::acls::Acls;
 use crate::cutover::{set_mirror, status};
 use crate::link::{Link, current_view};
-use crate::offsets::Offsets;
 use crate::protocol::{
     BrokerReport, Following, JobStatus, MirrorReport, Outcome, Request, Task, TopicStatus,
 };
+use crate::reconcile::Clusters;
+use crate::reconcile::ledger::Ledger;
+use crate::reconcile::offsets::{Conflict, Offsets};
 use crate::share_groups::ShareGroups;
-use crate::timer::Timer;
+use crate::timer::{Timer, now_ms};
 use crate::topics::Topics;
-use crate::{Result, lock, promote, verify};
-use millstream_client::clock::{MILLISECOND_NS, now_ns, thread_time, wall_ms};
+use crate::{Result, label, lock, promote, verify};
+use millstream_client::clock::{now_ns, thread_time, wall_ms};
 use millstream_client::internal::{
-    ConfigChange, MirrorCall, MirrorDefinition, MirrorHost, MirrorReply, MirrorService,
-    MirrorState, MirrorView, SecretProperties, To, mirror_key, mirror_topic, resource,
+    ConfigChange, MirrorCall, MirrorDefinition, MirrorHost, MirrorMetrics, MirrorReply,
+    MirrorService, MirrorState, MirrorView, SecretProperties, To, mirror_key, mirror_topic,
+    resource,
 };
 use millstream_formats::batch::crc32c;
 use millstream_formats::wire::ErrorCode;
@@ -40,6 +43,8 @@ const STORE_INTERVAL_MS: i64 = 60_000;
 const STORE_RETRY_INTERVAL: Duration = Duration::from_secs(10);
 /// A status has so many problems, and as many notes.
 const REMARKS_MAX: usize = 100;
+/// Older group offsets are a problem.
+const OFFSETS_LAG_MS_MAX: u64 = 60_000;
 
 enum Event {
     Call(MirrorCall),
@@ -50,6 +55,7 @@ struct Service {
     events: SyncSender<Event>,
     /// A [`Event::Wake`] is in the queue.
     is_woken: Arc<AtomicBool>,
+    coordinated: CoordinatedMirrors,
 }
 
 impl MirrorService for Service {
@@ -63,6 +69,18 @@ impl MirrorService for Service {
                 "The mirror service is busy.".into(),
             )));
         }
+    }
+
+    fn metrics(&self) -> Vec<MirrorMetrics> {
+        let coordinated = lock(&self.coordinated);
+        Vec::from_iter(coordinated.iter().map(|(name, it)| {
+            let round = lock(&it.last_round);
+            MirrorMetrics {
+                name: name.clone(),
+                offsets_lag_seconds: round.offsets_lag_ms() / 1000,
+                problems: round.following().problems.len() as u64,
+            }
+        }))
     }
 
     fn wake(&self) {
@@ -80,9 +98,10 @@ impl MirrorService for Service {
 pub fn start(host: Arc<dyn MirrorHost>) -> std::io::Result<Arc<dyn MirrorService>> {
     let (events, received) = sync_channel(CALLS_MAX);
     let is_woken = Arc::new(AtomicBool::new(true));
+    let coordinated = CoordinatedMirrors::default();
     let supervisor = Supervisor {
         host,
-        coordinated: BTreeMap::new(),
+        coordinated: coordinated.clone(),
         jobs: BTreeMap::new(),
         last_job: wall_ms().unsigned_abs(),
     };
@@ -90,7 +109,11 @@ pub fn start(host: Arc<dyn MirrorHost>) -> std::io::Result<Arc<dyn MirrorService
     thread::Builder::new()
         .name("mirrors".into())
         .spawn(move || supervisor.run(&received, &flag))?;
-    Ok(Arc::new(Service { events, is_woken }))
+    Ok(Arc::new(Service {
+        events,
+        is_woken,
+        coordinated,
+    }))
 }
 
 /// What follows the source besides records. Whoever holds its lock may change the mirror's topics and groups.
@@ -113,6 +136,7 @@ impl Follower {
             self.share_groups.follow(link),
             self.acls.follow(link),
         ];
+        report.notes.extend(self.acls.note.clone());
         report.notes.extend_from_slice(&self.share_groups.notes);
         report
             .problems
@@ -125,13 +149,28 @@ impl Follower {
         let results = [
             self.topics.follow(link, report),
             self.share_groups.follow(link),
-            self.offsets.follow(link, report),
+            self.offsets
+                .reconcile(link)
+                .map_err(|why| format!("group offsets do not follow: {why}")),
             self.acls.follow(link),
         ];
         report
             .problems
             .extend(results.into_iter().filter_map(Result::err));
-        report.notes.extend(self.offsets.notes());
+        let conflicts = &self.offsets.conflicts;
+        report
+            .problems
+            .extend(conflicts.describe(&[Conflict::NoOffset]));
+        report.notes.extend(self.offsets.awaited.iter().map(|part| {
+            format!(
+                "group offsets wait until {} has caught up and its transactions have ended",
+                label(part)
+            )
+        }));
+        report
+            .notes
+            .extend(conflicts.describe(&[Conflict::InUse, Conflict::Ahead]));
+        report.notes.extend(self.acls.note.clone());
         report.notes.extend_from_slice(&self.share_groups.notes);
         Ok(())
     }
@@ -141,8 +180,44 @@ impl Follower {
 #[derive(Default)]
 struct Coordinated {
     follower: Arc<Mutex<Follower>>,
-    /// Of the last round, with when the last copied offsets were read.
-    report: Mutex<(Following, Option<u64>)>,
+    last_round: Mutex<Round>,
+}
+
+/// By name. A shard takes the lock for its metrics, so it is never held across I/O.
+type CoordinatedMirrors = Arc<Mutex<BTreeMap<String, Arc<Coordinated>>>>;
+
+/// The result of a mirror's round. Its times are monotonic.
+#[derive(Default)]
+struct Round {
+    report: Following,
+    /// When the last copied offsets were read.
+    synced_ms: Option<i64>,
+    /// Since when this coordinator has been trying to copy offsets. `None` while it is not to.
+    copying_since_ms: Option<i64>,
+}
+
+impl Round {
+    fn offsets_lag_ms(&self) -> u64 {
+        self.synced_ms.or(self.copying_since_ms).map_or(0, age_ms)
+    }
+
+    /// The report as of now, so that a round that hangs shows too.
+    fn following(&self) -> Following {
+        let mut following = self.report.clone();
+        following.offsets_age_ms = self.synced_ms.map(age_ms);
+        let lag_ms = self.offsets_lag_ms();
+        if self.copying_since_ms.is_some() && lag_ms > OFFSETS_LAG_MS_MAX {
+            following.problems.push(format!(
+                "group offsets have not been copied for {} s",
+                lag_ms / 1000
+            ));
+        }
+        following
+    }
+}
+
+fn age_ms(at_ms: i64) -> u64 {
+    now_ms().abs_diff(at_ms)
 }
 
 /// A job as its own thread sees it.
@@ -185,7 +260,7 @@ impl JobHandle {
 
 struct Supervisor {
     host: Arc<dyn MirrorHost>,
-    coordinated: BTreeMap<String, Arc<Coordinated>>,
+    coordinated: CoordinatedMirrors,
     jobs: BTreeMap<u64, Arc<JobHandle>>,
     /// It begins at the time of the start, so that a restarted broker knows no earlier job.
     last_job: u64,
@@ -216,9 +291,9 @@ impl Supervisor {
     fn take_over(&mut self, view: &MirrorView) -> bool {
         let names = view.mirrors.iter().map(|(definition, _)| &definition.name);
         let own = Vec::from_iter(names.filter(|name| coordinator(view, name) == Some(view.node)));
-        self.coordinated.retain(|name, _| own.contains(&name));
+        lock(&self.coordinated).retain(|name, _| own.contains(&name));
         for name in &own {
-            if self.coordinated.contains_key(*name) {
+            if lock(&self.coordinated).contains_key(*name) {
                 continue;
             }
             let coordinated = Arc::new(Coordinated::default());
@@ -231,11 +306,11 @@ impl Supervisor {
                 .name("mirror".into())
                 .spawn(move || coordinate(&*host, &mirror, &weak))
             {
-                Ok(_) => drop(self.coordinated.insert((*name).clone(), coordinated)),
+                Ok(_) => drop(lock(&self.coordinated).insert((*name).clone(), coordinated)),
                 Err(error) => tracing::warn!("cannot start the thread of mirror {name}: {error}"),
             }
         }
-        self.coordinated.len() == own.len()
+        lock(&self.coordinated).len() == own.len()
     }
 
     fn answer(&mut self, document: &[u8], may_alter: bool) -> MirrorReply {
@@ -288,15 +363,9 @@ impl Supervisor {
                 since_ms: (topic.settings.get(mirror_topic::SINCE_MS))
                     .and_then(|ms| ms.parse().ok()),
             });
-            let following = self.coordinated.get(&definition.name).map(|coordinated| {
-                let (following, read_ns) = lock(&coordinated.report).clone();
-                let offsets_age_ms =
-                    read_ns.map(|at_ns| now_ns().saturating_sub(at_ns) / MILLISECOND_NS);
-                Following {
-                    offsets_age_ms,
-                    ..following
-                }
-            });
+            let following = lock(&self.coordinated)
+                .get(&definition.name)
+                .map(|it| lock(&it.last_round).following());
             MirrorReport {
                 definition: MirrorDefinition {
                     security: SecretProperties::default(),
@@ -304,6 +373,7 @@ impl Supervisor {
                 },
                 coordinator: coordinator(&view, &definition.name),
                 topics: topics.collect(),
+                ledger_keys: Ledger::read(&definition.name, &view.settings.0).keys(),
                 following,
             }
         });
@@ -333,7 +403,9 @@ impl Supervisor {
             ));
         }
         let follower = match &task {
-            Task::Promote { name, .. } => self.coordinated.get(name).map(|it| it.follower.clone()),
+            Task::Promote { name, .. } => lock(&self.coordinated)
+                .get(name)
+                .map(|it| it.follower.clone()),
             Task::Check(_) | Task::Verify { .. } => None,
         };
         self.last_job += 1;
@@ -351,8 +423,14 @@ impl Supervisor {
                 Task::Check(definition) => check(&*host, definition),
                 Task::Verify { name, topic } => Link::of(&*host, &name)
                     .and_then(|mut link| verify::verify(&mut link, topic.as_deref(), &handle)),
-                Task::Promote { name, verify } => match follower {
-                    Some(follower) => promote::promote(&*host, &follower, (&name, verify), &handle),
+                Task::Promote {
+                    name,
+                    verify,
+                    force,
+                } => match follower {
+                    Some(follower) => {
+                        promote::promote(&*host, &follower, (&name, verify, force), &handle)
+                    }
                     None => {
                         Err("the mirror's coordinator has changed; run the command again".into())
                     }
@@ -378,7 +456,12 @@ fn coordinator(view: &MirrorView, name: &str) -> Option<i32> {
 
 /// Whether a mirror with this definition could work.
 fn check(host: &dyn MirrorHost, definition: MirrorDefinition) -> Result<Outcome> {
-    let mut link = Link::new(host, &current_view(host)?, definition)?;
+    let view = current_view(host)?;
+    let is_new = view
+        .mirrors
+        .iter()
+        .all(|(it, _)| it.name != definition.name);
+    let mut link = Link::new(host, &view, definition)?;
     link.source.refresh()?;
     link.local.refresh()?;
     if link.source.id == link.local.id {
@@ -399,6 +482,12 @@ fn check(host: &dyn MirrorHost, definition: MirrorDefinition) -> Result<Outcome>
     })?;
     if probe.code == ErrorCode::CLUSTER_AUTHORIZATION_FAILED {
         return Err("the brokers' own user may not create topics and commit offsets here; add it to super.users".into());
+    }
+    // Millstream 0.1.4 ends a mirror without removing its ledger, which the next one of that name must not inherit.
+    if is_new {
+        link.store(&Vec::from_iter(
+            link.ledger.keys().into_iter().map(|key| (key, None)),
+        ))?;
     }
     let existing = link
         .selected()
@@ -424,6 +513,7 @@ fn check(host: &dyn MirrorHost, definition: MirrorDefinition) -> Result<Outcome>
 /// The thread of one mirror.
 fn coordinate(host: &dyn MirrorHost, name: &str, coordinated: &Weak<Coordinated>) {
     let (mut link, mut store_timer) = (None, Timer::default());
+    let started_ms = now_ms();
     // The CPU time of the last rounds. The least counts, so that a login or a comparison does not delay the next step.
     let mut costs = [Duration::ZERO; 4];
     while let Some(follower) = coordinated.upgrade().map(|it| it.follower.clone()) {
@@ -442,22 +532,27 @@ fn coordinate(host: &dyn MirrorHost, name: &str, coordinated: &Weak<Coordinated>
                 link = None;
                 report.problems.push(why);
             }
-            follower.offsets.last()
+            report.endangered_groups = follower.offsets.conflicts.losses();
+            follower.offsets.synced
         };
         report.problems.truncate(REMARKS_MAX);
         report.notes.truncate(REMARKS_MAX);
+        report.endangered_groups.truncate(REMARKS_MAX);
         report.groups = last.map_or(0, |(_, groups)| groups);
         if let Some(coordinated) = coordinated.upgrade() {
-            let mut shown = lock(&coordinated.report);
-            for problem in report
-                .problems
-                .iter()
-                .filter(|_| shown.0.problems.is_empty())
-                .take(1)
-            {
+            let is_copying = link
+                .as_ref()
+                .is_none_or(|it| it.definition.state == MirrorState::Copying);
+            let first_problem = report.problems.first().cloned();
+            let round = Round {
+                report,
+                synced_ms: last.map(|(read_ms, _)| read_ms),
+                copying_since_ms: is_copying.then_some(started_ms),
+            };
+            let before = std::mem::replace(&mut *lock(&coordinated.last_round), round);
+            if let Some(problem) = first_problem.filter(|_| before.report.problems.is_empty()) {
                 tracing::warn!("mirror {name}: {problem}");
             }
-            *shown = (report, last.map(|(read_ns, _)| read_ns));
         }
         costs.rotate_left(1);
         costs[0] = thread_time().saturating_sub(began);
@@ -497,4 +592,28 @@ fn round(
         }
     }
     follower.follow(link, report)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn stalled_offsets_are_a_problem_even_if_none_was_ever_copied() {
+        let problems = |synced_s: Option<i64>, copying_s: Option<i64>| {
+            let [synced_ms, copying_since_ms] =
+                [synced_s, copying_s].map(|ago_s| Some(now_ms() - ago_s? * 1000));
+            let round = Round {
+                synced_ms,
+                copying_since_ms,
+                ..Round::default()
+            };
+            round.following().problems.len()
+        };
+        assert_eq!(problems(None, Some(1)), 0);
+        assert_eq!(problems(None, Some(61)), 1);
+        assert_eq!(problems(Some(1), Some(600)), 0);
+        assert_eq!(problems(Some(61), Some(600)), 1);
+        assert_eq!(problems(Some(61), None), 0, "it is paused");
+    }
 }

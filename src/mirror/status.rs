@@ -34,6 +34,11 @@ pub struct MirrorStatus {
     pub topics: Vec<TopicStatus>,
     /// Every partition of those, also if no leader has reported it.
     pub partitions: Vec<MirroredPartition>,
+    #[serde(skip)]
+    pub(crate) ledger_keys: Vec<String>,
+    /// Those of the problems and notes that name groups which may skip records after a failover.
+    #[serde(skip)]
+    pub(crate) endangered_groups: Vec<String>,
     /// When the reports were asked for.
     #[serde(skip)]
     asked_ms: i64,
@@ -57,7 +62,15 @@ impl MirrorStatus {
         seen_ms.max(stored_ms.filter(|ms| since_ms.is_some_and(|since_ms| since_ms <= *ms)))
     }
 
-    /// The same for all partitions.
+    /// The age of the copied offsets, unless a topic has joined or was realigned after they were read.
+    pub(crate) fn offsets_age_of_all_topics_ms(&self) -> Option<u64> {
+        let read_ms = self.asked_ms.saturating_sub_unsigned(self.offsets_age_ms?);
+        let is_covered = |topic: &TopicStatus| topic.since_ms.is_some_and(|ms| ms <= read_ms);
+        self.offsets_age_ms
+            .filter(|_| self.topics.iter().all(is_covered))
+    }
+
+    /// The earliest [`MirrorStatus::complete_ms_of`] of all partitions.
     pub(crate) fn complete_ms(&self) -> Option<i64> {
         self.partitions
             .iter()
@@ -135,6 +148,8 @@ impl Statuses {
                     .unwrap_or(0),
                 topics: mirror.topics.clone(),
                 partitions,
+                ledger_keys: mirror.ledger_keys.clone(),
+                endangered_groups: following.endangered_groups,
                 asked_ms: first.asked_ms,
             }
         });

@@ -1,7 +1,13 @@
 //! When periodic work is due.
 
+use millstream_client::clock::{MILLISECOND_NS, now_ns};
 use millstream_client::internal::Deadline;
 use std::time::Duration;
+
+/// A monotonic time.
+pub(crate) fn now_ms() -> i64 {
+    (now_ns() / MILLISECOND_NS) as i64
+}
 
 /// A new one is due.
 #[derive(Default)]

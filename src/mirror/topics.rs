@@ -3,13 +3,15 @@
 use crate::cutover::set_topic;
 use crate::link::{Link, TOPICS_PER_REQUEST};
 use crate::protocol::Following;
+use crate::reconcile::Clusters;
+use crate::reconcile::settings::{self, DELETING, Described, Settings};
 use crate::timer::Timer;
 use crate::{Result, realign};
+use millstream_client::Error;
 use millstream_client::admin::NewTopic;
 use millstream_client::clock::wall_ms;
 use millstream_client::internal::{
-    ConfigChange, Deadline, EPOCH_HEADROOM, InternalTopic, MirrorTopic, To, TopicState,
-    mirror_topic, resource,
+    ConfigChange, Deadline, EPOCH_HEADROOM, MirrorTopic, To, TopicState, mirror_topic, resource,
 };
 use millstream_formats::internal::ColdCollect;
 use millstream_formats::wire::ErrorCode;
@@ -33,8 +35,6 @@ const COPIED: [&str; 14] = [
     "segment.bytes",
     "segment.ms",
 ];
-/// Those that decide which records a topic keeps.
-const DELETING: [&str; 3] = ["cleanup.policy", "retention.bytes", "retention.ms"];
 const SETTINGS_INTERVAL: Duration = Duration::from_secs(10);
 /// The pause after a failed attempt with a topic, which may have read the whole of it.
 const RETRY_INTERVAL: Duration = Duration::from_secs(10);
@@ -42,13 +42,11 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(10);
 /// A controller refuses changes with more than 10,000 records.
 const PARTITIONS_PER_STEP: usize = 5000;
 
-type Settings = BTreeMap<String, String>;
-
 #[derive(Default)]
 pub(crate) struct Topics {
     settings_timer: Timer,
-    /// The settings that each topic is to have; `None` if the source does not show them.
-    wanted: BTreeMap<String, Option<Settings>>,
+    /// The source's settings of each topic.
+    wanted: BTreeMap<String, Described>,
     /// Values that this cluster has refused, by topic and setting.
     refused: BTreeMap<(String, String), (String, String)>,
     /// The topics and settings that a failback has kept in this round.
@@ -65,7 +63,8 @@ impl Topics {
             .filter(|topic| link.topic(&topic.name).is_none());
         let new = Vec::from_iter(new.cloned());
         self.kept.clear();
-        self.read_settings(link, &new)?;
+        link.store(&link.ledger.record_failback(&link.definition))?;
+        self.read_settings(link, &new);
         self.failures.retain(|_, (_, retry)| retry.left().is_some());
         for topic in link.topics.clone() {
             let result = self.attempt(&topic.name, |this| this.update(link, &topic));
@@ -76,8 +75,11 @@ impl Topics {
             .partition(|it| link.local.topics.contains_key(&it.name));
         for topic in existing {
             let name = &topic.name;
-            let result = match link.definition.failback {
+            let result = match link.ledger.may_adopt(&link.definition) {
                 true => self.attempt(name, |_| realign::adopt(link, topic)),
+                false if link.definition.failback => Err(format!(
+                    "{name} is not taken over, because an abandoned promotion or failover may have opened it; exclude it, or give it a mirror of its own"
+                )),
                 false => Err(format!(
                     "{name} is not mirrored, because this cluster has a topic of that name; delete or exclude it, or use --failback"
                 )),
@@ -87,19 +89,8 @@ impl Topics {
         for topics in absent.chunks(TOPICS_PER_REQUEST) {
             self.create(link, topics, report)?;
         }
-        let hidden = self
-            .wanted
-            .iter()
-            .filter(|(_, settings)| settings.is_none());
-        if let Some((name, _)) = hidden.clone().next() {
-            let others = Some(hidden.count() - 1).filter(|count| *count > 0);
-            let others = others
-                .map(|count| format!(" and {count} more"))
-                .unwrap_or_default();
-            report.notes.push(format!(
-                "the settings of {name}{others} do not follow without DescribeConfigs at the source"
-            ));
-        }
+        self.report_undescribed(report);
+        report.notes.extend(under_replicated(link));
         report.notes.extend(self.kept.drain(..).map(|(topic, key)| {
             format!("{key} of {topic} does not follow, because it may delete records that only this cluster has; `mirror alter -c` sets it")
         }));
@@ -131,7 +122,7 @@ impl Topics {
         self.failures.clear();
     }
 
-    fn read_settings(&mut self, link: &mut Link, new: &[TopicState]) -> Result<()> {
+    fn read_settings(&mut self, link: &mut Link, new: &[TopicState]) {
         let mirrored = link
             .topics
             .iter()
@@ -140,56 +131,79 @@ impl Topics {
             .map(|it| it.name.clone())
             .chain(new.iter().map(|it| it.name.clone()))
             .cold_collect();
-        if self.settings_timer.tick(SETTINGS_INTERVAL) {
-            self.wanted.clear();
-        }
+        let is_due = self.settings_timer.tick(SETTINGS_INTERVAL);
         self.wanted.retain(|name, _| all.contains(name));
         self.refused.retain(|(name, _), _| all.contains(name));
-        let names = Vec::from_iter(all.iter().filter(|name| !self.wanted.contains_key(*name)));
+        let names = Vec::from_iter(all.iter().filter(|name| {
+            is_due || matches!(self.wanted.get(*name), None | Some(Described::Failed(..)))
+        }));
         for names in names.chunks(TOPICS_PER_REQUEST) {
-            for (name, outcome) in link
-                .source
-                .call(|admin| admin.config_values(To::Any, resource::TOPIC, names, &COPIED))?
-            {
-                let settings = match outcome.result() {
-                    Ok(values) => Some(
+            let response =
+                link.source
+                    .admin
+                    .config_values(To::Any, resource::TOPIC, names, &COPIED);
+            let mut response = response.map(BTreeMap::from_iter);
+            for &name in names {
+                let attempts = match self.wanted.get(name) {
+                    Some(Described::Failed(_, attempts)) => attempts.saturating_add(1),
+                    _ => 1,
+                };
+                let failure = |error: &Error| match error.is_retriable()
+                    || error.code() == Some(ErrorCode::UNKNOWN_SERVER_ERROR)
+                {
+                    true => Described::Failed(error.to_string(), attempts),
+                    false => Described::Refused(error.to_string()),
+                };
+                let outcome = response
+                    .as_mut()
+                    .map(|all| Some(all.remove(name)?.check("describe the settings")));
+                let described = match outcome {
+                    Ok(Some(Ok(values))) => Described::Settings(
                         values
                             .into_iter()
                             .filter(|(key, _)| COPIED.contains(&&**key))
                             .collect(),
                     ),
-                    Err(ErrorCode::TOPIC_AUTHORIZATION_FAILED) => None,
-                    Err(_) => continue,
+                    Ok(Some(Err(error))) => failure(&error),
+                    Ok(None) => Described::Failed("the response omits the topic".into(), attempts),
+                    Err(error) => failure(error),
                 };
-                self.wanted.insert(name, settings);
+                self.wanted.insert(name.clone(), described);
             }
         }
-        Ok(())
     }
 
-    /// The source's settings under the mirror's own. Compacted topics cannot be tiered.
-    fn settings_of(&self, link: &Link, topic: &str) -> Settings {
-        let mut settings = self
-            .wanted
-            .get(topic)
-            .cloned()
-            .flatten()
-            .unwrap_or_default();
-        settings.extend(link.definition.topic_configs.clone());
-        if settings
-            .get("cleanup.policy")
-            .is_some_and(|policy| policy.contains("compact"))
-        {
-            settings.retain(|key, _| {
-                !key.starts_with("remote.") && !key.starts_with("local.retention.")
-            });
+    /// An error that may pass is a problem, so a promotion waits for it.
+    fn report_undescribed(&self, report: &mut Following) {
+        let (mut refused, mut failed) = (Vec::new(), Vec::new());
+        for (name, described) in &self.wanted {
+            match described {
+                Described::Settings(_) => {}
+                Described::Refused(why) => refused.push((name, why)),
+                Described::Failed(why, _) => failed.push((name, why)),
+            }
         }
+        for (topics, lines) in [(refused, &mut report.notes), (failed, &mut report.problems)] {
+            lines.extend(topics.first().map(|(name, why)| {
+                let others = and_more(topics.len() - 1);
+                format!("the settings of {name}{others} do not follow without DescribeConfigs at the source: {why}")
+            }));
+        }
+    }
+
+    /// The settings that a topic is to have, as far as this cluster accepts them.
+    fn settings_of(&self, link: &Link, topic: &str) -> Settings {
+        let mut settings = settings::wanted(&link.definition, self.wanted.get(topic));
         settings.retain(|key, value| {
             self.refused
                 .get(&(topic.to_owned(), key.clone()))
                 .is_none_or(|(refused, _)| refused != value)
         });
         settings
+    }
+
+    fn is_creatable(&self, topic: &str) -> bool {
+        self.wanted.get(topic).is_some_and(Described::is_conclusive)
     }
 
     /// A topic whose settings are unknown or refused begins with ones that delete nothing.
@@ -199,23 +213,16 @@ impl Topics {
         topics: &[&TopicState],
         report: &mut Following,
     ) -> Result<()> {
+        let default_factor = default_replication_factor(link, &topics[0].name)?;
         let mut pending = Vec::from_iter(
             topics
                 .iter()
                 .copied()
-                .filter(|topic| self.wanted.contains_key(&topic.name)),
+                .filter(|topic| self.is_creatable(&topic.name)),
         );
         for uses_source_settings in [true, false] {
             let configs = Vec::from_iter(pending.iter().map(|topic| {
-                let is_registry = InternalTopic::named(&topic.name) == Some(InternalTopic::Schemas);
-                let policy = if is_registry { "compact" } else { "delete" };
-                let safe = [
-                    ("cleanup.policy", policy),
-                    ("retention.ms", "-1"),
-                    ("retention.bytes", "-1"),
-                ];
-                let mut settings =
-                    Settings::from(safe.map(|(key, value)| (key.to_owned(), value.to_owned())));
+                let mut settings = settings::unlimited(&topic.name);
                 if uses_source_settings {
                     settings.extend(self.settings_of(link, &topic.name));
                 }
@@ -231,7 +238,7 @@ impl Topics {
                         .map(|(topic, configs)| NewTopic {
                             name: &topic.name,
                             partitions: topic.partitions.len().min(PARTITIONS_PER_STEP) as i32,
-                            replication_factor: replication_factor(link, topic),
+                            replication_factor: replication_factor(link, topic, default_factor),
                             configs,
                         }),
                 );
@@ -299,57 +306,33 @@ impl Topics {
         }
     }
 
-    /// Removes the source's settings that would delete more than the topic's own. A second site may have kept less.
-    fn keep_history(
-        &mut self,
-        link: &mut Link,
-        topic: &MirrorTopic,
-        settings: &mut Settings,
-    ) -> Result<()> {
-        let keys = Vec::from_iter(DELETING.into_iter().filter(|key| {
-            settings
-                .get(*key)
-                .is_some_and(|value| topic.settings.get(*key) != Some(value))
-                && !link.definition.topic_configs.contains_key(*key)
-        }));
-        if keys.is_empty() {
-            return Ok(());
-        }
-        let own = link.local.call(|admin| {
-            let found = admin
-                .config_values(To::Any, resource::TOPIC, &[&topic.name], &keys)?
-                .pop();
-            found
-                .map(|(_, it)| it.check("describe the settings"))
-                .transpose()
-        })?;
-        for key in keys {
-            let own = own.as_ref().and_then(|own| own.get(key));
-            if own.is_none_or(|own| deletes_more(&settings[key], own)) {
-                settings.remove(key);
-                self.kept.push((topic.name.clone(), key.to_owned()));
-            }
-        }
-        Ok(())
-    }
-
     fn update_settings(&mut self, link: &mut Link, topic: &MirrorTopic) -> Result<()> {
         let (name, mut settings) = (&topic.name, self.settings_of(link, &topic.name));
-        if link.definition.failback {
-            self.keep_history(link, topic, &mut settings)?;
+        settings.retain(|key, value| topic.settings.get(key) != Some(value));
+        if DELETING.iter().any(|key| settings.contains_key(*key)) {
+            let effective = link.local.call(|admin| {
+                let found = admin
+                    .config_values(To::Any, resource::TOPIC, &[name], &DELETING)?
+                    .pop();
+                found
+                    .map(|(_, it)| it.check("describe the settings"))
+                    .transpose()
+            })?;
+            let effective = Settings::from_iter(effective.into_iter().flatten());
+            let kept =
+                settings::keep_history(&link.definition, &link.ledger, &effective, &mut settings);
+            self.kept
+                .extend(kept.into_iter().map(|key| (name.clone(), key.to_owned())));
         }
-        let changed = settings
-            .iter()
-            .filter(|(key, value)| topic.settings.get(*key) != Some(value));
-        let changes =
-            Vec::from_iter(changed.map(|(key, value)| (key.as_str(), Some(value.as_str()))));
+        let changes = Vec::from_iter(
+            settings
+                .iter()
+                .map(|(key, value)| (key.as_str(), Some(value.as_str()))),
+        );
         if changes.is_empty() || set_topic(&mut link.local.admin, name, &changes).is_ok() {
             return Ok(());
         }
-        for (key, value) in settings
-            .iter()
-            .filter(|(key, _)| changes.iter().any(|(changed, _)| changed == key))
-        {
+        for (key, value) in &settings {
             let change = [(key.as_str(), ConfigChange::Set(value))];
             let outcome = link.local.call(|admin| {
                 admin.alter_configs(To::Any, resource::TOPIC, name, &change, false)
@@ -365,16 +348,6 @@ impl Topics {
             }
         }
         Ok(())
-    }
-}
-
-/// Whether a value of one of [`DELETING`] removes records that the other keeps.
-fn deletes_more(value: &str, other: &str) -> bool {
-    match (value.parse::<i64>(), other.parse::<i64>()) {
-        (Ok(limit), Ok(other)) => limit >= 0 && (other < 0 || limit < other),
-        _ => value
-            .split(',')
-            .any(|policy| !other.contains(policy.trim())),
     }
 }
 
@@ -398,16 +371,60 @@ fn epoch_floor(original: &TopicState) -> i32 {
     highest.unwrap_or(0).max(0).saturating_add(EPOCH_HEADROOM)
 }
 
-/// The mirror's, or else the source's as far as this cluster has brokers.
-fn replication_factor(link: &Link, original: &TopicState) -> i16 {
-    let replicas = original
+fn replication_factor(link: &Link, original: &TopicState, default: i16) -> i16 {
+    settings::replication_factor(
+        link.definition.replication_factor,
+        replicas(original),
+        default,
+        link.registered_brokers,
+    )
+}
+
+fn replicas(topic: &TopicState) -> usize {
+    topic
         .partitions
         .iter()
         .map(|it| it.replicas.len())
         .min()
-        .unwrap_or(1);
-    let possible = replicas.clamp(1, link.registered_brokers.max(1));
-    link.definition
-        .replication_factor
-        .unwrap_or(possible.try_into().unwrap_or(1))
+        .unwrap_or(1)
+}
+
+/// The larger of this broker's default and the controller's, which only the validation of a new topic shows.
+fn default_replication_factor(link: &mut Link, topic: &str) -> Result<i16> {
+    let probe = NewTopic {
+        name: topic,
+        partitions: 1,
+        replication_factor: -1,
+        configs: &[],
+    };
+    let outcome = link
+        .local
+        .call(|admin| admin.create_topics(&[probe], &[], true))?
+        .pop();
+    let of_controller = outcome
+        .and_then(|(_, it)| it.ok())
+        .map_or(1, |it| it.replication_factor);
+    Ok(link.default_replication_factor.max(of_controller))
+}
+
+/// Names the topics with fewer replicas than this cluster's default, unless the operator has chosen their number.
+fn under_replicated(link: &Link) -> Option<String> {
+    let default = usize::try_from(link.default_replication_factor).ok()?;
+    let topics = link
+        .topics
+        .iter()
+        .filter_map(|it| link.local.topics.get(&it.name));
+    let mut topics =
+        topics.filter(|it| link.definition.replication_factor.is_none() && replicas(it) < default);
+    let (name, others) = (&topics.next()?.name, and_more(topics.count()));
+    Some(format!(
+        "the replication factor of {name}{others} is below default.replication.factor={default}"
+    ))
+}
+
+fn and_more(count: usize) -> String {
+    match count {
+        0 => String::new(),
+        _ => format!(" and {count} more"),
+    }
 }

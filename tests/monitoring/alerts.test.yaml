@@ -25,6 +25,7 @@ tests:
       - {series: 'millstream_remote_condemned_segments{instance="a", topic="t"}', values: 0x180}
       - {series: 'millstream_mirror_stopped_partitions{instance="a", mirror="east", topic="t", shard="0"}', values: 0x180}
       - {series: 'millstream_mirror_lag_seconds{instance="a", mirror="east", topic="t", shard="0"}', values: 60x180}
+      - {series: 'millstream_mirror_problems{instance="a", mirror="east"}', values: 0x180}
       - {series: 'process_open_fds{job="millstream", instance="a"}', values: 800x180}
       - {series: 'process_max_fds{job="millstream", instance="a"}', values: 1000x180}
     promql_expr_test:
@@ -64,6 +65,7 @@ tests:
       - {series: 'millstream_mirror_stopped_partitions{instance="b", mirror="east", topic="t", shard="1"}', values: 2x180}
       - {series: 'millstream_mirror_lag_seconds{instance="a", mirror="east", topic="t", shard="0"}', values: 90x180}
       - {series: 'millstream_mirror_lag_seconds{instance="b", mirror="east", topic="u", shard="1"}', values: 420x180}
+      - {series: 'millstream_mirror_problems{instance="a", mirror="east"}', values: 1x180}
       - {series: 'process_open_fds{job="millstream", instance="a"}', values: 900x180}
       - {series: 'process_max_fds{job="millstream", instance="a"}', values: 1000x180}
     promql_expr_test:
@@ -87,6 +89,7 @@ tests:
           - {labels: '{alertname="MillstreamSegmentsCondemned", alertstate="firing"}', value: 1}
           - {labels: '{alertname="MillstreamMirrorStopped", alertstate="firing"}', value: 1}
           - {labels: '{alertname="MillstreamMirrorBehind", alertstate="firing"}', value: 1}
+          - {labels: '{alertname="MillstreamMirrorIncomplete", alertstate="firing"}', value: 1}
           - {labels: '{alertname="MillstreamGroupBehind", alertstate="firing"}', value: 1}
           - {labels: '{alertname="MillstreamOpenFiles", alertstate="firing"}', value: 1}
     alert_rule_test:

@@ -10,7 +10,7 @@ use crate::types::{ReturnTo, ShardId};
 use millstream_client::Config;
 use millstream_client::internal::{
     MirrorCall, MirrorDefinition, MirrorHost, MirrorService, MirrorTopic, MirrorView,
-    MirroredPartition, mirror_topic,
+    MirroredPartition, SecretProperties, mirror_topic,
 };
 use std::io;
 use std::sync::Arc;
@@ -81,6 +81,8 @@ impl MirrorHost for Host {
             cluster_id: cluster_id.to_string(),
             active_brokers: active.collect(),
             registered_brokers: image.brokers().count(),
+            default_replication_factor: config.replication_factor_default,
+            settings: SecretProperties(image.cluster_config().clone().into_iter().collect()),
             next_producer_id: image.producer_ids().next,
             mirrors: mirrors.collect(),
         })

@@ -11,7 +11,7 @@ use millstream_client::internal::{
     Deadline, InternalTopic, MirrorDefinition, MirrorState, SecretProperties, mirror_key,
 };
 use millstream_mirror::{
-    MirrorStatus, Outcome, Task, raise_producer_ids, reopen, set_mirror, whole_names,
+    MirrorStatus, Outcome, Task, raise_producer_ids, remove, reopen, set_mirror, whole_names,
 };
 use serde_json::json;
 use std::time::Duration;
@@ -64,7 +64,7 @@ struct Options {
     /// Whether the ACLs of those topics and groups, and of transactional ids, follow.
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     acls: Option<bool>,
-    /// For new topics [default: the source's, as far as there are brokers].
+    /// For new topics [default: the larger of the source's and this cluster's default, as far as there are brokers].
     #[arg(short, long, value_name = "N", value_parser = clap::value_parser!(i16).range(1..))]
     replication_factor: Option<i16>,
     /// A setting for all its topics that takes precedence over the source's. May be repeated.
@@ -325,12 +325,7 @@ impl Delete {
                 accepted(outcome, &topic)?;
             }
         }
-        let settings = status
-            .definition
-            .settings()
-            .into_iter()
-            .map(|(key, _)| (key, None));
-        set_mirror(client, &Vec::from_iter(settings)).map_err(Failure::new)?;
+        remove(client, &status).map_err(Failure::new)?;
         await_change(client, name, |status| status.is_none())?;
         say(out, name, "deleted")
     }

@@ -136,6 +136,9 @@ pub(super) struct Promote {
     /// Compare only the partitions' ends, and not their records.
     #[arg(long)]
     no_verify: bool,
+    /// Promote although this cluster has deleted records that the source has, or a group may skip records.
+    #[arg(long)]
+    force: bool,
     /// Give up after this time, such as 10m. Ctrl-C does the same [default: no limit].
     #[arg(long, value_name = "DURATION", value_parser = duration)]
     wait: Option<Duration>,
@@ -157,18 +160,19 @@ impl Promote {
             Task::Promote {
                 name: name.clone(),
                 verify,
+                force: self.force,
             },
             self.wait,
         )?;
         await_change(client, name, |status| status.is_none())?;
-        outcome.notes.iter().for_each(warn);
+        outcome.losses.iter().chain(&outcome.notes).for_each(warn);
         if out.json {
             return out.document(&json!({
                 "name": name, "topics": outcome.topics, "partitions": outcome.partitions, "groups": outcome.groups,
-                "verified": verify, "verified_bytes": outcome.bytes, "notes": outcome.notes,
+                "verified": verify, "verified_bytes": outcome.bytes, "notes": outcome.notes, "losses": outcome.losses,
             }));
         }
-        let proof = if verify {
+        let proof = if verify && outcome.losses.is_empty() {
             "equal the source's"
         } else {
             "end where the source's do"
@@ -196,6 +200,7 @@ impl Failover {
         mirror(client, name)?;
         let report = fail_over(client, name).map_err(Failure::new)?;
         await_change(client, name, |status| status.is_none())?;
+        report.warnings.iter().for_each(warn);
         if out.json {
             return out.document(&json!(report));
         }

@@ -1,7 +1,7 @@
 //! The way to a broker's mirror service, and what that service and its broker need of each other. Neither's package
 //! depends on the other's.
 
-use super::{AdminClient, MirrorDefinition, Outcome, To};
+use super::{AdminClient, MirrorDefinition, Outcome, SecretProperties, To};
 use crate::{Config, Result};
 use millstream_formats::internal::{CallMirrorsRequest, CallMirrorsResponse};
 use millstream_formats::sorted::SortedMap;
@@ -75,6 +75,10 @@ pub struct MirrorView {
     /// The unfenced brokers that are not shutting down, ascending, each with the address at which brokers reach it.
     pub active_brokers: Vec<(i32, String)>,
     pub registered_brokers: usize,
+    /// This broker's `default.replication.factor`.
+    pub default_replication_factor: i16,
+    /// The cluster's dynamic defaults, which include the mirrors' secrets.
+    pub settings: SecretProperties,
     /// The first producer id that the controller has not given out.
     pub next_producer_id: i64,
     pub mirrors: Vec<(MirrorDefinition, Vec<MirrorTopic>)>,
@@ -103,12 +107,23 @@ pub struct MirrorCall {
 
 pub type MirrorReply = std::result::Result<Vec<u8>, (ErrorCode, String)>;
 
-/// A mirror service as its broker's shards see it. Neither call blocks.
+/// The metrics of a mirror at its coordinator.
+#[derive(Clone, Debug)]
+pub struct MirrorMetrics {
+    pub name: String,
+    pub offsets_lag_seconds: u64,
+    pub problems: u64,
+}
+
+/// A mirror service as its broker's shards see it. No call waits for I/O.
 pub trait MirrorService: Send + Sync {
     fn call(&self, call: MirrorCall);
 
     /// The metadata has changed, and has mirrors.
     fn wake(&self);
+
+    /// The mirrors that this broker coordinates.
+    fn metrics(&self) -> Vec<MirrorMetrics>;
 }
 
 impl AdminClient {

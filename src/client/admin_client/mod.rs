@@ -71,8 +71,8 @@ pub use mirror_settings::{
     PRODUCER_ID_FLOOR, SCHEMA_ID_FLOOR, SecretProperties, mirror_key, mirror_topic,
 };
 pub use mirrors::{
-    CopyState, MirrorCall, MirrorHost, MirrorReply, MirrorService, MirrorTopic, MirrorView,
-    MirroredPartition,
+    CopyState, MirrorCall, MirrorHost, MirrorMetrics, MirrorReply, MirrorService, MirrorTopic,
+    MirrorView, MirroredPartition,
 };
 pub(crate) use offsets::list_offsets_request;
 pub use offsets::{At, OffsetAt, Visibility, is_stale};

@@ -17,6 +17,13 @@ pub(super) fn mirrors(seen: &Observation) -> Vec<Finding> {
         .collect()
 }
 
+/// The mirror that copies a topic. The coordinators of its transactions are at the source.
+pub(super) fn mirror_of<'a>(seen: &'a Observation, topic: &str) -> Option<&'a str> {
+    let mut mirrors = seen.mirrors.iter();
+    let status = mirrors.find(|status| status.topics.iter().any(|it| it.name == topic))?;
+    Some(&status.definition.name)
+}
+
 fn with_reason(partition: &MirroredPartition) -> Option<String> {
     Some(format!(
         "{}-{}: {}",

@@ -1,6 +1,7 @@
 //! Transactions that hold back `read_committed` consumers.
 
 use super::Kind;
+use super::mirrors::mirror_of;
 use crate::finding::Finding;
 use crate::observation::{Blocker, Observation};
 use crate::text::{age, count, duration};
@@ -28,6 +29,12 @@ pub(super) fn blocking(seen: &Observation) -> Vec<Finding> {
             format!("{topic}-{index}: the last stable offset stays at {offset}, {behind} before the end")
         });
         let Some(open) = &blockers[0].transaction else {
+            if let Some(mirror) = mirror_of(seen, &blockers[0].partition.0) {
+                let problem = format!("A transaction of producer {producer_id} is open in the topics of mirror {mirror}.");
+                return Finding::new(Kind::BlockingTransaction, &producer_id.to_string(), problem)
+                    .evidence(partitions)
+                    .fix("It holds back read_committed consumers and the mirror's group offsets. End it at the source, or let the copy catch up.", &[]);
+            }
             let problem = format!("A transaction of producer {producer_id} hangs, and holds back read_committed consumers.");
             return Finding::new(Kind::HangingTransaction, &producer_id.to_string(), problem)
                 .evidence(["no coordinator lists it among the transactions that this user may describe".to_owned()])

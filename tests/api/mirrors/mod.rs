@@ -3,6 +3,7 @@
 mod contradictions;
 mod copying;
 mod moves;
+mod reconciling;
 
 use crate::broker::{Broker, Directory, Topic, free_port, wait_until_closed};
 use crate::client::Client;

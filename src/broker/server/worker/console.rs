@@ -77,6 +77,16 @@ impl Worker {
             Gauge millstream_mirror_stopped_partitions {mirror, topic, shard}
                 "Partitions whose source contradicts the copy." => worker.mirror_samples(|it| it.stopped)?;
         }
+
+        /// At a mirror's coordinator: the age of the copied group offsets, and the problems in `mirror status`
+        Shards {
+            Gauge millstream_mirror_offsets_lag_seconds {mirror}
+                "How long ago the source's groups had the offsets that were copied last."
+                => worker.mirror_coordinator_samples(|it| it.offsets_lag_seconds)?;
+            Gauge millstream_mirror_problems {mirror}
+                "Reasons why topics, settings, group offsets or ACLs are not copied."
+                => worker.mirror_coordinator_samples(|it| it.problems)?;
+        }
     };
 
     /// Those that are read from its shard.

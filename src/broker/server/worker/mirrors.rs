@@ -5,7 +5,7 @@ use crate::mail::{Answer, MirrorRequest, Outbox};
 use crate::sorted::SortedMap;
 use crate::types::{Now, ReturnTo};
 use crate::wire::ErrorCode;
-use millstream_client::internal::{CopyState, MirrorService, MirroredPartition};
+use millstream_client::internal::{CopyState, MirrorMetrics, MirrorService, MirroredPartition};
 use std::sync::Arc;
 
 /// Passes a request on without blocking, and has it answered later.
@@ -16,6 +16,8 @@ pub(super) struct State {
     submit: Option<Submit>,
     /// By mirror and topic, as of the last report.
     figures: SortedMap<(String, String), Figures>,
+    /// The mirrors that the broker coordinates, as of the last report. Only shard 0 has them.
+    coordinated: Vec<MirrorMetrics>,
 }
 
 /// Of the partitions of a topic that a shard leads.
@@ -59,6 +61,11 @@ impl Worker {
     }
 
     pub(super) fn measure_mirrors(&mut self, now: Now) {
+        if self.shard.id().0 == 0
+            && let Some(service) = self.shard.replicator().mirror_service()
+        {
+            self.mirrors.coordinated = service.metrics();
+        }
         self.mirrors.figures.clear();
         for partition in self.mirrored_partitions(now) {
             let lag_records = partition.lag_records().unwrap_or(0);
@@ -73,6 +80,15 @@ impl Worker {
                 .max(partition.lag_ms.unwrap_or(0) / 1000);
             figures.stopped += u64::from(partition.state == CopyState::Stopped);
         }
+    }
+
+    /// One metric of each mirror that the broker coordinates. `None` without any.
+    pub(super) fn mirror_coordinator_samples(
+        &self,
+        metric: fn(&MirrorMetrics) -> u64,
+    ) -> Option<impl Iterator<Item = (&str, u64)>> {
+        let mirrors = &self.mirrors.coordinated;
+        (!mirrors.is_empty()).then(|| mirrors.iter().map(move |it| (&*it.name, metric(it))))
     }
 
     /// One figure of each mirrored topic, after its mirror, its name and the shard. `None` without any.

@@ -1,0 +1,120 @@
+//! The settings and the replication factor of a mirror topic. A setting that is unknown deletes nothing.
+
+use super::bug::Bug;
+use super::ledger::Ledger;
+use millstream_client::internal::{InternalTopic, MirrorDefinition};
+use std::collections::BTreeMap;
+
+pub type Settings = BTreeMap<String, String>;
+
+/// The settings that decide which records a topic keeps.
+pub const DELETING: [&str; 3] = ["cleanup.policy", "retention.bytes", "retention.ms"];
+/// A broker of the source may not know a new topic yet. After so many failures the topic is copied without its settings.
+const ATTEMPTS_MAX: u32 = 3;
+
+/// The source's response to DescribeConfigs for a topic.
+#[derive(Clone, Debug)]
+pub enum Described {
+    Settings(Settings),
+    /// An error that a retry does not change.
+    Refused(String),
+    /// A retriable error, and the number of consecutive ones.
+    Failed(String, u32),
+}
+
+impl Described {
+    /// Whether the topic can be created.
+    pub fn is_conclusive(&self) -> bool {
+        match self {
+            Described::Settings(_) => true,
+            Described::Refused(_) => !Bug::RefusedSettingsAwaited.is_planted(),
+            Described::Failed(_, attempts) => *attempts >= ATTEMPTS_MAX,
+        }
+    }
+}
+
+/// The source's settings under the mirror's own. Compacted topics cannot be tiered.
+pub fn wanted(definition: &MirrorDefinition, source: Option<&Described>) -> Settings {
+    let mut settings = match source {
+        Some(Described::Settings(settings)) => settings.clone(),
+        _ => Settings::new(),
+    };
+    settings.extend(definition.topic_configs.clone());
+    if settings
+        .get("cleanup.policy")
+        .is_some_and(|it| it.contains("compact"))
+    {
+        settings
+            .retain(|key, _| !key.starts_with("remote.") && !key.starts_with("local.retention."));
+    }
+    settings
+}
+
+/// What a new topic has in place of this cluster's defaults.
+pub fn unlimited(topic: &str) -> Settings {
+    let is_registry = InternalTopic::named(topic) == Some(InternalTopic::Schemas);
+    let policy = if is_registry { "compact" } else { "delete" };
+    let settings = [
+        ("cleanup.policy", policy),
+        ("retention.bytes", "-1"),
+        ("retention.ms", "-1"),
+    ];
+    Settings::from(settings.map(|(key, value)| (key.to_owned(), value.to_owned())))
+}
+
+/// Removes the changes by which a failback would delete more than the topic's `effective` settings do, and returns
+/// their keys. A second site may have kept less.
+pub fn keep_history(
+    definition: &MirrorDefinition,
+    ledger: &Ledger,
+    effective: &Settings,
+    changes: &mut Settings,
+) -> Vec<&'static str> {
+    let kept = Vec::from_iter(DELETING.into_iter().filter(|key| {
+        let is_harmful = |value: &String| {
+            effective
+                .get(*key)
+                .is_none_or(|own| deletes_more(value, own))
+        };
+        ledger.is_failback(definition)
+            && !definition.topic_configs.contains_key(*key)
+            && changes.get(*key).is_some_and(is_harmful)
+    }));
+    changes.retain(|key, _| !kept.contains(&key.as_str()));
+    kept
+}
+
+/// Whether a value of one of [`DELETING`] removes records that the other keeps.
+fn deletes_more(value: &str, other: &str) -> bool {
+    match (value.parse::<i64>(), other.parse::<i64>()) {
+        (Ok(limit), Ok(other)) => limit >= 0 && (other < 0 || limit < other),
+        _ => value
+            .split(',')
+            .any(|policy| !other.contains(policy.trim())),
+    }
+}
+
+/// The `configured` one, or else the larger of the source's and this cluster's default, as far as there are brokers. A
+/// source that keeps its records in an object store reports one replica.
+pub fn replication_factor(
+    configured: Option<i16>,
+    source: usize,
+    default: i16,
+    brokers: usize,
+) -> i16 {
+    let saturate = |count: usize| i16::try_from(count).unwrap_or(i16::MAX);
+    configured.unwrap_or(saturate(source).max(default).min(saturate(brokers)).max(1))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn replication_factor_is_at_least_the_default_unless_configured() {
+        assert_eq!(replication_factor(None, 1, 3, 5), 3);
+        assert_eq!(replication_factor(None, 4, 3, 5), 4);
+        assert_eq!(replication_factor(None, 1, 3, 2), 2);
+        assert_eq!(replication_factor(Some(1), 3, 3, 5), 1);
+    }
+}
