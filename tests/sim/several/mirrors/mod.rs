@@ -18,7 +18,7 @@
 //!
 //! # Not modelled
 //!
-//! Group offsets and ACLs do not follow, and topics get no new partitions. A failover aborts every open transaction. The
+//! Group offsets and ACLs are left to `reconcile`, and topics get no new partitions. A failover aborts every open transaction. The
 //! copy does not lose its metadata, and no record expires. Clocks are right where topics are compacted. A tiered copy
 //! that has stopped stays so.
 
@@ -28,6 +28,7 @@ mod coordinator;
 mod cutover;
 mod exceptions;
 mod oracle;
+mod reconcile;
 mod run;
 mod scenario;
 mod settings;
