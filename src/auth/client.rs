@@ -1,6 +1,7 @@
 //! A client's security settings, from the properties of Kafka's Java client.
 
 use crate::sasl::ClientConfig;
+use crate::sasl::settings::JaasFile;
 use crate::tls::{TlsConnector, TlsSettings};
 use crate::{Lookup, SecurityProtocol};
 
@@ -19,6 +20,10 @@ impl ClientSecurity {
     /// # Errors
     /// A message that names the property at fault.
     pub fn from_properties(lookup: Lookup<'_>) -> Result<ClientSecurity, String> {
+        ClientSecurity::load(lookup, JaasFile::Read)
+    }
+
+    pub(crate) fn load(lookup: Lookup<'_>, jaas_file: JaasFile) -> Result<ClientSecurity, String> {
         let mut security = ClientSecurity::default();
         let Some(name) = lookup("security.protocol") else {
             return Ok(security);
@@ -32,8 +37,9 @@ impl ClientSecurity {
             security.tls = Some(TlsConnector::new(&TlsSettings::from_properties(lookup)?)?);
         }
         if protocol.uses_sasl() {
-            security.sasl =
-                Some(ClientConfig::from_properties(lookup).map_err(|error| error.to_string())?);
+            security.sasl = Some(
+                ClientConfig::for_client(lookup, jaas_file).map_err(|error| error.to_string())?,
+            );
         }
         Ok(security)
     }

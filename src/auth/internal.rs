@@ -1,16 +1,23 @@
 //! What the broker needs beyond the released API. It is unstable: any release may change it.
 //!
-//! Each function calls a private method of its first argument, which is documented there.
+//! An undocumented function calls a private method of its first argument, which is documented there.
 
-use crate::Lookup;
+use crate::sasl::settings::JaasFile;
 use crate::sasl::{ClientConfig, ConfigError, ScramCredential, ScramMechanism, ServerConfig};
 use crate::tls::{ReloadableTls, TlsConnector};
+use crate::{ClientSecurity, Lookup};
 
 pub use crate::sasl::delegation::{TokenHmac, TokenHmacs};
 pub use crate::tls::key_choice::{
     CertificateRequestHook, choose_key, set_certificate_request_hook,
 };
 pub use openssl::ssl::SslRef;
+
+/// The security of a connection to another cluster. It has only the credentials that these properties name, and never
+/// those of this process.
+pub fn foreign_security(lookup: Lookup<'_>) -> Result<ClientSecurity, String> {
+    ClientSecurity::load(lookup, JaasFile::Ignored)
+}
 
 pub fn scram_credential(login: &ClientConfig) -> Option<(String, ScramMechanism, ScramCredential)> {
     login.scram_credential()

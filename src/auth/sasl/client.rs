@@ -2,7 +2,7 @@
 
 use super::oauth::{self, TokenSource};
 use super::scram::{self, Challenge, ClientFirst};
-use super::settings::Settings;
+use super::settings::{JaasFile, Settings};
 use super::{
     ConfigError, Mechanism, ScramCredential, ScramMechanism, constant_time_eq, random_bytes,
 };
@@ -42,7 +42,14 @@ impl ClientConfig {
     pub fn from_properties(
         lookup: &dyn Fn(&str) -> Option<String>,
     ) -> Result<ClientConfig, ConfigError> {
-        let settings = Settings::client(lookup);
+        ClientConfig::for_client(lookup, JaasFile::Read)
+    }
+
+    pub(crate) fn for_client(
+        lookup: &dyn Fn(&str) -> Option<String>,
+        jaas_file: JaasFile,
+    ) -> Result<ClientConfig, ConfigError> {
+        let settings = Settings::client(lookup, jaas_file);
         let name = settings
             .get("sasl.mechanism")
             .or_else(|| settings.get("sasl.mechanisms"));
@@ -175,9 +182,8 @@ impl Login {
             .or_else(|| Some((settings.get("sasl.username")?, settings.get("sasl.password")?, false)))
             .ok_or_else(|| {
                 ConfigError(format!(
-                    "logging in with {mechanism} needs a login module with username and password, in {} or in the \
-                     JAAS file named in KAFKA_OPTS",
-                    settings.jaas_property()
+                    "logging in with {mechanism} needs a login module with username and password, in {}",
+                    settings.login_locations()
                 ))
             })?;
         Ok(Login {

@@ -12,7 +12,7 @@ mod oauth;
 mod plain;
 mod scram;
 mod server;
-mod settings;
+pub(crate) mod settings;
 #[cfg(test)]
 mod tests;
 

@@ -11,6 +11,13 @@ const JAAS_FILE_PROPERTY: &str = "java.security.auth.login.config";
 /// Has no effect unless GSSAPI is enabled, which is refused.
 const KERBEROS_MODULE: &str = "com.sun.security.auth.module.Krb5LoginModule";
 
+/// Whether a login may come from the process's JAAS file, which `KAFKA_OPTS` names.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum JaasFile {
+    Read,
+    Ignored,
+}
+
 /// A view of the properties in which the most specific prefix wins.
 pub(super) struct Settings<'a> {
     lookup: &'a dyn Fn(&str) -> Option<String>,
@@ -18,14 +25,16 @@ pub(super) struct Settings<'a> {
     listener: Option<String>,
     /// Most specific first.
     prefixes: Vec<String>,
+    jaas_file: JaasFile,
 }
 
 impl<'a> Settings<'a> {
-    pub(super) fn client(lookup: &'a dyn Fn(&str) -> Option<String>) -> Self {
+    pub(super) fn client(lookup: &'a dyn Fn(&str) -> Option<String>, jaas_file: JaasFile) -> Self {
         Settings {
             lookup,
             listener: None,
             prefixes: vec![String::new()],
+            jaas_file,
         }
     }
 
@@ -45,6 +54,7 @@ impl<'a> Settings<'a> {
             lookup,
             listener: Some(listener),
             prefixes,
+            jaas_file: JaasFile::Read,
         }
     }
 
@@ -100,6 +110,15 @@ impl<'a> Settings<'a> {
         format!("{}sasl.jaas.config", self.prefixes[0])
     }
 
+    /// Where [`Settings::login_modules`] looks, for error messages.
+    pub(super) fn login_locations(&self) -> String {
+        let property = self.jaas_property();
+        match self.jaas_file {
+            JaasFile::Read => format!("{property} or in the JAAS file named in KAFKA_OPTS"),
+            JaasFile::Ignored => format!("{property}; the broker's JAAS file is not used"),
+        }
+    }
+
     /// The modules of the JAAS property, else those of the file named in `KAFKA_OPTS`, else none.
     pub(super) fn login_modules(&self) -> Result<Vec<LoginModule>, ConfigError> {
         let property = self.jaas_property();
@@ -108,6 +127,7 @@ impl<'a> Settings<'a> {
                 let module = jaas::parse_property(&text);
                 vec![module.map_err(|error| ConfigError(format!("{property}: {error}")))?]
             }
+            None if self.jaas_file == JaasFile::Ignored => Vec::new(),
             None => self.modules_from_file(&std::env::var("KAFKA_OPTS").unwrap_or_default())?,
         };
         for module in &modules {

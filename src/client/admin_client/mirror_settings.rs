@@ -40,6 +40,10 @@ pub mod mirror_topic {
     /// and none has one after `last`.
     pub const CUTS: &str = "millstream.mirror.cuts";
     /// `partition:offset,...`: a log that ends there may go on behind records that the source has deleted.
+    ///
+    /// It has two other kinds of entries, which 0.1.4 ignores; its controller would refuse another setting.
+    /// - `whole:first-last`: the source had these partitions from offset 0 when the topic joined or was realigned.
+    /// - `compacted:partition:offset`: the operator has accepted missed tombstones before that offset.
     pub const SKIPS: &str = "millstream.mirror.skips";
 
     /// All of them.
@@ -133,6 +137,11 @@ pub struct MirrorDefinition {
 }
 
 impl SecretProperties {
+    /// Loads the stores and the login that they name. The broker's own credentials are never used.
+    pub fn load(&self) -> Result<crate::ClientSecurity, String> {
+        millstream_auth::internal::foreign_security(&|name| self.0.get(name).cloned())
+    }
+
     fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
