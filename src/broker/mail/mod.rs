@@ -26,7 +26,7 @@ pub(crate) use feed::{FetchParams, LogOffsets, PartitionChange, SessionFeed};
 pub use inspect::*;
 pub(crate) use leader_calls::*;
 pub use metadata_log::*;
-pub(crate) use mirrors::MirrorRequest;
+pub(crate) use mirrors::{MirrorRequest, RecordRead};
 pub use news::*;
 pub use owners::*;
 pub use parts::*;

@@ -12,6 +12,9 @@ use std::fmt;
 const BACKOFF_US: (u64, u64) = (20_000, 1_000_000);
 /// Beyond so many appends that are not committed, the newest ones are counted together.
 const APPENDS_MAX: usize = 16;
+/// Offsets below the source's high watermark have no records once so many fetches, over so long, have returned none.
+const GAP_FETCHES: u32 = 8;
+const GAP_US: u64 = 3_000_000;
 
 /// The log of a mirrored partition at its leader.
 #[derive(Clone, Copy, Debug)]
@@ -23,9 +26,27 @@ pub(crate) struct CopyLog {
     pub(crate) written: Offset,
     /// Includes the batches that are on their way into the file.
     pub(crate) end: Offset,
-    /// Of the last written batch. That of an empty log may be one of the partition's own.
+    /// Of the last written batch. An empty log, or one whose batches have no epochs, may name one of the partition's own.
     pub(crate) last_epoch: Option<LeaderEpoch>,
     pub(crate) takes_batches: bool,
+}
+
+/// What a log has at the copy's last offset.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) struct LastRecord {
+    pub(crate) offset: Offset,
+    /// From the header of its batch, if there is one.
+    pub(crate) epoch: Option<LeaderEpoch>,
+    /// Of its timestamp, key and value. `None` if compaction has removed it.
+    pub(crate) checksum: Option<u32>,
+}
+
+/// Consecutive fetches that have returned no record, although the source's high watermark is higher.
+#[derive(Clone, Copy, Debug)]
+struct EmptyFetches {
+    source_end: Offset,
+    since_us: u64,
+    count: u32,
 }
 
 /// Where the source serves a partition.
@@ -71,6 +92,8 @@ pub(crate) enum Stop {
     Truncated { from: Option<Offset>, end: Offset },
     /// Its topic of that name has this other id.
     Recreated(TopicId),
+    /// It has another record at this offset.
+    Replaced(Offset),
     /// It has deleted these offsets before they were copied.
     Dropped { from: Offset, to: Offset },
     /// It has compacted records from there on, and may have removed tombstones that were not copied.
@@ -99,6 +122,11 @@ impl fmt::Display for Stop {
             Stop::Recreated(id) => write!(
                 f,
                 "the source's topic was deleted and created again, with the id {id}"
+            ),
+            Stop::Replaced(offset) => write!(
+                f,
+                "the source has another record at offset {offset}: its topic was created again, or it has lost or \
+                 replaced records"
             ),
             Stop::Dropped { from, to } => {
                 let last = to.plus(-1);
@@ -148,6 +176,17 @@ pub(crate) struct PartitionCopy {
     refused_in: Option<(LeaderEpoch, Offset)>,
     /// A comparison has failed since the last fetch.
     is_contradicted: bool,
+    /// The source has responded that it knows no such epoch, as it does for the old message formats.
+    is_epoch_unknown: bool,
+    /// The log had no record at the last comparison.
+    was_empty: bool,
+    /// As it was last read from the log.
+    last_record: Option<LastRecord>,
+    /// The checksum of the last record, until the source's has been compared with it.
+    unconfirmed: Option<u32>,
+    empty_fetches: Option<EmptyFetches>,
+    /// The source has no record from `end` up to this offset.
+    gap_end: Option<Offset>,
     /// The source's log start, if the copy's first batch begins before it.
     hidden_before: Option<Offset>,
     /// The end and the bytes of each append that is not committed.
@@ -172,6 +211,12 @@ impl PartitionCopy {
             source_start: Offset(0),
             refused_in: None,
             is_contradicted: false,
+            is_epoch_unknown: false,
+            was_empty: false,
+            last_record: None,
+            unconfirmed: None,
+            empty_fetches: None,
+            gap_end: None,
             hidden_before: None,
             appends: VecDeque::new(),
             progress: Progress::default(),
@@ -193,6 +238,7 @@ impl PartitionCopy {
     pub(crate) fn enter(&mut self, stage: Stage, confirmed_us: Option<u64>) {
         self.confirm(confirmed_us);
         (self.stage, self.is_reported) = (stage, false);
+        self.empty_fetches = None;
     }
 
     /// Counts a failure, and returns the pause before the next attempt, in microseconds.
@@ -221,6 +267,40 @@ impl PartitionCopy {
         Ok(())
     }
 
+    fn has_topic_id(&self, route: Route) -> bool {
+        !route.topic_id.is_zero() && !self.role.source_id.is_zero()
+    }
+
+    fn last_record_of(&self, log: &CopyLog) -> Option<LastRecord> {
+        self.last_record
+            .filter(|it| log.start < log.end && it.offset == log.end.plus(-1))
+    }
+
+    /// Whether the log's last record has to be read before a comparison, because a topic id or an epoch is lacking.
+    pub(crate) fn needs_last_record(&self, route: Route, log: &CopyLog) -> bool {
+        let has_epoch =
+            !self.is_epoch_unknown && log.last_epoch.is_some_and(|it| it <= route.epoch);
+        let is_identified = has_epoch && self.has_topic_id(route);
+        !is_identified && log.start < log.end && self.last_record_of(log).is_none()
+    }
+
+    pub(crate) fn on_last_record(&mut self, record: LastRecord) {
+        self.last_record = Some(record);
+    }
+
+    /// Whether it fetches the last record again, and appends nothing yet.
+    pub(crate) fn is_unconfirmed(&self) -> bool {
+        self.unconfirmed.is_some()
+    }
+
+    /// Compares the last record with the source's. One that compaction has removed there contradicts nothing.
+    pub(crate) fn compare_last_record(&mut self, checksum: Option<u32>) -> Result<(), Stop> {
+        match self.unconfirmed.take().zip(checksum) {
+            Some((own, original)) if own != original => Err(Stop::Replaced(self.end.plus(-1))),
+            _ => Ok(()),
+        }
+    }
+
     /// Takes the source's log start, and the log here at rest. Returns the epoch whose end the source has to confirm.
     pub(crate) fn begin_comparison(
         &mut self,
@@ -234,19 +314,34 @@ impl PartitionCopy {
         if is_empty {
             self.empty_us = Some(now.monotonic_us);
         }
-        let is_sources = |epoch: &LeaderEpoch| !is_empty || *epoch <= route.epoch;
+        (self.was_empty, self.gap_end) = (is_empty, None);
+        let is_sources = |epoch: &LeaderEpoch| epoch.0 >= 0 && (!is_empty || *epoch <= route.epoch);
         let is_comparable = log.end > Offset(0) && route.epoch.0 >= 0;
-        (log.last_epoch)
-            .filter(|it| is_comparable && is_sources(it) && !Bug::SourceNotCompared.is_planted())
+        let last = self.last_record_of(log);
+        let epoch = last
+            .and_then(|it| it.epoch)
+            .or(log.last_epoch)
+            .filter(|it| is_comparable && is_sources(it));
+        let is_identified = epoch.is_some() && self.has_topic_id(route);
+        self.unconfirmed = last
+            .filter(|it| !is_identified && it.offset >= source_start)
+            .and_then(|it| it.checksum);
+        epoch.filter(|_| !Bug::SourceNotCompared.is_planted())
     }
 
     /// Judges the source's answer to where `asked` ends: its newest epoch up to that one, and the end of that.
     pub(crate) fn compare(
-        &self,
+        &mut self,
         asked: LeaderEpoch,
         (epoch, end): (LeaderEpoch, Offset),
     ) -> Result<(), Stop> {
-        if epoch == asked && end >= self.end {
+        self.is_epoch_unknown = epoch.0 < 0;
+        let agrees = match self.was_empty {
+            // Nothing may have been written in its epoch, so the source need not know it.
+            true => self.is_epoch_unknown || end >= self.end,
+            false => epoch == asked && end >= self.end,
+        };
+        if agrees {
             return Ok(());
         }
         Err(Stop::Truncated {
@@ -264,7 +359,10 @@ impl PartitionCopy {
     /// The offset to fetch. Whether anything was lost before the source's log start shows with its first batch, which may
     /// begin earlier.
     pub(crate) fn fetch_offset(&self) -> Offset {
-        self.end.max(self.source_start)
+        match self.unconfirmed {
+            Some(_) => self.end.plus(-1),
+            None => self.end.max(self.source_start),
+        }
     }
 
     /// The source has answered OFFSET_OUT_OF_RANGE. Once may be its moving log start; twice at the same offset and in the
@@ -289,6 +387,9 @@ impl PartitionCopy {
         sent_us: u64,
         confirmed_us: Option<u64>,
     ) {
+        if self.is_unconfirmed() {
+            return;
+        }
         self.confirm(confirmed_us);
         self.progress.observe(source_end, sent_us);
         (self.is_reported, self.refused_in) = (true, None);
@@ -296,6 +397,53 @@ impl PartitionCopy {
         if source_end <= self.end {
             (self.failures, self.delay) = (0, None);
         }
+    }
+
+    /// Notes whether a response had records. Returns whether the source's log may end with a gap.
+    pub(crate) fn suspect_gap(
+        &mut self,
+        has_records: bool,
+        source_end: Offset,
+        sent_us: u64,
+    ) -> bool {
+        if has_records || source_end <= self.fetch_offset() || self.gap_end == Some(source_end) {
+            self.empty_fetches = None;
+        } else if self
+            .empty_fetches
+            .is_none_or(|it| it.source_end != source_end)
+        {
+            self.empty_fetches = Some(EmptyFetches {
+                source_end,
+                since_us: sent_us,
+                count: 0,
+            });
+        }
+        self.is_gap_suspected()
+    }
+
+    pub(crate) fn is_gap_suspected(&self) -> bool {
+        self.empty_fetches.is_some()
+    }
+
+    /// Counts a response that had room for its records. Returns the end of the suspected gap once enough had none.
+    pub(crate) fn count_empty_fetch(&mut self, sent_us: u64) -> Option<Offset> {
+        let enough = self.empty_fetches.take_if(|it| {
+            it.count = it.count.saturating_add(1);
+            it.count >= GAP_FETCHES && it.since_us + GAP_US <= sent_us
+        });
+        enough.map(|it| it.source_end)
+    }
+
+    /// Counts the copy as complete up to that offset. The fetch offset stays, so a record in the gap would still be copied.
+    pub(crate) fn on_gap(&mut self, end: Offset) {
+        (self.gap_end, self.failures, self.delay) = (Some(end), 0, None);
+    }
+
+    /// The source's offset before which the copy has committed every record.
+    fn complete_before(&self, log: &CopyLog) -> Offset {
+        self.gap_end
+            .filter(|_| log.committed >= self.end)
+            .unwrap_or(log.committed)
     }
 
     fn confirm(&mut self, confirmed_us: Option<u64>) {
@@ -315,8 +463,14 @@ impl PartitionCopy {
         self.end < self.source_start
     }
 
-    /// Judges a response whose first batch begins at `first`, or whose source is empty from there on.
-    pub(crate) fn admit(&mut self, first: Offset, log: &CopyLog) -> Admission {
+    /// Judges a response whose first batch begins at `first`, or whose source is empty from there on. `complete` is the
+    /// stored time of its mirror.
+    pub(crate) fn admit(
+        &mut self,
+        first: Offset,
+        log: &CopyLog,
+        complete: Option<Timestamp>,
+    ) -> Admission {
         if !self.is_before_source() {
             return Admission::Append;
         }
@@ -325,7 +479,12 @@ impl PartitionCopy {
             self.hidden_before = is_empty.then_some(self.source_start);
             return Admission::Append;
         }
-        let may_skip = self.end == Offset(0)
+        // A log that ends at 0 can only have been complete while the source's did too.
+        let was_whole = self
+            .role
+            .was_whole
+            .unwrap_or(complete >= Some(self.role.since));
+        let may_skip = self.end == Offset(0) && !was_whole
             || self.role.skip == Some(self.end)
             || Bug::DroppedRecordsSkipped.is_planted();
         let start = first.min(self.source_start);
@@ -350,6 +509,7 @@ impl PartitionCopy {
     /// So many bytes are on their way into the log, which ends there with them.
     pub(crate) fn on_appended(&mut self, end: Offset, bytes: u64) {
         (self.end, self.failures, self.delay) = (end, 0, None);
+        self.gap_end = None;
         let is_full = self.appends.len() == APPENDS_MAX;
         match self.appends.back_mut() {
             Some(last) if is_full => *last = (end, last.1 + bytes),
@@ -359,7 +519,7 @@ impl PartitionCopy {
 
     /// Notes how far the log has come. Returns the appended bytes that are not written, and those that are not committed.
     pub(crate) fn settle(&mut self, log: &CopyLog) -> (u64, u64) {
-        self.progress.commit(log.committed);
+        self.progress.commit(self.complete_before(log));
         self.appends
             .retain(|(end, _)| log.committed < *end && *end <= log.end);
         let bytes_after = |offset: Offset| {
@@ -375,7 +535,7 @@ impl PartitionCopy {
             .take_if(|offset| *offset <= log.committed)
     }
 
-    /// The source's high watermark, and when it last had nothing that the copy has not committed by now.
+    /// The end of the source's records, and when it last had nothing that the copy has not committed by now.
     pub(crate) fn standing(
         &self,
         log: &CopyLog,
@@ -385,7 +545,11 @@ impl PartitionCopy {
         if let Some(sent_us) = confirmed_us.filter(|_| self.is_reported) {
             progress.confirm(sent_us);
         }
-        progress.commit(log.committed);
-        (progress.source_end(), progress.complete_us())
+        progress.commit(self.complete_before(log));
+        let source_end = match progress.source_end() {
+            Some(end) if self.gap_end == Some(end) => Some(self.end),
+            end => end,
+        };
+        (source_end, progress.complete_us())
     }
 }

@@ -59,7 +59,7 @@ fn the_source_must_have_the_copys_last_epoch_up_to_its_end() {
     let asked = copy
         .begin_comparison(at_ms(0), ROUTE, Offset(0), &log(0, 100))
         .unwrap();
-    let verdict = |epoch, end| copy.compare(asked, (LeaderEpoch(epoch), Offset(end)));
+    let mut verdict = |epoch, end| copy.compare(asked, (LeaderEpoch(epoch), Offset(end)));
     let end = Offset(100);
     assert_eq!(verdict(3, 100), Ok(()));
     assert_eq!(
@@ -79,7 +79,7 @@ fn only_a_new_copy_or_an_operator_skips_deleted_records() {
         let mut copy = copy(settings);
         copy.begin_comparison(at_ms(0), ROUTE, Offset(50), &log);
         assert_eq!(copy.fetch_offset(), Offset(50));
-        copy.admit(Offset(first), &log)
+        copy.admit(Offset(first), &log, None)
     };
     let dropped = Stop::Dropped {
         from: Offset(40),
@@ -145,4 +145,53 @@ fn tombstones_are_safe_from_the_latest_time_that_is_known() {
     assert_eq!(copy.safe_for_ms(at_ms(9000), Some(Timestamp(2000))), 7000);
     copy.begin_comparison(at_ms(5000), ROUTE, Offset(0), &log(0, 0));
     assert_eq!(copy.safe_for_ms(at_ms(9000), Some(Timestamp(2000))), 4000);
+}
+
+#[test]
+fn empty_log_skips_deleted_records_only_if_the_source_never_had_them_while_mirrored() {
+    let skips = |entries, complete_ms| {
+        let mut copy = copy(&[
+            ("millstream.mirror.since.ms", "1000"),
+            ("millstream.mirror.skips", entries),
+        ]);
+        copy.begin_comparison(at_ms(0), ROUTE, Offset(50), &log(0, 0));
+        copy.admit(Offset(50), &log(0, 0), Some(Timestamp(complete_ms)))
+            == Admission::BeginAt(Offset(50))
+    };
+    assert!(!skips("whole:0-0,whole:2-9", 0));
+    assert!(skips("whole:0-1,whole:3-9", 2000));
+    assert!(skips("2:0,whole:0-9", 2000));
+    // A topic that 0.1.4 has created goes by the mirror's stored time.
+    assert!(skips("", 999) && !skips("", 1000));
+}
+
+#[test]
+fn last_record_is_compared_if_the_log_names_an_epoch_that_its_batches_lack() {
+    // As 0.1.4 has stored a copy in an old message format.
+    let stored = CopyLog {
+        last_epoch: Some(LeaderEpoch(10_000)),
+        ..log(20, 60)
+    };
+    let offset = Offset(59);
+    for (original, verdict) in [
+        (Some(7), Ok(())),
+        (None, Ok(())),
+        (Some(8), Err(Stop::Replaced(offset))),
+    ] {
+        let mut copy = copy(&[]);
+        assert!(
+            copy.needs_last_record(ROUTE, &stored) && !copy.needs_last_record(ROUTE, &log(20, 60))
+        );
+        copy.on_last_record(LastRecord {
+            offset,
+            epoch: Some(LeaderEpoch::UNKNOWN),
+            checksum: Some(7),
+        });
+        assert_eq!(
+            copy.begin_comparison(at_ms(0), ROUTE, Offset(20), &stored),
+            None
+        );
+        assert_eq!(copy.fetch_offset(), offset);
+        assert_eq!(copy.compare_last_record(original), verdict);
+    }
 }

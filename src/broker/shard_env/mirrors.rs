@@ -1,7 +1,7 @@
 //! What a shard tells those that run its mirrors: its own copiers, and the broker's mirror service.
 
 use super::ShardEnv;
-use crate::mail::ReplicaNews;
+use crate::mail::{FetchedBatches, RecordRead, ReplicaNews};
 use crate::types::PartitionId;
 use millstream_client::internal::MirrorService;
 use std::sync::Arc;
@@ -12,6 +12,8 @@ pub(crate) struct MirrorNotes {
     pub(crate) has_changed: bool,
     /// The partition that is about to leave for another shard, and so takes no copied batches.
     pub(crate) departing: Option<PartitionId>,
+    /// Records that were read for the copiers, and that they have yet to take.
+    pub(crate) records: Vec<(RecordRead, Result<FetchedBatches, String>)>,
     /// `None` in a program without one.
     pub(crate) service: Option<Arc<dyn MirrorService>>,
 }
@@ -22,6 +24,15 @@ impl ShardEnv {
             // `ReplicaNews` is released and gains no variant. This one only has all services of the cluster driven.
             self.replica_news.push(ReplicaNews::LeaderRequests);
         }
+    }
+
+    pub(crate) fn note_mirror_record(
+        &mut self,
+        read: RecordRead,
+        result: Result<FetchedBatches, String>,
+    ) {
+        self.mirrors.records.push((read, result));
+        self.note_mirror_change();
     }
 
     /// An image is in force that has mirrors, or has ended the last one.

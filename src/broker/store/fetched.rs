@@ -4,7 +4,7 @@
 use super::{Queued, Store};
 use crate::batch::{CRC_START, HEADER_BYTES, Header, crc32c};
 use crate::io::Pieces;
-use crate::log::{FetchedBatch, Misplaced, has_stray_epoch, is_displaced};
+use crate::log::{Epochs, FetchedBatch, Misplaced, has_stray_epoch, is_displaced};
 use crate::types::{LeaderEpoch, Now, Offset};
 use smallvec::SmallVec;
 use std::fmt;
@@ -106,6 +106,15 @@ impl Store {
             let pieces = std::mem::take(pieces);
             if origin == Origin::Mirror {
                 self.log.begin_epoch_before_gap(batch.header());
+                // Each replica's emptied log may name another epoch. A batch without one would inherit it, and the replicas
+                // would seem to diverge. Only the remote tier needs an epoch.
+                if batch.header().leader_epoch.0 < 0
+                    && self.log.log_start() == self.log.next_offset()
+                    && !self.log.is_tiered()
+                {
+                    self.log.correct_epochs(Epochs::default());
+                    self.durability.epochs_mut().mark_stale();
+                }
             }
             let staged = self.log.stage_fetched(batch, now.wall);
             let staged = staged.expect("it was seen to follow");

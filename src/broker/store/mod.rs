@@ -87,6 +87,7 @@ pub(crate) use metadata_copy::MetadataReset;
 pub use metadata_copy::MetadataWrite;
 pub use read::{Found, SCAN_BYTES, Scan, Slice, Want};
 pub use relocation::{CopyStep, LivePart, Placed, Relocation, TakePlace, is_same_log};
+pub(crate) use replica::skips_offsets;
 pub(crate) use staging::RunGrowth;
 pub(crate) use start::Extension;
 pub(crate) use topic_id::probable_topic_of;

@@ -194,7 +194,7 @@ impl Store {
 }
 
 /// Whether the batches lack a record for an offset from `next` on. Messages of the old formats do not tell.
-fn skips_offsets(records: &Pieces, mut next: Offset) -> bool {
+pub(crate) fn skips_offsets(records: &Pieces, mut next: Offset) -> bool {
     let mut position = 0;
     while position + HEADER_BYTES <= records.len() {
         let mut bytes = [0; HEADER_BYTES];
@@ -202,11 +202,12 @@ fn skips_offsets(records: &Pieces, mut next: Offset) -> bool {
         let Some(header) = Header::find(&bytes) else {
             break;
         };
-        let is_thinned = header.record_count <= header.last_offset_delta;
+        let is_thinned =
+            header.record_count <= header.last_offset_delta && header.last_offset() >= next;
         if !header.is_legacy() && (header.base_offset > next || is_thinned) {
             return true;
         }
-        next = Offset(header.last_offset().0.saturating_add(1));
+        next = next.max(Offset(header.last_offset().0.saturating_add(1)));
         position += header.size();
     }
     false

@@ -31,24 +31,39 @@ pub struct MirrorRole {
     pub since: Timestamp,
     pub cut: Option<(Offset, LeaderEpoch, LeaderEpoch)>,
     pub skip: Option<Offset>,
+    /// Whether the source had the partition from offset 0 while it was mirrored. 0.1.4 does not record that.
+    pub was_whole: Option<bool>,
+    /// Missed tombstones before this offset are accepted.
+    pub compacted_before: Offset,
 }
 
 impl MirrorRole {
     /// `None` unless these are the settings of a mirror topic.
     pub fn of(settings: &Settings, index: PartitionIndex) -> Option<MirrorRole> {
         let mirror = settings.get(key::MIRROR)?;
-        let entry = |key: &str| {
-            settings.get(key)?.split(',').find_map(|entry| {
+        let entries = |key: &str, kind: &'static str| {
+            let all = settings
+                .get(key)
+                .into_iter()
+                .flat_map(|list| list.split(','));
+            all.filter_map(move |entry| entry.strip_prefix(kind))
+        };
+        let entry = |key: &str, kind| {
+            entries(key, kind).find_map(|entry| {
                 let (partition, rest) = entry.split_once(':')?;
                 (partition.parse() == Ok(index.0)).then_some(rest)
             })
         };
         let offset = |text: &str| text.parse().ok().filter(|it| *it >= 0).map(Offset);
-        let cut = entry(key::CUTS).and_then(|entry| {
+        let cut = entry(key::CUTS, "").and_then(|entry| {
             let (at, epochs) = entry.split_once(':')?;
             let (first, last) = epochs.split_once(':')?;
             let epoch = |text: &str| text.parse().ok().map(LeaderEpoch);
             Some((offset(at)?, epoch(first)?, epoch(last)?))
+        });
+        let whole = entries(key::SKIPS, "whole:").filter_map(|range| {
+            let (first, last) = range.split_once('-')?;
+            Some((first.parse::<i32>().ok()?..=last.parse().ok()?).contains(&index.0))
         });
         let source_id = settings.get(key::SOURCE_ID).and_then(|id| Uuid::parse(id));
         Some(MirrorRole {
@@ -58,7 +73,11 @@ impl MirrorRole {
             awaits_realignment: settings.contains_key(key::REALIGN),
             since: Timestamp(number(settings, key::SINCE_MS).unwrap_or(0)),
             cut,
-            skip: entry(key::SKIPS).and_then(offset),
+            skip: entry(key::SKIPS, "").and_then(offset),
+            was_whole: whole.max(),
+            compacted_before: entry(key::SKIPS, "compacted:")
+                .and_then(offset)
+                .unwrap_or(Offset(0)),
         })
     }
 }

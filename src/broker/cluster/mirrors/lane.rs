@@ -7,7 +7,7 @@ use crate::cluster::Question;
 use crate::cluster::peers::{PeerId, Peers};
 use crate::config::Address;
 use crate::io::Pieces;
-use crate::mirror::{Route, Stage};
+use crate::mirror::{PartitionCopy, Route, Stage};
 use crate::replica::{FetchPlan, Fetcher, FetcherConfig, Position};
 use crate::sorted::{SortedMap, SortedSet};
 use crate::types::{LeaderEpoch, NodeId, Now, Offset, PartitionId, TopicId};
@@ -71,6 +71,8 @@ pub(super) struct Lane {
     epochs: Vec<(PartitionId, u64, LeaderEpoch)>,
     /// The number of fetches that were sent.
     pub(super) fetches: u64,
+    /// The size limit of the last one.
+    pub(super) bytes_max: u64,
     /// When the connection was begun, or the request in flight was sent.
     pub(super) waits_since_us: Option<u64>,
     /// When the next fetch may be sent.
@@ -97,6 +99,7 @@ impl Lane {
             starts: Vec::new(),
             epochs: Vec::new(),
             fetches: 0,
+            bytes_max: 0,
             waits_since_us: Some(context.now.monotonic_us),
             fetch_us: 0,
             confirmed_us: None,
@@ -165,15 +168,17 @@ impl Lane {
     }
 
     /// Fetches a partition from the next request on.
-    pub(super) fn follow(&mut self, id: PartitionId, route: Route, offset: Offset) {
+    pub(super) fn follow(&mut self, id: PartitionId, route: Route, copy: &mut PartitionCopy) {
         // The fetcher only keeps the session. The copy's own epochs and marks are not the source's concern.
         let position = Position {
-            end: offset,
+            end: copy.fetch_offset(),
             last_epoch: LeaderEpoch::UNKNOWN,
             log_start: Offset::UNKNOWN,
             high_watermark: Offset::UNKNOWN,
         };
         self.fetcher.follow(id, route.epoch, position);
+        copy.enter(Stage::Copying(route), None);
+        copy.first_fetch = self.fetches + 1;
     }
 
     fn fetch_request(&self, plan: &FetchPlan, bytes_max: i32) -> FetchRequest<'_> {
@@ -371,6 +376,7 @@ impl Source {
                     .unwrap_or(i32::MAX),
             );
             lane.fetches += 1;
+            lane.bytes_max = bytes_max.unsigned_abs().into();
             let request = lane.fetch_request(&plan, bytes_max);
             context.peers.ask(
                 peer,
@@ -384,7 +390,7 @@ impl Source {
     }
 
     /// The name and the route of a partition that waits for the response to this comparison.
-    fn comparing(&self, id: PartitionId, attempt: u64) -> Option<(Arc<str>, Route)> {
+    pub(super) fn comparing(&self, id: PartitionId, attempt: u64) -> Option<(Arc<str>, Route)> {
         let entry = self
             .entries
             .get(&id)
@@ -440,6 +446,10 @@ impl Source {
                 continue;
             };
             let copy = &mut self.entries.get_mut(&id).expect("it is compared").copy;
+            if copy.needs_last_record(route, &log) {
+                self.read_last_record(id, &log, context);
+                continue;
+            }
             match copy.begin_comparison(now, route, start, &log) {
                 Some(epoch) => (self.lanes.get_mut(&key).expect("it has responded").epochs)
                     .push((id, attempt, epoch)),
@@ -497,8 +507,6 @@ impl Source {
             return;
         };
         lane.introduce(now, id.topic, &entry.topic, route.topic_id);
-        lane.follow(id, route, entry.copy.fetch_offset());
-        entry.copy.enter(Stage::Copying(route), None);
-        entry.copy.first_fetch = lane.fetches + 1;
+        lane.follow(id, route, &mut entry.copy);
     }
 }

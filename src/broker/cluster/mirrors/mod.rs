@@ -2,15 +2,19 @@
 //! batches unchanged. [`crate::mirror`] decides.
 //!
 //! ```text
-//! source    one mirror: its partitions, its security and the source's metadata
-//! lane      one connection to one of the source's brokers, with one fetch session
-//! records   the responses to fetches
+//! source        one mirror: its partitions, its security and the source's metadata
+//! lane          one connection to one of the source's brokers, with one fetch session
+//! last_record   the comparison with a source that lacks topic ids or leader epochs
+//! records       the responses to fetches
+//! gaps          offsets for which the source has no records
 //! ```
 //!
 //! The shard does not report appends here. A copier notes where a log should end, and looks whether it does before it
 //! appends again.
 
+mod gaps;
 mod lane;
+mod last_record;
 mod records;
 mod source;
 
@@ -152,6 +156,12 @@ impl Mirrors {
                 let partitions = self.sources.values().map(|it| it.entries.len() as u64);
                 self.review_us =
                     now.monotonic_us + partitions.sum::<u64>() * REVIEW_US_PER_PARTITION;
+            }
+            for (read, result) in context.shard.replicator().take_mirror_records() {
+                let mut sources = self.sources.values_mut();
+                if let Some(source) = sources.find(|it| it.entries.contains_key(&read.partition)) {
+                    source.on_record_read(now, read, result);
+                }
             }
             (self.sources.values_mut()).for_each(|source| source.watch_lanes(now));
             self.checked_us = now.monotonic_us;

@@ -8,7 +8,7 @@ use crate::cluster::followers::{RecordSets, take_apart};
 use crate::io::Pieces;
 use crate::mirror::{Admission, Stage, Stop};
 use crate::replica::{EpochEnd, PartitionAnswer, Step};
-use crate::store::FetchFault;
+use crate::store::{FetchFault, skips_offsets};
 use crate::types::{LeaderEpoch, Offset, PartitionId, Timestamp};
 use crate::wire::{DecodeError, ErrorCode, FetchResponse, decode_response};
 use std::sync::atomic::Ordering;
@@ -48,14 +48,19 @@ impl Source {
             .fetcher
             .answered(now, error.0, session, answers, |_, _| EpochEnd::UNKNOWN);
         // Instead of records that exceed its quota, a client gets an empty response.
-        if error.is_none() && !is_throttled {
+        let is_served = error.is_none() && !is_throttled;
+        if is_served {
             lane.confirmed_us = Some(sent_us);
         }
+        let had_room = is_served && bytes < lane.bytes_max / 2;
         let mut records = RecordSets::new(frame, sets);
         for step in steps {
             if let Step::Append(id) = step {
                 self.append(key, id, records.take(id), context);
             }
+        }
+        if had_room {
+            self.count_empty_fetches(key, sent_us, context);
         }
         Ok(())
     }
@@ -92,6 +97,9 @@ impl Source {
         match ErrorCode(answer.error) {
             ErrorCode::NONE if answer.diverging.is_none() => {
                 copy.on_fetched(answer.high_watermark, sent_us, confirmed_us);
+                if copy.suspect_gap(answer.has_records, answer.high_watermark, sent_us) {
+                    self.suspected_gaps.insert(id);
+                }
                 if answer.has_records || !copy.is_before_source() {
                     return true;
                 }
@@ -120,7 +128,7 @@ impl Source {
             return false;
         };
         copy.settle(&log);
-        match copy.admit(first, &log) {
+        match copy.admit(first, &log, self.definition.complete_ms.map(Timestamp)) {
             Admission::Append => return true,
             Admission::BeginAt(offset) => {
                 context
@@ -142,7 +150,7 @@ impl Source {
         &mut self,
         key: LaneKey,
         id: PartitionId,
-        records: Pieces,
+        mut records: Pieces,
         context: &mut Context<'_, '_>,
     ) {
         let now = context.now;
@@ -167,18 +175,17 @@ impl Source {
             lane.fetcher.appended(id, offset, LeaderEpoch::UNKNOWN);
             return;
         };
+        if entry.copy.is_unconfirmed() {
+            return self.read_source_record(id, records.split_to(first.size()).to_vec(), context);
+        }
+        let unaccepted = offset.max(entry.copy.role.compacted_before);
         if !self.admit(id, first.base_offset, context) {
             return;
         }
-        let copy = &mut self.entries.get_mut(&id).expect("it is admitted").copy;
-        let safe_for_ms = copy.safe_for_ms(now, self.definition.complete_ms.map(Timestamp));
-        if context
-            .shard
-            .replicas()
-            .source_may_lack_tombstones(now, id, &records, safe_for_ms)
-        {
+        if self.may_lack_tombstones(id, context) && skips_offsets(&records, unaccepted) {
             return self.stop(id, Stop::Tombstones(offset));
         }
+        let copy = &mut self.entries.get_mut(&id).expect("it is admitted").copy;
         match context.shard.replicator().append_copied(now, id, records) {
             Ok(fetched) if fetched.bytes > 0 => {
                 copy.on_appended(fetched.next, fetched.bytes);
@@ -238,9 +245,7 @@ impl Source {
                     copy.enter(Stage::Held(route), lane.confirmed_us);
                 }
                 (Stage::Held(route), Some(lane)) if uncommitted <= UNCOMMITTED_BYTES_MAX / 2 => {
-                    lane.follow(*id, route, copy.fetch_offset());
-                    copy.enter(Stage::Copying(route), None);
-                    copy.first_fetch = lane.fetches + 1;
+                    lane.follow(*id, route, copy);
                 }
                 _ => {}
             }

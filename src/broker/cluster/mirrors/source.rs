@@ -41,7 +41,7 @@ const WARNING_US: u64 = 60_000_000;
 jobs! {
     /// Reads the key stores and trust stores that a mirror names.
     LoadSecurity(_disk, properties: SecretProperties) in Lookup -> Result<ClientSecurity, String> {
-        ClientSecurity::from_properties(&|name| properties.0.get(name).cloned())
+        properties.load()
     }
 }
 
@@ -73,6 +73,8 @@ pub(super) struct Source {
     pub(super) lanes: SortedMap<LaneKey, Lane>,
     /// The partitions with appends that are not committed, and those that wait for that.
     pub(super) unsettled: SortedSet<PartitionId>,
+    /// The partitions whose logs may end with a gap at the source.
+    pub(super) suspected_gaps: SortedSet<PartitionId>,
     pub(super) throttle: Arc<AtomicU64>,
     /// Changes that a review has found.
     changes: Vec<(PartitionId, LeaderEpoch, MirrorRole)>,
@@ -96,6 +98,7 @@ impl Source {
             entries: SortedMap::new(),
             lanes: SortedMap::new(),
             unsettled: SortedSet::new(),
+            suspected_gaps: SortedSet::new(),
             throttle,
             changes: Vec::new(),
             attempts: 0,
@@ -575,6 +578,9 @@ impl Source {
             _ if copy.role.awaits_realignment => waiting("it is being compared with the source"),
             Stage::Held(_) => waiting("its replicas are behind"),
             _ if is_silent => waiting("the source's broker does not respond"),
+            Stage::Copying(_) if copy.is_unconfirmed() => {
+                waiting("it is being compared with the source")
+            }
             Stage::Copying(_) if copy.delay.is_none() => (CopyState::Copying, None),
             _ => waiting(
                 copy.delay

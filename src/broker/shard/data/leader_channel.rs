@@ -8,7 +8,7 @@
 
 mod calls;
 mod local;
-mod selection;
+pub(super) mod selection;
 
 use super::partitions::READ_ONLY;
 use crate::log::TxnMarker;

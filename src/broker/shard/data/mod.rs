@@ -16,6 +16,7 @@ mod waiters;
 mod work;
 
 pub(crate) use activity::Activity;
+pub(crate) use leader_channel::selection::select_records;
 pub(crate) use leader_channel::{LeaderChannel, RemoteQueues, Requester, Verification, Verified};
 pub(crate) use leader_channel::{
     LeaderRequest, PRODUCE_TIMEOUT_MS, Payload, RequestKind, offset_outcome, outcome_of,

@@ -2,16 +2,37 @@
 
 use super::{ReplicaView, Replicator};
 use crate::io::Pieces;
+use crate::job::jobs;
 use crate::log::Cut;
-use crate::mail::Outbox;
+use crate::mail::{FetchBatches, FetchRecords, FetchedBatches, Outbox, RecordRead, Selection};
 use crate::metadata::MirrorRole;
 use crate::mirror::CopyLog;
-use crate::shard::data::{Partition, Turn};
+use crate::shard::data::{Partition, Turn, select_records};
 use crate::shard::upkeep::checkpoint_log_start;
+use crate::shard_env::ShardEnv;
 use crate::store::{FetchFault, Fetched, Origin};
 use crate::types::{LeaderEpoch, Now, Offset, PartitionId, Timestamp};
 use millstream_client::internal::MirrorService;
 use std::sync::Arc;
+
+/// How much of a record's key and value is compared with the source's.
+const COMPARED_BYTES_MAX: usize = 4 << 10;
+const READ_TIMEOUT_MS: u64 = 30_000;
+
+jobs! {
+    /// Takes one record out of a batch of the source.
+    SelectRecord(_disk, batch: Vec<u8>, offset: Offset) in Bulk -> Result<FetchedBatches, String> {
+        let batches = select_records(&batch, &selection(offset), 0).map_err(|error| error.to_string())?;
+        Ok(FetchedBatches { batches })
+    }
+}
+
+fn selection(offset: Offset) -> Selection {
+    Selection {
+        offsets: vec![offset],
+        bytes_max: COMPARED_BYTES_MAX,
+    }
+}
 
 impl ReplicaView<'_> {
     /// The mirrored partitions that this shard leads, each with its topic's name and its leader epoch.
@@ -59,22 +80,23 @@ impl ReplicaView<'_> {
         Some(segments.rfind(|it| it.size > 0)?.largest_timestamp())
     }
 
-    /// Whether the source may have compacted a tombstone or a marker out of these records that applies to copied ones.
-    /// None was missed `safe_for_ms` ago.
-    pub(crate) fn source_may_lack_tombstones(
+    /// Whether the partition is compacted here.
+    pub(crate) fn is_copy_compacted(&self, id: PartitionId) -> bool {
+        self.partitions
+            .by_id(id)
+            .is_some_and(|it| it.config.cleanup_policy.compact)
+    }
+
+    /// Whether a tombstone or a marker that applies to copied records may have expired. None was missed `safe_for_ms` ago.
+    pub(crate) fn may_tombstones_have_expired(
         &self,
         now: Now,
         id: PartitionId,
-        records: &Pieces,
         safe_for_ms: i64,
     ) -> bool {
-        // The source may compact a topic whose settings it does not show.
         self.partitions.by_id(id).is_some_and(|partition| {
             let retention_ms = partition.config.delete_retention_ms;
-            safe_for_ms >= retention_ms
-                && partition
-                    .store
-                    .may_miss_tombstones(records, retention_ms, now)
+            safe_for_ms >= retention_ms && partition.store.is_older_than(retention_ms, now)
         })
     }
 }
@@ -88,6 +110,50 @@ impl Replicator<'_> {
 
     pub(crate) fn mirror_service(&mut self) -> &mut Option<Arc<dyn MirrorService>> {
         &mut self.partitions.env_mut().mirrors.service
+    }
+
+    /// Reads a committed record of the copy, for [`Replicator::take_mirror_records`].
+    pub(crate) fn read_copied_record(&mut self, now: Now, read: RecordRead) {
+        let call = FetchRecords {
+            fetch: FetchBatches {
+                partition: read.partition,
+                offset: read.offset,
+                bytes_max: 1,
+            },
+            selection: selection(read.offset),
+        };
+        self.partitions.call_leader::<FetchRecords, ShardEnv>(
+            now,
+            call,
+            READ_TIMEOUT_MS,
+            move |env, _, _, result, _| {
+                env.note_mirror_record(read, result.map_err(|refusal| refusal.message));
+            },
+        );
+    }
+
+    /// The same for a record in a batch of the source, which is decompressed off the shard.
+    pub(crate) fn read_source_record(
+        &mut self,
+        read: RecordRead,
+        batch: Vec<u8>,
+        out: &mut Outbox,
+    ) {
+        let (env, offset) = (self.partitions.env_mut(), read.offset);
+        if !env.is_stopping() {
+            env.submit(
+                SelectRecord { batch, offset },
+                out,
+                move |env: &mut ShardEnv, _, _, result, _| env.note_mirror_record(read, result),
+            );
+        }
+    }
+
+    /// The reads that have ended since the last call.
+    pub(crate) fn take_mirror_records(
+        &mut self,
+    ) -> Vec<(RecordRead, Result<FetchedBatches, String>)> {
+        std::mem::take(&mut self.partitions.env_mut().mirrors.records)
     }
 
     /// Appends the source's batches unchanged. [`CopyLog::takes_batches`] must hold.

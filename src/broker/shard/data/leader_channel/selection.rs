@@ -8,7 +8,7 @@ use std::io;
 
 /// The whole batches at the start of `bytes`, each with its selected records. Every selected record before the end of the
 /// last batch is among them, if it exists. A damaged batch is an error only if it is the first.
-pub(super) fn select_records(
+pub(crate) fn select_records(
     bytes: &[u8],
     selection: &Selection,
     decoded_bytes_max: usize,
