@@ -8,20 +8,28 @@ use crate::compare::{Compaction, Comparison};
 use crate::cutover::set_topic;
 use crate::link::Link;
 use crate::offsets::rewind_groups;
-use crate::status::MirrorStatus;
+use crate::status::{MirrorStatus, statuses};
 use crate::topics::membership;
 use crate::verify::{compare_range, conclude};
 use crate::{Result, diverged, label};
 use millstream_client::clock::wall_ms;
 use millstream_client::internal::{
-    AdminClient, At, MirrorTopic, Part, TopicState, Visibility, mirror_topic,
+    AdminClient, At, CopyState, Deadline, EPOCH_HEADROOM_MIN, MirrorTopic, Part, TopicState,
+    Visibility, mirror_topic,
 };
 use millstream_formats::batch::Header;
 use std::collections::BTreeMap;
 use std::ops::Range;
+use std::time::Duration;
 
 /// So many entries fit into a setting. Further partitions stay stopped until the next request.
 const ENTRIES_MAX: usize = 800;
+/// So many ranges of whole partitions fit beside them.
+const RANGES_MAX: usize = 400;
+
+/// How long the leaders may take to learn of a realignment, and to fetch again.
+const PROPAGATION_TIMEOUT: Duration = Duration::from_secs(3);
+const RESUME_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// So many offsets before the end of two logs' common epochs are compared.
 const COMPARED_OFFSETS: i64 = 1000;
@@ -61,6 +69,80 @@ pub fn accept(admin: &AdminClient, status: &MirrorStatus, topic: &str) -> Result
         topic,
         &[(mirror_topic::REALIGN, Some("true"))],
     )
+}
+
+/// Waits until the partitions of a realigned topic that were stopped in `before` copy again.
+///
+/// # Errors
+/// One has stopped again, or does not copy in time.
+pub fn await_copying(admin: &mut AdminClient, before: &MirrorStatus, topic: &str) -> Result<()> {
+    let stopped = before
+        .partitions_in(CopyState::Stopped)
+        .filter(|it| it.topic == topic);
+    let stopped = Vec::from_iter(stopped.map(|it| it.partition));
+    let [propagated, resumed] = [PROPAGATION_TIMEOUT, RESUME_TIMEOUT].map(Deadline::after);
+    loop {
+        let status = statuses(admin)
+            .map_err(|error| error.to_string())?
+            .take(&before.definition.name)?;
+        // A leader knows the source's end once it has admitted or refused a response.
+        let Some(late) = status.partitions.iter().find(|it| {
+            it.topic == topic
+                && (it.state != CopyState::Copying || it.source_end.is_none())
+                && stopped.contains(&it.partition)
+        }) else {
+            return Ok(());
+        };
+        let (deadline, verdict) = match late.state {
+            CopyState::Stopped => (&propagated, "has stopped again"),
+            _ => (&resumed, "does not copy yet"),
+        };
+        if !deadline.back_off() {
+            let why = late.reason.as_deref().unwrap_or("it has not fetched");
+            return Err(format!("{topic}-{} {verdict}: {why}", late.partition));
+        }
+    }
+}
+
+/// For each of these topics, the entries of [`mirror_topic::SKIPS`] that name the partitions which the source has from
+/// offset 0. Their copies stop rather than begin later.
+pub(crate) fn whole_partitions(
+    source: &mut Cluster,
+    topics: &[&TopicState],
+) -> BTreeMap<String, String> {
+    let parts = topics
+        .iter()
+        .flat_map(|topic| topic.indexes().map(|index| topic.part(index)));
+    let starts = source.offsets(
+        &Vec::from_iter(parts),
+        At::Earliest,
+        Visibility::HighWatermark,
+    );
+    let mut entries = BTreeMap::new();
+    for topic in topics {
+        // Nothing may be skipped because a leader has not responded.
+        let trimmed = topic
+            .indexes()
+            .filter(|index| starts.get(&topic.part(*index)) > Some(&0));
+        entries.insert(topic.name.clone(), whole_ranges(trimmed));
+    }
+    entries
+}
+
+/// The entries for all partitions but these ascending ones, including those that are added later.
+fn whole_ranges(trimmed: impl Iterator<Item = i32>) -> String {
+    let (mut ranges, mut first) = (Vec::new(), 0);
+    for index in trimmed {
+        if first < index {
+            if ranges.len() == RANGES_MAX {
+                break;
+            }
+            ranges.push(format!("whole:{first}-{}", index - 1));
+        }
+        first = index.saturating_add(1);
+    }
+    ranges.push(format!("whole:{first}-{}", i32::MAX));
+    ranges.join(",")
 }
 
 /// Compares the last of these offsets, whose epochs agree. Unrelated logs have equal epochs too. Returns whether both have
@@ -160,6 +242,7 @@ pub(crate) fn realign(link: &mut Link, topic: &MirrorTopic) -> Result<()> {
     let (name, original) = (&topic.name, link.original(topic)?.clone());
     let is_adopted = !topic.settings.contains_key(mirror_topic::SINCE_MS);
     let (mut cuts, mut skips, mut ends) = (Vec::new(), Vec::new(), BTreeMap::new());
+    let mut compacted = Vec::new();
     let (mut obstacle, compaction) = (None, link.compaction(name)?);
     for (index, leader_epoch) in original.indexes().zip(&topic.epochs) {
         let part = original.part(index);
@@ -167,7 +250,7 @@ pub(crate) fn realign(link: &mut Link, topic: &MirrorTopic) -> Result<()> {
         let log_end = link.local.epoch_end(&part, *leader_epoch)?;
         let (last_epoch, log_end) =
             log_end.ok_or_else(|| format!("the leader of {} is behind", label(&part)))?;
-        let ((own_start, own_end), (start, _)) =
+        let ((own_start, own_end), (start, end)) =
             (link.local.bounds(&part)?, link.source.bounds(&part)?);
         let common = common_end(link, &part)?.min(log_end);
         let has_tail = common < log_end;
@@ -188,6 +271,13 @@ pub(crate) fn realign(link: &mut Link, topic: &MirrorTopic) -> Result<()> {
                 ));
             }
             let from = common.max(own_start);
+            let first = Reader::new(&mut link.local, &part, from..log_end.min(from + 1)).next()?;
+            if first.is_some_and(|batch| batch.header.leader_epoch.0 < 0) {
+                return Err(format!(
+                    "{name} cannot be cut back, because the records of {} have no leader epochs; save what you need, and delete {name} here to copy it anew",
+                    label(&part)
+                ));
+            }
             let epoch = epoch_at(link, &part, from, last_epoch)?;
             if !has_left_epoch(&mut link.source, &part, epoch, common)? {
                 return Err(format!(
@@ -211,6 +301,10 @@ pub(crate) fn realign(link: &mut Link, topic: &MirrorTopic) -> Result<()> {
         }
         if common < start && skips.len() < ENTRIES_MAX {
             skips.push(format!("{index}:{common}"));
+        }
+        // Catching up may take longer than `delete.retention.ms`, so the consent covers offsets and not a time.
+        if !is_adopted && common < end {
+            compacted.push(format!("compacted:{index}:{end}"));
         }
         // The records that are cut may have replaced common ones, and the source may have removed tombstones meanwhile.
         if compaction == Compaction::Yes && (has_tail || is_adopted) && obstacle.is_none() {
@@ -242,21 +336,21 @@ pub(crate) fn realign(link: &mut Link, topic: &MirrorTopic) -> Result<()> {
     if !ends.is_empty() {
         rewind_groups(&mut link.local, &ends)?;
     }
+    let skipping = skips.len();
+    skips.extend(compacted.into_iter().take(ENTRIES_MAX - skipping));
+    skips.extend(whole_partitions(&mut link.source, &[&original]).into_values());
     let (cut_list, skip_list, now) = (cuts.join(","), skips.join(","), wall_ms().to_string());
     let changes = [
         (
             mirror_topic::CUTS,
             Some(&*cut_list).filter(|list| !list.is_empty()),
         ),
-        (
-            mirror_topic::SKIPS,
-            Some(&*skip_list).filter(|list| !list.is_empty()),
-        ),
+        (mirror_topic::SKIPS, Some(&*skip_list)),
         (mirror_topic::SINCE_MS, Some(&*now)),
         (mirror_topic::REALIGN, None),
     ];
     set_topic(&mut link.local.admin, name, &changes)?;
-    let (mirror, cut, skipping) = (&link.definition.name, cuts.len(), skips.len());
+    let (mirror, cut) = (&link.definition.name, cuts.len());
     tracing::info!(
         "mirror {mirror} follows {name} again: {cut} partitions are cut back, and {skipping} skip deleted records"
     );
@@ -267,6 +361,10 @@ pub(crate) fn realign(link: &mut Link, topic: &MirrorTopic) -> Result<()> {
 /// that are cut from their successors by nothing else.
 fn has_left_epoch(source: &mut Cluster, part: &Part, epoch: i32, offset: i64) -> Result<bool> {
     let current = source.partition(part).map_or(-1, |it| it.leader_epoch.0);
+    // This cluster has written them after a failover, in an epoch that the headroom keeps apart from the source's.
+    if current.saturating_add(EPOCH_HEADROOM_MIN) <= epoch {
+        return Ok(true);
+    }
     Ok(match source.epoch_end(part, epoch.min(current))? {
         Some((found, end)) if end > offset => found != epoch,
         _ => current > epoch,
@@ -299,4 +397,19 @@ fn epoch_at(link: &mut Link, part: &Part, offset: i64, mut epoch: i32) -> Result
         epoch = earlier;
     }
     Ok(epoch)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn whole_ranges_leave_out_only_trimmed_partitions() {
+        assert_eq!(
+            whole_ranges([0, 3, 4].into_iter()),
+            "whole:1-2,whole:5-2147483647"
+        );
+        let crowded = whole_ranges((0..5000).step_by(2));
+        assert!(crowded.ends_with(",whole:799-799,whole:801-2147483647"));
+    }
 }

@@ -5,8 +5,9 @@ use crate::compare::Comparison;
 use crate::link::Link;
 use crate::protocol::Outcome;
 use crate::service::JobHandle;
+use crate::status::statuses;
 use crate::{Result, label, lock};
-use millstream_client::internal::{At, Part, Visibility, in_parallel};
+use millstream_client::internal::{At, CopyState, Part, Visibility, in_parallel};
 use millstream_formats::internal::ColdSort;
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -176,8 +177,8 @@ impl Verifier {
         results.into_iter().collect::<Result<()>>()?;
         differences.cold_sort();
         differences.truncate(DIFFERENCES_MAX);
-        let note = (uncopied > 0)
-            .then(|| format!("the source's last {uncopied} offsets were not copied yet"));
+        let note =
+            (uncopied > 0).then(|| format!("the copy ends {uncopied} offsets before the source"));
         let deleted = shorter.first().map(|part| {
             let (count, name) = (shorter.len(), label(part));
             format!("the source has older records that this cluster has deleted, in {count} partitions such as {name}")
@@ -210,6 +211,15 @@ pub(crate) fn verify(link: &mut Link, only: Option<&str>, job: &JobHandle) -> Re
             .iter()
             .filter_map(|topic| link.original(topic).err()),
     );
+    // The offsets that both sides have may be equal, although the source contradicts the copy.
+    let status = link.local.call(statuses)?.take(&link.definition.name)?;
+    let stopped = status
+        .partitions_in(CopyState::Stopped)
+        .filter(|it| link.topic(&it.topic).is_some());
+    outcome.differences.extend(stopped.map(|it| {
+        let why = it.reason.as_deref().unwrap_or_default();
+        format!("{}-{} has stopped: {why}", it.topic, it.partition)
+    }));
     let missing = link
         .selected()
         .filter(|it| only.is_none() && link.topic(&it.name).is_none());
