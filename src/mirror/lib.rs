@@ -55,7 +55,7 @@ pub use cutover::{raise_producer_ids, remove, reopen, set_mirror, set_topic};
 pub use failover::{FailedOver, LastRecord, fail_over};
 pub use link::whole_names;
 pub use protocol::{Job, JobStatus, Outcome, Task, TopicStatus};
-pub use realign::accept;
+pub use realign::{accept, await_copying};
 pub use service::start;
 pub use status::{MirrorStatus, Report, Statuses, broker_status, statuses};
 pub use transactions::{Doubt, Ending, MARGIN_MS, Place};

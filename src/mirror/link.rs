@@ -4,11 +4,11 @@ use crate::cluster::Cluster;
 use crate::compare::Compaction;
 use crate::reconcile::ledger::Ledger;
 use crate::{Result, diverged};
+use millstream_client::Config;
 use millstream_client::internal::{
     AdminClient, MirrorDefinition, MirrorHost, MirrorTopic, MirrorView, Part, Routing, To,
     TopicState, mirror_topic, resource,
 };
-use millstream_client::{ClientSecurity, Config};
 use millstream_formats::internal::ColdSort;
 use regex::{Regex, RegexBuilder};
 use std::collections::BTreeMap;
@@ -65,8 +65,7 @@ impl Link {
         view: &MirrorView,
         definition: MirrorDefinition,
     ) -> Result<Link> {
-        let security =
-            ClientSecurity::from_properties(&|name| definition.security.0.get(name).cloned());
+        let security = definition.security.load();
         let config = Config {
             client_id: "millstream-mirror".into(),
             timeout: SOURCE_TIMEOUT,

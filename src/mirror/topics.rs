@@ -220,6 +220,7 @@ impl Topics {
                 .copied()
                 .filter(|topic| self.is_creatable(&topic.name)),
         );
+        let whole = realign::whole_partitions(&mut link.source, &pending);
         for uses_source_settings in [true, false] {
             let configs = Vec::from_iter(pending.iter().map(|topic| {
                 let mut settings = settings::unlimited(&topic.name);
@@ -228,6 +229,7 @@ impl Topics {
                 }
                 settings.extend(membership(link, topic));
                 settings.insert(mirror_topic::SINCE_MS.into(), wall_ms().to_string());
+                settings.insert(mirror_topic::SKIPS.into(), whole[&topic.name].clone());
                 Vec::from_iter(settings)
             }));
             let requested =

@@ -120,6 +120,7 @@ impl Accept {
             has_begun |= is_realigning;
             sleep(PAUSE);
         }
+        millstream_mirror::await_copying(client, &status, topic).map_err(Failure::new)?;
         match out.json {
             true => out.document(&json!({"name": name, "topic": topic, "partitions": stopped})),
             false => out.line(format!("'{topic}' follows its source again")),
