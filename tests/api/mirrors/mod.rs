@@ -2,7 +2,10 @@
 
 mod contradictions;
 mod copying;
+mod logins;
 mod moves;
+mod other_products;
+mod realignment;
 mod reconciling;
 
 use crate::broker::{Broker, Directory, Topic, free_port, wait_until_closed};
