@@ -3,6 +3,7 @@
 use crate::cluster::{Cluster, Reader};
 use crate::compare::Comparison;
 use crate::link::Link;
+use crate::offsets::source_groups;
 use crate::protocol::Outcome;
 use crate::service::JobHandle;
 use crate::status::statuses;
@@ -83,6 +84,8 @@ pub(crate) fn conclude(
 pub(crate) struct Verifier {
     /// The offset up to which each partition is equal.
     verified: BTreeMap<Part, i64>,
+    /// The offsets that the source still had at the last comparison, and that this cluster had deleted.
+    expired: BTreeMap<Part, Range<i64>>,
     batches: u64,
     bytes: u64,
 }
@@ -101,7 +104,7 @@ impl Verifier {
         let (own_starts, own_ends) = (starts(&mut link.local), link.local.ends(parts));
         let (source_starts, source_ends) = (starts(&mut link.source), link.source.ends(parts));
         let (mut work, mut differences, mut uncopied) = (Vec::new(), Vec::new(), 0);
-        let mut shorter = Vec::new();
+        self.expired.clear();
         for part in parts {
             let bounds = |starts: &BTreeMap<Part, i64>, ends: &BTreeMap<Part, i64>| {
                 Some((*starts.get(part)?, *ends.get(part)?))
@@ -122,7 +125,7 @@ impl Verifier {
                 .max(own_start)
                 .max(self.verified.get(part).copied().unwrap_or(0));
             if own_start > start {
-                shorter.push(part);
+                self.expired.insert(part.clone(), start..own_start);
             }
             if from < own_end {
                 work.push((part, from..own_end));
@@ -179,8 +182,8 @@ impl Verifier {
         differences.truncate(DIFFERENCES_MAX);
         let note =
             (uncopied > 0).then(|| format!("the copy ends {uncopied} offsets before the source"));
-        let deleted = shorter.first().map(|part| {
-            let (count, name) = (shorter.len(), label(part));
+        let deleted = self.expired.keys().next().map(|part| {
+            let (count, name) = (self.expired.len(), label(part));
             format!("the source has older records that this cluster has deleted, in {count} partitions such as {name}")
         });
         Ok(Outcome {
@@ -195,6 +198,30 @@ impl Verifier {
     }
 }
 
+/// Each side applies its retention in its own time, so a later log start here is a difference only if a group has yet to
+/// read the deleted records, or if none was left to compare.
+fn missing_records(link: &mut Link, verifier: &Verifier) -> Result<Vec<String>> {
+    if verifier.expired.is_empty() {
+        return Ok(Vec::new());
+    }
+    let mut snapshot = source_groups(link, false);
+    snapshot.errors.pop().map_or(Ok(()), Err)?;
+    let missing = verifier.expired.iter().filter_map(|(part, offsets)| {
+        let reader = snapshot.groups.iter().find(|(_, group)| {
+            let committed = group.positions.get(part).and_then(|it| it.offset);
+            committed.is_some_and(|offset| offset.0 < offsets.end)
+        });
+        let unread = match reader {
+            Some((id, _)) => format!(" and the group {id:?} has not finished"),
+            None if verifier.verified.contains_key(part) => return None,
+            None => String::new(),
+        };
+        let (name, first, last) = (label(part), offsets.start, offsets.end - 1);
+        Some(format!("{name}: this cluster has deleted offsets {first} to {last}, which the source still has{unread}"))
+    });
+    Ok(missing.collect())
+}
+
 /// `mirror verify`.
 pub(crate) fn verify(link: &mut Link, only: Option<&str>, job: &JobHandle) -> Result<Outcome> {
     if let Some(name) = only {
@@ -205,7 +232,11 @@ pub(crate) fn verify(link: &mut Link, only: Option<&str>, job: &JobHandle) -> Re
     }
     link.source.refresh()?;
     link.local.refresh()?;
-    let mut outcome = Verifier::default().verify(link, &link.parts(), job)?;
+    let mut verifier = Verifier::default();
+    let mut outcome = verifier.verify(link, &link.parts(), job)?;
+    outcome
+        .differences
+        .extend(missing_records(link, &verifier)?);
     outcome.differences.extend(
         link.topics
             .iter()

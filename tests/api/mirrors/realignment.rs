@@ -2,7 +2,7 @@
 
 use super::{Site, mirrored};
 use crate::delete_records::delete;
-use crate::members::until;
+use crate::members::{commit, until};
 use crate::records::values;
 
 #[test]
@@ -35,6 +35,18 @@ fn failback_resumes_a_partition_that_the_old_site_has_purged() {
     first.restart();
     first.mirror(&second, "--topics t --failback");
     until(|| values(first.log("t", 0, 2)), |all| *all == ["c"]);
+
+    // The purged records are a difference only while a group needs them.
+    commit(&mut second.client(), "g", &second.topic("t"), &[(0, 2)]);
+    first.run("mirror verify site").ok();
+    commit(&mut second.client(), "g", &second.topic("t"), &[(0, 1)]);
+    let verified = first.run("mirror verify site");
+    assert_eq!(verified.code, 3);
+    assert!(
+        verified.out.contains("deleted offsets 0 to 1"),
+        "{}",
+        verified.out
+    );
 }
 
 #[test]
