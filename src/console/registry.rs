@@ -15,14 +15,15 @@ use millstream::server::StartError;
 use millstream::server::http::{Extension, Server};
 use millstream::types::Offset;
 use millstream_registry::{
-    AppendError, Caller, Fetched, NewRecord, Operation, Record, Registry, Resource, SchemasTopic,
-    Settings, TopicError, error_response,
+    AppendError, Budgets, Caller, Fetched, NewRecord, Operation, Record, Registry, Resource,
+    SchemasTopic, Settings, TopicError, error_response,
 };
 use millstream_schemas::SchemaId;
 use std::net::IpAddr;
 use std::sync::Arc;
 
 const COMPATIBILITY: &str = "millstream.schema.registry.compatibility.level";
+const MEMORY: &str = "millstream.schema.registry.memory.bytes";
 
 /// Runs a broker with its mirror service and its registry, which topics may use even if it has no listener.
 pub fn serve(
@@ -31,7 +32,9 @@ pub fn serve(
     http: (Arc<Server>, Option<Arc<dyn Extension>>),
 ) -> Result<(), StartError> {
     let level = config.value(COMPATIBILITY).unwrap_or_default();
+    let state_bytes = config.value(MEMORY).and_then(|it| it.parse().ok());
     let settings = Settings {
+        budgets: Budgets::new(host.memory_bytes(), state_bytes),
         compatibility: (level.parse())
             .map_err(|_| StartError(format!("{COMPATIBILITY}: unknown level {level}")))?,
         ..Settings::default()
@@ -137,19 +140,24 @@ impl SchemasTopic for Topic {
             leader_epoch: read.leader_epoch.0,
             log_start: read.log_start.0,
             high_watermark: read.high_watermark.0,
-            id_floor: read.id_floor,
+            lost_records: read.lost_records,
+            is_corrupt: !read.corrupt.is_empty(),
             records: Vec::new(),
-            next_offset: from,
+            next_offset: read.corrupt.end.0,
         };
         for (header, records) in &read.batches {
             fetched.next_offset = fetched.next_offset.max(header.next_offset().0);
             for record in batch::records(records).filter(|_| !header.is_control()) {
-                let record = record.map_err(|fault| {
-                    let offset = header.base_offset;
-                    TopicError(format!(
-                        "the batch at offset {offset} of _schemas is corrupt: {fault}"
-                    ))
-                })?;
+                let Ok(record) = record else {
+                    // The rest of the batch cannot be parsed. The registry skips and logs a record without a key.
+                    fetched.records.push(Record {
+                        offset: header.next_offset().0 - 1,
+                        timestamp: 0,
+                        key: Vec::new(),
+                        value: None,
+                    });
+                    break;
+                };
                 fetched.records.push(Record {
                     offset: header.offset_of(&record).0,
                     timestamp: header.time_of(&record).0,
@@ -169,6 +177,18 @@ impl SchemasTopic for Topic {
             AppendFailure::Unknown(why) => AppendError::Unknown(why),
             AppendFailure::Refused(why) => AppendError::Refused(why),
         })
+    }
+
+    fn id_floor(&self) -> i32 {
+        self.0.id_floor()
+    }
+
+    fn raise_id_floor(&self, floor: i32, waits: bool) {
+        self.0.raise_id_floor(floor, waits);
+    }
+
+    fn cluster_id(&self) -> Result<String, TopicError> {
+        self.0.cluster_id().map_err(TopicError)
     }
 
     fn other_registry(&self) -> Result<Option<String>, TopicError> {
@@ -193,6 +213,10 @@ impl Catalog for Subjects {
             }
         }
         Some((numbers, guids))
+    }
+
+    fn exhausted_bytes(&self) -> Option<usize> {
+        self.0.stats().exhausted_bytes
     }
 
     fn size(&self) -> (usize, usize) {

@@ -22,6 +22,8 @@ pub enum Code {
     MethodNotAllowed = 405,
     RequestTimeout = 408,
     Incompatible = 409,
+    /// The same since Confluent's 8.2.
+    IncompatibleSchema = 40901,
     RequestTooLarge = 413,
     UriTooLong = 414,
     UnsupportedMediaType = 415,
@@ -38,6 +40,8 @@ pub enum Code {
     Store = 50001,
     Timeout = 50002,
     Busy = 503,
+    /// Nothing was changed, and the request starts again on the thread for large ones.
+    NeedsMemory = 50301,
 }
 
 impl Code {

@@ -4,8 +4,8 @@ use std::fmt;
 
 /// Partition 0 of the registry's topic, wherever its leader is.
 ///
-/// Calls block, each for a few seconds at most. The registry makes one `read` at a time, and one `append` or
-/// `other_registry` at a time; a `read` may run beside either.
+/// Calls block, each for a few seconds at most. The registry makes one `append` or `other_registry` at a time; the
+/// other calls may run beside them and each other.
 pub trait SchemasTopic: Send + Sync {
     /// Reads committed records from an offset on, without waiting for new ones. `None` if the topic does not exist.
     ///
@@ -14,7 +14,7 @@ pub trait SchemasTopic: Send + Sync {
     /// records, and `from` as its next offset. Otherwise the next offset advances unless it is the high watermark.
     ///
     /// # Errors
-    /// If the leader does not answer, or a batch is corrupt.
+    /// If the leader does not answer, or a corrupt batch may yet be repaired.
     fn read(&self, from: i64) -> Result<Option<Fetched>, TopicError>;
 
     /// Appends the records as one batch with acks=all, if the leader's log ends at `expected_end`. The comparison and
@@ -33,6 +33,18 @@ pub trait SchemasTopic: Send + Sync {
     /// # Errors
     /// If that cannot be found out. The registry then writes nothing.
     fn other_registry(&self) -> Result<Option<String>, TopicError>;
+
+    /// No new schema may get a lower id. It is kept outside the topic, and is as recent as the last `read`.
+    fn id_floor(&self) -> i32;
+
+    /// Raises the floor if it is lower, and with `waits` blocks for that. After a failure, a later call tries again.
+    fn raise_id_floor(&self, floor: i32, waits: bool);
+
+    /// The id of the topic's Kafka cluster.
+    ///
+    /// # Errors
+    /// If the broker is not running.
+    fn cluster_id(&self) -> Result<String, TopicError>;
 }
 
 /// The result of one read.
@@ -46,8 +58,10 @@ pub struct Fetched {
     pub log_start: i64,
     /// The offset after the last committed record.
     pub high_watermark: i64,
-    /// No new schema may get a lower id, because a failover may have lost those.
-    pub id_floor: i32,
+    /// Records that the log has lost at its end, and whose ids the floor does not cover.
+    pub lost_records: i64,
+    /// Whether the offsets from `from` to the next one are corrupt. There are no records then.
+    pub is_corrupt: bool,
     /// In the order of their offsets, without control records. Those before `from` are ignored.
     pub records: Vec<Record>,
     /// Where the next read begins.

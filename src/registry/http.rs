@@ -2,12 +2,12 @@
 
 use crate::api::{self, Call};
 use crate::failure::{Code, Failure, Result};
+use crate::follower::lock;
 use crate::host::Caller;
 use crate::limits::{
-    ID_THREADS, OTHER_THREADS, QUEUE_MAX, REQUEST_BYTES_MAX, REQUESTS_BYTES_MAX,
-    RESPONSES_BYTES_MAX, SMALL_RESPONSE_BYTES, URI_BYTES_MAX,
+    ID_THREADS, OTHER_THREADS, QUEUE_MAX, REQUEST_BYTES_MAX, SMALL_RESPONSE_BYTES, URI_BYTES_MAX,
 };
-use crate::registry::Registry;
+use crate::registry::{Registry, Visit};
 use axum::Router;
 use axum::body::{Body, Bytes, HttpBody};
 use axum::extract::{Request, State};
@@ -16,8 +16,9 @@ use axum::response::Response;
 use serde_json::json;
 use std::future::poll_fn;
 use std::pin::Pin;
-use std::sync::Arc;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use std::sync::{Arc, Mutex, mpsc};
+use std::thread;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 use tokio::time::timeout;
 
 /// The media types of the API, with the preferred one first.
@@ -31,13 +32,38 @@ struct Server {
     registry: Arc<Registry>,
     ids: Lane,
     others: Lane,
+    /// The queue of the thread for large requests, once there has been one. They keep their places in the lanes.
+    large: Mutex<Option<mpsc::Sender<Job>>>,
     request_bytes: Arc<Semaphore>,
     response_bytes: Arc<Semaphore>,
 }
 
+type Job = Box<dyn FnOnce() + Send>;
+
 struct Lane {
     queue: Arc<Semaphore>,
     threads: Arc<Semaphore>,
+}
+
+/// A request on a thread. It goes on if the client disconnects, so it holds the permits.
+struct Work {
+    registry: Arc<Registry>,
+    response_bytes: Arc<Semaphore>,
+    visit: Visit,
+    call: Call,
+    _permits: [OwnedSemaphorePermit; 2],
+}
+
+impl Work {
+    fn run(&self) -> Result<Body> {
+        let mut bytes = api::handle(&self.registry, &self.visit, &self.call)?;
+        if bytes.len() <= SMALL_RESPONSE_BYTES {
+            return Ok(bytes.into());
+        }
+        bytes.shrink_to_fit();
+        let permit = reserve(&self.response_bytes, bytes.len())?;
+        Ok(Bytes::from_owner(Counted { bytes, permit }).into())
+    }
 }
 
 /// Bytes that count against a budget until they are dropped.
@@ -65,8 +91,9 @@ impl Registry {
             registry: self.clone(),
             ids: lane(ID_THREADS),
             others: lane(OTHER_THREADS),
-            request_bytes: permits(REQUESTS_BYTES_MAX),
-            response_bytes: permits(RESPONSES_BYTES_MAX),
+            large: Mutex::default(),
+            request_bytes: permits(self.budgets.requests),
+            response_bytes: permits(self.budgets.responses),
         }))
     }
 }
@@ -95,9 +122,15 @@ fn respond(status: StatusCode, body: Body) -> Response {
 async fn serve(State(server): State<Arc<Server>>, request: Request) -> Response {
     let accepted = text(request.headers(), "accept");
     let media_type = MEDIA_TYPES.into_iter().find(|name| accepted.contains(name));
+    let is_recent_client = accepts_unknown_properties(request.headers());
     let mut response = match server.answer(request).await {
         Ok(body) => respond(StatusCode::OK, body),
         Err(Failure { code, message }) => {
+            // Clients from before Confluent's 8.2 send no such header, and may compare the code with 409.
+            let code = match code {
+                Code::Incompatible if is_recent_client => Code::IncompatibleSchema,
+                code => code,
+            };
             let status =
                 StatusCode::from_u16(code.status()).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
             error_response(status, code as u32, &message)
@@ -114,6 +147,10 @@ async fn serve(State(server): State<Arc<Server>>, request: Request) -> Response 
 fn text<'a>(headers: &'a HeaderMap, name: &str) -> &'a str {
     let value = headers.get(name).and_then(|value| value.to_str().ok());
     value.unwrap_or_default()
+}
+
+fn accepts_unknown_properties(headers: &HeaderMap) -> bool {
+    text(headers, "confluent-accept-unknown-properties").eq_ignore_ascii_case("true")
 }
 
 fn busy() -> Failure {
@@ -144,14 +181,8 @@ impl Server {
         if !bytes.is_empty() {
             check_media_type(text(&head.headers, "content-type"))?;
         }
-        let wants_details = text(&head.headers, "confluent-accept-unknown-properties");
-        let call = Call::new(
-            head.method,
-            path,
-            query,
-            bytes,
-            wants_details.eq_ignore_ascii_case("true"),
-        )?;
+        let wants_details = accepts_unknown_properties(&head.headers);
+        let call = Call::new(head.method, path, query, bytes, wants_details)?;
 
         let lane = if call.is_lookup_by_id() {
             &self.ids
@@ -169,20 +200,49 @@ impl Server {
             .ok()
             .and_then(|permit| permit.ok())
             .ok_or_else(busy)?;
-        let registry = self.registry.clone();
-        // The work goes on if the client disconnects, so it holds the permits.
-        let work = tokio::task::spawn_blocking(move || {
-            let _permits = (permit, place, thread);
-            api::handle(&registry, &visit, &call)
+        let work = Work {
+            registry: self.registry.clone(),
+            response_bytes: self.response_bytes.clone(),
+            visit,
+            call,
+            _permits: [permit, place],
+        };
+        let task = tokio::task::spawn_blocking(move || {
+            let _thread = thread;
+            (work.run(), work)
         });
-        let bytes = work
-            .await
-            .map_err(|_| Code::Busy.because("The registry is shutting down"))??;
-        if bytes.len() <= SMALL_RESPONSE_BYTES {
-            return Ok(bytes.into());
+        let stopping = |_| Code::Busy.because("The registry is shutting down");
+        match task.await.map_err(stopping)? {
+            (Err(failure), work) if failure.code == Code::NeedsMemory => self.run_large(work).await,
+            (result, _) => result,
         }
-        let permit = reserve(&self.response_bytes, bytes.len())?;
-        Ok(Bytes::from_owner(Counted { bytes, permit }).into())
+    }
+
+    async fn run_large(&self, mut work: Work) -> Result<Body> {
+        work.visit.is_large = true;
+        let (sender, response) = oneshot::channel();
+        let job = move || {
+            if !sender.is_closed() && work.visit.deadline.left().is_some() {
+                let _ = sender.send(work.run());
+            }
+        };
+        self.large_queue()?
+            .send(Box::new(job))
+            .map_err(|_| busy())?;
+        response.await.map_err(|_| busy())?
+    }
+
+    fn large_queue(&self) -> Result<mpsc::Sender<Job>> {
+        let mut queue = lock(&self.large);
+        if let Some(sender) = &*queue {
+            return Ok(sender.clone());
+        }
+        let (sender, jobs) = mpsc::channel::<Job>();
+        let thread = thread::Builder::new().name("registry-large".into());
+        thread
+            .spawn(move || jobs.into_iter().for_each(|job| job()))
+            .map_err(|_| busy())?;
+        Ok(queue.insert(sender).clone())
     }
 
     /// Only bytes that have arrived count against the budget, so a slow client cannot use it up cheaply.

@@ -10,7 +10,8 @@
 //! record     the topic's keys and values
 //! schema, contract, config   what the state consists of
 //! host       what the broker provides
-//! limits     every bound
+//! memory     the budgets that follow the machine's size
+//! limits     every other bound
 //! ```
 //!
 //! There is no leader. Every broker follows the topic, and appends on the condition that the log ends where its state
@@ -29,6 +30,7 @@ mod follower;
 mod host;
 mod http;
 mod limits;
+mod memory;
 mod record;
 mod registry;
 mod schema;
@@ -42,4 +44,5 @@ pub use host::{
 };
 pub use http::error_response;
 pub use limits::REQUEST_BYTES_MAX;
+pub use memory::Budgets;
 pub use registry::{Registry, Settings, Stats};

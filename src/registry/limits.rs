@@ -32,6 +32,8 @@ pub const PARALLEL_RECORDS_MIN: usize = 256;
 pub const QUEUE_MAX: usize = 1024;
 /// A lookup of a known id does not wait for a catch-up that has taken this long.
 pub const STALL: Duration = Duration::from_secs(1);
+/// Reads that have failed for this fraction of the request timeout are an outage.
+pub const OUTAGES_PER_TIMEOUT: u32 = 10;
 /// The longest pause between two attempts to read or append.
 pub const BACKOFF_MAX: Duration = Duration::from_millis(200);
 
@@ -47,10 +49,16 @@ pub const REFERENCES_MAX: usize = 100;
 pub const SETTINGS_BYTES_MAX: usize = 64 << 10;
 /// Versions of a subject, including the soft-deleted ones.
 pub const VERSIONS_MAX: usize = 10_000;
-/// Bytes of the state, by estimate, from which on nothing is added.
+/// Bytes of the state, by estimate, from which on nothing is added, unless the machine or a setting says otherwise.
 pub const STATE_BYTES_MAX: usize = 512 << 20;
-/// Bytes of the state at which loading stops. Other registries have other limits.
-pub const LOADED_BYTES_MAX: usize = 2 * STATE_BYTES_MAX;
+/// Working memory of a request on one of the shared threads.
+pub const SHARED_WORK_BYTES_MAX: usize = 32 << 20;
+/// Memory that loading leaves to the rest of the broker.
+pub const BROKER_BYTES: usize = 128 << 20;
+/// The pause before a topic that did not fit into memory is loaded again. Compaction may have made it smaller.
+pub const RELOAD_PAUSE: Duration = Duration::from_secs(600);
+/// Corrupt ranges of the topic that are checked for a repair.
+pub const CORRUPT_RANGES_MAX: usize = 256;
 /// What an entry of the state costs beyond its text.
 pub const ENTRY_BYTES: usize = 400;
 /// Skipped records that are logged in one load.

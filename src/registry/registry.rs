@@ -5,7 +5,8 @@ use crate::decide::{Context, Plan};
 use crate::failure::{Code, Result};
 use crate::follower::{Follower, Outcome, Position, Snapshot, Ticket, lock};
 use crate::host::{AppendError, Caller, NewRecord, SchemasTopic, TopicError};
-use crate::limits::{BACKOFF_MAX, BATCH_BYTES_MAX, RECORD_OVERHEAD_BYTES};
+use crate::limits::{BACKOFF_MAX, BATCH_BYTES_MAX, OUTAGES_PER_TIMEOUT, RECORD_OVERHEAD_BYTES};
+use crate::memory::{Allowance, Budgets};
 use crate::state::State;
 use millstream_client::internal::Deadline;
 use millstream_schemas::SchemaId;
@@ -25,6 +26,8 @@ pub struct Settings {
     pub compatibility: Compatibility,
     /// How long a request may take to arrive, and then to be answered. A call to the topic may outlast it.
     pub timeout: Duration,
+    /// The memory for the state and for requests.
+    pub budgets: Budgets,
 }
 
 impl Default for Settings {
@@ -32,6 +35,7 @@ impl Default for Settings {
         Settings {
             compatibility: Compatibility::default(),
             timeout: Duration::from_secs(10),
+            budgets: Budgets::new(usize::MAX, None),
         }
     }
 }
@@ -49,8 +53,8 @@ pub struct Stats {
     pub bytes: usize,
     /// Records that are damaged, void or not supported.
     pub skipped_records: u64,
-    #[cfg(test)]
-    pub(crate) warnings: u64,
+    /// The budget of the state, if it is used up.
+    pub exhausted_bytes: Option<usize>,
     /// The offset after the last applied record.
     pub next_offset: i64,
     /// It grows with each change of the state.
@@ -65,6 +69,9 @@ pub struct Registry {
     timeout: Duration,
     /// Held while a request appends. This broker's other writes would only conflict with it.
     writer: Mutex<()>,
+    /// Held by the one request that waits for the end of an outage. More would occupy the threads for known schemas.
+    outage_waiter: Mutex<()>,
+    pub(crate) budgets: Budgets,
 }
 
 /// A request from the moment of its arrival.
@@ -72,14 +79,42 @@ pub(crate) struct Visit {
     caller: Arc<dyn Caller>,
     ticket: Ticket,
     pub deadline: Deadline,
+    budgets: Budgets,
+    /// Whether it runs on the thread for large requests.
+    pub is_large: bool,
 }
 
 impl Visit {
     fn decide<T>(&self, state: &State, decide: Decision<'_, T>) -> Result<T> {
-        decide(&Context::new(state, &*self.caller, &|| {
-            self.deadline.left().is_none()
-        }))
+        let work_bytes = match self.is_large {
+            true => self.budgets.large_work(state.bytes()),
+            false => self.budgets.shared_work,
+        };
+        let allowance = Allowance::new(self.budgets.state, work_bytes);
+        let is_late = || self.deadline.left().is_none();
+        let result = decide(&Context::new(state, &allowance, &*self.caller, &is_late));
+        let Some(bytes) = allowance.refused_bytes() else {
+            return result;
+        };
+        let code = if self.is_large {
+            Code::SchemaTooLarge
+        } else {
+            Code::NeedsMemory
+        };
+        Err(code.because(format!(
+            "The request may need {} MiB of memory, but this broker has {} MiB for it",
+            bytes.div_ceil(1 << 20),
+            work_bytes >> 20
+        )))
     }
+}
+
+/// Whether a result from a state that may be outdated is returned. No refusal is.
+fn stands<T>(result: &Result<T>) -> bool {
+    result
+        .as_ref()
+        .err()
+        .is_none_or(|it| it.code == Code::NeedsMemory)
 }
 
 /// Growing pauses between attempts.
@@ -105,9 +140,16 @@ impl Registry {
     /// Reads nothing yet.
     pub fn new(topic: Box<dyn SchemasTopic>, settings: Settings) -> Arc<Registry> {
         Arc::new(Registry {
-            follower: Follower::new(topic, settings.compatibility),
+            follower: Follower::new(
+                topic,
+                settings.compatibility,
+                settings.budgets,
+                settings.timeout / OUTAGES_PER_TIMEOUT,
+            ),
             timeout: settings.timeout,
             writer: Mutex::default(),
+            outage_waiter: Mutex::default(),
+            budgets: settings.budgets,
         })
     }
 
@@ -117,22 +159,35 @@ impl Registry {
     /// # Errors
     /// If the topic cannot be read. That has been logged.
     pub fn follow(&self) -> std::result::Result<(), TopicError> {
+        if self.follower.patience().is_some() {
+            self.follower.check_for_repair();
+        }
         self.follower
-            .catch_up(self.follower.ticket(), Deadline::after(self.timeout))
+            .catch_up(self.follower.ticket(), Deadline::after(self.timeout))?;
+        // This covers the ids of other registries and releases, and those that were given without a controller.
+        let Snapshot {
+            state, position, ..
+        } = self.follower.snapshot();
+        if position.topic_id.is_some() && state.highest_id() > 0 {
+            self.follower
+                .topic
+                .raise_id_floor(state.highest_id().saturating_add(1), false);
+        }
+        Ok(())
     }
 
     /// As far as the topic has been read.
     pub fn stats(&self) -> Stats {
         let snapshot = self.follower.snapshot();
         let (subjects, versions, schemas) = snapshot.state.counts();
+        let is_full = snapshot.state.bytes() >= self.budgets.state || self.follower.is_oversized();
         Stats {
             subjects,
             versions,
             schemas,
             bytes: snapshot.state.bytes(),
             skipped_records: snapshot.skipped_records,
-            #[cfg(test)]
-            warnings: snapshot.warnings,
+            exhausted_bytes: is_full.then_some(self.budgets.state),
             next_offset: snapshot.position.next_offset,
             generation: snapshot.position.generation,
             is_loaded: snapshot.is_loaded,
@@ -151,6 +206,13 @@ impl Registry {
         is_loaded.then(|| ids.collect())
     }
 
+    pub(crate) fn cluster_id(&self) -> Result<String> {
+        self.follower
+            .topic
+            .cluster_id()
+            .map_err(|error| Code::Store.because(error.0))
+    }
+
     pub(crate) fn timeout(&self) -> Duration {
         self.timeout
     }
@@ -160,6 +222,8 @@ impl Registry {
             caller,
             ticket: self.follower.ticket(),
             deadline: Deadline::after(self.timeout),
+            budgets: self.budgets,
+            is_large: false,
         }
     }
 
@@ -176,7 +240,7 @@ impl Registry {
         let snapshot = self.follower.snapshot();
         if snapshot.is_loaded {
             let result = visit.decide(&snapshot.state, answer);
-            if is_current || result.is_ok() {
+            if is_current || stands(&result) {
                 return result;
             }
         }
@@ -184,8 +248,62 @@ impl Registry {
         self.read(visit, answer)
     }
 
-    /// Answers once the decision's records are committed directly after those that it was based on.
+    /// Like [`Registry::read`], for an answer that only a deletion or a setting makes wrong. During an outage, any success will do.
+    pub(crate) fn read_known<T>(&self, visit: &Visit, answer: Decision<'_, T>) -> Result<T> {
+        self.decide_in_outage(visit, answer)
+            .unwrap_or_else(|| self.read(visit, answer))
+    }
+
+    /// Writes a registration, whose answer comes with its id. One that changes nothing also succeeds during an outage.
+    pub(crate) fn register<T>(
+        &self,
+        visit: &Visit,
+        decide: Decision<'_, Plan<(i32, T)>>,
+    ) -> Result<T> {
+        if let Some(plan) = self.decide_in_outage(visit, decide).transpose()?
+            && plan.records.is_empty()
+        {
+            return Ok(plan.answer.1);
+        }
+        let (id, answer) = self.append(visit, decide, &|| {})?;
+        self.follower
+            .topic
+            .raise_id_floor(id.saturating_add(1), true);
+        Ok(answer)
+    }
+
+    /// Writes any other change. It is read back at once, so that this broker does not contradict it during an outage.
     pub(crate) fn write<T>(&self, visit: &Visit, decide: Decision<'_, Plan<T>>) -> Result<T> {
+        self.append(visit, decide, &|| {
+            self.follower.invalidate();
+            let _ = self
+                .follower
+                .catch_up(self.follower.ticket(), visit.deadline);
+        })
+    }
+
+    /// Waits for a round or an outage, and in an outage decides on the last known state.
+    fn decide_in_outage<T>(&self, visit: &Visit, decide: Decision<'_, T>) -> Option<Result<T>> {
+        let (mut ticket, mut backoff) = (visit.ticket, Backoff::new());
+        while self.follower.outage().is_none() {
+            if self.follower.catch_up(ticket, visit.deadline).is_ok() {
+                return None;
+            }
+            ticket = self.follower.ticket();
+            if !backoff.pause(visit.deadline) {
+                break;
+            }
+        }
+        Some(visit.decide(&self.follower.last_known()?.state, decide)).filter(stands)
+    }
+
+    /// Answers once the decision's records are committed directly after those that it was based on.
+    fn append<T>(
+        &self,
+        visit: &Visit,
+        decide: Decision<'_, Plan<T>>,
+        on_commit: &dyn Fn(),
+    ) -> Result<T> {
         let plan_on = |snapshot: Snapshot| -> Result<_> {
             Ok((snapshot.position, visit.decide(&snapshot.state, decide)?))
         };
@@ -214,6 +332,7 @@ impl Registry {
             if self.commit(position, &plan.records, visit.deadline)? {
                 let (user, summary) = (visit.caller.name(), plan.summary);
                 tracing::info!(target: AUDIT, "audit: schema registry user {user:?} {summary}");
+                on_commit();
                 return Ok(plan.answer);
             }
         }
@@ -276,8 +395,19 @@ impl Registry {
 
     /// A state that has every change that was committed before the ticket was taken.
     fn current(&self, mut ticket: Ticket, deadline: Deadline) -> Result<Snapshot> {
-        let mut backoff = Backoff::new();
+        let unreadable =
+            |error| Code::Store.because(format!("The registry's topic cannot be read: {error}"));
+        let (mut backoff, mut waiter) = (Backoff::new(), None);
         loop {
+            if waiter.is_none()
+                && let Some(error) = self.follower.outage()
+            {
+                waiter = Some(
+                    self.outage_waiter
+                        .try_lock()
+                        .map_err(|_| unreadable(error))?,
+                );
+            }
             let error = match self
                 .follower
                 .catch_up(ticket, deadline)
@@ -289,9 +419,7 @@ impl Registry {
             };
             ticket = self.follower.ticket();
             if !backoff.pause(deadline) {
-                return Err(
-                    Code::Store.because(format!("The registry's topic cannot be read: {error}"))
-                );
+                return Err(unreadable(error));
             }
         }
     }

@@ -133,6 +133,12 @@ impl State {
         self.highest_id = self.highest_id.max(highest);
     }
 
+    /// Skips an id for each of so many records that cannot be read, since each may have given one.
+    pub fn skip_ids(&mut self, records: i64) {
+        let count = records.clamp(0, i64::from(i32::MAX / 2)) as i32;
+        self.highest_id = self.highest_id.saturating_add(count);
+    }
+
     /// Says so if the version's id already names another schema, which only the topic's other writers can bring about.
     fn collision(&self, version: &Version) -> Option<String> {
         let (subject, holder) = self.with_id(version.id).next()?;
@@ -155,12 +161,12 @@ impl State {
             Some(_) => {}
             None => self.id_count += 1,
         }
+        self.bytes += ENTRY_BYTES + subject.len() + self.unshared_bytes(&version);
         let place = (subject.clone(), version.number);
         let targets = targets(&version).map(|target| (target, place.clone()));
         self.referrers.extend(targets);
         self.by_id.insert((version.id, place.clone()));
         self.by_guid.insert((version.schema.guid, place));
-        self.bytes += ENTRY_BYTES + subject.len() + version.schema.bytes;
         let versions = self
             .subjects
             .entry(subject)
@@ -186,10 +192,19 @@ impl State {
         }
         self.by_id.remove(&(version.id, place.clone()));
         self.by_guid.remove(&(version.schema.guid, place));
-        self.bytes -= ENTRY_BYTES + subject.len() + version.schema.bytes;
+        self.bytes -= ENTRY_BYTES + subject.len() + self.unshared_bytes(&version);
         if self.with_id(version.id).next().is_none() {
             self.id_count -= 1;
         }
+    }
+
+    /// The bytes of a schema that no version in the state shares.
+    fn unshared_bytes(&self, version: &Version) -> usize {
+        let is_shared = Arc::strong_count(&version.schema) > 1
+            && self
+                .with_id(version.id)
+                .any(|(_, it)| Arc::ptr_eq(&it.schema, &version.schema));
+        if is_shared { 0 } else { version.schema.bytes }
     }
 
     /// In the order of their names.
@@ -322,6 +337,12 @@ impl State {
     /// The numbers of subjects, versions and ids.
     pub fn counts(&self) -> (usize, usize, usize) {
         (self.subjects.len(), self.by_id.len(), self.id_count)
+    }
+
+    /// The size of a clone, which shares the schemas, by estimate.
+    pub fn clone_bytes(&self) -> usize {
+        let settings = self.configs.len() + self.modes.len() + self.spellings.len();
+        ENTRY_BYTES * (self.by_id.len() + self.referrers.len() + settings)
     }
 
     /// Its size in memory, by estimate.

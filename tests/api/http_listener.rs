@@ -162,9 +162,9 @@ fn guesses_at_the_metrics_password_are_slow_and_lock_nobody_out() {
     // Neither concurrent guesses nor abandoned ones are faster, and the console is no way around the delay.
     let began = Instant::now();
     for line in ["GET /metrics", "GET /", "POST /console/api/session"] {
-        drop(request(2, line, "wrong"));
+        drop(request(2, line, line));
     }
-    let guesses = [(); 2].map(|()| request(2, "GET /stats", "wrong"));
+    let guesses = ["a", "b"].map(|guess| request(2, "GET /stats", guess));
     assert_eq!(guesses.map(|guess| response(guess).0), [401; 2]);
     wait_until("every guess is audited", || failures() == 5);
     assert_eq!(response(request(2, "GET /metrics", "right")).0, 200);
@@ -172,7 +172,7 @@ fn guesses_at_the_metrics_password_are_slow_and_lock_nobody_out() {
 
     // These take longer than a connection may last.
     let _guesses: Vec<_> = (0..200)
-        .map(|_| request(2, "GET /metrics", "wrong"))
+        .map(|guess| request(2, "GET /metrics", &format!("{guess}")))
         .collect();
     assert_eq!(response(request(1, "GET /metrics", "right")).0, 200);
     assert_eq!(response(request(2, "GET /live", "wrong")).0, 200);

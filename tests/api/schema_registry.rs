@@ -1,5 +1,7 @@
 //! The broker's side of the schema registry: conditional appends, the listener, logins, and the topic `_schemas`.
 
+mod faults;
+
 use crate::broker::{Broker, Directory, Topic, command, free_port};
 use crate::client::produce_request;
 use crate::command_line::{Ran, run_at};

@@ -6,7 +6,9 @@ use super::alter_configs::{
 use super::request::{Context, Head, Progress};
 use crate::io::Pieces;
 use crate::metadata::{ConfigEdit, ConfigStep, Refusal, Resource};
+use crate::security::Operation;
 use crate::wire::{DecodeError, IncrementalAlterConfigsProperty, IncrementalAlterConfigsRequest};
+use millstream_client::internal::SCHEMA_ID_FLOOR;
 
 pub(super) fn begin(
     context: &mut Context<'_>,
@@ -25,7 +27,7 @@ pub(super) fn begin(
         });
         let edit = check_names(settings)
             .and_then(|()| check_resource(context, &named))
-            .and_then(|()| alter_configs::authorize(context, &named))
+            .and_then(|()| authorize(context, &named, &resource.configs))
             .and_then(|()| steps(&resource.configs));
         (named, edit)
     });
@@ -38,6 +40,23 @@ pub(super) fn begin(
         validate_only,
         true,
     ))
+}
+
+/// A broker's schema registry raises its id floor with ClusterAction alone.
+fn authorize(
+    context: &Context<'_>,
+    resource: &Resource,
+    configs: &[IncrementalAlterConfigsProperty<'_>],
+) -> Result<(), Refusal> {
+    let raises_floor =
+        matches!(configs, [it] if &*it.name == SCHEMA_ID_FLOOR && it.config_operation == SET);
+    if raises_floor
+        && *resource == Resource::cluster()
+        && context.may_on_cluster(Operation::ClusterAction)
+    {
+        return Ok(());
+    }
+    alter_configs::authorize(context, resource)
 }
 
 fn steps(configs: &[IncrementalAlterConfigsProperty<'_>]) -> Result<ConfigEdit, Refusal> {

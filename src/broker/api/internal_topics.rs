@@ -35,7 +35,7 @@ pub(super) fn made_on_the_way(context: &Context<'_>, name: String) -> NewTopic {
         OFFSETS_TOPIC_NAME => return offsets_topic(config, image),
         txn::TOPIC_NAME => return transaction_log(config, image),
         share_state::TOPIC_NAME => return share_state_log(config, image),
-        metadata::SCHEMAS_TOPIC_NAME if config.registry_address().is_some() => {
+        name if name == config.registry_topic() && config.registry_address().is_some() => {
             return schemas_topic(config, image);
         }
         _ => {}

@@ -8,7 +8,7 @@ use super::peers::{PeerContext, Peers};
 use crate::controller::admin::{AdminAnswer, AdminAsk};
 use crate::io::Pieces;
 use crate::mail::{Answer, Outbox};
-use crate::metadata::{CreatedTopic, Image, NewTopic, Refusal};
+use crate::metadata::{ConfigEdit, ConfigStep, CreatedTopic, Image, NewTopic, Refusal, Resource};
 use crate::prelude::*;
 use crate::security::Requester;
 use crate::sorted::SortedMap;
@@ -16,7 +16,9 @@ use crate::types::{NodeId, Now, ProducerId, ReturnTo};
 use crate::wire::{
     AllocateProducerIdsRequest, AllocateProducerIdsResponse, Body, CreateTopic, CreateTopicConfig,
     CreateTopicsRequest, CreateTopicsResponse, DecodeError, EnvelopeResponse, ErrorCode,
-    decode_response, encode_request,
+    IncrementalAlterConfigsProperty, IncrementalAlterConfigsRequest,
+    IncrementalAlterConfigsResource, IncrementalAlterConfigsResponse, decode_response,
+    encode_request,
 };
 use bytes::Bytes;
 use millstream_formats::internal::DescribeBalancerRequest;
@@ -26,6 +28,7 @@ use std::sync::Arc;
 
 const CREATE_TOPICS: i16 = 7;
 const ENVELOPE: i16 = 0;
+const INCREMENTAL_ALTER_CONFIGS: i16 = 1;
 
 /// How long a client waits for a controller, in microseconds.
 const PATIENCE_US: u64 = 30_000_000;
@@ -59,6 +62,12 @@ pub(super) enum Wish {
         topics: Vec<NewTopic>,
         /// The client whose rights and quota apply, with its id; otherwise this broker's do.
         client: Option<Box<(Requester, Option<Arc<str>>)>>,
+    },
+    /// A default for all brokers, which this broker sets with its own rights.
+    ClusterSetting {
+        from: ReturnTo,
+        name: String,
+        value: String,
     },
     /// A block of producer ids.
     ProducerIds,
@@ -117,6 +126,20 @@ impl Decisions {
                     topics,
                     client,
                 };
+                self.waiting
+                    .push_back((now.monotonic_us + TOPICS_PATIENCE_US, wish));
+            }
+            AdminAsk::AlterConfigs {
+                ref changes,
+                validate_only: false,
+            } if client.is_none()
+                && let [change] = &changes[..]
+                && change.resource == Resource::cluster()
+                && let ConfigEdit::Each(steps) = &change.edit
+                && let [(name, ConfigStep::Set(value))] = &steps[..] =>
+            {
+                let (name, value) = (name.clone(), value.clone());
+                let wish = Wish::ClusterSetting { from, name, value };
                 self.waiting
                     .push_back((now.monotonic_us + TOPICS_PATIENCE_US, wish));
             }
@@ -242,6 +265,11 @@ impl Decisions {
                     let frame = peers.frame(controller, CREATE_TOPICS, &request);
                     peers.send(controller, frame, Question::Decision(wish), context);
                 }
+                (Wish::ClusterSetting { name, value, .. }, Some(controller)) => {
+                    let request = setting_request(name, value);
+                    let frame = peers.frame(controller, INCREMENTAL_ALTER_CONFIGS, &request);
+                    peers.send(controller, frame, Question::Decision(wish), context);
+                }
                 (Wish::ProducerIds, _) => {
                     let request = AllocateProducerIdsRequest {
                         broker_id: node.0,
@@ -316,6 +344,18 @@ impl Decisions {
                 let answer = AdminAnswer::Created(created(&response));
                 self.made.push((now.monotonic_us + KNOWN_US, from, answer));
             }
+            Wish::ClusterSetting { from, .. } => {
+                let decoded = decode_response::<IncrementalAlterConfigsResponse<'_>>(
+                    frame.chunks(),
+                    INCREMENTAL_ALTER_CONFIGS,
+                );
+                let result = decoded
+                    .as_ref()
+                    .ok()
+                    .and_then(|(_, it)| it.responses.first());
+                let code = result.map_or(ErrorCode::UNKNOWN_SERVER_ERROR, |it| it.error_code);
+                out.answer(from, setting_answer(code));
+            }
             Wish::ProducerIds => unreachable!("producer ids are requested through the link"),
         }
         Ok(())
@@ -348,6 +388,9 @@ impl Decisions {
                 let answer = AdminAnswer::Created(results.collect());
                 out.answer(from, Answer::Admin(answer));
             }
+            Wish::ClusterSetting { from, .. } => {
+                out.answer(from, setting_answer(ErrorCode::REQUEST_TIMED_OUT))
+            }
             Wish::ProducerIds => {
                 self.is_asked_for_ids = false;
                 for to in self.wanted_ids.drain(..) {
@@ -371,6 +414,32 @@ fn unwrap_envelope<'a>(envelope: &'a EnvelopeResponse<'_>) -> Option<&'a [u8]> {
         .response_data
         .as_deref()
         .filter(|_| envelope.error_code == ErrorCode::NONE)
+}
+
+fn setting_request<'a>(name: &'a str, value: &'a str) -> IncrementalAlterConfigsRequest<'a> {
+    const SET: i8 = 0;
+    let property = IncrementalAlterConfigsProperty {
+        name: name.into(),
+        config_operation: SET,
+        value: Some(value.into()),
+    };
+    let resource = IncrementalAlterConfigsResource {
+        resource_type: Resource::BROKER,
+        resource_name: "".into(),
+        configs: vec![property],
+    };
+    IncrementalAlterConfigsRequest {
+        resources: vec![resource],
+        validate_only: false,
+    }
+}
+
+fn setting_answer(code: ErrorCode) -> Answer {
+    let result = match code {
+        ErrorCode::NONE => Ok(()),
+        _ => Err(Refusal::new(code, code.message())),
+    };
+    Answer::Admin(AdminAnswer::Configured(vec![(Resource::cluster(), result)]))
 }
 
 fn creation(topics: &[NewTopic]) -> CreateTopicsRequest<'_> {

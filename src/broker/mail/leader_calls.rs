@@ -88,6 +88,10 @@ pub(crate) struct CreateTopic {
     pub(crate) topic: NewTopic,
 }
 
+/// Has the controller record that no new schema may get an id below this one.
+#[derive(Clone, Debug)]
+pub(crate) struct RaiseSchemaIdFloor(pub(crate) i32);
+
 /// Any call.
 #[derive(Clone, Debug)]
 pub(crate) enum LeaderAsk {
@@ -97,6 +101,7 @@ pub(crate) enum LeaderAsk {
     EpochEnd(FindEpochEnd),
     Fetch(FetchBatches, Option<Selection>),
     CreateTopic(CreateTopic),
+    SchemaIdFloor(RaiseSchemaIdFloor),
 }
 
 impl LeaderAsk {
@@ -108,7 +113,7 @@ impl LeaderAsk {
             LeaderAsk::ListOffset(call) => Some(call.partition),
             LeaderAsk::EpochEnd(call) => Some(call.partition),
             LeaderAsk::Fetch(call, _) => Some(call.partition),
-            LeaderAsk::CreateTopic(_) => None,
+            LeaderAsk::CreateTopic(_) | LeaderAsk::SchemaIdFloor(_) => None,
         }
     }
 }
@@ -161,5 +166,6 @@ leader_calls! {
     FindEpochEnd: |it| LeaderAsk::EpochEnd(it), LeaderReply::EpochEnd(end) => end: (LeaderEpoch, Offset);
     FetchBatches: |it| LeaderAsk::Fetch(it, None), LeaderReply::Fetched(fetched) => fetched: FetchedBatches;
     FetchRecords: |it| LeaderAsk::Fetch(it.fetch, Some(it.selection)), LeaderReply::Fetched(fetched) => fetched: FetchedBatches;
+    RaiseSchemaIdFloor: |it| LeaderAsk::SchemaIdFloor(it), LeaderReply::Done => {}: ();
     CreateTopic: |it| LeaderAsk::CreateTopic(it), LeaderReply::Done => {}: ();
 }

@@ -240,7 +240,7 @@ fn add_topic(
             ("segment.bytes", &segment_bytes),
         ],
         txn::TOPIC_NAME => &[("cleanup.policy", "compact")],
-        METADATA_TOPIC | SCHEMAS_TOPIC_NAME => &[
+        _ if [METADATA_TOPIC, SCHEMAS_TOPIC_NAME, config.registry_topic()].contains(&name) => &[
             ("cleanup.policy", "delete"),
             ("retention.ms", "-1"),
             ("retention.bytes", "-1"),

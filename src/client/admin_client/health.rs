@@ -49,6 +49,9 @@ pub struct Health {
     pub clock_ahead_ms: u64,
     /// How far it is behind the time that has passed, or the other brokers.
     pub clock_behind_ms: u64,
+    /// The memory budget of its schema registry in bytes, if the schemas have used it up.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub exhausted_registry_bytes: Option<u64>,
     /// Its work with remote storage.
     pub remote: RemoteHealth,
 }
@@ -213,6 +216,9 @@ impl Health {
             .min();
         self.clock_ahead_ms = self.clock_ahead_ms.max(other.clock_ahead_ms);
         self.clock_behind_ms = self.clock_behind_ms.max(other.clock_behind_ms);
+        self.exhausted_registry_bytes = self
+            .exhausted_registry_bytes
+            .or(other.exhausted_registry_bytes);
         let (remote, other) = (&mut self.remote, &other.remote);
         remote.failing_partitions += other.failing_partitions;
         remote.last_error = remote

@@ -142,7 +142,7 @@ impl ActiveController {
                 if config.is_broker() && !decision.records.is_empty() {
                     let schemas = config.registry_address().map(|_| {
                         (
-                            crate::metadata::SCHEMAS_TOPIC_NAME,
+                            config.registry_topic(),
                             config.offsets_topic_replication_factor,
                         )
                     });

@@ -2,8 +2,7 @@
 
 use crate::config::{BrokerConfig, Controllers};
 use crate::metadata::{
-    Image, NewTopic, OFFSETS_TOPIC_NAME, SCHEMAS_TOPIC_NAME, SHARE_STATE_TOPIC_NAME,
-    TRANSACTIONS_TOPIC_NAME,
+    Image, NewTopic, OFFSETS_TOPIC_NAME, SHARE_STATE_TOPIC_NAME, TRANSACTIONS_TOPIC_NAME,
 };
 use crate::prelude::*;
 
@@ -77,7 +76,7 @@ pub fn share_state_log(config: &BrokerConfig, image: &Image) -> NewTopic {
     new_topic(SHARE_STATE_TOPIC_NAME, partitions, factor, &configs)
 }
 
-/// `_schemas`. An id that is lost is given again, so neither a power failure nor an election may lose a record.
+/// `_schemas`. Records cannot be decoded without their schemas, so neither a power failure nor an election may lose one.
 pub fn schemas_topic(config: &BrokerConfig, image: &Image) -> NewTopic {
     let configs = [
         ("cleanup.policy", "compact"),
@@ -92,7 +91,7 @@ pub fn schemas_topic(config: &BrokerConfig, image: &Image) -> NewTopic {
         "offsets.topic.replication.factor",
         config.offsets_topic_replication_factor,
     );
-    new_topic(SCHEMAS_TOPIC_NAME, 1, factor, &configs)
+    new_topic(config.registry_topic(), 1, factor, &configs)
 }
 
 /// In a cluster, a factor that is set holds as in Kafka: creation fails until there are enough brokers. A single node,

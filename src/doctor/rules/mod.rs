@@ -10,6 +10,7 @@ mod lag;
 mod manual;
 mod mirrors;
 mod quorum;
+mod registry;
 mod replicas;
 mod replication;
 mod shares;
@@ -142,6 +143,8 @@ kinds! {
     StoppedMirror "stopped_mirror" UnavailableReplicas Critical "cluster";
     /// A mirror is a minute behind, or its topics, group offsets or ACLs do not follow\*
     LaggingMirror "lagging_mirror" GrowingLag Warning "cluster";
+    /// The schema registry has used up its [memory](registry.md#memory)\*
+    FullSchemaRegistry "full_schema_registry" UnavailableReplicas Critical "broker";
     /// `doctor` cannot reach an advertised address
     UnreachableBroker "unreachable_broker" AdvertisedAddress Critical "broker";
     /// Clients bootstrap, but never reach an advertised address\*
@@ -178,6 +181,7 @@ const RULES: &[fn(&Observation) -> Vec<Finding>] = &[
     replicas::offline,
     clients::unreachable_brokers,
     clients::stranded,
+    registry::full,
     transactions::blocking,
     shares::blocked_windows,
     shares::failing_dead_letters,
@@ -203,6 +207,7 @@ pub(crate) fn reported(seen: &Observation) -> Vec<Finding> {
         replicas::doubted_starts,
         replicas::offline,
         tiers::remote_storage,
+        registry::full,
     ];
     rules.iter().flat_map(|rule| rule(seen)).collect()
 }

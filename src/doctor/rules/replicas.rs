@@ -5,7 +5,7 @@ use super::health::last_scrub;
 use crate::finding::Finding;
 use crate::observation::{Observation, Topic};
 use crate::text::{count, list};
-use millstream_client::internal::{OfflineReason, OffsetRange};
+use millstream_client::internal::{InternalTopic, OfflineReason, OffsetRange};
 use std::collections::BTreeSet;
 
 pub(super) fn corrupt_records(seen: &Observation) -> Vec<Finding> {
@@ -19,6 +19,12 @@ pub(super) fn corrupt_records(seen: &Observation) -> Vec<Finding> {
              the first range with `millstream groups reset GROUP --topic {topic}:{partition} --to-offset {next} --execute`, \
              and `millstream topics delete-records {topic} -p {partition} --before {next}` gives it up WITH ALL OLDER RECORDS."
         );
+        let fix = match InternalTopic::named(topic) {
+            Some(InternalTopic::Schemas) => "Start any replica that is down: the broker copies them from one that has them intact. If \
+                none has, the schema registry skips them: import those schemas again (docs/registry.md, \"Lost schemas\")."
+                .to_owned(),
+            _ => fix,
+        };
         let finding = Finding::new(Kind::CorruptRecords, &node.to_string(), problem)
             .evidence(ranges.iter().map(ToString::to_string))
             .evidence([last_scrub(&broker.health, seen.now_ms)]);

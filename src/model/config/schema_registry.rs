@@ -11,6 +11,7 @@ use std::sync::Arc;
 
 const LISTENER: &str = "millstream.schema.registry.listener";
 const SECURITY: &str = "millstream.schema.registry.security.listener.name";
+const TOPIC: &str = "millstream.schema.registry.topic";
 
 /// The parts of a topic's records that must have a registered schema id.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
@@ -99,6 +100,11 @@ pub impl BrokerConfig {
     /// Where the registry listens. A node that is only a controller has none.
     fn registry_address(&self) -> Option<Address> {
         Address::parse(self.value(LISTENER)?).filter(|_| self.is_broker())
+    }
+
+    /// The topic that holds the registry's state.
+    fn registry_topic(&self) -> &str {
+        self.value(TOPIC).expect("it has a default").trim()
     }
 
     /// The Kafka listener whose TLS settings and users the registry shares.

@@ -14,6 +14,7 @@ use crate::mutation::{Mutation, planted};
 use crate::sorted::{SortedMap, SortedSet};
 use crate::types::NodeId;
 use crate::wire::{ClearElrRecord, ErrorCode, MetadataRecord, PartitionChangeRecord};
+use millstream_client::internal::SCHEMA_ID_FLOOR;
 
 /// The changes of one resource's settings. A resource is changed as a whole or not at all.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -175,6 +176,11 @@ fn edited(
     let mut values = Vec::with_capacity(steps.len());
     for (name, step) in steps {
         let value = match step {
+            // Brokers raise it concurrently, so their requests may arrive out of order.
+            ConfigStep::Set(value) if name == SCHEMA_ID_FLOOR => {
+                let both = current.get(name).into_iter().chain([value]);
+                both.max_by_key(|it| it.trim().parse::<i32>().ok()).cloned()
+            }
             ConfigStep::Set(value) => Some(value.clone()),
             ConfigStep::Delete => None,
             ConfigStep::Append(more) => {

@@ -190,8 +190,12 @@ impl Call {
         self.object(Code::Unprocessable)
     }
 
-    pub fn mode(&self) -> Result<Mode> {
+    /// `None` for a null, which clears the mode.
+    pub fn mode(&self) -> Result<Option<Mode>> {
         let settings = self.settings()?;
+        if settings.get("mode").is_some_and(Value::is_null) {
+            return Ok(None);
+        }
         let name = settings
             .get("mode")
             .and_then(Value::as_str)
@@ -200,7 +204,7 @@ impl Call {
             Ok(Mode::Forward) | Err(_) => Err(Code::InvalidMode.because(
                 "Invalid mode. Valid values are READWRITE, READONLY, READONLY_OVERRIDE and IMPORT.",
             )),
-            Ok(mode) => Ok(mode),
+            Ok(mode) => Ok(Some(mode)),
         }
     }
 }

@@ -5,6 +5,7 @@ use crate::contract::{Metadata, RuleSet};
 use crate::decide::Context;
 use crate::failure::{Code, Failure, Result};
 use crate::limits::RESPONSE_BYTES_MAX;
+use crate::memory::Allowance;
 use crate::schema::{Content, Reference};
 use crate::state::Version;
 use millstream_schemas::SchemaId;
@@ -17,13 +18,17 @@ pub fn reply(value: &impl Serialize) -> Result<Reply> {
     Ok(serde_json::to_vec(value).expect("the keys of maps are strings"))
 }
 
-pub fn list<T: Serialize>(items: impl Iterator<Item = T>) -> Result<Reply> {
+pub fn list<T: Serialize>(allowance: &Allowance, items: impl Iterator<Item = T>) -> Result<Reply> {
     let mut out = vec![b'['];
     for item in items {
         if out.len() > 1 {
             out.push(b',');
         }
         serde_json::to_writer(&mut out, &item).expect("the keys of maps are strings");
+        // The next item may double the buffer.
+        allowance
+            .admit(2 * out.len())
+            .map_err(|why| Code::NeedsMemory.because(why))?;
         if out.len() >= RESPONSE_BYTES_MAX {
             return Err(Code::NotPermitted.because(format!(
                 "The list has more than {} MiB; read it in parts, with offset and limit",
@@ -145,7 +150,8 @@ mod tests {
     #[test]
     fn an_endless_list_is_refused() {
         let item = RawValue::from_string("1".repeat(10_000)).unwrap();
-        let failure = super::list(std::iter::repeat(&item)).unwrap_err();
+        let allowance = super::Allowance::new(0, usize::MAX);
+        let failure = super::list(&allowance, std::iter::repeat(&item)).unwrap_err();
         assert!(failure.message.contains("offset and limit"));
     }
 }

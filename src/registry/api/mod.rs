@@ -12,8 +12,9 @@ use crate::decide::{Context, Plan};
 use crate::failure::{Code, Failure, Result};
 use crate::registry::{Registry, Visit};
 use crate::schema::TypeName;
+use crate::state::LATEST;
 use call::version_number;
-use documents::{Reply, list, reply};
+use documents::{Reply, reply};
 use serde_json::{Map, Value, json};
 
 /// The body of a successful response.
@@ -31,13 +32,27 @@ pub fn handle(registry: &Registry, visit: &Visit, call: &Call) -> Result<Reply> 
     };
     match (method, &path[..]) {
         ("GET" | "POST", []) => reply(&json!({})),
-        ("GET", ["contexts"]) => list(call.page(["."].iter(), usize::MAX)?),
+        ("GET", ["contexts"]) => reply(&Vec::from_iter(call.page(["."].iter(), usize::MAX)?)),
         ("GET", ["subjects"]) => route.read(|cx| subjects::list_subjects(cx, call)),
         ("GET", ["schemas"]) => route.read(|cx| schemas::list_schemas(cx, call)),
-        ("GET", ["schemas", "types"]) => list(TypeName::supported()),
-        (_, [] | ["contexts" | "subjects" | "schemas"] | ["schemas", "types"]) => {
-            Err(route.wrong_method())
+        ("GET", ["schemas", "types"]) => reply(&Vec::from_iter(TypeName::supported())),
+        ("GET", ["v1", "metadata", "id"]) => {
+            let clusters = json!({
+                "kafka-cluster": registry.cluster_id()?,
+                "schema-registry-cluster": "schema-registry",
+            });
+            reply(&json!({ "scope": { "path": [], "clusters": clusters } }))
         }
+        ("GET", ["v1", "metadata", "version"]) => {
+            reply(&json!({ "version": env!("CARGO_PKG_VERSION"), "commitId": "unknown" }))
+        }
+        (
+            _,
+            []
+            | ["contexts" | "subjects" | "schemas"]
+            | ["schemas", "types"]
+            | ["v1", "metadata", "id" | "version"],
+        ) => Err(route.wrong_method()),
         (_, ["subjects", subject, rest @ ..]) => route.subject(call::subject(subject)?, rest),
         (_, ["schemas", kind @ ("ids" | "guids"), id, rest @ ..]) => route.schema(kind, id, rest),
         (_, ["compatibility", "subjects", subject, "versions", rest @ ..]) if rest.len() <= 1 => {
@@ -95,7 +110,7 @@ impl Route<'_> {
         match (self.method, rest) {
             ("POST", []) => {
                 let request = call.registration()?;
-                self.read(|cx| {
+                self.registry.read_known(self.visit, &|cx| {
                     subjects::look_up(cx, call, cx.state.resolve_alias(name), &request.submitted)
                 })
             }
@@ -111,7 +126,7 @@ impl Route<'_> {
             }
             ("POST", ["versions"]) => {
                 let request = call.registration()?;
-                self.write(|cx| {
+                self.registry.register(self.visit, &|cx| {
                     subjects::register(cx, call, cx.state.resolve_alias(name), &request)
                 })
             }
@@ -131,7 +146,12 @@ impl Route<'_> {
                     _ => return Err(no_route()),
                 };
                 let number = version_number(number)?;
-                self.read(|cx| answer(cx, call, cx.state.resolve_alias(name), number))
+                let answer =
+                    |cx: &Context<'_>| answer(cx, call, cx.state.resolve_alias(name), number);
+                match number == LATEST || part == ["referencedby"] {
+                    true => self.read(answer),
+                    false => self.registry.read_known(self.visit, &answer),
+                }
             }
             (_, ["versions", _, "tags"]) => {
                 Err(Failure::unsupported("editing the tags in a schema"))
@@ -212,7 +232,9 @@ impl Route<'_> {
         match self.method {
             "GET" => self.read(|cx| document(cx.mode(subject, self.call.flag("defaultToGlobal"))?)),
             "PUT" => {
-                let mode = self.call.mode()?;
+                let Some(mode) = self.call.mode()? else {
+                    return self.write(|cx| clear_mode(cx, subject));
+                };
                 self.write(|cx| {
                     cx.set_mode(subject, mode, self.call.flag("force"))?
                         .try_map(document)
@@ -225,6 +247,15 @@ impl Route<'_> {
             _ => Err(self.wrong_method()),
         }
     }
+}
+
+/// Unlike a deletion, it succeeds if there is no mode.
+fn clear_mode(cx: &Context<'_>, subject: Option<&str>) -> Result<Plan<Reply>> {
+    let plan = match cx.delete_mode(subject) {
+        Err(failure) if failure.code == Code::SubjectNotFound => Plan::unchanged(Mode::default()),
+        other => other?,
+    };
+    plan.try_map(|_| reply(&json!({})))
 }
 
 /// The response to an update names the level as the request does.

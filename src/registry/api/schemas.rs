@@ -90,12 +90,15 @@ fn listed<'a>(
 
 pub fn subjects(cx: &Context<'_>, call: &Call, id: SchemaId) -> Result<Reply> {
     let names: BTreeSet<&str> = listed(cx, call, id)?.map(|(subject, _)| subject).collect();
-    list(call.page(names.iter(), usize::MAX)?)
+    list(cx.allowance, call.page(names.iter(), usize::MAX)?)
 }
 
 pub fn versions(cx: &Context<'_>, call: &Call, id: SchemaId) -> Result<Reply> {
     let page = call.page(listed(cx, call, id)?, usize::MAX)?;
-    list(page.map(|(subject, version)| json!({ "subject": subject, "version": version.number })))
+    list(
+        cx.allowance,
+        page.map(|(subject, version)| json!({ "subject": subject, "version": version.number })),
+    )
 }
 
 /// The id in each context that has the GUID.
@@ -143,6 +146,7 @@ pub fn list_schemas(cx: &Context<'_>, call: &Call) -> Result<Reply> {
         rule_type.is_none_or(|name| it.content().contract.has_rule_of_type(name))
     });
     list(
+        cx.allowance,
         call.page(versions, SCHEMAS_PER_PAGE)?
             .map(|(subject, version)| {
                 let mut document = Document::new(call, subject, version);

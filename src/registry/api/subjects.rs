@@ -29,7 +29,7 @@ pub fn list_subjects(cx: &Context<'_>, call: &Call) -> Result<Reply> {
     let names = selected
         .map(|(name, _)| name)
         .filter(|name| cx.may_read(name));
-    list(call.page(names, usize::MAX)?)
+    list(cx.allowance, call.page(names, usize::MAX)?)
 }
 
 pub fn list_versions(cx: &Context<'_>, call: &Call, subject: &str) -> Result<Reply> {
@@ -40,7 +40,7 @@ pub fn list_versions(cx: &Context<'_>, call: &Call, subject: &str) -> Result<Rep
         true if as_negative => Some(-version.number),
         is_deleted => (as_negative || is_selected(is_deleted)).then_some(version.number),
     });
-    list(call.page(numbers, usize::MAX)?)
+    list(cx.allowance, call.page(numbers, usize::MAX)?)
 }
 
 fn readable<'a>(
@@ -73,7 +73,7 @@ pub fn referrers(cx: &Context<'_>, call: &Call, subject: &str, number: i32) -> R
         .referrers(subject, cx.version(subject, number, true)?.number);
     let selected = referrers.filter(|(_, version)| with_deleted || !version.is_deleted);
     let ids: BTreeSet<i32> = selected.map(|(_, version)| version.id).collect();
-    list(call.page(ids.iter(), usize::MAX)?)
+    list(cx.allowance, call.page(ids.iter(), usize::MAX)?)
 }
 
 /// The latest version whose metadata has all the given properties.
@@ -112,13 +112,14 @@ pub fn register(
     call: &Call,
     subject: &str,
     request: &Registration,
-) -> Result<Plan<Reply>> {
+) -> Result<Plan<(i32, Reply)>> {
     cx.register(subject, request)?.try_map(|version| {
         let mut document = Document::formatted(cx, call, subject, &version)?;
         document.subject = None;
-        match call.wants_details || call.value("format").is_some() {
+        let body = match call.wants_details || call.value("format").is_some() {
             true => reply(&document),
             false => reply(&json!({ "id": version.id })),
-        }
+        };
+        Ok((version.id, body?))
     })
 }

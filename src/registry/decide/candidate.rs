@@ -9,6 +9,7 @@ use crate::contract::Contract;
 use crate::failure::{Code, Failure, Result};
 use crate::host::Operation;
 use crate::limits::{NAME_BYTES_MAX, REFERENCES_MAX};
+use crate::memory::Allowance;
 use crate::schema::{Content, Fingerprint, MeaningHash, Reference, Schema, in_default_context};
 use crate::state::{LATEST, Version};
 use millstream_schemas::{Dependency, Meaning, ParsedSchema};
@@ -29,6 +30,7 @@ pub struct Submitted {
 pub(super) struct Candidate<'a> {
     pub content: Content,
     pub normalize: bool,
+    allowance: &'a Allowance,
     sources: Sources<'a>,
     parsed: OnceCell<Result<Parsed>>,
 }
@@ -46,6 +48,9 @@ impl Candidate<'_> {
             let Content { kind, text, .. } = &self.content;
             let parser = kind.parser().map_err(Failure::invalid_schema)?;
             let dependencies = borrow(&self.sources);
+            self.allowance
+                .admit_schema(parser, text, &dependencies)
+                .map_err(Failure::invalid_schema)?;
             let (schema, flaw) = match ParsedSchema::parse(parser, text, &dependencies) {
                 Ok(schema) => (schema, None),
                 Err(flaw) => match ParsedSchema::parse_stored(parser, text, &dependencies) {
@@ -159,6 +164,7 @@ impl<'a> Context<'a> {
         Ok(Candidate {
             normalize: normalize || config.normalize == Some(true),
             content,
+            allowance: self.allowance,
             sources,
             parsed: OnceCell::new(),
         })
@@ -342,7 +348,10 @@ impl<'a> Context<'a> {
     pub fn parse_stored(&self, content: &Content) -> std::result::Result<ParsedSchema, String> {
         let mut sources = Vec::new();
         self.collect(content, &mut Vec::new(), &mut sources)?;
-        ParsedSchema::parse_stored(content.kind.parser()?, &content.text, &borrow(&sources))
+        let (parser, dependencies) = (content.kind.parser()?, borrow(&sources));
+        self.allowance
+            .admit_schema(parser, &content.text, &dependencies)?;
+        ParsedSchema::parse_stored(parser, &content.text, &dependencies)
     }
 
     pub(super) fn target(&self, reference: &Reference) -> std::result::Result<&'a Version, String> {

@@ -13,13 +13,15 @@ pub use register::Registration;
 use crate::config::Mode;
 use crate::failure::{Code, Failure, Result};
 use crate::host::{Caller, NewRecord};
-use crate::limits::{NAME_BYTES_MAX, STATE_BYTES_MAX};
+use crate::limits::NAME_BYTES_MAX;
+use crate::memory::Allowance;
 use crate::state::{State, Version};
 use std::cell::OnceCell;
 
 /// What a decision depends on.
 pub struct Context<'a> {
     pub state: &'a State,
+    pub allowance: &'a Allowance,
     caller: &'a dyn Caller,
     /// Whether the request's time is over. Loops that parse schemas ask it.
     is_late: &'a dyn Fn() -> bool,
@@ -36,7 +38,7 @@ pub struct Plan<T> {
 }
 
 impl<T> Plan<T> {
-    fn unchanged(answer: T) -> Plan<T> {
+    pub fn unchanged(answer: T) -> Plan<T> {
         Plan {
             answer,
             records: Vec::new(),
@@ -56,11 +58,13 @@ impl<T> Plan<T> {
 impl<'a> Context<'a> {
     pub fn new(
         state: &'a State,
+        allowance: &'a Allowance,
         caller: &'a dyn Caller,
         is_late: &'a dyn Fn() -> bool,
     ) -> Context<'a> {
         Context {
             state,
+            allowance,
             caller,
             is_late,
             may_read_shared: OnceCell::new(),
@@ -106,10 +110,10 @@ impl<'a> Context<'a> {
     /// Checks that the state may get an entry for this subject.
     fn check_room(&self, subject: &str) -> Result<()> {
         check_name(subject)?;
-        if self.state.bytes() >= STATE_BYTES_MAX {
+        if self.state.bytes() >= self.allowance.state_bytes {
             return Err(Code::NotPermitted.because(format!(
-                "The registry holds {} MiB, which is its limit; delete subjects permanently",
-                STATE_BYTES_MAX >> 20
+                "The registry holds {} MiB, which is its limit; delete subjects permanently, or raise millstream.schema.registry.memory.bytes",
+                self.allowance.state_bytes >> 20
             )));
         }
         Ok(())

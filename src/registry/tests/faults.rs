@@ -58,6 +58,18 @@ impl SchemasTopic for Scripted {
         }
     }
 
+    fn id_floor(&self) -> i32 {
+        self.topic.id_floor()
+    }
+
+    fn raise_id_floor(&self, floor: i32, waits: bool) {
+        self.topic.raise_id_floor(floor, waits);
+    }
+
+    fn cluster_id(&self) -> Result<String, TopicError> {
+        self.topic.cluster_id()
+    }
+
     fn other_registry(&self) -> Result<Option<String>, TopicError> {
         self.topic.other_registry()
     }
@@ -291,7 +303,7 @@ fn a_truncated_topic_is_read_again_and_its_lost_ids_stay_used() {
 }
 
 #[test]
-fn a_recreated_topic_is_a_new_registry() {
+fn a_recreated_topic_without_an_id_floor_is_a_new_registry() {
     let (topic, client) = start();
     store(&topic, "old", 1, 9, numbered(1));
     client.registry.follow().unwrap();

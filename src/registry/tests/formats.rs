@@ -381,8 +381,14 @@ fn an_id_with_two_schemas_is_reported() {
     store(&topic, "b", 1, 1, numbered(1));
     store(&topic, "c", 1, 1, numbered(2));
     client.registry.follow().unwrap();
-    let stats = client.registry.stats();
-    assert_eq!((stats.warnings, stats.skipped_records), (1, 0));
+    assert_eq!(client.registry.stats().skipped_records, 0);
+    let (records, mut state) = (topic.log().records.clone(), crate::state::State::default());
+    let parsed = records.iter().zip(crate::record::parse_all(&records));
+    let warnings = Vec::from_iter(parsed.filter_map(|(record, it)| state.apply(record, it)));
+    assert_eq!(
+        warnings,
+        ["its id 1 already names another schema, of the subject a"]
+    );
 }
 
 #[test]

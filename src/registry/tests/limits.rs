@@ -168,7 +168,8 @@ fn a_comparison_ends_with_the_requests_time() {
         content: state.versions("s")[0].content().clone(),
         normalize: false,
     };
-    let context = Context::new(&state, &User(None), &|| true);
+    let allowance = crate::memory::Allowance::new(usize::MAX, usize::MAX);
+    let context = Context::new(&state, &allowance, &User(None), &|| true);
     assert_eq!(
         context
             .test_compatibility("s", &submitted, None)

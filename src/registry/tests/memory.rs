@@ -20,6 +20,9 @@ pub struct Log {
     pub is_down: bool,
     pub other_registry: Option<String>,
     pub reads: usize,
+    pub corrupt: Option<i64>,
+    /// `None` without a controller, so that only the topic protects its ids.
+    pub id_floor: Option<i32>,
 }
 
 impl Memory {
@@ -76,15 +79,21 @@ impl SchemasTopic for Memory {
         } else {
             &[]
         };
-        let count = rest.len().min(if log.page == 0 { 1000 } else { log.page });
+        let is_corrupt = log.corrupt == Some(from);
+        let intact = rest.iter().take_while(|it| Some(it.offset) != log.corrupt);
+        let count = intact
+            .take(if log.page == 0 { 1000 } else { log.page })
+            .count();
         Ok(log.exists.then(|| Fetched {
             topic_id: [log.id; 16],
             leader_epoch: log.epoch,
             log_start: log.start,
             high_watermark: log.end,
-            id_floor: 0,
+            lost_records: 0,
+            is_corrupt,
             records: rest[..count].to_vec(),
             next_offset: match rest.get(count) {
+                _ if is_corrupt => from + 1,
                 Some(next) => next.offset,
                 None if is_inside => log.end,
                 None => from,
@@ -102,6 +111,19 @@ impl SchemasTopic for Memory {
             log.push(record.key.clone(), record.value.clone());
         }
         Ok(())
+    }
+
+    fn id_floor(&self) -> i32 {
+        self.log().id_floor.unwrap_or(0)
+    }
+
+    fn raise_id_floor(&self, floor: i32, _: bool) {
+        let mut log = self.log();
+        log.id_floor = log.id_floor.map(|it| it.max(floor));
+    }
+
+    fn cluster_id(&self) -> Result<String, TopicError> {
+        Ok("cluster".into())
     }
 
     fn other_registry(&self) -> Result<Option<String>, TopicError> {

@@ -1,14 +1,17 @@
 //! Tests of the whole package, through its router and on a topic in memory.
 
+mod budgets;
 mod contracts;
 mod faults;
 mod formats;
 mod limits;
 mod lookups;
 mod memory;
+mod outages;
 mod race;
 mod rights;
 mod routes;
+mod server;
 
 use crate::{Caller, Operation, Registry, Resource, SchemasTopic, Settings};
 use axum::Router;
@@ -92,13 +95,17 @@ fn runtime() -> tokio::runtime::Runtime {
 
 impl Client {
     fn new(topic: impl SchemasTopic + 'static, timeout: Duration) -> Client {
-        let registry = Registry::new(
-            Box::new(topic),
+        Client::with_settings(
+            topic,
             Settings {
                 timeout,
                 ..Settings::default()
             },
-        );
+        )
+    }
+
+    fn with_settings(topic: impl SchemasTopic + 'static, settings: Settings) -> Client {
+        let registry = Registry::new(Box::new(topic), settings);
         Client {
             router: registry.routes(),
             registry,

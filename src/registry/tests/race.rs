@@ -154,6 +154,18 @@ impl SchemasTopic for Faulty {
         }
     }
 
+    fn id_floor(&self) -> i32 {
+        world(|world| world.topic.id_floor())
+    }
+
+    fn raise_id_floor(&self, floor: i32, waits: bool) {
+        world(|world| world.topic.raise_id_floor(floor, waits));
+    }
+
+    fn cluster_id(&self) -> Result<String, TopicError> {
+        world(|world| world.topic.cluster_id())
+    }
+
     fn other_registry(&self) -> Result<Option<String>, TopicError> {
         Ok(None)
     }
@@ -293,6 +305,7 @@ fn run(seed: u64) -> BTreeMap<&'static str, usize> {
         ..World::default()
     });
     world(|world| world.topic.log().page = 2 + seed as usize % 8);
+    world(|world| world.topic.log().id_floor = (seed % 2 == 1).then_some(0));
     for _ in 0..80 {
         serve_one();
         // A tombstone outlives every request, and every load that is not interrupted.

@@ -92,7 +92,9 @@ impl Connection {
                 peers.ask(peer, EPOCH_END_VERSION, &body, Question::Leader, context);
                 EPOCH_END_VERSION
             }
-            LeaderAsk::CreateTopic(_) => unreachable!("it is for the controller"),
+            LeaderAsk::CreateTopic(_) | LeaderAsk::SchemaIdFloor(_) => {
+                unreachable!("it is for the controller")
+            }
         };
     }
 }
@@ -119,7 +121,8 @@ fn size(ask: &LeaderAsk) -> usize {
         LeaderAsk::Fetch(..)
         | LeaderAsk::ListOffset(_)
         | LeaderAsk::EpochEnd(_)
-        | LeaderAsk::CreateTopic(_) => 0,
+        | LeaderAsk::CreateTopic(_)
+        | LeaderAsk::SchemaIdFloor(_) => 0,
     }
 }
 
@@ -317,7 +320,7 @@ pub(super) fn call_outcomes(
                 }
             }
         }
-        Some(LeaderAsk::CreateTopic(_)) | None => {}
+        Some(LeaderAsk::CreateTopic(_) | LeaderAsk::SchemaIdFloor(_)) | None => {}
     }
     let outcomes = requests.iter().map(|request| {
         let outcome = by_name.remove(&(request.topic.to_string(), request.index.0));

@@ -2,14 +2,16 @@
 //!
 //! A new connection is never refused, because it may be a probe. Connections are grouped by their peer's network and
 //! their stage, and the oldest one of the largest group is closed. A flood therefore displaces only its own kind, and a
-//! probe that looks the same still lasts for [`GRACE_US`].
+//! probe that looks the same still lasts for [`GRACE_US`]. A request of the registry's users is never closed: while they
+//! are the largest group, new connections wait in the kernel's backlog.
 
 use crate::io::Disk;
 use crate::sys::{Files, monotonic_us};
+use axum::http::Extensions;
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv6Addr};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 use tokio::task::JoinHandle;
 use tokio::time::sleep;
@@ -20,7 +22,11 @@ const CONNECTIONS_MAX: usize = 512;
 /// Groups of up to this size rank alike. A browser opens up to six connections.
 const SMALL_GROUP: usize = 8;
 /// No younger connection is closed for a new one, which waits in the kernel's backlog instead.
-const GRACE_US: u64 = 100_000;
+pub(super) const GRACE_US: u64 = 100_000;
+/// The same for the registry, which has no probes, and whose clients start in bursts of handshakes and logins.
+pub(in crate::server) const REGISTRY_GRACE_US: u64 = 3_000_000;
+/// How often a waiting connection checks whether another one has ended.
+const POLL: Duration = Duration::from_millis(5);
 
 /// How far a connection has come.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -31,13 +37,17 @@ pub(super) enum Stage {
     Head,
     /// Its request has reached a route.
     Request,
+    /// The registry has accepted its user.
+    Protected,
 }
 
 type Group = (IpAddr, Stage);
 
 /// The connections of one listener. Its tasks all run on one thread.
-#[derive(Default)]
-pub(super) struct Connections(Mutex<Table<JoinHandle<()>>>);
+pub(super) struct Connections {
+    table: Mutex<Table<JoinHandle<()>>>,
+    grace_us: u64,
+}
 
 /// A connection's entry in the table, which ends with it.
 pub(super) struct Registration {
@@ -47,6 +57,13 @@ pub(super) struct Registration {
 }
 
 impl Connections {
+    pub(super) fn new(grace_us: u64) -> Connections {
+        Connections {
+            table: Mutex::default(),
+            grace_us,
+        }
+    }
+
     /// Runs a new connection once there is room for it.
     pub(super) async fn spawn<F>(
         self: &Arc<Self>,
@@ -69,16 +86,16 @@ impl Connections {
             .insert((network, Stage::Silent), id, (monotonic_us(), task));
     }
 
-    /// Closes one connection, or waits for the end of its grace period. Returns `false` if too few are open to spare one.
+    /// Closes one connection, or pauses if it may not be closed yet. Returns `false` if too few are open to spare one.
     pub(super) async fn make_room(&self) -> bool {
         let victim = self.table().victim();
-        let Some((network, id, opened_us)) = victim.filter(|_| self.table().len() > SMALL_GROUP)
+        let Some(((network, stage), id, opened_us)) =
+            victim.filter(|_| self.table().len() > SMALL_GROUP)
         else {
             return false;
         };
-        let grace_us = (opened_us + GRACE_US).saturating_sub(monotonic_us());
-        if grace_us > 0 {
-            sleep(Duration::from_micros(grace_us)).await;
+        if stage == Stage::Protected || monotonic_us() < opened_us + self.grace_us {
+            sleep(POLL).await;
             return true;
         }
         let removed = self.table().remove(network, id);
@@ -91,7 +108,7 @@ impl Connections {
     }
 
     fn table(&self) -> MutexGuard<'_, Table<JoinHandle<()>>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.table.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -101,6 +118,13 @@ impl Registration {
         if let Some(entry) = table.remove(self.network, self.id) {
             table.insert((self.network, stage), self.id, entry);
         }
+    }
+}
+
+/// Keeps the connection of a request with these extensions from being closed for a new one.
+pub(in crate::server) fn protect_connection(extensions: &Extensions) {
+    if let Some(registration) = extensions.get().and_then(Weak::<Registration>::upgrade) {
+        registration.advance(Stage::Protected);
     }
 }
 
@@ -150,7 +174,7 @@ impl<T> Table<T> {
     fn remove(&mut self, network: IpAddr, id: u64) -> Option<(u64, T)> {
         let mut groups = self
             .groups
-            .range_mut((network, Stage::Silent)..=(network, Stage::Request));
+            .range_mut((network, Stage::Silent)..=(network, Stage::Protected));
         let (group, entry, is_empty) = groups.find_map(|(group, members)| {
             Some((*group, members.remove(&id)?, members.is_empty()))
         })?;
@@ -160,12 +184,12 @@ impl<T> Table<T> {
         Some(entry)
     }
 
-    /// The network, id and opening time of the connection to close next.
-    fn victim(&self) -> Option<(IpAddr, u64, u64)> {
-        let oldest = self.groups.iter().filter_map(|((network, _), members)| {
+    /// The group, id and opening time of the connection to close next.
+    fn victim(&self) -> Option<(Group, u64, u64)> {
+        let oldest = self.groups.iter().filter_map(|(group, members)| {
             let (id, (opened_us, _)) = members.first_key_value()?;
             let rank = (members.len().max(SMALL_GROUP), Reverse(*id));
-            Some((rank, (*network, *id, *opened_us)))
+            Some((rank, (*group, *id, *opened_us)))
         });
         oldest.max_by_key(|(rank, _)| *rank).map(|(_, found)| found)
     }

@@ -9,6 +9,7 @@ pub(crate) mod password;
 mod routes;
 mod tls;
 
+pub(super) use connections::{REGISTRY_GRACE_US, protect_connection};
 pub use routes::{acquire, challenge, page, plain, respond, run_blocking};
 
 use super::watch::Shards;
@@ -18,7 +19,7 @@ use crate::monitoring::{Node, Protection, Watched};
 use crate::prelude::*;
 use crate::sys;
 use axum::Router;
-use connections::{Connections, Registration, Stage};
+use connections::{Connections, GRACE_US, Registration, Stage};
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
@@ -202,7 +203,14 @@ impl Listener {
         let extra = self.extension.clone().map(Extension::routes);
         let router = routes::router(self.server.clone()).merge(extra.unwrap_or_default());
         let protection = self.server.protection.clone();
-        listen(&self.address, ("http", "http-scrape"), protection, router).map(|(bound, _)| bound)
+        listen(
+            &self.address,
+            ("http", "http-scrape"),
+            GRACE_US,
+            protection,
+            router,
+        )
+        .map(|(bound, _)| bound)
     }
 }
 
@@ -210,6 +218,7 @@ impl Listener {
 pub(super) fn listen(
     address: &Address,
     (name, pool_name): (&str, &str),
+    grace_us: u64,
     protection: Arc<Protection>,
     router: Router,
 ) -> io::Result<(SocketAddr, Handle)> {
@@ -230,7 +239,7 @@ pub(super) fn listen(
     thread::Builder::new().name(name.into()).spawn(move || {
         // The main thread may not block the stop signals yet, and only the broker's own thread may receive them.
         let _ = started.send(sys::signals::block());
-        runtime.block_on(accept(socket, protection, router));
+        runtime.block_on(accept(socket, grace_us, protection, router));
     })?;
     start.recv().map_err(io::Error::other)??;
     Ok((bound, handle))
@@ -251,8 +260,13 @@ pub(super) fn bind(address: &Address) -> io::Result<TcpListener> {
     TcpListener::bind(found.next().ok_or_else(none)?)
 }
 
-async fn accept(socket: tokio::net::TcpListener, protection: Arc<Protection>, router: Router) {
-    let connections = Arc::new(Connections::default());
+async fn accept(
+    socket: tokio::net::TcpListener,
+    grace_us: u64,
+    protection: Arc<Protection>,
+    router: Router,
+) {
+    let connections = Arc::new(Connections::new(grace_us));
     loop {
         let (stream, peer) = match socket.accept().await {
             Ok(accepted) => accepted,
@@ -300,9 +314,13 @@ async fn serve_connection(
     } else {
         Box::new(socket)
     };
+    let registration = Arc::new(registration);
     let service = service_fn(move |mut request: hyper::Request<hyper::body::Incoming>| {
         registration.advance(Stage::Request);
         request.extensions_mut().insert(peer);
+        request
+            .extensions_mut()
+            .insert(Arc::downgrade(&registration));
         if let Some(name) = certified.clone() {
             request.extensions_mut().insert(name);
         }

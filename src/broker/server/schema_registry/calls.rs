@@ -16,6 +16,9 @@ use tower_service::Service;
 /// Bytes of the calls of one kind that have not been answered, and what each counts for beside its body.
 const CALLS_BYTES_MAX: usize = 32 << 20;
 const CALL_BYTES: usize = 128 << 10;
+/// On a small machine they get this fraction of the memory, but enough for the largest request.
+const CALLS_PER_MEMORY: usize = 64;
+const CALLS_BYTES_MIN: usize = 4 << 20;
 /// A shard copies the response without a pause.
 const RESPONSE_BYTES_MAX: usize = 4 << 20;
 
@@ -26,7 +29,8 @@ pub(super) struct LoggedIn(pub(super) Principal);
 /// Called before the shards run.
 pub(super) fn start(host: &Arc<Host>, routes: &Router, runtime: &Handle) {
     // Lookups by id have their own, because the other calls may all be waiting for the topic.
-    let budgets = [(); 2].map(|()| Arc::new(Semaphore::new(CALLS_BYTES_MAX)));
+    let bytes = (host.memory_bytes / CALLS_PER_MEMORY).clamp(CALLS_BYTES_MIN, CALLS_BYTES_MAX);
+    let budgets = [(); 2].map(|()| Arc::new(Semaphore::new(bytes)));
     let shards = host.shards.get().expect("they are attached first");
     for shard in shards.ids() {
         let (host, routes) = (host.clone(), routes.clone());

@@ -10,8 +10,8 @@ use crate::api::login::credentials_in;
 use crate::metadata::Image;
 use crate::prelude::*;
 use crate::security::{AUDIT, Authorizer, Operation, Principal, ResourceType, Rule};
-use crate::server::http::password::PasswordChecks;
-use crate::server::http::{CertifiedName, Peer, run_blocking};
+use crate::server::http::password::{Attempt, PasswordChecks};
+use crate::server::http::{CertifiedName, Peer, protect_connection, run_blocking};
 use crate::sorted::SortedMap;
 use crate::sys::{clock, monotonic_us};
 use axum::http::header::AUTHORIZATION;
@@ -134,9 +134,18 @@ impl Host {
                 // Only the first header counts, so that a request is one guess.
                 let header = request.headers.get(AUTHORIZATION);
                 let header = header.and_then(|value| value.to_str().ok());
-                let header = header.ok_or(Denial::Unauthenticated)?.to_owned();
-                let check = self.clone().log_in(address, header, view.image.clone());
-                let user = self.logins.turns.run(address, check).await;
+                let header = header.ok_or(Denial::Unauthenticated)?;
+                // A token is an account of its own, because the name in it is not verified yet.
+                let basic = basic_credentials(header);
+                let attempt = Attempt {
+                    peer: address,
+                    account: basic.as_ref().map_or(header, |(user, _)| user.as_str()),
+                    credentials: header.as_bytes(),
+                };
+                let check = self
+                    .clone()
+                    .log_in(address, header.to_owned(), view.image.clone());
+                let user = self.logins.turns.run(attempt, check).await;
                 Principal::user(&user.ok_or(Denial::Unauthenticated)?)
             }
             None => match (logged_in, request.extensions.get()) {
@@ -145,6 +154,7 @@ impl Host {
                 (None, None) => Principal::anonymous(),
             },
         };
+        protect_connection(&request.extensions);
         Ok(User {
             principal,
             address,
@@ -179,11 +189,7 @@ impl Logins {
         if scheme.eq_ignore_ascii_case("Bearer") {
             return check_bearer_token(server, image, token.trim());
         }
-        let decoded = STANDARD.decode(token.trim()).ok();
-        let decoded = decoded.and_then(|bytes| String::from_utf8(bytes).ok());
-        let (user, password) = (decoded.as_deref())
-            .filter(|_| scheme.eq_ignore_ascii_case("Basic"))
-            .and_then(|text| text.split_once(':'))
+        let (user, password) = &basic_credentials(header)
             .ok_or("the Authorization header is neither Basic nor Bearer")?;
         let now_us = monotonic_us();
         let cached = (self.cached().get(user))
@@ -223,6 +229,16 @@ impl Logins {
     fn cached(&self) -> MutexGuard<'_, SortedMap<String, CachedLogin>> {
         self.cached.lock().unwrap_or_else(PoisonError::into_inner)
     }
+}
+
+/// The user name and the password in an `Authorization` header.
+fn basic_credentials(header: &str) -> Option<(String, String)> {
+    let (scheme, token) = header.trim().split_once(' ')?;
+    let decoded = String::from_utf8(STANDARD.decode(token.trim()).ok()?).ok()?;
+    let (user, password) = decoded.split_once(':')?;
+    scheme
+        .eq_ignore_ascii_case("Basic")
+        .then(|| (user.to_owned(), password.to_owned()))
 }
 
 /// Runs both sides of a SASL exchange.

@@ -17,6 +17,8 @@ use std::time::Duration;
 
 /// Requests catch up by themselves. This keeps what they have to read short.
 const FOLLOW_INTERVAL: Duration = Duration::from_secs(1);
+/// During an outage most requests fail without a read of their own, so its end must be noticed soon.
+const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 const START_POLL: Duration = Duration::from_millis(50);
 /// How long lookups wait for a read.
 const PATIENCE: Duration = Duration::from_secs(2);
@@ -38,6 +40,9 @@ pub trait Catalog: Send + Sync {
 
     /// The versions of all subjects, and their bytes in memory.
     fn size(&self) -> (usize, usize);
+
+    /// The memory budget in bytes, if the schemas have used it up.
+    fn exhausted_bytes(&self) -> Option<usize>;
 }
 
 /// Why the catalog may lack the newest ids.
@@ -103,6 +108,9 @@ impl Lookups {
                 result = self.catalog.catch_up();
             }
             let failure: Failure = result.err().map(Arc::from);
+            if failure.is_some() {
+                pause = RETRY_INTERVAL;
+            }
             self.failure().clone_from(&failure);
             for reply in waiting {
                 // Its lookups may have been answered without it.
@@ -113,6 +121,7 @@ impl Lookups {
                 is_current: failure.is_none(),
                 versions: versions as u64,
                 bytes: bytes as u64,
+                exhausted_bytes: self.catalog.exhausted_bytes().map(|it| it as u64),
             };
             if published.replace(figures) != Some(figures) {
                 self.shards().run(ShardId(0), move |worker, _, _| {

@@ -2,7 +2,8 @@
 //!
 //! ```text
 //! topic     `_schemas`, through the leader channel of shard 0
-//! witness   another broker, which confirms that this one knows the leader of `_schemas`
+//! witness   other brokers, which confirm that this one knows the leader of `_schemas`
+//! id_floor  the next schema id, in the cluster's metadata
 //! groups    the search for another registry
 //! login     the user behind an HTTP request, and its rights
 //! calls     the requests that arrive over Kafka connections
@@ -14,6 +15,7 @@
 
 mod calls;
 mod groups;
+mod id_floor;
 mod login;
 mod lookups;
 mod topic;
@@ -24,18 +26,21 @@ pub use lookups::Catalog;
 pub use topic::{AppendFailure, Batches};
 
 use super::StartError;
-use super::http::{self, Extension, Server};
+use super::http::{self, Extension, REGISTRY_GRACE_US, Server};
 use super::mirrors::{self, StartMirrors};
 use super::watch::Shards;
 use crate::config::{Address, BrokerConfig, ListenerSpec};
-use crate::metadata::Image;
+use crate::metadata::{Image, check_topic_name};
 use crate::monitoring::Protection;
 use crate::prelude::*;
+use crate::sys;
 use crate::types::ShardId;
 use axum::Router;
+use id_floor::IdFloor;
 use login::Logins;
 use std::io;
 use std::sync::{Arc, OnceLock};
+use topic::FirstCorruption;
 use witness::Witness;
 
 /// A Millstream broker lists all groups to this client with ClusterAction alone (`api::authorize`).
@@ -51,6 +56,10 @@ pub struct Host {
     shards: OnceLock<Shards>,
     logins: Logins,
     witness: Witness,
+    topic: String,
+    id_floor: Arc<IdFloor>,
+    first_corruption: FirstCorruption,
+    memory_bytes: usize,
 }
 
 /// The metadata and the settings at one moment.
@@ -69,7 +78,27 @@ impl Host {
             shards: OnceLock::new(),
             logins: Logins::default(),
             witness: Witness::default(),
+            topic: config.registry_topic().to_owned(),
+            id_floor: Arc::default(),
+            first_corruption: FirstCorruption::default(),
+            memory_bytes: sys::memory::limit_bytes().map_or(usize::MAX, |it| it as usize),
         }))
+    }
+
+    /// The machine's memory, or the limit of the control group.
+    pub fn memory_bytes(&self) -> usize {
+        self.memory_bytes
+    }
+
+    /// The id of the Kafka cluster.
+    ///
+    /// # Errors
+    /// If the broker is not running.
+    pub fn cluster_id(&self) -> Result<String, String> {
+        let id = self
+            .shards()?
+            .query(ShardId(0), |worker, _| worker.cluster_id().to_string());
+        id.ok_or_else(|| "this broker is stalled or stopping".to_owned())
     }
 
     /// Runs the broker like [`http::serve_extended`], with the registry that has these routes and this catalog, and with a
@@ -85,6 +114,11 @@ impl Host {
         catalog: Arc<dyn Catalog>,
         start_mirrors: StartMirrors,
     ) -> Result<(), StartError> {
+        check_topic_name(&self.topic)
+            .map_err(|why| StartError(format!("millstream.schema.registry.topic: {why}")))?;
+        if self.address.is_some() {
+            self.id_floor.read_checkpoints(&config);
+        }
         // Opened before the log directories are touched: a start that fails later has consumed their clean shutdown.
         let protection = Arc::new(Protection::with_tls_of(&self.security));
         let scheme = if protection.uses_tls() {
@@ -96,6 +130,7 @@ impl Host {
             http::listen(
                 address,
                 ("registry-http", "registry-call"),
+                REGISTRY_GRACE_US,
                 protection,
                 routes.clone(),
             )

@@ -117,6 +117,9 @@ impl Worker {
             growths: Vec::new(),
         });
         let partitions = self.shard.diagnose(now, (sections, group), &mut part);
+        if let (Some(health), Some(registry)) = (&mut part.health, self.schema_registry.figures) {
+            health.exhausted_registry_bytes = registry.exhausted_bytes;
+        }
         if sections.contains(Sections::REBALANCES) {
             part.rejoins.extend(self.metrics.rejoins.iter().cloned());
         }

@@ -7,12 +7,14 @@ use crate::types::ReturnTo;
 /// Starts a call without blocking, and has it answered later. An error is the response.
 type Submit = Box<dyn Fn(ReturnTo, RegistryCall) -> Result<(), RegistryReply> + Send>;
 
-/// What the metrics show of the registry.
+/// What the metrics and the diagnostics show of the registry.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(in crate::server) struct RegistryFigures {
     pub(in crate::server) is_current: bool,
     pub(in crate::server) versions: u64,
     pub(in crate::server) bytes: u64,
+    /// Its memory budget, if that is used up.
+    pub(in crate::server) exhausted_bytes: Option<u64>,
 }
 
 #[derive(Default)]

@@ -462,7 +462,9 @@ impl LeaderRequest {
             Payload::Verification { .. } => RequestKind::Verification,
             Payload::Call { ask, .. } => match ask {
                 LeaderAsk::ShareState(_) => RequestKind::ShareState,
-                LeaderAsk::Produce(_) | LeaderAsk::CreateTopic(_) => RequestKind::Produce,
+                LeaderAsk::Produce(_) | LeaderAsk::CreateTopic(_) | LeaderAsk::SchemaIdFloor(_) => {
+                    RequestKind::Produce
+                }
                 LeaderAsk::Fetch(..) | LeaderAsk::ListOffset(_) | LeaderAsk::EpochEnd(_) => {
                     RequestKind::Read
                 }

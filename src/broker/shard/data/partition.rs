@@ -12,7 +12,7 @@ use crate::batch::TimeSampling;
 use crate::config::{RequiredIds, TopicConfig, TopicTiering};
 use crate::log::TxnMarker;
 use crate::mail::{ControlMessage, CutLog, Outbox};
-use crate::metadata::{MirrorRole, SCHEMAS_TOPIC_NAME};
+use crate::metadata::MirrorRole;
 use crate::metrics::Traffic;
 use crate::replica::EpochEnd;
 use crate::store::Store;
@@ -195,9 +195,10 @@ impl Partition {
         &mut self,
         required_ids: RequiredIds,
         mirror: Option<MirrorRole>,
+        takes_conditions: bool,
     ) {
         (self.required_ids, self.mirror) = (required_ids, mirror.map(Box::new));
-        let has_rules = required_ids.any() || self.takes_conditions() || self.mirror.is_some();
+        let has_rules = required_ids.any() || takes_conditions || self.mirror.is_some();
         self.state.set_batch_rules(has_rules);
     }
 
@@ -232,11 +233,6 @@ impl Partition {
     pub(super) fn collides_with_copied(&self, offset: Offset, is_same_time: bool) -> bool {
         let epoch = self.store.log().epochs().epoch_of(offset);
         !is_same_time && epoch.is_some_and(|epoch| epoch.0 <= self.epoch.0 - EPOCH_HEADROOM_MIN)
-    }
-
-    /// Whether it serves conditional appends.
-    pub(super) fn takes_conditions(&self) -> bool {
-        *self.topic == *SCHEMAS_TOPIC_NAME
     }
 
     /// Whether its topic has remote storage enabled, and this broker has a remote tier.

@@ -133,7 +133,8 @@ impl Shard {
         if mirror.is_some() || partition.mirror().is_some() {
             env.note_mirror_change();
         }
-        partition.set_batch_rules(required, mirror);
+        let takes_conditions = *partition.topic == *env.config.registry_topic();
+        partition.set_batch_rules(required, mirror, takes_conditions);
     }
 
     fn configure_tiering(&mut self, slot: u32) {

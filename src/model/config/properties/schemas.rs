@@ -1,6 +1,6 @@
 //! The properties of the schema registry, and of the topics that require its ids.
 
-use super::super::property::{Property, boolean, string};
+use super::super::property::{Property, boolean, long, string};
 
 const LEVELS: &[&str] = &[
     "NONE",
@@ -23,6 +23,10 @@ pub(super) const TABLE: &[Property] = &[
         .doc("Millstream: the Kafka listener whose TLS settings and users the schema registry shares; by default the most secure one."),
     string("millstream.schema.registry.compatibility.level").default("BACKWARD").one_of(LEVELS)
         .doc("Millstream: the compatibility level of the schema registry until one is set through its API."),
+    string("millstream.schema.registry.topic").default("_schemas")
+        .doc("Millstream: the topic of the schema registry, like kafkastore.topic of Confluent's. It must be the same on all brokers."),
+    long("millstream.schema.registry.memory.bytes").at_least(1)
+        .doc("Millstream: the memory for schemas, beyond which the registry refuses new ones; by default an eighth of the machine's, and at most 512 MiB."),
     boolean("confluent.key.schema.validation").default("false").topic(&[])
         .doc("Whether a record's key must have a schema id that is registered under the subject TOPIC-key."),
     boolean("confluent.value.schema.validation").default("false").topic(&[])

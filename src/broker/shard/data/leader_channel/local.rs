@@ -8,9 +8,11 @@ use crate::mail::{
     Answer, Ask, EpochPart, InspectAsk, Inspected, LeaderAsk, LeaderOutcome, LeaderReply,
     MarkerPart, OffsetPart, ProduceAsk, ProducePart, ReadPart, Replicas,
 };
+use crate::metadata::{ConfigChange, ConfigEdit, ConfigStep, Resource};
 use crate::txn;
 use crate::types::{LeaderEpoch, PartitionId};
 use crate::wire::ErrorCode;
+use millstream_client::internal::SCHEMA_ID_FLOOR;
 
 /// Requests for one shard go into one message if they have the same key.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
@@ -40,7 +42,9 @@ impl BatchKey {
                 },
                 LeaderAsk::EpochEnd(_) => BatchKey::EpochEnds,
                 LeaderAsk::Fetch(..) => BatchKey::Fetch,
-                LeaderAsk::CreateTopic(_) => unreachable!("it is for the controller"),
+                LeaderAsk::CreateTopic(_) | LeaderAsk::SchemaIdFloor(_) => {
+                    unreachable!("it is for the controller")
+                }
             },
         }
     }
@@ -142,12 +146,23 @@ impl BatchKey {
 
 /// The message to shard 0, if the request is for the controller.
 pub(super) fn controller_message(request: &LeaderRequest) -> Option<Ask> {
-    let LeaderAsk::CreateTopic(call) = request.ask()? else {
-        return None;
-    };
-    Some(Ask::Admin(AdminAsk::CreateTopics {
-        topics: vec![call.topic.clone()],
-        validate_only: false,
+    Some(Ask::Admin(match request.ask()? {
+        LeaderAsk::CreateTopic(call) => AdminAsk::CreateTopics {
+            topics: vec![call.topic.clone()],
+            validate_only: false,
+        },
+        LeaderAsk::SchemaIdFloor(floor) => {
+            let step = (SCHEMA_ID_FLOOR.into(), ConfigStep::Set(floor.0.to_string()));
+            let change = ConfigChange {
+                resource: Resource::cluster(),
+                edit: ConfigEdit::Each(vec![step]),
+            };
+            AdminAsk::AlterConfigs {
+                changes: vec![change],
+                validate_only: false,
+            }
+        }
+        _ => return None,
     }))
 }
 
@@ -180,6 +195,12 @@ pub(super) fn outcomes(answer: Answer) -> Vec<LeaderOutcome> {
                 Err(refusal) if refusal.code != ErrorCode::TOPIC_ALREADY_EXISTS => Err(refusal),
                 _ => Ok(LeaderReply::Done),
             });
+            outcomes.collect()
+        }
+        Answer::Admin(AdminAnswer::Configured(results)) => {
+            let outcomes = results
+                .into_iter()
+                .map(|(_, it)| it.map(|()| LeaderReply::Done));
             outcomes.collect()
         }
         // `delete_records` discards its result.

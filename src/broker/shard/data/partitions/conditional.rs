@@ -10,6 +10,7 @@ use super::Partitions;
 use crate::batch::{Checked, Codec, Rules, check};
 use crate::io::Pieces;
 use crate::mail::{Produced, WhyRefused};
+use crate::prelude::*;
 use crate::shard::data::waiters::Acks;
 use crate::types::{Now, Offset};
 use crate::wire::ErrorCode;
@@ -35,6 +36,12 @@ pub(super) fn expected_end(records: &Pieces) -> Option<Offset> {
     records.copy_at(0, &mut base_offset);
     let end = i64::from_be_bytes(base_offset).checked_sub(i64::MIN)?;
     (end <= END_MAX).then_some(Offset(end))
+}
+
+/// Whether the partition is one of the registry's topic.
+pub(super) fn takes_conditions(partitions: &mut Partitions, slot: u32) -> bool {
+    let (partition, env) = partitions.slot_with_env(slot);
+    *partition.topic == *env.config.registry_topic()
 }
 
 impl Partitions {

@@ -1,6 +1,6 @@
 //! Produce, on the shard that owns the partitions: check, append, answer when committed.
 
-use super::conditional::expected_end;
+use super::conditional::{expected_end, takes_conditions};
 use super::rejections::{read_only, refuse};
 use super::verification::error_after;
 use super::{Partitions, linger, occupied};
@@ -292,8 +292,8 @@ impl Partitions {
         };
         let records = &mut part.records;
         if IS_DIVERTED
-            && self.slot(slot).takes_conditions()
             && let Some(end) = expected_end(records)
+            && takes_conditions(self, slot)
         {
             let (checked, mut pieces) =
                 self.check_condition(now, slot, acks, records, end, rules)?;

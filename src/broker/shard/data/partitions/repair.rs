@@ -17,6 +17,7 @@ impl Partitions {
     }
 
     pub(crate) fn add_corruption(&mut self, slot: u32, corruption: Corruption) {
+        let has_schemas = super::conditional::takes_conditions(self, slot);
         let partition = self.slot(slot);
         let (id, topic) = (partition.id, &partition.topic);
         let Corruption {
@@ -28,7 +29,10 @@ impl Partitions {
         if partition.store.repairs().add_corruption(corruption) {
             let (index, first, end, cause) =
                 (id.index, offsets.start, offsets.end, flaw.description());
-            let otherwise = if first < partition.store.log().high_watermark() {
+            let is_committed = first < partition.store.log().high_watermark();
+            let otherwise = if is_committed && has_schemas {
+                "the schema registry skips them (docs/registry.md, \"Lost schemas\")".into()
+            } else if is_committed {
                 format!(
                     "a group skips them with `millstream groups reset GROUP --topic {topic}:{index} --to-offset {end} --execute`"
                 )
