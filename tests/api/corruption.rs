@@ -1,8 +1,13 @@
 //! Bytes of closed segments change on disk.
 
+mod abort_checksums;
+mod dead_replica;
 mod full_disk;
+mod lost_logs;
+mod other_broker;
 mod segment_list;
 mod transactions;
+mod unsealed;
 
 use crate::broker::{Broker, Directory, Topic};
 use crate::changed_disks::wait_for_isr;

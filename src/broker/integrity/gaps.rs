@@ -4,6 +4,7 @@
 //! wait at such a gap until those have been asked.
 
 use super::removed::FileCheck;
+use super::silence::Silence;
 use super::{DamagedRanges, Integrity, Repairs};
 use crate::log::{Corruption, Flaw};
 use crate::sorted::{SortedMap, SortedSet};
@@ -12,6 +13,8 @@ use std::ops::Range;
 
 /// The most lost ranges that a log remembers for the diagnostics.
 const LOST_RANGES_MAX: usize = 16;
+/// The shortest wait for a replica that is being removed, in ms, so that a running one is asked whatever the timeout is.
+const LEAVING_WAIT_MS_MIN: u64 = 5_000;
 
 /// The gaps of a log, each by the segment before it.
 #[derive(Default)]
@@ -19,6 +22,7 @@ pub(super) struct Gaps {
     /// Those that no replica can fill.
     accepted: SortedSet<Offset>,
     open: SortedMap<Offset, Inquiry>,
+    silence: Silence,
     /// The files of the log have changed.
     pub(super) is_to_reopen: bool,
     pub(super) file_check: FileCheck,
@@ -279,6 +283,33 @@ impl Repairs<'_> {
         }
     }
 
+    /// The remote tier has the records before that offset.
+    pub(crate) fn forget_lost_before(&mut self, offset: Offset) {
+        if let Some(gaps) = &mut self.ranges.gaps {
+            gaps.lost.retain_mut(|range| {
+                range.start = range.start.max(offset);
+                range.start < range.end
+            });
+        }
+    }
+
+    /// A replica has responded to a fetch for a damaged range.
+    pub(crate) fn note_response(&mut self, source: NodeId) {
+        if let Some(gaps) = &mut self.ranges.gaps {
+            gaps.silence.on_response(source);
+        }
+    }
+
+    /// For how many milliseconds each of the sources has been silent that the gap after this segment waits for.
+    fn awaited(&mut self, now: Now, segment: Offset, sources: &[NodeId]) -> Vec<(NodeId, u64)> {
+        let lacking = self.inquiry(now, segment).lacking.clone();
+        let silence = &mut self.ranges.gaps.get_or_insert_default().silence;
+        let awaited = sources.iter().filter(|node| !lacking.contains(node));
+        awaited
+            .map(|&node| (node, silence.await_response(node, now.monotonic_us)))
+            .collect()
+    }
+
     fn inquiry(&mut self, now: Now, segment: Offset) -> &mut Inquiry {
         let open = &mut self.ranges.gaps.get_or_insert_default().open;
         open.entry(segment).or_insert_with(|| Inquiry {
@@ -329,11 +360,12 @@ impl Repairs<'_> {
     }
 
     /// Ends an inquiry in which all `sources` have answered. One that has waited `timeout_ms` for them goes on without
-    /// holding consumers up.
+    /// holding consumers up, and without the sources that are `leaving`: their replacements could never catch up otherwise.
     pub(crate) fn review_gaps(
         &mut self,
         now: Now,
         sources: &[NodeId],
+        leaving: &[NodeId],
         timeout_ms: u64,
     ) -> Option<GapVerdict> {
         if self
@@ -352,9 +384,12 @@ impl Repairs<'_> {
         }
         for gap in self.integrity().known_gaps().cloned().collect::<Vec<_>>() {
             let offsets = self.integrity().undeleted(&gap);
+            let awaited = self.awaited(now, gap.segment, sources);
+            let is_given_up = |(node, silent_ms): &(NodeId, u64)| {
+                leaving.contains(node) && *silent_ms >= timeout_ms.max(LEAVING_WAIT_MS_MIN)
+            };
             let inquiry = self.inquiry(now, gap.segment);
-            let is_answered =
-                inquiry.is_complete || sources.iter().all(|node| inquiry.lacking.contains(node));
+            let is_answered = inquiry.is_complete || awaited.iter().all(is_given_up);
             if is_answered && inquiry.may_find_more(sources) && inquiry.search.advance(&offsets) {
                 inquiry.lacking.clear();
                 return Some(GapVerdict::Narrowed);
@@ -365,7 +400,10 @@ impl Repairs<'_> {
                 }
                 return Some(GapVerdict::Answered(gap));
             }
-            let is_late = (now.monotonic_us - inquiry.since_us) / 1000 >= timeout_ms;
+            let is_late = (now.monotonic_us - inquiry.since_us) / 1000 >= timeout_ms
+                || awaited
+                    .iter()
+                    .all(|(_, silent_ms)| *silent_ms >= timeout_ms);
             if !is_answered && !is_late {
                 continue;
             }

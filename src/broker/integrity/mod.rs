@@ -20,6 +20,7 @@ mod ranges;
 mod reads;
 mod removed;
 mod segment_list;
+mod silence;
 mod suspects;
 
 pub(crate) use gaps::GapVerdict;

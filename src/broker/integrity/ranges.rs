@@ -98,6 +98,7 @@ impl Repairs<'_> {
         }
         // A look-up that has met the range has discarded the segment's index.
         self.log.forget_positions(new.segment);
+        self.log.unconfirmed.has_met_damage = true;
         corruptions.push(new);
         self.ranges.corruptions = corruptions;
         true

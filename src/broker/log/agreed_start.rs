@@ -15,6 +15,7 @@
 //! ```
 //!
 //! The last two numbers are a DeleteRecords request whose mark the remote store still lacks (`tiers::grace`).
+//! `store::side_files` updates the file after a broker that ignores it has moved the log start offset.
 
 use super::checkpoint::{checksum_line, offset};
 use super::epochs::Epochs;
@@ -131,6 +132,65 @@ impl Doubt {
     }
 }
 
+/// The content of the file.
+#[derive(Default)]
+pub(crate) struct StartFile {
+    agreed: Offset,
+    pub(crate) log_start: Offset,
+    reason: u8,
+    pub(crate) unmarked_deletion: Option<(Offset, LeaderEpoch)>,
+    epochs: Epochs,
+}
+
+impl StartFile {
+    /// The file of a log that has no offsets in doubt.
+    pub(crate) fn agreed_at(
+        log_start: Offset,
+        unmarked_deletion: Option<(Offset, LeaderEpoch)>,
+    ) -> StartFile {
+        StartFile {
+            agreed: log_start,
+            log_start,
+            unmarked_deletion,
+            ..StartFile::default()
+        }
+    }
+
+    /// `None` if it is damaged.
+    pub(crate) fn parse(file: &[u8]) -> Option<StartFile> {
+        let text = str::from_utf8(file).ok()?;
+        let (checksum, rest) = text.split_at(text.find('\n')? + 1);
+        if checksum != checksum_line(rest.as_bytes()) {
+            return None;
+        }
+        let (line, epochs) = rest.split_once('\n')?;
+        let mut words = line.split(' ');
+        Some(StartFile {
+            agreed: offset(words.next()?)?,
+            log_start: offset(words.next()?)?,
+            reason: words.next()?.parse().ok()?,
+            unmarked_deletion: match words.next() {
+                Some(end) => Some((offset(end)?, LeaderEpoch(words.next()?.parse().ok()?))),
+                None => None,
+            },
+            epochs: Epochs::parse(epochs)?,
+        })
+    }
+
+    pub(crate) fn encode(&self) -> Vec<u8> {
+        let unmarked = self.unmarked_deletion;
+        let unmarked = unmarked.map_or(String::new(), |(end, epoch)| format!(" {end} {}", epoch.0));
+        let rest = format!(
+            "{} {} {}{unmarked}\n{}",
+            self.agreed,
+            self.log_start,
+            self.reason,
+            self.epochs.text()
+        );
+        (checksum_line(rest.as_bytes()) + &rest).into_bytes()
+    }
+}
+
 impl AgreedStart {
     /// That of a log without the file.
     pub(crate) fn trusting(log_start: Offset) -> AgreedStart {
@@ -143,24 +203,18 @@ impl AgreedStart {
     /// That of a log which has just been opened, unless the file is damaged. `checkpoint` is `leader-epoch-checkpoint` as it
     /// was before that.
     pub(crate) fn load(file: &[u8], checkpoint: Option<Epochs>, log: &Log) -> Option<AgreedStart> {
-        let text = str::from_utf8(file).ok()?;
-        let (checksum, rest) = text.split_at(text.find('\n')? + 1);
-        if checksum != checksum_line(rest.as_bytes()) {
-            return None;
-        }
-        let (line, epochs) = rest.split_once('\n')?;
-        let mut words = line.split(' ');
-        let (stored, stored_start) = (offset(words.next()?)?, offset(words.next()?)?);
-        let reason = words.next()?;
-        let cause = match reason == "1" || !log.is_tiered() {
+        let StartFile {
+            agreed: stored,
+            log_start: stored_start,
+            reason,
+            unmarked_deletion,
+            epochs: older,
+        } = StartFile::parse(file)?;
+        let cause = match reason == 1 || !log.is_tiered() {
             true => StartCause::TieringEnded,
             false => StartCause::Unknown,
         };
-        let (older, log_start) = (Epochs::parse(epochs)?, log.log_start());
-        let unmarked_deletion = match words.next() {
-            Some(end) => Some((offset(end)?, LeaderEpoch(words.next()?.parse().ok()?))),
-            None => None,
-        };
+        let log_start = log.log_start();
         let doubt = (stored < log_start).then(|| {
             // The checkpoint is not synced, so it may lack epochs.
             let newer = checkpoint
@@ -171,7 +225,7 @@ impl AgreedStart {
                 newer => newer.unwrap_or_default(),
             };
             let mut doubt = Doubt::new(log_start, epochs, cause);
-            doubt.is_expired = reason == "2" && log_start <= stored_start;
+            doubt.is_expired = reason == 2 && log_start <= stored_start;
             doubt
         });
         Some(AgreedStart {
@@ -468,11 +522,12 @@ impl AgreedStart {
     }
 
     /// The content of the file, if that is due. A log that has no front to lose needs none, nor does an only replica,
-    /// except for an unmarked deletion.
+    /// except for an unmarked deletion. A tiered log records every start, so that a later one is known to be another broker's.
     pub(crate) fn begin_write(&mut self, log: &Log) -> Option<Vec<u8>> {
         let has_front = self.doubt.is_some() || log.active_segment().base > Offset(0);
         let is_needed = self.stored.is_some()
             || self.unmarked_deletion.is_some()
+            || log.is_tiered() && log.log_start() > Offset(0)
             || self.role != ReplicaRole::Sole && has_front;
         if self.is_written || !is_needed {
             return None;
@@ -494,15 +549,14 @@ impl AgreedStart {
             Some(doubt) if doubt.cause == StartCause::TieringEnded => 1,
             _ => 0,
         };
-        let unmarked = self.unmarked_deletion;
-        let unmarked = unmarked.map_or(String::new(), |(end, epoch)| format!(" {end} {}", epoch.0));
-        let rest = format!(
-            "{} {} {reason}{unmarked}\n{}",
-            self.offset,
-            log.log_start(),
-            epochs.text()
-        );
-        Some((checksum_line(rest.as_bytes()) + &rest).into_bytes())
+        let file = StartFile {
+            agreed: self.offset,
+            log_start: log.log_start(),
+            reason,
+            unmarked_deletion: self.unmarked_deletion,
+            epochs,
+        };
+        Some(file.encode())
     }
 
     /// The file durably has that agreed start.

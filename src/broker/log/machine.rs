@@ -160,7 +160,7 @@ pub struct Log {
     pub(crate) disputed_batch: Option<Box<Header>>,
     /// The checkpoint's epochs of the last remote-only record and the first local one, if a batch has overruled both.
     pub(crate) overruled_epochs: Option<(LeaderEpoch, LeaderEpoch)>,
-    pub(super) unconfirmed: Unconfirmed,
+    pub(crate) unconfirmed: Unconfirmed,
     /// The high watermark follows [`Log::replica_end`] by itself.
     is_sole_replica: bool,
 }

@@ -19,6 +19,7 @@
 //! Invariant: `log_start <= last_stable <= high_watermark <= log_end`, asserted where they move. In a tiered
 //! log the local files begin at `local_log_start`, which lies between the log start and the high watermark.
 
+pub(crate) mod abort_checksums;
 mod aborted;
 mod agreed_start;
 mod checkpoint;
@@ -55,7 +56,7 @@ mod unconfirmed;
 mod verify;
 
 pub use aborted::{ABORTED_ENTRY_BYTES, Aborted, parse_aborted};
-pub(crate) use agreed_start::{AgreedStart, NoSource, ReplicaRole, StartCause};
+pub(crate) use agreed_start::{AgreedStart, NoSource, ReplicaRole, StartCause, StartFile};
 pub use checkpoint::{
     OffsetCheckpoint, offsets_text, parse_offsets, parse_partition_metadata,
     partition_metadata_text,

@@ -1,8 +1,8 @@
 //! What a log has taken from index files when it was loaded, until the batches have confirmed it.
 //!
-//! No checksum covers a `.timeindex` or a `.txnindex`. Retention waits for the age of a segment, and `read_committed`
+//! A `.timeindex` or a `.txnindex` contains no checksum. Retention waits for the age of a segment, and `read_committed`
 //! readers and compaction wait for its aborted transactions. What this process has appended, recovered or verified is
-//! confirmed already.
+//! confirmed already. Readers also accept what an earlier process has confirmed (`abort_checksums`).
 
 use super::txn_check::OpenTransactions;
 use super::{Aborted, Found, Log, Rebuilt, Segment, TimeEntry};
@@ -13,7 +13,7 @@ use std::ops::Range;
 
 /// The maps are keyed by base offset, and may name segments that are gone.
 #[derive(Clone, Default, Debug)]
-pub(super) struct Unconfirmed {
+pub(crate) struct Unconfirmed {
     /// No record from this offset on is affected.
     end: Offset,
     ages: SortedMap<Offset, Age>,
@@ -21,6 +21,14 @@ pub(super) struct Unconfirmed {
     aborts: SortedMap<Offset, Aborts>,
     /// Those that have been verified since the load. No segment is in both maps.
     confirmed: SortedMap<Offset, TransactionsAtEnd>,
+    /// The segments whose transaction indexes matched their stored checksums.
+    pub(super) checksummed: SortedSet<Offset>,
+    /// Like `end`, but without those segments.
+    pub(super) readers_end: Offset,
+    /// The CRC of the file of checksums, as it was last read or written.
+    pub(super) stored_checksums: Option<u32>,
+    /// Batches were corrupt or missing, so what was derived around them gets no checksum.
+    pub(crate) has_met_damage: bool,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -91,7 +99,23 @@ impl Unconfirmed {
                 unconfirmed.aborts.insert(segment.base, Aborts::Indexed);
             }
         }
+        unconfirmed.readers_end = unconfirmed.end;
+        unconfirmed.has_met_damage = found.iter().any(|it| matches!(it, Found::Damaged { .. }));
         unconfirmed
+    }
+
+    /// Whether the aborted transactions of that segment are known to be right.
+    pub(super) fn knows_aborts(&self, base: Offset) -> bool {
+        match self.confirmed.get(&base) {
+            Some(at_end) => at_end.open.is_some(),
+            None => self.checksummed.contains(&base) || !self.aborts.contains_key(&base),
+        }
+    }
+
+    /// Whether a reader of the local records from this offset on may have to wait for a verification.
+    #[inline]
+    pub(crate) fn may_delay_reader(&self, offset: Offset) -> bool {
+        offset < self.readers_end
     }
 }
 
@@ -144,7 +168,7 @@ impl Log {
     /// Whether the aborted transactions that a reader of that offset is told rest on an index alone.
     #[inline]
     pub(crate) fn has_unconfirmed_aborts(&self, offset: Offset) -> bool {
-        offset < self.unconfirmed.end
+        self.unconfirmed.may_delay_reader(offset)
             && self
                 .next_abort_check(self.rest_of_segment(offset))
                 .is_some()

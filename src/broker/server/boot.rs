@@ -18,7 +18,7 @@ use crate::server::{Progress, Worker};
 use crate::shard::{CLEANED, HIGH_WATERMARKS, LOCK, LOG_STARTS, RECOVERY_POINTS};
 use crate::sorted::SortedMap;
 use crate::store::checkpoints::{IfMissing, StoredCheckpoint};
-use crate::store::segment_list;
+use crate::store::side_files;
 use crate::store::{self, Remembered, files};
 use crate::types::{Now, Offset, PartitionIndex, Uuid};
 use std::fmt;
@@ -144,11 +144,9 @@ pub(super) struct Directory {
 }
 
 impl Directory {
-    /// A repair gives the checkpoints their copies back, whose absence shows that the segment lists are outdated.
+    /// A repair gives the checkpoints their copies back, whose absence shows that side files may be outdated.
     pub(super) fn repair_checkpoints(&self, disk: &dyn Disk) {
-        if StoredCheckpoint::are_from_another_broker(&self.stored_checkpoints) {
-            segment_list::mark_outdated(disk, &self.path);
-        }
+        side_files::reconcile(disk, &self.path, &self.stored_checkpoints, LOG_STARTS);
         for checkpoint in &self.stored_checkpoints {
             checkpoint.repair(disk);
         }

@@ -9,7 +9,7 @@ use crate::shard::{FoundDirectory, RECOVERY_POINTS, Shard};
 use crate::sorted::SortedSet;
 use crate::store::quarantine::{EntryName, OutdatedLog, Reason};
 use crate::store::{files, probable_topic_of};
-use crate::types::{Offset, PartitionId, Uuid};
+use crate::types::{Offset, PartitionId, PartitionIndex, Uuid};
 use std::path::Path;
 
 /// Tells shard 0 which partitions have a directory. Returns whether every log with a checkpointed recovery point
@@ -23,6 +23,7 @@ pub(super) fn remember_partitions(
     let duplicates = find_duplicates(disk, directories)?;
     let mut known: SortedSet<(PartitionId, String)> = SortedSet::new();
     let mut copies = Vec::new();
+    let (mut wiped, mut checkpointed) = (SortedSet::new(), Vec::new());
     for (log_dir, directory) in directories.iter().enumerate() {
         if directory.is_failed {
             continue;
@@ -87,7 +88,9 @@ pub(super) fn remember_partitions(
             }
             let recovery_point = found.remembered.recovery_point;
             match log_condition::inspect(disk, &path, found.remembered) {
-                Ok(LogCondition::Wiped) => shard.note_wiped_log(id),
+                Ok(LogCondition::Wiped) => {
+                    wiped.insert(id);
+                }
                 Ok(LogCondition::Short) => tracing::warn!(
                     "{} ends below its recovery point {recovery_point}, so the last shutdown counts as unclean: \
                      records that no other replica has are lost",
@@ -102,7 +105,15 @@ pub(super) fn remember_partitions(
         }
         let recovery_points = directory.checkpoints[RECOVERY_POINTS].values();
         is_intact &= intact_logs == recovery_points.filter(|offset| offset.0 > 0).count();
+        for (topic, index) in directory.checkpoints[RECOVERY_POINTS].keys() {
+            let index = PartitionIndex(*index);
+            checkpointed.push((
+                (topic.as_str().into(), index),
+                directory.remembered(topic, index),
+            ));
+        }
     }
+    shard.note_lost_logs(wiped, checkpointed);
     // Partitions that were moving to another log directory go on.
     for (topic, name, index, log_dir, copy) in copies {
         // A copy that was interrupted before it had its topic id belongs to the partition of its name.

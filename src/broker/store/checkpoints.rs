@@ -76,8 +76,20 @@ impl StoredCheckpoint {
     /// Whether another broker has used the log directory with these checkpoints. A crash of this broker can leave one of
     /// them without its copy, too.
     pub(crate) fn are_from_another_broker(checkpoints: &[StoredCheckpoint]) -> bool {
-        let lacks_copy = |it: &&StoredCheckpoint| it.file.is_some() && it.copy.is_none();
-        checkpoints.iter().filter(lacks_copy).count() > 1
+        checkpoints.iter().filter(|it| it.lacks_copy()).count() > 1
+    }
+
+    pub(super) fn lacks_copy(&self) -> bool {
+        self.file.is_some() && self.copy.is_none()
+    }
+
+    /// Whether its last write has ended with the rename. An interrupted write or damage leaves an invalid copy instead.
+    pub(super) fn was_replaced(&self, disk: &dyn Disk) -> bool {
+        matches!(files::read_if_there(disk, &copy_path(&self.path)), Ok(None))
+    }
+
+    pub(super) fn has_name(&self, name: &str) -> bool {
+        self.path.ends_with(name)
     }
 
     /// Restores whichever of the two files is wrong from the other. A failure leaves the right one as it is.

@@ -33,6 +33,8 @@ pub(super) enum Background {
     AgreedStart(Offset),
     /// The list of closed segments is written.
     Listing,
+    /// The checksums of the transaction indexes are written.
+    AbortChecksums,
     /// Files of segments that are out of the log get their new names.
     Deleting {
         /// How many segments.

@@ -11,7 +11,7 @@ use super::full_disk::{replace_checkpoint, written_or_removed};
 use super::lazy_files::{LazyFile, LazyFiles};
 use super::quarantine::{self, Reason};
 use super::start::StoredStart;
-use super::topic_id;
+use super::{abort_checksums, topic_id};
 use crate::io::{Disk, File, OpenMode};
 use crate::job::{Job, Pool, jobs};
 use crate::log::{
@@ -179,6 +179,10 @@ impl LogToLoad {
             }
         }
         let is_compacted = self.config.compact;
+        let has_abort_checksums = names
+            .iter()
+            .flatten()
+            .any(|name| name == log::abort_checksums::FILE_NAME);
         let stored_start = names.and_then(|names| StoredStart::read(disk, &self.directory, &names));
         let name = self.directory.file_name().unwrap_or_default();
         let on_corruption = match is_only_copy {
@@ -200,6 +204,9 @@ impl LogToLoad {
         opened.log.has_quarantined |= has_quarantined;
         if let Some(stored) = stored_start {
             stored.apply(&self.directory, &mut opened.log);
+        }
+        if has_abort_checksums {
+            abort_checksums::read(disk, &self.directory, &mut opened.log);
         }
         if is_compacted {
             opened.log.expect_emptied();

@@ -29,6 +29,7 @@
 //! the log is durable, `active` has the file that is appended to, and `health` says whether appends are taken. They
 //! return the next operation as data, and the store submits it through `in_flight`.
 
+mod abort_checksums;
 mod active;
 mod append;
 mod bad_sectors;
@@ -61,6 +62,7 @@ mod replica;
 pub(crate) mod reserve;
 pub(crate) mod segment_list;
 mod shard_moves;
+pub(crate) mod side_files;
 pub(crate) mod splice;
 mod staging;
 mod start;
@@ -469,6 +471,8 @@ impl Store {
                 self.update_segment_list(out);
                 event
             }
+            // After a failure, the next process verifies the segments instead.
+            (Background::AbortChecksums, Outcome::Done(_)) => None,
             (Background::Listing, Outcome::Done(_)) => {
                 self.segment_list_written(out);
                 None
@@ -516,10 +520,11 @@ impl Store {
     /// nothing to do: nothing was appended since the start, and all of it is durable, its producer snapshot too.
     pub(crate) fn begin_close(&mut self, out: &mut Operations) -> bool {
         assert!(self.is_quiet(), "a store closes when nothing is in flight");
+        abort_checksums::write(self, out);
         let is_durable =
             !self.touched && self.log.flushed() == self.log.log_end() && !self.log.wants_snapshot();
         if is_durable && !self.durability.epochs().is_stale() || self.is_offline() {
-            return false;
+            return self.in_flight.has_background();
         }
         self.run_syncs(out, Durability::retry_seals);
         if self.active.is_rolling() {
@@ -609,6 +614,7 @@ impl Store {
         // First the file that appends wait for, then the sync that nothing waits for.
         self.open_next(base, out);
         self.seal(sealed, base, out);
+        abort_checksums::write(self, out);
     }
 
     /// Makes the file of the segment that the log has rolled to. If a spare is renamed first, the opening that follows

@@ -223,7 +223,12 @@ impl Relocation {
                     bases.contains(&base) && !self.whole.contains(&base)
                 }
                 Some(_) => false,
-                None => [files::LEADER_EPOCHS, segment_list::FILE_NAME].contains(&&*entry.name),
+                None => [
+                    files::LEADER_EPOCHS,
+                    segment_list::FILE_NAME,
+                    log::abort_checksums::FILE_NAME,
+                ]
+                .contains(&&*entry.name),
             };
             if is_missing {
                 self.copy_whole(disk, &entry.name)?;

@@ -73,7 +73,8 @@ impl ArchiveIssue {
                  names; the leader finds them within minutes. Otherwise {delete} gives up these records AND ALL OLDER ONES."
             ),
             ArchiveIssueKind::Condemned if self.reclaimable_from.is_some() => format!(
-                "`millstream tiers reclaim -t {topic} --execute` takes them back, and {delete} deletes them now."
+                "If they were deleted on purpose, which Apache Kafka and Millstream 0.1.3 do not record, {delete} confirms \
+                 that. Otherwise `millstream tiers reclaim -t {topic} --execute` makes them readable again."
             ),
             ArchiveIssueKind::Condemned => format!(
                 "They do not adjoin the log, so copy their objects if you need them. {delete} deletes them now."

@@ -48,6 +48,11 @@ pub(super) fn review_gaps(
 ) -> Option<Step> {
     let env = partitions.env();
     let (timeout_ms, is_stopping) = (env.config.unclean_recovery_timeout_ms(), env.is_stopping());
+    let assigned = env.image.partition(id.topic, id.index);
+    let leaving = assigned.map_or_else(Vec::new, |(_, it)| {
+        let removing = it.removing.iter().copied();
+        removing.filter(|node| !it.isr.contains(node)).collect()
+    });
     let (slot, partition) = partitions
         .find(id)
         .filter(|(_, it)| !is_stopping && it.may_begin(Activity::Repair))?;
@@ -59,7 +64,7 @@ pub(super) fn review_gaps(
         match partition
             .store
             .repairs()
-            .review_gaps(now, sources, timeout_ms)?
+            .review_gaps(now, sources, &leaving, timeout_ms)?
         {
             GapVerdict::Narrowed => {
                 partitions.want_repair(id);
@@ -143,6 +148,7 @@ pub(super) fn repair(
         return;
     };
     let (partition, env) = partitions.slot_with_env(slot);
+    partition.store.repairs().note_response(source);
     if env.is_stopping() || !partition.may_begin(Activity::Repair) {
         return;
     }

@@ -371,6 +371,7 @@ impl Shard {
                 cut: None,
                 now: now.wall,
             };
+            let vanished = self.lifecycle.found.vanished(topic, id.index);
             let creation = Creation {
                 install,
                 partition: MissingPartition {
@@ -381,7 +382,7 @@ impl Shard {
                     remembered: Remembered {
                         // One that never was keeps no stop from being a clean one.
                         clean: there.is_none() || remembered.clean,
-                        ..remembered
+                        ..vanished.unwrap_or(remembered)
                     },
                     why: String::new(),
                 },
@@ -460,6 +461,9 @@ impl Shard {
         });
         correct_checkpoints(&mut self.partitions, id, partition.remembered, out);
         let (slot, adopted) = self.partitions.find(id).expect("just adopted");
+        if replicas == 1 {
+            report_lost_end(adopted, partition.remembered);
+        }
         let Remembered {
             high_watermark,
             recovery_point,
@@ -724,6 +728,24 @@ fn was_only_on_another_disk(
             && log_dirs.iter().all(|(_, id)| *id != directory)
     };
     partition.replicas == [node] && partition.directory_of(node).is_some_and(is_elsewhere)
+}
+
+/// Reports the synced records that an only replica no longer has at its end, which may be all of them.
+fn report_lost_end(partition: &mut Partition, before: Remembered) {
+    let end = partition.store.log().log_end();
+    let lost = end.max(before.log_start)..before.recovery_point;
+    if lost.is_empty() {
+        return;
+    }
+    tracing::error!(
+        directory = %partition.store.directory().display(),
+        "offsets {} to {} of {}-{} are missing, and the partition has no other replica: its local log ends at offset {end}",
+        lost.start,
+        lost.end.0 - 1,
+        partition.topic,
+        partition.id.index
+    );
+    partition.store.repairs().add_lost_range(lost);
 }
 
 /// Whether committed records may be lost if a replica starts again with an empty log.

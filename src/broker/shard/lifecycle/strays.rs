@@ -41,11 +41,19 @@ pub(super) struct Inventory {
     pub(super) moves: Vec<(PartitionId, usize, PathBuf)>,
     /// Replicas whose directory has lost all its records.
     wiped: SortedSet<PartitionId>,
+    /// The checkpointed offsets of the partitions that have no directory, by name.
+    vanished: SortedMap<(Arc<str>, PartitionIndex), Remembered>,
     /// Directories of which an equal copy is kept in another log directory.
     duplicates: Candidates,
 }
 
 impl Inventory {
+    /// What the checkpoints say of an only replica whose directory is gone.
+    pub(super) fn vanished(&self, topic: &Topic, index: PartitionIndex) -> Option<Remembered> {
+        let remembered = self.vanished.get(&(topic.name.clone(), index))?;
+        (topic.partitions.get(&index)?.replicas.len() == 1).then_some(*remembered)
+    }
+
     /// The directory of the replica that `node` has of a partition.
     pub(crate) fn find(
         &self,
@@ -101,9 +109,23 @@ impl Shard {
         self.lifecycle.found.duplicates.push((id, found));
     }
 
-    /// The start has found a partition's directory without the records that it had (shard 0).
-    pub(crate) fn note_wiped_log(&mut self, id: PartitionId) {
-        self.lifecycle.found.wiped.insert(id);
+    /// The start has found all directories, the `wiped` ones without the records that they had. The `checkpointed`
+    /// partitions should each have one (shard 0).
+    pub(crate) fn note_lost_logs(
+        &mut self,
+        wiped: SortedSet<PartitionId>,
+        checkpointed: Vec<((Arc<str>, PartitionIndex), Remembered)>,
+    ) {
+        let found = &mut self.lifecycle.found;
+        found.wiped = wiped;
+        for (name, remembered) in checkpointed {
+            if !found.by_name.contains_key(&name) {
+                // A move leaves an older entry in its source directory.
+                let newest = found.vanished.entry(name).or_default();
+                newest.recovery_point = newest.recovery_point.max(remembered.recovery_point);
+                newest.log_start = newest.log_start.max(remembered.log_start);
+            }
+        }
     }
 
     /// Whether the start has not found a replica's log, and no failed directory may hold it (shard 0, before the first

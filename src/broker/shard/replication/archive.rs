@@ -41,6 +41,8 @@ impl Replicator<'_> {
                 && self.tiers.copier.awaits_archive(partition, env)
                 && self.restart_log(id, *seed, out).is_ok()
             {
+                let store = &mut self.partitions.slot(slot).store;
+                store.repairs().forget_lost_before(start);
                 tracing::warn!(
                     "{topic}-{} ended at offset {log_end}, and continues after its remote segments at offset {start}; \
                      records that were not uploaded are lost",

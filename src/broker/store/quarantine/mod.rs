@@ -167,6 +167,7 @@ fn contents(disk: &dyn Disk, directory: &Path) -> Result<Contents> {
                 files::PARTITION_METADATA,
                 files::LEADER_EPOCHS,
                 segment_list::FILE_NAME,
+                log::abort_checksums::FILE_NAME,
                 super::start::AGREED_START,
             ]
             .contains(&name) =>

@@ -226,7 +226,9 @@ impl RemoteReads {
                 Isolation::ReadUncommitted | Isolation::Replica => (Vec::new(), None),
             };
             if let Some(local) = local {
-                if log.next_abort_check(offset..slice.next).is_some() {
+                if log.unconfirmed.may_delay_reader(log.local_log_start())
+                    && log.next_abort_check(offset..slice.next).is_some()
+                {
                     return Ok(Polled::Unconfirmed(offset..slice.next));
                 }
                 aborted.extend(log.aborted_between(local, slice.next));
