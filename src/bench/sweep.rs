@@ -10,6 +10,7 @@ use crate::workload::{Plan, redact};
 use crate::{Environment, Options, ReportApplied, Result, host, interrupt, print, progress};
 use clap::{Args, value_parser};
 use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
 use std::time::Duration;
 
 const ROUNDS_DEFAULT: u8 = 3;
@@ -43,12 +44,17 @@ pub(crate) struct SweepFlags {
     /// --vary or --cluster].
     #[arg(long, value_name = "N", value_parser = value_parser!(u8).range(1..=ROUNDS_MAX), help_heading = HEADING)]
     rounds: Option<u8>,
+
+    /// Writes the HTML, JSON and histogram log of each run into this directory, as POINT-ROUND.*; both count from 1.
+    #[arg(long, value_name = "DIR", help_heading = HEADING)]
+    output_runs: Option<PathBuf>,
 }
 
 impl SweepFlags {
     pub(crate) fn are_given(&self) -> bool {
         !(self.vary.is_empty() && self.cluster.is_empty() && self.cluster_pid.is_empty())
             || self.rounds.is_some()
+            || self.output_runs.is_some()
     }
 }
 
@@ -287,10 +293,14 @@ impl<'a> Sweep<'a> {
                 };
                 let point = &mut points[index];
                 progress(&format!("round {round} of {rounds}: {}", point.name));
+                let directory = self.options.sweep.output_runs.as_ref();
+                let name = directory.map(|it| it.join(format!("{}-{round}", index + 1)));
+                let outputs = name.as_deref().map(Outputs::check).transpose()?;
                 let run = self.plan(index).and_then(&mut *benchmark);
-                point
-                    .runs
-                    .push(run.map_err(|error| format!("{}, round {round}: {error}", point.name))?);
+                let run = run.map_err(|error| format!("{}, round {round}: {error}", point.name))?;
+                let written = outputs.map_or(Ok(()), |outputs| outputs.write(&run));
+                point.runs.push(run);
+                written?;
             }
         }
         Ok(())

@@ -103,7 +103,8 @@ pub(super) fn run(connect: &Connect, names: &[String], by_partition: bool) -> Re
     if !connect.json && !condemned.is_empty() {
         out.line("")?;
         out.table(&reclaim::table(&condemned))?;
-        out.line("No known deletion explains these segments; `millstream tiers reclaim` takes them back.")?;
+        out.line("No known deletion explains these segments; `millstream tiers reclaim` takes them back. Do not \
+             reclaim records that were deleted on purpose under Apache Kafka or Millstream 0.1.3.")?;
         for issue in &condemned {
             if let Some(cause) = &issue.cause {
                 out.line(format!(
