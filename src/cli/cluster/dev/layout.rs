@@ -1,12 +1,12 @@
 //! The directory of a trial cluster: `node-N/server.properties` and `node-N/data` for each node.
 
+use super::ports::{Claims, listen};
 use crate::failure::{Failure, warn};
 use crate::serve;
 use millstream::config::Address;
 use millstream::sys::random_bytes;
 use std::fs::{self, DirBuilder};
 use std::io;
-use std::net::{Ipv4Addr, TcpListener};
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
@@ -32,6 +32,8 @@ pub(super) struct Node {
     pub(super) address: Address,
     pub(super) console: Option<Address>,
     pub(super) registry: Option<Address>,
+    /// The registry's port in the file, if it only forwards to `registry`.
+    pub(super) forwarded_port: Option<u16>,
 }
 
 impl Directory {
@@ -58,15 +60,20 @@ impl Directory {
         count: Option<u16>,
         first_port: Option<u16>,
         overrides: &[(String, String)],
+        claims: &mut Claims,
     ) -> Result<Vec<Node>, Failure> {
         let has_file = |id: &u16| self.node(*id).join(FILE).exists();
         if !has_file(&1) {
-            self.write(&ports(count.unwrap_or(NODES_DEFAULT), first_port)?)?;
+            let count = count.unwrap_or(NODES_DEFAULT);
+            if let Some(first @ 1..) = first_port {
+                claims.add(first, count.into());
+            }
+            self.write(&ports(count, first_port)?)?;
         }
         let nodes = (1..=u16::MAX)
             .take_while(has_file)
             .map(|id| self.read(id, overrides));
-        let nodes = nodes.collect::<Result<Vec<Node>, Failure>>()?;
+        let mut nodes = nodes.collect::<Result<Vec<Node>, Failure>>()?;
         let port = nodes.first().map_or(0, |node| node.address.port);
         if count.is_some_and(|count| usize::from(count) != nodes.len())
             || first_port.is_some_and(|first| first != 0 && first != port)
@@ -77,6 +84,15 @@ impl Directory {
                 nodes.len()
             ))
             .advise("omit these options, or choose another --dir"));
+        }
+        let console = nodes.first().and_then(|node| node.console.as_ref());
+        let is_consecutive =
+            console.is_some_and(|it| usize::from(it.port) == usize::from(port) + 2 * nodes.len());
+        if is_consecutive {
+            claims.add(port, nodes.len());
+            move_registries(&mut nodes, port).map_err(|error| {
+                Failure::new(format!("no free port for a schema registry: {error}"))
+            })?;
         }
         Ok(nodes)
     }
@@ -138,6 +154,7 @@ impl Directory {
             },
             console: config.metrics_listener.clone(),
             registry: config.value(REGISTRY).and_then(Address::parse),
+            forwarded_port: None,
         })
     }
 }
@@ -157,8 +174,7 @@ fn ports(nodes: u16, first: Option<u16>) -> Result<[Vec<u16>; 4], Failure> {
     // Held until all are chosen, so that none is chosen twice.
     let mut held = Vec::new();
     let mut reserve = |port: u16| -> Result<u16, Failure> {
-        let bound = TcpListener::bind((Ipv4Addr::LOCALHOST, port))
-            .and_then(|listener| Ok((listener.local_addr()?.port(), listener)));
+        let bound = listen(port).and_then(|listener| Ok((listener.local_addr()?.port(), listener)));
         let (port, listener) = bound.map_err(|error| {
             Failure::new(format!("port {port}: {error}"))
                 .advise("choose another --port, or 0 for free ports")
@@ -187,6 +203,28 @@ fn ports(nodes: u16, first: Option<u16>) -> Result<[Vec<u16>; 4], Failure> {
         }
     }
     Ok(ports)
+}
+
+/// Gives free ports to the registries whose ports follow the cluster's other ones.
+fn move_registries(nodes: &mut [Node], first: u16) -> io::Result<()> {
+    let (first, count) = (usize::from(first), nodes.len());
+    // Held until all are chosen, so that none is chosen twice.
+    let mut held = Vec::new();
+    for (port, node) in (first + usize::from(REGISTRIES) * count..).zip(nodes) {
+        if let Some(registry) = &mut node.registry
+            && registry.host == "127.0.0.1"
+            && usize::from(registry.port) == port
+        {
+            node.forwarded_port = Some(registry.port);
+            while (first..first + PORTS_DEFAULT.len() * count).contains(&usize::from(registry.port))
+            {
+                let listener = listen(0)?;
+                registry.port = listener.local_addr()?.port();
+                held.push(listener);
+            }
+        }
+    }
+    Ok(())
 }
 
 fn file_failure(path: &Path, error: &io::Error) -> Failure {

@@ -1,16 +1,18 @@
 //! `cluster dev`: a cluster of combined nodes on loopback, each a child process, for a trial.
 
 mod layout;
+mod ports;
 mod process;
 
 use crate::client::{Connect, Deadline};
-use crate::failure::Failure;
+use crate::failure::{Failure, warn};
 use crate::key_value;
 use crate::output::{Out, Table, or_none};
 use clap::Args;
 use layout::{Directory, Node};
 use millstream_client::internal::procfs;
 use nix::sys::signal::{SigSet, Signal};
+use ports::{Claims, Forwarder};
 use process::Process;
 use serde_json::{Value, json};
 use std::io::{self, Write};
@@ -50,7 +52,8 @@ pub(super) struct Dev {
     nodes: Option<u16>,
 
     /// The first of four consecutive ports per node: all client ports, then the controllers', the consoles' and the schema
-    /// registries'. 0 picks free ports [default: 9092, 19092, 9644 and 8081 upwards, or free ports where those are in use].
+    /// registries', which another trial cluster may take over. 0 picks free ports
+    /// [default: 9092, 19092, 9644 and 8081 upwards, or free ports where those are in use].
     #[arg(long, value_name = "PORT")]
     port: Option<u16>,
 
@@ -70,6 +73,10 @@ pub(super) struct Dev {
     /// Become a node of the command with this process id.
     #[arg(long, hide = true)]
     child_of: Option<i32>,
+
+    /// That node's schema registry listens here.
+    #[arg(long, hide = true, requires = "child_of")]
+    child_registry: Option<String>,
 }
 
 enum State {
@@ -82,6 +89,7 @@ struct Supervisor {
     nodes: Vec<(Node, State)>,
     /// For `serve`.
     options: Vec<String>,
+    forwarders: Vec<Forwarder>,
     signals: Receiver<()>,
     /// Until the table is printed, which the log of the start would bury.
     is_quiet: Arc<AtomicBool>,
@@ -92,7 +100,9 @@ impl Dev {
         let overrides = self.overrides.iter();
         let overrides = overrides.map(|(key, value)| format!("--override={key}={value}"));
         let log = self.log.iter().map(|levels| format!("--log={levels}"));
-        let options: Vec<String> = overrides.chain(log).collect();
+        let registry = self.child_registry.iter();
+        let registry = registry.map(|address| format!("--override={}={address}", layout::REGISTRY));
+        let options: Vec<String> = overrides.chain(registry).chain(log).collect();
         if let Some(parent) = self.child_of {
             return process::exec_node(parent, &options).map_err(start_failure);
         }
@@ -102,14 +112,15 @@ impl Dev {
         let wants_log =
             connect.json || self.log.is_some() || std::env::var_os("RUST_LOG").is_some();
         let is_quiet = Arc::new(AtomicBool::new(!wants_log));
-        let mut nodes = Vec::new();
-        for node in directory.nodes(self.nodes, self.port, &self.overrides)? {
+        let (mut nodes, mut claims) = (Vec::new(), Claims::default());
+        for node in directory.nodes(self.nodes, self.port, &self.overrides, &mut claims)? {
             let process = Process::start(&node, &options, &is_quiet).map_err(start_failure)?;
             nodes.push((node, State::Running(process)));
         }
         let mut supervisor = Supervisor {
             nodes,
             options,
+            forwarders: Vec::new(),
             signals,
             is_quiet,
         };
@@ -127,12 +138,39 @@ impl Supervisor {
                 return Ok(());
             }
         }
+        self.start_forwarders();
         self.announce(directory, json)?;
         self.is_quiet.store(false, Ordering::Relaxed);
         while self.signals.recv_timeout(POLL).is_err() {
+            self.release_claimed_ports();
             self.restart_ended_nodes()?;
         }
         Ok(())
+    }
+
+    fn start_forwarders(&mut self) {
+        for (node, _) in &self.nodes {
+            if let (Some(port), Some(registry)) = (node.forwarded_port, &node.registry) {
+                match Forwarder::start(port, registry.port) {
+                    Ok(forwarder) => self.forwarders.push(forwarder),
+                    Err(error) => warn(format!(
+                        "port {port}: {error}; the schema registry is only at {registry}"
+                    )),
+                }
+            }
+        }
+    }
+
+    fn release_claimed_ports(&mut self) {
+        for released in self
+            .forwarders
+            .extract_if(.., |it| ports::is_claimed(it.port))
+        {
+            let (port, target) = (released.port, released.target);
+            report(&format!(
+                "another cluster takes port {port}; the schema registry stays on port {target}"
+            ));
+        }
     }
 
     fn running(&mut self) -> impl Iterator<Item = (&Node, &mut Process)> {
@@ -224,6 +262,7 @@ impl Supervisor {
     /// Shuts the nodes down cleanly, unless another signal comes first.
     fn stop(mut self) -> Result<(), Failure> {
         report("stopping; another Ctrl-C kills the nodes");
+        self.forwarders.clear();
         // A node that is still starting may be waiting for its peers, deaf to SIGTERM. Dropping it kills it.
         self.nodes.retain_mut(|(_, state)| match state {
             State::Running(process) => process.is_ready(),

@@ -35,8 +35,10 @@ impl Process {
         let readiness = UnixDatagram::bind_addr(&SocketAddr::from_abstract_name(&socket)?)?;
         readiness.set_nonblocking(true)?;
         let (output, input) = io::pipe()?;
+        let moved_registry = node.forwarded_port.and(node.registry.as_ref());
         let child = Command::new(std::env::current_exe()?)
             .args(["cluster", "dev", "--child-of", &parent.to_string()])
+            .args(moved_registry.map(|address| format!("--child-registry={address}")))
             .args(options)
             .current_dir(&node.directory)
             .env(notify::SOCKET, format!("@{socket}"))
