@@ -2,7 +2,7 @@
 //!
 //! Checked are the batches (whole, CRC, records that can be read, offsets and epochs that ascend), the
 //! indexes by the scrubber's rules, the producer snapshots' CRC, and the checkpoints against the logs and
-//! their checksummed copies.
+//! their checksummed copies. What a crash has kept a broker from writing, and recovery rebuilds, is no damage.
 
 use super::batches::{Batch, Next};
 use super::places::{Kind, entries, holds_metadata, is_directory, kind_of, partition_of};
@@ -15,9 +15,10 @@ use millstream::internal::{
     read_checkpoint_copy,
 };
 use millstream::log::{
-    Epochs, FileKind, Stage, file_name, parse_offsets, parse_partition_metadata,
+    Epochs, FileKind, OffsetCheckpoint, Stage, file_name, parse_offsets, parse_partition_metadata,
 };
-use millstream::metadata::{MetaProperties, State, parse_snapshot_name};
+use millstream::metadata::{CleanShutdown, MetaProperties, State, parse_snapshot_name};
+use millstream::shard::RECOVERY_POINTS;
 use millstream::sorted::SortedMap;
 use millstream::store::files::LEADER_EPOCHS;
 use millstream::store::quarantine::EntryName;
@@ -57,6 +58,8 @@ struct Findings {
     staged: Staged,
     /// The bytes that were only in staging journals.
     staged_bytes: u64,
+    /// By log directory; `None` unless its next start recovers the logs.
+    recovery_points: SortedMap<PathBuf, Option<OffsetCheckpoint>>,
     /// Which file, and what is wrong with it.
     problems: Vec<(PathBuf, String)>,
 }
@@ -88,11 +91,41 @@ struct Partition<'a> {
     directory: &'a Path,
     epochs: Option<Epochs>,
     metadata: bool,
+    /// Where the next start begins to recover the log, if it does.
+    recovery_point: Option<Offset>,
+}
+
+impl Partition<'_> {
+    /// Whether the segment that ends at this offset has rolled but is not sealed yet. Its producer snapshot is written last.
+    fn is_unsealed(&self, end: Offset) -> bool {
+        let snapshot = self.directory.join(file_name(end, FileKind::Snapshot));
+        self.recovery_point
+            .is_some_and(|from| match fs::metadata(snapshot) {
+                Ok(file) => file.len() == 0 && from < end,
+                Err(_) => from <= end,
+            })
+    }
 }
 
 impl Findings {
     fn problem(&mut self, path: &Path, what: impl Into<String>) {
         self.problems.push((path.to_owned(), what.into()));
+    }
+
+    /// See [`Partition::recovery_point`].
+    fn recovery_point(&mut self, partition: &Path) -> Option<Offset> {
+        let partition = fs::canonicalize(partition).ok()?;
+        let log_dir = partition.parent()?;
+        let points = self.recovery_points.entry(log_dir.to_owned());
+        let points = points
+            .or_insert_with(|| unclean_recovery_points(log_dir))
+            .as_ref()?;
+        Some(
+            points
+                .get(&partition_of(&partition)?)
+                .copied()
+                .unwrap_or_default(),
+        )
     }
 
     /// A log directory or a partition's.
@@ -191,6 +224,7 @@ impl Findings {
                     directory,
                     epochs: None,
                     metadata: holds_metadata(path),
+                    recovery_point: None,
                 };
                 let mut walk = Walk {
                     order: BatchOrderCheck::new(base),
@@ -217,12 +251,15 @@ impl Findings {
             directory,
             epochs: None,
             metadata: holds_metadata(directory),
+            recovery_point: self.recovery_point(directory),
         };
         let mut logs: Vec<(Offset, &Path)> = Vec::new();
         for (path, kind) in files {
             match kind {
                 Kind::Segment(base, FileKind::Log, Stage::Live) => logs.push((*base, path)),
-                Kind::Segment(_, FileKind::Snapshot, Stage::Live) if !is_snapshot(&read(path)?) => {
+                Kind::Segment(end, FileKind::Snapshot, Stage::Live)
+                    if !is_snapshot(&read(path)?) && !partition.is_unsealed(*end) =>
+                {
                     self.problem(
                         path,
                         "damaged: a broker rebuilds it from the log or the remote tier",
@@ -284,10 +321,15 @@ impl Findings {
             self.problem(path, what);
         }
         let beside = |kind| partition.directory.join(file_name(base, kind));
+        let is_unsealed = next_base.is_some_and(|end| partition.is_unsealed(end));
+        let index = |kind| match is_unsealed {
+            true => Ok(None),
+            false => read_if_there(&beside(kind)),
+        };
         let indexes = IndexFiles {
-            offsets: read_if_there(&beside(FileKind::Index))?,
-            times: read_if_there(&beside(FileKind::TimeIndex))?,
-            transactions: read_if_there(&beside(FileKind::TxnIndex))?,
+            offsets: index(FileKind::Index)?,
+            times: index(FileKind::TimeIndex)?,
+            transactions: index(FileKind::TxnIndex)?,
         };
         walk.indexes.begin_segment(base, next_base, indexes);
         let unreadable = |error| Failure::new(format!("{}: {error}", path.display()));
@@ -470,6 +512,15 @@ impl Findings {
             )),
         }
     }
+}
+
+/// The recovery points of a log directory, unless its broker has shut down cleanly.
+fn unclean_recovery_points(log_dir: &Path) -> Option<OffsetCheckpoint> {
+    let has = |name| log_dir.join(name).exists();
+    (has(MetaProperties::NAME) && !has(CleanShutdown::NAME)).then(|| {
+        let text = fs::read_to_string(log_dir.join(RECOVERY_POINTS));
+        parse_offsets(&text.unwrap_or_default()).unwrap_or_default()
+    })
 }
 
 fn read(path: &Path) -> Result<Vec<u8>, Failure> {
