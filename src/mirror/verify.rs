@@ -5,6 +5,7 @@ use crate::compare::Comparison;
 use crate::link::Link;
 use crate::offsets::source_groups;
 use crate::protocol::Outcome;
+use crate::reconcile::cutover::judge_expired;
 use crate::service::JobHandle;
 use crate::status::statuses;
 use crate::{Result, label, lock};
@@ -198,8 +199,7 @@ impl Verifier {
     }
 }
 
-/// Each side applies its retention in its own time, so a later log start here is a difference only if a group has yet to
-/// read the deleted records, or if none was left to compare.
+/// The records that only the source still has, if they count as a loss.
 fn missing_records(link: &mut Link, verifier: &Verifier) -> Result<Vec<String>> {
     if verifier.expired.is_empty() {
         return Ok(Vec::new());
@@ -207,17 +207,13 @@ fn missing_records(link: &mut Link, verifier: &Verifier) -> Result<Vec<String>> 
     let mut snapshot = source_groups(link, false);
     snapshot.errors.pop().map_or(Ok(()), Err)?;
     let missing = verifier.expired.iter().filter_map(|(part, offsets)| {
-        let reader = snapshot.groups.iter().find(|(_, group)| {
-            let committed = group.positions.get(part).and_then(|it| it.offset);
-            committed.is_some_and(|offset| offset.0 < offsets.end)
-        });
-        let unread = match reader {
-            Some((id, _)) => format!(" and the group {id:?} has not finished"),
-            None if verifier.verified.contains_key(part) => return None,
-            None => String::new(),
-        };
-        let (name, first, last) = (label(part), offsets.start, offsets.end - 1);
-        Some(format!("{name}: this cluster has deleted offsets {first} to {last}, which the source still has{unread}"))
+        judge_expired(
+            &snapshot,
+            part,
+            offsets.clone(),
+            verifier.verified.contains_key(part),
+        )
+        .err()
     });
     Ok(missing.collect())
 }

@@ -7,6 +7,7 @@ use super::{Bound, Clusters, Side, Snapshot};
 use crate::label;
 use millstream_client::internal::{MirrorDefinition, MirrorState, Part, mirror_key, mirror_topic};
 use std::collections::BTreeMap;
+use std::ops::Range;
 
 /// For so long the source must have received no record.
 const QUIET_MS: i64 = 3000;
@@ -109,11 +110,8 @@ impl Checks {
         }
         let mut plan = offsets.plan(clusters, &snapshot, Some(&snapshot))?;
         plan.error.take().map_or(Ok(()), Err)?;
-        let losses = [
-            abridge(expired_records(clusters, &own_ends)?),
-            abridge(plan.conflicts.losses()),
-        ]
-        .concat();
+        let (lost, expired) = expired_records(clusters, &snapshot, &own_ends)?;
+        let losses = [abridge(lost), abridge(plan.conflicts.losses())].concat();
         if !(losses.is_empty() || self.is_forced) {
             return Err(Obstacle::Final(format!(
                 "{}; --force accepts the loss",
@@ -132,6 +130,7 @@ impl Checks {
         let approval = Approval {
             groups: snapshot.groups.len() - plan.conflicts.0.len(),
             notes: [
+                abridge(expired),
                 abridge(shorter.collect()),
                 abridge(plan.conflicts.describe(&[Conflict::InUse])),
             ]
@@ -196,25 +195,51 @@ fn busy_group<'a>(snapshot: &'a Snapshot, ends: &BTreeMap<Part, i64>) -> Option<
     busy.map(|(id, _)| id.as_str())
 }
 
-/// The records that the source still serves, and that this cluster has deleted.
+/// The records that the source still serves, and that this cluster has deleted: the losses, and notes on the rest.
 fn expired_records(
     clusters: &mut dyn Clusters,
+    snapshot: &Snapshot,
     own_ends: &BTreeMap<Part, i64>,
-) -> crate::Result<Vec<String>> {
+) -> crate::Result<(Vec<String>, Vec<String>)> {
     let parts = Vec::from_iter(own_ends.keys().cloned());
     let own_starts = clusters.list_offsets(Side::Local, Bound::Start, &parts);
     let starts = clusters.list_offsets(Side::Source, Bound::Start, &parts);
-    let mut losses = Vec::new();
-    for part in &parts {
+    let (mut losses, mut notes) = (Vec::new(), Vec::new());
+    for (part, own_end) in own_ends {
         let (Some(own_start), Some(start)) = (own_starts.get(part), starts.get(part)) else {
             return Err(unresponsive(part));
         };
         if own_start > start && !Bug::LogStartsIgnored.is_planted() {
-            let (name, last) = (label(part), own_start - 1);
-            losses.push(format!("this cluster has deleted offsets {start} to {last} of {name}, which the source still has"));
+            match judge_expired(snapshot, part, *start..*own_start, own_start < own_end) {
+                Ok(note) => notes.push(note),
+                Err(loss) => losses.push(loss),
+            }
         }
     }
-    Ok(losses)
+    Ok((losses, notes))
+}
+
+/// Describes offsets that only the source still has. Both sides roll segments and apply retention in their own time, so
+/// these are a loss only if a group has yet to read them, or if the copy has no other records.
+pub(crate) fn judge_expired(
+    snapshot: &Snapshot,
+    part: &Part,
+    offsets: Range<i64>,
+    has_other_records: bool,
+) -> Result<String, String> {
+    let reader = snapshot.groups.iter().find(|(_, group)| {
+        let committed = group.positions.get(part).and_then(|it| it.offset);
+        committed.is_some_and(|offset| offset.0 < offsets.end)
+    });
+    let (name, first, last) = (label(part), offsets.start, offsets.end - 1);
+    let text = format!(
+        "this cluster has deleted offsets {first} to {last} of {name}, which the source still has"
+    );
+    match reader {
+        Some((id, _)) => Err(format!("{text} and the group {id:?} has not finished")),
+        None if has_other_records => Ok(text),
+        None => Err(text),
+    }
 }
 
 fn unresponsive(part: &Part) -> String {

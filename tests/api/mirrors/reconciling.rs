@@ -99,6 +99,16 @@ fn promotion_without_records_that_the_source_has_needs_force() {
 }
 
 #[test]
+fn promotion_names_expired_records_that_all_groups_have_read() {
+    let (source, copy) = mirrored(&["a", "b", "c"]);
+    source.commit("g", 2);
+    delete(&mut copy.client(), &copy.topic("t"), 2);
+    let promoted = copy.json("mirror promote site --no-verify --wait 30s");
+    let notes = promoted["notes"].to_string();
+    assert!(notes.contains("offsets 0 to 1 of t-0"), "{promoted}");
+}
+
+#[test]
 fn failover_raises_an_offset_that_the_log_start_has_passed() {
     let (mut source, copy) = mirrored(&["a", "b", "c"]);
     source.commit("g", 1);

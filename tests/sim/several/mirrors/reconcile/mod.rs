@@ -6,7 +6,8 @@
 //!
 //! - After an undisturbed round, and after a failover that follows it, no group skips a record. The exceptions are an
 //!   offset ahead of the source's, and members that consume without an offset. The mirror names both.
-//! - After a promotion that reports no loss, the copy has every record of the source, and every group its offset.
+//! - After a promotion that reports no loss, every group has its offset, and the copy every record of the source. Retention
+//!   may have deleted the oldest ones earlier here, if all groups have read them and the promotion names them.
 //! - An offset does not advance before the copy has what the source had when it was committed.
 //! - No command shortens the retention of a failback, or has it take over a topic that was opened.
 //! - The mirror deletes no ACL and rewinds no offset that it did not write. It deletes its own ACLs once they are revoked.

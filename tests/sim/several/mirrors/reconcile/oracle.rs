@@ -158,12 +158,22 @@ impl Model {
         }
     }
 
-    pub fn check_promotion(&self) {
+    pub fn check_promotion(&self, notes: &[String]) {
         assert_eq!(self.missing_partition(), None, "it is not promoted");
         for (name, local) in self.mirrored() {
             let (copy, source) = (local.log, self.source_logs[name]);
+            let part = (name.to_owned(), 0);
+            let mut offsets = self
+                .source_groups
+                .values()
+                .filter_map(|it| offset_in(&it.positions, &part));
+            let has_expired = copy.start < copy.end
+                && offsets.all(|offset| offset >= copy.start)
+                && notes
+                    .iter()
+                    .any(|it| it.contains(&format!("to {} of {name}-0", copy.start - 1)));
             assert!(
-                copy.start <= source.start && copy.end >= source.end - source.gap,
+                (copy.start <= source.start || has_expired) && copy.end >= source.end - source.gap,
                 "the promoted {name} lacks records: {copy:?} of {source:?}"
             );
         }

@@ -265,7 +265,7 @@ impl Service {
             self.model.check_groups(&self.offsets.conflicts, true);
             self.model.counts.add("forced promotions", 1);
         } else {
-            self.model.check_promotion();
+            self.model.check_promotion(&approval.notes);
             self.model.counts.add("promotions", 1);
         }
         if has_faults {
