@@ -230,6 +230,9 @@ def systems(level: Level, against_kafka: bool) -> Iterator[Step]:
     for version in "0.1.2", "0.1.3":
         yield suite(f"cluster/upgrade-{version}", FULL, HEAVY, "python older-releases",
                     f"tests/cluster/upgrade --release {version}")
+    cells = "kill/combined/0.1.4 unstaged/single/0.1.4 power-cut/single/kafka"
+    yield suite("cluster/rollback", CI, HEAVY, f"java python previous-release {size('', 'older-releases')}",
+                f"tests/cluster/rollback {size(cells, '')}")
     yield suite("cluster/no-space", DEFAULT, HEAVY, "java xfs", "tests/cluster/no-space")
     yield suite("package", CI, HEAVY, "debian cargo-deb", "tests/package.sh", shipped=True)
     yield suite("release", CI, HEAVY, "debian cargo-deb oci helm", "tests/release", shipped=True)
@@ -291,7 +294,8 @@ def systems(level: Level, against_kafka: bool) -> Iterator[Step]:
     yield suite("cluster/tools", FULL, WHOLE, "java", f"tests/cluster/tools --controllers {size(1, 3)}")
     yield suite("cluster/throttle", FULL, WHOLE, "java", "tests/cluster/throttle")
     yield suite("cluster/transaction-answers", FULL, HEAVY, "java", "tests/cluster/transaction-answers")
-    yield suite("cluster/voters", CI, HEAVY, "java python", f"tests/cluster/voters {size('dev rolling-restart', '')}")
+    yield suite("cluster/voters", CI, HEAVY, "java python",
+                f"tests/cluster/voters {size('dev dev-ports rolling-restart', '')}")
     blocked = "leader/client/both/reject follower1/client/in/drop leader/controller/in/drop leader/all/out/reject"
     yield suite("cluster/firewall", CI, HEAVY, "python nftables", f"tests/cluster/firewall {size(blocked, '')}")
     yield suite("cluster/sick", CI, HEAVY, "python xfs", f"tests/cluster/sick --rounds {size(5, 100)}")
