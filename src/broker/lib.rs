@@ -167,8 +167,9 @@ pub mod internal {
     pub use crate::server::round::{Batch, Command, Host, Round};
     pub use crate::store::checkpoints::read_checkpoint_copy;
     pub use crate::store::epochs::check_leader_epochs;
-    pub use crate::store::journal::staging::{Unwritten, read_staged};
-    pub use crate::store::journal::{Replayed, replay_journals};
+    pub use crate::store::journal::{
+        REPLAY_SYNC_THREADS, Replayed, Unwritten, read_staged, replay_journals,
+    };
     pub use crate::sys::tls::enable_key_choice;
     pub use crate::tiers::{
         History, Located, RemoteSegments, SegmentIndexer, SegmentRun, TailSegment, check_indexes,

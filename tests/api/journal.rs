@@ -31,7 +31,7 @@ fn journaled_flushes(broker: &Broker) -> u64 {
         .sum()
 }
 
-fn files_with(directory: &Path, part: &str) -> Vec<PathBuf> {
+pub fn files_with(directory: &Path, part: &str) -> Vec<PathBuf> {
     let entries = fs::read_dir(directory).unwrap().map(Result::unwrap);
     entries
         .filter(|entry| entry.file_name().to_string_lossy().contains(part))
@@ -39,8 +39,19 @@ fn files_with(directory: &Path, part: &str) -> Vec<PathBuf> {
         .collect()
 }
 
+/// How many of a partition's streams the ledgers of its log directory have not ended.
+pub fn open_streams(partition: &Path) -> usize {
+    let name = [partition.file_name().unwrap().as_encoded_bytes(), b"\0"].concat();
+    let ledgers = files_with(partition.parent().unwrap(), ".ledger");
+    let slots = Vec::from_iter(ledgers.iter().flat_map(|it| fs::read(it).unwrap()));
+    slots
+        .chunks(512)
+        .filter(|slot| slot[8] == 0 && slot[10..].starts_with(&name))
+        .count()
+}
+
 /// Appends through the leader until the replica has journaled three flushes.
-fn append_until_journaled(leader: &Broker, replica: &Broker, topic: &Topic) {
+pub fn append_until_journaled(leader: &Broker, replica: &Broker, topic: &Topic) {
     let (mut client, before) = (leader.client(), journaled_flushes(replica));
     let append = || {
         client.append(topic, 0, batch(&["x"]));
@@ -65,7 +76,7 @@ fn lose_journaled_batches(directory: &Directory) -> (Topic, PathBuf, Vec<u8>) {
     (topic, segment, content)
 }
 
-fn replay(log_dir: &Path, flags: &[&str]) -> Ran {
+pub fn replay(log_dir: &Path, flags: &[&str]) -> Ran {
     Ran::of(
         Command::new(BINARY)
             .args(["log", "replay"])
@@ -117,7 +128,10 @@ fn log_replay_restores_a_segment_once_and_keeps_its_time() {
 fn log_replay_counts_a_corrupt_block_and_leaves_no_hole() {
     let directory = Directory::new();
     let (_, segment, content) = lose_journaled_batches(&directory);
-    let journal = &files_with(&directory.data(), "journal")[0];
+    let mut journals = files_with(&directory.data(), "journal").into_iter();
+    let journal = journals
+        .find(|it| it.extension().unwrap() != "ledger")
+        .unwrap();
     File::options()
         .write(true)
         .open(journal)
@@ -151,7 +165,7 @@ fn log_replay_refuses_a_running_broker_and_other_directories() {
 }
 
 #[test]
-fn clean_shutdown_leaves_neither_journal_nor_marker() {
+fn clean_shutdown_leaves_neither_journal_nor_ledger() {
     let directory = Directory::new();
     let broker = Broker::start(&directory, &[DURABLE]);
     let topic = broker.topic("t", 1);
@@ -160,10 +174,10 @@ fn clean_shutdown_leaves_neither_journal_nor_marker() {
     let counts = || {
         (
             files_with(&directory.data(), "journal").len(),
-            files_with(&partition, ".deleted").len(),
+            open_streams(&partition),
         )
     };
-    assert_eq!(counts(), (1, 1));
+    assert_eq!(counts(), (2, 1));
     broker.stop();
     assert_eq!(counts(), (0, 0));
 }
@@ -179,7 +193,7 @@ fn followers_use_the_journal_and_a_repair_voids_its_entries() {
     }
     append_until_journaled(leader, three.broker(3), &topic);
     let (partition, intact) = (leader.partition(&topic, 0), three.log(2, &topic));
-    let marker = &files_with(&partition, ".deleted")[0];
+    assert_eq!(open_streams(&partition), 1);
     File::options()
         .write(true)
         .open(partition.join(SEGMENT))
@@ -188,7 +202,7 @@ fn followers_use_the_journal_and_a_repair_voids_its_entries() {
         .unwrap();
     let is_marked_after_a_read = || {
         client.fetch(&topic, 0, 0);
-        marker.exists()
+        open_streams(&partition) > 0
     };
     until(is_marked_after_a_read, |is_marked| !is_marked);
     assert!(three.log(2, &topic) == intact);

@@ -6,6 +6,7 @@
 use crate::broker::{BINARY, Broker, Directory, Topic};
 use crate::client::{Client, PRODUCE, produce_request};
 use crate::command_line::{Ran, run_at};
+use crate::journal::{files_with, open_streams};
 use crate::members::until;
 use crate::metrics::ask;
 use crate::records::{batch, batch_at, large, now_ms, seen, values};
@@ -30,12 +31,12 @@ const SEGMENT: &str = "00000000000000000000.log";
 const PATIENCE: Duration = Duration::from_secs(60);
 
 /// Writes a topic's first partition, and knows what it has acknowledged.
-struct Writer {
+pub struct Writer {
     client: Client,
     topic: Topic,
-    directory: PathBuf,
+    pub directory: PathBuf,
     /// By offset.
-    values: Vec<String>,
+    pub values: Vec<String>,
 }
 
 impl Writer {
@@ -132,18 +133,10 @@ fn end_of_files(partition: &Path) -> i64 {
     last.map_or_else(|| name[..20].parse().unwrap(), |record| record.offset + 1)
 }
 
-/// The numbers of staging directories, and of markers in the partition.
+/// The numbers of staging directories, and of the partition's open streams.
 fn traces(partition: &Path) -> (usize, usize) {
-    let count = |directory: &Path, part: &str| {
-        names(directory)
-            .iter()
-            .filter(|it| it.contains(part))
-            .count()
-    };
-    (
-        count(partition.parent().unwrap(), "millstream.staging."),
-        count(partition, ".txnindex.deleted"),
-    )
+    let journals = files_with(partition.parent().unwrap(), "millstream.staging.");
+    (journals.len(), open_streams(partition))
 }
 
 fn counter(broker: &Broker, name: &str) -> u64 {
@@ -156,7 +149,7 @@ fn counter(broker: &Broker, name: &str) -> u64 {
         .sum()
 }
 
-fn log(arguments: &[&str], path: &Path) -> Ran {
+pub fn log(arguments: &[&str], path: &Path) -> Ran {
     let mut command = Command::new(BINARY);
     Ran::of(
         command
@@ -173,7 +166,7 @@ fn start(directory: &Directory) -> Broker {
 }
 
 /// The directory of a killed broker whose segment lacks acknowledged records.
-fn killed_with_staged_records() -> (Directory, Writer) {
+pub fn killed_with_staged_records() -> (Directory, Writer) {
     let deadline = Instant::now() + PATIENCE;
     loop {
         let directory = Directory::new();
@@ -265,8 +258,8 @@ fn log_dump_and_verify_read_what_a_replay_would_write() {
 #[test]
 fn log_verify_finds_a_corrupt_record_in_the_journal() {
     let (directory, writer) = killed_with_staged_records();
-    let staging = "millstream.staging.0.run-millstream-log-replay";
-    let journal = directory.data().join(staging).join("journal");
+    let staging = &files_with(&directory.data(), "millstream.staging.")[0];
+    let journal = staging.join("journal");
     let mut content = fs::read(&journal).unwrap();
     let value = writer.values.last().unwrap().as_bytes();
     let at = content.windows(value.len()).rposition(|it| it == value);

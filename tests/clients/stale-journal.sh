@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # stale-journal.sh [CASE...]: other brokers on a directory that Millstream has left by kill -9, with a journal.
-#   stale          Apache Kafka starts beside the journal of flush.messages, serves the records, and compacts their segment.
-#                  Back under Millstream, the old journal must not touch that segment.
+#   stale          With the fence removed by hand, Apache Kafka starts beside the journal of flush.messages, serves the
+#                  records, and compacts their segment. Back under Millstream, the old journal must not touch that segment.
 #   kafka-fence    Apache Kafka refuses to start beside a staging journal, and changes no log. After `log replay` it
 #                  serves every record.
 #   release-fence  The same with 0.1.3, the last release without staging.
@@ -25,6 +25,7 @@ stale() {
     broker_kill
     size=$(stat -c %s "$segment")
 
+    sed -i '/^version=fenced/d' "$dir/data/meta.properties"
     export KIND=kafka
     broker_start "$dir"
     [ "$(values)" = "$(seq -s' ' 20)" ] || fail "Apache Kafka serves other records: $(values)"
@@ -79,9 +80,9 @@ fence() {
         timeout "$BROKER_START_SECONDS" "$2" serve "$dir/server.properties" --override millstream.metrics.listener= >"$dir/refusal" 2>&1
     fi
     status=$?
-    if [ $status != 1 ] || ! grep -q 'millstream\.staging\..*run-millstream-log-replay' "$dir/refusal"; then
+    if [ $status != 1 ] || ! grep -q 'millstream log replay' "$dir/refusal"; then
         tail "$dir/refusal" >&2
-        fail "$case: status $status, or the refusal does not name the staging directory"
+        fail "$case: status $status, or the refusal does not name the remedy"
     fi
     [ "$(log_files)" = "$before" ] || fail "$case: the refused start has changed the log or its journal"
     [ ! -e "$dir/data/.kafka_cleanshutdown" ] || fail "$case: the refused start has noted a clean shutdown"

@@ -1,8 +1,9 @@
 //! Group commit: no record that `flush.messages=1` has acknowledged is lost, and no truncated or deleted one returns.
 //!
 //! A shard with a tiny journal completes its operations in any order, while logs are truncated, the topic is re-created,
-//! the disk fills or fails a sync, and the machine dies at any call of the disk, also during a replay. After a `kill -9`,
-//! a broker that knows no journal may use the directory. `SIM_JOURNALS` sets the number of seeds.
+//! the disk fills or fails a sync, and the machine dies at any call of the disk, also during a replay. An operator removes
+//! `*.deleted` files, and a broker that knows no journal uses the directory unless it is fenced.
+//! `SIM_JOURNALS` sets the number of seeds.
 
 use crate::alone::Alone;
 use crate::broker::boot;
@@ -17,18 +18,20 @@ use millstream::internal::{Bug, Round, replay_journals};
 use millstream::io::Disk;
 use millstream::log::Cut;
 use millstream::shard::{Ask, MovePart};
+use millstream::store::files;
 use millstream::types::{Offset, PartitionId, PartitionIndex, Uuid};
 use millstream::wire::{
     ConfigRecord, ErrorCode, MetadataRecord, PartitionRecord, RemoveTopicRecord, TopicRecord,
 };
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 
 const SEEDS: u64 = 100;
 const PARTITIONS: usize = 4;
 const LOG_DIRS: [(&str, Uuid); 2] = [("/data", Uuid([1; 16])), ("/second", Uuid([2; 16]))];
-const JOURNAL: &str = "/data/millstream.journal.0";
+const IDENTITY: &str = "/data/meta.properties";
+const UNFENCED: &[u8] = b"version=1\n";
 
 /// Record ids by offset.
 type Records = BTreeMap<i64, u64>;
@@ -56,6 +59,7 @@ impl Run {
             disk.create_directory(Path::new(path)).unwrap();
         }
         disk.sync_directory(Path::new("/")).unwrap();
+        files::replace(&*disk, Path::new(IDENTITY), UNFENCED).unwrap();
         let mut run = Run {
             random: Random::new(seed),
             alone: Alone::new(disk.clone()),
@@ -112,6 +116,16 @@ impl Run {
         }));
         self.alone.take_records(&records);
         self.alone.settle();
+    }
+
+    fn journal(&self) -> Option<PathBuf> {
+        let mut names = self.disk.names(Path::new("/data"))?.into_iter();
+        let name = names.find(|it| it.starts_with("millstream.journal.") && it.ends_with(".0"))?;
+        Some(Path::new("/data").join(name))
+    }
+
+    fn is_fenced(&self) -> bool {
+        self.disk.content(Path::new(IDENTITY)).unwrap() != UNFENCED
     }
 
     fn id(&self, partition: usize) -> PartitionId {
@@ -193,6 +207,7 @@ impl Run {
             }
             250..258 => self.truncate(partition),
             258..270 => self.alone.fill_disk(self.random.one_in(4)),
+            330..335 => remove_deleted_files(&self.disk),
             270..330 => {
                 self.alone.now.monotonic_us += 300_000;
                 self.alone
@@ -281,7 +296,9 @@ impl Run {
                 self.step();
             }
         }
-        let journal = self.disk.content(Path::new(JOURNAL)).unwrap_or_default();
+        let journal = self
+            .journal()
+            .map_or(Vec::new(), |it| self.disk.content(&it).unwrap());
         assert!(
             journal.len() as u64 <= self.journal_bytes,
             "the journal has outgrown its limit"
@@ -294,18 +311,29 @@ impl Run {
             .pick(&[Crash::Kill, Crash::PowerLoss, Crash::PowerLoss]);
         self.disk.crash(crash);
         self.disk.set_weather(Weather::calm().disk);
+        let mut has_lost_power = crash == Crash::PowerLoss;
         self.pending.clear();
         self.truncating.clear();
-        if crash == Crash::Kill && self.random.one_in(2) {
-            return self.start(0);
-        }
+        remove_deleted_files(&self.disk);
         if self.random.one_in(3) {
             self.disk.die_after(self.random.between(1, 40));
-            let _ = replay_journals(&*self.disk, Path::new("/data"));
-            self.disk
-                .crash(*self.random.pick(&[Crash::Kill, Crash::PowerLoss]));
+            let _ = replay_journals(&*self.disk, Path::new("/data"), 1);
+            let crash = *self.random.pick(&[Crash::Kill, Crash::PowerLoss]);
+            has_lost_power |= crash == Crash::PowerLoss;
+            self.disk.crash(crash);
         }
-        replay_journals(&*self.disk, Path::new("/data")).unwrap();
+        if !self.is_fenced() && self.random.one_in(2) {
+            return self.start(0);
+        }
+        let replayed = replay_journals(&*self.disk, Path::new("/data"), 1).unwrap();
+        assert!(
+            replayed.failures.is_empty() && !self.is_fenced(),
+            "{replayed:?}"
+        );
+        assert!(
+            has_lost_power || replayed.unplaced.is_empty(),
+            "{replayed:?}"
+        );
         self.start(self.journal_bytes);
     }
 
@@ -330,9 +358,18 @@ impl Run {
     /// Returns how many segments the replay has written.
     fn lose_power_and_replay(&self) -> u64 {
         self.disk.crash(Crash::PowerLoss);
-        replay_journals(&*self.disk, Path::new("/data"))
+        replay_journals(&*self.disk, Path::new("/data"), 1)
             .unwrap()
             .segments
+    }
+}
+
+/// `find -name '*.deleted' -delete`, which may fail like any call to the disk.
+pub fn remove_deleted_files(disk: &SimDisk) {
+    for path in disk.files(Path::new("/data")) {
+        if path.extension().is_some_and(|it| it == "deleted") {
+            let _ = disk.unlink(&path);
+        }
     }
 }
 
@@ -419,9 +456,9 @@ fn planted_journal_bugs_are_caught() {
 fn small_batches_of_a_round_share_one_sync_and_large_ones_bypass_the_journal() {
     let mut run = Run::warm(1 << 20);
     assert_eq!(run.produce_round(1_000), 1);
-    let journal = run.disk.content(Path::new(JOURNAL)).unwrap();
+    let journal = run.disk.content(&run.journal().unwrap()).unwrap();
     assert_eq!(run.produce_round(200_000), PARTITIONS as u64);
-    assert!(run.disk.content(Path::new(JOURNAL)).unwrap() == journal);
+    assert!(run.disk.content(&run.journal().unwrap()).unwrap() == journal);
     assert_eq!(run.produce_round(1_000), 1);
     assert_eq!(run.lose_power_and_replay(), PARTITIONS as u64);
     run.check();
@@ -430,8 +467,8 @@ fn small_batches_of_a_round_share_one_sync_and_large_ones_bypass_the_journal() {
 #[test]
 fn first_records_of_new_partitions_share_one_sync() {
     let mut run = Run::new(0, 1 << 20, 1 << 20);
-    // Each partition syncs its topic id, as it would without `flush.messages`.
-    assert_eq!(run.produce_round(100), PARTITIONS as u64 + 1);
+    // Each partition syncs its topic id, as it would without `flush.messages`. The ledger and the fence take one each.
+    assert_eq!(run.produce_round(100), PARTITIONS as u64 + 3);
     assert_eq!(run.lose_power_and_replay(), PARTITIONS as u64);
     run.check();
 }
@@ -471,7 +508,7 @@ fn flush_is_direct_while_the_journal_cannot_grow() {
     // These fill most of the first megabyte.
     run.produce_round(120_000);
     run.produce_round(120_000);
-    run.disk.confine_faults(Path::new(JOURNAL));
+    run.disk.confine_faults(&run.journal().unwrap());
     run.alone.fill_disk(true);
     assert_eq!(run.produce_round(120_000), PARTITIONS as u64);
     run.settle();
@@ -489,6 +526,28 @@ fn failed_journal_sync_takes_the_log_directory_offline() {
     run.alone.finish();
     assert_eq!((run.collect_responses(), run.pending.len()), (0, 0));
     assert_eq!(run.alone.shard.failed_directories(), [LOG_DIRS[0].1]);
+}
+
+#[test]
+fn replay_on_a_full_disk_keeps_the_journal_and_restores_the_other_partitions() {
+    let mut run = Run::warm(1 << 20);
+    run.produce_round(20_000);
+    run.disk.crash(Crash::Kill);
+    for partition in 0..PARTITIONS {
+        let segment = format!("/data/t-{partition}/{:020}.log", 0);
+        files::write_whole(&*run.disk, Path::new(&segment), &[]).unwrap();
+    }
+    run.disk.confine_faults(Path::new("/data/t-0"));
+    run.alone.fill_disk(true);
+    let replayed = replay_journals(&*run.disk, Path::new("/data"), 1).unwrap();
+    assert_eq!(
+        (replayed.failures.len(), replayed.segments),
+        (1, PARTITIONS as u64 - 1)
+    );
+    assert!(run.is_fenced());
+    run.alone.fill_disk(false);
+    assert_eq!(run.lose_power_and_replay(), 1);
+    run.check();
 }
 
 #[test]

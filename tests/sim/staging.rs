@@ -6,7 +6,7 @@
 
 use crate::broker::boot;
 use crate::disk::SimDisk;
-use crate::journal::run_seeds;
+use crate::journal::{remove_deleted_files, run_seeds};
 use crate::random::Random;
 use crate::runs::{Failure, attempt, catch_all, number};
 use crate::scenario::{Plan, play};
@@ -26,9 +26,12 @@ const SEEDS: u64 = 48;
 /// The sizes of a journal's page, of a frame's checksum, and of the header of an entry.
 const PAGE_BYTES: usize = 4096;
 const FRAME_CRC_BYTES: usize = 4;
-const HEADER_BYTES: usize = 22;
+const HEADER_BYTES: usize = 42;
 /// The bytes after each header that the checksum covers too.
 const CHECKED_BYTES: usize = 21;
+
+/// The size of a slot in the ledger.
+const SLOT_BYTES: usize = 512;
 
 thread_local! {
     static APPENDS: Cell<u64> = const { Cell::new(0) };
@@ -68,30 +71,44 @@ pub fn extended(disk: &SimDisk, path: &Path, mut content: Vec<u8>) -> Vec<u8> {
     let names = disk.names(partition).unwrap_or_default();
     let number_in = |name: &str, suffix| name.strip_suffix(suffix)?.parse::<usize>().ok();
     let numbers = |suffix| names.iter().filter_map(move |name| number_in(name, suffix));
-    let markers: Vec<usize> = numbers(".txnindex.deleted").collect();
     let base = number_in(&path.file_name().expect("a file").to_string_lossy(), ".log");
-    if markers.is_empty() || base != numbers(".log").max() {
+    if base != numbers(".log").max() {
         return content;
     }
     let number = |bytes: &[u8]| bytes.iter().fold(0, |sum, it| sum << 8 | usize::from(*it));
+    let own_name = [
+        partition.file_name().expect("a name").as_encoded_bytes(),
+        b"\0",
+    ]
+    .concat();
     let mut staged = BTreeMap::new();
     for name in disk.names(log_dir).unwrap_or_default() {
-        if !name.starts_with("millstream.staging.") {
+        let Some(run) = name.strip_prefix("millstream.staging.").map(|it| &it[..8]) else {
             continue;
-        }
+        };
+        let ledger = disk
+            .content(&log_dir.join(format!("millstream.journal.{run}.ledger")))
+            .unwrap_or_default();
+        let is_open = |stream: &[u8]| {
+            let slot = ledger.chunks_exact(SLOT_BYTES).nth(number(&stream[..4]));
+            slot.is_some_and(|slot| {
+                slot[4..8] == stream[4..]
+                    && slot[8] == 0
+                    && slot[10..].starts_with(&own_name)
+                    && crc32c(&slot[4..]).to_be_bytes() == slot[..4]
+            })
+        };
         let journal = disk.content(&log_dir.join(name).join("journal"));
         for mut rest in journal.unwrap_or_default().chunks_exact(PAGE_BYTES) {
             while let Some(crc) = rest.split_off(..FRAME_CRC_BYTES) {
                 let (mut headers, mut own) = (Vec::new(), Vec::new());
                 while let Some(header) = rest.split_off(..HEADER_BYTES)
-                    && let Some(bytes @ [_, ..]) = rest.split_off(..number(&header[20..]))
+                    && let Some(bytes @ [_, ..]) = rest.split_off(..number(&header[40..]))
                 {
                     headers.extend_from_slice(header);
                     headers.extend(bytes.iter().take(CHECKED_BYTES));
-                    if markers.contains(&number(&header[..8]))
-                        && base == Some(number(&header[8..16]))
-                    {
-                        own.push((number(&header[16..20]) % (1 << 31), bytes.to_vec()));
+                    if base == Some(number(&header[28..36])) && is_open(&header[20..28]) {
+                        own.push((number(&header[36..40]) % (1 << 31), bytes.to_vec()));
                     }
                 }
                 if headers.is_empty() || crc32c(&headers).to_be_bytes() != crc {
@@ -130,12 +147,20 @@ fn seed_count() -> u64 {
     number("SIM_STAGED").unwrap_or(SEEDS)
 }
 
-/// Partitions move between shards in every other seed.
+/// Partitions move between shards in every other seed. An operator removes `*.deleted` before each start.
 fn run(seed: u64, bug: Option<Bug>, detail: Detail) -> Result<(), Box<Failure>> {
     let plan = Plan::draw(seed).with_staged_topics();
     let run = || {
         attempt(seed, bug, (detail, "staging::one_broker"), |trace| {
-            play::<Round>(&plan, boot(&plan), trace);
+            let mut boot = boot(&plan);
+            play::<Round>(
+                &plan,
+                Box::new(move |disk, sockets, seed, now| {
+                    remove_deleted_files(disk);
+                    boot(disk, sockets, seed, now)
+                }),
+                trace,
+            );
         })
     };
     match seed % 2 {

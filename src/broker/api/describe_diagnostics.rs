@@ -135,6 +135,7 @@ fn merge_health(context: &Context<'_>, parts: &[ShardDiagnostics]) -> Option<Hea
     all.remote
         .archives
         .retain(|issue| may_see(&issue.range.topic));
+    all.unplaced.retain(|records| may_see(&records.topic));
     all.sick.retain(|replica| may_see(&replica.topic));
     all.offline.retain(|replica| may_see(&replica.topic));
     all.doubted_starts

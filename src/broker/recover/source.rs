@@ -139,14 +139,14 @@ pub(super) fn read_as(
     let staged = StagedFiles::default();
     // The controller's own directory may not exist.
     if !entries(disk, root).map_err(at(root))?.is_empty() {
-        for it in journal::staging::read_staged(disk, root).map_err(at(root))? {
+        for it in journal::read_staged(disk, root).map_err(at(root))? {
             staged.extend_for_reading(it.segment, it.position, &it.bytes);
         }
     }
     let disk: &dyn Disk = &staged.overlay(disk);
     let mut replicas = Vec::new();
     for entry in entries(disk, root).map_err(at(root))? {
-        if journal::is_file_name(&entry.name) {
+        if journal::journal_kind(&entry) == Some(journal::JournalKind::Durable) {
             warnings.push(format!("{} is not replayed: after a power failure, run `millstream log replay` on its directory first", root.join(&entry.name).display()));
         }
         let Some((topic, index)) = partition_of(&entry) else {

@@ -18,6 +18,7 @@ use crate::server::{Progress, Worker};
 use crate::shard::{CLEANED, HIGH_WATERMARKS, LOCK, LOG_STARTS, RECOVERY_POINTS};
 use crate::sorted::SortedMap;
 use crate::store::checkpoints::{IfMissing, StoredCheckpoint};
+use crate::store::journal::{self, Pending, fence};
 use crate::store::side_files;
 use crate::store::{self, Remembered, files};
 use crate::types::{Now, Offset, PartitionIndex, Uuid};
@@ -61,7 +62,7 @@ pub fn boot(
     now: Now,
     progress: &Progress,
 ) -> Result<Vec<Worker>, StartError> {
-    let mut workers = prepare(config, disk, listeners, seed, now)?.build();
+    let mut workers = prepare(config, disk, listeners, seed, now, 1)?.build();
     for worker in &mut workers {
         worker.limit_loads(threads_max, progress);
     }
@@ -75,8 +76,9 @@ pub(super) fn prepare(
     listeners: Vec<Listening>,
     seed: u64,
     now: Now,
+    sync_threads: usize,
 ) -> Result<Prepared, StartError> {
-    let mut traces = Traces::default();
+    let mut traces = Traces::of_start(sync_threads);
     let surveyed = survey(config, disk, listeners, seed, now, &mut traces);
     let (node, metadata) = surveyed.inspect_err(|_| traces.remove(disk))?;
     let image = metadata.image();
@@ -137,6 +139,8 @@ pub(super) struct Directory {
     pub(super) is_failed: bool,
     /// The last stop was a clean one.
     pub(super) clean: bool,
+    /// What the replay of its journals could not finish.
+    pub(super) pending: Pending,
     /// What its checkpoint files say, by their names.
     pub(super) checkpoints: SortedMap<&'static str, OffsetCheckpoint>,
     /// Those files, which are repaired once nothing prevents the start.
@@ -178,9 +182,18 @@ pub(super) struct Traces {
     locks: Vec<PathBuf>,
     /// The journals are not replayed either.
     is_dry_run: bool,
+    /// How many segments a replay syncs at once.
+    sync_threads: usize,
 }
 
 impl Traces {
+    pub(super) fn of_start(sync_threads: usize) -> Traces {
+        Traces {
+            sync_threads,
+            ..Traces::default()
+        }
+    }
+
     pub(super) fn of_dry_run() -> Traces {
         Traces {
             is_dry_run: true,
@@ -262,17 +275,22 @@ pub(super) fn look_at_directories(
 ) -> Result<(Vec<Directory>, MetadataHome), StartError> {
     let mut metas = Vec::new();
     let mut failed = Vec::new();
+    let mut unfinished = SortedMap::new();
     for path in &config.log_dirs {
         let locked = make_directories(disk, path, &mut traces.directories)
             .and_then(|()| lock(disk, path, &mut traces.locks))
             .and_then(|()| match traces.is_dry_run {
-                true => Ok(()),
-                false => replay_journals(disk, path),
+                true => Ok(None),
+                false => replay_journals(disk, path, traces.sync_threads),
             });
         let is_needed = failed.len() + 1 == config.log_dirs.len()
             || *path == config.metadata_log_dir && config.is_controller();
         match locked {
-            Ok(()) => metas.push(read_identity(disk, path)?),
+            Ok(pending) => {
+                let lifts_fence = pending.is_none() && !traces.is_dry_run;
+                metas.push(read_identity(disk, path, lifts_fence)?);
+                unfinished.extend(pending.map(|it| (path.clone(), it)));
+            }
             Err(error) if error.kind() == ErrorKind::WouldBlock => {
                 return Err(in_use(config, path));
             }
@@ -290,7 +308,7 @@ pub(super) fn look_at_directories(
     let home = &config.metadata_log_dir;
     let apart = match config.log_dirs.contains(home) {
         true => None,
-        false => read_identity(disk, home)?,
+        false => read_identity(disk, home, false)?,
     };
     let known: Vec<MetaProperties> = metas.iter().chain([&apart]).flatten().cloned().collect();
     metadata::check_directories(&known, config.node_id)
@@ -340,6 +358,7 @@ pub(super) fn look_at_directories(
             stored_checkpoints,
             is_failed,
             clean: false,
+            pending: unfinished.remove(path).unwrap_or_default(),
             path: path.clone(),
         });
     }
@@ -364,10 +383,21 @@ pub(super) fn look_at_directories(
     Ok((directories, home))
 }
 
-/// The `meta.properties` of a directory, if it has one.
-fn read_identity(disk: &dyn Disk, path: &Path) -> Result<Option<MetaProperties>, StartError> {
+/// The `meta.properties` of a directory, if it has one. A copy of that file may have a fence without any journal.
+fn read_identity(
+    disk: &dyn Disk,
+    path: &Path,
+    lifts_fence: bool,
+) -> Result<Option<MetaProperties>, StartError> {
     let text = files::read_if_there(disk, &path.join(MetaProperties::NAME))
         .map_err(|error| at(path, &error))?;
+    if lifts_fence && text.as_deref().and_then(fence::position).is_some() {
+        tracing::warn!(
+            "{} was fenced, but has no journal: if its journals were removed, their records are lost",
+            path.display()
+        );
+        fence::lift(disk, path).map_err(|error| at(path, &error))?;
+    }
     let meta = text.map(|text| {
         MetaProperties::parse(&String::from_utf8_lossy(&text)).map_err(|fault| {
             StartError(format!(
@@ -462,9 +492,14 @@ fn lock(disk: &dyn Disk, path: &Path, made: &mut Vec<PathBuf>) -> io::Result<()>
     Ok(())
 }
 
-/// Restores what a crash or a power failure has taken from the segments, before anything reads them.
-fn replay_journals(disk: &dyn Disk, path: &Path) -> io::Result<()> {
-    let replayed = store::journal::replay_journals(disk, path)?;
+/// Restores what a crash or a power failure has taken from the segments, before anything reads them. Returns what is left
+/// to do, if the journals stay.
+fn replay_journals(
+    disk: &dyn Disk,
+    path: &Path,
+    sync_threads: usize,
+) -> io::Result<Option<Pending>> {
+    let (replayed, pending) = journal::replay(disk, path, sync_threads)?;
     if replayed.journals > 0 {
         tracing::info!(
             segments = replayed.segments,
@@ -474,7 +509,7 @@ fn replay_journals(disk: &dyn Disk, path: &Path) -> io::Result<()> {
             path.display()
         );
     }
-    Ok(())
+    Ok((!replayed.failures.is_empty()).then_some(pending))
 }
 
 fn in_use(config: &BrokerConfig, path: &Path) -> StartError {

@@ -7,7 +7,7 @@ use crate::config::BrokerConfig;
 use crate::io::Disk;
 use crate::log::Epochs;
 use crate::metadata::{self, CleanShutdown, Image, Refused, State};
-use crate::store::files;
+use crate::store::{files, journal};
 use crate::types::PartitionIndex;
 use std::path::{Path, PathBuf};
 
@@ -167,7 +167,7 @@ pub(super) fn list_partitions(
         if let Some((topic, index)) = parse_partition_directory(&entry.name) {
             let topic = topic.to_owned();
             partitions.push(PartitionDirectory { path, topic, index });
-        } else if !is_expected(&entry.name) {
+        } else if !is_expected(&entry.name) && journal::journal_kind(&entry).is_none() {
             return Err(StartError(format!(
                 "{} is not a partition's directory: move it out of log.dirs, which is for logs only, or \
                  set log.dirs to a new directory below this one",

@@ -27,6 +27,7 @@ use crate::shard::{
 };
 use crate::shard_env::Placement;
 use crate::sorted::SortedSet;
+use crate::store::journal::Ledger;
 use crate::types::{LeaderEpoch, Offset, ShardId, Uuid};
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -50,7 +51,7 @@ pub fn boot_member(
     listeners: Vec<Listening>,
     seed: u64,
 ) -> Result<Vec<Worker>, StartError> {
-    prepare_member(config, disk, seat, listeners, seed).map(Prepared::build)
+    prepare_member(config, disk, seat, listeners, seed, 1).map(Prepared::build)
 }
 
 /// Builds a shard's worker on the thread that calls it.
@@ -79,8 +80,9 @@ pub(super) fn prepare_member(
     seat: Seat,
     listeners: Vec<Listening>,
     seed: u64,
+    sync_threads: usize,
 ) -> Result<Prepared, StartError> {
-    let mut traces = Traces::default();
+    let mut traces = Traces::of_start(sync_threads);
     let cluster_id = Some(seat.cluster_id.as_str());
     let node = survey_member(config, disk, cluster_id, listeners, seed, &mut traces);
     node.inspect_err(|_| traces.remove(disk))?
@@ -234,6 +236,12 @@ impl Node {
         disk: &dyn Disk,
         metadata: Option<MetadataLog>,
     ) -> Result<(Shard, bool), StartError> {
+        let unique = self.identity.incarnation.0;
+        let ledgers = self
+            .directories
+            .iter_mut()
+            .map(|it| Ledger::new(&it.path, &unique, std::mem::take(&mut it.pending)));
+        let ledgers = ledgers.collect();
         let directories = &self.directories;
         let placement = Placement {
             log_dirs: directories
@@ -254,7 +262,7 @@ impl Node {
             checkpoints(directories),
             self.random.draw(),
         );
-        shard.set_start_conditions(disk.open_files_max(), failed);
+        shard.set_start_conditions(disk.open_files_max(), failed, ledgers);
         let are_logs_intact = remember_partitions(disk, directories, &mut shard)?;
         write_identities(config, disk, directories, &self.home)?;
         for directory in directories.iter() {

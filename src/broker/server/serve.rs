@@ -20,6 +20,7 @@ use crate::io::Socket;
 use crate::job::BoxedJob;
 use crate::monitoring::Node;
 use crate::prelude::*;
+use crate::store::journal::REPLAY_SYNC_THREADS;
 use crate::sys::{
     self, BackendKind, Files, InlineWrites, Kernel, KernelConfig, KernelError, Residency,
     TaskThreads, Waker,
@@ -84,8 +85,10 @@ pub(super) fn serve_with(config: BrokerConfig, attach: &Attach<'_>) -> Result<()
     let node = progress.tell_during(|| {
         let now = sys::clock();
         match seat {
-            Some(seat) => prepare_member(&config, &*files, seat, listeners, seed),
-            None => boot::prepare(&config, &*files, listeners, seed, now),
+            Some(seat) => {
+                prepare_member(&config, &*files, seat, listeners, seed, REPLAY_SYNC_THREADS)
+            }
+            None => boot::prepare(&config, &*files, listeners, seed, now, REPLAY_SYNC_THREADS),
         }
     })?;
     let threads = Threads::start(

@@ -6,6 +6,7 @@ use crate::io::Token;
 use crate::job::{self, Job, JobOutput};
 use crate::mail::Outbox;
 use crate::store::jobs::Remove;
+use crate::store::journal::{Guarded, LogChange};
 use crate::store::{LoadFault, LoadTiered, LogToLoad, OpenedLog};
 use crate::types::Now;
 use std::any::Any;
@@ -68,6 +69,31 @@ impl ShardEnv {
         }
     }
 
+    /// [`ShardEnv::submit`] for a job that opens or removes the logs in these directories, which the journals have to know.
+    pub(crate) fn submit_change<J: Job, S: Service>(
+        &mut self,
+        change: LogChange,
+        directories: &[PathBuf],
+        job: J,
+        out: &mut Outbox,
+        then: impl FnOnce(&mut S, &mut S::Context, Now, J::Output, &mut Outbox) + Send + Sync + 'static,
+    ) where
+        Guarded<J>: Job<Output = J::Output>,
+    {
+        let logs = Vec::from_iter(directories.iter().filter_map(|directory| {
+            let ledger = self
+                .ledgers
+                .iter()
+                .find(|it| it.guards(directory, change))?;
+            Some((ledger.clone(), directory.clone()))
+        }));
+        if logs.is_empty() {
+            self.submit(job, out, then);
+        } else {
+            self.submit(Guarded { logs, change, job }, out, then);
+        }
+    }
+
     /// Submits the job that loads a local or a tiered log.
     pub(crate) fn open_log<S: Service>(
         &mut self,
@@ -79,10 +105,11 @@ impl ShardEnv {
         + Sync
         + 'static,
     ) {
+        let directories = [load.directory.clone()];
         if is_tiered {
-            self.submit(LoadTiered(load), out, then);
+            self.submit_change(LogChange::Open, &directories, LoadTiered(load), out, then);
         } else {
-            self.submit(load, out, then);
+            self.submit_change(LogChange::Open, &directories, load, out, then);
         }
     }
 

@@ -22,6 +22,7 @@ use crate::metadata::Image;
 use crate::prelude::*;
 use crate::random::Random;
 use crate::sorted::{SortedMap, SortedSet};
+use crate::store::journal::{Ledger, Pending};
 use crate::tiers::RemoteSegments;
 use crate::types::{Now, Offset, PartitionId, ShardId};
 use clock::ExpiryClock;
@@ -44,6 +45,8 @@ pub(crate) struct ShardEnv {
     pub(crate) owners: Owners,
     pub(crate) newest_owners: Owners,
     pub(crate) placement: Placement,
+    /// By log directory. The shards of a broker share them.
+    pub(crate) ledgers: Vec<Arc<Ledger>>,
     /// Log directories whose disk has failed, by index.
     pub(crate) failed_dirs: SortedSet<usize>,
     /// Partitions that the shard may have: the process can open no more files.
@@ -95,6 +98,9 @@ impl ShardEnv {
         placement: Placement,
         seed: u64,
     ) -> ShardEnv {
+        let log_dirs = placement.log_dirs.iter();
+        let unique = [&seed.to_be_bytes()[..], &id.0.to_be_bytes()].concat();
+        let ledgers = log_dirs.map(|(path, _)| Ledger::new(path, &unique, Pending::default()));
         ShardEnv {
             id,
             shards: config.shards,
@@ -105,6 +111,7 @@ impl ShardEnv {
             image_offset,
             owners: Owners::default(),
             newest_owners: Owners::default(),
+            ledgers: ledgers.collect(),
             placement,
             failed_dirs: SortedSet::new(),
             partitions_max: None,

@@ -7,11 +7,13 @@
 
 use super::files;
 use super::full_disk::{replace_checkpoint, written_or_removed};
+use super::journal::Ledger;
 use crate::io::Disk;
 use crate::job::jobs;
 use crate::log::{self, OffsetCheckpoint};
 use std::io::Result;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 /// The length of a copy's last line.
 const TRAILER_BYTES: usize = "crc32c 00000000\n".len();
@@ -28,8 +30,12 @@ jobs! {
 
     /// The last writes of a clean shutdown, in this order.
     WriteAtShutdown(
-        disk, checkpoints: Vec<(PathBuf, Vec<u8>)>, markers: Vec<(PathBuf, Vec<u8>)>, unlink: Vec<PathBuf>
+        disk, ledgers: Vec<Arc<Ledger>>, checkpoints: Vec<(PathBuf, Vec<u8>)>, markers: Vec<(PathBuf, Vec<u8>)>,
+        unlink: Vec<PathBuf>
     ) in Bulk -> Result<()> {
+        for error in ledgers.iter().filter_map(|it| it.close(disk).err()) {
+            tracing::error!("journals stay until the next start or `millstream log replay`: {error}");
+        }
         for (path, content) in &checkpoints {
             files::replace(disk, path, content)?;
             write_copy(disk, path, content)?;

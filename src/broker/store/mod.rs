@@ -90,7 +90,7 @@ pub use metadata_copy::MetadataWrite;
 pub use read::{Found, SCAN_BYTES, Scan, Slice, Want};
 pub use relocation::{CopyStep, LivePart, Placed, Relocation, TakePlace, is_same_log};
 pub(crate) use replica::skips_offsets;
-pub(crate) use staging::RunGrowth;
+pub(crate) use staging::{Readiness, RunGrowth};
 pub(crate) use start::Extension;
 pub(crate) use topic_id::probable_topic_of;
 pub use unsynced::Unsynced;
@@ -106,7 +106,7 @@ use crate::limits;
 use crate::log::{self, FileKind, Log, Refused};
 use crate::mutation::{Mutation, planted};
 use crate::random::Random;
-use crate::types::{Now, Offset, Timestamp};
+use crate::types::{Now, Offset, PartitionId, Timestamp};
 use active::{ActiveSegment, Spare};
 use bytes::{Bytes, BytesMut};
 use cleaning::Cleaning;
@@ -257,6 +257,8 @@ pub struct Store {
     damage: DamagedRanges,
     listed: segment_list::Listed,
     staging: staging::Staging,
+    /// Absent unless the store is on a shard.
+    journal: Option<Box<journal::Link>>,
 }
 
 impl Store {
@@ -296,6 +298,7 @@ impl Store {
             generation: 0,
             damage: DamagedRanges::default(),
             staging: staging::Staging::default(),
+            journal: None,
         }
     }
 
@@ -720,6 +723,7 @@ impl Store {
             }
             (Lane::Cutting, Outcome::Done(output)) => match output.of::<jobs::Truncate>() {
                 Ok(()) => {
+                    self.staging.truncated();
                     // Only a sync of the segment makes its truncation durable.
                     self.durability
                         .require_direct_flush(self.log.active_segment().base);
@@ -861,7 +865,13 @@ impl Store {
             .find(|before| *before < base)
     }
 
-    pub(crate) fn set_log_dir(&mut self, log_dir: usize) {
+    pub(crate) fn set_log_dir(
+        &mut self,
+        log_dir: usize,
+        ledger: Arc<journal::Ledger>,
+        id: PartitionId,
+    ) {
         self.in_flight.set_log_dir(log_dir);
+        self.journal = Some(Box::new(journal::Link::new(ledger, id)));
     }
 }

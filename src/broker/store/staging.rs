@@ -1,17 +1,17 @@
 //! A partition's side of staging (`store/journal/staging`): small appends complete once they are in the shard's journal,
 //! and stay in memory until a job, or an append that is not staged, writes them to the segment.
 //!
-//! Staging begins with a marker for the active segment, and ends with a job on the lane that writes the rest and removes
-//! the marker. It ends before a roll, after a failed write of the journal, and before the store is quiet.
+//! Staging begins with a job that marks the active segment, by beginning a stream and allocating space ahead. It ends with a
+//! job on the lane that writes the rest and ends the stream. That happens before a roll, after a failed write of the
+//! journal, and before the store is quiet.
 
-use super::journal::staging::{MarkStaged, PageWriter, Unstage, space_for};
-use super::journal::{MarkerId, MarkerKind};
+use super::journal::staging::{AHEAD_BYTES_MIN, MarkStaged, PageWriter, Unstage, space_for};
+use super::journal::{JournalKind, Label, Link};
 use super::{Background, Event, Lane, Queued, Store, is_of_the_disk};
 use crate::io::{Backlog, File, Pieces, StagedBytes, StagedFile, StagedFiles};
 use crate::job::{self, Operations};
 use crate::log::{self, FileKind};
 use crate::mutation::bug::Bug;
-use crate::random::Random;
 use crate::types::{Now, Prefetch};
 use std::io;
 use std::path::Path;
@@ -24,12 +24,13 @@ const APPEND_BYTES_MAX: usize = 16 * 1024;
 const BACKLOG_BYTES_MAX: usize = 512 * 1024;
 /// After a longer pause, in microseconds, the size of a run says nothing about the next one.
 const STEADY_US: u64 = 1_000_000;
+/// A segment allocates so many times what it has got since it was marked, up to so many bytes.
+const AHEAD_FACTOR: u64 = 8;
+const AHEAD_BYTES_MAX: u64 = 1024 * 1024;
 
 #[derive(Default)]
 pub(super) struct Staging {
     segment: Option<Box<StagedSegment>>,
-    /// The active segment could not get a marker.
-    is_refused: bool,
     /// Retention would have rolled the segment, and does so when it looks again.
     pub(super) delays_roll: bool,
     /// A job of the shard writes the staged bytes.
@@ -38,7 +39,7 @@ pub(super) struct Staging {
 
 struct StagedSegment {
     phase: Phase,
-    marker: MarkerId,
+    label: Label,
     file: StagedFile,
     /// The journal's directory.
     journal: Arc<Path>,
@@ -46,6 +47,9 @@ struct StagedSegment {
     is_closing: bool,
     /// A write of the journal has failed, and may have left entries for batches that were never appended.
     has_failed_entries: bool,
+    /// The segment's size when it was marked, and the length for which its file has blocks.
+    marked_at: u64,
+    allocated: u64,
     /// As of the last append: its time, the bytes of its run, and all bytes in memory.
     appended_us: u64,
     run_bytes: usize,
@@ -58,10 +62,19 @@ struct StagedSegment {
 enum Phase {
     Marking,
     Staging,
-    /// Nothing is appended until the marker is gone.
+    /// Nothing is appended until the stream has ended.
     Ending,
     /// The store is offline. The journal keeps its records for the next start.
     Abandoned,
+}
+
+/// How a segment's stream and allocated space allow staging.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Readiness {
+    Unready,
+    /// There is space for this append, and more should be allocated.
+    RunningLow,
+    Ready,
 }
 
 /// What a staged append has added to its run.
@@ -111,9 +124,15 @@ impl Staging {
         }
     }
 
-    pub(super) fn rolled(&mut self) {
+    /// A truncation has freed the blocks beyond the segment's end.
+    pub(super) fn truncated(&mut self) {
+        if let Some(segment) = &mut self.segment {
+            segment.allocated = 0;
+        }
+    }
+
+    pub(super) fn rolled(&self) {
         assert!(self.segment.is_none(), "staging ends before a roll");
-        self.is_refused = false;
     }
 
     #[inline]
@@ -126,19 +145,23 @@ impl Staging {
     }
 }
 
+fn is_marking(job: &Background) -> bool {
+    matches!(job, Background::MarkingStaged)
+}
+
 #[inline(always)]
-fn journal_batch(writer: &mut PageWriter, marker: MarkerId, queued: &Queued) {
+fn journal_batch(writer: &mut PageWriter, label: &Label, queued: &Queued) {
     let (segment, position) = (queued.staged.segment, queued.staged.position as u32);
     match queued.pieces.contiguous() {
-        Some(bytes) => writer.push_contiguous(marker, segment, position, bytes),
-        None => writer.push(marker, segment, position, queued.pieces.chunks()),
+        Some(bytes) => writer.push_contiguous(label, segment, position, bytes),
+        None => writer.push(label, segment, position, queued.pieces.chunks()),
     }
 }
 
 #[inline(never)]
-fn journal_batches(writer: &mut PageWriter, marker: MarkerId, batches: &[Queued]) {
+fn journal_batches(writer: &mut PageWriter, label: &Label, batches: &[Queued]) {
     for queued in batches {
-        journal_batch(writer, marker, queued);
+        journal_batch(writer, label, queued);
         if Bug::OnlyFirstBatchJournaled.is_planted() {
             break;
         }
@@ -154,16 +177,26 @@ fn push_all(memory: &StagedBytes, queued: &[Queued], capacity: usize) -> (Backlo
 }
 
 impl Store {
-    /// Whether the active segment has a marker, or may have one.
+    /// Whether the active segment has a stream, or may have one.
     #[inline]
     pub(crate) fn is_staging(&self) -> bool {
         self.staging.segment.is_some()
     }
 
-    /// Whether [`Store::stage`] may be called.
+    /// Whether [`Store::stage`] may be called for the queued batches, and whether [`Store::begin_staging`] is due.
     #[inline]
-    pub(crate) fn is_marked_for_staging(&self) -> bool {
-        self.staging.phase() == Some(Phase::Staging)
+    pub(crate) fn staging_readiness(&self) -> Readiness {
+        let room = match (&self.staging.segment, self.queue.first()) {
+            (Some(segment), Some(first)) if segment.phase == Phase::Staging => {
+                segment.allocated.saturating_sub(first.staged.position) as usize
+            }
+            _ => 0,
+        };
+        match room / APPEND_BYTES_MAX {
+            0 => Readiness::Unready,
+            1 => Readiness::RunningLow,
+            _ => Readiness::Ready,
+        }
     }
 
     /// The room that the queued batches need in a journal, if they can go there.
@@ -194,50 +227,67 @@ impl Store {
         Some(space_for(chunks, bytes))
     }
 
-    /// Has the active segment marked for the journal in that directory, unless it is or cannot be.
+    /// Has the active segment marked for the journal in that directory, or more space allocated if it is marked.
     pub(crate) fn begin_staging(
         &mut self,
         journal: &Arc<Path>,
         files: &Arc<StagedFiles>,
-        random: &mut Random,
         out: &mut Operations,
     ) {
-        if self.is_staging() || self.staging.is_refused || self.staging.delays_roll {
-            return;
+        let active = self.log.active_segment();
+        if !self.is_staging() && !self.staging.delays_roll {
+            let name = log::file_name(active.base, FileKind::Log);
+            let link = Link::of(&mut self.journal);
+            self.staging.segment = Some(Box::new(StagedSegment {
+                phase: Phase::Marking,
+                label: link
+                    .ledger
+                    .assign(JournalKind::Staging, link.partition, &self.directory),
+                file: files.register(self.directory.join(name), self.active.file()),
+                journal: journal.clone(),
+                is_closing: false,
+                has_failed_entries: false,
+                marked_at: active.size,
+                allocated: 0,
+                appended_us: 0,
+                run_bytes: 0,
+                backlog_bytes: 0,
+                run_end_address: 0,
+            }));
         }
-        let name = log::file_name(self.log.active_segment().base, FileKind::Log);
-        let marker = MarkerId::draw(MarkerKind::Staging, random);
-        self.staging.segment = Some(Box::new(StagedSegment {
-            phase: Phase::Marking,
-            marker,
-            file: files.register(self.directory.join(name), self.active.file()),
-            journal: journal.clone(),
-            is_closing: false,
-            has_failed_entries: false,
-            appended_us: 0,
-            run_bytes: 0,
-            backlog_bytes: 0,
-            run_end_address: 0,
-        }));
-        let marker = marker.path(&self.directory);
-        self.in_flight
-            .submit(Background::MarkingStaged, MarkStaged { marker }, out);
+        let Some(segment) = &self.staging.segment else {
+            return;
+        };
+        if matches!(segment.phase, Phase::Marking | Phase::Staging)
+            && !self.in_flight.has(is_marking)
+        {
+            let ledger = &Link::of(&mut self.journal).ledger;
+            let ahead = AHEAD_FACTOR * (active.size - segment.marked_at);
+            let job = MarkStaged {
+                partition: self.directory.clone(),
+                segment: self.active.file().clone(),
+                size: active.size,
+                ahead: ahead.clamp(AHEAD_BYTES_MIN, AHEAD_BYTES_MAX),
+                begin: (segment.phase == Phase::Marking).then(|| (ledger.clone(), segment.label)),
+            };
+            self.in_flight.submit(Background::MarkingStaged, job, out);
+        }
     }
 
-    pub(super) fn marked_for_staging(&mut self, result: io::Result<()>) -> Option<Event> {
+    /// After a failure that is not the disk's, the next small append tries again.
+    pub(super) fn marked_for_staging(&mut self, result: io::Result<u64>) -> Option<Event> {
         match result {
-            Ok(()) if self.staging.phase() == Some(Phase::Marking) => {
-                self.staging.segment_mut().phase = Phase::Staging;
-            }
-            Ok(()) => {}
-            Err(error) => {
-                (self.staging.segment, self.staging.is_refused) = (None, true);
-                if is_of_the_disk(&error) && !self.is_offline() {
-                    return Some(self.fail_for_good("creating a marker", &error, true));
+            Ok(allocated) => {
+                let segment = self.staging.segment.as_mut()?;
+                segment.allocated = allocated;
+                if segment.phase == Phase::Marking {
+                    segment.phase = Phase::Staging;
                 }
+                None
             }
+            Err(error) => (is_of_the_disk(&error) && !self.is_offline())
+                .then(|| self.fail_for_good("preparing to stage records", &error, true)),
         }
-        None
     }
 
     /// Prefetches the memory that [`Store::on_journaled`] copies the queued batches to.
@@ -254,10 +304,10 @@ impl Store {
     /// Copies the queued batches into a write of the journal, which [`Store::on_journaled`] completes.
     #[inline]
     pub(crate) fn stage(&mut self, writer: &mut PageWriter) {
-        let marker = self.staging.segment_mut().marker;
+        let label = &self.staging.segment_mut().label;
         match &self.queue[..] {
-            [only] => journal_batch(writer, marker, only),
-            several => journal_batches(writer, marker, several),
+            [only] => journal_batch(writer, label, only),
+            several => journal_batches(writer, label, several),
         }
         self.in_flight.advance_lane();
         self.lane = Lane::Journaling {
@@ -342,12 +392,13 @@ impl Store {
             return;
         }
         segment.phase = Phase::Ending;
-        let is_marking = |it: &Background| matches!(it, Background::MarkingStaged);
         if matches!(self.lane, Lane::Idle) && !self.in_flight.has(is_marking) {
             let job = Unstage {
                 directory: segment.journal.clone(),
                 segment: self.active.file().clone(),
-                marker: segment.marker.path(&self.directory),
+                ledger: Link::of(&mut self.journal).ledger.clone(),
+                partition: self.directory.clone(),
+                label: segment.label,
                 has_failed_entries: segment.has_failed_entries,
             };
             self.lane = Lane::Unstaging;

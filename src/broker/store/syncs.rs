@@ -1,7 +1,7 @@
 //! Runs the seals, flushes and journal steps that [`Durability`] decides on.
 
 use super::durability::{Durability, LogState, Step, SyncJob};
-use super::journal::{Committed, CreateMarker, SegmentRange, SyncSegment};
+use super::journal::{Committed, Guarded, LabeledRange, Link, LogChange};
 use super::{Background, Event, Store, Unsynced, is_of_the_disk, jobs};
 use crate::job::{JobOutput, Operations};
 use crate::log::Sealed;
@@ -77,11 +77,14 @@ impl Store {
     }
 
     /// Gives the [`Store::journal_bytes`] of a queued flush to a commit, which has to complete the returned operation.
-    pub(crate) fn join_commit(&mut self, length: u64) -> (u32, SegmentRange) {
+    pub(crate) fn join_commit(&mut self, length: u64) -> (u32, LabeledRange) {
         let (operation, range) = self.durability.join_commit(length, &self.log_state());
         let committing = Background::Syncing(Step::Commit);
         self.in_flight.expect(operation, committing);
-        (operation, range)
+        (
+            operation,
+            (Link::of(&mut self.journal).label(range.marker), range),
+        )
     }
 
     /// The journal does not take the queued flush.
@@ -158,8 +161,17 @@ impl Store {
             let (in_flight, directory) = (&mut self.in_flight, &self.directory);
             match job {
                 SyncJob::Seal(seal) => {
-                    let job = seal.job();
-                    in_flight.submit(Background::Syncing(Step::Seal(seal)), job, out);
+                    let (job, change) = (seal.job(), LogChange::Seal);
+                    let sealing = Background::Syncing(Step::Seal(seal));
+                    match &self.journal {
+                        Some(link) if link.ledger.guards(directory, change) => {
+                            let logs = vec![(link.ledger.clone(), directory.clone())];
+                            in_flight.submit(sealing, Guarded { logs, change, job }, out);
+                        }
+                        _ => {
+                            in_flight.submit(sealing, job, out);
+                        }
+                    }
                 }
                 SyncJob::Flush {
                     rewrite,
@@ -173,13 +185,11 @@ impl Store {
                     in_flight.submit(Background::Syncing(Step::Flush), job, out);
                 }
                 SyncJob::CreateMarker { id, with_names } => {
-                    let path = id.path(directory);
-                    let job = CreateMarker { path, with_names };
+                    let job = Link::of(&mut self.journal).create_marker(id, directory, with_names);
                     in_flight.submit(Background::Syncing(Step::Marker), job, out);
                 }
                 SyncJob::SyncMarked { file, remove } => {
-                    let remove = remove.map(|id| id.path(directory));
-                    let job = SyncSegment { file, remove };
+                    let job = Link::of(&mut self.journal).sync_segment(file, directory, remove);
                     in_flight.submit(Background::Syncing(Step::Marker), job, out);
                 }
             }

@@ -5,7 +5,7 @@
 //! power failure under this release, and may belong to an earlier topic of the same name.
 
 use super::files::PARTITION_METADATA;
-use super::journal::CreateMarker;
+use super::journal::Link;
 use super::{Event, Lane, Store, files, is_of_the_disk, jobs};
 use crate::io::{Disk, OpenMode};
 use crate::job::{self, Operations};
@@ -25,10 +25,9 @@ impl Store {
             && let Some(random) = random
             && let Some(marker) = self.durability.mark_empty_log(&log, active, random)
         {
-            let (path, with_names) = (marker.path(&self.directory), true);
+            let job = Link::of(&mut self.journal).create_marker(marker, &self.directory, true);
             self.lane = Lane::MarkingEmptyLog;
-            let job = job::operation(CreateMarker { path, with_names });
-            return self.in_flight.submit_lane(job, out);
+            return self.in_flight.submit_lane(job::operation(job), out);
         }
         self.lane = Lane::SyncingTopicId;
         let directory = self.directory.clone();

@@ -31,6 +31,8 @@ pub struct Health {
     pub corrupt: Vec<OffsetRange>,
     /// Records of lost segments that no other replica has.
     pub lost: Vec<OffsetRange>,
+    /// Journaled records that a replay could not place in a log.
+    pub unplaced: Vec<UnplacedRecords>,
     /// The newest repairs since the broker's start.
     pub repairs: Vec<Repair>,
     /// Replicas whose disk is stalled or full.
@@ -126,6 +128,16 @@ pub struct OffsetRange {
     pub last: i64,
 }
 
+/// Journaled records that fit no log.
+#[derive(Clone, Default, PartialEq, Debug, Serialize, Deserialize)]
+#[serde(default)]
+pub struct UnplacedRecords {
+    /// The topic, or its id if the name is unknown.
+    pub topic: String,
+    /// Their quarantine entry, or their journal if none could be written.
+    pub path: String,
+}
+
 /// Corrupt records that were replaced.
 #[derive(Clone, Default, PartialEq, Debug, Serialize, Deserialize)]
 #[serde(default)]
@@ -203,6 +215,7 @@ impl Health {
     pub fn add(&mut self, other: &Health) {
         self.corrupt.extend_from_slice(&other.corrupt);
         self.lost.extend_from_slice(&other.lost);
+        self.unplaced.extend_from_slice(&other.unplaced);
         self.repairs.extend_from_slice(&other.repairs);
         self.sick.extend_from_slice(&other.sick);
         self.offline.extend_from_slice(&other.offline);

@@ -60,7 +60,7 @@ pub use deadline::{Deadline, RETRY_BACKOFF};
 pub use groups::{CommittedOffset, Committer, Group, GroupKind, GroupMember, ListedGroup};
 pub use health::{
     DamagedSegment, DoubtedStart, ExtendedDiagnostics, HEALTH_SECTION, Health, OfflineReason,
-    OfflineReplica, OffsetRange, RemoteHealth, Repair, SickReplica, UploadBacklog,
+    OfflineReplica, OffsetRange, RemoteHealth, Repair, SickReplica, UnplacedRecords, UploadBacklog,
 };
 pub use history::{History, HistoryEvent, Second, Stage, StagePercentiles, Stall, StallCause};
 pub use internal_topics::InternalTopic;

@@ -115,6 +115,8 @@ kinds! {
     CorruptRecords "corrupt_records" UnavailableReplicas Critical "broker";
     /// A segment is lost, and no replica has it\*
     LostRecords "lost_records" UnavailableReplicas Warning "broker";
+    /// A replay has kept [journaled records](durability.md#replay) that fit no log\*
+    UnplacedRecords "unplaced_records" UnavailableReplicas Warning "broker";
     /// A broker has repaired corrupt records within a day\*
     RepairedRecords "repaired_records" UnavailableReplicas Warning "broker";
     /// Only a silent replica may have [the oldest records](recovery.md#a-replica-starts-later-than-the-others)\*
@@ -177,6 +179,7 @@ const RULES: &[fn(&Observation) -> Vec<Finding>] = &[
     health::sick_brokers,
     replicas::corrupt_records,
     replicas::lost_records,
+    replicas::unplaced_records,
     replicas::doubted_starts,
     replicas::offline,
     clients::unreachable_brokers,
@@ -204,6 +207,7 @@ pub(crate) fn reported(seen: &Observation) -> Vec<Finding> {
         quorum::damaged_journals,
         replicas::corrupt_records,
         replicas::lost_records,
+        replicas::unplaced_records,
         replicas::doubted_starts,
         replicas::offline,
         tiers::remote_storage,

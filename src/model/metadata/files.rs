@@ -65,6 +65,8 @@ impl MetaProperties {
             // Java writes the characters "=", ":", "#" and "!" with a backslash before them.
             let value = value.replace('\\', "");
             match key {
+                // The fence that keeps other brokers away from unreplayed journals.
+                "version" if value.starts_with("fenced") => {}
                 "version" => version = Some(value),
                 "cluster.id" => cluster_id = Some(value),
                 "node.id" | "broker.id" => {

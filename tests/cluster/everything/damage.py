@@ -28,7 +28,7 @@ FILE_KINDS = {
     "epochs": r"\w+-\d+/leader-epoch-checkpoint",
     "partition-file": r"\w+-\d+/[^\d/][^/]*",
     "checkpoint": r"[\w-]+-checkpoint(\.tmp)?",
-    "journal": r"millstream\.journal\.\d+",
+    "journal": r"millstream\.journal\..+",
     "other-file": r".*",
 }
 

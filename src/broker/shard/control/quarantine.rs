@@ -7,8 +7,11 @@ use crate::limits::{QUARANTINE_IDLE_SWEEP_US, QUARANTINE_SWEEP_PAUSE_US, QUARANT
 use crate::mail::{Outbox, QuarantineEvent};
 use crate::metrics::QuarantineReport;
 use crate::shard_env::ShardEnv;
-use crate::store::quarantine::Sweep;
-use crate::types::{Now, Timestamp};
+use crate::store::journal::is_unplaced_entry;
+use crate::store::quarantine::{EntryName, Sweep};
+use crate::types::{Now, ShardId, Timestamp};
+use millstream_client::internal::UnplacedRecords;
+use std::path::PathBuf;
 
 /// The schedule and the findings of sweeps (shard 0).
 #[derive(Default)]
@@ -22,6 +25,8 @@ pub(crate) struct Sweeper {
     has_failed_write: bool,
     previous: Sweep,
     report: QuarantineReport,
+    /// The topic and path of each entry that a replay has made.
+    unplaced: Vec<(String, PathBuf)>,
 }
 
 impl Sweeper {
@@ -31,6 +36,18 @@ impl Sweeper {
 
     pub(crate) fn report(&self) -> QuarantineReport {
         self.report
+    }
+
+    /// The journaled records that fit no log, in the quarantine or still in a journal. Only shard 0 reports them.
+    pub(crate) fn unplaced(&self, env: &ShardEnv) -> impl Iterator<Item = UnplacedRecords> {
+        let ledgers = env.ledgers.iter().filter(|_| env.id == ShardId(0));
+        let all = ledgers
+            .flat_map(|it| it.unsaved())
+            .chain(self.unplaced.iter().cloned());
+        all.map(|(topic, path)| UnplacedRecords {
+            topic,
+            path: path.display().to_string(),
+        })
     }
 
     pub(crate) fn handle_event(&mut self, event: QuarantineEvent) {
@@ -75,6 +92,14 @@ impl Sweeper {
             evicted_by_size: sweep.evictions.size,
             evicted_by_disk: sweep.evictions.disk,
         };
+        let unplaced = sweep.permanent.keys().filter_map(|path| {
+            let name = path
+                .file_name()?
+                .to_str()
+                .filter(|it| is_unplaced_entry(it))?;
+            Some((EntryName::parse(name)?.topic.to_owned(), path.clone()))
+        });
+        self.unplaced = unplaced.collect();
         self.previous = sweep;
     }
 

@@ -10,8 +10,7 @@ use crate::mail::{ClosedLog, Mail, Outbox, StopStep};
 use crate::metadata::CleanShutdown;
 use crate::shard_env::ShardEnv;
 use crate::store::checkpoints::WriteAtShutdown;
-use crate::store::journal;
-use crate::types::{Now, Offset, ShardId};
+use crate::types::{Now, Offset};
 
 /// What a log directory is locked by.
 pub const LOCK: &str = ".lock";
@@ -87,6 +86,7 @@ impl ControlPlane {
         let mut files = Vec::new();
         let mut markers = Vec::new();
         let mut unlink = Vec::new();
+        let mut ledgers = Vec::new();
         for (log_dir, (path, _)) in env.placement.log_dirs.iter().enumerate() {
             // Of what lies on a failed disk nothing is known for sure: the next start looks itself.
             let has_failed_metadata = *path == env.config.metadata_log_dir
@@ -115,13 +115,12 @@ impl ControlPlane {
             if here().all(|log| log.remembered.clean) {
                 let text = CleanShutdown { broker_epoch }.format();
                 markers.push((path.join(CleanShutdown::NAME), text.into_bytes()));
-                unlink.extend(
-                    (0..env.shards).map(|shard| path.join(journal::file_name(ShardId(shard)))),
-                );
             }
+            ledgers.push(env.ledgers[log_dir].clone());
             unlink.push(path.join(LOCK));
         }
         let job = WriteAtShutdown {
+            ledgers,
             checkpoints: files,
             markers,
             unlink,

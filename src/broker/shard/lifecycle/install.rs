@@ -24,6 +24,7 @@ use crate::shard_env::{
     deleted_name, emptiest, log_config, required_ids, topic_config, topic_tiering,
 };
 use crate::store::jobs::SetAside;
+use crate::store::journal::LogChange;
 use crate::store::quarantine::Reason;
 use crate::store::{LoadFault, LogToLoad, OpenedLog, Remembered, Store};
 use crate::types::{LeaderEpoch, NodeId, Now, Offset, PartitionId, ReturnTo, Timestamp, Uuid};
@@ -84,9 +85,10 @@ impl Shard {
             log.begin_high_watermark(found.high_watermark);
         }
         let log_config = self.lifecycle.log_configs.share(log.config().clone());
+        let ledger = self.partitions.env().ledgers[found.log_dir].clone();
         let slot = self.partitions.insert(|slot| {
             let mut store = Store::new(slot, found.directory, log, active, recovery_point);
-            store.set_log_dir(found.log_dir);
+            store.set_log_dir(found.log_dir, ledger, found.id);
             store.configure(log_config);
             Partition::new(
                 found.id,
@@ -650,15 +652,20 @@ impl Shard {
         }
         let name = deleted_name(topic, id, self.partitions.env_mut().next_ticket());
         let renamed = directory.with_file_name(name);
+        let directories = [directory.clone()];
         let job = SetAside {
             directory,
             renamed: renamed.clone(),
         };
-        self.partitions
-            .env_mut()
-            .submit(job, out, move |shard: &mut Shard, _, _, result, out| {
+        self.partitions.env_mut().submit_change(
+            LogChange::Delete,
+            &directories,
+            job,
+            out,
+            move |shard: &mut Shard, _, _, result, out| {
                 shard.set_aside(install, renamed, result, out)
-            });
+            },
+        );
     }
 
     fn set_aside(

@@ -13,6 +13,7 @@ use crate::shard::Shard;
 use crate::shard_env::{log_config, topic_config};
 use crate::sorted::{SortedMap, SortedSet};
 use crate::store::exhaustion::advice;
+use crate::store::journal::LogChange;
 use crate::store::{LoadFault, LoadWithSnapshot, LogToLoad, OpenedLog, Remembered};
 use crate::types::{NodeId, Now, Offset, Outlook, PartitionId, ShardId};
 use millstream_client::internal::{OfflineReason, OfflineReplica};
@@ -299,6 +300,7 @@ impl Shard {
                 |shard: &mut Shard, _, now, loaded, out| shard.loaded(now, next, loaded, out),
             );
         };
+        let directories = [load.directory.clone()];
         let job = LoadWithSnapshot {
             load,
             is_tiered,
@@ -306,9 +308,13 @@ impl Shard {
             snapshot,
         };
         let env = self.partitions.env_mut();
-        env.submit(job, out, |shard: &mut Shard, _, now, loaded, out| {
-            shard.loaded(now, next, loaded, out)
-        });
+        env.submit_change(
+            LogChange::Open,
+            &directories,
+            job,
+            out,
+            |shard: &mut Shard, _, now, loaded, out| shard.loaded(now, next, loaded, out),
+        );
     }
 
     /// It is there, or it is tried again after a longer pause.

@@ -7,6 +7,7 @@ use crate::metadata::{Image, Resource};
 use crate::shard::Shard;
 use crate::shard::control::Checkpoints;
 use crate::sorted::{SortedMap, SortedSet};
+use crate::store::journal::{Ledger, LogChange};
 use crate::store::quarantine::OutdatedLog;
 use crate::store::{LoadFault, LoadOnlyCopy, LogToLoad, OpenedLog};
 use crate::types::{Now, PartitionId, ShardId};
@@ -62,7 +63,13 @@ impl Opening {
 
 impl Shard {
     /// Sets what the start has found: the limit of open files, and the log directories that are unusable.
-    pub(crate) fn set_start_conditions(&mut self, files_max: usize, failed_dirs: SortedSet<usize>) {
+    pub(crate) fn set_start_conditions(
+        &mut self,
+        files_max: usize,
+        failed_dirs: SortedSet<usize>,
+        ledgers: Vec<Arc<Ledger>>,
+    ) {
+        self.partitions.env_mut().ledgers = ledgers;
         self.lifecycle.opening.files_max = Some(files_max);
         self.partitions.env_mut().failed_dirs = failed_dirs;
     }
@@ -116,7 +123,14 @@ impl Shard {
         };
         let env = self.partitions.env_mut();
         if is_only_copy {
-            env.submit(LoadOnlyCopy { load, is_tiered }, out, then);
+            let directories = [load.directory.clone()];
+            env.submit_change(
+                LogChange::Open,
+                &directories,
+                LoadOnlyCopy { load, is_tiered },
+                out,
+                then,
+            );
         } else {
             env.open_log(load, is_tiered, out, then);
         }
@@ -162,6 +176,7 @@ impl Shard {
         let (config, placement) = (own.config.clone(), own.placement.clone());
         let image = (own.image.clone(), own.image_offset);
         let (files_max, failed_dirs) = (self.open_files_max(), own.failed_dirs.clone());
+        let ledgers = own.ledgers.clone();
         let (found, recopies, salvages) = (
             self.lifecycle.found.clone(),
             self.replication.recopies.clone(),
@@ -177,7 +192,7 @@ impl Shard {
                 Checkpoints::default(),
                 seed,
             );
-            shard.set_start_conditions(files_max, failed_dirs);
+            shard.set_start_conditions(files_max, failed_dirs, ledgers);
             shard.lifecycle.found = found;
             shard.replication.recopies = recopies;
             shard

@@ -13,6 +13,7 @@ use crate::shard::Shard;
 use crate::sorted::{SortedMap, SortedSet};
 use crate::store::Remembered;
 use crate::store::jobs::Quarantine;
+use crate::store::journal::LogChange;
 use crate::store::quarantine::Reason;
 use crate::types::{NodeId, Now, PartitionId, PartitionIndex, ReturnTo, Timestamp, Uuid};
 use std::io;
@@ -214,7 +215,10 @@ impl Shard {
         next: AfterQuarantine,
         out: &mut Outbox,
     ) {
-        self.partitions.env_mut().submit(
+        let directories = Vec::from_iter(logs.iter().map(|(path, _)| path.clone()));
+        self.partitions.env_mut().submit_change(
+            LogChange::Quarantine,
+            &directories,
             Quarantine { logs, now },
             out,
             |shard: &mut Shard, _, _, result, out| shard.quarantined(next, result, out),

@@ -14,6 +14,7 @@ use crate::mail::{CheckpointMail, ControlMessage, Outbox, QuarantineEvent};
 use crate::shard::data::{Activity, CutStep, Leadership, Life};
 use crate::shard::upkeep::checkpoint_log_start;
 use crate::shard_env::Stopping;
+use crate::store::journal::LogChange;
 use crate::store::quarantine::{Swap, SwapAndLoad};
 use crate::store::{LoadFault, LogToLoad, OpenedLog, Store};
 use crate::types::{Now, PartitionId, ShardId, Timestamp};
@@ -176,7 +177,7 @@ impl Replicator<'_> {
     ) {
         let id = self.partitions.slot(slot).id;
         let swap = self.service.recopies.take_swap(id);
-        let partition = self.partitions.slot(slot);
+        let (partition, env) = self.partitions.slot_with_env(slot);
         let before = &partition.store;
         if opened.log.has_quarantined {
             QuarantineEvent::Admitted.send(out);
@@ -187,7 +188,8 @@ impl Replicator<'_> {
             _ => before.log().high_watermark(),
         });
         let mut store = Store::new(slot, directory, log, opened.active, opened.recovery_point);
-        store.set_log_dir(partition.log_dir);
+        let ledger = env.ledgers[partition.log_dir].clone();
+        store.set_log_dir(partition.log_dir, ledger, id);
         store.inherit(before, &mut out.operations);
         // After an unclean election other records take the place of committed ones.
         if let Leadership::Following { high_watermark } = &mut partition.leadership {
@@ -257,7 +259,11 @@ impl Replicator<'_> {
         };
         let env = self.partitions.env_mut();
         match self.service.recopies.swaps.get(&id).cloned() {
-            Some(swap) => env.submit(SwapAndLoad { swap, load }, out, then),
+            Some(swap) => {
+                let directories = [load.directory.clone()];
+                let job = SwapAndLoad { swap, load };
+                env.submit_change(LogChange::Open, &directories, job, out, then);
+            }
             None => env.open_log(load, is_tiered, out, then),
         }
     }

@@ -14,7 +14,9 @@ const PARTITIONS_MAX: usize = 1000;
 impl Shard {
     /// [`Shard::health`] with the states that have no metric.
     fn diagnosed_health(&self, now: Now) -> Health {
+        let unplaced = self.control.sweeper.unplaced(self.partitions.env());
         Health {
+            unplaced: unplaced.take(PARTITIONS_MAX).collect(),
             offline: self.offline_replicas().take(PARTITIONS_MAX).collect(),
             doubted_starts: self.awaited_starts().take(PARTITIONS_MAX).collect(),
             quorum: self.voter_host().and_then(|host| host.voter().health(now)),

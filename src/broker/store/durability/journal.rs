@@ -7,7 +7,7 @@
 use super::{Durability, Flush, LogState, SyncFailure, SyncJob};
 use crate::io::{File, FileRange};
 use crate::random::Random;
-use crate::store::journal::{MarkerId, MarkerKind, SegmentRange};
+use crate::store::journal::{MarkerId, SegmentRange};
 use crate::types::Offset;
 use std::io;
 
@@ -369,7 +369,7 @@ impl Durability {
             return None;
         }
         let marker = self.journal_mut().marker.get_or_insert_with(|| Marker {
-            id: MarkerId::draw(MarkerKind::GroupCommit, random),
+            id: MarkerId::draw(random),
             segment: log.segment,
             file: active.clone(),
             job: None,

@@ -1,28 +1,83 @@
-//! The journal's format: blocks of 4 KiB that are each valid on their own. Numbers are big-endian.
+//! The entries of both journals, and the blocks of 4 KiB that a commit writes. Numbers are big-endian.
 //!
 //! ```text
 //! block   crc32c of the rest: u32, entries, zeros
-//! entry   marker id: u64, segment base offset: i64, position: u32, length: u16, bytes
+//! entry   topic id: 16 bytes, partition: i32, stream: u64, segment base offset: i64, position: u32, length: u16, bytes
 //! ```
 //!
 //! A commit begins a new block, so a torn write cannot damage an earlier commit. A range is split at the end of each
-//! block, so records are never taken for a header, whichever blocks have reached the disk.
+//! block, so records are never taken for a header, whichever blocks have reached the disk. The highest bit of a position
+//! says that the entry continues another. The file has no header and no sequence, so aligned writes may overlap in time.
 
-use super::marker::MarkerId;
+use super::slots::StreamId;
 use crate::batch::crc32c;
 use crate::mutation::bug::Bug;
-use crate::types::Offset;
+use crate::types::{Offset, PartitionId, PartitionIndex, Uuid};
 use bytes::Buf;
 
 pub(super) const BLOCK_BYTES: usize = 4096;
 pub(super) const CRC_BYTES: usize = 4;
-pub(super) const ENTRY_HEADER_BYTES: usize = 22;
+const PARTITION_BYTES: usize = 16 + 4;
+const LABEL_BYTES: usize = PARTITION_BYTES + 8;
+pub(super) const ENTRY_HEADER_BYTES: usize = LABEL_BYTES + 8 + 4 + 2;
+/// A segment is shorter than 2 GiB.
+pub(super) const CONTINUATION: u32 = 1 << 31;
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Format {
+    /// Up to 0.1.4: entries lack the topic id and the partition, and blocks do not flag continuations.
+    Legacy,
+    Labeled,
+}
+
+impl Format {
+    /// How many bytes at the start of a header are not stored.
+    pub(super) fn omitted_bytes(self) -> usize {
+        match self {
+            Format::Legacy => PARTITION_BYTES,
+            Format::Labeled => 0,
+        }
+    }
+}
+
+/// The topic id, partition and stream, as every entry of that stream begins.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(crate) struct Label([u8; LABEL_BYTES]);
+
+impl Label {
+    pub(super) fn new(partition: PartitionId, stream: StreamId) -> Label {
+        let mut bytes = [0; LABEL_BYTES];
+        bytes[..16].copy_from_slice(&partition.topic.0);
+        bytes[16..PARTITION_BYTES].copy_from_slice(&partition.index.0.to_be_bytes());
+        bytes[PARTITION_BYTES..].copy_from_slice(&stream.0.to_be_bytes());
+        Label(bytes)
+    }
+
+    #[cfg(test)]
+    pub(super) fn numbered(stream: u64) -> Label {
+        let (topic, index) = (Uuid([9; 16]), PartitionIndex(3));
+        Label::new(PartitionId { topic, index }, StreamId(stream))
+    }
+
+    pub(super) fn partition(self) -> PartitionId {
+        let mut bytes = &self.0[..];
+        PartitionId {
+            topic: Uuid(bytes.get_u128().to_be_bytes()),
+            index: PartitionIndex(bytes.get_i32()),
+        }
+    }
+
+    pub(super) fn stream(self) -> StreamId {
+        StreamId((&self.0[PARTITION_BYTES..]).get_u64())
+    }
+}
 
 /// Bytes of a segment, and where they belong.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct Entry<'a> {
-    pub(super) marker: MarkerId,
+    pub(super) label: Label,
     pub(super) segment: Offset,
+    /// With the [`CONTINUATION`] flag.
     pub(super) position: u32,
     pub(super) bytes: &'a [u8],
 }
@@ -32,11 +87,19 @@ impl Entry<'_> {
     #[inline]
     pub(super) fn header(&self) -> [u8; ENTRY_HEADER_BYTES] {
         let mut header = [0; ENTRY_HEADER_BYTES];
-        header[..8].copy_from_slice(&self.marker.0.to_be_bytes());
-        header[8..16].copy_from_slice(&self.segment.0.to_be_bytes());
-        header[16..20].copy_from_slice(&self.position.to_be_bytes());
-        header[20..].copy_from_slice(&(self.bytes.len() as u16).to_be_bytes());
+        header[..28].copy_from_slice(&self.label.0);
+        header[28..36].copy_from_slice(&self.segment.0.to_be_bytes());
+        header[36..40].copy_from_slice(&self.position.to_be_bytes());
+        header[40..].copy_from_slice(&(self.bytes.len() as u16).to_be_bytes());
         header
+    }
+
+    pub(super) fn start(&self) -> u64 {
+        u64::from(self.position & !CONTINUATION)
+    }
+
+    pub(super) fn begins_batch(&self) -> bool {
+        self.position & CONTINUATION == 0
     }
 }
 
@@ -68,7 +131,7 @@ impl BlockWriter {
             entry.bytes = part;
             out.extend_from_slice(&entry.header());
             out.extend_from_slice(part);
-            entry.position += part.len() as u32;
+            entry.position = (entry.position + part.len() as u32) | CONTINUATION;
             entry.bytes = rest;
         }
     }
@@ -84,19 +147,21 @@ impl BlockWriter {
 }
 
 /// The entries of a block; `None` if it is torn, corrupt or unused.
-pub(super) fn entries(mut block: &[u8]) -> Option<impl Iterator<Item = Entry<'_>>> {
+pub(super) fn entries(mut block: &[u8], format: Format) -> Option<impl Iterator<Item = Entry<'_>>> {
     if block.try_get_u32().ok()? != crc32c(block) && !Bug::JournalChecksumIgnored.is_planted() {
         return None;
     }
-    Some(parse(block))
+    Some(parse(block, format))
 }
 
 /// The entries that follow a block's checksum.
-pub(super) fn parse(mut block: &[u8]) -> impl Iterator<Item = Entry<'_>> {
+pub(super) fn parse(mut block: &[u8], format: Format) -> impl Iterator<Item = Entry<'_>> {
     std::iter::from_fn(move || {
-        let mut header = block.split_off(..ENTRY_HEADER_BYTES)?;
+        let (mut label, omitted) = ([0; LABEL_BYTES], format.omitted_bytes());
+        let mut header = block.split_off(..ENTRY_HEADER_BYTES - omitted)?;
+        header.copy_to_slice(&mut label[omitted..]);
         let entry = Entry {
-            marker: MarkerId(header.get_u64()),
+            label: Label(label),
             segment: Offset(header.get_i64()),
             position: header.get_u32(),
             bytes: block.split_off(..usize::from(header.get_u16()))?,
@@ -109,11 +174,15 @@ pub(super) fn parse(mut block: &[u8]) -> impl Iterator<Item = Entry<'_>> {
 mod tests {
     use super::*;
 
+    fn entries(block: &[u8]) -> Option<impl Iterator<Item = Entry<'_>>> {
+        super::entries(block, Format::Labeled)
+    }
+
     fn encode(ranges: &[&[u8]]) -> Vec<u8> {
         let mut writer = BlockWriter::with_capacity(0);
         for (id, bytes) in (0..).zip(ranges) {
             writer.push(Entry {
-                marker: MarkerId(id),
+                label: Label::numbered(id),
                 segment: Offset(7),
                 position: 100,
                 bytes,
@@ -137,9 +206,9 @@ mod tests {
                 .chunks(BLOCK_BYTES)
                 .flat_map(|block| entries(block).unwrap())
             {
-                let range = &mut decoded[entry.marker.0 as usize];
+                let range = &mut decoded[entry.label.stream().0 as usize];
                 assert_eq!(
-                    (entry.segment, entry.position as usize),
+                    (entry.segment, entry.start() as usize),
                     (Offset(7), 100 + range.len())
                 );
                 range.extend_from_slice(entry.bytes);

@@ -1,6 +1,6 @@
 //! The jobs that create a journal and write to it.
 
-use super::block::{BLOCK_BYTES, BlockWriter, Entry, space_for};
+use super::block::{BLOCK_BYTES, BlockWriter, Entry, Label, space_for};
 use super::marker::MarkerId;
 use crate::batch;
 use crate::io::{Disk, File, FileRange, OpenMode};
@@ -31,6 +31,9 @@ pub(crate) struct SegmentRange {
     pub(in crate::store) range: FileRange,
 }
 
+/// A range, and the label of its marker's stream.
+pub(crate) type LabeledRange = (Label, SegmentRange);
+
 /// The output that completes a flush whose commit has succeeded. That of a failed one is an `io::Result<()>`.
 #[derive(Debug)]
 pub(crate) struct Committed;
@@ -50,7 +53,7 @@ jobs! {
 
     /// Copies ranges into a journal, from their staged bytes or the page cache, and syncs it. Zeros follow them up to
     /// `grow_to`, a new length of the file. Returns the bytes that the ranges take.
-    Commit(disk, journal: File, position: u64, ranges: Vec<SegmentRange>, grow_to: Option<u64>) in Disk -> Result<u64> {
+    Commit(disk, journal: File, position: u64, ranges: Vec<LabeledRange>, grow_to: Option<u64>) in Disk -> Result<u64> {
         let mut blocks = encode(disk, &ranges)?;
         let used = blocks.len() as u64;
         if let Some(length) = grow_to {
@@ -64,20 +67,15 @@ jobs! {
     }
 }
 
-fn encode(disk: &dyn Disk, ranges: &[SegmentRange]) -> Result<Vec<u8>> {
-    let bytes = ranges.iter().map(|it| it.range.length).sum();
+fn encode(disk: &dyn Disk, ranges: &[LabeledRange]) -> Result<Vec<u8>> {
+    let bytes = ranges.iter().map(|(_, it)| it.range.length).sum();
     let mut writer = BlockWriter::with_capacity(space_for(ranges.len(), bytes) as usize);
     let mut buffer = Vec::new();
-    for SegmentRange {
-        marker,
-        segment,
-        range,
-    } in ranges
-    {
+    for (label, SegmentRange { segment, range, .. }) in ranges {
         buffer.resize(range.length as usize, 0);
         read_verified(disk, range, &mut buffer)?;
         writer.push(Entry {
-            marker: *marker,
+            label: *label,
             segment: *segment,
             position: range.position as u32,
             bytes: &buffer,

@@ -1,107 +1,118 @@
-//! The empty file in a partition's directory that lets journal entries apply to its active segment.
-//!
-//! It is named like a deleted transaction index, with a random number for the offset. Apache Kafka and every release
-//! of Millstream remove such files when they open a log, before they change it. So no entry applies to a log that
-//! was truncated, re-created, moved, or opened by a broker that knows no journal.
+//! Begins and ends a segment's stream in the durable journal. A segment with an open stream is *marked*.
 
-use crate::io::{Disk, File, OpenMode};
+use super::block::Label;
+use super::ledger::Ledger;
+use super::names::JournalKind;
+use crate::io::File;
 use crate::job::jobs;
-use crate::log::{self, FileKind, Stage};
 use crate::mutation::bug::Bug;
 use crate::random::Random;
 use crate::store::{files, topic_id};
-use crate::types::Offset;
-use std::io::Result;
+use crate::types::PartitionId;
+use std::io::{ErrorKind, Result};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
-/// The journal that a marker is for.
-#[derive(Clone, Copy)]
-pub(in crate::store) enum MarkerKind {
-    GroupCommit,
-    /// The replay of 0.1.3 leaves these alone, so they are still there after its refusal to start.
-    Staging,
-}
-
-impl MarkerKind {
-    /// Ids lie between this and its double, far above the offsets of real segments.
-    fn id_min(self) -> u64 {
-        match self {
-            MarkerKind::GroupCommit => 1 << 61,
-            MarkerKind::Staging => 1 << 60,
-        }
-    }
-}
-
+/// Tells the markers of a store apart, in memory.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub(in crate::store) struct MarkerId(pub(super) u64);
+pub(in crate::store) struct MarkerId(u64);
 
 impl MarkerId {
-    pub(in crate::store) fn draw(kind: MarkerKind, random: &mut Random) -> MarkerId {
-        MarkerId(kind.id_min() + random.draw() % kind.id_min())
-    }
-
-    pub(in crate::store) fn path(self, directory: &Path) -> PathBuf {
-        let name = log::staged_file_name(Offset(self.0 as i64), FileKind::TxnIndex, Stage::Deleted);
-        directory.join(name + planted_suffix())
-    }
-
-    /// The markers in a partition's directory.
-    pub(super) fn list(
-        disk: &dyn Disk,
-        directory: &Path,
-        kind: MarkerKind,
-    ) -> Result<Vec<MarkerId>> {
-        let ids = kind.id_min()..2 * kind.id_min();
-        let parse = |name: &str| match log::parse_file_name(name.strip_suffix(planted_suffix())?)? {
-            (Offset(id), FileKind::TxnIndex, Stage::Deleted) if ids.contains(&(id as u64)) => {
-                Some(MarkerId(id as u64))
-            }
-            _ => None,
-        };
-        Ok(disk
-            .list(directory)?
-            .iter()
-            .filter_map(|entry| parse(&entry.name))
-            .collect())
+    pub(in crate::store) fn draw(random: &mut Random) -> MarkerId {
+        MarkerId(random.draw())
     }
 }
 
-fn planted_suffix() -> &'static str {
-    if Bug::JournalMarkerKept.is_planted() {
-        ".kept"
-    } else {
-        ""
+/// What ties a store on a shard to the journals of its log directory.
+pub(in crate::store) struct Link {
+    pub(in crate::store) ledger: Arc<Ledger>,
+    pub(in crate::store) partition: PartitionId,
+    /// The latest marker, and its stream.
+    marker: Option<(MarkerId, Label)>,
+}
+
+impl Link {
+    pub(in crate::store) fn new(ledger: Arc<Ledger>, partition: PartitionId) -> Link {
+        Link {
+            ledger,
+            partition,
+            marker: None,
+        }
+    }
+
+    pub(in crate::store) fn of(link: &mut Option<Box<Link>>) -> &mut Link {
+        link.as_mut()
+            .expect("only a store on a shard uses a journal")
+    }
+
+    #[inline]
+    pub(in crate::store) fn label(&self, id: MarkerId) -> Label {
+        self.marker
+            .filter(|it| it.0 == id)
+            .expect("the marker was created")
+            .1
+    }
+
+    pub(in crate::store) fn create_marker(
+        &mut self,
+        id: MarkerId,
+        directory: &Path,
+        with_names: bool,
+    ) -> CreateMarker {
+        if self.marker.is_none_or(|it| it.0 != id) {
+            self.marker = Some((
+                id,
+                self.ledger
+                    .assign(JournalKind::Durable, self.partition, directory),
+            ));
+        }
+        CreateMarker {
+            ledger: self.ledger.clone(),
+            directory: directory.to_owned(),
+            label: self.label(id),
+            with_names,
+        }
+    }
+
+    pub(in crate::store) fn sync_segment(
+        &self,
+        file: File,
+        directory: &Path,
+        remove: Option<MarkerId>,
+    ) -> SyncSegment {
+        let end = remove.map(|id| (self.ledger.clone(), directory.to_owned(), self.label(id)));
+        SyncSegment { file, end }
     }
 }
 
 jobs! {
-    /// Creates a marker, and makes it and the names of the segments beside it durable. `with_names` adds the partition's
-    /// topic id and the name of its directory.
-    CreateMarker(disk, path: PathBuf, with_names: bool) in Disk -> Result<()> {
-        disk.open(&path, OpenMode::Create)?;
+    /// Begins a stream, and makes the names of its partition's segments durable. `with_names` adds the partition's topic id
+    /// and the name of its directory.
+    CreateMarker(disk, ledger: Arc<Ledger>, directory: PathBuf, label: Label, with_names: bool) in Disk -> Result<()> {
+        let begun = ledger.begin(disk, &directory, label);
         if Bug::JournalMarkerNotSynced.is_planted() {
-            return Ok(());
+            return begun;
         }
-        let directory = path.parent().expect("a marker is in a partition's directory");
         if with_names {
-            topic_id::sync_content(disk, directory)?;
+            topic_id::sync_content(disk, &directory)?;
         }
-        disk.sync_directory(directory)?;
-        match with_names {
-            true => files::sync_parent(disk, directory),
-            false => Ok(()),
+        disk.sync_directory(&directory)?;
+        if with_names {
+            files::sync_parent(disk, &directory)?;
+        }
+        match begun {
+            // Another job has probably made room meanwhile.
+            Err(error) if error.kind() == ErrorKind::WouldBlock => ledger.begin(disk, &directory, label),
+            begun => begun,
         }
     }
 
-    /// Syncs a segment, which then needs none of its journal entries, and removes that marker. The seal or truncation
-    /// that follows makes the removal durable.
-    SyncSegment(disk, file: File, remove: Option<PathBuf>) in Disk -> Result<()> {
-        if remove.is_none() || !Bug::JournalMarkerRemovedEarly.is_planted() {
+    /// Syncs a segment, which then needs none of its journal entries, and ends that stream. The seal or truncation that
+    /// follows makes the end durable.
+    SyncSegment(disk, file: File, end: Option<(Arc<Ledger>, PathBuf, Label)>) in Disk -> Result<()> {
+        if end.is_none() || !Bug::JournalMarkerRemovedEarly.is_planted() {
             files::write_again(disk, &file, 0..0)?;
         }
-        match remove {
-            Some(marker) if !Bug::JournalMarkerKept.is_planted() => files::unlink_if_there(disk, &marker),
-            _ => Ok(()),
-        }
+        end.map_or(Ok(()), |(ledger, directory, label)| ledger.end(disk, &directory, label))
     }
 }

@@ -1,40 +1,47 @@
-//! Group commit: one sync of a journal makes the appends to many segments durable.
+//! The journals, which hold batches that their segments may lack, and their replay.
 //!
-//! Each shard has one journal in each log directory. A commit copies ranges of segments into it, after they were
-//! appended as usual, and a replay writes them to the same positions again. Invariants:
+//! Each shard has two in each log directory. With group commit, one sync of the durable journal stands for the syncs of
+//! many segments. With [`staging`], one write stands for many writes. Invariants of both:
 //!
-//! - An entry counts only while its segment has the [`marker`] that the entry names. The bytes of a marked segment never
-//!   change, so any entry with a valid checksum can be replayed, however old it is and however often.
-//! - A marker is durable before its first entry is written. The broker removes it only after a sync of its segment.
+//! - An entry names its topic id, partition, segment and position, so pages can be written and read in any order.
+//! - It also names its *stream*: the entries of one segment, for as long as none of the segment's bytes changes. A stream
+//!   counts until the [`ledger`] says that it has ended, which is durable before a truncation, a seal or a deletion.
+//! - The log directory has a [`fence`] against other brokers before the first entry is written, and until none is left.
+//! - A replay drops a batch only if its stream has ended or a log has the same bytes. It quarantines a batch that fits
+//!   no log, and a partition whose batches cannot be read or written stays offline ([`pending`]).
+//!
+//! Of the durable journal:
+//!
+//! - Its streams end only after a sync of their segment.
 //! - Everything before a committed range is durable, in the segment or in the journal.
-//! - The journal has two halves. One is overwritten only after a checkpoint, which syncs the segments of its entries.
-//! - Whatever the journal cannot take is flushed directly, by a sync of its segment.
+//! - It has two halves. One is overwritten only after a checkpoint, which syncs the segments of its entries.
+//! - Whatever it cannot take is flushed directly, by a sync of its segment.
 //!
-//! `store/durability/journal.rs` is a partition's side of this, and `shard/data/partitions/group_commit.rs` the shard's.
-//! Under load the appends themselves go through [`staging`], like those of any topic, and a commit copies their bytes from
-//! memory. That journal is a file of its own, so that a commit does not sync the records of topics without `flush.messages`.
+//! `store/durability/journal.rs` is a partition's side of group commit, and `shard/data/partitions/group_commit.rs` the
+//! shard's. Under load a commit copies staged bytes from memory. The staging journal is a file of its own, so that a commit
+//! does not sync the records of topics without `flush.messages`.
 
 mod block;
 mod commit;
+pub(crate) mod fence;
+mod ledger;
 mod marker;
+mod names;
+mod page;
+mod pending;
+mod place;
+mod read;
 mod replay;
+mod slots;
 pub(crate) mod staging;
 
+pub(super) use block::Label;
 pub(crate) use block::space_for;
-pub(crate) use commit::{Commit, Committed, JournalFile, OpenJournal, SegmentRange};
-pub(super) use marker::{CreateMarker, MarkerId, MarkerKind, SyncSegment};
-pub use replay::{Replayed, replay_journals};
-
-use crate::types::ShardId;
-
-const FILE_PREFIX: &str = "millstream.journal.";
-
-/// The name of a shard's journal. Apache Kafka ignores unknown files in a log directory, but not unknown directories.
-pub(crate) fn file_name(shard: ShardId) -> String {
-    format!("{FILE_PREFIX}{}", shard.0)
-}
-
-pub(crate) fn is_file_name(name: &str) -> bool {
-    name.strip_prefix(FILE_PREFIX)
-        .is_some_and(|shard| shard.parse::<u16>().is_ok())
-}
+pub(crate) use commit::{Commit, Committed, JournalFile, LabeledRange, OpenJournal, SegmentRange};
+pub(crate) use ledger::{Guarded, Ledger, LogChange};
+pub(super) use marker::{Link, MarkerId};
+pub(crate) use names::{JournalKind, is_unplaced_entry, journal_kind};
+pub(crate) use pending::Pending;
+pub use read::{Unwritten, read_staged};
+pub(crate) use replay::replay;
+pub use replay::{REPLAY_SYNC_THREADS, Replayed, replay_journals};

@@ -3,7 +3,7 @@
 use crate::failure::Failure;
 use crate::output::{Out, plural};
 use clap::Args;
-use millstream::internal::{Replayed, replay_journals};
+use millstream::internal::{REPLAY_SYNC_THREADS, Replayed, replay_journals};
 use millstream::io::Disk;
 use millstream::metadata::MetaProperties;
 use millstream::shard::LOCK;
@@ -15,9 +15,10 @@ use std::path::{Path, PathBuf};
 /// Writes a stopped broker's journals back to its segments, and removes them.
 ///
 /// The broker does this when it starts. After a crash or a power failure, run it before Apache Kafka or an earlier
-/// release opens the directories, and before you move or copy single partitions. Those brokers refuse to start beside a
-/// staging journal (`millstream.staging.*`): it has acknowledged records, so do not move or delete it. The command can be
-/// repeated, and does nothing after a clean shutdown.
+/// release opens the directories, and before you move or copy single partitions. Until then a line in meta.properties
+/// keeps those brokers out: do not edit it, and do not move or delete the journals. Records that fit no log are kept in the
+/// quarantine. If a file cannot be read or written, the rest is replayed, the journals stay, and the status is 1. The command
+/// can be repeated, and does nothing after a clean shutdown.
 #[derive(Args)]
 pub(super) struct Replay {
     /// The directories of the broker's log.dirs.
@@ -32,14 +33,23 @@ pub(super) struct Replay {
 impl Replay {
     pub(super) fn print(self, writer: Box<dyn Write>) -> Result<(), Failure> {
         let mut out = Out::to(writer, self.json);
-        let mut results = Vec::new();
+        let (mut results, mut first_failure) = (Vec::new(), None);
         for log_dir in &self.log_dirs {
             let Replayed {
                 journals,
                 segments,
                 bytes,
                 invalid_blocks,
-            } = replay(log_dir)?;
+                unplaced,
+                failures,
+            } = match replay(log_dir) {
+                Ok(replayed) => replayed,
+                Err(failure) => {
+                    first_failure.get_or_insert(failure);
+                    continue;
+                }
+            };
+            let unplaced = Vec::from_iter(unplaced.iter().map(|it| it.display().to_string()));
             let path = log_dir.display().to_string();
             if self.json {
                 results.push(json!({
@@ -48,6 +58,8 @@ impl Replay {
                     "segments": segments,
                     "bytes": bytes,
                     "invalid_blocks": invalid_blocks,
+                    "unplaced": unplaced,
+                    "failures": failures,
                 }));
             } else if journals == 0 {
                 out.line(format!("{path}: no journal"))?;
@@ -59,12 +71,24 @@ impl Replay {
                     plural(segments, "segment"),
                     plural(invalid_blocks, "invalid block"),
                 ))?;
+                for entry in unplaced {
+                    out.line(format!("  records that fit no log are kept in {entry}"))?;
+                }
+                for failure in &failures {
+                    out.line(format!("  {failure}"))?;
+                }
+            }
+            if let Some(cause) = failures.first() {
+                let failure = Failure::new(format!("{path} keeps its journals: {cause}"));
+                first_failure
+                    .get_or_insert(failure.advise("remove the cause and repeat the command"));
             }
         }
-        if self.json {
+        if self.json && !results.is_empty() {
             out.document(&results.into())?;
         }
-        out.flush()
+        out.flush()?;
+        first_failure.map_or(Ok(()), Err)
     }
 }
 
@@ -90,7 +114,7 @@ fn replay(log_dir: &Path) -> Result<Replayed, Failure> {
     let lock_path = log_dir.join(LOCK);
     let had_lock_file = lock_path.exists();
     let _lock = Files.lock(&lock_path).map_err(failure)?;
-    let replayed = replay_journals(&Files, log_dir);
+    let replayed = replay_journals(&Files, log_dir, REPLAY_SYNC_THREADS);
     // The broker could not open a lock file of another user.
     if !had_lock_file {
         Files.unlink(&lock_path).map_err(failure)?;

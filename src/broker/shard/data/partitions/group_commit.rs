@@ -14,7 +14,7 @@ use crate::shard::data::Activity;
 use crate::shard::data::partition::Partition;
 use crate::shard::data::slot_set::SlotSet;
 use crate::shard_env::ShardEnv;
-use crate::store::journal::{self, Commit, Committed, JournalFile, OpenJournal};
+use crate::store::journal::{self, Commit, Committed, JournalFile, JournalKind, OpenJournal};
 use crate::store::{Store, is_of_the_disk};
 use crate::types::Now;
 use std::collections::VecDeque;
@@ -175,7 +175,7 @@ impl Journal {
         }
         let job = OpenJournal {
             log_dir: env.placement.log_dirs[log_dir].0.clone(),
-            name: journal::file_name(env.id),
+            name: env.ledgers[log_dir].journal_name(JournalKind::Durable, env.id),
             bytes_max: env.config.journal_bytes().expect("the journal is on"),
             shards: env.shards,
         };

@@ -2,56 +2,38 @@
 //!
 //! A shard has one in each log directory while it is under load. Invariants:
 //!
-//! - An entry counts only for the last segment of a partition that has the marker which the entry names, and a replay
-//!   only extends that segment. A marker is removed after its segment has all its bytes, and before a roll or a truncation.
+//! - A stream ends after its segment has all its bytes, and before a roll or a truncation.
 //! - The journal's pages are in no order. An entry is overwritten only after its bytes are in their segment.
-//! - The journal lies in a directory of its own. Apache Kafka and earlier releases refuse to start beside a directory that
-//!   is not a partition's, so none of them opens a log that lacks staged records.
-//! - A reserve as large as the journal is given up when the disk is too full for the staged records.
+//! - Bytes are staged only where their segment has blocks allocated, so a full disk cannot refuse them later. For file
+//!   systems that do not keep that promise, a reserve as large as the journal is given up.
 //!
 //! `io/staged.rs` keeps the bytes in memory, `store/staging.rs` is a partition's side of this, and
 //! `shard/data/partitions/staging` the shard's.
 
-mod page;
-mod replay;
+pub(crate) use super::page::{PageWriter, space_for};
 
-pub(crate) use page::{PageWriter, space_for};
-pub use replay::{Unwritten, read_staged};
-pub(super) use replay::{release_reserves, replay};
-
-use super::block::BLOCK_BYTES;
+use super::block::{BLOCK_BYTES, Label};
+use super::ledger::Ledger;
 use crate::io::{Disk, File, OpenMode};
 use crate::job::jobs;
 use crate::mutation::bug::Bug;
 use crate::store::{files, is_disk_full};
-use crate::types::ShardId;
 use std::io::{ErrorKind, Result};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 pub(crate) const PAGE_BYTES: u64 = BLOCK_BYTES as u64;
 
-const DIRECTORY_PREFIX: &str = "millstream.staging.";
-/// Other brokers name the directory in their refusal to start.
-const DIRECTORY_SUFFIX: &str = ".run-millstream-log-replay";
-const JOURNAL: &str = "journal";
-const RESERVE: &str = "reserve";
+pub(super) const JOURNAL: &str = "journal";
+pub(super) const RESERVE: &str = "reserve";
 
 /// When they are created, the journals and reserves of a log directory take at most one in so many of its free bytes.
 const FREE_SPACE_SHARE: u64 = 16;
 /// With less space than this, in bytes, no journal is created, unless it is configured to be that small.
 const WORTHWHILE_BYTES: u64 = 1024 * 1024;
-
-/// The name of the directory with a shard's staging journal.
-pub(crate) fn directory_name(shard: ShardId) -> String {
-    format!("{DIRECTORY_PREFIX}{}{DIRECTORY_SUFFIX}", shard.0)
-}
-
-fn is_directory_name(name: &str) -> bool {
-    name.strip_prefix(DIRECTORY_PREFIX)
-        .and_then(|name| name.strip_suffix(DIRECTORY_SUFFIX))
-        .is_some_and(|shard| shard.parse::<u16>().is_ok())
-}
+/// A segment allocates at least so many bytes ahead, and at most one in so many of the free bytes.
+pub(in crate::store) const AHEAD_BYTES_MIN: u64 = 64 * 1024;
+const AHEAD_SHARE: u64 = 256;
 
 /// An open staging journal. Its file grows as it is first written, to `size` bytes at most.
 #[derive(Clone, Debug)]
@@ -93,20 +75,33 @@ jobs! {
         }
     }
 
-    /// Creates the marker of a segment. It need not be durable, because staged records are not.
-    MarkStaged(disk, marker: PathBuf) in Disk -> Result<()> {
-        disk.open(&marker, OpenMode::Create).map(drop)
+    /// Allocates up to `ahead` bytes beyond a segment's `size`, and begins its stream if that is given. Returns the
+    /// allocated length.
+    MarkStaged(disk, partition: PathBuf, segment: File, size: u64, ahead: u64, begin: Option<(Arc<Ledger>, Label)>)
+        in Disk -> Result<u64>
+    {
+        if let Some((ledger, label)) = begin {
+            ledger.begin(disk, &partition, label)?;
+        }
+        let ahead = ahead.min(disk.space(&partition)?.usable / AHEAD_SHARE);
+        if ahead < AHEAD_BYTES_MIN {
+            return Err(ErrorKind::StorageFull.into());
+        }
+        disk.allocate(&segment, size + ahead).map(|()| size + ahead)
     }
 
-    /// Writes the staged bytes of a segment, and voids its entries. The seal or truncation that follows makes that durable,
+    /// Writes the staged bytes of a segment, and ends its stream. The seal or truncation that follows makes that durable,
     /// which is too late for the entries of a failed write: other batches take their positions.
-    Unstage(disk, directory: Arc<Path>, segment: File, marker: PathBuf, has_failed_entries: bool) in Disk -> Result<()> {
+    Unstage(
+        disk, directory: Arc<Path>, segment: File, ledger: Arc<Ledger>, partition: PathBuf, label: Label,
+        has_failed_entries: bool
+    ) in Disk -> Result<()> {
         if !Bug::UnstagedWithoutWrite.is_planted() {
             write_out(disk, Some(&directory), &segment)?;
         }
-        files::unlink_if_there(disk, &marker)?;
+        ledger.end(disk, &partition, label)?;
         match has_failed_entries {
-            true => files::sync_parent(disk, &marker),
+            true => ledger.sync(disk),
             false => Ok(()),
         }
     }

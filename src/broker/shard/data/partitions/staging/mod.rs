@@ -15,8 +15,9 @@ use crate::metrics::{Logs, StagingCounters};
 use crate::prelude::*;
 use crate::shard::data::Partition;
 use crate::shard_env::ShardEnv;
-use crate::store::is_of_the_disk;
-use crate::store::journal::staging::{self, OpenStaging, RemoveStaging, WriteOut};
+use crate::store::journal::JournalKind;
+use crate::store::journal::staging::{OpenStaging, RemoveStaging, WriteOut};
+use crate::store::{Readiness, is_of_the_disk};
 use crate::types::{Now, Prefetch};
 use journal::{Journal, Write};
 use load::Load;
@@ -80,10 +81,11 @@ impl Staging {
     /// Turns staging on, if it is configured. The caller then has to run every job on the overlay of the returned files.
     pub(crate) fn enable(&mut self, context: &mut StagingContext<'_>) -> Option<Arc<StagedFiles>> {
         context.env.config.staging_bytes()?;
-        let name = staging::directory_name(context.env.id);
         let log_dirs = context.env.placement.log_dirs.iter().enumerate();
-        let journals = log_dirs
-            .map(|(at, (path, _))| Journal::new(at, path.join(&name).into(), context.short_crc));
+        let journals = log_dirs.map(|(at, (path, _))| {
+            let name = context.env.ledgers[at].journal_name(JournalKind::Staging, context.env.id);
+            Journal::new(at, path.join(name).into(), context.short_crc)
+        });
         self.journals = journals.collect();
         self.load = Load::new(context.env.config.staging_min_writes_per_second());
         Some(self.files.clone())
@@ -131,10 +133,12 @@ impl Staging {
             self.open_journal(env, now, log_dir, out);
             return false;
         }
-        if !store.is_marked_for_staging() {
-            let (files, random) = (&self.files, &mut env.random);
-            store.begin_staging(&journal.directory, files, random, &mut out.operations);
-            return false;
+        let readiness = store.staging_readiness();
+        if readiness != Readiness::Ready {
+            store.begin_staging(&journal.directory, &self.files, &mut out.operations);
+            if readiness == Readiness::Unready {
+                return false;
+            }
         }
         if journal.writer.len() + space > journal.room {
             self.counters.overflows += 1;

@@ -1,4 +1,4 @@
-//! The staging journal's format: pages of 4 KiB with the entries of [`block`].
+//! The pages of 4 KiB that a shard writes itself, with the entries of [`block`]. They are valid in either journal.
 //!
 //! ```text
 //! page    frames, zeros
@@ -7,10 +7,11 @@
 //!
 //! A write begins a frame, so it changes no byte of an earlier write, and it ends with its page. A frame's checksum is
 //! that of each entry's header and first bytes, which include the CRC of a batch that begins there.
-//! An entry holds one batch or a part of one. The highest bit of its position says that it is not the first part.
+//! An entry holds one batch or a part of one.
 
-use super::super::block::{self, BLOCK_BYTES, CRC_BYTES, ENTRY_HEADER_BYTES, Entry};
-use super::super::marker::MarkerId;
+use super::block::{
+    self, BLOCK_BYTES, CONTINUATION, CRC_BYTES, ENTRY_HEADER_BYTES, Entry, Format, Label,
+};
 use crate::batch::crc32c;
 use crate::io::Crc32c;
 use crate::types::Offset;
@@ -20,8 +21,6 @@ use bytes::{Buf, BytesMut};
 const CHECKED_BYTES: usize = 21;
 /// A page with less room than this, in bytes, gets no further frame.
 const FRAME_BYTES_MIN: usize = 128;
-/// A segment is shorter than 2 GiB.
-const CONTINUATION: u32 = 1 << 31;
 
 /// The most by which so many chunks, with so many bytes in all, lengthen the finished pages of a writer beyond
 /// [`PageWriter::len`].
@@ -29,7 +28,7 @@ const CONTINUATION: u32 = 1 << 31;
 pub(crate) fn space_for(chunks: usize, bytes: usize) -> usize {
     let entries = bytes + chunks * ENTRY_HEADER_BYTES;
     // Each page takes a checksum, and loses at most one header to a split or to padding.
-    entries + entries / 128 + BLOCK_BYTES + CRC_BYTES + ENTRY_HEADER_BYTES
+    entries + entries / 64 + BLOCK_BYTES + CRC_BYTES + ENTRY_HEADER_BYTES
 }
 
 /// Builds the pages of one write.
@@ -63,13 +62,13 @@ impl PageWriter {
     #[inline(never)]
     pub(in crate::store) fn push<'a>(
         &mut self,
-        marker: MarkerId,
+        label: &Label,
         segment: Offset,
         mut position: u32,
         chunks: impl Iterator<Item = &'a [u8]>,
     ) {
         for chunk in chunks {
-            self.push_chunk(marker, segment, &mut position, chunk);
+            self.push_chunk(label, segment, &mut position, chunk);
         }
     }
 
@@ -77,20 +76,20 @@ impl PageWriter {
     #[inline(always)]
     pub(in crate::store) fn push_contiguous(
         &mut self,
-        marker: MarkerId,
+        label: &Label,
         segment: Offset,
         position: u32,
         bytes: &[u8],
     ) {
         if self.pages.len() + ENTRY_HEADER_BYTES + bytes.len() <= self.page_end {
             self.push_entry(Entry {
-                marker,
+                label: *label,
                 segment,
                 position,
                 bytes,
             });
         } else {
-            self.push(marker, segment, position, std::iter::once(bytes));
+            self.push(label, segment, position, std::iter::once(bytes));
         }
     }
 
@@ -103,13 +102,7 @@ impl PageWriter {
     }
 
     #[inline(always)]
-    fn push_chunk(
-        &mut self,
-        marker: MarkerId,
-        segment: Offset,
-        position: &mut u32,
-        mut bytes: &[u8],
-    ) {
+    fn push_chunk(&mut self, label: &Label, segment: Offset, position: &mut u32, mut bytes: &[u8]) {
         while !bytes.is_empty() {
             let room = (self.page_end - self.pages.len()).saturating_sub(ENTRY_HEADER_BYTES);
             if room == 0 {
@@ -118,7 +111,7 @@ impl PageWriter {
             }
             let (part, rest) = bytes.split_at(room.min(bytes.len()));
             self.push_entry(Entry {
-                marker,
+                label: *label,
                 segment,
                 position: *position,
                 bytes: part,
@@ -176,21 +169,20 @@ fn add_checked(checked: &mut Vec<u8>, header: &[u8; ENTRY_HEADER_BYTES], bytes: 
     }
 }
 
-/// A batch or a part of one.
-pub(super) struct Part<'a> {
-    pub(super) entry: Entry<'a>,
-    pub(super) begins_batch: bool,
-}
-
-/// Passes the parts in a page to `take`, up to the first frame with a wrong checksum. Returns whether there is none.
-pub(super) fn read_parts<'a>(mut page: &'a [u8], mut take: impl FnMut(Part<'a>)) -> bool {
-    let mut checked = Vec::new();
+/// Passes the entries in a page to `take`, up to the first frame with a wrong checksum. Returns whether there is none.
+pub(super) fn read_frames<'a>(
+    mut page: &'a [u8],
+    format: Format,
+    mut take: impl FnMut(Entry<'a>),
+) -> bool {
+    let (mut checked, omitted) = (Vec::new(), format.omitted_bytes());
     while let Ok(crc) = page.try_get_u32() {
-        let mut length = ENTRY_HEADER_BYTES;
+        let mut length = ENTRY_HEADER_BYTES - omitted;
         checked.clear();
-        for entry in block::parse(page) {
-            add_checked(&mut checked, &entry.header(), entry.bytes);
-            length += ENTRY_HEADER_BYTES + entry.bytes.len();
+        for entry in block::parse(page, format) {
+            checked.extend_from_slice(&entry.header()[omitted..]);
+            checked.extend_from_slice(&entry.bytes[..entry.bytes.len().min(CHECKED_BYTES)]);
+            length += ENTRY_HEADER_BYTES - omitted + entry.bytes.len();
         }
         if crc32c(&checked) != crc {
             return false;
@@ -198,15 +190,7 @@ pub(super) fn read_parts<'a>(mut page: &'a [u8], mut take: impl FnMut(Part<'a>))
         if checked.is_empty() {
             break;
         }
-        for entry in block::parse(page) {
-            take(Part {
-                begins_batch: entry.position & CONTINUATION == 0,
-                entry: Entry {
-                    position: entry.position & !CONTINUATION,
-                    ..entry
-                },
-            });
-        }
+        block::parse(page, format).for_each(&mut take);
         page = page.get(length..).unwrap_or_default();
     }
     true
@@ -220,15 +204,15 @@ mod tests {
         let mut writer = PageWriter::new(crc32c);
         for (id, bytes) in (0..).zip(chunks) {
             let before = writer.len() + space_for(1, bytes.len());
-            writer.push(MarkerId(id), Offset(7), 100, [*bytes].into_iter());
+            writer.push(&Label::numbered(id), Offset(7), 100, [*bytes].into_iter());
             assert!(writer.page_end <= before, "{} bytes", bytes.len());
         }
         writer.finish(BytesMut::new()).0
     }
 
-    fn parts(page: &[u8]) -> Option<impl Iterator<Item = Part<'_>>> {
+    fn parts(page: &[u8]) -> Option<impl Iterator<Item = Entry<'_>>> {
         let mut parts = Vec::new();
-        read_parts(page, |part| parts.push(part)).then(|| parts.into_iter())
+        read_frames(page, Format::Labeled, |part| parts.push(part)).then(|| parts.into_iter())
     }
 
     #[test]
@@ -237,12 +221,17 @@ mod tests {
         let readable = |file: &[u8]| {
             let mut bytes = 0;
             for page in file.chunks(BLOCK_BYTES) {
-                read_parts(page, |part| bytes += part.entry.bytes.len());
+                read_frames(page, Format::Labeled, |part| bytes += part.bytes.len());
             }
             bytes
         };
         for count in 0..40 {
-            writer.push(MarkerId(1), Offset(0), 0, [&[7; 300][..]].into_iter());
+            writer.push(
+                &Label::numbered(1),
+                Offset(0),
+                0,
+                [&[7; 300][..]].into_iter(),
+            );
             let (pages, continued) = writer.finish(BytesMut::new());
             let position = file.len() - continued;
             for torn in 0..continued.min(40) {
@@ -264,14 +253,10 @@ mod tests {
             let pages = encode(&chunks);
             assert_eq!(pages.len() % BLOCK_BYTES, 0);
             let mut decoded = [Vec::new(), Vec::new(), Vec::new()];
-            for Part {
-                entry,
-                begins_batch,
-            } in pages.chunks(BLOCK_BYTES).flat_map(|it| parts(it).unwrap())
-            {
-                let chunk = &mut decoded[entry.marker.0 as usize];
-                assert_eq!(entry.position as usize, 100 + chunk.len());
-                assert_eq!(begins_batch, chunk.is_empty());
+            for entry in pages.chunks(BLOCK_BYTES).flat_map(|it| parts(it).unwrap()) {
+                let chunk = &mut decoded[entry.label.stream().0 as usize];
+                assert_eq!(entry.start() as usize, 100 + chunk.len());
+                assert_eq!(entry.begins_batch(), chunk.is_empty());
                 chunk.extend_from_slice(entry.bytes);
             }
             assert_eq!(decoded, chunks);

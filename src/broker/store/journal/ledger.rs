@@ -1,0 +1,347 @@
+//! Records which streams of a log directory's journals have ended. All shards share it, because a stream of the durable
+//! journal follows its partition to another shard.
+//!
+//! A shard assigns a stream in memory, and jobs write its [slot](super::slots). Ending a stream overwrites that slot, so it
+//! needs no free space. The first stream creates the file and raises the [`fence`].
+
+use super::block::Label;
+use super::names::{JournalKind, RunId};
+use super::pending::Pending;
+use super::read::Listing;
+use super::slots::{SLOT_BYTES, Slot, StreamId, StreamState};
+use super::{fence, replay};
+use crate::batch::crc32c;
+use crate::io::{Disk, File, OpenMode};
+use crate::job::{Job, Pool};
+use crate::mutation::bug::Bug;
+use crate::sorted::SortedMap;
+use crate::store::files;
+use crate::types::{PartitionId, ShardId};
+use std::fmt;
+use std::io::{Error, ErrorKind, Result};
+use std::ops::Range;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+/// The file begins with so many slots, and doubles.
+const SLOTS_MIN: usize = 64;
+const EIO: i32 = 5;
+
+pub(crate) struct Ledger {
+    log_dir: PathBuf,
+    run: RunId,
+    /// Never held across I/O, so no shard or job waits for another.
+    streams: Mutex<Streams>,
+}
+
+#[derive(Default)]
+struct Streams {
+    /// By the name of their partition's directory.
+    open: SortedMap<(String, StreamId), JournalKind>,
+    /// The next stream of each free slot.
+    free: Vec<StreamId>,
+    slots: usize,
+    file: Option<File>,
+    /// The slots that are durable in it, and whether a job is adding more.
+    stored_slots: usize,
+    is_growing: bool,
+    /// The kernel reports a failed writeback only once.
+    has_failed_sync: bool,
+    /// How many ends were written, and how many of those are durable.
+    ends: u64,
+    synced_ends: u64,
+    /// What earlier runs have left.
+    pending: Pending,
+}
+
+/// What a job is about to do with a partition's directory.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum LogChange {
+    /// Seals a segment, which compaction and retention may then change.
+    Seal,
+    /// Opens the log, and perhaps truncates it.
+    Open,
+    Quarantine,
+    Delete,
+}
+
+impl Ledger {
+    /// `unique` differs from run to run.
+    pub(crate) fn new(log_dir: &Path, unique: &[u8], pending: Pending) -> Arc<Ledger> {
+        let mut run = RunId(crc32c(unique));
+        while pending.runs.contains(&run) {
+            run.0 = run.0.wrapping_add(1);
+        }
+        Arc::new(Ledger {
+            log_dir: log_dir.to_owned(),
+            run,
+            streams: Mutex::new(Streams {
+                pending,
+                ..Streams::default()
+            }),
+        })
+    }
+
+    pub(crate) fn journal_name(&self, kind: JournalKind, shard: ShardId) -> String {
+        self.run.journal_name(kind, shard)
+    }
+
+    /// The topic and journal of batches that fit no log and could not be quarantined.
+    pub(crate) fn unsaved(&self) -> Vec<(String, PathBuf)> {
+        self.lock().pending.unsaved.clone()
+    }
+
+    /// Assigns a stream, which may get entries once [`Ledger::begin`] has succeeded.
+    pub(in crate::store) fn assign(
+        &self,
+        kind: JournalKind,
+        partition: PartitionId,
+        directory: &Path,
+    ) -> Label {
+        let streams = &mut *self.lock();
+        let stream = streams
+            .free
+            .pop()
+            .unwrap_or(StreamId::new(streams.slots, 1));
+        streams.slots = streams.slots.max(stream.slot() + 1);
+        streams.open.insert((name_of(directory), stream), kind);
+        Label::new(partition, stream)
+    }
+
+    /// Fails with `WouldBlock` while another job makes room for the stream.
+    pub(super) fn begin(&self, disk: &dyn Disk, directory: &Path, label: Label) -> Result<()> {
+        self.grow(disk, label.stream().slot())?;
+        self.record(disk, directory, label.stream(), StreamState::Open)
+    }
+
+    /// The end is durable after [`Ledger::sync`].
+    pub(super) fn end(&self, disk: &dyn Disk, directory: &Path, label: Label) -> Result<()> {
+        self.record(disk, directory, label.stream(), StreamState::Ended)
+    }
+
+    /// Makes all ends durable.
+    pub(super) fn sync(&self, disk: &dyn Disk) -> Result<()> {
+        let file = {
+            let streams = self.lock();
+            streams
+                .file
+                .clone()
+                .filter(|_| streams.synced_ends < streams.ends)
+        };
+        file.map_or(Ok(()), |file| self.sync_file(disk, &file))
+    }
+
+    /// Whether a job that changes this directory has to be [`Guarded`].
+    pub(crate) fn guards(&self, directory: &Path, change: LogChange) -> bool {
+        if directory.parent() != Some(&self.log_dir) {
+            return false;
+        }
+        let streams = self.lock();
+        streams.synced_ends < streams.ends
+            || change != LogChange::Seal
+                && (!streams.of(directory).is_empty()
+                    || streams.pending.logs.contains_key(directory))
+    }
+
+    /// Removes the journals and the fence once all logs are closed, unless a journal has batches that no log can take.
+    pub(crate) fn close(&self, disk: &dyn Disk) -> Result<()> {
+        let listing = Listing::read(disk, &self.log_dir)?;
+        if listing.is_empty() {
+            return Ok(());
+        }
+        let have_all_ended = {
+            let streams = self.lock();
+            streams.free.len() == streams.slots
+        };
+        if have_all_ended && listing.journals.iter().all(|it| it.run == Some(self.run)) {
+            return listing.remove(disk);
+        }
+        replay(disk, &self.log_dir, 1).map(drop)
+    }
+
+    /// Makes sure that no replay undoes the change.
+    fn prepare(&self, disk: &dyn Disk, directory: &Path, change: LogChange) -> Result<()> {
+        let state = match change {
+            LogChange::Seal => return self.sync(disk),
+            LogChange::Open | LogChange::Quarantine => StreamState::Detached,
+            LogChange::Delete => StreamState::Ended,
+        };
+        let (open, pending) = {
+            let streams = self.lock();
+            (
+                streams.of(directory),
+                streams.pending.logs.get(directory).cloned(),
+            )
+        };
+        if let Some(pending) = pending {
+            match change {
+                LogChange::Open => pending.replay(disk, directory)?,
+                _ => pending.close_streams(disk, state)?,
+            }
+            self.lock().pending.logs.remove(directory);
+        }
+        for stream in open {
+            self.record(disk, directory, stream, state)?;
+        }
+        self.sync(disk)
+    }
+
+    fn grow(&self, disk: &dyn Disk, slot: usize) -> Result<()> {
+        let (file, added) = {
+            let mut streams = self.lock();
+            if slot < streams.stored_slots {
+                return Ok(());
+            }
+            if std::mem::replace(&mut streams.is_growing, true) {
+                return Err(ErrorKind::WouldBlock.into());
+            }
+            let slots = streams.slots.next_power_of_two().max(SLOTS_MIN);
+            (streams.file.clone(), streams.stored_slots..slots)
+        };
+        let result = self.add_slots(disk, file, &added);
+        let mut streams = self.lock();
+        streams.is_growing = false;
+        result.inspect(|()| streams.stored_slots = added.end)
+    }
+
+    fn add_slots(&self, disk: &dyn Disk, file: Option<File>, slots: &Range<usize>) -> Result<()> {
+        let file = match file {
+            Some(file) => file,
+            None => disk.open(
+                &self.log_dir.join(self.run.ledger_name()),
+                OpenMode::CreateNew,
+            )?,
+        };
+        self.lock().file = Some(file.clone());
+        let unused = Slot::UNUSED.encode().repeat(slots.len());
+        files::write_all_at(disk, &file, (slots.start * SLOT_BYTES) as u64, &unused)?;
+        self.sync_file(disk, &file)?;
+        if slots.start == 0 {
+            fence::raise(disk, &self.log_dir)?;
+        }
+        Ok(())
+    }
+
+    /// One job at a time works on a stream, so writes of a slot never overlap.
+    fn record(
+        &self,
+        disk: &dyn Disk,
+        directory: &Path,
+        stream: StreamId,
+        state: StreamState,
+    ) -> Result<()> {
+        let (key, is_end) = ((name_of(directory), stream), state != StreamState::Open);
+        if is_end && Bug::JournalMarkerKept.is_planted() {
+            return Ok(());
+        }
+        let (kind, file) = {
+            let streams = self.lock();
+            let Some(kind) = streams.open.get(&key).copied() else {
+                return Ok(());
+            };
+            // A stream beyond the file has never begun.
+            (
+                kind,
+                streams
+                    .file
+                    .clone()
+                    .filter(|_| stream.slot() < streams.stored_slots),
+            )
+        };
+        if let Some(file) = &file {
+            let (generation, directory) = (stream.generation(), key.0.clone());
+            let slot = Slot {
+                generation,
+                state,
+                kind,
+                directory,
+            };
+            slot.write(disk, file, stream.slot())?;
+        }
+        let mut streams = self.lock();
+        if is_end && streams.open.remove(&key).is_some() {
+            streams.ends += u64::from(file.is_some());
+            if state == StreamState::Ended
+                && let Some(next) = stream.generation().checked_add(1)
+            {
+                streams.free.push(StreamId::new(stream.slot(), next));
+            }
+        }
+        Ok(())
+    }
+
+    fn sync_file(&self, disk: &dyn Disk, file: &File) -> Result<()> {
+        let ends = self.lock().ends;
+        let result = disk.sync(file);
+        let mut streams = self.lock();
+        streams.has_failed_sync |= result.is_err();
+        if streams.has_failed_sync {
+            return Err(Error::from_raw_os_error(EIO));
+        }
+        streams.synced_ends = streams.synced_ends.max(ends);
+        Ok(())
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Streams> {
+        self.streams.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl fmt::Debug for Ledger {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("Ledger").field(&self.log_dir).finish()
+    }
+}
+
+impl Streams {
+    fn of(&self, directory: &Path) -> Vec<StreamId> {
+        let name = name_of(directory);
+        let keys = (name.clone(), StreamId(0))..=(name, StreamId(u64::MAX));
+        self.open.range(keys).map(|(key, _)| key.1).collect()
+    }
+}
+
+/// A job that runs after the ledgers have recorded its change to these partition directories.
+#[derive(Debug)]
+pub(crate) struct Guarded<J> {
+    pub(crate) logs: Vec<(Arc<Ledger>, PathBuf)>,
+    pub(crate) change: LogChange,
+    pub(crate) job: J,
+}
+
+impl<J, T, E> Job for Guarded<J>
+where
+    J: Job<Output = std::result::Result<T, E>>,
+    T: fmt::Debug + Send + 'static,
+    E: fmt::Debug + Send + From<Error> + 'static,
+{
+    type Output = J::Output;
+
+    fn pool(&self) -> Pool {
+        self.job.pool()
+    }
+
+    fn run(self, disk: &dyn Disk) -> J::Output {
+        for (ledger, directory) in &self.logs {
+            match (ledger.prepare(disk, directory, self.change), self.change) {
+                // A deletion may be what frees the disk. No log of this name opens while its streams are open.
+                (Err(error), LogChange::Delete | LogChange::Quarantine) => {
+                    tracing::warn!(
+                        "cannot end the journal entries of {}: {error}",
+                        directory.display()
+                    );
+                }
+                (result, _) => result?,
+            }
+        }
+        self.job.run(disk)
+    }
+}
+
+pub(super) fn name_of(directory: &Path) -> String {
+    directory
+        .file_name()
+        .unwrap_or_default()
+        .to_string_lossy()
+        .into_owned()
+}

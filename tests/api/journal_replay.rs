@@ -1,0 +1,273 @@
+//! What an operator, another broker or a bad file can do between a crash and the replay, and the fence against other brokers.
+
+use crate::broker::{Broker, Directory, Topic};
+use crate::findings::await_finding;
+use crate::journal::{append_until_journaled, files_with, replay};
+use crate::members::until;
+use crate::records::{batch, values};
+use crate::staging::{killed_with_staged_records, log};
+use millstream::batch::crc32c;
+use millstream::wire::ErrorCode;
+use serde_json::Value;
+use std::fs;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+
+const SETTINGS: &[&str] = &["log.flush.interval.messages=1", "num.shards=1"];
+const SEGMENT: &str = "00000000000000000000.log";
+
+/// A topic whose records are only in the durable journal.
+struct Lost {
+    topic: Topic,
+    segment: PathBuf,
+    content: Vec<u8>,
+}
+
+impl Lost {
+    fn is_restored(&self) -> bool {
+        fs::read(&self.segment).unwrap() == self.content
+    }
+}
+
+/// Stands for a power failure under the topics `a` and `b`.
+fn crashed() -> (Directory, [Lost; 2]) {
+    let directory = Directory::new();
+    let broker = Broker::start(&directory, SETTINGS);
+    let lost = ["a", "b"].map(|name| {
+        let topic = broker.topic(name, 1);
+        append_until_journaled(&broker, &broker, &topic);
+        let segment = broker.partition(&topic, 0).join(SEGMENT);
+        let content = fs::read(&segment).unwrap();
+        Lost {
+            topic,
+            segment,
+            content,
+        }
+    });
+    broker.kill();
+    for it in &lost {
+        fs::write(&it.segment, "").unwrap();
+    }
+    (directory, lost)
+}
+
+/// The version that Apache Kafka and earlier releases read in `meta.properties`.
+fn version(directory: &Directory) -> String {
+    let text = fs::read_to_string(directory.data().join("meta.properties")).unwrap();
+    text.lines()
+        .rev()
+        .find_map(|it| it.strip_prefix("version="))
+        .unwrap()
+        .to_owned()
+}
+
+fn is_fenced(directory: &Directory) -> bool {
+    version(directory) != "1"
+}
+
+fn remove_fence(directory: &Directory) {
+    let path = directory.data().join("meta.properties");
+    let text = fs::read_to_string(&path).unwrap();
+    fs::write(path, text.split_once("version=fenced").unwrap().0).unwrap();
+}
+
+/// The values in the only entry of unplaced records whose name has this part.
+fn unplaced(directory: &Directory, part: &str) -> Vec<String> {
+    let mut entries = files_with(&directory.data(), part);
+    entries.retain(|it| it.to_string_lossy().ends_with("-unplaced-stray"));
+    assert_eq!(entries.len(), 1, "{entries:?}");
+    let lines = log(&["quarantine", "export"], &entries[0]).ok();
+    let records = lines
+        .lines()
+        .map(|it| serde_json::from_str::<Value>(it).unwrap());
+    records
+        .map(|it| it["value"].as_str().unwrap().to_owned())
+        .collect()
+}
+
+/// Makes a file unusable, also for root. Returns the repair.
+fn obstruct(path: &Path) -> impl FnOnce() {
+    let content = fs::read(path).unwrap();
+    fs::remove_file(path).unwrap();
+    fs::create_dir(path).unwrap();
+    move || {
+        fs::remove_dir(path).unwrap();
+        fs::write(path, content).unwrap();
+    }
+}
+
+#[test]
+fn either_journal_fences_its_directory_until_it_is_replayed() {
+    for directory in [crashed().0, killed_with_staged_records().0] {
+        let version = version(&directory);
+        assert!(
+            version.contains("0.1.5") && version.contains("log replay"),
+            "{version}"
+        );
+        replay(&directory.data(), &[]).ok();
+        assert!(!is_fenced(&directory));
+    }
+}
+
+#[test]
+fn start_and_clean_shutdown_lift_the_fence() {
+    let (directory, [a, _]) = crashed();
+    let broker = Broker::start(&directory, SETTINGS);
+    assert!(!is_fenced(&directory));
+    append_until_journaled(&broker, &broker, &a.topic);
+    assert!(is_fenced(&directory));
+    broker.stop();
+    assert!(!is_fenced(&directory));
+}
+
+#[test]
+fn staged_records_have_space_and_need_no_file_beside_their_segment() {
+    let (directory, writer) = killed_with_staged_records();
+    let segment = writer.directory.join(SEGMENT);
+    let allocated = fs::metadata(&segment).unwrap().blocks() * 512;
+    let file_system = std::process::Command::new("stat")
+        .args(["-f", "-c", "%T"])
+        .arg(&segment)
+        .output();
+    // Segments are not preallocated there.
+    assert!(
+        allocated >= 64 << 10 || file_system.unwrap().stdout == b"tmpfs\n",
+        "{allocated}"
+    );
+    for file in files_with(&writer.directory, "") {
+        if file != segment {
+            fs::remove_file(file).unwrap();
+        }
+    }
+    replay(&directory.data(), &[]).ok();
+    assert_eq!(values(&fs::read(segment).unwrap()), writer.values);
+}
+
+#[test]
+fn records_of_a_missing_partition_are_kept_and_reported() {
+    let (directory, [a, b]) = crashed();
+    fs::remove_dir_all(a.segment.parent().unwrap()).unwrap();
+    let broker = Broker::start(&directory, SETTINGS);
+    assert!(b.is_restored());
+    await_finding(&broker, "unplaced_records", "-unplaced-stray");
+    assert_eq!(unplaced(&directory, "a-0."), values(&a.content));
+}
+
+#[test]
+fn without_the_ledger_missing_records_are_kept_but_not_written_to_a_log() {
+    let (directory, [a, b]) = crashed();
+    fs::write(&b.segment, &b.content).unwrap();
+    fs::remove_file(&files_with(&directory.data(), ".ledger")[0]).unwrap();
+    replay(&directory.data(), &[]).ok();
+    assert_eq!(fs::read(&a.segment).unwrap(), b"");
+    assert_eq!(unplaced(&directory, ""), values(&a.content));
+}
+
+#[test]
+fn replay_overwrites_no_batch_of_another_broker() {
+    for keeps_fence in [true, false] {
+        let (directory, [a, b]) = crashed();
+        if !keeps_fence {
+            remove_fence(&directory);
+        }
+        let other = batch(&["y"]);
+        fs::write(&a.segment, &other).unwrap();
+        let said = replay(&directory.data(), &[]).ok();
+        assert!(said.contains("fit no log"), "{said}");
+        assert!(b.is_restored() && fs::read(&a.segment).unwrap() == other);
+        assert_eq!(unplaced(&directory, "a-0."), values(&a.content));
+    }
+}
+
+#[test]
+fn unwritable_segment_keeps_only_its_partition_offline_until_it_is_repaired() {
+    let (directory, [a, b]) = crashed();
+    let repair = obstruct(&a.segment);
+    let ran = replay(&directory.data(), &[]);
+    assert!(
+        ran.code == 1 && b.is_restored() && is_fenced(&directory),
+        "{ran:?}"
+    );
+    // The journal stays, but must not undo this truncation.
+    fs::write(&b.segment, "").unwrap();
+    Broker::start(&directory, SETTINGS).stop();
+    assert!(is_fenced(&directory));
+
+    let broker = Broker::start(&directory, SETTINGS);
+    assert_eq!(broker.client().append(&b.topic, 0, batch(&["y"])), 0);
+    await_finding(&broker, "offline_replicas", "cannot replay the journal");
+    broker.pause();
+    repair();
+    broker.resume();
+    let fetched = until(
+        || broker.client().fetch(&a.topic, 0, 0),
+        |it| it.response.error_code == ErrorCode::NONE,
+    );
+    assert_eq!(values(fetched.records), values(&a.content));
+    broker.stop();
+    assert!(!is_fenced(&directory) && files_with(&directory.data(), "journal").is_empty());
+}
+
+#[test]
+fn unreadable_journal_keeps_only_its_partitions_offline() {
+    let (directory, writer) = killed_with_staged_records();
+    let journal = files_with(&directory.data(), "millstream.staging.")[0].join("journal");
+    let repair = obstruct(&journal);
+    let broker = Broker::start(&directory, SETTINGS);
+    await_finding(&broker, "offline_replicas", "cannot replay the journal");
+    let other = broker.topic("other", 1);
+    append_until_journaled(&broker, &broker, &other);
+    let segment = broker.partition(&other, 0).join(SEGMENT);
+    broker.kill();
+    let content = fs::read(&segment).unwrap();
+    fs::write(&segment, "").unwrap();
+    assert_eq!(replay(&directory.data(), &[]).code, 1);
+    assert_eq!(fs::read(segment).unwrap(), content);
+
+    repair();
+    replay(&directory.data(), &[]).ok();
+    assert_eq!(
+        values(&fs::read(writer.directory.join(SEGMENT)).unwrap()),
+        writer.values
+    );
+}
+
+#[test]
+fn staging_journal_of_an_earlier_release_is_replayed_or_kept() {
+    let directory = Directory::new();
+    let data = directory.data();
+    let staging = data.join("millstream.staging.0.run-millstream-log-replay");
+    fs::create_dir_all(&staging).unwrap();
+    fs::write(data.join("meta.properties"), "version=1\n").unwrap();
+    let (mut entries, mut checked) = (Vec::new(), Vec::new());
+    for (marker, name) in (1u64 << 60..).zip(["marked", "written", "orphaned"]) {
+        let (partition, bytes) = (data.join(format!("{name}-0")), batch(&[name]));
+        let header = [
+            &marker.to_be_bytes()[..],
+            &[0; 12],
+            &(bytes.len() as u16).to_be_bytes(),
+        ]
+        .concat();
+        checked.extend([&header[..], &bytes[..21]].concat());
+        entries.extend([&header[..], &bytes[..]].concat());
+        fs::create_dir(&partition).unwrap();
+        fs::write(
+            partition.join(SEGMENT),
+            if name == "written" { &bytes[..] } else { &[] },
+        )
+        .unwrap();
+        if name == "marked" {
+            fs::write(partition.join(format!("{marker:020}.txnindex.deleted")), "").unwrap();
+        }
+    }
+    let mut page = [&crc32c(&checked).to_be_bytes()[..], &entries[..]].concat();
+    page.resize(4096, 0);
+    fs::write(staging.join("journal"), page).unwrap();
+    replay(&data, &[]).ok();
+    assert_eq!(
+        values(&fs::read(data.join("marked-0").join(SEGMENT)).unwrap()),
+        ["marked"]
+    );
+    assert_eq!(unplaced(&directory, ""), ["orphaned"]);
+    assert!(!staging.exists());
+}
