@@ -94,6 +94,7 @@ mod initialize_share_group_state;
 mod internal_topics;
 mod join_group;
 mod journal;
+mod journal_replay;
 mod lagging_broker;
 mod leave_group;
 mod library_boot;
