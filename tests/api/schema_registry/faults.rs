@@ -1,6 +1,8 @@
 //! The registry with a damaged topic, silent brokers, bursts of clients and little memory.
 
 use super::*;
+use crate::three::topic_on;
+use crate::voters::Voters;
 use std::fs;
 use std::path::PathBuf;
 
@@ -141,6 +143,29 @@ fn brokers_that_are_cut_off_together_deny_no_id() {
     assert_eq!(registry.try_register("s", "a"), (200, json!({"id": 1})));
     assert_eq!(unknown.map(status), [500; 12]);
     three.broker(1).resume();
+}
+
+#[test]
+fn two_of_three_combined_nodes_answer_while_a_follower_hangs() {
+    let mut voters = Voters::new(3);
+    voters.settings = vec![
+        LISTENER.into(),
+        "min.insync.replicas=1".into(),
+        "replica.lag.time.max.ms=3600000".into(),
+    ];
+    voters.start(&[1, 2, 3]);
+    topic_on(&mut voters.client(1), TOPIC, &[1, 2, 3]);
+    let registries = [1, 2].map(|id| Registry::of(voters.node(id)));
+    let statuses = || {
+        registries
+            .each_ref()
+            .map(|it| it.call("GET /subjects", "").0)
+    };
+    until(statuses, |it| *it == [200; 2]);
+    // It is neither fenced nor removed from the ISR.
+    voters.node(3).pause();
+    until(statuses, |it| *it == [200; 2]);
+    voters.node(3).resume();
 }
 
 #[test]

@@ -3,7 +3,8 @@
 //! A broker that was paused or cut off does not know that `_schemas` was created, or that it no longer leads it. A write
 //! would fail, but a read would miss committed schemas, and lead to refusals that no client retries. Every replica in the
 //! new ISR knows the new leader epoch before a write is committed in it, so the ISR is asked. One answer is not enough,
-//! because brokers may be cut off together.
+//! because brokers may be cut off together. In-sync replicas that are a majority of the controllers are enough, because no
+//! leader is elected without one of them.
 
 use super::{CLIENT_ID, View};
 use crate::prelude::*;
@@ -47,7 +48,11 @@ impl Witness {
         let may_lead = |id: &NodeId| partition.is_none_or(|it| it.isr.contains(id));
         let is_settled = |candidates: &[NodeId], confirmed: &SortedMap<NodeId, Outbound>| {
             let is_silent = |id: &&NodeId| **id != config.node_id && !confirmed.contains_key(*id);
+            let agreeing = image
+                .controllers()
+                .filter(|it| may_lead(&it.id) && !is_silent(&&it.id));
             !candidates.iter().filter(is_silent).any(may_lead)
+                || 2 * agreeing.count() > image.controllers().count()
                 || partition.is_some_and(|it| {
                     let min_isr = topic_config(config, image, name).insync_replicas_min as usize;
                     it.replicas.iter().filter(is_silent).count() < min_isr.min(it.replicas.len())
