@@ -15,6 +15,10 @@ const TEXT_COPIES: usize = 16;
 /// Bytes for a Protobuf declaration, whose full name is copied several times, and for any other value in a schema.
 const DECLARATION_BYTES: usize = 4096;
 const VALUE_BYTES: usize = 512;
+/// Bytes for a step in an option's path, such as `(rule).size.min`, which normalization turns into a nested message.
+const STEP_BYTES: usize = 1024;
+/// Dots in type names look like steps. A declaration's own bytes cover so many.
+const STEPS_PER_DECLARATION: usize = 2;
 /// Characters of the shortest declaration in a base64 descriptor.
 const ENCODED_DECLARATION_BYTES: usize = 12;
 /// Bytes for a pair of types that a comparison remembers, and the most that it does.
@@ -37,11 +41,14 @@ pub struct Budgets {
 }
 
 impl Budgets {
-    /// For a machine with so much memory. `state` replaces the default for the schemas.
+    /// For a machine with so much memory. `state` replaces the default for the schemas, and may take the memory that
+    /// is otherwise left to the broker.
     pub fn new(machine: usize, state: Option<usize>) -> Budgets {
         let eighth = machine / 8;
+        let granted = state.map_or(0, |it| it.saturating_add(REQUEST_BYTES_MAX));
+        let available = usable(machine).max(granted.min(machine));
         let state = state.unwrap_or(eighth.min(STATE_BYTES_MAX));
-        let loaded = usable(machine).min(state.max(STATE_BYTES_MAX).saturating_mul(2));
+        let loaded = available.min(state.max(STATE_BYTES_MAX).saturating_mul(2));
         Budgets {
             // The schema that crosses the budget must load too.
             state: state.min(loaded.saturating_sub(REQUEST_BYTES_MAX)),
@@ -101,13 +108,14 @@ impl Allowance {
     ) -> Result<(), String> {
         let (mut bytes, mut types) = (0, 0usize);
         for text in dependencies.iter().map(|it| it.text).chain([text]) {
-            let (mut blocks, mut statements, mut values) = (0, 0, 0);
+            let (mut blocks, mut statements, mut values, mut steps) = (0, 0, 0, 0usize);
             for byte in text.bytes() {
                 match byte {
                     b'{' => blocks += 1,
                     b';' => statements += 1,
                     b',' | b'[' => values += 1,
                     b':' if kind != SchemaType::Json => values += 1,
+                    b'.' | b'<' if kind == SchemaType::Protobuf => steps += 1,
                     _ => {}
                 }
             }
@@ -118,6 +126,7 @@ impl Allowance {
             };
             bytes += TEXT_COPIES * text.len()
                 + DECLARATION_BYTES * declarations
+                + STEP_BYTES * steps.saturating_sub(STEPS_PER_DECLARATION * declarations)
                 + VALUE_BYTES * (blocks + values);
             types += blocks;
         }

@@ -12,7 +12,7 @@ use crate::limits::{NAME_BYTES_MAX, REFERENCES_MAX};
 use crate::memory::Allowance;
 use crate::schema::{Content, Fingerprint, MeaningHash, Reference, Schema, in_default_context};
 use crate::state::{LATEST, Version};
-use millstream_schemas::{Dependency, Meaning, ParsedSchema};
+use millstream_schemas::{Dependency, Meaning, ParsedSchema, SchemaType};
 use std::cell::{LazyCell, OnceCell};
 use std::hash::{BuildHasher, RandomState};
 use std::sync::LazyLock;
@@ -265,7 +265,11 @@ impl<'a> Context<'a> {
                 name: &reference.name,
                 text: &it.content().text,
             });
-            if !file.is_ok_and(|it| it.is_built_in()) {
+            let Ok(file) = file else { return Ok(false) };
+            self.allowance
+                .admit_schema(SchemaType::Protobuf, file.text, &[])
+                .map_err(Failure::invalid_schema)?;
+            if !file.is_built_in() {
                 return Ok(false);
             }
         }

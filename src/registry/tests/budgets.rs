@@ -4,7 +4,10 @@ use super::*;
 use crate::Budgets;
 
 fn on_machine(topic: &Memory, mebibytes: usize) -> Client {
-    let budgets = Budgets::new(mebibytes << 20, None);
+    with_budgets(topic, Budgets::new(mebibytes << 20, None))
+}
+
+fn with_budgets(topic: &Memory, budgets: Budgets) -> Client {
     Client::with_settings(
         topic.clone(),
         Settings {
@@ -38,6 +41,9 @@ fn stored_schemas_load_beyond_the_budget_but_not_beyond_the_machine() {
     assert_eq!(client.registry.stats().exhausted_bytes, Some(3 << 20));
     client.purge("s1");
     client.register("new", &numbered(1));
+
+    let raised = with_budgets(&topic, Budgets::new(10 << 20, Some(4 << 20)));
+    raised.registry.follow().unwrap();
 
     let tiny = on_machine(&topic, 10).registry;
     assert!(tiny.follow().unwrap_err().0.contains("more memory"));
@@ -85,4 +91,46 @@ fn schema_is_parsed_only_where_it_fits() {
     small.post("/subjects/s", &proto("")).fails(42209);
     small.try_register("s", &proto("")).fails(42209);
     assert_eq!(topic.log().end, 1);
+}
+
+#[test]
+fn omitted_reference_is_parsed_only_where_it_fits() {
+    let proto = |text: &str| json!({ "schemaType": "PROTOBUF", "schema": text });
+    let fields = Vec::from_iter((1..800).map(|it| format!("int32 f{it} = {it};"))).concat();
+    let date = format!("syntax = 'proto3'; package google.type; message Date {{ {fields} }}");
+    let order = proto("import 'google/type/date.proto'; message M {}");
+    let reference = json!({ "name": "google/type/date.proto", "subject": "date", "version": 1 });
+    let topic = Memory::default();
+    store(&topic, "date", 1, 1, proto(&date));
+    store(
+        &topic,
+        "s",
+        1,
+        2,
+        with(order.clone(), json!({ "references": [reference] })),
+    );
+    let client = on_machine(&topic, 16);
+    // This caches the version's fingerprint, so that the next lookup parses only the reference.
+    client.post("/subjects/s", &order).fails(40403);
+    for id in 3..=6 {
+        store(&topic, &format!("s{id}"), 1, id, large(id));
+    }
+    client.post("/subjects/s", &order).fails(42209);
+}
+
+#[test]
+fn paths_of_options_count_towards_the_memory_of_a_request() {
+    let proto = |depth: usize| {
+        let path = ".next".repeat(depth);
+        let fields = (1..400).map(|it| format!("int32 f{it} = {it} [(rule){path}.min = 1];"));
+        let text = format!(
+            "syntax = 'proto3'; message Rule {{ Rule next = 1; int32 min = 2; }}
+             extend google.protobuf.FieldOptions {{ Rule rule = 5000; }} message M {{ {} }}",
+            String::from_iter(fields)
+        );
+        json!({ "schemaType": "PROTOBUF", "schema": text })
+    };
+    let client = on_machine(&Memory::default(), 24);
+    client.register("flat", &proto(0));
+    client.try_register("deep", &proto(25)).fails(42209);
 }
