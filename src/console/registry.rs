@@ -179,6 +179,10 @@ impl SchemasTopic for Topic {
         })
     }
 
+    fn check_writable(&self) -> Result<(), TopicError> {
+        self.0.check_writable().map_err(TopicError)
+    }
+
     fn id_floor(&self) -> i32 {
         self.0.id_floor()
     }

@@ -8,7 +8,9 @@
 
 use crate::config::Compatibility;
 use crate::host::{Fetched, NewRecord, Record, SchemasTopic, TopicError};
-use crate::limits::{BACKOFF_MAX, CORRUPT_RANGES_MAX, RELOAD_PAUSE, STALL, WARNINGS_MAX};
+use crate::limits::{
+    BACKOFF_MAX, CORRUPT_RANGES_MAX, OUTAGES_PER_TIMEOUT, RELOAD_PAUSE, STALL, WARNINGS_MAX,
+};
 use crate::memory::Budgets;
 use crate::record::{self, Change, Parsed};
 use crate::state::State;
@@ -46,6 +48,8 @@ struct Rounds {
     failed: u64,
     /// When the current series of failures becomes an outage.
     outage: Option<Deadline>,
+    /// When it has lasted longer than a change of the leader takes.
+    long_outage: Option<Deadline>,
     /// The number of rounds that had begun at this broker's last deletion or change of a setting.
     invalidated: u64,
 }
@@ -179,6 +183,12 @@ impl Follower {
         rounds.failure.clone().filter(|_| has_lasted)
     }
 
+    /// Whether the topic has been unavailable for less than the request timeout, as while a hung leader is replaced.
+    pub fn is_briefly_unavailable(&self) -> bool {
+        let rounds = lock(&self.rounds);
+        rounds.failure.is_some() && rounds.long_outage.is_some_and(|it| it.left().is_some())
+    }
+
     /// Notes a write of this broker that may have made answers from the current state wrong.
     pub fn invalidate(&self) {
         let mut rounds = lock(&self.rounds);
@@ -246,7 +256,10 @@ impl Follower {
             (rounds.succeeded, rounds.outage) = (rounds.begun, None);
         } else {
             rounds.failed = rounds.begun;
-            rounds.outage.get_or_insert(outage);
+            if rounds.outage.is_none() {
+                let long = Deadline::after(self.outage_after * OUTAGES_PER_TIMEOUT);
+                (rounds.outage, rounds.long_outage) = (Some(outage), Some(long));
+            }
         }
         drop(rounds);
         self.round_ended.notify_all();
@@ -419,7 +432,7 @@ impl Replica {
     fn out_of_memory(&self) -> TopicError {
         let limit = self.budgets.loaded >> 20;
         TopicError(format!(
-            "its schemas need more than {limit} MiB: give the broker more memory, and raise millstream.schema.registry.memory.bytes"
+            "its schemas need more than {limit} MiB: set millstream.schema.registry.memory.bytes above that, and give the broker more memory if it has none to spare"
         ))
     }
 

@@ -34,6 +34,15 @@ pub trait SchemasTopic: Send + Sync {
     /// If that cannot be found out. The registry then writes nothing.
     fn other_registry(&self) -> Result<Option<String>, TopicError>;
 
+    /// Called before the read on which a change is decided. A mirror's failover raises the id floor before it opens the
+    /// topic, so an id that was chosen earlier must not be appended.
+    ///
+    /// # Errors
+    /// While the topic is read-only.
+    fn check_writable(&self) -> Result<(), TopicError> {
+        Ok(())
+    }
+
     /// No new schema may get a lower id. It is kept outside the topic, and is as recent as the last `read`.
     fn id_floor(&self) -> i32;
 

@@ -45,6 +45,20 @@ struct Lane {
     threads: Arc<Semaphore>,
 }
 
+impl Lane {
+    async fn run(&self, work: Work) -> Result<(Result<Body>, Work)> {
+        let left = work.visit.deadline.left().unwrap_or_default();
+        let thread = timeout(left, self.threads.clone().acquire_owned()).await;
+        let thread = thread.ok().and_then(|it| it.ok()).ok_or_else(busy)?;
+        let task = tokio::task::spawn_blocking(move || {
+            let _thread = thread;
+            (work.run(), work)
+        });
+        task.await
+            .map_err(|_| Code::Busy.because("The registry is shutting down"))
+    }
+}
+
 /// A request on a thread. It goes on if the client disconnects, so it holds the permits.
 struct Work {
     registry: Arc<Registry>,
@@ -191,15 +205,6 @@ impl Server {
         };
         let place = reserve(&lane.queue, 1)?;
         let visit = self.registry.visit(caller);
-        let thread = timeout(
-            self.registry.timeout(),
-            lane.threads.clone().acquire_owned(),
-        )
-        .await;
-        let thread = thread
-            .ok()
-            .and_then(|permit| permit.ok())
-            .ok_or_else(busy)?;
         let work = Work {
             registry: self.registry.clone(),
             response_bytes: self.response_bytes.clone(),
@@ -207,14 +212,16 @@ impl Server {
             call,
             _permits: [permit, place],
         };
-        let task = tokio::task::spawn_blocking(move || {
-            let _thread = thread;
-            (work.run(), work)
-        });
-        let stopping = |_| Code::Busy.because("The registry is shutting down");
-        match task.await.map_err(stopping)? {
-            (Err(failure), work) if failure.code == Code::NeedsMemory => self.run_large(work).await,
-            (result, _) => result,
+        let (mut result, mut work) = lane.run(work).await?;
+        // This failure has changed nothing.
+        if result.as_ref().is_err_and(|it| it.code == Code::Store)
+            && self.registry.await_recovery(work.visit.deadline).await
+        {
+            (result, work) = lane.run(work).await?;
+        }
+        match result {
+            Err(failure) if failure.code == Code::NeedsMemory => self.run_large(work).await,
+            result => result,
         }
     }
 

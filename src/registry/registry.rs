@@ -2,7 +2,7 @@
 
 use crate::config::Compatibility;
 use crate::decide::{Context, Plan};
-use crate::failure::{Code, Result};
+use crate::failure::{Code, Failure, Result};
 use crate::follower::{Follower, Outcome, Position, Snapshot, Ticket, lock};
 use crate::host::{AppendError, Caller, NewRecord, SchemasTopic, TopicError};
 use crate::limits::{BACKOFF_MAX, BATCH_BYTES_MAX, OUTAGES_PER_TIMEOUT, RECORD_OVERHEAD_BYTES};
@@ -213,6 +213,19 @@ impl Registry {
             .map_err(|error| Code::Store.because(error.0))
     }
 
+    /// Waits without a thread while the topic is briefly unavailable. Returns whether it was, and is back in time.
+    pub(crate) async fn await_recovery(&self, deadline: Deadline) -> bool {
+        let mut has_waited = false;
+        while self.follower.is_briefly_unavailable() {
+            if deadline.left().is_none_or(|left| left <= BACKOFF_MAX) {
+                return false;
+            }
+            tokio::time::sleep(BACKOFF_MAX).await;
+            has_waited = true;
+        }
+        has_waited && self.follower.patience().is_some()
+    }
+
     pub(crate) fn timeout(&self) -> Duration {
         self.timeout
     }
@@ -305,9 +318,13 @@ impl Registry {
         on_commit: &dyn Fn(),
     ) -> Result<T> {
         let plan_on = |snapshot: Snapshot| -> Result<_> {
-            Ok((snapshot.position, visit.decide(&snapshot.state, decide)?))
+            let Snapshot {
+                state, position, ..
+            } = snapshot;
+            Ok((position, state.highest_id(), visit.decide(&state, decide)?))
         };
-        let (mut position, mut plan) = plan_on(self.current(visit.ticket, visit.deadline)?)?;
+        let (mut position, mut highest_id, mut plan) =
+            plan_on(self.current(visit.ticket, visit.deadline)?)?;
         if plan.records.is_empty() {
             return Ok(plan.answer);
         }
@@ -319,12 +336,17 @@ impl Registry {
             }
             if std::mem::take(&mut is_first) {
                 self.check_alone()?;
+                self.follower
+                    .topic
+                    .check_writable()
+                    .map_err(|error| unwritable(&error.0))?;
             }
             let snapshot = self.current(self.follower.ticket(), visit.deadline)?;
-            if snapshot.position == position {
+            // The id floor may rise without a new record.
+            if snapshot.position == position && snapshot.state.highest_id() == highest_id {
                 drop(snapshot);
             } else {
-                (position, plan) = plan_on(snapshot)?;
+                (position, highest_id, plan) = plan_on(snapshot)?;
             }
             if plan.records.is_empty() {
                 return Ok(plan.answer);
@@ -372,8 +394,7 @@ impl Registry {
             let cause = match self.follower.topic.append(position.next_offset, records) {
                 Ok(()) => return Ok(true),
                 Err(AppendError::Refused(cause)) if !may_be_appended => {
-                    return Err(Code::Store
-                        .because(format!("The registry's topic cannot be written: {cause}")));
+                    return Err(unwritable(&cause));
                 }
                 Err(AppendError::Refused(cause) | AppendError::Unknown(cause)) => cause,
                 Err(AppendError::Conflict) => {
@@ -423,6 +444,10 @@ impl Registry {
             }
         }
     }
+}
+
+fn unwritable(cause: &str) -> Failure {
+    Code::Store.because(format!("The registry's topic cannot be written: {cause}"))
 }
 
 fn check_size(records: &[NewRecord]) -> Result<()> {

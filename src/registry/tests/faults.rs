@@ -369,3 +369,25 @@ fn ids_that_retention_has_deleted_are_not_given_again_after_a_restart() {
     let restarted = Client::new(topic, PATIENT);
     assert_eq!(restarted.register("t", &numbered(4)), 4);
 }
+
+#[test]
+fn requests_wait_for_the_end_of_a_brief_outage() {
+    let topic = Memory::default();
+    store(&topic, "s", 1, 1, numbered(1));
+    let client = Client::new(topic.clone(), Duration::from_secs(10));
+    client.registry.follow().unwrap();
+    topic.log().is_down = true;
+    // It is answered once the failures count as an outage.
+    client.get("/subjects/s/versions/1").ok();
+    let reads = topic.log().reads;
+    thread::scope(|scope| {
+        for _ in 0..3 {
+            scope.spawn(|| client.get("/subjects/s/versions/latest").ok());
+        }
+        // One request retries on its thread.
+        while topic.log().reads < reads + 10 {
+            thread::sleep(Duration::from_millis(5));
+        }
+        topic.log().is_down = false;
+    });
+}

@@ -23,6 +23,9 @@ pub struct Log {
     pub corrupt: Option<i64>,
     /// `None` without a controller, so that only the topic protects its ids.
     pub id_floor: Option<i32>,
+    pub is_mirrored: bool,
+    /// A failover sets this floor and opens the topic, just before the next check.
+    pub failover: Option<i32>,
 }
 
 impl Memory {
@@ -111,6 +114,17 @@ impl SchemasTopic for Memory {
             log.push(record.key.clone(), record.value.clone());
         }
         Ok(())
+    }
+
+    fn check_writable(&self) -> Result<(), TopicError> {
+        let mut log = self.log();
+        if let Some(floor) = log.failover.take() {
+            (log.id_floor, log.is_mirrored) = (Some(floor), false);
+        }
+        match log.is_mirrored {
+            true => Err(TopicError("it belongs to a mirror".into())),
+            false => Ok(()),
+        }
     }
 
     fn id_floor(&self) -> i32 {

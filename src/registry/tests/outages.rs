@@ -70,3 +70,14 @@ fn deletion_is_read_back_before_it_is_confirmed() {
     client.purge("s");
     assert_eq!(client.registry.stats().next_offset, topic.log().end);
 }
+
+#[test]
+fn id_that_was_chosen_before_a_failover_is_not_appended() {
+    let (topic, client) = start();
+    store(&topic, "a", 1, 1, numbered(1));
+    topic.log().is_mirrored = true;
+    assert_eq!(client.register("a", &numbered(1)), 1);
+    client.try_register("b", &numbered(2)).fails(50001);
+    topic.log().failover = Some(100);
+    assert_eq!(client.register("b", &numbered(2)), 100);
+}

@@ -14,6 +14,7 @@ use crate::types::{LeaderEpoch, Offset, PartitionId, PartitionIndex, ShardId, To
 use crate::wire::ErrorCode;
 use bytes::Bytes;
 use crossbeam_channel::bounded;
+use millstream_client::internal::mirror_topic;
 use std::ops::Range;
 use std::sync::{Mutex, PoisonError};
 use std::thread::sleep;
@@ -173,6 +174,21 @@ impl Host {
                 Err(why) if monotonic_us() + CONFIRM_PAUSE_US >= deadline_us => return Err(why),
                 Err(_) => sleep(Duration::from_micros(CONFIRM_PAUSE_US)),
             }
+        }
+    }
+
+    /// After a success, reads see the id floor that a failover has set.
+    ///
+    /// # Errors
+    /// While the topic belongs to a mirror.
+    pub fn check_writable(&self) -> Result<(), String> {
+        let (name, image) = (&self.topic, self.view()?.image);
+        let settings = image.mirror_settings(name);
+        match settings.and_then(|it| it.get(mirror_topic::MIRROR)) {
+            Some(mirror) => Err(format!(
+                "{name} is read-only: it belongs to the mirror {mirror}, until that is promoted"
+            )),
+            None => Ok(()),
         }
     }
 
