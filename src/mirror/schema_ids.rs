@@ -5,27 +5,56 @@ use crate::Result;
 use crate::cluster::{Batch, Cluster, Reader};
 use crate::cutover::set_mirror;
 use crate::status::MirrorStatus;
-use millstream_client::internal::{InternalTopic, SCHEMA_ID_FLOOR};
+use millstream_client::internal::{AdminClient, InternalTopic, SCHEMA_ID_FLOOR, To, resource};
 use millstream_formats::batch::records;
 use millstream_formats::internal::inflate;
 use serde::Deserialize;
 
 /// The ids that are skipped above the highest copied one.
 const HEADROOM: i64 = 10_000;
+const REGISTRY_TOPIC: &str = "millstream.schema.registry.topic";
 
 #[derive(Deserialize)]
 struct Registered {
     id: i32,
 }
 
-/// Has this cluster's registry skip ahead, if `_schemas` is one of the mirror's topics.
+/// Has this cluster's registry skip ahead, if its topic or `_schemas` is one of the mirror's topics.
 pub(crate) fn reserve(local: &mut Cluster, status: &MirrorStatus) -> Result<()> {
-    let mut names = status.topics.iter().map(|topic| &topic.name);
-    let Some(name) = names.find(|name| InternalTopic::named(name) == Some(InternalTopic::Schemas))
-    else {
-        return Ok(());
+    let configured = registry_topic(&mut local.admin).map_err(|error| error.to_string())?;
+    for name in status.topics.iter().map(|topic| &topic.name) {
+        if configured.as_ref() == Some(name)
+            || InternalTopic::named(name) == Some(InternalTopic::Schemas)
+        {
+            raise_floor(local, name)?;
+        }
+    }
+    Ok(())
+}
+
+/// The setting of the first broker that answers. Earlier releases have none.
+fn registry_topic(admin: &mut AdminClient) -> millstream_client::Result<Option<String>> {
+    let mut described = Ok(Vec::new());
+    for node in admin.brokers()? {
+        described = admin.config_values(
+            To::Node(node),
+            resource::BROKER,
+            &[node.to_string()],
+            &[REGISTRY_TOPIC],
+        );
+        if described.is_ok() {
+            break;
+        }
+    }
+    let Some((_, outcome)) = described?.pop() else {
+        return Ok(None);
     };
-    let part = (name.clone(), 0);
+    let values = outcome.check("find the schema registry's topic")?;
+    Ok(values.get(REGISTRY_TOPIC).map(|it| it.trim().to_owned()))
+}
+
+fn raise_floor(local: &mut Cluster, name: &str) -> Result<()> {
+    let part = (name.to_owned(), 0);
     let (start, end) = local.bounds(&part)?;
     // Each deleted record may have given an id.
     let mut highest = start;

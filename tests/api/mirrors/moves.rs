@@ -100,6 +100,18 @@ fn failover_keeps_the_registry_from_repeating_an_id_that_the_copy_has_missed() {
 }
 
 #[test]
+fn failover_raises_the_id_floor_for_a_registry_topic_with_another_name() {
+    let settings = &[LISTENER, "millstream.schema.registry.topic=store"];
+    let (source, copy) = (Site::start(settings), Site::start(settings));
+    let copied = Registry::of(source.broker()).register("t-value", "First");
+    copy.mirror(&source, "--topics store");
+    copy.await_equal(&source, "store", 0);
+    copy.run("mirror failover site").ok();
+    let registry = Registry::of(copy.broker());
+    assert_eq!(registry.register("u-value", "Second"), copied + 10_001);
+}
+
+#[test]
 fn failback_moves_a_group_back_to_the_offset_of_the_new_site() {
     let (first, second) = mirrored(&["a", "b", "c"]);
     commit(&mut first.client(), "g", &first.topic("t"), &[(0, 1)]);
