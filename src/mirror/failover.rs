@@ -146,7 +146,8 @@ pub fn fail_over(admin: &AdminClient, name: &str) -> Result<FailedOver> {
     let errors = errors
         .iter()
         .map(|why| format!("a group's offset may be below the log start: {why}"));
-    let warnings = [sealed.endangered_groups.clone(), abridge(errors.collect())].concat();
+    let mut warnings = [sealed.endangered_groups.clone(), abridge(errors.collect())].concat();
+    warnings.extend(sealed.version_warning.map(str::to_owned));
     cutover::open(&mut local, &sealed)?;
     let has_caught_up = partitions.iter().all(|it| it.complete_ms.is_some());
     Ok(FailedOver {

@@ -30,6 +30,7 @@ pub(crate) fn source_groups(link: &mut Link, is_final: bool) -> Snapshot {
                 let state = SourceGroup {
                     is_share: is_share(group),
                     has_members: has_members(group),
+                    was_joined: !group.protocol_type.is_empty(),
                     positions,
                 };
                 snapshot.groups.insert(group.id.clone(), state);
@@ -69,6 +70,7 @@ pub(crate) fn local_groups(
                 positions.map(|positions| LocalGroup {
                     is_share: *is_share,
                     members: Members::None,
+                    was_never_joined: false,
                     positions,
                 }),
             );
@@ -138,6 +140,7 @@ fn describe(
                 Ok(LocalGroup {
                     is_share: is_share(group),
                     members: members(local, group)?,
+                    was_never_joined: group.protocol_type.is_empty() && group.is_of_consumers(),
                     positions,
                 })
             });

@@ -8,9 +8,10 @@ use crate::link::Link;
 use crate::protocol::{Following, Outcome};
 use crate::reconcile::cutover::{Checks, Obstacle};
 use crate::service::{Follower, JobHandle};
+use crate::status::MirrorStatus;
 use crate::verify::Verifier;
 use crate::{Result, cutover, lock};
-use millstream_client::internal::{CopyState, MirrorHost, MirrorState};
+use millstream_client::internal::{CopyState, MirrorHost, MirrorState, MirrorTopic, mirror_topic};
 use std::sync::Mutex;
 use std::thread::sleep;
 use std::time::Duration;
@@ -87,6 +88,14 @@ pub(crate) fn promote(
     }
 }
 
+/// Whether the topic's diverged records are truncated. Until then, its logs may have the source's ends but other records.
+fn is_aligned(topic: &MirrorTopic, status: &MirrorStatus) -> bool {
+    let mut waiting = status.partitions_in(CopyState::Waiting);
+    let may_truncate =
+        topic.settings.contains_key(mirror_topic::CUTS) && waiting.any(|it| it.topic == topic.name);
+    !(may_truncate || topic.settings.contains_key(mirror_topic::REALIGN))
+}
+
 impl Promotion<'_> {
     /// Waits until the source is quiet and the copy equals it.
     fn drain(&mut self, follower: &Mutex<Follower>) -> Result<()> {
@@ -123,11 +132,12 @@ impl Promotion<'_> {
             )));
         }
         self.refresh()?;
-        if let Some(missing) = self
-            .link
-            .selected()
-            .find(|it| self.link.topic(&it.name).is_none())
-        {
+        let is_mirrored = |name: &str| {
+            self.link
+                .topic(name)
+                .is_some_and(|it| is_aligned(it, &status))
+        };
+        if let Some(missing) = self.link.selected().find(|it| !is_mirrored(&it.name)) {
             let problem = status
                 .problems
                 .iter()

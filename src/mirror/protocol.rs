@@ -94,6 +94,8 @@ pub(crate) struct MirrorReport {
     pub(crate) coordinator: Option<i32>,
     pub(crate) topics: Vec<TopicStatus>,
     pub(crate) ledger_keys: Vec<String>,
+    /// The groups that may skip records after a failover. `None` from Millstream 0.1.4, which does not look for them.
+    pub(crate) endangered_groups: Option<Vec<String>>,
     /// From its coordinator.
     pub(crate) following: Option<Following>,
 }
@@ -118,8 +120,6 @@ pub struct TopicStatus {
 pub(crate) struct Following {
     pub(crate) problems: Vec<String>,
     pub(crate) notes: Vec<String>,
-    /// The groups that may skip records after a failover.
-    pub(crate) endangered_groups: Vec<String>,
     pub(crate) groups: usize,
     /// How long ago the source's groups had the offsets that were copied last.
     pub(crate) offsets_age_ms: Option<u64>,

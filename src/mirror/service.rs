@@ -10,6 +10,7 @@ use crate::protocol::{
     BrokerReport, Following, JobStatus, MirrorReport, Outcome, Request, Task, TopicStatus,
 };
 use crate::reconcile::Clusters;
+use crate::reconcile::cutover::abridge;
 use crate::reconcile::ledger::Ledger;
 use crate::reconcile::offsets::{Conflict, Offsets};
 use crate::share_groups::ShareGroups;
@@ -143,14 +144,23 @@ impl Follower {
             .extend(results.into_iter().filter_map(Result::err));
     }
 
+    fn follow_offsets(&mut self, link: &mut Link) -> Result<()> {
+        let result = self.offsets.reconcile(link);
+        let warnings = abridge(self.offsets.conflicts.losses());
+        // A round that has failed may not have seen the groups that an earlier one has found.
+        if result.is_ok() || warnings.len() > link.ledger.endangered_groups().len() {
+            link.store(&link.ledger.record_endangered_groups(&warnings))?;
+        }
+        result
+    }
+
     fn follow(&mut self, link: &mut Link, report: &mut Following) -> Result<()> {
         link.source.refresh()?;
         link.local.refresh()?;
         let results = [
             self.topics.follow(link, report),
             self.share_groups.follow(link),
-            self.offsets
-                .reconcile(link)
+            self.follow_offsets(link)
                 .map_err(|why| format!("group offsets do not follow: {why}")),
             self.acls.follow(link),
         ];
@@ -366,6 +376,7 @@ impl Supervisor {
             let following = lock(&self.coordinated)
                 .get(&definition.name)
                 .map(|it| lock(&it.last_round).following());
+            let ledger = Ledger::read(&definition.name, &view.settings.0);
             MirrorReport {
                 definition: MirrorDefinition {
                     security: SecretProperties::default(),
@@ -373,7 +384,8 @@ impl Supervisor {
                 },
                 coordinator: coordinator(&view, &definition.name),
                 topics: topics.collect(),
-                ledger_keys: Ledger::read(&definition.name, &view.settings.0).keys(),
+                ledger_keys: ledger.keys(),
+                endangered_groups: Some(ledger.endangered_groups()),
                 following,
             }
         });
@@ -532,12 +544,10 @@ fn coordinate(host: &dyn MirrorHost, name: &str, coordinated: &Weak<Coordinated>
                 link = None;
                 report.problems.push(why);
             }
-            report.endangered_groups = follower.offsets.conflicts.losses();
             follower.offsets.synced
         };
         report.problems.truncate(REMARKS_MAX);
         report.notes.truncate(REMARKS_MAX);
-        report.endangered_groups.truncate(REMARKS_MAX);
         report.groups = last.map_or(0, |(_, groups)| groups);
         if let Some(coordinated) = coordinated.upgrade() {
             let is_copying = link

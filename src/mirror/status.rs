@@ -9,6 +9,8 @@ use millstream_client::internal::{
 use serde::Serialize;
 use std::collections::BTreeMap;
 
+const OLD_COORDINATOR: &str = "the mirror's coordinator runs Millstream 0.1.4, which overlooks records that groups would skip, and with --acls deletes ACLs that the source lacks; upgrade all brokers";
+
 /// One mirror.
 #[derive(Clone, Debug, Serialize)]
 pub struct MirrorStatus {
@@ -36,9 +38,12 @@ pub struct MirrorStatus {
     pub partitions: Vec<MirroredPartition>,
     #[serde(skip)]
     pub(crate) ledger_keys: Vec<String>,
-    /// Those of the problems and notes that name groups which may skip records after a failover.
+    /// Warnings about the groups that may skip records after a failover.
     #[serde(skip)]
     pub(crate) endangered_groups: Vec<String>,
+    /// The note that the coordinator lacks this version's checks.
+    #[serde(skip)]
+    pub version_warning: Option<&'static str>,
     /// When the reports were asked for.
     #[serde(skip)]
     asked_ms: i64,
@@ -109,9 +114,18 @@ impl Statuses {
                 .iter()
                 .flat_map(|it| &it.document.mirrors)
                 .filter(|it| it.definition.name == *name);
-            let following = { same }
-                .find_map(|it| it.following.clone())
+            let coordinating = same.clone().find(|it| it.following.is_some());
+            let mut following = coordinating
+                .and_then(|it| it.following.clone())
                 .unwrap_or_default();
+            let version_warning = coordinating
+                .filter(|it| it.endangered_groups.is_none())
+                .map(|_| OLD_COORDINATOR);
+            following.notes.extend(version_warning.map(str::to_owned));
+            // Millstream 0.1.4 reports no ledger.
+            let with_ledger = { same }
+                .find(|it| it.endangered_groups.is_some())
+                .unwrap_or(mirror);
             let indexes = mirror
                 .topics
                 .iter()
@@ -148,8 +162,9 @@ impl Statuses {
                     .unwrap_or(0),
                 topics: mirror.topics.clone(),
                 partitions,
-                ledger_keys: mirror.ledger_keys.clone(),
-                endangered_groups: following.endangered_groups,
+                ledger_keys: with_ledger.ledger_keys.clone(),
+                endangered_groups: with_ledger.endangered_groups.clone().unwrap_or_default(),
+                version_warning,
                 asked_ms: first.asked_ms,
             }
         });
@@ -222,6 +237,21 @@ pub fn statuses(admin: &mut AdminClient) -> Result<Statuses> {
 mod tests {
     use super::*;
     use crate::protocol::MirrorReport;
+
+    #[test]
+    fn old_coordinator_is_named_and_the_ledger_comes_from_another_broker() {
+        let report = |text: &str| Report {
+            document: serde_json::from_str(text).unwrap(),
+            asked_ms: 0,
+        };
+        let old = r#"{"mirrors": [{"following": {}}]}"#;
+        let new =
+            r#"{"mirrors": [{"following": {}, "ledger_keys": ["k"], "endangered_groups": []}]}"#;
+        let status = &Statuses::of([old, new].map(report)).mirrors[0];
+        assert_eq!(status.notes, [OLD_COORDINATOR]);
+        assert_eq!(status.ledger_keys, ["k"]);
+        assert!(Statuses::of([report(new)]).mirrors[0].notes.is_empty());
+    }
 
     #[test]
     fn stored_time_does_not_count_for_a_topic_that_has_joined_later() {

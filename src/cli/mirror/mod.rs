@@ -5,7 +5,7 @@ mod moves;
 mod status;
 
 use crate::client::{Client, Connect};
-use crate::failure::Failure;
+use crate::failure::{Failure, warn};
 use crate::output::Out;
 use clap::{Args, Subcommand};
 use millstream_client::Error;
@@ -133,6 +133,7 @@ fn run_task(
 
 /// The broker that coordinates a mirror.
 fn coordinator(status: &MirrorStatus) -> Result<i32, Failure> {
+    status.version_warning.iter().for_each(warn);
     status
         .coordinator
         .ok_or_else(|| Failure::connection("no broker of the cluster is active"))

@@ -130,7 +130,7 @@ fn describe(status: &MirrorStatus, out: &mut Out) -> Result<(), Failure> {
     ))?;
     let groups = match status.offsets_age_ms {
         _ if definition.groups.is_empty() => "none".to_owned(),
-        None => "not copied yet".to_owned(),
+        None => "not copied yet, or the coordinator has changed or does not respond".to_owned(),
         age_ms => format!("{}, as of {} s ago", status.copied_groups, lag_time(age_ms)),
     };
     out.line(format!("groups:    {groups}"))?;

@@ -17,6 +17,8 @@ const FAILBACK: &str = "failback";
 const REOPENED: &str = "reopened";
 /// A failback has replaced this cluster's earlier offsets in the topics whose `since.ms` is at most this.
 const OFFSETS_SINCE_MS: &str = "offsets.since.ms";
+/// The groups that may skip records, one per line. A failover reports them when the source can no longer be asked.
+const ENDANGERED: &str = "endangered";
 /// With a bucket's number: ACLs that the mirror has created, one JSON array per line.
 const ACLS: &str = "acls.";
 /// A changed ACL rewrites only its bucket. Together they hold about 100,000 ACLs.
@@ -94,6 +96,21 @@ impl Ledger {
         let change =
             newest_ms.map(|ms| (key(&self.mirror, OFFSETS_SINCE_MS), Some(ms.to_string())));
         (names, Vec::from_iter(change))
+    }
+
+    /// What a coordinator has last stored with [`Ledger::record_endangered_groups`].
+    pub(crate) fn endangered_groups(&self) -> Vec<String> {
+        let lines = self.entries.get(ENDANGERED).map_or("", String::as_str);
+        Vec::from_iter(lines.lines().map(str::to_owned))
+    }
+
+    /// What has to be stored so that these warnings outlast their coordinator.
+    pub(crate) fn record_endangered_groups(&self, warnings: &[String]) -> Changes {
+        let lines = warnings.join("\n");
+        let lines = String::from_iter(lines.chars().take(VALUE_BYTES_MAX / size_of::<char>()));
+        let value = (!lines.is_empty()).then(|| lines.trim_end().to_owned());
+        let has_changed = value.as_ref() != self.entries.get(ENDANGERED);
+        Vec::from_iter(has_changed.then(|| (key(&self.mirror, ENDANGERED), value)))
     }
 
     /// The ACLs that the mirror has created, or is about to.

@@ -37,6 +37,8 @@ pub struct Snapshot {
 pub struct SourceGroup {
     pub is_share: bool,
     pub has_members: bool,
+    /// Its consumers join it, instead of assigning partitions themselves.
+    pub was_joined: bool,
     pub positions: Positions,
 }
 
@@ -45,6 +47,8 @@ pub struct SourceGroup {
 pub struct LocalGroup {
     pub is_share: bool,
     pub members: Members,
+    /// It is known that no consumer has joined it here.
+    pub was_never_joined: bool,
     pub positions: Positions,
 }
 

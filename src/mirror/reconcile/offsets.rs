@@ -6,7 +6,8 @@
 //! `auto.offset.reset` would replace.
 //!
 //! Kafka does not record who has committed an offset. One that is ahead of the source's is rewound only if this
-//! coordinator has seen it copied. Otherwise it stays, and is reported.
+//! coordinator has seen it at or behind the source's, or if the group's consumers cannot have committed it, because they
+//! join their group and none has joined it here. Otherwise it stays, and is reported.
 
 use super::bug::Bug;
 use super::{Bound, Clusters, LocalGroup, Members, Positions, Side, Snapshot};
@@ -87,7 +88,7 @@ pub(super) struct Plan {
 #[derive(Default)]
 pub struct Offsets {
     pending: Option<Pending>,
-    /// The last offsets here that are known to have been the mirror's, by group.
+    /// The last offsets here that are the mirror's, or that the source had reached too, by group.
     copied: BTreeMap<String, BTreeMap<Part, Option<Offset>>>,
     /// The partitions whose last batches the source has compacted away before.
     compacted: BTreeSet<Part>,
@@ -262,6 +263,7 @@ impl Offsets {
             let confirmed = confirmed.and_then(|it| it.groups.get(&id));
             let (copied, mut commits) =
                 (self.copied.entry(id.clone()).or_default(), Positions::new());
+            let is_unused = current.groups[&id].was_joined && group.was_never_joined;
             for (part, source) in &current.groups[&id].positions {
                 let (Some(&start), Some(&end)) = (starts.get(part), ends.get(part)) else {
                     plan.error = Some(format!("{} has no leader here that responds", label(part)));
@@ -276,7 +278,8 @@ impl Offsets {
                 let is_in_use = group.members.may_consume(&part.0);
                 let is_superseded =
                     superseded.contains(&part.0) || Bug::UnknownOffsetRewound.is_planted();
-                if offset == source.offset
+                if offset <= source.offset
+                    || is_unused && !copied.contains_key(part)
                     || is_superseded && (is_in_use || !copied.contains_key(part))
                 {
                     copied.insert(part.clone(), offset);
@@ -328,7 +331,7 @@ struct OffsetState<'a> {
     local: Option<&'a CommittedOffset>,
     /// The copy's log start and high watermark.
     log: Range<i64>,
-    /// No consumer has committed `local` while the mirror ran.
+    /// `local` is not the progress of a consumer that has overtaken the source here.
     is_copied: bool,
     is_in_use: bool,
 }

@@ -187,3 +187,52 @@ fn only_acls_that_the_mirror_has_created_are_deleted_even_across_a_restart() {
     );
     copy.await_remark("unless the mirror has created them: 2");
 }
+
+#[test]
+fn reset_during_a_restart_is_copied_unless_a_consumer_has_joined_here() {
+    let (source, mut copy) = mirrored(&["a", "b", "c"]);
+    for (site, group) in [(&source, "reset"), (&source, "moved"), (&copy, "moved")] {
+        let mut member = Member::of(site.broker(), group);
+        member.settle(b"");
+        assert_eq!(member.commit(&site.topic("t"), &[(0, 3)]), ErrorCode::NONE);
+        assert_eq!(member.leave(), ErrorCode::NONE);
+    }
+    copy.await_offset("reset", 3);
+    copy.kill();
+    source.commit("reset", 1);
+    source.commit("moved", 1);
+    copy.restart();
+    copy.await_offset("reset", 1);
+    copy.await_remark("\"moved\" has read further");
+    assert_eq!(copy.offset("moved", "t"), 3);
+}
+
+#[test]
+fn failover_warns_of_a_group_that_an_earlier_coordinator_has_found() {
+    let (mut source, mut copy) = mirrored(&["a", "b", "c"]);
+    copy.commit("g", 3);
+    source.commit("g", 1);
+    copy.await_remark("has read further");
+    source.kill();
+    copy.restart();
+    let warnings = copy.json("mirror failover site")["warnings"].to_string();
+    assert!(warnings.contains("has read further in t-0"), "{warnings}");
+}
+
+#[test]
+fn promotion_waits_until_a_failback_has_truncated() {
+    let (first, second) = mirrored(&["a"]);
+    second.run("mirror failover site").ok();
+    first.append("t", &["diverged"]);
+    second.append("t", &["b"]);
+    let mut reader = Member::of(first.broker(), "g");
+    reader.settle(b"");
+    assert_eq!(reader.commit(&first.topic("t"), &[(0, 2)]), ErrorCode::NONE);
+    first.mirror(&second, "--topics t --failback");
+    first.await_remark("stop its members");
+    let waited = first.run("mirror promote site --wait 1s");
+    assert!(!waited.err.contains("differs"), "{}", waited.err);
+    reader.leave();
+    first.run("mirror promote site --wait 30s").ok();
+    assert_eq!(first.log("t", 0, 0), second.log("t", 0, 0));
+}
