@@ -47,6 +47,8 @@ pub(crate) enum Origin {
     Cluster,
     /// At a mirror's source, so no replica here has seen where their epochs began.
     Mirror,
+    /// The same, for a follower of the mirrored partition.
+    MirrorViaLeader,
 }
 
 impl fmt::Display for FetchFault {
@@ -104,17 +106,17 @@ impl Store {
         };
         for (batch, pieces) in &mut batches {
             let pieces = std::mem::take(pieces);
-            if origin == Origin::Mirror {
+            if origin != Origin::Cluster {
                 self.log.begin_epoch_before_gap(batch.header());
-                // Each replica's emptied log may name another epoch. A batch without one would inherit it, and the replicas
-                // would seem to diverge. Only the remote tier needs an epoch.
-                if batch.header().leader_epoch.0 < 0
-                    && self.log.log_start() == self.log.next_offset()
-                    && !self.log.is_tiered()
-                {
-                    self.log.correct_epochs(Epochs::default());
-                    self.durability.epochs_mut().mark_stale();
-                }
+            }
+            // Each replica's emptied log may name another epoch. A batch without one would inherit it, and the replicas
+            // would seem to diverge. Only a leader's uploads need an epoch, which its followers take from the remote tier.
+            if batch.header().leader_epoch.0 < 0
+                && self.log.log_start() == self.log.next_offset()
+                && !(origin == Origin::Mirror && self.log.is_tiered())
+            {
+                self.log.correct_epochs(Epochs::default());
+                self.durability.epochs_mut().mark_stale();
             }
             let staged = self.log.stage_fetched(batch, now.wall);
             let staged = staged.expect("it was seen to follow");

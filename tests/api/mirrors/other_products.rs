@@ -1,10 +1,12 @@
 //! Sources without topic ids or leader epochs, or with gaps in their offsets. A proxy makes a broker look like one.
 
 use super::Site;
-use crate::broker::free_port;
+use crate::broker::{Directory, free_port};
+use crate::command_line::run_at;
 use crate::delete_records::delete;
 use crate::members::until;
 use crate::records::{batch_in, placed, values};
+use crate::voters::Voters;
 use millstream::batch::{Codec, scan};
 use millstream::types::Uuid;
 use millstream::wire::{
@@ -227,4 +229,58 @@ fn copy_is_complete_before_a_gap_at_the_end_of_a_compacted_log() {
     copy.run("mirror verify site").ok();
     put_all(&source, &["b"]);
     await_values(&copy, 0, &["a", "b"]);
+}
+
+#[test]
+fn segment_without_epochs_is_uploaded_only_after_the_mirror_has_ended() {
+    let (source, _) = sites(Epochs::Hidden, &[("segment.bytes", "1048576")]);
+    let store = Directory::new();
+    let copy = Site::start(&crate::remote_reads::settings(&store));
+    for value in ["a", "b"] {
+        source.append("t", &[&value.repeat(600_000)]);
+    }
+    copy.mirror(&source, "--topics t -c remote.storage.enable=true");
+    until(
+        || copy.broker().said(),
+        |it| it.contains("have no leader epoch"),
+    );
+    copy.run("mirror failover site").ok();
+    let said = until(|| copy.broker().said(), |it| it.contains("work again"));
+    assert!(!said.contains("invalid leader epochs"), "{said}");
+}
+
+#[test]
+fn tiered_followers_name_no_epoch_of_their_own_for_records_without_one() {
+    let (source, _) = sites(Epochs::Hidden, &[]);
+    source.append("t", &["a"]);
+    source.append("t", &["b"]);
+    let topic = source.topic("t");
+    delete(&mut source.client(), &topic, 1);
+    let (store, mut voters) = (Directory::new(), Voters::new(3));
+    let tiering = crate::remote_reads::settings(&store);
+    voters
+        .settings
+        .extend(tiering.into_iter().map(String::from));
+    voters.start(&[1, 2, 3]);
+    let create = format!(
+        "mirror create site --source 127.0.0.1:{} --topics t -r 3 -c remote.storage.enable=true",
+        source.port
+    );
+    run_at(voters.node(1), &Vec::from_iter(create.split(' ')), b"").ok();
+    let replicas = [1, 2, 3].map(|id| voters.node(id).partition(&topic, 0));
+    for replica in &replicas {
+        let segment = replica.join(format!("{:020}.log", 1));
+        until(
+            || std::fs::read(&segment).unwrap_or_default(),
+            |it| !it.is_empty(),
+        );
+    }
+    let epochs = [1, 2].map(|id| {
+        voters.take(id).stop();
+        let epochs = std::fs::read_to_string(replicas[id - 1].join("leader-epoch-checkpoint"));
+        voters.start(&[id]);
+        epochs.unwrap()
+    });
+    // One of the two may have been the leader.
+    assert!(epochs.iter().any(|it| it == "0\n0\n"), "{epochs:?}");
 }

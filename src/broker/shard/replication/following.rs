@@ -77,7 +77,7 @@ impl Follower<'_> {
         let epoch = partition.epoch;
         let origin = partition
             .mirror()
-            .map_or(Origin::Cluster, |_| Origin::Mirror);
+            .map_or(Origin::Cluster, |_| Origin::MirrorViaLeader);
         match partition
             .store
             .append_fetched_from(origin, records, epoch, now)

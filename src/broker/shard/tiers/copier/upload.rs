@@ -172,6 +172,15 @@ impl Copier {
                 .note(partitions.env_mut(), now, &settings, message);
             return self.schedule(id, now_us);
         }
+        // Metadata without an epoch is invalid, and the leader of a mirrored partition begins none.
+        if log.epochs().epoch_of(end.plus(-1)).is_none() {
+            let message = format!(
+                "failed to copy segment {} of {}-{}: its records have no leader epoch; a mirrored topic gets one when its mirror ends",
+                segment.base, partition.topic, id.index
+            );
+            uploads.failures.note(env, now, &settings, message);
+            return self.schedule(id, now_us);
+        }
         if !self.upload_slots.is_free_for(id) {
             return;
         }
