@@ -56,8 +56,9 @@ pub(super) fn unplaced_records(seen: &Observation) -> Vec<Finding> {
     let findings = brokers.filter(|(_, broker)| !broker.health.unplaced.is_empty());
     let findings = findings.map(|(node, broker)| {
         let problem = format!("Broker {node} has kept journaled records that fit none of its logs.");
-        let fix = "Read them on that broker with `millstream log quarantine export PATH`, produce those that the topic lacks, \
-                   and purge the entry. If the path is a journal, free disk space and restart the broker first.";
+        let fix = "Read them on that broker with `millstream log quarantine export PATH`, produce those that were lost, \
+                   and purge the entry. Leave out any that the topic has, or that were compacted or deleted. \
+                   If the path is a journal, free disk space and restart the broker first.";
         Finding::new(Kind::UnplacedRecords, &node.to_string(), problem)
             .evidence(broker.health.unplaced.iter().map(|it| it.path.clone()))
             .fix(fix, &[])
