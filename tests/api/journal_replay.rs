@@ -1,6 +1,7 @@
 //! What an operator, another broker or a bad file can do between a crash and the replay, and the fence against other brokers.
 
-use crate::broker::{Broker, Directory, Topic};
+use crate::broker::{BINARY, Broker, Directory, Topic};
+use crate::command_line::Ran;
 use crate::findings::await_finding;
 use crate::journal::{append_until_journaled, files_with, replay};
 use crate::members::until;
@@ -12,6 +13,7 @@ use serde_json::Value;
 use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
+use std::process::Command;
 
 const SETTINGS: &[&str] = &["log.flush.interval.messages=1", "num.shards=1"];
 const SEGMENT: &str = "00000000000000000000.log";
@@ -104,9 +106,90 @@ fn either_journal_fences_its_directory_until_it_is_replayed() {
             version.contains("0.1.5") && version.contains("log replay"),
             "{version}"
         );
-        replay(&directory.data(), &[]).ok();
+        let ran = replay(&directory.data(), &[]);
+        assert_eq!((ran.code, ran.err.as_str()), (0, ""));
         assert!(!is_fenced(&directory));
     }
+}
+
+#[test]
+fn cluster_recover_keeps_the_fence() {
+    let (directory, [a, _]) = crashed();
+    let (data, properties) = (directory.data(), directory.path().join("server.properties"));
+    fs::remove_dir_all(data.join("__cluster_metadata-0")).unwrap();
+    fs::write(&properties, format!("log.dirs={}", data.display())).unwrap();
+    let mut recover = Command::new(BINARY);
+    recover
+        .args(["cluster", "recover", "--execute"])
+        .arg(properties);
+    Ran::of(
+        recover
+            .env_remove("MILLSTREAM_BOOTSTRAP_SERVER")
+            .output()
+            .unwrap(),
+    )
+    .ok();
+    assert!(is_fenced(&directory));
+    Broker::start(&directory, SETTINGS).stop();
+    assert!(a.is_restored() && !is_fenced(&directory));
+}
+
+#[test]
+fn removed_journal_is_reported() {
+    let without = |parts: &[&str]| {
+        let (directory, _) = killed_with_staged_records();
+        for path in parts
+            .iter()
+            .flat_map(|it| files_with(&directory.data(), it))
+        {
+            fs::remove_file(&path)
+                .or_else(|_| fs::remove_dir_all(&path))
+                .unwrap();
+        }
+        directory
+    };
+    let (staging, warning) = ("millstream.staging.", "lacks the journal of t-0");
+    let directory = without(&[staging]);
+    for command in ["verify", "replay"] {
+        let ran = log(&[command], &directory.data());
+        assert!(ran.err.contains(warning), "{ran:?}");
+    }
+    let directory = without(&[staging]);
+    let broker = Broker::start(&directory, SETTINGS);
+    until(|| broker.said(), |it| it.contains(warning));
+
+    let directory = without(&[staging, ".ledger"]);
+    let ran = replay(&directory.data(), &[]);
+    assert!(
+        ran.err.contains("was fenced") && !is_fenced(&directory),
+        "{ran:?}"
+    );
+}
+
+#[test]
+fn log_commands_read_the_segments_beside_an_unreadable_journal() {
+    let (directory, [a, _]) = crashed();
+    let data = directory.data();
+    let entry = data.join("a-0.1-unplaced-stray");
+    fs::create_dir(&entry).unwrap();
+    fs::write(entry.join(SEGMENT), &a.content).unwrap();
+    let commands = [&["dump", "--records"][..], &["quarantine", "export"]];
+    let before = commands.map(|it| log(it, &entry).ok());
+    let mut journals = files_with(&data, "millstream.journal.");
+    journals.retain(|it| it.extension().unwrap() == "0");
+    drop(obstruct(&journals[0]));
+    for (command, before) in commands.into_iter().zip(before) {
+        let ran = log(command, &entry);
+        assert!(
+            ran.code == 1 && ran.out == before && ran.err.contains("repair it"),
+            "{ran:?}"
+        );
+    }
+    let ran = log(&["verify"], &entry);
+    assert!(
+        ran.code == 1 && ran.out.contains("repair it") && ran.out.contains("segments 1"),
+        "{ran:?}"
+    );
 }
 
 #[test]
@@ -125,7 +208,7 @@ fn staged_records_have_space_and_need_no_file_beside_their_segment() {
     let (directory, writer) = killed_with_staged_records();
     let segment = writer.directory.join(SEGMENT);
     let allocated = fs::metadata(&segment).unwrap().blocks() * 512;
-    let file_system = std::process::Command::new("stat")
+    let file_system = Command::new("stat")
         .args(["-f", "-c", "%T"])
         .arg(&segment)
         .output();
@@ -158,6 +241,11 @@ fn without_the_ledger_missing_records_are_kept_but_not_written_to_a_log() {
     let (directory, [a, b]) = crashed();
     fs::write(&b.segment, &b.content).unwrap();
     fs::remove_file(&files_with(&directory.data(), ".ledger")[0]).unwrap();
+    let ran = log(&["verify"], &directory.data());
+    assert!(
+        ran.code == 1 && ran.out.contains("its ledger is missing"),
+        "{ran:?}"
+    );
     replay(&directory.data(), &[]).ok();
     assert_eq!(fs::read(&a.segment).unwrap(), b"");
     assert_eq!(unplaced(&directory, ""), values(&a.content));

@@ -14,6 +14,7 @@ use crate::random::Random;
 use crate::shard::{CLEANED, HIGH_WATERMARKS, LOCK, LOG_STARTS, RECOVERY_POINTS};
 use crate::sorted::SortedSet;
 use crate::store::files;
+use crate::store::journal::fence;
 use crate::types::{NodeId, Offset, Uuid};
 use millstream_formats::internal::ColdSort;
 use std::io::{self, ErrorKind};
@@ -215,7 +216,7 @@ impl Target {
         for directory in &self.directories {
             let path = directory.path.join(MetaProperties::NAME);
             let text = self.identity(directory, cluster_id).format();
-            files::replace(disk, &path, text.as_bytes()).map_err(at(&path))?;
+            fence::write_identity(disk, &directory.path, &text).map_err(at(&path))?;
         }
         let path = self.metadata_path();
         files::set_aside(disk, &staging, &path).map_err(at(&path))

@@ -392,10 +392,7 @@ fn read_identity(
     let text = files::read_if_there(disk, &path.join(MetaProperties::NAME))
         .map_err(|error| at(path, &error))?;
     if lifts_fence && text.as_deref().and_then(fence::position).is_some() {
-        tracing::warn!(
-            "{} was fenced, but has no journal: if its journals were removed, their records are lost",
-            path.display()
-        );
+        tracing::warn!("{}", fence::orphan_warning(path));
         fence::lift(disk, path).map_err(|error| at(path, &error))?;
     }
     let meta = text.map(|text| {
@@ -422,12 +419,7 @@ pub(super) fn write_identities(
             node_id: config.node_id,
             directory_id: Some(id),
         };
-        files::replace(
-            disk,
-            &path.join(MetaProperties::NAME),
-            meta.format().as_bytes(),
-        )
-        .map_err(|error| at(path, &error))
+        fence::write_identity(disk, path, &meta.format()).map_err(|error| at(path, &error))
     };
     for directory in directories
         .iter()
@@ -500,6 +492,9 @@ fn replay_journals(
     sync_threads: usize,
 ) -> io::Result<Option<Pending>> {
     let (replayed, pending) = journal::replay(disk, path, sync_threads)?;
+    if let Some(warning) = &replayed.warning {
+        tracing::warn!("{warning}");
+    }
     if replayed.journals > 0 {
         tracing::info!(
             segments = replayed.segments,

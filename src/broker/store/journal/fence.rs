@@ -4,6 +4,7 @@
 //! `version` line in it, which overrides the first: they reject that version and print it. `MetaProperties::parse` skips the
 //! line. Lifting the fence truncates the file, which needs no free space and keeps its owner.
 
+use super::read::Listing;
 use crate::io::{Disk, OpenMode};
 use crate::store::files;
 use std::io::Result;
@@ -39,6 +40,29 @@ pub(super) fn raise(disk: &dyn Disk, log_dir: &Path) -> Result<()> {
         ),
         _ => disk.sync_directory(log_dir),
     }
+}
+
+/// Replaces `meta.properties`. Journals keep their fence, unless it was removed by hand: a replay needs to see that.
+pub(crate) fn write_identity(disk: &dyn Disk, log_dir: &Path, identity: &str) -> Result<()> {
+    let content = match Listing::read(disk, log_dir)?.needs_fence() && !is_lifted(disk, log_dir)? {
+        true => &[identity, START, ADVICE].concat(),
+        false => identity,
+    };
+    files::replace(disk, &log_dir.join(FILE), content.as_bytes())
+}
+
+/// The warning for a fence without any journal or ledger.
+pub(crate) fn orphan_warning(log_dir: &Path) -> String {
+    format!(
+        "{} was fenced, but has no journal: if its journals were removed, their records are lost",
+        log_dir.display()
+    )
+}
+
+/// Whether the directory has the fence.
+pub(super) fn is_raised(disk: &dyn Disk, log_dir: &Path) -> Result<bool> {
+    let content = files::read_if_there(disk, &log_dir.join(FILE))?;
+    Ok(content.is_some_and(|it| position(&it).is_some()))
 }
 
 /// The removal of all journals has to be durable.

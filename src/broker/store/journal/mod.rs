@@ -42,6 +42,6 @@ pub(crate) use ledger::{Guarded, Ledger, LogChange};
 pub(super) use marker::{Link, MarkerId};
 pub(crate) use names::{JournalKind, is_unplaced_entry, journal_kind};
 pub(crate) use pending::Pending;
-pub use read::{Unwritten, read_staged};
+pub use read::{Journaled, Unwritten, read_staged};
 pub(crate) use replay::replay;
 pub use replay::{REPLAY_SYNC_THREADS, Replayed, replay_journals};

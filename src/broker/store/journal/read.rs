@@ -10,7 +10,7 @@ use super::slots::{SLOT_BYTES, Slot, StreamId, StreamState};
 use super::{fence, page, staging};
 use crate::io::{Disk, FileRange, OpenMode};
 use crate::log::{self, FileKind, Stage};
-use crate::sorted::SortedMap;
+use crate::sorted::{SortedMap, SortedSet};
 use crate::store::quarantine::EntryName;
 use crate::store::{files, probable_topic_of};
 use crate::types::{Offset, PartitionId, PartitionIndex, TopicId};
@@ -19,6 +19,8 @@ use std::path::{Path, PathBuf};
 
 /// The number of a marker is at least this, far above the offsets of real segments.
 const MARKER_MIN: i64 = 1 << 60;
+/// How many partitions a warning names.
+const NAMES_MAX: usize = 10;
 
 /// Journaled bytes that a segment's file lacks.
 #[derive(Debug)]
@@ -31,21 +33,45 @@ pub struct Unwritten {
     pub bytes: Vec<u8>,
 }
 
-/// What the journals of a log directory have beyond the ends of its logs. Takes no lock and changes nothing.
+/// What the journals of a log directory have beyond the ends of its logs.
+#[derive(Default, Debug)]
+pub struct Journaled {
+    /// At most one for each log.
+    pub unwritten: Vec<Unwritten>,
+    /// The cause and the remedy for each journal that cannot be read in full.
+    pub unreadable: Vec<String>,
+    /// The journals with entries whose ledger is missing or damaged. A replay writes none of those to a log.
+    pub without_ledger: Vec<PathBuf>,
+    /// Set if a journal seems to have been removed.
+    pub warning: Option<String>,
+}
+
+/// Reads the journals of a log directory. Takes no lock and changes nothing.
 ///
 /// # Errors
-/// A file cannot be read.
-pub fn read_staged(disk: &dyn Disk, log_dir: &Path) -> Result<Vec<Unwritten>> {
+/// The directory, a ledger or a journaled segment cannot be read.
+pub fn read_staged(disk: &dyn Disk, log_dir: &Path) -> Result<Journaled> {
     let listing = Listing::read(disk, log_dir)?;
-    if listing.journals.is_empty() {
-        return Ok(Vec::new());
+    let mut journaled = Journaled::default();
+    if listing.is_empty() {
+        return Ok(journaled);
     }
     let catalog = Catalog::read(disk, &listing)?;
     let mut longest: SortedMap<PathBuf, Unwritten> = SortedMap::new();
     let end = |it: &Unwritten| it.position + it.bytes.len() as u64;
     for journal in &listing.journals {
         let content = journal.read(disk, &catalog);
-        content.error.map_or(Ok(()), Err)?;
+        journaled
+            .unreadable
+            .extend(content.error.map(|it| journal.explain(&it)));
+        if let Some(run) = journal.run
+            && content
+                .streams
+                .iter()
+                .any(|it| catalog.slot(run, it.id).is_none())
+        {
+            journaled.without_ledger.push(journal.path.clone());
+        }
         for stream in content.streams {
             for directory in catalog.targets(&stream) {
                 let found = place::unwritten(disk, &directory, stream.segment, &stream.extents);
@@ -59,7 +85,9 @@ pub fn read_staged(disk: &dyn Disk, log_dir: &Path) -> Result<Vec<Unwritten>> {
             }
         }
     }
-    Ok(longest.into_values().collect())
+    journaled.unwritten = longest.into_values().collect();
+    journaled.warning = catalog.missing_journal_warning(disk, &listing)?;
+    Ok(journaled)
 }
 
 /// The names in a log directory.
@@ -95,6 +123,11 @@ impl Listing {
 
     pub(super) fn is_empty(&self) -> bool {
         self.journals.is_empty() && self.ledgers.is_empty()
+    }
+
+    /// Whether it has a journal that earlier releases would ignore.
+    pub(super) fn needs_fence(&self) -> bool {
+        self.journals.iter().any(|it| it.run.is_some())
     }
 
     /// Removes the journals, which must not outlive the fence or their ledgers, and then those.
@@ -137,11 +170,23 @@ pub(super) struct Stream {
 }
 
 impl Journal {
-    pub(super) fn read(&self, disk: &dyn Disk, catalog: &Catalog) -> Content {
-        let path = match self.kind {
+    fn file(&self) -> PathBuf {
+        match self.kind {
             JournalKind::Durable => self.path.clone(),
             JournalKind::Staging => self.path.join(staging::JOURNAL),
-        };
+        }
+    }
+
+    /// Adds the remedy to the error of an unreadable journal.
+    pub(super) fn explain(&self, error: &Error) -> String {
+        format!(
+            "{error}; repair it, or move {} out of the log directory to give up its records. A running broker then needs a restart",
+            self.path.display()
+        )
+    }
+
+    pub(super) fn read(&self, disk: &dyn Disk, catalog: &Catalog) -> Content {
+        let path = self.file();
         let (bytes, error) = match files::read_if_there(disk, &path) {
             Ok(bytes) => (bytes.unwrap_or_default(), None),
             Err(error) => (
@@ -280,6 +325,42 @@ impl Catalog {
                 let _ = disk.unlink(&directory.join(&name));
             }
         }
+    }
+
+    /// Names the partitions with an open stream whose run has no journal of its kind. That is no proof of a loss, because a
+    /// stream may begin before its journal exists.
+    pub(super) fn missing_journal_warning(
+        &self,
+        disk: &dyn Disk,
+        listing: &Listing,
+    ) -> Result<Option<String>> {
+        let present = listing.journals.iter().filter(|it| {
+            !disk
+                .open(&it.file(), OpenMode::Read)
+                .is_err_and(|error| error.kind() == ErrorKind::NotFound)
+        });
+        let present = Vec::from_iter(present.map(|it| (it.run, it.kind)));
+        let mut names = SortedSet::new();
+        for (run, slots) in &self.ledgers {
+            for slot in slots.iter().flatten() {
+                if slot.state == StreamState::Open && !present.contains(&(Some(*run), slot.kind)) {
+                    names.insert(slot.directory.as_str());
+                }
+            }
+        }
+        // A finished replay lifts the fence before it removes the ledgers.
+        if names.is_empty() || fence::is_lifted(disk, &self.log_dir)? {
+            return Ok(None);
+        }
+        let mut list = Vec::from_iter(names.iter().copied().take(NAMES_MAX)).join(", ");
+        if names.len() > NAMES_MAX {
+            list += &format!(" and {} more", names.len() - NAMES_MAX);
+        }
+        Ok(Some(format!(
+            "{} lacks the journal of {list}: either the broker crashed before it needed one, or it was removed and these \
+             replicas may have lost their newest records",
+            self.log_dir.display()
+        )))
     }
 
     pub(super) fn slot(&self, run: RunId, stream: StreamId) -> Option<&Slot> {

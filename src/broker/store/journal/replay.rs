@@ -36,6 +36,8 @@ pub struct Replayed {
     pub unplaced: Vec<PathBuf>,
     /// What could not be read or written. The journals and the fence stay unless this is empty.
     pub failures: Vec<String>,
+    /// Set if a journal seems to have been removed.
+    pub warning: Option<String>,
 }
 
 /// Replays and removes the journals of any number of shards, and lifts the fence. The caller holds the directory's lock.
@@ -43,8 +45,9 @@ pub struct Replayed {
 /// # Errors
 /// The directory or a ledger cannot be read or written. No log may be opened then, and the replay can be repeated.
 pub fn replay_journals(disk: &dyn Disk, log_dir: &Path, sync_threads: usize) -> Result<Replayed> {
-    let (replayed, _) = replay(disk, log_dir, sync_threads)?;
-    if replayed.journals == 0 {
+    let (mut replayed, _) = replay(disk, log_dir, sync_threads)?;
+    if replayed.journals == 0 && fence::is_raised(disk, log_dir)? {
+        replayed.warning = Some(fence::orphan_warning(log_dir));
         fence::lift(disk, log_dir)?;
     }
     Ok(replayed)
@@ -69,8 +72,7 @@ pub(crate) fn replay(
         // A write that lacks this space reports it.
         let _ = disk.unlink(&journal.path.join(staging::RESERVE));
     }
-    let is_unfenced =
-        listing.journals.iter().any(|it| it.run.is_some()) && fence::is_lifted(disk, log_dir)?;
+    let is_unfenced = listing.needs_fence() && fence::is_lifted(disk, log_dir)?;
     if is_unfenced {
         // Another broker may have closed the logs that are about to grow.
         files::unlink_if_there(disk, &log_dir.join(CLEAN_SHUTDOWN))?;
@@ -89,6 +91,7 @@ pub(crate) fn replay(
         replayed: Replayed::default(),
         pending: Pending::default(),
     };
+    replay.replayed.warning = catalog.missing_journal_warning(disk, &listing)?;
     for (directory, error) in &catalog.unlisted {
         replay.block(
             [directory.clone()],
@@ -264,10 +267,7 @@ impl<'a> Replay<'a> {
 
     /// Keeps the partitions offline that may have entries in an unreadable journal.
     fn block_users_of(&mut self, journal: &'a Journal, error: &Error) {
-        let why = format!(
-            "{error}; repair it and restart, or move {} out of the log directory to give up its records",
-            journal.path.display()
-        );
+        let why = journal.explain(error);
         let Some(run) = journal.run else {
             return self.block(self.catalog.by_marker.values().flatten().cloned(), why);
         };
@@ -339,16 +339,16 @@ impl<'a> Replay<'a> {
                 }
             }
         }
+        // Both journals may have the same batches, which then share an entry.
+        let mut unplaced = SortedSet::new();
         let results = sync_all(self.disk, &entries, sync_threads);
         for ((segment, leftover), result) in entries.iter().zip(&saved).zip(results) {
             match result {
-                Ok(()) => self
-                    .replayed
-                    .unplaced
-                    .extend(segment.parent().map(Path::to_owned)),
+                Ok(()) => unplaced.extend(segment.parent().map(Path::to_owned)),
                 Err(error) => self.leave_in_journal(leftover, &error),
             }
         }
+        self.replayed.unplaced = Vec::from_iter(unplaced);
         let segments = Vec::from_iter(std::mem::take(&mut self.written));
         for (segment, result) in segments
             .iter()

@@ -61,7 +61,8 @@ impl Dump {
             })?;
             self.file(&mut out, &mut staged, path, kind)?;
         }
-        out.flush()
+        out.flush()?;
+        staged.finish()
     }
 
     fn directory(&self, out: &mut Out, staged: &mut Staged, path: &Path) -> Result<(), Failure> {

@@ -36,6 +36,7 @@ pub(super) fn print(entries: &[Entry], out: &mut Out) -> Result<(), Failure> {
         })?;
         first_damage = first_damage.or(damage);
     }
+    staged.finish()?;
     first_damage.map_or(Ok(()), |place| {
         let what = format!("damaged records were left out, the first in {place}");
         Err(Failure::new(what).advise("`millstream log verify` shows the damage"))

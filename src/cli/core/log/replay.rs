@@ -1,6 +1,6 @@
 //! `log replay`: writes a stopped broker's journals back to its segments.
 
-use crate::failure::Failure;
+use crate::failure::{Failure, warn};
 use crate::output::{Out, plural};
 use clap::Args;
 use millstream::internal::{REPLAY_SYNC_THREADS, Replayed, replay_journals};
@@ -42,6 +42,7 @@ impl Replay {
                 invalid_blocks,
                 unplaced,
                 failures,
+                warning,
             } = match replay(log_dir) {
                 Ok(replayed) => replayed,
                 Err(failure) => {
@@ -49,6 +50,9 @@ impl Replay {
                     continue;
                 }
             };
+            if let Some(warning) = warning {
+                warn(warning);
+            }
             let unplaced = Vec::from_iter(unplaced.iter().map(|it| it.display().to_string()));
             let path = log_dir.display().to_string();
             if self.json {

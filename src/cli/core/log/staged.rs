@@ -1,7 +1,7 @@
 //! The records that a segment's file lacks because they are only in a staging journal of its log directory.
 
 use super::batches::Batches;
-use crate::failure::Failure;
+use crate::failure::{Failure, warn};
 use millstream::internal::{Unwritten, read_staged};
 use millstream::metadata::MetaProperties;
 use millstream::sys::Files;
@@ -19,6 +19,9 @@ pub(super) struct Staged {
     log_dirs: BTreeSet<PathBuf>,
     /// By the segment's canonical path.
     unwritten: BTreeMap<PathBuf, Unwritten>,
+    /// The log directories whose journals could not all be read, and why.
+    unreadable: Vec<(PathBuf, String)>,
+    without_ledger: Vec<PathBuf>,
 }
 
 impl Staged {
@@ -28,18 +31,40 @@ impl Staged {
         let canonical = fs::canonicalize(path).map_err(unreadable)?;
         // A partition's directory may be a symbolic link, either in a log directory or into one.
         for segment in [&path::absolute(path).map_err(unreadable)?, &canonical] {
-            if let Some(log_dir) = segment.ancestors().nth(2) {
-                self.read_journals(log_dir).map_err(|error| {
-                    let log_dir = log_dir.display();
-                    Failure::new(format!("{log_dir}: cannot read staged records: {error}"))
-                })?;
+            if let Some(log_dir) = segment.ancestors().nth(2)
+                && let Err(error) = self.read_journals(log_dir)
+            {
+                self.unreadable
+                    .push((log_dir.to_owned(), error.to_string()));
             }
         }
         Batches::open(path, self.unwritten.get(&canonical)).map_err(unreadable)
     }
 
+    /// Fails if the opened segments may lack records of a journal that could not be read.
+    pub(super) fn finish(self) -> Result<(), Failure> {
+        self.unreadable.first().map_or(Ok(()), |(log_dir, why)| {
+            Err(Failure::new(format!(
+                "{}: cannot read staged records: {why}",
+                log_dir.display()
+            )))
+        })
+    }
+
+    /// What keeps a replay from restoring all records.
+    pub(super) fn into_problems(self) -> impl Iterator<Item = (PathBuf, String)> {
+        let why =
+            "its ledger is missing or damaged: a replay quarantines the records that the logs lack";
+        let without_ledger = self
+            .without_ledger
+            .into_iter()
+            .map(move |it| (it, why.to_owned()));
+        self.unreadable.into_iter().chain(without_ledger)
+    }
+
     fn read_journals(&mut self, log_dir: &Path) -> io::Result<()> {
-        if !self.log_dirs.insert(log_dir.to_owned()) || !log_dir.join(MetaProperties::NAME).exists()
+        if !self.log_dirs.insert(fs::canonicalize(log_dir)?)
+            || !log_dir.join(MetaProperties::NAME).exists()
         {
             return Ok(());
         }
@@ -52,7 +77,17 @@ impl Staged {
                 result => break result?,
             }
         };
-        for it in found {
+        if let Some(warning) = found.warning {
+            warn(warning);
+        }
+        self.unreadable.extend(
+            found
+                .unreadable
+                .into_iter()
+                .map(|why| (log_dir.to_owned(), why)),
+        );
+        self.without_ledger.extend(found.without_ledger);
+        for it in found.unwritten {
             if let Ok(segment) = fs::canonicalize(&it.segment) {
                 self.unwritten.insert(segment, it);
             }

@@ -76,6 +76,8 @@ impl Verify {
                 false => findings.file(path)?,
             }
         }
+        let staged = std::mem::take(&mut findings.staged);
+        findings.problems.extend(staged.into_problems());
         findings.show(Out::to(writer, self.json))
     }
 }
