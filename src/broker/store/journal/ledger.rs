@@ -114,6 +114,12 @@ impl Ledger {
         self.record(disk, directory, label.stream(), StreamState::Open)
     }
 
+    /// Makes the streams that have begun durable. If their journal is unreadable, nothing else keeps their partitions offline.
+    pub(super) fn sync_beginnings(&self, disk: &dyn Disk) -> Result<()> {
+        let file = self.lock().file.clone();
+        file.map_or(Ok(()), |file| self.sync_file(disk, &file))
+    }
+
     /// The end is durable after [`Ledger::sync`].
     pub(super) fn end(&self, disk: &dyn Disk, directory: &Path, label: Label) -> Result<()> {
         self.record(disk, directory, label.stream(), StreamState::Ended)

@@ -86,8 +86,8 @@ impl Link {
 }
 
 jobs! {
-    /// Begins a stream, and makes the names of its partition's segments durable. `with_names` adds the partition's topic id
-    /// and the name of its directory.
+    /// Begins a stream, and makes it and the names of its partition's segments durable. `with_names` adds the partition's
+    /// topic id and the name of its directory.
     CreateMarker(disk, ledger: Arc<Ledger>, directory: PathBuf, label: Label, with_names: bool) in Disk -> Result<()> {
         let begun = ledger.begin(disk, &directory, label);
         if Bug::JournalMarkerNotSynced.is_planted() {
@@ -102,9 +102,10 @@ jobs! {
         }
         match begun {
             // Another job has probably made room meanwhile.
-            Err(error) if error.kind() == ErrorKind::WouldBlock => ledger.begin(disk, &directory, label),
-            begun => begun,
+            Err(error) if error.kind() == ErrorKind::WouldBlock => ledger.begin(disk, &directory, label)?,
+            begun => begun?,
         }
+        ledger.sync_beginnings(disk)
     }
 
     /// Syncs a segment, which then needs none of its journal entries, and ends that stream. The seal or truncation that
