@@ -467,8 +467,8 @@ fn small_batches_of_a_round_share_one_sync_and_large_ones_bypass_the_journal() {
 #[test]
 fn first_records_of_new_partitions_share_one_sync() {
     let mut run = Run::new(0, 1 << 20, 1 << 20);
-    // Each partition syncs its topic id, as it would without `flush.messages`. The ledger and the fence take one each.
-    assert_eq!(run.produce_round(100), PARTITIONS as u64 + 3);
+    // Each partition syncs its topic id and the beginning of its stream. Creating the ledger and the fence takes one each.
+    assert_eq!(run.produce_round(100), 2 * PARTITIONS as u64 + 3);
     assert_eq!(run.lose_power_and_replay(), PARTITIONS as u64);
     run.check();
 }
