@@ -8,12 +8,17 @@ use crate::members::until;
 use crate::records::{batch, values};
 use crate::staging::{killed_with_staged_records, log};
 use millstream::batch::crc32c;
+use millstream::internal::{REPLAY_SYNC_THREADS, replay_journals};
+use millstream::io::{Disk, Entry, File, FileInfo, OpenMode, Space};
+use millstream::sys::Files;
 use millstream::wire::ErrorCode;
 use serde_json::Value;
 use std::fs;
+use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 const SETTINGS: &[&str] = &["log.flush.interval.messages=1", "num.shards=1"];
 const SEGMENT: &str = "00000000000000000000.log";
@@ -96,6 +101,74 @@ fn obstruct(path: &Path) -> impl FnOnce() {
         fs::remove_dir(path).unwrap();
         fs::write(path, content).unwrap();
     }
+}
+
+/// The real file system, on which the first sync returns only after another thread has begun the second.
+#[derive(Default)]
+struct RendezvousDisk {
+    syncs: AtomicUsize,
+}
+
+macro_rules! forward {
+    ($($name:ident($($argument:ident: $type:ty),*) -> $result:ty;)*) => {$(
+        fn $name(&self, $($argument: $type),*) -> io::Result<$result> {
+            Files.$name($($argument),*)
+        }
+    )*};
+}
+
+impl Disk for RendezvousDisk {
+    forward! {
+        open(path: &Path, mode: OpenMode) -> File;
+        read_at(file: &File, position: u64, into: &mut [u8]) -> usize;
+        write_at(file: &File, position: u64, bytes: &[u8]) -> usize;
+        info(file: &File) -> FileInfo;
+        truncate(file: &File, length: u64) -> ();
+        allocate(file: &File, length: u64) -> ();
+        set_modified(file: &File, modified_ms: i64) -> ();
+        sync_directory(path: &Path) -> ();
+        rename(from: &Path, to: &Path) -> ();
+        unlink(path: &Path) -> ();
+        create_directory(path: &Path) -> ();
+        remove_directory(path: &Path) -> ();
+        list(path: &Path) -> Vec<Entry>;
+        lock(path: &Path) -> File;
+        space(path: &Path) -> Space;
+    }
+
+    fn sync(&self, file: &File) -> io::Result<()> {
+        self.syncs.fetch_add(1, Ordering::Relaxed);
+        until(|| self.syncs.load(Ordering::Relaxed), |begun| *begun >= 2);
+        Files.sync(file)
+    }
+}
+
+#[test]
+fn replay_syncs_segments_on_several_threads_at_once() {
+    let (directory, [a, b]) = crashed();
+    let disk = RendezvousDisk::default();
+    let replayed = replay_journals(&disk, &directory.data(), REPLAY_SYNC_THREADS).unwrap();
+    assert_eq!(replayed.segments, 2, "{replayed:?}");
+    assert!(a.is_restored() && b.is_restored());
+}
+
+#[test]
+fn partitions_of_an_unreadable_durable_journal_do_not_open() {
+    let (directory, lost) = crashed();
+    let mut journals = files_with(&directory.data(), "millstream.journal.");
+    journals.retain(|it| it.extension().unwrap() == "0");
+    let repair = obstruct(&journals[0]);
+    let broker = Broker::start(&directory, SETTINGS);
+    await_finding(&broker, "offline_replicas", "cannot replay the journal");
+    for it in &lost {
+        let fetched = broker.client().fetch(&it.topic, 0, 0);
+        assert_ne!(fetched.response.error_code, ErrorCode::NONE);
+    }
+    broker.stop();
+
+    repair();
+    Broker::start(&directory, SETTINGS).stop();
+    assert!(lost.iter().all(Lost::is_restored) && !is_fenced(&directory));
 }
 
 #[test]

@@ -551,6 +551,29 @@ fn replay_on_a_full_disk_keeps_the_journal_and_restores_the_other_partitions() {
 }
 
 #[test]
+fn partitions_wait_for_an_unreadable_journal_after_a_power_cut() {
+    for seed in 0..10 {
+        let mut run = Run::new(seed, 1 << 20, 1 << 20);
+        run.produce_round(100);
+        run.disk.crash(Crash::PowerLoss);
+        let journal = run.journal().unwrap();
+        run.disk.remove(&journal);
+        run.disk.create_directory(&journal).unwrap();
+        let replay = || replay_journals(&*run.disk, Path::new("/data"), 1).unwrap();
+        assert_eq!(replay().failures.len(), 1, "seed {seed}");
+        assert!(run.is_fenced(), "seed {seed}");
+
+        // A failed replay leaves a stream open only if it keeps the partition offline. The warning names those.
+        run.disk.remove(&journal);
+        let warning = replay().warning.unwrap_or_default();
+        assert!(
+            warning.contains("t-0, t-1, t-2, t-3"),
+            "seed {seed}: {warning}"
+        );
+    }
+}
+
+#[test]
 fn replay_leaves_a_compacted_segment_alone() {
     let mut run = Run::warm(1_024);
     run.alone

@@ -96,7 +96,7 @@ impl Slot {
         match stream.generation().cmp(&self.generation) {
             Ordering::Less => StreamState::Ended,
             Ordering::Equal => self.state,
-            // The beginning of a stream is not synced.
+            // The beginning of a staged stream is not synced.
             Ordering::Greater => StreamState::Open,
         }
     }
