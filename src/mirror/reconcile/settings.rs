@@ -54,12 +54,20 @@ pub fn wanted(definition: &MirrorDefinition, source: Option<&Described>) -> Sett
 pub fn unlimited(topic: &str) -> Settings {
     let is_registry = InternalTopic::named(topic) == Some(InternalTopic::Schemas);
     let policy = if is_registry { "compact" } else { "delete" };
-    let settings = [
+    let mut settings = vec![
         ("cleanup.policy", policy),
         ("retention.bytes", "-1"),
         ("retention.ms", "-1"),
     ];
-    Settings::from(settings.map(|(key, value)| (key.to_owned(), value.to_owned())))
+    // The registry writes to the copy once the mirror has ended, and sets these only on a topic that it creates.
+    if is_registry {
+        settings.push(("flush.messages", "1"));
+        settings.push(("unclean.leader.election.enable", "false"));
+    }
+    settings
+        .into_iter()
+        .map(|(key, value)| (key.to_owned(), value.to_owned()))
+        .collect()
 }
 
 /// Removes the changes by which a failback would delete more than the topic's `effective` settings do, and returns

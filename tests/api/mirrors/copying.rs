@@ -236,6 +236,10 @@ fn registry_serves_copied_schemas_and_registers_after_the_promotion() {
     );
     copy.run("mirror promote site --wait 30s").ok();
     assert_eq!(registry.register("u-value", "Second"), id + 1);
+    let settings = copy.run("configs describe topic _schemas").ok();
+    for key in ["flush.messages", "unclean.leader.election.enable"] {
+        assert!(settings.contains(key), "{settings}");
+    }
 }
 
 #[test]
