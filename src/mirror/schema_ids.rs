@@ -22,11 +22,13 @@ struct Registered {
 /// Has this cluster's registry skip ahead, if its topic or `_schemas` is one of the mirror's topics.
 pub(crate) fn reserve(local: &mut Cluster, status: &MirrorStatus) -> Result<()> {
     let configured = registry_topic(&mut local.admin).map_err(|error| error.to_string())?;
+    // The source of a failback has skipped ids at its own failover, which no copied record need show.
+    let headroom = HEADROOM * (1 + i64::from(status.definition.failback));
     for name in status.topics.iter().map(|topic| &topic.name) {
         if configured.as_ref() == Some(name)
             || InternalTopic::named(name) == Some(InternalTopic::Schemas)
         {
-            raise_floor(local, name)?;
+            raise_floor(local, name, headroom)?;
         }
     }
     Ok(())
@@ -53,7 +55,7 @@ fn registry_topic(admin: &mut AdminClient) -> millstream_client::Result<Option<S
     Ok(values.get(REGISTRY_TOPIC).map(|it| it.trim().to_owned()))
 }
 
-fn raise_floor(local: &mut Cluster, name: &str) -> Result<()> {
+fn raise_floor(local: &mut Cluster, name: &str, headroom: i64) -> Result<()> {
     let part = (name.to_owned(), 0);
     let (start, end) = local.bounds(&part)?;
     // Each deleted record may have given an id.
@@ -62,7 +64,7 @@ fn raise_floor(local: &mut Cluster, name: &str) -> Result<()> {
     while let Some(batch) = reader.next()? {
         highest = highest.max(highest_id(&batch).unwrap_or(0).into());
     }
-    let floor = (highest + 1 + HEADROOM).min(i32::MAX.into());
+    let floor = (highest + 1 + headroom).min(i32::MAX.into());
     let setting = (SCHEMA_ID_FLOOR.to_owned(), Some(floor.to_string()));
     set_mirror(&mut local.admin, &[setting])
 }

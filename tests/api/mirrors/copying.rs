@@ -243,6 +243,21 @@ fn registry_serves_copied_schemas_and_registers_after_the_promotion() {
 }
 
 #[test]
+fn failover_of_a_failback_skips_the_ids_of_the_first_failover() {
+    let (first, second) = (Site::start(&[LISTENER]), Site::start(&[LISTENER]));
+    let [here, there] = [&first, &second].map(|site| Registry::of(site.broker()));
+    let id = here.register("t-value", "First");
+    second.mirror(&first, "--topics _schemas");
+    let lookup = || there.call(&format!("GET /schemas/ids/{id}"), "").0;
+    until(lookup, |status| *status == 200);
+    second.run("mirror failover site").ok();
+    first.mirror(&second, "--topics _schemas --failback");
+    first.run("mirror failover site").ok();
+    assert_eq!(there.register("u-value", "Second"), id + 10_001);
+    assert_eq!(here.register("v-value", "Third"), id + 20_001);
+}
+
+#[test]
 fn consumer_that_names_its_last_epoch_is_told_where_it_diverges() {
     let mut site = Site::start(&[]);
     let topic = site.broker().topic("t", 1);
