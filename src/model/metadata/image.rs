@@ -580,7 +580,7 @@ pub struct LogPosition {
 #[ext(LogPositionExt)]
 pub impl LogPosition {
     /// From the numbers in a message or a file.
-    fn new(end: i64, epoch: i32) -> LogPosition {
+    fn new(end: i64, epoch: i32) -> Self {
         let (end, epoch) = (Offset(end), LeaderEpoch(epoch));
         LogPosition { end, epoch }
     }
@@ -590,7 +590,7 @@ pub impl LogPosition {
 pub impl PartitionId {
     /// From the index in a message or a record.
     #[inline]
-    fn new(topic: TopicId, index: i32) -> PartitionId {
+    fn new(topic: TopicId, index: i32) -> Self {
         let index = PartitionIndex(index);
         PartitionId { topic, index }
     }

@@ -57,7 +57,7 @@ pub(super) fn filtered(test: impl FnOnce() + Send + 'static) {
 fn sent(file: &File, length: usize) -> Option<usize> {
     let mut machine = Machine::new();
     let (socket, _peer) = machine.connection();
-    let range = file_range(&file, 1, length as u64 - 1);
+    let range = file_range(file, 1, length as u64 - 1);
     match machine.run(Operation::SendFile {
         socket,
         range,
