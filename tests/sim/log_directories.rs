@@ -201,7 +201,9 @@ fn roll_without_seal(alone: &mut Alone) -> (Token, Operation<Task>) {
         alone.produce_keyed(PARTITION, 1, Some(b"key"), &vec![value; 300_000]);
     }
     // The released enum has no variant for a seal that syncs the ledger first, and wraps its job.
-    let position = await_task(alone, |task| format!("{task:?}").contains("job: Seal"));
+    let position = await_task(alone, |task| {
+        matches!(task, Task::Seal(_)) || format!("{task:?}").contains("job: Seal")
+    });
     alone.out.operations.remove(position)
 }
 
