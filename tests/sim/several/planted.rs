@@ -87,14 +87,14 @@ const REPLICATION: &[Search] = &[
     search(
         Released(Mutation::CompactedGapKept),
         Theme::Compaction,
-        9783,
+        13325,
     )
     .among(loses_power_at_rolls),
     search(Released(Mutation::TombstoneMissed), Theme::Compaction, 399),
     search(
         Released(Mutation::AdoptedWithoutTopicId),
         Theme::Topics,
-        996,
+        1019,
     ),
     search(Released(Mutation::LostLogElected), Theme::Disks, 93),
     search(
@@ -111,7 +111,7 @@ const REPLICATION: &[Search] = &[
     search(
         Released(Mutation::CancelDropsEligibleReplica),
         Theme::Reassignments,
-        33424,
+        39312,
     ),
     search(
         Released(Mutation::ElectedWithoutCandidates),
