@@ -5,9 +5,9 @@
 //! none. What cannot skip a record is committed at once: a rewind, and the log start in place of an offset that
 //! `auto.offset.reset` would replace.
 //!
-//! Kafka does not record who has committed an offset. One that is ahead of the source's is rewound only if this
-//! coordinator has seen it at or behind the source's, or if the group's consumers cannot have committed it, because they
-//! join their group and none has joined it here. Otherwise it stays, and is reported.
+//! A local offset ahead of the source's may be a local consumer's, because Kafka does not record the committer. It is
+//! rewound in two cases: this coordinator has seen it at or behind the source's offset, or consumers have joined the
+//! group at the source but never here. Otherwise it is kept and reported.
 
 use super::bug::Bug;
 use super::{Bound, Clusters, LocalGroup, Members, Positions, Side, Snapshot};

@@ -4,8 +4,8 @@
 //! the refusal would not do: a guesser would open more connections, and take a late response for a refusal. Nobody is
 //! locked out, and other networks do not wait.
 //!
-//! Many clients may share an address. So credentials that were already rejected, which are no new guess, hold up nobody,
-//! and an account that has logged in from the network has a queue of its own.
+//! Many clients may share an address, so repeating a rejected password does not delay other logins. An account that has
+//! logged in from a network gets its own queue there.
 
 use super::connections::network_of;
 use super::{Server, acquire};

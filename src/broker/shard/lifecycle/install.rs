@@ -737,7 +737,7 @@ fn was_only_on_another_disk(
     partition.replicas == [node] && partition.directory_of(node).is_some_and(is_elsewhere)
 }
 
-/// Reports the synced records that an only replica no longer has at its end, which may be all of them.
+/// Reports the synced records that are missing from the end of a sole replica's log, which may be all of them.
 fn report_lost_end(partition: &mut Partition, before: Remembered) {
     let end = partition.store.log().log_end();
     let lost = end.max(before.log_start)..before.recovery_point;

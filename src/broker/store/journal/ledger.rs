@@ -50,7 +50,7 @@ struct Streams {
     /// How many ends were written, and how many of those are durable.
     ends: u64,
     synced_ends: u64,
-    /// What earlier runs have left.
+    /// The work that the replay at startup could not finish.
     pending: Pending,
 }
 
