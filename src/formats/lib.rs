@@ -32,6 +32,7 @@ pub mod internal {
         ExtendedHeartbeatRequest, ExtendedHeartbeatResponse, LoadReport, ReplicaLoad, ReplicaLog,
     };
     pub use crate::wire::initialize_share_group_state::*;
+    pub use crate::wire::open_push::*;
     pub use crate::wire::read_share_group_state::*;
     pub use crate::wire::read_share_group_state_summary::*;
     pub use crate::wire::share_acknowledge::*;

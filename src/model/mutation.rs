@@ -200,6 +200,14 @@ pub mod bug {
         DroppedRecordsSkipped,
         /// A mirror appends behind batches whose write has failed.
         LostAppendIgnored,
+        /// A follower appends what the leader of an earlier epoch pushes.
+        DeposedLeaderPushes,
+        /// A follower confirms pushed records before the sync that `flush.messages` demands.
+        PushConfirmedBeforeSync,
+        /// A confirmation counts for all records that the leader has pushed.
+        UnconfirmedPushCommitted,
+        /// A leader stops pushing a partition without telling the follower.
+        PushEndedSilently,
     }
 
     #[cfg(feature = "mutations")]

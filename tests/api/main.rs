@@ -123,6 +123,7 @@ mod offset_delete;
 mod offset_fetch;
 mod offset_for_leader_epoch;
 mod old_formats;
+mod open_push;
 mod operator_commands;
 mod other_brokers;
 mod produce;

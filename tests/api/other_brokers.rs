@@ -24,7 +24,7 @@ pub struct Guest {
     port: u16,
     controller: Client,
     client: Client,
-    epoch: i64,
+    pub epoch: i64,
 }
 
 impl Guest {

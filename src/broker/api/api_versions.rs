@@ -5,10 +5,12 @@ use super::{APIS, Api, Identity, table};
 use crate::io::Pieces;
 use crate::metadata::Image;
 use crate::metadata::versions::FEATURES;
+use crate::prelude::*;
 use crate::wire::{
     ApiKey, ApiVersion, ApiVersionsFinalized, ApiVersionsRequest, ApiVersionsResponse,
-    ApiVersionsSupported, DecodeError, ErrorCode,
+    ApiVersionsSupported, Body, DecodeError, ErrorCode,
 };
+use millstream_formats::internal::{OpenPushRequest, REPLICA_SOFTWARE_NAME};
 
 pub(super) fn begin(
     context: &mut Context<'_>,
@@ -40,6 +42,8 @@ pub(super) fn begin(
             max_version_level: level,
             min_version_level: level,
         });
+    let offers_push =
+        request.client_software_name == REPLICA_SOFTWARE_NAME && context.config.is_push_enabled();
     let response = ApiVersionsResponse {
         api_keys: match context.is_for_controllers() {
             true => table::of_controllers()
@@ -49,6 +53,7 @@ pub(super) fn begin(
             false => APIS
                 .iter()
                 .map(|api| row(api.key, advertised(api, context.image)))
+                .chain(offers_push.then(|| row(OpenPushRequest::KEY, (0, 0))))
                 .collect(),
         },
         supported_features: supported.collect(),

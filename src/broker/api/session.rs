@@ -4,6 +4,7 @@ use super::affinity::Affinity;
 use super::authorize::Caller;
 use super::fetch::FetchSession;
 use super::login::Login;
+use super::open_push::PushSession;
 use super::share_sessions::ShareSessions;
 use super::throttle::QuotaCache;
 use crate::cost::ClientMemory;
@@ -64,6 +65,8 @@ pub struct Session {
     pub held_until_us: Option<u64>,
     /// Another broker fetches over it.
     pub is_follower: bool,
+    /// It has become a push link.
+    pub(crate) push: Option<Box<PushSession>>,
     /// Another node replicates the metadata log over it.
     pub(crate) reads_metadata: bool,
     /// Of a follower's connection: what throttled partitions may be sent is used up.
@@ -93,6 +96,7 @@ impl Session {
             request: ReturnTo::request(ShardId(0), 0),
             held_until_us: None,
             is_follower: false,
+            push: None,
             reads_metadata: false,
             replicas_used_up: UsedUp::default(),
             quotas: QuotaCache::default(),

@@ -10,7 +10,7 @@ use crate::wire::{
 };
 use millstream_formats::internal::{
     CallMirrorsRequest, CallSchemaRegistryRequest, ColdSort, DescribeBalancerRequest,
-    DescribeHistoryRequest,
+    DescribeHistoryRequest, OpenPushRequest,
 };
 
 type Handler = fn(&mut Context<'_>, &Head, Pieces) -> Result<Progress, DecodeError>;
@@ -291,6 +291,8 @@ pub const APIS_OF_ALL_LISTENERS: &[Api] = &[
         .unadvertised(),
     Api::new(CallMirrorsRequest::KEY, "call_mirrors", (0, 0), call_mirrors::begin,
         Rights::Cluster(DescribeConfigs, call_mirrors::denied)).unadvertised(),
+    Api::new(OpenPushRequest::KEY, "open_push", (0, 0), open_push::begin,
+        Rights::Cluster(ClusterAction, open_push::denied)).unadvertised(),
     Api::new(DescribeBalancerRequest::KEY, "describe_balancer", (0, 0), describe_balancer::begin,
         Rights::Cluster(Describe, describe_balancer::denied)).forwarded_by_handler().unadvertised(),
     Api::of_controller(DescribeBalancerRequest::KEY, (0, 0), describe_balancer::begin,

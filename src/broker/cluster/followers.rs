@@ -1,21 +1,23 @@
 //! The partitions of one shard that other brokers lead: one connection and one fetch session for each leader.
 //!
 //! A [`Fetcher`] decides what is asked and what follows from the answers; the shard has the logs. A leader is
-//! forgotten when nothing is followed there any more.
+//! forgotten when nothing is followed there any more. Partitions that have caught up move to its links in [`push`].
 //!
 //! What comes of throttled partitions is counted on shard 0, for the whole broker (KIP-73). When the throttle has no
 //! room, those that are behind their leader are left out of fetches.
 
 mod pacer;
+mod push;
 mod tier;
 
 use super::Question;
 use super::fetch_errors::FetchErrors;
 use super::peers::{PeerContext, PeerId, Peers};
-use crate::config::Replication;
+use crate::config::BrokerConfig;
 use crate::io::Pieces;
 use crate::log::Cut;
 use crate::mail::{Ask, Mail, ReplicaNews, Way};
+use crate::mutation::bug::Bug;
 use crate::prelude::*;
 use crate::quota::UsedUp;
 use crate::replica::{
@@ -32,6 +34,7 @@ use crate::wire::{
     ListOffsetsRequest, ListOffsetsResponse, ListOffsetsTopic, Records, decode_response,
 };
 use pacer::Pacer;
+use push::PushLinks;
 use std::sync::Arc;
 
 /// The versions in which leaders are asked: every broker of Apache Kafka 4 knows them.
@@ -50,6 +53,7 @@ pub(super) struct Followers {
     node: NodeId,
     cluster_id: Option<Arc<str>>,
     config: FetcherConfig,
+    is_push_enabled: bool,
     leaders: SortedMap<NodeId, Led>,
     /// Which leader each partition follows.
     followed: SortedMap<PartitionId, NodeId>,
@@ -67,6 +71,7 @@ pub(super) struct Followers {
 struct Led {
     peer: PeerId,
     fetcher: Fetcher,
+    push: PushLinks,
     errors: FetchErrors,
     /// Partitions whose log start the last request understated, because it was not durable yet.
     unconfirmed_starts: Vec<PartitionId>,
@@ -105,6 +110,7 @@ impl Led {
                     self.fetcher.offsets_answered(now, *id, None);
                 }
                 Question::Tier(inquiry) => self.fetcher.give_up_tier(now, inquiry.ticket),
+                Question::PushVersions => {}
                 _ => self.fetcher.failed(now),
             }
         }
@@ -112,9 +118,11 @@ impl Led {
 }
 
 impl Followers {
-    pub(super) fn new(node: NodeId, config: &Replication) -> Followers {
+    pub(super) fn new(broker: &BrokerConfig) -> Followers {
+        let config = &broker.replication;
         Followers {
-            node,
+            node: broker.node_id,
+            is_push_enabled: broker.is_push_enabled(),
             cluster_id: None,
             config: FetcherConfig {
                 backoff_ms: config.fetch_backoff_ms as u32,
@@ -175,9 +183,14 @@ impl Followers {
                 let led = self.leaders.entry(leader).or_insert_with(|| Led {
                     peer: peers.add(address.clone(), context),
                     fetcher: Fetcher::new(self.config),
+                    push: PushLinks::default(),
                     errors: FetchErrors::default(),
                     unconfirmed_starts: Vec::new(),
                 });
+                if *peers.address(led.peer) != address {
+                    led.push.close_all(shard, peers, context);
+                }
+                shard.follower().pushed().forget(id);
                 let unanswered = peers.turn(led.peer, &address, context);
                 led.lost(&unanswered, context.now);
                 led.fetcher.follow(id, epoch, position);
@@ -189,6 +202,10 @@ impl Followers {
                 let led = self.leaders.get_mut(&leader).expect("it is followed");
                 led.fetcher.unfollow(id);
                 led.errors.forget(id);
+                led.push.forget(id);
+                if !Bug::DeposedLeaderPushes.is_planted() {
+                    shard.follower().pushed().forget(id);
+                }
                 self.protected.remove(&id);
             }
             ReplicaNews::Appended {
@@ -272,7 +289,8 @@ impl Followers {
         // A new replica fetches as soon as it has its role, before all shards have applied that image.
         self.pacer.follow(shard.newest_image(), self.node, now);
         while let Some((&leader, _)) = self.leaders.iter().find(|(_, led)| led.fetcher.is_empty()) {
-            let led = self.leaders.remove(&leader).expect("just seen");
+            let mut led = self.leaders.remove(&leader).expect("just seen");
+            led.push.close_all(shard, peers, context);
             peers.remove(led.peer, context);
         }
         for led in self.leaders.values_mut() {
@@ -281,6 +299,9 @@ impl Followers {
                 || peers.is_asked(led.peer)
             {
                 continue;
+            }
+            if self.is_push_enabled {
+                led.switch_to_push(broker_epoch, shard, peers, context);
             }
             if let Some(until_us) = used_up_until_us {
                 let is_throttled = |id| shard.replicas().is_fetched_throttled(id);

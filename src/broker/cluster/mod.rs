@@ -122,6 +122,12 @@ enum Question {
     ProducerIds,
     /// Records for followers here.
     Records,
+    /// ApiVersions, which tells whether a leader pushes.
+    PushVersions,
+    /// To turn the connection into a push link.
+    OpenPush,
+    /// Nothing: a leader has sent a frame on such a link.
+    Pushed,
     /// Where the log of a partition's leader begins, in that epoch.
     LogStart(PartitionId, LeaderEpoch),
     /// Where it ends, as it begins there.
@@ -190,11 +196,10 @@ pub struct Cluster {
 impl Cluster {
     /// A shard of a broker with this configuration.
     pub fn new(config: &BrokerConfig) -> Cluster {
-        let replication = &config.replication;
         Cluster {
             peers: Peers::new(config),
             controllers: None,
-            followers: Followers::new(config.node_id, replication),
+            followers: Followers::new(config),
             mirrors: None,
             throttles: Throttles::default(),
             leader_requests: LeaderRequests::default(),
@@ -580,6 +585,17 @@ impl Cluster {
         self.drive(scope, shard, context);
     }
 
+    /// Sends the confirmations and other messages of pushed replicas.
+    pub(crate) fn flush_push_links(
+        &mut self,
+        shard: &mut Shard,
+        context: &mut peers::PeerContext<'_>,
+    ) {
+        while let Some((peer, frames)) = shard.follower().pushed().next_output() {
+            self.peers.send_frames(PeerId(peer), frames, context);
+        }
+    }
+
     /// Deals with all that peers have said, and asks what follows from it.
     fn go_on(&mut self, shard: &mut Shard, context: &mut peers::PeerContext<'_>) {
         self.drive(Scope::Everything, shard, context);
@@ -590,18 +606,38 @@ impl Cluster {
         while let Some(news) = self.peers.next_news(context) {
             scope = scope.max(match news {
                 News::Answer {
-                    question: Question::Records,
+                    question: Question::Records | Question::PushVersions,
                     ..
                 } => Scope::Replicas,
+                News::Answer {
+                    question: Question::Pushed,
+                    ..
+                } => Scope::Nothing,
                 _ => Scope::Everything,
             });
             match news {
                 News::Connected(peer) => {
                     self.watch.connected(peer);
+                    self.followers.on_connected(peer, &mut self.peers, context);
                     self.repairs.connected(peer, &mut self.peers, context);
                     self.starts.ask_next(peer, shard, &mut self.peers, context);
                     self.replacement.connected(peer, &mut self.peers, context);
                     self.voters.connected(peer, &mut self.peers, context);
+                }
+                News::Answer {
+                    peer,
+                    question: Question::Pushed,
+                    frame,
+                    reservation,
+                } => {
+                    let peers = &mut self.peers;
+                    if self
+                        .followers
+                        .on_push_frame(peer, frame, shard, peers, context)
+                    {
+                        scope = scope.max(Scope::Replicas);
+                    }
+                    peers.release(reservation);
                 }
                 News::Answer {
                     peer,
@@ -624,6 +660,8 @@ impl Cluster {
                         .finish(peer, None, shard, &mut self.peers, context);
                     self.starts.close(peer, &mut self.peers, context);
                     self.followers.lost(peer, &questions, context.now);
+                    self.followers
+                        .close_link(peer, shard, &mut self.peers, context);
                     if let Some(controllers) = &mut self.controllers {
                         controllers.lost(peer, questions, &mut self.peers, context);
                     }
@@ -693,6 +731,12 @@ impl Cluster {
                 return self
                     .voters
                     .on_response(peer, &question, &frame, shard, peers, context);
+            }
+            Question::PushVersions => {
+                return followers.on_push_versions(peer, &frame, shard, context);
+            }
+            Question::OpenPush => {
+                return followers.on_push_opened(peer, &frame, shard, peers, context);
             }
             Question::Records => followers.fetched(peer, &mut frame, shard, peers, context),
             Question::Tier(ref inquiry) => {

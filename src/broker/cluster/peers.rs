@@ -44,7 +44,7 @@ pub(super) const FOREIGN_TOKENS: u64 = 1 << 48;
 
 /// A peer among those of its shard.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub(super) struct PeerId(u64);
+pub(super) struct PeerId(pub(super) u64);
 
 /// What peers work with during one call: lent by their event loop.
 pub(crate) struct PeerContext<'a> {
@@ -118,6 +118,10 @@ struct Peer {
     complained_of: Vec<Address>,
     /// Nothing is asked of it.
     is_watched: bool,
+    /// Its failures are not logged.
+    is_unlogged: bool,
+    /// Its connection is a push link.
+    is_stream: bool,
     /// Nothing listened at its address when it was called last.
     refuses: bool,
     /// How many attempts in a row have met silence, or a router that knows no such host.
@@ -233,6 +237,23 @@ impl Peers {
         id
     }
 
+    /// Adds a further connection to a broker, whose failures are never logged.
+    pub(super) fn add_unlogged(
+        &mut self,
+        address: Address,
+        context: &mut PeerContext<'_>,
+    ) -> PeerId {
+        let id = self.insert(
+            address,
+            self.inter_broker_listener.clone(),
+            self.settings,
+            false,
+        );
+        self.peers.get_mut(&id).expect("just inserted").is_unlogged = true;
+        self.call(id, context);
+        id
+    }
+
     /// Adds a controller.
     pub(super) fn add_controller(
         &mut self,
@@ -336,6 +357,8 @@ impl Peers {
             settings,
             complained_of: Vec::new(),
             is_watched,
+            is_unlogged: false,
+            is_stream: false,
             refuses: false,
             silent_calls: 0,
         };
@@ -472,6 +495,26 @@ impl Peers {
             Ok(None) => {}
             // The caller may have further requests for this peer, so it is lost at its next timeout, not here.
             Err(error) => peer.login_failure = Some(error.to_string()),
+        }
+    }
+
+    /// From now on the peer's frames arrive as responses to [`Question::Pushed`]. It has to be removed when it is lost.
+    pub(super) fn begin_stream(&mut self, id: PeerId, context: &mut PeerContext<'_>) {
+        let peer = self.peers.get_mut(&id).expect("a peer is there");
+        (peer.is_stream, peer.login) = (true, None);
+        if let Stage::Calling { caller, .. } = peer.stage {
+            self.with_caller(caller, context, |caller, context| {
+                caller.begin_stream(context.now)
+            });
+        }
+    }
+
+    /// Sends whole frames on a stream.
+    pub(super) fn send_frames(&mut self, id: PeerId, frames: Bytes, context: &mut PeerContext<'_>) {
+        if let Some(Stage::Calling { caller, .. }) = self.peers.get(&id).map(|peer| peer.stage) {
+            self.with_caller(caller, context, |caller, context| {
+                caller.send_frames(frames, context)
+            });
         }
     }
 
@@ -715,9 +758,13 @@ impl Peers {
                     frame, reservation, ..
                 },
             ) => {
-                peer.resolved.confirm();
-                peer.complained_of.retain(|it| *it != peer.address);
-                let question = peer.asked.pop_front().expect("answers follow questions");
+                let question = if peer.is_stream {
+                    Question::Pushed
+                } else {
+                    peer.resolved.confirm();
+                    peer.complained_of.retain(|it| *it != peer.address);
+                    peer.asked.pop_front().expect("answers follow questions")
+                };
                 self.news.push_back(News::Answer {
                     peer: id,
                     question,
@@ -777,7 +824,9 @@ impl Peers {
         let peer = self.peers.get_mut(&id).expect("a peer is there");
         if peer.foreign.is_some() {
             peer.failure = Some(why.to_owned());
-        } else if !peer.is_watched && !peer.complained_of.contains(&peer.address) {
+        } else if !(peer.is_watched || peer.is_unlogged)
+            && !peer.complained_of.contains(&peer.address)
+        {
             peer.complained_of.push(peer.address.clone());
             self.failures.push((peer.address.clone(), why.to_owned()));
         }

@@ -30,6 +30,9 @@ use std::collections::VecDeque;
 use std::io;
 use std::net::SocketAddr;
 
+/// A stream ends if its peer leaves more bytes unread.
+const STREAM_UNSENT_BYTES_MAX: usize = 8 << 20;
+
 /// What a caller works with during one call: lent by its event loop.
 pub struct CallerContext<'a, T: Task> {
     /// The time.
@@ -95,6 +98,8 @@ pub struct Caller {
     /// In the budget's line.
     parked: bool,
     connect_by_us: u64,
+    /// See [`Caller::begin_stream`].
+    is_stream: bool,
 }
 
 /// A request without an answer.
@@ -134,6 +139,7 @@ impl Caller {
             admitted: None,
             parked: false,
             connect_by_us: now.monotonic_us + settings.connect_us,
+            is_stream: false,
         }
     }
 
@@ -170,6 +176,32 @@ impl Caller {
             Some(link) => link.sender.push(request, Meter::default()),
             None => self.early.push(request),
         }
+        self.proceed(context);
+    }
+
+    /// From now on the peer sends frames without requests. Each is heard as an answer, and has the time of one to arrive.
+    pub(crate) fn begin_stream(&mut self, now: Now) {
+        self.is_stream = true;
+        self.asked.push_back(Asked {
+            correlation: 0,
+            due_us: now.monotonic_us + self.settings.request_timeout_us,
+        });
+    }
+
+    /// Sends whole frames on a stream.
+    pub(crate) fn send_frames<T: Task>(
+        &mut self,
+        frames: Bytes,
+        context: &mut CallerContext<'_, T>,
+    ) {
+        if self.is_over() {
+            return;
+        }
+        let sender = &mut self.link().sender;
+        if sender.unsent_bytes() > STREAM_UNSENT_BYTES_MAX {
+            return self.end(Hangup::AnswerLate, context);
+        }
+        sender.push(Reply::from(frames), Meter::default());
         self.proceed(context);
     }
 
@@ -437,6 +469,24 @@ impl Caller {
         frame: Pieces,
         context: &mut CallerContext<'_, T>,
     ) -> Result<(), Hangup> {
+        let correlation = if self.is_stream {
+            self.count_from(context.now);
+            0
+        } else {
+            self.match_request(&frame)?
+        };
+        let reservation = self.admitted.take();
+        let answer = Heard::Answer {
+            correlation,
+            frame,
+            reservation: reservation.expect("it was admitted"),
+        };
+        context.heard.push((self.id, answer));
+        Ok(())
+    }
+
+    /// Removes the oldest request, which the frame must respond to, and returns its correlation id.
+    fn match_request(&mut self, frame: &Pieces) -> Result<i32, Hangup> {
         let mut number = [0; 4];
         let has_number = frame.len() >= number.len();
         if has_number {
@@ -448,14 +498,7 @@ impl Caller {
             return Err(Hangup::OtherAnswer { due, came });
         };
         self.asked.pop_front();
-        let reservation = self.admitted.take();
-        let answer = Heard::Answer {
-            correlation,
-            frame,
-            reservation: reservation.expect("it was admitted"),
-        };
-        context.heard.push((self.id, answer));
-        Ok(())
+        Ok(correlation)
     }
 
     fn go_on<T: Task>(&mut self, result: Result<(), Hangup>, context: &mut CallerContext<'_, T>) {

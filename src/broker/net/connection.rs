@@ -19,6 +19,7 @@
 //! flight; the request that waits for it has taken over their reservation.)
 
 mod secure;
+mod stream;
 
 use self::secure::PendingLogin;
 use super::budget::{Budget, Reservation};
@@ -40,6 +41,7 @@ use crate::wire::ApiKey;
 use bytes::{Buf, BytesMut};
 use std::io;
 use std::net::SocketAddr;
+use std::num::NonZeroUsize;
 
 /// The APIs that brokers call on each other and on their controller with requests that can be large.
 const CLUSTER_APIS: [ApiKey; 6] = [
@@ -103,6 +105,8 @@ pub struct Connection {
     body: Option<Body>,
     slots: Slots,
     unread: Option<Box<UnreadResponse>>,
+    /// Set on a stream: the most bytes that may wait for its peer.
+    stream_unsent_max: Option<NonZeroUsize>,
     /// In the budget's line.
     parked: bool,
     /// No new requests until it has migrated to another shard.
@@ -152,6 +156,7 @@ impl Connection {
             body: None,
             slots: Slots::default(),
             unread: None,
+            stream_unsent_max: None,
             parked: false,
             is_paused: false,
             held_until_us: None,
@@ -332,7 +337,9 @@ impl Connection {
 
     /// Takes no more requests, answers those it has, then closes.
     pub fn drain<T: Task>(&mut self, why: Disconnect, context: &mut ConnectionContext<'_, T>) {
-        if self.closed.is_none() {
+        if self.is_stream() {
+            self.close(why, context);
+        } else if self.closed.is_none() {
             self.end(why, context);
             self.proceed(context);
         }
@@ -560,7 +567,7 @@ impl Connection {
     /// Reserves the bytes of the next frame, or queues the connection for them.
     #[inline]
     fn reserve(&self, length: usize, budget: &mut Budget) -> Option<Reservation> {
-        if self.is_logging_in() {
+        if self.is_logging_in() || self.is_stream() {
             // A frame that came whole may have queued it already.
             budget.cancel(self.id);
             return Some(Reservation::NOTHING);
@@ -595,8 +602,9 @@ impl Connection {
     fn may_admit(&self) -> bool {
         self.held_until_us.is_none()
             && !self.is_paused
-            && self.slots.len() + self.link.sender.replies() < PIPELINED_REQUESTS_MAX
-            && self.link.sender.unsent_bytes() < UNSENT_BYTES_MAX
+            && (self.slots.len() + self.link.sender.replies() < PIPELINED_REQUESTS_MAX
+                && self.link.sender.unsent_bytes() < UNSENT_BYTES_MAX
+                || self.is_stream())
     }
 
     fn read_more<T: Task>(&mut self, context: &mut ConnectionContext<'_, T>) {
@@ -679,10 +687,16 @@ impl Connection {
         context: &mut ConnectionContext<'_, T>,
     ) {
         context.metrics.counters.frames += 1;
-        let is_produce = is_produce(pieces.len(), |at| pieces.byte_at(at));
+        let slot = if self.is_stream() {
+            context.budget.release(reservation);
+            SlotId(0)
+        } else {
+            let is_produce = is_produce(pieces.len(), |at| pieces.byte_at(at));
+            self.slots.open(reservation, is_produce)
+        };
         context.frames.push(Frame {
             connection: self.id,
-            slot: self.slots.open(reservation, is_produce),
+            slot,
             pieces,
             came_us: self.readable_us,
         });

@@ -114,6 +114,7 @@ mod large_requests;
 mod lifecycle;
 mod migration;
 mod mirrors;
+mod push;
 mod refusals;
 mod requests;
 mod routing;
@@ -401,7 +402,14 @@ impl Worker {
 
     /// Sends the answers that events have brought, those of one connection together.
     pub(crate) fn flush_answers(&mut self, now: Now, out: &mut Outbox) {
-        while !(self.answered.is_empty() && self.woken.is_empty()) {
+        loop {
+            // Followers come first: acknowledgements wait for them.
+            if self.has_push_output() {
+                self.flush_pushes(now, out);
+            }
+            if self.answered.is_empty() && self.woken.is_empty() {
+                return;
+            }
             while let Some(ticket) = self.woken.pop_front() {
                 self.keep_routed(out);
                 self.resume(now, ticket, pending::Event::Moved, out);

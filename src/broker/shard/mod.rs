@@ -42,6 +42,7 @@ mod upkeep;
 pub use control::{
     CLEANED, Checkpoint, Checkpoints, HIGH_WATERMARKS, Known, LOCK, LOG_STARTS, RECOVERY_POINTS,
 };
+pub(crate) use data::push;
 pub(crate) use data::{
     IdLookup, LOG_ENDS_ELSEWHERE, RecordPart, RegisteredIds, SchemaId, conditional_base_offset,
 };

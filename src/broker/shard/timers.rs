@@ -50,6 +50,8 @@ timers! { |shard, now, out|
         shard.control.on_controller_timeout(shard.partitions.env_mut(), now, out);
     "followers": shard.partitions.replica_timers().followers_due_us() =>
         look_after_followers(&mut shard.partitions, now, out);
+    "push heartbeats": shard.partitions.push_links.poll_timeout() => shard.replicator().into_pusher().handle_timeout(now);
+    "pushed log starts": shard.partitions.pushed.starts_due_us => shard.follower().report_log_starts(now);
     "pending writes": shard.partitions.writers.poll_timeout() =>
         for slot in shard.replication.health.check_writes(&mut shard.partitions, now) {
             shard.replication.handovers.cannot_append(&mut shard.partitions, now, slot);

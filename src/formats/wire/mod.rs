@@ -73,6 +73,7 @@ mod error_code;
 mod field;
 mod header;
 pub(crate) mod message;
+pub(crate) mod open_push;
 mod reader;
 mod refusal_texts;
 mod writer;

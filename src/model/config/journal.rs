@@ -1,4 +1,4 @@
-//! The settings by which small batches share work: group commit, staging and lingering.
+//! The settings by which small batches share work: group commit, staging, pushing and lingering.
 
 use super::BrokerConfig;
 use crate::prelude::*;
@@ -25,6 +25,10 @@ pub impl BrokerConfig {
 
     fn staging_min_writes_per_second(&self) -> u64 {
         self.number("millstream.staging.min.writes.per.second")
+    }
+
+    fn is_push_enabled(&self) -> bool {
+        self.value("millstream.replica.push.enable") == Some("true")
     }
 
     /// The longest time for which small batches linger, in microseconds, and the contention that it takes, in percent.

@@ -278,6 +278,8 @@ const MAIN: &[Property] = &[
         .doc("Millstream: the maximum size of each shard's staging journal in a log directory, through which small batches share a write under load; 0 for none."),
     long("millstream.staging.min.writes.per.second").default("500").between(0, 1 << 30)
         .doc("Millstream: a shard stages small batches while that saves it so many writes a second; 0 for always."),
+    boolean("millstream.replica.push.enable").default("true")
+        .doc("Millstream: whether leaders push new records to their in-sync followers. A broker without it fetches, and is fetched from."),
     int("millstream.replica.linger.us").default("2000").between(0, 100_000)
         .doc("Millstream: the longest time for which a leader that competes for its core gathers small batches with acks=all before it appends and replicates them; 0 for never."),
     int("millstream.replica.linger.contention.percent").default("10").between(0, 100)

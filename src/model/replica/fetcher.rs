@@ -25,6 +25,9 @@ const ELECTED_BACKOFF_MS: u32 = 10;
 /// How long the appends of a response hold up the other partitions, in microseconds.
 const APPENDS_WAIT_US: u64 = 500_000;
 
+/// The longest wait of a fetch beside pushed partitions, in ms: one that returns to the session needs the next request.
+const WAIT_BESIDE_PUSH_MS: i32 = 25;
+
 /// How long a partition waits for the state with which it restarts after a remote segment, in microseconds.
 const TIER_WAIT_US: u64 = 30_000_000;
 
@@ -182,6 +185,8 @@ struct Followed {
     is_copying: bool,
     /// It has tried to skip the records in the remote tier, under this leader and since its last pause for that.
     has_tried_tier: bool,
+    /// The leader has accepted its last fetch, and nothing has gone wrong since.
+    is_accepted: bool,
     /// Errors one after the other.
     failures: u32,
     /// When it last got records, beside others: those that waited longest are named first.
@@ -196,6 +201,8 @@ enum Phase {
     Appending,
     /// Its append has exceeded [`APPENDS_WAIT_US`], and the other partitions fetch without it.
     AppendingLate,
+    /// The leader pushes its records. That ends like an append.
+    Pushed,
     /// Its log is being cut or begun anew.
     Moving,
     /// The leader is asked where its log begins and ends.
@@ -208,7 +215,10 @@ enum Phase {
 
 impl Phase {
     fn is_appending(self) -> bool {
-        matches!(self, Phase::Appending | Phase::AppendingLate)
+        matches!(
+            self,
+            Phase::Appending | Phase::AppendingLate | Phase::Pushed
+        )
     }
 }
 
@@ -220,6 +230,7 @@ struct Agenda {
     timers: SortedSet<(u64, PartitionId)>,
     fetching: usize,
     appending: usize,
+    pushed: usize,
     turns: u64,
 }
 
@@ -237,11 +248,13 @@ impl Agenda {
                 self.appending += 1;
                 return;
             }
+            Phase::Pushed => self.pushed += 1,
             Phase::Waiting(until) => {
                 self.timers.insert((until, id));
             }
             Phase::AppendingLate | Phase::Moving | Phase::AsksOffsets | Phase::Aside => {}
         }
+        followed.is_accepted = false;
         self.forget(id, followed);
     }
 
@@ -249,6 +262,7 @@ impl Agenda {
         match phase {
             Phase::Fetching => self.fetching -= 1,
             Phase::Appending => self.appending -= 1,
+            Phase::Pushed => self.pushed -= 1,
             Phase::Waiting(until) => {
                 self.timers.remove(&(until, id));
             }
@@ -313,6 +327,7 @@ impl Fetcher {
             queued: false,
             is_copying: false,
             has_tried_tier: false,
+            is_accepted: false,
             failures: 0,
             turn: 0,
         };
@@ -412,7 +427,10 @@ impl Fetcher {
             session_epoch: self.session_epoch,
             partitions,
             forgotten,
-            wait_ms_max: self.config.wait_ms_max,
+            wait_ms_max: match self.agenda.pushed {
+                0 => self.config.wait_ms_max,
+                _ => self.config.wait_ms_max.min(WAIT_BESIDE_PUSH_MS),
+            },
             bytes_min: self.config.bytes_min,
             bytes_max: self.config.bytes_max,
         })
@@ -681,6 +699,26 @@ pub impl Fetcher {
         self.partitions.contains_key(&id)
     }
 
+    /// Whether a request is due, whose partitions [`FetcherExt::hand_over`] may take.
+    fn may_hand_over(&self, now: Now) -> bool {
+        self.may_ask(now) && self.agenda.fetching > 0
+    }
+
+    /// Offers `join` the partitions that have all committed records. Those that it takes are pushed, and not fetched until
+    /// [`Fetcher::appended`] or [`Fetcher::moved`].
+    fn hand_over(&mut self, join: &mut dyn FnMut(FetchPartition) -> bool) {
+        for (id, followed) in self.partitions.iter_mut() {
+            if followed.phase == Phase::Fetching
+                && followed.is_accepted
+                && followed.position.end >= followed.leader.high_watermark
+                && join(followed.ask(*id, &self.config))
+            {
+                followed.is_copying = false;
+                self.agenda.enter(*id, followed, Phase::Pushed);
+            }
+        }
+    }
+
     /// [`Fetcher::append_failed`], which also returns the log's new marks: retention, which makes room for the next
     /// append, stops at the high watermark.
     fn append_failed_with_marks(
@@ -864,6 +902,7 @@ impl Followed {
             high_watermark: answer.high_watermark,
             log_start: answer.log_start,
         };
+        self.is_accepted = true;
         self.is_copying =
             (self.is_copying || is_empty) && self.position.end < answer.high_watermark;
         if answer.has_records {

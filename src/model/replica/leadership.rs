@@ -215,6 +215,8 @@ struct Follower {
     caught_up_us: Option<u64>,
     /// Its last fetch, and where the leader's log ended then.
     last_fetch: Option<(u64, Offset)>,
+    /// An earlier time and end of the leader's log, which its confirmations have not reached yet.
+    milestone: (u64, Offset),
     /// Since when it has been asking for the same records again, in microseconds.
     stuck_since_us: Option<u64>,
     /// The fetch session in which it last read the partition.
@@ -241,6 +243,7 @@ impl Follower {
             log_start: Offset::UNKNOWN,
             caught_up_us: None,
             last_fetch: None,
+            milestone: (0, Offset::UNKNOWN),
             stuck_since_us: None,
             session: None,
             refused_until_us: 0,
@@ -768,6 +771,34 @@ pub impl Leadership {
         {
             follower.session = Some(session.clone());
         }
+    }
+
+    /// Whether the follower is in the ISR, and registered with that broker epoch.
+    fn is_in_sync(&self, id: NodeId, broker_epoch: i64) -> bool {
+        let mut followers = self.followers.iter().flat_map(|it| &it.all);
+        followers.any(|it| it.id == id && it.in_sync && it.registered == Some(broker_epoch))
+    }
+
+    /// [`Leadership::fetched`] for a follower that confirms pushed records.
+    ///
+    /// With several frames in flight, no confirmation reaches the end that the log had at the previous one, which is how a
+    /// fetch proves that it keeps up. So the lag counts from the time of the last milestone that the follower has reached.
+    #[inline]
+    fn confirmed(&mut self, now: Now, position: FollowerFetch) -> Result<Offset, FetchRefusal> {
+        let followers = self
+            .followers
+            .as_deref_mut()
+            .map_or(&mut [][..], |it| &mut it.all);
+        if let Some(follower) = followers.iter_mut().find(|it| it.id == position.follower) {
+            // A confirmation of only the log start offset is no repeated fetch.
+            follower.last_fetch = None;
+            let (at_us, end) = follower.milestone;
+            if position.offset >= end {
+                follower.caught_up_us = follower.caught_up_us.map(|us| us.max(at_us));
+                follower.milestone = (now.monotonic_us, self.end);
+            }
+        }
+        self.fetched(now, position)
     }
 
     /// Whether ISR changes wait for the outcome of a resignation.

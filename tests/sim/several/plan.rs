@@ -545,6 +545,14 @@ fn settings(plan: &Plan, random: &mut Random) -> Settings {
     if plan.voters > 0 && random.one_in(4) {
         settings.push(("controller.quorum.auto.join.enable", "true".into()));
     }
+    let push = &mut Random::new(plan.seed).fork("push");
+    if push.one_in(5) {
+        settings.push(("millstream.replica.push.enable", "false".into()));
+    } else if push.one_in(3) && plan.theme != Theme::SickMachines {
+        // A window that fills, so that partitions keep returning to Fetch.
+        let bytes = push.magnitude(1 << 10, 1 << 16);
+        settings.push(("replica.fetch.response.max.bytes", bytes.to_string()));
+    }
     if plan.has_acls {
         let authorizer = "org.apache.kafka.metadata.authorizer.StandardAuthorizer";
         settings.extend([

@@ -2,7 +2,7 @@
 
 use super::faults::{Fault, Symptom};
 use super::plan::{Plan, Theme};
-use super::run;
+use super::{durable, run};
 use crate::runs::{catch_all, mutation_of_the_environment};
 use millstream::internal::Bug::{self, Released};
 use millstream::mutation::Mutation;
@@ -126,6 +126,13 @@ const REPLICATION: &[Search] = &[
     .among(has_single_controller),
 ];
 
+const PUSH: &[Search] = &[
+    search(Bug::UnconfirmedPushCommitted, Theme::Machines, 0),
+    search(Bug::PushEndedSilently, Theme::Machines, 0),
+    search(Bug::DeposedLeaderPushes, Theme::Machines, 0),
+    search(Bug::PushConfirmedBeforeSync, Theme::Disks, 0).drawn_by(durable::plan),
+];
+
 const HEALTH: &[Search] = &[
     search(Bug::TailNotSalvaged, Theme::FlippedBits, 4474).with_harm("intact"),
     search(Bug::DeadMachineAwaited, Theme::SickMachines, 1805)
@@ -203,7 +210,7 @@ fn tiered(seed: u64) -> Plan {
 
 /// The bug that `SIM_MUTATION` names.
 pub fn chosen_bug() -> Option<Bug> {
-    let searches = [REPLICATION, HEALTH, QUORUM, BALANCER, TIERS].concat();
+    let searches = [REPLICATION, PUSH, HEALTH, QUORUM, BALANCER, TIERS].concat();
     mutation_of_the_environment(&searches.iter().map(|search| search.bug).collect::<Vec<_>>())
 }
 
@@ -287,6 +294,11 @@ fn has_clock_ahead(plan: &Plan) -> bool {
 #[test]
 fn each_planted_bug_of_replication_is_caught() {
     REPLICATION.iter().for_each(|search| search.catch(true));
+}
+
+#[test]
+fn each_planted_bug_of_push_replication_is_caught() {
+    PUSH.iter().for_each(|search| search.catch(true));
 }
 
 #[test]

@@ -118,6 +118,9 @@ impl Worker {
             self.timers.remove(&(timer, id));
         }
         self.large_requests.connection_closed(id);
+        if let Some(link) = live.session.push.as_ref().and_then(|push| push.link) {
+            self.shard.replicator().into_pusher().close(link);
+        }
         for ticket in std::mem::take(&mut live.tickets) {
             let request = self
                 .pending

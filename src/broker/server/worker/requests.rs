@@ -24,6 +24,9 @@ impl Worker {
         if !live.connection.awaits(slot) {
             return;
         }
+        if live.connection.is_stream() {
+            return self.on_push_frame(now, frame, out);
+        }
         // Other nodes' requests to the controller are limited where they come from.
         let mut waiting_bytes = None;
         if frame.pieces.len() >= cost::LARGE_REQUEST_BYTES
@@ -402,7 +405,9 @@ impl Worker {
         if !std::mem::replace(&mut live.is_answered, true) {
             self.answered.push(id);
         }
-        if live.session.affinity.is_due(now) {
+        if live.session.push.is_some() {
+            live.become_push_link(self.shard.id());
+        } else if live.session.affinity.is_due(now) {
             self.review_affinity(now, id);
         }
     }

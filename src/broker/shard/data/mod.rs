@@ -23,6 +23,7 @@ pub(crate) use leader_channel::{
 };
 pub(crate) use leadership::Leadership;
 pub(crate) use partition::{AttachedCoordinator, Partition};
+pub(crate) use partitions::push;
 pub(crate) use partitions::{
     FirstSequences, FlushCompletions, JOURNAL_SLOT, Journals, Partitions, WRITE_CHECK_US,
 };

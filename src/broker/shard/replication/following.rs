@@ -5,6 +5,7 @@ use crate::io::Pieces;
 use crate::log::{Cut, Misplaced};
 use crate::mail::{Outbox, ReplicaNews};
 use crate::metrics::Replicated;
+use crate::mutation::bug::Bug;
 use crate::prelude::*;
 use crate::replica::{EpochEnd, Marks, Position};
 use crate::shard::data::{Leadership, Partitions};
@@ -15,8 +16,16 @@ use crate::types::{LeaderEpoch, Now, Offset, PartitionId};
 use std::ops::Range;
 
 /// A follower's log has gone on. Its leader is asked for more when nothing is on its way into it, nor onto the
-/// disk where `flush.messages` demands that: the next fetch confirms these records.
+/// disk where `flush.messages` demands that: the next fetch confirms these records. A pushed replica confirms at once.
 pub(crate) fn follower_appended(partitions: &mut Partitions, slot: u32) {
+    let log = partitions.slot(slot).store.log();
+    let confirmed = match Bug::PushConfirmedBeforeSync.is_planted() {
+        true => log.log_end(),
+        false => log.replica_end(),
+    };
+    if partitions.pushed.confirm(slot, confirmed) {
+        return;
+    }
     let partition = partitions.slot(slot);
     let log = partition.store.log();
     let follows = matches!(partition.leadership, Leadership::Following { .. });
@@ -29,6 +38,7 @@ pub(crate) fn follower_appended(partitions: &mut Partitions, slot: u32) {
             end, last_epoch, ..
         } = position(log);
         let id = partition.id;
+        partitions.pushed.forget(id);
         partitions
             .env_mut()
             .replica_news
@@ -42,6 +52,10 @@ pub(crate) fn follower_appended(partitions: &mut Partitions, slot: u32) {
 
 /// What was fetched is not in the log.
 pub(crate) fn follower_failed(partitions: &mut Partitions, slot: u32) {
+    // Earlier pushed records may still wait for their sync, so the replica cannot fetch from its log end yet.
+    if partitions.pushed.get(slot).is_some() {
+        return Follower { partitions }.return_to_fetch(slot);
+    }
     let partition = partitions.slot(slot);
     if !partition.leadership.leads() {
         let id = partition.id;
@@ -54,6 +68,7 @@ pub(crate) fn follower_moved(partitions: &mut Partitions, slot: u32) {
     let partition = partitions.slot(slot);
     let position = position(partition.store.log());
     let id = partition.id;
+    partitions.pushed.forget(id);
     partitions
         .env_mut()
         .replica_news

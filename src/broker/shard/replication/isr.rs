@@ -4,6 +4,7 @@ use super::silence::check_silence;
 use crate::mail::Outbox;
 use crate::metadata::{self, Image};
 use crate::replica::LeadershipConfig;
+use crate::shard::data::push::Pusher;
 use crate::shard::data::{Leadership, Partitions};
 use crate::types::Now;
 
@@ -29,6 +30,7 @@ pub(super) fn take_followers(
         partitions.metrics_mut().in_sync_sets_changed(changes);
         // A follower may have been removed or registered again, and a consumer may have a nearer replica.
         partitions.invalidate_subscriptions(slot, out);
+        Pusher(partitions).review_followers(slot);
         partitions.commit(now, slot, out);
         partitions.want_change(now, slot);
     }

@@ -16,6 +16,7 @@ mod handovers;
 mod health;
 mod isr;
 mod mirrored;
+mod pushed;
 mod recopy;
 mod restore;
 mod roles;
@@ -34,6 +35,7 @@ use crate::log::{Cut, LogSeed};
 use crate::mail::Outbox;
 use crate::shard::coordinators::Coordinators;
 use crate::shard::data::Partitions;
+use crate::shard::data::push::Pusher;
 use crate::shard::integrity::IntegrityService;
 use crate::shard::tiers::Tiers;
 use crate::shard::upkeep::Cleaner;
@@ -104,7 +106,13 @@ pub(crate) enum FinishedJob {
     },
 }
 
-impl Replicator<'_> {
+impl<'a> Replicator<'a> {
+    /// The leader's side of push replication.
+    #[inline(always)]
+    pub(crate) fn into_pusher(self) -> Pusher<'a> {
+        Pusher(self.partitions)
+    }
+
     pub(super) fn on_job(&mut self, now: Now, job: FinishedJob, out: &mut Outbox) -> Option<Step> {
         match job {
             FinishedJob::Reopen { slot, cut, loaded } => self.reopened(slot, cut, *loaded, out),

@@ -31,6 +31,17 @@ impl Shard {
                 "Voters of the metadata quorum." => shard.control.voter.as_ref()?.voter().voters().count() as u64;
         }
 
+        /// Replicas here that their leaders [push](clusters.md#push-replication) to, how often one has returned to fetching,
+        /// and the frames that this broker has pushed
+        Replication {
+            Gauge millstream_pushed_replicas
+                "Follower replicas whose leaders push records to them." => shard.partitions.pushed.count();
+            Counter millstream_push_fallbacks_total
+                "Times that a pushed replica has returned to fetching." => shard.partitions.pushed.fallbacks;
+            Counter millstream_push_frames_total
+                "Frames pushed to followers, including heartbeats." => shard.partitions.push_links.frames_sent;
+        }
+
         /// Bytes scrubbed, segments that could not be read for it, and repaired ranges
         Disk {
             Counter millstream_scrubbed_bytes_total

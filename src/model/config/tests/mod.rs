@@ -984,6 +984,7 @@ fn a_broker_is_described_as_kafka_describes_it_but_for_our_defaults() {
             "millstream.remote.condemned.retention.ms",
             "millstream.replica.linger.contention.percent",
             "millstream.replica.linger.us",
+            "millstream.replica.push.enable",
             "millstream.retention.clock",
             "millstream.schema.registry.compatibility.level",
             "millstream.schema.registry.listener",

@@ -639,3 +639,19 @@ fn silent_follower_leaves_the_isr_early_only_if_it_holds_records_up_and_can_be_s
         assert_eq!(isr, leaves.then(|| vec![(0, 100), (2, 102)]));
     }
 }
+
+#[test]
+fn pushed_follower_stays_in_sync_while_its_confirmations_trail_by_less_than_the_lag() {
+    for (delay_ms, leaves) in [(300, false), (1_500, true)] {
+        let mut leader = lead(&partition(&[0, 1]), 0, 0);
+        let has_left = (1..10_000).any(|ms| {
+            let now = at_ms(ms as u64);
+            leader.appended(now, Offset(ms));
+            leader
+                .confirmed(now, fetch(1, (ms - delay_ms).max(0)))
+                .unwrap();
+            leader.change_wanted(now).is_some()
+        });
+        assert_eq!(has_left, leaves, "{delay_ms} ms");
+    }
+}

@@ -63,7 +63,10 @@ impl Partitions {
                 self.responses.acknowledge(ack, error, out);
             },
         );
-        if !partition.watchers.is_empty() || self.subscriptions.has_any(slot) {
+        if !partition.watchers.is_empty()
+            || self.subscriptions.has_any(slot)
+            || self.push_links.has_any(slot)
+        {
             self.wake_readers(slot, out);
         }
     }

@@ -10,6 +10,7 @@ mod linger;
 mod markers;
 mod prefetch;
 mod produce;
+pub(crate) mod push;
 mod rejections;
 mod repair;
 mod roster;
@@ -36,6 +37,7 @@ use super::replica_timers::ReplicaTimers;
 use super::responses::Responses;
 use crate::io::{Crc32c, File, Outcome};
 use crate::job::JobOutput;
+use crate::limits::COPIED_APPEND_BYTES_MAX;
 use crate::mail::Outbox;
 use crate::metrics::Logs;
 use crate::shard_env::ShardEnv;
@@ -46,10 +48,12 @@ use crate::wire::ErrorCode;
 use activities::Claims;
 use flush::Flushes;
 use linger::Linger;
+use push::{PushLinks, PushedReplicas};
 use roster::Roster;
 use schema_ids::SchemaIds;
 use staging::Staging;
 use std::io;
+use std::sync::Arc;
 use switch::Switches;
 use verification::Verifications;
 use writers::Writers;
@@ -90,6 +94,9 @@ pub(crate) struct Partitions {
     leader_channel: LeaderChannel,
     watches: Watches,
     subscriptions: Subscriptions,
+    /// Push replication as a leader, and as a follower.
+    pub(crate) push_links: PushLinks,
+    pub(crate) pushed: PushedReplicas,
     replica_timers: ReplicaTimers,
     /// Partitions that have a new corrupt range, or still have one after a repair.
     wanted_repairs: Vec<PartitionId>,
@@ -124,6 +131,8 @@ impl Partitions {
             leader_channel: LeaderChannel::default(),
             watches: Watches::default(),
             subscriptions: Subscriptions::default(),
+            push_links: PushLinks::default(),
+            pushed: PushedReplicas::default(),
             replica_timers: ReplicaTimers::default(),
             wanted_repairs: Vec::new(),
             metrics: Logs::default(),
@@ -220,6 +229,7 @@ impl Partitions {
 
     pub(crate) fn remove(&mut self, slot: u32) -> Partition {
         let partition = self.slots[slot as usize].take().expect("a slot in use");
+        self.pushed.forget(partition.id);
         self.metrics.forget(partition.traffic);
         self.free_slots.push(slot);
         partition
@@ -228,6 +238,9 @@ impl Partitions {
     /// Takes all partitions out, at the end of a shutdown.
     pub(crate) fn drain(&mut self) -> impl Iterator<Item = Partition> + use<> {
         self.roster.clear();
+        for partition in self.slots.iter().flatten() {
+            self.pushed.forget(partition.id);
+        }
         std::mem::take(&mut self.slots).into_iter().flatten()
     }
 
@@ -450,11 +463,13 @@ impl Partitions {
         } = &outcome
         {
             self.metrics.appended(*took_ns);
-            if self.subscriptions.has_any(slot)
+            if (self.subscriptions.has_any(slot) || self.push_links.has_any(slot))
                 && let Ok(written) = result
+                && pieces.len() <= COPIED_APPEND_BYTES_MAX
+                && let Some(copy) = partition.store.copy_append(pieces, *written).map(Arc::new)
             {
-                self.subscriptions
-                    .share_append(slot, partition, pieces, *written);
+                self.subscriptions.share_append(slot, &copy);
+                self.push_links.share_append(slot, &copy);
             }
         }
         let event = partition

@@ -1,6 +1,6 @@
-//! The readers that wait at a partition: long polls and fetch sessions.
+//! The readers that wait at a partition: long polls, fetch sessions and push links.
 
-use super::Partitions;
+use super::{Partitions, occupied};
 use crate::log::Isolation;
 use crate::mail::{Outbox, ReadPart, ReadResult, Seen, SessionFeed};
 use crate::mutation::{Mutation, planted};
@@ -84,6 +84,11 @@ impl Partitions {
             let partition = self.slots[slot as usize].as_mut().expect("a slot in use");
             self.subscriptions.publish_changes(slot, partition, out);
         }
+        if self.push_links.has_any(slot) {
+            let follows_commits = self.follows_commits(Isolation::Replica);
+            let store = &occupied(&mut self.slots, slot).store;
+            self.push_links.on_change(slot, store, follows_commits);
+        }
         self.watches.wake_satisfied(&mut self.slots, slot, out);
     }
 
@@ -96,12 +101,14 @@ impl Partitions {
         if self.watches.downloading.remove(&id)
             && let Some(slot) = self.slot_of(id)
         {
-            self.wake_watchers(slot, out);
+            self.subscriptions.invalidate(slot, out);
+            self.watches.wake_all(&mut self.slots, slot, out);
         }
     }
 
-    /// Wakes every long poll and fetch session on a partition that goes away or changes its leader epoch.
+    /// Wakes every long poll and fetch session on a partition that goes away or changes its leader epoch, and ends its pushes.
     pub(crate) fn wake_watchers(&mut self, slot: u32, out: &mut Outbox) {
+        self.push_links.end_for(slot, |_, _| true);
         self.subscriptions.invalidate(slot, out);
         self.watches.wake_all(&mut self.slots, slot, out);
     }

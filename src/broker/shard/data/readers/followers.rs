@@ -82,6 +82,23 @@ impl Readers {
     }
 }
 
+/// Checks and records a follower's position without a read. Returns the partition's slot if a fetch would succeed.
+pub(crate) fn check_follower(
+    partitions: &mut Partitions,
+    now: Now,
+    follower: (NodeId, i64),
+    part: &ReplicaPart,
+    out: &mut Outbox,
+) -> Option<u32> {
+    let fetcher = Fetcher {
+        now,
+        follower,
+        renewed: None,
+    };
+    let (slot, _) = hear_follower(partitions, &fetcher, part, out).ok()?;
+    Some(slot)
+}
+
 /// Compares a follower's position with the log here, and notes it. Returns the slot, and whether the fetch is a repeat.
 fn hear_follower(
     partitions: &mut Partitions,
@@ -157,6 +174,8 @@ fn hear_follower(
         Err(refusal) => return Err(refused(ErrorCode(refusal.code()))),
     }
     let is_repeated = leadership.followers_stuck_at(part.offset, now.monotonic_us) > 0;
+    // Whichever of the two is outdated, the follower then reports its position with a fetch.
+    partitions.push_links.end_for(slot, |id, _| id == follower);
     if let Some(feed) = fetcher.renewed {
         partitions.pause_subscription(slot, feed);
     }

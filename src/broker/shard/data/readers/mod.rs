@@ -13,6 +13,7 @@ mod unconfirmed;
 mod watches;
 
 pub(crate) use fetch::{LookUp, To};
+pub(super) use followers::check_follower;
 pub(crate) use remote::{REMOTE_TIER, StoredLog, may_repair_from_remote};
 pub(super) use subscriptions::Subscriptions;
 pub(super) use watches::{Watch, Watcher, Watches, wake};

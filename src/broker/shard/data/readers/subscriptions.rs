@@ -12,8 +12,7 @@
 
 use super::results::{offsets_of, read_slice_at};
 use super::watches::wake;
-use crate::io::{AppendedBytes, Pieces};
-use crate::limits::COPIED_APPEND_BYTES_MAX;
+use crate::io::AppendedBytes;
 use crate::log::{Isolation, ReadEnd};
 use crate::mail::{
     LogOffsets, Outbox, PartitionChange, ReadPart, ReadResult, Replicas, SessionFeed,
@@ -129,20 +128,9 @@ impl Subscriptions {
 
     /// Gives a partition's subscriptions a copy of the append that a write has completed, before the store takes it.
     #[inline(never)]
-    pub(crate) fn share_append(
-        &mut self,
-        slot: u32,
-        partition: &mut Partition,
-        pieces: &Pieces,
-        written: usize,
-    ) {
-        if pieces.len() <= COPIED_APPEND_BYTES_MAX
-            && let Some(copy) = partition.store.copy_append(pieces, written)
-        {
-            let copy = Arc::new(copy);
-            for subscription in &mut self.0[slot as usize] {
-                subscription.appended = Some(copy.clone());
-            }
+    pub(crate) fn share_append(&mut self, slot: u32, copy: &Arc<AppendedBytes>) {
+        for subscription in self.0.get_mut(slot as usize).into_iter().flatten() {
+            subscription.appended = Some(copy.clone());
         }
     }
 

@@ -1,0 +1,372 @@
+//! A shard's push links to one leader (`shard/data/partitions/push`): whether the leader offers them, their connections,
+//! and when a partition leaves the fetch session for one.
+//!
+//! A link reaches one shard of the leader. A partition tries the first link, and a refusal names the shard that owns it.
+
+use super::{Followers, Led};
+use crate::cluster::Question;
+use crate::cluster::peers::{PeerContext, PeerId, Peers};
+use crate::io::Pieces;
+use crate::prelude::*;
+use crate::shard::Shard;
+use crate::shard::push::{LeaderMessage, MalformedFrame};
+use crate::sorted::SortedMap;
+use crate::types::{PartitionId, ShardId};
+use crate::wire::{ApiVersionsRequest, ApiVersionsResponse, Body, ErrorCode, decode_response};
+use millstream_formats::internal::{OpenPushRequest, OpenPushResponse, REPLICA_SOFTWARE_NAME};
+
+const API_VERSIONS: i16 = 3;
+const OPEN_PUSH: i16 = 0;
+
+/// Partitions on further shards of the leader are fetched.
+const LINKS_MAX: usize = 8;
+/// The fetch session is searched for partitions that have caught up at most this often, and this many join at a time.
+const SEARCH_INTERVAL_US: u64 = 50_000;
+const JOINS_MAX: usize = 1024;
+/// The least time between two joins of a partition. It doubles while its pushes keep ending early.
+const JOIN_BACKOFF_US: (u64, u64) = (100_000, 12_800_000);
+/// The pause after a link has failed.
+const OPEN_BACKOFF_US: u64 = 1_000_000;
+/// A link without partitions is closed after this time.
+const UNUSED_US: u64 = 30_000_000;
+/// The fetch connection is idle while everything is pushed. ApiVersions at this interval keeps it open.
+const KEEP_ALIVE_US: u64 = 10_000_000;
+
+#[derive(Default)]
+pub(super) struct PushLinks {
+    is_offered: bool,
+    /// When ApiVersions is sent next on the fetch connection.
+    versions_due_us: u64,
+    links: Vec<Link>,
+    /// The connection that is to become a link, and the partition whose shard it is for.
+    opening: Option<(PeerId, PartitionId)>,
+    open_after_us: u64,
+    search_after_us: u64,
+    attempts: SortedMap<PartitionId, Attempts>,
+}
+
+struct Link {
+    peer: PeerId,
+    id: u32,
+    /// The leader's.
+    shard: ShardId,
+    used_us: u64,
+}
+
+/// The earlier joins of a partition.
+#[derive(Default)]
+struct Attempts {
+    /// The leader's shard that owns it, if that is known.
+    owner: Option<ShardId>,
+    join_after_us: u64,
+    backoff_us: u64,
+}
+
+impl PushLinks {
+    pub(super) fn forget(&mut self, id: PartitionId) {
+        self.attempts.remove(&id);
+    }
+
+    /// The fetch connection is new, and so may be the leader's version.
+    pub(super) fn forget_versions(&mut self) {
+        (self.is_offered, self.versions_due_us) = (false, 0);
+    }
+
+    /// Closes the links that `should_close` selects. Their partitions return to the fetch session.
+    fn close(
+        &mut self,
+        should_close: impl Fn(PeerId) -> bool,
+        shard: &mut Shard,
+        peers: &mut Peers,
+        context: &mut PeerContext<'_>,
+    ) {
+        let opening = self.opening.take_if(|(peer, _)| should_close(*peer));
+        let links = self.links.extract_if(.., |link| should_close(link.peer));
+        let closed = links.map(|link| {
+            shard.follower().close_link(link.id);
+            link.peer
+        });
+        for peer in closed.chain(opening.map(|(peer, _)| peer)) {
+            peers.remove(peer, context);
+            self.open_after_us = context.now.monotonic_us + OPEN_BACKOFF_US;
+        }
+    }
+
+    pub(super) fn close_all(
+        &mut self,
+        shard: &mut Shard,
+        peers: &mut Peers,
+        context: &mut PeerContext<'_>,
+    ) {
+        self.close(|_| true, shard, peers, context);
+    }
+
+    /// Handles a frame of the link at that index.
+    #[inline]
+    fn on_frame(
+        &mut self,
+        index: usize,
+        mut frame: Pieces,
+        shard: &mut Shard,
+        context: &mut PeerContext<'_>,
+    ) -> Result<Handled, MalformedFrame> {
+        let (link, now) = (&mut self.links[index], context.now);
+        let mut follower = shard.follower();
+        let mut handled = Handled::Records;
+        while !frame.is_empty() {
+            match LeaderMessage::read(&mut frame)? {
+                LeaderMessage::Records(handle, header) => {
+                    let records = frame.split_to(header.bytes as usize);
+                    follower.append_pushed(now, (link.id, handle), &header, records, context.out);
+                }
+                LeaderMessage::Joined(handle, slot) => {
+                    follower.pushed().on_joined(link.id, handle, slot);
+                }
+                LeaderMessage::End(handle, owner) => {
+                    // The connection has not reached the shard that it was opened for.
+                    if owner == Some(link.shard) {
+                        return Ok(Handled::Obsolete);
+                    }
+                    if let (Some(id), Some(_)) = (follower.on_push_ended(link.id, handle), owner) {
+                        self.attempts.entry(id).or_default().owner = owner;
+                    }
+                }
+                LeaderMessage::Heartbeat => {
+                    if !follower.pushed().is_unused(link.id) {
+                        link.used_us = now.monotonic_us;
+                    } else if link.used_us + UNUSED_US <= now.monotonic_us {
+                        return Ok(Handled::Obsolete);
+                    }
+                    follower.pushed().send_heartbeat(link.id);
+                    handled = Handled::Heartbeat;
+                }
+            }
+        }
+        Ok(handled)
+    }
+}
+
+/// What a frame has meant for its link.
+enum Handled {
+    Records,
+    Heartbeat,
+    /// The link is of no further use.
+    Obsolete,
+}
+
+impl Led {
+    /// Moves the partitions that have caught up to links. The fetch connection has no request in flight.
+    #[inline]
+    pub(super) fn switch_to_push(
+        &mut self,
+        broker_epoch: i64,
+        shard: &mut Shard,
+        peers: &mut Peers,
+        context: &mut PeerContext<'_>,
+    ) {
+        let now_us = context.now.monotonic_us;
+        if self.push.versions_due_us <= now_us {
+            self.push.versions_due_us = u64::MAX;
+            let request = ApiVersionsRequest {
+                client_software_name: REPLICA_SOFTWARE_NAME.into(),
+                client_software_version: env!("CARGO_PKG_VERSION").into(),
+                ..Default::default()
+            };
+            peers.ask(
+                self.peer,
+                API_VERSIONS,
+                &request,
+                Question::PushVersions,
+                context,
+            );
+        }
+        // Pending news are about the partitions as they were in the fetch session.
+        if self.push.is_offered
+            && self.push.search_after_us <= now_us
+            && self.fetcher.may_hand_over(context.now)
+            && !shard.has_replica_news()
+        {
+            self.push.search_after_us = now_us + SEARCH_INTERVAL_US;
+            self.join_links(broker_epoch, shard, peers, context);
+        }
+    }
+
+    #[cold]
+    fn join_links(
+        &mut self,
+        broker_epoch: i64,
+        shard: &mut Shard,
+        peers: &mut Peers,
+        context: &mut PeerContext<'_>,
+    ) {
+        let (push, now_us) = (&mut self.push, context.now.monotonic_us);
+        let (mut joins, mut unlinked) = (0, None);
+        self.fetcher.hand_over(&mut |fetch| {
+            if joins == JOINS_MAX || !shard.replicas().may_join(&fetch) {
+                return false;
+            }
+            let attempts = push.attempts.entry(fetch.id).or_default();
+            let reaches = |link: &&Link| attempts.owner.is_none_or(|owner| owner == link.shard);
+            let Some(link) = push.links.iter().find(reaches) else {
+                unlinked.get_or_insert(fetch.id);
+                return false;
+            };
+            if now_us < attempts.join_after_us {
+                return false;
+            }
+            let (least, most) = JOIN_BACKOFF_US;
+            let has_ended_early = now_us < attempts.join_after_us + most;
+            let backoff_us = if has_ended_early {
+                2 * attempts.backoff_us
+            } else {
+                0
+            };
+            attempts.backoff_us = backoff_us.clamp(least, most);
+            attempts.join_after_us = now_us + attempts.backoff_us;
+            shard.follower().join(link.id, fetch, broker_epoch);
+            joins += 1;
+            true
+        });
+        if let Some(id) = unlinked
+            && push.opening.is_none()
+            && push.links.len() < LINKS_MAX
+            && push.open_after_us <= now_us
+        {
+            // The fetch connection logs why a leader cannot be reached.
+            let address = peers.address(self.peer).clone();
+            push.opening = Some((peers.add_unlogged(address, context), id));
+        }
+    }
+}
+
+impl Followers {
+    /// Handles a leader's ApiVersions response.
+    pub(in crate::cluster) fn on_push_versions(
+        &mut self,
+        peer: PeerId,
+        frame: &Pieces,
+        shard: &Shard,
+        context: &PeerContext<'_>,
+    ) {
+        let Some(led) = self.led_by(peer) else {
+            return;
+        };
+        let response = decode_response::<ApiVersionsResponse<'_>>(frame.chunks(), API_VERSIONS);
+        led.push.is_offered = response.is_ok_and(|(_, response)| {
+            let mut apis = response.api_keys.iter();
+            apis.any(|api| (api.api_key, api.min_version) == (OpenPushRequest::KEY.0, OPEN_PUSH))
+        });
+        if led.push.is_offered {
+            let idle_ms = shard.config().connections_idle_ms_max.unwrap_or(u64::MAX);
+            let interval_us =
+                (idle_ms.saturating_mul(1000) / 2).clamp(SEARCH_INTERVAL_US, KEEP_ALIVE_US);
+            led.push.versions_due_us = context.now.monotonic_us + interval_us;
+        }
+    }
+
+    fn opening(&mut self, peer: PeerId) -> Option<(&mut PushLinks, PartitionId)> {
+        self.leaders.values_mut().find_map(|led| {
+            let (_, id) = led.push.opening.filter(|(opening, _)| *opening == peer)?;
+            Some((&mut led.push, id))
+        })
+    }
+
+    /// Sends OpenPush if the new connection is to become a link.
+    pub(in crate::cluster) fn on_connected(
+        &mut self,
+        peer: PeerId,
+        peers: &mut Peers,
+        context: &mut PeerContext<'_>,
+    ) {
+        if let Some(led) = self.led_by(peer) {
+            led.push.forget_versions();
+        } else if let Some((_, id)) = self.opening(peer)
+            && peers.is_connected(peer)
+        {
+            let request = OpenPushRequest {
+                cluster_id: self.cluster_id.as_deref().map(Into::into),
+                replica_id: self.node.0,
+                topic_id: id.topic,
+                partition: id.index.0,
+                window_bytes: self.config.bytes_max,
+                heartbeat_ms: self.config.wait_ms_max,
+            };
+            peers.ask(peer, OPEN_PUSH, &request, Question::OpenPush, context);
+        }
+    }
+
+    /// Handles an OpenPush response.
+    pub(in crate::cluster) fn on_push_opened(
+        &mut self,
+        peer: PeerId,
+        frame: &Pieces,
+        shard: &mut Shard,
+        peers: &mut Peers,
+        context: &mut PeerContext<'_>,
+    ) {
+        let Some((push, id)) = self.opening(peer) else {
+            return;
+        };
+        let response = decode_response::<OpenPushResponse>(frame.chunks(), OPEN_PUSH).ok();
+        let owner = response
+            .filter(|(_, response)| response.error_code == ErrorCode::NONE)
+            .and_then(|(_, response)| response.shard.try_into().ok().map(ShardId));
+        if let Some(attempts) = push.attempts.get_mut(&id) {
+            attempts.owner = owner;
+        }
+        let is_new = |owner: &ShardId| push.links.iter().all(|link| link.shard != *owner);
+        let Some(owner) = owner.filter(is_new) else {
+            return self.close_link(peer, shard, peers, context);
+        };
+        push.opening = None;
+        peers.begin_stream(peer, context);
+        push.links.push(Link {
+            peer,
+            id: shard.follower().pushed().open(peer.0),
+            shard: owner,
+            used_us: context.now.monotonic_us,
+        });
+    }
+
+    /// Handles a leader's frame. Returns whether [`Followers::drive`] is due.
+    pub(in crate::cluster) fn on_push_frame(
+        &mut self,
+        peer: PeerId,
+        frame: Pieces,
+        shard: &mut Shard,
+        peers: &mut Peers,
+        context: &mut PeerContext<'_>,
+    ) -> bool {
+        let found = self.leaders.values_mut().find_map(|led| {
+            let index = led.push.links.iter().position(|link| link.peer == peer)?;
+            Some((&mut led.push, index))
+        });
+        let Some((push, index)) = found else {
+            return false;
+        };
+        match push.on_frame(index, frame, shard, context) {
+            Ok(Handled::Records) => return false,
+            Ok(Handled::Heartbeat) => return true,
+            Ok(Handled::Obsolete) => {}
+            Err(MalformedFrame) => {
+                let leader = peers.address(peer);
+                tracing::error!("the leader at {leader} has pushed a malformed frame");
+            }
+        }
+        self.close_link(peer, shard, peers, context);
+        true
+    }
+
+    /// Closes the link on that connection, if there is one.
+    pub(in crate::cluster) fn close_link(
+        &mut self,
+        peer: PeerId,
+        shard: &mut Shard,
+        peers: &mut Peers,
+        context: &mut PeerContext<'_>,
+    ) {
+        for led in self.leaders.values_mut() {
+            led.push.close(|it| it == peer, shard, peers, context);
+        }
+    }
+}

@@ -1,0 +1,246 @@
+//! The follower's side of push replication: which replicas are on which link, and the messages for their leaders.
+//! `shard/replication/pushed.rs` appends what arrives.
+
+use super::protocol::{FollowerMessage, FrameWriter, Handle, Join};
+use crate::replica::FetchPartition;
+use crate::sorted::{SortedMap, SortedSet};
+use crate::types::{LeaderEpoch, Offset, PartitionId};
+use bytes::Bytes;
+
+/// The replicas of a shard that have left their fetch sessions for a link.
+#[derive(Default)]
+pub(crate) struct PushedReplicas {
+    /// By slot.
+    replicas: Vec<Option<PushedReplica>>,
+    slots: SortedMap<PartitionId, u32>,
+    links: Links,
+    serial: u32,
+    /// Slots whose log start offset cannot be reported yet, and when they are checked next.
+    pub(crate) unreported_starts: SortedSet<u32>,
+    pub(crate) starts_due_us: Option<u64>,
+    /// Pushes that have ended while their replica kept its leader.
+    pub(crate) fallbacks: u64,
+}
+
+pub(crate) struct PushedReplica {
+    pub(crate) id: PartitionId,
+    pub(crate) leader_epoch: LeaderEpoch,
+    /// `None` once the push has ended, while its last appends complete.
+    link: Option<u32>,
+    serial: u32,
+    /// `None` until the leader has accepted the join.
+    leader_slot: Option<u32>,
+    /// The end offset and the log start offset that the leader knows.
+    confirmed: Offset,
+    reported_start: Offset,
+    /// The leader's log start offset, as far as the log has been told it.
+    pub(crate) leader_start: Offset,
+    /// Bytes received since the last confirmation.
+    pub(crate) received_bytes: u64,
+}
+
+#[derive(Default)]
+struct Links {
+    all: Vec<Option<Link>>,
+    /// Those with unsent messages.
+    due: Vec<u32>,
+}
+
+struct Link {
+    connection: u64,
+    replicas: usize,
+    writer: FrameWriter,
+}
+
+impl Links {
+    #[inline(always)]
+    fn get(&mut self, id: u32) -> &mut Link {
+        self.all[id as usize].as_mut().expect("the link is open")
+    }
+
+    #[inline(always)]
+    fn send(&mut self, id: u32, message: FollowerMessage) {
+        let writer = &mut self.get(id).writer;
+        let is_first = writer.frame_bytes() == 0;
+        message.write(writer);
+        if is_first {
+            self.due.push(id);
+        }
+    }
+}
+
+impl PushedReplica {
+    /// The link and the leader's handle, while records are pushed.
+    #[inline]
+    fn address(&self) -> Option<(u32, Handle)> {
+        let (slot, serial) = (self.leader_slot?, self.serial);
+        Some((self.link?, Handle { slot, serial }))
+    }
+
+    #[inline(always)]
+    fn report(&self, links: &mut Links) {
+        if let Some((link, handle)) = self.address() {
+            let message = FollowerMessage::Confirm(handle, self.confirmed, self.reported_start);
+            links.send(link, message);
+        }
+    }
+
+    /// Returns whether records were being pushed.
+    fn leave(&mut self, links: &mut Links) -> bool {
+        let address = self.address();
+        if let Some((link, handle)) = address {
+            links.send(link, FollowerMessage::Leave(handle));
+        }
+        if let Some(link) = self.link.take() {
+            links.get(link).replicas -= 1;
+        }
+        address.is_some()
+    }
+}
+
+impl PushedReplicas {
+    /// Opens a link on a connection whose OpenPush has succeeded.
+    pub(crate) fn open(&mut self, connection: u64) -> u32 {
+        let links = &mut self.links.all;
+        let id = links.iter().position(Option::is_none).unwrap_or_else(|| {
+            links.push(None);
+            links.len() - 1
+        });
+        links[id] = Some(Link {
+            connection,
+            replicas: 0,
+            writer: FrameWriter::default(),
+        });
+        self.send_heartbeat(id as u32);
+        id as u32
+    }
+
+    /// Closes a link, and returns the slots whose pushes have ended with it.
+    pub(crate) fn close(&mut self, link: u32) -> Vec<u32> {
+        let is_on_link = |slot: &u32| self.get(*slot).is_some_and(|it| it.link == Some(link));
+        let slots: Vec<u32> = self.slots.values().copied().filter(is_on_link).collect();
+        for slot in &slots {
+            self.end(*slot);
+        }
+        self.links.all[link as usize] = None;
+        self.links.due.retain(|due| *due != link);
+        slots
+    }
+
+    pub(crate) fn is_unused(&mut self, link: u32) -> bool {
+        self.links.get(link).replicas == 0
+    }
+
+    pub(crate) fn send_heartbeat(&mut self, link: u32) {
+        self.links.send(link, FollowerMessage::Heartbeat);
+    }
+
+    /// Asks the leader to push from the position that the next fetch would have had.
+    pub(crate) fn join(&mut self, link: u32, slot: u32, fetch: &FetchPartition, broker_epoch: i64) {
+        self.serial = self.serial.wrapping_add(1);
+        let serial = self.serial;
+        if self.replicas.len() <= slot as usize {
+            self.replicas.resize_with(slot as usize + 1, || None);
+        }
+        self.replicas[slot as usize] = Some(PushedReplica {
+            id: fetch.id,
+            leader_epoch: fetch.leader_epoch,
+            link: Some(link),
+            serial,
+            leader_slot: None,
+            confirmed: fetch.offset,
+            reported_start: fetch.log_start,
+            leader_start: Offset(0),
+            received_bytes: 0,
+        });
+        self.slots.insert(fetch.id, slot);
+        self.links.get(link).replicas += 1;
+        let join = Join {
+            id: fetch.id,
+            leader_epoch: fetch.leader_epoch,
+            broker_epoch,
+            offset: fetch.offset,
+            last_epoch: fetch.last_epoch,
+            log_start: fetch.log_start,
+        };
+        let message = FollowerMessage::Join(Handle { slot, serial }, join);
+        self.links.send(link, message);
+    }
+
+    pub(crate) fn on_joined(&mut self, link: u32, handle: Handle, slot: u32) {
+        match self.find(link, handle) {
+            Some(replica) => replica.leader_slot = Some(slot),
+            None => (self.links).send(link, FollowerMessage::Leave(Handle { slot, ..handle })),
+        }
+    }
+
+    #[inline]
+    pub(crate) fn get(&self, slot: u32) -> Option<&PushedReplica> {
+        self.replicas.get(slot as usize)?.as_ref()
+    }
+
+    /// The replica that a leader's message is for, unless that push has ended.
+    #[inline]
+    pub(crate) fn find(&mut self, link: u32, handle: Handle) -> Option<&mut PushedReplica> {
+        let replica = self.replicas.get_mut(handle.slot as usize)?.as_mut();
+        replica.filter(|it| (it.link, it.serial) == (Some(link), handle.serial))
+    }
+
+    /// Confirms the records before `end`. Returns whether the replica is on a link.
+    #[inline]
+    pub(crate) fn confirm(&mut self, slot: u32, end: Offset) -> bool {
+        let Some(Some(replica)) = self.replicas.get_mut(slot as usize) else {
+            return false;
+        };
+        if end > replica.confirmed {
+            (replica.confirmed, replica.received_bytes) = (end, 0);
+            replica.report(&mut self.links);
+        }
+        replica.link.is_some()
+    }
+
+    pub(crate) fn report_start(&mut self, slot: u32, log_start: Offset) {
+        if let Some(Some(replica)) = self.replicas.get_mut(slot as usize)
+            && std::mem::replace(&mut replica.reported_start, log_start) != log_start
+        {
+            replica.report(&mut self.links);
+        }
+    }
+
+    /// Takes a replica off its link. It stays known until [`PushedReplicas::forget`].
+    pub(crate) fn end(&mut self, slot: u32) {
+        if let Some(Some(replica)) = self.replicas.get_mut(slot as usize) {
+            self.fallbacks += u64::from(replica.leave(&mut self.links));
+        }
+    }
+
+    /// The replica fetches again, or no longer follows that leader.
+    #[inline]
+    pub(crate) fn forget(&mut self, id: PartitionId) {
+        if let Some(slot) = self.slots.remove(&id)
+            && let Some(mut replica) = self.replicas[slot as usize].take()
+        {
+            replica.leave(&mut self.links);
+            self.unreported_starts.remove(&slot);
+        }
+    }
+
+    /// The number of replicas whose leaders push to them.
+    pub(crate) fn count(&self) -> u64 {
+        let replicas = self.replicas.iter().flatten();
+        replicas.filter(|it| it.address().is_some()).count() as u64
+    }
+
+    #[inline]
+    pub(crate) fn has_output(&self) -> bool {
+        !self.links.due.is_empty()
+    }
+
+    /// The unsent frames of any link, with its connection.
+    #[inline]
+    pub(crate) fn next_output(&mut self) -> Option<(u64, Bytes)> {
+        let id = self.links.due.pop()?;
+        let link = self.links.get(id);
+        Some((link.connection, link.writer.take()?.bytes.freeze()))
+    }
+}
