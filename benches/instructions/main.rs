@@ -7,6 +7,7 @@
 mod acls;
 #[path = "../machine/mod.rs"]
 mod machine;
+mod replication;
 #[path = "../machine/requests.rs"]
 mod requests;
 #[path = "../machine/sessions.rs"]
@@ -94,6 +95,10 @@ const BENCHES: &[Bench] = &[
     }),
     ("follower-fetch-64-batches-of-100", || {
         keyed_session_fetch(SessionReader::Follower)
+    }),
+    ("replicate-4-batches", || replication::replicate(&[])),
+    ("replicate-4-batches-durable", || {
+        replication::replicate(&[("flush.messages", "1")])
     }),
     ("batch-check-1k", || check(1, 1000)),
     ("batch-check-100-records", || check(100, 100)),

@@ -4,9 +4,11 @@
 //! else, so its instructions and its allocations can be counted to the last one. Sends go to a
 //! counter, receives come from bytes that the bench has laid ready; files lie in a temporary directory.
 
+pub mod cluster;
 mod peer;
 
 use bytes::BytesMut;
+use cluster::NetworkEvent;
 use millstream::api::Endpoint;
 use millstream::config::BrokerConfig;
 use millstream::internal::{Batch, Command, Host, Round, Task};
@@ -14,7 +16,7 @@ use millstream::io::{
     self, Closer, Completion, Disk as _, File, Interest, Operation, Outcome, Socket, Task as _,
     Token,
 };
-use millstream::server::{Listening, Progress, boot};
+use millstream::server::{Listening, Progress, Seat, boot, boot_member};
 use millstream::sys::Files;
 use millstream::sys::{monotonic_ns, prefetch};
 use millstream::types::{Now, PartitionId, PartitionIndex, ShardId, Timestamp, Uuid};
@@ -28,6 +30,8 @@ type TaskOutcome = <Task as io::Task>::Outcome;
 
 /// The time that each round takes.
 const ROUND_US: u64 = 10;
+/// The port of a machine that is in no cluster.
+const PORT: u16 = 9092;
 
 /// The shards and their kernel.
 pub struct Machine {
@@ -35,7 +39,6 @@ pub struct Machine {
     kernel: Kernel,
     /// What the round that runs was given.
     polled: Vec<Completion<TaskOutcome>>,
-    next_socket: i32,
     directory: PathBuf,
 }
 
@@ -53,7 +56,11 @@ struct Kernel {
     command: Option<Command>,
     /// By socket.
     sockets: BTreeMap<i32, Wire>,
-    listener: Option<(usize, Token)>,
+    next_socket: i32,
+    /// The accepts in flight, by port. A listening socket's number is its port.
+    listeners: BTreeMap<i32, (usize, Token)>,
+    /// What a cluster has yet to deliver to other machines.
+    network: Vec<NetworkEvent>,
     files: Files,
     /// Shards that have something to do, a bit each: looking at all of them would cost a request more the
     /// more shards there are, and the broker is what is to be counted.
@@ -81,6 +88,9 @@ struct Wire {
     /// What the broker has sent from memory, if it is kept.
     output: Vec<u8>,
     keeps_output: bool,
+    /// The machine and socket at the other end, if that is a broker.
+    remote: Option<(usize, i32)>,
+    is_closed: bool,
 }
 
 struct Nobody;
@@ -92,6 +102,17 @@ impl Closer for Nobody {
 impl Machine {
     /// Starts a broker of so many shards with these settings in a new directory below `parent`.
     pub fn start(parent: &Path, shards: u16, settings: &[(&str, &str)]) -> Machine {
+        Machine::start_node(parent, shards, settings, &[PORT], None)
+    }
+
+    /// The same with a listener on each of these ports. With a `seat` it joins that cluster.
+    fn start_node(
+        parent: &Path,
+        shards: u16,
+        settings: &[(&str, &str)],
+        ports: &[u16],
+        seat: Option<Seat>,
+    ) -> Machine {
         static STARTED: AtomicU64 = AtomicU64::new(0);
         let number = STARTED.fetch_add(1, Relaxed);
         let directory = parent.join(format!("machine-{}-{number}", std::process::id()));
@@ -103,17 +124,21 @@ impl Machine {
         let mut all = vec![("num.shards", &*shards), ("log.dirs", &*log_dirs)];
         all.extend_from_slice(settings);
         let config = Arc::new(BrokerConfig::of(&all).expect("good settings"));
-        let listener = Listening {
-            socket: Socket::new(0, Arc::new(Nobody)),
+        let listeners = ports.iter().map(|&port| Listening {
+            socket: Socket::new(port.into(), Arc::new(Nobody)),
             advertised: Endpoint {
                 host: "127.0.0.1".into(),
-                port: 9092,
+                port,
             },
-        };
+        });
+        let listeners = listeners.collect();
         let now = at(1_000_000);
         let progress = Progress::default();
-        let workers =
-            boot(&config, &Files, 1, vec![listener], 1, now, &progress).expect("it starts");
+        let workers = match seat {
+            None => boot(&config, &Files, 1, listeners, 1, now, &progress),
+            Some(seat) => boot_member(&config, &Files, seat, listeners, ports[0].into()),
+        };
+        let workers = workers.expect("it starts");
         let shards = workers.len();
         let kernel = Kernel {
             shard: 0,
@@ -123,7 +148,9 @@ impl Machine {
             mail: (0..shards).map(|_| VecDeque::new()).collect(),
             command: None,
             sockets: BTreeMap::new(),
-            listener: None,
+            next_socket: 1,
+            listeners: BTreeMap::new(),
+            network: Vec::new(),
             files: Files,
             awake: 0,
             reads: 0,
@@ -132,7 +159,6 @@ impl Machine {
             rounds: Vec::new(),
             kernel,
             polled: Vec::new(),
-            next_socket: 1,
             directory,
         };
         for (shard, mut worker) in workers.into_iter().enumerate() {
@@ -150,16 +176,19 @@ impl Machine {
 
     /// A client connects.
     pub fn connect(&mut self) -> i32 {
-        let number = self.next_socket;
-        self.next_socket += 1;
-        self.kernel.sockets.insert(number, Wire::default());
-        let (shard, token) = self.kernel.listener.take().expect("it listens");
+        self.connect_to(PORT).expect("it listens")
+    }
+
+    /// `None` if the broker does not accept connections on that port.
+    fn connect_to(&mut self, port: u16) -> Option<i32> {
+        let (shard, token) = self.kernel.listeners.remove(&port.into())?;
+        let number = self.kernel.open_socket();
         let socket = Socket::new(number, Arc::new(Nobody));
         let peer = ([127, 0, 0, 1], 40_000).into();
         let outcome = Outcome::Accepted(Ok((socket, peer)));
         self.kernel.complete(shard, token, outcome);
         self.run();
-        number
+        Some(number)
     }
 
     /// The client sends these bytes; nothing happens before [`Machine::run`].
@@ -308,6 +337,13 @@ impl Kernel {
         self.now = at(self.now.monotonic_us + us);
     }
 
+    fn open_socket(&mut self) -> i32 {
+        let number = self.next_socket;
+        self.next_socket += 1;
+        self.sockets.insert(number, Wire::default());
+        number
+    }
+
     /// The completion comes with that shard's next poll.
     fn complete(&mut self, shard: usize, token: Token, outcome: Outcome<TaskOutcome>) {
         self.completions[shard].push(Completion { token, outcome });
@@ -326,14 +362,14 @@ impl Kernel {
     fn perform(&mut self, token: Token, operation: Operation<Task>) {
         let shard = self.shard;
         let outcome = match operation {
-            Operation::Accept { .. } => {
-                self.listener = Some((shard, token));
+            Operation::Accept { listener } => {
+                self.listeners.insert(listener.number(), (shard, token));
                 return;
             }
             Operation::Poll { socket, interest } => {
                 let wire = self.sockets.get_mut(&socket.number()).expect("it is there");
                 wire.shard = shard;
-                if interest == Interest::Readable && wire.input.is_empty() {
+                if interest == Interest::Readable && wire.input.is_empty() && !wire.is_closed {
                     wire.waits = Some(token);
                     return;
                 }
@@ -346,7 +382,7 @@ impl Kernel {
                 let wire = self.sockets.get_mut(&socket.number()).expect("it is there");
                 let count = fill(&mut buffers, &mut wire.input);
                 let result = match count {
-                    0 => Err(std::io::ErrorKind::WouldBlock.into()),
+                    0 if !wire.is_closed => Err(std::io::ErrorKind::WouldBlock.into()),
                     count => Ok(count),
                 };
                 Outcome::Received { buffers, result }
@@ -358,6 +394,7 @@ impl Kernel {
                     parts
                         .iter()
                         .for_each(|part| wire.output.extend_from_slice(part));
+                    self.network.extend(wire.sent_event(&socket));
                 }
                 Outcome::Sent(Ok(bytes))
             }
@@ -369,13 +406,21 @@ impl Kernel {
                     let into = &mut wire.output[from..];
                     let read = self.files.read_at(&range.file, range.position, into);
                     assert_eq!(read.expect("it is there"), into.len());
+                    self.network.extend(wire.sent_event(&socket));
                 }
                 Outcome::SentFile(Ok(Some(range.length as usize)))
             }
             Operation::Fill { .. } => Outcome::Filled(Ok(None)),
             Operation::Drain { .. } => unreachable!("no pipe was filled"),
-            Operation::Connect { .. } => unreachable!("there is nobody to connect to"),
-            Operation::Shutdown { .. } => Outcome::ShutDown,
+            Operation::Connect { address } => {
+                return self
+                    .network
+                    .push(NetworkEvent::Connect(token, address.port()));
+            }
+            Operation::Shutdown { socket } => {
+                self.network.push(NetworkEvent::Shutdown(socket.number()));
+                Outcome::ShutDown
+            }
             Operation::Append {
                 file,
                 position,
