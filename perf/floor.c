@@ -1,20 +1,30 @@
 // The floor: the least work with which one thread can serve Kafka's producers and consumers. It is a yardstick for CPU
 // time and latency, which perf/workloads compiles and starts.
 //
-//   cc -O2 -msse4.2 -pthread floor.c -o floor && ./floor PORT DIRECTORY
+//   cc -O2 -msse4.2 -pthread floor.c -o floor && ./floor [-n NODE] [-w WRITES] DIRECTORY PORT[:PEER_PORT]...
 //
 // Each batch is checked against its CRC and copied into a ring in memory, from which fetches are served. Before a produce
 // request is acknowledged, one write copies the new part of the ring into the journal, so that it survives the process.
 // A partition's batches reach its own file together, once they fill 64 KiB or half of the ring is newer. A partition keeps
 // two such segments of 64 MiB, whatever the topic's properties, and another thread deletes older ones.
 //
-// It is not a broker. It has one topic at a time, one version of each of eight APIs, and no groups, replicas or
+// With several ports it is node NODE of so many, counted from 1, and each node stores every batch in that way. Nodes start
+// in their order, and connect to the earlier ones, at PEER_PORT if a relay stands in between. They lead the partitions in
+// turn. A round writes the journal once, and sends each peer at most one message, without waiting for an answer: the new
+// batches, and how many of the peer's are stored here. A batch is acknowledged and readable once all nodes have stored it.
+//
+// A topic with flush.messages=1 has another journal, which is written with O_DIRECT and O_DSYNC on an io_uring, with up to
+// WRITES writes in flight (1). While half of it is written, another thread syncs each partition's file once, evenly spread.
+// For a buffered topic with replicas, that thread only starts their writeback.
+//
+// It is not a broker. It has one topic at a time, one version of each of eight APIs, and no groups, elections or
 // recovery. It trusts the structure of requests, and therefore listens only on loopback.
 
 #define _GNU_SOURCE
 #include <endian.h>
 #include <err.h>
 #include <fcntl.h>
+#include <linux/io_uring.h>
 #include <netinet/in.h>
 #include <netinet/tcp.h>
 #include <nmmintrin.h>
@@ -27,6 +37,7 @@
 #include <sys/epoll.h>
 #include <sys/mman.h>
 #include <sys/resource.h>
+#include <sys/syscall.h>
 #include <sys/uio.h>
 #include <time.h>
 #include <unistd.h>
@@ -34,6 +45,8 @@
 enum {
     PAGE_BYTES = 4096,
     RING_BYTES = 64 << 20,
+    DURABLE_JOURNAL_BYTES = 2 * RING_BYTES,
+    WRITES_MAX = 32,
     SEGMENT_BYTES = 64 << 20,
     SEGMENT_WRITE_BYTES = 64 << 10,
     REQUEST_BYTES_MAX = 8 << 20,
@@ -48,7 +61,8 @@ enum {
     STRING_BYTES_MAX = 256,
     // How late an empty fetch may be answered.
     TICK_MS = 100,
-    NODE_ID = 1,
+    NODES_MAX = 3,
+    CONTROLLER_ID = 1,
     SESSION_ID = 1,
 };
 
@@ -56,6 +70,9 @@ enum { PRODUCE = 0, FETCH = 1, LIST_OFFSETS = 2, METADATA = 3, API_VERSIONS = 18
 enum { CREATE_TOPICS = 19, DELETE_TOPICS = 20, INIT_PRODUCER_ID = 22 };
 enum { NO_ERROR = 0, UNKNOWN_TOPIC_OR_PARTITION = 3, UNSUPPORTED_VERSION = 35 };
 enum { EARLIEST = -2 };
+// Between nodes, a frame has one of these in place of an API key. A node's batches and its changes of the topic are its
+// entries, which a confirmation counts.
+enum { PEER_HELLO = -1, PEER_BATCH = -2, PEER_CREATE = -3, PEER_DELETE = -4, PEER_CONFIRM = -5 };
 
 // Positions in the header of a record batch. The CRC covers everything from the attributes on.
 enum { CRC_AT = 17, ATTRIBUTES_AT = 21, LAST_OFFSET_DELTA_AT = 23 };
@@ -74,13 +91,26 @@ typedef struct {
     int segment;
     int files[2];
     int64_t end_offset;
+    int64_t high_watermark;
     // Of the active segment.
     int64_t size;
     int64_t batch_count;
+    int64_t committed_count;
     int64_t written_count;
     int64_t unwritten_bytes;
     Batch batches[BATCHES_KEPT];
 } Partition;
+
+typedef struct {
+    char *bytes;
+    size_t size, capacity;
+} Buffer;
+
+// A response that waits until so many of this node's entries are committed.
+typedef struct {
+    int64_t entries;
+    size_t size;
+} Held;
 
 // A connection has one fetch session.
 typedef struct {
@@ -95,9 +125,40 @@ typedef struct {
     int64_t *fetch_offsets;
     char *input;
     char topic[STRING_BYTES_MAX];
+    // The responses that wait, and a Held for each.
+    Buffer responses, held;
+    // NULL for a client.
+    struct Node *peer;
 } Connection;
 
-static int port;
+typedef struct Node {
+    int port, peer_port;
+    // NULL for this node, and for a peer that has yet to connect or has ended.
+    Connection *link;
+    Buffer unsent;
+    bool is_blocked;
+    // Its entries that are in the ring, that are in the journal, and that it knows to be in the journal.
+    int64_t appended, stored, reported;
+    // This node's entries that it has stored.
+    int64_t confirmed;
+} Node;
+
+// Of the durable journal.
+typedef struct {
+    int size;
+    bool has_ended;
+    // By node: the entries that are stored once this and all earlier writes have ended.
+    int64_t entries[NODES_MAX];
+} Write;
+
+static Node nodes[NODES_MAX], *self = nodes;
+static int node_count;
+// This node's entries that all nodes have stored. For each later one, `uncommitted` has its Partition *, or NULL.
+static int64_t committed;
+static Buffer uncommitted;
+
+static int poller;
+static bool is_durable;
 // Empty if there is no topic.
 static char topic_name[STRING_BYTES_MAX];
 static int partition_count;
@@ -110,9 +171,47 @@ static int64_t ring_end;
 static int journal;
 static int64_t journal_end;
 
+static int durable_journal, writes_max = 1;
+static Write writes[WRITES_MAX];
+static int64_t writes_begun, writes_ended, bytes_in_flight;
+static struct {
+    int file;
+    char *queues;
+    struct io_uring_sqe *entries;
+    struct io_uring_params params;
+} uring;
+
+// Carries files to the thread that syncs them.
+static int sync_pipe[2];
+static _Atomic int syncs_pending;
+// The next checkpoint's ring position and partition.
+static int64_t checkpoint_position;
+static int checkpoint_index;
+
 // The cursors in the current request and in its response.
 static char *in, *out;
 static char response[RESPONSE_BYTES_MAX];
+
+static void add(Buffer *buffer, const void *bytes, size_t size) {
+    if (buffer->size + size > buffer->capacity) {
+        buffer->capacity = 2 * (buffer->size + size);
+        buffer->bytes = realloc(buffer->bytes, buffer->capacity);
+        if (!buffer->bytes) err(1, "cannot grow a buffer");
+    }
+    memcpy(buffer->bytes + buffer->size, bytes, size);
+    buffer->size += size;
+}
+
+static void consume(Buffer *buffer, size_t size) {
+    buffer->size -= size;
+    if (size) memmove(buffer->bytes, buffer->bytes + size, buffer->size);
+}
+
+// An event's source is a connection, the io_uring, or NULL for the listener.
+static void watch(int operation, int file, uint32_t events, void *source) {
+    struct epoll_event event = {.events = events, .data.ptr = source};
+    if (epoll_ctl(poller, operation, file, &event)) err(1, "cannot poll a file");
+}
 
 // ---- The wire format
 
@@ -169,16 +268,36 @@ static void begin_response(int correlation_id) {
     put(4, correlation_id);
 }
 
-static void send_response(Connection *connection) {
-    char *end = out;
-    out = response;
-    put(4, end - response - 4);
-    for (char *at = response; at < end;) {
-        ssize_t sent = send(connection->socket, at, end - at, MSG_NOSIGNAL);
+static void send_all(Connection *connection, const char *at, size_t size) {
+    while (size) {
+        ssize_t sent = send(connection->socket, at, size, MSG_NOSIGNAL);
         // The next receive fails too, and closes the connection.
         if (sent < 0) return;
         at += sent;
+        size -= sent;
     }
+}
+
+// It leaves after the connection's earlier responses, once so many of this node's entries are committed.
+static void send_response(Connection *connection, int64_t entries) {
+    size_t size = out - response;
+    out = response;
+    put(4, size - 4);
+    if (entries <= committed && !connection->held.size) {
+        send_all(connection, response, size);
+        return;
+    }
+    add(&connection->responses, response, size);
+    add(&connection->held, &(Held){entries, size}, sizeof(Held));
+}
+
+static void release_responses(Connection *connection) {
+    const Held *held = (Held *)connection->held.bytes;
+    size_t count = 0, size = 0;
+    while (count < connection->held.size / sizeof *held && held[count].entries <= committed) size += held[count++].size;
+    send_all(connection, connection->responses.bytes, size);
+    consume(&connection->responses, size);
+    consume(&connection->held, count * sizeof *held);
 }
 
 static uint32_t crc32c(const char *at, int size) {
@@ -229,8 +348,39 @@ static void *delete_segment(void *file) {
     return NULL;
 }
 
-static void roll(Partition *partition) {
+typedef struct {
+    int file;
+    int is_durable;
+} Sync;
+
+static void *sync_segments(void *unused) {
+    for (Sync job; read(sync_pipe[0], &job, sizeof job) == sizeof job; syncs_pending--) {
+        if (job.is_durable ? fdatasync(job.file) : sync_file_range(job.file, 0, 0, SYNC_FILE_RANGE_WRITE))
+            err(1, "cannot sync a segment");
+        close(job.file);
+    }
+    return unused;
+}
+
+static void checkpoint(Partition *partition) {
     write_segment(partition);
+    // Any further behind, the durable journal would overwrite batches that no synced segment has.
+    while (is_durable && syncs_pending >= partition_count) usleep(1000);
+    syncs_pending++;
+    Sync job = {dup(partition->files[partition->segment % 2]), is_durable};
+    if (write(sync_pipe[1], &job, sizeof job) != sizeof job) err(1, "cannot queue a sync");
+}
+
+static void begin_due_checkpoints(void) {
+    while (ring_end >= checkpoint_position) {
+        checkpoint(&partitions[checkpoint_index++ % partition_count]);
+        checkpoint_position += DURABLE_JOURNAL_BYTES / 2 / partition_count;
+    }
+}
+
+static void roll(Partition *partition) {
+    if (is_durable) checkpoint(partition);
+    else write_segment(partition);
     int *file = &partition->files[++partition->segment % 2];
     pthread_t thread;
     if (*file && (pthread_create(&thread, NULL, delete_segment, (void *)(intptr_t)*file) || pthread_detach(thread)))
@@ -260,6 +410,57 @@ static void write_journal(void) {
     journal_end = ring_end;
 }
 
+#define QUEUE(field) ((_Atomic unsigned *)(uring.queues + uring.params.field))
+
+// Each write begins a new page, so a torn one cannot damage what was acknowledged.
+static void begin_durable_writes(void) {
+    while (journal_end < ring_end && writes_begun - writes_ended < writes_max) {
+        int padding = -ring_end & (PAGE_BYTES - 1);
+        memset(ring + ring_end % RING_BYTES, 0, padding);
+        ring_end += padding;
+        int64_t at = journal_end % RING_BYTES;
+        int size = ring_end - journal_end < RING_BYTES - at ? ring_end - journal_end : RING_BYTES - at;
+        Write *write = &writes[writes_begun++ % WRITES_MAX];
+        *write = (Write){.size = size};
+        unsigned slot = *QUEUE(sq_off.tail) % uring.params.sq_entries;
+        uring.entries[slot] = (struct io_uring_sqe){
+            .opcode = IORING_OP_WRITE, .fd = durable_journal, .off = journal_end % DURABLE_JOURNAL_BYTES,
+            .addr = (uintptr_t)(ring + at), .len = size, .user_data = write - writes,
+        };
+        QUEUE(sq_off.array)[slot] = slot;
+        ++*QUEUE(sq_off.tail);
+        if (syscall(SYS_io_uring_enter, uring.file, 1, 0, 0, NULL, 0) != 1) err(1, "cannot submit a write");
+        journal_end += size;
+        bytes_in_flight += size;
+        // Where the ring wraps, the next write completes the entries.
+        if (journal_end < ring_end) continue;
+        for (int index = 0; index < node_count; index++) write->entries[index] = nodes[index].appended;
+    }
+}
+
+static void end_durable_writes(void) {
+    const struct io_uring_cqe *completions = (void *)(uring.queues + uring.params.cq_off.cqes);
+    for (; *QUEUE(cq_off.head) != *QUEUE(cq_off.tail); ++*QUEUE(cq_off.head)) {
+        const struct io_uring_cqe *done = &completions[*QUEUE(cq_off.head) % uring.params.cq_entries];
+        if (done->res != writes[done->user_data].size) errx(1, "a write of the journal has returned %d", done->res);
+        writes[done->user_data].has_ended = true;
+    }
+    while (writes_ended < writes_begun && writes[writes_ended % WRITES_MAX].has_ended) {
+        const Write *write = &writes[writes_ended++ % WRITES_MAX];
+        bytes_in_flight -= write->size;
+        for (int index = 0; index < node_count; index++)
+            if (write->entries[index] > nodes[index].stored) nodes[index].stored = write->entries[index];
+    }
+}
+
+// Advances `stored` as far as it can without waiting for the disk.
+static void store(void) {
+    if (bytes_in_flight) end_durable_writes();
+    if (!is_durable && journal_end < ring_end) write_journal();
+    if (journal_end < ring_end || bytes_in_flight) return;
+    for (Node *node = nodes; node < nodes + node_count; node++) node->stored = node->appended;
+}
+
 // Returns the batch's base offset.
 static int64_t append(Partition *partition, char *bytes, int size) {
     if (crc32c(bytes + ATTRIBUTES_AT, size - ATTRIBUTES_AT) != load_u32(bytes + CRC_AT)) errx(1, "a batch is corrupt");
@@ -267,7 +468,8 @@ static int64_t append(Partition *partition, char *bytes, int size) {
     memcpy(bytes, &base_offset, sizeof base_offset);
 
     if (partition->size + size > SEGMENT_BYTES) roll(partition);
-    int64_t quarter = ring_end / (RING_BYTES / 4);
+    bool is_ring_full = ring_end - journal_end + bytes_in_flight > RING_BYTES - 2 * REQUEST_BYTES_MAX;
+    if (is_ring_full) errx(1, "the journal lags too far");
     // A batch does not wrap around.
     if (ring_end % RING_BYTES + size > RING_BYTES) ring_end += RING_BYTES - ring_end % RING_BYTES;
     Batch *batch = batch_at(partition, partition->batch_count++);
@@ -279,19 +481,22 @@ static int64_t append(Partition *partition, char *bytes, int size) {
     partition->unwritten_bytes += size;
 
     if (partition->unwritten_bytes >= SEGMENT_WRITE_BYTES) write_segment(partition);
+    static int64_t quarter;
     if (ring_end / (RING_BYTES / 4) != quarter) write_old_batches();
+    quarter = ring_end / (RING_BYTES / 4);
+    if (is_durable || node_count > 1) begin_due_checkpoints();
     return batch->base_offset;
 }
 
 static void put_records(Partition *partition, int64_t offset) {
-    int64_t next = partition->batch_count;
+    int64_t next = partition->committed_count;
     while (next > 0 && batch_at(partition, next - 1)->base_offset >= offset) {
         next--;
         bool is_deleted = batch_at(partition, next)->segment < partition->segment - 1;
-        if (is_deleted || partition->batch_count - next == BATCHES_KEPT) errx(1, "a consumer lags too far");
+        if (is_deleted || partition->batch_count - next >= BATCHES_KEPT) errx(1, "a consumer lags too far");
     }
     char *start = out += 4;
-    for (; next < partition->batch_count && out - response < FETCH_BYTES_MAX; next++) {
+    for (; next < partition->committed_count && out - response < FETCH_BYTES_MAX; next++) {
         Batch *batch = batch_at(partition, next);
         if (ring_end - batch->ring_position <= RING_BYTES) memcpy(out, bytes_of(batch), batch->size);
         else if (pread(partition->files[batch->segment % 2], out, batch->size, batch->file_position) != batch->size)
@@ -300,6 +505,30 @@ static void put_records(Partition *partition, int64_t offset) {
     }
     uint32_t size = htobe32(out - start);
     memcpy(start - 4, &size, sizeof size);
+}
+
+// Written once, so that no later write allocates blocks or pages.
+static int create_journal(const char *name, int flags, int size, int write_size) {
+    int file = open(name, O_WRONLY | O_CREAT | flags, 0600);
+    if (file < 0 || posix_fallocate(file, 0, size)) err(1, "cannot create %s", name);
+    for (int at = 0; at < size; at += write_size)
+        if (pwrite(file, ring, write_size, at) != write_size) err(1, "cannot fill %s", name);
+    return file;
+}
+
+static void *map_uring(size_t size, off_t offset) {
+    void *memory = mmap(NULL, size, PROT_READ | PROT_WRITE, MAP_SHARED, uring.file, offset);
+    if (memory == MAP_FAILED) err(1, "cannot map the io_uring");
+    return memory;
+}
+
+static void open_durable_journal(void) {
+    durable_journal = create_journal("durable-journal", O_DIRECT | O_DSYNC, DURABLE_JOURNAL_BYTES, RING_BYTES);
+    uring.file = syscall(SYS_io_uring_setup, WRITES_MAX, &uring.params);
+    if (uring.file < 0) err(1, "cannot create an io_uring");
+    uring.queues = map_uring(uring.params.sq_off.array + uring.params.sq_entries * sizeof(unsigned), IORING_OFF_SQ_RING);
+    uring.entries = map_uring(uring.params.sq_entries * sizeof *uring.entries, IORING_OFF_SQES);
+    watch(EPOLL_CTL_ADD, uring.file, EPOLLIN, &uring);
 }
 
 static void create_partitions(int count) {
@@ -315,13 +544,121 @@ static void create_partitions(int count) {
     }
 }
 
-static void open_journal(void) {
+// Reads a CreateTopics request. Of assignments, only their number counts.
+static void create_topic(void) {
+    if (get(4) != 1 || *topic_name || uncommitted.size) errx(1, "there can be only one topic");
+    get_string(topic_name);
+    int count = get(4);
+    in += 2; // replication factor
+    int assignments = get(4);
+    create_partitions(assignments ? assignments : count);
+    while (assignments--) in += 4 + 4 + 4 * load_u32(in + 4); // partition, brokers
+    is_durable = false;
+    for (int configs = get(4); configs > 0; configs--) {
+        char name[STRING_BYTES_MAX], value[STRING_BYTES_MAX];
+        get_string(name);
+        get_string(value);
+        is_durable |= strcmp(name, "flush.messages") == 0 && strcmp(value, "1") == 0;
+    }
+    if (is_durable && !durable_journal) open_durable_journal();
+    checkpoint_position = journal_end = ring_end = (ring_end + PAGE_BYTES - 1) & -PAGE_BYTES;
+}
+
+static void delete_topic(void) {
+    *topic_name = 0;
+    for (Partition *partition = partitions; partition < partitions + partition_count; partition++) {
+        close(partition->files[0]);
+        if (partition->files[1]) close(partition->files[1]);
+    }
+}
+
+static void open_log(void) {
     ring = mmap(NULL, RING_BYTES, PROT_READ | PROT_WRITE, MAP_PRIVATE | MAP_ANONYMOUS | MAP_POPULATE, -1, 0);
     if (ring == MAP_FAILED) err(1, "cannot allocate the ring");
-    // Written once, so that every later write overwrites cached pages.
-    journal = open("journal", O_WRONLY | O_CREAT, 0600);
-    if (journal < 0 || posix_fallocate(journal, 0, RING_BYTES) || pwrite(journal, ring, RING_BYTES, 0) != RING_BYTES)
-        err(1, "cannot create the journal");
+    // A write walks all blocks of its folio. The writes of replicas are many and small, so they get small folios.
+    journal = create_journal("journal", 0, RING_BYTES, node_count > 1 ? 4 * PAGE_BYTES : RING_BYTES);
+    pthread_t thread;
+    if (pipe(sync_pipe) || pthread_create(&thread, NULL, sync_segments, NULL)) errx(1, "cannot start a thread");
+}
+
+// ---- Replication
+
+static void queue_frame(Node *peer, int kind, int64_t number, const char *bytes, int size) {
+    struct __attribute__((packed)) {
+        uint32_t size;
+        uint16_t kind;
+        uint64_t number;
+    } header = {htobe32(sizeof header - 4 + size), htobe16(kind), htobe64(number)};
+    add(&peer->unsent, &header, sizeof header);
+    if (size) add(&peer->unsent, bytes, size);
+}
+
+// Counts an entry of this node, and queues it for all peers. Only a batch has a partition.
+static void replicate(int kind, Partition *partition, const char *bytes, int size) {
+    self->appended++;
+    add(&uncommitted, &partition, sizeof partition);
+    for (Node *peer = nodes; peer < nodes + node_count; peer++)
+        if (peer != self) queue_frame(peer, kind, partition ? partition - partitions : 0, bytes, size);
+}
+
+static void link_peer(Node *peer, Connection *connection) {
+    peer->link = connection;
+    connection->peer = peer;
+}
+
+static void handle_peer_frame(Connection *connection, int kind, const char *end) {
+    int64_t number = get(8);
+    switch (kind) {
+    case PEER_HELLO: link_peer(&nodes[number], connection); return;
+    case PEER_CONFIRM: connection->peer->confirmed = number; return;
+    case PEER_CREATE: create_topic(); break;
+    case PEER_DELETE: delete_topic(); break;
+    case PEER_BATCH: {
+        char *batch = in;
+        int64_t base_offset = get(8);
+        if (append(&partitions[number], batch, end - batch) != base_offset) errx(1, "a replica has diverged");
+        break;
+    }
+    default: errx(1, "API %d is not served", kind);
+    }
+    connection->peer->appended++;
+}
+
+// It never blocks, because two nodes that wait for each other would never read.
+static void send_to_peer(Node *peer) {
+    if (peer->reported < peer->stored) queue_frame(peer, PEER_CONFIRM, peer->stored, NULL, 0);
+    peer->reported = peer->stored;
+    if (!peer->unsent.size) return;
+    ssize_t sent = send(peer->link->socket, peer->unsent.bytes, peer->unsent.size, MSG_NOSIGNAL | MSG_DONTWAIT);
+    if (sent > 0) consume(&peer->unsent, sent);
+    if (peer->is_blocked == (peer->unsent.size > 0)) return;
+    peer->is_blocked = !peer->is_blocked;
+    watch(EPOLL_CTL_MOD, peer->link->socket, peer->is_blocked ? EPOLLIN | EPOLLOUT : EPOLLIN, peer->link);
+}
+
+static void commit(void) {
+    int64_t everywhere = self->stored;
+    for (Node *peer = nodes; peer < nodes + node_count; peer++)
+        if (peer != self && peer->confirmed < everywhere) everywhere = peer->confirmed;
+    for (int index = 0; index < everywhere - committed; index++) {
+        Partition *partition = ((Partition **)uncommitted.bytes)[index];
+        if (!partition) continue;
+        int64_t next = ++partition->committed_count;
+        if (partition->batch_count - next >= BATCHES_KEPT) errx(1, "a replica lags too far");
+        bool is_last = next == partition->batch_count;
+        partition->high_watermark = is_last ? partition->end_offset : batch_at(partition, next)->base_offset;
+    }
+    consume(&uncommitted, (everywhere - committed) * sizeof(Partition *));
+    committed = everywhere;
+}
+
+// Takes all entries as far toward their commit as it can without waiting.
+static void advance(void) {
+    store();
+    for (Node *peer = nodes; peer < nodes + node_count; peer++)
+        if (peer->link) send_to_peer(peer);
+    if (is_durable) begin_durable_writes();
+    commit();
 }
 
 // ---- The APIs
@@ -353,13 +690,15 @@ static void metadata(void) {
     if (count > 0) get_string(topic);
     else if (count < 0) strcpy(topic, topic_name);
     put(4, 0); // throttle time
-    put(4, 1); // brokers
-    put(4, NODE_ID);
-    put_string("127.0.0.1");
-    put(4, port);
-    put(2, -1);          // rack
+    put(4, node_count);
+    for (int index = 0; index < node_count; index++) {
+        put(4, 1 + index);
+        put_string("127.0.0.1");
+        put(4, nodes[index].port);
+        put(2, -1); // rack
+    }
     put_string("floor"); // cluster id
-    put(4, NODE_ID);     // controller
+    put(4, CONTROLLER_ID);
     put(4, *topic != 0); // topics
     if (!*topic) return;
     bool exists = strcmp(topic, topic_name) == 0;
@@ -370,18 +709,19 @@ static void metadata(void) {
     for (int index = 0; exists && index < partition_count; index++) {
         put(2, NO_ERROR);
         put(4, index);
-        put(4, NODE_ID); // leader
-        put(4, 1);       // replicas
-        put(4, NODE_ID);
-        put(4, 1); // in-sync replicas
-        put(4, NODE_ID);
+        put(4, 1 + index % node_count); // leader
+        // The replicas, and those in sync.
+        for (int list = 0; list < 2; list++) {
+            put(4, node_count);
+            for (int replica = 0; replica < node_count; replica++) put(4, 1 + (index + replica) % node_count);
+        }
     }
 }
 
 static void create_topics(void) {
-    if (get(4) != 1 || *topic_name) errx(1, "there can be only one topic");
-    get_string(topic_name);
-    create_partitions(get(4));
+    const char *request = in;
+    create_topic();
+    replicate(PEER_CREATE, NULL, request, in - request);
     put(4, 0); // throttle time
     put(4, 1); // topics
     put_string(topic_name);
@@ -399,22 +739,19 @@ static void delete_topics(void) {
     put_string(topic);
     put(2, exists ? NO_ERROR : UNKNOWN_TOPIC_OR_PARTITION);
     if (!exists) return;
-    *topic_name = 0;
-    for (Partition *partition = partitions; partition < partitions + partition_count; partition++) {
-        close(partition->files[0]);
-        if (partition->files[1]) close(partition->files[1]);
-    }
+    delete_topic();
+    replicate(PEER_DELETE, NULL, NULL, 0);
 }
 
 static void init_producer_id(void) {
     static int64_t next_id;
     put(4, 0); // throttle time
     put(2, NO_ERROR);
-    put(8, next_id++);
+    put(8, next_id++ * node_count + (self - nodes));
     put(2, 0); // epoch
 }
 
-// Answers with offset 0 or with the end of the log.
+// Answers with offset 0 or with the high watermark.
 static void list_offsets(void) {
     in += 4 + 1; // replica id, isolation level
     put(4, 0);   // throttle time
@@ -424,7 +761,7 @@ static void list_offsets(void) {
         put(4, index);
         put(2, NO_ERROR);
         put(8, -1); // timestamp
-        put(8, is_earliest ? 0 : partitions[index].end_offset);
+        put(8, is_earliest ? 0 : partitions[index].high_watermark);
     }
 }
 
@@ -440,10 +777,12 @@ static void produce(void) {
         put(8, append(&partitions[index], in, size));
         put(8, -1); // log append time
         put(8, 0);  // log start offset
+        replicate(PEER_BATCH, &partitions[index], in, size);
         in += size;
     }
     put(4, 0); // throttle time
-    write_journal();
+    // Such a request has nothing to wait for, not even the end of the round.
+    if (node_count == 1 && !is_durable) advance();
 }
 
 static void begin_fetch(Connection *connection, int correlation_id) {
@@ -467,12 +806,13 @@ static void begin_fetch(Connection *connection, int correlation_id) {
 
 static bool is_in_response(const Connection *connection, int index) {
     int64_t offset = connection->fetch_offsets[index];
-    return offset >= 0 && (connection->is_full_fetch || offset < partitions[index].end_offset);
+    return offset >= 0 && (connection->is_full_fetch || offset < partitions[index].high_watermark);
 }
 
 static void try_complete_fetch(Connection *connection) {
     int count = 0;
-    for (int index = 0; index < partition_count; index++) count += is_in_response(connection, index);
+    for (int index = self - nodes; index < partition_count; index += node_count)
+        count += is_in_response(connection, index);
     if (count == 0 && now_ms() < connection->fetch_deadline_ms) return;
     connection->has_fetch = false;
     begin_response(connection->fetch_correlation_id);
@@ -484,21 +824,21 @@ static void try_complete_fetch(Connection *connection) {
         put_string(connection->topic);
         put(4, count);
     }
-    for (int index = 0; index < partition_count; index++) {
+    for (int index = self - nodes; index < partition_count; index += node_count) {
         if (!is_in_response(connection, index)) continue;
         put(4, index);
         put(2, NO_ERROR);
-        put(8, partitions[index].end_offset); // high watermark
-        put(8, partitions[index].end_offset); // last stable offset
-        put(8, 0);                            // log start offset
-        put(4, -1);                           // aborted transactions
+        put(8, partitions[index].high_watermark);
+        put(8, partitions[index].high_watermark); // last stable offset
+        put(8, 0);                                // log start offset
+        put(4, -1);                               // aborted transactions
         put_records(&partitions[index], connection->fetch_offsets[index]);
     }
-    send_response(connection);
+    send_response(connection, 0);
 }
 
-static void handle_request(Connection *connection) {
-    int key = get(2);
+static void handle_request(Connection *connection, int key) {
+    int64_t entries_before = self->appended;
     int version = get(2);
     int correlation_id = get(4);
     char client_id[STRING_BYTES_MAX];
@@ -515,19 +855,17 @@ static void handle_request(Connection *connection) {
     case INIT_PRODUCER_ID: init_producer_id(); break;
     default: errx(1, "API %d is not served", key);
     }
-    send_response(connection);
+    send_response(connection, self->appended > entries_before ? self->appended : 0);
 }
 
 // ---- Connections
 
-// The listener has no connection.
-static void watch(int poller, int socket, Connection *connection) {
-    struct epoll_event event = {.events = EPOLLIN, .data.ptr = connection};
-    if (epoll_ctl(poller, EPOLL_CTL_ADD, socket, &event)) err(1, "cannot poll a socket");
+static struct sockaddr_in loopback(int port) {
+    return (struct sockaddr_in){.sin_family = AF_INET, .sin_port = htons(port), .sin_addr = {htonl(INADDR_LOOPBACK)}};
 }
 
-static int listen_on_loopback(void) {
-    struct sockaddr_in address = {.sin_family = AF_INET, .sin_port = htons(port), .sin_addr = {htonl(INADDR_LOOPBACK)}};
+static int listen_on_loopback(int port) {
+    struct sockaddr_in address = loopback(port);
     int listener = socket(AF_INET, SOCK_STREAM, 0), on = 1;
     setsockopt(listener, SOL_SOCKET, SO_REUSEADDR, &on, sizeof on);
     // Accepted sockets inherit it.
@@ -537,21 +875,35 @@ static int listen_on_loopback(void) {
     return listener;
 }
 
-static void accept_connection(int poller, int listener) {
+static Connection *add_connection(int socket) {
     int slot = 0;
     while (slot < slots_used && connections[slot].socket) slot++;
     if (slot == CONNECTIONS_MAX) errx(1, "more than %d connections", CONNECTIONS_MAX);
     if (slot == slots_used) slots_used++;
     Connection *connection = &connections[slot];
-    connection->socket = accept(listener, NULL, NULL);
+    connection->socket = socket;
     connection->fetch_offsets = malloc(PARTITIONS_MAX * sizeof(int64_t));
     connection->input = malloc(REQUEST_BYTES_MAX);
     if (connection->socket < 0 || !connection->fetch_offsets || !connection->input) err(1, "cannot accept a connection");
-    watch(poller, connection->socket, connection);
+    watch(EPOLL_CTL_ADD, socket, EPOLLIN, connection);
+    return connection;
+}
+
+static void connect_to_peer(Node *peer) {
+    struct sockaddr_in address = loopback(peer->peer_port);
+    int link = socket(AF_INET, SOCK_STREAM, 0), on = 1;
+    setsockopt(link, IPPROTO_TCP, TCP_NODELAY, &on, sizeof on);
+    if (connect(link, (struct sockaddr *)&address, sizeof address)) err(1, "cannot connect to port %d", peer->peer_port);
+    link_peer(peer, add_connection(link));
+    queue_frame(peer, PEER_HELLO, self - nodes, NULL, 0);
 }
 
 static void close_connection(Connection *connection) {
     close(connection->socket);
+    // Without a peer, nothing more is committed.
+    if (connection->peer) connection->peer->link = NULL;
+    free(connection->responses.bytes);
+    free(connection->held.bytes);
     free(connection->input);
     free(connection->fetch_offsets);
     *connection = (Connection){0};
@@ -569,30 +921,57 @@ static void receive(Connection *connection) {
     while (end - next >= 4 && end - next - 4 >= load_u32(next)) {
         in = next + 4;
         next = in + load_u32(next);
-        handle_request(connection);
+        int key = get(2);
+        if (key < 0) handle_peer_frame(connection, key, next);
+        else handle_request(connection, key);
     }
     connection->input_size = end - next;
     memmove(connection->input, next, connection->input_size);
 }
 
+// Returns the directory, or NULL if the arguments are wrong.
+static const char *parse_arguments(int count, char **arguments) {
+    int id = 1;
+    for (int option; (option = getopt(count, arguments, "n:w:")) != -1;) {
+        if (option == 'n') id = atoi(optarg);
+        else if (option == 'w') writes_max = atoi(optarg);
+        else return NULL;
+    }
+    node_count = count - optind - 1;
+    if (id < 1 || id > node_count || node_count > NODES_MAX || writes_max < 1 || writes_max > WRITES_MAX) return NULL;
+    self = &nodes[id - 1];
+    for (int index = 0; index < node_count; index++) {
+        Node *node = &nodes[index];
+        if (sscanf(arguments[optind + 1 + index], "%d:%d", &node->port, &node->peer_port) < 1) return NULL;
+        if (!node->peer_port) node->peer_port = node->port;
+    }
+    return arguments[optind];
+}
+
 int main(int count, char **arguments) {
-    if (count != 3) errx(2, "usage: floor PORT DIRECTORY");
-    port = atoi(arguments[1]);
-    if (chdir(arguments[2])) err(1, "cannot enter %s", arguments[2]);
+    const char *directory = parse_arguments(count, arguments);
+    if (!directory) errx(2, "usage: floor [-n NODE] [-w WRITES] DIRECTORY PORT[:PEER_PORT]...");
+    if (chdir(directory)) err(1, "cannot enter %s", directory);
     struct rlimit files;
     if (getrlimit(RLIMIT_NOFILE, &files) == 0) setrlimit(RLIMIT_NOFILE, &(struct rlimit){files.rlim_max, files.rlim_max});
-    open_journal();
+    open_log();
 
-    int listener = listen_on_loopback(), poller = epoll_create1(0);
-    watch(poller, listener, NULL);
+    poller = epoll_create1(0);
+    for (Node *peer = nodes; peer < self; peer++) connect_to_peer(peer);
+    int listener = listen_on_loopback(self->port);
+    watch(EPOLL_CTL_ADD, listener, EPOLLIN, NULL);
     for (;;) {
         struct epoll_event events[EVENTS_MAX];
         int ready = epoll_wait(poller, events, EVENTS_MAX, TICK_MS);
         for (int index = 0; index < ready; index++) {
-            if (events[index].data.ptr) receive(events[index].data.ptr);
-            else accept_connection(poller, listener);
+            void *source = events[index].data.ptr;
+            if (!source) add_connection(accept(listener, NULL, NULL));
+            else if (source != &uring && events[index].events != EPOLLOUT) receive(source);
         }
+        advance();
         for (int slot = 0; slot < slots_used; slot++)
             if (connections[slot].has_fetch) try_complete_fetch(&connections[slot]);
+        for (int slot = 0; slot < slots_used; slot++)
+            if (connections[slot].held.size) release_responses(&connections[slot]);
     }
 }

@@ -1,4 +1,4 @@
-"""What perf/workloads compares Millstream with, besides Apache Kafka: the floor of floor.c, and a released commit."""
+"""What Millstream is compared with, besides Apache Kafka: the floor of floor.c, and a released commit."""
 
 import os
 import subprocess
@@ -10,6 +10,9 @@ from nodes import CACHE, ROOT, Cluster, Failed, Node, say
 
 # Release 0.1.3.
 BASELINE_COMMIT = "af249828bebb6fcab3765c0947b16ad82f0e6d7e"
+# The systems' names in tables.
+KAFKA, FLOOR = "Kafka", "floor"
+BASELINE = "baseline" if os.environ.get("BASELINE") else BASELINE_COMMIT[:8]
 
 
 def run(*command: str | Path, directory: Path = ROOT) -> None:
@@ -20,18 +23,27 @@ def run(*command: str | Path, directory: Path = ROOT) -> None:
 
 
 class Floor(Node):
+    def __init__(self, node: Node, cluster: Cluster, binary: Path, writes_in_flight: int) -> None:
+        super().__init__(FLOOR, node.number, node.directory, (node.host, node.port), {})
+        self.cluster, self.binary, self.writes_in_flight = cluster, binary, writes_in_flight
+        # Where the other nodes connect to it.
+        self.peer_port = self.port
+
     def command(self) -> list[str]:
-        return [str(self.binary), str(self.port), str(self.directory)]
+        ports = [f"{node.port}:{node.peer_port}" for node in self.cluster.brokers]
+        return [str(self.binary), f"-n{self.number}", f"-w{self.writes_in_flight}", str(self.log_dirs[0]), *ports]
+
+    def start(self, wait_for_port: bool = True) -> None:
+        """Always waits, because the next node connects to this one."""
+        self.log_dirs[0].mkdir(exist_ok=True)
+        super().start()
 
 
-def floor_cluster(directory: Path) -> Cluster:
-    """Compiles the floor, and returns it as the only broker of a cluster that has yet to start."""
-    cluster = Cluster(directory, 0, ["floor"])
-    address = cluster.brokers[0].host, cluster.brokers[0].port
-    floor = Floor("floor", 1, directory, address, {})
-    floor.binary = directory / "floor"
-    run("cc", "-O2", "-msse4.2", "-pthread", ROOT / "perf/floor.c", "-o", floor.binary)
-    cluster.brokers = cluster.voters = [floor]
+def floor_cluster(directory: Path, nodes: int = 1, writes_in_flight: int = 1) -> Cluster:
+    """Compiles the floor, and returns a cluster of it that has yet to start."""
+    cluster, binary = Cluster(directory, 0, [FLOOR] * nodes), directory / FLOOR
+    run("cc", "-O2", "-msse4.2", "-pthread", ROOT / "perf/floor.c", "-o", binary)
+    cluster.brokers = cluster.voters = [Floor(node, cluster, binary, writes_in_flight) for node in cluster.brokers]
     return cluster
 
 
