@@ -12,7 +12,7 @@ import sys
 import threading
 from pathlib import Path
 
-from nodes import CACHE, Node, say
+from nodes import CACHE, Node, say, wait
 
 SPACES = ["unshare", "--net", "--mount", "--pid", "--fork", "--mount-proc", "--kill-child"]
 MARK = "MILLSTREAM_SUITE_INSIDE"
@@ -35,6 +35,11 @@ def inside() -> None:
 
 def run(*command: str) -> None:
     subprocess.run(command, check=True, capture_output=True)
+
+
+def unmount_when_released(path: Path) -> None:
+    """The kernel releases the files of an io_uring some time after its process has ended."""
+    wait(f"{path} is unmounted", lambda: subprocess.run(["umount", path], capture_output=True).returncode == 0)
 
 
 class Network:
@@ -170,6 +175,11 @@ class Disk:
             fcntl.ioctl(directory, EXT4_IOC_SHUTDOWN, struct.pack("I", EXT4_GOING_FLAGS_NOLOGFLUSH))
         finally:
             os.close(directory)
+
+    def remount(self) -> None:
+        """After `fail`, the file system returns with what had reached its device."""
+        unmount_when_released(self.path)
+        run("mount", "-o", "loop", str(self.image), str(self.path))
 
     def exchange(self) -> None:
         """Another disk comes in the place of this one, which nobody uses any more."""

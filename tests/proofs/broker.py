@@ -178,8 +178,12 @@ class Wire:
 
     # -- requests
 
-    def create_topic(self, name, partitions, configs=()):
-        body = struct.pack(">i", 1) + string(name) + struct.pack(">ihi", partitions, 1, 0)
+    def create_topic(self, name, partitions, configs=(), replicas=()):
+        """`replicas` has the brokers of each partition; without it, a partition has one replica."""
+        counts = (-1, -1, partitions) if replicas else (partitions, 1, 0)
+        body = struct.pack(">i", 1) + string(name) + struct.pack(">ihi", *counts)
+        for partition, brokers in enumerate(replicas):
+            body += struct.pack(f">ii{len(brokers)}i", partition, len(brokers), *brokers)
         body += struct.pack(">i", len(configs))
         for key, value in configs:
             body += string(key) + string(value)
@@ -192,17 +196,7 @@ class Wire:
 
     def produce(self, topic, batches, acks=1):
         """Produces {partition: batch}; returns {partition: base offset}."""
-        answer = self.ask(PRODUCE, 7, produce_body(topic, batches, acks))
-        at = 4 + 2 + len(topic)
-        count, at = struct.unpack_from(">i", answer, at)[0], at + 4
-        bases = {}
-        for _ in range(count):
-            partition, error, base = struct.unpack_from(">ihq", answer, at)
-            if error != 0:
-                raise Failed(f"producing to {topic}-{partition}: error {error}")
-            bases[partition] = base
-            at += 4 + 2 + 8 + 8 + 8
-        return bases
+        return produced(topic, self.ask(PRODUCE, 7, produce_body(topic, batches, acks)))
 
     def fetch(self, topic, offsets, bytes_max, wait_ms=500, bytes_min=1):
         """Fetches {partition: offset}, at most `bytes_max` of each; returns {partition: bytes}."""
@@ -215,6 +209,19 @@ def produce_body(topic, batches, acks=1):
     for partition, batch in batches.items():
         body += [struct.pack(">ii", partition, len(batch)), batch]
     return b"".join(body)
+
+
+def produced(topic, answer):
+    at = 4 + 2 + len(topic)
+    count, at = struct.unpack_from(">i", answer, at)[0], at + 4
+    bases = {}
+    for _ in range(count):
+        partition, error, base = struct.unpack_from(">ihq", answer, at)
+        if error != 0:
+            raise Failed(f"producing to {topic}-{partition}: error {error}")
+        bases[partition] = base
+        at += 4 + 2 + 8 + 8 + 8
+    return bases
 
 
 def fetch_body(topic, offsets, bytes_max, wait_ms=500, bytes_min=1):

@@ -337,6 +337,8 @@ def measurements(level: Level) -> Iterator[Step]:
     yield suite("perf/cluster", FULL, WHOLE, "python", figures, "build/perf")
     workloads = "perf/workloads --seconds 1 --rounds 1 --warm 1 --rewarm 1 --idle 100"
     yield suite("perf/workloads", FULL, WHOLE, "java go", workloads)
+    yield suite("perf/replication", FULL, WHOLE, "python", "perf/replication --check --seconds 10 --rounds 1",
+                exclusive=True)
     yield suite("perf/smoke", FULL, WHOLE, "", "perf/smoke", "build/perf", exclusive=True)
     yield suite("hostile", CI, WHOLE, "go", f"tests/clients/hostile.sh {'300 2' if level == FULL else '20 0'}",
                 exclusive=True, shipped=True)
