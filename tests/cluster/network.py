@@ -179,6 +179,9 @@ class Disk:
     def remount(self) -> None:
         """After `fail`, the file system returns with what had reached its device."""
         unmount_when_released(self.path)
+        # `ip netns exec` has given each running node a copy of the mount. Removing the mount point detaches those.
+        self.path.rmdir()
+        self.path.mkdir()
         run("mount", "-o", "loop", str(self.image), str(self.path))
 
     def exchange(self) -> None:

@@ -307,6 +307,10 @@ def systems(level: Level, against_kafka: bool) -> Iterator[Step]:
     yield suite("cluster/shared-name", CI, LIGHT, "python nftables", "tests/cluster/shared-name")
     yield suite("cluster/voter-faults", CI, BUSY, "java python debian",
                 f"tests/cluster/faults --voters 3 --rounds {size(5, 200)}")
+    staged = "tests/cluster/faults --voters 3 --set millstream.staging.min.writes.per.second=0"
+    yield suite("cluster/power-cuts", FULL, BUSY, "python debian",
+                f"{staged} --durable --only kill,power-cut --rounds 50")
+    yield suite("cluster/blackouts", FULL, BUSY, "python debian", f"{staged} --only blackout --rounds 25")
     yield suite("cluster/deployments", FULL, HEAVY, "python debian yaml busybox", "tests/cluster/deployments")
     yield suite("cluster/helm", CI, HEAVY, "python debian yaml busybox helm", "tests/cluster/helm")
     yield suite("cluster/quorum", FULL, WHOLE, "java", "tests/cluster/quorum")
