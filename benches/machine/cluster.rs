@@ -100,7 +100,7 @@ impl Cluster {
     pub fn ask(&mut self, connection: Connection, request: &[u8]) -> Vec<u8> {
         self.send(connection, request);
         self.run_until("a response", |it| !it.received(connection).is_empty());
-        self.wire(connection).output.drain(..).collect()
+        self.wire(connection).output.split_off(0)
     }
 
     /// Runs until all brokers are idle and the condition holds. Until it does, the clock skips to the next timer.
