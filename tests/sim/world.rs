@@ -397,6 +397,16 @@ impl<N: Node> World<N> {
             .collect()
     }
 
+    /// How far a replica on that machine may confirm records, if they are pushed to it.
+    pub fn pushed_replica_end(&mut self, machine: usize, log: &LogReport) -> Option<i64> {
+        let id = millstream::types::PartitionId {
+            topic: log.topic_id,
+            index: millstream::types::PartitionIndex(log.partition),
+        };
+        let mut workers = self.machines[machine].nodes();
+        workers.find_map(|worker| Some(worker.pushed_replica_end(id)?.0))
+    }
+
     /// Whether the broker on that machine has finished its start.
     pub fn is_ready(&self, machine: usize) -> bool {
         self.machines[machine].first().is_some_and(Worker::is_ready)

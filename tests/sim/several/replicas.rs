@@ -45,6 +45,8 @@ pub struct Replicas {
     image: Image,
     /// By machine and partition.
     logs: BTreeMap<(usize, PartitionKey), LogReport>,
+    /// Where pushed replicas end without the records that wait for a sync.
+    pushed_ends: BTreeMap<(usize, PartitionKey), i64>,
     disks: Vec<Arc<SimDisk>>,
     bucket: Option<Arc<Bucket>>,
     archive: OnceCell<Archive>,
@@ -58,7 +60,7 @@ impl Replicas {
         image: &Image,
         bucket: Option<Arc<Bucket>>,
     ) -> Replicas {
-        let mut logs = BTreeMap::new();
+        let (mut logs, mut pushed_ends) = (BTreeMap::new(), BTreeMap::new());
         for machine in machines {
             // A log that could not be opened is reported without segments.
             for mut log in world
@@ -67,13 +69,20 @@ impl Replicas {
                 .filter(|log| log.segments > 0 || !log.is_offline)
             {
                 log.is_led = log.is_led && !mirrors::may_await_cut(world, machine, image, &log);
-                logs.insert((machine, (log.topic_id, log.partition)), log);
+                let key = (machine, (log.topic_id, log.partition));
+                pushed_ends.extend(
+                    world
+                        .pushed_replica_end(machine, &log)
+                        .map(|end| (key, end)),
+                );
+                logs.insert(key, log);
             }
         }
         let disks = world.machines.iter().map(|machine| machine.disk.clone());
         Replicas {
             image: image.clone(),
             logs,
+            pushed_ends,
             disks: disks.collect(),
             bucket,
             archive: OnceCell::new(),
@@ -159,11 +168,15 @@ impl Replicas {
                 .filter(|node| !elections.is_last_resort(**node, key));
             for node in isr.chain(elr) {
                 if let Some((_, log)) = self.log(*node, key) {
+                    let machine = registered_machine(&self.image, *node).expect("it has a log");
+                    let end = *self
+                        .pushed_ends
+                        .get(&(machine, key))
+                        .unwrap_or(&log.log_end.0);
                     assert!(
-                        log.log_end.0 >= committed || !elections.is_accountable(*node),
-                        "{} is committed up to {committed}, and ends at {} on broker {node} of its ISR or ELR",
-                        promises.name,
-                        log.log_end
+                        end >= committed || !elections.is_accountable(*node),
+                        "{} is committed up to {committed}, and ends at {end} on broker {node} of its ISR or ELR",
+                        promises.name
                     );
                 }
             }

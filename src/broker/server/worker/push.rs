@@ -56,6 +56,15 @@ impl Worker {
         });
     }
 
+    /// The offset up to which a pushed replica on this shard is as durable as `flush.messages` demands.
+    #[cfg(feature = "mutations")]
+    pub fn pushed_replica_end(
+        &self,
+        id: crate::types::PartitionId,
+    ) -> Option<crate::types::Offset> {
+        self.shard.replicas().pushed_replica_end(id)
+    }
+
     #[inline(always)]
     pub(super) fn has_push_output(&self) -> bool {
         self.shard.replicas().has_push_output() != (false, false)

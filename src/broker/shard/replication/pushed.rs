@@ -44,6 +44,13 @@ impl ReplicaView<'_> {
             })
     }
 
+    #[cfg(feature = "mutations")]
+    pub(crate) fn pushed_replica_end(&self, id: PartitionId) -> Option<Offset> {
+        let slot = self.partitions.slot_of(id)?;
+        self.partitions.pushed.get(slot)?;
+        Some(self.partitions.get(slot)?.store.log().replica_end())
+    }
+
     /// Whether push links have something to send, to followers and to leaders.
     #[inline(always)]
     pub(crate) fn has_push_output(&self) -> (bool, bool) {
