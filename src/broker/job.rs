@@ -107,7 +107,7 @@ impl<J: Job> AnyJob for J {
     }
 
     fn run_any(self: Box<Self>, disk: &dyn Disk) -> JobOutput {
-        JobOutput(Box::new((*self).run(disk)), type_name::<J>())
+        JobOutput::from_job::<J>((*self).run(disk))
     }
 }
 
@@ -162,6 +162,10 @@ impl BoxedJob {
 impl JobOutput {
     pub(crate) fn new(output: impl Any + Debug + Send) -> JobOutput {
         JobOutput(Box::new(output), "")
+    }
+
+    pub(crate) fn from_job<J: Job>(output: J::Output) -> JobOutput {
+        JobOutput(Box::new(output), type_name::<J>())
     }
 
     pub(crate) fn is_of<J: Job>(&self) -> bool {

@@ -168,7 +168,7 @@ pub mod internal {
     pub use crate::store::checkpoints::read_checkpoint_copy;
     pub use crate::store::epochs::check_leader_epochs;
     pub use crate::store::journal::{
-        Journaled, REPLAY_SYNC_THREADS, Replayed, Unwritten, read_staged, replay_journals,
+        Journaled, REPLAY_SYNC_THREADS, Replayed, Unwritten, read_journals, replay_journals,
     };
     pub use crate::sys::tls::enable_key_choice;
     pub use crate::tiers::{

@@ -118,6 +118,12 @@ pub mod bug {
         JournalMarkerRemovedEarly,
         /// A segment's marker outlives a truncation or a compaction.
         JournalMarkerKept,
+        /// A write of the journal is acknowledged while an earlier one is in flight.
+        JournalWritesEndUnordered,
+        /// The journal is written where zeros have yet to be written.
+        JournalWriteOvertakesFill,
+        /// The journal wraps onto a write that is still in flight.
+        JournalLapsWriteInFlight,
         /// Of a partition's batches in a round, only the first is copied into the staging journal.
         OnlyFirstBatchJournaled,
         /// The staging journal is overwritten before its entries are in their segments.

@@ -136,7 +136,7 @@ fn log_replay_counts_a_corrupt_block_and_leaves_no_hole() {
         .write(true)
         .open(journal)
         .unwrap()
-        .write_all_at(b"?", 6000)
+        .write_all_at(b"?", 4200)
         .unwrap();
     let said: serde_json::Value =
         serde_json::from_str(&replay(&directory.data(), &["--json"]).ok()).unwrap();

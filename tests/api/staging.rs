@@ -193,6 +193,18 @@ fn append_to_all(client: &mut Client, topic: &Topic, partitions: i32) {
 }
 
 #[test]
+fn staged_durable_records_are_only_in_the_durable_journal() {
+    let directory = Directory::new();
+    let broker = start(&directory);
+    let topic = broker.topic_with("t", 1, &[("flush.messages", "1")]);
+    let mut writer = Writer::new(&broker, topic);
+    writer.while_staged(|writer| writer.assert_served_from(0));
+    let staging = files_with(&directory.data(), "millstream.staging.");
+    assert_eq!(fs::metadata(staging[0].join("journal")).unwrap().len(), 0);
+    writer.assert_survives_kill(broker, || start(&directory), 0);
+}
+
+#[test]
 fn startup_restores_staged_records_whatever_the_settings_are_then() {
     let (directory, mut writer) = killed_with_staged_records();
     let broker = Broker::start(&directory, &["num.shards=3", "millstream.staging.bytes=0"]);

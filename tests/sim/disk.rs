@@ -84,6 +84,8 @@ struct State {
     inodes_made: u64,
     handles: BTreeMap<i32, u64>,
     handles_made: i32,
+    /// Handles that were open when a sync through another one failed. As on Linux, their next sync fails too.
+    unreported_errors: BTreeSet<i32>,
     /// Locked inode -> the handle that holds the lock.
     locks: BTreeMap<u64, i32>,
     /// Calls until the machine dies, if it is about to.
@@ -139,6 +141,7 @@ impl SimDisk {
                 inodes_made: 0,
                 handles: BTreeMap::new(),
                 handles_made: 0,
+                unreported_errors: BTreeSet::new(),
                 locks: BTreeMap::new(),
                 fuse: None,
                 removes_next_directory: false,
@@ -476,6 +479,9 @@ impl Disk for SimDisk {
     fn sync(&self, file: &File) -> Result<()> {
         let mut state = self.state();
         state.tick()?;
+        if state.unreported_errors.remove(&file.number()) {
+            return Err(errno(libc::EIO));
+        }
         let fails = match state.weather.sync_error_at_us {
             Some(at_us) => at_us <= state.now_us && state.is_file_faulty(file),
             None => false,
@@ -491,6 +497,15 @@ impl Disk for SimDisk {
         let mut random = state.random.fork("failed sync");
         state.random.next();
         state.file(file).fail_sync(&mut random);
+        let state = &mut *state;
+        let inode = state.handles[&file.number()];
+        let others = state
+            .handles
+            .iter()
+            .filter(|(number, it)| **it == inode && **number != file.number());
+        state
+            .unreported_errors
+            .extend(others.map(|(number, _)| *number));
         Err(errno(libc::EIO))
     }
 

@@ -5,6 +5,8 @@
 //! `*.deleted` files, and a broker that knows no journal uses the directory unless it is fenced.
 //! `SIM_JOURNALS` sets the number of seeds.
 
+mod overlap;
+
 use crate::alone::Alone;
 use crate::broker::boot;
 use crate::disk::{Crash, SimDisk};
@@ -208,13 +210,9 @@ impl Run {
             250..258 => self.truncate(partition),
             258..270 => self.alone.fill_disk(self.random.one_in(4)),
             330..335 => remove_deleted_files(&self.disk),
-            270..330 => {
-                self.alone.now.monotonic_us += 300_000;
-                self.alone
-                    .shard
-                    .handle_timeout(self.alone.now, &mut self.alone.out);
-            }
+            270..330 => self.pass_time(300_000),
             _ => {
+                self.pass_time(300);
                 self.alone
                     .shard
                     .end_round(self.alone.now, &mut self.alone.out);
@@ -237,6 +235,13 @@ impl Run {
                     .map(|(_, id)| id),
             );
         }
+    }
+
+    fn pass_time(&mut self, us: u64) {
+        self.alone.now.monotonic_us += us;
+        self.alone
+            .shard
+            .handle_timeout(self.alone.now, &mut self.alone.out);
     }
 
     fn truncate(&mut self, partition: usize) {
@@ -309,6 +314,7 @@ impl Run {
         let crash = *self
             .random
             .pick(&[Crash::Kill, Crash::PowerLoss, Crash::PowerLoss]);
+        self.interrupt_commits();
         self.disk.crash(crash);
         self.disk.set_weather(Weather::calm().disk);
         let mut has_lost_power = crash == Crash::PowerLoss;
@@ -467,8 +473,8 @@ fn small_batches_of_a_round_share_one_sync_and_large_ones_bypass_the_journal() {
 #[test]
 fn first_records_of_new_partitions_share_one_sync() {
     let mut run = Run::new(0, 1 << 20, 1 << 20);
-    // Each partition syncs its topic id and the beginning of its stream. Creating the ledger and the fence takes one each.
-    assert_eq!(run.produce_round(100), 2 * PARTITIONS as u64 + 3);
+    // Each partition syncs its topic id and the beginning of its stream. The ledger, the fence and the journal take one each.
+    assert_eq!(run.produce_round(100), 2 * PARTITIONS as u64 + 4);
     assert_eq!(run.lose_power_and_replay(), PARTITIONS as u64);
     run.check();
 }
@@ -497,21 +503,23 @@ fn waiting_append_is_acknowledged_after_flush_messages_is_raised() {
 #[test]
 fn recycling_costs_one_sync_per_segment_and_half() {
     let mut run = Run::warm(1 << 20);
-    // A round takes one block, of 128 in a half.
+    // A round takes one block, of 128 in a half. The file grows by an eighth at a time.
     let syncs: u64 = (0..400).map(|_| run.produce_round(100)).sum();
-    assert_eq!(syncs, 400 + 3 * PARTITIONS as u64);
+    // The third checkpoint has only begun.
+    assert_eq!(syncs, 400 + 7 + 2 * PARTITIONS as u64 + 1);
 }
 
 #[test]
 fn flush_is_direct_while_the_journal_cannot_grow() {
     let mut run = Run::new(0, 4 << 20, 1 << 20);
-    // These fill most of the first megabyte.
-    run.produce_round(120_000);
-    run.produce_round(120_000);
+    run.produce_round(100);
     run.disk.confine_faults(&run.journal().unwrap());
     run.alone.fill_disk(true);
+    // These fill most of its first 512 KiB.
+    assert_eq!(run.produce_round(120_000), 1);
     assert_eq!(run.produce_round(120_000), PARTITIONS as u64);
     run.settle();
+    assert_eq!(run.produce_round(1_000), 2, "a commit, and more zeros");
     assert_eq!(run.produce_round(1_000), 1);
 }
 

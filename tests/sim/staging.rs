@@ -82,9 +82,16 @@ pub fn extended(disk: &SimDisk, path: &Path, mut content: Vec<u8>) -> Vec<u8> {
     ]
     .concat();
     let mut staged = BTreeMap::new();
-    for name in disk.names(log_dir).unwrap_or_default() {
-        let Some(run) = name.strip_prefix("millstream.staging.").map(|it| &it[..8]) else {
-            continue;
+    let names = disk.names(log_dir).unwrap_or_default();
+    let is_staging = names.iter().any(|it| it.starts_with("millstream.staging."));
+    for name in names {
+        let (run, journal) = match Vec::from_iter(name.split('.'))[..] {
+            ["millstream", "staging", run, ..] => (run, log_dir.join(&name).join("journal")),
+            // Staged batches with `flush.messages=1` have their only entry there.
+            ["millstream", "journal", run, shard] if is_staging && shard != "ledger" => {
+                (run, log_dir.join(&name))
+            }
+            _ => continue,
         };
         let ledger = disk
             .content(&log_dir.join(format!("millstream.journal.{run}.ledger")))
@@ -98,7 +105,7 @@ pub fn extended(disk: &SimDisk, path: &Path, mut content: Vec<u8>) -> Vec<u8> {
                     && crc32c(&slot[4..]).to_be_bytes() == slot[..4]
             })
         };
-        let journal = disk.content(&log_dir.join(name).join("journal"));
+        let journal = disk.content(&journal);
         for mut rest in journal.unwrap_or_default().chunks_exact(PAGE_BYTES) {
             while let Some(crc) = rest.split_off(..FRAME_CRC_BYTES) {
                 let (mut headers, mut own) = (Vec::new(), Vec::new());

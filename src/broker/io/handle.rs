@@ -4,7 +4,7 @@ use super::staged::StagedBytes;
 use std::any::Any;
 use std::fmt;
 use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
-use std::sync::{Arc, OnceLock, Weak};
+use std::sync::{Arc, Mutex, OnceLock, Weak};
 
 /// Closes what a handle stands for. `sys` hands file descriptors of files to a thread off the shards
 /// (the last close of an unlinked segment frees its pages for tens of milliseconds) and closes
@@ -25,6 +25,7 @@ struct Shared {
     handle: Handle,
     attachment: OnceLock<Box<dyn Any + Send + Sync>>,
     staged: OnceLock<Arc<StagedBytes>>,
+    allocation: Mutex<()>,
     /// See [`Socket::take_arrival_us`]; 0 if unknown.
     arrival_us: AtomicU64,
 }
@@ -58,6 +59,7 @@ macro_rules! handle {
                     handle: Handle::new(number, closer),
                     attachment: OnceLock::new(),
                     staged: OnceLock::new(),
+                    allocation: Mutex::new(()),
                     arrival_us: AtomicU64::new(0),
                 }))
             }
@@ -108,17 +110,24 @@ handle! {
 #[derive(Debug)]
 pub(crate) struct FileIdentity(Weak<Shared>);
 
-/// The note of a file whose reads bypass the page cache. Nothing appends to such a handle, so it gets no other note.
+/// The note of a file whose blocking calls bypass the page cache. Nothing appends to such a handle, so it gets no other note.
 const UNCACHED: u8 = u8::MAX;
 
 impl File {
-    /// From now on blocking reads go to the device, without changing what the page cache holds.
+    /// From now on blocking reads and aligned writes go to the device, without changing what the page cache holds. An
+    /// allocation may then set the length too, because a direct write beyond the end locks out all others.
     pub(crate) fn bypass_cache(&self) {
         self.set_note(UNCACHED);
     }
 
     pub(crate) fn bypasses_cache(&self) -> bool {
         self.note() == UNCACHED
+    }
+
+    /// Held across fallocate(2), which keeps the inode locked while it waits for the disk. A shard writes inline only if
+    /// it gets this at once.
+    pub(crate) fn allocation_lock(&self) -> &Mutex<()> {
+        &self.0.allocation
     }
 
     /// Prefetches what a clone and [`File::staged`] touch.

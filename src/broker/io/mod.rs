@@ -13,6 +13,7 @@
 mod address;
 mod appended;
 mod disk;
+mod durable;
 mod handle;
 mod handshake;
 mod operation;
@@ -25,6 +26,7 @@ pub use address::literal_address;
 pub(crate) use appended::AppendedBytes;
 pub(crate) use disk::write_all_at;
 pub use disk::{Disk, Entry, FileInfo, OpenMode, Space, Task};
+pub(crate) use durable::{AlignedBuffer, DurableWrite};
 pub use handle::{Closer, File, Pipe, Socket};
 pub(crate) use handle::{FileIdentity, SocketIdentity};
 pub use handshake::HandshakeStep;

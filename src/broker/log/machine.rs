@@ -119,6 +119,9 @@ pub struct Log {
     pub(super) log_end: Offset,
     /// Everything before is durable.
     flushed: Offset,
+    /// Records before this offset may be only in memory until they are flushed, so they await a flush even if
+    /// `flush.messages` has been raised since.
+    pub(crate) volatile_end: Offset,
     /// See [`Log::replica_end`].
     replica_end: Offset,
     /// Segments below have been compacted.
@@ -295,6 +298,7 @@ impl Log {
             is_tiered: false,
             log_end,
             flushed: log_end,
+            volatile_end: Offset(i64::MIN),
             replica_end: log_end,
             cleaned: Offset(0),
             emptied_below: Offset(0),
@@ -747,7 +751,8 @@ impl Log {
     /// before they count. Kafka flushes within the append that crosses `flush.messages`; here that append waits
     /// for the flush, and whatever comes meanwhile waits for the same one or the next.
     fn awaits_flush(&self, log_end: Offset) -> bool {
-        log_end.0 - self.flushed.0 >= self.config.flush_messages
+        (log_end.0 - self.flushed.0 >= self.config.flush_messages
+            || self.flushed < self.volatile_end)
             && !planted(Mutation::FlushNotAwaited)
     }
 

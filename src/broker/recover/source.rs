@@ -139,7 +139,7 @@ pub(super) fn read_as(
     let staged = StagedFiles::default();
     // The controller's own directory may not exist.
     if !entries(disk, root).map_err(at(root))?.is_empty() {
-        let journaled = journal::read_staged(disk, root).map_err(at(root))?;
+        let journaled = journal::read_journals(disk, root).map_err(at(root))?;
         if let Some(why) = journaled.unreadable.into_iter().next() {
             return Err(RecoverError::Refused(why));
         }

@@ -6,6 +6,7 @@ use super::round::{Batch, Command, Host, Round};
 use super::worker::{Event, Worker};
 use crate::io::{Completion, Operation, Token};
 use crate::job::{BoxedJob, JobOutput};
+use crate::store::journal::Commit;
 use crate::sys::{self, Kernel, Waker};
 use crate::types::{Now, ShardId};
 use crossbeam_channel::{Receiver, Sender};
@@ -89,10 +90,17 @@ impl Host for Linux {
     }
 
     fn submit(&mut self, token: Token, operation: Operation<BoxedJob>) {
-        if let Operation::Task(job) = &operation {
-            self.watch.job_submitted(token, job);
+        let Operation::Task(job) = operation else {
+            return self.kernel.submit(token, operation);
+        };
+        self.watch.job_submitted(token, &job);
+        match job.downcast::<Commit>() {
+            Ok(commit) => {
+                self.kernel
+                    .write_durably(token, commit.write, JobOutput::from_job::<Commit>)
+            }
+            Err(job) => self.kernel.submit(token, Operation::Task(job)),
         }
-        self.kernel.submit(token, operation);
     }
 
     fn take_done(&mut self, completions: &mut Vec<Completion<JobOutput>>) {

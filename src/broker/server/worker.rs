@@ -435,6 +435,7 @@ impl Worker {
     pub(crate) fn finish_round(&mut self, now: Now, out: &mut Outbox) {
         self.flush_answers(now, out);
         self.shard.finish_round(now, out);
+        self.complete_unjournaled(now, out);
     }
 
     /// Whether [`Worker::drive`] would find something to do.
@@ -450,6 +451,17 @@ impl Worker {
     /// Begins the appends that have gathered.
     pub(crate) fn start_appends(&mut self, now: Now, out: &mut Outbox) {
         self.shard.start_appends(now, out);
+        self.complete_unjournaled(now, out);
+    }
+
+    /// Appends that need no write have no completion, so this stands for their event.
+    #[inline]
+    fn complete_unjournaled(&mut self, now: Now, out: &mut Outbox) {
+        if crate::shard::has_unjournaled(&self.shard) {
+            self.keep_routed(out);
+            crate::shard::complete_unjournaled(&mut self.shard, now, out);
+            self.settle(now, out);
+        }
     }
 
     fn handle_timeout(&mut self, now: Now, out: &mut Outbox) {

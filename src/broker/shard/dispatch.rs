@@ -6,10 +6,12 @@ use crate::io::{Completion, Outcome, StagedFiles, Token};
 use crate::job::JobOutput;
 use crate::mail::{Answer, Ask, CheckpointMail, LeaderOutcome, Mail, Outbox, QuarantineEvent};
 use crate::shard::coordinators::list_transactions;
-use crate::shard::data::{JOURNAL_SLOT, LeaderRequest, RemoteQueues, Requester, Verified};
+use crate::shard::data::{
+    JOURNAL_SLOT, Journaled, LeaderRequest, RemoteQueues, Requester, Verified,
+};
 use crate::shard::replication::{Symptom, follower_appended, follower_failed};
-use crate::shard::upkeep::durable;
-use crate::types::{Now, ReturnTo};
+use crate::shard::upkeep::recovery_point_moved;
+use crate::types::{Now, Offset, ReturnTo};
 use crate::{limits, store};
 use std::sync::Arc;
 
@@ -346,18 +348,9 @@ impl Shard {
         out: &mut Outbox,
     ) {
         let (staging, context) = &mut self.partitions.staging_with_context();
-        let Some(journaled) = staging.on_appended(context, now, log_dir, outcome, out) else {
-            return;
-        };
-        for &slot in journaled.slots() {
-            if self.partitions.on_journaled(now, &journaled, slot, out) {
-                self.on_appended(now, slot, out);
-            } else {
-                self.settle(now, slot, out);
-            }
+        if let Some(journaled) = staging.on_appended(context, now, log_dir, outcome, out) {
+            complete_staged(self, now, journaled, out);
         }
-        let (staging, context) = &mut self.partitions.staging_with_context();
-        staging.end_write(context, now, journaled, out);
     }
 
     /// Includes [`Shard::settle`], which has nothing to do for most partitions.
@@ -500,18 +493,66 @@ impl Shard {
                     .cleaner
                     .compaction_ended(&mut self.partitions, now, slot, cleaned, out);
             }
-            store::Event::Durable { to } => {
-                durable(&mut self.partitions, slot, to, out);
-                let partition = self.partitions.slot(slot);
-                if partition.is_tiered() {
-                    self.tiers.copier.on_durable(partition, now);
-                }
-                self.partitions.commit(now, slot, out);
-                if self.partitions.slot(slot).state.is_serving() {
-                    follower_appended(&mut self.partitions, slot);
-                }
-            }
+            store::Event::Durable { to } => return on_durable(self, now, slot, to, out),
         }
         self.settle(now, slot, out);
+    }
+}
+
+/// Whether [`complete_unjournaled`] has to follow the start of appends.
+#[inline]
+pub(crate) fn has_unjournaled(shard: &Shard) -> bool {
+    shard.partitions.staging.has_unjournaled()
+}
+
+/// Completes the staged appends that wait for no write.
+pub(crate) fn complete_unjournaled(shard: &mut Shard, now: Now, out: &mut Outbox) {
+    while let Some(journaled) = shard.partitions.staging.pop_unjournaled(now) {
+        complete_staged(shard, now, journaled, out);
+    }
+}
+
+#[inline(never)]
+fn complete_staged(shard: &mut Shard, now: Now, journaled: Journaled, out: &mut Outbox) {
+    for &slot in journaled.slots() {
+        if shard.partitions.on_journaled(now, &journaled, slot, out) {
+            shard.on_appended(now, slot, out);
+        } else {
+            shard.settle(now, slot, out);
+        }
+    }
+    let (staging, context) = &mut shard.partitions.staging_with_context();
+    staging.end_write(context, now, journaled, out);
+}
+
+/// Completes the flushes of the commits that have ended.
+pub(super) fn end_commits(shard: &mut Shard, now: Now, out: &mut Outbox) {
+    while let Some(mut commit) = shard.partitions.journals.pop_ended() {
+        while let Some((slot, event)) = commit.end_flush(&mut shard.partitions, now, out) {
+            match event {
+                Some(store::Event::Durable { to }) => on_durable(shard, now, slot, to, out),
+                Some(event) => shard.handle_store_event(now, slot, event, out),
+                None => shard.settle(now, slot, out),
+            }
+        }
+    }
+}
+
+/// Includes [`Shard::settle`], like [`Shard::on_appended`].
+#[inline]
+fn on_durable(shard: &mut Shard, now: Now, slot: u32, to: Offset, out: &mut Outbox) {
+    recovery_point_moved(&mut shard.partitions, now, slot, to, out);
+    let partition = shard.partitions.slot(slot);
+    if partition.is_tiered() {
+        shard.tiers.copier.on_durable(partition, now);
+    }
+    shard.partitions.commit(now, slot, out);
+    let partition = shard.partitions.slot(slot);
+    let is_steady = partition.state.is_serving() && !partition.state.has_pending_role();
+    if partition.state.is_serving() && !partition.leadership.leads() {
+        follower_appended(&mut shard.partitions, slot);
+    }
+    if !is_steady || shard.partitions.env().is_stopping() {
+        shard.settle(now, slot, out);
     }
 }

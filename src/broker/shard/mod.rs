@@ -49,6 +49,7 @@ pub(crate) use data::{
 pub(crate) use data::{
     LeaderRequest, PRODUCE_TIMEOUT_MS, Payload, RequestKind, offset_outcome, outcome_of,
 };
+pub(crate) use dispatch::{complete_unjournaled, has_unjournaled};
 pub use lifecycle::{FoundDirectory, FoundPartition, MissingPartition, effective};
 pub(crate) use lifecycle::{InFlight, LogCounts};
 pub(crate) use replication::StartTicket;

@@ -6,7 +6,7 @@ use crate::controller_host::voter::VoterHost;
 use crate::mail::Outbox;
 use crate::shard::control::{Checkpoints, Sweeper};
 use crate::shard::coordinators::Coordinators;
-use crate::shard::data::{FlushCompletions, Journals, Partitions, Readers};
+use crate::shard::data::{Journals, Partitions, Readers};
 use crate::shard::integrity::{Confirmations, IntegrityService, Salvages, Scrubber};
 use crate::shard::replication::{FinishedJob, ReplicationService, Seeds};
 use crate::shard::shares::Shares;
@@ -37,12 +37,9 @@ services! { |shard, now, out, then|
     Shard, () => then(shard, &mut (), out);
     ShardEnv, () => then(shard.partitions.env_mut(), &mut (), out);
     Partitions, () => then(&mut shard.partitions, &mut (), out);
-    Journals, FlushCompletions => {
-        let mut completions = Vec::new();
-        then(&mut shard.partitions.journals, &mut completions, out);
-        for completion in completions {
-            shard.on_completion(now, completion, out);
-        }
+    Journals, () => {
+        then(&mut shard.partitions.journals, &mut (), out);
+        super::dispatch::end_commits(shard, now, out);
     };
     Readers, Partitions => then(&mut shard.readers, &mut shard.partitions, out);
     Coordinators, Partitions => then(&mut shard.coordinators, &mut shard.partitions, out);

@@ -4,7 +4,7 @@ use super::Shard;
 use crate::mail::Outbox;
 use crate::shard::replication::look_after_followers;
 use crate::shard::shares::Shares;
-use crate::shard::upkeep::tell_high_watermarks;
+use crate::shard::upkeep::{report_recovery_points, tell_high_watermarks};
 use crate::types::Now;
 
 /// Declares the timers as `name: deadline => action`, in the order in which they fire when several are due.
@@ -35,6 +35,8 @@ timers! { |shard, now, out|
     "checkpoints": shard.control.checkpoints.poll_timeout() =>
         shard.control.checkpoints.write_checkpoints(shard.partitions.env_mut(), now, out);
     "producer expiry": shard.partitions.producer_expiry_due_us() => shard.partitions.expire_producers(now);
+    "group commit": shard.partitions.journals.poll_timeout() => shard.partitions.journals.handle_timeout();
+    "recovery points": shard.partitions.flushes.report_due_us() => report_recovery_points(&mut shard.partitions, out);
     "flush.ms": shard.partitions.flushes.poll_timeout() => shard.partitions.flush_what_is_due(now, out);
     "replica linger": shard.partitions.linger.poll_timeout() => shard.partitions.end_lingering();
     "staging": shard.partitions.staging.poll_timeout() => {

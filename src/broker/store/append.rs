@@ -52,14 +52,13 @@ impl Store {
         if !awaits_flush {
             return None;
         }
-        let is_flush = |it: &Background| {
-            matches!(
-                it,
-                Background::Syncing(Step::Flush | Step::Marker | Step::Commit)
-            )
-        };
+        let is_flush =
+            |it: &Background| matches!(it, Background::Syncing(Step::Flush | Step::Marker));
         let in_flight = self.in_flight.find(is_flush);
-        let number = in_flight.or_else(|| self.durability.queued_operation());
+        let number = in_flight
+            .into_iter()
+            .chain(self.durability.oldest_commit())
+            .min();
         number.map(AwaitedWrite::Operation)
     }
 

@@ -17,8 +17,8 @@
 //! - Under load, a small append completes when it is in the shard's journal, and reaches the file later (`staging`).
 //! - A roll is an entry of the same lane: it starts when everything before it is complete.
 //! - Where `flush.messages` is reached, log end moves when the append has completed and the replica's end
-//!   when it is durable. One flush is under way at a time; it serves everything that was complete when it
-//!   began, the next one all that came meanwhile.
+//!   when it is durable. A flush serves everything that was complete when it began. Appends never wait for
+//!   one, and a failed one never moves the log end back.
 //! - The store says how far its log goes and how far it is durable. What of that is committed it is told
 //!   ([`Store::set_high_watermark`]).
 //! - A compacted segment replaces others at once. Positions that were looked up before are invalid then.
@@ -36,6 +36,7 @@ mod bad_sectors;
 pub(crate) mod checkpoints;
 mod cleaning;
 mod closed_files;
+mod commits;
 mod compaction;
 mod disk_errors;
 mod durability;
@@ -75,6 +76,7 @@ mod voter_files;
 
 pub(crate) use append::AwaitedWrite;
 pub use cleaning::{Compacted, HeldSegment};
+pub(crate) use commits::{NotJoined, OpenCommit};
 pub use compaction::{
     Compaction, CompactionFault, CompactionMeans, SegmentSwap, Stepped, swap_segments,
 };
@@ -387,6 +389,7 @@ impl Store {
         matches!(self.lane, Lane::Idle)
             && self.queue.is_empty()
             && !self.in_flight.has_background()
+            && !self.durability.is_committing()
             && self.staging.is_quiet()
     }
 
@@ -409,8 +412,9 @@ impl Store {
             return event;
         }
         match (self.in_flight.complete(operation), outcome) {
+            // The jobs of all steps have the same output type.
             (Background::Syncing(step), Outcome::Done(output)) => {
-                self.sync_ended(step, output, out)
+                self.sync_ended(step, output.of::<jobs::Flush>(), out)
             }
             (Background::Opening { base, generation }, Outcome::Done(output)) => {
                 // A swap has replaced the file: fetches that wait for it look again.
@@ -595,6 +599,7 @@ impl Store {
         let mut pieces = self.staging.unwritten();
         let unwritten = pieces.len() as u64;
         let position = first.staged.position - unwritten;
+        let may_commit = random.is_some() && self.log.config().flush_messages != i64::MAX;
         let mut batches = 0;
         for queued in &mut self.queue {
             let parts = pieces.chunk_count() + queued.pieces.chunk_count();
@@ -602,6 +607,9 @@ impl Store {
             let fits = parts <= limits::IOVECS_MAX && bytes <= APPEND_BYTES_MAX;
             if queued.staged.roll_first || batches > 0 && !fits {
                 break;
+            }
+            if may_commit {
+                commits::retain(&mut self.durability, &self.log, queued);
             }
             pieces.append(std::mem::take(&mut queued.pieces));
             batches += 1;
@@ -719,7 +727,7 @@ impl Store {
                 self.topic_id_synced(output.of::<jobs::SyncTopicId>())
             }
             (Lane::MarkingEmptyLog, Outcome::Done(output)) => {
-                self.sync_ended(durability::Step::Marker, output, out)
+                self.sync_ended(durability::Step::Marker, output.of::<jobs::Flush>(), out)
             }
             (Lane::Cutting, Outcome::Done(output)) => match output.of::<jobs::Truncate>() {
                 Ok(()) => {

@@ -1,13 +1,14 @@
 //! A partition's side of staging (`store/journal/staging`): small appends complete once they are in the shard's journal,
-//! and stay in memory until a job, or an append that is not staged, writes them to the segment.
+//! and stay in memory until a job, or an append that is not staged, writes them to the segment. With `flush.messages=1`
+//! they skip that journal and complete at once, because they count only after their flush.
 //!
 //! Staging begins with a job that marks the active segment, by beginning a stream and allocating space ahead. It ends with a
 //! job on the lane that writes the rest and ends the stream. That happens before a roll, after a failed write of the
 //! journal, and before the store is quiet.
 
-use super::journal::staging::{AHEAD_BYTES_MIN, MarkStaged, PageWriter, Unstage, space_for};
-use super::journal::{JournalKind, Label, Link};
-use super::{Background, Event, Lane, Queued, Store, is_of_the_disk};
+use super::journal::staging::{AHEAD_BYTES_MIN, MarkStaged, Unstage, space_for};
+use super::journal::{JournalKind, Label, Link, PageWriter};
+use super::{Background, Event, Lane, Queued, Store, commits, is_of_the_disk};
 use crate::io::{Backlog, File, Pieces, StagedBytes, StagedFile, StagedFiles};
 use crate::job::{self, Operations};
 use crate::log::{self, FileKind};
@@ -301,13 +302,15 @@ impl Store {
         }
     }
 
-    /// Copies the queued batches into a write of the journal, which [`Store::on_journaled`] completes.
+    /// Copies the queued batches into a write of the journal. Without one they count only once they are flushed.
+    /// [`Store::on_journaled`] completes them.
     #[inline]
-    pub(crate) fn stage(&mut self, writer: &mut PageWriter) {
+    pub(crate) fn stage(&mut self, writer: Option<&mut PageWriter>) {
         let label = &self.staging.segment_mut().label;
-        match &self.queue[..] {
-            [only] => journal_batch(writer, label, only),
-            several => journal_batches(writer, label, several),
+        match (writer, &self.queue[..]) {
+            (Some(writer), [only]) => journal_batch(writer, label, only),
+            (Some(writer), several) => journal_batches(writer, label, several),
+            (None, _) => self.log.volatile_end = self.log.next_offset(),
         }
         self.in_flight.advance_lane();
         self.lane = Lane::Journaling {
@@ -364,6 +367,11 @@ impl Store {
         };
         (segment.appended_us, segment.run_end_address) = (now.monotonic_us, backlog.end_address);
         (segment.run_bytes, segment.backlog_bytes) = (backlog.run + bytes, backlog.total + bytes);
+        if self.log.config().flush_messages != i64::MAX {
+            for batch in queued {
+                commits::retain(&mut self.durability, &self.log, batch);
+            }
+        }
         self.complete_appends(batches, bytes as u64, out);
         RunGrowth {
             start: position - backlog.run as u64,

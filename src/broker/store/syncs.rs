@@ -1,12 +1,14 @@
 //! Runs the seals, flushes and journal steps that [`Durability`] decides on.
 
+use super::commits::Commits;
 use super::durability::{Durability, LogState, Step, SyncJob};
-use super::journal::{Committed, Guarded, LabeledRange, Link, LogChange};
+use super::journal::{Guarded, Link, LogChange};
 use super::{Background, Event, Store, Unsynced, is_of_the_disk, jobs};
-use crate::job::{JobOutput, Operations};
+use crate::job::Operations;
 use crate::log::Sealed;
 use crate::random::Random;
 use crate::types::Offset;
+use std::io;
 
 impl Store {
     #[inline]
@@ -71,25 +73,9 @@ impl Store {
         wants_commit
     }
 
-    /// The size of the next flush, if the journal may take it.
-    pub(crate) fn journal_bytes(&self) -> Option<u64> {
-        self.durability.journal_bytes(&self.log_state())
-    }
-
-    /// Gives the [`Store::journal_bytes`] of a queued flush to a commit, which has to complete the returned operation.
-    pub(crate) fn join_commit(&mut self, length: u64) -> (u32, LabeledRange) {
-        let (operation, range) = self.durability.join_commit(length, &self.log_state());
-        let committing = Background::Syncing(Step::Commit);
-        self.in_flight.expect(operation, committing);
-        (
-            operation,
-            (Link::of(&mut self.journal).label(range.marker), range),
-        )
-    }
-
-    /// The journal does not take the queued flush.
-    pub(crate) fn bypass_journal(&mut self, out: &mut Operations) {
-        self.run_syncs(out, Durability::bypass_journal);
+    #[inline]
+    pub(crate) fn commits(&mut self) -> Commits<'_> {
+        Commits(self)
     }
 
     /// Syncs what is durable only in the journal.
@@ -107,16 +93,11 @@ impl Store {
     pub(super) fn sync_ended(
         &mut self,
         step: Step,
-        output: JobOutput,
+        result: io::Result<()>,
         out: &mut Operations,
     ) -> Option<Event> {
         let is_flush = matches!(step, Step::Flush);
         let is_seal = matches!(step, Step::Seal(_));
-        // The jobs of all steps have the same output type.
-        let result = output
-            .downcast::<Committed>()
-            .map(drop)
-            .or_else(JobOutput::of::<jobs::Flush>);
         let log = self.log_state();
         let durable_end = match self.durability.handle_result(step, result, &log) {
             Ok(durable_end) => durable_end,

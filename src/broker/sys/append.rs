@@ -8,7 +8,7 @@
 //! shard when the disk is behind. So `auto` writes inline while the disk keeps up, all but the largest.
 //! It judges that by its own inline writes' latency and by the machine's dirty pages, which a thread off
 //! the shards samples. A single stall says nothing: a neighbour had the core, or a journal was committed
-//! and will not be again so soon.
+//! and will not be again so soon. Nor does `auto` write inline to a file whose blocks are being allocated.
 
 /// `log.append.mode`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]

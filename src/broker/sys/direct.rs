@@ -1,6 +1,8 @@
-//! Reads that bypass the page cache.
+//! Reads and writes that bypass the page cache.
 
+use super::files::borrow;
 use crate::io::File;
+use nix::fcntl::{FcntlArg, OFlag, fcntl};
 use std::fs::OpenOptions;
 use std::io::{ErrorKind, Result};
 use std::os::unix::fs::{FileExt, OpenOptionsExt};
@@ -8,32 +10,57 @@ use std::os::unix::fs::{FileExt, OpenOptionsExt};
 /// The alignment that every device accepts of positions, lengths and buffers.
 const BLOCK_BYTES: usize = 4096;
 
+/// The notes of a handle for durable writes.
+const DIRECT: u8 = 1;
+const BUFFERED: u8 = 2;
+
+/// Sets O_DIRECT before a handle's first write, if the file system offers it.
+pub(super) fn enable_for_writes(file: &File) {
+    if file.note() == 0 {
+        let result = fcntl(borrow(file), FcntlArg::F_SETFL(OFlag::O_DIRECT));
+        file.set_note(result.map_or(BUFFERED, |_| DIRECT));
+    }
+}
+
+/// Clears O_DIRECT for good. Returns whether it was set.
+pub(super) fn disable_for_writes(file: &File) -> bool {
+    let was_direct = file.note() == DIRECT;
+    file.set_note(BUFFERED);
+    was_direct && fcntl(borrow(file), FcntlArg::F_SETFL(OFlag::empty())).is_ok()
+}
+
 /// pread(2) with O_DIRECT; `None` where the file system does not offer that.
 pub(super) fn read_at(file: &File, position: u64, into: &mut [u8]) -> Option<Result<usize>> {
-    // The flag belongs to an open file, which other readers share.
-    let direct = OpenOptions::new()
-        .read(true)
-        .custom_flags(libc::O_DIRECT)
-        .open(super::files::proc_link(file))
-        .ok()?;
+    let direct = reopen(file, OpenOptions::new().read(true))?;
     let skipped = (position % BLOCK_BYTES as u64) as usize;
     let length = (skipped + into.len()).next_multiple_of(BLOCK_BYTES);
     let mut buffer = vec![0u8; length + BLOCK_BYTES];
     let start = buffer.as_ptr().align_offset(BLOCK_BYTES);
     let blocks = &mut buffer[start..start + length];
-    match direct.read_at(blocks, position - skipped as u64) {
-        Err(error)
-            if matches!(
-                error.kind(),
-                ErrorKind::InvalidInput | ErrorKind::Interrupted
-            ) =>
-        {
-            None
-        }
-        result => Some(result.map(|read| {
-            let count = read.saturating_sub(skipped).min(into.len());
-            into[..count].copy_from_slice(&blocks[skipped..skipped + count]);
-            count
-        })),
+    let result = unless_refused(direct.read_at(blocks, position - skipped as u64))?;
+    Some(result.map(|read| {
+        let count = read.saturating_sub(skipped).min(into.len());
+        into[..count].copy_from_slice(&blocks[skipped..skipped + count]);
+        count
+    }))
+}
+
+/// The same for pwrite(2), which also returns `None` unless the write is aligned.
+pub(super) fn write_at(file: &File, position: u64, bytes: &[u8]) -> Option<Result<usize>> {
+    unless_refused(reopen(file, OpenOptions::new().write(true))?.write_at(bytes, position))
+}
+
+/// The flag belongs to an open file, which others may share.
+fn reopen(file: &File, options: &mut OpenOptions) -> Option<std::fs::File> {
+    options
+        .custom_flags(libc::O_DIRECT)
+        .open(super::files::proc_link(file))
+        .ok()
+}
+
+fn unless_refused(result: Result<usize>) -> Option<Result<usize>> {
+    match result.as_ref().map_err(|error| error.kind()) {
+        Err(ErrorKind::InvalidInput | ErrorKind::Interrupted) => None,
+        _ => Some(result),
     }
 }

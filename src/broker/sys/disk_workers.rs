@@ -4,11 +4,13 @@
 //! busy, so operations on a disk that hangs do not hold up those on another. Workers start each other: the shard never
 //! pays for a new thread.
 
+use super::files::Files;
 use super::inflight::{Finished, InFlight, fill_bytes};
 use super::kernel::KernelConfig;
 use super::retry::retry;
 use super::topology::{process_cpus, restrict_to};
 use super::waker::Waker;
+use crate::io::Disk;
 use crossbeam_channel::{Receiver, RecvTimeoutError, Sender, unbounded};
 use std::io::Result;
 use std::ptr::null_mut;
@@ -173,6 +175,12 @@ fn perform(operation: &mut InFlight) -> Result<usize> {
             let (count, position) = (vectors.len() as i32, *position as i64);
             // SAFETY: the vectors point into the operation's pieces, which pwritev only reads.
             retry(|| unsafe { libc::pwritev(file.number(), vectors.as_ptr(), count, position) })
+        }
+        // A filter of system calls that refuses io_uring may refuse pwritev2 too.
+        InFlight::DurableWrite { write, already, .. } => {
+            let position = write.position + *already as u64;
+            let count = Files.write_at(&write.file, position, &write.buffer[*already..])?;
+            Files.sync(&write.file).map(|()| count)
         }
         InFlight::Read {
             file,

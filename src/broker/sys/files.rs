@@ -64,6 +64,11 @@ impl Disk for Files {
     }
 
     fn write_at(&self, file: &File, position: u64, bytes: &[u8]) -> Result<usize> {
+        if file.bypasses_cache()
+            && let Some(result) = super::direct::write_at(file, position, bytes)
+        {
+            return result;
+        }
         // SAFETY: the pointer and length are those of `bytes`; `file` keeps the descriptor open.
         let count = retry(|| unsafe {
             libc::pwrite(
@@ -103,8 +108,12 @@ impl Disk for Files {
             return Ok(());
         }
         let (start, count) = (end as i64, (length - end) as i64);
-        let keep = FallocateFlags::FALLOC_FL_KEEP_SIZE;
-        match uninterrupted(|| fallocate(borrow(file), keep, start, count)) {
+        let mode = match file.bypasses_cache() {
+            true => FallocateFlags::empty(),
+            false => FallocateFlags::FALLOC_FL_KEEP_SIZE,
+        };
+        let _allocating = file.allocation_lock().lock();
+        match uninterrupted(|| fallocate(borrow(file), mode, start, count)) {
             // This file system reserves nothing: appends are slower there, not wrong.
             Err(error) if error.raw_os_error() == Some(libc::EOPNOTSUPP) => Ok(()),
             other => other,
@@ -201,7 +210,8 @@ impl Disk for Files {
 /// Nor is there anything to reserve for a file that has as much.
 fn is_worth_reserving(file: &File, length: u64) -> Result<bool> {
     // tmpfs would allocate the memory itself, under the lock that appends need.
-    if Segment::of(file).is_some() && fstatfs(borrow(file))?.filesystem_type() == TMPFS_MAGIC {
+    let is_appended_to = Segment::of(file).is_some() || file.bypasses_cache();
+    if is_appended_to && fstatfs(borrow(file))?.filesystem_type() == TMPFS_MAGIC {
         return Ok(false);
     }
     let has = nix::sys::stat::fstat(borrow(file))?.st_blocks as u64 * STAT_BLOCK_BYTES;
@@ -263,7 +273,7 @@ fn uninterrupted(mut call: impl FnMut() -> nix::Result<()>) -> Result<()> {
     }
 }
 
-fn borrow(file: &File) -> BorrowedFd<'_> {
+pub(super) fn borrow(file: &File) -> BorrowedFd<'_> {
     // SAFETY: the handle keeps its descriptor open for as long as it is borrowed.
     unsafe { BorrowedFd::borrow_raw(file.number()) }
 }

@@ -1,7 +1,7 @@
 //! An operation that may wait: the owner of every descriptor, buffer and vector that the system may still touch.
 
 use super::socket_poll::Watched;
-use crate::io::{File, FileRange, Pieces, Pipe, Socket, Token};
+use crate::io::{DurableWrite, File, FileRange, Pieces, Pipe, Socket, Token};
 use crate::limits::COLD_READ_BYTES_MAX;
 use bytes::BytesMut;
 use std::io::Result;
@@ -21,6 +21,12 @@ pub(super) enum InFlight {
         vectors: Vec<libc::iovec>,
         /// When it was submitted first.
         began_ns: u64,
+    },
+    /// WRITE with RWF_DSYNC of the buffer, after the `already` bytes of short writes.
+    DurableWrite {
+        token: Token,
+        write: DurableWrite,
+        already: usize,
     },
     /// READ into the spare capacity of `buffer`, after `already` bytes were read directly.
     Read {

@@ -25,10 +25,10 @@ use super::spin_misses::SpinMisses;
 use super::tasks::{Job, Queues, Results, TaskThreads};
 use super::transfers::{Payload, Transfer, Transfers};
 use super::waker::Waker;
-use super::{pressure, read_ahead, socket};
+use super::{direct, pressure, read_ahead, socket};
 use crate::io::{
-    Completion, File, FileRange, Interest, Operation, Outcome, Patience, Pieces, Socket, Task,
-    Token,
+    Completion, DurableWrite, File, FileRange, Interest, Operation, Outcome, Patience, Pieces,
+    Socket, Task, Token,
 };
 use crate::limits::{COLD_READ_BYTES_MAX, IOVECS_MAX, SENDFILE_BYTES_MIN};
 use crate::types::Places;
@@ -92,6 +92,8 @@ pub struct Kernel<T: Task> {
     tasks: Queues<T>,
     results_sender: Results<T>,
     results: Receiver<(Token, T::Outcome)>,
+    /// Set by [`Kernel::write_durably`].
+    durable_outcome: Option<DurableOutcome<T::Outcome>>,
     waker: Waker,
     judge: Judge,
     inline_writes: Arc<InlineWrites>,
@@ -123,6 +125,9 @@ pub struct Kernel<T: Task> {
     /// Whether the last poll found nothing to do at first.
     has_waited: bool,
 }
+
+/// Wraps a finished [`DurableWrite`] as the outcome of a task.
+type DurableOutcome<O> = fn((DurableWrite, Result<()>)) -> O;
 
 /// How often and how long a kernel has slept.
 #[derive(Clone, Copy, Default, Debug)]
@@ -169,6 +174,7 @@ impl<T: Task> Kernel<T> {
             tasks: tasks.queues(),
             results_sender,
             results,
+            durable_outcome: None,
             judge: Judge::new(config.append_mode),
             inline_writes: Arc::default(),
             accepted: AcceptedSockets::default(),
@@ -304,6 +310,24 @@ impl<T: Task> Kernel<T> {
                 self.tasks.send(job);
             }
         }
+    }
+
+    /// Starts a durable write, with direct I/O where possible. It completes like a task, through `outcome`, which is the
+    /// same in every call.
+    pub(crate) fn write_durably(
+        &mut self,
+        token: Token,
+        write: DurableWrite,
+        outcome: DurableOutcome<T::Outcome>,
+    ) {
+        self.perform_transfers();
+        self.durable_outcome = Some(outcome);
+        direct::enable_for_writes(&write.file);
+        self.backend.start(InFlight::DurableWrite {
+            token,
+            write,
+            already: 0,
+        });
     }
 
     /// Appends the completions there are to `completions`. If there are none, waits: spins for the
@@ -601,8 +625,9 @@ impl<T: Task> Kernel<T> {
             iov_len: part.len(),
         }));
         let began_ns = monotonic_ns();
-        match self.way_of(&file, pieces.len(), began_ns / 1_000) {
-            Way::Inline => {
+        if self.way_of(&file, pieces.len(), began_ns / 1_000) == Way::Inline {
+            let lock = file.allocation_lock().try_lock();
+            if lock.is_ok() || !self.judge.needs_facts() {
                 // SAFETY: the vectors point into `pieces`, which pwritev only reads.
                 let write = || unsafe {
                     let count = vectors.len() as i32;
@@ -622,17 +647,17 @@ impl<T: Task> Kernel<T> {
                     result,
                     took_ns,
                 };
-                self.done(token, outcome);
+                return self.done(token, outcome);
             }
-            Way::Ring => self.backend.start(InFlight::Append {
-                token,
-                file,
-                position,
-                pieces,
-                vectors,
-                began_ns,
-            }),
         }
+        self.backend.start(InFlight::Append {
+            token,
+            file,
+            position,
+            pieces,
+            vectors,
+            began_ns,
+        });
     }
 
     fn way_of(&self, file: &File, bytes: usize, now_us: u64) -> Way {
@@ -816,10 +841,49 @@ impl<T: Task> Kernel<T> {
                 };
                 self.done(token, Outcome::Read { buffer, result });
             }
+            InFlight::DurableWrite {
+                token,
+                write,
+                already,
+            } => self.continue_durable_write(token, write, already, result),
             InFlight::Fill { token, range, pipe } => {
                 drop(range);
                 let result = result.map(|count| Some((pipe, count)));
                 self.done(token, Outcome::Filled(result));
+            }
+        }
+    }
+
+    fn continue_durable_write(
+        &mut self,
+        token: Token,
+        write: DurableWrite,
+        already: usize,
+        result: Result<usize>,
+    ) {
+        let written = match result {
+            Ok(0) => Err(ErrorKind::WriteZero.into()),
+            Ok(count) => Ok(already + count),
+            // EINVAL: the file system accepts the flag, but not this alignment.
+            Err(error)
+                if error.kind() == ErrorKind::InvalidInput
+                    && direct::disable_for_writes(&write.file) =>
+            {
+                Ok(already)
+            }
+            Err(error) => Err(error),
+        };
+        match written {
+            Ok(already) if already < write.buffer.len() => {
+                self.backend.start(InFlight::DurableWrite {
+                    token,
+                    write,
+                    already,
+                });
+            }
+            result => {
+                let outcome = self.durable_outcome.expect("it came with the write");
+                self.done(token, Outcome::Done(outcome((write, result.map(drop)))));
             }
         }
     }

@@ -9,6 +9,7 @@
 //! The ring itself needs no more than Linux 6.1, and filters of system calls (seccomp) refuse what they do not
 //! know, each with an error of its own. So no answer is ever taken for "it is in memory".
 
+use memmap2::MmapOptions;
 use std::os::fd::RawFd;
 use std::ptr::null_mut;
 
@@ -111,26 +112,17 @@ fn mincore(file: RawFd, offset: u64, pages: usize, page_bytes: u64) -> bool {
         return false;
     };
     let length = pages * page_bytes as usize;
-    let offset = offset as libc::off_t;
-    // SAFETY: the system chooses an address that is free.
-    let mapped = unsafe {
-        libc::mmap(
-            null_mut(),
-            length,
-            libc::PROT_READ,
-            libc::MAP_PRIVATE,
-            file,
-            offset,
-        )
-    };
     // ENODEV: this file system maps nothing. ENOMEM: vm.max_map_count is reached.
-    if mapped == libc::MAP_FAILED {
+    let Ok(mapped) = MmapOptions::new()
+        .offset(offset)
+        .len(length)
+        .map_raw_read_only(file)
+    else {
         return false;
-    }
+    };
     // SAFETY: the mapping has `length` bytes, and `cached` a byte for each of its pages.
-    let told = unsafe { libc::mincore(mapped, length, cached.as_mut_ptr()) } == 0;
-    // SAFETY: mapped above, and nothing points into it.
-    unsafe { libc::munmap(mapped, length) };
+    let told =
+        unsafe { libc::mincore(mapped.as_mut_ptr().cast(), length, cached.as_mut_ptr()) } == 0;
     // The other bits are undefined (mincore(2)).
     told && cached.iter().all(|page| page & 1 == 1)
 }

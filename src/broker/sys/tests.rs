@@ -22,6 +22,7 @@ mod filters;
 mod page_cache;
 mod read_ahead;
 mod transfers;
+mod writes;
 
 /// A directory of its own for one test, gone with it.
 pub(super) struct Directory(PathBuf);

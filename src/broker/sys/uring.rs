@@ -339,6 +339,13 @@ fn entry_of(operation: &mut InFlight) -> squeue::Entry {
         } => opcode::Writev::new(Fd(file.number()), vectors.as_ptr(), vectors.len() as u32)
             .offset(*position)
             .build(),
+        InFlight::DurableWrite { write, already, .. } => {
+            let rest = &write.buffer[*already..];
+            opcode::Write::new(Fd(write.file.number()), rest.as_ptr(), rest.len() as u32)
+                .offset(write.position + *already as u64)
+                .rw_flags(libc::RWF_DSYNC)
+                .build()
+        }
         InFlight::Read {
             file,
             position,

@@ -322,6 +322,18 @@ fn the_high_watermark_of_a_sole_replica_follows_its_end() {
 }
 
 #[test]
+fn volatile_records_await_a_flush_whatever_flush_messages_is() {
+    let mut store = Store::new(config());
+    store.log.volatile_end = Offset(2);
+    for _ in 0..2 {
+        store.append(&batch(2, 100, NOW.0)).unwrap();
+    }
+    assert_eq!(store.log.replica_end(), Offset(0));
+    store.log.set_flushed(Offset(2));
+    assert_eq!(store.log.replica_end(), Offset(4));
+}
+
+#[test]
 fn a_watermark_below_the_end_bounds_readers_but_not_replicas() {
     let mut store = Store::new(config());
     store.is_alone = false;

@@ -1,9 +1,12 @@
 //! What a partition's shard has written to the checkpoints, which shard 0 keeps.
 
 use crate::mail::{ControlMessage, CutLog, HighWatermark, Outbox};
-use crate::shard::data::Partitions;
+use crate::shard::data::{Activity, Partitions};
 use crate::store::Remembered;
-use crate::types::{Offset, PartitionId};
+use crate::types::{Now, Offset, PartitionId};
+
+/// The recovery point of a flush reaches shard 0 so much later at most, in milliseconds.
+const REPORT_MS: u64 = 1_000;
 
 /// A log of this shard is durable up to there, which shard 0 writes down.
 pub(crate) fn durable(
@@ -23,6 +26,41 @@ pub(crate) fn durable(
         recovery_point,
     };
     out.send_control(mail);
+}
+
+/// A sync has moved a log's recovery point. Shard 0 learns of a sealed segment at once, and of flushes from a timer.
+#[inline]
+pub(crate) fn recovery_point_moved(
+    partitions: &mut Partitions,
+    now: Now,
+    slot: u32,
+    recovery_point: Offset,
+    out: &mut Outbox,
+) {
+    let (partition, env) = partitions.slot_with_env(slot);
+    if recovery_point <= partition.store.log().active_segment().base
+        || !partition.state.is_serving()
+    {
+        return durable(partitions, slot, recovery_point, out);
+    }
+    let delay_ms = REPORT_MS.min(env.config.recovery_point_checkpoint_ms.into());
+    partitions
+        .flushes
+        .report_by(slot, now.monotonic_us + delay_ms * 1000);
+}
+
+/// Sends the current recovery points of the logs that were flushed, which may have been truncated or replaced since.
+pub(crate) fn report_recovery_points(partitions: &mut Partitions, out: &mut Outbox) {
+    for slot in partitions.flushes.take_unreported() {
+        if let Some(partition) = partitions.get(slot)
+            && partition.state.is_serving()
+            && !partition.state.is_running(Activity::Reopen)
+        {
+            let log = partition.store.log();
+            let recovery_point = log.flushed().min(log.log_end());
+            durable(partitions, slot, recovery_point, out);
+        }
+    }
 }
 
 /// Makes the start of a log durable without waiting for the checkpoint's interval.

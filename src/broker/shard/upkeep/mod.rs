@@ -8,7 +8,8 @@ mod preferred_dirs;
 mod retention;
 
 pub(crate) use checkpoints::{
-    checkpoint_log_start, correct_checkpoints, durable, tell_high_watermarks,
+    checkpoint_log_start, correct_checkpoints, durable, recovery_point_moved,
+    report_recovery_points, tell_high_watermarks,
 };
 pub(crate) use compaction::{Cleaner, RESOURCE_UNITS};
 pub(crate) use moves::Moves;

@@ -3,35 +3,43 @@
 //! A new segment goes through the journal from its first byte: the creation of its marker makes its name durable. The first
 //! flush of any other is direct. Syncs of a marked segment never overlap, and its seal waits for them: the kernel reports a
 //! failed writeback to only one sync, and the other would prove nothing.
+//!
+//! A commit continues where the last one or the last direct flush ended. It may begin while commits are in flight, which end
+//! in order, but not during a direct flush.
 
+use super::retained::Retained;
 use super::{Durability, Flush, LogState, SyncFailure, SyncJob};
-use crate::io::{File, FileRange};
+use crate::io::File;
 use crate::random::Random;
-use crate::store::journal::{MarkerId, SegmentRange};
+use crate::store::journal::MarkerId;
 use crate::types::Offset;
+use std::collections::VecDeque;
 use std::io;
+use std::ops::Range;
 
 /// A larger flush bypasses the journal: writing its bytes twice would cost more than a sync of its own.
 pub(super) const JOURNALED_BYTES_MAX: u64 = 128 * 1024;
+/// So does a flush with more bytes than this before `flush.messages` is reached, because they stay in memory until then.
+pub(super) const UNAWAITED_BYTES_MAX: u64 = 32 * 1024;
 
 #[derive(Clone, Default, Debug)]
 pub(super) struct JournalState {
     marker: Option<Marker>,
     /// The segment and its size when the last flush began.
     covered: Option<(Offset, u64)>,
-    commit: Commit,
+    retained: Retained,
+    /// The operation number of the flush that waits for the next commit.
+    queued: Option<u32>,
+    /// Those in flight, the oldest first.
+    commits: VecDeque<Commit>,
 }
 
-/// The flush that goes through the journal.
-#[derive(Clone, Copy, Default, Debug)]
-enum Commit {
-    #[default]
-    Idle,
-    /// It waits for the next commit, under this operation number.
-    Queued(u32),
-    Running {
-        end: Offset,
-    },
+/// A flush that goes through the journal.
+#[derive(Clone, Copy, Debug)]
+struct Commit {
+    operation: u32,
+    /// `None` after an earlier one has failed, which leaves a gap before its entries.
+    end: Option<Offset>,
 }
 
 /// A segment that has a marker, or may have one.
@@ -62,6 +70,15 @@ enum MarkerJob {
     Remove,
 }
 
+impl JournalState {
+    /// A flush of all that is complete has begun.
+    #[inline]
+    fn cover(&mut self, log: &LogState) {
+        self.covered = Some((log.segment, log.size));
+        self.retained.release(log.segment, log.size);
+    }
+}
+
 impl Durability {
     /// From now on [`Durability::advance_flushes`] follows each completion.
     #[inline]
@@ -73,6 +90,29 @@ impl Durability {
     #[inline]
     pub(crate) fn has_awaited_flushes(&self) -> bool {
         self.journal.is_some()
+    }
+
+    /// Where to copy a batch that is appended to this range of the active segment, if a commit may take it.
+    #[inline]
+    pub(in crate::store) fn retain(
+        &mut self,
+        segment: Offset,
+        range: Range<u64>,
+        is_awaited: bool,
+    ) -> Option<&mut Vec<u8>> {
+        let state = self.journal_mut();
+        let fits = if is_awaited {
+            range.end - range.start <= JOURNALED_BYTES_MAX
+        } else {
+            let covered = state.covered.filter(|it| it.0 == segment);
+            range.end - covered.map_or(0, |it| it.1) <= UNAWAITED_BYTES_MAX
+        };
+        // One commit's worth may be queued while the next is being appended.
+        fits.then(|| {
+            state
+                .retained
+                .buffer_for(segment, range, 2 * JOURNALED_BYTES_MAX)
+        })
     }
 
     /// Begins the flush and the checkpoint that are due. Returns whether the flush is one for
@@ -90,7 +130,7 @@ impl Durability {
         if self.is_queued_for_commit() || !self.is_flush_due(log) {
             return false;
         }
-        if self.journal_bytes(log).is_some() {
+        if self.next_commit(log).is_some() {
             return true;
         }
         let is_small = self
@@ -127,23 +167,34 @@ impl Durability {
     }
 
     pub(in crate::store) fn queue_for_commit(&mut self, operation: u32) {
-        self.journal_mut().commit = Commit::Queued(operation);
+        self.journal_mut().queued = Some(operation);
     }
 
-    /// The operation number of the flush that waits for the next commit.
-    pub(in crate::store) fn queued_operation(&self) -> Option<u32> {
-        match self.journal.as_ref()?.commit {
-            Commit::Queued(operation) => Some(operation),
-            Commit::Idle | Commit::Running { .. } => None,
-        }
+    /// The operation number of the oldest flush that is in a commit or waits for one.
+    pub(in crate::store) fn oldest_commit(&self) -> Option<u32> {
+        let state = self.journal.as_ref()?;
+        state
+            .commits
+            .front()
+            .map(|it| it.operation)
+            .or(state.queued)
     }
 
+    #[inline]
     pub(crate) fn is_queued_for_commit(&self) -> bool {
-        self.queued_operation().is_some()
+        self.journal.as_ref().is_some_and(|it| it.queued.is_some())
     }
 
-    /// The size of the next flush, if the journal may take it.
-    pub(in crate::store) fn journal_bytes(&self, log: &LogState) -> Option<u64> {
+    #[inline]
+    pub(in crate::store) fn is_committing(&self) -> bool {
+        self.journal
+            .as_ref()
+            .is_some_and(|it| !it.commits.is_empty())
+    }
+
+    /// The marker and the batches of the next flush, if the journal may take it. They end the active segment.
+    #[inline]
+    pub(in crate::store) fn next_commit(&self, log: &LogState) -> Option<(MarkerId, &[u8])> {
         let marker = self.marker()?;
         let is_marked = marker.segment == log.segment && marker.is_durable && !marker.is_retired;
         let has_durable_start = self.named == Some(log.segment)
@@ -152,38 +203,32 @@ impl Durability {
         let bytes = self
             .uncovered_bytes(log)
             .filter(|bytes| (1..=JOURNALED_BYTES_MAX).contains(bytes));
-        bytes.filter(|_| is_marked && has_durable_start && !log.health.is_offline())
+        let bytes = bytes.filter(|_| is_marked && has_durable_start && !log.health.is_offline())?;
+        let retained = &self.journal.as_ref()?.retained;
+        Some((
+            marker.id,
+            retained.get(log.segment, log.size - bytes..log.size)?,
+        ))
     }
 
-    /// Gives the [`Durability::journal_bytes`] of the queued flush to a commit. Returns its operation number too.
-    pub(in crate::store) fn join_commit(
-        &mut self,
-        length: u64,
-        log: &LogState,
-    ) -> (u32, SegmentRange) {
-        let operation = self.queued_operation().expect("the flush is queued");
+    /// A commit has taken the [`Durability::next_commit`] of the queued flush.
+    #[inline]
+    pub(in crate::store) fn join_commit(&mut self, log: &LogState) {
         self.unsynced.sync_begins(log.end);
         let state = self.journal_mut();
-        state.commit = Commit::Running { end: log.end };
-        state.covered = Some((log.segment, log.size));
+        state.commits.push_back(Commit {
+            operation: state.queued.take().expect("the flush is queued"),
+            end: Some(log.end),
+        });
+        state.cover(log);
         let marker = state.marker.as_mut().expect("the segment is marked");
         marker.journaled = log.size;
-        let range = SegmentRange {
-            marker: marker.id,
-            segment: log.segment,
-            range: FileRange {
-                file: marker.file.clone(),
-                position: log.size - length,
-                length,
-            },
-        };
-        (operation, range)
     }
 
     /// The journal does not take the queued flush.
     pub(in crate::store) fn bypass_journal(&mut self, log: &LogState) {
         if self.is_queued_for_commit() {
-            self.journal_mut().commit = Commit::Idle;
+            self.journal_mut().queued = None;
         }
         if self.is_flush_due(log) {
             self.flush_directly(log);
@@ -218,7 +263,7 @@ impl Durability {
     pub(in crate::store) fn require_direct_flush(&mut self, active_segment: Offset) {
         self.needs_own_sync = Some(active_segment);
         if let Some(state) = &mut self.journal {
-            state.covered = None;
+            (state.covered, state.retained) = Default::default();
         }
     }
 
@@ -242,21 +287,24 @@ impl Durability {
         )
     }
 
+    #[inline]
     pub(super) fn commit_ended(
         &mut self,
         result: io::Result<()>,
         log: &LogState,
     ) -> Result<Option<Offset>, SyncFailure> {
-        let Commit::Running { end } = std::mem::take(&mut self.journal_mut().commit) else {
-            unreachable!("a commit is in flight");
-        };
+        let commit = self.journal_mut().commits.pop_front();
+        let end = commit.expect("a commit is in flight").end;
         if log.health.is_offline() {
             return Ok(None);
         }
         match result.map_err(|error| SyncFailure::new("a flush", error)) {
-            Ok(()) => Ok(Some(end)),
+            Ok(()) => Ok(end),
             Err(failure) if failure.is_fatal => Err(failure),
             Err(_) => {
+                for later in &mut self.journal_mut().commits {
+                    later.end = None;
+                }
                 self.require_direct_flush(log.segment);
                 Ok(None)
             }
@@ -303,11 +351,9 @@ impl Durability {
     }
 
     fn is_flush_due(&self, log: &LogState) -> bool {
-        let commit = self.journal.as_ref().map(|state| state.commit);
         log.awaits_flush
             && self.uncovered_bytes(log) != Some(0)
             && !self.is_flushing()
-            && !matches!(commit, Some(Commit::Running { .. }))
             && self.first_unsealed_end() != log.end
     }
 
@@ -347,7 +393,7 @@ impl Durability {
         if !self.flush_active_segment(log) {
             return false;
         }
-        self.journal_mut().covered = Some((log.segment, log.size));
+        self.journal_mut().cover(log);
         if let Some(marker) = self
             .marker_mut()
             .filter(|marker| marker.segment == log.segment)

@@ -5,7 +5,7 @@
 //! the active one, and a commit of the shard's journal (`journal`). Invariants:
 //!
 //! - They may end in any order. The log is durable up to the last end that precedes every seal yet to succeed.
-//! - One flush is in flight at a time. It covers what was complete when it began.
+//! - One flush is in flight at a time, and any number of commits. Each covers what was complete when it began.
 //! - Bytes of an earlier process are written again by the first sync that succeeds, and a segment's name is synced with
 //!   its first flush or its journal marker.
 //! - A failure of the disk is final. After any other, a seal, flush or checkpoint waits for [`Durability::flush`]. Each may
@@ -14,10 +14,12 @@
 
 mod epochs;
 mod journal;
+mod retained;
 #[cfg(test)]
 mod tests;
 
 pub(super) use epochs::EpochWrite;
+pub(super) use retained::split_batches;
 
 use super::health::Health;
 use super::journal::MarkerId;
@@ -57,7 +59,7 @@ pub(crate) struct Durability {
     /// `partition.metadata` is to be synced before the first append.
     owes_topic_id: bool,
     epochs: EpochCheckpoint,
-    /// Absent until a flush is awaited on a shard.
+    /// Absent until a batch with `flush.messages` is appended on a shard.
     journal: Option<Box<JournalState>>,
     due: VecDeque<SyncJob>,
 }
@@ -103,7 +105,7 @@ pub(super) enum Step {
     Seal(PendingSeal),
     Flush,
     Marker,
-    /// Begun by [`Durability::join_commit`].
+    /// The oldest that [`Durability::join_commit`] has begun.
     Commit,
 }
 
@@ -182,6 +184,7 @@ impl Durability {
     }
 
     /// Takes the result of a sync. Returns the offset up to which the log is durable, if that has advanced.
+    #[inline]
     pub(super) fn handle_result(
         &mut self,
         step: Step,
@@ -197,12 +200,15 @@ impl Durability {
         Ok(synced_end.and_then(|end| self.advance(end, log)))
     }
 
+    #[inline]
     fn advance(&mut self, synced_end: Offset, log: &LogState) -> Option<Offset> {
-        self.synced_ends.push(synced_end);
-        let unsealed_end = self.first_unsealed_end();
-        let ends = self.synced_ends.iter().copied();
-        let durable = ends.filter(|end| *end < unsealed_end).max()?;
-        self.synced_ends.retain(|end| *end > durable);
+        let (mut durable, unsealed_end) = (synced_end, self.first_unsealed_end());
+        if synced_end >= unsealed_end || !self.synced_ends.is_empty() {
+            self.synced_ends.push(synced_end);
+            let ends = self.synced_ends.iter().copied();
+            durable = ends.filter(|end| *end < unsealed_end).max()?;
+            self.synced_ends.retain(|end| *end > durable);
+        }
         if durable <= log.durable_end {
             return None;
         }

@@ -1,17 +1,16 @@
-//! The entries of both journals, and the blocks of 4 KiB that a commit writes. Numbers are big-endian.
+//! The entries of both journals, and the blocks of 4 KiB in the durable journals of earlier releases. Numbers are big-endian.
 //!
 //! ```text
 //! block   crc32c of the rest: u32, entries, zeros
 //! entry   topic id: 16 bytes, partition: i32, stream: u64, segment base offset: i64, position: u32, length: u16, bytes
 //! ```
 //!
-//! A commit begins a new block, so a torn write cannot damage an earlier commit. A range is split at the end of each
-//! block, so records are never taken for a header, whichever blocks have reached the disk. The highest bit of a position
-//! says that the entry continues another. The file has no header and no sequence, so aligned writes may overlap in time.
+//! Entries are split at the end of each block or page, so records are never taken for a header, whichever blocks have
+//! reached the disk. The highest bit of a position says that the entry continues another. The file has no header and no
+//! sequence, so aligned writes may overlap in time.
 
 use super::slots::StreamId;
 use crate::batch::crc32c;
-use crate::mutation::bug::Bug;
 use crate::types::{Offset, PartitionId, PartitionIndex, Uuid};
 use bytes::Buf;
 
@@ -19,7 +18,7 @@ pub(super) const BLOCK_BYTES: usize = 4096;
 pub(super) const CRC_BYTES: usize = 4;
 const PARTITION_BYTES: usize = 16 + 4;
 const LABEL_BYTES: usize = PARTITION_BYTES + 8;
-pub(super) const ENTRY_HEADER_BYTES: usize = LABEL_BYTES + 8 + 4 + 2;
+pub(in crate::store) const ENTRY_HEADER_BYTES: usize = LABEL_BYTES + 8 + 4 + 2;
 /// A segment is shorter than 2 GiB.
 pub(super) const CONTINUATION: u32 = 1 << 31;
 
@@ -103,52 +102,28 @@ impl Entry<'_> {
     }
 }
 
-/// The most that a commit of so many ranges, with so many bytes in all, takes of the journal.
-pub(crate) fn space_for(ranges: usize, bytes: u64) -> u64 {
-    // A block loses at most one header to a split or to padding.
+/// The most that entries of so many bytes, with their headers, take of the journal if they begin a page.
+#[inline]
+pub(crate) fn space_for(bytes: u64) -> u64 {
+    // A page loses at most one header to a split or to padding.
     let usable = (BLOCK_BYTES - CRC_BYTES - ENTRY_HEADER_BYTES) as u64;
-    (bytes + (ranges * ENTRY_HEADER_BYTES) as u64).div_ceil(usable) * BLOCK_BYTES as u64
+    bytes.div_ceil(usable) * BLOCK_BYTES as u64
 }
 
-/// Builds the blocks of one commit.
-pub(super) struct BlockWriter(Vec<u8>);
-
-impl BlockWriter {
-    pub(super) fn with_capacity(bytes: usize) -> BlockWriter {
-        BlockWriter(Vec::with_capacity(bytes))
+/// Turns pages of one frame each into blocks, which differ only in their checksums.
+#[cfg(test)]
+pub(super) fn from_pages(pages: &[u8]) -> Vec<u8> {
+    let mut blocks = pages.to_vec();
+    for block in blocks.chunks_mut(BLOCK_BYTES) {
+        let (crc, rest) = block.split_at_mut(CRC_BYTES);
+        crc.copy_from_slice(&crc32c(rest).to_be_bytes());
     }
-
-    pub(super) fn push(&mut self, mut entry: Entry<'_>) {
-        let out = &mut self.0;
-        while !entry.bytes.is_empty() {
-            let block_end = out.len().next_multiple_of(BLOCK_BYTES);
-            let room = (block_end - out.len()).saturating_sub(ENTRY_HEADER_BYTES);
-            if room == 0 {
-                out.resize(block_end + CRC_BYTES, 0);
-                continue;
-            }
-            let (part, rest) = entry.bytes.split_at(room.min(entry.bytes.len()));
-            entry.bytes = part;
-            out.extend_from_slice(&entry.header());
-            out.extend_from_slice(part);
-            entry.position = (entry.position + part.len() as u32) | CONTINUATION;
-            entry.bytes = rest;
-        }
-    }
-
-    pub(super) fn finish(mut self) -> Vec<u8> {
-        self.0.resize(self.0.len().next_multiple_of(BLOCK_BYTES), 0);
-        for block in self.0.chunks_mut(BLOCK_BYTES) {
-            let (crc, rest) = block.split_at_mut(CRC_BYTES);
-            crc.copy_from_slice(&crc32c(rest).to_be_bytes());
-        }
-        self.0
-    }
+    blocks
 }
 
 /// The entries of a block; `None` if it is torn, corrupt or unused.
 pub(super) fn entries(mut block: &[u8], format: Format) -> Option<impl Iterator<Item = Entry<'_>>> {
-    if block.try_get_u32().ok()? != crc32c(block) && !Bug::JournalChecksumIgnored.is_planted() {
+    if block.try_get_u32().ok()? != crc32c(block) {
         return None;
     }
     Some(parse(block, format))
@@ -179,16 +154,11 @@ mod tests {
     }
 
     fn encode(ranges: &[&[u8]]) -> Vec<u8> {
-        let mut writer = BlockWriter::with_capacity(0);
+        let mut writer = super::super::page::PageWriter::new(crc32c);
         for (id, bytes) in (0..).zip(ranges) {
-            writer.push(Entry {
-                label: Label::numbered(id),
-                segment: Offset(7),
-                position: 100,
-                bytes,
-            });
+            writer.push_contiguous(&Label::numbered(id), Offset(7), 100, bytes);
         }
-        writer.finish()
+        from_pages(&writer.into_pages())
     }
 
     #[test]
@@ -198,7 +168,7 @@ mod tests {
             let ranges = [&content[..length], &content[..1], &content[..length]];
             let blocks = encode(&ranges);
             assert!(
-                blocks.len() as u64 <= space_for(3, 2 * length as u64 + 1),
+                blocks.len() as u64 <= space_for((3 * ENTRY_HEADER_BYTES + 2 * length + 1) as u64),
                 "{length}"
             );
             let mut decoded = [Vec::new(), Vec::new(), Vec::new()];
@@ -235,6 +205,6 @@ mod tests {
     fn entry_longer_than_its_block_ends_the_block() {
         let mut block = encode(&[b"records"]);
         block[CRC_BYTES + ENTRY_HEADER_BYTES - 2] = 0xff;
-        assert_eq!(entries(&BlockWriter(block).finish()).unwrap().count(), 0);
+        assert_eq!(entries(&from_pages(&block)).unwrap().count(), 0);
     }
 }

@@ -1,42 +1,37 @@
-//! The jobs that create a journal and write to it.
+//! The jobs that create a durable journal, fill it and write to it.
 
-use super::block::{BLOCK_BYTES, BlockWriter, Entry, Label, space_for};
-use super::marker::MarkerId;
-use crate::batch;
-use crate::io::{Disk, File, FileRange, OpenMode};
+use super::block::BLOCK_BYTES;
+use crate::io::{AlignedBuffer, Disk, DurableWrite, File, OpenMode};
 use crate::job::jobs;
 use crate::mutation::bug::Bug;
 use crate::store::files;
-use crate::types::Offset;
-use std::io::{Error, ErrorKind, Result};
+use std::io::{ErrorKind, Result};
+use std::ops::Range;
 use std::path::PathBuf;
 
+/// The commits that a journal may have in flight.
+pub(crate) const COMMITS_MAX: usize = 4;
+/// The size of a commit, and so of its buffer, in bytes.
+const COMMIT_BYTES_MAX: u64 = 4 * 1024 * 1024;
+/// The file is filled in multiples of so many bytes, or of an eighth of its size if that is less.
+const GROWTH_BYTES: u64 = 1024 * 1024;
 /// The journals of a log directory take at most one in so many of its free bytes.
 const FREE_SPACE_SHARE: u64 = 16;
 /// With less space than this, in bytes, no journal is created, unless it is configured to be that small.
 const WORTHWHILE_BYTES: u64 = 1024 * 1024;
 
-/// An open journal. Its file grows as it is first written.
-#[derive(Clone, Debug)]
+/// An open journal.
+#[derive(Debug)]
 pub(crate) struct JournalFile {
+    /// The handle for [`FillJournal`].
     pub(crate) file: File,
     pub(crate) half_bytes: u64,
+    pub(crate) growth_bytes: u64,
+    /// Its blocks are written up to here. Commits stay within them, so they change no metadata that the file system would have to sync.
+    pub(crate) filled: u64,
+    /// A handle and a buffer for each commit that is not in flight.
+    pub(crate) idle: Vec<DurableWrite>,
 }
-
-/// Whole batches of a marked segment.
-#[derive(Debug)]
-pub(crate) struct SegmentRange {
-    pub(in crate::store) marker: MarkerId,
-    pub(in crate::store) segment: Offset,
-    pub(in crate::store) range: FileRange,
-}
-
-/// A range, and the label of its marker's stream.
-pub(crate) type LabeledRange = (Label, SegmentRange);
-
-/// The output that completes a flush whose commit has succeeded. That of a failed one is an `io::Result<()>`.
-#[derive(Debug)]
-pub(crate) struct Committed;
 
 jobs! {
     /// Creates the journal of one of so many shards, durably.
@@ -45,65 +40,43 @@ jobs! {
         if share < WORTHWHILE_BYTES.min(bytes_max) {
             return Err(ErrorKind::StorageFull.into());
         }
-        let file = disk.open(&log_dir.join(name), OpenMode::Create)?;
+        let (path, block) = (log_dir.join(name), BLOCK_BYTES as u64);
+        let half_bytes = bytes_max.min(share) / 2 / block * block;
+        let growth_bytes = GROWTH_BYTES.min(half_bytes / 4).next_multiple_of(block);
+        let file = disk.open(&path, OpenMode::Create)?;
+        file.bypass_cache();
+        fill(disk, &file, 0..growth_bytes)?;
         disk.sync_directory(&log_dir)?;
-        let blocks = bytes_max.min(share) / 2 / BLOCK_BYTES as u64;
-        Ok(JournalFile { file, half_bytes: blocks * BLOCK_BYTES as u64 })
+        let mut idle = Vec::with_capacity(COMMITS_MAX);
+        for _ in 0..COMMITS_MAX {
+            let buffer = AlignedBuffer::with_capacity(COMMIT_BYTES_MAX.min(half_bytes) as usize)?;
+            idle.push(DurableWrite { file: disk.open(&path, OpenMode::Write)?, position: 0, buffer });
+        }
+        Ok(JournalFile { file, half_bytes, growth_bytes, filled: growth_bytes, idle })
     }
 
-    /// Copies ranges into a journal, from their staged bytes or the page cache, and syncs it. Zeros follow them up to
-    /// `grow_to`, a new length of the file. Returns the bytes that the ranges take.
-    Commit(disk, journal: File, position: u64, ranges: Vec<LabeledRange>, grow_to: Option<u64>) in Disk -> Result<u64> {
-        let mut blocks = encode(disk, &ranges)?;
-        let used = blocks.len() as u64;
-        if let Some(length) = grow_to {
-            blocks.resize(used.max(length - position) as usize, 0);
+    /// Writes zeros to a range of a journal of `size` bytes, durably.
+    FillJournal(disk, file: File, range: Range<u64>, size: u64) in Disk -> Result<()> {
+        // Only a direct write to allocated blocks shares the inode's lock with commits, so the first job allocates them
+        // all. If it cannot, the write does, or reports why not.
+        let _ = disk.allocate(&file, size);
+        fill(disk, &file, range)
+    }
+
+    /// Writes pages of a journal, durably. A shard's event loop gives the write to its kernel instead of a pool; other
+    /// hosts run this equivalent.
+    Commit(disk, write: DurableWrite) in Disk -> (DurableWrite, Result<()>) {
+        let mut result = files::write_all_at(disk, &write.file, write.position, &write.buffer);
+        if result.is_ok() && !Bug::JournalNotSynced.is_planted() {
+            result = disk.sync(&write.file);
         }
-        files::write_all_at(disk, &journal, position, &blocks)?;
-        if !Bug::JournalNotSynced.is_planted() {
-            files::write_again(disk, &journal, 0..0)?;
-        }
-        Ok(used)
+        (write, result)
     }
 }
 
-fn encode(disk: &dyn Disk, ranges: &[LabeledRange]) -> Result<Vec<u8>> {
-    let bytes = ranges.iter().map(|(_, it)| it.range.length).sum();
-    let mut writer = BlockWriter::with_capacity(space_for(ranges.len(), bytes) as usize);
-    let mut buffer = Vec::new();
-    for (label, SegmentRange { segment, range, .. }) in ranges {
-        buffer.resize(range.length as usize, 0);
-        read_verified(disk, range, &mut buffer)?;
-        writer.push(Entry {
-            label: *label,
-            segment: *segment,
-            position: range.position as u32,
-            bytes: &buffer,
-        });
-    }
-    Ok(writer.finish())
-}
-
-/// The kernel may have evicted a page whose writeback failed. The direct flush that follows the error reports that.
-fn read_verified(disk: &dyn Disk, range: &FileRange, into: &mut [u8]) -> Result<()> {
-    let mut filled = 0;
-    while filled < into.len() {
-        match disk.read_at(
-            &range.file,
-            range.position + filled as u64,
-            &mut into[filled..],
-        )? {
-            0 => return Err(ErrorKind::UnexpectedEof.into()),
-            count => filled += count,
-        }
-    }
-    let mut batches = batch::scan(into);
-    let are_valid = batches.all(|(at, header)| header.crc_holds(&into[at..at + header.size()]));
-    if !are_valid || batches.position() < into.len() {
-        return Err(Error::new(
-            ErrorKind::InvalidData,
-            "a segment does not hold what was appended to it",
-        ));
-    }
-    Ok(())
+fn fill(disk: &dyn Disk, file: &File, range: Range<u64>) -> Result<()> {
+    let length = (range.end - range.start) as usize;
+    let mut zeros = AlignedBuffer::with_capacity(length)?;
+    files::write_all_at(disk, file, range.start, zeros.grow(length))?;
+    disk.sync(file)
 }

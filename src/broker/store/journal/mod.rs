@@ -13,13 +13,14 @@
 //! Of the durable journal:
 //!
 //! - Its streams end only after a sync of their segment.
-//! - Everything before a committed range is durable, in the segment or in the journal.
+//! - Commits in flight share no block, and count in the order in which they began. So everything before a committed range
+//!   is durable, in the segment or in the journal.
 //! - It has two halves. One is overwritten only after a checkpoint, which syncs the segments of its entries.
 //! - Whatever it cannot take is flushed directly, by a sync of its segment.
 //!
 //! `store/durability/journal.rs` is a partition's side of group commit, and `shard/data/partitions/group_commit.rs` the
-//! shard's. Under load a commit copies staged bytes from memory. The staging journal is a file of its own, so that a commit
-//! does not sync the records of topics without `flush.messages`.
+//! shard's. The staging journal is a file of its own, so that topics without `flush.messages` wait for no device. Batches
+//! with `flush.messages=1` are staged without an entry in it, because nothing acknowledges them before their commit.
 
 mod block;
 mod commit;
@@ -35,13 +36,14 @@ mod replay;
 mod slots;
 pub(crate) mod staging;
 
-pub(super) use block::Label;
 pub(crate) use block::space_for;
-pub(crate) use commit::{Commit, Committed, JournalFile, LabeledRange, OpenJournal, SegmentRange};
+pub(super) use block::{ENTRY_HEADER_BYTES, Label};
+pub(crate) use commit::{COMMITS_MAX, Commit, FillJournal, JournalFile, OpenJournal};
 pub(crate) use ledger::{Guarded, Ledger, LogChange};
 pub(super) use marker::{Link, MarkerId};
 pub(crate) use names::{JournalKind, is_unplaced_entry, journal_kind};
+pub(crate) use page::PageWriter;
 pub(crate) use pending::Pending;
-pub use read::{Journaled, Unwritten, read_staged};
+pub use read::{Journaled, Unwritten, read_journals};
 pub(crate) use replay::replay;
 pub use replay::{REPLAY_SYNC_THREADS, Replayed, replay_journals};

@@ -7,18 +7,22 @@
 //!
 //! A write begins a frame, so it changes no byte of an earlier write, and it ends with its page. A frame's checksum is
 //! that of each entry's header and first bytes, which include the CRC of a batch that begins there.
-//! An entry holds one batch or a part of one.
+//! An entry holds one batch or a part of one. A write of the durable journal also begins a page, so it shares no sector
+//! with another.
 
 use super::block::{
     self, BLOCK_BYTES, CONTINUATION, CRC_BYTES, ENTRY_HEADER_BYTES, Entry, Format, Label,
 };
 use crate::batch::crc32c;
-use crate::io::Crc32c;
+use crate::io::{AlignedBuffer, Crc32c};
 use crate::types::Offset;
 use bytes::{Buf, BytesMut};
+use std::ops::DerefMut;
 
 /// The bytes of a batch up to the end of its CRC.
 const CHECKED_BYTES: usize = 21;
+/// What the checksum of a typical frame covers at most, in bytes.
+const CHECKED_CAPACITY: usize = 1024;
 /// A page with less room than this, in bytes, gets no further frame.
 const FRAME_BYTES_MIN: usize = 128;
 
@@ -31,10 +35,38 @@ pub(crate) fn space_for(chunks: usize, bytes: usize) -> usize {
     entries + entries / 64 + BLOCK_BYTES + CRC_BYTES + ENTRY_HEADER_BYTES
 }
 
+/// The memory that pages are built in.
+pub(crate) trait PageBuffer: DerefMut<Target = [u8]> {
+    fn append(&mut self, bytes: &[u8]);
+    fn pad_to(&mut self, length: usize);
+}
+
+impl PageBuffer for BytesMut {
+    #[inline(always)]
+    fn append(&mut self, bytes: &[u8]) {
+        self.extend_from_slice(bytes);
+    }
+
+    fn pad_to(&mut self, length: usize) {
+        self.resize(length, 0);
+    }
+}
+
+impl PageBuffer for AlignedBuffer {
+    #[inline(always)]
+    fn append(&mut self, bytes: &[u8]) {
+        self.grow(bytes.len()).copy_from_slice(bytes);
+    }
+
+    fn pad_to(&mut self, length: usize) {
+        self.grow(length - self.len()).fill(0);
+    }
+}
+
 /// Builds the pages of one write.
-pub(crate) struct PageWriter {
+pub(crate) struct PageWriter<B = BytesMut> {
     crc: Crc32c,
-    pages: BytesMut,
+    pages: B,
     /// The end of the last page, which is still open, and what its frame's checksum covers.
     page_end: usize,
     checked: Vec<u8>,
@@ -44,11 +76,36 @@ pub(crate) struct PageWriter {
 
 impl PageWriter {
     pub(crate) fn new(crc: Crc32c) -> PageWriter {
+        PageWriter::with_buffer(crc, BytesMut::new())
+    }
+
+    /// Lets the next write begin in the last page of the previous one, which has succeeded, unless it has entries already.
+    pub(crate) fn continue_page(&mut self) {
+        if self.pages.is_empty() && self.unused >= FRAME_BYTES_MIN {
+            self.pages.append(&[0; CRC_BYTES]);
+            self.page_end = self.unused;
+        }
+    }
+
+    /// Returns the write, and how many of its bytes lie in the previous one's last page. Goes on in the memory of `spare`.
+    pub(crate) fn finish(&mut self, mut spare: BytesMut) -> (BytesMut, usize) {
+        self.unused = (self.page_end - self.pages.len()).saturating_sub(ENTRY_HEADER_BYTES);
+        self.close_page();
+        let continued = self.page_end % BLOCK_BYTES;
+        self.page_end = 0;
+        spare.clear();
+        (std::mem::replace(&mut self.pages, spare), continued)
+    }
+}
+
+impl<B: PageBuffer> PageWriter<B> {
+    /// `pages` is empty.
+    pub(crate) fn with_buffer(crc: Crc32c, pages: B) -> PageWriter<B> {
         PageWriter {
             crc,
-            pages: BytesMut::new(),
+            pages,
             page_end: 0,
-            checked: Vec::new(),
+            checked: Vec::with_capacity(CHECKED_CAPACITY),
             unused: 0,
         }
     }
@@ -97,8 +154,8 @@ impl PageWriter {
     fn push_entry(&mut self, entry: Entry<'_>) {
         let header = entry.header();
         add_checked(&mut self.checked, &header, entry.bytes);
-        self.pages.extend_from_slice(&header);
-        self.pages.extend_from_slice(entry.bytes);
+        self.pages.append(&header);
+        self.pages.append(entry.bytes);
     }
 
     #[inline(always)]
@@ -121,34 +178,22 @@ impl PageWriter {
         }
     }
 
-    /// Lets the next write begin in the last page of the previous one, which has succeeded, unless it has entries already.
-    pub(crate) fn continue_page(&mut self) {
-        if self.pages.is_empty() && self.unused >= FRAME_BYTES_MIN {
-            self.pages.extend_from_slice(&[0; CRC_BYTES]);
-            self.page_end = self.unused;
-        }
-    }
-
-    /// Returns the write, and how many of its bytes lie in the previous one's last page. Goes on in the memory of `spare`.
-    pub(crate) fn finish(&mut self, mut spare: BytesMut) -> (BytesMut, usize) {
-        self.unused = (self.page_end - self.pages.len()).saturating_sub(ENTRY_HEADER_BYTES);
+    /// Pads the last page, and returns the write.
+    pub(crate) fn into_pages(mut self) -> B {
         self.close_page();
-        let continued = self.page_end % BLOCK_BYTES;
-        self.page_end = 0;
-        spare.clear();
-        (std::mem::replace(&mut self.pages, spare), continued)
+        self.pages
     }
 
     fn next_page(&mut self) {
         self.close_page();
-        self.pages.extend_from_slice(&[0; CRC_BYTES]);
+        self.pages.append(&[0; CRC_BYTES]);
         self.page_end += BLOCK_BYTES;
     }
 
     fn close_page(&mut self) {
         if self.page_end > 0 {
             let start = self.page_end.saturating_sub(BLOCK_BYTES);
-            self.pages.resize(self.page_end, 0);
+            self.pages.pad_to(self.page_end);
             let crc = (self.crc)(&self.checked).to_be_bytes();
             self.pages[start..start + CRC_BYTES].copy_from_slice(&crc);
             self.checked.clear();

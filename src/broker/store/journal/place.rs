@@ -49,6 +49,16 @@ impl Extent {
         extents.collect()
     }
 
+    /// How many whole batches fail their CRC. The checksums of pages do not cover records.
+    pub(super) fn corrupt_batches(&self) -> u64 {
+        let corrupt = self.starts.iter().filter(|start| {
+            let bytes = &self.all.bytes[**start..];
+            let first = batch::scan(bytes).next();
+            first.is_some_and(|(_, header)| !header.crc_holds(&bytes[..header.size()]))
+        });
+        corrupt.count() as u64
+    }
+
     /// The whole batches with a valid CRC.
     pub(super) fn intact_spans(&self) -> Vec<Span> {
         let (mut spans, mut next) = (Vec::new(), 0);

@@ -50,7 +50,7 @@ pub struct Journaled {
 ///
 /// # Errors
 /// The directory, a ledger or a journaled segment cannot be read.
-pub fn read_staged(disk: &dyn Disk, log_dir: &Path) -> Result<Journaled> {
+pub fn read_journals(disk: &dyn Disk, log_dir: &Path) -> Result<Journaled> {
     let listing = Listing::read(disk, log_dir)?;
     let mut journaled = Journaled::default();
     if listing.is_empty() {
@@ -447,7 +447,7 @@ pub(super) fn at(path: &Path) -> impl Fn(Error) -> Error {
 
 #[cfg(test)]
 mod tests {
-    use super::super::block::{BlockWriter, Label};
+    use super::super::block::Label;
     use super::super::page::PageWriter;
     use super::*;
     use crate::batch::{Builder, crc32c};
@@ -455,19 +455,13 @@ mod tests {
 
     #[test]
     fn intact_batches_are_found_in_blocks_and_frames_whichever_page_is_lost() {
-        let (mut frames, mut blocks) = (PageWriter::new(crc32c), BlockWriter::with_capacity(0));
+        let mut frames = PageWriter::new(crc32c);
         let (label, segment, mut content) = (Label::numbered(1), Offset(0), Vec::new());
         for offset in 0..5 {
             let mut builder = Builder::new(Offset(offset), LeaderEpoch(0));
             builder.push(Timestamp(0), None, Some(&[1; 3000]), &[]);
             let (bytes, position) = (&builder.finish()[..], content.len() as u32);
             frames.push_contiguous(&label, segment, position, bytes);
-            blocks.push(Entry {
-                label,
-                segment,
-                position,
-                bytes,
-            });
             content.extend_from_slice(bytes);
         }
         let size = content.len() / 5;
@@ -489,10 +483,8 @@ mod tests {
             }
             found
         };
-        let (frames, blocks) = (
-            frames.finish(Default::default()).0.to_vec(),
-            blocks.finish(),
-        );
+        let frames = frames.into_pages().to_vec();
+        let blocks = block::from_pages(&frames);
         for (mut journal, after_flip) in [(frames, &[0, 1, 3, 4][..]), (blocks, &[0, 3, 4])] {
             assert_eq!(batches(&journal), [0, 1, 2, 3, 4]);
             assert_eq!(batches(&journal[..BLOCK_BYTES]), [0]);

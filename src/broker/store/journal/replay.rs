@@ -30,7 +30,7 @@ pub struct Replayed {
     pub segments: u64,
     /// Bytes written to them, whether they had been lost or not.
     pub bytes: u64,
-    /// Blocks with a wrong checksum. A power failure may tear those of the last commit, which was not acknowledged.
+    /// Blocks and durable batches with a wrong checksum. A power failure may tear the unacknowledged commits in flight.
     pub invalid_blocks: u64,
     /// The quarantine entries with batches that fit no log.
     pub unplaced: Vec<PathBuf>,
@@ -159,6 +159,13 @@ impl<'a> Replay<'a> {
         self.replayed.journals += 1;
         self.replayed.invalid_blocks += content.invalid_blocks;
         for stream in content.streams {
+            if journal.kind == JournalKind::Durable && journal.run.is_some() {
+                self.replayed.invalid_blocks += stream
+                    .extents
+                    .iter()
+                    .map(Extent::corrupt_batches)
+                    .sum::<u64>();
+            }
             self.apply_stream(journal, &stream);
         }
         content.error

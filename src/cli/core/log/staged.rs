@@ -2,7 +2,7 @@
 
 use super::batches::Batches;
 use crate::failure::{Failure, warn};
-use millstream::internal::{Unwritten, read_staged};
+use millstream::internal::{Unwritten, read_journals};
 use millstream::metadata::MetaProperties;
 use millstream::sys::Files;
 use std::collections::{BTreeMap, BTreeSet};
@@ -70,7 +70,7 @@ impl Staged {
         }
         let mut attempt = 1;
         let found = loop {
-            match read_staged(&Files, log_dir) {
+            match read_journals(&Files, log_dir) {
                 Err(error) if error.kind() == ErrorKind::NotFound && attempt < ATTEMPTS => {
                     attempt += 1;
                 }

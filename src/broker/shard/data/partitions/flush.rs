@@ -9,6 +9,7 @@
 
 use super::Partitions;
 use crate::mail::Outbox;
+use crate::shard::data::slot_set::SlotSet;
 use crate::shard::data::{Activity, Partition};
 use crate::sorted::SortedSet;
 use crate::types::Now;
@@ -20,9 +21,27 @@ const SYNC_AGAIN_MS: i64 = 1_000;
 pub(crate) struct Flushes {
     /// Partitions by when they are flushed.
     pub(super) due: SortedSet<(u64, u32)>,
+    /// Partitions whose recovery point shard 0 has yet to learn, and when it does.
+    unreported: SlotSet,
+    report_us: Option<u64>,
 }
 
 impl Flushes {
+    #[inline]
+    pub(crate) fn report_by(&mut self, slot: u32, due_us: u64) {
+        self.unreported.insert(slot);
+        self.report_us.get_or_insert(due_us);
+    }
+
+    pub(crate) fn report_due_us(&self) -> Option<u64> {
+        self.report_us
+    }
+
+    pub(crate) fn take_unreported(&mut self) -> Vec<u32> {
+        self.report_us = None;
+        self.unreported.take()
+    }
+
     /// Sees to it that a partition is flushed in time, if it has something to flush.
     pub(super) fn schedule(&mut self, slot: u32, partition: &mut Partition, now: Now) {
         let owes_sync = partition.store.owes_sync();

@@ -22,11 +22,11 @@ mod wake;
 mod writers;
 
 pub(crate) use conditional::{LOG_ENDS_ELSEWHERE, conditional_base_offset};
-pub(crate) use group_commit::{FlushCompletions, Journals};
+pub(crate) use group_commit::Journals;
 pub(super) use produce::Converting;
 pub(crate) use rejections::READ_ONLY;
 pub(crate) use schema_ids::{IdLookup, RecordPart, RegisteredIds, SchemaId};
-pub(crate) use staging::JOURNAL_SLOT;
+pub(crate) use staging::{JOURNAL_SLOT, Journaled};
 pub(crate) use verification::FirstSequences;
 pub(crate) use writers::WRITE_CHECK_US;
 
@@ -301,7 +301,7 @@ impl Partitions {
             self.drive_stores(now, out);
         } else if self.journals.is_due {
             self.journals
-                .drive(&mut self.slots, &mut self.env, now, out);
+                .drive(&mut self.slots, &mut self.env, self.short_crc, now, out);
         }
     }
 

@@ -128,6 +128,12 @@ impl World {
     }
 
     fn append(&mut self, records: u64) {
+        let range = self.log.size..self.log.size + records * RECORD_BYTES;
+        if self.mode == Mode::Journaled
+            && let Some(copy) = self.durability.retain(self.log.segment, range, true)
+        {
+            copy.resize(copy.len() + (records * RECORD_BYTES) as usize, 0);
+        }
         self.log.size += records * RECORD_BYTES;
         self.log.end = self.log.end.plus(records as i64);
         self.disk.append(records * RECORD_BYTES);
@@ -190,17 +196,15 @@ impl World {
 
     /// The shard's journal takes the queued flush if it may.
     fn commit(&mut self) {
-        let Some(length) = self.durability.journal_bytes(&self.log) else {
+        let Some((marker, bytes)) = self.durability.next_commit(&self.log) else {
             return self.bypass_journal();
         };
-        let (_, entry) = self.durability.join_commit(length, &self.log);
-        assert_eq!(i64::from(entry.range.file.number()), entry.segment.0);
-        let start = entry.range.position;
         let write = Write::Entry {
-            marker: entry.marker,
-            segment: entry.segment,
-            bytes: start..start + entry.range.length,
+            marker,
+            segment: self.log.segment,
+            bytes: self.log.size - bytes.len() as u64..self.log.size,
         };
+        self.durability.join_commit(&self.log);
         self.begin(Kind::Commit, Step::Commit, write);
     }
 
@@ -259,10 +263,13 @@ impl World {
             ending != Ending::DiskError || self.log.health.is_offline(),
             "a disk error is not final"
         );
-        self.after_completion();
+        match (kind, ending) {
+            (Kind::Commit, Ending::Success) => self.start_jobs(),
+            _ => self.after_completion(),
+        }
     }
 
-    /// What a shard does after each completion of a store.
+    /// What a shard does after each completion of a store, except a successful commit.
     fn after_completion(&mut self) {
         self.take_due_jobs();
         if self.durability.has_awaited_flushes() {

@@ -1,6 +1,6 @@
 //! One test for each rule.
 
-use super::super::journal::JOURNALED_BYTES_MAX;
+use super::super::journal::{JOURNALED_BYTES_MAX, UNAWAITED_BYTES_MAX};
 use super::Ending::{DiskError, NoSpace};
 use super::Kind::{Checkpoint, Commit, CreateMarker, Flush, RemoveMarker, Seal};
 use super::{
@@ -224,7 +224,10 @@ fn commit_takes_what_was_appended_while_it_was_queued() {
     world.append(1);
     world.append(2);
     assert_eq!(
-        world.durability.journal_bytes(&world.log),
+        world
+            .durability
+            .next_commit(&world.log)
+            .map(|it| it.1.len() as u64),
         Some(3 * RECORD_BYTES)
     );
     world.commit();
@@ -251,6 +254,37 @@ fn failed_commit_is_followed_by_a_direct_flush() {
     world.commit();
     world.end(Commit, NoSpace);
     assert_eq!((world.durable_end(), world.kinds()), (1, vec![Flush]));
+}
+
+#[test]
+fn commits_overlap_and_none_counts_after_a_failed_one() {
+    let mut world = World::marked();
+    for _ in 0..3 {
+        world.append(1);
+        world.commit();
+    }
+    assert_eq!(world.kinds(), [Commit; 3]);
+    world.succeed(Commit);
+    world.end(Commit, NoSpace);
+    world.succeed(Commit);
+    assert_eq!((world.durable_end(), world.kinds()), (2, vec![Flush]));
+    world.succeed(Flush);
+    assert_eq!(world.durable_end(), 4);
+}
+
+#[test]
+fn few_bytes_are_retained_before_a_flush_is_awaited() {
+    let (mut durability, end) = (
+        World::marked().durability,
+        RECORD_BYTES + UNAWAITED_BYTES_MAX,
+    );
+    assert!(
+        durability
+            .retain(Offset(0), RECORD_BYTES..end, false)
+            .is_some()
+    );
+    assert!(durability.retain(Offset(0), end..end + 1, false).is_none());
+    assert!(durability.retain(Offset(0), end..end + 1, true).is_some());
 }
 
 #[test]

@@ -10,7 +10,7 @@
 //! `io/staged.rs` keeps the bytes in memory, `store/staging.rs` is a partition's side of this, and
 //! `shard/data/partitions/staging` the shard's.
 
-pub(crate) use super::page::{PageWriter, space_for};
+pub(crate) use super::page::space_for;
 
 use super::block::{BLOCK_BYTES, Label};
 use super::ledger::Ledger;

@@ -8,7 +8,8 @@ use crate::io::{Crc32c, File, Operation, Pieces, Token};
 use crate::mail::Outbox;
 use crate::mutation::bug::Bug;
 use crate::store::RunGrowth;
-use crate::store::journal::staging::{PAGE_BYTES, PageWriter, StagingFile};
+use crate::store::journal::PageWriter;
+use crate::store::journal::staging::{PAGE_BYTES, StagingFile};
 use crate::types::Now;
 use bytes::BytesMut;
 use std::collections::VecDeque;
@@ -50,6 +51,8 @@ pub(super) struct Journal {
     pub(super) writer: PageWriter,
     pub(super) waiting: Vec<u32>,
     pub(super) room: usize,
+    /// The partitions that have staged batches without an entry, and so wait for no write.
+    pub(super) unjournaled: Vec<u32>,
     in_flight: Option<Write>,
     spare_pages: BytesMut,
     spare_slots: Vec<u32>,
@@ -108,6 +111,7 @@ impl Journal {
             writer: PageWriter::new(crc),
             waiting: Vec::new(),
             room: 0,
+            unjournaled: Vec::new(),
             in_flight: None,
             spare_pages: BytesMut::new(),
             spare_slots: Vec::new(),
@@ -178,6 +182,23 @@ impl Journal {
         };
         self.submit(write, pages.into(), out);
         self.reclaim();
+    }
+
+    /// An empty write that has ended, for the partitions in `unjournaled`.
+    pub(super) fn take_unjournaled(&mut self, now: Now) -> Write {
+        self.used_us = now.monotonic_us;
+        // The oldest run pins the entries of all later ones, whose writes begin here or after.
+        let last_page = self.head.saturating_sub(PAGE_BYTES);
+        let position = self
+            .in_flight
+            .as_ref()
+            .map_or(last_page, |it| it.position.min(last_page));
+        Write {
+            position,
+            slots: std::mem::replace(&mut self.unjournaled, std::mem::take(&mut self.spare_slots)),
+            next: position,
+            wrapped: Pieces::new(),
+        }
     }
 
     fn submit(&mut self, mut write: Write, mut pieces: Pieces, out: &mut Outbox) {

@@ -39,6 +39,7 @@ const RETRY_US: u64 = 10_000_000;
 pub(crate) struct Staging {
     /// By log directory; empty while staging is off.
     journals: Vec<Journal>,
+    has_unjournaled: bool,
     load: Load,
     files: Arc<StagedFiles>,
     tick_us: Option<u64>,
@@ -71,6 +72,7 @@ impl Staging {
     pub(super) fn off() -> Staging {
         Staging {
             journals: Vec::new(),
+            has_unjournaled: false,
             load: Load::new(0),
             files: Arc::default(),
             tick_us: None,
@@ -140,16 +142,45 @@ impl Staging {
                 return false;
             }
         }
-        if journal.writer.len() + space > journal.room {
+        let needs_entry = store.log().config().flush_messages > 1;
+        if needs_entry && journal.writer.len() + space > journal.room {
             self.counters.overflows += 1;
             return false;
         }
         if let Some(prefetch) = prefetch {
             store.prefetch_run(prefetch);
         }
-        store.stage(&mut journal.writer);
-        journal.waiting.push(slot);
+        if needs_entry {
+            store.stage(Some(&mut journal.writer));
+            journal.waiting.push(slot);
+        } else {
+            store.stage(None);
+            journal.unjournaled.push(slot);
+            self.has_unjournaled = true;
+        }
         true
+    }
+
+    /// Whether [`Staging::pop_unjournaled`] has to be called before the next event.
+    #[inline]
+    pub(crate) fn has_unjournaled(&self) -> bool {
+        self.has_unjournaled
+    }
+
+    /// The appends of one log directory that were staged without an entry, as if their write had ended.
+    pub(crate) fn pop_unjournaled(&mut self, now: Now) -> Option<Journaled> {
+        let journal = self
+            .journals
+            .iter_mut()
+            .find(|it| !it.unjournaled.is_empty());
+        self.has_unjournaled = journal.is_some();
+        let journal = journal?;
+        self.counters.appends += journal.unjournaled.len() as u64;
+        Some(Journaled {
+            log_dir: journal.log_dir,
+            write: journal.take_unjournaled(now),
+            is_written: true,
+        })
     }
 
     /// Begins the writes that [`Staging::stage`] has prepared.
