@@ -114,7 +114,7 @@ fn batch_beyond_the_window_and_throttled_partition_are_fetched() {
     let mut client = three.client(1);
     await_pushed(&three, 2, 1);
     client.append(&topic, 0, large(60_000));
-    assert_eq!(metric(three.broker(2), FALLBACKS), 1);
+    assert!(metric(three.broker(2), FALLBACKS) > 0);
     await_pushed(&three, 2, 1);
 
     set(
@@ -202,6 +202,14 @@ impl Link {
         self.next_news()
     }
 
+    /// Returns the leader's slot.
+    fn join_at_start(&mut self, guest: &Guest, topic: &Topic) -> u32 {
+        match self.join(topic, 0, guest.epoch, 0) {
+            Received::Joined { slot } => slot,
+            other => panic!("{other:?}"),
+        }
+    }
+
     fn confirm(&mut self, slot: u32, end: i64) {
         let mut frame = vec![CONFIRM];
         frame.put_u32(slot);
@@ -280,9 +288,7 @@ fn leader_pushes_ahead_of_confirmations_and_commits_only_what_is_confirmed() {
             Received::End
         );
     }
-    let Received::Joined { slot } = link.join(&topic, 0, guest.epoch, 0) else {
-        panic!("the join was refused");
-    };
+    let slot = link.join_at_start(&guest, &topic);
     for value in ["a", "b", "c"] {
         append_uncommitted(&mut client, &topic, value);
         assert_eq!(link.next_news(), Received::Records(vec![value.into()]));
@@ -299,19 +305,30 @@ fn leader_pushes_ahead_of_confirmations_and_commits_only_what_is_confirmed() {
 }
 
 #[test]
-fn follower_that_confirms_nothing_gets_one_window() {
-    let (guest, topic) = followed_by_guest();
+fn partition_that_confirms_nothing_leaves_room_for_others() {
+    let (guest, stalled) = followed_by_guest();
     let mut client = guest.host.client();
+    let other = topic_on(&mut client, "other", &[1, GUEST]);
+    let mut link = Link::open(&guest.host, &request(&stalled, 400)).unwrap();
+    let [slot, _] = [&stalled, &other].map(|topic| link.join_at_start(&guest, topic));
+    for (topic, value) in [(&stalled, "a"), (&stalled, "b"), (&other, "x")] {
+        append_uncommitted(&mut client, topic, value);
+    }
+    assert_eq!(link.next_news(), Received::Records(vec!["a".into()]));
+    assert_eq!(link.next_news(), Received::Records(vec!["x".into()]));
+    link.confirm(slot, 1);
+    assert_eq!(link.next_news(), Received::Records(vec!["b".into()]));
+}
+
+#[test]
+fn link_whose_window_stays_full_is_closed() {
+    let (guest, topic) = followed_by_guest();
     let window_bytes = batch(&["a"]).len() as i32;
     let mut link = Link::open(&guest.host, &request(&topic, window_bytes)).unwrap();
-    assert!(matches!(
-        link.join(&topic, 0, guest.epoch, 0),
-        Received::Joined { .. }
-    ));
-    append_uncommitted(&mut client, &topic, "a");
-    append_uncommitted(&mut client, &topic, "b");
+    link.join_at_start(&guest, &topic);
+    append_uncommitted(&mut guest.host.client(), &topic, "a");
     assert_eq!(link.next_news(), Received::Records(vec!["a".into()]));
-    assert_eq!(link.next_news(), Received::End);
+    link.await_end();
 }
 
 #[test]

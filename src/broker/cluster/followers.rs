@@ -84,6 +84,7 @@ impl Led {
             self.fetcher.name_again(id);
         }
         let mut plan = self.fetcher.next_request(now)?;
+        self.push.limit_wait(now, &mut plan);
         // No durable log start offset is below 0.
         for partition in plan
             .partitions
@@ -148,11 +149,11 @@ impl Followers {
 
     /// When [`Followers::drive`] has something to do without news, microseconds.
     pub(super) fn poll_timeout(&self, peers: &Peers) -> Option<u64> {
-        let ready = self
-            .leaders
-            .values()
-            .filter(|it| peers.is_connected(it.peer) && !peers.is_asked(it.peer));
-        let due_us = ready.filter_map(|it| it.fetcher.poll_timeout()).min();
+        let due = self.leaders.values().filter_map(|led| {
+            let due_us = led.fetcher.poll_timeout()?;
+            (peers.is_connected(led.peer) && !peers.is_asked(led.peer)).then_some(due_us)
+        });
+        let due_us = due.min();
         due_us.filter(|_| self.counts_in_flight == 0)
     }
 

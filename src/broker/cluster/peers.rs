@@ -499,12 +499,17 @@ impl Peers {
     }
 
     /// From now on the peer's frames arrive as responses to [`Question::Pushed`]. It has to be removed when it is lost.
-    pub(super) fn begin_stream(&mut self, id: PeerId, context: &mut PeerContext<'_>) {
+    pub(super) fn begin_stream(
+        &mut self,
+        id: PeerId,
+        silence_us: u64,
+        context: &mut PeerContext<'_>,
+    ) {
         let peer = self.peers.get_mut(&id).expect("a peer is there");
         (peer.is_stream, peer.login) = (true, None);
         if let Stage::Calling { caller, .. } = peer.stage {
             self.with_caller(caller, context, |caller, context| {
-                caller.begin_stream(context.now)
+                caller.begin_stream(context.now, silence_us)
             });
         }
     }

@@ -179,12 +179,13 @@ impl Caller {
         self.proceed(context);
     }
 
-    /// From now on the peer sends frames without requests. Each is heard as an answer, and has the time of one to arrive.
-    pub(crate) fn begin_stream(&mut self, now: Now) {
+    /// From now on the peer sends frames without requests. Each is heard as an answer. That much silence ends the stream.
+    pub(crate) fn begin_stream(&mut self, now: Now, silence_us: u64) {
+        self.settings.request_timeout_us = silence_us;
         self.is_stream = true;
         self.asked.push_back(Asked {
             correlation: 0,
-            due_us: now.monotonic_us + self.settings.request_timeout_us,
+            due_us: now.monotonic_us + silence_us,
         });
     }
 
@@ -340,6 +341,9 @@ impl Caller {
         result: io::Result<usize>,
         context: &mut CallerContext<'_, T>,
     ) -> Result<(), Hangup> {
+        if self.is_stream && matches!(result, Ok(1..)) {
+            self.count_from(context.now);
+        }
         let is_over = self.is_over();
         let link = self.link();
         let result = link.received(result);
@@ -470,7 +474,6 @@ impl Caller {
         context: &mut CallerContext<'_, T>,
     ) -> Result<(), Hangup> {
         let correlation = if self.is_stream {
-            self.count_from(context.now);
             0
         } else {
             self.match_request(&frame)?

@@ -3,7 +3,7 @@
 
 use super::{Queued, Store};
 use crate::batch::{CRC_START, HEADER_BYTES, Header, crc32c};
-use crate::io::Pieces;
+use crate::io::{Crc32c, Pieces};
 use crate::log::{Epochs, FetchedBatch, Misplaced, has_stray_epoch, is_displaced};
 use crate::types::{LeaderEpoch, Now, Offset};
 use smallvec::SmallVec;
@@ -79,7 +79,7 @@ impl Store {
         leader: LeaderEpoch,
         now: Now,
     ) -> Result<Fetched, FetchFault> {
-        self.append_fetched_from(Origin::Cluster, records, leader, now)
+        self.append_fetched_from(Origin::Cluster, records, leader, crc32c, now)
     }
 
     /// The same for a log of either origin.
@@ -88,6 +88,7 @@ impl Store {
         origin: Origin,
         records: Pieces,
         leader: LeaderEpoch,
+        crc: Crc32c,
         now: Now,
     ) -> Result<Fetched, FetchFault> {
         if self.is_shut() {
@@ -99,7 +100,14 @@ impl Store {
             false => LeaderEpoch::UNKNOWN,
         };
         let mut batches = Batches::new();
-        take_apart(records, leader, self.log.next_offset(), epoch, &mut batches)?;
+        take_apart(
+            records,
+            leader,
+            self.log.next_offset(),
+            epoch,
+            crc,
+            &mut batches,
+        )?;
         let mut fetched = Fetched {
             next: self.log.next_offset(),
             bytes: 0,
@@ -140,7 +148,7 @@ fn header_at(records: &Pieces, position: usize) -> Option<Header> {
 }
 
 /// The CRC of a whole batch.
-fn crc_of(header: &Header, batch: &Pieces) -> u32 {
+fn crc_of(header: &Header, batch: &Pieces, crc32c: Crc32c) -> u32 {
     if batch.chunk_count() == 1 && !header.is_legacy() {
         return crc32c(&batch.first_chunk()[CRC_START..]);
     }
@@ -162,6 +170,7 @@ fn take_apart(
     leader: LeaderEpoch,
     mut next: Offset,
     mut epoch: LeaderEpoch,
+    crc: Crc32c,
     batches: &mut Batches,
 ) -> Result<(), FetchFault> {
     let length = records.len();
@@ -199,7 +208,7 @@ fn take_apart(
             break;
         }
         let pieces = records.split_to(header.size());
-        if crc_of(&header, &pieces) != header.crc {
+        if crc_of(&header, &pieces, crc) != header.crc {
             let offset = header.base_offset;
             return Err(FetchFault::Crc { offset });
         }
@@ -232,6 +241,7 @@ mod tests {
             LeaderEpoch(5),
             Offset(10),
             LeaderEpoch(2),
+            crc32c,
             &mut batches,
         )?;
         Ok(batches

@@ -25,9 +25,6 @@ const ELECTED_BACKOFF_MS: u32 = 10;
 /// How long the appends of a response hold up the other partitions, in microseconds.
 const APPENDS_WAIT_US: u64 = 500_000;
 
-/// The longest wait of a fetch beside pushed partitions, in ms: one that returns to the session needs the next request.
-const WAIT_BESIDE_PUSH_MS: i32 = 25;
-
 /// How long a partition waits for the state with which it restarts after a remote segment, in microseconds.
 const TIER_WAIT_US: u64 = 30_000_000;
 
@@ -230,7 +227,6 @@ struct Agenda {
     timers: SortedSet<(u64, PartitionId)>,
     fetching: usize,
     appending: usize,
-    pushed: usize,
     turns: u64,
 }
 
@@ -248,11 +244,14 @@ impl Agenda {
                 self.appending += 1;
                 return;
             }
-            Phase::Pushed => self.pushed += 1,
             Phase::Waiting(until) => {
                 self.timers.insert((until, id));
             }
-            Phase::AppendingLate | Phase::Moving | Phase::AsksOffsets | Phase::Aside => {}
+            Phase::AppendingLate
+            | Phase::Pushed
+            | Phase::Moving
+            | Phase::AsksOffsets
+            | Phase::Aside => {}
         }
         followed.is_accepted = false;
         self.forget(id, followed);
@@ -262,11 +261,14 @@ impl Agenda {
         match phase {
             Phase::Fetching => self.fetching -= 1,
             Phase::Appending => self.appending -= 1,
-            Phase::Pushed => self.pushed -= 1,
             Phase::Waiting(until) => {
                 self.timers.remove(&(until, id));
             }
-            Phase::AppendingLate | Phase::Moving | Phase::AsksOffsets | Phase::Aside => {}
+            Phase::AppendingLate
+            | Phase::Pushed
+            | Phase::Moving
+            | Phase::AsksOffsets
+            | Phase::Aside => {}
         }
     }
 
@@ -427,10 +429,7 @@ impl Fetcher {
             session_epoch: self.session_epoch,
             partitions,
             forgotten,
-            wait_ms_max: match self.agenda.pushed {
-                0 => self.config.wait_ms_max,
-                _ => self.config.wait_ms_max.min(WAIT_BESIDE_PUSH_MS),
-            },
+            wait_ms_max: self.config.wait_ms_max,
             bytes_min: self.config.bytes_min,
             bytes_max: self.config.bytes_max,
         })

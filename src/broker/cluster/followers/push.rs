@@ -8,10 +8,11 @@ use crate::cluster::Question;
 use crate::cluster::peers::{PeerContext, PeerId, Peers};
 use crate::io::Pieces;
 use crate::prelude::*;
+use crate::replica::FetchPlan;
 use crate::shard::Shard;
 use crate::shard::push::{LeaderMessage, MalformedFrame};
 use crate::sorted::SortedMap;
-use crate::types::{PartitionId, ShardId};
+use crate::types::{Now, PartitionId, ShardId};
 use crate::wire::{ApiVersionsRequest, ApiVersionsResponse, Body, ErrorCode, decode_response};
 use millstream_formats::internal::{OpenPushRequest, OpenPushResponse, REPLICA_SOFTWARE_NAME};
 
@@ -27,6 +28,14 @@ const JOINS_MAX: usize = 1024;
 const JOIN_BACKOFF_US: (u64, u64) = (100_000, 12_800_000);
 /// The pause after a link has failed.
 const OPEN_BACKOFF_US: u64 = 1_000_000;
+/// After this many attempts in a row, that is logged.
+const UNLOGGED_ATTEMPTS: u32 = 5;
+/// A link that brings no byte for this long, which is several heartbeats, is closed.
+const SILENCE_US: u64 = 2_000_000;
+/// A partition that returns to the fetch session waits for the request in flight. So for this long after a join, an end
+/// or pushed records, fetches wait only this long.
+const BUSY_US: u64 = 1_000_000;
+const BUSY_WAIT_MS: i32 = 25;
 /// A link without partitions is closed after this time.
 const UNUSED_US: u64 = 30_000_000;
 /// The fetch connection is idle while everything is pushed. ApiVersions at this interval keeps it open.
@@ -41,6 +50,9 @@ pub(super) struct PushLinks {
     /// The connection that is to become a link, and the partition whose shard it is for.
     opening: Option<(PeerId, PartitionId)>,
     open_after_us: u64,
+    /// Since a link was last opened.
+    open_attempts: u32,
+    busy_until_us: u64,
     search_after_us: u64,
     attempts: SortedMap<PartitionId, Attempts>,
 }
@@ -67,6 +79,13 @@ impl PushLinks {
         self.attempts.remove(&id);
     }
 
+    #[inline]
+    pub(super) fn limit_wait(&self, now: Now, plan: &mut FetchPlan) {
+        if now.monotonic_us < self.busy_until_us {
+            plan.wait_ms_max = plan.wait_ms_max.min(BUSY_WAIT_MS);
+        }
+    }
+
     /// The fetch connection is new, and so may be the leader's version.
     pub(super) fn forget_versions(&mut self) {
         (self.is_offered, self.versions_due_us) = (false, 0);
@@ -88,6 +107,7 @@ impl PushLinks {
         });
         for peer in closed.chain(opening.map(|(peer, _)| peer)) {
             peers.remove(peer, context);
+            self.busy_until_us = context.now.monotonic_us + BUSY_US;
             self.open_after_us = context.now.monotonic_us + OPEN_BACKOFF_US;
         }
     }
@@ -114,7 +134,11 @@ impl PushLinks {
         let mut follower = shard.follower();
         let mut handled = Handled::Records;
         while !frame.is_empty() {
-            match LeaderMessage::read(&mut frame)? {
+            let message = LeaderMessage::read(&mut frame)?;
+            if !matches!(message, LeaderMessage::Heartbeat) {
+                self.busy_until_us = now.monotonic_us + BUSY_US;
+            }
+            match message {
                 LeaderMessage::Records(handle, header) => {
                     let records = frame.split_to(header.bytes as usize);
                     follower.append_pushed(now, (link.id, handle), &header, records, context.out);
@@ -225,6 +249,7 @@ impl Led {
             attempts.join_after_us = now_us + attempts.backoff_us;
             shard.follower().join(link.id, fetch, broker_epoch);
             joins += 1;
+            push.busy_until_us = now_us + BUSY_US;
             true
         });
         if let Some(id) = unlinked
@@ -232,8 +257,13 @@ impl Led {
             && push.links.len() < LINKS_MAX
             && push.open_after_us <= now_us
         {
-            // The fetch connection logs why a leader cannot be reached.
             let address = peers.address(self.peer).clone();
+            if push.open_attempts == UNLOGGED_ATTEMPTS {
+                tracing::warn!(
+                    "cannot open a push link to the leader at {address}, so its records are fetched: check its log and its connection limits"
+                );
+            }
+            push.open_attempts = push.open_attempts.saturating_add(1);
             push.opening = Some((peers.add_unlogged(address, context), id));
         }
     }
@@ -318,8 +348,8 @@ impl Followers {
         let Some(owner) = owner.filter(is_new) else {
             return self.close_link(peer, shard, peers, context);
         };
-        push.opening = None;
-        peers.begin_stream(peer, context);
+        (push.opening, push.open_attempts) = (None, 0);
+        peers.begin_stream(peer, SILENCE_US, context);
         push.links.push(Link {
             peer,
             id: shard.follower().pushed().open(peer.0),

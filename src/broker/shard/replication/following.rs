@@ -83,6 +83,7 @@ impl Follower<'_> {
 
     /// Appends what was fetched from the leader of that epoch.
     pub(crate) fn append_fetched(&mut self, now: Now, id: PartitionId, records: Pieces) {
+        let crc = self.partitions.short_crc;
         let is_stopping = self.partitions.env().is_stopping();
         let serving = self.partitions.serving(id).ok();
         // A log that is closed, or about to be, takes nothing more.
@@ -95,7 +96,7 @@ impl Follower<'_> {
             .map_or(Origin::Cluster, |_| Origin::MirrorViaLeader);
         match partition
             .store
-            .append_fetched_from(origin, records, epoch, now)
+            .append_fetched_from(origin, records, epoch, crc, now)
         {
             Ok(fetched) => {
                 let is_throttled = partition.config.fetched_throttled.contains(id.index);

@@ -165,10 +165,13 @@ impl Replicator<'_> {
     ) -> Result<Fetched, FetchFault> {
         let (slot, partition) = self.partitions.find(id).ok_or(FetchFault::Unavailable)?;
         let end = partition.store.log().next_offset();
-        let fetched =
-            partition
-                .store
-                .append_fetched_from(Origin::Mirror, records, partition.epoch, now)?;
+        let fetched = partition.store.append_fetched_from(
+            Origin::Mirror,
+            records,
+            partition.epoch,
+            crate::batch::crc32c,
+            now,
+        )?;
         partition.traffic.messages_in += (fetched.next.0 - end.0).unsigned_abs();
         partition.traffic.bytes_in += fetched.bytes;
         self.partitions.note_staged(slot, fetched.bytes);

@@ -35,8 +35,9 @@ impl ReplicaView<'_> {
     /// Whether a replica that is about to fetch could join a push link instead.
     pub(crate) fn may_join(&self, fetch: &FetchPartition) -> bool {
         let (env, id) = (self.partitions.env(), fetch.id);
+        let node = &env.config.node_id;
         let assigned = env.newest_image.partition(id.topic, id.index);
-        assigned.is_some_and(|(_, it)| it.isr.contains(&env.config.node_id))
+        assigned.is_some_and(|(_, it)| it.isr.contains(node) && !it.adding.contains(node))
             && self.partitions.by_id(id).is_some_and(|partition| {
                 let log = partition.store.log();
                 accepts_push(partition, env, fetch.leader_epoch)
@@ -131,16 +132,25 @@ impl Follower<'_> {
     /// Returns the offset after the batches that the log has accepted.
     #[inline]
     fn append_batches(&mut self, now: Now, slot: u32, records: Pieces) -> Option<Offset> {
+        let crc = self.partitions.short_crc;
         let partition = self.partitions.slot(slot);
         let origin = (partition.mirror()).map_or(Origin::Cluster, |_| Origin::MirrorViaLeader);
         let (store, config) = (&mut partition.store, &partition.config);
+        // No CRC covers a batch's base offset, and only a mirror appends behind a gap.
+        let base = records
+            .first_chunk()
+            .first_chunk()
+            .map(|bytes| Offset(i64::from_be_bytes(*bytes)));
+        if origin == Origin::Cluster && base.is_some_and(|base| base != store.log().next_offset()) {
+            return None;
+        }
         if config.cleanup_policy.compact
             && store.may_miss_tombstones(&records, config.delete_retention_ms, now)
         {
             return None;
         }
         let appended = store
-            .append_fetched_from(origin, records, partition.epoch, now)
+            .append_fetched_from(origin, records, partition.epoch, crc, now)
             .ok()?;
         partition.work.add_fetched(appended.bytes);
         self.partitions.note_staged(slot, appended.bytes);

@@ -233,6 +233,8 @@ impl Replicator<'_> {
                 if is_mirrored {
                     self.partitions.env_mut().note_mirror_change();
                 }
+                // The new leadership knows no follower's position, even if the epoch is the same.
+                self.partitions.push_links.end_for(slot, |_, _| true);
                 self.partitions.metrics_mut().elections += 1;
                 set_role(self.partitions, slot, role, out);
                 self.coordinators.coordinate(self.partitions, slot);

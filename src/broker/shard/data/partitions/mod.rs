@@ -103,7 +103,7 @@ pub(crate) struct Partitions {
     metrics: Logs,
     prefetch: Prefetch,
     /// For batches and journal pages, most of which are small.
-    short_crc: Crc32c,
+    pub(crate) short_crc: Crc32c,
 }
 
 impl Partitions {

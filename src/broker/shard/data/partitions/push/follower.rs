@@ -25,8 +25,10 @@ pub(crate) struct PushedReplicas {
 pub(crate) struct PushedReplica {
     pub(crate) id: PartitionId,
     pub(crate) leader_epoch: LeaderEpoch,
-    /// `None` once the push has ended, while its last appends complete.
+    /// `None` once that is closed.
     link: Option<u32>,
+    /// Cleared when the push ends, while its last appends complete.
+    is_active: bool,
     serial: u32,
     /// `None` until the leader has accepted the join.
     leader_slot: Option<u32>,
@@ -70,7 +72,7 @@ impl Links {
 }
 
 impl PushedReplica {
-    /// The link and the leader's handle, while records are pushed.
+    /// The link and the leader's handle, if both exist.
     #[inline]
     fn address(&self) -> Option<(u32, Handle)> {
         let (slot, serial) = (self.leader_slot?, self.serial);
@@ -83,18 +85,6 @@ impl PushedReplica {
             let message = FollowerMessage::Confirm(handle, self.confirmed, self.reported_start);
             links.send(link, message);
         }
-    }
-
-    /// Returns whether records were being pushed.
-    fn leave(&mut self, links: &mut Links) -> bool {
-        let address = self.address();
-        if let Some((link, handle)) = address {
-            links.send(link, FollowerMessage::Leave(handle));
-        }
-        if let Some(link) = self.link.take() {
-            links.get(link).replicas -= 1;
-        }
-        address.is_some()
     }
 }
 
@@ -121,6 +111,9 @@ impl PushedReplicas {
         let slots: Vec<u32> = self.slots.values().copied().filter(is_on_link).collect();
         for slot in &slots {
             self.end(*slot);
+            if let Some(replica) = &mut self.replicas[*slot as usize] {
+                replica.link = None;
+            }
         }
         self.links.all[link as usize] = None;
         self.links.due.retain(|due| *due != link);
@@ -146,6 +139,7 @@ impl PushedReplicas {
             id: fetch.id,
             leader_epoch: fetch.leader_epoch,
             link: Some(link),
+            is_active: true,
             serial,
             leader_slot: None,
             confirmed: fetch.offset,
@@ -170,7 +164,7 @@ impl PushedReplicas {
     pub(crate) fn on_joined(&mut self, link: u32, handle: Handle, slot: u32) {
         match self.find(link, handle) {
             Some(replica) => replica.leader_slot = Some(slot),
-            None => (self.links).send(link, FollowerMessage::Leave(Handle { slot, ..handle })),
+            None => (self.links).send(link, FollowerMessage::Release(Handle { slot, ..handle })),
         }
     }
 
@@ -183,10 +177,10 @@ impl PushedReplicas {
     #[inline]
     pub(crate) fn find(&mut self, link: u32, handle: Handle) -> Option<&mut PushedReplica> {
         let replica = self.replicas.get_mut(handle.slot as usize)?.as_mut();
-        replica.filter(|it| (it.link, it.serial) == (Some(link), handle.serial))
+        replica.filter(|it| it.is_active && (it.link, it.serial) == (Some(link), handle.serial))
     }
 
-    /// Confirms the records before `end`. Returns whether the replica is on a link.
+    /// Confirms the records before `end`. Returns whether the push continues.
     #[inline]
     pub(crate) fn confirm(&mut self, slot: u32, end: Offset) -> bool {
         let Some(Some(replica)) = self.replicas.get_mut(slot as usize) else {
@@ -196,7 +190,7 @@ impl PushedReplicas {
             (replica.confirmed, replica.received_bytes) = (end, 0);
             replica.report(&mut self.links);
         }
-        replica.link.is_some()
+        replica.is_active
     }
 
     pub(crate) fn report_start(&mut self, slot: u32, log_start: Offset) {
@@ -207,10 +201,14 @@ impl PushedReplicas {
         }
     }
 
-    /// Takes a replica off its link. It stays known until [`PushedReplicas::forget`].
+    /// Ends a push. The replica stays known until [`PushedReplicas::forget`].
     pub(crate) fn end(&mut self, slot: u32) {
-        if let Some(Some(replica)) = self.replicas.get_mut(slot as usize) {
-            self.fallbacks += u64::from(replica.leave(&mut self.links));
+        if let Some(Some(replica)) = self.replicas.get_mut(slot as usize)
+            && std::mem::take(&mut replica.is_active)
+            && let Some((link, handle)) = replica.address()
+        {
+            self.links.send(link, FollowerMessage::Leave(handle));
+            self.fallbacks += 1;
         }
     }
 
@@ -218,9 +216,14 @@ impl PushedReplicas {
     #[inline]
     pub(crate) fn forget(&mut self, id: PartitionId) {
         if let Some(slot) = self.slots.remove(&id)
-            && let Some(mut replica) = self.replicas[slot as usize].take()
+            && let Some(replica) = self.replicas[slot as usize].take()
         {
-            replica.leave(&mut self.links);
+            if let Some((link, handle)) = replica.address() {
+                self.links.send(link, FollowerMessage::Release(handle));
+            }
+            if let Some(link) = replica.link {
+                self.links.get(link).replicas -= 1;
+            }
             self.unreported_starts.remove(&slot);
         }
     }
@@ -228,7 +231,9 @@ impl PushedReplicas {
     /// The number of replicas whose leaders push to them.
     pub(crate) fn count(&self) -> u64 {
         let replicas = self.replicas.iter().flatten();
-        replicas.filter(|it| it.address().is_some()).count() as u64
+        replicas
+            .filter(|it| it.is_active && it.leader_slot.is_some())
+            .count() as u64
     }
 
     #[inline]

@@ -14,6 +14,7 @@ use crate::shard::data::partitions::{Partitions, occupied};
 use crate::shard::data::readers::check_follower;
 use crate::shard::data::{Leadership, Partition};
 use crate::shard_env::ShardEnv;
+use crate::sorted::SortedMap;
 use crate::store::{Found, Store, Want};
 use crate::types::{LeaderEpoch, NodeId, Now, Offset};
 use std::collections::VecDeque;
@@ -25,8 +26,12 @@ const FRAME_BYTES: usize = 256 * 1024;
 const HEARTBEAT_MS: (i32, i32) = (10, 500);
 /// High watermarks travel with their partition's records. Those of other partitions join a frame at this interval.
 const OFFSETS_INTERVAL_US: u64 = 50_000;
-/// A partition that confirms nothing for this long gives up its share of a full window.
+/// A link is closed if its window stays full for this long. Fetch then separates the stalled partitions from the others.
 const STALL_US: u64 = 500_000;
+/// No partition takes the whole window: it pauses at the first fraction of it, and is fetched if its backlog of several
+/// batches exceeds the second.
+const PAUSE_DIVISOR: u64 = 4;
+const BACKLOG_DIVISOR: u64 = 2;
 
 /// The push links of a shard.
 #[derive(Default)]
@@ -45,7 +50,11 @@ struct Link {
     follower: NodeId,
     window_bytes: u64,
     unconfirmed_bytes: u64,
-    /// Slots with unsent records.
+    /// What ended pushes have of those bytes until the follower releases them, by serial number.
+    unreleased: SortedMap<u32, u64>,
+    /// When records were last sent or confirmed.
+    progress_us: u64,
+    /// Slots with unsent records, and some whose push has ended since.
     ready: VecDeque<u32>,
     /// Slots with an unsent high watermark or log start offset, and when a frame takes them along.
     outdated: Vec<u32>,
@@ -77,8 +86,7 @@ struct Cursor {
     is_outdated: bool,
     /// The end offset of each unconfirmed message, and its share of the window.
     unconfirmed: VecDeque<(Offset, u64)>,
-    /// Since when the oldest of them has been the oldest.
-    waiting_since_us: u64,
+    unconfirmed_bytes: u64,
     /// A copy of the last small append that was not staged.
     appended: Option<Arc<AppendedBytes>>,
 }
@@ -89,7 +97,7 @@ pub(crate) enum LinkOutput {
         frame: OutgoingFrame,
         record_bytes: u64,
     },
-    /// The follower has been silent for `replica.socket.timeout.ms`.
+    /// The follower has been silent for `replica.socket.timeout.ms`, or is stalled.
     Close,
 }
 
@@ -125,6 +133,19 @@ impl Cursor {
             || self.log_start != store.agreed_start().offset()
     }
 
+    /// Queues the slot if it has unsent records and room for them. Returns whether it has done so.
+    #[inline(always)]
+    fn enqueue(&mut self, slot: u32, store: &Store, link: &mut Link) -> bool {
+        let is_due = self.next < store.log().log_end()
+            && !self.is_ready
+            && self.unconfirmed_bytes <= link.window_bytes / PAUSE_DIVISOR;
+        if is_due {
+            self.is_ready = true;
+            link.ready.push_back(slot);
+        }
+        is_due
+    }
+
     /// Writes the header of the records up to `end`.
     #[inline(always)]
     fn advance(&mut self, store: &Store, end: Offset, bytes: u32, writer: &mut FrameWriter) {
@@ -140,7 +161,7 @@ impl Cursor {
         LeaderMessage::Records(self.handle, records).write(writer);
     }
 
-    /// Sends the rest of a segment, and returns its size. `None` if that exceeds the window, is corrupt or takes a read
+    /// Sends the rest of a segment, and returns its size. `None` if that is too large, is corrupt or takes a read
     /// to find.
     #[inline]
     fn send(
@@ -166,16 +187,18 @@ impl Cursor {
             let end = log.first_of_next(slice.segment).unwrap_or(log.log_end());
             (log.segment_size(slice.segment), end)
         };
-        if slice.range.position + bytes != segment_bytes || bytes > link.window_bytes {
+        let bytes_max = slice
+            .first_batch
+            .clamp(link.window_bytes / BACKLOG_DIVISOR, link.window_bytes);
+        if slice.range.position + bytes != segment_bytes || bytes > bytes_max {
             return None;
         }
         self.advance(store, end, bytes as u32, &mut link.writer);
         write_records(slice.range, self.appended.take(), &mut link.writer);
-        if self.unconfirmed.is_empty() {
-            self.waiting_since_us = now.monotonic_us;
-        }
+        link.progress_us = now.monotonic_us;
         let share = bytes + MESSAGE_BYTES_MAX as u64;
         self.unconfirmed.push_back((end, share));
+        self.unconfirmed_bytes += share;
         link.unconfirmed_bytes += share;
         Some(bytes)
     }
@@ -230,11 +253,8 @@ impl PushLinks {
     pub(crate) fn on_change(&mut self, slot: u32, store: &Store, follows_commits: bool) {
         for cursor in &mut self.cursors[slot as usize] {
             let link = open(&mut self.links, cursor.link);
-            if cursor.next < store.log().log_end() {
-                if !std::mem::replace(&mut cursor.is_ready, true) {
-                    link.ready.push_back(slot);
-                    link.wake(cursor.link, &mut self.due);
-                }
+            if cursor.enqueue(slot, store, link) {
+                link.wake(cursor.link, &mut self.due);
             } else if cursor.has_old_offsets(store) {
                 if !std::mem::replace(&mut cursor.is_outdated, true) {
                     link.outdated.push(slot);
@@ -264,15 +284,29 @@ impl PushLinks {
         };
         for cursor in cursors.extract_if(.., |cursor| should_end(cursor)) {
             let link = open(&mut self.links, cursor.link);
-            link.unconfirmed_bytes -= cursor.unconfirmed.iter().map(|it| it.1).sum::<u64>();
-            if cursor.is_ready {
-                link.ready.retain(|ready| *ready != slot);
+            if cursor.unconfirmed_bytes > 0 {
+                *link.unreleased.entry(cursor.handle.serial).or_default() +=
+                    cursor.unconfirmed_bytes;
             }
             if !Bug::PushEndedSilently.is_planted() {
                 LeaderMessage::End(cursor.handle, None).write(&mut link.writer);
             }
             link.wake(cursor.link, &mut self.due);
         }
+    }
+
+    fn leave(&mut self, id: u32, handle: Handle) {
+        self.end(handle.slot, &|cursor| {
+            (cursor.link, cursor.handle.serial) == (id, handle.serial)
+        });
+    }
+
+    #[cold]
+    fn release(&mut self, id: u32, handle: Handle) {
+        self.leave(id, handle);
+        let link = open(&mut self.links, id);
+        link.unconfirmed_bytes -= link.unreleased.remove(&handle.serial).unwrap_or(0);
+        link.wake(id, &mut self.due);
     }
 
     pub(crate) fn poll_timeout(&self) -> Option<u64> {
@@ -300,6 +334,8 @@ impl Pusher<'_> {
             follower,
             window_bytes: window_bytes(window),
             unconfirmed_bytes: 0,
+            unreleased: SortedMap::new(),
+            progress_us: 0,
             ready: VecDeque::new(),
             outdated: Vec::new(),
             offsets_due_us: 0,
@@ -353,9 +389,8 @@ impl Pusher<'_> {
                 FollowerMessage::Confirm(handle, end, log_start) => {
                     self.confirm(now, id, handle, (end, log_start), out)?;
                 }
-                FollowerMessage::Leave(handle) => self.0.push_links.end(handle.slot, &|cursor| {
-                    (cursor.link, cursor.handle.serial) == (id, handle.serial)
-                }),
+                FollowerMessage::Leave(handle) => self.0.push_links.leave(id, handle),
+                FollowerMessage::Release(handle) => self.0.push_links.release(id, handle),
             }
         }
         Ok(())
@@ -400,7 +435,7 @@ impl Pusher<'_> {
             is_ready: false,
             is_outdated: false,
             unconfirmed: VecDeque::new(),
-            waiting_since_us: 0,
+            unconfirmed_bytes: 0,
             appended: None,
         });
         push.on_change(slot, &partition.store, true);
@@ -455,8 +490,11 @@ impl Pusher<'_> {
         let link = open(&mut push.links, id);
         while let Some((_, share)) = cursor.unconfirmed.pop_front_if(|(end, _)| *end <= offset) {
             link.unconfirmed_bytes -= share;
-            cursor.waiting_since_us = now.monotonic_us;
+            cursor.unconfirmed_bytes -= share;
+            link.progress_us = now.monotonic_us;
         }
+        let partition = occupied(&mut self.0.slots, slot);
+        cursor.enqueue(slot, &partition.store, link);
         if !link.ready.is_empty() {
             link.wake(id, &mut push.due);
         }
@@ -469,7 +507,6 @@ impl Pusher<'_> {
             },
             log_start,
         };
-        let partition = occupied(&mut self.0.slots, slot);
         let high_watermark = match &mut partition.leadership {
             Leadership::Leading(leadership) => leadership.confirmed(now, position).ok(),
             Leadership::Alone | Leadership::Following { .. } => None,
@@ -539,17 +576,16 @@ impl Pusher<'_> {
             && link.writer.frame_bytes() < FRAME_BYTES
             && let Some(slot) = link.ready.pop_front()
         {
-            let cursor = find(&mut push.cursors, slot, id).expect("ready slots are pushed");
+            let Some(cursor) = find(&mut push.cursors, slot, id).filter(|it| it.is_ready) else {
+                continue;
+            };
             let partition = occupied(slots, slot);
             cursor.is_ready = false;
             if !(partition.store.is_shut() || is_throttled(partition, env))
                 && let Some(bytes) = cursor.send(now, &mut partition.store, link, out)
             {
                 record_bytes += bytes;
-                if cursor.next < partition.store.log().log_end() {
-                    cursor.is_ready = true;
-                    link.ready.push_back(slot);
-                }
+                cursor.enqueue(slot, &partition.store, link);
             } else {
                 push.end(slot, &|cursor| cursor.link == id);
             }
@@ -565,7 +601,7 @@ impl Pusher<'_> {
         }
     }
 
-    /// Sends heartbeats, and gives up silent links and stalled partitions.
+    /// Sends heartbeats, and gives up silent and stalled links.
     pub(crate) fn handle_timeout(&mut self, now: Now) {
         let silence_us_max = self.0.env.config.replication.socket_timeout_ms * 1000;
         let (push, now_us) = (&mut self.0.push_links, now.monotonic_us);
@@ -576,22 +612,13 @@ impl Pusher<'_> {
             };
             // Links with equal intervals share a wake-up.
             link.heartbeat_due_us = (now_us + 1).next_multiple_of(link.heartbeat_interval_us);
-            link.has_timed_out =
-                link.unanswered_heartbeats * link.heartbeat_interval_us > silence_us_max;
+            let is_stalled = !link.has_room() && link.progress_us + STALL_US <= now_us;
+            link.has_timed_out = is_stalled
+                || link.unanswered_heartbeats * link.heartbeat_interval_us > silence_us_max;
             link.unanswered_heartbeats += 1;
             link.offsets_due_us = 0;
             LeaderMessage::Heartbeat.write(&mut link.writer);
             link.wake(id, &mut push.due);
-            if !link.has_room() {
-                let is_stalled = |cursor: &Cursor| {
-                    cursor.link == id
-                        && !cursor.unconfirmed.is_empty()
-                        && cursor.waiting_since_us + STALL_US <= now_us
-                };
-                for slot in 0..push.cursors.len() as u32 {
-                    push.end(slot, &is_stalled);
-                }
-            }
         }
         let links = push.links.iter().flatten();
         push.timeout_us = links.map(|link| link.heartbeat_due_us).min();

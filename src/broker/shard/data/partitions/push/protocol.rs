@@ -21,6 +21,7 @@ const RECORDS: u8 = 3;
 const CONFIRM: u8 = 4;
 const END: u8 = 5;
 const LEAVE: u8 = 6;
+const RELEASE: u8 = 7;
 
 /// The window that a follower gets for the one that it has requested.
 pub(crate) fn window_bytes(requested: i32) -> u64 {
@@ -59,7 +60,10 @@ pub(super) enum FollowerMessage {
     Join(Handle, Join),
     /// The follower's end offset and log start offset.
     Confirm(Handle, Offset, Offset),
+    /// Ends a push.
     Leave(Handle),
+    /// The same, once the follower holds none of its records in memory. That frees their share of the window.
+    Release(Handle),
 }
 
 /// The header of whole batches. Without any, it only updates the high watermark and the log start offset.
@@ -176,6 +180,7 @@ impl FollowerMessage {
                 .put(end.0.to_be_bytes())
                 .put(log_start.0.to_be_bytes()),
             FollowerMessage::Leave(handle) => fields.put_head(LEAVE, handle),
+            FollowerMessage::Release(handle) => fields.put_head(RELEASE, handle),
         };
         if writer.frame_bytes() + MESSAGE_BYTES_MAX > FOLLOWER_FRAME_BYTES_MAX {
             writer.end_frame();
@@ -204,6 +209,7 @@ impl FollowerMessage {
                 },
             ),
             [LEAVE] => FollowerMessage::Leave(fields.handle()),
+            [RELEASE] => FollowerMessage::Release(fields.handle()),
             _ => return Err(MalformedFrame),
         };
         fields.consume(frame, 0)?;
@@ -356,6 +362,7 @@ mod tests {
             FollowerMessage::Join(HANDLE, join),
             FollowerMessage::Confirm(HANDLE, Offset(80), Offset(11)),
             FollowerMessage::Leave(HANDLE),
+            FollowerMessage::Release(HANDLE),
         ]
         .repeat(1000);
         let mut writer = FrameWriter::default();
