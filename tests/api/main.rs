@@ -128,6 +128,7 @@ mod operator_commands;
 mod other_brokers;
 mod produce;
 mod produce_checks;
+mod pushed_follower;
 mod quarantine;
 mod read_share_group_state;
 mod read_share_group_state_summary;

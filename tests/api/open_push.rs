@@ -22,11 +22,11 @@ const FALLBACKS: &str = "millstream_push_fallbacks_total";
 const FETCHES: &str = r#"kafka_network_requestmetrics_requests_total{request="FetchFollower""#;
 const SHORT_POLLS: &str = "replica.fetch.wait.max.ms=50";
 
-const HEARTBEAT: u8 = 0;
-const JOIN: u8 = 1;
-const JOINED: u8 = 2;
-const RECORDS: u8 = 3;
-const CONFIRM: u8 = 4;
+pub const HEARTBEAT: u8 = 0;
+pub const JOIN: u8 = 1;
+pub const JOINED: u8 = 2;
+pub const RECORDS: u8 = 3;
+pub const CONFIRM: u8 = 4;
 const END: u8 = 5;
 
 fn metric(broker: &Broker, prefix: &str) -> u64 {

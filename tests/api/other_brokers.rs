@@ -22,6 +22,8 @@ pub struct Guest {
     pub host: Broker,
     directory: Directory,
     port: u16,
+    /// Where the guest claims to listen.
+    own_port: u16,
     controller: Client,
     client: Client,
     pub epoch: i64,
@@ -30,24 +32,28 @@ pub struct Guest {
 impl Guest {
     /// A controller that fences a broker after `session_ms`, and the guest as one of its brokers.
     pub fn join(session_ms: u32) -> Guest {
+        Guest::join_at(session_ms, 1, &[])
+    }
+
+    /// The same for a guest that listens on a port, with further settings of the host.
+    pub fn join_at(session_ms: u32, own_port: u16, settings: &[&str]) -> Guest {
         let port = free_port();
         let directory = Directory::new();
-        let host = Broker::start(
-            &directory,
-            &[
-                "process.roles=broker,controller",
-                "controller.listener.names=CONTROLLER",
-                &format!("listeners=PLAINTEXT://127.0.0.1:0,CONTROLLER://127.0.0.1:{port}"),
-                &format!("broker.session.timeout.ms={session_ms}"),
-                "auto.leader.rebalance.enable=false",
-                "replica.selector.class=org.apache.kafka.common.replica.RackAwareReplicaSelector",
-            ],
-        );
+        let common = [
+            "process.roles=broker,controller",
+            "controller.listener.names=CONTROLLER",
+            &format!("listeners=PLAINTEXT://127.0.0.1:0,CONTROLLER://127.0.0.1:{port}"),
+            &format!("broker.session.timeout.ms={session_ms}"),
+            "auto.leader.rebalance.enable=false",
+            "replica.selector.class=org.apache.kafka.common.replica.RackAwareReplicaSelector",
+        ];
+        let host = Broker::start(&directory, &[&common[..], settings].concat());
         let mut guest = Guest {
             client: host.client(),
             host,
             directory,
             port,
+            own_port,
             controller: Client::connect(port),
             epoch: -1,
         };
@@ -80,7 +86,7 @@ impl Guest {
             listeners: vec![RegisteredEndpoint {
                 name: "PLAINTEXT".into(),
                 host: "127.0.0.1".into(),
-                port: 1,
+                port: self.own_port,
                 security_protocol: 0,
             }],
             features: features.collect(),

@@ -191,7 +191,9 @@ impl Followers {
                 if *peers.address(led.peer) != address {
                     led.push.close_all(shard, peers, context);
                 }
-                shard.follower().pushed().forget(id);
+                if !Bug::DeposedLeaderPushes.is_planted() {
+                    shard.follower().pushed().forget(id);
+                }
                 let unanswered = peers.turn(led.peer, &address, context);
                 led.lost(&unanswered, context.now);
                 led.fetcher.follow(id, epoch, position);

@@ -78,7 +78,11 @@ const REPLICATION: &[Search] = &[
         Theme::RestoredMetadata,
         49,
     ),
-    search(Released(Mutation::FollowersWaitForBudget), Theme::Budget, 9),
+    search(
+        Released(Mutation::FollowersWaitForBudget),
+        Theme::Budget,
+        32,
+    ),
     search(
         Released(Mutation::EmptiedLogNamesNoEpoch),
         Theme::UncleanElections,
@@ -87,14 +91,14 @@ const REPLICATION: &[Search] = &[
     search(
         Released(Mutation::CompactedGapKept),
         Theme::Compaction,
-        13325,
+        13486,
     )
     .among(loses_power_at_rolls),
     search(Released(Mutation::TombstoneMissed), Theme::Compaction, 399),
     search(
         Released(Mutation::AdoptedWithoutTopicId),
         Theme::Topics,
-        1019,
+        1709,
     ),
     search(Released(Mutation::LostLogElected), Theme::Disks, 93),
     search(
@@ -121,16 +125,16 @@ const REPLICATION: &[Search] = &[
     search(
         Released(Mutation::ShrunkBeforeImage),
         Theme::StaleMetadata,
-        11280,
+        15926,
     )
     .among(has_single_controller),
 ];
 
 const PUSH: &[Search] = &[
-    search(Bug::UnconfirmedPushCommitted, Theme::Machines, 0),
-    search(Bug::PushEndedSilently, Theme::Machines, 0),
-    search(Bug::DeposedLeaderPushes, Theme::Machines, 0),
-    search(Bug::PushConfirmedBeforeSync, Theme::Disks, 0).drawn_by(durable::plan),
+    search(Bug::UnconfirmedPushCommitted, Theme::Machines, 115),
+    search(Bug::PushEndedSilently, Theme::Machines, 690),
+    search(Bug::DeposedLeaderPushes, Theme::Machines, 0).with_harm("deposed"),
+    search(Bug::PushConfirmedBeforeSync, Theme::Disks, 162).drawn_by(durable::plan),
 ];
 
 const HEALTH: &[Search] = &[

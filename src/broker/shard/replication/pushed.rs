@@ -110,6 +110,10 @@ impl Follower<'_> {
         if !(is_expected && accepts_push(partition, env, epoch)) {
             return self.return_to_fetch(slot);
         }
+        debug_assert_eq!(
+            partition.epoch, epoch,
+            "a deposed leader's frame is accepted"
+        );
         let marks = Marks {
             high_watermark: header.high_watermark.max(log.high_watermark()),
             log_start: if has_new_start { log_start } else { Offset(0) },

@@ -44,7 +44,7 @@ const SEARCHES: &[Search] = &[
     search(Bug::TimeIndexTrusted, &[TimeIndex], 4974)
         .among(|it| hits_all(it, Timing::Shutdown, &[Harm::Decay])),
     search(Bug::SnapshotLossIgnored, &[Snapshot], 9618).among(replays_from_local_start),
-    search(Bug::EpochsNotChecked, &[Epochs], 12031).among(flips_epochs_of_archive),
+    search(Bug::EpochsNotChecked, &[Epochs], 12238).among(flips_epochs_of_archive),
     search(Bug::ArchiveIgnored, &[Rebuild, Rebuild], 829).with(&[SoleReplica]),
     search(Bug::LeadershipNotConfirmed, &[Pause], 153).among(has_long_sessions),
     search(Bug::ShareBatchNotVerified, &[Segment], 12811).among(is_shared_first),
