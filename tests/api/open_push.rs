@@ -159,7 +159,7 @@ fn request(topic: &Topic, window_bytes: i32) -> OpenPushRequest<'static> {
         topic_id: topic.id,
         partition: 0,
         window_bytes,
-        heartbeat_ms: 10,
+        heartbeat_ms: 50,
     }
 }
 
