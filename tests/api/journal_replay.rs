@@ -208,6 +208,39 @@ fn cluster_recover_keeps_the_fence() {
 }
 
 #[test]
+fn idle_staging_journal_is_neither_missed_after_a_crash_nor_left_by_a_shutdown() {
+    let directories = [(); 2].map(|()| Directory::new());
+    let [killed, stopped] = directories.each_ref().map(|directory| {
+        let broker = Broker::start(directory, &["millstream.staging.min.writes.per.second=0"]);
+        let topic = broker.topic("t", 1);
+        let append = || {
+            broker
+                .client()
+                .append(&topic, 0, crate::records::batch(&["x"]));
+            staging_journal_bytes(directory)
+        };
+        until(append, |bytes| *bytes > Some(0));
+        broker
+    });
+    for directory in &directories {
+        until(
+            || staging_journal_bytes(directory),
+            |bytes| *bytes == Some(0),
+        );
+    }
+    killed.kill();
+    stopped.stop();
+    let ran = log(&["verify"], &directories[0].data());
+    assert!(!ran.err.contains("lacks the journal"), "{ran:?}");
+    assert_eq!(staging_journal_bytes(&directories[1]), None);
+}
+
+fn staging_journal_bytes(directory: &Directory) -> Option<u64> {
+    let staging = files_with(&directory.data(), "millstream.staging.").pop()?;
+    Some(fs::metadata(staging.join("journal")).ok()?.len())
+}
+
+#[test]
 fn removed_journal_is_reported() {
     let without = |parts: &[&str]| {
         let (directory, _) = killed_with_staged_records();

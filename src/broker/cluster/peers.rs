@@ -829,7 +829,8 @@ impl Peers {
         let peer = self.peers.get_mut(&id).expect("a peer is there");
         if peer.foreign.is_some() {
             peer.failure = Some(why.to_owned());
-        } else if !(peer.is_watched || peer.is_unlogged)
+        } else if !peer.is_watched
+            && !peer.is_unlogged
             && !peer.complained_of.contains(&peer.address)
         {
             peer.complained_of.push(peer.address.clone());

@@ -56,9 +56,14 @@ jobs! {
         })
     }
 
-    /// Removes a staging journal whose entries are all in their segments.
-    RemoveStaging(disk, directory: Arc<Path>) in Disk -> Result<()> {
-        files::remove_directory_with_files(disk, &directory)
+    /// Removes a staging journal whose entries are all in their segments. While streams may be open, an empty one takes its
+    /// place, because a replay reports a missing journal as a possible loss.
+    RemoveStaging(disk, directory: Arc<Path>, has_streams: bool) in Disk -> Result<()> {
+        files::remove_directory_with_files(disk, &directory)?;
+        if has_streams && files::make_directory(disk, &directory).is_ok() {
+            let _ = disk.open(&directory.join(JOURNAL), OpenMode::Create);
+        }
+        Ok(())
     }
 
     /// Writes the staged bytes of segments, of all that can be written. Succeeds if staging may go on: they were all

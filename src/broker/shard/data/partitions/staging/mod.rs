@@ -334,9 +334,12 @@ impl Staging {
                 tracing::warn!("{directory} stays until the next start: {error}");
             }
         };
-        context
-            .env
-            .submit_in(log_dir, RemoveStaging { directory }, out, then);
+        let has_streams = !context.env.is_stopping();
+        let job = RemoveStaging {
+            directory,
+            has_streams,
+        };
+        context.env.submit_in(log_dir, job, out, then);
     }
 
     /// Has a job write the runs that are due, unless one is at work.
