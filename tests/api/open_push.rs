@@ -256,7 +256,7 @@ impl Link {
 
 /// A partition whose only follower is the guest.
 fn followed_by_guest() -> (Guest, Topic) {
-    let guest = Guest::join(3_600_000);
+    let guest = Guest::join_at(3_600_000, 1, &["num.shards=1"]);
     let topic = topic_on(&mut guest.host.client(), "t", &[1, GUEST]);
     (guest, topic)
 }
