@@ -314,6 +314,10 @@ impl Run {
         let crash = *self
             .random
             .pick(&[Crash::Kill, Crash::PowerLoss, Crash::PowerLoss]);
+        self.restart_after(crash);
+    }
+
+    fn restart_after(&mut self, crash: Crash) {
         self.interrupt_commits();
         self.disk.crash(crash);
         self.disk.set_weather(Weather::calm().disk);

@@ -71,9 +71,7 @@ fn run_with_stalls(seed: u64, bug: Option<Bug>, detail: Detail) -> Result<(), Bo
         let in_flight = stalled.split_off(random.between(0, stalled.len() as u64) as usize);
         run.finish_jobs(stalled);
         run.alone.out.operations.extend(in_flight);
-        run.interrupt_commits();
-        run.disk.crash(Crash::PowerLoss);
-        run.restart();
+        run.restart_after(Crash::PowerLoss);
         run.check();
     })
 }
