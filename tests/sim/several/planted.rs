@@ -133,7 +133,7 @@ const REPLICATION: &[Search] = &[
 const PUSH: &[Search] = &[
     search(Bug::UnconfirmedPushCommitted, Theme::Machines, 115),
     search(Bug::PushEndedSilently, Theme::Machines, 690),
-    search(Bug::DeposedLeaderPushes, Theme::Machines, 0).with_harm("deposed"),
+    search(Bug::DeposedLeaderPushes, Theme::Machines, 3059).with_harm("deposed"),
     search(Bug::PushConfirmedBeforeSync, Theme::Disks, 162).drawn_by(durable::plan),
 ];
 
