@@ -16,7 +16,8 @@ use crate::types::{LeaderEpoch, Now, Offset, PartitionId};
 use std::ops::Range;
 
 /// A follower's log has gone on. Its leader is asked for more when nothing is on its way into it, nor onto the
-/// disk where `flush.messages` demands that: the next fetch confirms these records. A pushed replica confirms at once.
+/// disk where `flush.messages` demands that: the next fetch confirms these records. A pushed replica confirms each
+/// advance of its end offset instead, after that sync.
 pub(crate) fn follower_appended(partitions: &mut Partitions, slot: u32) {
     let log = partitions.slot(slot).store.log();
     let confirmed = match Bug::PushConfirmedBeforeSync.is_planted() {

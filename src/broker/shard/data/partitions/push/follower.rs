@@ -212,7 +212,7 @@ impl PushedReplicas {
         }
     }
 
-    /// The replica fetches again, or no longer follows that leader.
+    /// Removes a replica that returns to Fetch or stops following its leader, and releases its share of the window.
     #[inline]
     pub(crate) fn forget(&mut self, id: PartitionId) {
         if let Some(slot) = self.slots.remove(&id)
