@@ -1,12 +1,27 @@
 //! When the corrupt ranges of a segment may be given up (`store::excision`).
 
 use super::{Integrity, Repairs};
-use crate::types::{Now, Offset};
+use crate::types::{LeaderEpoch, Now, Offset};
+use std::ops::Range;
 
 /// The pause after a failed attempt, each of which reads a whole segment, in microseconds.
 const RETRY_US: u64 = 600_000_000;
 
+/// A survey of the remote tier that also looks into unfinished copies. An upload may have completed without its metadata
+/// record, and then has intact what has decayed locally since.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) struct RemoteSearch {
+    pub(crate) epoch: LeaderEpoch,
+    pub(crate) offsets: Range<Offset>,
+}
+
 impl Integrity<'_> {
+    /// The search that an excision is waiting for in that leader epoch.
+    pub(crate) fn pending_remote_search(self, epoch: LeaderEpoch) -> Option<RemoteSearch> {
+        let (search, is_complete) = self.ranges.gaps.as_ref()?.remote_search.as_ref()?;
+        (search.epoch == epoch && !is_complete).then(|| search.clone())
+    }
+
     /// The segment that holds `from`, if it has corrupt ranges and no other copy of it exists from that offset on.
     pub(crate) fn excisable_segment(self, now: Now, from: Offset) -> Option<Offset> {
         let (log, gaps) = (self.log, self.ranges.gaps.as_ref());
@@ -28,6 +43,20 @@ impl Integrity<'_> {
 }
 
 impl Repairs<'_> {
+    /// Requests a search, unless it is the last one. Returns whether it is complete.
+    pub(crate) fn require_remote_search(&mut self, search: RemoteSearch) -> bool {
+        let last = &mut self.ranges.gaps.get_or_insert_default().remote_search;
+        last.take_if(|(last, _)| *last != search);
+        last.get_or_insert((search, false)).1
+    }
+
+    pub(crate) fn complete_remote_search(&mut self, search: &RemoteSearch) {
+        let gaps = self.ranges.gaps.as_mut();
+        if let Some((last, is_complete)) = gaps.and_then(|gaps| gaps.remote_search.as_mut()) {
+            *is_complete |= last == search;
+        }
+    }
+
     pub(crate) fn postpone_excision(&mut self, now: Now) {
         self.ranges.gaps.get_or_insert_default().excision_due_us = now.monotonic_us + RETRY_US;
     }

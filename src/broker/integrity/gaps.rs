@@ -3,6 +3,7 @@
 //! Either a file has been lost or shortened, or the topic was compacted once. Only the other replicas can tell, so readers
 //! wait at such a gap until those have been asked.
 
+use super::excision::RemoteSearch;
 use super::removed::FileCheck;
 use super::silence::Silence;
 use super::{DamagedRanges, Integrity, Repairs};
@@ -28,6 +29,8 @@ pub(super) struct Gaps {
     pub(super) file_check: FileCheck,
     /// No corrupt range is given up before this time, in microseconds.
     pub(super) excision_due_us: u64,
+    /// The last search that an excision has asked for, and whether it is complete.
+    pub(super) remote_search: Option<(RemoteSearch, bool)>,
     /// Offsets whose segment is gone, and that no other replica has.
     lost: Vec<Range<Offset>>,
 }

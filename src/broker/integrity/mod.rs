@@ -23,6 +23,7 @@ mod segment_list;
 mod silence;
 mod suspects;
 
+pub(crate) use excision::RemoteSearch;
 pub(crate) use gaps::GapVerdict;
 pub(crate) use patch::Patch;
 pub(crate) use ranges::{DamagedRanges, Integrity, Repairs};

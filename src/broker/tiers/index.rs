@@ -24,7 +24,7 @@ pub struct RemoteSegments {
     /// Finished segments by epoch and the end of their records in it. No range lies within another, so their starts
     /// ascend too.
     by_epoch: SharedMap<(LeaderEpoch, Offset), Segment>,
-    /// Segments of which the metadata topic has kept only the start of their deletion.
+    /// Segments whose deletion has started although the metadata topic has no earlier record of them.
     unknown_deletions: SharedMap<Uuid, ()>,
     finished_bytes: u64,
     deleted_end: Option<Offset>,
@@ -93,7 +93,7 @@ impl RemoteSegments {
         self.deleted_end
     }
 
-    /// Whether the deletion of a segment that is not indexed has started.
+    /// Whether the deletion of a segment had started before it was indexed.
     pub(super) fn is_being_deleted(&self, id: Uuid) -> bool {
         self.unknown_deletions.get(&id).is_some()
     }
@@ -361,8 +361,11 @@ impl SegmentIndexer {
     pub(super) fn note_state(&mut self, id: Uuid, state: SegmentState) -> bool {
         let is_being_deleted =
             state == SegmentState::DeleteStarted && !self.starts.contains_key(&id);
-        if state == SegmentState::CopyFinished
-            || is_being_deleted == self.segments.is_being_deleted(id)
+        // Another replica's survey adds the segment without ending its deletion.
+        if matches!(
+            state,
+            SegmentState::CopyStarted | SegmentState::CopyFinished
+        ) || is_being_deleted == self.segments.is_being_deleted(id)
         {
             return false;
         }

@@ -24,42 +24,44 @@ pub(crate) enum Surveyor {
 /// The listed segments that have a manifest, and are to be recorded as finished.
 ///
 /// A deposed leader deletes the objects of its last upload even if they are complete. So a copy that may be under way is
-/// finished only if the log has no other source of its records, such as the one at the offset `corrupt`.
+/// finished only if the log has no other source of its records, or is about to give up some of the offsets `corrupt`.
 pub(crate) fn unrecorded(
     (log, remote): (&Log, &RemoteSegments),
     mut listed: Vec<StoredSegment>,
     surveyor: Surveyor,
-    corrupt: Option<Offset>,
+    corrupt: Option<&Range<Offset>>,
 ) -> Vec<StoredSegment> {
     listed.retain(|stored| stored.manifest_size.is_some());
     let last_start = listed.last().map(|stored| stored.start_offset);
-    let local_start = log.local_log_start();
-    let is_needed = |segment: &SegmentMetadata| {
-        segment.end_offset < log.log_start()
-            || surveyor == Surveyor::Sole && segment.end_offset >= log.log_end()
-            || fills_hole((log, remote), segment)
-            || corrupt.is_some_and(|offset| has_record(log, segment, offset))
-    };
+    let needed_end = corrupt.map_or(log.local_log_start(), |it| it.end);
     listed.retain(|stored| match remote.get(stored.start_offset, stored.id) {
-        Some(known) => known.state == SegmentState::CopyStarted && is_needed(known),
+        Some(known) => {
+            known.state == SegmentState::CopyStarted
+                && is_only_source((log, remote), known, surveyor, corrupt)
+        }
         None => {
             let start = stored.start_offset;
-            surveyor != Surveyor::Leader || start < local_start || Some(start) != last_start
+            surveyor != Surveyor::Leader || start < needed_end || Some(start) != last_start
         }
     });
     listed
 }
 
-/// Whether a copy that was never recorded as finished may have the log's record at `offset`.
-pub(crate) fn has_started_copy((log, remote): (&Log, &RemoteSegments), offset: Offset) -> bool {
-    let mut unfinished = remote.unfinished();
-    unfinished.any(|it| it.state == SegmentState::CopyStarted && has_record(log, it, offset))
-}
-
-fn has_record(log: &Log, segment: &SegmentMetadata, offset: Offset) -> bool {
-    History::of(log)
-        .shared(segment)
-        .is_some_and(|shared| shared.contains(&offset))
+/// Whether a segment has records that the log lacks in both tiers, or some of the offsets `corrupt`.
+pub(crate) fn is_only_source(
+    (log, remote): (&Log, &RemoteSegments),
+    segment: &SegmentMetadata,
+    surveyor: Surveyor,
+    corrupt: Option<&Range<Offset>>,
+) -> bool {
+    let has_some = |offsets: &Range<Offset>| {
+        let shared = History::of(log).shared(segment);
+        shared.is_some_and(|shared| shared.start < offsets.end && offsets.start < shared.end)
+    };
+    segment.end_offset < log.log_start()
+        || surveyor == Surveyor::Sole && segment.end_offset >= log.log_end()
+        || fills_hole((log, remote), segment)
+        || corrupt.is_some_and(has_some)
 }
 
 /// Whether a segment has records of the log that neither tier has.
@@ -144,16 +146,20 @@ pub(crate) fn hidden(log: &Log, remote: &RemoteSegments) -> Option<Range<Offset>
 
 /// The records that add segments to the metadata topic, in order. As in `replay`, a segment that lies within another is
 /// only started. So is one whose deletion has started: a broker that remembers it will remove its objects, so it must not
-/// pass for a copy of local records.
+/// pass for a copy of local records. A later survey finishes it if it is still there, and `is_only_source` says so.
 pub(crate) fn records(
     remote: &RemoteSegments,
     mut segments: Vec<SegmentMetadata>,
+    is_only_source: impl Fn(&SegmentMetadata) -> bool,
 ) -> Vec<SegmentMetadata> {
     let state_of = |it: &SegmentMetadata| remote.get(it.start_offset, it.id).map(|it| it.state);
     segments.retain(|it| state_of(it).is_none_or(|state| state == SegmentState::CopyStarted));
     segments.cold_sort_by_key(|segment| segment.end_offset);
+    let is_doomed = |it: &SegmentMetadata| {
+        remote.is_being_deleted(it.id) && !(state_of(it).is_some() && is_only_source(it))
+    };
     let mut neighbours = SegmentIndexer::default();
-    for segment in segments.iter().filter(|it| !remote.is_being_deleted(it.id)) {
+    for segment in segments.iter().filter(|it| !is_doomed(it)) {
         let epochs = segment.leader_epochs.iter();
         let holders = epochs.filter_map(|&(epoch, start)| remote.find(epoch, start));
         holders.for_each(|holder| neighbours.add_finished(holder));
@@ -168,7 +174,7 @@ pub(crate) fn records(
         if state_of(segment).is_none() {
             records.push(in_state(SegmentState::CopyStarted));
         }
-        if !(remote.is_being_deleted(segment.id) || neighbours.segments().is_shadowed(segment)) {
+        if !(is_doomed(segment) || neighbours.segments().is_shadowed(segment)) {
             records.push(in_state(SegmentState::CopyFinished));
         }
     }
@@ -252,15 +258,16 @@ mod tests {
         ];
         let segments = Vec::from_iter((0..).zip(states).map(|(start, it)| (it, start, &[0][..])));
         let (store, index) = (remote_of(&segments), remote_of(&segments[..4]));
-        let starts = |surveyor, corrupt| {
-            let found = unrecorded((&log, &*index), listing(&store), surveyor, corrupt);
+        let starts = |surveyor, corrupt: Option<Range<i64>>| {
+            let corrupt = corrupt.map(|it| Offset(it.start)..Offset(it.end));
+            let found = unrecorded((&log, &*index), listing(&store), surveyor, corrupt.as_ref());
             Vec::from_iter(found.iter().map(|it| it.start_offset.0))
         };
         assert_eq!(starts(Surveyor::Leader, None), [1, 4]);
         assert_eq!(starts(Surveyor::Sole, None), [1, 4, 5]);
-        assert_eq!(starts(Surveyor::Sole, Some(Offset(3))), [1, 3, 4, 5]);
-        let is_copied = |offset| has_started_copy((&log, &*index), Offset(offset));
-        assert!(is_copied(3) && !is_copied(4));
+        assert_eq!(starts(Surveyor::Sole, Some(3..4)), [1, 3, 4, 5]);
+        assert_eq!(starts(Surveyor::Leader, Some(3..5)), [1, 3, 4]);
+        assert_eq!(starts(Surveyor::Leader, Some(4..6)), [1, 4, 5]);
         assert_eq!(missing(&log, &index), Some(Offset(0)..Offset(2)));
     }
 
@@ -307,7 +314,7 @@ mod tests {
             (CopyFinished, 3, &[0; 3]),
         ];
         let lost = Vec::from_iter(remote_of(&segments).iter().map(|it| (**it).clone()));
-        let records = records(&remote_of(&segments[..1]), lost);
+        let records = records(&remote_of(&segments[..1]), lost, |_| false);
         assert_eq!(
             Vec::from_iter(records.iter().map(|it| (it.start_offset.0, it.state))),
             [(1, CopyStarted), (3, CopyStarted), (3, CopyFinished)]

@@ -477,7 +477,7 @@ fn segment_of_which_only_the_deletion_is_recorded_is_not_adopted() {
     topic.log_start = 1;
     replay.follow(partition(0), LeaderEpoch(0));
     let (_, index) = topic.pass(&mut replay, 1).changed.remove(0);
-    let records = rebuild::records(&index, vec![abandoned.clone(), inner.clone()]);
+    let records = rebuild::records(&index, vec![abandoned.clone(), inner.clone()], |_| true);
     assert_eq!(
         Vec::from_iter(records.iter().map(|it| (it.id, it.state))),
         [
@@ -486,6 +486,17 @@ fn segment_of_which_only_the_deletion_is_recorded_is_not_adopted() {
             (abandoned.id, CopyStarted)
         ]
     );
+
+    // Another replica has surveyed the store first.
+    topic.append(&record(&abandoned, CopyStarted));
+    let (_, index) = topic.pass(&mut replay, 1).changed.remove(0);
+    let states = |is_only_source| {
+        let records = rebuild::records(&index, vec![abandoned.clone()], |_| is_only_source);
+        Vec::from_iter(records.iter().map(|it| it.state))
+    };
+    assert_eq!(states(false), []);
+    assert_eq!(states(true), [CopyFinished]);
+
     topic.append(&record(&abandoned, DeleteFinished));
     let (_, index) = topic.pass(&mut replay, 1).changed.remove(0);
     assert!(!index.is_being_deleted(abandoned.id));

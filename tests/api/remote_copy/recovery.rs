@@ -76,6 +76,47 @@ fn lost_or_corrupt_metadata_is_rebuilt_from_the_manifests() {
 }
 
 #[test]
+fn corrupt_batch_that_blocks_a_new_follower_is_taken_from_an_unrecorded_upload() {
+    let mut remote = Remote::new();
+    let factor = "rlmm.config.remote.log.metadata.topic.replication.factor=1";
+    remote.settings.push(factor);
+    let mut three = Three::start(&remote.settings);
+    let topic = three.topic_on("t", &[2]);
+    set(&mut three.client(2), TOPIC, "t", SMALL_SEGMENTS.0, "1200");
+    set(&mut three.client(2), TOPIC, "t", TIERED.0, TIERED.1);
+    fill(&mut three.client(2), &topic, 4);
+    await_metric(three.broker(2), "copy_bytes_total", |bytes| bytes > 0);
+    // Only the follower is then held back by the corruption.
+    set(
+        &mut three.client(2),
+        TOPIC,
+        "t",
+        "remote.log.copy.disable",
+        "true",
+    );
+    let (intact, log) = (three.log(2, &topic), three.broker(2).partition(&topic, 0));
+    let metadata = [1, 2, 3].map(|id| {
+        let log = three.broker(id).partition(&topic, 0);
+        log.with_file_name(format!("{METADATA_TOPIC}-0"))
+            .join(FIRST_SEGMENT)
+    });
+    let metadata = metadata.iter().find(|file| file.exists()).unwrap();
+    let starts = || {
+        let batches = fs::read(metadata).unwrap();
+        Vec::from_iter(millstream::batch::scan(&batches).map(|(start, _)| start as u64))
+    };
+    let finished = until(starts, |starts| starts.len() == 2)[1];
+    [3, 2, 1].into_iter().for_each(|id| three.take(id).stop());
+    let file = fs::File::options().write(true).open(metadata).unwrap();
+    file.set_len(finished).unwrap();
+    crate::remote_reads::flip(&log.join(FIRST_SEGMENT), 370 + 200);
+
+    (1..=3).for_each(|id| three.start_broker(id));
+    three.move_to(&topic, &[2, 3]);
+    assert!(three.log(3, &topic) == intact, "{}", three.broker(2).said());
+}
+
+#[test]
 fn offsets_that_the_store_lacks_too_are_reported_until_their_objects_return() {
     let (remote, directory) = (Remote::new(), Directory::new());
     let broker = remote.broker(&directory, &[]);

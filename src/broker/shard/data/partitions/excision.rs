@@ -3,6 +3,7 @@
 //! Until then they stay, and consumers are told of them. Afterwards they are a gap, as after the loss of a segment.
 
 use super::Partitions;
+use crate::integrity::RemoteSearch;
 use crate::mail::{Outbox, QuarantineEvent};
 use crate::shard::data::Activity;
 use crate::tiers::History;
@@ -31,9 +32,9 @@ impl Partitions {
         if partition.topic.starts_with("__") && &*partition.topic != METADATA_TOPIC {
             return false;
         }
+        let next = log.segments().find(|it| it.base > base).map(|it| it.base);
+        let end = next.unwrap_or(log.log_end());
         if partition.is_tiered() {
-            let next = log.segments().find(|it| it.base > base);
-            let end = next.map_or(log.log_end(), |it| it.base);
             let is_only_local = env.remote_segments(partition.id).is_some_and(|remote| {
                 let first = remote.walk(History::of(log), from).next();
                 remote.is_current_in(partition.epoch) && first.is_none_or(|it| it.start >= end)
@@ -49,9 +50,17 @@ impl Partitions {
             return true;
         }
         let has_followers = partition.leadership.waits_for_others();
-        if base == log.active_segment().base {
+        if next.is_none() {
             partition.store.roll_soon(now, &mut out.operations);
-        } else if let Some(job) = partition.store.excise(base, from, has_followers, now.wall) {
+            return true;
+        }
+        let search = RemoteSearch {
+            epoch: partition.epoch,
+            offsets: from..end,
+        };
+        if (!partition.is_tiered() || partition.store.repairs().require_remote_search(search))
+            && let Some(job) = partition.store.excise(base, from, has_followers, now.wall)
+        {
             partition.state.begin(Activity::Repair);
             env.submit_in(
                 partition.log_dir,

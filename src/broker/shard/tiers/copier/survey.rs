@@ -1,10 +1,12 @@
 //! Compares a partition's objects with its index, and records the segments that `__remote_log_metadata` has lost.
 //!
-//! A leader does so once in each leader epoch, and any replica after its broker has skipped records of that topic. The
-//! order is: list the objects, read the topic to its end, download the manifests that the index lacks (`tiers::rebuild`).
+//! A leader does so once in each leader epoch and before it gives corrupt records up, and any replica after its broker has
+//! skipped records of that topic. The order is: list the objects, read the topic to its end, download the manifests that
+//! the index lacks (`tiers::rebuild`).
 
 use super::deletion::BATCH_SEGMENTS;
 use super::{Copier, Failures, RETRY_US};
+use crate::integrity::RemoteSearch;
 use crate::job::jobs;
 use crate::mail::Outbox;
 use crate::mutation::bug::Bug;
@@ -61,8 +63,6 @@ pub(super) struct Survey {
     pub(super) is_store_empty: bool,
     /// A survey has listed manifests that the index lacks, and none has completed since.
     pub(super) has_unrecorded: bool,
-    /// The offset of a sole replica's corrupt record, which surveys look for in unfinished copies.
-    corrupt: Option<Offset>,
     is_running: bool,
     /// The leader epoch of the last survey that has ended, also with a failure.
     attempted_in: Option<LeaderEpoch>,
@@ -84,10 +84,12 @@ pub(super) struct Occasion {
 struct Run {
     id: PartitionId,
     occasion: Occasion,
+    search: Option<RemoteSearch>,
     /// The listed segments that are still to be looked at.
     listed: Vec<StoredSegment>,
     is_store_empty: bool,
     recorded: usize,
+    has_written: bool,
     fork: Option<Fork>,
 }
 
@@ -176,14 +178,6 @@ impl Survey {
         })
     }
 
-    /// Has a survey look for a corrupt record. Returns whether that is still to come.
-    pub(super) fn search_for(&mut self, corrupt: Offset) -> bool {
-        if !self.is_running && self.corrupt.replace(corrupt) != Some(corrupt) {
-            self.invalidate();
-        }
-        self.is_running || self.completed.is_none()
-    }
-
     /// The store has changed behind the index.
     pub(super) fn invalidate(&mut self) {
         self.completed = None;
@@ -253,9 +247,16 @@ impl Copier {
         occasion: Occasion,
         out: &mut Outbox,
     ) {
+        let integrity = partitions.by_id(id).map(|it| it.store.integrity());
+        let search = integrity.and_then(|it| it.pending_remote_search(occasion.epoch));
         let task = self.task(id);
         let (survey, topic) = (&mut task.survey, task.topic.clone());
-        if survey.is_running || survey.covers(occasion) {
+        if survey.is_running {
+            return;
+        }
+        if survey.covers(occasion) && search.is_none() {
+            // A search that has failed may have ended with its log.
+            survey.failures = Failures::default();
             return;
         }
         // A restore writes manifests first, and then records them in its own order.
@@ -280,9 +281,11 @@ impl Copier {
         let run = Run {
             id,
             occasion,
+            search,
             listed: Vec::new(),
             is_store_empty: true,
             recorded: 0,
+            has_written: false,
             fork: None,
         };
         env.submit(
@@ -327,22 +330,10 @@ impl Copier {
                         .copier
                         .end_survey(partitions, now, &run, Ok(false), out);
                 };
-                let surveyor = match partition.leadership {
-                    Leadership::Alone => Surveyor::Sole,
-                    _ if run.occasion.is_resuming => Surveyor::Sole,
-                    Leadership::Leading(_) => Surveyor::Leader,
-                    Leadership::Following { .. } => Surveyor::Follower,
-                };
-                let listed = std::mem::take(&mut run.listed);
-                let corrupt = tiers
-                    .copier
-                    .tasks
-                    .get(&run.id)
-                    .and_then(|it| it.survey.corrupt);
-                let corrupt =
-                    corrupt.filter(|_| partition.store.integrity().corruptions().next().is_some());
+                let (tier, surveyor) = ((partition.store.log(), remote), run.surveyor(partition));
+                let corrupt = run.search.as_ref().map(|it| &it.offsets);
                 run.listed =
-                    rebuild::unrecorded((partition.store.log(), remote), listed, surveyor, corrupt);
+                    rebuild::unrecorded(tier, std::mem::take(&mut run.listed), surveyor, corrupt);
                 run.listed.reverse();
                 tiers.copier.read_manifests(partitions, now, run, out);
             },
@@ -402,7 +393,12 @@ impl Copier {
                 fork.separate(tiers, &mut segments);
             }
         }
-        let mut records = rebuild::records(remote, segments);
+        let (log, surveyor) = (partition.store.log(), run.surveyor(partition));
+        let corrupt = run.search.as_ref().map(|it| &it.offsets);
+        let mut records = rebuild::records(remote, segments, |segment| {
+            rebuild::is_only_source((log, remote), segment, surveyor, corrupt)
+        });
+        run.has_written |= !records.is_empty();
         let is_finished = |it: &&SegmentMetadata| it.state == SegmentState::CopyFinished;
         run.recorded += records.iter().filter(is_finished).count();
         let Some(last) = records.pop() else {
@@ -448,6 +444,12 @@ impl Copier {
                         (Failures::default(), run.is_store_empty);
                     survey.has_unrecorded = false;
                     task.is_round_due = true;
+                    // A segment that was only started may be finished by the next survey.
+                    let search = run.search.as_ref().filter(|_| !run.has_written);
+                    if let (Some(search), Some(slot)) = (search, partitions.slot_of(run.id)) {
+                        let store = &mut partitions.slot(slot).store;
+                        store.repairs().complete_remote_search(search);
+                    }
                 }
                 Ok(false) => {
                     let (first_ms, max_ms) =
@@ -469,6 +471,15 @@ impl Copier {
 }
 
 impl Run {
+    fn surveyor(&self, partition: &Partition) -> Surveyor {
+        match partition.leadership {
+            Leadership::Alone => Surveyor::Sole,
+            _ if self.occasion.is_resuming => Surveyor::Sole,
+            Leadership::Leading(_) => Surveyor::Leader,
+            Leadership::Following { .. } => Surveyor::Follower,
+        }
+    }
+
     /// The partition and its index, unless the leader epoch has changed.
     fn subject<'a>(
         &self,

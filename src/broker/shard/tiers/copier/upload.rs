@@ -11,8 +11,8 @@ use crate::shard::data::{Leadership, Partitions};
 use crate::shard::integrity::rewrite_indexes;
 use crate::shard::tiers::Tiers;
 use crate::store::upload::{Defect, SegmentUpload};
+use crate::tiers::RemoteSegments;
 use crate::tiers::copy::{self, CopyLag, NextCopy};
-use crate::tiers::{RemoteSegments, rebuild};
 use crate::types::{Now, Offset, Uuid};
 use millstream_remote::{Error, RemoteStorage, SegmentIndexes, SegmentMetadata, SegmentState};
 use std::path::Path;
@@ -161,15 +161,7 @@ impl Copier {
                 segment.base
             );
             let is_only_copy = matches!(partition.leadership, Leadership::Alone)
-                && task.survey.is_complete_in(partition.epoch);
-            // An upload may have completed just before a shutdown, with the records still intact.
-            let corrupt = first.offsets.start;
-            if is_only_copy
-                && rebuild::has_started_copy((log, remote), corrupt)
-                && task.survey.search_for(corrupt)
-            {
-                return self.schedule(id, now_us + RETRY_US);
-            }
+                && !task.survey.has_failed_in(partition.epoch);
             if is_only_copy && partitions.give_up_corrupt(now, slot, copied_end, out) {
                 return self.schedule(id, now_us + RETRY_US);
             }
