@@ -198,6 +198,8 @@ struct Follower {
     in_sync: bool,
     /// An open change adds it to the in-sync set.
     joining: bool,
+    /// The controller has added it, and no image says so yet.
+    awaits_image: bool,
     /// Not in sync, but so close that the high watermark waits for it. Otherwise it could run after it forever.
     awaited: bool,
     /// Where its records lie.
@@ -211,9 +213,9 @@ struct Follower {
     broker_epoch: Option<i64>,
     end: Offset,
     log_start: Offset,
-    /// The high watermark at its first fetch after it registered or left the ISR. It is not awaited before it gets there:
-    /// unlike in Kafka, producers do not wait while a restarted broker copies what it has missed.
-    backlog_end: Offset,
+    /// It has registered again or left the ISR, and has not caught up since. It is not awaited, however recent its last
+    /// catch-up is: unlike in Kafka, producers do not wait while a restarted broker copies what it has missed.
+    has_backlog: bool,
     /// When it last had everything.
     caught_up_us: Option<u64>,
     /// Its last fetch, and where the leader's log ended then.
@@ -236,6 +238,7 @@ impl Follower {
             id,
             in_sync: false,
             joining: false,
+            awaits_image: false,
             awaited: false,
             directory: Uuid::ZERO,
             registered: None,
@@ -244,7 +247,7 @@ impl Follower {
             broker_epoch: None,
             end: Offset::UNKNOWN,
             log_start: Offset::UNKNOWN,
-            backlog_end: Offset::UNKNOWN,
+            has_backlog: false,
             caught_up_us: None,
             last_fetch: None,
             milestone: (0, Offset::UNKNOWN),
@@ -349,6 +352,9 @@ impl Leadership {
                 // The response to a change that completes a reassignment names only the ISR.
                 followers.adding_count = partition.adding.len();
                 followers.replacement = replacement(partition);
+                for follower in &mut followers.all {
+                    follower.awaits_image = false;
+                }
             }
             followers.register(self.me, brokers);
         }
@@ -380,7 +386,7 @@ impl Leadership {
                     follower.broker_epoch = None;
                 }
                 follower.in_sync = in_sync;
-                follower.joining = false;
+                (follower.joining, follower.awaits_image) = (false, false);
                 follower.directory = partition.directory_of(*id).unwrap_or_default();
                 follower
             })
@@ -435,13 +441,20 @@ impl Leadership {
         {
             return Err(FetchRefusal::StaleBrokerEpoch);
         }
+        if follower.broker_epoch.replace(fetch.broker_epoch) != Some(fetch.broker_epoch)
+            && !(follower.in_sync || follower.joining)
+        {
+            (follower.has_backlog, follower.last_fetch) = (true, None);
+        }
         if fetch.offset >= self.end {
             follower.caught_up_us = Some(now.monotonic_us);
+            follower.has_backlog = false;
         } else if let Some((at, leader_end)) = follower.last_fetch
             && fetch.offset >= leader_end
         {
             // It has what there was when it last asked. Under steady load it never has more.
             follower.caught_up_us = follower.caught_up_us.max(Some(at));
+            follower.has_backlog = false;
         }
         let is_repeated = fetch.offset == follower.end
             && follower
@@ -452,10 +465,6 @@ impl Leadership {
             .or(Some(now.monotonic_us))
             .filter(|_| is_repeated);
         follower.last_fetch = Some((now.monotonic_us, self.end));
-        if follower.broker_epoch != Some(fetch.broker_epoch) {
-            follower.broker_epoch = Some(fetch.broker_epoch);
-            follower.backlog_end = self.high_watermark;
-        }
         follower.end = fetch.offset;
         follower.log_start = fetch.log_start;
         Ok(self.raise(now))
@@ -473,7 +482,7 @@ impl Leadership {
         for follower in &mut followers.all {
             follower.awaited = !follower.in_sync
                 && !follower.joining
-                && follower.end >= follower.backlog_end
+                && !follower.has_backlog
                 && follower.is_eligible()
                 && follower.is_caught_up(now, self.end, self.config.lag_ms_max);
             let counts = follower.in_sync || follower.joining || follower.awaited;
@@ -764,10 +773,10 @@ pub impl Leadership {
             .count()
     }
 
-    /// Whether the high watermark waits for a follower outside the ISR whose log ends at `offset`.
+    /// Whether the high watermark waits for a follower whose log ends at `offset`, and that the image's ISR lacks.
     fn awaits_joiner_at(&self, offset: Offset) -> bool {
         let mut followers = self.followers.iter().flat_map(|it| &it.all);
-        followers.any(|it| (it.awaited || it.joining) && it.end == offset)
+        followers.any(|it| (it.awaited || it.joining || it.awaits_image) && it.end == offset)
     }
 
     /// The follower, whose fetch with this broker epoch was accepted, has the partition in a fetch session.
@@ -955,7 +964,7 @@ impl Followers {
     fn settle(&mut self, is_member: impl Fn(NodeId) -> bool) {
         for follower in &mut self.all {
             follower.in_sync = is_member(follower.id);
-            follower.joining = false;
+            follower.awaits_image |= std::mem::take(&mut follower.joining) && follower.in_sync;
         }
         self.isr_count = 1 + self.all.iter().filter(|it| it.in_sync).count();
         // Kafka 4.2 admits it without completing the reassignment, if another replica is out of sync and so maybe in the ELR.

@@ -671,7 +671,27 @@ fn returning_follower_is_awaited_only_after_its_backlog() {
     assert_eq!(step(3, None, 1000), 1000);
     assert_eq!(step(4, Some(5), 1010), 1010);
     assert_eq!(step(5, Some(500), 1020), 1020);
-    assert_eq!(step(6, Some(1010), 1030), 1020);
-    assert_eq!(step(7, Some(1020), 1040), 1020);
-    assert_eq!(leader.change_wanted(at_ms(7)).unwrap().isr.len(), 3);
+    // What has arrived during the copy is a backlog too.
+    assert_eq!(step(6, Some(1005), 1030), 1030);
+    assert_eq!(step(7, Some(1020), 1040), 1030);
+    assert_eq!(step(8, Some(1030), 1050), 1030);
+    assert_eq!(leader.change_wanted(at_ms(8)).unwrap().isr.len(), 3);
+}
+
+#[test]
+fn joiner_is_exempt_from_the_throttle_until_an_image_has_it_in_the_isr() {
+    let with_isr = |partition_epoch, isr: &[i32]| Partition {
+        isr: isr.iter().copied().map(NodeId).collect(),
+        partition_epoch,
+        ..partition(&[0, 1, 2])
+    };
+    let mut leader = lead(&with_isr(0, &[0, 1]), 5, 5);
+    leader.fetched(at_ms(1), fetch(1, 5)).unwrap();
+    assert!(!leader.awaits_joiner_at(Offset(5)));
+    leader.fetched(at_ms(1), fetch(2, 5)).unwrap();
+    leader.change_wanted(at_ms(1)).unwrap();
+    leader.change_answered(at_ms(2), 0, changed(1, &[0, 1, 2]));
+    assert!(leader.awaits_joiner_at(Offset(5)));
+    leader.install(at_ms(3), &with_isr(1, &[0, 1, 2]), &brokers());
+    assert!(!leader.awaits_joiner_at(Offset(5)));
 }

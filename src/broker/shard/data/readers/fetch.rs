@@ -5,7 +5,7 @@
 
 use super::Readers;
 use super::followers::Fetcher;
-use super::results::{read_slice, read_state};
+use super::results::{read_end, read_slice, read_state};
 use crate::integrity::{Admission, Read, Reader};
 use crate::limits::SPARE_HEADER_BUFFERS_MAX;
 use crate::log::{Isolation, Sifted};
@@ -270,8 +270,7 @@ impl Readers {
             lookup.to,
         ) {
             (Found::End, To::Part { gather, index }) => {
-                let state = read_state(partition, lookup.want.isolation, ErrorCode::NONE);
-                self.gather_read(gather, index, state, out);
+                self.gather_read(gather, index, read_end(partition, &lookup.want), out);
             }
             (found, _) => self.go_on(partitions, slot, lookup, found, out),
         }
@@ -368,7 +367,7 @@ impl Readers {
             // Nothing follows them: with these a client gets to the end of the log.
             Found::End => match lookup.emptied.take() {
                 Some(slice) => read_slice(partition, &lookup.want, slice),
-                None => read_state(partition, lookup.want.isolation, ErrorCode::NONE),
+                None => read_end(partition, &lookup.want),
             },
             Found::OutOfRange if partition.store.log().is_remote_only(lookup.want.offset) => {
                 return self.read_remote(partitions, slot, lookup, out);

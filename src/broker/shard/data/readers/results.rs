@@ -37,17 +37,31 @@ pub(super) fn read_slice_at(
         Isolation::ReadUncommitted | Isolation::Replica => Box::default(),
     };
     let state = read_state_at(partition, want.isolation, ErrorCode::NONE, offsets);
-    // Withholding records that the high watermark waits for would throttle the producers.
-    let is_throttled = state.is_throttled
-        && !matches!(&partition.leadership, Leadership::Leading(it) if it.awaits_joiner_at(want.offset));
     ReadResult {
-        is_throttled,
         is_sealed: log.is_settled(slice.segment, want.isolation),
         aborted,
         range: Some(slice.range),
         first_batch: slice.first_batch as u32,
-        ..state
+        ..exempt_joiner(partition, want, state)
     }
+}
+
+/// The result of a read at the end of the log.
+#[inline]
+pub(super) fn read_end(partition: &Partition, want: &Want) -> ReadResult {
+    let state = read_state(partition, want.isolation, ErrorCode::NONE);
+    exempt_joiner(partition, want, state)
+}
+
+/// Throttling a follower that the high watermark waits for would throttle the producers.
+#[inline(always)]
+fn exempt_joiner(partition: &Partition, want: &Want, mut result: ReadResult) -> ReadResult {
+    if result.is_throttled
+        && let Leadership::Leading(leadership) = &partition.leadership
+    {
+        result.is_throttled = !leadership.awaits_joiner_at(want.offset);
+    }
+    result
 }
 
 /// The log start offset that a reader is told. A follower deletes the records before it.
