@@ -5,7 +5,7 @@ use crate::broker::{BINARY, Broker, Directory, Topic};
 use crate::client::produce_request;
 use crate::command_line::Ran;
 use crate::members::until;
-use crate::metrics::ask;
+use crate::metrics::metric;
 use crate::records::{batch, large};
 use crate::settings::{TOPIC, set};
 use crate::three::Three;
@@ -21,17 +21,6 @@ const SEGMENT: &str = "00000000000000000000.log";
 
 fn journaled_flushes(broker: &Broker) -> u64 {
     metric(broker, "millstream_journal_flushes_total")
-}
-
-fn metric(broker: &Broker, name: &str) -> u64 {
-    let page = ask(
-        broker.metrics_port(),
-        b"GET /metrics HTTP/1.1\r\nHost: x\r\n\r\n",
-    );
-    let samples = page.lines().filter(|line| line.starts_with(name));
-    samples
-        .map(|line| line.rsplit_once(' ').unwrap().1.parse::<u64>().unwrap())
-        .sum()
 }
 
 pub fn files_with(directory: &Path, part: &str) -> Vec<PathBuf> {
@@ -141,10 +130,14 @@ fn corrupt_second_block(directory: &Directory) {
 }
 
 #[test]
-fn startup_warns_of_a_corrupt_journal() {
+fn log_verify_and_startup_warn_of_a_corrupt_journal() {
     let directory = Directory::new();
     lose_journaled_batches(&directory);
     corrupt_second_block(&directory);
+    let mut verify = Command::new(BINARY);
+    verify.args(["log", "verify"]).arg(directory.data());
+    let warned = String::from_utf8(verify.output().unwrap().stderr).unwrap();
+    assert!(warned.contains("is torn or corrupt"), "{warned}");
     let said = Broker::start(&directory, &[]).said();
     assert!(
         said.lines()

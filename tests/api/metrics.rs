@@ -29,6 +29,14 @@ pub fn ask(port: u16, request: &[u8]) -> String {
     text
 }
 
+/// The sum of the samples whose names and labels begin with `prefix`.
+pub fn metric(broker: &Broker, prefix: &str) -> u64 {
+    let samples = Samples::of(broker).0.into_iter();
+    let wanted = samples.filter(|(name, _)| name.starts_with(prefix));
+    let sum = wanted.map(|(_, value)| value as u64).reduce(|a, b| a + b);
+    sum.unwrap_or_else(|| panic!("{prefix} is missing"))
+}
+
 /// Every sample of a page, by its name and labels as they stand there.
 struct Samples(BTreeMap<String, f64>);
 

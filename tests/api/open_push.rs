@@ -5,7 +5,7 @@ use crate::client::{Client, PRODUCE, produce_request};
 use crate::create_acls::{AUTHORIZER, create, topic_acl};
 use crate::delete_records::delete;
 use crate::members::until;
-use crate::metrics::ask;
+use crate::metrics::metric;
 use crate::other_brokers::{GUEST, Guest};
 use crate::records::{batch, large, values};
 use crate::settings::{BROKER, TOPIC, set};
@@ -28,18 +28,6 @@ pub const JOINED: u8 = 2;
 pub const RECORDS: u8 = 3;
 pub const CONFIRM: u8 = 4;
 const END: u8 = 5;
-
-fn metric(broker: &Broker, prefix: &str) -> u64 {
-    let page = ask(
-        broker.metrics_port(),
-        b"GET /metrics HTTP/1.1\r\nHost: x\r\n\r\n",
-    );
-    let line = page
-        .lines()
-        .find(|line| line.starts_with(prefix))
-        .expect(prefix);
-    line.rsplit(' ').next().unwrap().parse().unwrap()
-}
 
 fn await_pushed(three: &Three, broker: usize, replicas: u64) {
     until(

@@ -4,7 +4,6 @@ use crate::broker::{Broker, Directory, Topic};
 use crate::client::{Client, FETCH, Fetched, fetch_request, fetched};
 use crate::delete_records::delete;
 use crate::members::until;
-use crate::metrics::ask;
 use crate::records::{batch, builder, now_ms, seen, values};
 use crate::settings::{BROKER, TOPIC, set};
 use crate::write_txn_markers::{UNVERIFIED, aborted, marker, open_transaction, write};
@@ -129,13 +128,7 @@ pub fn consume(
 }
 
 fn metric(broker: &Broker, name: &str) -> u64 {
-    let page = ask(
-        broker.metrics_port(),
-        b"GET /metrics HTTP/1.1\r\nHost: x\r\n\r\n",
-    );
-    let prefix = format!("millstream_remote_{name} ");
-    let value = page.lines().find_map(|line| line.strip_prefix(&prefix));
-    value.expect("the metric").parse().unwrap()
+    crate::metrics::metric(broker, &format!("millstream_remote_{name}"))
 }
 
 /// A broker whose topic has four remote segments and one local record.

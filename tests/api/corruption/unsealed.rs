@@ -1,4 +1,4 @@
-//! `log verify` on a segment that has rolled, but whose indexes are not written yet.
+//! `log verify` on files that a crash has kept a broker from writing.
 
 use crate::broker::{BINARY, Broker, Directory};
 use crate::records::{batch_at, now_ms};
@@ -48,4 +48,29 @@ fn log_verify_accepts_an_outdated_index_only_if_recovery_rebuilds_it() {
     assert_eq!([verify(""), verify("t-0")], [Some(0); 2]);
     fs::write(snapshot, "").unwrap();
     assert_eq!(verify(""), Some(0), "killed while writing the snapshot");
+}
+
+#[test]
+fn log_verify_accepts_an_empty_topic_id_only_if_it_was_never_synced() {
+    let directory = Directory::new();
+    let broker = Broker::start(&directory, &[]);
+    let topic = broker.topic("t", 1);
+    let file = broker.partition(&topic, 0).join("partition.metadata");
+    let verify_emptied = || {
+        fs::write(&file, "").unwrap();
+        let mut command = Command::new(BINARY);
+        command.args(["log", "verify"]).arg(directory.data());
+        command.output().unwrap().status.code()
+    };
+    broker.kill();
+    assert_eq!(verify_emptied(), Some(0));
+
+    let broker = Broker::start(&directory, &[]);
+    let records = batch_at(Codec::None, &[now_ms()]);
+    broker.client().append(&topic, 0, records);
+    broker.stop();
+    let id = topic.id.to_string();
+    assert!(fs::read_to_string(&file).unwrap().contains(&id));
+    fs::remove_file(directory.data().join(".kafka_cleanshutdown")).unwrap();
+    assert_eq!(verify_emptied(), Some(1));
 }

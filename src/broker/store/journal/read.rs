@@ -44,8 +44,8 @@ pub struct Journaled {
     pub unreadable: Vec<String>,
     /// The journals with entries whose ledger is missing or damaged. A replay writes none of those to a log.
     pub without_ledger: Vec<PathBuf>,
-    /// Set if a journal seems to have been removed.
-    pub warning: Option<String>,
+    /// Of journals that are torn or corrupt, or seem to have been removed.
+    pub warnings: Vec<String>,
 }
 
 /// Reads the journals of a log directory. Takes no lock and changes nothing.
@@ -63,6 +63,8 @@ pub fn read_journals(disk: &dyn Disk, log_dir: &Path) -> Result<Journaled> {
     let end = |it: &Unwritten| it.position + it.bytes.len() as u64;
     for journal in &listing.journals {
         let content = journal.read(disk, &catalog);
+        let invalid_blocks = journal.invalid_blocks(&content);
+        journaled.warnings.extend(journal.warning(invalid_blocks));
         journaled
             .unreadable
             .extend(content.error.map(|it| journal.explain(&it)));
@@ -91,7 +93,7 @@ pub fn read_journals(disk: &dyn Disk, log_dir: &Path) -> Result<Journaled> {
         }
     }
     journaled.unwritten = longest.into_values().collect();
-    journaled.warning = catalog.missing_journal_warning(disk, &listing)?;
+    (journaled.warnings).extend(catalog.missing_journal_warning(disk, &listing)?);
     Ok(journaled)
 }
 
@@ -159,7 +161,7 @@ pub(super) struct Journal {
 pub(super) struct Content {
     /// Those that have not ended.
     pub(super) streams: Vec<Stream>,
-    pub(super) invalid_blocks: u64,
+    invalid_blocks: u64,
     /// Why some or all of the file could not be read.
     pub(super) error: Option<Error>,
 }
@@ -188,6 +190,25 @@ impl Journal {
             "{error}; repair it, or move {} out of the log directory to give up its records. A running broker then needs a restart",
             self.path.display()
         )
+    }
+
+    /// Includes the corrupt batches of a durable journal, whose block checksums do not cover the records.
+    pub(super) fn invalid_blocks(&self, content: &Content) -> u64 {
+        if self.kind != JournalKind::Durable || self.run.is_none() {
+            return content.invalid_blocks;
+        }
+        let extents = content.streams.iter().flat_map(|stream| &stream.extents);
+        content.invalid_blocks + extents.map(Extent::corrupt_batches).sum::<u64>()
+    }
+
+    pub(super) fn warning(&self, invalid_blocks: u64) -> Option<String> {
+        (invalid_blocks > 0 && self.kind == JournalKind::Durable).then(|| {
+            format!(
+                "{} is torn or corrupt. A power failure tears only unacknowledged writes; otherwise check the disk, because \
+                 records that no other replica has may be lost",
+                self.path.display()
+            )
+        })
     }
 
     pub(super) fn read(&self, disk: &dyn Disk, catalog: &Catalog) -> Content {

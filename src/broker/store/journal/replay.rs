@@ -157,25 +157,13 @@ impl<'a> Replay<'a> {
     fn apply(&mut self, journal: &'a Journal) -> Option<Error> {
         let content = journal.read(self.disk, self.catalog);
         self.replayed.journals += 1;
-        let mut invalid_blocks = content.invalid_blocks;
-        for stream in content.streams {
-            if journal.kind == JournalKind::Durable && journal.run.is_some() {
-                invalid_blocks += stream
-                    .extents
-                    .iter()
-                    .map(Extent::corrupt_batches)
-                    .sum::<u64>();
-            }
-            self.apply_stream(journal, &stream);
-        }
+        let invalid_blocks = journal.invalid_blocks(&content);
         self.replayed.invalid_blocks += invalid_blocks;
-        if invalid_blocks > 0 && journal.kind == JournalKind::Durable {
-            tracing::warn!(
-                invalid_blocks,
-                "{} is torn or corrupt. A power failure tears only unacknowledged writes; otherwise check the disk, because \
-                 records that no other replica has may be lost",
-                journal.path.display()
-            );
+        if let Some(warning) = journal.warning(invalid_blocks) {
+            tracing::warn!(invalid_blocks, "{warning}");
+        }
+        for stream in content.streams {
+            self.apply_stream(journal, &stream);
         }
         content.error
     }

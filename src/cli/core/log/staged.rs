@@ -77,7 +77,7 @@ impl Staged {
                 result => break result?,
             }
         };
-        if let Some(warning) = found.warning {
+        for warning in found.warnings {
             warn(warning);
         }
         self.unreadable.extend(

@@ -256,6 +256,7 @@ impl Findings {
             recovery_point: self.recovery_point(directory),
         };
         let mut logs: Vec<(Offset, &Path)> = Vec::new();
+        let mut without_id = None;
         for (path, kind) in files {
             match kind {
                 Kind::Segment(base, FileKind::Log, Stage::Live) => logs.push((*base, path)),
@@ -276,9 +277,7 @@ impl Findings {
                 }
                 Kind::PartitionMetadata => {
                     let text = String::from_utf8_lossy(&read(path)?).into_owned();
-                    if parse_partition_metadata(&text).is_none() {
-                        self.problem(path, "names no topic id: Kafka would set the log aside");
-                    }
+                    without_id = parse_partition_metadata(&text).is_none().then_some(path);
                 }
                 Kind::Batches => self.snapshot(path)?,
                 _ => {}
@@ -306,7 +305,13 @@ impl Findings {
             let next_base = logs.get(at + 1).map(|(base, _)| *base);
             self.segment(&partition, path, *base, next_base, &mut walk)?;
         }
-        Ok(walk.order.next_offset())
+        let end = walk.order.next_offset();
+        // The topic id is synced only before the first record, and recovery writes it again.
+        let is_unsynced = partition.recovery_point == Some(Offset(0)) && end == Offset(0);
+        if let Some(path) = without_id.filter(|_| !is_unsynced) {
+            self.problem(path, "names no topic id: Kafka would set the log aside");
+        }
+        Ok(end)
     }
 
     /// One segment with its indexes.
