@@ -138,6 +138,8 @@ pub mod bug {
         LogsNotCompared,
         /// The controller ignores a replica's request to step aside.
         SickReplicaStays,
+        /// A new log gets its directory while a hanging disk delays the removal of the old one.
+        StalledRemovalNotAwaited,
         /// No log is scrubbed, so only a read can meet corruption.
         LogsNotScrubbed,
         /// Retention deletes a segment by its time index alone.

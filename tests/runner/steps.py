@@ -303,6 +303,8 @@ def systems(level: Level, against_kafka: bool) -> Iterator[Step]:
     yield suite("cluster/sick-ext4", CI, HEAVY, "python", f"tests/cluster/sick --file-system ext4 --rounds {rounds}")
     rounds = size("2 --only freeze,fill", 100)
     yield suite("cluster/sick-durable", CI, HEAVY, "python xfs", f"tests/cluster/sick --durable --rounds {rounds}")
+    yield suite("cluster/sick-topics", CI, HEAVY, "python xfs",
+                f"tests/cluster/sick --only topics --shards 2 --rounds {size(1, 20)}")
     yield suite("cluster/balance", CI, HEAVY, "", "tests/cluster/balance")
     yield suite("cluster/everything", CI, HEAVY, "python minio",
                 f"tests/cluster/everything/run --rounds {size('4 --seed 1731', 100)}")

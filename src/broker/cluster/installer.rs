@@ -3,13 +3,17 @@
 //!
 //! Shards see this broker's offline replicas without a leader at once, because the controller may be unreachable or
 //! unable to write.
+//!
+//! A shard whose disk hangs acknowledges an image before it has removed the logs that the image takes away. Until it has,
+//! an image that would put a new log into one of their directories waits.
 
 use super::assignment::ShardAssigner;
 use crate::config::BrokerConfig;
 use crate::mail::{Ask, Change, Mail, Outbox, ShardMove, ShardMoveMail};
 use crate::metadata::Image;
+use crate::mutation::bug::Bug;
 use crate::sorted::SortedSet;
-use crate::types::{Desk, NodeId, Offset, PartitionId, ReturnTo, ShardId, TopicId};
+use crate::types::{Desk, NodeId, Offset, PartitionId, PartitionIndex, ReturnTo, ShardId, TopicId};
 use std::sync::Arc;
 
 /// Where shards acknowledge an image.
@@ -33,6 +37,10 @@ pub(super) struct Installer {
     /// A partition is moving between shards, and whether its source was told to give that up. No image is installed
     /// meanwhile.
     shard_move: Option<(ShardMove, bool)>,
+    /// The installs, on any shard, that have stalled and not ended.
+    stalls: usize,
+    /// The replicas that their images have taken away, by topic name.
+    being_removed: SortedSet<(Arc<str>, PartitionIndex)>,
 }
 
 struct InFlight {
@@ -56,6 +64,8 @@ impl Installer {
             settled: offset,
             is_stopped: false,
             shard_move: None,
+            stalls: 0,
+            being_removed: SortedSet::new(),
         }
     }
 
@@ -98,6 +108,28 @@ impl Installer {
         }
     }
 
+    /// A shard is about to acknowledge the image in flight, although it has not finished with its logs.
+    pub(super) fn begin_stall(&mut self) {
+        let in_flight = self.in_flight.as_ref().expect("an image is in flight");
+        let departed = in_flight.change.departed(&self.image, self.node);
+        self.being_removed.extend(departed);
+        self.stalls += 1;
+    }
+
+    pub(super) fn end_stall(&mut self) {
+        self.stalls -= 1;
+        if self.stalls == 0 {
+            self.being_removed.clear();
+        }
+    }
+
+    fn reuses_directory(&self, image: &Image) -> bool {
+        self.being_removed.iter().any(|(name, index)| {
+            let partition = image.topic(name).and_then(|it| it.partitions.get(index));
+            partition.is_some_and(|it| it.replicas.contains(&self.node))
+        }) && !Bug::StalledRemovalNotAwaited.is_planted()
+    }
+
     pub(super) fn set_offline(&mut self, id: PartitionId, is_offline: bool) {
         let changed = if is_offline {
             self.offline.insert(id)
@@ -134,6 +166,9 @@ impl Installer {
         let (committed, offset) = cleared
             .zip(self.offset)
             .unwrap_or_else(|| (image.clone(), offset));
+        if self.reuses_directory(&committed) {
+            return;
+        }
         self.offline
             .retain(|id| committed.has_replica(*id, self.node));
         let mut touched = std::mem::take(&mut self.stale);

@@ -318,6 +318,21 @@ impl Cluster {
         self.go_on(shard, context);
     }
 
+    /// An install on any shard has stalled, or has ended after that (shard 0).
+    pub(crate) fn on_stalled_install(
+        &mut self,
+        has_ended: bool,
+        shard: &mut Shard,
+        context: &mut peers::PeerContext<'_>,
+    ) {
+        match &mut self.controllers {
+            Some(controllers) if has_ended => controllers.installer.end_stall(),
+            Some(controllers) => controllers.installer.begin_stall(),
+            None => {}
+        }
+        self.go_on(shard, context);
+    }
+
     /// A replica on any shard has no leader, or has lost committed records (shard 0).
     pub(crate) fn on_replica_log(
         &mut self,

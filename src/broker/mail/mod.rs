@@ -47,7 +47,8 @@ use crate::replica::{ChangeAnswer, IsrChange};
 use crate::share_state;
 use crate::txn;
 use crate::types::{
-    Desk, Few, NodeId, Offset, PartitionId, ReturnTo, ShardId, Timestamp, TopicId, Uuid,
+    Desk, Few, NodeId, Offset, PartitionId, PartitionIndex, ReturnTo, ShardId, Timestamp, TopicId,
+    Uuid,
 };
 use crate::wire::ErrorCode;
 use bytes::Bytes;
@@ -214,6 +215,9 @@ pub(crate) enum Ask {
     Ping,
     /// Report a replica that has no leader, or has lost committed records (shard 0). It is not answered.
     ReportLog(Box<ReplicaLog>),
+    /// Report that the image in flight will be acknowledged while logs are still being created or removed, or that an
+    /// image's last such step has ended (shard 0). It is not answered.
+    ReportStalledInstall { has_ended: bool },
     /// Take note of the median of the brokers' clocks (from shard 0). It is not answered.
     /// `None` while the controller has yet to hear the clocks of a majority.
     NoteClusterTime(Option<Timestamp>),
@@ -318,6 +322,28 @@ pub(crate) struct Change {
     pub(crate) offset: Offset,
     /// The topics that differ from before.
     pub(crate) touched: Vec<TopicId>,
+}
+
+impl Change {
+    /// The replicas that it takes from a broker, by topic name.
+    pub(crate) fn departed<'a>(
+        &'a self,
+        before: &'a Image,
+        node: NodeId,
+    ) -> impl Iterator<Item = (Arc<str>, PartitionIndex)> {
+        let topics = self.touched.iter().filter_map(|id| before.topic_by_id(*id));
+        topics.flat_map(move |topic| {
+            let partitions = topic.partitions.iter();
+            partitions.filter_map(move |(&index, partition)| {
+                let id = PartitionId {
+                    topic: topic.id,
+                    index,
+                };
+                (partition.replicas.contains(&node) && !self.image.has_replica(id, node))
+                    .then(|| (topic.name.clone(), index))
+            })
+        })
+    }
 }
 
 /// What a shard puts out: operations for the kernel, mail for shards (its own too).

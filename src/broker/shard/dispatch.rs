@@ -165,7 +165,7 @@ impl Shard {
                 |controller, env, out| controller.admin(env, now, from, ask, out),
             ),
             // The worker routes it to the cluster; a shard that runs without one has no controller to tell.
-            Ask::ReportLog(_) => {}
+            Ask::ReportLog(_) | Ask::ReportStalledInstall { .. } => {}
             Ask::Ping => out.answer(from, Answer::Ping),
             Ask::NoteClusterTime(None) => self.partitions.env_mut().clock.await_cluster_time(now),
             Ask::NoteClusterTime(Some(time)) => {

@@ -84,6 +84,10 @@ timers! { |shard, now, out|
         shard.upkeep.retention.retain(&mut shard.partitions, &mut shard.integrity.confirmations, now, out);
     "the scrubber": shard.integrity.scrubber.poll_timeout(&shard.readers) =>
         shard.integrity.scrubber.handle_timeout(&mut shard.partitions, &mut shard.readers, now, out);
+    "stalled installs": shard.lifecycle.install_watch.poll_timeout() =>
+        if let Some(install) = shard.lifecycle.check_install(shard.partitions.env_mut(), now, out) {
+            shard.in_force(install, out);
+        };
     "missing partitions": shard.lifecycle.missing.poll_timeout() => shard.try_missing(now, out);
     "moves between log directories": shard.upkeep.moves.poll_timeout() =>
         if let Some(slot) = shard.upkeep.moves.go_on_moving(&mut shard.partitions, now, out) {

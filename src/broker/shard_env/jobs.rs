@@ -31,6 +31,13 @@ pub(crate) trait Service: 'static {
 pub(crate) type Continuation =
     Box<dyn FnOnce(&mut dyn Any, Now, JobOutput, &mut Outbox) + Send + Sync>;
 
+/// Has the job that was just submitted run on the threads of that log directory.
+fn assign_last_job(log_dir: usize, out: &mut Outbox) {
+    if let Some((_, Operation::Task(job))) = out.operations.last_mut() {
+        job.set_log_dir(log_dir.try_into().ok());
+    }
+}
+
 impl ShardEnv {
     /// Runs a job in its pool, and later `then` with its result on this shard. A shutdown waits for both, except in
     /// the pools of the remote tier, whose continuations are dropped when it closes the logs.
@@ -64,9 +71,7 @@ impl ShardEnv {
         then: impl FnOnce(&mut S, &mut S::Context, Now, J::Output, &mut Outbox) + Send + Sync + 'static,
     ) {
         self.submit(job, out, then);
-        if let Some((_, Operation::Task(job))) = out.operations.last_mut() {
-            job.set_log_dir(log_dir.try_into().ok());
-        }
+        assign_last_job(log_dir, out);
     }
 
     /// [`ShardEnv::submit`] for a job that opens or removes the logs in these directories, which the journals have to know.
@@ -91,6 +96,14 @@ impl ShardEnv {
             self.submit(job, out, then);
         } else {
             self.submit(Guarded { logs, change, job }, out, then);
+        }
+        // After the start, a hanging disk must not take the threads that the logs of other directories need.
+        if let [directory] = directories
+            && self.image_offset.0 >= 0
+            && let Some(log_dir) = (self.placement.log_dirs.iter())
+                .position(|(path, _)| directory.parent() == Some(path))
+        {
+            assign_last_job(log_dir, out);
         }
     }
 

@@ -81,6 +81,7 @@ mod producer;
 mod promises;
 mod quorum;
 mod replicas;
+mod stalled_installs;
 mod stored;
 mod tiers;
 mod transactions;

@@ -2,7 +2,7 @@
 
 use super::faults::{Fault, Symptom};
 use super::plan::{Plan, Theme};
-use super::{durable, run};
+use super::{durable, run, stalled_installs};
 use crate::runs::{catch_all, mutation_of_the_environment};
 use millstream::internal::Bug::{self, Released};
 use millstream::mutation::Mutation;
@@ -149,6 +149,7 @@ const HEALTH: &[Search] = &[
     search(Bug::SickReplicaStays, Theme::SickMachines, 218)
         .among(has_stuck_disk)
         .with_harm("has taken no write"),
+    search(Bug::StalledRemovalNotAwaited, Theme::Topics, 375).drawn_by(stalled_installs::plan),
     search(Bug::LogsNotScrubbed, Theme::FlippedBits, 449).with_harm("is still corrupt"),
     search(Bug::CorruptionNotRepaired, Theme::FlippedBits, 518).with_harm("is still corrupt"),
     search(Bug::ClockTrusted, Theme::SickMachines, 10062)

@@ -188,6 +188,7 @@ impl Worker {
             Ask::ChangeInSyncSet { .. }
             | Ask::NoteDirectory { .. }
             | Ask::ReportLog(_)
+            | Ask::ReportStalledInstall { .. }
             | Ask::Balancer(_)
             | Ask::SchemaRegistry(_)
             | Ask::Mirrors(_)
@@ -240,6 +241,9 @@ impl Worker {
                 cluster.on_directory(id, directory, shard, context)
             }
             Ask::ReportLog(log) => cluster.on_replica_log(*log, shard, context),
+            Ask::ReportStalledInstall { has_ended } => {
+                cluster.on_stalled_install(has_ended, shard, context)
+            }
             Ask::Quorum(ask) if let QuorumAsk::Pulse(pulse) = *ask => {
                 cluster.on_pulse(context.now, pulse, shard)
             }

@@ -10,8 +10,8 @@
 //! Shards tell shard 0 of changes; it writes a file at that file's interval, or at once if an operation
 //! waits for it. An entry that is too low
 //! costs time at the next start, or has a log compacted once more. One that is too high would lose data: only
-//! offsets whose fsync has returned get here, an image that takes a partition away is not in force before its entries
-//! are out of the files (a log of the same name may come next), and a truncated log takes no appends while an entry
+//! offsets whose fsync has returned get here, the entries of a partition that an image takes away are out of the
+//! files before a log of the same name is created, and a truncated log takes no appends while an entry
 //! lies beyond its end.
 
 mod file;
@@ -326,23 +326,8 @@ impl Checkpoints {
         if env.id != ShardId(0) {
             return false;
         }
-        let me = env.config.node_id;
-        let mut departed = SortedSet::new();
-        for topic in change
-            .touched
-            .iter()
-            .filter_map(|id| env.image.topic_by_id(*id))
-        {
-            for (index, before) in &topic.partitions {
-                let id = PartitionId {
-                    topic: topic.id,
-                    index: *index,
-                };
-                if before.replicas.contains(&me) && !change.image.has_replica(id, me) {
-                    departed.insert((topic.name.clone(), index.0));
-                }
-            }
-        }
+        let departed = change.departed(&env.image, env.config.node_id);
+        let departed: SortedSet<Key> = departed.map(|(name, index)| (name, index.0)).collect();
         if departed.is_empty() {
             return false;
         }

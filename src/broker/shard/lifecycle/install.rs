@@ -1,12 +1,13 @@
 //! A new image takes force on a shard: partitions are made, changed and deleted.
 //!
 //! A shard shows the image to its clients only when the partitions that it owns in it are ready. Those of other
-//! shards may still be opening, and give a retriable error until then.
+//! shards may still be opening, and give a retriable error until then. `stalled_installs` limits that wait.
 //!
 //! Only a metadata record deletes a log. A log that is merely absent from an image that came from a snapshot is
 //! quarantined.
 
 use super::missing::MissingPartition;
+use super::stalled_installs::report_stall;
 use super::strays::{AfterQuarantine, Inventory};
 use crate::config::TopicConfig;
 use crate::mail::{Answer, Change, Outbox, QuarantineEvent};
@@ -23,11 +24,14 @@ use crate::shard::upkeep::correct_checkpoints;
 use crate::shard_env::{
     deleted_name, emptiest, log_config, required_ids, topic_config, topic_tiering,
 };
+use crate::sorted::SortedMap;
 use crate::store::jobs::SetAside;
 use crate::store::journal::LogChange;
 use crate::store::quarantine::Reason;
 use crate::store::{LoadFault, LogToLoad, OpenedLog, Remembered, Store};
-use crate::types::{LeaderEpoch, NodeId, Now, Offset, PartitionId, ReturnTo, Timestamp, Uuid};
+use crate::types::{
+    Desk, LeaderEpoch, NodeId, Now, Offset, PartitionId, ReturnTo, Timestamp, Uuid,
+};
 use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -35,8 +39,12 @@ use std::sync::Arc;
 /// A change on its way into force.
 pub(crate) struct Install {
     from: ReturnTo,
-    change: Arc<Change>,
+    pub(super) change: Arc<Change>,
     missing: usize,
+    /// The partitions whose logs it is waiting for, with their log directories.
+    pub(super) loading: SortedMap<PartitionId, usize>,
+    /// Its image has been applied although steps are missing.
+    pub(super) is_stalled: bool,
     began_at: Timestamp,
     /// The image does not follow from the previous one by records, so logs that it lacks are quarantined.
     is_inferred: bool,
@@ -188,10 +196,16 @@ impl Shard {
                 from,
                 change: change.clone(),
                 missing: 1,
+                loading: SortedMap::new(),
+                is_stalled: false,
                 began_at: now.wall,
                 is_inferred: !is_replayed,
             },
         );
+        // A broker is fenced until it has its first image, whose logs may take long to recover.
+        if from.desk == Desk::Cluster && self.partitions.env().image_offset.0 >= 0 {
+            self.lifecycle.install_watch.begin(now, install);
+        }
         let mut missing = 0;
         for id in &change.touched {
             match change.image.topic_by_id(*id) {
@@ -398,6 +412,10 @@ impl Shard {
                 continue;
             }
             self.load_log(creation, load, out);
+            let open = self.lifecycle.installs.get_mut(&install);
+            open.expect("it is being installed")
+                .loading
+                .insert(id, log_dir);
             missing += 1;
         }
         missing
@@ -418,7 +436,14 @@ impl Shard {
             .opening
             .count_opened(self.partitions.env().id, now);
         self.load_next_log(out);
-        let image = self.lifecycle.installs[&install].change.image.clone();
+        let open = self.lifecycle.installs.get_mut(&install);
+        let open = open.expect("it waits for this one");
+        if open.is_stalled {
+            self.loaded(now, partition, loaded, out);
+            return self.one_less(install, out);
+        }
+        open.loading.remove(&partition.id);
+        let image = open.change.image.clone();
         match self
             .partitions
             .env()
@@ -539,17 +564,21 @@ impl Shard {
             .get_mut(&install)
             .expect("it waits for this one");
         open.missing -= 1;
-        if open.missing == 0 {
+        self.lifecycle.install_watch.count_step();
+        if open.missing > 0 {
+            return;
+        }
+        if open.is_stalled {
+            report_stall(self.partitions.env(), true, out);
+        } else {
+            self.lifecycle.install_watch.end(install);
             self.in_force(install, out);
         }
+        self.lifecycle.installs.remove(&install);
     }
 
-    fn in_force(&mut self, install: u64, out: &mut Outbox) {
-        let done = self
-            .lifecycle
-            .installs
-            .remove(&install)
-            .expect("installs end once");
+    pub(crate) fn in_force(&mut self, install: u64, out: &mut Outbox) {
+        let done = &self.lifecycle.installs[&install];
         let before = std::mem::replace(
             &mut self.partitions.env_mut().image,
             done.change.image.clone(),

@@ -1,5 +1,5 @@
 //! Partitions whose logs this broker does not have, though it should: making or opening them has failed,
-//! because a disk was full or the process had too many files open.
+//! because a disk was full or the process had too many files open, or hangs.
 //!
 //! They are tried again, one at a time and with growing pauses, until they are there. Until then the cluster
 //! tells of them without a leader ([`Image::without_leaders`]), as of any partition that is offline.
@@ -43,12 +43,20 @@ pub struct MissingPartition {
     pub why: String,
 }
 
+/// A missing partition's load that is in flight.
+struct Load {
+    log_dir: usize,
+    is_stalled: bool,
+    /// The install that deletes the partition meanwhile.
+    deleted_by: Option<u64>,
+}
+
 /// The missing partitions of a shard.
 #[derive(Default)]
 pub(crate) struct Missing {
     waiting: VecDeque<MissingPartition>,
-    /// The partition that is being tried, and the install that deletes its topic meanwhile.
-    trying: Option<(PartitionId, Option<u64>)>,
+    /// At most one retry in each log directory, and the loads of stalled installs.
+    trying: SortedMap<PartitionId, Load>,
     /// The log end offsets that others rely on, of replicas that went offline in a move.
     required_ends: SortedMap<PartitionId, Offset>,
     /// Those that fell short of it. The next start reports an unclean shutdown, after which they are fetched again.
@@ -83,8 +91,26 @@ impl Missing {
 
     /// Whether it is one of them.
     pub(super) fn has(&self, id: PartitionId) -> bool {
-        self.trying.is_some_and(|(trying, _)| trying == id)
-            || self.waiting.iter().any(|it| it.id == id)
+        self.trying.contains_key(&id) || self.waiting.iter().any(|it| it.id == id)
+    }
+
+    /// Adds a partition whose load is in flight, and ends with [`Shard::loaded`].
+    pub(super) fn await_load(&mut self, id: PartitionId, log_dir: usize, is_stalled: bool) {
+        let load = Load {
+            log_dir,
+            is_stalled,
+            deleted_by: None,
+        };
+        self.trying.insert(id, load);
+    }
+
+    pub(super) fn stalled(&self) -> impl Iterator<Item = PartitionId> {
+        let loads = self.trying.iter().filter(|(_, load)| load.is_stalled);
+        loads.map(|(id, _)| *id)
+    }
+
+    fn is_loading_in(&self, log_dir: usize) -> bool {
+        self.trying.values().any(|load| load.log_dir == log_dir)
     }
 
     /// As logs that have nothing more to say than what their checkpoints say.
@@ -163,7 +189,7 @@ impl Shard {
         let waiting = missing.waiting.iter().filter(move |it| {
             !env.failed_dirs.contains(&it.log_dir) && !self.cannot_serve(&it.topic)
         });
-        waiting.map(move |it| {
+        let failed = waiting.map(move |it| {
             let (reason, cause) = match missing.snapshots.obstacle(it.id) {
                 _ if missing.damaged.contains(&it.id) => (OfflineReason::ShortLog, ""),
                 Some(obstacle) => (OfflineReason::Snapshot, obstacle),
@@ -175,7 +201,15 @@ impl Shard {
                 reason,
                 cause: cause.to_owned(),
             }
-        })
+        });
+        failed.chain(missing.stalled().filter_map(move |id| {
+            Some(OfflineReplica {
+                topic: env.newest_image.topic_by_id(id.topic)?.name.to_string(),
+                partition: id.index.0,
+                reason: OfflineReason::Other,
+                cause: "its log directory is stalled".to_owned(),
+            })
+        }))
     }
 
     /// The process may open no more files than for the partitions that are here or were tried: another one
@@ -230,18 +264,17 @@ impl Shard {
                 .env_mut()
                 .note_directory(partition.id, None, image);
         }
-        self.lifecycle.missing.waiting.push_back(partition);
-        if self.lifecycle.missing.due_us.is_none() && self.lifecycle.missing.trying.is_none() {
-            self.lifecycle.missing.begin_outage(now);
+        let missing = &mut self.lifecycle.missing;
+        if missing.due_us.is_none() && !missing.is_loading_in(partition.log_dir) {
+            missing.begin_outage(now);
         }
+        missing.waiting.push_back(partition);
     }
 
     /// Tries the next one.
     pub(crate) fn try_missing(&mut self, now: Now, out: &mut Outbox) {
         self.lifecycle.missing.due_us = None;
-        let is_idle =
-            self.lifecycle.missing.trying.is_none() && !self.lifecycle.missing.waiting.is_empty();
-        if self.partitions.env().is_stopping() || !is_idle {
+        if self.partitions.env().is_stopping() || self.lifecycle.missing.waiting.is_empty() {
             return;
         }
         let has = self.partitions.count();
@@ -259,6 +292,7 @@ impl Shard {
                 .env()
                 .failed_dirs
                 .contains(&partition.log_dir)
+                && !self.lifecycle.missing.is_loading_in(partition.log_dir)
                 && !self.lifecycle.missing.damaged.contains(&partition.id)
                 && !self.cannot_serve(&partition.topic)
         });
@@ -266,7 +300,9 @@ impl Shard {
         let Some(next) = usable.and_then(|position| waiting.remove(position)) else {
             return;
         };
-        self.lifecycle.missing.trying = Some((next.id, None));
+        self.lifecycle
+            .missing
+            .await_load(next.id, next.log_dir, false);
         let config = topic_config(
             &self.partitions.env().config,
             &self.partitions.env().newest_image,
@@ -318,16 +354,15 @@ impl Shard {
     }
 
     /// It is there, or it is tried again after a longer pause.
-    fn loaded(
+    pub(super) fn loaded(
         &mut self,
         now: Now,
         mut partition: MissingPartition,
         loaded: Result<OpenedLog, LoadFault>,
         out: &mut Outbox,
     ) {
-        let trying = self.lifecycle.missing.trying.take();
-        let (_, deleted) = trying.expect("one is tried at a time");
-        if let Some(install) = deleted {
+        let trying = self.lifecycle.missing.trying.remove(&partition.id);
+        if let Some(install) = trying.expect("it is being tried").deleted_by {
             self.lifecycle.missing.due_us = Some(0);
             return self.remove_missing(install, partition, out);
         }
@@ -390,11 +425,12 @@ impl Shard {
         out: &mut Outbox,
     ) -> usize {
         let mut count = 0;
-        if let Some((id, deleted)) = &mut self.lifecycle.missing.trying
-            && is_gone(*id)
-        {
-            *deleted = Some(install);
-            count += 1;
+        for (id, load) in self.lifecycle.missing.trying.iter_mut() {
+            // An earlier install may have stalled on its removal.
+            if load.deleted_by.is_none() && is_gone(*id) {
+                load.deleted_by = Some(install);
+                count += 1;
+            }
         }
         let waiting = std::mem::take(&mut self.lifecycle.missing.waiting);
         let (gone, stay): (Vec<_>, Vec<_>) = waiting.into_iter().partition(|it| is_gone(it.id));

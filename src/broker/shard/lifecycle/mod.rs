@@ -9,6 +9,7 @@ mod reopen;
 mod settings;
 mod shard_moves;
 mod snapshots;
+mod stalled_installs;
 mod stop;
 mod strays;
 mod unserved;
@@ -27,12 +28,14 @@ use crate::sorted::SortedMap;
 use missing::Missing;
 use opening::Opening;
 use settings::Common;
+use stalled_installs::InstallWatch;
 use strays::Inventory;
 use unserved::Unserved;
 
 #[derive(Default)]
 pub(super) struct Lifecycle {
     installs: SortedMap<u64, Install>,
+    pub(super) install_watch: InstallWatch,
     pub(super) missing: Missing,
     unserved: Unserved,
     opening: Opening,

@@ -177,6 +177,7 @@ impl Shard {
         let image = (own.image.clone(), own.image_offset);
         let (files_max, failed_dirs) = (self.open_files_max(), own.failed_dirs.clone());
         let ledgers = own.ledgers.clone();
+        let install_steps = self.lifecycle.install_watch.steps.clone();
         let (found, recopies, salvages) = (
             self.lifecycle.found.clone(),
             self.replication.recopies.clone(),
@@ -194,6 +195,7 @@ impl Shard {
             );
             shard.set_start_conditions(files_max, failed_dirs, ledgers);
             shard.lifecycle.found = found;
+            shard.lifecycle.install_watch.steps = install_steps;
             shard.replication.recopies = recopies;
             shard
                 .integrity

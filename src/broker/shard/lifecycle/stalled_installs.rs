@@ -1,0 +1,144 @@
+//! Keeps a hanging disk from holding back the metadata.
+//!
+//! An install waits until its logs have been created and removed, and no other image is installed meanwhile. So one that
+//! makes no progress is applied as it is. The replicas that are still being created are then offline, like those that
+//! could not be created, and removals continue in the background. Shard 0 gives no new log the directory of one that is
+//! being removed (`cluster::installer`).
+
+use super::Lifecycle;
+use super::missing::tell_of_missing;
+use crate::mail::{Ask, Mail, Outbox, ReplicaNews};
+use crate::metadata::{STEP_ASIDE_DIRECTORY, versions};
+use crate::shard::data::WRITE_CHECK_US;
+use crate::shard_env::ShardEnv;
+use crate::types::{Desk, Now, ShardId};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+
+/// An install is stalled after so many checks without progress, and after fewer if it is known to hang. Unlike a
+/// duration, a count does not grow while the process is paused.
+const CHECKS: u32 = 25;
+const REPEATED_CHECKS: u32 = 5;
+
+#[derive(Default)]
+pub(crate) struct InstallWatch {
+    /// The steps that the installs of all shards have completed. They share the thread pools, so a shard that is only
+    /// waiting for its turn sees progress.
+    pub(super) steps: Arc<AtomicU64>,
+    watched: Option<Watched>,
+}
+
+struct Watched {
+    install: u64,
+    steps: u64,
+    idle_checks: u32,
+    due_us: u64,
+}
+
+impl InstallWatch {
+    #[inline]
+    pub(crate) fn poll_timeout(&self) -> Option<u64> {
+        self.watched.as_ref().map(|watched| watched.due_us)
+    }
+
+    pub(super) fn begin(&mut self, now: Now, install: u64) {
+        self.watched = Some(Watched {
+            install,
+            steps: self.steps.load(Relaxed),
+            idle_checks: 0,
+            due_us: now.monotonic_us + WRITE_CHECK_US,
+        });
+    }
+
+    pub(super) fn count_step(&self) {
+        self.steps.fetch_add(1, Relaxed);
+    }
+
+    pub(super) fn end(&mut self, install: u64) {
+        self.watched.take_if(|watched| watched.install == install);
+    }
+
+    /// Returns the install once it has made no progress at so many checks in a row.
+    fn check(&mut self, now: Now, checks_max: u32) -> Option<u64> {
+        let steps = self.steps.load(Relaxed);
+        let watched = self.watched.as_mut()?;
+        let is_idle = std::mem::replace(&mut watched.steps, steps) == steps;
+        watched.idle_checks = if is_idle { watched.idle_checks + 1 } else { 0 };
+        watched.due_us = now.monotonic_us + WRITE_CHECK_US;
+        let stalled = self.watched.take_if(|it| it.idle_checks >= checks_max);
+        stalled.map(|watched| watched.install)
+    }
+}
+
+impl Lifecycle {
+    /// Returns an install that has stalled, whose image the caller applies.
+    pub(crate) fn check_install(
+        &mut self,
+        env: &mut ShardEnv,
+        now: Now,
+        out: &mut Outbox,
+    ) -> Option<u64> {
+        let ticket = self.install_watch.watched.as_ref()?.install;
+        let is_first = self.installs.len() == 1;
+        let install = self.installs.get_mut(&ticket).expect("it is watched");
+        // A removal may also wait for a busy disk, so it is no reason to give a new log less time.
+        let is_expected =
+            self.missing.stalled().next().is_some() || !is_first && install.loading.is_empty();
+        let checks_max = if is_expected { REPEATED_CHECKS } else { CHECKS };
+        self.install_watch.check(now, checks_max)?;
+        if is_first {
+            tracing::warn!(
+                "a log directory is stalled: shard {} applies metadata without waiting for logs to be created or removed",
+                env.id
+            );
+        }
+        install.is_stalled = true;
+        report_stall(env, false, out);
+        let image = &install.change.image;
+        for (id, log_dir) in std::mem::take(&mut install.loading) {
+            self.missing.await_load(id, log_dir, true);
+            tell_of_missing(id, true, out);
+            let assigned = image.partition(id.topic, id.index);
+            if assigned.is_some_and(|(_, it)| it.replicas.len() > 1)
+                && image.metadata_version() >= versions::DIRECTORIES
+            {
+                // The controller refuses this if the partition cannot spare the replica.
+                let directory = STEP_ASIDE_DIRECTORY;
+                env.replica_news.push(ReplicaNews::Lies { id, directory });
+            }
+        }
+        Some(ticket)
+    }
+}
+
+pub(super) fn report_stall(env: &ShardEnv, has_ended: bool, out: &mut Outbox) {
+    let (from, ask) = (
+        Desk::Cluster.of(env.id),
+        Ask::ReportStalledInstall { has_ended },
+    );
+    out.mail.push_back((ShardId(0), Mail::Ask { from, ask }));
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use millstream_model::fixtures::at_us;
+
+    #[test]
+    fn install_is_stalled_only_while_no_shard_makes_progress() {
+        let mut watch = InstallWatch::default();
+        let other = InstallWatch {
+            steps: watch.steps.clone(),
+            watched: None,
+        };
+        watch.begin(at_us(0), 7);
+        for _ in 0..10 {
+            assert_eq!(watch.check(at_us(1), 2), None);
+            other.count_step();
+            assert_eq!(watch.check(at_us(1), 2), None);
+        }
+        assert_eq!(watch.check(at_us(1), 2), None);
+        assert_eq!(watch.check(at_us(1), 2), Some(7));
+        assert_eq!(watch.poll_timeout(), None);
+    }
+}
