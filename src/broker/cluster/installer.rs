@@ -5,7 +5,7 @@
 //! unable to write.
 //!
 //! A shard whose disk hangs acknowledges an image before it has removed the logs that the image takes away. Until it has,
-//! an image that would put a new log into one of their directories waits.
+//! a new replica that needs one of their directories is postponed: it is offline, and no shard creates it.
 
 use super::assignment::ShardAssigner;
 use crate::config::BrokerConfig;
@@ -41,6 +41,7 @@ pub(super) struct Installer {
     stalls: usize,
     /// The replicas that their images have taken away, by topic name.
     being_removed: SortedSet<(Arc<str>, PartitionIndex)>,
+    postponed: Arc<SortedSet<PartitionId>>,
 }
 
 struct InFlight {
@@ -66,6 +67,7 @@ impl Installer {
             shard_move: None,
             stalls: 0,
             being_removed: SortedSet::new(),
+            postponed: Arc::default(),
         }
     }
 
@@ -120,14 +122,19 @@ impl Installer {
         self.stalls -= 1;
         if self.stalls == 0 {
             self.being_removed.clear();
+            self.stale.extend(self.postponed.iter().map(|id| id.topic));
         }
     }
 
-    fn reuses_directory(&self, image: &Image) -> bool {
-        self.being_removed.iter().any(|(name, index)| {
-            let partition = image.topic(name).and_then(|it| it.partitions.get(index));
-            partition.is_some_and(|it| it.replicas.contains(&self.node))
-        }) && !Bug::StalledRemovalNotAwaited.is_planted()
+    fn postponed_in(&self, image: &Image) -> SortedSet<PartitionId> {
+        let ids = self.being_removed.iter().filter_map(|(name, index)| {
+            let (topic, index) = (image.topic(name)?.id, *index);
+            Some(PartitionId { topic, index })
+        });
+        ids.filter(|id| {
+            image.has_replica(*id, self.node) && !Bug::StalledRemovalNotAwaited.is_planted()
+        })
+        .collect()
     }
 
     pub(super) fn set_offline(&mut self, id: PartitionId, is_offline: bool) {
@@ -166,16 +173,16 @@ impl Installer {
         let (committed, offset) = cleared
             .zip(self.offset)
             .unwrap_or_else(|| (image.clone(), offset));
-        if self.reuses_directory(&committed) {
-            return;
-        }
+        self.postponed = Arc::new(self.postponed_in(&committed));
         self.offline
             .retain(|id| committed.has_replica(*id, self.node));
         let mut touched = std::mem::take(&mut self.stale);
         touched.extend(committed.topics_changed_since(&self.image));
         let mut shown = committed.clone();
-        if !self.offline.is_empty() {
-            shown = shown.without_leaders(self.node, &self.offline);
+        for offline in [&self.offline, &*self.postponed] {
+            if !offline.is_empty() {
+                shown = shown.without_leaders(self.node, offline);
+            }
         }
         let owners = self
             .assigner
@@ -185,6 +192,7 @@ impl Installer {
             image: Arc::new(shown),
             owners,
             offset,
+            postponed: self.postponed.clone(),
         });
         self.in_flight = Some(InFlight {
             committed,

@@ -44,6 +44,7 @@ pub(super) fn attach(change: &Change) -> Arc<mail::Change> {
     Arc::new(mail::Change {
         image: change.image.clone(),
         owners: of(&change.image),
+        postponed: Arc::default(),
         offset: change.offset,
         touched: change.touched.clone(),
     })

@@ -45,6 +45,7 @@ use crate::log::Isolation;
 use crate::metadata::{Image, LogPosition, Refusal};
 use crate::replica::{ChangeAnswer, IsrChange};
 use crate::share_state;
+use crate::sorted::SortedSet;
 use crate::txn;
 use crate::types::{
     Desk, Few, NodeId, Offset, PartitionId, PartitionIndex, ReturnTo, ShardId, Timestamp, TopicId,
@@ -322,6 +323,8 @@ pub(crate) struct Change {
     pub(crate) offset: Offset,
     /// The topics that differ from before.
     pub(crate) touched: Vec<TopicId>,
+    /// The replicas that cannot be created yet, because an older log is still being removed from their directory.
+    pub(crate) postponed: Arc<SortedSet<PartitionId>>,
 }
 
 impl Change {

@@ -44,6 +44,8 @@ pub(crate) struct ShardEnv {
     /// The shards of the replicas in `image`, and in `newest_image`.
     pub(crate) owners: Owners,
     pub(crate) newest_owners: Owners,
+    /// Its replicas that have no log yet: see [`Change::postponed`](crate::mail::Change::postponed).
+    pub(crate) postponed: Arc<SortedSet<PartitionId>>,
     pub(crate) placement: Placement,
     /// By log directory. The shards of a broker share them.
     pub(crate) ledgers: Vec<Arc<Ledger>>,
@@ -111,6 +113,7 @@ impl ShardEnv {
             image_offset,
             owners: Owners::default(),
             newest_owners: Owners::default(),
+            postponed: Arc::default(),
             ledgers: ledgers.collect(),
             placement,
             failed_dirs: SortedSet::new(),
@@ -137,9 +140,10 @@ impl ShardEnv {
         TopicOwners::new(&self.newest_owners, partition.topic, self.shards).get(partition.index)
     }
 
-    /// Whether this broker has a replica of the partition, by that image.
+    /// Whether this broker has a replica of the partition, by that image. What is reported of a postponed one is of the
+    /// log before it.
     pub(crate) fn holds(&self, id: PartitionId) -> bool {
-        self.newest_image.has_replica(id, self.config.node_id)
+        self.newest_image.has_replica(id, self.config.node_id) && !self.postponed.contains(&id)
     }
 
     /// Whether this shard closes its logs, or has.

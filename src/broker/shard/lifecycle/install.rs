@@ -7,7 +7,7 @@
 //! quarantined.
 
 use super::missing::MissingPartition;
-use super::stalled_installs::report_stall;
+use super::stalled_installs::{report_stall, step_aside};
 use super::strays::{AfterQuarantine, Inventory};
 use crate::config::TopicConfig;
 use crate::mail::{Answer, Change, Outbox, QuarantineEvent};
@@ -181,6 +181,7 @@ impl Shard {
     ) {
         self.partitions.env_mut().newest_image = change.image.clone();
         self.partitions.env_mut().newest_owners = change.owners.clone();
+        self.partitions.env_mut().postponed = change.postponed.clone();
         let has_other_settings = self.take_settings(&change.image);
         if self.partitions.env().image_offset.0 < 0 {
             self.plan_opening(now, &change.image);
@@ -301,6 +302,10 @@ impl Shard {
             }
             if !is_ours {
                 missing += self.remove_partition(install, id, out);
+                continue;
+            }
+            if self.partitions.env().postponed.contains(&id) {
+                step_aside(self.partitions.env_mut(), id, image);
                 continue;
             }
             if let Some(slot) = self.partitions.slot_of(id) {

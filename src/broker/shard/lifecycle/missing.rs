@@ -202,7 +202,12 @@ impl Shard {
                 cause: cause.to_owned(),
             }
         });
-        failed.chain(missing.stalled().filter_map(move |id| {
+        let postponed = env
+            .postponed
+            .iter()
+            .copied()
+            .filter(move |id| env.owner(*id) == env.id);
+        failed.chain(missing.stalled().chain(postponed).filter_map(move |id| {
             Some(OfflineReplica {
                 topic: env.newest_image.topic_by_id(id.topic)?.name.to_string(),
                 partition: id.index.0,

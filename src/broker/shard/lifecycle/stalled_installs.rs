@@ -8,10 +8,11 @@
 use super::Lifecycle;
 use super::missing::tell_of_missing;
 use crate::mail::{Ask, Mail, Outbox, ReplicaNews};
-use crate::metadata::{STEP_ASIDE_DIRECTORY, versions};
+use crate::metadata::{Image, LOST_DIRECTORY, STEP_ASIDE_DIRECTORY, versions};
+use crate::prelude::*;
 use crate::shard::data::WRITE_CHECK_US;
 use crate::shard_env::ShardEnv;
-use crate::types::{Desk, Now, ShardId};
+use crate::types::{Desk, Now, PartitionId, ShardId};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
@@ -98,16 +99,21 @@ impl Lifecycle {
         for (id, log_dir) in std::mem::take(&mut install.loading) {
             self.missing.await_load(id, log_dir, true);
             tell_of_missing(id, true, out);
-            let assigned = image.partition(id.topic, id.index);
-            if assigned.is_some_and(|(_, it)| it.replicas.len() > 1)
-                && image.metadata_version() >= versions::DIRECTORIES
-            {
-                // The controller refuses this if the partition cannot spare the replica.
-                let directory = STEP_ASIDE_DIRECTORY;
-                env.replica_news.push(ReplicaNews::Lies { id, directory });
-            }
+            step_aside(env, id, image);
         }
         Some(ticket)
+    }
+}
+
+/// Asks the controller to do without a replica that has no log yet. It refuses if the partition cannot spare it.
+pub(super) fn step_aside(env: &mut ShardEnv, id: PartitionId, image: &Image) {
+    if let Some((_, assigned)) = image.partition(id.topic, id.index)
+        && assigned.replicas.len() > 1
+        && assigned.directory_of(env.config.node_id) != Some(LOST_DIRECTORY)
+        && image.metadata_version() >= versions::DIRECTORIES
+    {
+        let directory = STEP_ASIDE_DIRECTORY;
+        env.replica_news.push(ReplicaNews::Lies { id, directory });
     }
 }
 
