@@ -229,6 +229,11 @@ fn a_cluster_keeps_its_promises() {
 }
 
 #[test]
+fn replica_is_read_up_to_its_log_end_during_a_short_staging_write() {
+    run_seed(1_000_000_682, Detail::Count).unwrap_or_else(|failure| panic!("{failure}"));
+}
+
+#[test]
 fn a_cluster_repeats_itself_with_its_seed() {
     for theme in [Theme::Duplicates, Theme::Commits] {
         let hash = || match run(&Plan::draw(theme.seed(0)), None, Detail::Text) {

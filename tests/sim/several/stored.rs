@@ -81,7 +81,10 @@ pub fn epochs(disk: &SimDisk, log: &LogReport) -> Epochs {
 
 /// Like [`read`], from the bytes of the log's segments.
 pub fn read_from(log: &LogReport, bytes: &[u8]) -> Vec<Stored> {
-    let mut stored = decode(&log.topic, bytes);
+    // A staging write that is still in flight may have left part of a batch after the log's end.
+    let unwritten = scan(bytes).find(|(_, header)| header.base_offset >= log.log_end);
+    let end = unwritten.map_or(bytes.len(), |(position, _)| position);
+    let mut stored = decode(&log.topic, &bytes[..end]);
     stored.retain(|record| (log.log_start.0..log.log_end.0).contains(&record.offset));
     stored
 }
