@@ -28,8 +28,8 @@ from nodes import Failed
 RING_WRITES = " || ".join(f"opcode == {opcode}" for opcode in (2, 5, 23, 61))
 # When a trace ends.
 WRITES_IN_FLIGHT_MAX = 32
-# The count that a tracepoint adds to, the tracepoint, and its filter.
 ATTACH_ATTEMPTS = 5
+# The count that a tracepoint adds to, the tracepoint, and its filter.
 EVENTS = (
     ("system_calls", "raw_syscalls:sys_enter", ""),
     ("ring_operations", "io_uring:io_uring_submit_req", ""),
