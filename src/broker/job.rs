@@ -8,6 +8,7 @@ use crate::io::{self, Disk, HandshakeStep, Operation, StagedFiles, Token};
 use std::any::{Any, type_name};
 use std::fmt::Debug;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 /// Where operations are put for the kernel.
 pub(crate) type Operations = Vec<(Token, Operation<BoxedJob>)>;
@@ -87,7 +88,28 @@ pub struct BoxedJob(
     Box<dyn AnyJob>,
     Option<LogDirIndex>,
     Option<Arc<StagedFiles>>,
+    Option<QueuePlace>,
 );
+
+/// What all shards know of one log directory's disk, by which each tells a stalled disk from a long queue.
+#[derive(Default, Debug)]
+pub(crate) struct DiskActivity {
+    /// The jobs of [`Pool::Disk`] that were submitted, and those that have left the queue, which they do in order.
+    pub(crate) submitted: AtomicU64,
+    pub(crate) begun: AtomicU64,
+    /// How often a shard has found that one of its writes had completed.
+    pub(crate) progress: AtomicU64,
+}
+
+/// A job is in the queue until this is dropped.
+#[derive(Debug)]
+struct QueuePlace(Arc<DiskActivity>);
+
+impl Drop for QueuePlace {
+    fn drop(&mut self) {
+        self.0.begun.fetch_add(1, Relaxed);
+    }
+}
 
 /// The position of a log directory in `log.dirs`.
 pub(crate) type LogDirIndex = u16;
@@ -122,7 +144,7 @@ pub(crate) fn operation(job: impl Job) -> Operation<BoxedJob> {
 
 impl BoxedJob {
     pub(crate) fn new(job: impl Job) -> BoxedJob {
-        BoxedJob(Box::new(job), None, None)
+        BoxedJob(Box::new(job), None, None, None)
     }
 
     /// Names the log directory that the job works in, which may have threads of its own.
@@ -133,6 +155,21 @@ impl BoxedJob {
     /// Has the job see the staged bytes of these segments.
     pub(crate) fn set_staged_files(&mut self, files: Option<Arc<StagedFiles>>) {
         self.2 = files;
+    }
+
+    /// Counts the job in the queue that it is about to join. Only with several log directories does each have its own.
+    pub(crate) fn count_in(&mut self, disks: &[Arc<DiskActivity>]) {
+        let log_dir = self.log_dir().or((disks.len() == 1).then_some(0));
+        if self.pool() == Pool::Disk
+            && let Some(disk) = log_dir.and_then(|at| disks.get(at))
+        {
+            disk.submitted.fetch_add(1, Relaxed);
+            self.3 = Some(QueuePlace(disk.clone()));
+        }
+    }
+
+    pub(crate) fn is<J: Job>(&self) -> bool {
+        (&*self.0 as &dyn Any).is::<J>()
     }
 
     /// The log directory whose disk the job may wait for.
@@ -152,7 +189,7 @@ impl BoxedJob {
     }
 
     pub(crate) fn downcast<J: Job>(self) -> Result<Box<J>, BoxedJob> {
-        if !(&*self.0 as &dyn Any).is::<J>() {
+        if !self.is::<J>() {
             return Err(self);
         }
         Ok((self.0 as Box<dyn Any>).downcast().expect("just checked"))
@@ -221,7 +258,7 @@ impl io::Task for BoxedJob {
     }
 
     fn tls_handshake(step: Box<HandshakeStep>) -> Option<BoxedJob> {
-        Some(BoxedJob(step, None, None))
+        Some(BoxedJob(step, None, None, None))
     }
 
     fn completed_tls_handshake(output: JobOutput) -> Option<Box<HandshakeStep>> {
@@ -229,6 +266,7 @@ impl io::Task for BoxedJob {
     }
 
     fn run(self, disk: &dyn Disk) -> JobOutput {
+        drop(self.3);
         match &self.2 {
             Some(files) => self.0.run_any(&files.overlay(disk)),
             None => self.0.run_any(disk),

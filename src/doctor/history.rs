@@ -107,6 +107,7 @@ pub fn fold(seconds: &[Second]) -> Second {
         bytes_received: sum(|it| it.bytes_received),
         bytes_sent: sum(|it| it.bytes_sent),
         busy_percent,
+        active_shards: seconds.iter().map(|it| it.active_shards).max().unwrap_or(0),
         silent_shards,
         steal_us: sum(|it| it.steal_us),
         stages: stages.into_values().collect(),

@@ -104,8 +104,10 @@ pub mod bug {
         ShardMoveUnfenced,
         /// The requests that a move between shards has held are released last to first.
         HeldRequestsReversed,
-        /// A partition leaves its shard with records that are durable only in that shard's journal.
+        /// A partition leaves its shard, and no shard syncs its records before their journal entries are overwritten.
         ShardMoveSkipsCheckpoint,
+        /// A fetch gets a streaming subscription's records although it has asked for earlier ones.
+        StreamedRecordsSkipped,
         /// A group commit is acknowledged without a sync of the journal.
         JournalNotSynced,
         /// The journal is overwritten without a sync of the segments that have entries in it.

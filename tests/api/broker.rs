@@ -325,6 +325,11 @@ impl Drop for Broker {
     }
 }
 
+/// Which of two shards has the only partition of a replicated topic.
+pub fn lone_replica_shard(topic: &Topic) -> u8 {
+    topic.id.0[12] >> 7
+}
+
 /// The command that serves a data directory on a free port.
 pub fn command(data: &Path, overrides: &[&str]) -> Command {
     let mut command = Command::new(BINARY);
@@ -333,6 +338,10 @@ pub fn command(data: &Path, overrides: &[&str]) -> Command {
     command.arg(format!("log.dirs={}", data.display()));
     command.args(["--override", "listeners=PLAINTEXT://127.0.0.1:0"]);
     command.args(["--override", "millstream.metrics.listener=127.0.0.1:0"]);
+    // A test that asks for several shards wants its partitions and connections spread over them.
+    if (overrides.iter()).any(|it| it.starts_with("num.shards=") && *it != "num.shards=1") {
+        command.args(["--override", "millstream.shard.active.min=1024"]);
+    }
     for it in overrides {
         command.args(["--override", it]);
     }

@@ -1,6 +1,6 @@
 //! What people do to replicated topics while brokers lag or are away, on three real brokers.
 
-use crate::broker::{Topic, shard_of};
+use crate::broker::{Topic, lone_replica_shard};
 use crate::client::{Client, PRODUCE, produce_request};
 use crate::delete_records::{self, delete, earliest};
 use crate::members::{
@@ -106,7 +106,7 @@ fn fetches_of_followers_pass_produces_that_wait_for_them() {
     // Whichever shards the followers are connected to, one partition is on the other one.
     let mut made = (0..).map(|number| three.topic_on(&format!("busy-{number}"), &[1, 2, 3]));
     let topics = [0, 1].map(|shard| {
-        made.find(|it| shard_of(it, 0, 2) == shard)
+        made.find(|it| lone_replica_shard(it) == shard)
             .expect("endless")
     });
     for follower in [2, 3] {

@@ -1,7 +1,7 @@
-//! Hot partitions move between the shards of a running broker, under pipelined producers and a fetch session. No client
+//! Partitions move between the shards of a running broker, under pipelined producers and a fetch session. No client
 //! gets an error, and every record is read once and in order.
 
-use crate::broker::{Broker, Directory, Topic, shard_of};
+use crate::broker::{Broker, Directory, Topic, lone_replica_shard};
 use crate::client::{
     FETCH, PRODUCE, fetch_request, fetch_topic, fetched, produce_request, produce_topic,
 };
@@ -143,17 +143,43 @@ fn consume(broker: &Broker, partitions: &[Partition<'_>], producers: &[Producer<
     }
 }
 
-fn moves(broker: &Broker) -> u64 {
+/// The sum of a metric's samples.
+fn total(broker: &Broker, name: &str) -> u64 {
     let page = ask(
         broker.metrics_port(),
         b"GET /metrics HTTP/1.1\r\nHost: x\r\n\r\n",
     );
     let samples = page
         .lines()
-        .filter(|line| line.starts_with("millstream_shard_moves_total{"));
+        .filter(|line| line.split(['{', ' ']).next() == Some(name));
     samples
         .filter_map(|line| line.rsplit_once(' ')?.1.parse::<u64>().ok())
         .sum()
+}
+
+fn moves(broker: &Broker) -> u64 {
+    total(broker, "millstream_shard_moves_total")
+}
+
+/// Runs the producers and a consumer until the condition holds.
+fn load_until(
+    broker: &Broker,
+    partitions: &[Partition<'_>],
+    producers: &[Producer<'_>],
+    condition: impl Fn() -> bool,
+) {
+    let stop = &AtomicBool::new(false);
+    thread::scope(|scope| {
+        let consumer = scope.spawn(|| consume(broker, partitions, producers));
+        for (number, producer) in producers.iter().enumerate() {
+            scope.spawn(move || producer.run(number, broker, stop));
+        }
+        let deadline = Instant::now() + PATIENCE;
+        while !condition() && Instant::now() < deadline && !consumer.is_finished() {
+            thread::sleep(Duration::from_millis(250));
+        }
+        stop.store(true, Relaxed);
+    });
 }
 
 /// Loads two partitions of one shard until one of them has moved, and a little longer.
@@ -180,18 +206,7 @@ fn assert_separated(broker: &Broker, hot: &[Partition<'_>; 2]) {
             partitions: &hot[1..],
         },
     ];
-    let stop = &AtomicBool::new(false);
-    thread::scope(|scope| {
-        let consumer = scope.spawn(|| consume(broker, hot, &producers));
-        for (number, producer) in producers.iter().enumerate() {
-            scope.spawn(move || producer.run(number, broker, stop));
-        }
-        let deadline = Instant::now() + PATIENCE;
-        while moves(broker) == 0 && Instant::now() < deadline && !consumer.is_finished() {
-            thread::sleep(Duration::from_millis(250));
-        }
-        stop.store(true, Relaxed);
-    });
+    load_until(broker, hot, &producers, || moves(broker) > 0);
     assert_eq!(moves(broker), 1, "{}", broker.said());
     let is_logged = |(topic, index): &Partition<'_>| {
         broker
@@ -231,7 +246,7 @@ fn a_leader_moves_while_producers_wait_for_its_followers() {
     let pairs =
         [(0, 1), (0, 2), (1, 2)].map(|(first, second)| [(&topics[first], 0), (&topics[second], 0)]);
     let shares_shard =
-        |pair: &&[Partition<'_>; 2]| shard_of(pair[0].0, 0, 2) == shard_of(pair[1].0, 0, 2);
+        |pair: &&[Partition<'_>; 2]| lone_replica_shard(pair[0].0) == lone_replica_shard(pair[1].0);
     let hot = pairs
         .iter()
         .find(shares_shard)
@@ -246,4 +261,45 @@ fn a_leader_moves_while_producers_wait_for_its_followers() {
             |is_equal| *is_equal,
         );
     }
+}
+
+#[test]
+fn a_load_activates_the_second_shard_and_a_pause_gathers_the_partitions_again() {
+    let directory = Directory::new();
+    let settings = [
+        "num.shards=2",
+        "millstream.shard.active.min=1",
+        "millstream.shard.gather.ms=1000",
+        "millstream.journal.bytes=1048576",
+    ];
+    let broker = Broker::start(&directory, &settings);
+    let topics = [
+        broker.topic("buffered", 8),
+        broker.topic_with("durable", 8, &[("flush.messages", "1")]),
+    ];
+    let partitions = topics
+        .iter()
+        .flat_map(|topic| (0..8).map(move |index| (topic, index)));
+    let partitions = Vec::from_iter(partitions);
+    let producers = [(-1, 16), (-1, 16), (1, 8), (1, 8)].map(|(acks, count)| Producer {
+        acks,
+        is_idempotent: acks == -1,
+        partitions: &partitions[..count],
+    });
+    let active = || total(&broker, "millstream_active_shards");
+    assert_eq!((active(), moves(&broker)), (1, 0));
+    load_until(&broker, &partitions, &producers, || {
+        moves(&broker) >= 8 && total(&broker, "millstream_connections_migrated_total") >= 2
+    });
+    assert!(
+        broker.said().contains("active shards changes from 1 to 2"),
+        "{}",
+        broker.said()
+    );
+    until(
+        || (active(), moves(&broker)),
+        |(active, moves)| *active == 1 && *moves >= 16,
+    );
+    assert!(total(&broker, "millstream_active_shards_changes_total") >= 2);
+    broker.stop();
 }

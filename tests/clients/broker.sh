@@ -90,7 +90,8 @@ broker_start() {
         "$MILLSTREAM" serve "$dir/server.properties" --override millstream.metrics.listener= >>"$dir/broker.log" 2>&1 &
     else
         local overrides=()
-        for pair in "listeners=PLAINTEXT://127.0.0.1:$port" "log.dirs=$dir/data" "node.id=1" "millstream.metrics.listener=" "$@" ${SHARDS:+num.shards=$SHARDS}; do
+        for pair in "listeners=PLAINTEXT://127.0.0.1:$port" "log.dirs=$dir/data" "node.id=1" "millstream.metrics.listener=" "$@" \
+            ${SHARDS:+num.shards=$SHARDS millstream.shard.active.min=$SHARDS}; do
             overrides+=(--override "$pair")
         done
         "$MILLSTREAM" serve "${overrides[@]}" >>"$dir/broker.log" 2>&1 &

@@ -25,7 +25,13 @@ impl Node for Round {
     fn run(&mut self, host: &mut SimHost<'_, Round>, completions: &mut Completions<Round>) {
         let arrived = self.worker().partitions_arrived();
         let staged = self.worker().staged_appends();
+        let counts = self.work_counts();
         Round::run(self, host, self.poll_timeout(), completions);
+        if let Some(meter) = host.meter() {
+            let us = meter.end_round(self.worker().shard(), counts, self.work_counts());
+            self.add_work(us);
+            host.occupy(us);
+        }
         shard_moves::count(self.worker().partitions_arrived() - arrived);
         staging::count(self.worker().staged_appends() - staged);
     }
@@ -85,17 +91,24 @@ impl Host for SimHost<'_, Round> {
 
 /// Boots the broker of a plan.
 pub fn boot(plan: &Plan) -> Boot<Round> {
-    let shards = plan.shards.to_string();
-    let mut settings = vec![
+    let mut settings = staging::settings(plan.seed);
+    settings.push(shard_moves::setting(plan.seed));
+    let drawn = plan.settings.iter();
+    settings.extend(drawn.map(|(name, value)| (name.as_str(), value.as_str())));
+    boot_with(plan.shards, &settings)
+}
+
+/// Boots a broker with these settings.
+pub fn boot_with(shards: u16, more: &[(&str, &str)]) -> Boot<Round> {
+    let shards = shards.to_string();
+    let settings = [
         ("num.shards", shards.as_str()),
         ("log.dirs", "/data"),
         ("auto.create.topics.enable", "false"),
         ("listeners", "PLAINTEXT://127.0.0.1:9092"),
     ];
-    settings.extend(staging::settings(plan.seed));
-    let drawn = plan.settings.iter();
-    settings.extend(drawn.map(|(name, value)| (name.as_str(), value.as_str())));
-    let config = BrokerConfig::of(&settings).unwrap_or_else(|error| panic!("{error}"));
+    let config =
+        BrokerConfig::of(&[&settings, more].concat()).unwrap_or_else(|error| panic!("{error}"));
     let config = Arc::new(config);
     Box::new(move |disk: &Arc<SimDisk>, sockets, seed, now| {
         // Where log.dirs points has to exist, as for Kafka's own.

@@ -41,7 +41,7 @@
 //! at the cut and arrives when it has healed. A broker may do nothing at all for longer than its session lasts.
 //!
 //! **Not modelled.** Sectors written to the wrong place. A round takes no
-//! time: nothing else happens during it, so two shards never race for the memory that they share.
+//! time, except in `scaling`: nothing else happens during it, so two shards never race for the memory that they share.
 
 #![cfg(feature = "mutations")]
 
@@ -75,6 +75,7 @@ mod records;
 mod released;
 mod roles;
 mod runs;
+mod scaling;
 mod scenario;
 mod several;
 mod shard_moves;

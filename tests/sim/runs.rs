@@ -214,6 +214,7 @@ fn known_seed(bug: Bug) -> u64 {
         Bug::Released(Mutation::StaleIndex | Mutation::LossUnderstated) => 18,
         Bug::Released(Mutation::NewestCompactedAway) => 44,
         Bug::Released(Mutation::CommittedBeforeWritten) => 80,
+        Bug::Released(Mutation::SessionWakeUpLost) => 1540,
         Bug::TrimmedToStaleLength => 24,
         _ => 0,
     }
@@ -236,8 +237,8 @@ fn each_planted_bug_is_caught() {
         );
         // Other runs have no race between shards, or hide it behind the next append.
         let can_show = |plan: Plan| plan.sparse && plan.shards > 1;
-        let mut seeds = (0..).filter(|seed| !is_race || can_show(Plan::draw(*seed)));
-        let index = (mutation.map_or(0, known_seed) + index) % MUTATION_SEEDS;
+        let first = mutation.map_or(0, known_seed);
+        let mut seeds = (first..).filter(|seed| !is_race || can_show(Plan::draw(*seed)));
         let seed = seeds.nth(index as usize).expect("seeds do not end");
         run(seed, mutation, detail)
     });

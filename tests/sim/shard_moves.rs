@@ -1,4 +1,4 @@
-//! Partitions move between shards at random times, in the runs of `runs.rs`, `journal.rs` and `several`, whose rules hold
+//! Partitions move between shards and the number of active shards changes at random times, in the runs of `runs.rs`, `journal.rs` and `several`, whose rules hold
 //! unchanged. A single broker may give its clients an error only while its disk fails. Every broker asserts that no
 //! request reaches a shard that its partition has left.
 //!
@@ -26,10 +26,23 @@ thread_local! {
     static MOVES: Cell<u64> = const { Cell::new(0) };
 }
 
+fn is_enabled() -> bool {
+    IS_ENABLED.get() || number("SIM_SHARD_MOVES").is_some()
+}
+
+/// A round takes no time, so no load ever activates a shard. Runs without moves keep all of them active, and so do a
+/// quarter of the others.
+pub fn setting(seed: u64) -> (&'static str, &'static str) {
+    let is_fixed = !is_enabled() || Random::new(seed).fork("active shards").one_in(4);
+    (
+        "millstream.shard.active.min",
+        if is_fixed { "1024" } else { "1" },
+    )
+}
+
 /// A run begins on this thread.
 pub fn reset(seed: u64) {
-    let is_enabled = IS_ENABLED.get() || number("SIM_SHARD_MOVES").is_some();
-    SCHEDULE.set(is_enabled.then(|| (Random::new(seed).fork("shard moves"), 0)));
+    SCHEDULE.set(is_enabled().then(|| (Random::new(seed).fork("shard moves"), 0)));
     MOVES.set(0);
 }
 
@@ -38,7 +51,10 @@ pub fn next_command(now_us: u64) -> Option<Command> {
     SCHEDULE.with_borrow_mut(|schedule| {
         let (random, due_us) = schedule.as_mut().filter(|(_, due_us)| *due_us <= now_us)?;
         *due_us = now_us + random.magnitude(PAUSE_US.0, PAUSE_US.1);
-        Some(Command::move_partition(random.next()))
+        Some(match random.one_in(3) {
+            true => Command::activate_shards(*random.pick(&[1, 1, 2, 4, 16])),
+            false => Command::move_partition(random.next()),
+        })
     })
 }
 
@@ -127,6 +143,7 @@ fn planted_bugs_of_moves_are_caught() {
     let bugs = [
         (Bug::ShardMoveUnfenced, 200),
         (Bug::HeldRequestsReversed, 200),
+        (Bug::StreamedRecordsSkipped, 200),
     ];
     catch_all(&bugs, |seed, bug, detail| {
         run_plan(&plan(seed), bug, detail)

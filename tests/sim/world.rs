@@ -5,6 +5,7 @@
 //! order of scheduling. So a seed decides everything: what differs between two runs of a seed is a
 //! bug of the broker (a clock, an address, a randomly seeded map) or of this file.
 
+mod meter;
 mod operations;
 mod shards;
 mod show;
@@ -15,6 +16,7 @@ use crate::pipes::Pipes;
 use crate::random::Random;
 use crate::trace::{Trace, digest};
 use crate::weather::{Concurrency, Weather};
+pub use meter::{Meter, Work};
 use millstream::io::Socket;
 use millstream::metrics::LogReport;
 use millstream::server::Worker;
@@ -240,6 +242,8 @@ pub struct World<N: Node> {
     weather: Weather,
     /// How shards and tasks overlap.
     pub concurrency: Concurrency,
+    /// With one, rounds take time.
+    pub meter: Option<Meter>,
     trace: Rc<RefCell<Trace>>,
     /// The machines.
     pub machines: Vec<Machine<N>>,
@@ -280,6 +284,7 @@ impl<N: Node> World<N> {
             network: Network::new(weather.network.clone(), random.fork("network")),
             weather,
             concurrency: Concurrency::draw(seed),
+            meter: None,
             in_flight: BTreeMap::new(),
             begun: BTreeMap::new(),
             polled: Vec::new(),

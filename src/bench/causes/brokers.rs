@@ -42,6 +42,8 @@ pub(crate) struct BrokerHistory {
 pub(crate) struct BrokerSecond {
     pub(crate) time: Range<f64>,
     pub(crate) busy_percent: Vec<u8>,
+    /// 0 if the broker does not say.
+    pub(crate) active_shards: u16,
     /// An upper bound on the time that produce requests spent in the broker, added up.
     pub(crate) produce_us: f64,
     pub(crate) produce_p99_us: u64,
@@ -260,6 +262,7 @@ fn summarize(second: &Second, time: Range<f64>) -> BrokerSecond {
     BrokerSecond {
         time,
         busy_percent: second.busy_percent.clone(),
+        active_shards: second.active_shards,
         produce_us: produce.count as f64 * (0.5 * p50_us + 0.49 * p99_us + 0.01 * max_us),
         produce_p99_us: produce.p99_us,
         commit_us: if commit.p50_us >= produce.p50_us / 2 {

@@ -254,6 +254,7 @@ mod tests {
             seconds: vec![BrokerSecond {
                 time: 0.0..1.0,
                 busy_percent: vec![5, busy_percent],
+                active_shards: 2,
                 produce_us,
                 produce_p99_us: 1000,
                 commit_us: produce_us - 3e5,
@@ -293,6 +294,7 @@ mod tests {
         let mut seconds = [0.0, 1.0].map(|start| BrokerSecond {
             time: start..start + 1.0,
             busy_percent: vec![5, 5],
+            active_shards: 2,
             produce_us: 0.0,
             produce_p99_us: 0,
             commit_us: 0.0,

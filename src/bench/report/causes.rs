@@ -70,6 +70,16 @@ struct BrokerStalls {
     longest_stall: Option<Span>,
     seconds_without_history: f64,
     clock_error_us: u64,
+    /// The first number of active shards, and each change.
+    #[serde(default)]
+    active_shards: Vec<ActiveShards>,
+}
+
+#[derive(Serialize, Deserialize)]
+struct ActiveShards {
+    /// The second of the measurement by whose end it was reached.
+    by_second: u64,
+    count: u16,
 }
 
 impl Causes {
@@ -109,6 +119,8 @@ impl Causes {
                     worst_seconds(&timeline, metric, measurement, history, is_blind);
             }
         }
+        let brokers = causes.brokers.iter().zip(&history.brokers);
+        (causes.notes).extend(brokers.filter_map(|(it, broker)| it.inactive_shards(broker)));
         causes.notes.extend(other_clients(&history.spans, window));
         causes.stalls = select(history, window.end);
         causes
@@ -145,11 +157,20 @@ impl BrokerStalls {
             *sum = sum.saturating_add(*us);
         }
         let (mut covered, mut omitted_us) = (0.0, 0_u64);
+        let mut active_shards: Vec<ActiveShards> = Vec::new();
         for second in &broker.seconds {
             // A length is rounded down to milliseconds.
             let overlap =
                 (second.time.end + 1e-3).min(window.end) - second.time.start.max(window.start);
             covered += overlap.max(0.0);
+            if overlap > 0.0
+                && active_shards.last().map_or(0, |it| it.count) != second.active_shards
+            {
+                active_shards.push(ActiveShards {
+                    by_second: (second.time.end - window.start).ceil() as u64,
+                    count: second.active_shards,
+                });
+            }
             if overlap > 0.0 && second.omitted_max_us > LONG_STALL_US {
                 omitted_us = omitted_us.saturating_add(second.omitted_us);
             }
@@ -162,7 +183,20 @@ impl BrokerStalls {
             longest_stall: longest.map(|span| since_start(span, history)),
             seconds_without_history: (window.end - window.start - covered).max(0.0),
             clock_error_us: broker.clock_error_us,
+            active_shards,
         }
+    }
+
+    /// The number of active shards and its changes, unless that was all of them throughout.
+    fn inactive_shards(&self, broker: &BrokerHistory) -> Option<String> {
+        let (first, changes) = self.active_shards.split_first()?;
+        let shards = broker.seconds.first()?.busy_percent.len();
+        let changes = changes
+            .iter()
+            .map(|it| format!(", {} by second {}", it.count, it.by_second));
+        let (node, count, changes) = (self.node, first.count, String::from_iter(changes));
+        (usize::from(count) < shards || !changes.is_empty())
+            .then(|| format!("Broker {node} had {count} of its {shards} shards active{changes}."))
     }
 
     fn gap(&self, broker: &BrokerHistory) -> Option<String> {

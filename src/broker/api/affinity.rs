@@ -77,6 +77,16 @@ pub(super) fn by_owner<T>(
     context: &Context<'_>,
     parts: impl IntoIterator<Item = (PartitionId, T)>,
 ) -> Few<(ShardId, Few<T>)> {
+    group_by_owner(context, parts, |part| part)
+}
+
+/// [`by_owner`] for large parts, which `build` makes in order and in their places.
+#[inline(always)]
+pub(super) fn group_by_owner<S, T>(
+    context: &Context<'_>,
+    parts: impl IntoIterator<Item = (PartitionId, S)>,
+    mut build: impl FnMut(S) -> T,
+) -> Few<(ShardId, Few<T>)> {
     let mut parts = parts.into_iter();
     let (least, most) = parts.size_hint();
     let count = most.unwrap_or(least);
@@ -84,17 +94,17 @@ pub(super) fn by_owner<T>(
         return Few::new();
     };
     if context.shards == 1 {
-        let mut group = Few::from_buf([part]);
+        let mut group = Few::from_buf([build(part)]);
         if let Some((_, second)) = parts.next() {
             group.reserve_exact(count.saturating_sub(1));
-            group.push(second);
-            group.extend(parts.map(|(_, part)| part));
+            group.push(build(second));
+            group.extend(parts.map(|(_, part)| build(part)));
         }
         return Few::from_buf([(ShardId(0), group)]);
     }
     let mut topic = first.topic;
     let mut owners = TopicOwners::new(context.owners, topic, context.shards);
-    let mut groups = Few::from_buf([(owners.get(first.index), Few::from_buf([part]))]);
+    let mut groups = Few::from_buf([(owners.get(first.index), Few::from_buf([build(part)]))]);
     let shards = usize::from(context.shards);
     // By shard, the index of its group. A request of one part does without.
     let mut places: SmallVec<[Option<u16>; 64]> = SmallVec::new();
@@ -115,10 +125,10 @@ pub(super) fn by_owner<T>(
             if group.len() == 1 {
                 group.reserve_exact(count.div_ceil(shards));
             }
-            group.push(part);
+            group.push(build(part));
         } else {
             *place = Some(groups.len() as u16);
-            groups.push((owner, Few::from_buf([part])));
+            groups.push((owner, Few::from_buf([build(part)])));
         }
     }
     groups

@@ -1,25 +1,40 @@
-//! Assigns each replica to a shard when it arrives on this broker. It keeps that shard unless its load moves it
-//! (`server/worker/shard_moves`).
+//! Gives each replica a *home* shard when it arrives on this broker, and keeps the table of the shards that own them. A
+//! replica belongs on the active shard onto which its home folds; `server/worker/shard_moves` takes it there.
 //!
-//! Every partition has a *home* shard that follows from the metadata alone: a topic's partitions with the same
-//! preferred leader go round-robin. Brokers with equal shard counts agree on it, so one shard's replica fetches concern
-//! one shard of the leader, to which the connection then migrates. A replicated partition leaves its home only to keep
-//! the balance. An unreplicated one has nothing to agree on and takes the least loaded shard.
+//! The home of a replicated partition follows from the metadata alone. A topic's partitions with the same preferred
+//! leader are evenly spaced on a circle, and each shard has an arc of it. So whatever two brokers' numbers of shards, a
+//! follower's shard overlaps only few of the leader's, and with equal numbers just one. A replicated partition gets
+//! another home only to keep the balance. An unreplicated one has nothing to agree on and takes the least loaded shard.
 
-use crate::mail::{Owners, ShardMove, data_shards, owner_of};
-use crate::metadata::{Image, Topic};
+use crate::config::BrokerConfig;
+use crate::mail::{ActiveShards, MoveReason, Owners, ShardMove, data_shards, owner_of};
+use crate::metadata::{Image, SHARE_STATE_TOPIC_NAME, Topic};
 use crate::prelude::*;
+use crate::shard::shard_moves::is_pinned_topic;
 use crate::sorted::SortedMap;
 use crate::types::{NodeId, PartitionId, ShardId, TopicId};
 use millstream_formats::internal::ColdSort;
 
-/// Maintains the table of owners.
+/// Even an idle broker has an active shard for so many replicas, because timers visit all replicas of a shard.
+const REPLICAS_PER_SHARD_MAX: usize = 2048;
+
+/// Maintains the tables of homes and owners.
 pub(crate) struct ShardAssigner {
     node: NodeId,
     first_shard: u16,
+    homes: Owners,
     owners: Owners,
-    /// Replicas by data shard.
+    /// Replicas by their home among the data shards.
     loads: Vec<u32>,
+    /// The data shards in the order of their arcs. Those that fold onto one shard are neighbours.
+    arcs: Vec<usize>,
+    allows_moves: bool,
+    /// The fewest active shards by the configuration, and by that and the last image.
+    configured: ActiveShards,
+    least: ActiveShards,
+    active: ActiveShards,
+    /// Replicas may have come to belong on other shards since [`ShardAssigner::take_changed`].
+    has_changed: bool,
 }
 
 /// A replica without a shard.
@@ -45,55 +60,159 @@ impl TopicLoad {
 }
 
 impl ShardAssigner {
-    pub(crate) fn new(node: NodeId, shards: u16) -> ShardAssigner {
-        let shards = data_shards(shards);
+    pub(crate) fn new(config: &BrokerConfig) -> ShardAssigner {
+        let shards = data_shards(config.shards);
+        let active = ActiveShards::new(config.shards, config.active_shards_min());
+        let mut arcs = Vec::from_iter(0..shards.len());
+        arcs.cold_sort_by_key(|shard| shard.reverse_bits());
         ShardAssigner {
-            node,
+            node: config.node_id,
             first_shard: shards.start,
+            homes: Owners::default(),
             owners: Owners::default(),
             loads: vec![0; shards.len()],
+            arcs,
+            allows_moves: config.balances_shards(),
+            configured: active,
+            least: active,
+            active,
+            has_changed: false,
         }
     }
 
-    /// The table for `image`, which differs from the last one, `before`, in the `touched` topics.
+    /// The table of owners for `image`, which differs from the last one, `before`, in the `touched` topics.
     pub(crate) fn update(
         &mut self,
         before: &Image,
         image: &Image,
-        touched: impl IntoIterator<Item = TopicId>,
+        touched: impl IntoIterator<Item = TopicId> + Clone,
     ) -> Owners {
-        if self.loads.len() > 1 {
-            for id in touched {
-                if let Some(topic) = before.topic_by_id(id) {
-                    self.subtract(topic);
-                }
-                match image.topic_by_id(id) {
-                    Some(topic) => self.add(topic),
-                    None => self.owners.remove(id),
+        if self.loads.len() == 1 {
+            return self.owners.clone();
+        }
+        let mut misplaced = 0;
+        for id in touched.clone() {
+            if let Some(topic) = before.topic_by_id(id) {
+                misplaced -= self.misplaced_of(topic).count() as isize;
+                self.subtract(topic);
+            }
+            match image.topic_by_id(id) {
+                Some(topic) => self.add(topic),
+                None => {
+                    self.homes.remove(id);
+                    self.owners.remove(id);
                 }
             }
         }
+        let needed = match image.topic(SHARE_STATE_TOPIC_NAME) {
+            // A partition cannot move while a share group reads it, and this topic exists before any does.
+            Some(_) => usize::MAX,
+            None => (self.loads.iter().sum::<u32>() as usize).div_ceil(REPLICAS_PER_SHARD_MAX),
+        };
+        self.least = self.configured.at_least(needed);
+        self.activate(self.active);
+        for topic in touched.into_iter().filter_map(|id| image.topic_by_id(id)) {
+            self.place(topic);
+            misplaced += self.misplaced_of(topic).count() as isize;
+        }
+        self.has_changed |= misplaced > 0;
         self.owners.clone()
     }
 
-    pub(crate) fn owner(&self, id: PartitionId) -> Option<ShardId> {
-        *self.owners.of_topic(id.topic).get(id.index.0 as usize)?
+    pub(crate) fn active(&self) -> ActiveShards {
+        self.active
     }
 
-    /// A replica has moved to another shard.
-    pub(crate) fn reassign(&mut self, moved: ShardMove) {
-        self.loads[usize::from(moved.source.0 - self.first_shard)] -= 1;
-        self.loads[usize::from(moved.target.0 - self.first_shard)] += 1;
-        self.owners.set(moved.partition, moved.target);
+    /// Whether fewer shards could be active.
+    pub(crate) fn may_gather(&self) -> bool {
+        self.active != self.least
+    }
+
+    /// Activates these shards, or as many more as the broker needs whatever its load.
+    pub(crate) fn activate(&mut self, active: ActiveShards) {
+        let active = active.at_least(self.least.count().into());
+        self.has_changed |= std::mem::replace(&mut self.active, active) != active;
+    }
+
+    pub(crate) fn take_changed(&mut self) -> bool {
+        std::mem::take(&mut self.has_changed)
+    }
+
+    /// The replicas that are not where they belong, by their owner and the shard where they do.
+    pub(crate) fn misplaced(
+        &self,
+        image: &Image,
+    ) -> SortedMap<(ShardId, ShardId), Vec<PartitionId>> {
+        let mut misplaced: SortedMap<_, Vec<_>> = SortedMap::new();
+        for topic in image.topics() {
+            for (id, route) in self.misplaced_of(topic) {
+                misplaced.entry(route).or_default().push(id);
+            }
+        }
+        misplaced
+    }
+
+    /// Whether the partition's part in a move, which may have been planned for an earlier image, still makes sense.
+    pub(crate) fn allows(&self, planned: &ShardMove, id: PartitionId) -> bool {
+        let destination = self.homes.get(id).map(|home| self.active.fold(home));
+        self.owners.get(id) == Some(planned.source)
+            && (planned.reason == MoveReason::Hot || destination == Some(planned.target))
+    }
+
+    /// These replicas have moved.
+    pub(crate) fn reassign(&mut self, moved: &ShardMove) {
+        self.owners.set(&moved.partitions, moved.target);
+        if moved.reason == MoveReason::Hot {
+            for home in moved.partitions.iter().filter_map(|id| self.homes.get(*id)) {
+                self.loads[usize::from(home.0 - self.first_shard)] -= 1;
+                self.loads[usize::from(moved.target.0 - self.first_shard)] += 1;
+            }
+            self.homes.set(&moved.partitions, moved.target);
+            self.has_changed |= !self.active.contains(moved.target);
+        }
+    }
+
+    fn destination(&self, topic: &Topic, home: ShardId) -> ShardId {
+        match is_pinned_topic(&topic.name) {
+            true => home,
+            false => self.active.fold(home),
+        }
+    }
+
+    fn misplaced_of(
+        &self,
+        topic: &Topic,
+    ) -> impl Iterator<Item = (PartitionId, (ShardId, ShardId))> {
+        let (homes, owners) = (
+            self.homes.of_topic(topic.id),
+            self.owners.of_topic(topic.id),
+        );
+        let partitions = topic.partitions.iter().zip(homes.iter().zip(owners));
+        partitions.filter_map(|((index, partition), (home, owner))| {
+            let route = ((*owner)?, self.destination(topic, (*home)?));
+            (route.0 != route.1 && partition.replicas.contains(&self.node))
+                .then(|| (PartitionId::new(topic.id, index.0), route))
+        })
+    }
+
+    /// Gives the topic's new replicas their owners.
+    fn place(&mut self, topic: &Topic) {
+        let (homes, owners) = (
+            self.homes.of_topic(topic.id),
+            self.owners.of_topic(topic.id),
+        );
+        if homes.iter().flatten().count() > owners.iter().flatten().count() {
+            let owners = homes.iter().enumerate().map(|(index, home)| {
+                let owner = owners.get(index).copied().flatten();
+                owner.or(home.map(|home| self.destination(topic, home)))
+            });
+            self.owners.insert(topic.id, owners.collect());
+        }
     }
 
     fn subtract(&mut self, topic: &Topic) {
-        for (partition, owner) in topic
-            .partitions
-            .values()
-            .zip(self.owners.of_topic(topic.id))
-        {
-            if let Some(shard) = owner
+        for (partition, home) in topic.partitions.values().zip(self.homes.of_topic(topic.id)) {
+            if let Some(shard) = home
                 && partition.replicas.contains(&self.node)
             {
                 self.loads[usize::from(shard.0 - self.first_shard)] -= 1;
@@ -101,9 +220,13 @@ impl ShardAssigner {
         }
     }
 
-    /// Counts the topic's replicas, and assigns the new ones.
+    /// Counts the topic's replicas, and gives the new ones their homes.
     fn add(&mut self, topic: &Topic) {
-        let owners = self.owners.of_topic(topic.id);
+        let known = self.homes.of_topic(topic.id);
+        // More partitions are spaced more closely, and a broker that starts later knows only that spacing.
+        let starts_over = (1..topic.partitions.len()).contains(&known.len())
+            && self.allows_moves
+            && !is_pinned_topic(&topic.name);
         let mut spread = vec![TopicLoad::default(); self.loads.len()];
         let mut homes = None;
         let mut arrivals = Vec::new();
@@ -112,17 +235,25 @@ impl ShardAssigner {
                 continue;
             }
             let is_preferred_leader = partition.replicas[0] == self.node;
-            if let Some(Some(shard)) = owners.get(index) {
+            let is_replicated = partition.replicas.len() > 1;
+            if let Some(Some(shard)) = known.get(index).filter(|_| !(starts_over && is_replicated))
+            {
                 let shard = usize::from(shard.0 - self.first_shard);
                 self.loads[shard] += 1;
                 spread[shard].add(is_preferred_leader);
             } else {
-                let home = homes.get_or_insert_with(|| home_shards(topic, spread.len()))[index];
+                let home = match is_replicated {
+                    true => homes.get_or_insert_with(|| shared_homes(topic, &self.arcs))[index],
+                    false => {
+                        let id = PartitionId::new(topic.id, index as i32);
+                        owner_of(id, spread.len() as u16).0.into()
+                    }
+                };
                 arrivals.push(Arrival {
                     index,
                     home,
                     is_preferred_leader,
-                    is_replicated: partition.replicas.len() > 1,
+                    is_replicated,
                 });
             }
         }
@@ -133,8 +264,8 @@ impl ShardAssigner {
 
     fn assign(&mut self, topic: &Topic, mut arrivals: Vec<Arrival>, mut spread: Vec<TopicLoad>) {
         let shards = self.loads.len();
-        let mut owners = self.owners.of_topic(topic.id).to_vec();
-        owners.resize(owners.len().max(topic.partitions.len()), None);
+        let mut homes = self.homes.of_topic(topic.id).to_vec();
+        homes.resize(homes.len().max(topic.partitions.len()), None);
         arrivals.cold_sort_by_key(|arrival| !arrival.is_preferred_leader);
         let new_leaders = arrivals.partition_point(|arrival| arrival.is_preferred_leader) as u32;
         let leaders = new_leaders + spread.iter().map(|load| load.leaders).sum::<u32>();
@@ -173,28 +304,35 @@ impl ShardAssigner {
                 };
                 self.loads[shard] += 1;
                 spread[shard].add(arrival.is_preferred_leader);
-                owners[arrival.index] = Some(ShardId(self.first_shard + shard as u16));
+                homes[arrival.index] = Some(ShardId(self.first_shard + shard as u16));
                 false
             });
         }
-        self.owners.insert(topic.id, owners);
+        self.homes.insert(topic.id, homes);
     }
 }
 
-/// By partition index. Adding partitions does not change the homes of the others.
-fn home_shards(topic: &Topic, shards: usize) -> Vec<usize> {
-    /// 2^16 divided by the golden ratio: its multiples spread any number of starting points evenly.
-    const GOLDEN_STEP: usize = 40_503;
-    let first = PartitionId::new(topic.id, 0);
-    let start = usize::from(owner_of(first, shards as u16).0);
-    let mut next_by_leader = SortedMap::new();
-    let homes = topic.partitions.values().map(|partition| {
-        let offset = ((next_by_leader.len() * GOLDEN_STEP) & 0xffff) * shards / 0x1_0000;
-        let next: &mut usize = next_by_leader
-            .entry(partition.replicas.first().copied())
-            .or_insert_with(|| start + offset);
-        *next += 1;
-        (*next - 1) % shards
+/// The homes that all brokers derive for a topic, by partition index. A turn of the circle is 2^32.
+fn shared_homes(topic: &Topic, arcs: &[usize]) -> Vec<usize> {
+    /// 2^32 divided by the golden ratio: its multiples spread any number of leaders evenly.
+    const GOLDEN_STEP: u32 = 2_654_435_769;
+    let [.., a, b, c, d] = topic.id.0;
+    let start = u32::from_be_bytes([a, b, c, d]);
+    let leaders = || topic.partitions.values().map(|it| it.replicas.first());
+    // The position of each leader's next partition, times their number; and that number.
+    let mut by_leader: SortedMap<Option<NodeId>, (u64, u64)> = SortedMap::new();
+    for leader in leaders() {
+        let phase = (by_leader.len() as u32).wrapping_mul(GOLDEN_STEP);
+        by_leader
+            .entry(leader.copied())
+            .or_insert((phase.into(), 0))
+            .1 += 1;
+    }
+    let homes = leaders().map(|leader| {
+        let (next, count) = by_leader.get_mut(&leader.copied()).expect("it was counted");
+        let position = start.wrapping_add((*next / *count) as u32);
+        *next += 1 << 32;
+        arcs[((u64::from(position) * arcs.len() as u64) >> 32) as usize]
     });
     homes.collect()
 }
@@ -213,8 +351,19 @@ mod tests {
 
     impl Broker {
         fn new(node: i32, shards: u16) -> Broker {
+            Broker::with_active(node, shards, shards)
+        }
+
+        fn with_active(node: i32, shards: u16, active: u16) -> Broker {
+            let (shards, active) = (shards.to_string(), active.to_string());
+            let settings = [
+                ("num.shards", &*shards),
+                ("millstream.shard.active.min", &*active),
+            ];
+            let mut assigner = ShardAssigner::new(&BrokerConfig::of(&settings).unwrap());
+            assigner.node = NodeId(node);
             Broker {
-                assigner: ShardAssigner::new(NodeId(node), shards),
+                assigner,
                 image: Image::new(),
             }
         }
@@ -272,6 +421,59 @@ mod tests {
             assert_eq!(owners, [owners[0]; 3]);
             assert_ne!(owners[0], ShardId(0));
         }
+    }
+
+    #[test]
+    fn brokers_with_different_shard_counts_need_few_links() {
+        for (leader, follower) in [(16, 24), (6, 10), (96, 8), (24, 24)] {
+            let tables = [(0, leader), (1, follower)]
+                .map(|(node, shards)| Broker::new(node, shards).set(7, 2000, |_| vec![0, 1]));
+            let mut links = Vec::from_iter(tables[0].iter().zip(&tables[1]));
+            links.sort_unstable();
+            links.dedup();
+            let shards = data_shards(leader).len() + data_shards(follower).len();
+            assert!(
+                links.len() < shards,
+                "{leader} and {follower}: {}",
+                links.len()
+            );
+        }
+    }
+
+    #[test]
+    fn replicas_are_balanced_over_any_number_of_active_shards() {
+        let mut broker = Broker::with_active(0, 8, 1);
+        assert_eq!(broker.set(1, 8, |_| vec![0, 1]), [Some(ShardId(0)); 8]);
+        broker.set(2, 8, |_| vec![0]);
+        for (count, targets) in [(2, 1), (4, 3), (8, 7)] {
+            broker.assigner.activate(ActiveShards::new(8, count));
+            assert!(broker.assigner.take_changed());
+            let misplaced = broker.assigner.misplaced(&broker.image);
+            let sizes = Vec::from_iter(misplaced.values().map(Vec::len));
+            assert_eq!(sizes, vec![16 / usize::from(count); targets]);
+        }
+    }
+
+    #[test]
+    fn a_topic_that_grows_gets_the_homes_that_a_restarted_broker_gives_it() {
+        let mut broker = Broker::new(0, 4);
+        let before = broker.set(1, 12, striped);
+        let mut owners = broker.set(1, 32, striped);
+        assert_eq!(owners[..12], before, "only a move changes an owner");
+        for ((_, target), ids) in broker.assigner.misplaced(&broker.image).iter() {
+            ids.iter()
+                .for_each(|id| owners[id.index.0 as usize] = Some(*target));
+        }
+        assert_eq!(owners, Broker::new(0, 4).set(1, 32, striped));
+    }
+
+    #[test]
+    fn many_replicas_activate_shards_before_they_are_placed() {
+        let mut broker = Broker::with_active(0, 8, 1);
+        broker.set(1, 2 * REPLICAS_PER_SHARD_MAX as i32 + 1, |_| vec![0]);
+        broker.assigner.activate(ActiveShards::new(8, 1));
+        assert_eq!(broker.assigner.active().count(), 4);
+        assert!(broker.assigner.misplaced(&broker.image).is_empty());
     }
 
     #[test]

@@ -13,7 +13,7 @@ mod tier;
 use super::Question;
 use super::fetch_errors::FetchErrors;
 use super::peers::{PeerContext, PeerId, Peers};
-use crate::config::BrokerConfig;
+use crate::config::{Address, BrokerConfig};
 use crate::io::Pieces;
 use crate::log::Cut;
 use crate::mail::{Ask, Mail, ReplicaNews, Way};
@@ -48,6 +48,11 @@ const LATEST: i64 = -1;
 /// The longest wait of a fetch while a log start is being checkpointed, in ms: DeleteRecords waits for the next fetch.
 const LOG_START_WAIT_MS: i32 = 50;
 
+/// A partition that joins a fetch session waits for the request in flight. So while partitions move between shards, on
+/// either broker, fetches wait only this long, in ms, until so many microseconds after the last move.
+const MOVING_WAIT_MS: i32 = 5;
+const MOVING_US: u64 = 1_000_000;
+
 /// The leaders that a shard follows.
 pub(super) struct Followers {
     node: NodeId,
@@ -75,9 +80,25 @@ struct Led {
     errors: FetchErrors,
     /// Partitions whose log start the last request understated, because it was not durable yet.
     unconfirmed_starts: Vec<PartitionId>,
+    /// Until then more partitions are expected, so it is kept without any.
+    moving_until_us: u64,
+    /// When the last fetch stops waiting for records.
+    wait_ends_us: u64,
 }
 
 impl Led {
+    fn new(peer: PeerId, config: FetcherConfig) -> Led {
+        Led {
+            peer,
+            fetcher: Fetcher::new(config),
+            push: PushLinks::default(),
+            errors: FetchErrors::default(),
+            unconfirmed_starts: Vec::new(),
+            moving_until_us: 0,
+            wait_ends_us: 0,
+        }
+    }
+
     /// The next request, if one is due. It reports only log starts that survive a crash.
     fn next_request(&mut self, now: Now, shard: &Shard) -> Option<FetchPlan> {
         for id in self.unconfirmed_starts.drain(..) {
@@ -85,6 +106,10 @@ impl Led {
         }
         let mut plan = self.fetcher.next_request(now)?;
         self.push.limit_wait(now, &mut plan);
+        if now.monotonic_us < self.moving_until_us {
+            plan.wait_ms_max = plan.wait_ms_max.min(MOVING_WAIT_MS);
+        }
+        self.wait_ends_us = now.monotonic_us + plan.wait_ms_max.max(0) as u64 * 1000;
         // No durable log start offset is below 0.
         for partition in plan
             .partitions
@@ -150,6 +175,9 @@ impl Followers {
     /// When [`Followers::drive`] has something to do without news, microseconds.
     pub(super) fn poll_timeout(&self, peers: &Peers) -> Option<u64> {
         let due = self.leaders.values().filter_map(|led| {
+            if led.fetcher.is_empty() {
+                return Some(led.moving_until_us);
+            }
             let due_us = led.fetcher.poll_timeout()?;
             (peers.is_connected(led.peer) && !peers.is_asked(led.peer)).then_some(due_us)
         });
@@ -181,13 +209,8 @@ impl Followers {
                     return;
                 };
                 self.followed.insert(id, leader);
-                let led = self.leaders.entry(leader).or_insert_with(|| Led {
-                    peer: peers.add(address.clone(), context),
-                    fetcher: Fetcher::new(self.config),
-                    push: PushLinks::default(),
-                    errors: FetchErrors::default(),
-                    unconfirmed_starts: Vec::new(),
-                });
+                let new = || Led::new(peers.add(address.clone(), context), self.config);
+                let led = self.leaders.entry(leader).or_insert_with(new);
                 if *peers.address(led.peer) != address {
                     led.push.close_all(shard, peers, context);
                 }
@@ -267,6 +290,22 @@ impl Followers {
         }
     }
 
+    /// Connects to a leader, and shortens its fetches. Returns whether a partition that arrived now would be fetched at once.
+    pub(super) fn expect(
+        &mut self,
+        leader: NodeId,
+        address: &Address,
+        peers: &mut Peers,
+        context: &mut PeerContext<'_>,
+    ) -> bool {
+        let now_us = context.now.monotonic_us;
+        let new = || Led::new(peers.add(address.clone(), context), self.config);
+        let led = self.leaders.entry(leader).or_insert_with(new);
+        led.moving_until_us = now_us + MOVING_US;
+        let is_waiting = led.wait_ends_us > now_us + MOVING_WAIT_MS as u64 * 1000;
+        peers.is_connected(led.peer) && !(is_waiting && peers.is_asked(led.peer))
+    }
+
     pub(super) fn is_following(&self) -> bool {
         !self.followed.is_empty()
     }
@@ -291,7 +330,9 @@ impl Followers {
         let used_up_until_us = self.used_up.until_us(now, bound);
         // A new replica fetches as soon as it has its role, before all shards have applied that image.
         self.pacer.follow(shard.newest_image(), self.node, now);
-        while let Some((&leader, _)) = self.leaders.iter().find(|(_, led)| led.fetcher.is_empty()) {
+        let is_unused =
+            |led: &Led| led.fetcher.is_empty() && led.moving_until_us <= now.monotonic_us;
+        while let Some((&leader, _)) = self.leaders.iter().find(|(_, led)| is_unused(led)) {
             let mut led = self.leaders.remove(&leader).expect("just seen");
             led.push.close_all(shard, peers, context);
             peers.remove(led.peer, context);

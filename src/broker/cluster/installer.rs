@@ -12,17 +12,17 @@ use crate::config::BrokerConfig;
 use crate::mail::{Ask, Change, Mail, Outbox, ShardMove, ShardMoveMail};
 use crate::metadata::Image;
 use crate::mutation::bug::Bug;
-use crate::sorted::SortedSet;
+use crate::sorted::{SortedMap, SortedSet};
 use crate::types::{Desk, NodeId, Offset, PartitionId, PartitionIndex, ReturnTo, ShardId, TopicId};
 use std::sync::Arc;
 
 /// Where shards acknowledge an image.
 const REPLY_TO: ReturnTo = Desk::Cluster.of(ShardId(0));
 
-pub(super) struct Installer {
+pub(crate) struct Installer {
     node: NodeId,
     shards: u16,
-    assigner: ShardAssigner,
+    pub(crate) assigner: ShardAssigner,
     /// The image that all shards have, as it was committed.
     image: Image,
     /// The offset of its last record; `None` before the first image.
@@ -34,9 +34,10 @@ pub(super) struct Installer {
     /// The last offset that shards have applied together with the offline replicas that resulted from it.
     settled: Offset,
     is_stopped: bool,
-    /// A partition is moving between shards, and whether its source was told to give that up. No image is installed
-    /// meanwhile.
-    shard_move: Option<(ShardMove, bool)>,
+    /// The sources of the moves between shards. No image is installed until all have ended.
+    moving: SortedSet<ShardId>,
+    /// An image waits for them, so no further one begins.
+    awaits_moves: bool,
     /// The installs, on any shard, that have stalled and not ended.
     stalls: usize,
     /// The replicas that their images have taken away, by topic name.
@@ -56,7 +57,7 @@ impl Installer {
         Installer {
             node: config.node_id,
             shards: config.shards,
-            assigner: ShardAssigner::new(config.node_id, config.shards),
+            assigner: ShardAssigner::new(config),
             image,
             offset: (offset.0 >= 0).then_some(offset),
             in_flight: None,
@@ -64,7 +65,8 @@ impl Installer {
             stale: SortedSet::new(),
             settled: offset,
             is_stopped: false,
-            shard_move: None,
+            moving: SortedSet::new(),
+            awaits_moves: false,
             stalls: 0,
             being_removed: SortedSet::new(),
             postponed: Arc::default(),
@@ -88,26 +90,34 @@ impl Installer {
     /// Installs no further image. Returns whether none is in flight, and no partition between two shards.
     pub(super) fn stop(&mut self) -> bool {
         self.is_stopped = true;
-        self.in_flight.is_none() && self.shard_move.is_none()
+        self.in_flight.is_none() && self.moving.is_empty()
     }
 
-    /// Holds images back until [`Installer::end_shard_move`]. Returns false if the move cannot begin now.
-    pub(super) fn begin_shard_move(&mut self, planned: ShardMove) -> bool {
-        let may_begin = !self.is_stopped
-            && self.in_flight.is_none()
-            && self.shard_move.is_none()
-            && self.image.has_replica(planned.partition, self.node)
-            && self.assigner.owner(planned.partition) == Some(planned.source);
-        if may_begin {
-            self.shard_move = Some((planned, false));
-        }
-        may_begin
+    /// See [`ShardAssigner::misplaced`].
+    pub(crate) fn misplaced(&self) -> SortedMap<(ShardId, ShardId), Vec<PartitionId>> {
+        self.assigner.misplaced(&self.image)
     }
 
-    pub(super) fn end_shard_move(&mut self, has_moved: bool) {
-        if let Some((planned, _)) = self.shard_move.take().filter(|_| has_moved) {
-            self.assigner.reassign(planned);
-        }
+    /// Whether the shards have the image that the tables of the assigner are for, and no other is waiting.
+    pub(crate) fn allows_moves(&self) -> bool {
+        !self.is_stopped && !self.awaits_moves && self.in_flight.is_none()
+    }
+
+    /// Holds images back until [`Installer::end_shard_move`]. Returns the part of the move that can begin now.
+    pub(crate) fn begin_shard_move(&mut self, planned: &ShardMove) -> Option<ShardMove> {
+        let mut partitions = planned.partitions.to_vec();
+        partitions.retain(|id| {
+            self.image.has_replica(*id, self.node) && self.assigner.allows(planned, *id)
+        });
+        (self.allows_moves() && !partitions.is_empty() && self.moving.insert(planned.source))
+            .then(|| planned.only(&partitions))
+    }
+
+    /// `moved` has the partitions that have arrived.
+    pub(super) fn end_shard_move(&mut self, moved: &ShardMove) {
+        self.moving.remove(&moved.source);
+        self.awaits_moves &= !self.moving.is_empty();
+        self.assigner.reassign(moved);
     }
 
     /// A shard is about to acknowledge the image in flight, although it has not finished with its logs.
@@ -162,9 +172,11 @@ impl Installer {
             }
             return;
         }
-        if let Some((planned, is_cancelled)) = &mut self.shard_move {
-            if !std::mem::replace(is_cancelled, true) {
-                out.send_shard_move(planned.source, ShardMoveMail::Cancel);
+        if !self.moving.is_empty() {
+            if !std::mem::replace(&mut self.awaits_moves, true) {
+                for source in self.moving.iter() {
+                    out.send_shard_move(*source, ShardMoveMail::Hurry);
+                }
             }
             return;
         }
@@ -184,11 +196,12 @@ impl Installer {
                 shown = shown.without_leaders(self.node, offline);
             }
         }
+        let touched = Vec::from_iter(touched);
         let owners = self
             .assigner
             .update(&self.image, &committed, touched.iter().copied());
         let change = Arc::new(Change {
-            touched: touched.into_iter().collect(),
+            touched,
             image: Arc::new(shown),
             owners,
             offset,

@@ -380,24 +380,33 @@ impl Cluster {
         }
     }
 
-    /// Holds images back while a partition moves between shards (shard 0). Returns false if it cannot move now.
-    pub(crate) fn begin_shard_move(&mut self, planned: ShardMove) -> bool {
-        self.controllers
-            .as_mut()
-            .is_some_and(|controllers| controllers.installer.begin_shard_move(planned))
+    /// It also has the table of owners, and admits moves between shards (shard 0).
+    pub(crate) fn installer(&mut self) -> Option<&mut Installer> {
+        Some(&mut self.controllers.as_mut()?.installer)
     }
 
-    /// All shards know the partition's owner (shard 0).
+    /// All shards know the owner of the partitions that have moved (shard 0).
     pub(crate) fn end_shard_move(
         &mut self,
-        has_moved: bool,
+        moved: &ShardMove,
         shard: &mut Shard,
         context: &mut peers::PeerContext<'_>,
     ) {
-        if let Some(controllers) = &mut self.controllers {
-            controllers.installer.end_shard_move(has_moved);
+        if let Some(installer) = self.installer() {
+            installer.end_shard_move(moved);
         }
         self.go_on(shard, context);
+    }
+
+    /// Followers of these leaders are about to move to this shard. Returns whether they could fetch at once.
+    pub(crate) fn expect_followers(
+        &mut self,
+        leaders: &[(NodeId, Address)],
+        context: &mut peers::PeerContext<'_>,
+    ) -> bool {
+        leaders.iter().fold(true, |is_ready, (leader, address)| {
+            is_ready & (self.followers).expect(*leader, address, &mut self.peers, context)
+        })
     }
 
     /// The logs are to be closed, so no further image may open any. Says whether the last one is in force.

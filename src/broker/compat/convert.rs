@@ -16,6 +16,9 @@ use crate::types::{LeaderEpoch, Offset, PartitionId};
 use std::cell::Cell;
 use std::panic::AssertUnwindSafe;
 
+/// Stands for the engine's `Mail::Journal` in a released message.
+struct JournalNotice;
+
 conversions! {
     shared [
         Unwatch { from }, Moved { ticket }, Connection { socket, peer, listener },
@@ -30,6 +33,7 @@ conversions! {
             EngineMail::Watch { from, isolation, seen, bytes }
         }
         Mail::Migrate(private) => match private.downcast() {
+            Err(private) if private.is::<JournalNotice>() => EngineMail::Journal,
             Ok(mail) => EngineMail::Tiers(mail),
             Err(private) => private.downcast().map_or_else(EngineMail::Migrate, EngineMail::ShardMove),
         },
@@ -50,6 +54,7 @@ conversions! {
         EngineMail::Migrate(private) => Mail::Migrate(private),
         EngineMail::ShardMove(private) => Mail::Migrate(private),
         EngineMail::Tiers(private) => Mail::Migrate(private),
+        EngineMail::Journal => Mail::Migrate(Box::new(JournalNotice)),
         EngineMail::Watch { from, isolation, seen, bytes } =>
             Mail::Watch { from, isolation, seen: seen.into_iter().map(pack).collect(), bytes },
     }

@@ -165,7 +165,7 @@ impl FileIdentity {
         self.0.upgrade().map(File)
     }
 
-    pub(super) fn is_of(&self, file: &File) -> bool {
+    pub(crate) fn is_of(&self, file: &File) -> bool {
         std::ptr::eq(self.0.as_ptr(), Arc::as_ptr(&file.0))
     }
 }

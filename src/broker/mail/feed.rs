@@ -9,7 +9,7 @@
 //! registers and looks for changes. The lock is held for a few instructions. A wake-up may be spurious.
 
 use super::{ReadResult, Replicas};
-use crate::io::AppendedBytes;
+use crate::io::{AppendedBytes, FileIdentity};
 use crate::limits::SESSION_COPIED_BYTES_MAX;
 use crate::log::Isolation;
 use crate::mutation::{Mutation, planted};
@@ -57,8 +57,24 @@ pub(crate) enum PartitionChange {
     Offsets(LogOffsets),
     /// It has new records, which the owner has located for the request in that wait.
     Records(ReadResult, WaitId),
+    /// It has new records, which continue those of a streaming subscription's last change or read.
+    Tail(TailRecords),
     /// It has to be read again.
     Stale,
+}
+
+/// The records from one readable end of a log to the next, or as many of them as a fetch may take.
+#[derive(Debug)]
+pub(crate) struct TailRecords {
+    pub(crate) from: Offset,
+    pub(crate) to: Offset,
+    pub(crate) offsets: LogOffsets,
+    /// A session that is not fetched keeps no file open.
+    pub(crate) file: FileIdentity,
+    pub(crate) position: u64,
+    pub(crate) length: u64,
+    pub(crate) first_batch: u32,
+    pub(crate) is_sealed: bool,
 }
 
 /// A change in the feed.

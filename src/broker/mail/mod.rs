@@ -4,6 +4,7 @@
 //! owner; each [`Ask`] gets exactly one [`Answer`], under the ticket that it named. Produces need credit
 //! from their target (`server::post`); no other mail ever waits, so two shards cannot block each other.
 
+mod active_shards;
 mod balancer;
 mod control;
 mod feed;
@@ -20,9 +21,10 @@ mod shard_moves;
 mod shares;
 mod tiers;
 
+pub(crate) use active_shards::{ActiveShards, data_shards};
 pub(crate) use balancer::{BalancerAsk, ShardLoad};
 pub use control::*;
-pub(crate) use feed::{FetchParams, LogOffsets, PartitionChange, SessionFeed};
+pub(crate) use feed::{FetchParams, LogOffsets, PartitionChange, SessionFeed, TailRecords};
 pub use inspect::*;
 pub(crate) use leader_calls::*;
 pub use metadata_log::*;
@@ -92,6 +94,8 @@ pub(crate) enum Mail {
     Migrate(Box<dyn Any + Send + Sync>),
     /// A step of a partition's move between shards.
     ShardMove(Box<ShardMoveMail>),
+    /// A shared journal has something for the receiver: an ended commit, room for the next, or a checkpoint.
+    Journal,
     /// A connection has ended, sent to shard 0.
     LeftListener { listener: usize, address: IpAddr },
     /// The checkpoints know it, or cannot be written.

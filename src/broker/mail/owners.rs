@@ -3,7 +3,6 @@
 
 use crate::metadata::SharedMap;
 use crate::types::{PartitionId, PartitionIndex, ShardId, TopicId};
-use std::ops::Range;
 use std::sync::Arc;
 
 /// By topic and partition index; `None` for partitions that this process has never had a replica of.
@@ -20,24 +19,24 @@ impl Owners {
         Arc::make_mut(&mut self.0).insert(topic, owners.into());
     }
 
-    /// Gives a replica another owner.
-    pub(crate) fn set(&mut self, id: PartitionId, owner: ShardId) {
-        let mut owners = self.of_topic(id.topic).to_vec();
-        owners[id.index.0 as usize] = Some(owner);
-        self.insert(id.topic, owners);
+    pub(crate) fn get(&self, id: PartitionId) -> Option<ShardId> {
+        *self.of_topic(id.topic).get(id.index.0 as usize)?
+    }
+
+    /// Gives replicas another owner.
+    pub(crate) fn set(&mut self, ids: &[PartitionId], owner: ShardId) {
+        for ids in ids.chunk_by(|a, b| a.topic == b.topic) {
+            let mut owners = self.of_topic(ids[0].topic).to_vec();
+            for id in ids {
+                owners[id.index.0 as usize] = Some(owner);
+            }
+            self.insert(ids[0].topic, owners);
+        }
     }
 
     pub(crate) fn remove(&mut self, topic: TopicId) {
         Arc::make_mut(&mut self.0).remove(&topic);
     }
-}
-
-/// With this many shards, shard 0 runs only the control plane.
-const DEDICATED_CONTROL_SHARDS_MIN: u16 = 16;
-
-/// The shards that own partitions and serve clients.
-pub(crate) fn data_shards(shards: u16) -> Range<u16> {
-    u16::from(shards >= DEDICATED_CONTROL_SHARDS_MIN)..shards
 }
 
 /// The owners of one topic's partitions, for requests that name several.

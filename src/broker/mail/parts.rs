@@ -244,6 +244,8 @@ pub struct SessionRead {
     pub(crate) parts: Few<ReplicaPart>,
     /// The request has just arrived, so a follower's offsets count as its progress.
     pub(crate) is_first: bool,
+    /// The subscriptions publish all new records, whether a request waits or not, so the next one need not ask.
+    pub(crate) is_streaming: bool,
 }
 
 /// What a long poll has read of a partition.

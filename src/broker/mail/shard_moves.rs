@@ -1,15 +1,44 @@
-//! The messages by which a partition moves between shards. `server/worker/shard_moves` has the protocol.
+//! The messages by which partitions move between shards. `server/worker/shard_moves` has the protocol.
 
-use super::{Answer, Ask, InspectAsk, Inspected, Mail, Outbox, ProduceAsk, SessionRead};
-use crate::types::{PartitionId, ShardId};
+use super::{
+    ActiveShards, Answer, Ask, InspectAsk, Inspected, Mail, Outbox, ProduceAsk, SessionRead,
+};
+use crate::config::Address;
+use crate::types::{NodeId, PartitionId, ShardId};
 use std::any::Any;
 use std::ops::Deref;
+use std::sync::Arc;
 
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+/// Partitions that move together. A shard is the source of one move at a time.
+#[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct ShardMove {
-    pub(crate) partition: PartitionId,
+    /// In ascending order.
+    pub(crate) partitions: Arc<[PartitionId]>,
     pub(crate) source: ShardId,
     pub(crate) target: ShardId,
+    pub(crate) reason: MoveReason,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum MoveReason {
+    /// A hot partition gets a new home.
+    Hot,
+    /// The target is the active shard that does the work of their homes.
+    Placement,
+}
+
+impl ShardMove {
+    pub(crate) fn contains(&self, id: PartitionId) -> bool {
+        self.partitions.binary_search(&id).is_ok()
+    }
+
+    /// The same move of some of its partitions.
+    pub(crate) fn only(&self, partitions: &[PartitionId]) -> ShardMove {
+        ShardMove {
+            partitions: partitions.into(),
+            ..*self
+        }
+    }
 }
 
 /// A shard's load since its last sample, in thousandths of a core.
@@ -24,7 +53,7 @@ pub(crate) struct ShardSample {
     pub(crate) candidates: Vec<(PartitionId, f64)>,
 }
 
-/// The requests for a moving partition that shards hold back.
+/// The requests for moving partitions that shards hold back.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum HoldScope {
     Produces,
@@ -44,34 +73,42 @@ pub(crate) type DetachedPartition = Box<dyn Any + Send + Sync>;
 
 #[derive(Debug)]
 pub(crate) enum ShardMoveMail {
-    /// To shard 0: the sender is busy.
+    /// To shard 0: the sender is busy, so a hot partition may have to move.
     Busy,
+    /// To shard 0: the sender has been overloaded for a while, so more shards may be needed.
+    Overloaded,
     /// From shard 0. The response is `Sampled`.
     Sample,
     Sampled(ShardSample),
-    /// To shard 0: make this move, whatever the load.
+    /// From shard 0 to all shards.
+    Activate(ActiveShards),
+    /// To shard 0: make this move, or activate that many shards, whatever the load.
     #[cfg(feature = "mutations")]
-    Force(ShardMove),
-    /// From shard 0 to the source.
-    Begin(ShardMove),
-    /// From shard 0 to the source: give the move up, unless the partition has left.
-    Cancel,
-    /// To shard 0: the source has given up before any hold.
-    Refused,
+    ForceMove(PartitionId, ShardId, ShardId),
+    #[cfg(feature = "mutations")]
+    ForceActive(u16),
+    /// From shard 0 to the source, with how long each hold may wait for the slowest partition, in microseconds.
+    Begin(ShardMove, u64),
+    /// From shard 0 to the source: an image is waiting, so wait for no partition.
+    Hurry,
+    /// To shard 0: that source has given up before any hold.
+    Refused(ShardId),
+    /// From a source to its target: followers of these leaders will arrive. The response is `Expected`.
+    Expect(Fence, Arc<[(NodeId, Address)]>),
+    /// Whether the target could fetch from all of them at once.
+    Expected(Fence, bool),
     /// From the source to all shards.
     Hold(ShardMove, HoldScope, Fence),
     /// To the source, directly or by way of the target.
     Fence(Fence),
-    /// From the source to shard 0.
-    Detached(ShardMove, DetachedPartition),
+    /// From the source to shard 0, with the partitions that have left.
+    Detached(ShardMove, Vec<DetachedPartition>),
     /// From shard 0 to the target.
-    Attach(ShardMove, DetachedPartition),
-    /// From the partition's owner, old or new, to all shards: the hold is over.
-    Release {
-        owner: ShardId,
-    },
-    /// To shard 0.
-    Released,
+    Attach(ShardMove, Vec<DetachedPartition>),
+    /// To all shards: the source's hold is over, and these partitions have moved. The source sends it if none has.
+    Release(ShardMove),
+    /// To shard 0, naming the source.
+    Released(ShardId),
 }
 
 impl From<ShardMoveMail> for Mail {
@@ -92,7 +129,7 @@ impl Outbox {
     }
 }
 
-/// How much of an ask concerns one partition.
+/// How much of an ask concerns some partitions.
 pub(crate) enum Share {
     Nothing,
     Everything,
@@ -113,8 +150,8 @@ impl Ask {
         )
     }
 
-    /// Takes a partition's parts out of an ask that names others too. [`Answer::merge`] joins the two answers.
-    pub(crate) fn split_off(&mut self, id: PartitionId) -> Share {
+    /// Takes the parts of some partitions out of an ask that names others too. [`Answer::merge`] joins the two answers.
+    pub(crate) fn split_off(&mut self, is_meant: &dyn Fn(PartitionId) -> bool) -> Share {
         let produce = |ask: &ProduceAsk| {
             let (version, acks, timeout_ms) = (ask.version, ask.acks, ask.timeout_ms);
             move |parts| ProduceAsk {
@@ -129,7 +166,7 @@ impl Ask {
                 let with = produce(ask);
                 split(
                     &mut ask.parts,
-                    |it| it.partition == id,
+                    |it| is_meant(it.partition),
                     |parts| Ask::Produce(with(parts)),
                 )
             }
@@ -137,20 +174,22 @@ impl Ask {
                 let with = produce(ask);
                 split(
                     &mut ask.parts,
-                    |it| it.partition == id,
+                    |it| is_meant(it.partition),
                     |parts| {
                         Ask::TransactionalProduce(transactional_id.clone(), Box::new(with(parts)))
                     },
                 )
             }
-            Ask::WriteMarkers(parts) => split(parts, |it| it.partition == id, Ask::WriteMarkers),
+            Ask::WriteMarkers(parts) => {
+                split(parts, |it| is_meant(it.partition), Ask::WriteMarkers)
+            }
             Ask::Read {
                 parts,
                 isolation,
                 replicas,
             } => split(
                 parts,
-                |it| it.partition == id,
+                |it| is_meant(it.partition),
                 |parts| Ask::Read {
                     parts,
                     isolation: *isolation,
@@ -159,7 +198,7 @@ impl Ask {
             ),
             Ask::ReadCompared { parts, terms } => split(
                 parts,
-                |it| it.part.partition == id,
+                |it| is_meant(it.part.partition),
                 |parts| Ask::ReadCompared {
                     parts,
                     terms: terms.clone(),
@@ -167,7 +206,7 @@ impl Ask {
             ),
             Ask::Replicate { follower, parts } => split(
                 parts,
-                |it| it.part.partition == id,
+                |it| is_meant(it.part.partition),
                 |parts| Ask::Replicate {
                     follower: *follower,
                     parts,
@@ -177,20 +216,22 @@ impl Ask {
                 feed,
                 parts,
                 is_first,
+                is_streaming,
             }) => split(
                 parts,
-                |it| it.part.partition == id,
+                |it| is_meant(it.part.partition),
                 |parts| {
                     Ask::ReadSession(SessionRead {
                         feed: feed.clone(),
                         parts,
                         is_first: *is_first,
+                        is_streaming: *is_streaming,
                     })
                 },
             ),
             Ask::Offsets { parts, isolation } => split(
                 parts,
-                |it| it.partition == id,
+                |it| is_meant(it.partition),
                 |parts| Ask::Offsets {
                     parts,
                     isolation: *isolation,
@@ -198,23 +239,25 @@ impl Ask {
             ),
             Ask::OffsetsWithin(parts, isolation, timeout_ms) => split(
                 parts,
-                |it| it.partition == id,
+                |it| is_meant(it.partition),
                 |parts| Ask::OffsetsWithin(parts, *isolation, *timeout_ms),
             ),
             Ask::DeleteRecords(parts, timeout_ms) => split(
                 parts,
-                |it| it.partition == id,
+                |it| is_meant(it.partition),
                 |parts| Ask::DeleteRecords(parts, *timeout_ms),
             ),
-            Ask::MoveReplicas(parts) => split(parts, |it| it.partition == id, Ask::MoveReplicas),
+            Ask::MoveReplicas(parts) => {
+                split(parts, |it| is_meant(it.partition), Ask::MoveReplicas)
+            }
             Ask::Inspect(InspectAsk::EpochEnds(parts)) => split(
                 parts,
-                |it| it.partition == id,
+                |it| is_meant(it.partition),
                 |parts| Ask::Inspect(InspectAsk::EpochEnds(parts)),
             ),
             Ask::Inspect(InspectAsk::Producers(parts)) => split(
                 parts,
-                |it| it.1 == id,
+                |it| is_meant(it.1),
                 |parts| Ask::Inspect(InspectAsk::Producers(parts)),
             ),
             // The others name no partition, or one of a coordinator, and those do not move.

@@ -66,6 +66,11 @@ pub(crate) struct ShardMoveCounters {
     pub(crate) departed: u64,
     /// Departures that were given up.
     pub(crate) abandoned: u64,
+    /// The longest time for which this shard has held a request.
+    pub(crate) longest_wait_us: u64,
+    /// On shard 0: the number of active shards, and how often it has changed.
+    pub(crate) active_shards: u16,
+    pub(crate) activations: u64,
 }
 
 /// Reads of the remote tier since the start, and the size of their cache.

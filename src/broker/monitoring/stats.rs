@@ -96,7 +96,13 @@ const TRAFFIC: [(&str, Field); 8] = [
 ];
 
 pub(super) fn document(watched: &Watched, said: &[Said]) -> Value {
-    gather(watched, said).write()
+    let mut document = gather(watched, said).write();
+    // The released `Stats` cannot gain these fields.
+    if let Some(first) = said.first().map(|it| it.report.shard_moves) {
+        document["active_shards"] = first.active_shards.into();
+        document["active_shards_changes"] = first.activations.into();
+    }
+    document
 }
 
 /// All times since the broker's start as a log of one interval.

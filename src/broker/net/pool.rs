@@ -51,6 +51,13 @@ impl Pool {
         }
     }
 
+    /// Changes how many pieces it keeps, and frees the others.
+    pub(crate) fn keep_at_most(&mut self, kept_max: usize) {
+        self.kept_max = kept_max;
+        self.ready.truncate(kept_max);
+        self.exhausted.truncate(kept_max);
+    }
+
     /// Lends buffers for one receive: at least one, at most `pieces_max`, no more than it takes to
     /// hold `bytes`.
     pub fn lend(&mut self, bytes: usize, pieces_max: usize) -> Vec<BytesMut> {

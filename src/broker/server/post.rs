@@ -49,8 +49,14 @@ impl Post {
         self.is_batching || self.targets.is_empty()
     }
 
-    #[inline]
-    fn push(&mut self, to: ShardId, mail: Mail) {
+    #[inline(always)]
+    pub(super) fn has_batches(&self) -> bool {
+        !self.targets.is_empty()
+    }
+
+    /// The batch for a message that is about to be added. It is apart from that, so that the message is moved only once.
+    #[inline(always)]
+    fn batch_for(&mut self, to: ShardId) -> &mut Vec<Mail> {
         let batch = &mut self.batches[usize::from(to.0)];
         if batch.is_empty() {
             self.targets.push(to);
@@ -60,7 +66,20 @@ impl Post {
                 *batch = spare;
             }
         }
-        batch.push(mail);
+        batch
+    }
+
+    #[inline(always)]
+    fn push(&mut self, to: ShardId, mail: Mail) {
+        self.batch_for(to).push(mail);
+    }
+
+    /// Whether a produce could leave for that shard now. If so, it is paid for and has to be added to the batch.
+    #[inline(always)]
+    pub(super) fn pay_for_produce(&mut self, to: ShardId) -> Option<&mut Vec<Mail>> {
+        let credit = &mut self.credit[usize::from(to.0)];
+        *credit = credit.checked_sub(1)?;
+        Some(self.batch_for(to))
     }
 
     /// Passes each target's batch to `send`.
@@ -79,6 +98,7 @@ impl Post {
         self.targets.clear();
     }
 
+    #[inline]
     pub(super) fn recycle(&mut self, mut batch: Vec<Mail>) {
         if self.spares.len() < 2 * self.batches.len()
             && batch.capacity() <= SPARE_BATCH_CAPACITY_MAX
@@ -103,17 +123,19 @@ impl Post {
             ..
         } = &mail
         {
-            match &mut self.credit[to.0 as usize] {
-                0 => return self.unpaid[to.0 as usize].push_back(mail),
-                credit => *credit -= 1,
+            match self.pay_for_produce(to) {
+                Some(batch) => batch.push(mail),
+                None => self.unpaid[to.0 as usize].push_back(mail),
             }
         } else if mail.is_fence() && !self.unpaid[to.0 as usize].is_empty() {
-            return self.unpaid[to.0 as usize].push_back(mail);
+            self.unpaid[to.0 as usize].push_back(mail);
+        } else {
+            self.push(to, mail);
         }
-        self.push(to, mail);
     }
 
     /// That shard has answered a produce: the next one can be sent.
+    #[inline]
     pub(super) fn give_credit_back(&mut self, from: ShardId) {
         match self.unpaid[from.0 as usize].pop_front() {
             Some(mail) => self.send_unpaid(from, mail),

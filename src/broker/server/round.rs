@@ -3,10 +3,11 @@
 
 use super::worker::{Event, Worker};
 use crate::io::{Completion, Operation, Outcome, StagedFiles, Token};
-use crate::job::{BoxedJob, JobOutput};
+use crate::job::{BoxedJob, DiskActivity, JobOutput};
 use crate::limits;
 use crate::mail::{Mail, Outbox};
 use crate::mutation::bug::Bug;
+use crate::store::journal::Commit;
 use crate::types::{Now, ShardId};
 use std::sync::Arc;
 
@@ -70,6 +71,15 @@ impl Command {
             move |worker: &mut Worker, _, out: &mut Outbox| worker.force_shard_move(draw, out);
         Command(Event::Call(super::worker::Call(Box::new(call))))
     }
+
+    /// Activates at least that many shards and no more than need be, whatever the load.
+    #[cfg(feature = "mutations")]
+    pub fn activate_shards(count: u16) -> Command {
+        let call = move |_: &mut Worker, _, out: &mut Outbox| {
+            out.send_shard_move(ShardId(0), crate::mail::ShardMoveMail::ForceActive(count));
+        };
+        Command(Event::Call(super::worker::Call(Box::new(call))))
+    }
 }
 
 /// A shard's worker, between two polls.
@@ -101,6 +111,8 @@ pub struct Round {
     received_bytes: usize,
     /// The segments whose ends may be in memory, which every job has to see.
     staged_files: Option<Arc<StagedFiles>>,
+    /// By log directory.
+    disks: Vec<Arc<DiskActivity>>,
 }
 
 impl Round {
@@ -111,6 +123,7 @@ impl Round {
         let began = host.now();
         let mut round = Round {
             staged_files: worker.engine().enable_staging(),
+            disks: crate::shard::disk_activities(worker.engine()),
             worker,
             now: began,
             times_us: (0, 0),
@@ -130,6 +143,18 @@ impl Round {
     /// The shard's worker.
     pub fn worker(&self) -> &Worker {
         &self.worker
+    }
+
+    /// Counts so many microseconds as work of the last round, for a host whose clock stands still during one.
+    #[cfg(feature = "mutations")]
+    pub fn add_work(&mut self, us: u64) {
+        self.worker.worked(us);
+    }
+
+    /// The requests that the shard has received, the records that it has appended, and its messages to other shards.
+    #[cfg(feature = "mutations")]
+    pub fn work_counts(&mut self) -> [u64; 3] {
+        self.worker.work_counts()
     }
 
     pub(super) fn worker_mut(&mut self) -> &mut Worker {
@@ -215,13 +240,19 @@ impl Round {
     }
 
     /// Sends each shard its batch, and queues a wake-up for those that sleep. Returns whether there was any batch.
+    #[inline(always)]
     fn queue_mail(&mut self, host: &mut impl Host) -> bool {
-        let mut has_sent = false;
-        self.worker.take_batches(&mut self.out, |to, batch| {
-            host.send(to, Batch(batch));
-            has_sent = true;
-        });
-        has_sent
+        let has_batches = self.worker.has_batches(&self.out);
+        if has_batches {
+            self.send_batches(host);
+        }
+        has_batches
+    }
+
+    #[inline(never)]
+    fn send_batches(&mut self, host: &mut impl Host) {
+        self.worker
+            .take_batches(&mut self.out, |to, batch| host.send(to, Batch(batch)));
     }
 
     /// The same ahead of more work on this shard, which the wake-ups must not wait for.
@@ -268,9 +299,18 @@ impl Round {
         self.queue_mail(host);
     }
 
+    /// Nothing is done within a submission unless there is one, so most calls end at the first check.
+    #[inline(always)]
     fn perform(&mut self, host: &mut impl Host) {
+        if self.has_operations() {
+            self.perform_operations(host);
+        }
+    }
+
+    #[inline(never)]
+    fn perform_operations(&mut self, host: &mut impl Host) {
         for _ in 0..limits::STEPS_AT_ONCE_MAX {
-            self.submit(host);
+            self.submit_operations(host);
             host.take_done(&mut self.done);
             if self.done.is_empty() {
                 return;
@@ -287,23 +327,28 @@ impl Round {
                 let event = Event::Completion(completion);
                 self.worker.on_event(self.now, event, &mut self.out);
             }
+            if !self.has_operations() {
+                return;
+            }
         }
         // There is always more: it comes with the next poll, among the others.
-        self.submit(host);
+        self.submit_operations(host);
     }
 
     #[inline(always)]
-    fn submit(&mut self, host: &mut impl Host) {
+    fn has_operations(&mut self) -> bool {
         self.worker.flush_answers(self.now, &mut self.out);
-        if !self.out.operations.is_empty() {
-            self.submit_operations(host);
-        }
+        !self.out.operations.is_empty()
     }
 
     fn submit_operations(&mut self, host: &mut impl Host) {
         for (_, operation) in &mut self.out.operations {
             if let Operation::Task(job) = operation {
-                job.set_staged_files(self.staged_files.clone());
+                // A commit goes to the kernel instead of a pool, and needs no segment.
+                if !job.is::<Commit>() {
+                    job.set_staged_files(self.staged_files.clone());
+                    job.count_in(&self.disks);
+                }
             }
         }
         for (token, operation) in self.out.operations.drain(..) {

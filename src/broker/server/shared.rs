@@ -1,5 +1,6 @@
-//! The little that shards share: memory budgets, quota ledgers, utilization, the throttles of mirrors and share sessions.
-//! Only the last two are behind a lock that a shard may wait for, as long as a lookup takes.
+//! The little that shards share: memory budgets, quota ledgers, utilization, the throttles of mirrors, share sessions and
+//! the durable journals. Only the last three are behind a lock that a shard may wait for, as long as a lookup or the
+//! copy of a commit takes.
 
 use super::utilization::Utilization;
 use crate::api::share_sessions::ShareSessions;
@@ -80,10 +81,10 @@ impl SharedBudget {
     }
 }
 
-/// How many receive buffers a shard keeps for reuse.
-pub(super) fn pool_pieces(config: &BrokerConfig) -> usize {
+/// How many receive buffers one of that many shards keeps for reuse.
+pub(super) fn pool_pieces(config: &BrokerConfig, shards: u16) -> usize {
     // A pool has two lists.
     let piece_bytes = 2 * limits::PIECE_BYTES;
     let pieces = config.fitted_budget(POOL_PIECES * piece_bytes) / piece_bytes;
-    (pieces / usize::from(config.shards)).clamp(POOL_PIECES_PER_SHARD_MIN, limits::POOL_PIECES_KEPT)
+    (pieces / usize::from(shards)).clamp(POOL_PIECES_PER_SHARD_MIN, limits::POOL_PIECES_KEPT)
 }

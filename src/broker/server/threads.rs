@@ -23,7 +23,8 @@ pub(super) struct Threads {
 }
 
 impl Threads {
-    /// Starts the pools. Logs are recovered by at least `recovery_threads` threads in all.
+    /// Starts the pools. Each node's may grow to all of the recovery and remote threads, because the active shards
+    /// may all be on one node.
     pub(super) fn start(
         config: &BrokerConfig,
         placement: Placement,
@@ -40,19 +41,15 @@ impl Threads {
         let mut threads = 0;
         for shards in nodes.chunk_by(|a, b| a == b) {
             let share = |total: usize| (total * shards.len()).div_ceil(cpus);
-            let sizes = pool_sizes(
-                shards.len(),
-                share(config.log_dirs.len()),
-                share(recovery_threads),
-            );
-            threads += sizes.bulk;
+            let sizes = pool_sizes(shards.len(), share(config.log_dirs.len()), recovery_threads);
+            threads = sizes.bulk.max(threads);
             let (affinity, disk) = (placement.affinity_of_node(shards[0]), Arc::new(Files) as _);
             let own = log_dir_pools(shards.len(), config.log_dirs.len());
             let pool = TaskThreads::with_sizes(sizes, &affinity, &disk)
                 .and_then(|mut pool| {
                     pool.add_log_dirs(own, BoxedJob::log_dir, &affinity, &disk)?;
                     if let Some(threads) = remote_threads {
-                        let threads = threads.map(|total| share(total).min(DISK_THREADS_MAX));
+                        let threads = threads.map(|total| total.min(DISK_THREADS_MAX));
                         pool.add_remote_pools(threads, BoxedJob::remote_pool, &affinity, &disk)?;
                     }
                     Ok(pool)

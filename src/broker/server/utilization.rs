@@ -2,7 +2,7 @@
 //!
 //! The figures are hints. Updates may race, and each shard overwrites its figure with the next measurement.
 
-use crate::mail::data_shards;
+use crate::mail::ActiveShards;
 use crate::types::ShardId;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
@@ -78,18 +78,24 @@ impl Utilization {
         }
     }
 
+    /// The mean of the active shards, in thousandths.
+    pub(super) fn mean(&self, active: ActiveShards, now_us: u64) -> u64 {
+        let sum: u64 = active.ids().map(|shard| self.get(shard, now_us)).sum();
+        sum / u64::from(active.count())
+    }
+
     fn set(&self, shard: ShardId, permille: u64, now_us: u64) {
         let gauge = &self.gauges[usize::from(shard.0)];
         gauge.permille.store(permille, Relaxed);
         gauge.at_us.store(now_us, Relaxed);
     }
 
-    /// The shard to which a connection that takes `cost` thousandths of a core should migrate: the `owner` of its data
+    /// The active shard to which a connection that takes `cost` thousandths of a core should migrate: the `owner` of its data
     /// if that has room, or the least busy one if its own is overloaded. The cost is booked at once, so that the
     /// connections of a hot partition do not all converge on one core.
     pub(super) fn choose(
         &self,
-        current: ShardId,
+        (current, active): (ShardId, ActiveShards),
         owner: Option<ShardId>,
         cost: u64,
         now_us: u64,
@@ -100,16 +106,14 @@ impl Utilization {
         let accepts_from_us = |shard: ShardId| &self.gauges[usize::from(shard.0)].accepts_from_us;
         let has_room = |shard: &ShardId| {
             *shard != current
+                && active.contains(*shard)
                 && load(shard) + cost <= ACCEPT_MAX
                 && accepts_from_us(*shard).load(Relaxed) <= now_us
         };
         let mut target = owner.filter(has_room);
         if target.is_none() && own > SHED_MIN && self.overloaded_us >= SHED_AFTER_US {
             accepts_from_us(current).store(now_us + COOL_DOWN_US, Relaxed);
-            target = data_shards(self.gauges.len() as u16)
-                .map(ShardId)
-                .filter(has_room)
-                .min_by_key(load);
+            target = active.ids().filter(has_room).min_by_key(load);
         }
         let target = target?;
         self.set(target, load(&target) + cost, now_us);
@@ -123,6 +127,10 @@ mod tests {
     use super::*;
 
     const NOW_US: u64 = 1_000_000;
+
+    fn on(shard: u16) -> (ShardId, ActiveShards) {
+        (ShardId(shard), ActiveShards::new(3, 3))
+    }
 
     /// The view of shard 0 after one second.
     fn with_loads(loads: [u64; 3]) -> Utilization {
@@ -138,16 +146,24 @@ mod tests {
     }
 
     #[test]
+    fn inactive_shard_gets_no_connection() {
+        let all = with_loads([990, 900, 0]);
+        let current = (ShardId(0), ActiveShards::new(3, 2));
+        assert_eq!(all.choose(current, Some(ShardId(2)), 100, NOW_US), None);
+        assert_eq!(all.mean(current.1, NOW_US), 945);
+    }
+
+    #[test]
     fn short_burst_sheds_nothing() {
         let mut all = with_loads([100, 0, 0]);
         all.worked(ShardId(0), NOW_US, 200_000);
-        assert_eq!(all.choose(ShardId(0), None, 100, NOW_US + 200_000), None);
+        assert_eq!(all.choose(on(0), None, 100, NOW_US + 200_000), None);
     }
 
     #[test]
     fn owner_attracts_connections_only_while_it_has_room() {
         let all = with_loads([800, 500, 0]);
-        let choose = |now_us| all.choose(ShardId(0), Some(ShardId(1)), 100, now_us);
+        let choose = |now_us| all.choose(on(0), Some(ShardId(1)), 100, now_us);
         assert_eq!(
             [NOW_US; 3].map(choose),
             [Some(ShardId(1)), Some(ShardId(1)), None]
@@ -158,9 +174,9 @@ mod tests {
     #[test]
     fn overloaded_shard_sheds_connections_unless_that_only_moves_the_overload() {
         let all = with_loads([990, 500, 100]);
-        let choose = |cost| all.choose(ShardId(0), Some(ShardId(0)), cost, NOW_US);
+        let choose = |cost| all.choose(on(0), Some(ShardId(0)), cost, NOW_US);
         assert_eq!([950, 100, 100].map(choose), [None, Some(ShardId(2)), None]);
-        let back = |now_us| all.choose(ShardId(2), Some(ShardId(0)), 100, now_us);
+        let back = |now_us| all.choose(on(2), Some(ShardId(0)), 100, now_us);
         assert_eq!(
             [2 * NOW_US, NOW_US + COOL_DOWN_US].map(back),
             [None, Some(ShardId(0))]

@@ -19,10 +19,11 @@ use crate::cost::{ClientMemory, ENVELOPE_BYTES_MAX};
 use crate::io::{Completion, Socket};
 use crate::job::JobOutput;
 use crate::limits;
-use crate::mail::Outbox;
+use crate::mail::{ActiveShards, Outbox};
 use crate::metadata::Image;
 use crate::metrics::{Arrival, Requests};
 use crate::net::{Budget, Connection, Disconnect, Frame, Pool, Reservation, SlotId};
+use crate::prelude::*;
 use crate::shard::Shard;
 use crate::sorted::{SortedMap, SortedSet};
 use crate::types::{Now, PartitionId, Places, Prefetch, ShardId, Timestamp};
@@ -131,6 +132,9 @@ pub struct Worker {
     config: Arc<BrokerConfig>,
     identity: Arc<Identity>,
     shards: u16,
+    active_shards: ActiveShards,
+    /// The connections that have been dealt out since the active shards last changed.
+    dealt: usize,
     random: u64,
     cluster: Cluster,
     /// What makes this broker a part of its cluster, until it starts.
@@ -193,6 +197,8 @@ struct Live {
     is_answered: bool,
     /// Where the connection goes once it is quiescent.
     migrates_to: Option<ShardId>,
+    /// The active shards among which its shard was chosen.
+    placed_among: ActiveShards,
 }
 
 /// A request that waits for answers.
@@ -241,11 +247,17 @@ impl Worker {
     ) -> Worker {
         shard.acceptor_mut().listen(listeners);
         let shards = config.shards;
+        let (id, active_shards) = (
+            shard.id(),
+            ActiveShards::new(shards, config.active_shards_min()),
+        );
         shard.share_limits(shared.limits);
 
         Worker {
             shard,
             shards,
+            active_shards,
+            dealt: 0,
             random: seed,
             cluster: Cluster::new(&config)
                 .with_cluster_id(&identity.cluster_id)
@@ -254,7 +266,7 @@ impl Worker {
             joining: None,
             leave_until_us: None,
             connections: Places::default(),
-            pool: Pool::new(pool_pieces(&config)),
+            pool: Pool::new(pool_pieces(&config, active_shards.budget_shares(id))),
             budget: shared
                 .requests
                 .for_shard(limits::REQUEST_HEADROOM_BYTES + ENVELOPE_BYTES_MAX),

@@ -4,7 +4,9 @@ use super::Shard;
 use crate::controller_host::single::Controller;
 use crate::io::{Completion, Outcome, StagedFiles, Token};
 use crate::job::JobOutput;
-use crate::mail::{Answer, Ask, CheckpointMail, LeaderOutcome, Mail, Outbox, QuarantineEvent};
+use crate::mail::{
+    Answer, Ask, CheckpointMail, LeaderOutcome, Mail, Outbox, ProduceAsk, QuarantineEvent,
+};
 use crate::shard::coordinators::list_transactions;
 use crate::shard::data::{
     JOURNAL_SLOT, Journaled, LeaderRequest, RemoteQueues, Requester, Verified,
@@ -209,6 +211,10 @@ impl Shard {
                 }
             }
             Mail::Unwatch { from } => self.partitions.unwatch(from),
+            Mail::Journal => {
+                self.partitions.journals.wake();
+                end_commits(self, now, out);
+            }
             Mail::Answer {
                 answer: Answer::ShareStateChange(change),
                 ..
@@ -497,6 +503,18 @@ impl Shard {
         }
         self.settle(now, slot, out);
     }
+}
+
+/// [`Shard::handle_ask`] for a produce.
+#[inline(always)]
+pub(crate) fn produce(
+    shard: &mut Shard,
+    now: Now,
+    from: ReturnTo,
+    ask: ProduceAsk,
+    out: &mut Outbox,
+) {
+    shard.partitions.produce(now, from, ask, out);
 }
 
 /// Whether [`complete_unjournaled`] has to follow the start of appends.

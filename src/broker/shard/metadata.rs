@@ -35,7 +35,10 @@ impl Shard {
             now,
             listener,
             result,
-            &self.partitions.env().config,
+            (
+                &self.partitions.env().config,
+                self.partitions.env().active_shards,
+            ),
             &self.partitions.env().image,
             out,
         )

@@ -1,9 +1,11 @@
-//! The limits that hold for all shards of a broker together.
+//! The limits that hold for all shards of a broker together, and what they share of its disks.
 
 use super::Shard;
 use super::quotas::Quotas;
 use crate::config::BrokerConfig;
 use crate::io::Semaphore;
+use crate::job::DiskActivity;
+use crate::shard::data::SharedJournal;
 use crate::shard::upkeep::{Cleaner, RESOURCE_UNITS};
 use crate::tiers::pacing::{TransferPacer, TransferQuota};
 use std::sync::Arc;
@@ -15,6 +17,9 @@ pub(crate) struct SharedLimits {
     cleaner: Semaphore,
     copy_quota: Arc<TransferQuota>,
     fetch_quota: Arc<TransferQuota>,
+    /// By log directory.
+    journals: Vec<SharedJournal>,
+    disks: Vec<Arc<DiskActivity>>,
 }
 
 impl SharedLimits {
@@ -24,6 +29,8 @@ impl SharedLimits {
             cleaner: Semaphore::new(RESOURCE_UNITS),
             copy_quota: Arc::default(),
             fetch_quota: Arc::default(),
+            journals: config.log_dirs.iter().map(|_| Default::default()).collect(),
+            disks: config.log_dirs.iter().map(|_| Default::default()).collect(),
         }
     }
 }
@@ -32,8 +39,17 @@ impl Shard {
     /// Replaces the shard's own limits. Call it before the first event.
     pub(crate) fn share_limits(&mut self, limits: SharedLimits) {
         self.quotas = limits.quotas;
+        self.partitions.journals.share(&limits.journals);
+        for (own, shared) in self.partitions.env_mut().disks.iter_mut().zip(limits.disks) {
+            *own = shared;
+        }
         self.readers.share_fetch_quota(limits.fetch_quota);
         self.upkeep.cleaner = Cleaner::new(limits.cleaner);
         self.tiers.copier.pacer = TransferPacer::new(limits.copy_quota);
     }
+}
+
+/// By log directory.
+pub(crate) fn disk_activities(shard: &Shard) -> Vec<Arc<DiskActivity>> {
+    shard.partitions.env().disks.clone()
 }

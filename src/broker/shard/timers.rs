@@ -35,7 +35,7 @@ timers! { |shard, now, out|
     "checkpoints": shard.control.checkpoints.poll_timeout() =>
         shard.control.checkpoints.write_checkpoints(shard.partitions.env_mut(), now, out);
     "producer expiry": shard.partitions.producer_expiry_due_us() => shard.partitions.expire_producers(now);
-    "group commit": shard.partitions.journals.poll_timeout() => shard.partitions.journals.handle_timeout();
+    "group commit": shard.partitions.journals.poll_timeout() => shard.partitions.journals.wake();
     "recovery points": shard.partitions.flushes.report_due_us() => report_recovery_points(&mut shard.partitions, out);
     "flush.ms": shard.partitions.flushes.poll_timeout() => shard.partitions.flush_what_is_due(now, out);
     "staging": shard.partitions.staging.poll_timeout() => {

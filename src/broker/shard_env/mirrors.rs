@@ -2,6 +2,7 @@
 
 use super::ShardEnv;
 use crate::mail::{FetchedBatches, RecordRead, ReplicaNews};
+use crate::sorted::SortedSet;
 use crate::types::PartitionId;
 use millstream_client::internal::MirrorService;
 use std::sync::Arc;
@@ -10,8 +11,8 @@ use std::sync::Arc;
 pub(crate) struct MirrorNotes {
     /// A mirror or the role of one of its partitions has changed since the copiers last looked.
     pub(crate) has_changed: bool,
-    /// The partition that is about to leave for another shard, and so takes no copied batches.
-    pub(crate) departing: Option<PartitionId>,
+    /// The partitions that are about to leave for another shard, and so take no copied batches.
+    pub(crate) departing: SortedSet<PartitionId>,
     /// Records that were read for the copiers, and that they have yet to take.
     pub(crate) records: Vec<(RecordRead, Result<FetchedBatches, String>)>,
     /// `None` in a program without one.

@@ -17,7 +17,8 @@ pub use placement::{Placement, emptiest};
 pub(crate) use tiers::topic_tiering;
 
 use crate::config::BrokerConfig;
-use crate::mail::{Mail, Outbox, Owners, ReplicaNews, TopicOwners};
+use crate::job::DiskActivity;
+use crate::mail::{ActiveShards, Mail, Outbox, Owners, ReplicaNews, TopicOwners};
 use crate::metadata::Image;
 use crate::prelude::*;
 use crate::random::Random;
@@ -35,6 +36,8 @@ use std::sync::atomic::AtomicBool;
 pub(crate) struct ShardEnv {
     pub(crate) id: ShardId,
     pub(crate) shards: u16,
+    /// As shard 0 has last announced them.
+    pub(crate) active_shards: ActiveShards,
     pub(crate) config: Arc<BrokerConfig>,
     pub(crate) image: Arc<Image>,
     /// The offset of the last metadata record in it.
@@ -49,6 +52,7 @@ pub(crate) struct ShardEnv {
     pub(crate) placement: Placement,
     /// By log directory. The shards of a broker share them.
     pub(crate) ledgers: Vec<Arc<Ledger>>,
+    pub(crate) disks: Vec<Arc<DiskActivity>>,
     /// Log directories whose disk has failed, by index.
     pub(crate) failed_dirs: SortedSet<usize>,
     /// Partitions that the shard may have: the process can open no more files.
@@ -106,6 +110,7 @@ impl ShardEnv {
         ShardEnv {
             id,
             shards: config.shards,
+            active_shards: ActiveShards::new(config.shards, config.active_shards_min()),
             remote_storage: config.remote_storage().cloned(),
             config,
             newest_image: image.clone(),
@@ -115,6 +120,7 @@ impl ShardEnv {
             newest_owners: Owners::default(),
             postponed: Arc::default(),
             ledgers: ledgers.collect(),
+            disks: placement.log_dirs.iter().map(|_| Arc::default()).collect(),
             placement,
             failed_dirs: SortedSet::new(),
             partitions_max: None,
@@ -138,6 +144,11 @@ impl ShardEnv {
     /// The shard that owns a partition.
     pub(crate) fn owner(&self, partition: PartitionId) -> ShardId {
         TopicOwners::new(&self.newest_owners, partition.topic, self.shards).get(partition.index)
+    }
+
+    /// Among how many shards this one divides a rate or a cache of the broker.
+    pub(crate) fn budget_shares(&self) -> u16 {
+        self.active_shards.budget_shares(self.id)
     }
 
     /// Whether this broker has a replica of the partition, by that image. What is reported of a postponed one is of the

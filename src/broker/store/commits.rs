@@ -1,4 +1,4 @@
-//! A store's part in the commits of its shard's durable journal. They take no job and no allocation of their own.
+//! A store's part in the commits of its log directory's durable journal. They take no job and no allocation of their own.
 
 use super::durability::{Durability, Step, split_batches};
 use super::journal::{ENTRY_HEADER_BYTES, Link, PageWriter, space_for};

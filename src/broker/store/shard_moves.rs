@@ -2,6 +2,7 @@
 
 use super::durability::Step;
 use super::{Background, Lane, Store};
+use crate::job::Operations;
 
 impl Store {
     /// Whether it has no failure to retry, no corruption and no checkpoint to wait for.
@@ -16,6 +17,16 @@ impl Store {
     pub(crate) fn is_sealing(&self) -> bool {
         self.in_flight
             .has(|it| matches!(it, Background::Syncing(Step::Seal(_))))
+    }
+
+    /// [`Store::end_staging`], after which it does not begin again until [`Store::resume_staging`].
+    pub(crate) fn suspend_staging(&mut self, out: &mut Operations) {
+        self.staging.is_suspended = true;
+        self.end_staging(out);
+    }
+
+    pub(crate) fn resume_staging(&mut self) {
+        self.staging.is_suspended = false;
     }
 
     /// Has its completions go to that slot.

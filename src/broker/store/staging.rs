@@ -34,6 +34,8 @@ pub(super) struct Staging {
     segment: Option<Box<StagedSegment>>,
     /// Retention would have rolled the segment, and does so when it looks again.
     pub(super) delays_roll: bool,
+    /// The partition is about to leave its shard, and so that shard's journal.
+    pub(super) is_suspended: bool,
     /// A job of the shard writes the staged bytes.
     is_writing_out: bool,
 }
@@ -236,7 +238,7 @@ impl Store {
         out: &mut Operations,
     ) {
         let active = self.log.active_segment();
-        if !self.is_staging() && !self.staging.delays_roll {
+        if !(self.is_staging() || self.staging.delays_roll || self.staging.is_suspended) {
             let name = log::file_name(active.base, FileKind::Log);
             let link = Link::of(&mut self.journal);
             self.staging.segment = Some(Box::new(StagedSegment {

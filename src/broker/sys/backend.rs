@@ -30,10 +30,6 @@ impl BackendKind {
 }
 
 /// Runs the operations that may wait, and owns each until it has finished.
-#[expect(
-    clippy::large_enum_variant,
-    reason = "one per shard, used in every round"
-)]
 pub(super) enum Backend {
     Uring(Uring),
     Epoll(Epoll),

@@ -1,47 +1,36 @@
 //! The threads that perform one shard's cold reads and slow appends under epoll, as io_uring's workers do for a ring.
 //!
 //! They are apart from the task pools, where an append would wait behind syncs. The pool grows while all its threads are
-//! busy, so operations on a disk that hangs do not hold up those on another. Workers start each other: the shard never
-//! pays for a new thread.
+//! busy, so operations on a disk that hangs do not hold up those on another. A shard that has never needed it has no
+//! thread in it.
 
 use super::files::Files;
 use super::inflight::{Finished, InFlight, fill_bytes};
 use super::kernel::KernelConfig;
 use super::retry::retry;
-use super::topology::{process_cpus, restrict_to};
+use super::thread_pool::{ThreadPool, ThreadSpec};
+use super::topology::process_cpus;
 use super::waker::Waker;
 use crate::io::Disk;
-use crossbeam_channel::{Receiver, RecvTimeoutError, Sender, unbounded};
+use crossbeam_channel::{Receiver, Sender, unbounded};
 use std::io::Result;
 use std::ptr::null_mut;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
-/// A worker ends after so long without work, unless it is the last idle one.
-const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a pool that is dropped waits for its operations.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(1);
 const STACK_BYTES: usize = 256 << 10;
 
 /// The shard's side of the pool.
 pub(super) struct DiskWorkers {
-    queue: Sender<Transferred>,
+    pool: Option<ThreadPool<Transferred>>,
+    cpus: Vec<usize>,
+    threads_max: usize,
+    waker: Waker,
+    finished: Sender<(Transferred, Result<usize>)>,
     results: Receiver<(Transferred, Result<usize>)>,
     /// Submitted and not collected.
     pending: usize,
-}
-
-/// The workers' side.
-struct Pool {
-    queue: Receiver<Transferred>,
-    results: Sender<(Transferred, Result<usize>)>,
-    waker: Waker,
-    cpus: Vec<usize>,
-    threads_max: usize,
-    threads: AtomicUsize,
-    /// Threads without an operation, those that are starting included.
-    idle: AtomicUsize,
 }
 
 /// An operation on its way between threads.
@@ -51,29 +40,36 @@ struct Transferred(InFlight);
 unsafe impl Send for Transferred {}
 
 impl DiskWorkers {
-    /// Starts the first worker. `waker` is woken for each result.
-    pub(super) fn start(config: &KernelConfig, waker: Waker) -> Result<DiskWorkers> {
-        let ((queue, operations), (finished, results)) = (unbounded(), unbounded());
-        let pool = Arc::new(Pool {
-            queue: operations,
-            results: finished,
-            waker,
+    /// `waker` is woken for each result.
+    pub(super) fn new(config: &KernelConfig, waker: Waker) -> DiskWorkers {
+        let (finished, results) = unbounded();
+        DiskWorkers {
+            pool: None,
             // A new thread inherits the CPU of the pinned shard.
             cpus: if config.worker_cores.is_empty() {
                 process_cpus()
             } else {
                 config.worker_cores.clone()
             },
-            threads_max: (config.workers as usize).max(1),
-            threads: AtomicUsize::new(0),
-            idle: AtomicUsize::new(0),
-        });
-        pool.grow()?;
-        Ok(DiskWorkers {
-            queue,
+            threads_max: config.workers as usize,
+            waker,
+            finished,
             results,
             pending: 0,
-        })
+        }
+    }
+
+    #[cold]
+    fn start_pool(&self) -> Result<ThreadPool<Transferred>> {
+        let spec = ThreadSpec {
+            name: Box::new(|_| "disk-io".into()),
+            threads_max: self.threads_max,
+            cpus: self.cpus.clone(),
+            yields: false,
+            stack_bytes: Some(STACK_BYTES),
+        };
+        let (finished, waker) = (self.finished.clone(), self.waker.clone());
+        ThreadPool::start(spec, move |operation| finish(operation, &finished, &waker))
     }
 
     pub(super) fn len(&self) -> usize {
@@ -82,8 +78,14 @@ impl DiskWorkers {
 
     pub(super) fn submit(&mut self, operation: InFlight) {
         self.pending += 1;
-        let sent = self.queue.send(Transferred(operation));
-        assert!(sent.is_ok(), "one worker lives as long as the queue");
+        if self.pool.is_none() {
+            self.pool = self.start_pool().ok();
+        }
+        match &self.pool {
+            Some(pool) => pool.queue().send(Transferred(operation)),
+            // The system's limit of threads is reached, and blocking the shard is better than failing the operation.
+            None => finish(Transferred(operation), &self.finished, &self.waker),
+        }
     }
 
     pub(super) fn has_finished(&self) -> bool {
@@ -110,56 +112,14 @@ impl Drop for DiskWorkers {
     }
 }
 
-impl Pool {
-    /// Starts another worker, unless the pool is at its limit.
-    fn grow(self: &Arc<Pool>) -> Result<()> {
-        let one_more = |threads| (threads < self.threads_max).then_some(threads + 1);
-        if self
-            .threads
-            .fetch_update(Relaxed, Relaxed, one_more)
-            .is_err()
-        {
-            return Ok(());
-        }
-        self.idle.fetch_add(1, Relaxed);
-        let pool = self.clone();
-        let builder = std::thread::Builder::new().name("disk-io".into());
-        let started = builder.stack_size(STACK_BYTES).spawn(move || pool.work());
-        started.map(drop).inspect_err(|_| {
-            self.idle.fetch_sub(1, Relaxed);
-            self.threads.fetch_sub(1, Relaxed);
-        })
-    }
-
-    fn work(self: Arc<Pool>) {
-        restrict_to(&self.cpus);
-        while let Some(mut operation) = self.next() {
-            if self.idle.fetch_sub(1, Relaxed) == 1
-                && let Err(error) = self.grow()
-            {
-                // The limit of threads is reached. The existing ones do the work.
-                tracing::debug!("failed to start a disk thread: {error}");
-            }
-            let result = perform(&mut operation.0);
-            self.idle.fetch_add(1, Relaxed);
-            if self.results.send((operation, result)).is_ok() {
-                self.waker.wake();
-            }
-        }
-        self.threads.fetch_sub(1, Relaxed);
-    }
-
-    /// `None` if this worker is to end.
-    fn next(&self) -> Option<Transferred> {
-        let leave = |idle| (idle > 1).then(|| idle - 1);
-        loop {
-            match self.queue.recv_timeout(IDLE_TIMEOUT) {
-                Ok(operation) => return Some(operation),
-                Err(RecvTimeoutError::Timeout)
-                    if self.idle.fetch_update(Relaxed, Relaxed, leave).is_err() => {}
-                Err(_) => return None,
-            }
-        }
+fn finish(
+    mut operation: Transferred,
+    finished: &Sender<(Transferred, Result<usize>)>,
+    waker: &Waker,
+) {
+    let result = perform(&mut operation.0);
+    if finished.send((operation, result)).is_ok() {
+        waker.wake();
     }
 }
 

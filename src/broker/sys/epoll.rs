@@ -70,7 +70,7 @@ impl Epoll {
             finished: Vec::new(),
             is_current: false,
             has_pwait2: false,
-            workers: DiskWorkers::start(config, waker.clone()).map_err(failed("start a thread"))?,
+            workers: DiskWorkers::new(config, waker.clone()),
             waker,
         };
         epoll.has_pwait2 = epoll.pwait2(&timespec(0)).is_ok();

@@ -301,7 +301,7 @@ impl<T: Task> Kernel<T> {
                 patience,
             } => self.read(token, file, position, length, buffer, patience),
             Operation::Task(task) => {
-                let job = Job::Run {
+                let job = Job {
                     token,
                     task,
                     results: self.results_sender.clone(),

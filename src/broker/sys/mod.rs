@@ -61,6 +61,7 @@ mod socket;
 mod socket_poll;
 mod spin_misses;
 mod tasks;
+mod thread_pool;
 pub(crate) mod tls;
 pub(crate) mod topology;
 mod transfers;

@@ -1,16 +1,16 @@
 //! The threads that run what may block: unlink, fsync, scans, compaction.
 //!
 //! A task's result goes into the submitting kernel's queue, and its waker wakes that kernel. The queues have no
-//! bound of their own: a shard has one task in flight per thing it waits for.
+//! bound of their own: a shard has one task in flight per thing it waits for. A pool has only the threads that its work
+//! has needed of late.
 
-use super::topology::restrict_to;
+use super::thread_pool::{Queue, ThreadPool, ThreadSpec};
 use super::waker::Waker;
 use crate::io::{Disk, Task, Token};
-use crossbeam_channel::{Receiver, Sender, unbounded};
+use crossbeam_channel::Sender;
 use std::io::Result;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
-use std::thread::JoinHandle;
 
 /// The names of the threads that yield the processor to the shards.
 const HANDSHAKES: &str = "tls";
@@ -20,13 +20,15 @@ const REMOTE: [&str; 2] = ["download", "upload"];
 /// joins them; what is submitted later never completes.
 pub struct TaskThreads<T: Task> {
     queues: Queues<T>,
-    threads: Vec<JoinHandle<()>>,
-    /// The queues of the remote pools, with their numbers of threads. Those are not joined: a store may hang.
-    /// The box keeps this type `Unpin`, as released.
-    remote: Vec<(Box<Receiver<Job<T>>>, usize)>,
+    /// The boxes keep this type `Unpin`, as released.
+    pools: Pools<T>,
+    /// These are not joined: a store may hang.
+    remote: Pools<T>,
 }
 
-/// The threads of each pool.
+type Pools<T> = Vec<Box<ThreadPool<Job<T>>>>;
+
+/// The most threads of each pool.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct PoolSizes {
     /// Compression and validation.
@@ -46,45 +48,36 @@ pub(crate) struct PoolSizes {
 /// Where kernels put tasks. Those that appends or answers wait for have threads of their own, because a sync
 /// of a whole segment takes as long as the disk needs.
 pub(super) struct Queues<T: Task> {
-    cpu: Sender<Job<T>>,
-    control: Sender<Job<T>>,
-    awaited: Sender<Job<T>>,
-    other: Sender<Job<T>>,
-    lookups: Sender<Job<T>>,
-    handshakes: Sender<Job<T>>,
+    cpu: Queue<Job<T>>,
+    control: Queue<Job<T>>,
+    awaited: Queue<Job<T>>,
+    other: Queue<Job<T>>,
+    lookups: Queue<Job<T>>,
+    handshakes: Queue<Job<T>>,
     /// By log directory: its own `awaited` and `other`.
-    of_log_dirs: Vec<[Sender<Job<T>>; 2]>,
+    of_log_dirs: Vec<[Queue<Job<T>>; 2]>,
     log_dir_of: fn(&T) -> Option<usize>,
-    remote: Vec<Sender<Job<T>>>,
+    remote: Vec<Queue<Job<T>>>,
     remote_pool_of: fn(&T) -> Option<usize>,
 }
 
 impl<T: Task> Queues<T> {
-    /// Puts a job into the queue of its kind. Fails only when the threads are gone, that is, when the
-    /// process ends; nobody waits for it then.
+    /// Puts a job into the queue of its kind. It is dropped if the threads are gone, that is, when the process ends.
     pub(super) fn send(&self, job: Job<T>) {
-        if let Job::Run { task, .. } = &job
-            && let Some([awaited, other]) =
-                (self.log_dir_of)(task).and_then(|at| self.of_log_dirs.get(at))
-        {
-            let _ = if task.is_awaited() { awaited } else { other }.send(job);
-            return;
-        }
-        if let Job::Run { task, .. } = &job
-            && let Some(queue) = (self.remote_pool_of)(task).and_then(|at| self.remote.get(at))
-        {
-            let _ = queue.send(job);
-            return;
-        }
-        let queue = match &job {
-            Job::Run { task, .. } if task.is_cpu_bound() => &self.cpu,
-            Job::Run { task, .. } if task.is_control() => &self.control,
-            Job::Run { task, .. } if task.is_awaited() => &self.awaited,
-            Job::Run { task, .. } if task.is_name_lookup() => &self.lookups,
-            Job::Run { task, .. } if task.is_handshake() => &self.handshakes,
+        let task = &job.task;
+        let of_log_dir = (self.log_dir_of)(task).and_then(|at| self.of_log_dirs.get(at));
+        let remote = (self.remote_pool_of)(task).and_then(|at| self.remote.get(at));
+        let queue = match (of_log_dir, remote) {
+            (Some([awaited, _]), _) if task.is_awaited() => awaited,
+            (Some([_, queue]), _) | (None, Some(queue)) => queue,
+            _ if task.is_cpu_bound() => &self.cpu,
+            _ if task.is_control() => &self.control,
+            _ if task.is_awaited() => &self.awaited,
+            _ if task.is_name_lookup() => &self.lookups,
+            _ if task.is_handshake() => &self.handshakes,
             _ => &self.other,
         };
-        let _ = queue.send(job);
+        queue.send(job);
     }
 }
 
@@ -109,18 +102,15 @@ impl<T: Task> Clone for Queues<T> {
 pub(super) type Results<T> = Sender<(Token, <T as Task>::Outcome)>;
 
 /// A task and its way home.
-pub(super) enum Job<T: Task> {
-    Run {
-        token: Token,
-        task: T,
-        results: Results<T>,
-        waker: Waker,
-    },
-    Stop,
+pub(super) struct Job<T: Task> {
+    pub(super) token: Token,
+    pub(super) task: T,
+    pub(super) results: Results<T>,
+    pub(super) waker: Waker,
 }
 
 impl<T: Task> TaskThreads<T> {
-    /// Starts `count` threads (at least one) of each kind that run tasks on `disk`.
+    /// Starts pools of up to `count` threads (at least one) of each kind that run tasks on `disk`.
     pub fn start(count: usize, disk: Arc<dyn Disk>) -> Result<TaskThreads<T>> {
         let sizes = PoolSizes {
             cpu: count,
@@ -139,39 +129,25 @@ impl<T: Task> TaskThreads<T> {
         cpus: &[usize],
         disk: &Arc<dyn Disk>,
     ) -> Result<TaskThreads<T>> {
-        let (cpu, cpu_queue) = unbounded();
-        let (control, control_queue) = unbounded();
-        let (awaited, awaited_queue) = unbounded();
-        let (other, other_queue) = unbounded();
-        let (lookups, lookup_queue) = unbounded();
-        let (handshakes, handshake_queue) = unbounded();
-        let mut all = TaskThreads {
-            queues: Queues {
-                cpu,
-                control,
-                awaited,
-                other,
-                lookups,
-                handshakes,
-                of_log_dirs: Vec::new(),
-                log_dir_of: |_| None,
-                remote: Vec::new(),
-                remote_pool_of: |_| None,
-            },
-            threads: Vec::new(),
+        let mut pools = Vec::new();
+        let mut start = |kind, count| start_pool(kind, count, cpus, disk, &mut pools);
+        let queues = Queues {
+            cpu: start("cpu", sizes.cpu)?,
+            control: start("control", sizes.control)?,
+            awaited: start("task", sizes.disk)?,
+            other: start("bulk", sizes.bulk)?,
+            lookups: start("lookup", sizes.lookup)?,
+            handshakes: start(HANDSHAKES, sizes.handshake)?,
+            of_log_dirs: Vec::new(),
+            log_dir_of: |_| None,
             remote: Vec::new(),
+            remote_pool_of: |_| None,
         };
-        for (kind, count, queue) in [
-            ("cpu", sizes.cpu, cpu_queue),
-            ("control", sizes.control, control_queue),
-            ("task", sizes.disk, awaited_queue),
-            ("bulk", sizes.bulk, other_queue),
-            ("lookup", sizes.lookup, lookup_queue),
-            (HANDSHAKES, sizes.handshake, handshake_queue),
-        ] {
-            all.spawn(kind, count, &queue, cpus, disk)?;
-        }
-        Ok(all)
+        Ok(TaskThreads {
+            queues,
+            pools,
+            remote: Vec::new(),
+        })
     }
 
     /// Gives each log directory two pools of that many threads, so that a disk which hangs holds up no task of another.
@@ -184,22 +160,18 @@ impl<T: Task> TaskThreads<T> {
     ) -> Result<()> {
         self.queues.log_dir_of = log_dir_of;
         for log_dir in 0..log_dirs {
-            let [(awaited, awaited_queue), (other, other_queue)] = [unbounded(), unbounded()];
-            self.queues.of_log_dirs.push([awaited, other]);
-            self.spawn(
-                &format!("task-{log_dir}"),
-                threads,
-                &awaited_queue,
-                cpus,
-                disk,
-            )?;
-            self.spawn(
-                &format!("bulk-{log_dir}"),
-                threads,
-                &other_queue,
-                cpus,
-                disk,
-            )?;
+            let mut start = |kind| {
+                start_pool(
+                    &format!("{kind}-{log_dir}"),
+                    threads,
+                    cpus,
+                    disk,
+                    &mut self.pools,
+                )
+            };
+            self.queues
+                .of_log_dirs
+                .push([start("task")?, start("bulk")?]);
         }
         Ok(())
     }
@@ -214,38 +186,8 @@ impl<T: Task> TaskThreads<T> {
     ) -> Result<()> {
         self.queues.remote_pool_of = remote_pool_of;
         for (kind, count) in REMOTE.into_iter().zip(threads) {
-            let (sender, queue) = unbounded();
-            let joined = self.threads.len();
-            self.queues.remote.push(sender);
-            self.remote.push((Box::new(queue.clone()), count.max(1)));
-            let spawned = self.spawn(kind, count, &queue, cpus, disk);
-            self.threads.truncate(joined);
-            spawned?;
-        }
-        Ok(())
-    }
-
-    fn spawn(
-        &mut self,
-        kind: &str,
-        count: usize,
-        queue: &Receiver<Job<T>>,
-        cpus: &[usize],
-        disk: &Arc<dyn Disk>,
-    ) -> Result<()> {
-        for number in 0..count.max(1) {
-            let (queue, disk, cpus) = (queue.clone(), disk.clone(), cpus.to_vec());
-            let yields = kind == HANDSHAKES || REMOTE.contains(&kind);
-            let thread = std::thread::Builder::new()
-                .name(format!("{kind}-{number}"))
-                .spawn(move || {
-                    restrict_to(&cpus);
-                    if yields {
-                        super::cpu::lower_priority();
-                    }
-                    work(&queue, &*disk);
-                })?;
-            self.threads.push(thread);
+            let queue = start_pool(kind, count, cpus, disk, &mut self.remote)?;
+            self.queues.remote.push(queue);
         }
         Ok(())
     }
@@ -257,51 +199,43 @@ impl<T: Task> TaskThreads<T> {
 
 impl<T: Task> Drop for TaskThreads<T> {
     fn drop(&mut self) {
-        for (sender, (queue, threads)) in self.queues.remote.iter().zip(&self.remote) {
-            queue.try_iter().for_each(drop);
-            for _ in 0..*threads {
-                let _ = sender.send(Job::Stop);
-            }
-        }
-        for _ in &self.threads {
-            // One for each thread of each kind, and some that nobody takes. Fails only if all threads
-            // are gone already.
-            let _ = self.queues.cpu.send(Job::Stop);
-            let _ = self.queues.control.send(Job::Stop);
-            let _ = self.queues.awaited.send(Job::Stop);
-            let _ = self.queues.other.send(Job::Stop);
-            let _ = self.queues.lookups.send(Job::Stop);
-            let _ = self.queues.handshakes.send(Job::Stop);
-            for queue in self.queues.of_log_dirs.iter().flatten() {
-                let _ = queue.send(Job::Stop);
-            }
-        }
-        for thread in self.threads.drain(..) {
-            let _ = thread.join();
-        }
+        self.remote.iter().for_each(|pool| pool.discard_queued());
+        self.remote
+            .iter()
+            .chain(&self.pools)
+            .for_each(|pool| pool.stop());
+        self.pools.iter().for_each(|pool| pool.join());
     }
 }
 
-fn work<T: Task>(queue: &Receiver<Job<T>>, disk: &dyn Disk) {
-    while let Ok(job) = queue.recv() {
-        match job {
-            Job::Run {
-                token,
-                task,
-                results,
-                waker,
-            } => {
-                // A lost completion would leave its shard waiting for ever.
-                let outcome = match catch_unwind(AssertUnwindSafe(|| task.run(disk))) {
-                    Ok(outcome) => outcome,
-                    Err(_) => std::process::abort(),
-                };
-                // A kernel that is gone no longer waits.
-                if results.send((token, outcome)).is_ok() {
-                    waker.wake();
-                }
-            }
-            Job::Stop => return,
-        }
+fn start_pool<T: Task>(
+    kind: &str,
+    threads_max: usize,
+    cpus: &[usize],
+    disk: &Arc<dyn Disk>,
+    pools: &mut Pools<T>,
+) -> Result<Queue<Job<T>>> {
+    let (prefix, disk) = (kind.to_owned(), disk.clone());
+    let spec = ThreadSpec {
+        name: Box::new(move |number| format!("{prefix}-{number}")),
+        threads_max,
+        cpus: cpus.to_vec(),
+        yields: kind == HANDSHAKES || REMOTE.contains(&kind),
+        stack_bytes: None,
+    };
+    let pool = ThreadPool::start(spec, move |job| run(job, &*disk))?;
+    let queue = pool.queue().clone();
+    pools.push(Box::new(pool));
+    Ok(queue)
+}
+
+fn run<T: Task>(job: Job<T>, disk: &dyn Disk) {
+    // A lost completion would leave its shard waiting for ever.
+    let Ok(outcome) = catch_unwind(AssertUnwindSafe(|| job.task.run(disk))) else {
+        std::process::abort();
+    };
+    // A kernel that is gone no longer waits.
+    if job.results.send((job.token, outcome)).is_ok() {
+        job.waker.wake();
     }
 }

@@ -98,7 +98,7 @@ impl Stats {
             Some(address) => Wanted::at(address, &self.connect)?,
             None => find(&mut Client::new(&self.connect), self.node.map(NodeId))?,
         };
-        let mut before = self.look(&wanted)?;
+        let (mut before, _) = self.look(&wanted)?;
         let mut serializer = V2DeflateSerializer::new();
         let mut file = self.hdr.as_deref().map(create).transpose()?;
         let mut log = match &mut file {
@@ -114,8 +114,9 @@ impl Stats {
         let mut looks = 0;
         while self.count.is_none_or(|count| looks < count) {
             std::thread::sleep(self.interval);
-            let now = self.look(&wanted)?;
-            let change = view::Change::between(&before, &now);
+            let (now, active_shards) = self.look(&wanted)?;
+            let mut change = view::Change::between(&before, &now);
+            change.active_shards = active_shards;
             if let Some(log) = &mut log {
                 change.log(log)?;
             }
@@ -137,9 +138,13 @@ impl Stats {
         Ok(())
     }
 
-    fn look(&self, wanted: &Wanted) -> Result<Figures, Failure> {
+    /// Also returns the number of active shards and of its changes, which an older broker does not report.
+    fn look(&self, wanted: &Wanted) -> Result<(Figures, Option<(u64, u64)>), Failure> {
         let document = wanted.page("/stats", self.connect.timeout())?;
-        Figures::read(&document).ok_or_else(|| wanted.is_other())
+        let figures = Figures::read(&document).ok_or_else(|| wanted.is_other())?;
+        let [count, changes] =
+            ["active_shards", "active_shards_changes"].map(|it| document[it].as_u64());
+        Ok((figures, count.zip(changes)))
     }
 }
 

@@ -21,6 +21,8 @@ pub(super) struct Change<'a> {
     seconds: f64,
     /// The share of the time that each shard worked.
     busy: Vec<f64>,
+    /// The number of active shards, and how often it has changed since the broker's start.
+    pub(super) active_shards: Option<(u64, u64)>,
     bytes_in: u64,
     bytes_out: u64,
     apis: Vec<(&'a str, ApiStats)>,
@@ -65,6 +67,7 @@ impl<'a> Change<'a> {
             now,
             seconds: us as f64 / 1e6,
             busy: busy.collect(),
+            active_shards: None,
             bytes_in: bytes(now).0 - bytes(before).0,
             bytes_out: bytes(now).1.saturating_sub(bytes(before).1),
             apis: apis.collect(),
@@ -132,6 +135,10 @@ impl<'a> Change<'a> {
             "topics": topics.collect::<Vec<_>>(),
         });
         tell_unsynced(&mut object, self.unsynced());
+        if let Some((count, changes)) = self.active_shards {
+            object["active_shards"] = count.into();
+            object["active_shards_changes"] = changes.into();
+        }
         object
     }
 
@@ -202,6 +209,12 @@ impl<'a> Change<'a> {
             self.seconds,
             busy.join(", "),
         ))?;
+        if let Some((count, changes)) = self.active_shards.filter(|_| now.shards.len() > 1) {
+            let shards = now.shards.len();
+            out.line(format!(
+                "{count} of {shards} shards active, changes since the start: {changes}"
+            ))?;
+        }
         out.line(format!(
             "{} {}, {} {} with {}, {} messages/s, {}/s in, {}/s out",
             connections,

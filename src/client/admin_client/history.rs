@@ -51,6 +51,8 @@ pub struct Second {
     pub bytes_sent: u64,
     /// By shard: the share of the time in which it worked or stalled in a round.
     pub busy_percent: Vec<u8>,
+    /// How many shards were active at its end; 0 from a broker whose shards always are.
+    pub active_shards: u16,
     /// Shards that did not respond. Their figures are part of a later second.
     pub silent_shards: Vec<u16>,
     /// The most time that the host took from any CPU.
@@ -163,6 +165,7 @@ named! {
         IsrShrink "isr_shrink" "ISRs shrunk",
         IsrExpand "isr_expand" "ISRs expanded",
         ShardMove "shard_move" "partitions moved between shards",
+        Activation "activation" "changes of the number of active shards",
         PageCacheMiss "page_cache_miss" "reads that missed the page cache",
         .. Other "other" "other events"
     }

@@ -31,7 +31,7 @@ pub impl BrokerConfig {
         self.value("millstream.replica.push.enable") == Some("true")
     }
 
-    /// The maximum size of a shard's journal in each log directory; `None` if every flush syncs its segment.
+    /// The maximum size of a log directory's journal for each active shard; `None` if every flush syncs its segment.
     fn journal_bytes(&self) -> Option<u64> {
         let bytes: u64 = self.number("millstream.journal.bytes");
         (bytes > 0).then_some(bytes.max(JOURNAL_BYTES_MIN))

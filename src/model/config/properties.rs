@@ -146,7 +146,11 @@ const MAIN: &[Property] = &[
     string("millstream.io.backend").default("auto").one_of(&["auto", "io_uring", "epoll"])
         .doc("Millstream: how shards wait for sockets and disks: io_uring, epoll, or (auto) io_uring unless it is missing or forbidden."),
     boolean("millstream.shard.balancing.enable").default("true")
-        .doc("Millstream: whether busy partitions move from an overloaded shard to one with less load."),
+        .doc("Millstream: whether partitions move between shards with the load. If not, all shards are always active."),
+    int("millstream.shard.active.min").default("1").between(1, 1024)
+        .doc("Millstream: the fewest shards that serve partitions and clients, rounded up to a power of two; num.shards or more keeps all active."),
+    long("millstream.shard.gather.ms").default("60000").between(1000, 86_400_000)
+        .doc("Millstream: how long the load has to be light before the number of active shards is halved."),
     string("log.append.mode").default("auto").one_of(&["auto", "uring", "inline"])
         .doc("Millstream: append through io_uring (under epoll: a disk thread), inline on the shard's thread, or (auto) whichever suits the file system."),
     string("fetch.cold.mode").default("read").one_of(&["read", "splice"])
@@ -273,7 +277,7 @@ const MAIN: &[Property] = &[
     long("millstream.quarantine.retention.bytes").default("-1").at_least(-1)
         .doc("Millstream: the maximum size of the quarantine per log directory; -1 limits it only by free space. The oldest entries are deleted first."),
     long("millstream.journal.bytes").default("134217728").between(0, 1 << 30)
-        .doc("Millstream: the maximum size of each shard's journal in a log directory, through which partitions with flush.messages share their syncs; 0 for none."),
+        .doc("Millstream: the maximum size of a log directory's journal for each active shard, through which partitions with flush.messages share their syncs; 0 for none."),
     long("millstream.staging.bytes").default("67108864").between(0, 1 << 30)
         .doc("Millstream: the maximum size of each shard's staging journal in a log directory, through which small batches share a write under load; 0 for none."),
     long("millstream.staging.min.writes.per.second").default("500").between(0, 1 << 30)

@@ -66,6 +66,19 @@ pub impl BrokerConfig {
     fn balances_shards(&self) -> bool {
         self.value("millstream.shard.balancing.enable") == Some("true")
     }
+
+    /// The fewest active shards, which may be more than there are. All are active if no partition may move.
+    fn active_shards_min(&self) -> u16 {
+        match self.balances_shards() {
+            true => self.number("millstream.shard.active.min"),
+            false => u16::MAX,
+        }
+    }
+
+    /// How long the load has to be light before the number of active shards is halved.
+    fn shard_gather_ms(&self) -> u64 {
+        self.number("millstream.shard.gather.ms")
+    }
 }
 
 /// The CPUs that `shard.cpus` lists: none for `none`, and `None` for `auto`.

@@ -179,6 +179,7 @@ pub fn config(plan: &Plan, machine: usize, is_single: bool) -> BrokerConfig {
     let all = settings.iter().chain(&plan.settings);
     let mut all: Vec<_> = all.map(|(name, value)| (*name, value.as_str())).collect();
     all.extend(crate::staging::settings(plan.seed));
+    all.push(crate::shard_moves::setting(plan.seed));
     BrokerConfig::of(&all).unwrap_or_else(|error| panic!("{error}"))
 }
 

@@ -49,7 +49,7 @@ const REPLICATION: &[Search] = &[
     search(
         Released(Mutation::OldLeaderAcknowledges),
         Theme::Machines,
-        42941,
+        56902,
     )
     .among(commits_alone_soon),
     search(Released(Mutation::EligibleTakenBlindly), Theme::Disks, 93),
@@ -61,7 +61,7 @@ const REPLICATION: &[Search] = &[
     search(
         Released(Mutation::SessionNotNotified),
         Theme::Machines,
-        3726,
+        3887,
     ),
     search(
         Released(Mutation::SessionNotInvalidated),
@@ -86,12 +86,12 @@ const REPLICATION: &[Search] = &[
     search(
         Released(Mutation::EmptiedLogNamesNoEpoch),
         Theme::UncleanElections,
-        558,
+        604,
     ),
     search(
         Released(Mutation::CompactedGapKept),
         Theme::Compaction,
-        13969,
+        14337,
     )
     .among(loses_power_at_rolls),
     search(Released(Mutation::TombstoneMissed), Theme::Compaction, 399),
@@ -115,7 +115,7 @@ const REPLICATION: &[Search] = &[
     search(
         Released(Mutation::CancelDropsEligibleReplica),
         Theme::Reassignments,
-        39312,
+        40899,
     ),
     search(
         Released(Mutation::ElectedWithoutCandidates),
@@ -125,7 +125,7 @@ const REPLICATION: &[Search] = &[
     search(
         Released(Mutation::ShrunkBeforeImage),
         Theme::StaleMetadata,
-        15926,
+        35499,
     )
     .among(has_single_controller),
 ];
@@ -133,7 +133,7 @@ const REPLICATION: &[Search] = &[
 const PUSH: &[Search] = &[
     search(Bug::UnconfirmedPushCommitted, Theme::Machines, 115),
     search(Bug::PushEndedSilently, Theme::Machines, 690),
-    search(Bug::DeposedLeaderPushes, Theme::Machines, 3059).with_harm("deposed"),
+    search(Bug::DeposedLeaderPushes, Theme::Machines, 4048).with_harm("deposed"),
     search(Bug::PushConfirmedBeforeSync, Theme::Disks, 162).drawn_by(durable::plan),
 ];
 
@@ -149,7 +149,7 @@ const HEALTH: &[Search] = &[
     search(Bug::SickReplicaStays, Theme::SickMachines, 218)
         .among(has_stuck_disk)
         .with_harm("has taken no write"),
-    search(Bug::StalledRemovalNotAwaited, Theme::Topics, 375).drawn_by(stalled_installs::plan),
+    search(Bug::StalledRemovalNotAwaited, Theme::Topics, 858).drawn_by(stalled_installs::plan),
     search(Bug::LogsNotScrubbed, Theme::FlippedBits, 449).with_harm("is still corrupt"),
     search(Bug::CorruptionNotRepaired, Theme::FlippedBits, 518).with_harm("is still corrupt"),
     search(Bug::ClockTrusted, Theme::SickMachines, 10062)

@@ -2,7 +2,7 @@
 
 use super::operations::Claim;
 use super::show::Show;
-use super::{Due, Place, World};
+use super::{Due, Meter, Place, World};
 use millstream::io::{Completion, Operation, Task, Token};
 use millstream::types::{Now, ShardId};
 use std::collections::VecDeque;
@@ -116,6 +116,9 @@ impl<N: Node> SimHost<'_, N> {
             return;
         }
         let (world, place) = (&mut *self.world, self.place);
+        if let Some(meter) = &mut world.meter {
+            meter.on_submitted(place.shard, token, &operation);
+        }
         if let Some(outcome) = world.submit(place, token, operation) {
             self.is_dead = world.machines[place.machine].disk.is_dead();
             world.enqueue(place, Event::Completion(Completion { token, outcome }));
@@ -129,6 +132,9 @@ impl<N: Node> SimHost<'_, N> {
         }
         let shard =
             &mut self.world.machines[self.place.machine].shards[usize::from(self.place.shard.0)];
+        if let Some(meter) = &mut self.world.meter {
+            meter.on_completed(self.place.shard, &shard.completions);
+        }
         completions.append(&mut shard.completions);
         for claim in shard.claims.drain(..) {
             self.world.claims.remove(&claim);
@@ -141,6 +147,10 @@ impl<N: Node> SimHost<'_, N> {
         let count = world.machines[from.machine].shards.len();
         assert!(usize::from(to.0) < count, "mail to nobody: {to:?}");
         world.note(format_args!("{from} -> {} {mail:?}", to.0));
+        if let Some(meter) = &mut world.meter {
+            let idle_since_us = world.machines[from.machine].shards[usize::from(to.0)].resumes_us;
+            meter.on_sent(world.now_us.saturating_sub(idle_since_us));
+        }
         let wish = world.now_us + world.weather.mail.draw(&mut world.random);
         let routes = &mut world.machines[from.machine].routes;
         let last = routes.entry((from.shard, to)).or_insert(0);
@@ -148,6 +158,15 @@ impl<N: Node> SimHost<'_, N> {
         let at_us = *last;
         let place = Place { shard: to, ..from };
         world.schedule(at_us, Due::Deliver(place, Event::Mail(from.shard, mail)));
+    }
+
+    pub fn meter(&mut self) -> Option<&mut Meter> {
+        self.world.meter.as_mut()
+    }
+
+    /// Keeps the shard from its next round for so long.
+    pub fn occupy(&mut self, us: u64) {
+        self.world.pause_shard(self.place, us);
     }
 
     /// The oldest mail that has arrived, with its sender.

@@ -1,12 +1,16 @@
 //! A fetch within a session. Its parts are only the partitions that may have something to report: those that the request
-//! names, those that had records or an error last time, and those whose owners have published a change.
+//! names, those that had records or an error last time, and those whose owners have published a change. A consumer that
+//! keeps up with a partition on another shard needs only the last kind (`streaming`).
 
 use super::session::{FetchSession, Undo};
+use super::streaming::Tail;
 use super::{Fetch, FetchPart, Targets};
 use crate::api::affinity::by_owner;
 use crate::api::request::Context;
-use crate::mail::{Ask, FetchParams, PartitionChange, ReadResult, ReplicaPart, SessionRead};
-use crate::types::{Few, LeaderEpoch, Offset};
+use crate::mail::{
+    Ask, FetchParams, PartitionChange, ReadResult, ReplicaPart, Replicas, SessionRead,
+};
+use crate::types::{Few, LeaderEpoch, Offset, ShardId};
 use crate::wire::ErrorCode;
 
 /// The state of a part that belongs to a session.
@@ -17,9 +21,11 @@ pub(super) struct SessionPart {
     /// Its rank in the response.
     pub(super) turn: u64,
     /// The next round reads it.
-    is_stale: bool,
+    pub(super) is_stale: bool,
+    /// Its last read has begun a streaming subscription.
+    is_streaming: bool,
     /// Records were found, even if the response has no room for them.
-    has_records: bool,
+    pub(super) has_records: bool,
     /// The leader may have forgotten the follower's position, which only a new request can report.
     is_unreported: bool,
 }
@@ -55,6 +61,13 @@ impl Fetch {
         self.parts.reserve(stale.len());
         let mut targets = Targets::new(&self.head, self.access, self.bytes_max);
         for entry in &stale {
+            if context.shards > 1
+                && session(context)
+                    .entry(*entry)
+                    .is_some_and(|it| it.resume_streaming())
+            {
+                continue;
+            }
             if let Some(at) = self.include(context, &mut targets, *entry) {
                 self.parts[at].session.is_stale = true;
             }
@@ -84,12 +97,16 @@ impl Fetch {
         let feed = session(context).feed().clone();
         let mut targets = Targets::new(&self.head, self.access, self.bytes_max);
         feed.take(|published| {
+            if context.shards > 1 && session(context).has_seen(published.entry, &published.change) {
+                return;
+            }
             let known = self.parts.len();
             let Some(at) = self.include(context, &mut targets, published.entry) else {
                 return;
             };
             let part = &mut self.parts[at];
             if part.target.is_err() {
+                session(context).end_streaming(published.entry);
                 // A partition that is deleted during the wait ends it.
                 self.is_late |= !is_first && at == known;
                 return;
@@ -99,7 +116,15 @@ impl Fetch {
             }
             // Only partitions that were read without an error are idle.
             let idle = || ReadResult::refused(ErrorCode::NONE);
-            match published.change {
+            let mut change = published.change;
+            if context.shards > 1 {
+                let now = context.now;
+                let Some(rest) = session(context).stream(now, part, change) else {
+                    return;
+                };
+                change = rest;
+            }
+            match change {
                 PartitionChange::Offsets(_) if part.session.is_stale || part.has_failed() => {}
                 PartitionChange::Offsets(offsets) => {
                     offsets.apply_to(part.result.get_or_insert_with(idle))
@@ -109,7 +134,7 @@ impl Fetch {
                     part.session.is_stale = false;
                     part.session.has_records = true;
                 }
-                PartitionChange::Stale => {
+                PartitionChange::Stale | PartitionChange::Tail(_) => {
                     part.session.is_stale = true;
                     if !is_first {
                         part.result.get_or_insert_with(idle);
@@ -170,14 +195,38 @@ impl Fetch {
         let owners = by_owner(context, reads);
         self.missing = owners.len();
         for (owner, parts) in owners {
+            let is_streaming = context.shards > 1 && self.begin_reads(context, owner, &parts);
             let feed = session(context).feed().clone();
             let read = SessionRead {
                 feed,
                 parts,
                 is_first,
+                is_streaming,
             };
             context.asks.asks.push((owner, Ask::ReadSession(read)));
         }
+    }
+
+    /// Notes that the subscriptions of these parts begin anew. Returns whether they will be streaming.
+    #[inline(never)]
+    fn begin_reads(
+        &mut self,
+        context: &mut Context<'_>,
+        owner: ShardId,
+        reads: &[ReplicaPart],
+    ) -> bool {
+        // A follower's fetch has to reach the owner, and a consumer in a rack may be sent elsewhere at any time.
+        let is_streaming = owner != context.session.request.shard
+            && self.follower.is_none()
+            && !matches!(self.replicas, Replicas::InRack(_));
+        for read in reads {
+            let entry = session(context)
+                .entry(read.part.index)
+                .expect("it has a part");
+            entry.tail = None;
+            self.parts[entry.part].session.is_streaming = is_streaming;
+        }
+        is_streaming
     }
 
     /// Takes an owner's results, each with the id of its entry.
@@ -193,6 +242,9 @@ impl Fetch {
             let entry = session.entry(id).expect("only a request removes entries");
             let part = &mut parts[entry.part];
             part.session.has_records |= result.range.is_some();
+            if part.session.is_streaming {
+                entry.tail = Tail::after(&result, entry.wanted);
+            }
             part.take(result, image);
         }
     }

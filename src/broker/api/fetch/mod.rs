@@ -18,6 +18,7 @@ mod request;
 mod response;
 mod session;
 pub(super) mod single_partition;
+mod streaming;
 
 pub use session::FetchSession;
 
@@ -64,6 +65,8 @@ pub struct Fetch {
     watching: SortedSet<ShardId>,
     /// The deadline has passed: the next complete round is answered, whatever it holds.
     is_late: bool,
+    /// Woken by the first shard of a burst, it waits for the others until then.
+    gathers_until_us: Option<u64>,
     /// Something moved while a round was under way.
     moved: bool,
     /// What is to be sent unless the client's quota holds it back.
@@ -302,6 +305,7 @@ impl Terms {
             missing: 0,
             watching: SortedSet::new(),
             is_late: max_wait_us == 0,
+            gathers_until_us: None,
             moved: false,
             charging: None,
             sent: None,
@@ -555,7 +559,8 @@ fn error_of_unknown_id(image: &Image, key: &Key) -> ErrorCode {
 impl Fetch {
     /// When it has to be answered.
     pub(crate) fn deadline_us(&self) -> Option<u64> {
-        (!self.is_late && self.charging.is_none()).then_some(self.deadline_us)
+        let deadline_us = self.gathers_until_us.unwrap_or(self.deadline_us);
+        (!self.is_late && self.charging.is_none()).then_some(deadline_us)
     }
 
     /// Takes an answer, a movement, or the deadline.
@@ -589,7 +594,11 @@ impl Fetch {
             // What it waited for may already be in the round that is under way; if not, that round
             // ends short and asks again.
             Event::Moved if self.missing > 0 => self.moved = true,
+            Event::Moved if context.shards > 1 && self.awaits_rest_of_burst(context) => {
+                return Progress::Wait(Pending::Fetch(self));
+            }
             Event::Moved => self.ask(context),
+            Event::Timeout if self.gathers_until_us.is_some() => self.end_burst(context),
             Event::Timeout => {
                 self.is_late = true;
                 if self.missing == 0 {

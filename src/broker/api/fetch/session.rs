@@ -4,6 +4,7 @@
 //! Between requests each partition is either stale, and the next request reads it, or subscribed at its owner, which
 //! publishes its changes to the session's feed. No step of an incremental request visits the other partitions.
 
+use super::streaming::{Bursts, Tail};
 use crate::limits::FETCH_SESSION_PARTITIONS_MAX;
 use crate::mail::{FetchParams, SessionFeed};
 use crate::sorted::SortedMap;
@@ -105,6 +106,8 @@ pub(super) struct Entry {
     pub(super) key: Key,
     pub(super) wanted: Wanted,
     told: Option<Told>,
+    /// `None` unless it has a streaming subscription, all of whose changes could be applied.
+    pub(super) tail: Option<Tail>,
     /// Its rank in responses: partitions that had data go to the end, so that none starves.
     pub(super) turn: u64,
     /// Its index among the parts of the last fetch that included it.
@@ -116,6 +119,14 @@ pub(super) struct Entry {
 }
 
 impl Entry {
+    /// Spares a stale entry its read if the client continues where its streaming subscription does. Returns whether so.
+    #[inline]
+    pub(super) fn resume_streaming(&mut self) -> bool {
+        let is_resumed = self.tail.is_some_and(|tail| tail.continues(self.wanted));
+        self.is_stale &= !is_resumed;
+        is_resumed
+    }
+
     fn mark_stale(&mut self, id: u32, stale: &mut Vec<u32>) {
         if !std::mem::replace(&mut self.is_stale, true) {
             stale.push(id);
@@ -188,6 +199,7 @@ pub struct FetchSession {
     /// The version of the client's permissions under which the idle partitions were authorized.
     grants_epoch: u64,
     next_turn: u64,
+    pub(super) bursts: Bursts,
 }
 
 impl FetchSession {
@@ -208,6 +220,7 @@ impl FetchSession {
             feed: None,
             grants_epoch: 0,
             next_turn: 0,
+            bursts: Bursts::default(),
         };
         session.update(wanted);
         session
@@ -284,6 +297,7 @@ impl FetchSession {
                 },
                 wanted,
                 told: None,
+                tail: None,
                 turn: self.next_turn,
                 part: 0,
                 is_stale: true,
@@ -359,6 +373,7 @@ impl FetchSession {
             self.grants_epoch = grants_epoch;
             self.feed = Some(Arc::new(SessionFeed::new(params)));
             for (id, entry) in (0..).zip(&mut self.entries) {
+                entry.tail = None;
                 if !entry.is_forgotten {
                     entry.mark_stale(id, &mut self.stale);
                 }
@@ -447,7 +462,7 @@ impl FetchSession {
     pub(super) fn undo(&mut self, log: Vec<Undo>) {
         for Undo { id, told, turn } in log {
             if let Some(entry) = self.entries.get_mut(id as usize) {
-                (entry.told, entry.turn) = (told, turn);
+                (entry.told, entry.turn, entry.tail) = (told, turn, None);
                 entry.mark_stale(id, &mut self.stale);
             }
         }

@@ -4,7 +4,7 @@
 mod codec;
 pub(crate) mod single_partition;
 
-use super::affinity::by_owner;
+use super::affinity::group_by_owner;
 use super::leaders::Leaders;
 use super::pending::Pending;
 use super::request::{Context, Head, Progress, partition_of};
@@ -456,10 +456,13 @@ fn cut(
 ) -> Few<(ShardId, Few<ProducePart>)> {
     let mut uncut = Uncut { frame, at: 0 };
     if context.shards > 1 || sets.is_empty() {
-        let parts = sets
-            .iter()
-            .map(|set| (set.partition, uncut.cut(set, partitions)));
-        return by_owner(context, parts);
+        let sets = sets.iter().map(|set| (set.partition, set));
+        return group_by_owner(
+            context,
+            sets,
+            #[inline(always)]
+            |set| uncut.cut(set, partitions),
+        );
     }
     let parts = match sets {
         [only] => Few::from_buf([uncut.cut(only, partitions)]),

@@ -3,7 +3,7 @@
 //!
 //! A link reaches one shard of the leader. A partition tries the first link, and a refusal names the shard that owns it.
 
-use super::{Followers, Led};
+use super::{Followers, Led, MOVING_US};
 use crate::cluster::Question;
 use crate::cluster::peers::{PeerContext, PeerId, Peers};
 use crate::io::Pieces;
@@ -20,7 +20,7 @@ const API_VERSIONS: i16 = 3;
 const OPEN_PUSH: i16 = 0;
 
 /// Partitions on further shards of the leader are fetched.
-const LINKS_MAX: usize = 8;
+const LINKS_MAX: usize = 128;
 /// The fetch session is searched for partitions that have caught up at most this often, and this many join at a time.
 const SEARCH_INTERVAL_US: u64 = 50_000;
 const JOINS_MAX: usize = 1024;
@@ -153,6 +153,7 @@ impl PushLinks {
                     }
                     if let (Some(id), Some(_)) = (follower.on_push_ended(link.id, handle), owner) {
                         self.attempts.entry(id).or_default().owner = owner;
+                        handled = Handled::Moved;
                     }
                 }
                 LeaderMessage::Heartbeat => {
@@ -162,7 +163,7 @@ impl PushLinks {
                         return Ok(Handled::Obsolete);
                     }
                     follower.pushed().send_heartbeat(link.id);
-                    handled = Handled::Heartbeat;
+                    handled = handled.max(Handled::Heartbeat);
                 }
             }
         }
@@ -171,9 +172,12 @@ impl PushLinks {
 }
 
 /// What a frame has meant for its link.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
 enum Handled {
     Records,
     Heartbeat,
+    /// A partition is on another shard of the leader.
+    Moved,
     /// The link is of no further use.
     Obsolete,
 }
@@ -369,14 +373,18 @@ impl Followers {
     ) -> bool {
         let found = self.leaders.values_mut().find_map(|led| {
             let index = led.push.links.iter().position(|link| link.peer == peer)?;
-            Some((&mut led.push, index))
+            Some((led, index))
         });
-        let Some((push, index)) = found else {
+        let Some((led, index)) = found else {
             return false;
         };
-        match push.on_frame(index, frame, shard, context) {
+        match led.push.on_frame(index, frame, shard, context) {
             Ok(Handled::Records) => return false,
             Ok(Handled::Heartbeat) => return true,
+            Ok(Handled::Moved) => {
+                led.moving_until_us = context.now.monotonic_us + MOVING_US;
+                return true;
+            }
             Ok(Handled::Obsolete) => {}
             Err(MalformedFrame) => {
                 let leader = peers.address(peer);

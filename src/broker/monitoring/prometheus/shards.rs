@@ -49,6 +49,11 @@ pub(super) const METRICS: Table = metric_table! { scrape: Scrape => Text;
         Counter millstream_shard_busy_seconds_total {shard}
             "Time that the shard worked." => scrape.per_shard(|it| it.counters.worked_us as f64 / 1e6);
     }
+    Shards {
+        Gauge millstream_shard_move_wait_max_seconds {shard}
+            "The longest time since the start for which a request has waited for a move between shards."
+            => scrape.said.iter().map(|it| (it.report.core.shard, it.report.shard_moves.longest_wait_us as f64 / 1e6));
+    }
     /// [Stalls](latency.md) of a shard by their main cause, and their time by cause
     Shards {
         Counter millstream_stalls_total {shard, cause}

@@ -248,6 +248,7 @@ impl Tracked {
         second: &mut Second,
         events: &mut SortedMap<HistoryEvent, u64>,
     ) {
+        second.active_shards = second.active_shards.max(sample.figures.active_shards);
         let before = std::mem::replace(&mut self.totals, sample.figures.totals);
         let elapsed_us = sample
             .at_us
@@ -336,6 +337,7 @@ mod tests {
             shard: ShardId(shard),
             at_us: INTERVAL_US,
             figures: Figures {
+                active_shards: 1,
                 totals: Totals::default(),
                 stages: Vec::new(),
                 waits,

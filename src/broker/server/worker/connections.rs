@@ -47,6 +47,7 @@ impl Worker {
             timer: None,
             is_answered: false,
             migrates_to: None,
+            placed_among: self.active_shards,
         };
         let secured = live.secure(&self.config, now);
         self.metrics.counters.connections_opened += 1;

@@ -4,7 +4,9 @@ use super::{Times, Worker};
 use crate::api::pending::Pending;
 use crate::mail::{Answer, Ask, InspectAsk, Inspected, Mail, Outbox, TimePart};
 use crate::metrics::table::{Readings, Samples, Table, metric_table};
-use crate::metrics::{LogReport, Replicated, Report, ShardReport, ShareReport, Traffic};
+use crate::metrics::{
+    LogReport, Replicated, Report, ShardMoveCounters, ShardReport, ShareReport, Traffic,
+};
 use crate::shard::Shard;
 use crate::sorted::SortedMap;
 use crate::types::{Desk, InSyncChanges, Now, ReturnTo};
@@ -45,7 +47,14 @@ impl Worker {
                 "Connections taken over from other shards."
                 => [(worker.shard.id(), worker.metrics.shard_traffic.connections_migrated)];
         }
-        /// [Hot partitions](shards.md#hot-partitions) that a shard has taken over, and moves from it that were given up
+        /// The number of [active shards](shards.md#active-shards), and how often it has changed
+        Shards {
+            Gauge millstream_active_shards
+                "Shards that serve partitions and clients." => u64::from(worker.reported_active_shards()?);
+            Counter millstream_active_shards_changes_total
+                "Changes of the number of active shards." => worker.shard_moves.counters.activations;
+        }
+        /// Partitions that a shard has taken over, and moves from it that were given up
         Shards {
             Counter millstream_shard_moves_total {shard}
                 "Partitions taken over from other shards."
@@ -92,6 +101,11 @@ impl Worker {
     /// Those that are read from its shard.
     pub(crate) const SHARD_METRICS: Table<Shard, Samples> = Shard::METRICS;
 
+    /// Only shard 0 reports their number, so that it is the sum over all shards.
+    pub(super) fn reported_active_shards(&self) -> Option<u16> {
+        (self.shard.id().0 == 0).then_some(self.active_shards.count())
+    }
+
     /// All figures of the shard.
     pub(crate) fn shard_report(&mut self, now: Now) -> ShardReport {
         let core = self.report(now);
@@ -105,7 +119,10 @@ impl Worker {
             stalls: Vec::from_iter(history.flat_map(|log| log.totals(self.shard.id()))),
             authentications: self.metrics.authentications,
             shard_traffic: self.metrics.shard_traffic,
-            shard_moves: self.shard_moves.counters,
+            shard_moves: ShardMoveCounters {
+                active_shards: self.reported_active_shards().unwrap_or(0),
+                ..self.shard_moves.counters
+            },
             shares: ShareReport {
                 sessions: self.client_memory.share_sessions(),
                 ..self.shard.share_report(now)

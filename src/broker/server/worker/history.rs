@@ -97,6 +97,7 @@ pub(in crate::server) struct Totals {
 /// A shard's counters, and what is new since the last such figures.
 pub(in crate::server) struct Figures {
     pub(in crate::server) totals: Totals,
+    pub(in crate::server) active_shards: u16,
     pub(in crate::server) stages: Vec<(Stage, Snapshot)>,
     /// With the client, if it is one's and its connection is still open.
     pub(in crate::server) waits: Vec<(Wait, Option<String>)>,
@@ -146,12 +147,25 @@ impl Worker {
         self.history.laps.end(now, what, client_id);
     }
 
+    #[cfg(feature = "mutations")]
+    pub(in crate::server) fn work_counts(&mut self) -> [u64; 3] {
+        let (requests, messages) = (
+            self.metrics.counters.frames,
+            self.metrics.shard_traffic.messages,
+        );
+        [requests, self.shard.log_metrics().records_in, messages]
+    }
+
     pub(in crate::server) fn take_figures(&mut self, now_us: u64) -> Figures {
         let (state, counters) = (&mut self.history, self.metrics.counters);
         let events = self.shard.event_counts().chain([
             (HistoryEvent::SegmentRoll, state.rolls),
             (HistoryEvent::Checkpoint, state.checkpoints),
             (HistoryEvent::ShardMove, self.shard_moves.counters.arrived),
+            (
+                HistoryEvent::Activation,
+                self.shard_moves.counters.activations,
+            ),
             (HistoryEvent::PageCacheMiss, counters.cold_ranges),
         ]);
         let (requests, logs) = (&mut self.metrics, self.shard.log_metrics());
@@ -180,6 +194,7 @@ impl Worker {
                 worked_us: counters.worked_us,
                 events: events.collect(),
             },
+            active_shards: self.active_shards.count(),
             stages,
             waits: waits.map(|wait| (wait, client_id(&wait))).collect(),
         }

@@ -1,4 +1,5 @@
-//! Moves a connection to the shard that owns most of its records, so that its requests need no messages.
+//! Moves a connection to the shard that owns most of its records, so that its requests need no messages, or among the
+//! active shards when their number has changed.
 //!
 //! The connection stops admitting requests, finishes those in flight, and travels with its session when no operation on
 //! its socket is outstanding. The order of its requests is therefore kept, and the client notices nothing.
@@ -17,6 +18,34 @@ struct Migrant {
 }
 
 impl Worker {
+    /// Chooses a shard for a connection that has had its first response since the active shards changed. Busy connections
+    /// come first, so the new shards get equal numbers of them.
+    #[cold]
+    pub(super) fn deal_connection(&mut self, id: u64) {
+        let (own, active) = (self.shard.id(), self.active_shards);
+        let Some(live) = self.connections.get_mut(id) else {
+            return;
+        };
+        let before = std::mem::replace(&mut live.placed_among, active);
+        // The controller stays on shard 0.
+        if live.session.listener >= self.config.listeners.len() {
+            return;
+        }
+        let mut target = active.fold(own);
+        if active.count() > before.count() {
+            let mut heirs = active
+                .ids()
+                .filter(|it| before.fold(*it) == before.fold(own));
+            let turn = self.dealt % heirs.clone().count();
+            target = heirs.nth(turn).expect("it has counted them");
+            self.dealt += 1;
+        }
+        if target != own || live.migrates_to.is_some() {
+            live.migrates_to = Some(target);
+            live.connection.pause();
+        }
+    }
+
     /// Ends a connection's window, and begins its migration if another shard suits it better.
     #[cold]
     pub(super) fn review_affinity(&mut self, now: Now, id: u64) {
@@ -30,7 +59,7 @@ impl Worker {
         let window = std::mem::take(&mut live.session.affinity);
         let permille = window.expected_permille(now) * self.load_estimate.slowness();
         live.migrates_to = self.utilization.choose(
-            self.shard.id(),
+            (self.shard.id(), self.active_shards),
             window.main_shard(),
             permille.ceil() as u64,
             now.monotonic_us,
@@ -81,6 +110,10 @@ impl Worker {
         live.connection.resume_as(id);
         live.migrates_to = None;
         live.is_answered = false;
+        if !self.active_shards.contains(self.shard.id()) {
+            // It was sent back, or the active shards have changed meanwhile: it is dealt again.
+            live.placed_among = self.active_shards.at_least(usize::MAX);
+        }
         self.connections.put(id, live);
         self.metrics.shard_traffic.connections_migrated += 1;
         let is_draining = self.draining.is_some();

@@ -6,7 +6,7 @@ use crate::api::pending::Pending;
 use crate::api::request::{Asks, Progress, WatchAsk};
 use crate::api::{pending, request};
 use crate::cost::{self, UnreadResponse};
-use crate::mail::{Answer, Mail, Outbox, Produced};
+use crate::mail::{Answer, Ask, Mail, Outbox, Produced};
 use crate::metrics::{Arrival, Meter, WaitFor};
 use crate::net::{Disconnect, Frame, Part, Reply, SlotId};
 use crate::prelude::*;
@@ -407,6 +407,8 @@ impl Worker {
         }
         if live.session.push.is_some() {
             live.become_push_link(self.shard.id());
+        } else if live.placed_among.count() != self.active_shards.count() {
+            self.deal_connection(id);
         } else if live.session.affinity.is_due(now) {
             self.review_affinity(now, id);
         }
@@ -419,12 +421,17 @@ impl Worker {
         }
         if self.shard_moves.holds.is_holding() {
             let holds = &mut self.shard_moves.holds;
-            holds.intercept(from, &mut asks.asks, &mut self.next_ticket, out);
+            holds.intercept(now, from, &mut asks.asks, &mut self.next_ticket, out);
         }
         for (to, ask) in asks.asks.drain(..) {
-            // With no mail queued before it, an ask to our own shard is handled at once.
+            // With no mail queued before it, an ask to our own shard is handled at once, and a produce joins its batch.
             if to == from.shard && out.mail.is_empty() {
                 self.handle_ask(now, from, ask, out);
+            } else if out.mail.is_empty()
+                && matches!(ask, Ask::Produce(_))
+                && let Some(batch) = self.post.pay_for_produce(to)
+            {
+                batch.push(Mail::Ask { from, ask });
             } else {
                 out.mail.push_back((to, Mail::Ask { from, ask }));
             }

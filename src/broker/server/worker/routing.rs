@@ -25,6 +25,12 @@ impl Worker {
         }
     }
 
+    /// Whether [`Worker::take_batches`] would find any.
+    #[inline(always)]
+    pub(crate) fn has_batches(&self, out: &Outbox) -> bool {
+        self.post.has_batches() || !out.mail.is_empty()
+    }
+
     /// Passes the messages that have gathered to `send`, one batch per target.
     #[inline]
     pub(crate) fn take_batches(&mut self, out: &mut Outbox, send: impl FnMut(ShardId, Vec<Mail>)) {
@@ -47,7 +53,30 @@ impl Worker {
         out: &mut Outbox,
     ) {
         for mail in batch.drain(..) {
-            self.on_mail(now, from, mail, out);
+            self.keep_routed(out);
+            // Under load nearly all messages are of these two kinds, which `handle_mail` would move twice more.
+            match mail {
+                Mail::Ask {
+                    from,
+                    ask: Ask::Produce(ask),
+                } => {
+                    #[cfg(feature = "mutations")]
+                    let Ask::Produce(ask) = self.assert_routed(from, Ask::Produce(ask)) else {
+                        unreachable!("the ask comes back unchanged");
+                    };
+                    crate::shard::produce(&mut self.shard, now, from, ask, out);
+                }
+                Mail::Answer {
+                    desk: Desk::Requests,
+                    ticket,
+                    answer: Answer::Produce(parts),
+                } => {
+                    self.post.give_credit_back(from);
+                    self.handle_produced(now, ticket, parts, out);
+                }
+                mail => self.handle_mail(now, from, mail, out),
+            }
+            self.settle(now, out);
         }
         self.post.recycle(batch);
     }
@@ -155,9 +184,15 @@ impl Worker {
                 desk: Desk::Cluster,
                 answer,
                 ..
-            } => self.with_cluster(now, out, |cluster, shard, context| {
-                cluster.on_answer(answer, shard, context);
-            }),
+            } => {
+                let is_install = matches!(answer, Answer::Installed);
+                self.with_cluster(now, out, |cluster, shard, context| {
+                    cluster.on_answer(answer, shard, context);
+                });
+                if is_install {
+                    self.review_placement(now, out);
+                }
+            }
             Mail::Ask { from, ask } => self.handle_ask(now, from, ask, out),
             Mail::Missing {
                 partition,
@@ -167,7 +202,7 @@ impl Worker {
             }),
 
             Mail::Moved { ticket } => self.woken.push_back(ticket),
-            mail @ (Mail::Watch { .. } | Mail::Unwatch { .. }) => {
+            mail @ (Mail::Watch { .. } | Mail::Unwatch { .. } | Mail::Journal) => {
                 self.shard.on_mail(now, mail, out)
             }
             mail => {

@@ -5,7 +5,7 @@ mod rates;
 
 use crate::config::BrokerConfig;
 use crate::io::{Operation, Socket, Token};
-use crate::mail::{Mail, Outbox, data_shards};
+use crate::mail::{ActiveShards, Mail, Outbox};
 use crate::metadata::Image;
 use crate::prelude::*;
 use crate::sorted::SortedMap;
@@ -172,7 +172,7 @@ impl Acceptor {
         now: Now,
         index: usize,
         result: io::Result<(Socket, SocketAddr)>,
-        config: &BrokerConfig,
+        (config, active): (&BrokerConfig, ActiveShards),
         image: &Image,
         out: &mut Outbox,
     ) -> Result<(), (SocketAddr, String)> {
@@ -205,7 +205,7 @@ impl Acceptor {
                 // Dropping a refused socket closes it, which is what Kafka does.
                 let to = self
                     .limits
-                    .enter(index, peer.ip(), config)
+                    .enter(index, peer.ip(), config, active)
                     .map_err(|why| (peer, why))?;
                 let mail = Mail::Connection {
                     socket,
@@ -241,12 +241,13 @@ impl Acceptor {
 }
 
 impl ConnectionLimits {
-    /// Lets a connection in and names the shard with the fewest.
+    /// Lets a connection in and names the active shard with the fewest.
     fn enter(
         &mut self,
         listener: usize,
         address: IpAddr,
         config: &BrokerConfig,
+        active: ActiveShards,
     ) -> Result<ShardId, String> {
         let role = Role::of(listener, config);
         let of_broker: u32 = self.per_listener.iter().take(config.listeners.len()).sum();
@@ -275,16 +276,12 @@ impl ConnectionLimits {
         self.per_listener[listener] += 1;
         *self.per_address.entry((listener, address)).or_default() += 1;
         // The controller runs on shard 0.
-        let shards = if role == Role::Controller {
-            0..1
-        } else {
-            data_shards(self.per_shard.len() as u16)
-        };
+        let shards = active.ids().filter(|_| role != Role::Controller);
         let shard = shards
-            .min_by_key(|shard| self.per_shard[usize::from(*shard)])
-            .expect("a shard exists");
-        self.per_shard[usize::from(shard)] += 1;
-        Ok(ShardId(shard))
+            .min_by_key(|shard| self.per_shard[usize::from(shard.0)])
+            .unwrap_or(ShardId(0));
+        self.per_shard[usize::from(shard.0)] += 1;
+        Ok(shard)
     }
 
     fn left(&mut self, shard: ShardId, listener: usize, address: IpAddr) {
@@ -332,14 +329,49 @@ mod tests {
                 per_address: SortedMap::new(),
             };
             let address = IpAddr::from([127, 0, 0, 1]);
-            let shard = limits.enter(CLIENTS, address, &config).unwrap();
-            let refusal = limits.enter(CLIENTS, address, &config).unwrap_err();
+            let shard = limits
+                .enter(
+                    CLIENTS,
+                    address,
+                    &config,
+                    ActiveShards::new(config.shards, u16::MAX),
+                )
+                .unwrap();
+            let refusal = limits
+                .enter(
+                    CLIENTS,
+                    address,
+                    &config,
+                    ActiveShards::new(config.shards, u16::MAX),
+                )
+                .unwrap_err();
             assert!(refusal.starts_with(&format!("{limit}=1")), "{refusal}");
-            limits.enter(BROKERS, address, &config).expect(limit);
-            limits.enter(CONTROLLER, address, &config).expect(limit);
+            limits
+                .enter(
+                    BROKERS,
+                    address,
+                    &config,
+                    ActiveShards::new(config.shards, u16::MAX),
+                )
+                .expect(limit);
+            limits
+                .enter(
+                    CONTROLLER,
+                    address,
+                    &config,
+                    ActiveShards::new(config.shards, u16::MAX),
+                )
+                .expect(limit);
             limits.left(shard, BROKERS, address);
             limits.left(shard, CLIENTS, address);
-            limits.enter(CLIENTS, address, &config).expect(limit);
+            limits
+                .enter(
+                    CLIENTS,
+                    address,
+                    &config,
+                    ActiveShards::new(config.shards, u16::MAX),
+                )
+                .expect(limit);
         }
     }
 }

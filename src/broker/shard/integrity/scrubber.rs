@@ -5,7 +5,7 @@
 
 use crate::job::jobs;
 use crate::log::{FileKind, OpenTransactions, file_name};
-use crate::mail::{Outbox, data_shards};
+use crate::mail::Outbox;
 use crate::prelude::*;
 use crate::shard::data::{Activity, Partitions, Readers};
 use crate::sorted::SortedMap;
@@ -308,8 +308,7 @@ impl Scrubber {
             found,
         } = verified;
         let env = partitions.env();
-        let rate =
-            (env.config.scrub_bytes_per_second() / data_shards(env.shards).len() as u64).max(1);
+        let rate = (env.config.scrub_bytes_per_second() / u64::from(env.budget_shares())).max(1);
         self.budget_us = now.monotonic_us + bytes.max(STEP_BYTES_MIN) * 1_000_000 / rate;
         self.bytes += bytes;
         // A segment that has been replaced is scrubbed from its start.

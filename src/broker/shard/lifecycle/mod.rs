@@ -7,7 +7,7 @@ mod opening;
 mod placing;
 mod reopen;
 mod settings;
-mod shard_moves;
+pub(crate) mod shard_moves;
 mod snapshots;
 mod stalled_installs;
 mod stop;
@@ -19,7 +19,6 @@ pub(crate) use install::Install;
 pub use missing::MissingPartition;
 pub(crate) use opening::LogCounts;
 pub use settings::effective;
-pub(crate) use shard_moves::InFlight;
 pub use strays::FoundDirectory;
 
 use crate::config::TopicConfig;

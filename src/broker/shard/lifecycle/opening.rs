@@ -2,7 +2,7 @@
 
 use super::install::Creation;
 use crate::limits;
-use crate::mail::{Outbox, data_shards};
+use crate::mail::Outbox;
 use crate::metadata::{Image, Resource};
 use crate::shard::Shard;
 use crate::shard::control::Checkpoints;
@@ -37,7 +37,8 @@ pub(crate) struct Opening {
     opened: usize,
     logged_us: u64,
     counts: Arc<LogCounts>,
-    /// How many more logs of the first image may load at once, if that is limited.
+    /// How many more logs of the first image may load at once, if that is limited. It is the broker's limit until that
+    /// image tells this shard's share of the replicas.
     loads_left: Option<usize>,
     /// The number of loads in flight, by log directory.
     pub(super) loading: SortedMap<usize, usize>,
@@ -90,8 +91,7 @@ impl Shard {
 
     /// Limits this shard to its share of `loads_max` concurrent loads during the start, and counts them in `counts`.
     pub(crate) fn limit_loads(&mut self, loads_max: usize, counts: Arc<LogCounts>) {
-        let share = loads_max / data_shards(self.partitions.env().shards).len();
-        self.lifecycle.opening.loads_left = Some(share.max(1));
+        self.lifecycle.opening.loads_left = Some(loads_max);
         self.lifecycle.opening.counts = counts;
     }
 
@@ -252,6 +252,10 @@ impl Shard {
             self.lifecycle.opening.over_limit,
         ) = (owned(within).len(), owned(over));
         self.lifecycle.opening.logged_us = now.monotonic_us;
+        if let Some(loads) = &mut self.lifecycle.opening.loads_left {
+            let share = loads.saturating_mul(self.lifecycle.opening.expected) / within.len().max(1);
+            *loads = share.max(1);
+        }
         self.lifecycle
             .opening
             .counts

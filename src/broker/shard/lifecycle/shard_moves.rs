@@ -3,20 +3,22 @@
 //!
 //! The partition travels whole, with its open files, its producers and what it knows of its followers. It leaves only
 //! when nothing else on the shard waits for it or will look for it. Long polls and fetch sessions are woken, and find it
-//! at its new owner. A follower stops fetching, and begins again where its log ends.
+//! at its new owner. A follower stops fetching, and begins again where its log ends. No sync is needed: staged records
+//! are written to their segment, and the new owner takes over the checkpoint that the durable journal is owed.
 
-use crate::mail::{DetachedPartition, Outbox};
+use crate::config::Address;
+use crate::mail::{DetachedPartition, Outbox, ShardMove};
 use crate::metadata::{
     NO_LEADER, OFFSETS_TOPIC_NAME, SHARE_STATE_TOPIC_NAME, TRANSACTIONS_TOPIC_NAME,
 };
 use crate::mutation::bug::Bug;
 use crate::prelude::*;
 use crate::shard::Shard;
-use crate::shard::data::{Activity, FirstSequences, Leadership, Partition, Turn};
+use crate::shard::data::{Activity, FirstSequences, Lap, Leadership, Partition, Turn};
 use crate::shard::integrity::ScrubProgress;
 use crate::shard::replication::address_of;
 use crate::store::quarantine::OutdatedLog;
-use crate::types::{Now, PartitionId, ShardId};
+use crate::types::{NodeId, Now, PartitionId, ShardId};
 use std::cmp::Reverse;
 use std::sync::Arc;
 
@@ -29,6 +31,57 @@ struct Detached {
     first_sequences: FirstSequences,
     scrub_progress: Option<ScrubProgress>,
     outdated_log: Option<OutdatedLog>,
+    /// The laps of the durable journal that may have the only durable copy of some of its records.
+    laps: Vec<Arc<Lap>>,
+}
+
+/// Whether the topic's leaders run coordinators, whose partitions never leave their homes.
+pub(crate) fn is_pinned_topic(name: &str) -> bool {
+    [
+        OFFSETS_TOPIC_NAME,
+        TRANSACTIONS_TOPIC_NAME,
+        SHARE_STATE_TOPIC_NAME,
+    ]
+    .contains(&name)
+}
+
+/// The leaders that wait for any of these replicas before they acknowledge a produce.
+pub(crate) fn waiting_leaders(shard: &Shard, ids: &[PartitionId]) -> Vec<(NodeId, Address)> {
+    let env = shard.partitions.env();
+    let (image, node) = (&env.newest_image, env.config.node_id);
+    let mut leaders: Vec<(NodeId, Address)> = Vec::new();
+    for (_, assigned) in ids
+        .iter()
+        .filter_map(|id| image.partition(id.topic, id.index))
+    {
+        if assigned.leader != node
+            && assigned.isr.contains(&node)
+            && leaders.iter().all(|(known, _)| *known != assigned.leader)
+            && let Some(address) =
+                address_of(image, assigned.leader, &env.config.inter_broker_listener)
+        {
+            leaders.push((assigned.leader, address));
+        }
+    }
+    leaders
+}
+
+/// Whether the partition's appends may wait for followers, whose fetches then have to pass while its produces are held.
+pub(crate) fn waits_for_followers(shard: &Shard, id: PartitionId) -> bool {
+    let partition = shard.partitions.by_id(id);
+    partition.is_some_and(|it| it.leadership.waits_for_others())
+}
+
+/// Lets a partition that stays be staged again.
+pub(crate) fn resume_staging(shard: &mut Shard, id: PartitionId) {
+    if let Some((_, partition)) = shard.partitions.find(id) {
+        partition.store.resume_staging();
+    }
+}
+
+/// Changes the shard's view of the active shards.
+pub(crate) fn set_active_shards(shard: &mut Shard, active: crate::mail::ActiveShards) {
+    shard.partitions.env_mut().active_shards = active;
 }
 
 /// What a partition that is to leave still has in flight, from the most to the least.
@@ -80,43 +133,32 @@ impl Shard {
         // missed tombstones, and start it over.
         let may_be_copying =
             partition.config.cleanup_policy.compact && !assigned.isr.contains(&env.config.node_id);
-        // Each shard has its own share of the limit of open files.
-        let is_pinned = env.partitions_max.is_some()
-            || [
-                OFFSETS_TOPIC_NAME,
-                TRANSACTIONS_TOPIC_NAME,
-                SHARE_STATE_TOPIC_NAME,
-            ]
-            .contains(&&*partition.topic);
+        // Relieving a shard is worth repeating an upload, and emptying one is not.
+        let awaits_upload =
+            !env.active_shards.contains(env.id) && self.tiers.copier.is_uploading(id);
         partition.may_begin(Activity::ShardMove)
             && has_steady_role
             && !may_be_copying
-            && !is_pinned
+            && !awaits_upload
+            && !is_pinned_topic(&partition.topic)
             && !env.is_leaving
     }
 
-    /// Writes and syncs the records that only this shard's journals have. They cannot serve a partition that has left.
-    pub(crate) fn checkpoint_journaled(&mut self, id: PartitionId, out: &mut Outbox) {
-        if let Some((_, partition)) = self.partitions.find(id)
-            && !Bug::ShardMoveSkipsCheckpoint.is_planted()
-        {
-            partition.store.end_staging(&mut out.operations);
-            partition.store.begin_checkpoint(&mut out.operations);
-        }
+    /// Writes the records that only this shard's staging journal has, and stages no more. Returns whether that is done.
+    pub(crate) fn unstage(&mut self, id: PartitionId, out: &mut Outbox) -> bool {
+        let (_, partition) = self.partitions.find(id).expect("it may leave");
+        partition.store.suspend_staging(&mut out.operations);
+        !partition.store.is_staging()
     }
 
     /// Has a follower or a mirror's leader stop fetching, until [`Shard::resume_fetching`].
     pub(crate) fn suspend_fetching(&mut self, id: PartitionId) {
-        self.partitions.env_mut().mirrors.departing = Some(id);
+        self.partitions.env_mut().mirrors.departing.insert(id);
         self.partitions.env_mut().stop_fetching(id);
     }
 
     pub(crate) fn resume_fetching(&mut self, now: Now, id: PartitionId, out: &mut Outbox) {
-        self.partitions
-            .env_mut()
-            .mirrors
-            .departing
-            .take_if(|departing| *departing == id);
+        self.partitions.env_mut().mirrors.departing.remove(&id);
         let Some(slot) = self.partitions.slot_of(id) else {
             return;
         };
@@ -167,10 +209,25 @@ impl Shard {
     }
 
     /// Takes out a partition that is [`InFlight::Idle`].
-    pub(crate) fn detach(&mut self, id: PartitionId, out: &mut Outbox) -> DetachedPartition {
+    pub(crate) fn detach(
+        &mut self,
+        id: PartitionId,
+        target: ShardId,
+        out: &mut Outbox,
+    ) -> DetachedPartition {
         let (slot, partition) = self.partitions.find(id).expect("it may leave");
         // Its counters go with it, instead of being added to those of deleted partitions.
         let traffic = std::mem::take(&mut partition.traffic);
+        let log_dir = partition.log_dir;
+        let is_journaled = partition.store.durability().depends_on_journal()
+            && !Bug::ShardMoveSkipsCheckpoint.is_planted();
+        let laps = is_journaled.then(|| self.partitions.journals.owed_laps(log_dir));
+        self.partitions.push_links.redirect(slot, target);
+        self.tiers.copier.cancel_upload(id);
+        let env = self.partitions.env_mut();
+        env.mirrors.departing.remove(&id);
+        // Its share of the limit of open files goes with it.
+        env.partitions_max = env.partitions_max.map(|max| max.saturating_sub(1));
         let scrub_progress = self.integrity.scrubber.take_progress(id);
         self.partitions.unlist(id);
         let mut partition = self.vacate(slot, out);
@@ -180,6 +237,7 @@ impl Shard {
             first_sequences: self.partitions.verifications.take_first_sequences(id),
             scrub_progress,
             outdated_log: self.replication.recopies.replace_outdated(id, None),
+            laps: laps.unwrap_or_default(),
         })
     }
 
@@ -192,13 +250,18 @@ impl Shard {
     ) -> Arc<str> {
         let detached: Box<Detached> = detached.downcast().expect("only shards send partitions");
         let Detached {
-            partition,
+            mut partition,
             first_sequences,
             scrub_progress,
             outdated_log,
+            laps,
         } = *detached;
+        partition.store.resume_staging();
+        let env = self.partitions.env_mut();
+        env.partitions_max = env.partitions_max.map(|max| max + 1);
         let (id, topic, log_dir) = (partition.id, partition.topic.clone(), partition.log_dir);
         let slot = self.partitions.attach(partition, first_sequences);
+        self.partitions.journals.adopt(log_dir, slot, laps);
         self.integrity.scrubber.restore_progress(id, scrub_progress);
         self.upkeep.retention.look_again(slot);
         // Every shard starts with what the start has found of all partitions, and only the owner keeps that current.
@@ -217,10 +280,10 @@ impl Shard {
         topic
     }
 
-    /// Routes a partition's requests to that shard from now on.
-    pub(crate) fn set_owner(&mut self, id: PartitionId, owner: ShardId) {
+    /// Routes the requests for the partitions that have moved to their new shard.
+    pub(crate) fn set_owners(&mut self, moved: &ShardMove) {
         let env = self.partitions.env_mut();
-        env.owners.set(id, owner);
+        env.owners.set(&moved.partitions, moved.target);
         // No image is installed during a move, so the two tables are equal.
         env.newest_owners = env.owners.clone();
     }

@@ -4,6 +4,9 @@
 //! It asks to be assigned to no directory, so that no election chooses it and no leader waits for it. It goes on
 //! following, and names its directory again after a pause without symptoms, which doubles with each relapse. A replica
 //! that its partition cannot spare stays, or returns at once.
+//!
+//! The disk is judged as a whole: the writes of all shards show that it works, and a job that waits in a queue which
+//! moves says nothing about it.
 
 use crate::mail::ReplicaNews;
 use crate::metadata::{LOST_DIRECTORY, NO_LEADER, STEP_ASIDE_DIRECTORY, versions};
@@ -12,6 +15,7 @@ use crate::shard::data::{Activity, Partitions, WRITE_CHECK_US};
 use crate::sorted::{SortedMap, SortedSet};
 use crate::store::AwaitedWrite;
 use crate::types::{Now, PartitionId};
+use std::sync::atomic::Ordering::Relaxed;
 
 /// A directory is stalled when a write has been pending, and no other has completed, at this many checks in a row.
 /// Unlike a duration, a count does not grow while the process is paused.
@@ -42,10 +46,21 @@ struct Sickness {
     ask_us: u64,
 }
 
+#[derive(Clone, Copy)]
+struct PendingWrite {
+    write: AwaitedWrite,
+    /// At how many checks it has been waiting for the disk.
+    checks: u32,
+    /// It is out of the pool's queue once so many jobs have begun.
+    turn: u64,
+}
+
 #[derive(Default)]
 pub(crate) struct Health {
-    /// By slot: the write that was pending at the last check, and at how many checks it has been.
-    pending: SortedMap<u32, (AwaitedWrite, u32)>,
+    /// By slot, as of the last check.
+    pending: SortedMap<u32, PendingWrite>,
+    /// By log directory: the jobs that had begun at the last check, and the progress of all shards.
+    seen: SortedMap<usize, (u64, u64)>,
     /// By log directory: at how many checks in a row writes were pending and none had completed.
     stuck: SortedMap<usize, u32>,
     /// Each has a claim of [`Activity::Sickness`].
@@ -84,21 +99,38 @@ impl Health {
             };
             let (log_dir, write) = (partition.log_dir, partition.store.awaited_write());
             let earlier = before.get(&slot);
-            if write.is_none() || earlier.is_some_and(|(earlier, _)| Some(*earlier) != write) {
+            if write.is_none() || earlier.is_some_and(|it| Some(it.write) != write) {
                 moving.insert(log_dir);
             }
-            if let Some(write) = write {
-                let checks = earlier
-                    .filter(|(earlier, _)| *earlier == write)
-                    .map_or(0, |(_, checks)| checks + 1);
-                self.pending.insert(slot, (write, checks));
+            let Some(write) = write else {
+                continue;
+            };
+            let disk = &partitions.env().disks[log_dir];
+            let earlier = earlier.copied().filter(|it| it.write == write);
+            let mut pending = earlier.unwrap_or(PendingWrite {
+                write,
+                checks: 0,
+                turn: disk.submitted.load(Relaxed),
+            });
+            let begun = disk.begun.load(Relaxed);
+            let is_queue_moving = self.seen.get(&log_dir).is_none_or(|seen| seen.0 != begun);
+            if begun >= pending.turn || !is_queue_moving {
+                pending.checks += u32::from(earlier.is_some());
                 waiting.insert(log_dir);
-                partitions.writers.insert(now, slot);
+            }
+            self.pending.insert(slot, pending);
+            partitions.writers.insert(now, slot);
+        }
+        for (log_dir, disk) in partitions.env().disks.iter().enumerate() {
+            let own = u64::from(moving.contains(&log_dir));
+            let progress = disk.progress.fetch_add(own, Relaxed) + own;
+            let seen = (disk.begun.load(Relaxed), progress);
+            if self.seen.insert(log_dir, seen).unwrap_or_default().1 != progress {
+                moving.insert(log_dir);
             }
         }
         let stalled = self.update_directories(partitions, &waiting, &moving);
-        let is_overdue =
-            |(_, (_, checks)): &(&u32, &(AwaitedWrite, u32))| *checks >= REPLICA_CHECKS;
+        let is_overdue = |(_, pending): &(&u32, &PendingWrite)| pending.checks >= REPLICA_CHECKS;
         let overdue: Vec<u32> = self
             .pending
             .iter()

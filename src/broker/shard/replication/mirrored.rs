@@ -68,7 +68,7 @@ impl ReplicaView<'_> {
                 && !role.is_sealed
                 && !role.awaits_realignment
                 && !partition.has_queued_batches()
-                && env.mirrors.departing != Some(id)
+                && !env.mirrors.departing.contains(&id)
                 && !env.is_leaving
                 && !env.is_stopping(),
         })

@@ -16,7 +16,7 @@ use crate::limits::{
     COMPACTION_STEP_BYTES_MIN,
 };
 use crate::log::CompactionRules;
-use crate::mail::{ControlMessage, Outbox, data_shards};
+use crate::mail::{ControlMessage, Outbox};
 use crate::mutation::{Mutation, planted};
 use crate::shard::data::{Activity, Leadership, Partitions};
 use crate::shard::integrity::Confirmations;
@@ -277,7 +277,7 @@ fn rules(config: &TopicConfig) -> CompactionRules {
 /// How many shards may compact at once.
 fn cleaner_passes(env: &ShardEnv) -> u16 {
     (env.config.cleaner.dedupe_bytes / DEDUPE_BYTES_PER_PASS_MIN)
-        .clamp(1, data_shards(env.shards).len() as u64) as u16
+        .clamp(1, env.budget_shares().into()) as u16
 }
 
 /// The share of one pass.

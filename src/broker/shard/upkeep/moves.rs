@@ -671,7 +671,7 @@ fn move_bytes_per_second(partitions: &Partitions) -> f64 {
         .config
         .value(RATE)
         .and_then(|it| it.trim().parse().ok());
-    rate.unwrap_or(f64::MAX).max(1.0) / f64::from(partitions.env().shards)
+    rate.unwrap_or(f64::MAX).max(1.0) / f64::from(partitions.env().budget_shares())
 }
 
 /// The checkpoints of the new log directory are to know the replica before it lies there: what they say of one that

@@ -243,7 +243,13 @@ impl Durability {
         }
     }
 
-    /// Whether that sync has yet to succeed. For a store that is offline it never does.
+    /// Whether any of its bytes may be durable only in the journal.
+    pub(crate) fn depends_on_journal(&self) -> bool {
+        self.marker()
+            .is_some_and(|marker| marker.synced < marker.journaled)
+    }
+
+    /// Whether a checkpoint's sync has yet to succeed. For a store that is offline it never does.
     pub(crate) fn owes_checkpoint(&self) -> bool {
         self.marker()
             .is_some_and(|marker| marker.synced < marker.wanted)

@@ -15,8 +15,10 @@ pub(crate) const COMMITS_MAX: usize = 4;
 const COMMIT_BYTES_MAX: u64 = 4 * 1024 * 1024;
 /// The file is filled in multiples of so many bytes, or of an eighth of its size if that is less.
 const GROWTH_BYTES: u64 = 1024 * 1024;
-/// The journals of a log directory take at most one in so many of its free bytes.
+/// The journal of a log directory takes at most one in so many of its free bytes.
 const FREE_SPACE_SHARE: u64 = 16;
+/// A replay reads the whole file into memory.
+const FILE_BYTES_MAX: u64 = 1 << 30;
 /// With less space than this, in bytes, no journal is created, unless it is configured to be that small.
 const WORTHWHILE_BYTES: u64 = 1024 * 1024;
 
@@ -25,34 +27,37 @@ const WORTHWHILE_BYTES: u64 = 1024 * 1024;
 pub(crate) struct JournalFile {
     /// The handle for [`FillJournal`].
     pub(crate) file: File,
-    pub(crate) half_bytes: u64,
+    pub(crate) extent_bytes: u64,
+    /// How many extents one of its two laps may have, by the shards, the free space and [`FILE_BYTES_MAX`].
+    pub(crate) lap_extents_max: u64,
     pub(crate) growth_bytes: u64,
     /// Its blocks are written up to here. Commits stay within them, so they change no metadata that the file system would have to sync.
     pub(crate) filled: u64,
-    /// A handle and a buffer for each commit that is not in flight.
-    pub(crate) idle: Vec<DurableWrite>,
+    /// A handle and a buffer for each commit that is neither open nor in flight.
+    pub(crate) idle: Vec<(File, AlignedBuffer)>,
 }
 
 jobs! {
-    /// Creates the journal of one of so many shards, durably.
+    /// Creates a journal for so many shards, durably. Each that is active may add `bytes_max` to it.
     OpenJournal(disk, log_dir: PathBuf, name: String, bytes_max: u64, shards: u16) in Disk -> Result<JournalFile> {
-        let share = disk.space(&log_dir)?.usable / FREE_SPACE_SHARE / u64::from(shards);
+        let share = disk.space(&log_dir)?.usable / FREE_SPACE_SHARE;
         if share < WORTHWHILE_BYTES.min(bytes_max) {
             return Err(ErrorKind::StorageFull.into());
         }
         let (path, block) = (log_dir.join(name), BLOCK_BYTES as u64);
-        let half_bytes = bytes_max.min(share) / 2 / block * block;
-        let growth_bytes = GROWTH_BYTES.min(half_bytes / 4).next_multiple_of(block);
+        let extent_bytes = bytes_max.min(share) / 2 / block * block;
+        let growth_bytes = GROWTH_BYTES.min(extent_bytes / 4).next_multiple_of(block);
         let file = disk.open(&path, OpenMode::Create)?;
         file.bypass_cache();
         fill(disk, &file, 0..growth_bytes)?;
         disk.sync_directory(&log_dir)?;
-        let mut idle = Vec::with_capacity(COMMITS_MAX);
-        for _ in 0..COMMITS_MAX {
-            let buffer = AlignedBuffer::with_capacity(COMMIT_BYTES_MAX.min(half_bytes) as usize)?;
-            idle.push(DurableWrite { file: disk.open(&path, OpenMode::Write)?, position: 0, buffer });
+        let mut idle = Vec::new();
+        for _ in 0..=COMMITS_MAX {
+            let buffer = AlignedBuffer::with_capacity(COMMIT_BYTES_MAX.min(extent_bytes) as usize)?;
+            idle.push((disk.open(&path, OpenMode::Write)?, buffer));
         }
-        Ok(JournalFile { file, half_bytes, growth_bytes, filled: growth_bytes, idle })
+        let lap_extents_max = (share.min(FILE_BYTES_MAX) / (2 * extent_bytes)).min(shards.into());
+        Ok(JournalFile { file, extent_bytes, lap_extents_max, growth_bytes, filled: growth_bytes, idle })
     }
 
     /// Writes zeros to a range of a journal of `size` bytes, durably.

@@ -1,7 +1,7 @@
 //! The journals, which hold batches that their segments may lack, and their replay.
 //!
-//! Each shard has two in each log directory. With group commit, one sync of the durable journal stands for the syncs of
-//! many segments. With [`staging`], one write stands for many writes. Invariants of both:
+//! A log directory has one durable journal, and a staging journal for each shard under load. With group commit, one sync
+//! of the former stands for the syncs of many segments. With [`staging`], one write stands for many writes. Invariants of both:
 //!
 //! - An entry names its topic id, partition, segment and position, so pages can be written and read in any order.
 //! - It also names its *stream*: the entries of one segment, for as long as none of the segment's bytes changes. A stream
@@ -13,9 +13,9 @@
 //! Of the durable journal:
 //!
 //! - Its streams end only after a sync of their segment.
-//! - Commits in flight share no block, and count in the order in which they began. So everything before a committed range
+//! - Commits in flight share no block, and a partition's count in the order in which they began. So everything before a committed range
 //!   is durable, in the segment or in the journal.
-//! - It has two halves. One is overwritten only after a checkpoint, which syncs the segments of its entries.
+//! - It is written in laps. One is overwritten only after a checkpoint, which syncs the segments of its entries.
 //! - Whatever it cannot take is flushed directly, by a sync of its segment.
 //!
 //! `store/durability/journal.rs` is a partition's side of group commit, and `shard/data/partitions/group_commit.rs` the

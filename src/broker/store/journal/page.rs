@@ -26,6 +26,8 @@ const CHECKED_CAPACITY: usize = 1024;
 /// A page with less room than this, in bytes, gets no further frame.
 const FRAME_BYTES_MIN: usize = 128;
 
+static PADDING: [u8; BLOCK_BYTES] = [0; BLOCK_BYTES];
+
 /// The most by which so many chunks, with so many bytes in all, lengthen the finished pages of a writer beyond
 /// [`PageWriter::len`].
 #[inline]
@@ -38,7 +40,6 @@ pub(crate) fn space_for(chunks: usize, bytes: usize) -> usize {
 /// The memory that pages are built in.
 pub(crate) trait PageBuffer: DerefMut<Target = [u8]> {
     fn append(&mut self, bytes: &[u8]);
-    fn pad_to(&mut self, length: usize);
 }
 
 impl PageBuffer for BytesMut {
@@ -46,20 +47,12 @@ impl PageBuffer for BytesMut {
     fn append(&mut self, bytes: &[u8]) {
         self.extend_from_slice(bytes);
     }
-
-    fn pad_to(&mut self, length: usize) {
-        self.resize(length, 0);
-    }
 }
 
 impl PageBuffer for AlignedBuffer {
     #[inline(always)]
     fn append(&mut self, bytes: &[u8]) {
         self.grow(bytes.len()).copy_from_slice(bytes);
-    }
-
-    fn pad_to(&mut self, length: usize) {
-        self.grow(length - self.len()).fill(0);
     }
 }
 
@@ -193,7 +186,8 @@ impl<B: PageBuffer> PageWriter<B> {
     fn close_page(&mut self) {
         if self.page_end > 0 {
             let start = self.page_end.saturating_sub(BLOCK_BYTES);
-            self.pages.pad_to(self.page_end);
+            self.pages
+                .append(&PADDING[..self.page_end - self.pages.len()]);
             let crc = (self.crc)(&self.checked).to_be_bytes();
             self.pages[start..start + CRC_BYTES].copy_from_slice(&crc);
             self.checked.clear();

@@ -132,7 +132,7 @@ fn blocked_disk_threads_do_not_hold_up_other_files() {
     // Splices into a full pipe stand for a disk that hangs.
     let config = KernelConfig::default();
     let waker = Waker::new(-1).unwrap();
-    let mut workers = disk_workers::DiskWorkers::start(&config, waker).unwrap();
+    let mut workers = disk_workers::DiskWorkers::new(&config, waker);
     struct Closes;
     impl crate::io::Closer for Closes {
         fn close(&self, number: i32) {

@@ -115,6 +115,9 @@ fn table<'a>(
         .optional(">BUSY", |it| {
             Some(format!("{} %", it.busy_percent.iter().max()?))
         })
+        .optional(">SHARDS", |it| {
+            (it.active_shards > 0).then(|| it.active_shards.to_string())
+        })
         .column(">STALLED", |it| lost(&it.stalled_us))
         .column(">WAITED", |it| lost(&it.waited_us))
         .column("CAUSES", causes)
@@ -138,6 +141,7 @@ fn second_json(node: i32, second: &Second) -> Value {
         "bytes_received": second.bytes_received,
         "bytes_sent": second.bytes_sent,
         "busy_percent": second.busy_percent,
+        "active_shards": second.active_shards,
         "silent_shards": second.silent_shards,
         "steal_us": second.steal_us,
         "stages": stages.collect::<Value>(),

@@ -169,6 +169,9 @@ impl Trace {
             let (received, sent) = (rate(second.bytes_received), rate(second.bytes_sent));
             add("bytes", json!({ "in/s": received, "out/s": sent }));
             add("steal", json!({ "ms": ms(second.steal_us) }));
+            if second.active_shards > 0 {
+                add("shards", json!({ "active": second.active_shards }));
+            }
             for (shard, percent) in second.busy_percent.iter().enumerate() {
                 add(&format!("shard {shard}"), json!({ "busy %": percent }));
             }

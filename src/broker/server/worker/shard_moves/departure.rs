@@ -1,149 +1,286 @@
-//! The source's part in a move. It polls the partition, so that the path of a record has nothing to check.
+//! The source's part in a move. It polls the partitions, so that the path of a record has nothing to check.
 
 use super::COORDINATOR;
-use crate::mail::{Fence, HoldScope, Outbox, ShardMove, ShardMoveMail};
+use crate::config::Address;
+use crate::mail::{Fence, HoldScope, MoveReason, Outbox, ShardMove, ShardMoveMail};
 use crate::mutation::bug::Bug;
 use crate::server::Worker;
-use crate::shard::InFlight;
-use crate::types::Now;
+use crate::shard::shard_moves::{InFlight, resume_staging, waiting_leaders, waits_for_followers};
+use crate::types::{NodeId, Now, PartitionId};
+use std::sync::Arc;
 
-/// How long a move waits for a sync before it holds any request, in microseconds.
-const PREPARE_US_MAX: u64 = 5_000_000;
-/// How long requests are held before the move is given up, in microseconds.
-const HOLD_US_MAX: u64 = 500_000;
-/// The shortest and the longest pause between two checks, in microseconds. It is a quarter of the time so far.
-const POLL_US: (u64, u64) = (50, 20_000);
+/// How long a move prepares before it holds any request, in microseconds. It outlasts a fetch's default wait.
+const PREPARE_US_MAX: u64 = 600_000;
+/// How long requests are held at most, in microseconds.
+pub(super) const HOLD_US_MAX: u64 = 500_000;
+/// The shortest and the longest pause between two checks, in microseconds. It is an eighth of the time so far.
+const POLL_US: (u64, u64) = (100, 20_000);
 
 pub(super) struct Departure {
     planned: ShardMove,
-    /// When it began to prepare, or to hold requests, in microseconds.
+    /// The partitions that may still leave.
+    leaving: Vec<PartitionId>,
+    /// How long each hold waits for the slowest of them after its fences.
+    patience_us: u64,
+    /// An image is waiting.
+    is_hurried: bool,
+    /// When it began to prepare, or to hold requests.
     since_us: u64,
-    hold: Option<(HoldScope, Fence)>,
-    fences_missing: u32,
+    pub(super) poll_us: u64,
+    /// `None` while it prepares.
+    scope: Option<HoldScope>,
+    /// Identifies the responses that it is waiting for: fences, or the target's `Expected`.
+    fence: Fence,
+    responses_missing: u32,
+    /// When the last fence arrived.
+    fenced_us: u64,
+    /// The leaders of its followers, until the target is ready to fetch from them.
+    leaders: Option<Arc<[(NodeId, Address)]>>,
 }
 
 impl Worker {
-    pub(super) fn begin_departure(&mut self, now: Now, planned: ShardMove, out: &mut Outbox) {
+    pub(super) fn begin_departure(
+        &mut self,
+        now: Now,
+        (planned, patience_us): (ShardMove, u64),
+        out: &mut Outbox,
+    ) {
+        let mut leaving = planned.partitions.to_vec();
+        leaving.retain(|id| self.shard.may_leave(*id));
+        let leaders = waiting_leaders(&self.shard, &leaving);
         let departure = Departure {
             planned,
+            leaving,
+            patience_us,
+            is_hurried: false,
             since_us: now.monotonic_us,
-            hold: None,
-            fences_missing: 0,
+            poll_us: now.monotonic_us,
+            scope: None,
+            fence: self.next_fence(),
+            responses_missing: 0,
+            fenced_us: 0,
+            leaders: (!leaders.is_empty()).then(|| leaders.into()),
         };
         let before = self.shard_moves.departure.replace(departure);
-        assert!(before.is_none(), "one partition moves at a time");
-        if self.shard.may_leave(planned.partition) {
-            self.shard.checkpoint_journaled(planned.partition, out);
+        assert!(
+            before.is_none(),
+            "a shard is the source of one move at a time"
+        );
+        self.advance_departure(now, out);
+    }
+
+    fn next_fence(&mut self) -> Fence {
+        self.next_ticket += 1;
+        Fence {
+            source: self.shard.id(),
+            number: self.next_ticket - 1,
+        }
+    }
+
+    /// The departure that waits for a response, which may belong to one that was given up.
+    fn awaiting(&mut self, fence: Fence) -> Option<&mut Departure> {
+        let departure = self.shard_moves.departure.as_mut();
+        let departure = departure.filter(|it| it.fence == fence)?;
+        departure.responses_missing -= 1;
+        Some(departure).filter(|it| it.responses_missing == 0)
+    }
+
+    pub(super) fn on_expected(&mut self, now: Now, fence: Fence, is_ready: bool, out: &mut Outbox) {
+        if let Some(departure) = self.awaiting(fence).filter(|_| is_ready) {
+            departure.leaders = None;
+            self.advance_departure(now, out);
+        }
+    }
+
+    pub(super) fn on_fence(&mut self, now: Now, fence: Fence, out: &mut Outbox) {
+        if let Some(departure) = self.awaiting(fence) {
+            departure.fenced_us = now.monotonic_us;
+            self.advance_departure(now, out);
+        }
+    }
+
+    /// Ends the move without waiting for any partition.
+    pub(super) fn hurry_departure(&mut self, now: Now, out: &mut Outbox) {
+        if let Some(departure) = &mut self.shard_moves.departure {
+            (departure.patience_us, departure.is_hurried) = (0, true);
         }
         self.advance_departure(now, out);
     }
 
-    pub(super) fn on_fence(&mut self, now: Now, fence: Fence, out: &mut Outbox) {
-        // It may belong to a move that was given up.
-        let departure = self.shard_moves.departure.as_mut();
-        if let Some(departure) =
-            departure.filter(|it| it.hold.is_some_and(|(_, awaited)| awaited == fence))
-        {
-            departure.fences_missing -= 1;
-            if departure.fences_missing == 0 {
-                self.advance_departure(now, out);
-            }
-        }
-    }
-
     pub(super) fn advance_departure(&mut self, now: Now, out: &mut Outbox) {
-        let Some(departure) = &self.shard_moves.departure else {
+        let Some(mut departure) = self.shard_moves.departure.take() else {
             return;
         };
-        let (planned, scope) = (departure.planned, departure.hold.map(|(scope, _)| scope));
+        self.keep_leaving(now, &mut departure, out, |worker, id| {
+            worker.shard.may_leave(id)
+        });
+        if departure.leaving.is_empty() {
+            return self.abandon_departure(departure, "the partition has other work", out);
+        }
         let elapsed_us = now.monotonic_us.saturating_sub(departure.since_us);
-        let is_fenced = departure.fences_missing == 0 || Bug::ShardMoveUnfenced.is_planted();
-        if !self.shard.may_leave(planned.partition) {
-            return self.abandon_departure(now, "the partition has other work", out);
+        departure.poll_us = now.monotonic_us + (elapsed_us / 8).clamp(POLL_US.0, POLL_US.1);
+        let is_step_over = match departure.scope {
+            None => self.prepare_departure(now, &mut departure, elapsed_us, out),
+            Some(scope) => self.await_drained(now, &mut departure, (scope, elapsed_us), out),
+        };
+        if departure.leaving.is_empty() {
+            return self.abandon_departure(departure, "the partition's writes take too long", out);
         }
-        if scope.is_some() && is_fenced {
-            self.shard.checkpoint_journaled(planned.partition, out);
+        match departure.scope {
+            _ if !is_step_over => {}
+            None => {
+                let mut scope = HoldScope::All;
+                for id in &departure.leaving {
+                    self.shard.suspend_fetching(*id);
+                    if waits_for_followers(&self.shard, *id) {
+                        scope = HoldScope::Produces;
+                    }
+                }
+                departure.since_us = now.monotonic_us;
+                self.hold_requests(now, &mut departure, scope, out);
+            }
+            Some(HoldScope::Produces) => {
+                self.hold_requests(now, &mut departure, HoldScope::All, out)
+            }
+            Some(HoldScope::All) => return self.depart(&departure, out),
         }
-        match (scope, self.shard.activity(planned.partition)) {
-            (None, activity) if activity > InFlight::LongSync => {
-                self.shard.suspend_fetching(planned.partition);
-                self.hold_requests(now, HoldScope::Produces, out);
-            }
-            (Some(HoldScope::Produces), activity) if is_fenced && activity > InFlight::Appends => {
-                self.hold_requests(now, HoldScope::All, out);
-            }
-            (Some(HoldScope::All), InFlight::Idle) if is_fenced => {
-                self.shard_moves.departure = None;
-                self.shard_moves.counters.departed += 1;
-                #[cfg(feature = "mutations")]
-                self.shard_moves.departed.insert(planned.partition);
-                let partition = self.shard.detach(planned.partition, out);
-                out.send_shard_move(COORDINATOR, ShardMoveMail::Detached(planned, partition));
-            }
-            (Some(HoldScope::All), InFlight::ReplicatedAppends) => {
-                self.abandon_departure(
-                    now,
-                    "a marker waits for followers, whose fetches are held",
-                    out,
-                );
-            }
-            _ if elapsed_us >= scope.map_or(PREPARE_US_MAX, |_| HOLD_US_MAX) => {
-                self.abandon_departure(now, "the partition's writes take too long", out);
-            }
-            _ => {
-                self.shard_moves.due_us =
-                    Some(now.monotonic_us + (elapsed_us / 4).clamp(POLL_US.0, POLL_US.1))
-            }
-        }
+        self.shard_moves.departure = Some(departure);
     }
 
-    fn hold_requests(&mut self, now: Now, scope: HoldScope, out: &mut Outbox) {
-        let departure = self
-            .shard_moves
-            .departure
-            .as_mut()
-            .expect("a partition is leaving");
-        let planned = departure.planned;
-        let fence = Fence {
-            source: planned.source,
-            number: self.next_ticket,
-        };
-        self.next_ticket += 1;
-        if departure.hold.replace((scope, fence)).is_none() {
-            departure.since_us = now.monotonic_us;
+    /// Does what would otherwise lengthen the holds. Returns whether they may begin.
+    fn prepare_departure(
+        &mut self,
+        now: Now,
+        departure: &mut Departure,
+        elapsed_us: u64,
+        out: &mut Outbox,
+    ) -> bool {
+        let (mut is_unstaged, mut is_any_ready) = (true, false);
+        for id in &departure.leaving {
+            is_unstaged &= self.shard.unstage(*id, out);
+            is_any_ready |= self.shard.activity(*id) > InFlight::LongSync;
         }
-        // Each shard sends one directly and one by way of the target.
-        departure.fences_missing = 2 * u32::from(self.shards);
-        self.shard_moves.due_us = Some(now.monotonic_us + POLL_US.0);
-        out.broadcast(self.shards, || {
-            ShardMoveMail::Hold(planned, scope, fence).into()
+        if let Some(leaders) = &departure.leaders
+            && departure.responses_missing == 0
+        {
+            departure.responses_missing = 1;
+            let expect = ShardMoveMail::Expect(departure.fence, leaders.clone());
+            out.send_shard_move(departure.planned.target, expect);
+        }
+        let is_prepared = is_unstaged && is_any_ready && departure.leaders.is_none();
+        if is_prepared || departure.is_hurried || elapsed_us >= PREPARE_US_MAX {
+            self.keep_leaving(now, departure, out, |worker, id| {
+                worker.shard.activity(id) > InFlight::LongSync
+            });
+            return true;
+        }
+        false
+    }
+
+    /// Waits for the fences, then for what the held requests' predecessors have begun. Returns whether the partitions
+    /// that are left are through with that.
+    fn await_drained(
+        &mut self,
+        now: Now,
+        departure: &mut Departure,
+        (scope, elapsed_us): (HoldScope, u64),
+        out: &mut Outbox,
+    ) -> bool {
+        let is_overdue = elapsed_us >= HOLD_US_MAX;
+        if departure.responses_missing > 0 && !Bug::ShardMoveUnfenced.is_planted() {
+            self.keep_leaving(now, departure, out, |_, _| !is_overdue);
+            return false;
+        }
+        let (hopeless, drained) = match scope {
+            HoldScope::Produces => (InFlight::LongSync, InFlight::Other),
+            // A marker may wait for followers, whose fetches are held now.
+            HoldScope::All => (InFlight::ReplicatedAppends, InFlight::Idle),
+        };
+        let is_patient =
+            !is_overdue && now.monotonic_us < departure.fenced_us + departure.patience_us;
+        let mut is_drained = true;
+        for id in &departure.leaving {
+            self.shard.unstage(*id, out);
+        }
+        self.keep_leaving(now, departure, out, |worker, id| {
+            let activity = worker.shard.activity(id);
+            let is_awaited = is_patient && hopeless < activity && activity < drained;
+            is_drained &= !is_awaited;
+            is_awaited || activity >= drained
+        });
+        is_drained
+    }
+
+    /// Lets the other partitions stay. Requests that are held for them wait until the end of the move.
+    fn keep_leaving(
+        &mut self,
+        now: Now,
+        departure: &mut Departure,
+        out: &mut Outbox,
+        mut may_leave: impl FnMut(&Worker, PartitionId) -> bool,
+    ) {
+        departure.leaving.retain(|id| {
+            if may_leave(self, *id) {
+                return true;
+            }
+            resume_staging(&mut self.shard, *id);
+            if departure.scope.is_some() {
+                self.shard.resume_fetching(now, *id, out);
+            }
+            false
         });
     }
 
-    /// Keeps the partition here, unless it has left.
-    pub(super) fn abandon_departure(&mut self, now: Now, why: &str, out: &mut Outbox) {
-        let Some(Departure { planned, hold, .. }) = self.shard_moves.departure.take() else {
-            return;
-        };
-        let ShardMove {
-            partition,
-            source,
-            target,
-        } = planned;
-        if let Some(topic) = self.shard.image().topic_by_id(partition.topic) {
+    fn hold_requests(
+        &mut self,
+        now: Now,
+        departure: &mut Departure,
+        scope: HoldScope,
+        out: &mut Outbox,
+    ) {
+        let (held, fence) = (
+            departure.planned.only(&departure.leaving),
+            self.next_fence(),
+        );
+        (departure.scope, departure.fence) = (Some(scope), fence);
+        // Each shard sends one directly and one by way of the target.
+        departure.responses_missing = 2 * u32::from(self.shards);
+        departure.poll_us = now.monotonic_us + POLL_US.0;
+        out.broadcast(self.shards, || {
+            ShardMoveMail::Hold(held.clone(), scope, fence).into()
+        });
+    }
+
+    fn depart(&mut self, departure: &Departure, out: &mut Outbox) {
+        let moved = departure.planned.only(&departure.leaving);
+        self.shard_moves.counters.departed += moved.partitions.len() as u64;
+        #[cfg(feature = "mutations")]
+        self.shard_moves
+            .departed
+            .extend(moved.partitions.iter().copied());
+        let partitions = moved.partitions.iter();
+        let partitions = partitions.map(|id| self.shard.detach(*id, moved.target, out));
+        let partitions = partitions.collect();
+        out.send_shard_move(COORDINATOR, ShardMoveMail::Detached(moved, partitions));
+    }
+
+    /// Ends a move in which no partition is left.
+    fn abandon_departure(&mut self, departure: Departure, why: &str, out: &mut Outbox) {
+        let ShardMove { source, target, .. } = departure.planned;
+        let first = departure.planned.partitions[0];
+        if departure.planned.reason == MoveReason::Hot
+            && let Some(topic) = self.shard.image().topic_by_id(first.topic)
+        {
+            let (topic, index) = (&topic.name, first.index);
             tracing::info!(
-                "not moving {}-{} from shard {source} to shard {target}: {why}",
-                topic.name,
-                partition.index
+                "not moving {topic}-{index} from shard {source} to shard {target}: {why}"
             );
         }
         self.shard_moves.counters.abandoned += 1;
-        if hold.is_none() {
-            return out.send_shard_move(COORDINATOR, ShardMoveMail::Refused);
+        if departure.scope.is_none() {
+            return out.send_shard_move(COORDINATOR, ShardMoveMail::Refused(source));
         }
-        self.shard.resume_fetching(now, partition, out);
-        out.broadcast(self.shards, || {
-            ShardMoveMail::Release { owner: source }.into()
-        });
+        let moved = departure.planned.only(&[]);
+        out.broadcast(self.shards, || ShardMoveMail::Release(moved.clone()).into());
     }
 }

@@ -1,113 +1,142 @@
-//! The asks that wait for a moving partition, on the shard of their connection.
+//! The asks that wait for moving partitions, on the shard of their connection.
 //!
 //! An ask that names other partitions too is split. Those go on at once, and the request gets one answer for both halves.
 
-use crate::mail::{Answer, Ask, HoldScope, Mail, Outbox, Share};
+use crate::mail::{Answer, Ask, HoldScope, Mail, Outbox, ShardMove, Share};
 use crate::mutation::bug::Bug;
 use crate::sorted::SortedMap;
-use crate::types::{Desk, Few, PartitionId, ReturnTo, ShardId};
+use crate::types::{Desk, Few, Now, ReturnTo, ShardId};
 
 #[derive(Default)]
 pub(in crate::server::worker) struct Holds {
-    current: Option<(PartitionId, HoldScope)>,
-    /// In the order of their requests.
-    held: Vec<Held>,
+    /// By source.
+    current: SortedMap<ShardId, Hold>,
+    /// Asks for all partitions of a shard, which wait while any partition may be between two shards.
+    listings: Vec<(ShardId, Mail)>,
     /// By ticket: who waits for an ask that was split, and the answer to one half.
     splits: SortedMap<u64, (ReturnTo, Option<Answer>)>,
 }
 
-struct Held {
-    /// `None` for the partition's owner.
-    to: Option<ShardId>,
-    from: ReturnTo,
-    ask: Ask,
+struct Hold {
+    /// The partitions whose produces wait, and those whose other requests do.
+    produces: ShardMove,
+    others: Option<ShardMove>,
+    /// In the order of their requests, and when the first arrived.
+    held: Vec<(ReturnTo, Ask)>,
+    since_us: Option<u64>,
 }
 
 impl Holds {
     #[inline]
     pub(in crate::server::worker) fn is_holding(&self) -> bool {
-        self.current.is_some()
+        !self.current.is_empty()
     }
 
     #[cfg(feature = "mutations")]
-    pub(super) fn is_held(&self, partition: PartitionId) -> bool {
-        self.current.is_some_and(|(held, _)| held == partition)
+    pub(super) fn is_held(&self, partition: crate::types::PartitionId) -> bool {
+        self.current
+            .values()
+            .any(|it| it.produces.contains(partition))
     }
 
-    pub(super) fn begin(&mut self, partition: PartitionId, scope: HoldScope) {
-        let before = self.current.replace((partition, scope));
-        assert!(
-            before.is_none_or(|(held, _)| held == partition),
-            "one partition moves at a time"
-        );
+    pub(super) fn begin(&mut self, planned: ShardMove, scope: HoldScope) {
+        let hold = self.current.entry(planned.source).or_insert_with(|| Hold {
+            produces: planned.clone(),
+            others: None,
+            held: Vec::new(),
+            since_us: None,
+        });
+        hold.others = (scope == HoldScope::All).then_some(planned);
     }
 
-    /// Takes what has to wait out of a request's asks. The halves of a split one are answered at [`Desk::Console`], under a
-    /// ticket from `next_ticket`.
+    fn holds_listings(&self) -> bool {
+        self.current.values().any(|hold| hold.others.is_some())
+    }
+
+    /// Takes what has to wait out of a request's asks.
     #[cold]
     #[inline(never)]
     pub(in crate::server::worker) fn intercept(
         &mut self,
+        now: Now,
         from: ReturnTo,
         asks: &mut Few<(ShardId, Ask)>,
         next_ticket: &mut u64,
         out: &mut Outbox,
     ) {
-        let Some((partition, scope)) = self.current else {
-            return;
-        };
         for (to, mut ask) in std::mem::take(asks) {
-            if scope == HoldScope::Produces && !ask.is_produce() {
-                asks.push((to, ask));
+            if ask.lists_partitions() && self.holds_listings() {
+                self.listings.push((to, Mail::Ask { from, ask }));
                 continue;
             }
-            match ask.split_off(partition) {
-                Share::Nothing if ask.lists_partitions() => self.held.push(Held {
-                    to: Some(to),
-                    from,
-                    ask,
-                }),
-                Share::Nothing => asks.push((to, ask)),
-                Share::Everything => self.held.push(Held {
-                    to: None,
-                    from,
-                    ask,
-                }),
-                Share::Part(part) => {
-                    let ticket = std::mem::replace(next_ticket, *next_ticket + 1);
-                    self.splits.insert(ticket, (from, None));
-                    let from = ReturnTo {
-                        shard: from.shard,
-                        desk: Desk::Console,
-                        ticket,
-                    };
-                    self.held.push(Held {
-                        to: None,
-                        from,
-                        ask: part,
-                    });
-                    out.mail.push_back((to, Mail::Ask { from, ask }));
-                }
-            }
+            let moving = self
+                .current
+                .get(&to)
+                .and_then(|hold| match ask.is_produce() {
+                    true => Some(&hold.produces),
+                    false => hold.others.as_ref(),
+                });
+            let held =
+                match moving.map_or(Share::Nothing, |it| ask.split_off(&|id| it.contains(id))) {
+                    Share::Nothing => {
+                        asks.push((to, ask));
+                        continue;
+                    }
+                    Share::Everything => (from, ask),
+                    Share::Part(part) => {
+                        let from = self.split(from, next_ticket);
+                        out.mail.push_back((to, Mail::Ask { from, ask }));
+                        (from, part)
+                    }
+                };
+            let hold = self.current.get_mut(&to).expect("it has the partitions");
+            hold.since_us.get_or_insert(now.monotonic_us);
+            hold.held.push(held);
         }
     }
 
-    /// Ends the hold, and sends its asks if they are `wanted`. Returns the partition.
+    /// Where the two halves of an ask are answered: at [`Desk::Console`], under a ticket from `next_ticket`.
+    fn split(&mut self, from: ReturnTo, next_ticket: &mut u64) -> ReturnTo {
+        let ticket = std::mem::replace(next_ticket, *next_ticket + 1);
+        self.splits.insert(ticket, (from, None));
+        ReturnTo {
+            shard: from.shard,
+            desk: Desk::Console,
+            ticket,
+        }
+    }
+
+    /// Ends a source's hold, and sends its asks if they are `wanted`. Returns when the first of them arrived.
     pub(super) fn release(
         &mut self,
-        owner: ShardId,
+        moved: &ShardMove,
         wanted: bool,
+        next_ticket: &mut u64,
         out: &mut Outbox,
-    ) -> PartitionId {
-        let mut held = std::mem::take(&mut self.held);
+    ) -> Option<u64> {
+        let hold = self.current.remove(&moved.source);
+        let Hold {
+            mut held, since_us, ..
+        } = hold.expect("a release follows a hold");
         if Bug::HeldRequestsReversed.is_planted() {
             held.reverse();
         }
-        for Held { to, from, ask } in held.into_iter().filter(|_| wanted) {
-            out.mail
-                .push_back((to.unwrap_or(owner), Mail::Ask { from, ask }));
+        for (mut from, mut ask) in held.into_iter().filter(|_| wanted) {
+            let to = match ask.split_off(&|id| moved.contains(id)) {
+                Share::Nothing => moved.source,
+                Share::Everything => moved.target,
+                Share::Part(ask) => {
+                    from = self.split(from, next_ticket);
+                    out.mail.push_back((moved.target, Mail::Ask { from, ask }));
+                    moved.source
+                }
+            };
+            out.mail.push_back((to, Mail::Ask { from, ask }));
         }
-        self.current.take().expect("a release follows a hold").0
+        if !self.holds_listings() {
+            out.mail.extend(self.listings.drain(..).filter(|_| wanted));
+        }
+        since_us
     }
 
     /// Takes the answer to half of a split ask. Gives any other answer back.
@@ -134,8 +163,9 @@ impl Holds {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::mail::{InspectAsk, Inspected};
-    use millstream_model::fixtures::test_partition;
+    use crate::mail::{InspectAsk, Inspected, MoveReason};
+    use crate::types::PartitionId;
+    use millstream_model::fixtures::{at_us, test_partition};
 
     const REQUEST: ReturnTo = ReturnTo {
         shard: ShardId(0),
@@ -167,44 +197,64 @@ mod tests {
         (to, parts.into_iter().map(|(_, id)| id).collect())
     }
 
+    fn moving(source: ShardId, indexes: &[i32]) -> ShardMove {
+        ShardMove {
+            partitions: indexes.iter().copied().map(partition).collect(),
+            source,
+            target: TARGET,
+            reason: MoveReason::Placement,
+        }
+    }
+
     #[test]
-    fn only_the_moving_partition_waits_and_the_request_gets_one_answer() {
-        let (mut holds, out) = (Holds::default(), &mut Outbox::default());
-        let ask = Ask::Inspect(InspectAsk::Producers(vec![
-            (0, partition(0)),
-            (1, partition(1)),
-        ]));
+    fn only_the_moving_partitions_wait_and_the_request_gets_one_answer() {
+        let (mut holds, out, ticket) = (Holds::default(), &mut Outbox::default(), &mut 0);
+        let parts = (0..3).map(|index| (index as u32, partition(index)));
+        let ask = Ask::Inspect(InspectAsk::Producers(parts.collect()));
         let mut asks = Few::from_buf([(SOURCE, ask)]);
-        holds.begin(partition(1), HoldScope::Produces);
-        holds.intercept(REQUEST, &mut asks, &mut 0, out);
+        holds.begin(moving(SOURCE, &[1, 2]), HoldScope::Produces);
+        holds.intercept(at_us(5), REQUEST, &mut asks, ticket, out);
         assert_eq!(
             (asks.len(), out.mail.len()),
             (1, 0),
             "only produces wait so far"
         );
 
-        holds.begin(partition(1), HoldScope::All);
-        holds.intercept(REQUEST, &mut asks, &mut 0, out);
+        holds.begin(moving(SOURCE, &[1, 2]), HoldScope::All);
+        holds.intercept(at_us(7), REQUEST, &mut asks, ticket, out);
         assert_eq!(answer_next(&mut holds, out), (SOURCE, vec![partition(0)]));
         assert!(asks.is_empty() && out.mail.is_empty());
 
-        holds.release(TARGET, true, out);
+        // Partition 2 has stayed.
+        assert_eq!(
+            holds.release(&moving(SOURCE, &[1]), true, ticket, out),
+            Some(7)
+        );
         assert_eq!(answer_next(&mut holds, out), (TARGET, vec![partition(1)]));
+        assert_eq!(answer_next(&mut holds, out), (SOURCE, vec![partition(2)]));
+        let Some((_, Mail::Answer { ticket, answer, .. })) = out.mail.pop_front() else {
+            panic!("the held half has no answer");
+        };
+        assert!(holds.on_answer(ticket, answer, out).is_none());
         assert!(matches!(
             out.mail.make_contiguous(),
             [(_, Mail::Answer { desk: Desk::Requests, ticket: 9, answer: Answer::Inspected(Inspected::Producers(all)) })]
-                if all.len() == 2
+                if all.len() == 3
         ));
     }
 
     #[test]
-    fn a_listing_waits_and_then_goes_to_the_shard_that_it_was_meant_for() {
+    fn a_listing_waits_for_all_moves_and_then_goes_to_the_shard_that_it_was_meant_for() {
         let (mut holds, out) = (Holds::default(), &mut Outbox::default());
         let mut asks = Few::from_buf([(SOURCE, Ask::Inspect(InspectAsk::Sizes))]);
-        holds.begin(partition(1), HoldScope::All);
-        holds.intercept(REQUEST, &mut asks, &mut 0, out);
+        let moves = [moving(SOURCE, &[1]), moving(ShardId(3), &[2])];
+        for planned in &moves {
+            holds.begin(planned.clone(), HoldScope::All);
+        }
+        holds.intercept(at_us(0), REQUEST, &mut asks, &mut 0, out);
+        holds.release(&moves[0], true, &mut 0, out);
         assert!(asks.is_empty() && out.mail.is_empty());
-        holds.release(TARGET, true, out);
+        holds.release(&moves[1], true, &mut 0, out);
         assert!(matches!(
             out.mail.make_contiguous(),
             [(SOURCE, Mail::Ask { .. })]

@@ -1,13 +1,15 @@
-//! Moves a partition from one shard, the *source*, to another, the *target*, without an error for its clients.
+//! Moves partitions from one shard, the *source*, to another, the *target*, without an error for their clients. They
+//! move when the number of active shards changes (`activation`), and one by one when they are hot (`planner`).
 //!
 //! ```text
-//! shard 0   Begin      to the source. No image is installed and no other move begins until the end
-//! source               syncs what only its journal has, and waits for a roll to end
-//! source    Hold       to all: they keep the partition's produces, and send fences behind those that have left
+//! shard 0   Begin      to the source. No image is installed, and no other move from there begins, until the end
+//! source    Expect     to the target, which connects to the leaders of the followers among the partitions
+//! source               writes their staged records to their segments
+//! source    Hold       to all: they keep the partitions' produces, and send fences behind those that have left
 //! source               waits for the fences, then until every produce is answered. Followers still fetch
-//! source    Hold       to all: they keep every other request for it too, and send fences again
+//! source    Hold       to all: they keep every other request for them too, and send fences again
 //! source               waits for the fences, then until nothing is in flight
-//! source    Detached   to shard 0, with the partition
+//! source    Detached   to shard 0, with the partitions
 //! shard 0   Attach     to the target
 //! target    Release    to all: they change their table of owners, and send what they have kept, in order
 //! all       Released   to shard 0
@@ -15,22 +17,29 @@
 //!
 //! - A request waits on the shard of its connection, and is never forwarded. The source has handled all earlier requests
 //!   before the target gets any, so none overtakes another.
-//! - A fence also passes the target, so a request that lists all shards' partitions finds the partition exactly once.
-//! - The partition passes shard 0, so the source's checkpoint entries arrive there before the target's.
-//! - Until the partition leaves, the source may give up and send the `Release` itself. It does so when the partition
-//!   stops being movable, when a step takes too long, and when shard 0 has an image to install.
-//! - Markers of a local coordinator are not held. One that misses the partition is retried.
+//! - The first hold is skipped if no partition waits for followers.
+//! - A fence also passes the target, so a request that lists all shards' partitions finds each exactly once.
+//! - The partitions pass shard 0, so the source's checkpoint entries arrive there before the target's.
+//! - A partition stays if it stops being movable, or if a step takes it too long; none is waited for once shard 0 has an
+//!   image to install. If all stay, the source sends the `Release` itself.
+//! - Markers of a local coordinator are not held. One that misses its partition is retried.
 
+mod activation;
 mod coordinator;
 mod departure;
 mod hold;
 mod planner;
 
 use super::Worker;
-use crate::mail::{Outbox, ShardMove, ShardMoveMail, ShardSample};
+use crate::mail::{
+    ActiveShards, DetachedPartition, MoveReason, Outbox, ShardMove, ShardMoveMail, ShardSample,
+};
 use crate::metrics::ShardMoveCounters;
 use crate::prelude::*;
+use crate::server::shared::pool_pieces;
+use crate::shard::shard_moves::set_active_shards;
 use crate::types::{Now, ShardId};
+use activation::{OVERLOAD_MEASUREMENTS, OVERLOAD_MIN};
 use coordinator::Coordinator;
 use departure::Departure;
 use hold::Holds;
@@ -45,10 +54,14 @@ pub(super) struct ShardMoves {
     departure: Option<Departure>,
     /// Used on shard 0 only.
     coordinator: Coordinator,
-    /// When the departure is checked next or, if that is 0, shard 0 is told that this shard is busy. In microseconds.
+    /// The earliest deadline of all that, in microseconds.
     pub(super) due_us: Option<u64>,
-    /// Shard 0 is not told again before this time.
+    /// What shard 0 is about to be told of this shard's load.
+    reports: Vec<ShardMoveMail>,
+    /// Shard 0 is not told again before this time that the shard is busy.
     next_busy_us: u64,
+    /// How many measurements in a row have found an overload.
+    overloads: u32,
     /// When the last sample was taken, and how long the shard had worked by then, in microseconds.
     sampled_us: (u64, u64),
     pub(super) counters: ShardMoveCounters,
@@ -57,28 +70,46 @@ pub(super) struct ShardMoves {
     departed: crate::sorted::SortedSet<crate::types::PartitionId>,
 }
 
+impl ShardMoves {
+    fn update_deadline(&mut self) {
+        let report_us = (!self.reports.is_empty()).then_some(0);
+        let poll_us = self.departure.as_ref().map(|it| it.poll_us);
+        let deadlines = [report_us, poll_us, self.coordinator.due_us()];
+        self.due_us = deadlines.into_iter().flatten().min();
+    }
+}
+
 impl Worker {
-    /// The shard has measured its utilization, in thousandths. Only a busy shard has the loads sampled.
+    /// The shard has measured its utilization, in thousandths. Only a busy shard tells shard 0.
     #[cold]
     pub(super) fn on_utilization(&mut self, permille: u64) {
         let moves = &mut self.shard_moves;
-        if self.shards > 1
-            && permille as f64 >= planner::BUSY_MIN
-            && moves.next_busy_us <= self.came_us
-        {
+        if self.shards == 1 || !self.active_shards.contains(self.shard.id()) {
+            return;
+        }
+        moves.overloads = match permille >= OVERLOAD_MIN {
+            true => moves.overloads.saturating_add(1),
+            false => 0,
+        };
+        if moves.overloads >= OVERLOAD_MEASUREMENTS && !self.active_shards.is_all() {
+            moves.reports.push(ShardMoveMail::Overloaded);
+        }
+        if permille as f64 >= planner::BUSY_MIN && moves.next_busy_us <= self.came_us {
             moves.next_busy_us = self.came_us + planner::SAMPLE_US;
-            if self.shard.config().balances_shards() {
-                moves.due_us.get_or_insert(0);
+            if self.active_shards.count() > 1 && self.shard.config().balances_shards() {
+                moves.reports.push(ShardMoveMail::Busy);
             }
         }
+        moves.update_deadline();
     }
 
     #[cold]
     pub(super) fn handle_shard_move_timeout(&mut self, now: Now, out: &mut Outbox) {
-        if self.shard_moves.due_us.take() == Some(0) {
-            out.send_shard_move(COORDINATOR, ShardMoveMail::Busy);
+        for report in self.shard_moves.reports.drain(..) {
+            out.send_shard_move(COORDINATOR, report);
         }
         self.advance_departure(now, out);
+        self.handle_coordinator_timeout(now, out);
     }
 
     #[cold]
@@ -91,57 +122,105 @@ impl Worker {
     ) {
         match mail {
             ShardMoveMail::Busy => self.begin_sampling(now, out),
+            ShardMoveMail::Overloaded => self.on_overloaded(now, out),
             ShardMoveMail::Sample => {
                 let load = self.sample_load(now);
                 out.send_shard_move(COORDINATOR, ShardMoveMail::Sampled(load));
             }
             ShardMoveMail::Sampled(load) => self.on_sampled(now, load, out),
+            ShardMoveMail::Activate(active) => self.set_active_shards(active),
             #[cfg(feature = "mutations")]
-            ShardMoveMail::Force(planned) => self.begin_shard_move(now, planned, out),
-            ShardMoveMail::Begin(planned) => self.begin_departure(now, planned, out),
-            ShardMoveMail::Cancel => self.abandon_departure(now, "the metadata has changed", out),
-            ShardMoveMail::Refused => self.end_shard_move(now, out),
+            ShardMoveMail::ForceMove(partition, source, target) => {
+                let planned = planner::HotMove {
+                    partition,
+                    source,
+                    target,
+                };
+                self.begin_hot_move(now, planned, out);
+            }
+            #[cfg(feature = "mutations")]
+            ShardMoveMail::ForceActive(count) => {
+                self.activate_shards(now, ActiveShards::new(self.shards, count), out);
+            }
+            ShardMoveMail::Begin(planned, patience_us) => {
+                self.begin_departure(now, (planned, patience_us), out);
+            }
+            ShardMoveMail::Hurry => self.hurry_departure(now, out),
+            ShardMoveMail::Refused(source) => self.end_shard_move(now, source, out),
+            ShardMoveMail::Expect(fence, leaders) => {
+                let mut is_ready = true;
+                if self.draining.is_none() {
+                    self.with_cluster(now, out, |cluster, _, context| {
+                        is_ready = cluster.expect_followers(&leaders, context);
+                    });
+                }
+                out.send_shard_move(fence.source, ShardMoveMail::Expected(fence, is_ready));
+            }
+            ShardMoveMail::Expected(fence, is_ready) => self.on_expected(now, fence, is_ready, out),
             ShardMoveMail::Hold(planned, scope, fence) => {
-                self.shard_moves.holds.begin(planned.partition, scope);
                 out.send_shard_move(planned.source, ShardMoveMail::Fence(fence));
                 out.send_shard_move(planned.target, ShardMoveMail::Fence(fence));
+                self.shard_moves.holds.begin(planned, scope);
             }
             ShardMoveMail::Fence(fence) if fence.source == self.shard.id() => {
                 self.on_fence(now, fence, out)
             }
             ShardMoveMail::Fence(fence) => out.send_shard_move(fence.source, mail),
-            ShardMoveMail::Detached(planned, partition) => {
-                self.on_detached(planned);
-                out.send_shard_move(planned.target, ShardMoveMail::Attach(planned, partition));
+            ShardMoveMail::Detached(moved, partitions) => {
+                self.on_detached(&moved);
+                out.send_shard_move(moved.target, ShardMoveMail::Attach(moved, partitions));
             }
-            ShardMoveMail::Attach(
-                ShardMove {
-                    partition: id,
-                    source,
-                    target,
-                },
-                partition,
-            ) => {
-                let topic = self.shard.attach(now, partition, out);
-                tracing::info!(
-                    "moved {topic}-{} from shard {source} to shard {target}",
-                    id.index
-                );
-                self.shard_moves.counters.arrived += 1;
-                #[cfg(feature = "mutations")]
-                self.shard_moves.departed.remove(&id);
-                out.broadcast(self.shards, || {
-                    ShardMoveMail::Release { owner: target }.into()
-                });
-            }
-            ShardMoveMail::Release { owner } => {
+            ShardMoveMail::Attach(moved, partitions) => self.attach(now, moved, partitions, out),
+            ShardMoveMail::Release(moved) => {
+                let moves = &mut self.shard_moves;
                 // A shard that has drained has no connection left, and the owner may be closing its logs.
-                let partition = self.shard_moves.holds.release(owner, !self.drained, out);
-                self.shard.set_owner(partition, owner);
-                out.send_shard_move(COORDINATOR, ShardMoveMail::Released);
+                let since_us =
+                    (moves.holds).release(&moved, !self.drained, &mut self.next_ticket, out);
+                let waited_us = since_us.map_or(0, |it| now.monotonic_us.saturating_sub(it));
+                moves.counters.longest_wait_us = moves.counters.longest_wait_us.max(waited_us);
+                self.shard.set_owners(&moved);
+                out.send_shard_move(COORDINATOR, ShardMoveMail::Released(moved.source));
             }
-            ShardMoveMail::Released => self.on_released(now, out),
+            ShardMoveMail::Released(source) => self.on_released(now, source, out),
         }
+        self.shard_moves.update_deadline();
+    }
+
+    fn attach(
+        &mut self,
+        now: Now,
+        moved: ShardMove,
+        partitions: Vec<DetachedPartition>,
+        out: &mut Outbox,
+    ) {
+        let ShardMove { source, target, .. } = moved;
+        for (id, partition) in moved.partitions.iter().zip(partitions) {
+            let (topic, index) = (self.shard.attach(now, partition, out), id.index);
+            match moved.reason {
+                MoveReason::Hot => {
+                    tracing::info!("moved {topic}-{index} from shard {source} to shard {target}");
+                }
+                MoveReason::Placement => {
+                    tracing::debug!("moved {topic}-{index} from shard {source} to shard {target}");
+                }
+            }
+            self.shard_moves.counters.arrived += 1;
+            #[cfg(feature = "mutations")]
+            self.shard_moves.departed.remove(id);
+        }
+        out.broadcast(self.shards, || ShardMoveMail::Release(moved.clone()).into());
+    }
+
+    /// Connections follow after their next response.
+    fn set_active_shards(&mut self, active: ActiveShards) {
+        let own = self.shard.id();
+        (self.active_shards, self.dealt, self.shard_moves.overloads) = (active, 0, 0);
+        set_active_shards(&mut self.shard, active);
+        if !active.contains(own) {
+            self.pool.keep_at_most(0);
+        }
+        let pieces = pool_pieces(&self.config, active.budget_shares(own));
+        self.pool.keep_at_most(pieces);
     }
 
     fn sample_load(&mut self, now: Now) -> ShardSample {
@@ -168,12 +247,12 @@ impl Worker {
             .filter(|it| *it != source.0)
             .collect();
         if !partitions.is_empty() && !targets.is_empty() {
-            let planned = ShardMove {
-                partition: partitions[(draw >> 32) as usize % partitions.len()],
-                source,
-                target: ShardId(targets[draw as u32 as usize % targets.len()]),
-            };
-            out.send_shard_move(COORDINATOR, ShardMoveMail::Force(planned));
+            let partition = partitions[(draw >> 32) as usize % partitions.len()];
+            let target = ShardId(targets[draw as u32 as usize % targets.len()]);
+            out.send_shard_move(
+                COORDINATOR,
+                ShardMoveMail::ForceMove(partition, source, target),
+            );
         }
     }
 
@@ -185,22 +264,31 @@ impl Worker {
         from: crate::types::ReturnTo,
         mut ask: crate::mail::Ask,
     ) -> crate::mail::Ask {
-        if from.desk != crate::types::Desk::Leaders {
-            for id in &self.shard_moves.departed {
-                // Once the move is over the topic may be deleted, and a waiting fetch then asks the shard of its hash.
-                if !self.shard_moves.holds.is_held(*id)
-                    && crate::mail::owner_of(*id, self.shards) == self.shard.id()
-                {
-                    continue;
-                }
-                let is_named = !matches!(ask.split_off(*id), crate::mail::Share::Nothing);
-                assert!(
-                    !is_named,
-                    "a request has reached the shard that {id:?} has left"
-                );
-            }
-        }
+        // Once the move is over the topic may be deleted, and a waiting fetch then asks the shard of its hash.
+        let has_left = |id| {
+            self.shard_moves.departed.contains(&id)
+                && (self.shard_moves.holds.is_held(id)
+                    || crate::mail::owner_of(id, self.shards) != self.shard.id())
+        };
+        assert!(
+            from.desk == crate::types::Desk::Leaders
+                || self.shard_moves.departed.is_empty()
+                || matches!(ask.split_off(&has_left), crate::mail::Share::Nothing),
+            "a request has reached a shard that its partition has left: {ask:?}"
+        );
         ask
+    }
+
+    /// How many shards are active, as far as this one knows.
+    #[cfg(feature = "mutations")]
+    pub fn active_shards(&self) -> u16 {
+        self.active_shards.count()
+    }
+
+    /// The longest time for which a request of this shard has waited for a move, in microseconds.
+    #[cfg(feature = "mutations")]
+    pub fn longest_move_wait_us(&self) -> u64 {
+        self.shard_moves.counters.longest_wait_us
     }
 
     /// How many partitions this shard has taken over from others.

@@ -1,11 +1,17 @@
-//! A shard's journals (`store/journal`): gathers the flushes of a round into one commit, and runs the checkpoints.
+//! A shard's side of the durable journals (`store/journal`): gathers the flushes of a round into a commit, which other
+//! shards may join too (`writer`), and runs its checkpoints.
 //!
-//! Several commits may be in flight per journal (`pacing`). They end in the order in which they began, whatever the order of
-//! their writes. Partitions are listed by slot. A queued slot may have been vacated or reused since, so its store decides
-//! whether anything is to be done; a store with a commit in flight stays.
+//! Several commits may be in flight per journal (`pacing`). A shard ends its parts of them in the order in which they
+//! began, whatever the order of their writes. Partitions are listed by slot. A queued slot may have been vacated or reused
+//! since, so its store decides whether anything is to be done; a store with a commit in flight stays.
 
 mod checkpoint;
 mod pacing;
+mod space;
+mod writer;
+
+pub(crate) use space::Lap;
+pub(crate) use writer::SharedJournal;
 
 use super::{Partitions, Slots, occupied};
 use crate::io::{Crc32c, DurableWrite};
@@ -15,64 +21,48 @@ use crate::mutation::bug::Bug;
 use crate::prelude::*;
 use crate::shard::data::Activity;
 use crate::shard::data::partition::Partition;
-use crate::shard::data::slot_set::SlotSet;
 use crate::shard_env::ShardEnv;
-use crate::store::journal::{
-    Commit, FillJournal, JournalFile, JournalKind, OpenJournal, PageWriter,
-};
-use crate::store::{Event, NotJoined, OpenCommit, Store, is_of_the_disk};
-use crate::types::Now;
+use crate::store::{Event, NotJoined, Store};
+use crate::types::{Now, ShardId};
 use checkpoint::Checkpoint;
-use pacing::{Began, Pacing};
 use std::collections::VecDeque;
 use std::io;
+use std::sync::Arc;
+use writer::{CommitResult, Room, Submitted, Writer};
 
-/// A new journal is filled to so many times the bytes that commits have used, by at most so many bytes per job.
-const FILL_FACTOR: u64 = 4;
-const FILL_BYTES_MAX: u64 = 4 * 1024 * 1024;
-/// After an error the journal is bypassed, or not filled, for so long, in microseconds.
-const RETRY_US: u64 = 1_000_000;
+/// A shard that finds the journal locked does other work for so long, in microseconds.
+const CONTENDED_US: u64 = 20;
 
 pub(crate) struct Journals {
+    shard: ShardId,
     /// By log directory; empty if the journal is off.
-    all: Vec<Journal>,
+    all: Vec<(SharedJournal, Journal)>,
     /// One of them may have something to begin.
     pub(super) is_due: bool,
-    /// When a commit may begin that flushes wait for.
+    /// When flushes may join a commit, or one may begin.
     due_us: Option<u64>,
 }
 
+/// One shard's part of a journal.
 #[derive(Default)]
 struct Journal {
     log_dir: usize,
-    file: Option<JournalFile>,
-    /// A job creates or fills the file.
-    is_growing: bool,
-    fill_retry_us: u64,
-    /// Since it could not be created or written: until when it is bypassed.
-    retry_us: Option<u64>,
-    /// The half that is being written, 0 or 1, and the bytes used of it.
-    half: u64,
-    used: u64,
     /// Partitions that wait for a commit.
     queue: VecDeque<u32>,
     /// The oldest first.
     in_flight: VecDeque<PendingCommit>,
-    last_number: u64,
-    pacing: Pacing,
-    /// Partitions with entries in this half, and the syncs of those in the other.
-    journaled: SlotSet,
-    checkpoint: Checkpoint,
+    /// While some are in flight in a shared journal, further flushes gather here until this time.
+    next_join_us: u64,
+    /// It has opened a commit or ended a write, and so has to see that the open commit is submitted.
+    is_in_charge: bool,
+    /// Of the current lap and the previous one.
+    checkpoints: Vec<Checkpoint>,
     counters: JournalCounters,
 }
 
 struct PendingCommit {
-    number: u64,
-    half: u64,
-    began: Began,
     slots: Vec<u32>,
-    /// Set when its write has ended.
-    result: Option<io::Result<()>>,
+    result: CommitResult,
 }
 
 /// A commit whose write has ended, as have all earlier ones.
@@ -120,15 +110,22 @@ impl Journals {
             .config
             .journal_bytes()
             .map_or(0, |_| env.placement.log_dirs.len());
+        let journals = (0..count).map(|log_dir| Journal {
+            log_dir,
+            ..Journal::default()
+        });
         Journals {
-            all: (0..count)
-                .map(|log_dir| Journal {
-                    log_dir,
-                    ..Journal::default()
-                })
-                .collect(),
+            shard: env.id,
+            all: journals.map(|it| (SharedJournal::default(), it)).collect(),
             is_due: false,
             due_us: None,
+        }
+    }
+
+    /// Replaces the shard's own journals by the broker's, one for each log directory.
+    pub(crate) fn share(&mut self, journals: &[SharedJournal]) {
+        for ((own, _), shared) in self.all.iter_mut().zip(journals) {
+            *own = shared.clone();
         }
     }
 
@@ -141,33 +138,82 @@ impl Journals {
         self.due_us
     }
 
-    pub(crate) fn handle_timeout(&mut self) {
-        (self.is_due, self.due_us) = (true, None);
+    /// Its deadline has passed, or another shard has news for it.
+    pub(crate) fn wake(&mut self) {
+        (self.is_due, self.due_us) = (self.is_on(), None);
     }
 
-    /// To be called after each of its jobs, until it returns nothing.
+    /// To be called after each of its jobs and messages, until it returns nothing.
     pub(crate) fn pop_ended(&mut self) -> Option<EndedCommit> {
-        self.all.iter_mut().find_map(|journal| {
-            let ended = journal.in_flight.iter().position(|it| it.result.is_some());
+        self.all.iter_mut().find_map(|(_, journal)| {
+            let ended = journal
+                .in_flight
+                .iter()
+                .position(|it| it.result.get().is_some());
             let ended = ended.filter(|at| *at == 0 || Bug::JournalWritesEndUnordered.is_planted());
             let commit = journal.in_flight.remove(ended?)?;
+            let result = commit.result.get()?.as_ref().copied().map_err(copy_error);
+            match result {
+                Ok(()) => journal.counters.flushes += commit.slots.len() as u64,
+                Err(_) => journal.counters.overflows += commit.slots.len() as u64,
+            }
             Some(EndedCommit {
                 slots: commit.slots.into_iter(),
-                result: commit.result?,
+                result,
             })
         })
     }
 
     /// The journal whose job has ended.
-    fn resume(&mut self, log_dir: usize) -> &mut Journal {
-        let journal = &mut self.all[log_dir];
+    fn resume(&mut self, log_dir: usize) -> &SharedJournal {
+        let (shared, journal) = &self.all[log_dir];
         self.is_due |= !journal.queue.is_empty();
-        journal
+        shared
+    }
+
+    fn on_written(
+        &mut self,
+        now: Now,
+        log_dir: usize,
+        submitted: Submitted,
+        written: (DurableWrite, io::Result<()>),
+        out: &mut Outbox,
+    ) {
+        let (shared, journal) = &mut self.all[log_dir];
+        if let (write, Ok(())) = &written {
+            journal.counters.commits += 1;
+            journal.counters.bytes += write.buffer.len() as u64;
+        }
+        let mut writer = shared.lock();
+        writer.on_written(now, (self.shard, log_dir), submitted, written, out);
+        journal.is_in_charge = writer.has_open_commit();
+        self.is_due |= journal.is_in_charge || !journal.queue.is_empty();
+    }
+
+    /// The laps that a partition of this log directory may have entries in, for [`Journals::adopt`] on another shard.
+    pub(crate) fn owed_laps(&self, log_dir: usize) -> Vec<Arc<Lap>> {
+        let checkpoints = self
+            .all
+            .get(log_dir)
+            .into_iter()
+            .flat_map(|(_, it)| &it.checkpoints);
+        checkpoints.map(|it| it.lap.clone()).collect()
+    }
+
+    /// Includes a partition that has arrived in the checkpoints of those laps.
+    pub(crate) fn adopt(&mut self, log_dir: usize, slot: u32, laps: Vec<Arc<Lap>>) {
+        if let Some((shared, journal)) = self.all.get_mut(log_dir).filter(|_| !laps.is_empty()) {
+            shared.lock().add_debtor(self.shard);
+            for lap in &laps {
+                journal.checkpoint_of(lap).journaled.insert(slot);
+            }
+            self.is_due = true;
+        }
     }
 
     pub(crate) fn counters(&self) -> JournalCounters {
         let sum = |value: fn(&JournalCounters) -> u64| {
-            self.all.iter().map(|it| value(&it.counters)).sum()
+            self.all.iter().map(|(_, it)| value(&it.counters)).sum()
         };
         JournalCounters {
             commits: sum(|it| it.commits),
@@ -189,11 +235,11 @@ impl Journals {
         let journal = self.all.get_mut(partition.log_dir);
         let random = journal.is_some().then_some(&mut env.random);
         let is_queued = partition.store.advance_flushes(random, &mut out.operations);
-        if let Some(journal) = journal {
+        if let Some((_, journal)) = journal {
             if is_queued {
                 journal.queue.push_back(slot);
             }
-            self.is_due |= is_queued || journal.checkpoint.is_syncing(slot);
+            self.is_due |= is_queued || journal.checkpoints.iter().any(|it| it.is_syncing(slot));
         }
     }
 
@@ -213,11 +259,9 @@ impl Journals {
             now_us: now.monotonic_us,
             out,
         };
-        let due_us = self.all.iter_mut().filter_map(|journal| {
-            let due_us = journal.serve_queue(context);
-            journal
-                .checkpoint
-                .advance(context.slots, journal.log_dir, context.out);
+        let due_us = self.all.iter_mut().filter_map(|(shared, journal)| {
+            let due_us = journal.serve(shared, context);
+            journal.advance_checkpoints(context);
             due_us
         });
         (self.is_due, self.due_us) = (false, due_us.min());
@@ -225,59 +269,61 @@ impl Journals {
 }
 
 impl Journal {
-    /// Returns when to call it again, unless the end of a job decides that.
-    fn serve_queue(&mut self, context: &mut Context<'_>) -> Option<u64> {
+    /// Returns when to call it again, unless the end of a job or a message decides that.
+    fn serve(&mut self, shared: &SharedJournal, context: &mut Context<'_>) -> Option<u64> {
+        let now_us = context.now_us;
+        if !self.is_in_charge {
+            self.queue.front()?;
+            if now_us < self.next_join_us && !self.in_flight.is_empty() {
+                return Some(self.next_join_us);
+            }
+        }
+        let Some(mut writer) = shared.try_lock() else {
+            return Some(now_us + CONTENDED_US);
+        };
+        let (writer, commits) = (&mut *writer, self.in_flight.len());
+        let is_served = self.serve_queue(writer, context);
+        let Context { env, out, .. } = context;
+        self.is_in_charge &= !writer.submit(self.log_dir, env, now_us, out);
+        if self.in_flight.len() > commits {
+            writer.fill_ahead((self.log_dir, 0), env, now_us, out);
+        }
+        if !is_served {
+            writer.wait(env.id);
+        }
+        // If a write has to end first, its shard takes charge.
+        let due_us = writer.next_write_us();
+        self.is_in_charge &= due_us.is_some();
+        due_us.filter(|due_us| now_us < *due_us && (self.is_in_charge || !is_served))
+    }
+
+    /// Returns `false` if flushes have to wait.
+    fn serve_queue(&mut self, writer: &mut Writer, context: &mut Context<'_>) -> bool {
+        let (log_dir, now_us) = (self.log_dir, context.now_us);
+        let is_shared = !self.queue.is_empty() && writer.is_shared_by(context.env.id, now_us);
         while let Some(&slot) = self.queue.front() {
             // A shutdown that has closed the logs waits for no further job.
-            if queued_store(context.slots, self.log_dir, slot).is_none() {
+            if queued_store(context.slots, log_dir, slot).is_none() {
                 self.queue.pop_front();
-            } else if self.retry_us.is_some_and(|it| context.now_us < it) {
+            } else if writer.is_bypassed(now_us) {
                 self.overflow(context);
-            } else if self.file.is_none() {
-                self.open(context);
-                break;
-            } else {
-                let due_us = self.pacing.next_write_us(self.in_flight.len())?;
-                if context.now_us < due_us {
-                    return Some(due_us);
-                }
-                if let Some(needed) = self.commit(context)
-                    && !self.make_room(needed, context)
-                {
-                    break;
+            } else if writer.space().is_none() {
+                writer.open_file(log_dir, context.env, context.out);
+                return false;
+            } else if !is_shared && writer.next_write_us().is_none_or(|it| now_us < it) {
+                // The later a flush joins, the more appends it covers.
+                return false;
+            } else if let Some(needed) = self.join(writer, is_shared, context) {
+                let has_room = match writer.has_open_commit() {
+                    true => writer.submit(log_dir, context.env, now_us, context.out),
+                    false => self.make_room(writer, needed, context),
+                };
+                if !has_room {
+                    return false;
                 }
             }
         }
-        None
-    }
-
-    fn open(&mut self, context: &mut Context<'_>) {
-        if std::mem::replace(&mut self.is_growing, true) {
-            return;
-        }
-        let (log_dir, env) = (self.log_dir, &mut *context.env);
-        let job = OpenJournal {
-            log_dir: env.placement.log_dirs[log_dir].0.clone(),
-            name: env.ledgers[log_dir].journal_name(JournalKind::Durable, env.id),
-            bytes_max: env.config.journal_bytes().expect("the journal is on"),
-            shards: env.shards,
-        };
-        env.submit_in(
-            log_dir,
-            job,
-            context.out,
-            move |partitions: &mut Partitions, _, now, opened, out| {
-                let journal = partitions.journals.resume(log_dir);
-                journal.is_growing = false;
-                match opened {
-                    Ok(file) => journal.file = Some(file),
-                    Err(error) => {
-                        journal.suspend(now, &error);
-                        report_failed_disk(&partitions.env, log_dir, &error, out);
-                    }
-                }
-            },
-        );
+        true
     }
 
     /// Has the first queued flush sync its segment.
@@ -290,31 +336,22 @@ impl Journal {
         }
     }
 
-    /// Commits the queued flushes that fit. If not even the first does, returns the bytes that it needs.
-    fn commit(&mut self, context: &mut Context<'_>) -> Option<u64> {
-        let file = self.file.as_mut().expect("the journal is open");
-        let mut write = file.idle.pop().expect("pacing limits the commits");
-        write.position = self.half * file.half_bytes + self.used;
-        write.buffer.clear();
-        let mut space_max = (file.half_bytes - self.used).min(write.buffer.capacity() as u64);
-        if !Bug::JournalWriteOvertakesFill.is_planted() {
-            space_max = space_max.min(file.filled.saturating_sub(write.position));
-        }
-        let mut commit = OpenCommit {
-            pages: PageWriter::with_buffer(context.crc, write.buffer),
-            entry_bytes: 0,
-            space_max,
-        };
+    /// Adds the queued flushes to the open commit. If one does not fit, returns the bytes that the commit would need.
+    fn join(
+        &mut self,
+        writer: &mut Writer,
+        is_shared: bool,
+        context: &mut Context<'_>,
+    ) -> Option<u64> {
+        self.is_in_charge |= !writer.has_open_commit();
+        let open = writer.begin_join(context.crc);
         let (mut slots, mut needed) = (Vec::with_capacity(self.queue.len()), None);
         while let Some(slot) = self.queue.pop_front() {
             let Some(store) = queued_store(context.slots, self.log_dir, slot) else {
                 continue;
             };
-            match store.commits().join(&mut commit) {
-                Ok(()) => {
-                    slots.push(slot);
-                    self.journaled.insert(slot);
-                }
+            match store.commits().join(&mut open.commit) {
+                Ok(()) => slots.push(slot),
                 Err(NotJoined::Ineligible) => store.commits().bypass(&mut context.out.operations),
                 Err(NotJoined::Needs(bytes)) => {
                     self.queue.push_front(slot);
@@ -323,157 +360,61 @@ impl Journal {
                 }
             }
         }
-        write.buffer = commit.pages.into_pages();
-        if slots.is_empty() {
-            file.idle.push(write);
-            return needed;
+        let result = open.result.clone();
+        writer.end_join((!slots.is_empty()).then_some(context.env.id));
+        if !slots.is_empty() {
+            let checkpoint = self.checkpoint_of(&writer.space().expect("the journal is open").lap);
+            slots
+                .iter()
+                .for_each(|slot| checkpoint.journaled.insert(*slot));
+            self.in_flight.push_back(PendingCommit { slots, result });
+            if is_shared && needed.is_none() {
+                self.next_join_us = context.now_us + writer.pacing.spacing_us() / 2;
+            }
         }
-        self.used += write.buffer.len() as u64;
-        self.checkpoint.note_used(self.used, file.half_bytes);
-        self.submit(write, slots, context);
-        self.fill_ahead(0, context);
-        None
-    }
-
-    fn submit(&mut self, write: DurableWrite, slots: Vec<u32>, context: &mut Context<'_>) {
-        self.last_number += 1;
-        let (log_dir, number) = (self.log_dir, self.last_number);
-        self.in_flight.push_back(PendingCommit {
-            number,
-            half: self.half,
-            began: self.pacing.begin(context.now_us, self.in_flight.len()),
-            slots,
-            result: None,
-        });
-        context.env.submit_in(
-            log_dir,
-            Commit { write },
-            context.out,
-            move |journals: &mut Journals, _, now, (write, result), _| {
-                journals.resume(log_dir).written(now, number, write, result);
-            },
-        );
-    }
-
-    fn written(&mut self, now: Now, number: u64, write: DurableWrite, result: io::Result<()>) {
-        if let Err(error) = &result {
-            self.suspend(now, error);
-        }
-        let commit = self.in_flight.iter_mut().find(|it| it.number == number);
-        let commit = commit.expect("a commit outlives its write");
-        if result.is_ok() {
-            self.retry_us.take_if(|it| *it <= now.monotonic_us);
-            self.pacing.end(commit.began, now.monotonic_us);
-            self.counters.commits += 1;
-            self.counters.flushes += commit.slots.len() as u64;
-            self.counters.bytes += write.buffer.len() as u64;
-        } else {
-            self.counters.overflows += commit.slots.len() as u64;
-        }
-        commit.result = Some(result);
-        let file = self.file.as_mut().expect("the journal is open");
-        file.idle.push(write);
+        needed
     }
 
     /// Finds room for the first queued flush, or lets it overflow. Returns `false` if it has to wait for a job instead.
-    fn make_room(&mut self, needed: u64, context: &mut Context<'_>) -> bool {
-        let half_bytes = self.file.as_ref().expect("the journal is open").half_bytes;
-        if self.used + needed <= half_bytes {
-            // A burst has outrun the zeros. One sync of those costs less than one for each partition.
-            self.fill_ahead(needed, context);
-            if self.is_growing {
-                return false;
-            }
-        } else if needed <= half_bytes {
-            self.checkpoint.note_used(half_bytes, half_bytes);
-            self.checkpoint
-                .advance(context.slots, self.log_dir, context.out);
-            if self.checkpoint.is_done() {
-                return self.switch_halves();
-            }
+    fn make_room(&mut self, writer: &mut Writer, needed: u64, context: &mut Context<'_>) -> bool {
+        let (now_us, flush) = (context.now_us, (self.log_dir, needed));
+        let mut room = writer.find_room(flush, context.env, now_us, context.out);
+        if matches!(room, Room::InNextLap) {
+            self.advance_checkpoints(context);
+            room = writer.begin_lap();
         }
-        self.overflow(context);
-        true
-    }
-
-    /// Returns `false` while a write to the other half is in flight, which could land on a later one.
-    fn switch_halves(&mut self) -> bool {
-        if self.in_flight.iter().any(|it| it.half != self.half)
-            && !Bug::JournalLapsWriteInFlight.is_planted()
-        {
-            return false;
-        }
-        (self.half, self.used) = (1 - self.half, 0);
-        if !Bug::JournalRecycledEarly.is_planted() {
-            self.checkpoint = Checkpoint::new(self.journaled.take());
+        match room {
+            Room::Found => {}
+            Room::Awaited => return false,
+            Room::InNextLap | Room::Nowhere => self.overflow(context),
         }
         true
     }
 
-    /// Keeps the zeros well ahead of the commits, the next of which needs so many bytes.
-    fn fill_ahead(&mut self, needed: u64, context: &mut Context<'_>) {
-        let file = self.file.as_ref().expect("the journal is open");
-        let wanted = FILL_FACTOR * (self.half * file.half_bytes + self.used + needed);
-        let end = wanted
-            .min(file.filled + FILL_BYTES_MAX)
-            .next_multiple_of(file.growth_bytes)
-            .min(2 * file.half_bytes);
-        if end <= file.filled || self.is_growing || context.now_us < self.fill_retry_us {
-            return;
-        }
-        self.is_growing = true;
-        let log_dir = self.log_dir;
-        let job = FillJournal {
-            file: file.file.clone(),
-            range: file.filled..end,
-            size: 2 * file.half_bytes,
-        };
-        context.env.submit_in(
-            log_dir,
-            job,
-            context.out,
-            move |partitions: &mut Partitions, _, now, result, out| {
-                let journal = partitions.journals.resume(log_dir);
-                journal.is_growing = false;
-                match result {
-                    Ok(()) => {
-                        journal.file.as_mut().expect("the journal is open").filled = end;
-                        journal.fill_retry_us = 0;
-                    }
-                    Err(error) => {
-                        if journal.fill_retry_us == 0 {
-                            tracing::warn!(
-                                "cannot extend a journal in log directory {log_dir}: {error}"
-                            );
-                        }
-                        journal.fill_retry_us = now.monotonic_us + RETRY_US;
-                        report_failed_disk(&partitions.env, log_dir, &error, out);
-                    }
-                }
-            },
-        );
+    fn checkpoint_of(&mut self, lap: &Arc<Lap>) -> &mut Checkpoint {
+        let known = self
+            .checkpoints
+            .iter()
+            .position(|it| Arc::ptr_eq(&it.lap, lap));
+        let at = known.unwrap_or_else(|| {
+            self.checkpoints.push(Checkpoint::new(lap.clone()));
+            self.checkpoints.len() - 1
+        });
+        &mut self.checkpoints[at]
     }
 
-    /// Bypasses the journal for a while, or for good if its disk has failed.
-    #[cold]
-    fn suspend(&mut self, now: Now, error: &io::Error) {
-        if self.retry_us.is_none() {
-            let log_dir = self.log_dir;
-            tracing::warn!(
-                "cannot write a journal in log directory {log_dir}, so segments are synced one by one: {error}"
-            );
-        }
-        self.retry_us = self.retry_us.max(Some(match is_of_the_disk(error) {
-            true => u64::MAX,
-            false => now.monotonic_us + RETRY_US,
-        }));
+    fn advance_checkpoints(&mut self, context: &mut Context<'_>) {
+        (self.checkpoints).retain_mut(|it| !it.advance(context.slots, self.log_dir, context.out));
     }
 }
 
-fn report_failed_disk(env: &ShardEnv, log_dir: usize, error: &io::Error, out: &mut Outbox) {
-    if is_of_the_disk(error) {
-        env.tell_of_log_dir(log_dir, &format!("extending a journal: {error}"), out);
-    }
+/// Each shard of a commit gets the error of its write.
+#[cold]
+fn copy_error(error: &io::Error) -> io::Error {
+    let described = || io::Error::new(error.kind(), error.to_string());
+    error
+        .raw_os_error()
+        .map_or_else(described, io::Error::from_raw_os_error)
 }
 
 fn store_in(slots: &mut Slots, log_dir: usize, slot: u32) -> Option<&mut Store> {

@@ -22,7 +22,7 @@ mod writers;
 
 pub(crate) use conditional::{LOG_ENDS_ELSEWHERE, conditional_base_offset};
 pub(crate) use flush::Flushes;
-pub(crate) use group_commit::Journals;
+pub(crate) use group_commit::{Journals, Lap, SharedJournal};
 pub(super) use produce::Converting;
 pub(crate) use rejections::READ_ONLY;
 pub(crate) use schema_ids::{IdLookup, RecordPart, RegisteredIds, SchemaId};
@@ -106,7 +106,7 @@ pub(crate) struct Partitions {
 impl Partitions {
     pub(crate) fn new(env: ShardEnv) -> Partitions {
         Partitions {
-            roster: Roster::new(env.shards),
+            roster: Roster::new(),
             journals: Journals::new(&env),
             staging: Staging::off(),
             env,

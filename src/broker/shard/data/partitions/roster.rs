@@ -1,7 +1,6 @@
 //! Where a shard keeps which partition. Every part of every request looks one up, so a look-up among many
 //! partitions touches a few lines of memory and not the path through a tree of all ids.
 
-use crate::mail::data_shards;
 use crate::sorted::SortedMap;
 use crate::types::{PartitionId, PartitionIndex, TopicId};
 use std::sync::atomic::AtomicUsize;
@@ -9,32 +8,35 @@ use std::sync::atomic::Ordering::Relaxed;
 
 /// The index of no list.
 const NO_LIST: usize = usize::MAX;
+/// In a table: the partition has to be searched for.
+const NO_SLOT: u32 = u32::MAX;
+/// The length that a table may have before its first partition, and what each adds to that.
+const TABLE_BASE: usize = 128;
+const TABLE_PER_PARTITION: usize = 128;
 
 /// The slots of a shard's partitions, in the order of the partitions.
 pub(super) struct Roster {
-    /// Each topic's, by index. Topics have no gaps and their partitions go from shard to shard, so
-    /// one stands where its index says; where it does not, it is searched for.
+    /// Each topic's, in the order of their indexes.
     lists: Vec<Vec<(PartitionIndex, u32)>>,
+    /// For each list: the slots by partition index, except for indexes that would make it too sparse.
+    tables: Vec<Vec<u32>>,
     free_lists: Vec<usize>,
     topics: SortedMap<TopicId, usize>,
     /// The topic of each list that is in use.
     owners: Vec<TopicId>,
     /// The list that was used last: a request names a topic's partitions in a row. Atomic only to keep `Shard` `Sync`.
     recent: AtomicUsize,
-    /// Those that own partitions.
-    shards: u16,
 }
 
 impl Roster {
-    /// That of one of so many shards, without partitions.
-    pub(crate) fn new(shards: u16) -> Roster {
+    pub(crate) fn new() -> Roster {
         Roster {
             lists: Vec::new(),
+            tables: Vec::new(),
             free_lists: Vec::new(),
             topics: SortedMap::new(),
             owners: Vec::new(),
             recent: AtomicUsize::new(NO_LIST),
-            shards: data_shards(shards).len() as u16,
         }
     }
 
@@ -70,12 +72,11 @@ impl Roster {
         })
     }
 
-    /// The slot of a partition that stands where its index says.
+    /// The slot of a partition that is in its table.
     #[inline]
     fn in_place(&self, list: usize, index: PartitionIndex) -> Option<u32> {
-        let likely = (index.0 as u32).checked_div(self.shards.into())?;
-        let (found, slot) = *self.lists.get(list)?.get(likely as usize)?;
-        (found == index).then_some(slot)
+        let slot = *self.tables.get(list)?.get(index.0 as usize)?;
+        (slot != NO_SLOT).then_some(slot)
     }
 
     /// Takes in a partition, in the place of what may have been there.
@@ -83,6 +84,7 @@ impl Roster {
         let list = *self.topics.entry(id.topic).or_insert_with(|| {
             self.free_lists.pop().unwrap_or_else(|| {
                 self.lists.push(Vec::new());
+                self.tables.push(Vec::new());
                 self.owners.push(id.topic);
                 self.lists.len() - 1
             })
@@ -93,14 +95,32 @@ impl Roster {
             Ok(at) => of_topic[at].1 = slot,
             Err(at) => of_topic.insert(at, (id.index, slot)),
         }
+        let table = &mut self.tables[list];
+        if (id.index.0 as usize)
+            < table
+                .len()
+                .max(TABLE_BASE + TABLE_PER_PARTITION * of_topic.len())
+        {
+            // Logs open in any order, so a longer table may have room for earlier ones too.
+            let known = table.len();
+            table.resize(known.max(id.index.0 as usize + 1), NO_SLOT);
+            table[id.index.0 as usize] = slot;
+            let from = of_topic.partition_point(|(index, _)| (index.0 as usize) < known);
+            for (index, slot) in of_topic[from..].iter().take_while(|it| it.0 < id.index) {
+                table[index.0 as usize] = *slot;
+            }
+        }
     }
 
     /// Strikes off one partition.
     pub(super) fn remove_one(&mut self, id: PartitionId) {
-        if let Some(of_topic) = self.list_of(id.topic).map(|list| &mut self.lists[list])
-            && let Ok(at) = search(of_topic, id.index)
+        if let Some(list) = self.list_of(id.topic)
+            && let Ok(at) = search(&self.lists[list], id.index)
         {
-            of_topic.remove(at);
+            self.lists[list].remove(at);
+            if let Some(slot) = self.tables[list].get_mut(id.index.0 as usize) {
+                *slot = NO_SLOT;
+            }
         }
     }
 
@@ -111,6 +131,7 @@ impl Roster {
         };
         self.recent.store(NO_LIST, Relaxed);
         self.free_lists.push(list);
+        self.tables[list] = Vec::new();
         let gone = std::mem::take(&mut self.lists[list]);
         gone.into_iter().map(|(_, slot)| slot).collect()
     }
@@ -118,6 +139,7 @@ impl Roster {
     /// Strikes off everything.
     pub(crate) fn clear(&mut self) {
         self.lists.iter_mut().for_each(Vec::clear);
+        self.tables.iter_mut().for_each(Vec::clear);
     }
 
     /// All slots.
@@ -157,7 +179,7 @@ mod tests {
         // Those of a topic on the third of four shards; one with gaps, as a disk that failed leaves it.
         let third = (0..100).map(|at| at * 4 + 2);
         let gaps = [0, 1, 5, 6, 40, i32::MAX];
-        let mut roster = Roster::new(4);
+        let mut roster = Roster::new();
         let ids = third.map(|index| test_partition(1, index));
         let ids: Vec<_> = ids
             .chain(gaps.map(|index| test_partition(2, index)))
@@ -178,11 +200,13 @@ mod tests {
         ] {
             assert_eq!(roster.get(absent), None, "{absent:?}");
         }
+        roster.remove_one(ids[0]);
+        assert_eq!(roster.get(ids[0]), None);
     }
 
     #[test]
     fn a_topic_is_walked_from_a_partition_on_and_goes_as_a_whole() {
-        let mut roster = Roster::new(1);
+        let mut roster = Roster::new();
         for (slot, index) in [7, 3, 5].into_iter().enumerate() {
             roster.insert(test_partition(1, index), slot as u32);
         }

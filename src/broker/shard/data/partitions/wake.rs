@@ -56,13 +56,13 @@ impl Partitions {
         self.watches.remove(&mut self.slots, from);
     }
 
-    /// Subscribes a fetch session to a partition, if that is served here.
+    /// Subscribes a fetch session to a partition, if that is served here. The flag makes it streaming.
     #[inline]
-    pub(crate) fn subscribe(&mut self, slot: u32, feed: &Arc<SessionFeed>, part: ReadPart) {
+    pub(crate) fn subscribe(&mut self, slot: u32, feed: &Arc<SessionFeed>, read: (ReadPart, bool)) {
         if let Some(partition) = &mut self.slots[slot as usize]
             && !partition.store.is_shut()
         {
-            self.subscriptions.subscribe(slot, partition, feed, part);
+            self.subscriptions.subscribe(slot, partition, feed, read);
         }
     }
 

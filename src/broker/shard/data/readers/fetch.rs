@@ -638,6 +638,7 @@ impl Readers {
             feed,
             parts,
             is_first,
+            is_streaming,
         } = read;
         let FetchParams {
             isolation,
@@ -667,7 +668,7 @@ impl Readers {
                 None => self.read_part(partitions, to, &replica.part, isolation, replicas, out),
             };
             if let Some(slot) = slot.or_else(|| partitions.slot_of(replica.part.partition)) {
-                partitions.subscribe(slot, &feed, replica.part);
+                partitions.subscribe(slot, &feed, (replica.part, is_streaming));
             }
         }
     }

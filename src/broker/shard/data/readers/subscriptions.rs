@@ -7,22 +7,25 @@
 //! A small append is copied, and the copy travels with the change that announces its records, so the response needs no
 //! read of the file.
 //!
-//! Sessions do not unsubscribe. A subscription ends with the first records that no request waits for, and those of
-//! closed sessions are dropped before a partition's list grows.
+//! A consumer on another shard would pay two messages for each read, so its subscription is *streaming*: it follows the
+//! end of the log by itself, and publishes each stretch of new records.
+//!
+//! Sessions do not unsubscribe. A subscription ends after [`CHANGES_MAX`] changes or, unless it is streaming, with the
+//! first records that no request waits for. Those of closed sessions are dropped before a partition's list grows.
 
 use super::results::{offsets_of, read_slice_at};
 use super::watches::wake;
 use crate::io::AppendedBytes;
 use crate::log::{Isolation, ReadEnd};
 use crate::mail::{
-    LogOffsets, Outbox, PartitionChange, ReadPart, ReadResult, Replicas, SessionFeed,
+    LogOffsets, Outbox, PartitionChange, ReadPart, ReadResult, Replicas, SessionFeed, TailRecords,
 };
 use crate::mutation::{Mutation, planted};
 use crate::prelude::*;
 use crate::shard::data::leadership::Leadership;
 use crate::shard::data::partition::Partition;
 use crate::store::{Found, Store, Want};
-use crate::types::Prefetch;
+use crate::types::{Offset, Prefetch};
 use std::sync::{Arc, Weak};
 
 /// The weight of a change that wakes a request whatever its `min_bytes`.
@@ -37,7 +40,9 @@ const PREFETCHED_MAX: usize = 4;
 /// A session's subscription to one partition.
 struct Subscription {
     feed: Weak<SessionFeed>,
+    /// If it is streaming, the offset is where the last read or change has ended.
     part: ReadPart,
+    is_streaming: bool,
     /// The state of the log at the last read or publication.
     read_end: ReadEnd,
     offsets: LogOffsets,
@@ -59,7 +64,7 @@ impl Subscriptions {
         slot: u32,
         partition: &mut Partition,
         feed: &Arc<SessionFeed>,
-        part: ReadPart,
+        (mut part, is_streaming): (ReadPart, bool),
     ) {
         let slot = slot as usize;
         if let Some(follower) = feed.params.follower
@@ -83,9 +88,12 @@ impl Subscriptions {
             store.log().read_end(isolation),
             offsets_of(store, isolation),
         );
+        if is_streaming {
+            part.offset = store.log().bound(isolation);
+        }
         if let Some(own) = find(subscriptions, feed) {
             (own.part, own.read_end, own.offsets) = (part, read_end, offsets);
-            (own.published, own.is_paused) = (0, false);
+            (own.published, own.is_paused, own.is_streaming) = (0, false, is_streaming);
             return;
         }
         if subscriptions.len() == subscriptions.capacity() {
@@ -94,6 +102,7 @@ impl Subscriptions {
         subscriptions.push(Subscription {
             feed: Arc::downgrade(feed),
             part,
+            is_streaming,
             read_end,
             offsets,
             published: 0,
@@ -186,17 +195,21 @@ impl Subscription {
         self.published += 1;
         let ends = self.published == CHANGES_MAX
             || self.part.offset < offsets.log_start
-            || (bytes > 0 && wait.is_none());
+            || (bytes > 0 && wait.is_none() && !self.is_streaming);
         let change = if ends {
             // A request may have begun to wait meanwhile, and would miss the changes after this one.
             bytes = URGENT;
             PartitionChange::Stale
         } else if bytes == 0 {
             PartitionChange::Offsets(offsets)
-        } else if let Some((result, wait)) = self.locate(&feed, partition, out).zip(wait) {
-            PartitionChange::Records(result, wait)
         } else {
-            PartitionChange::Stale
+            match (self.locate(&feed, partition, out), wait) {
+                (result, _) if self.is_streaming => {
+                    self.continue_tail(result, partition.store.log().bound(feed.params.isolation))
+                }
+                (Some(result), Some(wait)) => PartitionChange::Records(result, wait),
+                _ => PartitionChange::Stale,
+            }
         };
         if feed.params.follows_commits && before.high_watermark != offsets.high_watermark {
             bytes = URGENT;
@@ -205,6 +218,30 @@ impl Subscription {
             wake(request, out);
         }
         !ends
+    }
+
+    /// The change that takes a streaming subscription to the offset `to`.
+    #[inline(never)]
+    fn continue_tail(&mut self, located: Option<ReadResult>, to: Offset) -> PartitionChange {
+        let from = std::mem::replace(&mut self.part.offset, to);
+        match located.filter(|result| result.aborted.is_empty()) {
+            Some(ReadResult {
+                range: Some(range),
+                first_batch,
+                is_sealed,
+                ..
+            }) => PartitionChange::Tail(TailRecords {
+                from,
+                to,
+                offsets: self.offsets,
+                file: range.file.identity(),
+                position: range.position,
+                length: range.length,
+                first_batch,
+                is_sealed,
+            }),
+            _ => PartitionChange::Stale,
+        }
     }
 
     /// The records for a waiting request, which saves it a round trip. `None` if they take a disk read or the choice of

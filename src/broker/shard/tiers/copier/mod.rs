@@ -110,6 +110,19 @@ impl Copier {
         self.due_us
     }
 
+    pub(crate) fn is_uploading(&self, id: PartitionId) -> bool {
+        self.tasks
+            .get(&id)
+            .is_some_and(|task| task.uploads.current_id().is_some())
+    }
+
+    /// The partition leaves for another shard, which uploads the segment again.
+    pub(crate) fn cancel_upload(&self, id: PartitionId) {
+        if let Some(task) = self.tasks.get(&id) {
+            task.uploads.cancel();
+        }
+    }
+
     pub(super) fn handle_timeout(
         &mut self,
         partitions: &mut Partitions,

@@ -43,8 +43,13 @@ impl Pacing {
         if in_flight == 0 {
             return Some(0);
         }
-        let spacing_us = SPACING_US_MIN.max(self.lone_us / COMMITS_MAX as u64);
-        (in_flight < COMMITS_MAX && self.pause == 0).then_some(self.last_began_us + spacing_us)
+        let due_us = self.last_began_us + self.spacing_us();
+        (in_flight < COMMITS_MAX && self.pause == 0).then_some(due_us)
+    }
+
+    /// The least time between the beginnings of overlapping writes.
+    pub(super) fn spacing_us(&self) -> u64 {
+        SPACING_US_MIN.max(self.lone_us / COMMITS_MAX as u64)
     }
 
     pub(super) fn begin(&mut self, now_us: u64, in_flight: usize) -> Began {

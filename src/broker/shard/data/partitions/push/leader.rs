@@ -16,7 +16,7 @@ use crate::shard::data::{Leadership, Partition};
 use crate::shard_env::ShardEnv;
 use crate::sorted::SortedMap;
 use crate::store::{Found, Store, Want};
-use crate::types::{LeaderEpoch, NodeId, Now, Offset};
+use crate::types::{LeaderEpoch, NodeId, Now, Offset, ShardId};
 use std::collections::VecDeque;
 use std::sync::Arc;
 
@@ -277,8 +277,22 @@ impl PushLinks {
         }
     }
 
-    #[cold]
+    /// Ends all pushes of a partition that moves, and tells the followers its new shard.
+    pub(crate) fn redirect(&mut self, slot: u32, owner: ShardId) {
+        self.end_with(slot, Some(owner), &|_| true);
+    }
+
     fn end(&mut self, slot: u32, should_end: &dyn Fn(&Cursor) -> bool) {
+        self.end_with(slot, None, should_end);
+    }
+
+    #[cold]
+    fn end_with(
+        &mut self,
+        slot: u32,
+        owner: Option<ShardId>,
+        should_end: &dyn Fn(&Cursor) -> bool,
+    ) {
         let Some(cursors) = self.cursors.get_mut(slot as usize) else {
             return;
         };
@@ -289,7 +303,7 @@ impl PushLinks {
                     cursor.unconfirmed_bytes;
             }
             if !Bug::PushEndedSilently.is_planted() {
-                LeaderMessage::End(cursor.handle, None).write(&mut link.writer);
+                LeaderMessage::End(cursor.handle, owner).write(&mut link.writer);
             }
             link.wake(cursor.link, &mut self.due);
         }

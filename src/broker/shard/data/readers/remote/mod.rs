@@ -118,7 +118,7 @@ impl Readers {
             None => Err(Stall::Failed(ErrorCode::KAFKA_STORAGE_ERROR)),
             Some(segments) => {
                 if remote.cache.index_count() == 0 {
-                    remote.configure(&env.config, env.shards);
+                    remote.configure(&env.config, env.budget_shares());
                 }
                 remote.due_us = Some(0);
                 remote.poll(partition, &segments, &want)

@@ -6,7 +6,7 @@ use super::cache::{ABANDONED_US, Download, Limits, State, key_of};
 use super::downloads::{LoadChunk, LoadIndex, StoredLog};
 use crate::config::BrokerConfig;
 use crate::log::ChunkPlan;
-use crate::mail::{Outbox, data_shards};
+use crate::mail::Outbox;
 use crate::prelude::*;
 use crate::shard::data::partitions::Partitions;
 use crate::shard::data::readers::Readers;
@@ -86,8 +86,8 @@ impl Scheduler {
 }
 
 impl RemoteReads {
-    pub(super) fn configure(&mut self, config: &BrokerConfig, shards: u16) {
-        let (settings, shards) = (config.tiering(), data_shards(shards).len() as u64);
+    pub(super) fn configure(&mut self, config: &BrokerConfig, shares: u16) {
+        let (settings, shards) = (config.tiering(), u64::from(shares));
         let bytes = config.remote_cache_bytes() / shards;
         self.cache.limits = Limits {
             bytes,
@@ -303,7 +303,7 @@ impl Readers {
         }
         if now_us >= remote.scheduler.tick_us {
             remote.scheduler.tick_us = now_us + TICK_US;
-            remote.configure(&env.config, env.shards);
+            remote.configure(&env.config, env.budget_shares());
             remote.cache.expire();
             remote
                 .streams
