@@ -112,7 +112,8 @@ impl ActiveSegment {
         is_allocating: impl FnOnce() -> bool,
     ) -> Option<jobs::Allocate> {
         self.appended_since_open += bytes;
-        let is_near = self.allocated < size + self.allocation_step / 2;
+        // The step has doubled since the last preallocation, so this is when half of that is used.
+        let is_near = self.allocated < size + self.allocation_step / 4;
         if self.appended_since_open < ALLOCATE_BYTES_MIN || !is_near || is_allocating() {
             return None;
         }
@@ -131,5 +132,35 @@ impl ActiveSegment {
         self.allocated = 0;
         let file = self.file.clone();
         jobs::Truncate { file, length }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::io::Closer;
+    use std::sync::Arc;
+
+    struct NoCloser;
+
+    impl Closer for NoCloser {
+        fn close(&self, _: i32) {}
+    }
+
+    #[test]
+    fn preallocation_stays_ahead_of_the_data_and_in_proportion_to_it() {
+        const APPEND_BYTES: u64 = 16 * 1024;
+        for slot in 0..4 {
+            let mut segment = ActiveSegment::new(File::new(3, Arc::new(NoCloser)), slot);
+            let (mut allocated, mut jobs) = (0, 0);
+            for size in (1..=32 * 1024).map(|appends| appends * APPEND_BYTES) {
+                if let Some(job) = segment.appended(APPEND_BYTES, size, u64::MAX, || false) {
+                    (allocated, jobs) = (job.length, jobs + 1);
+                }
+                assert!(size < ALLOCATE_BYTES_MIN || size < allocated, "{size}");
+                assert!(allocated <= 3 * size, "{allocated} for {size}");
+            }
+            assert!(jobs <= 13, "{jobs}");
+        }
     }
 }

@@ -69,7 +69,6 @@ impl Machine {
         let _ = disk.create_directory(Path::new(DATA));
         let mut all = vec![
             ("num.shards", "2"),
-            ("millstream.shard.active.min", "2"),
             ("log.dirs", DATA),
             ("listeners", "PLAINTEXT://127.0.0.1:9092"),
         ];
