@@ -62,6 +62,7 @@ pub(crate) struct Broker {
 /// The stalls and waits in a broker's history; none if it keeps no history.
 #[derive(Default)]
 pub(crate) struct Stalls {
+    /// The most that were active.
     pub(crate) shards: u16,
     /// The end of the history, on the broker's clock.
     pub(crate) now_ms: i64,

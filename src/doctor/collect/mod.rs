@@ -131,10 +131,15 @@ impl Collector<'_> {
                 continue;
             };
             let totals = [false, true].map(|of_waits| causes(&history.seconds, of_waits));
+            let all = fold(&history.seconds);
             self.seen.brokers.entry(node).or_default().stalls = Stalls {
-                shards: history.shards,
+                // Releases before 0.1.5 report no such number, and have all shards active.
+                shards: match all.active_shards {
+                    0 => history.shards,
+                    active => active,
+                },
                 now_ms: history.now_ms,
-                length_ms: fold(&history.seconds).length_ms,
+                length_ms: all.length_ms,
                 causes: totals.concat(),
             };
         }
