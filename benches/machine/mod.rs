@@ -124,7 +124,6 @@ impl Machine {
         let shards = shards.to_string();
         let log_dirs = directory.to_string_lossy().into_owned();
         let mut all = vec![("num.shards", &*shards), ("log.dirs", &*log_dirs)];
-        all.push(("millstream.shard.active.min", &*shards));
         all.extend_from_slice(settings);
         let config = Arc::new(BrokerConfig::of(&all).expect("good settings"));
         let listeners = ports.iter().map(|&port| Listening {

@@ -51,6 +51,9 @@ pub struct Listening {
 /// run, and count them in `progress`. At most `threads_max` logs load at once, but at least one on each shard. `seed` is
 /// all the randomness of the node.
 ///
+/// All shards are active unless `millstream.shard.active.min` is set, because a program that runs request handlers
+/// itself expects each partition on its first shard.
+///
 /// # Errors
 /// Whatever keeps the node from serving what is there.
 pub fn boot(
@@ -62,6 +65,7 @@ pub fn boot(
     now: Now,
     progress: &Progress,
 ) -> Result<Vec<Worker>, StartError> {
+    let config = &Arc::new(config.with_all_shards_by_default());
     let mut workers = prepare(config, disk, listeners, seed, now, 1)?.build();
     for worker in &mut workers {
         worker.limit_loads(threads_max, progress);

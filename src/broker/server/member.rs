@@ -40,7 +40,7 @@ pub struct Seat {
     pub cluster_id: String,
 }
 
-/// Makes the workers of a broker that joins a cluster.
+/// Makes the workers of a broker that joins a cluster. All shards are active unless `millstream.shard.active.min` is set.
 ///
 /// # Errors
 /// Whatever keeps the broker from serving what is there.
@@ -51,6 +51,7 @@ pub fn boot_member(
     listeners: Vec<Listening>,
     seed: u64,
 ) -> Result<Vec<Worker>, StartError> {
+    let config = &Arc::new(config.with_all_shards_by_default());
     prepare_member(config, disk, seat, listeners, seed, 1).map(Prepared::build)
 }
 

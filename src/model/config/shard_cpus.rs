@@ -5,6 +5,8 @@ use super::load::{ConfigError, Settings};
 use super::property::{list_elements, without_last_comma};
 use easy_ext::ext;
 
+const ACTIVE_SHARDS_MIN: &str = "millstream.shard.active.min";
+
 const NAME: &str = "shard.cpus";
 /// The size of an affinity mask.
 const CPUS_MAX: usize = 1024;
@@ -70,9 +72,17 @@ pub impl BrokerConfig {
     /// The fewest active shards, which may be more than there are. All are active if no partition may move.
     fn active_shards_min(&self) -> u16 {
         match self.balances_shards() {
-            true => self.number("millstream.shard.active.min"),
+            true => self.number(ACTIVE_SHARDS_MIN),
             false => u16::MAX,
         }
+    }
+
+    /// The same with all shards active, unless their least number is set.
+    fn with_all_shards_by_default(&self) -> BrokerConfig {
+        let mut config = self.clone();
+        let all = config.shards.to_string();
+        config.set.entry(ACTIVE_SHARDS_MIN.into()).or_insert(all);
+        config
     }
 
     /// How long the load has to be light before the number of active shards is halved.

@@ -43,7 +43,8 @@ impl Run {
         weather.mail.high_us = 2;
         let trace = Rc::new(RefCell::new(Trace::new(Detail::Count)));
         crate::shard_moves::reset(0);
-        let mut world = World::new(0, weather, trace, boot_with(shards, settings));
+        let settings = [&[("millstream.shard.active.min", "1")], settings].concat();
+        let mut world = World::new(0, weather, trace, boot_with(shards, &settings));
         world.concurrency = Concurrency {
             prompt_wake_percent: 0,
             wake_us_max: 2,
@@ -209,7 +210,7 @@ fn the_shards_of_a_disk_share_its_commits() {
     }
 }
 
-/// Returns records per second and data shard.
+/// Returns records per second.
 fn highest_rate(shards: u16, is_durable: bool) -> f64 {
     const WINDOW_US: u64 = 25_000;
     let mut run = Run::start(
@@ -241,7 +242,7 @@ fn highest_rate(shards: u16, is_durable: bool) -> f64 {
         percent(Work::Sockets),
         percent(Work::Files),
     );
-    rate / data_shards
+    rate
 }
 
 #[test]
@@ -251,14 +252,9 @@ fn the_highest_rate_grows_with_the_shards() {
         None => &[1, 8],
     };
     for is_durable in [false, true] {
-        let rates = Vec::from_iter(
-            counts
-                .iter()
-                .map(|shards| highest_rate(*shards, is_durable)),
-        );
-        assert!(
-            rates.iter().all(|rate| *rate >= 0.6 * rates[0]),
-            "{rates:?}"
-        );
+        let rates = Vec::from_iter(counts.iter().map(|it| highest_rate(*it, is_durable)));
+        assert!(rates.is_sorted(), "{rates:?}");
+        let eight = counts.iter().position(|it| *it == 8).unwrap();
+        assert!(rates[eight] >= 5.0 * rates[0], "{rates:?}");
     }
 }
