@@ -119,7 +119,7 @@ impl Fetch {
             let mut change = published.change;
             if context.shards > 1 {
                 let now = context.now;
-                let Some(rest) = session(context).stream(now, part, change) else {
+                let Some(rest) = session(context).stream(now, is_first, part, change) else {
                     return;
                 };
                 change = rest;

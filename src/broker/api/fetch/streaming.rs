@@ -18,7 +18,7 @@ use crate::wire::ErrorCode;
 
 /// How long a fetch waits for the rest of a burst, in microseconds.
 const BURST_US: u64 = 250;
-/// Records that are taken this soon after others, in microseconds, are a sign of a split burst.
+/// Records that a fetch finds waiting this soon after others, in microseconds, are a sign of a split burst.
 const SPLIT_US: u64 = 1_000;
 /// Fetches wait after so many signs. A wait in vain takes as many back, and one that pays off adds one.
 const SIGNS_MIN: u8 = 16;
@@ -62,9 +62,9 @@ pub(super) struct Bursts {
 }
 
 impl Bursts {
-    fn on_records(&mut self, now_us: u64) {
+    fn on_records(&mut self, now_us: u64, were_waiting: bool) {
         let before_us = std::mem::replace(&mut self.taken_us, now_us);
-        if before_us < now_us && now_us < before_us + SPLIT_US {
+        if were_waiting && before_us < now_us && now_us < before_us + SPLIT_US {
             self.signs = SIGNS_MAX.min(self.signs + 1);
         }
     }
@@ -95,10 +95,12 @@ impl FetchSession {
     }
 
     /// Applies a change as far as it concerns a streaming subscription. Returns what is left to do for any subscription.
+    /// `is_first` if it was published before the fetch arrived.
     #[inline(never)]
     pub(super) fn stream(
         &mut self,
         now: Now,
+        is_first: bool,
         part: &mut FetchPart,
         change: PartitionChange,
     ) -> Option<PartitionChange> {
@@ -118,7 +120,7 @@ impl FetchSession {
             {
                 tail.wanted.offset = records.to.0;
                 tail.high_watermark = records.offsets.high_watermark;
-                self.bursts.on_records(now.monotonic_us);
+                self.bursts.on_records(now.monotonic_us, is_first);
                 return None;
             }
             _ => entry.tail = None,
@@ -205,9 +207,9 @@ mod tests {
         let mut bursts = Bursts::default();
         for burst in 1..=u64::from(SIGNS_MIN) {
             assert!(bursts.signs < SIGNS_MIN);
-            // Two partitions in one response are no split.
-            for at_us in [0, 0, 300] {
-                bursts.on_records(burst * 10_000 + at_us);
+            // Neither two partitions in one response are a split, nor records that the next fetch has to wait for.
+            for (at_us, were_waiting) in [(0, true), (0, true), (300, true), (600, false)] {
+                bursts.on_records(burst * 10_000 + at_us, were_waiting);
             }
         }
         assert_eq!(bursts.signs, SIGNS_MIN);
