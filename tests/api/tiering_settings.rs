@@ -345,7 +345,10 @@ fn thread_counts_apply_at_the_next_start() {
     let (directory, store) = (Directory::new(), Directory::new());
     let settings = [&tiering(&store)[..], &["num.shards=1"]].concat();
     let broker = Broker::start(&directory, &settings);
-    until(|| remote_threads(&broker), |threads| *threads == [10, 20]);
+    let limits = "up to 10 threads read the remote tier, and 20 write it";
+    assert!(broker.said().contains(limits));
+    // Idle pools have one thread each.
+    until(|| remote_threads(&broker), |threads| *threads == [1, 1]);
     for (name, count) in [
         ("remote.log.reader.threads", "5"),
         ("remote.log.manager.copier.thread.pool.size", "6"),
@@ -355,7 +358,8 @@ fn thread_counts_apply_at_the_next_start() {
     }
     broker.stop();
     let broker = Broker::start(&directory, &settings);
-    until(|| remote_threads(&broker), |threads| *threads == [5, 7]);
+    let limits = "up to 5 threads read the remote tier, and 7 write it";
+    assert!(broker.said().contains(limits));
 }
 
 #[test]

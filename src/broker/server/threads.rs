@@ -37,6 +37,10 @@ impl Threads {
             .map(|shard| placement.node_of_shard(shard))
             .collect();
         nodes.sort_unstable();
+        let remote_threads = remote_threads.map(|it| it.map(|total| total.min(DISK_THREADS_MAX)));
+        if let Some([reading, writing]) = remote_threads {
+            tracing::info!("up to {reading} threads read the remote tier, and {writing} write it");
+        }
         let mut pools = Vec::new();
         let mut threads = 0;
         for shards in nodes.chunk_by(|a, b| a == b) {
@@ -49,7 +53,6 @@ impl Threads {
                 .and_then(|mut pool| {
                     pool.add_log_dirs(own, BoxedJob::log_dir, &affinity, &disk)?;
                     if let Some(threads) = remote_threads {
-                        let threads = threads.map(|total| total.min(DISK_THREADS_MAX));
                         pool.add_remote_pools(threads, BoxedJob::remote_pool, &affinity, &disk)?;
                     }
                     Ok(pool)
