@@ -166,18 +166,11 @@ mod tests {
 
     #[test]
     fn regular_bursts_lengthen_the_wait_until_they_keep_their_shards() {
+        // The waits are 60, 120 and 240 s, and the last is longer than a pause.
         let load = |second, _, count| if second % 200 < 5 { 700.0 / count } else { 0.0 };
         assert_eq!(
             changes(1, 3600, load),
-            [
-                (0, 2),
-                (65, 1),
-                (200, 2),
-                (325, 1),
-                (400, 2),
-                (640, 1),
-                (800, 2)
-            ]
+            [(0, 2), (65, 1), (200, 2), (325, 1), (400, 2)]
         );
     }
 }
