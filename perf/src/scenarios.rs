@@ -445,6 +445,7 @@ fn shards(name: &str, shift: usize) -> Case {
     Case::producing(name, title, 2, Producers::closed(64, records(1, KIB)))
         .with_producers(|producers| producers.spread = Spread::Fixed(shift))
         .property("num.shards", 2)
+        .property("millstream.shard.active.min", 2)
         .peer_rounds(0)
 }
 
