@@ -9,6 +9,7 @@ use super::waker::Waker;
 use crate::io::{Disk, Task, Token};
 use crossbeam_channel::Sender;
 use std::io::Result;
+use std::marker::PhantomData;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 
@@ -24,6 +25,8 @@ pub struct TaskThreads<T: Task> {
     pools: Pools<T>,
     /// These are not joined: a store may hang.
     remote: Pools<T>,
+    /// Keeps this type from being `UnwindSafe`, as released.
+    _threads: PhantomData<std::thread::JoinHandle<()>>,
 }
 
 type Pools<T> = Vec<Box<ThreadPool<Job<T>>>>;
@@ -147,6 +150,7 @@ impl<T: Task> TaskThreads<T> {
             queues,
             pools,
             remote: Vec::new(),
+            _threads: PhantomData,
         })
     }
 
