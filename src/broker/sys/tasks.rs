@@ -238,7 +238,7 @@ fn run<T: Task>(job: Job<T>, disk: &dyn Disk) {
     let Ok(outcome) = catch_unwind(AssertUnwindSafe(|| job.task.run(disk))) else {
         std::process::abort();
     };
-    // A kernel that is gone no longer waits.
+    // The send fails if the shard has dropped its `Kernel`, and then there is nobody to wake.
     if job.results.send((job.token, outcome)).is_ok() {
         job.waker.wake();
     }

@@ -207,7 +207,7 @@ impl Fetch {
         }
     }
 
-    /// Notes that the subscriptions of these parts begin anew. Returns whether they will be streaming.
+    /// Clears the streaming position of each partition that is about to be read. Returns whether the read starts streaming.
     #[inline(never)]
     fn begin_reads(
         &mut self,

@@ -2,7 +2,7 @@
 //! images.
 //!
 //! A *sweep* takes every replica to the shard where it belongs. Further ones follow until one finds no misplaced replica.
-//! They are ever rarer and more patient.
+//! Retries back off exponentially, and each may hold requests for longer.
 
 use super::activation::Activation;
 use super::departure::HOLD_US_MAX;
