@@ -210,7 +210,7 @@ fn the_shards_of_a_disk_share_its_commits() {
     }
 }
 
-/// Returns records per second.
+/// Returns batches per second.
 fn highest_rate(shards: u16, is_durable: bool) -> f64 {
     const WINDOW_US: u64 = 25_000;
     let mut run = Run::start(
@@ -219,12 +219,15 @@ fn highest_rate(shards: u16, is_durable: bool) -> f64 {
         (1024, is_durable),
         1.0,
     );
-    run.add_producers(4 * shards);
-    // Until every partition is staged and has its marker.
-    run.set_load(4_000 * u64::from(shards), 1);
+    // Until every partition is staged and has its marker. Producers notice a new load only at their next request.
+    run.add_producers(1);
+    run.set_load(1_000, 1);
     run.measure(SECOND_US / 3);
+    run.set_load(0, 0);
+    run.add_producers(4 * shards - 1);
+    run.measure(SECOND_US / 20);
     run.set_load(0, 5);
-    run.measure(WINDOW_US / 3);
+    run.measure(WINDOW_US / 2);
     let rate = run.measure(WINDOW_US) * (BATCHES_PER_REQUEST * SECOND_US / WINDOW_US) as f64;
     let meter = run.meter();
     let data_shards = f64::from(shards - u16::from(shards >= 16));
@@ -232,7 +235,7 @@ fn highest_rate(shards: u16, is_durable: bool) -> f64 {
     let spent_ns: f64 = meter.spent_ns.values().sum();
     let percent = |work| meter.spent_ns.get(&work).unwrap_or(&0.0) / spent_ns * 100.0;
     println!(
-        "{shards:2} shards, durable {is_durable:5}: {:6.2} M records/s; busy {:3.0} %, shard {busiest} {:3} %; of that, \
+        "{shards:2} shards, durable {is_durable:5}: {:6.2} M batches/s; busy {:3.0} %, shard {busiest} {:3} %; of that, \
          batches {:.0} %, messages {:.0} %, sockets {:.0} %, files {:.0} %",
         rate / 1e6,
         spent_ns / 10.0 / WINDOW_US as f64 / data_shards,
@@ -241,6 +244,12 @@ fn highest_rate(shards: u16, is_durable: bool) -> f64 {
         percent(Work::Messages),
         percent(Work::Sockets),
         percent(Work::Files),
+    );
+    // Work that one shard does for all would leave the others waiting.
+    assert!(
+        run.busy_shards(85, WINDOW_US) as f64 >= data_shards,
+        "{:?}",
+        meter.busy_us
     );
     rate
 }
@@ -255,6 +264,6 @@ fn the_highest_rate_grows_with_the_shards() {
         let rates = Vec::from_iter(counts.iter().map(|it| highest_rate(*it, is_durable)));
         assert!(rates.is_sorted(), "{rates:?}");
         let eight = counts.iter().position(|it| *it == 8).unwrap();
-        assert!(rates[eight] >= 5.0 * rates[0], "{rates:?}");
+        assert!(rates[eight] >= 6.5 * rates[0], "{rates:?}");
     }
 }
