@@ -28,6 +28,15 @@ pub(crate) enum MoveReason {
 }
 
 impl ShardMove {
+    pub(crate) fn hot(partition: PartitionId, source: ShardId, target: ShardId) -> ShardMove {
+        ShardMove {
+            partitions: [partition].into(),
+            source,
+            target,
+            reason: MoveReason::Hot,
+        }
+    }
+
     pub(crate) fn contains(&self, id: PartitionId) -> bool {
         self.partitions.binary_search(&id).is_ok()
     }

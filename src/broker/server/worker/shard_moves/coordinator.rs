@@ -1,25 +1,15 @@
 //! Shard 0's part in moves: samples the loads, announces the active shards, and runs the moves between the installs of
 //! images.
-//!
-//! A *sweep* takes every replica to the shard where it belongs. Further ones follow until one finds no misplaced replica.
-//! Retries back off exponentially, and each may hold requests for longer.
 
 use super::activation::Activation;
 use super::departure::HOLD_US_MAX;
-use super::planner::{HotMove, Planner, SAMPLE_US};
+use super::planner::{Planner, SAMPLE_US};
+use super::sweeps::Sweeps;
 use crate::mail::{ActiveShards, MoveReason, Outbox, ShardMove, ShardMoveMail, ShardSample};
 use crate::prelude::*;
 use crate::server::Worker;
 use crate::sorted::SortedMap;
 use crate::types::{Now, ShardId};
-use millstream_formats::internal::ColdSort;
-
-/// More partitions in one move would lengthen its holds.
-const MOVE_PARTITIONS_MAX: usize = 128;
-/// How long the holds of a first sweep wait for their slowest partition, in microseconds. Each retry quadruples it.
-const PATIENCE_US: u64 = 5_000;
-/// The pause before the first retry, which each one doubles, and the longest.
-const RETRY_US: (u64, u64) = (25_000, 60_000_000);
 
 #[derive(Default)]
 pub(super) struct Coordinator {
@@ -33,16 +23,7 @@ pub(super) struct Coordinator {
     keeps_sampling: bool,
     /// By source.
     moves: SortedMap<ShardId, CurrentMove>,
-    sweep: Option<Sweep>,
-    /// The sweeps since the placement last changed, and when the next one is due.
-    retries: u32,
-    retry_us: Option<u64>,
-}
-
-struct Sweep {
-    /// The moves that have not begun, by source.
-    queued: SortedMap<ShardId, Vec<ShardMove>>,
-    has_found_any: bool,
+    sweeps: Sweeps,
 }
 
 struct CurrentMove {
@@ -57,7 +38,7 @@ impl Coordinator {
     pub(super) fn due_us(&self) -> Option<u64> {
         let is_sample_next = self.keeps_sampling && self.samples.is_none();
         let sample_us = is_sample_next.then_some(self.next_sample_us + SAMPLE_US / 10);
-        sample_us.into_iter().chain(self.retry_us).min()
+        sample_us.into_iter().chain(self.sweeps.retry_us()).min()
     }
 }
 
@@ -90,7 +71,7 @@ impl Worker {
             return;
         }
         let (active, loads) = coordinator.samples.take().expect("just seen");
-        if active != self.active_shards || coordinator.sweep.is_some() {
+        if active != self.active_shards || coordinator.sweeps.is_running() {
             return;
         }
         let wait_us = self.config.shard_gather_ms() * 1000;
@@ -108,7 +89,7 @@ impl Worker {
     pub(super) fn on_overloaded(&mut self, now: Now, out: &mut Outbox) {
         let (coordinator, now_us) = (&mut self.shard_moves.coordinator, now.monotonic_us);
         let mean = self.utilization.mean(self.active_shards, now_us);
-        if (coordinator.sweep.is_none() || coordinator.retries > 0)
+        if !coordinator.sweeps.is_first_running()
             && let Some(more) = (coordinator.activation).spread(now_us, self.active_shards, mean)
         {
             self.activate_shards(now, more, out);
@@ -149,81 +130,54 @@ impl Worker {
 
     fn advance_sweep(&mut self, now: Now, out: &mut Outbox) {
         let (coordinator, now_us) = (&mut self.shard_moves.coordinator, now.monotonic_us);
-        let is_retry_due = coordinator.retry_us.take_if(|it| *it <= now_us).is_some();
+        let (sweeps, moves) = (&mut coordinator.sweeps, &mut coordinator.moves);
+        let is_retry_due = sweeps.take_due_retry(now_us);
         let installer = self.cluster.installer();
         let Some(installer) = installer.filter(|_| self.draining.is_none()) else {
             return;
         };
         if !installer.allows_moves() {
             // The end of the install has this called again.
-            coordinator.retry_us =
-                (coordinator.retry_us).or(is_retry_due.then_some(now_us + RETRY_US.0));
+            if is_retry_due {
+                sweeps.postpone_retry(now_us);
+            }
             return;
         }
         let has_changed = installer.assigner.take_changed();
         if has_changed || is_retry_due {
-            coordinator.retries = if has_changed {
-                0
-            } else {
-                coordinator.retries + 1
-            };
-            coordinator.retry_us = None;
-            let mut queued: SortedMap<ShardId, Vec<ShardMove>> = SortedMap::new();
-            for ((source, target), mut ids) in installer.misplaced() {
-                ids.cold_sort_by_key(|id| *id);
-                let moves = ids.chunks(MOVE_PARTITIONS_MAX).map(|ids| ShardMove {
-                    partitions: ids.into(),
-                    source,
-                    target,
-                    reason: MoveReason::Placement,
-                });
-                queued.entry(source).or_default().extend(moves);
-            }
-            coordinator.sweep = Some(Sweep {
-                has_found_any: !queued.is_empty(),
-                queued,
-            });
+            sweeps.begin(installer.misplaced(), !has_changed);
         }
-        let Some(sweep) = &mut coordinator.sweep else {
+        if !sweeps.is_running() {
             return;
-        };
-        let patience_us = HOLD_US_MAX.min(PATIENCE_US << (2 * coordinator.retries.min(8)));
-        sweep.queued.retain(|source, queued| {
-            while !coordinator.moves.contains_key(source)
+        }
+        let patience_us = sweeps.patience_us();
+        for (source, queued) in sweeps.queues() {
+            while !moves.contains_key(source)
                 && let Some(planned) = queued.pop()
             {
                 if let Some(planned) = installer.begin_shard_move(&planned) {
                     let current = CurrentMove::begin(planned, patience_us, self.shards, out);
-                    coordinator.moves.insert(*source, current);
+                    moves.insert(*source, current);
                 }
             }
-            !queued.is_empty()
-        });
-        if coordinator.moves.is_empty() {
-            let pause_us = RETRY_US.1.min(RETRY_US.0 << coordinator.retries.min(16));
-            coordinator.retry_us = sweep.has_found_any.then_some(now_us + pause_us);
-            coordinator.sweep = None;
-            if coordinator.retries == 0 {
+        }
+        if moves.is_empty() {
+            if sweeps.is_first_running() {
                 coordinator.activation.on_placed(now_us);
             }
+            sweeps.end(now_us);
         }
     }
 
-    pub(super) fn begin_hot_move(&mut self, now: Now, hot: HotMove, out: &mut Outbox) {
-        let planned = ShardMove {
-            partitions: [hot.partition].into(),
-            source: hot.source,
-            target: hot.target,
-            reason: MoveReason::Hot,
-        };
+    pub(super) fn begin_hot_move(&mut self, now: Now, hot: ShardMove, out: &mut Outbox) {
         let coordinator = &mut self.shard_moves.coordinator;
         let installer = self.cluster.installer().filter(|_| self.draining.is_none());
-        match installer.and_then(|it| it.begin_shard_move(&planned)) {
+        match installer.and_then(|it| it.begin_shard_move(&hot)) {
             Some(planned) => {
                 let current = CurrentMove::begin(planned, HOLD_US_MAX, self.shards, out);
                 coordinator.moves.insert(hot.source, current);
             }
-            None => coordinator.planner.on_failure(now.monotonic_us, hot),
+            None => coordinator.planner.on_failure(now.monotonic_us, &hot),
         }
     }
 
@@ -244,14 +198,9 @@ impl Worker {
         let current = coordinator.moves.remove(&source);
         let CurrentMove { planned, moved, .. } = current.expect("a move ends once");
         if planned.reason == MoveReason::Hot {
-            let hot = HotMove {
-                partition: planned.partitions[0],
-                source,
-                target: planned.target,
-            };
             match moved.partitions.is_empty() {
-                false => coordinator.planner.on_success(now.monotonic_us, hot),
-                true => coordinator.planner.on_failure(now.monotonic_us, hot),
+                false => coordinator.planner.on_success(now.monotonic_us, &planned),
+                true => coordinator.planner.on_failure(now.monotonic_us, &planned),
             }
         }
         self.with_cluster(now, out, |cluster, shard, context| {

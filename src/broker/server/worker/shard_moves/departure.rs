@@ -77,8 +77,8 @@ impl Worker {
         }
     }
 
-    /// The departure that waits for a response, which may belong to one that was given up.
-    fn awaiting(&mut self, fence: Fence) -> Option<&mut Departure> {
+    /// Counts a response, which may belong to a departure that was given up. Returns the departure if it was its last.
+    fn count_response(&mut self, fence: Fence) -> Option<&mut Departure> {
         let departure = self.shard_moves.departure.as_mut();
         let departure = departure.filter(|it| it.fence == fence)?;
         departure.responses_missing -= 1;
@@ -86,14 +86,14 @@ impl Worker {
     }
 
     pub(super) fn on_expected(&mut self, now: Now, fence: Fence, is_ready: bool, out: &mut Outbox) {
-        if let Some(departure) = self.awaiting(fence).filter(|_| is_ready) {
+        if let Some(departure) = self.count_response(fence).filter(|_| is_ready) {
             departure.leaders = None;
             self.advance_departure(now, out);
         }
     }
 
     pub(super) fn on_fence(&mut self, now: Now, fence: Fence, out: &mut Outbox) {
-        if let Some(departure) = self.awaiting(fence) {
+        if let Some(departure) = self.count_response(fence) {
             departure.fenced_us = now.monotonic_us;
             self.advance_departure(now, out);
         }

@@ -29,6 +29,7 @@ mod coordinator;
 mod departure;
 mod hold;
 mod planner;
+mod sweeps;
 
 use super::Worker;
 use crate::mail::{
@@ -131,11 +132,7 @@ impl Worker {
             ShardMoveMail::Activate(active) => self.set_active_shards(active),
             #[cfg(feature = "mutations")]
             ShardMoveMail::ForceMove(partition, source, target) => {
-                let planned = planner::HotMove {
-                    partition,
-                    source,
-                    target,
-                };
+                let planned = crate::mail::ShardMove::hot(partition, source, target);
                 self.begin_hot_move(now, planned, out);
             }
             #[cfg(feature = "mutations")]

@@ -4,7 +4,7 @@
 //! shard does all the appends. Every move leaves both shards clearly below the load that the source had, so under a
 //! steady load the moves end, and a single hot partition stays where it is.
 
-use crate::mail::ShardSample;
+use crate::mail::{ShardMove, ShardSample};
 use crate::sorted::SortedMap;
 use crate::types::{PartitionId, ShardId};
 
@@ -30,13 +30,6 @@ const RETRY_US: u64 = 10_000_000;
 /// The first and the longest pause of all moves after failures in a row, each of which may have delayed requests.
 const PAUSE_US: (u64, u64) = (2_000_000, 300_000_000);
 
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) struct HotMove {
-    pub(super) partition: PartitionId,
-    pub(super) source: ShardId,
-    pub(super) target: ShardId,
-}
-
 #[derive(Default)]
 pub(super) struct Planner {
     /// In how many samples in a row each shard was overloaded.
@@ -49,7 +42,7 @@ pub(super) struct Planner {
 
 impl Planner {
     /// Takes a sample of all shards, and returns the move that is due.
-    pub(super) fn plan(&mut self, now_us: u64, loads: &[ShardSample]) -> Option<HotMove> {
+    pub(super) fn plan(&mut self, now_us: u64, loads: &[ShardSample]) -> Option<ShardMove> {
         self.staying.retain(|_, until_us| now_us < *until_us);
         let sum = |of: fn(&ShardSample) -> f64| loads.iter().map(of).sum::<f64>();
         let scale = (sum(|it| it.busy) / sum(|it| it.partitions).max(1.0)).min(SCALE_MAX);
@@ -69,7 +62,7 @@ impl Planner {
     }
 
     /// The move that helps a shard most, if any does.
-    fn relief(&self, source: &ShardSample, loads: &[ShardSample], scale: f64) -> Option<HotMove> {
+    fn relief(&self, source: &ShardSample, loads: &[ShardSample], scale: f64) -> Option<ShardMove> {
         let targets = loads
             .iter()
             .filter(|it| it.busy <= source.busy + BUSY_SLACK);
@@ -91,22 +84,19 @@ impl Planner {
                     && !self.staying.contains_key(id)
             })
             .min_by(|a, b| peak(a.1).total_cmp(&peak(b.1)))?;
-        Some(HotMove {
-            partition,
-            source: source.shard,
-            target: target.shard,
-        })
+        Some(ShardMove::hot(partition, source.shard, target.shard))
     }
 
-    pub(super) fn on_success(&mut self, now_us: u64, planned: HotMove) {
-        self.staying.insert(planned.partition, now_us + STAY_US);
+    pub(super) fn on_success(&mut self, now_us: u64, planned: &ShardMove) {
+        self.staying.insert(planned.partitions[0], now_us + STAY_US);
         self.streaks.remove(&planned.source);
         self.streaks.remove(&planned.target);
         self.pause_us = 0;
     }
 
-    pub(super) fn on_failure(&mut self, now_us: u64, planned: HotMove) {
-        self.staying.insert(planned.partition, now_us + RETRY_US);
+    pub(super) fn on_failure(&mut self, now_us: u64, planned: &ShardMove) {
+        self.staying
+            .insert(planned.partitions[0], now_us + RETRY_US);
         self.pause_us = (2 * self.pause_us).clamp(PAUSE_US.0, PAUSE_US.1);
         self.paused_until_us = now_us + self.pause_us;
     }
@@ -142,7 +132,7 @@ mod tests {
             }
         }
 
-        fn sample(&mut self) -> Option<HotMove> {
+        fn sample(&mut self) -> Option<ShardMove> {
             self.now_us += SAMPLE_US;
             let idle = |(shard, busy): (u16, &f64)| ShardSample {
                 shard: ShardId(shard),
@@ -171,8 +161,8 @@ mod tests {
             let mut moves = 0;
             for _ in 0..seconds {
                 if let Some(planned) = self.sample() {
-                    self.partitions[planned.partition.index.0 as usize].0 = planned.target.0;
-                    self.planner.on_success(self.now_us, planned);
+                    self.partitions[planned.partitions[0].index.0 as usize].0 = planned.target.0;
+                    self.planner.on_success(self.now_us, &planned);
                     moves += 1;
                 }
             }
@@ -265,7 +255,7 @@ mod tests {
         let mut attempts = 0;
         for _ in 0..3600 {
             if let Some(planned) = broker.sample() {
-                broker.planner.on_failure(broker.now_us, planned);
+                broker.planner.on_failure(broker.now_us, &planned);
                 attempts += 1;
             }
         }
