@@ -4,24 +4,16 @@
 //! It asks to be assigned to no directory, so that no election chooses it and no leader waits for it. It goes on
 //! following, and names its directory again after a pause without symptoms, which doubles with each relapse. A replica
 //! that its partition cannot spare stays, or returns at once.
-//!
-//! The disk is judged as a whole: the writes of all shards show that it works, and a job that waits in a queue which
-//! moves says nothing about it.
 
+use super::stalls::{StallDetector, Writer};
 use crate::mail::ReplicaNews;
 use crate::metadata::{LOST_DIRECTORY, NO_LEADER, STEP_ASIDE_DIRECTORY, versions};
 use crate::prelude::*;
 use crate::shard::data::{Activity, Partitions, WRITE_CHECK_US};
-use crate::sorted::{SortedMap, SortedSet};
-use crate::store::AwaitedWrite;
+use crate::shard_env::ShardEnv;
+use crate::sorted::SortedMap;
 use crate::types::{Now, PartitionId};
-use std::sync::atomic::Ordering::Relaxed;
 
-/// A directory is stalled when a write has been pending, and no other has completed, at this many checks in a row.
-/// Unlike a duration, a count does not grow while the process is paused.
-const DIRECTORY_CHECKS: u32 = 5;
-/// A replica is stalled when one write has been pending at this many checks, whatever the others do.
-const REPLICA_CHECKS: u32 = 25;
 /// The first and the longest pause before a replica returns, in microseconds.
 const PAUSE_US: (u64, u64) = (5_000_000, 320_000_000);
 /// A replica that falls sick this soon after its return has relapsed, in microseconds.
@@ -46,23 +38,9 @@ struct Sickness {
     ask_us: u64,
 }
 
-#[derive(Clone, Copy)]
-struct PendingWrite {
-    write: AwaitedWrite,
-    /// At how many checks it has been waiting for the disk.
-    checks: u32,
-    /// It is out of the pool's queue once so many jobs have begun.
-    turn: u64,
-}
-
 #[derive(Default)]
 pub(crate) struct Health {
-    /// By slot, as of the last check.
-    pending: SortedMap<u32, PendingWrite>,
-    /// By log directory: the jobs that had begun at the last check, and the progress of all shards.
-    seen: SortedMap<usize, (u64, u64)>,
-    /// By log directory: at how many checks in a row writes were pending and none had completed.
-    stuck: SortedMap<usize, u32>,
+    stalls: StallDetector,
     /// Each has a claim of [`Activity::Sickness`].
     sick: SortedMap<PartitionId, Sickness>,
     /// Replicas that have been sick: their last pause, and when it ended.
@@ -91,52 +69,28 @@ impl Health {
 
     /// Looks for writes that do not complete. Returns the slots of the replicas that have been stalled for long.
     pub(crate) fn check_writes(&mut self, partitions: &mut Partitions, now: Now) -> Vec<u32> {
-        let before = std::mem::take(&mut self.pending);
-        let (mut waiting, mut moving) = (SortedSet::new(), SortedSet::new());
+        let mut writers = Vec::new();
         for slot in partitions.writers.take() {
             let Some(partition) = partitions.get(slot) else {
                 continue;
             };
-            let (log_dir, write) = (partition.log_dir, partition.store.awaited_write());
-            let earlier = before.get(&slot);
-            if write.is_none() || earlier.is_some_and(|it| Some(it.write) != write) {
-                moving.insert(log_dir);
+            let (log_dir, awaited) = (partition.log_dir, partition.store.awaited_write());
+            if awaited.is_some() {
+                partitions.writers.insert(now, slot);
             }
-            let Some(write) = write else {
-                continue;
-            };
-            let disk = &partitions.env().disks[log_dir];
-            let earlier = earlier.copied().filter(|it| it.write == write);
-            let mut pending = earlier.unwrap_or(PendingWrite {
-                write,
-                checks: 0,
-                turn: disk.submitted.load(Relaxed),
+            writers.push(Writer {
+                slot,
+                log_dir,
+                awaited,
             });
-            let begun = disk.begun.load(Relaxed);
-            let is_queue_moving = self.seen.get(&log_dir).is_none_or(|seen| seen.0 != begun);
-            if begun >= pending.turn || !is_queue_moving {
-                pending.checks += u32::from(earlier.is_some());
-                waiting.insert(log_dir);
-            }
-            self.pending.insert(slot, pending);
-            partitions.writers.insert(now, slot);
         }
-        for (log_dir, disk) in partitions.env().disks.iter().enumerate() {
-            let own = u64::from(moving.contains(&log_dir));
-            let progress = disk.progress.fetch_add(own, Relaxed) + own;
-            let seen = (disk.begun.load(Relaxed), progress);
-            if self.seen.insert(log_dir, seen).unwrap_or_default().1 != progress {
-                moving.insert(log_dir);
-            }
-        }
-        let stalled = self.update_directories(partitions, &waiting, &moving);
-        let is_overdue = |(_, pending): &(&u32, &PendingWrite)| pending.checks >= REPLICA_CHECKS;
-        let overdue: Vec<u32> = self
-            .pending
-            .iter()
-            .filter(is_overdue)
-            .map(|(slot, _)| *slot)
-            .collect();
+        let were_stalled = self.stalls.stalled_directories();
+        self.stalls.check(&writers, &partitions.env().disks);
+        let (stalled, overdue) = (
+            self.stalls.stalled_directories(),
+            self.stalls.overdue_slots(),
+        );
+        log_changes(partitions.env(), &were_stalled, &stalled);
         let mut slots = overdue.clone();
         if !stalled.is_empty() {
             let affected = partitions
@@ -148,42 +102,6 @@ impl Health {
             self.on_symptom(partitions, now, slot, Symptom::Stalled);
         }
         overdue
-    }
-
-    /// Returns the stalled log directories.
-    fn update_directories(
-        &mut self,
-        partitions: &Partitions,
-        waiting: &SortedSet<usize>,
-        moving: &SortedSet<usize>,
-    ) -> Vec<usize> {
-        let (env, mut stalled) = (partitions.env(), Vec::new());
-        for (log_dir, (path, _)) in env.placement.log_dirs.iter().enumerate() {
-            let path = path.display();
-            if waiting.contains(&log_dir) && !moving.contains(&log_dir) {
-                let checks = self.stuck.entry(log_dir).or_default();
-                *checks = checks.saturating_add(1);
-                if *checks == DIRECTORY_CHECKS {
-                    tracing::warn!(
-                        "log directory {path} is stalled: no write of shard {} completes, so its replicas step aside where others are in sync",
-                        env.id
-                    );
-                }
-                if *checks >= DIRECTORY_CHECKS {
-                    stalled.push(log_dir);
-                }
-            } else if self
-                .stuck
-                .remove(&log_dir)
-                .is_some_and(|checks| checks >= DIRECTORY_CHECKS)
-            {
-                tracing::info!(
-                    "log directory {path} completes the writes of shard {} again",
-                    env.id
-                );
-            }
-        }
-        stalled
     }
 
     pub(crate) fn on_symptom(
@@ -268,6 +186,21 @@ impl Sickness {
                 id,
                 directory: STEP_ASIDE_DIRECTORY,
             });
+        }
+    }
+}
+
+fn log_changes(env: &ShardEnv, were_stalled: &[usize], stalled: &[usize]) {
+    for (log_dir, (path, _)) in env.placement.log_dirs.iter().enumerate() {
+        let (path, shard) = (path.display(), env.id);
+        match (were_stalled.contains(&log_dir), stalled.contains(&log_dir)) {
+            (false, true) => tracing::warn!(
+                "log directory {path} is stalled: no write of shard {shard} completes, so its replicas step aside where others are in sync"
+            ),
+            (true, false) => {
+                tracing::info!("log directory {path} completes the writes of shard {shard} again");
+            }
+            _ => {}
         }
     }
 }

@@ -21,6 +21,7 @@ mod recopy;
 mod restore;
 mod roles;
 mod silence;
+mod stalls;
 mod start;
 mod tier;
 
