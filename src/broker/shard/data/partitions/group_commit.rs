@@ -185,7 +185,7 @@ impl Journals {
             journal.counters.bytes += write.buffer.len() as u64;
         }
         let mut writer = shared.lock();
-        writer.on_written(now, (self.shard, log_dir), submitted, written, out);
+        writer.on_written(now, self.shard, submitted, written, out);
         journal.is_in_charge = writer.has_open_commit();
         self.is_due |= journal.is_in_charge || !journal.queue.is_empty();
     }

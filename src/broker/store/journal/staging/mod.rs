@@ -18,7 +18,7 @@ use crate::io::{Disk, File, OpenMode};
 use crate::job::jobs;
 use crate::mutation::bug::Bug;
 use crate::store::{files, is_disk_full};
-use std::io::{ErrorKind, Result};
+use std::io::{Error, ErrorKind, Result};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -47,8 +47,11 @@ jobs! {
     OpenStaging(disk, directory: Arc<Path>, bytes_max: u64, shards: u16) in Disk -> Result<StagingFile> {
         let log_dir = directory.parent().expect("it is in a log directory");
         let share = disk.space(log_dir)?.usable / FREE_SPACE_SHARE / u64::from(shards) / 2;
-        if share < WORTHWHILE_BYTES.min(bytes_max) {
-            return Err(ErrorKind::StorageFull.into());
+        let least = WORTHWHILE_BYTES.min(bytes_max);
+        if share < least {
+            let needed_mib = (least * 2 * u64::from(shards) * FREE_SPACE_SHARE).div_ceil(1 << 20);
+            let why = format!("with num.shards={shards}, staging needs {needed_mib} MiB of free space");
+            return Err(Error::new(ErrorKind::StorageFull, why));
         }
         let size = bytes_max.min(share) / PAGE_BYTES * PAGE_BYTES;
         create(disk, &directory, size).inspect_err(|_| {

@@ -20,6 +20,7 @@ use crate::store::journal::{
 use crate::store::{OpenCommit, is_of_the_disk};
 use crate::types::{Few, Now, ShardId};
 use std::io;
+use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, TryLockError};
 
 /// A new journal is filled to so many times the bytes that commits have used, by at most so many bytes per job.
@@ -54,6 +55,8 @@ pub(super) type CommitResult = Arc<OnceLock<io::Result<()>>>;
 
 #[derive(Default)]
 pub(super) struct Writer {
+    /// The log directory, for the log. It is set by the first attempt to open the file.
+    directory: PathBuf,
     file: Option<(JournalFile, Space)>,
     /// A job creates or fills the file.
     is_growing: bool,
@@ -157,6 +160,7 @@ impl Writer {
         if std::mem::replace(&mut self.is_growing, true) {
             return;
         }
+        self.directory = env.placement.log_dirs[log_dir].0.to_path_buf();
         let job = OpenJournal {
             log_dir: env.placement.log_dirs[log_dir].0.clone(),
             name: env.ledgers[log_dir].journal_name(JournalKind::Durable, env.id),
@@ -176,7 +180,7 @@ impl Writer {
                     writer.file = Some((file, space));
                 }
                 Err(error) => {
-                    writer.suspend(now, log_dir, &error);
+                    writer.suspend(now, &error);
                     report_failed_disk(&partitions.env, log_dir, &error, out);
                 }
             }
@@ -266,17 +270,23 @@ impl Writer {
     pub(super) fn on_written(
         &mut self,
         now: Now,
-        (own, log_dir): (ShardId, usize),
+        own: ShardId,
         submitted: Submitted,
         (write, result): (DurableWrite, io::Result<()>),
         out: &mut Outbox,
     ) {
         match &result {
             Ok(()) => {
-                self.retry_us.take_if(|it| *it <= now.monotonic_us);
+                if self
+                    .retry_us
+                    .take_if(|it| *it <= now.monotonic_us)
+                    .is_some()
+                {
+                    tracing::info!("the journal in {} works again", self.directory.display());
+                }
                 self.pacing.end(submitted.began, now.monotonic_us);
             }
-            Err(error) => self.suspend(now, log_dir, error),
+            Err(error) => self.suspend(now, error),
         }
         let at = self
             .in_flight
@@ -379,7 +389,8 @@ impl Writer {
                 Err(error) => {
                     if writer.fill_retry_us == 0 {
                         tracing::warn!(
-                            "cannot extend a journal in log directory {log_dir}: {error}"
+                            "cannot extend the journal in {}: {error}",
+                            writer.directory.display()
                         );
                     }
                     writer.fill_retry_us = now.monotonic_us + RETRY_US;
@@ -392,10 +403,11 @@ impl Writer {
 
     /// Bypasses the journal for a while, or for good if its disk has failed.
     #[cold]
-    fn suspend(&mut self, now: Now, log_dir: usize, error: &io::Error) {
+    fn suspend(&mut self, now: Now, error: &io::Error) {
         if self.retry_us.is_none() {
             tracing::warn!(
-                "cannot write a journal in log directory {log_dir}, so segments are synced one by one: {error}"
+                "cannot write the journal in {}, so segments are synced one by one: {error}",
+                self.directory.display()
             );
         }
         self.retry_us = self.retry_us.max(Some(match is_of_the_disk(error) {
