@@ -60,10 +60,8 @@ impl Post {
         let batch = &mut self.batches[usize::from(to.0)];
         if batch.is_empty() {
             self.targets.push(to);
-            if batch.capacity() == 0
-                && let Some(spare) = self.spares.pop()
-            {
-                *batch = spare;
+            if batch.capacity() == 0 {
+                take_spare(batch, &mut self.spares);
             }
         }
         batch
@@ -98,17 +96,36 @@ impl Post {
         self.targets.clear();
     }
 
+    /// Keeps an emptied batch, if possible for the reply to its sender.
     #[inline]
-    pub(super) fn recycle(&mut self, mut batch: Vec<Mail>) {
-        if self.spares.len() < 2 * self.batches.len()
-            && batch.capacity() <= SPARE_BATCH_CAPACITY_MAX
-        {
-            batch.clear();
+    pub(super) fn recycle(&mut self, from: ShardId, batch: Vec<Mail>) {
+        debug_assert!(batch.is_empty());
+        if batch.capacity() > SPARE_BATCH_CAPACITY_MAX {
+            return;
+        }
+        let reply = &mut self.batches[usize::from(from.0)];
+        if reply.capacity() == 0 {
+            *reply = batch;
+        } else if self.spares.len() < self.batches.len() {
             self.spares.push(batch);
         }
     }
 
+    /// Routes the answers to other shards that are at the front of the outbox.
+    #[inline(always)]
+    pub(super) fn route_answers(&mut self, own: ShardId, out: &mut Outbox) {
+        while let Some(&(to, Mail::Answer { .. })) = out.mail.front()
+            && to != own
+        {
+            let batch = self.batch_for(to);
+            if let Some((_, answer)) = out.mail.pop_front() {
+                batch.push(answer);
+            }
+        }
+    }
+
     /// Takes mail that was routed before.
+    #[inline(never)]
     pub(super) fn keep(&mut self, out: &mut Outbox) {
         while let Some((to, mail)) = out.mail.pop_front() {
             self.push(to, mail);
@@ -170,6 +187,13 @@ impl Post {
                     .map(|mail| (to, mail)),
             );
         }
+    }
+}
+
+#[inline(never)]
+fn take_spare(batch: &mut Vec<Mail>, spares: &mut Vec<Vec<Mail>>) {
+    if let Some(spare) = spares.pop() {
+        *batch = spare;
     }
 }
 

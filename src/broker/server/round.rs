@@ -264,13 +264,15 @@ impl Round {
 
     fn count_taken(&mut self, host: &mut impl Host, events: usize) {
         self.taken += events;
-        let enough = limits::TOGETHER_BYTES / self.received_bytes.max(1);
-        if self.taken >= enough.min(limits::TOGETHER_EVENTS_MAX) {
+        if self.taken >= limits::TOGETHER_EVENTS_MAX
+            || (self.taken + 1) * self.received_bytes > limits::TOGETHER_BYTES
+        {
             self.perform_taken(host);
         }
     }
 
     /// Does what events lead to that were taken before.
+    #[inline(always)]
     fn perform_taken(&mut self, host: &mut impl Host) {
         self.taken = 0;
         self.perform(host);

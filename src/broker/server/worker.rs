@@ -402,10 +402,15 @@ impl Worker {
                 self.history.laps.end(now, "a request for metrics", || None);
             }
         }
+        // An append for another shard's request leaves only its answer, which needs nothing else of `settle_all`.
+        if self.shards > 1 {
+            self.post.route_answers(self.shard.id(), out);
+        }
         self.settle(now, out);
     }
 
     /// What earlier events left for other shards has been routed, and paid for: once is enough.
+    #[inline(always)]
     fn keep_routed(&mut self, out: &mut Outbox) {
         if !out.mail.is_empty() {
             self.post.keep(out);
@@ -475,12 +480,16 @@ impl Worker {
     }
 
     /// Appends that need no write have no completion, so this stands for their event.
-    #[inline]
+    #[inline(always)]
     fn complete_unjournaled(&mut self, now: Now, out: &mut Outbox) {
+        #[inline(never)]
+        fn complete(worker: &mut Worker, now: Now, out: &mut Outbox) {
+            worker.keep_routed(out);
+            crate::shard::complete_unjournaled(&mut worker.shard, now, out);
+            worker.settle(now, out);
+        }
         if crate::shard::has_unjournaled(&self.shard) {
-            self.keep_routed(out);
-            crate::shard::complete_unjournaled(&mut self.shard, now, out);
-            self.settle(now, out);
+            complete(self, now, out);
         }
     }
 

@@ -681,16 +681,20 @@ impl Store {
 
     fn handle_lane(&mut self, outcome: Outcome<JobOutput>, out: &mut Operations) -> Option<Event> {
         let lane = std::mem::replace(&mut self.lane, Lane::Idle);
+        // Matched apart from the others, whose tuple would copy both.
+        if let Outcome::Appended { pieces, result, .. } = outcome {
+            let Lane::Appending {
+                batches,
+                bytes,
+                position,
+                rest,
+            } = lane
+            else {
+                unreachable!("the lane does not wait for an append");
+            };
+            return self.handle_appended(batches, bytes, position, (pieces, rest), result, out);
+        }
         match (lane, outcome) {
-            (
-                Lane::Appending {
-                    batches,
-                    bytes,
-                    position,
-                    rest,
-                },
-                Outcome::Appended { pieces, result, .. },
-            ) => self.handle_appended(batches, bytes, position, (pieces, rest), result, out),
             (Lane::Rolling { base }, Outcome::Done(output)) => {
                 match output.of::<jobs::OpenNext>() {
                     Ok(file) => {

@@ -11,7 +11,7 @@ const INSTRUCTION_NS: f64 = 0.5;
 /// From `produce-1k` and `produce-64-partitions`, and for a message from `produce-64-partitions-64-shards`.
 const REQUEST_INSTRUCTIONS: f64 = 4_300.0;
 const BATCH_INSTRUCTIONS: f64 = 5_000.0;
-const MESSAGE_INSTRUCTIONS: f64 = 1_200.0;
+const MESSAGE_INSTRUCTIONS: f64 = 850.0;
 /// Notifying a shard that runs or spins, and one that sleeps, which it does after so many microseconds.
 const NOTIFY_NS: f64 = 500.0;
 const WAKE_NS: f64 = 8_000.0;

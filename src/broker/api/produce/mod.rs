@@ -270,10 +270,12 @@ impl Produce {
 
     /// Stores the results of one shard.
     #[inline(always)]
-    pub(crate) fn record(&mut self, parts: Few<(u32, Produced)>) {
+    pub(crate) fn record(&mut self, mut parts: Few<(u32, Produced)>) {
         self.missing -= parts.len();
-        for (place, produced) in parts {
-            self.partitions[place as usize].produced = Some(produced);
+        // In place: consuming a `Few` copies it first.
+        for (place, produced) in &mut parts {
+            let why = produced.why.take();
+            self.partitions[*place as usize].produced = Some(Produced { why, ..*produced });
         }
     }
 

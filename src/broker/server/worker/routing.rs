@@ -78,7 +78,7 @@ impl Worker {
             }
             self.settle(now, out);
         }
-        self.post.recycle(batch);
+        self.post.recycle(from, batch);
     }
 
     /// Handles one message.
