@@ -252,6 +252,7 @@ fn failover_of_a_failback_skips_the_ids_of_the_first_failover() {
     until(lookup, |status| *status == 200);
     second.run("mirror failover site").ok();
     first.mirror(&second, "--topics _schemas --failback");
+    first.await_state("copying");
     first.run("mirror failover site").ok();
     assert_eq!(there.register("u-value", "Second"), id + 10_001);
     assert_eq!(here.register("v-value", "Third"), id + 20_001);
