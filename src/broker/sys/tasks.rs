@@ -238,7 +238,7 @@ fn run<T: Task>(job: Job<T>, disk: &dyn Disk) {
     let Ok(outcome) = catch_unwind(AssertUnwindSafe(|| job.task.run(disk))) else {
         std::process::abort();
     };
-    // The send fails if the shard has dropped its `Kernel`, and then there is nobody to wake.
+    // The channel is closed once the shard has shut down.
     if job.results.send((job.token, outcome)).is_ok() {
         job.waker.wake();
     }
