@@ -5,6 +5,7 @@ mod dead_replica;
 mod full_disk;
 mod lost_logs;
 mod other_broker;
+mod salvage;
 mod segment_list;
 mod transactions;
 mod unsealed;
@@ -528,48 +529,6 @@ fn consumed(three: &Three) -> usize {
         .ok()
         .lines()
         .count()
-}
-
-#[test]
-fn replicas_that_all_crash_with_corrupt_batches_combine_their_logs() {
-    let mut three = Three::start(&["min.insync.replicas=2"]);
-    let topic = three.topic_on("t", &[2, 3]);
-    let size = fill(three.broker(2), &topic);
-    let intact = three.log(2, &topic);
-    // Records, a length and a format.
-    for (id, positions) in [
-        (2, [500, 130 * size + 8]),
-        (3, [20 * size + 16, 140 * size + 500]),
-    ] {
-        let segment = first_segment(three.broker(id), &topic);
-        three.take(id).kill();
-        positions
-            .iter()
-            .for_each(|position| flip(&segment, *position, 1));
-    }
-    // The second start finds the records in quarantine.
-    three.start_broker(2);
-    three.take(2).kill();
-    three.start_broker(2);
-    three.start_broker(3);
-    wait_for_isr(&three, &topic, 2);
-    assert!(three.log(2, &topic) == intact && three.log(3, &topic) == intact);
-}
-
-#[test]
-fn a_follower_takes_from_its_quarantine_what_is_corrupt_on_its_leader() {
-    let mut three = Three::start(&[]);
-    let topic = three.topic_on("t", &[2, 3]);
-    let size = fill(three.broker(2), &topic);
-    let (intact, segment) = (three.log(2, &topic), first_segment(three.broker(3), &topic));
-    three.take(3).kill();
-    flip(&segment, 10 * size + 500, 1);
-    flip(&first_segment(three.broker(2), &topic), 50 * size + 500, 1);
-    three.start_broker(3);
-    until(
-        || [2, 3].map(|id| three.log(id, &topic) == intact),
-        |are_equal| *are_equal == [true; 2],
-    );
 }
 
 /// Restarts both replicas. Leader 2 comes back without these files of a segment, and serves before its follower does.

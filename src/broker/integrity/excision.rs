@@ -8,7 +8,7 @@ use std::ops::Range;
 const RETRY_US: u64 = 600_000_000;
 
 /// A survey of the remote tier that also looks into unfinished copies. An upload may have completed without its metadata
-/// record, and then has intact what has decayed locally since.
+/// record, and then has intact what has been damaged or lost locally since.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct RemoteSearch {
     pub(crate) epoch: LeaderEpoch,
@@ -16,7 +16,7 @@ pub(crate) struct RemoteSearch {
 }
 
 impl Integrity<'_> {
-    /// The search that an excision is waiting for in that leader epoch.
+    /// The search that an excision or a gap is waiting for in that leader epoch.
     pub(crate) fn pending_remote_search(self, epoch: LeaderEpoch) -> Option<RemoteSearch> {
         let (search, is_complete) = self.ranges.gaps.as_ref()?.remote_search.as_ref()?;
         (search.epoch == epoch && !is_complete).then(|| search.clone())

@@ -9,7 +9,7 @@ use super::silence::Silence;
 use super::{DamagedRanges, Integrity, Repairs};
 use crate::log::{Corruption, Flaw};
 use crate::sorted::{SortedMap, SortedSet};
-use crate::types::{NodeId, Now, Offset};
+use crate::types::{LeaderEpoch, NodeId, Now, Offset};
 use std::ops::Range;
 
 /// The most lost ranges that a log remembers for the diagnostics.
@@ -29,7 +29,7 @@ pub(super) struct Gaps {
     pub(super) file_check: FileCheck,
     /// No corrupt range is given up before this time, in microseconds.
     pub(super) excision_due_us: u64,
-    /// The last search that an excision has asked for, and whether it is complete.
+    /// The last search that an excision or an inquiry has asked for, and whether it is complete.
     pub(super) remote_search: Option<(RemoteSearch, bool)>,
     /// Offsets whose segment is gone, and that no other replica has.
     lost: Vec<Range<Offset>>,
@@ -149,6 +149,8 @@ impl DamagedRanges {
 pub(crate) enum GapVerdict {
     /// No replica has the offset that was asked for, but one may have a later one.
     Narrowed,
+    /// No replica has it, and a search of the remote tier has just been requested.
+    NeedsRemoteSearch,
     /// Nothing more of it is to be had, so the next start need not ask. One of the other verdicts follows.
     Answered(Corruption),
     /// There are new segments, and the log has to be opened again.
@@ -364,12 +366,15 @@ impl Repairs<'_> {
 
     /// Ends an inquiry in which all `sources` have answered. One that has waited `timeout_ms` for them goes on without
     /// holding consumers up, and without the sources that are `leaving`: their replacements could never catch up otherwise.
+    ///
+    /// `tiered_in` is the leader epoch of a tiered log, whose gaps also wait for a [`RemoteSearch`], one at a time.
     pub(crate) fn review_gaps(
         &mut self,
         now: Now,
         sources: &[NodeId],
         leaving: &[NodeId],
         timeout_ms: u64,
+        tiered_in: Option<LeaderEpoch>,
     ) -> Option<GapVerdict> {
         if self
             .ranges
@@ -385,6 +390,7 @@ impl Repairs<'_> {
                 self.log.trust_indexed_aborts(range.segment);
             }
         }
+        let mut is_searching = false;
         for gap in self.integrity().known_gaps().cloned().collect::<Vec<_>>() {
             let offsets = self.integrity().undeleted(&gap);
             let awaited = self.awaited(now, gap.segment, sources);
@@ -392,11 +398,26 @@ impl Repairs<'_> {
                 leaving.contains(node) && *silent_ms >= timeout_ms.max(LEAVING_WAIT_MS_MIN)
             };
             let inquiry = self.inquiry(now, gap.segment);
-            let is_answered = inquiry.is_complete || awaited.iter().all(is_given_up);
+            let mut is_answered = inquiry.is_complete || awaited.iter().all(is_given_up);
             if is_answered && inquiry.may_find_more(sources) && inquiry.search.advance(&offsets) {
                 inquiry.lacking.clear();
                 return Some(GapVerdict::Narrowed);
             }
+            let mut awaits_search = false;
+            if let Some(epoch) = tiered_in.filter(|_| is_answered && !inquiry.is_answered) {
+                if !is_searching {
+                    let offsets = offsets.clone();
+                    let search = RemoteSearch { epoch, offsets };
+                    let pending = self.integrity().pending_remote_search(epoch);
+                    let is_new = pending.as_ref() != Some(&search);
+                    is_searching = !self.require_remote_search(search);
+                    if is_searching && is_new {
+                        return Some(GapVerdict::NeedsRemoteSearch);
+                    }
+                }
+                (awaits_search, is_answered) = (is_searching, !is_searching);
+            }
+            let inquiry = self.inquiry(now, gap.segment);
             if is_answered && !std::mem::replace(&mut inquiry.is_answered, true) {
                 if sources.is_empty() || inquiry.may_find_more(sources) {
                     self.add_lost_range(offsets);
@@ -404,9 +425,10 @@ impl Repairs<'_> {
                 return Some(GapVerdict::Answered(gap));
             }
             let is_late = (now.monotonic_us - inquiry.since_us) / 1000 >= timeout_ms
-                || awaited
-                    .iter()
-                    .all(|(_, silent_ms)| *silent_ms >= timeout_ms);
+                || !awaits_search
+                    && awaited
+                        .iter()
+                        .all(|(_, silent_ms)| *silent_ms >= timeout_ms);
             if !is_answered && !is_late {
                 continue;
             }

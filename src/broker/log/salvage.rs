@@ -3,17 +3,25 @@
 //! Two logs with a batch of the same offsets and leader epoch are equal up to it. So a batch continues a log if it begins at
 //! the log's end, and it or its predecessor has the log's last epoch. In a compacted log it may also begin later, if the log
 //! has all that precedes it in the quarantine.
+//!
+//! A replica that is about to lead may also skip a corrupt batch, because no other replica has sent it. It skips no marker,
+//! whose loss would give a transaction another outcome, and no write that a power failure has torn.
 
 use super::scan::{Source, Walk};
-use super::verify::has_stray_epoch;
+use super::verify::{MARKER_BYTES, has_stray_epoch};
 use crate::batch::{HEADER_BYTES, Header};
 use crate::types::{LeaderEpoch, Offset};
 use std::io;
+use std::ops::Range;
 
 /// A continuation ends with the batch that exceeds this size.
 const STEP_BYTES: u64 = 4 << 20;
 /// A search ends after so many plausible headers whose CRC fails, each of which may cover the rest of the file.
 const FALSE_HEADERS_MAX: usize = 64;
+/// An unwritten sector contains a whole block of this size, however the file is aligned.
+const HALF_SECTOR_BYTES: usize = 256;
+/// A batch that ends with so many zeros may have lost its end.
+const UNWRITTEN_BYTES: usize = 8;
 
 /// A place in the truncated part of a segment.
 #[derive(Clone, Copy, Default, Debug)]
@@ -23,18 +31,29 @@ pub(crate) struct TailCursor {
     before: Option<(LeaderEpoch, Offset)>,
     /// That batch is intact and in order, and no bytes after it are corrupt or missing.
     follows_intact: bool,
+    /// See the module.
+    may_skip_corrupt: bool,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum Continuation {
     /// Intact batches of one epoch that continue the log.
     Batches(Vec<u8>),
+    /// The same, except that the first one follows a corrupt batch at the log's end.
+    AfterCorrupt(Vec<u8>),
     /// The next intact batch begins after the log's end.
     Later,
     None,
 }
 
 impl TailCursor {
+    pub(crate) fn at_start(may_skip_corrupt: bool) -> TailCursor {
+        TailCursor {
+            may_skip_corrupt,
+            ..TailCursor::default()
+        }
+    }
+
     /// Moves to the start of the next segment.
     pub(crate) fn next_file(&mut self, base: Offset) {
         // The previous file may have lost its end.
@@ -55,12 +74,21 @@ impl TailCursor {
         while let Some((position, header)) =
             next_intact(&mut walk, file.length(), segment, self.position)?
         {
+            let mut skips_corrupt = false;
             if position > self.position {
                 let corrupt = Header::read(walk.window(self.position, HEADER_BYTES)?);
+                if let Some(corrupt) = corrupt.filter(|_| self.may_skip_corrupt) {
+                    skips_corrupt = self.is_next_data_batch(&corrupt, end, last_epoch)
+                        && self.position + corrupt.size() as u64 == position
+                        && corrupt.next_offset() == header.base_offset
+                        && corrupt.leader_epoch <= header.leader_epoch
+                        && !may_be_torn(&mut walk, self.position..position)?;
+                }
                 *self = TailCursor {
                     position,
                     before: corrupt.map(|it| (it.leader_epoch, header.base_offset)),
                     follows_intact: false,
+                    ..*self
                 };
             }
             let after = position + header.size() as u64;
@@ -73,6 +101,9 @@ impl TailCursor {
                     || has_stray_epoch(&header, last_epoch, &following)
             });
             if !is_contradicted && header.leader_epoch >= last_epoch {
+                if skips_corrupt {
+                    return read_run(&mut walk, position, &header).map(Continuation::AfterCorrupt);
+                }
                 let is_same_history = header.leader_epoch == last_epoch
                     || self.before.is_some_and(|(epoch, _)| epoch == last_epoch);
                 let may_skip = is_same_history
@@ -95,10 +126,34 @@ impl TailCursor {
                 position: after,
                 before: Some((header.leader_epoch, header.next_offset())),
                 follows_intact: is_in_order && !is_contradicted,
+                ..*self
             };
         }
         Ok(Continuation::None)
     }
+
+    /// Whether the header at the cursor is that of a client's batch which would continue the log.
+    fn is_next_data_batch(&self, header: &Header, end: Offset, last_epoch: LeaderEpoch) -> bool {
+        let is_same_history = last_epoch == LeaderEpoch::UNKNOWN
+            || header.leader_epoch == last_epoch
+            || self.before == Some((last_epoch, end));
+        let may_be_marker = header.is_control()
+            || header.is_transactional() && MARKER_BYTES.contains(&header.size());
+        header.is_plausible() && header.base_offset == end && is_same_history && !may_be_marker
+    }
+}
+
+/// Whether a batch has the zeros of a sector that was never written.
+fn may_be_torn(walk: &mut Walk<'_>, batch: Range<u64>) -> io::Result<bool> {
+    let blocks = (batch.start..batch.end.saturating_sub(HALF_SECTOR_BYTES as u64 - 1))
+        .step_by(HALF_SECTOR_BYTES)
+        .map(|start| (start, HALF_SECTOR_BYTES));
+    for (start, count) in blocks.chain([(batch.end - UNWRITTEN_BYTES as u64, UNWRITTEN_BYTES)]) {
+        if walk.window(start, count)?.iter().all(|byte| *byte == 0) {
+            return Ok(true);
+        }
+    }
+    Ok(false)
 }
 
 /// Whether a segment has an intact batch at or after that position.

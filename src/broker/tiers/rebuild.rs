@@ -24,20 +24,20 @@ pub(crate) enum Surveyor {
 /// The listed segments that have a manifest, and are to be recorded as finished.
 ///
 /// A deposed leader deletes the objects of its last upload even if they are complete. So a copy that may be under way is
-/// finished only if the log has no other source of its records, or is about to give up some of the offsets `corrupt`.
+/// finished only if the log has no other source of its records, or is about to give up some of the offsets `damaged`.
 pub(crate) fn unrecorded(
     (log, remote): (&Log, &RemoteSegments),
     mut listed: Vec<StoredSegment>,
     surveyor: Surveyor,
-    corrupt: Option<&Range<Offset>>,
+    damaged: Option<&Range<Offset>>,
 ) -> Vec<StoredSegment> {
     listed.retain(|stored| stored.manifest_size.is_some());
     let last_start = listed.last().map(|stored| stored.start_offset);
-    let needed_end = corrupt.map_or(log.local_log_start(), |it| it.end);
+    let needed_end = damaged.map_or(log.local_log_start(), |it| it.end);
     listed.retain(|stored| match remote.get(stored.start_offset, stored.id) {
         Some(known) => {
             known.state == SegmentState::CopyStarted
-                && is_only_source((log, remote), known, surveyor, corrupt)
+                && is_only_source((log, remote), known, surveyor, damaged)
         }
         None => {
             let start = stored.start_offset;
@@ -47,12 +47,12 @@ pub(crate) fn unrecorded(
     listed
 }
 
-/// Whether a segment has records that the log lacks in both tiers, or some of the offsets `corrupt`.
+/// Whether a segment has records that the log lacks in both tiers, or some of the offsets `damaged`.
 pub(crate) fn is_only_source(
     (log, remote): (&Log, &RemoteSegments),
     segment: &SegmentMetadata,
     surveyor: Surveyor,
-    corrupt: Option<&Range<Offset>>,
+    damaged: Option<&Range<Offset>>,
 ) -> bool {
     let has_some = |offsets: &Range<Offset>| {
         let shared = History::of(log).shared(segment);
@@ -61,7 +61,7 @@ pub(crate) fn is_only_source(
     segment.end_offset < log.log_start()
         || surveyor == Surveyor::Sole && segment.end_offset >= log.log_end()
         || fills_hole((log, remote), segment)
-        || corrupt.is_some_and(has_some)
+        || damaged.is_some_and(has_some)
 }
 
 /// Whether a segment has records of the log that neither tier has.

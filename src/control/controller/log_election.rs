@@ -84,6 +84,11 @@ fn completeness(log: &ReplicaLog) -> (i32, i64) {
     (log.last_epoch, log.log_end)
 }
 
+/// Of two equal logs, one may have later records in its quarantine, which it restores before it leads.
+fn preference(log: &ReplicaLog) -> ((i32, i64), bool) {
+    (completeness(log), log.has_later_records)
+}
+
 impl Reports {
     fn of(&self, image: &Image, node: NodeId) -> Option<&ReplicaLog> {
         let (broker_epoch, log) = self.logs.get(&node)?;
@@ -252,7 +257,7 @@ impl LogElections {
             .rev()
             .filter(|(node, _)| change.may_lead(*node));
         available
-            .max_by_key(|(_, log)| completeness(log))
+            .max_by_key(|(_, log)| preference(log))
             .map(|(node, _)| node)
     }
 
@@ -279,8 +284,8 @@ impl LogElections {
         let logs = reports.current(image, partition);
         let available = logs.iter().rev().filter(|(node, _)| change.may_lead(*node));
         let (leader, best) = available
-            .map(|(node, log)| (*node, completeness(log)))
-            .max_by_key(|(_, it)| *it)?;
+            .max_by_key(|(_, log)| preference(log))
+            .map(|(node, log)| (*node, completeness(log)))?;
         let may_grow =
             |log: &ReplicaLog| log.is_salvaging || log.has_later_records && log.log_end < best.1;
         if logs

@@ -117,6 +117,39 @@ fn corrupt_batch_that_blocks_a_new_follower_is_taken_from_an_unrecorded_upload()
 }
 
 #[test]
+fn lost_or_shortened_segment_is_taken_from_an_unrecorded_upload() {
+    for kept_bytes in [None, Some(370)] {
+        let (remote, directory) = (Remote::new(), Directory::new());
+        let broker = remote.broker(&directory, &[]);
+        let topic = broker.topic_with("t", 1, &[TIERED, (SMALL_SEGMENTS.0, "1200")]);
+        fill(&mut broker.client(), &topic, 7);
+        let metadata = directory.data().join(format!("{METADATA_TOPIC}-0"));
+        let metadata = metadata.join(FIRST_SEGMENT);
+        let starts = || {
+            let batches = fs::read(&metadata).unwrap_or_default();
+            Vec::from_iter(millstream::batch::scan(&batches).map(|(start, _)| start as u64))
+        };
+        let second_finished = until(starts, |starts| starts.len() == 4)[3];
+        let segment = broker.partition(&topic, 0).join("00000000000000000003.log");
+        broker.stop();
+        let shorten = |path, length| {
+            let file = fs::File::options().write(true).open(path).unwrap();
+            file.set_len(length).unwrap();
+        };
+        shorten(&metadata, second_finished);
+        match kept_bytes {
+            Some(length) => shorten(&segment, length),
+            None => fs::remove_file(&segment).unwrap(),
+        }
+
+        let broker = remote.broker(&directory, &[]);
+        read_all(&mut broker.client(), &topic, 0..7);
+        let log = broker.said();
+        assert!(!log.contains("consumers skip them"), "{log}");
+    }
+}
+
+#[test]
 fn offsets_that_the_store_lacks_too_are_reported_until_their_objects_return() {
     let (remote, directory) = (Remote::new(), Directory::new());
     let broker = remote.broker(&directory, &[]);

@@ -168,6 +168,7 @@ fn a_salvage_finds_every_batch_but_the_one_with_a_flipped_bit() {
                     fetched.push(end.0);
                     restored.extend(&intact[restored.len()..][..size]);
                 }
+                Continuation::AfterCorrupt(_) => panic!("bit {bit}: a batch is skipped"),
                 Continuation::None => break,
             }
         }
@@ -206,6 +207,37 @@ fn a_salvage_passes_the_gaps_of_compaction_but_no_corrupt_batch() {
             Continuation::Later,
             "{byte} {bits}"
         );
+    }
+}
+
+#[test]
+fn an_elected_replica_skips_one_corrupt_batch_unless_it_is_torn_or_may_be_a_marker() {
+    let batches = [4, 6, 8].map(|base| placed(&batch(2, 600, NOW.0), Offset(base), EPOCH));
+    let size = batches[0].len();
+    let after = |damage: &dyn Fn(&mut [u8]), last_epoch| {
+        let mut tail = batches.concat();
+        tail[100] ^= 1;
+        damage(&mut tail);
+        let mut cursor = TailCursor::at_start(true);
+        let found = cursor.continuation(&Bytes(&tail), (Offset(0), None), Offset(4), last_epoch);
+        found.unwrap()
+    };
+    let rest = Continuation::AfterCorrupt(batches[1..].concat());
+    assert_eq!(after(&|_| (), EPOCH), rest);
+    assert_eq!(after(&|_| (), LeaderEpoch::UNKNOWN), rest);
+    assert_eq!(
+        after(&|_| (), LeaderEpoch(EPOCH.0 - 1)),
+        Continuation::Later
+    );
+    let damages: [(&str, &dyn Fn(&mut [u8])); 5] = [
+        ("a sector", &|tail| tail[130..130 + 512].fill(0)),
+        ("its end", &|tail| tail[size - 8..size].fill(0)),
+        ("the control flag", &|tail| tail[22] |= 0x20),
+        ("its base offset", &|tail| tail[7] ^= 1),
+        ("the next batch", &|tail| tail[size + 100] ^= 1),
+    ];
+    for (what, damage) in damages {
+        assert_eq!(after(damage, EPOCH), Continuation::Later, "{what}");
     }
 }
 

@@ -34,6 +34,10 @@ pub(crate) enum Step {
     Report { slot: u32, epoch: LeaderEpoch },
     /// Append these batches as a follower does, and then take up the pending role.
     Append { slot: u32, batches: Pieces },
+    /// Take up the pending role.
+    TakeRole { slot: u32 },
+    /// Have the copier begin the search of the remote tier that the log has requested.
+    SearchRemote { id: PartitionId },
     /// Open the log again, which ends at `end`, so that it takes in its new segments.
     Reopen { id: PartitionId, end: Offset },
 }

@@ -60,16 +60,18 @@ pub(super) fn review_gaps(
         check_files(partitions, slot, job, out);
         return None;
     }
+    let tiered_in = partition.is_tiered().then_some(partition.epoch);
     loop {
         match partition
             .store
             .repairs()
-            .review_gaps(now, sources, &leaving, timeout_ms)?
+            .review_gaps(now, sources, &leaving, timeout_ms, tiered_in)?
         {
             GapVerdict::Narrowed => {
                 partitions.want_repair(id);
                 return None;
             }
+            GapVerdict::NeedsRemoteSearch => return Some(Step::SearchRemote { id }),
             GapVerdict::Answered(gap) => {
                 forget_gap(partitions, slot, gap, out);
                 return None;

@@ -4,6 +4,8 @@
 //! complete although each record may have an intact copy. So before the election a replica fetches its corrupt batches from
 //! the others (`cluster::repairs`), and appends its quarantined ones again. Both go through a follower's append.
 //!
+//! The replica that is then elected goes on after the batches that none had intact, and only then begins to lead.
+//!
 //! A follower also turns to its quarantine when its leader's copy is corrupt. The leader then repairs itself from the follower.
 
 use super::{Repairer, Step};
@@ -30,9 +32,13 @@ pub(crate) struct Salvages {
 #[derive(Clone, Default)]
 struct Salvage {
     tails: Vec<QuarantinedTail>,
-    /// The leaderless epoch to which the other fields apply.
+    /// The leader epoch to which the other fields apply. It has no leader yet, or this replica is about to lead.
     epoch: Option<LeaderEpoch>,
     phase: Phase,
+    /// The salvage has come to a batch that is not intact in the quarantine.
+    has_lacked_batch: bool,
+    /// It has left a gap in the active segment.
+    has_skipped: bool,
     /// Where the log ended before the batches that have not been logged yet.
     unlogged_from: Offset,
     /// The leader epoch and the log end offset at which the leader last had corrupt records.
@@ -48,6 +54,14 @@ enum Phase {
     /// The next batch has to come from another replica. That one has just shown that it has this log's last batch.
     Fetching(Option<NodeId>),
     Done,
+}
+
+impl Salvage {
+    fn rewind(&mut self, may_skip_corrupt: bool) {
+        for tail in &mut self.tails {
+            tail.rewind(may_skip_corrupt);
+        }
+    }
 }
 
 impl Salvages {
@@ -99,6 +113,12 @@ impl Salvages {
         matches!(self.phase(id, epoch), Phase::Reading | Phase::Appending(_))
     }
 
+    /// Whether a replica that an unclean election has chosen still has batches to restore, whatever the leader epoch.
+    pub(crate) fn is_unfinished(&self, id: PartitionId) -> bool {
+        let salvage = self.partitions.get(&id);
+        salvage.is_some_and(|it| it.has_lacked_batch && it.phase != Phase::Done)
+    }
+
     pub(crate) fn is_fetching(&self, id: PartitionId, epoch: LeaderEpoch) -> bool {
         matches!(self.phase(id, epoch), Phase::Fetching(_))
     }
@@ -132,7 +152,7 @@ impl Salvages {
         }
     }
 
-    /// Looks in the quarantine for the next batches of a leaderless log that is at rest.
+    /// Looks in the quarantine for the next batches of a log that is at rest, and is leaderless or about to lead.
     pub(crate) fn resume(
         &mut self,
         partitions: &mut Partitions,
@@ -141,13 +161,14 @@ impl Salvages {
         out: &mut Outbox,
     ) {
         let (partition, env) = partitions.slot_with_env(slot);
+        let is_elected = is_elected(partition);
         let (id, epoch, log) = (partition.id, partition.epoch, partition.store.log());
         let (end, last_epoch) = (log.log_end(), log.last_fetched_epoch());
         let Some(salvage) = self.partitions.get_mut(&id).filter(|_| !env.is_stopping()) else {
             return;
         };
         if salvage.epoch.replace(epoch) != Some(epoch) {
-            salvage.tails.iter_mut().for_each(QuarantinedTail::rewind);
+            salvage.rewind(is_elected);
             salvage.unlogged_from = end;
         } else if salvage.phase == Phase::Appending(end) {
             tracing::error!(
@@ -168,8 +189,12 @@ impl Salvages {
             partition.log_dir,
             job,
             out,
-            move |salvages: &mut Salvages, partitions: &mut Partitions, _, read, _: &mut Outbox| {
-                salvages.step = salvages.tails_read(partitions, id, (epoch, end), read);
+            move |salvages: &mut Salvages,
+                  partitions: &mut Partitions,
+                  now,
+                  read,
+                  out: &mut Outbox| {
+                salvages.step = salvages.tails_read(partitions, now, id, (epoch, end), read, out);
             },
         );
     }
@@ -182,9 +207,11 @@ impl Salvages {
     fn tails_read(
         &mut self,
         partitions: &mut Partitions,
+        now: Now,
         id: PartitionId,
         (epoch, end): (LeaderEpoch, Offset),
         (tails, continuation): (Vec<QuarantinedTail>, Continuation),
+        out: &mut Outbox,
     ) -> Option<Step> {
         let ((slot, partition), salvage) = partitions.find(id).zip(self.partitions.get_mut(&id))?;
         if (partition.epoch, partition.store.log().next_offset()) != (epoch, end)
@@ -193,9 +220,32 @@ impl Salvages {
             return None;
         }
         salvage.tails = tails;
+        let is_elected = is_elected(partition);
+        // Recovery takes a gap before the last batch of an active segment for a corrupt base offset.
+        if matches!(continuation, Continuation::Later | Continuation::None)
+            && std::mem::take(&mut salvage.has_skipped)
+            && partition.state.is_serving()
+            && partition.store.log().active_segment().size > 0
+        {
+            partition.store.roll_soon(now, &mut out.operations);
+        }
         match continuation {
             Continuation::Batches(batches) => return self.append(partitions, slot, &batches),
+            Continuation::AfterCorrupt(batches) => {
+                let next = Header::find(&batches).map_or(end, |it| it.base_offset);
+                tracing::error!(
+                    "gave up offsets {end} to {} of {}-{}, which no replica has intact: consumers skip them",
+                    next.plus(-1),
+                    partition.topic,
+                    id.index
+                );
+                partition.store.repairs().add_lost_range(end..next);
+                salvage.has_skipped = true;
+                return self.append(partitions, slot, &batches);
+            }
+            Continuation::Later if is_elected => self.enter(partition, Phase::Done),
             Continuation::Later => {
+                salvage.has_lacked_batch = true;
                 self.enter(partition, Phase::Fetching(None));
                 partitions.want_repair(id);
             }
@@ -204,12 +254,17 @@ impl Salvages {
                 self.forget(partitions, id);
             }
         }
-        Some(Step::Report { slot, epoch })
+        Some(match is_elected {
+            true => Step::TakeRole { slot },
+            false => Step::Report { slot, epoch },
+        })
     }
 
     fn append(&mut self, partitions: &mut Partitions, slot: u32, batches: &[u8]) -> Option<Step> {
         let (partition, env) = partitions.slot_with_env(slot);
-        partition.state.set_pending_role(Turn::Report);
+        if !is_elected(partition) {
+            partition.state.set_pending_role(Turn::Report);
+        }
         // A log that is being opened again takes its turn afterwards.
         if !partition.state.is_serving() || env.is_stopping() {
             return None;
@@ -220,6 +275,10 @@ impl Salvages {
             batches: Pieces::from(batches),
         })
     }
+}
+
+fn is_elected(partition: &Partition) -> bool {
+    matches!(partition.state.pending_role(), Some(Turn::Lead(_)))
 }
 
 /// Whether gaps are compaction's, and cannot have held a tombstone or marker that applies to this log's records.
@@ -258,7 +317,7 @@ impl Repairer<'_> {
         if env.is_stopping() || salvage.refused_at.replace(place) == Some(place) {
             return;
         }
-        salvage.tails.iter_mut().for_each(QuarantinedTail::rewind);
+        salvage.rewind(false);
         let job = ReadTails {
             tails: salvage.tails.clone(),
             end,
@@ -329,6 +388,17 @@ impl Repairer<'_> {
         };
         let (log, first) = (partition.store.log(), Header::find(records));
         let (end, last_epoch) = (log.log_end(), log.last_fetched_epoch());
+        // No batch can be appended in part, so the election must not wait for this log.
+        if end == log.local_log_start() && first.is_some_and(|it| it.base_offset < end) {
+            tracing::warn!(
+                "cannot restore {}-{} from offset {end}, which lies within a batch: the rest stays in quarantine",
+                partition.topic,
+                id.index
+            );
+            self.service.salvages.enter(partition, Phase::Done);
+            let epoch = partition.epoch;
+            return (false, Some(Step::Report { slot, epoch }));
+        }
         // The source verifies what it sends, so its gaps are compaction's.
         let passes_gaps = may_pass_gaps(partition, now);
         let reaches =

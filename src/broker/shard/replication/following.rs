@@ -222,6 +222,11 @@ impl Replicator<'_> {
                 Follower { partitions }.append_fetched(now, id, batches);
                 self.take_turn_if_due(now, slot, out);
             }
+            Some(Step::TakeRole { slot }) => self.take_turn_if_due(now, slot, out),
+            Some(Step::SearchRemote { id }) => {
+                let copier = &mut self.tiers.copier;
+                copier.on_segments_changed(self.partitions, now, id);
+            }
             Some(Step::Reopen { id, end }) => {
                 // Behind the end nothing is cut, not even an epoch without records.
                 let _ = self.truncate_log(id, Cut::From(end.plus(1)), out);

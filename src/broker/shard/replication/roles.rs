@@ -184,6 +184,9 @@ impl Replicator<'_> {
         if is_unclean && self.restore_outdated_log(slot, out) {
             return;
         }
+        if is_unclean && self.finish_salvage(now, slot, out) {
+            return;
+        }
         if self.cut_diverged_copy(slot, out) || self.waits_for_archive(now, slot) {
             return;
         }
@@ -241,6 +244,23 @@ impl Replicator<'_> {
                 self.partitions.commit(now, slot, out);
             }
         }
+    }
+
+    /// Restores what is left in the quarantine before a new leader reuses those offsets. Returns whether the role waits.
+    fn finish_salvage(&mut self, now: Now, slot: u32, out: &mut Outbox) -> bool {
+        let (partition, salvages) = (self.partitions.slot(slot), &mut self.integrity.salvages);
+        let id = partition.id;
+        // A gap would hide the records that the remote tier or a mirror's source can still supply.
+        if partition.is_tiered()
+            || partition.mirror().is_some()
+            || partition.leadership.leads()
+            || partition.store.is_offline()
+            || !salvages.is_unfinished(id)
+        {
+            return false;
+        }
+        salvages.resume(self.partitions, now, slot, out);
+        salvages.is_unfinished(id)
     }
 
     /// Tells the controller where a log ends in that leader epoch. `lost_end` is where its checkpoints say that it should.

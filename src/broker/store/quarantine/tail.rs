@@ -26,8 +26,8 @@ impl QuarantinedTail {
     }
 
     /// For a log that may have been truncated since the last read.
-    pub(crate) fn rewind(&mut self) {
-        (self.segment, self.cursor) = Default::default();
+    pub(crate) fn rewind(&mut self, may_skip_corrupt: bool) {
+        (self.segment, self.cursor) = (Offset(0), TailCursor::at_start(may_skip_corrupt));
     }
 
     fn continuation(
@@ -73,7 +73,7 @@ jobs! {
     ReadTails(disk, tails: Vec<QuarantinedTail>, end: Offset, last_epoch: LeaderEpoch, passes_gaps: bool) in Bulk -> (Vec<QuarantinedTail>, Continuation) {
         let (mut tails, mut best) = (tails, Continuation::None);
         tails.retain_mut(|tail| {
-            if !matches!(best, Continuation::Batches(_)) {
+            if matches!(best, Continuation::Later | Continuation::None) {
                 best = match tail.continuation(disk, end, last_epoch, passes_gaps) {
                     Ok(Continuation::None) => return false,
                     Ok(found) => found,

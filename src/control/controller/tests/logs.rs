@@ -269,6 +269,7 @@ fn a_salvage_is_waited_for_while_it_can_make_progress() {
         (30_000_000, 10, 2),
         (30_000_000, 20, -1),
         (0, 60, 1),
+        (0, 50, 1),
     ] {
         let (mut world, mut elections) = without_clean_candidate();
         world.report(&mut elections, 2, (0, 50, 0));

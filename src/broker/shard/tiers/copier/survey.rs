@@ -1,8 +1,8 @@
 //! Compares a partition's objects with its index, and records the segments that `__remote_log_metadata` has lost.
 //!
-//! A leader does so once in each leader epoch and before it gives corrupt records up, and any replica after its broker has
-//! skipped records of that topic. The order is: list the objects, read the topic to its end, download the manifests that
-//! the index lacks (`tiers::rebuild`).
+//! A leader does so once in each leader epoch, and any replica before it gives up corrupt or missing records, and after its
+//! broker has skipped records of that topic. The order is: list the objects, read the topic to its end, download the
+//! manifests that the index lacks (`tiers::rebuild`).
 
 use super::deletion::BATCH_SEGMENTS;
 use super::{Copier, Failures, RETRY_US};
@@ -226,7 +226,9 @@ impl Copier {
         {
             survey.invalidate();
         }
-        if !leads && !remote.has_gaps() {
+        let integrity = partition.store.integrity();
+        let has_search = integrity.pending_remote_search(partition.epoch).is_some();
+        if !leads && !remote.has_gaps() && !has_search {
             survey.failures = Failures::default();
             return;
         }
@@ -331,9 +333,9 @@ impl Copier {
                         .end_survey(partitions, now, &run, Ok(false), out);
                 };
                 let (tier, surveyor) = ((partition.store.log(), remote), run.surveyor(partition));
-                let corrupt = run.search.as_ref().map(|it| &it.offsets);
+                let damaged = run.search.as_ref().map(|it| &it.offsets);
                 run.listed =
-                    rebuild::unrecorded(tier, std::mem::take(&mut run.listed), surveyor, corrupt);
+                    rebuild::unrecorded(tier, std::mem::take(&mut run.listed), surveyor, damaged);
                 run.listed.reverse();
                 tiers.copier.read_manifests(partitions, now, run, out);
             },
@@ -394,9 +396,9 @@ impl Copier {
             }
         }
         let (log, surveyor) = (partition.store.log(), run.surveyor(partition));
-        let corrupt = run.search.as_ref().map(|it| &it.offsets);
+        let damaged = run.search.as_ref().map(|it| &it.offsets);
         let mut records = rebuild::records(remote, segments, |segment| {
-            rebuild::is_only_source((log, remote), segment, surveyor, corrupt)
+            rebuild::is_only_source((log, remote), segment, surveyor, damaged)
         });
         run.has_written |= !records.is_empty();
         let is_finished = |it: &&SegmentMetadata| it.state == SegmentState::CopyFinished;
@@ -449,6 +451,9 @@ impl Copier {
                     if let (Some(search), Some(slot)) = (search, partitions.slot_of(run.id)) {
                         let store = &mut partitions.slot(slot).store;
                         store.repairs().complete_remote_search(search);
+                        if store.integrity().known_gaps().next().is_some() {
+                            partitions.want_repair(run.id);
+                        }
                     }
                 }
                 Ok(false) => {

@@ -1,0 +1,115 @@
+//! Recovery has truncated a log at a corrupt batch, and the batches after it come back from the quarantine.
+
+use super::{fill, first_segment, flip};
+use crate::changed_disks::wait_for_isr;
+use crate::delete_records::delete;
+use crate::findings::await_finding;
+use crate::members::until;
+use crate::records::batch;
+use crate::three::Three;
+use millstream::wire::ErrorCode;
+use std::fs;
+
+#[test]
+fn replicas_that_all_crash_with_corrupt_batches_combine_their_logs() {
+    let mut three = Three::start(&["min.insync.replicas=2"]);
+    let topic = three.topic_on("t", &[2, 3]);
+    let size = fill(three.broker(2), &topic);
+    let intact = three.log(2, &topic);
+    // Records, a length and a format.
+    for (id, positions) in [
+        (2, [500, 130 * size + 8]),
+        (3, [20 * size + 16, 140 * size + 500]),
+    ] {
+        let segment = first_segment(three.broker(id), &topic);
+        three.take(id).kill();
+        positions
+            .iter()
+            .for_each(|position| flip(&segment, *position, 1));
+    }
+    // The second start finds the records in quarantine.
+    three.start_broker(2);
+    three.take(2).kill();
+    three.start_broker(2);
+    three.start_broker(3);
+    wait_for_isr(&three, &topic, 2);
+    assert!(three.log(2, &topic) == intact && three.log(3, &topic) == intact);
+}
+
+#[test]
+fn a_follower_takes_from_its_quarantine_what_is_corrupt_on_its_leader() {
+    let mut three = Three::start(&[]);
+    let topic = three.topic_on("t", &[2, 3]);
+    let size = fill(three.broker(2), &topic);
+    let (intact, segment) = (three.log(2, &topic), first_segment(three.broker(3), &topic));
+    three.take(3).kill();
+    flip(&segment, 10 * size + 500, 1);
+    flip(&first_segment(three.broker(2), &topic), 50 * size + 500, 1);
+    three.start_broker(3);
+    until(
+        || [2, 3].map(|id| three.log(id, &topic) == intact),
+        |are_equal| *are_equal == [true; 2],
+    );
+}
+
+#[test]
+fn the_elected_replica_keeps_the_records_after_batches_that_no_replica_has() {
+    for corrupt in [&[0][..], &[2, 4]] {
+        let mut three = Three::start(&["min.insync.replicas=2"]);
+        let topic = three.topic_on("t", &[2, 3]);
+        let values = ["a", "b", "c", "d", "e", "f"];
+        for value in values {
+            three.client(2).append(&topic, 0, batch(&[value]));
+        }
+        let size = batch(&["a"]).len() as u64;
+        let segments = [2, 3].map(|id| first_segment(three.broker(id), &topic));
+        [2, 3].into_iter().for_each(|id| three.take(id).kill());
+        // Both logs end at the same offset, and only the less preferred replica has more in its quarantine.
+        let file = fs::File::options().write(true).open(&segments[0]).unwrap();
+        file.set_len(corrupt[0] * size).unwrap();
+        for offset in corrupt {
+            flip(&segments[1], (offset + 1) * size - 2, 1);
+        }
+        let kept = (0..).zip(values).filter(|(at, _)| !corrupt.contains(at));
+        let expected: String = kept.map(|(_, value)| format!("{value}\n")).collect();
+
+        // The gaps also survive the next crash.
+        for is_first_start in [true, false] {
+            [2, 3].into_iter().for_each(|id| three.start_broker(id));
+            wait_for_isr(&three, &topic, 2);
+            until(
+                || three.run("consume t --from 0 --exit", "").out,
+                |out| *out == expected,
+            );
+            assert!(three.log(2, &topic) == three.log(3, &topic));
+            if is_first_start {
+                let lost = format!("offsets {0} to {0} of t-0", corrupt[0]);
+                await_finding(three.broker(3), "lost_records", &lost);
+            }
+            [2, 3].into_iter().for_each(|id| three.take(id).kill());
+        }
+    }
+}
+
+#[test]
+fn an_election_does_not_wait_for_a_log_that_starts_within_a_batch() {
+    let mut three = Three::start(&["min.insync.replicas=2"]);
+    let topic = three.topic_on("t", &[2, 3]);
+    for values in [["a", "b"], ["c", "d"], ["e", "f"]] {
+        three.client(2).append(&topic, 0, batch(&values));
+    }
+    assert_eq!(delete(&mut three.client(2), &topic, 3).0, ErrorCode::NONE);
+    let segment = first_segment(three.broker(2), &topic);
+    [2, 3].into_iter().for_each(|id| three.take(id).kill());
+    let size = batch(&["a", "b"]).len() as u64;
+    flip(&segment, 2 * size - 2, 1);
+
+    [2, 3].into_iter().for_each(|id| three.start_broker(id));
+    until(
+        || three.broker(2).said(),
+        |log| log.contains("cannot restore t-0 from offset 3"),
+    );
+    wait_for_isr(&three, &topic, 2);
+    let consumed = three.run("consume t --from 3 --exit", "").ok();
+    assert_eq!(consumed, "d\ne\nf\n");
+}
