@@ -16,17 +16,32 @@ use std::path::Path;
 /// The records in the segments of these partitions on a disk, and those that a staging journal adds to their ends.
 pub fn on_disk(disk: &SimDisk, targets: &[Target]) -> BTreeSet<Record> {
     let mut found = BTreeSet::new();
+    for_each_segment(disk, targets, |target, bytes| {
+        collect(target, bytes, &mut found);
+    });
+    found
+}
+
+/// The offsets of the transaction markers there.
+pub fn markers_on_disk(disk: &SimDisk, targets: &[Target]) -> BTreeSet<(Target, i64)> {
+    let mut found = BTreeSet::new();
+    for_each_segment(disk, targets, |target, bytes| {
+        let markers = intact_batches(bytes).filter(|(header, _)| header.is_control());
+        found.extend(markers.map(|(header, _)| (target, header.base_offset.0)));
+    });
+    found
+}
+
+fn for_each_segment(disk: &SimDisk, targets: &[Target], mut visit: impl FnMut(Target, &[u8])) {
     for log_dir in LOG_DIRS {
         for target in targets {
             let directory = Path::new(log_dir).join(format!("{}-{}", target.0, target.1));
             let names = disk.names(&directory).unwrap_or_default();
             for name in names.iter().filter(|name| name.ends_with(".log")) {
-                let bytes = staging::segment(disk, &directory.join(name));
-                collect(*target, &bytes, &mut found);
+                visit(*target, &staging::segment(disk, &directory.join(name)));
             }
         }
     }
-    found
 }
 
 /// The records in the completely uploaded segments of these partitions.
@@ -48,20 +63,25 @@ pub fn in_bucket(bucket: &Bucket, targets: &[Target]) -> BTreeSet<Record> {
     found
 }
 
-fn collect(target: Target, mut bytes: &[u8], found: &mut BTreeSet<Record>) {
-    while bytes.len() >= HEADER_BYTES {
-        let header = Header::read(bytes).filter(Header::is_plausible);
-        let batch = header.and_then(|header| bytes.get(..header.size()));
-        let Some((batch, header)) = batch.and_then(|batch| Some((batch, verify(batch).ok()?)))
-        else {
-            bytes = &bytes[1..];
-            continue;
-        };
-        if !header.is_control() {
-            found.extend(contents(&header, batch).map(|(offset, id)| (target, offset, id)));
-        }
-        bytes = &bytes[batch.len()..];
+fn collect(target: Target, bytes: &[u8], found: &mut BTreeSet<Record>) {
+    for (header, batch) in intact_batches(bytes).filter(|(header, _)| !header.is_control()) {
+        found.extend(contents(&header, batch).map(|(offset, id)| (target, offset, id)));
     }
+}
+
+fn intact_batches(mut bytes: &[u8]) -> impl Iterator<Item = (Header, &[u8])> {
+    std::iter::from_fn(move || {
+        while bytes.len() >= HEADER_BYTES {
+            let header = Header::read(bytes).filter(Header::is_plausible);
+            let batch = header.and_then(|header| bytes.get(..header.size()));
+            if let Some((header, batch)) = batch.and_then(|it| Some((verify(it).ok()?, it))) {
+                bytes = &bytes[batch.len()..];
+                return Some((header, batch));
+            }
+            bytes = &bytes[1..];
+        }
+        None
+    })
 }
 
 /// The records of a client's valid batch, with their offsets.

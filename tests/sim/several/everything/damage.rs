@@ -1,5 +1,6 @@
 //! Damages files of one node. They are picked from the disk's listing, so a new kind of file is hit without being named here.
 
+use super::copies;
 use super::kinds::Kind;
 use super::run::Run;
 use super::scenario::SOLE;
@@ -160,6 +161,8 @@ impl Run<'_> {
         files.sort();
         let harm = damage.harm;
         self.history.borrow_mut().has_damage = true;
+        let markers = copies::markers_on_disk(&self.disk(machine), &self.targets);
+        self.history.borrow_mut().exposed_markers.extend(markers);
         self.fleet.set_damaged(machine, true);
         self.count("damaged files", files.len());
         self.destroy(&[machine], |run| {

@@ -144,6 +144,11 @@ fn a_lost_snapshot_is_restored_although_the_metadata_topic_is_empty() {
 }
 
 #[test]
+fn a_marker_that_is_damaged_after_its_scan_costs_a_share_group_no_record() {
+    assert_passes(68);
+}
+
+#[test]
 fn staged_records_are_served_too() {
     let kinds = kinds::enabled();
     run_staged(SEEDS, |seed, detail| {

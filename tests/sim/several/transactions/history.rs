@@ -1,6 +1,7 @@
 //! What producers have attempted and readers have seen. A transaction's number is its index, and also the offset that it
 //! commits.
 
+use super::client::Target;
 use super::request::Request;
 use crate::history::RecordId;
 use std::collections::{BTreeMap, BTreeSet};
@@ -39,6 +40,8 @@ pub struct History {
     pub is_compacted: bool,
     /// Files have been damaged, so a consumer may meet corruption, and has to fetch again.
     pub has_damage: bool,
+    /// The offsets that held a transaction marker just before the damage. They have no record, however corrupt they are.
+    pub exposed_markers: BTreeSet<(Target, i64)>,
     /// The clients send no new requests.
     pub is_paused: bool,
     /// The share of their turns that producers and repeated readers skip, which makes a run cheaper.

@@ -362,7 +362,9 @@ impl Member {
                 }
                 let mut shared = self.shared.borrow_mut();
                 shared.on_delivery(key, id, lock, (sent_us, now_us));
-                let is_readable = id.is_some() || may_be_gap || markers.contains(&offset);
+                let is_marker = markers.contains(&offset)
+                    || context.history.exposed_markers.contains(&(target, offset));
+                let is_readable = id.is_some() || may_be_gap || is_marker;
                 if !is_readable {
                     shared.on_unreadable(key);
                 }
