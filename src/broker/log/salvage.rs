@@ -78,7 +78,7 @@ impl TailCursor {
             if position > self.position {
                 let corrupt = Header::read(walk.window(self.position, HEADER_BYTES)?);
                 if let Some(corrupt) = corrupt.filter(|_| self.may_skip_corrupt) {
-                    skips_corrupt = self.is_next_data_batch(&corrupt, end, last_epoch)
+                    skips_corrupt = is_next_data_batch(&corrupt, end, last_epoch)
                         && self.position + corrupt.size() as u64 == position
                         && corrupt.next_offset() == header.base_offset
                         && corrupt.leader_epoch <= header.leader_epoch
@@ -131,16 +131,15 @@ impl TailCursor {
         }
         Ok(Continuation::None)
     }
+}
 
-    /// Whether the header at the cursor is that of a client's batch which would continue the log.
-    fn is_next_data_batch(&self, header: &Header, end: Offset, last_epoch: LeaderEpoch) -> bool {
-        let is_same_history = last_epoch == LeaderEpoch::UNKNOWN
-            || header.leader_epoch == last_epoch
-            || self.before == Some((last_epoch, end));
-        let may_be_marker = header.is_control()
-            || header.is_transactional() && MARKER_BYTES.contains(&header.size());
-        header.is_plausible() && header.base_offset == end && is_same_history && !may_be_marker
-    }
+/// Whether a header is that of a client's batch which would continue the log.
+fn is_next_data_batch(header: &Header, end: Offset, last_epoch: LeaderEpoch) -> bool {
+    // Without its first batch an epoch would start too late, and a former leader would truncate too little.
+    let is_same_history = last_epoch == LeaderEpoch::UNKNOWN || header.leader_epoch == last_epoch;
+    let may_be_marker =
+        header.is_control() || header.is_transactional() && MARKER_BYTES.contains(&header.size());
+    header.is_plausible() && header.base_offset == end && is_same_history && !may_be_marker
 }
 
 /// Whether a batch has the zeros of a sector that was never written.

@@ -212,9 +212,10 @@ fn a_salvage_passes_the_gaps_of_compaction_but_no_corrupt_batch() {
 
 #[test]
 fn an_elected_replica_skips_one_corrupt_batch_unless_it_is_torn_or_may_be_a_marker() {
+    type Damage<'a> = &'a dyn Fn(&mut [u8]);
     let batches = [4, 6, 8].map(|base| placed(&batch(2, 600, NOW.0), Offset(base), EPOCH));
     let size = batches[0].len();
-    let after = |damage: &dyn Fn(&mut [u8]), last_epoch| {
+    let after = |damage: Damage<'_>, last_epoch| {
         let mut tail = batches.concat();
         tail[100] ^= 1;
         damage(&mut tail);
@@ -229,7 +230,7 @@ fn an_elected_replica_skips_one_corrupt_batch_unless_it_is_torn_or_may_be_a_mark
         after(&|_| (), LeaderEpoch(EPOCH.0 - 1)),
         Continuation::Later
     );
-    let damages: [(&str, &dyn Fn(&mut [u8])); 5] = [
+    let damages: [(&str, Damage<'_>); 5] = [
         ("a sector", &|tail| tail[130..130 + 512].fill(0)),
         ("its end", &|tail| tail[size - 8..size].fill(0)),
         ("the control flag", &|tail| tail[22] |= 0x20),

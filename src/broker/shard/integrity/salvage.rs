@@ -216,6 +216,7 @@ impl Salvages {
         let ((slot, partition), salvage) = partitions.find(id).zip(self.partitions.get_mut(&id))?;
         if (partition.epoch, partition.store.log().next_offset()) != (epoch, end)
             || salvage.epoch != Some(epoch)
+            || salvage.phase == Phase::Done
         {
             return None;
         }
@@ -234,7 +235,7 @@ impl Salvages {
             Continuation::AfterCorrupt(batches) => {
                 let next = Header::find(&batches).map_or(end, |it| it.base_offset);
                 tracing::error!(
-                    "gave up offsets {end} to {} of {}-{}, which no replica has intact: consumers skip them",
+                    "gave up offsets {end} to {} of {}-{}, which are corrupt, and which no replica has sent: consumers skip them",
                     next.plus(-1),
                     partition.topic,
                     id.index
@@ -267,6 +268,10 @@ impl Salvages {
         }
         // A log that is being opened again takes its turn afterwards.
         if !partition.state.is_serving() || env.is_stopping() {
+            // The cursor may be past a corrupt batch that the log still ends at.
+            if is_elected(partition) {
+                self.interrupt(partition.id);
+            }
             return None;
         }
         self.enter(partition, Phase::Appending(partition.store.log().log_end()));

@@ -250,8 +250,13 @@ impl Replicator<'_> {
     fn finish_salvage(&mut self, now: Now, slot: u32, out: &mut Outbox) -> bool {
         let (partition, salvages) = (self.partitions.slot(slot), &mut self.integrity.salvages);
         let id = partition.id;
-        // A gap would hide the records that the remote tier or a mirror's source can still supply.
-        if partition.is_tiered()
+        let has_uncompared = matches!(
+            partition.state.pending_role(),
+            Some(Turn::Lead(assigned)) if assigned.replicas.iter().any(|it| assigned.is_uncompared(*it))
+        );
+        // A gap would hide the records that the remote tier, a mirror's source or a passed-over replica can still supply.
+        if has_uncompared
+            || partition.is_tiered()
             || partition.mirror().is_some()
             || partition.leadership.leads()
             || partition.store.is_offline()
