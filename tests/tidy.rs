@@ -16,6 +16,7 @@ const IMPORTS: &[(&str, &[&str])] = &[
     ("types", &[]),
     ("limits", &[]),
     ("cold", &[]),
+    ("quorum_figures", &[]),
     ("cost", &[]),
     ("sorted", &[]),
     ("mutation", &[]),

@@ -172,6 +172,25 @@ groups:
           summary: "{{ $labels.consumergroup }} is {{ $value | humanizeDuration }} behind in {{ $labels.topic }}"
           description: Its consumers are too slow, or there are none. `millstream groups describe` shows the members and their partitions.
 
+      - alert: MillstreamCertificateExpires
+        expr: |
+          millstream_certificate_expiry_timestamp_seconds - time()
+            < clamp_max((millstream_certificate_expiry_timestamp_seconds - millstream_certificate_start_timestamp_seconds) / 5, 30 * 86400)
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "A certificate in the {{ $labels.store }} store of {{ $labels.listener }} on {{ $labels.instance }} is due for renewal"
+          description: Once it has expired, new connections fail. `millstream doctor` names it.
+
+      - alert: MillstreamLogLinesDropped
+        expr: increase(millstream_log_lines_dropped_total[15m]) > 0
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} has dropped lines of its {{ $labels.log }} log"
+          description: The reader of the broker's stderr has paused. Check journald, the container runtime or the log shipper.
+
       - alert: MillstreamOpenFiles
         expr: process_open_fds{job="millstream"} / process_max_fds{job="millstream"} > 0.8
         for: 5m

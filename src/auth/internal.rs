@@ -4,10 +4,11 @@
 
 use crate::sasl::settings::JaasFile;
 use crate::sasl::{ClientConfig, ConfigError, ScramCredential, ScramMechanism, ServerConfig};
-use crate::tls::{ReloadableTls, TlsConnector};
+use crate::tls::{ReloadableTls, TlsConnector, TlsSettings, TlsUse};
 use crate::{ClientSecurity, Lookup};
 
 pub use crate::sasl::delegation::{TokenHmac, TokenHmacs};
+pub use crate::tls::expiry::Validity;
 pub use crate::tls::key_choice::{
     CertificateRequestHook, choose_key, set_certificate_request_hook,
 };
@@ -41,6 +42,15 @@ pub fn rejects(server: &ServerConfig, client: &ClientConfig) -> bool {
 
 pub fn anonymous_connector(tls: &ReloadableTls) -> Result<TlsConnector, String> {
     tls.anonymous_connector()
+}
+
+/// See `ReloadableTls::between_nodes`.
+pub fn tls_between_nodes(settings: TlsSettings, usage: TlsUse) -> ReloadableTls {
+    ReloadableTls::between_nodes(settings, usage)
+}
+
+pub fn expiries(tls: &ReloadableTls, now: i64) -> [Option<Validity>; 2] {
+    tls.expiries(now)
 }
 
 pub fn all_warnings(tls: &ReloadableTls) -> Vec<String> {

@@ -170,6 +170,7 @@ pub mod internal {
     pub use crate::store::journal::{
         Journaled, REPLAY_SYNC_THREADS, Replayed, Unwritten, read_journals, replay_journals,
     };
+    pub use crate::sys::log_output::{LogKind, LogOutput};
     pub use crate::sys::tls::enable_key_choice;
     pub use crate::tiers::{
         History, Located, RemoteSegments, SegmentIndexer, SegmentRun, TailSegment, check_indexes,

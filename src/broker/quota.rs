@@ -41,6 +41,9 @@ struct Sample {
     began_ms: u64,
     used_ms: u64,
     sum: f64,
+    /// The uses that were throttled, and the sum of their throttle times.
+    throttled: u64,
+    throttled_ms: u64,
 }
 
 impl Sample {
@@ -49,6 +52,8 @@ impl Sample {
             began_ms: now_ms,
             used_ms: now_ms,
             sum: 0.0,
+            throttled: 0,
+            throttled_ms: 0,
         }
     }
 }
@@ -59,6 +64,8 @@ struct Rate {
     /// A ring of one more than count: the oldest may reach into the window.
     samples: Vec<Sample>,
     newest: usize,
+    /// Until when the owner pays for more than a burst, and the quota under which that holds.
+    debt: Option<(u64, f64)>,
 }
 
 impl Rate {
@@ -66,6 +73,7 @@ impl Rate {
         Rate {
             samples: vec![Sample::new(now_ms)],
             newest: 0,
+            debt: None,
         }
     }
 
@@ -105,11 +113,17 @@ impl Rate {
         (sum * 1000.0 / over_ms as f64, over_ms)
     }
 
+    fn debt_ms(&self, bound: f64, now_ms: u64) -> u64 {
+        let debt = self.debt.filter(|(_, quota)| *quota == bound);
+        debt.map_or(0, |(until_ms, _)| until_ms.saturating_sub(now_ms))
+    }
+
     /// Whether nothing of it counts any more, so that it may as well be forgotten.
     fn is_idle(&self, window: Window, now_ms: u64) -> bool {
         let counts_ms = u64::from(window.samples) * window.sample_ms;
         let mut samples = self.samples.iter();
         samples.all(|sample| now_ms.saturating_sub(sample.used_ms) >= counts_ms)
+            && self.debt.is_none_or(|(until_ms, _)| until_ms <= now_ms)
     }
 }
 
@@ -143,18 +157,63 @@ impl<K: Ord> Ledger<K> {
         let rate = self.rates.entry(owner).or_insert_with(|| Rate::new(now_ms));
         rate.record(window, amount, now_ms);
         let (used, over_ms) = rate.measure(window, now_ms);
-        if used <= bound {
+        let debt_ms = rate.debt_ms(bound, now_ms);
+        if used <= bound && debt_ms == 0 {
             return 0;
         }
-        ((used - bound) / bound * over_ms as f64).round() as u64
+        let throttle_ms = debt_ms.max(((used - bound) / bound * over_ms as f64).round() as u64);
+        if amount > 0.0 {
+            let sample = &mut rate.samples[rate.newest];
+            sample.throttled += 1;
+            sample.throttled_ms = sample.throttled_ms.saturating_add(throttle_ms);
+        }
+        throttle_ms
+    }
+
+    /// Lets an owner that is not throttled use more than a burst at once, and then throttles it for as long as that amount
+    /// takes at `bound`. Returns the throttle time in ms if the amount is refused.
+    pub(crate) fn borrow(&mut self, owner: K, amount: f64, bound: f64, now_ms: u64) -> u64
+    where
+        K: Clone,
+    {
+        let throttle_ms = self.charge(owner.clone(), 0.0, bound, now_ms);
+        if let Some(rate) = self.rates.get_mut(&owner).filter(|_| throttle_ms == 0) {
+            rate.record(self.window, amount, now_ms);
+            let until_ms = now_ms.saturating_add((amount / bound * 1000.0) as u64);
+            rate.debt = Some((until_ms, bound));
+        }
+        throttle_ms
+    }
+
+    /// The wanted owners that have used something within the window: their rates, and their mean throttle times in ms.
+    pub(crate) fn usage(
+        &self,
+        now_ms: u64,
+        is_wanted: impl Fn(&K) -> bool,
+    ) -> impl Iterator<Item = (&K, f64, f64)> {
+        let active = self
+            .rates
+            .iter()
+            .filter(move |it| is_wanted(it.0) && !it.1.is_idle(self.window, now_ms));
+        active.map(move |(owner, rate)| {
+            // Measuring resets old samples, which a reader must not do.
+            let mut rate = rate.clone();
+            let (used, _) = rate.measure(self.window, now_ms);
+            let samples = || rate.samples.iter();
+            let throttled: u64 = samples().map(|it| it.throttled).sum();
+            let throttled_ms: f64 = samples().map(|it| it.throttled_ms as f64).sum();
+            (owner, used.max(0.0), throttled_ms / throttled.max(1) as f64)
+        })
     }
 
     /// How much more `owner` can use now without being throttled.
     pub(crate) fn headroom(&mut self, owner: &K, bound: f64, now_ms: u64) -> f64 {
-        self.rates.get_mut(owner).map_or(0.0, |rate| {
-            let (used, over_ms) = rate.measure(self.window, now_ms);
-            (bound - used).max(0.0) * over_ms as f64 / 1000.0
-        })
+        let rate = self.rates.get_mut(owner);
+        rate.filter(|it| it.debt_ms(bound, now_ms) == 0)
+            .map_or(0.0, |rate| {
+                let (used, over_ms) = rate.measure(self.window, now_ms);
+                (bound - used).max(0.0) * over_ms as f64 / 1000.0
+            })
     }
 
     /// Takes back what was noted and then not used.
@@ -224,6 +283,17 @@ mod tests {
         // As much again is 200 per second over 10 s: 10 s until it is 100.
         assert_eq!(ledger.charge("a", 1000.0, 100.0, 5000), 10_000);
         assert_eq!(ledger.charge("b", 1000.0, 100.0, 5000), 0, "another owner");
+    }
+
+    #[test]
+    fn more_than_a_burst_is_paid_for_beyond_the_window_unless_the_quota_changes() {
+        let mut ledger = Ledger::new(KAFKAS);
+        assert_eq!(ledger.borrow("a", 10_000.0, 100.0, 0), 0);
+        assert_eq!(ledger.borrow("a", 10_000.0, 100.0, 20_000), 80_000);
+        assert_eq!(ledger.charge("a", 0.0, 100.0, 30_000), 70_000);
+        assert_eq!(ledger.headroom(&"a", 100.0, 30_000), 0.0);
+        assert_eq!(ledger.charge("a", 0.0, 200.0, 30_000), 0);
+        assert_eq!(ledger.borrow("a", 10_000.0, 100.0, 100_000), 0);
     }
 
     #[test]

@@ -64,7 +64,7 @@ pub(super) fn as_kafkas_script(
 
 impl Serve {
     pub(super) fn run(self) -> Result<(), Failure> {
-        logging::start(self.log)?;
+        let _log = logging::start(self.log)?;
         let file = self.file.as_deref().map(PropertiesFile::read).transpose()?;
         let file = file.as_ref().map(PropertiesFile::contents);
         let environment = environment::this();

@@ -280,6 +280,37 @@ fn a_consumer_over_its_quota_gets_an_empty_answer_and_the_records_later() {
 }
 
 #[test]
+fn a_batch_beyond_the_quotas_window_is_delivered_and_throttles_the_next_fetch() {
+    let directory = Directory::new();
+    let settings = [
+        "num.shards=1",
+        "quota.window.num=2",
+        "quota.window.size.seconds=600",
+    ];
+    let broker = Broker::start(&directory, &settings);
+    let topic = broker.topic("t", 1);
+    let (entity, quota) = (
+        [("client-id", Some("reader"))],
+        [set("consumer_byte_rate", 100.0)],
+    );
+    alter(&mut broker.client(), NEWEST, &entity, &quota);
+    for _ in 0..2 {
+        broker.client().append(&topic, 0, large(200_000));
+    }
+    let mut client = broker.client_named("reader");
+    assert!(client.fetch(&topic, 0, 0).records.len() > 200_000);
+    let next: FetchResponse = client.call(FETCH, &fetch_request(&topic, &[(0, 1)]));
+    assert!(next.responses.is_empty());
+    let rate = "kafka_server_fetch_byte_rate{user=\"\",client_id=\"reader\"}";
+    assert!((300..400).contains(&crate::metrics::metric(&broker, rate)));
+    // The first batch takes 2,000 s at that rate.
+    assert!(
+        (1_900_000..2_010_000).contains(&next.throttle_time_ms),
+        "{next:?}"
+    );
+}
+
+#[test]
 fn a_fetch_session_goes_on_after_a_fetch_that_was_held_back() {
     let directory = Directory::new();
     let quota = set("consumer_byte_rate", 100_000.0);

@@ -434,6 +434,8 @@ fn a_partition_copied_by_hand_is_quarantined_if_equal_and_refused_otherwise() {
     std::fs::write(other.join("00000000000000000000.log"), b"").unwrap();
     let error = failure(&two.dirs[0], &[&two.log_dirs(), "node.id=1"]);
     assert!(error.contains("move one of the two out of"), "{error}");
+    let outdated = format!("{} was last written", original.display());
+    assert!(error.contains(&outdated), "{error}");
     assert!(original.exists() && other.exists());
 }
 

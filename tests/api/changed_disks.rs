@@ -411,3 +411,33 @@ fn a_replica_that_was_passed_over_quarantines_records_above_its_high_watermark()
         1
     );
 }
+
+#[test]
+fn log_directory_that_takes_no_file_goes_offline_and_gets_no_new_partition() {
+    let directory = Directory::new();
+    let [good, bad] = ["good", "bad"].map(|name| directory.path().join(name));
+    let log_dirs = format!("log.dirs={},{}", good.display(), bad.display());
+    let broker = Broker::start(&directory, &[&log_dirs, "num.shards=1"]);
+    let topic = broker.topic_with("t", 2, &[("internal.segment.bytes", "100")]);
+    let index = i32::from(bad.join("t-1").exists());
+    fs::rename(&bad, bad.with_extension("away")).unwrap();
+    fs::write(&bad, b"").unwrap();
+    until(
+        || {
+            broker
+                .client()
+                .produce(&topic, index, batch(&["a"]))
+                .error_code
+        },
+        |error| !error.is_none(),
+    );
+    let offline = "kafka_log_logmanager_offlinelogdirectorycount";
+    until(
+        || crate::metrics::metric(&broker, offline),
+        |count| *count == 1,
+    );
+    let topic = broker.topic("new", 4);
+    for index in 0..4 {
+        broker.client().append(&topic, index, batch(&["a"]));
+    }
+}

@@ -35,6 +35,17 @@ fn a_refusal_is_said_once_with_client_and_address() {
 }
 
 #[test]
+fn a_refusal_names_a_topic_that_was_asked_for_by_its_id() {
+    let directory = Directory::new();
+    let broker = Broker::start(&directory, &[]);
+    let topic = broker.topic("by-id", 1);
+    let refused = broker.client().fetch(&topic, 5, 0).response.error_code;
+    assert_eq!(refused, ErrorCode::UNKNOWN_TOPIC_OR_PARTITION);
+    let said = lines_with(&broker, "Fetch refused");
+    assert!(said[0].contains("(\"by-id\")"), "{said:?}");
+}
+
+#[test]
 fn a_refusal_names_what_it_is_about_and_why() {
     let directory = Directory::new();
     let broker = Broker::start(&directory, &[]);

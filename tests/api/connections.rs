@@ -218,6 +218,24 @@ fn the_bounds_of_connections_are_kept() {
 }
 
 #[test]
+fn accepted_socket_has_a_keepalive_timer() {
+    let broker = broker::shared();
+    let mut client = broker.client();
+    answers(&mut client);
+    let ports = [broker.port(), client.stream.local_addr().unwrap().port()];
+    let [local, remote] = ports.map(|port| format!("0100007F:{port:04X}"));
+    let timer = || {
+        let table = std::fs::read_to_string("/proc/net/tcp").unwrap();
+        let mut rows = table
+            .lines()
+            .map(|row| Vec::from_iter(row.split_whitespace()));
+        let row = rows.find(|row| row[1] == local && row[2] == remote)?;
+        Some(row[5][..2].to_owned())
+    };
+    crate::members::until(timer, |timer| timer.as_deref() == Some("02"));
+}
+
+#[test]
 fn a_long_poll_is_not_idleness() {
     let directory = Directory::new();
     let settings = ["num.shards=1", "connections.max.idle.ms=300"];

@@ -427,3 +427,34 @@ fn groups_are_behind_by_records_and_by_time() {
     assert_eq!(figure("kafka_consumergroup_lag", 2), Some(2.0));
     assert_eq!(figure("kafka_consumergroup_lag_seconds", 2), None);
 }
+
+#[test]
+fn each_spelling_adds_names_with_the_same_values() {
+    for (spelling, ours, theirs) in [
+        (
+            "confluent",
+            "kafka_server_socket_server_metrics_connection_creation_total{network_processor=",
+            "kafka_server_socketservermetrics_connection_creation_total{network_processor=",
+        ),
+        (
+            "grafana",
+            "kafka_server_brokertopicmetrics_bytesin_total{topic=",
+            "kafka_server_brokertopicmetrics_bytesinpersec{topic=",
+        ),
+        (
+            "strimzi",
+            "kafka_server_raft_metrics_current_state{state=\"leader\"}",
+            "kafka_server_raftmetrics_current_state{current_state=\"leader\"}",
+        ),
+    ] {
+        let directory = Directory::new();
+        let broker = Broker::start(
+            &directory,
+            &[&format!("millstream.metrics.names={spelling}")],
+        );
+        let topic = broker.topic("t", 1);
+        broker.client().append(&topic, 0, batch(&["a"]));
+        assert!(metric(&broker, ours) > 0);
+        assert_eq!(metric(&broker, theirs), metric(&broker, ours));
+    }
+}

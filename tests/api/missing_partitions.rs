@@ -85,15 +85,17 @@ fn a_broker_with_more_partitions_than_open_files_starts_and_shows_which_are_offl
     broker.topic("many", 150);
     run_at(&broker, &["produce", "many", "-p", "149"], b"kept\n").ok();
     broker.stop();
-    let broker = Broker::start_with_files(&directory, 180, &["num.shards=1"]);
-    let led = leaders(&broker, "many")
-        .iter()
-        .filter(|it| **it == 1)
-        .count();
-    assert_eq!(led, 180 - 64 - 8);
-    assert_eq!(offline_partitions(&broker), 150 - led as u64);
-    run_at(&broker, &["produce", "many", "-p", "0"], b"served\n").ok();
-    broker.stop();
+    for files in [180, 140] {
+        let broker = Broker::start_with_files(&directory, files, &["num.shards=1"]);
+        let led = leaders(&broker, "many")
+            .iter()
+            .filter(|it| **it == 1)
+            .count();
+        assert_eq!(led as u32, files - 64 - 8);
+        assert_eq!(offline_partitions(&broker), 150 - led as u64);
+        run_at(&broker, &["produce", "many", "-p", "0"], b"served\n").ok();
+        broker.stop();
+    }
     let broker = Broker::start(&directory, &["num.shards=1"]);
     assert!(leaders(&broker, "many").iter().all(|it| *it == 1));
     let read = [

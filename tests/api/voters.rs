@@ -821,6 +821,34 @@ fn voter_lists_that_differ_are_reported() {
 }
 
 #[test]
+fn every_voter_reports_its_state_and_the_leader_its_commits() {
+    let mut voters = Voters::new(3).steady();
+    voters.start(&[3, 1, 2]);
+    let mut topics = 0;
+    let scrape = || {
+        topics += 1;
+        voters.node(1).topic(&format!("t{topics}"), 1);
+        let request = b"GET /metrics HTTP/1.1\r\n\r\n";
+        [1, 2, 3]
+            .map(|id| ask(voters.node(id).metrics_port(), request))
+            .concat()
+    };
+    until(scrape, |pages| {
+        let count = |sample: &str| {
+            pages
+                .matches(&format!("\nkafka_server_raft_{sample}"))
+                .count()
+        };
+        count("metrics_current_state{state=\"leader\"} 1") == 1
+            && count("metrics_current_state{state=\"follower\"} 1") == 2
+            && count("metrics_fetch_records_rate 0\n") == 1
+            && count("metrics_append_records_rate 0\n") == 2
+            && count("metrics_commit_latency_avg ") == 1
+            && count("channel_metrics_incoming_byte_total 0\n") == 0
+    });
+}
+
+#[test]
 fn metrics_show_a_lost_majority() {
     let mut voters = Voters::three();
     let wait_for = |voters: &Voters, sample: &str| {

@@ -26,6 +26,10 @@ tests:
       - {series: 'millstream_mirror_stopped_partitions{instance="a", mirror="east", topic="t", shard="0"}', values: 0x180}
       - {series: 'millstream_mirror_lag_seconds{instance="a", mirror="east", topic="t", shard="0"}', values: 60x180}
       - {series: 'millstream_mirror_problems{instance="a", mirror="east"}', values: 0x180}
+      # A certificate for a day, with more than a fifth of it left.
+      - {series: 'millstream_certificate_start_timestamp_seconds{instance="a", listener="SSL", store="key"}', values: 0x180}
+      - {series: 'millstream_certificate_expiry_timestamp_seconds{instance="a", listener="SSL", store="key"}', values: 86400x180}
+      - {series: 'millstream_log_lines_dropped_total{instance="a", log="audit"}', values: 5x180}
       - {series: 'process_open_fds{job="millstream", instance="a"}', values: 800x180}
       - {series: 'process_max_fds{job="millstream", instance="a"}', values: 1000x180}
     promql_expr_test:
@@ -66,6 +70,9 @@ tests:
       - {series: 'millstream_mirror_lag_seconds{instance="a", mirror="east", topic="t", shard="0"}', values: 90x180}
       - {series: 'millstream_mirror_lag_seconds{instance="b", mirror="east", topic="u", shard="1"}', values: 420x180}
       - {series: 'millstream_mirror_problems{instance="a", mirror="east"}', values: 1x180}
+      - {series: 'millstream_certificate_start_timestamp_seconds{instance="a", listener="SSL", store="key"}', values: 0x180}
+      - {series: 'millstream_certificate_expiry_timestamp_seconds{instance="a", listener="SSL", store="key"}', values: 12000x180}
+      - {series: 'millstream_log_lines_dropped_total{instance="a", log="audit"}', values: 0+1x180}
       - {series: 'process_open_fds{job="millstream", instance="a"}', values: 900x180}
       - {series: 'process_max_fds{job="millstream", instance="a"}', values: 1000x180}
     promql_expr_test:
@@ -91,6 +98,8 @@ tests:
           - {labels: '{alertname="MillstreamMirrorBehind", alertstate="firing"}', value: 1}
           - {labels: '{alertname="MillstreamMirrorIncomplete", alertstate="firing"}', value: 1}
           - {labels: '{alertname="MillstreamGroupBehind", alertstate="firing"}', value: 1}
+          - {labels: '{alertname="MillstreamCertificateExpires", alertstate="firing"}', value: 1}
+          - {labels: '{alertname="MillstreamLogLinesDropped", alertstate="firing"}', value: 1}
           - {labels: '{alertname="MillstreamOpenFiles", alertstate="firing"}', value: 1}
     alert_rule_test:
       - alertname: MillstreamDiskFullSoon

@@ -10,6 +10,7 @@ mod certificate;
 mod context;
 mod distinguished_name;
 mod error;
+pub(crate) mod expiry;
 mod host;
 mod jks;
 pub(crate) mod key_choice;

@@ -1,15 +1,20 @@
 //! A listener's TLS contexts, replaced when its settings or store files change. Open connections keep theirs.
 //!
-//! Only `refresh` and `validate` read files, and they hold no lock meanwhile. A failed refresh changes nothing.
+//! Only `refresh` and `validate` read files, and they hold no lock meanwhile. A failed refresh changes nothing, and
+//! is repeated, because time alone can make a certificate usable.
 
 use super::context::{ListenerTrust, Stores, TlsAcceptor, TlsConnector};
 use super::error::TlsError;
+use super::expiry::{Expiries, Validity};
 use super::session::{KeyUpdates, TlsSession};
 use super::settings::{ClientAuth, TlsSettings};
-use super::{distinguished_name, store, verify};
+use super::{certificate, distinguished_name, store, verify};
 use openssl::asn1::Asn1Time;
 use openssl::x509::{GeneralName, X509};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+
+/// So many refreshes pass before rejected stores are tried again.
+const SKIPPED_REFRESHES: u8 = 4;
 
 /// Which ends of a listener's connections this node is.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -26,6 +31,8 @@ pub enum TlsUse {
 #[derive(Debug)]
 pub struct ReloadableTls {
     usage: TlsUse,
+    /// Other nodes are the peers, so new stores are tried against the current ones although this node has only one end.
+    is_between_nodes: bool,
     state: Mutex<State>,
 }
 
@@ -34,6 +41,8 @@ struct State {
     settings: TlsSettings,
     /// The settings and the digests of their files at the last refresh, successful or not.
     attempted: Option<(TlsSettings, Digests)>,
+    /// Why that refresh has failed, and how many are still skipped.
+    rejection: Option<(String, u8)>,
     loaded: Option<Arc<Loaded>>,
     key_updates: Option<KeyUpdates>,
 }
@@ -44,12 +53,21 @@ type Digests = Vec<Option<[u8; 32]>>;
 struct Loaded {
     settings: TlsSettings,
     certificate: Option<X509>,
+    expiries: Expiries,
     trust_store_warnings: Vec<String>,
     acceptor: Option<TlsAcceptor>,
     connector: Option<TlsConnector>,
+    peer: Option<Peer>,
     trust: ListenerTrust,
     /// Built at its first use, because it may read the system's authorities.
     anonymous: OnceLock<Result<TlsConnector, String>>,
+}
+
+/// The end that this node lacks, as another node with the same stores has it.
+#[derive(Debug)]
+enum Peer {
+    Client(TlsConnector),
+    Server(TlsAcceptor),
 }
 
 impl ReloadableTls {
@@ -58,12 +76,22 @@ impl ReloadableTls {
         let state = State {
             settings,
             attempted: None,
+            rejection: None,
             loaded: None,
             key_updates: None,
         };
         ReloadableTls {
             usage,
+            is_between_nodes: false,
             state: Mutex::new(state),
+        }
+    }
+
+    /// For a listener whose peers are other nodes, of which this node may have only one end.
+    pub(crate) fn between_nodes(settings: TlsSettings, usage: TlsUse) -> ReloadableTls {
+        ReloadableTls {
+            is_between_nodes: true,
+            ..ReloadableTls::new(settings, usage)
         }
     }
 
@@ -77,7 +105,8 @@ impl ReloadableTls {
         self.state().settings = settings;
     }
 
-    /// Loads the stores if the settings or the files have changed since the last call, and returns whether it did.
+    /// Loads the stores if the settings or the files have changed since the last call, or if rejected ones have become
+    /// usable. Returns whether it did.
     ///
     /// # Errors
     /// Why the change is rejected. It is reported once.
@@ -89,11 +118,34 @@ impl ReloadableTls {
                 .map(|bytes| openssl::sha::sha256(&bytes))
         };
         let attempt = Some((settings.clone(), settings.files().map(digest).collect()));
-        if self.state().attempted == attempt {
-            return Ok(false);
+        let reported = {
+            let mut state = self.state();
+            if std::mem::replace(&mut state.attempted, attempt) != state.attempted {
+                state.rejection = None;
+            } else {
+                match &mut state.rejection {
+                    Some((_, 0)) => {}
+                    Some((_, skipped)) => {
+                        *skipped -= 1;
+                        return Ok(false);
+                    }
+                    None => return Ok(false),
+                }
+            }
+            state.rejection.take().map(|(cause, _)| cause)
+        };
+        let Err(cause) = self.replace(settings) else {
+            return Ok(true);
+        };
+        self.state().rejection = Some((cause.clone(), SKIPPED_REFRESHES));
+        match reported {
+            Some(reported) if reported == cause => Ok(false),
+            _ => Err(cause),
         }
-        self.state().attempted = attempt;
-        let next = Loaded::new(settings, self.usage)?;
+    }
+
+    fn replace(&self, settings: TlsSettings) -> Result<(), String> {
+        let next = self.load(settings)?;
         // New settings were validated when they were set, possibly against a later certificate than the one that a
         // restarted node has loaded first.
         if let Some(current) = self
@@ -103,7 +155,11 @@ impl ReloadableTls {
             current.check_successor(&next)?;
         }
         self.state().loaded = Some(Arc::new(next));
-        Ok(true)
+        Ok(())
+    }
+
+    fn load(&self, settings: TlsSettings) -> Result<Loaded, String> {
+        Loaded::new(settings, self.usage, self.is_between_nodes)
     }
 
     /// Checks that the listener could change to `settings`.
@@ -112,7 +168,7 @@ impl ReloadableTls {
     /// A store cannot be loaded, or the change would lock out clients or brokers.
     pub fn validate(&self, settings: TlsSettings) -> Result<(), String> {
         match self.loaded() {
-            Some(current) => current.check_successor(&Loaded::new(settings, self.usage)?),
+            Some(current) => current.check_successor(&self.load(settings)?),
             None => Ok(()),
         }
     }
@@ -125,6 +181,15 @@ impl ReloadableTls {
             distinguished_name::subject(&certificate)?,
             certificate.not_after()
         ))
+    }
+
+    /// What limits the key store and the trust store in use, at that time in seconds since the Unix epoch.
+    pub(crate) fn expiries(&self, now: i64) -> [Option<Validity>; 2] {
+        let Some(loaded) = self.loaded() else {
+            return [None, None];
+        };
+        let expiries = &loaded.expiries;
+        [expiries.key_store(), expiries.trust_store(now)].map(Option::<&Validity>::cloned)
     }
 
     /// What is probably a mistake in the stores in use, for the log.
@@ -213,7 +278,7 @@ impl ReloadableTls {
 }
 
 impl Loaded {
-    fn new(settings: TlsSettings, usage: TlsUse) -> Result<Loaded, String> {
+    fn new(settings: TlsSettings, usage: TlsUse, is_between_nodes: bool) -> Result<Loaded, String> {
         let stores = Stores::load(&settings)?;
         let acceptor =
             (usage != TlsUse::Client).then(|| TlsAcceptor::with_stores(&settings, &stores));
@@ -225,7 +290,18 @@ impl Loaded {
         };
         let verifies_peers = usage != TlsUse::Server || settings.client_auth != ClientAuth::None;
         let trusted = stores.trusted.as_deref().filter(|_| verifies_peers);
+        let peer = match usage {
+            TlsUse::Server if is_between_nodes => {
+                (TlsConnector::with_stores(&settings, &stores).ok()).map(Peer::Client)
+            }
+            TlsUse::Client if is_between_nodes => {
+                (TlsAcceptor::with_stores(&settings, &stores).ok()).map(Peer::Server)
+            }
+            _ => None,
+        };
         let loaded = Loaded {
+            peer,
+            expiries: Expiries::new(identity.as_ref(), trusted.unwrap_or_default()),
             acceptor: acceptor.transpose()?,
             connector: connector.transpose()?,
             trust: ListenerTrust::of(&stores),
@@ -249,14 +325,37 @@ impl Loaded {
         }
     }
 
-    /// Kafka's conditions for replacing stores while clients and other brokers rely on the current ones.
+    /// Tries this node's end against a peer that has the stores of `other`.
+    fn meet_peer(&self, other: &Loaded) -> Result<(), TlsError> {
+        match (&other.peer, &self.connector, &self.acceptor) {
+            (Some(Peer::Server(peer)), Some(connector), _) => connector.try_handshake(peer),
+            (Some(Peer::Client(peer)), _, Some(acceptor)) => peer.try_handshake(acceptor),
+            _ => Ok(()),
+        }
+    }
+
+    /// The conditions for replacing stores while clients and other nodes rely on the current ones. Kafka checks only the
+    /// names, and the inter-broker listener.
     fn check_successor(&self, next: &Loaded) -> Result<(), String> {
         match (&self.certificate, &next.certificate) {
-            (Some(old), Some(new)) => check_names(old, new, &next.settings)?,
+            (Some(old), Some(new)) => {
+                check_names(old, new, &next.settings)?;
+                if certificate::check_validity_period(old).is_ok() {
+                    certificate::check_validity_period(new)
+                        .map_err(|why| format!("the new {why}"))?;
+                }
+            }
             (Some(_), None) => {
                 return Err("the key store of a running listener cannot be removed".into());
             }
             (None, _) => {}
+        }
+        if self.meet_peer(self).is_ok() {
+            next.meet_peer(self).map_err(|error| {
+                format!(
+                    "nodes with the old and the new stores cannot connect to each other: {error}"
+                )
+            })?;
         }
         // A certificate that has expired must remain replaceable.
         if self.connect_to(self).is_err() {

@@ -423,3 +423,47 @@ fn known_differences_are_rejected_with_the_subject_and_announced() {
         "{second}"
     );
 }
+
+#[test]
+fn one_end_of_a_listener_between_nodes_refuses_a_renewal_that_the_other_would_reject() {
+    let root = issue("root", None, &[CA]);
+    let stores = |usage: &str| {
+        let leaf = issue("node", Some(&root), &[&format!("extendedKeyUsage={usage}")]);
+        let (keys, trusted) = (key_store(&[&leaf]), pem(&[&root]));
+        settings(&format!(
+            "{keys};client.auth=required;truststore.certificates={trusted}"
+        ))
+        .unwrap()
+    };
+    for (end, needed, other) in [
+        (TlsUse::Client, "clientAuth", "serverAuth"),
+        (TlsUse::Server, "serverAuth", "clientAuth"),
+    ] {
+        let tls = ReloadableTls::between_nodes(stores("serverAuth,clientAuth"), end);
+        tls.refresh().unwrap();
+        assert_eq!(tls.validate(stores(needed)), Ok(()));
+        let refusal = tls.validate(stores(other)).unwrap_err();
+        assert!(
+            refusal.contains("cannot connect to each other"),
+            "{refusal}"
+        );
+    }
+}
+
+#[test]
+fn key_store_expires_with_its_leaf_and_trust_store_with_the_authority_of_that() {
+    let root = issue("root", None, &[CA, "expired"]);
+    let (leaf, other) = (issue("node", Some(&root), &[]), issue("other", None, &[CA]));
+    let (keys, trusted) = (key_store(&[&leaf, &root]), pem(&[&other, &root]));
+    let text = format!("{keys};client.auth=required;truststore.certificates={trusted}");
+    let tls = ReloadableTls::new(settings(&text).unwrap(), TlsUse::Server);
+    tls.refresh().unwrap();
+    let (epoch, today) = (Asn1Time::from_unix(0), Asn1Time::days_from_now(0));
+    let since = epoch.unwrap().diff(&today.unwrap()).unwrap();
+    let now = i64::from(since.days) * 86_400 + i64::from(since.secs);
+    let found = tls.expiries(now).map(Option::unwrap);
+    assert_eq!(
+        found.map(|it| (it.subject, it.not_after < now)),
+        [("\"CN=node\"".into(), false), ("\"CN=root\"".into(), true)]
+    );
+}

@@ -2,7 +2,8 @@
 //! the client is held back; until then nothing more is read of its connection (KIP-219).
 //!
 //! Bytes are counted as Kafka does: a produce request whole, when it is answered; a fetch response
-//! whole, and not at all if the client is over its quota, because it then gets an empty one.
+//! whole, and not at all if the client is over its quota, because it then gets an empty one. Unlike in Kafka, a batch
+//! that is larger than the quota's whole window is delivered.
 //!
 //! `request_percentage` is percent of one thread's time. Kafka takes the time of each request. Here the
 //! event loop measures how long the shard works in all, and requests share that by what they are

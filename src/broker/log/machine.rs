@@ -248,6 +248,14 @@ pub struct Sealed {
     pub snapshot: Option<(Offset, Vec<u8>)>,
 }
 
+impl super::DeferredSnapshot {
+    /// Takes the snapshot of a roll to `new_base` if it is large. [`Log::roll`] then encodes none.
+    pub(crate) fn before_roll(log: &mut Log, new_base: Offset) -> Option<Self> {
+        log.producers.reach(new_base);
+        log.producers.take_large_snapshot()
+    }
+}
+
 impl Log {
     /// A log without records, its first segment at `base`.
     pub fn empty(config: impl Into<Arc<LogConfig>>, base: Offset, created: Timestamp) -> Log {

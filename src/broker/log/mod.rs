@@ -38,6 +38,7 @@ mod machine;
 mod names;
 pub(crate) mod offline;
 mod offset_check;
+mod producer_table;
 mod producers;
 mod proven;
 mod recent;
@@ -83,6 +84,7 @@ pub use names::{
     FileKind, Stage, TidyPlan, file_name, parse_file_name, plan_tidy, staged_file_name,
     swaps_to_finish,
 };
+pub(crate) use producers::DeferredSnapshot;
 pub use producers::ProducerState;
 #[cfg(test)]
 use recovery::load_replica;

@@ -19,12 +19,17 @@
 use crate::batch::{self, Header};
 use crate::limits::PRODUCER_WINDOW_BATCHES;
 use crate::log::aborted::Aborted;
+use crate::log::producer_table::ProducerTable;
 use crate::sorted::SortedMap;
 use crate::types::{Offset, ProducerEpoch, ProducerId, Timestamp};
+use std::fmt;
+use std::sync::Arc;
 
 const SNAPSHOT_HEAD_BYTES: usize = 10;
 const SNAPSHOT_ENTRY_BYTES: usize = 46;
 const NO_SEQUENCE: i32 = -1;
+/// The snapshot of more producers takes too long for a shard.
+const INLINE_SNAPSHOT_PRODUCERS_MAX: usize = 2048;
 
 /// A batch that a producer may send again.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -216,7 +221,7 @@ impl Producer {
         }
     }
 
-    fn new(epoch: ProducerEpoch) -> Producer {
+    pub(super) fn new(epoch: ProducerEpoch) -> Producer {
         Producer {
             epoch,
             window: Window::EMPTY,
@@ -274,11 +279,18 @@ pub(crate) struct Ended {
 /// All producers of a log, as of [`end`](Producers::end).
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub(crate) struct Producers {
-    known: SortedMap<ProducerId, Producer>,
+    known: ProducerTable,
     /// Open transactions by their first offset.
     open: SortedMap<Offset, ProducerId>,
     end: Offset,
     snapshot_at: Offset,
+}
+
+/// The state for a snapshot file that a job encodes.
+#[derive(Clone)]
+pub(crate) struct DeferredSnapshot {
+    end: Offset,
+    producers: Arc<SortedMap<ProducerId, Producer>>,
 }
 
 impl Producers {
@@ -293,8 +305,9 @@ impl Producers {
 
     /// Prefetches the first two producers, which are all that most partitions have.
     pub(crate) fn prefetch(&self, prefetch: crate::types::Prefetch) {
-        if let Some(first) = self.known.keys().next() {
-            let bytes = self.known.len().min(2) * size_of::<(ProducerId, Producer)>();
+        let known = self.known.current();
+        if let Some(first) = known.keys().next() {
+            let bytes = known.len().min(2) * size_of::<(ProducerId, Producer)>();
             prefetch(std::ptr::from_ref(first).cast(), bytes);
         }
     }
@@ -322,7 +335,7 @@ impl Producers {
                 entry[8..10].try_into().expect("2 bytes"),
             ));
             let (last_sequence, last, delta) = (int(10), long(14), int(22));
-            let before = producers.known.get(&id).filter(|known| {
+            let before = producers.known.get(id).filter(|known| {
                 let newest = known.newest().map(|newest| newest.last);
                 known.epoch == epoch && newest.is_some_and(|newest| newest < Offset(last))
             });
@@ -349,41 +362,7 @@ impl Producers {
 
     /// The snapshot file, named by [`end`](Producers::end).
     pub(crate) fn encode(&self) -> Vec<u8> {
-        let mut file = vec![0, 1, 0, 0, 0, 0, 0, 0, 0, 0];
-        let mut count = 0i32;
-        for (id, producer) in &self.known {
-            let batches = producer.window.batches();
-            let last = batches.len().max(1);
-            for at in 0..last {
-                let is_newest = at + 1 == last;
-                let (last_sequence, last_offset, delta) = match batches.get(at) {
-                    Some(batch) => (
-                        batch.last_sequence,
-                        batch.last.0,
-                        (batch.last.0 - batch.first.0) as i32,
-                    ),
-                    None => (NO_SEQUENCE, -1, 0),
-                };
-                let timestamp = match batches.get(at) {
-                    Some(batch) if !is_newest => batch.timestamp,
-                    _ => producer.timestamp,
-                };
-                let open_since = producer.open_since.filter(|_| is_newest);
-                file.extend_from_slice(&id.0.to_be_bytes());
-                file.extend_from_slice(&producer.epoch.0.to_be_bytes());
-                file.extend_from_slice(&last_sequence.to_be_bytes());
-                file.extend_from_slice(&last_offset.to_be_bytes());
-                file.extend_from_slice(&delta.to_be_bytes());
-                file.extend_from_slice(&timestamp.0.to_be_bytes());
-                file.extend_from_slice(&producer.coordinator_epoch.to_be_bytes());
-                file.extend_from_slice(&open_since.map_or(-1, |first| first.0).to_be_bytes());
-                count += 1;
-            }
-        }
-        file[6..10].copy_from_slice(&count.to_be_bytes());
-        let crc = batch::crc32c(&file[6..]);
-        file[2..6].copy_from_slice(&crc.to_be_bytes());
-        file
+        encode(self.known.iter())
     }
 
     /// The snapshot file, if anything was appended since the last one.
@@ -391,6 +370,17 @@ impl Producers {
         self.wants_snapshot().then(|| {
             self.snapshot_at = self.end;
             (self.end, self.encode())
+        })
+    }
+
+    /// The same in constant time, if there are many producers.
+    pub(crate) fn take_large_snapshot(&mut self) -> Option<DeferredSnapshot> {
+        (self.wants_snapshot() && self.len() > INLINE_SNAPSHOT_PRODUCERS_MAX).then(|| {
+            self.snapshot_at = self.end;
+            DeferredSnapshot {
+                end: self.end,
+                producers: self.known.freeze(),
+            }
         })
     }
 
@@ -421,7 +411,7 @@ impl Producers {
 
     #[inline]
     pub(crate) fn get(&self, id: ProducerId) -> Option<&Producer> {
-        self.known.get(&id)
+        self.known.get(id)
     }
 
     /// How many producers are known.
@@ -463,8 +453,8 @@ impl Producers {
     /// Whether a coordinator has written a marker for any of them.
     pub(crate) fn has_markers(&self) -> bool {
         self.known
-            .values()
-            .any(|producer| producer.coordinator_epoch >= 0)
+            .iter()
+            .any(|(_, producer)| producer.coordinator_epoch >= 0)
     }
 
     /// The last snapshot that was taken could not be written.
@@ -495,7 +485,7 @@ impl Producers {
     /// That transaction's producer, and the timestamp of its last batch.
     pub(super) fn first_open_producer(&self) -> Option<(ProducerId, Timestamp)> {
         let id = self.open.values().next()?;
-        Some((*id, self.known.get(id)?.timestamp))
+        Some((*id, self.known.get(*id)?.timestamp))
     }
 
     /// Takes in a batch that is in the log. A marker ends its producer's transaction, which is returned.
@@ -514,7 +504,7 @@ impl Producers {
             return self.replay_marker(batch, marker?, now);
         }
         if batch.base_sequence >= 0 {
-            match self.known.get_mut(&batch.producer_id) {
+            match self.known.current_mut(batch.producer_id) {
                 Some(producer) if !batch.is_transactional() && producer.open_since.is_none() => {
                     producer.append(batch, batch.base_offset, batch.max_timestamp, now);
                 }
@@ -527,8 +517,8 @@ impl Producers {
     /// For a producer that is new or in a transaction.
     #[inline(never)]
     fn replay_with_insert(&mut self, batch: &Header, now: Timestamp) {
-        let entry = self.known.entry(batch.producer_id);
-        let producer = entry.or_insert_with(|| Producer::new(batch.producer_epoch));
+        let new = || Producer::new(batch.producer_epoch);
+        let producer = self.known.get_or_insert_with(batch.producer_id, new);
         producer.append(batch, batch.base_offset, batch.max_timestamp, now);
         if let Some(first) = producer.open_since {
             self.open.insert(first, batch.producer_id);
@@ -537,7 +527,7 @@ impl Producers {
 
     #[inline(never)]
     fn replay_marker(&mut self, batch: &Header, marker: Marker, now: Timestamp) -> Option<Ended> {
-        let known = self.known.get(&batch.producer_id);
+        let known = self.known.get(batch.producer_id);
         let producer = Producer::after_marker(known, batch, marker, now);
         let open_since = known.and_then(|known| known.open_since);
         if let Some(first) = open_since {
@@ -558,8 +548,12 @@ impl Producers {
 
     /// Drops producers that have written nothing for `expiration_ms` and have no transaction open.
     pub(crate) fn expire(&mut self, now: Timestamp, expiration_ms: i64) -> usize {
+        // The next check finds the table free again.
+        if self.known.is_shared() {
+            return 0;
+        }
         let before = self.known.len();
-        self.known.retain(|_, producer| {
+        self.known.merged().retain(|_, producer| {
             producer.open_since.is_some() || now.0.saturating_sub(producer.heard.0) < expiration_ms
         });
         before - self.known.len()
@@ -573,7 +567,7 @@ impl Producers {
         now: Timestamp,
         modified: impl Fn(Offset) -> Option<Timestamp>,
     ) {
-        for producer in self.known.values_mut() {
+        for producer in self.known.merged().values_mut() {
             let by_segment = producer.newest().and_then(|batch| modified(batch.last));
             let by_record = Some(producer.timestamp).filter(|time| *time <= now);
             producer.heard = by_segment.max(by_record).map_or(now, |time| time.min(now));
@@ -588,14 +582,14 @@ impl Producers {
     /// Ends an open transaction without a marker.
     pub(super) fn forget_transaction(&mut self, first: Offset) {
         let id = self.open.remove(&first);
-        if let Some(producer) = id.and_then(|id| self.known.get_mut(&id)) {
+        if let Some(producer) = id.and_then(|id| self.known.merged().get_mut(&id)) {
             producer.open_since = None;
         }
     }
 
     /// Notes that a producer's transaction has been open since `first`.
     pub(super) fn reopen_transaction(&mut self, id: ProducerId, first: Offset) {
-        let known = self.known.get(&id).copied();
+        let known = self.known.get(id).copied();
         let mut producer = known.unwrap_or_else(|| Producer::new(ProducerEpoch(0)));
         if let Some(later) = producer.open_since.replace(first) {
             self.open.remove(&later);
@@ -609,6 +603,57 @@ impl Producers {
         }
         self.known.insert(id, producer);
     }
+}
+
+impl DeferredSnapshot {
+    /// The offset that names the file, and its content.
+    pub(crate) fn encode(&self) -> (Offset, Vec<u8>) {
+        (self.end, encode(self.producers.iter()))
+    }
+}
+
+impl fmt::Debug for DeferredSnapshot {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} producers at {}", self.producers.len(), self.end)
+    }
+}
+
+fn encode<'a>(producers: impl Iterator<Item = (&'a ProducerId, &'a Producer)>) -> Vec<u8> {
+    let mut file = vec![0, 1, 0, 0, 0, 0, 0, 0, 0, 0];
+    let mut count = 0i32;
+    for (id, producer) in producers {
+        let batches = producer.window.batches();
+        let last = batches.len().max(1);
+        for at in 0..last {
+            let is_newest = at + 1 == last;
+            let (last_sequence, last_offset, delta) = match batches.get(at) {
+                Some(batch) => (
+                    batch.last_sequence,
+                    batch.last.0,
+                    (batch.last.0 - batch.first.0) as i32,
+                ),
+                None => (NO_SEQUENCE, -1, 0),
+            };
+            let timestamp = match batches.get(at) {
+                Some(batch) if !is_newest => batch.timestamp,
+                _ => producer.timestamp,
+            };
+            let open_since = producer.open_since.filter(|_| is_newest);
+            file.extend_from_slice(&id.0.to_be_bytes());
+            file.extend_from_slice(&producer.epoch.0.to_be_bytes());
+            file.extend_from_slice(&last_sequence.to_be_bytes());
+            file.extend_from_slice(&last_offset.to_be_bytes());
+            file.extend_from_slice(&delta.to_be_bytes());
+            file.extend_from_slice(&timestamp.0.to_be_bytes());
+            file.extend_from_slice(&producer.coordinator_epoch.to_be_bytes());
+            file.extend_from_slice(&open_since.map_or(-1, |first| first.0).to_be_bytes());
+            count += 1;
+        }
+    }
+    file[6..10].copy_from_slice(&count.to_be_bytes());
+    let crc = batch::crc32c(&file[6..]);
+    file[2..6].copy_from_slice(&crc.to_be_bytes());
+    file
 }
 
 /// A sequence `by` further on; 2^31-1 is followed by 0.

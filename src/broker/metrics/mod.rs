@@ -33,6 +33,7 @@ mod histogram;
 mod history;
 mod logs;
 mod oversized;
+mod quotas;
 mod remote_writes;
 mod report;
 mod requests;
@@ -50,6 +51,7 @@ pub use histogram::{Histogram, Snapshot};
 pub(crate) use history::{HistoryLog, StallTotal};
 pub use logs::{Logs, Replicated, Timing, Traffic};
 pub(crate) use oversized::{Excess, OversizedLog};
+pub(crate) use quotas::{QuotaKind, QuotaSource, QuotaUsage};
 pub(crate) use remote_writes::{RemoteTopicReport, RemoteWriteCounters, RemoteWriteReport};
 pub use report::{
     ApiReport, ClusterReport, ControllerCounters, FollowerReport, LogReport, MemberReport,

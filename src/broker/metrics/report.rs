@@ -29,6 +29,11 @@ pub(crate) struct ShardReport {
     pub(crate) quarantine: Option<QuarantineReport>,
     /// The counters of the controller, on the shard that runs it.
     pub(crate) controller: Option<ControllerCounters>,
+    /// On the shard that runs a member of a quorum.
+    pub(crate) quorum: Option<millstream_formats::internal::QuorumFigures>,
+    pub(crate) client_quotas: Option<Arc<dyn super::QuotaSource>>,
+    /// `millstream.metrics.names`.
+    pub(crate) spelling: Option<String>,
     pub(crate) health: Health,
     pub(crate) remote_writes: RemoteWriteReport,
     /// Whether they are waits, their cause, and their total.
@@ -52,6 +57,9 @@ impl From<Report> for ShardReport {
             uncleanable: Vec::new(),
             quarantine: None,
             controller: None,
+            quorum: None,
+            client_quotas: None,
+            spelling: None,
             health: Health::default(),
             remote_writes: RemoteWriteReport::default(),
             stalls: Vec::new(),

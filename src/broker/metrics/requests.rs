@@ -226,6 +226,8 @@ pub struct Requests {
     pub(crate) waits: Waits,
     /// By connection: since when its socket has been full, in microseconds.
     full_sockets: SortedMap<u64, u64>,
+    /// By connection: since when its next request has waited for memory, in microseconds.
+    memory_waits: SortedMap<u64, u64>,
     /// The broker's history, if a thread keeps one.
     pub(crate) history: Option<Arc<HistoryLog>>,
 }
@@ -250,6 +252,7 @@ impl Default for Requests {
             unattributed_misses: 0,
             waits: Waits::default(),
             full_sockets: SortedMap::new(),
+            memory_waits: SortedMap::new(),
             history: None,
         }
     }
@@ -315,8 +318,28 @@ impl Requests {
         }
     }
 
-    /// Records the waits for sockets that are still full, up to now.
-    pub(crate) fn record_full_sockets(&mut self, now_us: u64) {
+    /// A connection's next request begins to wait for `queued.max.request.bytes`.
+    #[cold]
+    pub(crate) fn begin_memory_wait(&mut self, connection: u64, now_us: u64) {
+        self.counters.frames_parked += 1;
+        self.memory_waits.insert(connection, now_us);
+    }
+
+    #[cold]
+    pub(crate) fn end_memory_wait(&mut self, connection: u64, now_us: u64) {
+        if let Some(since_us) = self.memory_waits.remove(&connection) {
+            self.waits.record(WaitFor::RequestMemory, since_us, now_us);
+        }
+    }
+
+    /// Records the waits for sockets and for memory that have not ended, up to now.
+    pub(crate) fn record_open_waits(&mut self, now_us: u64) {
+        for since_us in self.memory_waits.values_mut() {
+            if self.waits.is_long(*since_us, now_us) {
+                let from_us = std::mem::replace(since_us, now_us);
+                self.waits.record(WaitFor::RequestMemory, from_us, now_us);
+            }
+        }
         for (connection, since_us) in &mut self.full_sockets {
             if self.waits.is_long(*since_us, now_us) {
                 let from_us = std::mem::replace(since_us, now_us);

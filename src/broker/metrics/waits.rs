@@ -18,6 +18,8 @@ pub(crate) enum WaitFor {
     Quota(u64),
     /// Room in the socket of the connection with that id.
     FullSocket(u64),
+    /// Room in `queued.max.request.bytes`.
+    RequestMemory,
 }
 
 /// A time in which requests have waited, in microseconds of the monotonic clock.

@@ -224,7 +224,10 @@ impl Console {
             }
         }
         let said: Vec<Said> = memory.said.iter().flatten().cloned().collect();
-        let recent = memory.window.look(said.iter().map(|it| &it.report.core));
+        let quorum = said.iter().find_map(|it| Some(it.report.quorum?.counters));
+        let recent = memory
+            .window
+            .look(said.iter().map(|it| &it.report.core), quorum);
         (said, recent)
     }
 }

@@ -4,7 +4,7 @@
 //! `kafka-kraft-3_0_0.yml`, and Strimzi's), so that existing dashboards and alerts find them: the MBean's type and name
 //! in lower case, `_total` for a counter, and for a histogram a gauge by `quantile`, in ms. `kafka-names.txt` has what
 //! Apache Kafka 4.2.0 gives with either configuration, and the tests compare our names with it. docs/monitoring.md
-//! lists where the values differ.
+//! lists where the values differ. `spelling` adds the names of other configurations.
 //!
 //! Names in `millstream_` are our own, and those in `process_` follow Prometheus' client libraries.
 
@@ -13,10 +13,13 @@ mod groups;
 #[cfg(test)]
 pub(super) mod manual;
 mod process;
+mod quorum;
+mod quotas;
 mod replication;
 mod requests;
 mod shards;
 mod shares;
+mod spelling;
 mod storage;
 mod tiers;
 mod transactions;
@@ -30,15 +33,18 @@ use crate::metrics::table::{self, Readings};
 use crate::metrics::{LogReport, Report, ShardReport, TransactionReport};
 use crate::types::{ShardId, Timestamp};
 use exposition::Text;
+use spelling::Spelling;
 use std::fmt::Display;
 use std::sync::Arc;
 
 type Table = table::Table<Scrape, Text>;
 
-const TABLES: [Table; 9] = [
+const TABLES: [Table; 11] = [
     requests::METRICS,
+    quotas::METRICS,
     shards::METRICS,
     replication::METRICS,
+    quorum::METRICS,
     groups::METRICS,
     shares::METRICS,
     transactions::METRICS,
@@ -64,7 +70,11 @@ pub(super) struct Scrape {
 
 impl Scrape {
     pub(super) fn page(&self) -> String {
-        let mut text = Text::default();
+        let spelling = self
+            .said
+            .iter()
+            .find_map(|it| it.report.spelling.as_deref());
+        let mut text = Text::new(spelling.map(Spelling::named).unwrap_or_default());
         for metric in TABLES.into_iter().flatten().flat_map(|block| block.metrics) {
             text.family(&metric.family, |text| (metric.read)(self, text));
         }

@@ -274,6 +274,15 @@ const OF_THROTTLES: [&str; 2] = [
     "kafka_server_leaderreplication_byte_rate",
 ];
 
+/// What the exporter configurations of Confluent and Strimzi export besides.
+const OF_OTHER_EXPORTERS: [&str; 5] = [
+    "kafka_coordinator_group_groupmetadatamanager_numgroups",
+    "kafka_server_fetch_",
+    "kafka_server_produce_",
+    "kafka_server_raft_channel_metrics_",
+    "kafka_server_request_",
+];
+
 #[test]
 fn replicas_are_counted_where_they_are_led() {
     let ask = || {
@@ -376,6 +385,7 @@ fn every_name_in_kafkas_vocabulary_is_one_of_kafkas() {
         let others = || OF_GROUPS.iter().chain(&SINCE_4_4).chain(&OF_FOLLOWERS);
         let others = || others().chain(&OF_THROTTLES);
         let is_known = theirs.contains(name.as_str()) || others().any(|it| *it == name);
+        let is_known = is_known || OF_OTHER_EXPORTERS.iter().any(|it| name.starts_with(it));
         assert!(is_known, "{name} is none of Kafka's");
     }
 }

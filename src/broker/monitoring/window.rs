@@ -7,6 +7,7 @@
 
 use crate::metrics::{Class, Report, Snapshot};
 use crate::sorted::SortedMap;
+use millstream_formats::internal::QuorumCounters;
 use std::collections::VecDeque;
 
 /// What quantiles are of, at least.
@@ -30,6 +31,7 @@ struct Look {
     shards: u64,
     /// Bytes of throttled partitions, sent and fetched.
     throttled: (u64, u64),
+    quorum: Option<QuorumCounters>,
 }
 
 /// The looks that are remembered.
@@ -45,12 +47,46 @@ pub(super) struct Recent {
     pub(super) busy: Option<f64>,
     /// Bytes a second of throttled partitions, sent and fetched; nothing on the first look.
     pub(super) throttled: Option<(f64, f64)>,
+    /// Nothing on the first look, or outside a quorum.
+    pub(super) quorum: Option<QuorumRates>,
+}
+
+/// The work of a member of the quorum within the window.
+#[derive(Clone, Copy)]
+pub(super) struct QuorumRates {
+    /// Records per second.
+    pub(super) appended: f64,
+    pub(super) fetched: f64,
+    /// The mean; nothing without a commit.
+    pub(super) commit_ms: Option<f64>,
+}
+
+impl QuorumRates {
+    fn between(before: &Look, now: &Look) -> Option<QuorumRates> {
+        let seconds = now.at_us.checked_sub(before.at_us)? as f64 / 1e6;
+        let (before, now) = (before.quorum?, now.quorum?);
+        let grown =
+            |value: fn(&QuorumCounters) -> u64| value(&now).saturating_sub(value(&before)) as f64;
+        let commits = grown(|it| it.commits);
+        (seconds > 0.0).then(|| QuorumRates {
+            appended: grown(|it| it.records_appended) / seconds,
+            fetched: grown(|it| it.records_fetched) / seconds,
+            commit_ms: (commits > 0.0).then(|| grown(|it| it.commit_us) / commits / 1e3),
+        })
+    }
 }
 
 impl Window {
     /// Takes a look, and says what has come within the window before it.
-    pub(super) fn look<'a>(&mut self, reports: impl Iterator<Item = &'a Report>) -> Recent {
-        let look = Look::at(reports);
+    pub(super) fn look<'a>(
+        &mut self,
+        reports: impl Iterator<Item = &'a Report>,
+        quorum: Option<QuorumCounters>,
+    ) -> Recent {
+        let look = Look {
+            quorum,
+            ..Look::at(reports)
+        };
         let is_old = |before: &&Look| before.at_us + WINDOW_US <= look.at_us;
         let before = self.looks.iter().rev().find(is_old);
         let recent = look.since(before.or(self.looks.front()));
@@ -109,6 +145,7 @@ impl Look {
             times: times.collect(),
             busy,
             throttled,
+            quorum: before.and_then(|before| QuorumRates::between(before, self)),
         }
     }
 }
@@ -153,7 +190,7 @@ mod tests {
         let mut window = Window::default();
         // The median, and of how many.
         let mut look = |second, values: &[u64]| {
-            let recent = window.look([at(second, values)].iter());
+            let recent = window.look([at(second, values)].iter(), None);
             let times = recent.stage("append", None);
             (times.value_at(0.5), times.count())
         };
@@ -168,7 +205,7 @@ mod tests {
     fn a_reader_who_looks_all_the_time_costs_no_memory() {
         let mut window = Window::default();
         for second in 0..1_000 {
-            window.look([at(second, &[])].iter());
+            window.look([at(second, &[])].iter(), None);
         }
         assert!(window.looks.len() <= 7, "{}", window.looks.len());
         let first = window.looks[0].at_us;
@@ -179,10 +216,10 @@ mod tests {
     fn shards_add_up_and_are_busy_together() {
         let mut window = Window::default();
         let first = [at(100, &[1]), at(100, &[1])];
-        assert_eq!(window.look(first.iter()).busy, None);
+        assert_eq!(window.look(first.iter(), None).busy, None);
         let mut second = [at(110, &[1, 3]), at(110, &[1, 3])];
         second[1].counters.worked_us = 100 * 250_000;
-        let recent = window.look(second.iter());
+        let recent = window.look(second.iter(), None);
         assert_eq!(recent.busy, Some(0.125));
         assert_eq!(recent.stage("append", None).count(), 2);
     }

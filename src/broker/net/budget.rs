@@ -8,13 +8,16 @@
 //! A produce with acks=all holds its bytes until followers have fetched, so their requests must not wait for it. They
 //! go to the front of the line and may use the headroom, which other requests leave free.
 //!
+//! Frames that arrive slowly can hold the whole budget for a long time. A small reserve therefore admits the frames that
+//! will not: their connections wait in a second line as well, and leave both when either serves them.
+//!
 //! With several shards, a frame that does not fit borrows its whole length from the broker's overflow budget. A shard
 //! queues there for one frame at a time, and holds no part of a loan while it waits for the rest.
 //!
 //! Invariants:
 //! - `free <= capacity + headroom`; what is not free is the sum of the [`Reservation`]s, each given back exactly
 //!   once.
-//! - A connection waits at most once.
+//! - A connection waits at most once in each line, and in that for the reserve only while it is in the other.
 
 use crate::io::{Loan, Semaphore};
 use std::collections::VecDeque;
@@ -31,6 +34,23 @@ pub struct Budget {
     overflow: Option<Semaphore>,
     /// Requested from `overflow` and not yet used.
     loan: Option<Loan>,
+    reserve: Reserve,
+}
+
+#[derive(Default)]
+struct Reserve {
+    capacity: usize,
+    free: usize,
+    /// Connections with the lengths of their frames.
+    waiting: VecDeque<(u64, usize)>,
+}
+
+/// What a [`Reservation`] was taken from.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Origin {
+    Own,
+    Overflow,
+    Reserve,
 }
 
 /// Bytes taken from a [`Budget`], to be given back with [`Budget::release`].
@@ -38,7 +58,7 @@ pub struct Budget {
 #[derive(Debug, PartialEq, Eq)]
 pub struct Reservation {
     bytes: u32,
-    is_borrowed: bool,
+    origin: Origin,
 }
 
 impl Reservation {
@@ -49,7 +69,7 @@ impl Reservation {
     const fn own(bytes: usize) -> Reservation {
         Reservation {
             bytes: bytes as u32,
-            is_borrowed: false,
+            origin: Origin::Own,
         }
     }
 }
@@ -70,7 +90,14 @@ impl Budget {
             waiting: VecDeque::new(),
             overflow: None,
             loan: None,
+            reserve: Reserve::default(),
         }
+    }
+
+    /// Adds so many bytes for [`Budget::reserve_prompt`].
+    pub(crate) fn with_reserve(mut self, bytes: usize) -> Budget {
+        (self.reserve.capacity, self.reserve.free) = (bytes, bytes);
+        self
     }
 
     /// Sets the budget that it borrows from.
@@ -105,7 +132,11 @@ impl Budget {
         let may_borrow = self.overflow.is_some()
             && bytes > self.headroom
             && self.loan.as_ref().is_none_or(Loan::is_granted);
-        (bytes <= self.free || may_borrow).then_some(who)
+        if bytes <= self.free || may_borrow {
+            return Some(who);
+        }
+        let (who, bytes) = *self.reserve.waiting.front()?;
+        (bytes <= self.reserve.free).then_some(who)
     }
 
     /// Bytes in all.
@@ -156,6 +187,7 @@ impl Budget {
         };
         if reservation.is_some() {
             self.waiting.pop_front();
+            self.reserve.waiting.retain(|(waits, _)| *waits != who);
         } else if !self.waiting.iter().any(|(waits, _)| *waits == who) {
             self.waiting.push_back((who, needed));
         }
@@ -174,7 +206,7 @@ impl Budget {
         overflow.release(loan.into_units() - bytes);
         Some(Reservation {
             bytes: bytes as u32,
-            is_borrowed: true,
+            origin: Origin::Overflow,
         })
     }
 
@@ -193,12 +225,30 @@ impl Budget {
         Some(Reservation::own(bytes))
     }
 
+    /// Takes `bytes` from the reserve for a connection that [`Budget::reserve`] has just queued, or queues it there too.
+    pub(super) fn reserve_prompt(&mut self, who: u64, bytes: usize) -> Option<Reservation> {
+        let reserve = &mut self.reserve;
+        if bytes > reserve.capacity {
+            return None;
+        }
+        if bytes > reserve.free || reserve.waiting.front().is_some_and(|it| it.0 != who) {
+            if !reserve.waiting.iter().any(|(waits, _)| *waits == who) {
+                reserve.waiting.push_back((who, bytes));
+            }
+            return None;
+        }
+        reserve.free -= bytes;
+        self.cancel(who);
+        Some(Reservation {
+            bytes: bytes as u32,
+            origin: Origin::Reserve,
+        })
+    }
+
     /// Gives bytes back.
     pub fn release(&mut self, reservation: Reservation) {
-        if reservation.is_borrowed
-            && let Some(overflow) = &self.overflow
-        {
-            return overflow.release(reservation.bytes as usize);
+        if reservation.origin != Origin::Own {
+            return self.release_foreign(&reservation);
         }
         self.free += reservation.bytes as usize;
         assert!(
@@ -207,9 +257,18 @@ impl Budget {
         );
     }
 
-    /// Takes connection `who` out of the line.
+    #[cold]
+    fn release_foreign(&mut self, reservation: &Reservation) {
+        match (reservation.origin, &self.overflow) {
+            (Origin::Overflow, Some(overflow)) => overflow.release(reservation.bytes as usize),
+            _ => self.reserve.free += reservation.bytes as usize,
+        }
+    }
+
+    /// Takes connection `who` out of both lines.
     pub(super) fn cancel(&mut self, who: u64) {
         self.waiting.retain(|(waits, _)| *waits != who);
+        self.reserve.waiting.retain(|(waits, _)| *waits != who);
     }
 }
 
@@ -300,6 +359,36 @@ mod tests {
         budget.release(taken);
         budget.release(held);
         assert_eq!((budget.free(), budget.waiting()), (100, 0));
+    }
+
+    #[test]
+    fn prompt_frames_pass_slow_ones_and_are_served_by_either_line() {
+        let mut budget = Budget::new(100).with_reserve(10);
+        let prompt = |budget: &mut Budget, who, bytes| {
+            let reserved = budget.reserve(who, bytes);
+            reserved.or_else(|| budget.reserve_prompt(who, bytes))
+        };
+        let slow = budget.reserve(1, 100).unwrap();
+        assert_eq!(budget.reserve(2, 50), None);
+        assert_eq!(prompt(&mut budget, 3, 11), None);
+        let first = prompt(&mut budget, 4, 8).unwrap();
+        assert_eq!(prompt(&mut budget, 5, 8), None);
+        assert_eq!(prompt(&mut budget, 6, 3), None);
+        assert_eq!(budget.next_admitted(), None);
+        budget.release(first);
+        assert_eq!(budget.next_admitted(), Some(5));
+        let second = prompt(&mut budget, 5, 8).unwrap();
+        assert_eq!(budget.next_admitted(), None);
+
+        budget.release(slow);
+        for (who, bytes) in [(2, 50), (3, 11), (6, 3)] {
+            assert_eq!(budget.next_admitted(), Some(who));
+            let reservation = budget.reserve(who, bytes).unwrap();
+            budget.release(reservation);
+        }
+        budget.release(second);
+        assert!(budget.waiting.is_empty() && budget.reserve.waiting.is_empty());
+        assert_eq!((budget.free(), budget.reserve.free), (100, 10));
     }
 
     #[test]

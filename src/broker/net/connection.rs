@@ -53,6 +53,9 @@ const CLUSTER_APIS: [ApiKey; 6] = [
     ApiKey::ENVELOPE,
 ];
 
+/// A frame that takes longer to arrive shows a slow link, in microseconds.
+const PROMPT_FRAME_US: u64 = 250_000;
+
 /// What a connection works with during one call: lent by its event loop.
 pub struct ConnectionContext<'a, T: Task> {
     /// The time.
@@ -109,6 +112,8 @@ pub struct Connection {
     stream_unsent_max: Option<NonZeroUsize>,
     /// In the budget's line.
     parked: bool,
+    /// Its last frame that came in parts took long, so it may not use the budget's reserve.
+    is_slow: bool,
     /// No new requests until it has migrated to another shard.
     is_paused: bool,
     /// No new requests until then: the peer is over its quota.
@@ -126,6 +131,7 @@ pub struct Connection {
 /// The admitted frame.
 struct Body {
     reservation: Reservation,
+    admitted_us: u64,
     /// When its rate is checked next, and what had come by the last check.
     check_us: u64,
     come: u64,
@@ -158,6 +164,7 @@ impl Connection {
             unread: None,
             stream_unsent_max: None,
             parked: false,
+            is_slow: false,
             is_paused: false,
             held_until_us: None,
             ending: None,
@@ -231,6 +238,7 @@ impl Connection {
     pub fn handle_admitted<T: Task>(&mut self, context: &mut ConnectionContext<'_, T>) {
         assert!(self.parked, "connection {} was not in line", self.id);
         self.parked = false;
+        (context.metrics).end_memory_wait(self.id, context.now.monotonic_us);
         self.proceed(context);
         if !self.parked {
             // It may have had to stop for another reason: then it joins the line again later.
@@ -527,6 +535,9 @@ impl Connection {
                     return Stop::NeedsBytes;
                 };
                 let body = self.body.take().expect("just seen");
+                if body.come != self.link.bytes_received {
+                    self.is_slow = context.now.monotonic_us > body.admitted_us + PROMPT_FRAME_US;
+                }
                 self.hand_out(pieces, body.reservation, context);
                 continue;
             }
@@ -549,13 +560,14 @@ impl Connection {
                         self.link.frames.admit(length);
                         self.body = Some(Body {
                             reservation,
+                            admitted_us: context.now.monotonic_us,
                             check_us: context.now.monotonic_us + SLOW_FRAME_US,
                             come: self.link.bytes_received,
                         });
                     }
                     None => {
                         self.parked = true;
-                        context.metrics.counters.frames_parked += 1;
+                        (context.metrics).begin_memory_wait(self.id, context.now.monotonic_us);
                     }
                 },
                 Err(BadLength(length)) => self.end(self.bad_length(length), context),
@@ -577,10 +589,14 @@ impl Connection {
             .or_else(|| self.skip_line(length, budget))
     }
 
-    /// Admits a request although the budget is exhausted: the produces that hold it may be waiting for this one.
+    /// Admits a request although the budget is exhausted: the produces that hold it may be waiting for this one, or for
+    /// slow links.
     #[cold]
     fn skip_line(&self, length: usize, budget: &mut Budget) -> Option<Reservation> {
         let api = self.link.frames.next_api(length)?;
+        if api == ApiKey::PRODUCE && self.is_prompt(length) {
+            return budget.reserve_prompt(self.id, length);
+        }
         if api == ApiKey::PRODUCE
             || length > budget.headroom()
             || planted(Mutation::FollowersWaitForBudget)
@@ -596,6 +612,13 @@ impl Connection {
             return None;
         }
         budget.reserve_priority(self.id, length)
+    }
+
+    /// Whether the next frame has arrived, or the peer has sent as much before without being slow.
+    fn is_prompt(&self, length: usize) -> bool {
+        let frames = &self.link.frames;
+        let earlier_bytes = (self.link.bytes_received).saturating_sub(frames.len() as u64);
+        frames.is_next_complete(length) || !self.is_slow && earlier_bytes >= length as u64
     }
 
     /// Whether another request may be begun, as far as those before it are concerned.
@@ -709,7 +732,9 @@ impl Connection {
             context.budget.release(body.reservation);
         }
         context.budget.cancel(self.id);
-        self.parked = false;
+        if std::mem::take(&mut self.parked) {
+            (context.metrics).end_memory_wait(self.id, context.now.monotonic_us);
+        }
         self.ending.get_or_insert(why);
     }
 

@@ -68,6 +68,11 @@ impl Frames {
         self.received.is_empty()
     }
 
+    /// The bytes that have not been cut.
+    pub(super) fn len(&self) -> usize {
+        self.received.len()
+    }
+
     /// The length of the next frame, once enough of it has come to admit it: all of it, or so much
     /// that the peer means it. `None`: receive more.
     ///

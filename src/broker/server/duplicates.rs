@@ -16,6 +16,9 @@ use std::cmp::Reverse;
 use std::io;
 use std::path::{Path, PathBuf};
 
+/// The most partitions that the error names.
+const NAMED_MAX: usize = 50;
+
 /// A topic's name and a partition.
 type Name = (String, PartitionIndex);
 
@@ -38,7 +41,7 @@ pub(super) fn find_duplicates(
     disk: &dyn Disk,
     directories: &[Directory],
 ) -> Result<SortedSet<PathBuf>, StartError> {
-    let mut duplicates = SortedSet::new();
+    let (mut duplicates, mut outdated) = (SortedSet::new(), Vec::new());
     for (name, places) in repeated_names(disk, directories)? {
         let mut ranked = Vec::new();
         for (directory, path) in &places {
@@ -52,13 +55,28 @@ pub(super) fn find_duplicates(
         let mut kept_by_topic = SortedMap::new();
         for (_, topic, path) in ranked {
             let kept = *kept_by_topic.entry(topic).or_insert(path);
-            if kept != path {
-                check_equal(disk, kept, path)?;
+            if kept == path {
+                continue;
+            }
+            if is_same_log(disk, kept, path).map_err(|error| at(path, &error))? {
                 duplicates.insert(path.clone());
+            } else {
+                outdated.push(describe_conflict(disk, [kept, path])?);
             }
         }
     }
-    Ok(duplicates)
+    if outdated.is_empty() {
+        return Ok(duplicates);
+    }
+    let omitted = outdated.split_off(outdated.len().min(NAMED_MAX)).len();
+    if omitted > 0 {
+        outdated.push(format!("and {omitted} more"));
+    }
+    Err(StartError(format!(
+        "partitions have different logs in two log directories: move one of the two out of log.dirs. A disk that was \
+         offline has the outdated copies: {}",
+        outdated.join("; ")
+    )))
 }
 
 /// The log directories that have a partition directory of one name, each with its path.
@@ -94,14 +112,7 @@ fn rank(
     (topic, index): &Name,
     path: &Path,
 ) -> io::Result<Rank> {
-    let entries = disk.list(path)?;
-    let segments = entries
-        .iter()
-        .filter_map(|entry| match log::parse_file_name(&entry.name) {
-            Some((base, FileKind::Log, Stage::Live)) => Some(base),
-            _ => None,
-        });
-    let first_segment = segments.min().unwrap_or(Offset(0));
+    let first_segment = segment_bases(disk, path)?.min().unwrap_or(Offset(0));
     let file = disk.open(&path.join(files::PARTITION_METADATA), OpenMode::Read)?;
     let key = (topic.clone(), index.0);
     Ok(Rank {
@@ -111,15 +122,36 @@ fn rank(
     })
 }
 
-fn check_equal(disk: &dyn Disk, kept: &Path, other: &Path) -> Result<(), StartError> {
-    if is_same_log(disk, kept, other).map_err(|error| at(other, &error))? {
-        return Ok(());
-    }
-    let parent = |path: &Path| path.parent().unwrap_or(path).display().to_string();
-    let name = kept.file_name().unwrap_or_default().display();
-    Err(StartError(format!(
-        "{name} is in {} and in {}: move one of the two out of log.dirs. A disk that was offline has the outdated copies",
-        parent(kept),
-        parent(other)
-    )))
+/// Names the copy that was written earlier first.
+fn describe_conflict(disk: &dyn Disk, [a, b]: [&Path; 2]) -> Result<String, StartError> {
+    let written = |path| last_write_ms(disk, path).map_err(|error| at(path, &error));
+    let (a_ms, b_ms) = (written(a)?, written(b)?);
+    let (older, newer) = if a_ms <= b_ms { (a, b) } else { (b, a) };
+    Ok(format!(
+        "{} was last written {} s before {}",
+        older.display(),
+        a_ms.abs_diff(b_ms) / 1000,
+        newer.display()
+    ))
+}
+
+/// The modification time of a partition's last segment, or 0 without one.
+fn last_write_ms(disk: &dyn Disk, path: &Path) -> io::Result<i64> {
+    let Some(base) = segment_bases(disk, path)?.max() else {
+        return Ok(0);
+    };
+    let segment = path.join(log::file_name(base, FileKind::Log));
+    Ok(disk
+        .info(&disk.open(&segment, OpenMode::Read)?)?
+        .modified_ms)
+}
+
+fn segment_bases(disk: &dyn Disk, path: &Path) -> io::Result<impl Iterator<Item = Offset>> {
+    let entries = disk.list(path)?.into_iter();
+    Ok(
+        entries.filter_map(|entry| match log::parse_file_name(&entry.name) {
+            Some((base, FileKind::Log, Stage::Live)) => Some(base),
+            _ => None,
+        }),
+    )
 }

@@ -5,6 +5,7 @@
 //! own with a ring of its own; the simulation runs all of them on one thread in virtual time.
 
 mod boot;
+mod certificates;
 pub(crate) mod check;
 mod complaints;
 mod directory_checks;

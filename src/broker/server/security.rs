@@ -1,5 +1,6 @@
 //! Loads the listeners' keys and logins at start-up, and reloads them while the node runs.
 
+use super::certificates::ExpiryWarnings;
 use super::{StartError, initial_users};
 use crate::cluster::StoredMetadata;
 use crate::config::{BrokerConfig, ListenerSpec};
@@ -8,8 +9,10 @@ use crate::prelude::*;
 use crate::security::Principal;
 use crate::shard::effective;
 use crate::sys::{self, Files};
+use crate::types::Timestamp;
 use millstream_auth::SecurityProtocol;
 use millstream_auth::tls::{KeyUpdates, ReloadableTls};
+use millstream_client::clock::wall_ms;
 use std::sync::{Arc, mpsc};
 use std::thread;
 use std::time::Duration;
@@ -96,6 +99,7 @@ pub(super) fn start_reloading(
         .name("security-reload".into())
         .spawn(move || {
             let mut applied: Option<Arc<BrokerConfig>> = None;
+            let mut warnings = ExpiryWarnings::default();
             loop {
                 let _ = woken.recv_timeout(RELOAD_INTERVAL);
                 // A broker's image is empty until it has caught up with its controller.
@@ -110,6 +114,7 @@ pub(super) fn start_reloading(
                     from_file.token_hmacs(image.tokens());
                 }
                 refresh(&from_file);
+                warnings.review(&from_file, Timestamp(wall_ms()));
             }
         });
     spawned

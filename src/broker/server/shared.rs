@@ -33,6 +33,9 @@ pub(super) struct Shared {
     pub(super) mirror_throttles: Throttles,
 }
 
+/// Several requests of the clients' default maximum size.
+const REQUEST_RESERVE_BYTES_MAX: usize = 8 << 20;
+
 /// Half of a budget is divided among the shards, which use their parts without synchronization. They borrow the rest.
 #[derive(Clone)]
 pub(super) struct SharedBudget {
@@ -62,6 +65,11 @@ impl Shared {
 }
 
 impl SharedBudget {
+    /// The size of each shard's reserve for frames that arrive promptly.
+    pub(super) fn reserve_bytes(&self) -> usize {
+        (self.per_shard / 4).min(REQUEST_RESERVE_BYTES_MAX)
+    }
+
     /// There is always room for one frame of `frame_max` bytes.
     fn new(total: usize, frame_max: usize, shards: usize) -> SharedBudget {
         if shards == 1 {

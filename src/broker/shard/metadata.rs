@@ -6,8 +6,10 @@ use crate::controller_host::voter::VoterHost;
 use crate::io::Socket;
 use crate::mail::Outbox;
 use crate::metadata::Image;
+use crate::prelude::*;
 use crate::quorum::Voter;
-use crate::shard::control::Acceptor;
+use crate::shard::control::{Acceptor, Descriptors};
+use crate::shard::lifecycle::open_replicas_max;
 use crate::types::{NodeId, Now, Offset};
 use std::io;
 use std::net::SocketAddr;
@@ -31,17 +33,15 @@ impl Shard {
         result: io::Result<(Socket, SocketAddr)>,
         out: &mut Outbox,
     ) -> Result<(), (SocketAddr, String)> {
-        self.control.acceptor.accepted(
-            now,
-            listener,
-            result,
-            (
-                &self.partitions.env().config,
-                self.partitions.env().active_shards,
-            ),
-            &self.partitions.env().image,
-            out,
-        )
+        let env = self.partitions.env();
+        let limit = self.open_files_max();
+        let assigned = env.image.broker_load(env.config.node_id).replicas as usize;
+        let descriptors = Descriptors {
+            limit,
+            replicas: assigned.min(open_replicas_max(limit, env.shards)),
+        };
+        let limits = (&*env.config, env.active_shards, descriptors);
+        (self.control.acceptor).accepted(now, listener, result, limits, &env.image, out)
     }
 
     /// What the metadata log has committed, where it is kept here; otherwise what this shard was given last.

@@ -28,6 +28,7 @@ mod dispatch;
 mod integrity;
 mod lifecycle;
 mod metadata;
+mod quota_usage;
 mod quotas;
 mod replication;
 mod reports;

@@ -5,9 +5,11 @@
 //!
 //! A shard never waits for the ledger. If another one holds it, the last verdict stands and the usage is reported later.
 
+use super::quota_usage::ClientLedger;
 use crate::config::BrokerConfig;
 use crate::mail::{Debit, Resource, Way};
 use crate::metadata::QuotaOwner;
+use crate::metrics::QuotaSource;
 use crate::quota::{Least, Ledger, Window};
 use crate::sorted::SortedMap;
 use crate::types::{Few, Now};
@@ -22,6 +24,8 @@ pub(super) struct Quotas {
     clients: Leases<(Resource, QuotaOwner)>,
     replicas: Leases<Way>,
     sample_ms: u64,
+    /// The time over which an idle client may use its quota at once.
+    burst_ms: u64,
     /// When the leases end.
     due_us: Option<u64>,
 }
@@ -75,6 +79,17 @@ impl<K: Ord + Clone> Leases<K> {
         lease.throttled_until_ms.saturating_sub(now_ms)
     }
 
+    /// See [`Ledger::borrow`]. While the ledger is busy, the client asks again.
+    fn borrow(&mut self, key: K, amount: f64, bound: f64, now_ms: u64) -> u64 {
+        let Ok(mut ledger) = self.ledger.try_lock() else {
+            return 1;
+        };
+        if let Some(lease) = self.leases.remove(&key) {
+            ledger.charge(key.clone(), lease.unreported, f64::MAX, now_ms);
+        }
+        ledger.borrow(key, amount, bound, now_ms)
+    }
+
     /// Reports all usage and ends the leases. Returns false if the ledger is busy.
     fn expire(&mut self, now_ms: u64) -> bool {
         let Ok(mut ledger) = self.ledger.try_lock() else {
@@ -105,8 +120,17 @@ impl Quotas {
             clients: Leases::new(clients, config.shards),
             replicas: Leases::new(replicas, config.shards),
             sample_ms: config.quota_window_ms,
+            burst_ms: u64::from(config.quota_samples - 1) * config.quota_window_ms,
             due_us: None,
         }
+    }
+
+    /// The clients' ledger, for the metrics.
+    pub(super) fn client_ledger(&self) -> Arc<dyn QuotaSource> {
+        Arc::new(ClientLedger {
+            ledger: self.clients.ledger.clone(),
+            sample_ms: self.sample_ms,
+        })
     }
 
     pub(super) fn poll_timeout(&self) -> Option<u64> {
@@ -135,9 +159,14 @@ impl Quotas {
             .get_or_insert(now.monotonic_us + LEASE_MS * 1000);
         let now_ms = now.monotonic_us / 1000;
         let mut throttle_ms = 0;
-        let mut refundable = Few::new();
+        let (mut refundable, mut oversized) = (Few::new(), None);
         for debit in debits {
             let key = (debit.resource, debit.owner);
+            // A response that exceeds a whole burst would be refused forever.
+            if debit.only_if_free && debit.amount > debit.bound * self.burst_ms as f64 / 1000.0 {
+                oversized = Some((key, debit.amount, debit.bound));
+                continue;
+            }
             let ms = self.clients.charge(&key, debit.amount, debit.bound, now_ms);
             // Kafka throttles for request time by one sample at most.
             throttle_ms = throttle_ms.max(if debit.resource == Resource::Time {
@@ -148,6 +177,9 @@ impl Quotas {
             if debit.only_if_free {
                 refundable.push((key, debit.amount, debit.bound));
             }
+        }
+        if let Some((key, amount, bound)) = oversized.filter(|_| throttle_ms == 0) {
+            throttle_ms = self.clients.borrow(key, amount, bound, now_ms);
         }
         if throttle_ms > 0 {
             for (key, amount, bound) in refundable {

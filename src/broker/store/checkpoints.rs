@@ -5,6 +5,7 @@
 //! broker can change a checkpoint without destroying its copy first. An intact copy therefore always has what was last
 //! written to `X`, and a file that another broker has rewritten is never taken for a damaged one.
 
+use super::disk_errors::check_log_dir;
 use super::files;
 use super::full_disk::{replace_checkpoint, written_or_removed};
 use super::journal::Ledger;
@@ -21,10 +22,11 @@ const TRAILER_BYTES: usize = "crc32c 00000000\n".len();
 jobs! {
     /// Replaces a checkpoint. One whose entries were lowered or removed is written also on a full disk.
     WriteCheckpoint(disk, path: PathBuf, content: Vec<u8>, is_lowering: bool) in Bulk -> Result<()> {
-        match is_lowering {
-            true => replace_checkpoint(disk, &path, &content)?,
-            false => files::replace(disk, &path, &content)?,
-        }
+        let replaced = match is_lowering {
+            true => replace_checkpoint(disk, &path, &content),
+            false => files::replace(disk, &path, &content),
+        };
+        replaced.map_err(|error| check_log_dir(disk, &path, error))?;
         write_copy(disk, &path, &content)
     }
 

@@ -3,6 +3,7 @@
 
 use super::cleaning::HeldSegment;
 use super::compaction::SegmentSwap;
+use super::disk_errors::check_log_dir;
 use super::quarantine::Reason;
 use super::{compaction, files, full_disk, quarantine, topic_id};
 use crate::batch::{self, Checked, Fault, Header, Rules, Target};
@@ -21,7 +22,7 @@ jobs! {
     /// Makes the file of the next segment. Appends wait for this one, so it does
     /// nothing else.
     OpenNext(disk, directory: PathBuf, base: Offset) in Disk -> Result<File> {
-        files::open_next(disk, &directory, base)
+        files::open_next(disk, &directory, base).map_err(|error| check_log_dir(disk, &directory, error))
     }
 
     /// Opens a closed segment and reads its offset index.
@@ -211,6 +212,36 @@ impl Job for Arc<Seal> {
             &self.sealed,
             &self.file,
             self.doubted.clone(),
+        )
+    }
+}
+
+/// A seal whose producer snapshot is too large to be encoded on the shard.
+#[derive(Debug)]
+pub(super) struct SealWithSnapshot {
+    pub(super) seal: Arc<Seal>,
+    pub(super) snapshot: log::DeferredSnapshot,
+}
+
+impl Job for SealWithSnapshot {
+    type Output = Result<()>;
+
+    fn pool(&self) -> Pool {
+        Pool::Bulk
+    }
+
+    fn run(self, disk: &dyn Disk) -> Self::Output {
+        let SealWithSnapshot { seal, snapshot } = self;
+        let sealed = log::Sealed {
+            snapshot: Some(snapshot.encode()),
+            ..seal.sealed.clone()
+        };
+        files::seal(
+            disk,
+            &seal.directory,
+            &sealed,
+            &seal.file,
+            seal.doubted.clone(),
         )
     }
 }

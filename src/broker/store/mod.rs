@@ -539,7 +539,7 @@ impl Store {
             return self.in_flight.has_background();
         }
         let sealed = self.log.close_files();
-        self.seal(sealed, self.log.log_end(), out);
+        self.seal(sealed, None, self.log.log_end(), out);
         true
     }
 
@@ -621,10 +621,11 @@ impl Store {
     /// Seals the active segment and begins the next one at the log's end. The lane is free.
     fn roll(&mut self, base: Offset, now: Now, out: &mut Operations) {
         self.staging.rolled();
+        let snapshot = crate::log::DeferredSnapshot::before_roll(&mut self.log, base);
         let sealed = self.log.roll(base, now.wall);
         // First the file that appends wait for, then the sync that nothing waits for.
         self.open_next(base, out);
-        self.seal(sealed, base, out);
+        self.seal(sealed, snapshot, base, out);
         abort_checksums::write(self, out);
     }
 

@@ -4,8 +4,8 @@ use super::commits::Commits;
 use super::durability::{Durability, LogState, Step, SyncJob};
 use super::journal::{Guarded, Link, LogChange};
 use super::{Background, Event, Store, Unsynced, is_of_the_disk, jobs};
-use crate::job::Operations;
-use crate::log::Sealed;
+use crate::job::{Job, Operations};
+use crate::log::{DeferredSnapshot, Sealed};
 use crate::random::Random;
 use crate::types::Offset;
 use std::io;
@@ -45,12 +45,19 @@ impl Store {
     }
 
     /// Seals the segment in the active file, which ends at `end`.
-    pub(super) fn seal(&mut self, sealed: Sealed, end: Offset, out: &mut Operations) {
+    pub(super) fn seal(
+        &mut self,
+        sealed: Sealed,
+        snapshot: Option<DeferredSnapshot>,
+        end: Offset,
+        out: &mut Operations,
+    ) {
         if self.durability.epochs().is_stale() {
             self.write_epochs(out);
         }
         let (directory, file) = (self.directory.clone(), self.active_file());
-        let seal = self.durability.close_segment(directory, sealed, file, end);
+        let mut seal = self.durability.close_segment(directory, sealed, file, end);
+        seal.snapshot = snapshot;
         if let Some(seal) = self.in_flight.hold_for_allocation(seal) {
             self.run_syncs(out, |durability, log| durability.start_seal(seal, log));
         }
@@ -142,15 +149,16 @@ impl Store {
             let (in_flight, directory) = (&mut self.in_flight, &self.directory);
             match job {
                 SyncJob::Seal(seal) => {
-                    let (job, change) = (seal.job(), LogChange::Seal);
-                    let sealing = Background::Syncing(Step::Seal(seal));
-                    match &self.journal {
-                        Some(link) if link.ledger.guards(directory, change) => {
-                            let logs = vec![(link.ledger.clone(), directory.clone())];
-                            in_flight.submit(sealing, Guarded { logs, change, job }, out);
-                        }
-                        _ => {
-                            in_flight.submit(sealing, job, out);
+                    let (job, snapshot) = (seal.job(), seal.snapshot.clone());
+                    let step = Background::Syncing(Step::Seal(seal));
+                    match snapshot {
+                        None => submit_seal(self, step, job, out),
+                        Some(snapshot) => {
+                            let job = jobs::SealWithSnapshot {
+                                seal: job,
+                                snapshot,
+                            };
+                            submit_seal(self, step, job, out);
                         }
                     }
                 }
@@ -190,6 +198,25 @@ impl Store {
             awaits_flush: self.log.wants_flush().is_some()
                 || self.log.replica_end() < self.log.log_end(),
             health: self.health,
+        }
+    }
+}
+
+/// Submits either kind of seal, behind the journal's guard if it needs one.
+fn submit_seal<J>(store: &mut Store, step: Background, job: J, out: &mut Operations)
+where
+    J: Job<Output = io::Result<()>>,
+{
+    let change = LogChange::Seal;
+    match &store.journal {
+        Some(link) if link.ledger.guards(&store.directory, change) => {
+            let logs = vec![(link.ledger.clone(), store.directory.clone())];
+            store
+                .in_flight
+                .submit(step, Guarded { logs, change, job }, out);
+        }
+        _ => {
+            store.in_flight.submit(step, job, out);
         }
     }
 }

@@ -45,6 +45,7 @@ mod files;
 mod inflight;
 mod inline_writes;
 mod kernel;
+pub(crate) mod log_output;
 pub(crate) mod memory;
 mod page_cache;
 mod pipes;

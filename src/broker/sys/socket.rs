@@ -119,7 +119,7 @@ pub(super) struct Buffers {
     pub has_timestamps: bool,
 }
 
-/// accept4(2) of one connection, non-blocking, with TCP_NODELAY. `WouldBlock` if none waits.
+/// accept4(2) of one connection, non-blocking, with TCP_NODELAY and SO_KEEPALIVE. `WouldBlock` if none waits.
 pub(super) fn accept(listener: RawFd, buffers: Buffers) -> Result<(Socket, SocketAddr)> {
     loop {
         let accepted = accept_descriptor(listener);
@@ -185,7 +185,10 @@ fn accept_descriptor(listener: RawFd) -> Result<(OwnedFd, SocketAddr)> {
 
 /// A connection that is reset already refuses its options; the first receive tells of that.
 fn prepare(socket: &OwnedFd, buffers: Buffers) {
-    let mut results = vec![setsockopt(socket, sockopt::TcpNoDelay, &true)];
+    let mut results = vec![
+        setsockopt(socket, sockopt::TcpNoDelay, &true),
+        setsockopt(socket, sockopt::KeepAlive, &true),
+    ];
     if let Some(bytes) = buffers.send_bytes {
         results.push(setsockopt(socket, sockopt::SndBuf, &(bytes as usize)));
     }

@@ -8,6 +8,7 @@ use crate::failure::Failure;
 use crate::output::{Out, counted, list, plural};
 use clap::Args;
 use millstream::config::Address;
+use millstream::types::NodeId;
 use millstream::wire::DescribeClusterBroker;
 use millstream_client::internal::{MIN_ISR, PartitionState, in_parallel, present};
 use serde_json::{Value, json};
@@ -18,8 +19,9 @@ pub(super) const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Checks whether nodes can be stopped now. Exits with 0 if so, 3 if not, and 1 if it cannot tell.
 ///
-/// Stopping is not safe if a partition would go offline or below min.insync.replicas, a reassignment would stall, or the
-/// metadata quorum would lose its majority. Only topics that the user may describe are checked.
+/// Stopping is not safe if a partition would go offline or below min.insync.replicas, a reassignment would stall, the
+/// metadata quorum would lose its majority, or an expired certificate would keep the node from rejoining. Only topics that
+/// the user may describe are checked.
 #[derive(Args)]
 pub(super) struct Check {
     /// The node ids of brokers or controllers that would be down at the same time.
@@ -110,6 +112,9 @@ impl Check {
             let harmed = partitions.iter().filter(|it| it.harm() == Some(harm));
             reasons.extend(harm.reason(&harmed.collect::<Vec<_>>()));
         }
+        if nodes.len() > 1 {
+            reasons.extend(certificate_reason(client, &live));
+        }
         Ok(reasons)
     }
 
@@ -167,6 +172,26 @@ pub(crate) fn live_brokers(connect: &Connect, brokers: &[DescribeClusterBroker<'
         Some(broker.broker_id)
     });
     live.into_iter().flatten().collect()
+}
+
+/// Nodes keep the connections that they have, so only one that restarts meets an expired certificate.
+fn certificate_reason(client: &mut Client, live: &[i32]) -> Option<Reason> {
+    let mut brokers = live.to_vec();
+    brokers.retain(|id| {
+        let health = client.reported_health(NodeId(*id), false);
+        let mut certificates = health.iter().flat_map(|it| &it.certificates);
+        certificates.any(|it| it.is_between_nodes && it.has_expired())
+    });
+    if brokers.is_empty() {
+        return None;
+    }
+    let message = format!(
+        "a restarted node may not rejoin: a certificate of {} {} has expired; see `millstream cluster health`",
+        plural(brokers.len() as u64, "broker"),
+        list(&brokers)
+    );
+    let document = json!({"kind": "expired_certificate", "message": message, "brokers": brokers});
+    Some(Reason { message, document })
 }
 
 fn quorum_reason(voters: &[i32], remaining: &[i32], stop: &[i32]) -> Option<Reason> {

@@ -3,12 +3,17 @@
 //! A change replaces the filter and rebuilds tracing's caches, so a disabled statement costs what it does with a fixed
 //! filter.
 
-use millstream::internal::{LogLevels, ROOT_LOGGER, install_log_levels};
+use millstream::internal::{LogKind, LogLevels, LogOutput, ROOT_LOGGER, install_log_levels};
+use millstream::security::AUDIT;
 use std::collections::{BTreeMap, BTreeSet};
-use std::io::IsTerminal;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::io::{self, IsTerminal, Write};
+use std::os::fd::AsFd;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+use tracing::Metadata;
 use tracing::level_filters::LevelFilter;
 use tracing_subscriber::filter::Targets;
+use tracing_subscriber::fmt::MakeWriter;
 use tracing_subscriber::prelude::*;
 use tracing_subscriber::reload;
 
@@ -41,18 +46,75 @@ const MODULES: [&str; 19] = [
     "millstream_registry",
 ];
 
+/// For how long the end of the program waits for a paused reader of its log.
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Writes out the queued lines when it is dropped.
+#[must_use]
+pub struct FlushGuard(Arc<LogOutput>);
+
+impl Drop for FlushGuard {
+    fn drop(&mut self) {
+        self.0.flush(FLUSH_TIMEOUT);
+    }
+}
+
+struct Stderr(Arc<LogOutput>);
+
+/// The formatter writes each line with one call.
+struct LineWriter<'a>(&'a LogOutput, LogKind);
+
+impl<'a> MakeWriter<'a> for Stderr {
+    type Writer = LineWriter<'a>;
+
+    fn make_writer(&'a self) -> LineWriter<'a> {
+        LineWriter(&self.0, LogKind::Server)
+    }
+
+    fn make_writer_for(&'a self, metadata: &Metadata<'_>) -> LineWriter<'a> {
+        match metadata.target() {
+            AUDIT => LineWriter(&self.0, LogKind::Audit),
+            _ => self.make_writer(),
+        }
+    }
+}
+
+impl Write for LineWriter<'_> {
+    fn write(&mut self, line: &[u8]) -> io::Result<usize> {
+        self.0.write(self.1, line);
+        Ok(line.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+fn report_dropped(kind: LogKind, count: u64) {
+    match kind {
+        LogKind::Server => {
+            tracing::error!("dropped {count} log lines, because stderr was not read");
+        }
+        LogKind::Audit => {
+            tracing::error!(target: AUDIT, "audit: dropped {count} lines, because stderr was not read");
+        }
+    }
+}
+
 /// Starts the log, with the levels of `--log`, else of `RUST_LOG`.
-pub fn start(flag: Option<Targets>) -> Result<(), String> {
+pub fn start(flag: Option<Targets>) -> Result<FlushGuard, String> {
     let targets = match (flag, std::env::var("RUST_LOG")) {
         (Some(targets), _) => targets,
         (None, Ok(text)) => parse(&text).map_err(|error| format!("RUST_LOG: {error}"))?,
         (None, Err(_)) => Targets::new().with_default(LevelFilter::INFO),
     };
+    let output = LogOutput::start(io::stderr().as_fd(), report_dropped);
+    let output = output.map_err(|error| format!("cannot log to stderr: {error}"))?;
     let levels = Levels::new(&targets);
     let (filter, handle) = reload::Layer::new(levels.filter());
     let lines = tracing_subscriber::fmt::layer()
-        .with_writer(std::io::stderr)
-        .with_ansi(std::io::stderr().is_terminal())
+        .with_writer(Stderr(output.clone()))
+        .with_ansi(io::stderr().is_terminal())
         .with_target(false);
     tracing_subscriber::registry()
         .with(lines)
@@ -63,7 +125,7 @@ pub fn start(flag: Option<Targets>) -> Result<(), String> {
         // Reloading fails only once the subscriber is gone, and the global one never is.
         reload: Box::new(move |filter| drop(handle.reload(filter))),
     }));
-    Ok(())
+    Ok(FlushGuard(output))
 }
 
 pub fn parse(text: &str) -> Result<Targets, String> {

@@ -54,8 +54,45 @@ pub struct Health {
     /// The memory budget of its schema registry in bytes, if the schemas have used it up.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub exhausted_registry_bytes: Option<u64>,
+    /// The stores of its TLS listeners.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub certificates: Vec<CertificateExpiry>,
     /// Its work with remote storage.
     pub remote: RemoteHealth,
+}
+
+/// The certificate that limits one store of a listener.
+#[derive(Clone, Default, PartialEq, Debug, Serialize, Deserialize)]
+#[serde(default)]
+pub struct CertificateExpiry {
+    /// The listener's name.
+    pub listener: String,
+    /// Whether other nodes connect by that listener.
+    pub is_between_nodes: bool,
+    /// `key` or `trust`.
+    pub store: String,
+    /// The certificate's subject, quoted.
+    pub subject: String,
+    /// The start of its validity, in seconds since the Unix epoch.
+    pub not_before: i64,
+    /// The end.
+    pub not_after: i64,
+    /// The seconds until then by the node's clock. Negative once it has expired.
+    pub remaining_seconds: i64,
+}
+
+impl CertificateExpiry {
+    /// Whether peers reject it.
+    pub fn has_expired(&self) -> bool {
+        self.remaining_seconds < 0
+    }
+
+    /// Whether less than 30 days and less than a fifth of its lifetime are left. Issuers of short-lived certificates renew
+    /// them before that.
+    pub fn is_due(&self) -> bool {
+        let lifetime = self.not_after.saturating_sub(self.not_before);
+        self.remaining_seconds < (lifetime / 5).clamp(0, 30 * 86_400)
+    }
 }
 
 /// A broker's uploads to remote storage and its downloads.
@@ -220,6 +257,7 @@ impl Health {
         self.sick.extend_from_slice(&other.sick);
         self.offline.extend_from_slice(&other.offline);
         self.doubted_starts.extend_from_slice(&other.doubted_starts);
+        self.certificates.extend_from_slice(&other.certificates);
         self.quorum = self.quorum.take().or_else(|| other.quorum.clone());
         self.unscrubbed_logs += other.unscrubbed_logs;
         self.oldest_scrub_at_ms = self

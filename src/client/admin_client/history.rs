@@ -148,6 +148,7 @@ named! {
         Follower "follower" "waiting for a follower",
         Quota "quota" "held back by a client quota",
         FullSocket "full_socket" "waiting for a client to read",
+        RequestMemory "request_memory" "waiting for request memory",
         .. Unknown "unknown" "unknown"
     }
 }

@@ -59,8 +59,9 @@ pub use coordinators::{CoordinatorKey, is_moving};
 pub use deadline::{Deadline, RETRY_BACKOFF};
 pub use groups::{CommittedOffset, Committer, Group, GroupKind, GroupMember, ListedGroup};
 pub use health::{
-    DamagedSegment, DoubtedStart, ExtendedDiagnostics, HEALTH_SECTION, Health, OfflineReason,
-    OfflineReplica, OffsetRange, RemoteHealth, Repair, SickReplica, UnplacedRecords, UploadBacklog,
+    CertificateExpiry, DamagedSegment, DoubtedStart, ExtendedDiagnostics, HEALTH_SECTION, Health,
+    OfflineReason, OfflineReplica, OffsetRange, RemoteHealth, Repair, SickReplica, UnplacedRecords,
+    UploadBacklog,
 };
 pub use history::{History, HistoryEvent, Second, Stage, StagePercentiles, Stall, StallCause};
 pub use internal_topics::InternalTopic;

@@ -161,8 +161,8 @@ impl Draft {
         Ok(())
     }
 
-    /// Takes a sick replica offline, unless its partition needs it: `min.insync.replicas` and half of the replicas stay in
-    /// sync. Only the controller can tell, because several replicas may fall sick at once.
+    /// Takes a sick replica offline, unless its partition needs it: `min.insync.replicas` and half of the running replicas
+    /// stay in sync. Only the controller can tell, because several replicas may fall sick at once.
     fn step_aside(
         &mut self,
         id: NodeId,
@@ -182,7 +182,7 @@ impl Draft {
             .count();
         if Bug::SickReplicaStays.is_planted()
             || staying < change.in_sync_min()
-            || 2 * staying < partition.replicas.len() - partition.adding.len()
+            || 2 * staying < self.image.running_replicas(partition)
         {
             return;
         }

@@ -19,6 +19,7 @@
 
 mod admission;
 mod codec;
+mod figures;
 mod founding;
 mod health;
 mod history;

@@ -3,6 +3,7 @@
 mod full_disk;
 
 use super::codec::{self, Received};
+use super::figures::Meter;
 use super::founding::{self, FoundLog};
 use super::history::EpochHistory;
 use super::journal::{JOURNAL_NAME, Journal};
@@ -71,6 +72,7 @@ pub struct Voter {
     pub(super) own: Member,
     pub(super) node: RawNode<MemoryLog>,
     pub(super) peers: Peers,
+    pub(super) meter: Meter,
     /// When the term, the role or the leader last changed, in microseconds.
     pub(super) role_since_us: u64,
     role: (u64, StateRole, MemberId),
@@ -143,6 +145,7 @@ impl Voter {
             writer: Writer::new(checkpoint_rules(&seed.config, id), &log, journal_bytes, now),
             node: raft_node(id, log),
             peers: Peers::new(&seed.config),
+            meter: Meter::default(),
             config: seed.config,
             role_since_us: now.monotonic_us,
             role: (0, StateRole::Follower, INVALID_ID),
@@ -430,7 +433,10 @@ impl Voter {
 
     /// Reports what became of a bundle: it was written to a connection, or dropped.
     pub fn on_sent(&mut self, bundle: &Bundle, is_sent: bool) {
-        if !is_sent {
+        if is_sent {
+            self.meter.counters.bundles_sent += 1;
+            self.meter.counters.bytes_sent += bundle.bytes.len() as u64;
+        } else {
             self.node.report_unreachable(bundle.to);
         }
         if bundle.has_snapshot {
@@ -448,6 +454,8 @@ impl Voter {
 
     /// Steps the messages of a bundle.
     pub fn on_bundle(&mut self, now: Now, sender: &Status, bytes: &[u8]) {
+        self.meter.counters.bundles_received += 1;
+        self.meter.counters.bytes_received += bytes.len() as u64;
         let applied = &self.node.store().applied;
         let is_related = if self.is_member() {
             sender.quorum_id.is_none_or(|id| id == applied.quorum_id)
@@ -934,6 +942,10 @@ impl Voter {
             }
         }
         self.note_role(now);
+        let last_index = (self.leader_epoch()).map(|_| self.node.raft.raft_log.last_index());
+        let applied = self.node.store().applied.index;
+        self.meter
+            .note_progress(now.monotonic_us, last_index, applied);
         if self.leader_epoch().is_some() {
             let members = self.node.store().applied.members.iter();
             let voters = members.filter(|member| member.is_voter());
@@ -978,6 +990,10 @@ impl Voter {
             }
             return Ok(());
         }
+        let records = match self.node.raft.state {
+            StateRole::Leader => &mut self.meter.counters.records_appended,
+            _ => &mut self.meter.counters.records_fetched,
+        };
         let applied = &mut self.node.mut_store().applied;
         (applied.index, applied.term) = (entry.index, entry.term);
         let mut replayed = 0;
@@ -999,6 +1015,7 @@ impl Voter {
                 applied.epochs.begin(&header);
             }
             replayed += bytes.len();
+            *records += u64::try_from(header.record_count).unwrap_or(0);
             self.writer.stage_committed(&bytes);
             self.events
                 .push(Event::Committed(applied.state.position, bytes));

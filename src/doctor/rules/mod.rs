@@ -2,6 +2,7 @@
 
 mod archives;
 mod balance;
+mod certificates;
 mod clients;
 mod groups;
 mod health;
@@ -147,6 +148,8 @@ kinds! {
     LaggingMirror "lagging_mirror" GrowingLag Warning "cluster";
     /// The schema registry has used up its [memory](registry.md#memory)\*
     FullSchemaRegistry "full_schema_registry" UnavailableReplicas Critical "broker";
+    /// A [certificate](security.md#expiry) has expired, or is due for renewal\*
+    ExpiringCertificate "expiring_certificate" UnavailableReplicas Warning "broker";
     /// `doctor` cannot reach an advertised address
     UnreachableBroker "unreachable_broker" AdvertisedAddress Critical "broker";
     /// Clients bootstrap, but never reach an advertised address\*
@@ -185,6 +188,7 @@ const RULES: &[fn(&Observation) -> Vec<Finding>] = &[
     clients::unreachable_brokers,
     clients::stranded,
     registry::full,
+    certificates::expiring,
     transactions::blocking,
     shares::blocked_windows,
     shares::failing_dead_letters,
@@ -201,7 +205,7 @@ pub(crate) fn findings(seen: &Observation) -> Vec<Finding> {
     findings
 }
 
-/// Only the findings about records and voters that the brokers' reports show at one moment.
+/// Only the findings about records, voters and certificates that the brokers' reports show at one moment.
 pub(crate) fn reported(seen: &Observation) -> Vec<Finding> {
     let rules = [
         quorum::damaged_journals,
@@ -212,6 +216,7 @@ pub(crate) fn reported(seen: &Observation) -> Vec<Finding> {
         replicas::offline,
         tiers::remote_storage,
         registry::full,
+        certificates::expiring,
     ];
     rules.iter().flat_map(|rule| rule(seen)).collect()
 }

@@ -114,6 +114,9 @@ fn remedy(cause: StallCause) -> &'static str {
         StallCause::FullSocket => {
             "That client reads its responses too slowly. Check its process and its network."
         }
+        StallCause::RequestMemory => {
+            "Requests that arrive or commit slowly fill queued.max.request.bytes. Raise it, or check those producers' links."
+        }
         StallCause::Unknown => {
             "`millstream stats --trace FILE` shows what else happened then. Check whether the machine was suspended or migrated."
         }

@@ -385,10 +385,14 @@ impl BrokerConfig {
         }
         let mut credentials = Credentials::default();
         if spec.protocol.uses_tls() {
-            credentials
-                .tls
-                .insert(ReloadableTls::new(self.tls_settings(spec)?, spec.usage))
-                .refresh()?;
+            let settings = self.tls_settings(spec)?;
+            let tls = match spec.role {
+                ListenerRole::Controller => {
+                    millstream_auth::internal::tls_between_nodes(settings, spec.usage)
+                }
+                _ => ReloadableTls::new(settings, spec.usage),
+            };
+            credentials.tls.insert(tls).refresh()?;
         }
         let logins = self.load_logins(spec, None)?;
         credentials.sasl_server = logins.server;

@@ -534,6 +534,14 @@ pub impl Image {
         self.topics.load(node)
     }
 
+    /// How many of a partition's replicas are on active brokers, without those that a reassignment is adding.
+    fn running_replicas(&self, partition: &Partition) -> usize {
+        let is_running = |node: &&NodeId| {
+            !partition.adding.contains(node) && self.broker(**node).is_some_and(|it| it.is_active())
+        };
+        partition.replicas.iter().filter(is_running).count()
+    }
+
     /// The brokers that have replicas, registered or not.
     fn replica_holders(&self) -> impl Iterator<Item = NodeId> {
         self.topics.holders()

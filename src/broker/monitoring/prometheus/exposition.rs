@@ -1,5 +1,6 @@
 //! Prometheus' text exposition format.
 
+use super::spelling::Spelling;
 use crate::metrics::Row;
 use crate::metrics::table::{Family, Kind};
 use std::fmt::{self, Display, Write};
@@ -18,17 +19,40 @@ const BOUNDS_NS: [u64; 25] = [
 #[derive(Default)]
 pub(super) struct Text {
     page: String,
+    spelling: Spelling,
     /// Of the current family.
-    name: &'static str,
+    name: String,
     labels: Vec<&'static str>,
 }
 
 impl Text {
-    /// Writes a family with the samples that `read` puts, or nothing if that returns `None`.
-    pub(super) fn family(&mut self, family: &Family, read: impl FnOnce(&mut Text) -> Option<()>) {
-        let Family { name, help, .. } = family;
-        self.name = name;
-        self.labels = family.label_names().collect();
+    pub(super) fn new(spelling: Spelling) -> Text {
+        Text {
+            spelling,
+            ..Text::default()
+        }
+    }
+
+    /// Writes a family under each of its names with the samples that `read` puts, or nothing if that returns `None`.
+    pub(super) fn family(&mut self, family: &Family, read: impl Fn(&mut Text) -> Option<()>) {
+        self.family_named(family.name, family, &read);
+        if let Some(alias) = self.spelling.alias(family.name) {
+            self.family_named(&alias, family, &read);
+        }
+    }
+
+    fn family_named(
+        &mut self,
+        name: &str,
+        family: &Family,
+        read: &dyn Fn(&mut Text) -> Option<()>,
+    ) {
+        let (help, spelling) = (family.help, self.spelling);
+        name.clone_into(&mut self.name);
+        self.labels = family
+            .label_names()
+            .map(|it| spelling.label(name, it))
+            .collect();
         let kind = match family.kind {
             Kind::Counter => "counter",
             Kind::Gauge => "gauge",
@@ -160,7 +184,7 @@ mod tests {
     #[test]
     fn labels_cannot_break_out_of_their_quotes() {
         let mut text = Text {
-            name: "a",
+            name: "a".into(),
             labels: vec!["b", "c"],
             ..Text::default()
         };

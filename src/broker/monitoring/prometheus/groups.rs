@@ -79,6 +79,19 @@ pub(super) const METRICS: Table = metric_table! { scrape: Scrape => Text;
             "Groups of that protocol, by their state."
             => by_state(complete(scrape)?, "streams", ["Empty", "NotReady", "Assigning", "Reconciling", "Stable"]);
     }
+    /// The classic groups under their older names
+    ConsumerGroups {
+        Gauge kafka_coordinator_group_groupmetadatamanager_numgroups
+            "Classic groups." => by_protocol(complete(scrape)?)[0].1;
+        Gauge kafka_coordinator_group_groupmetadatamanager_numgroupsempty
+            "Classic groups without members." => classic_in(complete(scrape)?, "Empty");
+        Gauge kafka_coordinator_group_groupmetadatamanager_numgroupspreparingrebalance
+            "Classic groups whose members are joining." => classic_in(complete(scrape)?, "PreparingRebalance");
+        Gauge kafka_coordinator_group_groupmetadatamanager_numgroupscompletingrebalance
+            "Classic groups that await their assignment." => classic_in(complete(scrape)?, "CompletingRebalance");
+        Gauge kafka_coordinator_group_groupmetadatamanager_numgroupsstable
+            "Stable classic groups." => classic_in(complete(scrape)?, "Stable");
+    }
 };
 
 type Reader = fn(&PartitionLag) -> Option<f64>;
@@ -123,6 +136,10 @@ fn by_protocol(lags: &Lags) -> [(&'static str, usize); 4] {
         let groups = lags.groups.values().filter(|it| it.kind == protocol);
         (protocol, groups.count())
     })
+}
+
+fn classic_in(lags: &Lags, state: &'static str) -> usize {
+    by_state(lags, "classic", [state])[0].1
 }
 
 fn by_state<const N: usize>(

@@ -31,13 +31,15 @@ pub(super) const METRICS: Table = metric_table! { scrape: Scrape => Text;
         Gauge kafka_server_replicamanager_reassigningpartitions
             "Partitions that it leads, on the move." => count_led(scrape, |it| it.is_reassigning);
     }
-    /// A partition's replicas and ISR, and whether that is below or at its minimum. Followers report 0, so that a sum
+    /// A partition's replicas and ISR, and whether that is incomplete, below or at its minimum. Followers report 0, so that a sum
     /// over brokers counts a partition once
     Replication {
         Gauge kafka_cluster_partition_replicascount {topic, partition}
             "Its replicas." => scrape.per_log(|it| if it.is_led { it.replicas } else { 0 });
         Gauge kafka_cluster_partition_insyncreplicascount {topic, partition}
             "Those in sync." => scrape.per_log(|it| if it.is_led { it.insync_replicas } else { 0 });
+        Gauge kafka_cluster_partition_underreplicated {topic, partition}
+            "Whether a replica is out of sync." => scrape.per_log(|it| it.is_led && it.insync_replicas < it.replicas);
         Gauge kafka_cluster_partition_underminisr {topic, partition}
             "Whether fewer are in sync than it wants." => scrape.per_log(|it| it.is_led && is_under_min_isr(it));
         Gauge kafka_cluster_partition_atminisr {topic, partition}
@@ -122,22 +124,6 @@ pub(super) const METRICS: Table = metric_table! { scrape: Scrape => Text;
     Controller {
         Gauge kafka_controller_kafkacontroller_metadataerrorcount
             "Failed writes of the metadata log and its snapshots." => controller(scrape)?.metadata_errors;
-    }
-    /// 1, with the state `leader`
-    Controller {
-        Gauge kafka_server_raft_metrics_current_state {state}
-            "Its part in the quorum of the metadata log." => cluster(scrape).map(|_| [("leader", 1)])?;
-    }
-    /// The metadata log's leader, epoch, high watermark and end
-    Controller {
-        Gauge kafka_server_raft_metrics_current_leader
-            "The metadata log's leader." => cluster(scrape).map(|_| scrape.watched.node)?;
-        Gauge kafka_server_raft_metrics_current_epoch
-            "Its epoch." => cluster(scrape)?.epoch.0;
-        Gauge kafka_server_raft_metrics_high_watermark
-            "What is committed of the metadata log." => cluster(scrape)?.log_end.0;
-        Gauge kafka_server_raft_metrics_log_end_offset
-            "The metadata log's end." => cluster(scrape)?.log_end.0;
     }
 
     Disk {

@@ -150,6 +150,7 @@ pub(super) fn explain_wait(
         WaitFor::Replication(_) => StallCause::Follower,
         WaitFor::Quota(_) => StallCause::Quota,
         WaitFor::FullSocket(_) => StallCause::FullSocket,
+        WaitFor::RequestMemory => StallCause::RequestMemory,
     };
     parts.take(cause, &mut left_us, u64::MAX);
     let mut stall = parts.into_stall(wait.from_us);

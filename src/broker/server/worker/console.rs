@@ -7,10 +7,13 @@ use crate::metrics::table::{Readings, Samples, Table, metric_table};
 use crate::metrics::{
     LogReport, Replicated, Report, ShardMoveCounters, ShardReport, ShareReport, Traffic,
 };
+use crate::server::certificates;
 use crate::shard::Shard;
 use crate::sorted::SortedMap;
-use crate::types::{Desk, InSyncChanges, Now, ReturnTo};
+use crate::types::{Desk, InSyncChanges, Now, ReturnTo, Timestamp};
 use crossbeam_channel::Sender;
+use millstream_client::clock::wall_ms;
+use millstream_client::internal::CertificateExpiry;
 
 impl Worker {
     /// The metrics that are read from a worker. `/metrics` adds up the samples of all shards.
@@ -34,6 +37,19 @@ impl Worker {
         Connections {
             Gauge kafka_network_socketserver_expiredconnectionskilledcount
                 "Connections closed because their SASL session had expired." => worker.metrics.authentications.expired;
+        }
+        /// The validity of the first [certificate](security.md#expiry) to expire in a `key` or `trust` store
+        Connections {
+            Gauge millstream_certificate_start_timestamp_seconds {listener, store}
+                "When the certificate that limits the store became valid." => worker.certificate_samples(|it| it.not_before)?;
+            Gauge millstream_certificate_expiry_timestamp_seconds {listener, store}
+                "When it expires." => worker.certificate_samples(|it| it.not_after)?;
+        }
+        /// Lines of the `server` and the `audit` log that were dropped because [nobody read stderr](troubleshooting.md)
+        Process {
+            Counter millstream_log_lines_dropped_total {log}
+                "Log lines that were dropped because stderr was blocked."
+                => (worker.shard.id().0 == 0).then(crate::sys::log_output::dropped_lines)?;
         }
 
         /// Messages to other shards, their batches, and connections taken over from other shards
@@ -104,6 +120,22 @@ impl Worker {
     /// Only shard 0 reports their number, so that it is the sum over all shards.
     pub(super) fn reported_active_shards(&self) -> Option<u16> {
         (self.shard.id().0 == 0).then_some(self.active_shards.count())
+    }
+
+    /// Only shard 0 reports them.
+    fn certificate_samples(
+        &self,
+        seconds: fn(&CertificateExpiry) -> i64,
+    ) -> Option<Vec<(String, String, u64)>> {
+        if self.shard.id().0 != 0 {
+            return None;
+        }
+        let expiries = certificates::expiries(self.shard.config(), Timestamp(wall_ms()));
+        let samples = expiries.into_iter().map(|it| {
+            let value = u64::try_from(seconds(&it)).unwrap_or(0);
+            (it.listener, it.store, value)
+        });
+        Some(Vec::from_iter(samples)).filter(|samples| !samples.is_empty())
     }
 
     /// All figures of the shard.

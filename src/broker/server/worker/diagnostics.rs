@@ -120,6 +120,10 @@ impl Worker {
         if let (Some(health), Some(registry)) = (&mut part.health, self.schema_registry.figures) {
             health.exhausted_registry_bytes = registry.exhausted_bytes;
         }
+        if let Some(health) = part.health.as_mut().filter(|_| part.shard.0 == 0) {
+            health.certificates =
+                crate::server::certificates::expiries(self.shard.config(), now.wall);
+        }
         if sections.contains(Sections::REBALANCES) {
             part.rejoins.extend(self.metrics.rejoins.iter().cloned());
         }

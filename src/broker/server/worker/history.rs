@@ -177,12 +177,12 @@ impl Worker {
             ))
         });
         let stages = stages.collect();
-        requests.record_full_sockets(now_us);
+        requests.record_open_waits(now_us);
         let mut client_id = |wait: &Wait| match wait.what {
             WaitFor::Quota(id) | WaitFor::FullSocket(id) => {
                 Some(clip(self.connections.get_mut(id)?.session.client_id.as_deref()?).to_owned())
             }
-            WaitFor::LocalCommit | WaitFor::Replication(_) => None,
+            WaitFor::LocalCommit | WaitFor::Replication(_) | WaitFor::RequestMemory => None,
         };
         let waits = requests.waits.take().into_iter().chain(logs.waits.take());
         Figures {

@@ -1,7 +1,8 @@
 //! Counts and logs rejected requests.
 
 use super::Worker;
-use crate::types::Now;
+use crate::metadata::Image;
+use crate::types::{Now, Uuid};
 use crate::wire::{ApiKey, ErrorCode, Refusal};
 
 impl Worker {
@@ -59,6 +60,7 @@ impl Worker {
                 );
                 return;
             }
+            let refusal = with_topic_name(refusal, self.shard.image());
             tracing::warn!(
                 %peer,
                 client = client.unwrap_or(""),
@@ -70,4 +72,15 @@ impl Worker {
             );
         }
     }
+}
+
+/// Newer versions of Produce and Fetch have only a topic's id.
+fn with_topic_name(refusal: &Refusal, image: &Image) -> Refusal {
+    let mut refusal = refusal.clone();
+    for text in &mut refusal.texts {
+        if let Some(topic) = Uuid::parse(text).and_then(|id| image.topic_by_id(id)) {
+            *text = topic.name.to_string();
+        }
+    }
+    refusal
 }

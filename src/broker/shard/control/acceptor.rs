@@ -20,6 +20,9 @@ const ACCEPT_PAUSE_US: u64 = 100_000;
 /// Connections over their address's quota that are kept open at once. Further ones are closed without a delay.
 const THROTTLED_MAX: usize = 256;
 
+/// An address with fewer connections is not the one that leaks them.
+const FEW_CONNECTIONS: u32 = 32;
+
 /// The broker's listeners.
 pub(crate) struct Acceptor {
     listeners: Vec<Option<Socket>>,
@@ -44,6 +47,29 @@ struct ConnectionLimits {
     per_listener: Vec<u32>,
     /// By listener and address.
     per_address: SortedMap<(usize, IpAddr), u32>,
+}
+
+/// What the limit of open files leaves for connections.
+#[derive(Clone, Copy)]
+pub(crate) struct Descriptors {
+    pub(crate) limit: usize,
+    /// Each keeps a segment open.
+    pub(crate) replicas: usize,
+}
+
+impl Descriptors {
+    /// How many connections may be open before one is refused. Half of a reserve stays for segments and for connections
+    /// to other nodes. The cluster's listeners may use the other half, and administrators at other addresses a part of it.
+    fn connections_max(self, role: Role, from_address: u32) -> usize {
+        let spare = self.limit.saturating_sub(self.replicas);
+        let reserve = (self.limit / 4).min(spare / 2);
+        spare
+            - match role {
+                Role::Client if from_address >= FEW_CONNECTIONS => reserve,
+                Role::Client => reserve / 4 * 3,
+                Role::InterBroker | Role::Controller => reserve / 2,
+            }
+    }
 }
 
 /// Who uses a listener. Clients cannot use up the connections of the other two.
@@ -172,7 +198,7 @@ impl Acceptor {
         now: Now,
         index: usize,
         result: io::Result<(Socket, SocketAddr)>,
-        (config, active): (&BrokerConfig, ActiveShards),
+        (config, active, descriptors): (&BrokerConfig, ActiveShards, Descriptors),
         image: &Image,
         out: &mut Outbox,
     ) -> Result<(), (SocketAddr, String)> {
@@ -203,9 +229,10 @@ impl Acceptor {
                     None => self.accept(index, out),
                 }
                 // Dropping a refused socket closes it, which is what Kafka does.
-                let to = self
-                    .limits
-                    .enter(index, peer.ip(), config, active)
+                let limits = &mut self.limits;
+                let to = limits
+                    .check_descriptors(index, peer.ip(), config, descriptors)
+                    .and_then(|()| limits.enter(index, peer.ip(), config, active))
                     .map_err(|why| (peer, why))?;
                 let mail = Mail::Connection {
                     socket,
@@ -241,6 +268,26 @@ impl Acceptor {
 }
 
 impl ConnectionLimits {
+    fn check_descriptors(
+        &self,
+        listener: usize,
+        address: IpAddr,
+        config: &BrokerConfig,
+        descriptors: Descriptors,
+    ) -> Result<(), String> {
+        let open = self.per_listener.iter().sum::<u32>() as usize;
+        let from_address = self.per_address.get(&(listener, address)).copied();
+        let from_address = from_address.unwrap_or(0);
+        if open < descriptors.connections_max(Role::of(listener, config), from_address) {
+            return Ok(());
+        }
+        Err(format!(
+            "{open} connections are open, {from_address} of them from {address}, and the rest of the limit of {} open \
+             files is reserved; raise LimitNOFILE= or `ulimit -n`",
+            descriptors.limit
+        ))
+    }
+
     /// Lets a connection in and names the active shard with the fewest.
     fn enter(
         &mut self,
@@ -305,6 +352,21 @@ mod tests {
     const BROKERS: usize = 0;
     const CLIENTS: usize = 1;
     const CONTROLLER: usize = 2;
+
+    #[test]
+    fn a_leak_leaves_descriptors_to_other_addresses_the_cluster_and_segments() {
+        let limits = |limit, replicas| {
+            let descriptors = Descriptors { limit, replicas };
+            [
+                (Role::Client, 500),
+                (Role::Client, 0),
+                (Role::Controller, 500),
+            ]
+            .map(|(role, from_address)| descriptors.connections_max(role, from_address))
+        };
+        assert_eq!(limits(2048, 48), [1488, 1616, 1744]);
+        assert_eq!(limits(100_000, 99_000), [500, 625, 750]);
+    }
 
     #[test]
     fn clients_cannot_use_up_the_connections_of_the_cluster() {

@@ -7,7 +7,7 @@ mod checkpoints;
 mod quarantine;
 mod stop;
 
-pub(crate) use acceptor::Acceptor;
+pub(crate) use acceptor::{Acceptor, Descriptors};
 pub use checkpoints::{
     CLEANED, Checkpoint, Checkpoints, HIGH_WATERMARKS, Known, LOG_STARTS, RECOVERY_POINTS,
 };

@@ -17,7 +17,7 @@ mod unserved;
 pub use install::FoundPartition;
 pub(crate) use install::Install;
 pub use missing::MissingPartition;
-pub(crate) use opening::LogCounts;
+pub(crate) use opening::{LogCounts, open_replicas_max};
 pub use settings::effective;
 pub use strays::FoundDirectory;
 

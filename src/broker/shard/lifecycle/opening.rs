@@ -46,6 +46,11 @@ pub(crate) struct Opening {
     queued: VecDeque<(Creation, LogToLoad)>,
 }
 
+/// How many replicas a broker opens under a limit of open files. The others stay offline.
+pub(crate) fn open_replicas_max(files_max: usize, shards: u16) -> usize {
+    files_max.saturating_sub(limits::FILES_BESIDE_PARTITIONS + 8 * usize::from(shards))
+}
+
 impl Opening {
     pub(super) fn count_opened(&mut self, shard: ShardId, now: Now) {
         self.opened += 1;
@@ -236,9 +241,7 @@ impl Shard {
         // Internal topics come first, because groups depend on them.
         replicas.cold_sort_by_key(|(is_internal, _)| !is_internal);
         let files = self.open_files_max();
-        let max = files.saturating_sub(
-            limits::FILES_BESIDE_PARTITIONS + 8 * usize::from(self.partitions.env().shards),
-        );
+        let max = open_replicas_max(files, self.partitions.env().shards);
         let (within, over) = replicas.split_at(max.min(replicas.len()));
         let owned = |replicas: &[(bool, PartitionId)]| -> SortedSet<PartitionId> {
             replicas

@@ -174,7 +174,7 @@ impl Sickness {
         let others = assigned.isr.iter().filter(|node| **node != me).count();
         let is_dispensable = assigned.leader != NO_LEADER
             && others >= insync_min.max(1)
-            && 2 * others >= assigned.replicas.len() - assigned.adding.len()
+            && 2 * others >= image.running_replicas(assigned)
             && image.metadata_version() >= versions::DIRECTORIES;
         if !is_dispensable {
             return step_back_in(partitions, id);

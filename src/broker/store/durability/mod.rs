@@ -26,7 +26,7 @@ use super::journal::MarkerId;
 use super::unsynced::{Stretches, Unsynced};
 use super::{Seal, is_of_the_disk};
 use crate::io::File;
-use crate::log::{Log, Sealed};
+use crate::log::{DeferredSnapshot, Log, Sealed};
 use crate::mutation::{Mutation, planted};
 use crate::types::Offset;
 use epochs::EpochCheckpoint;
@@ -113,6 +113,8 @@ pub(super) enum Step {
 #[derive(Clone, Debug)]
 pub(super) struct PendingSeal {
     job: Arc<Seal>,
+    /// The producer snapshot, if the job lacks it.
+    pub(super) snapshot: Option<DeferredSnapshot>,
     /// The offset up to which it makes the log durable.
     end: Offset,
 }
@@ -304,7 +306,11 @@ impl Durability {
             file,
             doubted: std::mem::take(&mut self.inherited),
         });
-        PendingSeal { job, end }
+        PendingSeal {
+            job,
+            snapshot: None,
+            end,
+        }
     }
 
     pub(super) fn start_seal(&mut self, seal: PendingSeal, log: &LogState) {

@@ -57,6 +57,7 @@ pub(super) struct Plan {
     pub(super) shares: Vec<(BrokerShare, BrokerShare)>,
     pub(super) overfull: Vec<NodeId>,
     pub(super) filled_by_other_files: Vec<NodeId>,
+    pub(super) too_full_for_share: Vec<NodeId>,
     /// Nothing was running or left to do when it was made.
     pub(super) is_final: bool,
 }
@@ -265,6 +266,7 @@ impl PlanRequest {
             shares: self.shares(model, &planned.moves),
             overfull: planned.overfull.iter().map(node).collect(),
             filled_by_other_files: planned.filled_by_other_files.iter().map(node).collect(),
+            too_full_for_share: planned.too_full_for_share.iter().map(node).collect(),
             is_final: planned.moves.is_empty() && self.running.is_empty(),
             ..Plan::default()
         };

@@ -65,7 +65,10 @@ impl Balancer {
                 };
                 format!("the disk of broker {id} is above the limit, and {why}")
             });
-            status.reason = overfull.or(pause).filter(|_| is_balancing);
+            let too_full = plan.too_full_for_share.first().map(|id| {
+                format!("broker {id} has less than its share, but its disk is too near the limit to take more")
+            });
+            status.reason = overfull.or(pause).or(too_full).filter(|_| is_balancing);
         }
         let is_stuck = status.reason.is_some() || !status.moves.is_empty();
         let is_draining = image.brokers_to_decommission().next().is_some();

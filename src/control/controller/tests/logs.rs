@@ -198,6 +198,17 @@ fn of_three_sick_replicas_only_the_first_steps_aside_and_it_is_not_elected_again
 }
 
 #[test]
+fn a_sick_replica_steps_aside_for_the_only_other_one_that_runs() {
+    for (min_isr, isr) in [("1", vec![3]), ("2", vec![1, 3])] {
+        let mut world = World::reporting();
+        world.configure("min.insync.replicas", min_isr);
+        world.lose(&[2]);
+        world.step_aside(1);
+        assert_eq!(world.standing().1, isr);
+    }
+}
+
+#[test]
 fn an_impossible_epoch_does_not_win() {
     let (mut world, mut elections) = without_clean_candidate();
     world.report(&mut elections, 1, (69, 10, 10));

@@ -63,6 +63,8 @@ pub(super) const TABLE: &[Property] = &[
         .doc("Millstream: how long a new connection may take for its TLS handshake and SASL authentication."),
     boolean("millstream.metrics.ssl.enable").default("false")
         .doc("Millstream: whether the metrics listener uses HTTPS, with the settings listener.name.metrics.ssl.* or ssl.*."),
+    string("millstream.metrics.names").default("default").one_of(&["default", "confluent", "grafana", "strimzi"])
+        .doc("Millstream: whose dashboards and alerts /metrics also spells its names for."),
     string("millstream.metrics.username").default("metrics")
         .doc("Millstream: the user name that goes with millstream.metrics.password."),
     password("millstream.metrics.password")

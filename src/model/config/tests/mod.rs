@@ -974,6 +974,7 @@ fn a_broker_is_described_as_kafka_describes_it_but_for_our_defaults() {
             "millstream.login.timeout.ms",
             "millstream.maintenance.brokers",
             "millstream.metrics.listener",
+            "millstream.metrics.names",
             "millstream.metrics.password",
             "millstream.metrics.ssl.enable",
             "millstream.metrics.username",

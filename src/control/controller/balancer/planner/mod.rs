@@ -144,6 +144,8 @@ pub struct Plan {
     pub(crate) overfull: Vec<usize>,
     /// Those of them that would be above it without any replica.
     pub(crate) filled_by_other_files: Vec<usize>,
+    /// The brokers that would get replicas for evenness if their disks had room.
+    pub(crate) too_full_for_share: Vec<usize>,
 }
 
 pub fn plan(brokers: &[Broker], partitions: &[Partition], options: Options) -> Plan {
@@ -155,6 +157,7 @@ pub fn plan(brokers: &[Broker], partitions: &[Partition], options: Options) -> P
     }
     if options.evens {
         placement.even_replicas();
+        placement.find_too_full_for_share();
         placement.even_leaders();
         if options.evens_traffic {
             placement.even_traffic();

@@ -181,8 +181,10 @@ impl Placement<'_> {
 
     pub(super) fn even_replicas(&mut self) {
         let mean = self.mean_load();
-        let is_worthwhile =
-            |index: &usize| self.evening(*index, mean, FIRST_MARGIN, false).is_some();
+        let is_worthwhile = |index: &usize| {
+            self.evening(*index, mean, FIRST_MARGIN, false, self.headroom())
+                .is_some()
+        };
         if !self.options.is_evening
             && (self.are_replicas_within(mean, TOLERANCE) || !self.free.iter().any(is_worthwhile))
         {
@@ -198,7 +200,8 @@ impl Placement<'_> {
                     return;
                 }
                 let index = self.free[position];
-                if let Some(step) = self.evening(index, mean, MARGIN, crosses_mean) {
+                if let Some(step) = self.evening(index, mean, MARGIN, crosses_mean, self.headroom())
+                {
                     self.replace(index, step);
                     (has_moved, is_done) = (true, self.are_replicas_within(mean, AIM));
                 }
@@ -207,6 +210,21 @@ impl Placement<'_> {
                 return;
             }
         }
+    }
+
+    pub(super) fn find_too_full_for_share(&mut self) {
+        let mean = self.mean_load();
+        if self.are_replicas_within(mean, TOLERANCE) {
+            return;
+        }
+        let unlimited = |index: &usize| {
+            let step = self.evening(*index, mean, FIRST_MARGIN, false, f64::NEG_INFINITY)?;
+            (!self.accepts(step.to, *index, self.headroom())).then_some(step.to)
+        };
+        let mut brokers = Vec::from_iter(self.free.iter().filter_map(unlimited));
+        brokers.cold_sort();
+        brokers.dedup();
+        self.plan.too_full_for_share = brokers;
     }
 
     fn are_replicas_within(&self, mean: Mean, share: f64) -> bool {
@@ -218,7 +236,14 @@ impl Placement<'_> {
     }
 
     /// The partition's step that evens the brokers most, if any does so by the margin.
-    fn evening(&self, index: usize, mean: Mean, margin: f64, crosses_mean: bool) -> Option<Step> {
+    fn evening(
+        &self,
+        index: usize,
+        mean: Mean,
+        margin: f64,
+        crosses_mean: bool,
+        headroom: f64,
+    ) -> Option<Step> {
         let bytes = self.partitions[index].bytes;
         let scale = mean.scale_for(bytes);
         let middle = scale.weigh(mean.bytes, mean.replicas);
@@ -237,7 +262,7 @@ impl Placement<'_> {
                 let target = self.weight(to, scale);
                 if source - target > gap
                     && (!crosses_mean || target < middle)
-                    && self.accepts(to, index, self.headroom())
+                    && self.accepts(to, index, headroom)
                     && self.neighbours(index, from, to) <= neighbours
                 {
                     let goal = Goal::Bytes;

@@ -280,6 +280,19 @@ fn disk_that_other_files_fill_is_told_apart() {
 }
 
 #[test]
+fn empty_broker_whose_disk_is_near_the_limit_is_named() {
+    let mut cluster = Cluster::new(3, 1, 0);
+    cluster.stripe(12, 2, 2);
+    cluster.brokers[2].disk_bytes = 100 * GIB;
+    for (used_gib, expected) in [(79, &[2][..]), (10, &[])] {
+        cluster.brokers[2].used_bytes = used_gib * GIB;
+        let plan = plan(&cluster.brokers, &cluster.partitions, ALL);
+        assert_eq!(plan.too_full_for_share, expected);
+        assert_eq!(copies(&plan) == 0, !expected.is_empty());
+    }
+}
+
+#[test]
 fn random_clusters_end_within_a_tenth_of_even() {
     for seed in 0..100 {
         let random = &mut Random::new(seed);

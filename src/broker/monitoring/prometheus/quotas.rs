@@ -1,0 +1,41 @@
+//! Metrics of the clients that have a quota.
+
+use super::exposition::Text;
+use super::{Scrape, Table};
+use crate::metrics::QuotaKind::{self, Fetch, Produce, Request};
+use crate::metrics::QuotaUsage;
+use crate::metrics::table::metric_table;
+
+pub(super) const METRICS: Table = metric_table! { scrape: Scrape => Text;
+    /// Within the quota window: bytes per second or percent of a thread, and the mean milliseconds of throttling. Each lists
+    /// at most 100 owners of a quota, those that are throttled first
+    Throughput {
+        Gauge kafka_server_produce_byte_rate {user, client_id}
+            "Bytes per second produced." => usage(scrape, Produce, |it| it.rate)?;
+        Gauge kafka_server_produce_throttle_time {user, client_id}
+            "The mean throttle time of produce requests." => usage(scrape, Produce, |it| it.throttle_ms)?;
+        Gauge kafka_server_fetch_byte_rate {user, client_id}
+            "Bytes per second fetched." => usage(scrape, Fetch, |it| it.rate)?;
+        Gauge kafka_server_fetch_throttle_time {user, client_id}
+            "The mean throttle time of fetch requests." => usage(scrape, Fetch, |it| it.throttle_ms)?;
+        Gauge kafka_server_request_request_time {user, client_id}
+            "Percent of a thread's time used." => usage(scrape, Request, |it| it.rate)?;
+        Gauge kafka_server_request_throttle_time {user, client_id}
+            "The mean throttle time for request_percentage." => usage(scrape, Request, |it| it.throttle_ms)?;
+    }
+};
+
+fn usage(
+    scrape: &Scrape,
+    kind: QuotaKind,
+    value: fn(&QuotaUsage) -> f64,
+) -> Option<impl Iterator<Item = (String, String, f64)>> {
+    let report = scrape.shard_reports()?.max_by_key(|it| it.core.at_us)?;
+    let ledger = report.client_quotas.as_ref()?;
+    let owners = ledger.usage(kind, report.core.at_us / 1000);
+    let samples = owners.into_iter().map(move |usage| {
+        let value = value(&usage);
+        (usage.user, usage.client_id, value)
+    });
+    (samples.len() > 0).then_some(samples)
+}
