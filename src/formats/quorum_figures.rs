@@ -15,6 +15,10 @@ pub struct QuorumFigures {
     pub epoch: LeaderEpoch,
     /// The end of what it knows to be committed.
     pub high_watermark: Offset,
+    /// For how long it last knew no leader, in microseconds. `None` until such a time has ended.
+    pub election_us: Option<u64>,
+    /// How old the last record was when it was applied here, in milliseconds.
+    pub apply_lag_ms: Option<i64>,
     /// Its activity.
     pub counters: QuorumCounters,
 }

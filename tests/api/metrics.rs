@@ -7,9 +7,10 @@ use crate::members::{HASTY, Member, all_loaded, subscription};
 use crate::records::{batch, batch_at, large, now_ms};
 use millstream::batch::Codec;
 use millstream::wire::{
-    ConsumerProtocolAssignment, ConsumerProtocolTopic, DeleteRecordsPartition,
-    DeleteRecordsRequest, DeleteRecordsResponse, DeleteRecordsTopic, DeleteTopic,
-    DeleteTopicsRequest, DeleteTopicsResponse, ErrorCode, FetchResponse, ProduceResponse,
+    ApiVersionsRequest, ApiVersionsResponse, ConsumerProtocolAssignment, ConsumerProtocolTopic,
+    DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsResponse, DeleteRecordsTopic,
+    DeleteTopic, DeleteTopicsRequest, DeleteTopicsResponse, ErrorCode, FetchResponse,
+    ProduceResponse,
 };
 use std::collections::BTreeMap;
 use std::io::{ErrorKind, Read, Write};
@@ -153,6 +154,12 @@ fn figures_agree_with_what_a_client_did() {
     assert_eq!(samples.stage("acknowledge", ""), 41.0);
     assert_eq!(samples.stage("send", "produce"), 41.0);
     assert_eq!(samples.stage("fetch_wait", "fetch"), 1.0);
+    let count = |times: &str, request: &str| {
+        let name = format!("kafka_network_requestmetrics_{times}_count");
+        samples.get(&format!("{name}{{request=\"{request}\"}}"))
+    };
+    assert_eq!(count("localtimems", "FetchConsumer"), 1.0);
+    assert_eq!(count("remotetimems", "Produce"), 0.0, "no followers");
     assert!(samples.stage("append", "") >= 1.0);
     assert!(samples.stage("crc", "") >= 1.0, "a shard's first is timed");
 
@@ -181,6 +188,36 @@ fn figures_agree_with_what_a_client_did() {
     assert!(samples.sum(&format!("{sockets}_count")) >= 1.0);
     assert!(samples.sum(&format!("{sockets}_creation_total")) >= 3.0);
     assert!(samples.get("process_open_fds") > 5.0);
+}
+
+#[test]
+fn connections_are_counted_by_software_and_per_second() {
+    let directory = Directory::new();
+    let broker = Broker::start(&directory, &["millstream.metrics.names=confluent"]);
+    // Rates begin with the second scrape.
+    Samples::of(&broker);
+    let request = ApiVersionsRequest {
+        client_software_name: "counted".into(),
+        client_software_version: "1.0".into(),
+        ..Default::default()
+    };
+    let mut clients = [broker.client(), broker.client()];
+    for client in &mut clients {
+        let response: ApiVersionsResponse = client.call(3, &request);
+        assert_eq!(response.error_code, ErrorCode::NONE);
+    }
+    let sockets = "kafka_server_socketservermetrics";
+    let labels = "client_software_name=\"counted\",client_software_version=\"1.0\"";
+    let connections = format!("{sockets}_connections{{{labels}");
+    assert_eq!(metric(&broker, &connections), 2);
+    let rate = |name: &str| Samples::of(&broker).sum(&format!("{sockets}_connection_{name}_rate"));
+    assert!(rate("creation") > 0.0);
+    drop(clients);
+    let deadline = Instant::now() + PATIENCE;
+    while rate("close") == 0.0 {
+        assert!(Instant::now() < deadline, "no connection has closed");
+        sleep(Duration::from_millis(50));
+    }
 }
 
 #[test]

@@ -5,6 +5,7 @@ use super::{APIS, Api, Identity, table};
 use crate::io::Pieces;
 use crate::metadata::Image;
 use crate::metadata::versions::FEATURES;
+use crate::metrics::Software;
 use crate::prelude::*;
 use crate::wire::{
     ApiKey, ApiVersion, ApiVersionsFinalized, ApiVersionsRequest, ApiVersionsResponse,
@@ -24,6 +25,13 @@ pub(super) fn begin(
             ..Default::default()
         };
         return Ok(head.reply(&response));
+    }
+    if head.version >= 3 {
+        let software = Software::new(
+            &request.client_software_name,
+            &request.client_software_version,
+        );
+        context.session.activity.software = Some(Box::new(software));
     }
     // Version 3 cannot say that a feature may be off (KAFKA-17011): those are left out.
     let supported = FEATURES

@@ -84,6 +84,8 @@ struct Led {
     moving_until_us: u64,
     /// When the last fetch stops waiting for records.
     wait_ends_us: u64,
+    /// Fetch responses and pushed frames so far.
+    responses: u64,
 }
 
 impl Led {
@@ -96,6 +98,7 @@ impl Led {
             unconfirmed_starts: Vec::new(),
             moving_until_us: 0,
             wait_ends_us: 0,
+            responses: 0,
         }
     }
 
@@ -394,6 +397,11 @@ impl Followers {
         self.used_up = UsedUp::new(now, held_ms, bound.unwrap_or(u64::MAX));
     }
 
+    pub(super) fn leader_responses(&self) -> Vec<(NodeId, u64)> {
+        let leaders = self.leaders.iter();
+        leaders.map(|(id, led)| (*id, led.responses)).collect()
+    }
+
     fn led_by(&mut self, peer: PeerId) -> Option<&mut Led> {
         self.leaders.values_mut().find(|led| led.peer == peer)
     }
@@ -418,6 +426,7 @@ impl Followers {
         let Some(led) = self.led_by(peer) else {
             return Ok(());
         };
+        led.responses += 1;
         let (error, session, answers, sets) = {
             let (_, response) = decode_response::<FetchResponse<'_>>(frame.chunks(), FETCH)?;
             let (answers, sets) = take_apart(&response, |topic| Some(topic.topic_id));

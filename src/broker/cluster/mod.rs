@@ -230,6 +230,11 @@ impl Cluster {
         self
     }
 
+    /// The fetch responses and pushed frames from each leader that the shard follows.
+    pub(crate) fn leader_responses(&self) -> Vec<(NodeId, u64)> {
+        self.followers.leader_responses()
+    }
+
     /// The mirrored partitions that the shard leads.
     pub(crate) fn mirrored_partitions(&self, now: Now, shard: &Shard) -> Vec<MirroredPartition> {
         let mirrors = self.mirrors.as_ref();

@@ -1,5 +1,6 @@
 //! What clients do with their connections: whether they get beyond bootstrapping, read from disk, or rejoin a group.
 
+use super::listeners::Software;
 use super::requests::Requests;
 use crate::sorted::SortedMap;
 use crate::types::{Now, PartitionId, Timestamp};
@@ -68,6 +69,8 @@ pub(crate) struct Activity {
     pub(crate) usage: Usage,
     /// The last partition that records went to or came from.
     pub(crate) last_partition: Option<PartitionId>,
+    /// Set by ApiVersions, from version 3 on.
+    pub(crate) software: Option<Box<Software>>,
     /// The last member that left a group by this connection.
     departure: Option<Box<Rejoin>>,
 }

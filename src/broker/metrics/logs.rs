@@ -74,6 +74,7 @@ pub struct Logs {
     crc: Histogram,
     append: Histogram,
     acknowledge: Histogram,
+    replicate: Histogram,
     /// Nanoseconds from an arbitrary start.
     clock: Option<fn() -> u64>,
     until_timed: u32,
@@ -128,6 +129,12 @@ impl Logs {
         self.acknowledge.record(now_us - since_us);
     }
 
+    /// That batch has waited for followers.
+    #[inline]
+    pub(crate) fn record_replication(&mut self, since_us: u64, now_us: u64) {
+        self.replicate.record(now_us - since_us);
+    }
+
     /// Old segments of a log were deleted.
     pub fn segments_deleted(&mut self, count: usize) {
         self.segments_deleted += count as u64;
@@ -175,6 +182,11 @@ impl Logs {
             Stage::Acknowledge => Some(&self.acknowledge),
             _ => None,
         }
+    }
+
+    /// The parts of stages that only Kafka's request metrics show.
+    pub(crate) fn substages(&self) -> Vec<Row> {
+        vec![Row::of_us("replicate", "", &self.replicate)]
     }
 
     /// Every stage, for a report.

@@ -25,12 +25,21 @@
 //! send         an answer is there -> its last byte is in the socket (answers before it, the peer)
 //! throttle     for how long clients over their quota are held back
 //! ```
+//!
+//! Kafka's request metrics divide a request differently. These parts of stages exist for them alone:
+//!
+//! ```text
+//! metadata queue  the queue stage of Metadata requests
+//! fetch read      a fetch begins -> all its partitions have been read once
+//! replicate       the acknowledge stage of batches that wait for followers
+//! ```
 
 mod clients;
 mod diagnostics;
 mod forecast;
 mod histogram;
 mod history;
+mod listeners;
 mod logs;
 mod oversized;
 mod quotas;
@@ -49,6 +58,7 @@ pub(crate) use forecast::{Growth, full_after};
 pub(crate) use histogram::Seen;
 pub use histogram::{Histogram, Snapshot};
 pub(crate) use history::{HistoryLog, StallTotal};
+pub(crate) use listeners::{Software, count_software};
 pub use logs::{Logs, Replicated, Timing, Traffic};
 pub(crate) use oversized::{Excess, OversizedLog};
 pub(crate) use quotas::{QuotaKind, QuotaSource, QuotaUsage};

@@ -1,6 +1,7 @@
 //! What a shard tells of itself: plain data that a reader may keep, add and compare.
 
 use super::histogram::{Histogram, Snapshot};
+use super::listeners::{Software, Turnover};
 use super::logs::{Replicated, Traffic};
 use super::remote_writes::RemoteWriteReport;
 use super::requests::{Authentications, Counters, ShardTraffic};
@@ -16,6 +17,16 @@ use std::sync::Arc;
 pub(crate) struct ShardReport {
     pub(crate) core: Report,
     pub(crate) readings: Readings,
+    /// Times besides those of `core.rows`, for Kafka's request metrics.
+    pub(crate) substages: Vec<Row>,
+    /// By the listener's index.
+    pub(crate) turnover: Vec<Turnover>,
+    /// A listener's index, a client software, and its open connections there.
+    pub(crate) software: Vec<(usize, Software, u64)>,
+    /// By the listener's index: the microseconds for which accepting was paused (shard 0).
+    pub(crate) accept_pauses_us: Vec<u64>,
+    /// The fetch responses and pushed frames from each leader, since the shard began to follow it.
+    pub(crate) leader_responses: Vec<(NodeId, u64)>,
     /// The outcomes of logins.
     pub(crate) authentications: Authentications,
     /// Its exchanges with other shards.
@@ -29,6 +40,8 @@ pub(crate) struct ShardReport {
     pub(crate) quarantine: Option<QuarantineReport>,
     /// The counters of the controller, on the shard that runs it.
     pub(crate) controller: Option<ControllerCounters>,
+    /// The same counters of a controller in a quorum, whether it is active or not.
+    pub(crate) voter: Option<ControllerCounters>,
     /// On the shard that runs a member of a quorum.
     pub(crate) quorum: Option<millstream_formats::internal::QuorumFigures>,
     pub(crate) client_quotas: Option<Arc<dyn super::QuotaSource>>,
@@ -44,11 +57,23 @@ pub(crate) struct ShardReport {
     )>,
 }
 
+impl ShardReport {
+    /// The stages and their parts.
+    pub(crate) fn all_rows(&self) -> impl Iterator<Item = &Row> {
+        self.core.rows.iter().chain(&self.substages)
+    }
+}
+
 impl From<Report> for ShardReport {
     fn from(core: Report) -> ShardReport {
         ShardReport {
             core,
             readings: Readings::default(),
+            substages: Vec::new(),
+            turnover: Vec::new(),
+            software: Vec::new(),
+            accept_pauses_us: Vec::new(),
+            leader_responses: Vec::new(),
             authentications: Authentications::default(),
             shard_traffic: ShardTraffic::default(),
             shard_moves: ShardMoveCounters::default(),
@@ -57,6 +82,7 @@ impl From<Report> for ShardReport {
             uncleanable: Vec::new(),
             quarantine: None,
             controller: None,
+            voter: None,
             quorum: None,
             client_quotas: None,
             spelling: None,

@@ -3,6 +3,7 @@
 use super::clients::Rejoin;
 use super::histogram::Histogram;
 use super::history::HistoryLog;
+use super::listeners::Turnover;
 use super::report::{ApiReport, Row};
 use super::slow::SlowLog;
 use super::waits::{WaitFor, Waits};
@@ -83,6 +84,7 @@ pub enum Class {
 /// Kafka's API keys.
 const PRODUCE: u8 = 0;
 const FETCH: u8 = 1;
+const METADATA: u8 = 3;
 const JOIN_GROUP: u8 = 11;
 const SYNC_GROUP: u8 = 14;
 const SHARE_FETCH: u8 = 78;
@@ -215,6 +217,13 @@ pub struct Requests {
     throttle: [Histogram; 4],
     fetch_wait: Histogram,
     follower_wait: Histogram,
+    metadata_queue: Histogram,
+    /// Of consumers, and of followers.
+    fetch_read: [Histogram; 2],
+    /// By the listener's index.
+    pub(crate) turnover: SortedMap<usize, Turnover>,
+    /// Fetch sessions that were closed because they had outgrown a limit.
+    pub(crate) fetch_session_evictions: u64,
     bytes_out: SortedMap<TopicId, u64>,
     /// Of topics that have been deleted.
     bytes_out_gone: u64,
@@ -244,6 +253,10 @@ impl Default for Requests {
             throttle: Default::default(),
             fetch_wait: Histogram::default(),
             follower_wait: Histogram::default(),
+            metadata_queue: Histogram::default(),
+            fetch_read: Default::default(),
+            turnover: SortedMap::new(),
+            fetch_session_evictions: 0,
             bytes_out: SortedMap::new(),
             bytes_out_gone: 0,
             slow: SlowLog::default(),
@@ -270,7 +283,11 @@ impl Requests {
         let version = usize::from(version as u16).min(API_VERSIONS - 1);
         slot.get_or_insert_with(Api::new).versions[version] += 1;
         let api = api as u8;
-        self.queue[Class::of(api) as usize].record(now.monotonic_us - came_us);
+        let queue_us = now.monotonic_us - came_us;
+        self.queue[Class::of(api) as usize].record(queue_us);
+        if api == METADATA {
+            self.metadata_queue.record(queue_us);
+        }
         Meter::new(api, came_us)
     }
 
@@ -332,6 +349,11 @@ impl Requests {
         }
     }
 
+    /// The requests that wait for `queued.max.request.bytes`.
+    pub(crate) fn memory_wait_count(&self) -> usize {
+        self.memory_waits.len()
+    }
+
     /// Records the waits for sockets and for memory that have not ended, up to now.
     pub(crate) fn record_open_waits(&mut self, now_us: u64) {
         for since_us in self.memory_waits.values_mut() {
@@ -378,6 +400,12 @@ impl Requests {
         self.throttle[Class::of(meter.api()) as usize].record(us);
     }
 
+    /// All partitions of a fetch have been read for the first time.
+    #[inline]
+    pub(crate) fn record_fetch_read(&mut self, of_follower: bool, began_us: u64, now: Now) {
+        self.fetch_read[usize::from(of_follower)].record(now.monotonic_us - began_us);
+    }
+
     /// A fetch is answered, of a follower or of a consumer.
     pub fn fetched(&mut self, of_follower: bool, began_us: u64, now: Now) {
         let wait = match of_follower {
@@ -417,6 +445,15 @@ impl Requests {
             .chain(fetch_waits)
             .map(|(stage, class, histogram)| Row::of_us(stage, class, histogram))
             .collect()
+    }
+
+    /// The parts of stages that only Kafka's request metrics show.
+    pub(crate) fn substages(&self) -> Vec<Row> {
+        vec![
+            Row::of_us("metadata_queue", "", &self.metadata_queue),
+            Row::of_us("fetch_read", Class::Fetch.name(), &self.fetch_read[0]),
+            Row::of_us("fetch_read", Class::Follower.name(), &self.fetch_read[1]),
+        ]
     }
 
     /// How long the requests of one API have taken.
@@ -523,6 +560,17 @@ mod tests {
         let totals = requests.apis().into_iter();
         let totals: Vec<_> = totals.map(|it| (it.key, it.total_us.count())).collect();
         assert_eq!(totals, [(1, 1), (FETCH_OF_FOLLOWER, 2)]);
+    }
+
+    #[test]
+    fn substages_count_only_their_own_requests() {
+        let mut requests = Requests::default();
+        requests.begun(3, 12, 100, at_us(107));
+        requests.begun(18, 3, 100, at_us(150));
+        requests.record_fetch_read(true, 200, at_us(230));
+        let rows = requests.substages().into_iter();
+        let found = Vec::from_iter(rows.map(|it| (it.class, it.values.count(), it.values.sum())));
+        assert_eq!(found, [("", 1, 7), ("fetch", 0, 0), ("follower", 1, 30)]);
     }
 
     #[test]

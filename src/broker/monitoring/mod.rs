@@ -224,10 +224,7 @@ impl Console {
             }
         }
         let said: Vec<Said> = memory.said.iter().flatten().cloned().collect();
-        let quorum = said.iter().find_map(|it| Some(it.report.quorum?.counters));
-        let recent = memory
-            .window
-            .look(said.iter().map(|it| &it.report.core), quorum);
+        let recent = memory.window.look(said.iter().map(|it| &it.report));
         (said, recent)
     }
 }

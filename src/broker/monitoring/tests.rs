@@ -265,8 +265,11 @@ const OF_GROUPS: [&str; 6] = [
     "kafka_consumergroup_members",
 ];
 
-/// Kafka names it with the id of a client, which the exporter's configuration of 4.2's names leaves out.
-const OF_FOLLOWERS: [&str; 1] = ["kafka_server_replicafetchermanager_maxlag"];
+/// Kafka names them with the id of a client, which the exporter's configuration of 4.2's names leaves out.
+const OF_FOLLOWERS: [&str; 2] = [
+    "kafka_server_replicafetchermanager_maxlag",
+    "kafka_server_replicafetchermanager_minfetchrate",
+];
 
 /// Kafka has them once a replica was throttled.
 const OF_THROTTLES: [&str; 2] = [
@@ -275,8 +278,10 @@ const OF_THROTTLES: [&str; 2] = [
 ];
 
 /// What the exporter configurations of Confluent and Strimzi export besides.
-const OF_OTHER_EXPORTERS: [&str; 5] = [
+const OF_OTHER_EXPORTERS: [&str; 7] = [
     "kafka_coordinator_group_groupmetadatamanager_numgroups",
+    "kafka_network_acceptor_acceptorblockedpercent_count",
+    "kafka_network_requestchannel_",
     "kafka_server_fetch_",
     "kafka_server_produce_",
     "kafka_server_raft_channel_metrics_",
@@ -474,6 +479,44 @@ fn node_with_core_reports_only_omits_the_metrics_of_the_others() {
     ] {
         assert!(complete.contains(name) && !text.contains(name), "{name}");
     }
+}
+
+#[test]
+fn standby_controller_reports_its_unclean_elections() {
+    let standby = || ShardReport {
+        voter: Some(crate::metrics::ControllerCounters {
+            unclean_elections: 1,
+            metadata_errors: 0,
+        }),
+        ..ShardReport::from(report(1))
+    };
+    let console = Console {
+        reports: Some(Arc::new(move || vec![Some(standby())])),
+        ..console(watched())
+    };
+    let text = page(&console, "/metrics");
+    let line = "kafka_controller_controllerstats_uncleanleaderelections_total 1";
+    assert!(has_line(&text, line), "{text}");
+}
+
+#[test]
+fn lowest_fetch_rate_is_that_of_the_slowest_leader() {
+    static LOOKS: AtomicU64 = AtomicU64::new(0);
+    let reports = || {
+        let look = LOOKS.fetch_add(1, Ordering::Relaxed);
+        let mut shard = ShardReport::from(report(0));
+        shard.core.at_us = look * 2_000_000;
+        shard.leader_responses = vec![(NodeId(2), look * 40), (NodeId(3), look * 5)];
+        vec![Some(shard)]
+    };
+    let console = Console {
+        reports: Some(Arc::new(reports)),
+        ..console(watched())
+    };
+    assert!(!page(&console, "/metrics").contains("minfetchrate"));
+    let text = page(&console, "/metrics");
+    let line = "kafka_server_replicafetchermanager_minfetchrate{clientId=\"Replica\"} 2.5";
+    assert!(has_line(&text, line), "{text}");
 }
 
 // -- groups

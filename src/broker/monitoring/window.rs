@@ -5,8 +5,9 @@
 //! there is; the first look of all with the start. Looks closer together than `APART_US` are not kept,
 //! so that a reader who asks every second costs no memory.
 
-use crate::metrics::{Class, Report, Snapshot};
+use crate::metrics::{Class, ShardReport, Snapshot};
 use crate::sorted::SortedMap;
+use crate::types::{NodeId, ShardId};
 use millstream_formats::internal::QuorumCounters;
 use std::collections::VecDeque;
 
@@ -22,11 +23,22 @@ enum Of {
     Api(i16),
 }
 
+/// A shard's counter that Kafka reports as a rate.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(super) enum Count {
+    /// Connections of the listener with that index.
+    Opened(ShardId, usize),
+    Closed(ShardId, usize),
+    /// Fetch responses and pushed frames from that leader.
+    Responses(ShardId, NodeId),
+}
+
 /// All shards at one moment.
 #[derive(Clone, Default)]
 struct Look {
     at_us: u64,
     times: SortedMap<Of, Snapshot>,
+    counts: SortedMap<Count, u64>,
     worked_us: u64,
     shards: u64,
     /// Bytes of throttled partitions, sent and fetched.
@@ -43,6 +55,8 @@ pub(super) struct Window {
 /// What came within the window.
 pub(super) struct Recent {
     times: SortedMap<Of, Snapshot>,
+    /// Per second.
+    rates: SortedMap<Count, f64>,
     /// The share of their time that the shards worked; nothing on the first look.
     pub(super) busy: Option<f64>,
     /// Bytes a second of throttled partitions, sent and fetched; nothing on the first look.
@@ -78,15 +92,8 @@ impl QuorumRates {
 
 impl Window {
     /// Takes a look, and says what has come within the window before it.
-    pub(super) fn look<'a>(
-        &mut self,
-        reports: impl Iterator<Item = &'a Report>,
-        quorum: Option<QuorumCounters>,
-    ) -> Recent {
-        let look = Look {
-            quorum,
-            ..Look::at(reports)
-        };
+    pub(super) fn look<'a>(&mut self, shards: impl Iterator<Item = &'a ShardReport>) -> Recent {
+        let look = Look::at(shards);
         let is_old = |before: &&Look| before.at_us + WINDOW_US <= look.at_us;
         let before = self.looks.iter().rev().find(is_old);
         let recent = look.since(before.or(self.looks.front()));
@@ -102,15 +109,25 @@ impl Window {
 }
 
 impl Look {
-    fn at<'a>(reports: impl Iterator<Item = &'a Report>) -> Look {
+    fn at<'a>(shards: impl Iterator<Item = &'a ShardReport>) -> Look {
         let mut look = Look::default();
-        for report in reports {
+        for shard in shards {
+            let report = &shard.core;
+            let counts = &mut look.counts;
+            for (listener, turnover) in shard.turnover.iter().enumerate() {
+                counts.insert(Count::Opened(report.shard, listener), turnover.opened);
+                counts.insert(Count::Closed(report.shard, listener), turnover.closed);
+            }
+            for (leader, responses) in &shard.leader_responses {
+                counts.insert(Count::Responses(report.shard, *leader), *responses);
+            }
+            look.quorum = look.quorum.or(shard.quorum.map(|it| it.counters));
             look.at_us = look.at_us.max(report.at_us);
             look.worked_us += report.counters.worked_us;
             look.shards += 1;
             look.throttled.0 += report.counters.bytes_replicated_throttled;
             look.throttled.1 += report.replicated.bytes_throttled;
-            for row in &report.rows {
+            for row in shard.all_rows() {
                 let of = Of::Stage(row.stage, row.class);
                 look.times.entry(of).or_default().add(&row.values);
             }
@@ -141,8 +158,15 @@ impl Look {
                 (rate(sent, before.0), rate(fetched, before.1))
             })
         });
+        let rates = self.counts.iter().filter_map(|(count, now)| {
+            let before = before?;
+            let seconds = self.at_us.checked_sub(before.at_us)? as f64 / 1e6;
+            let grown = now.checked_sub(*before.counts.get(count)?)?;
+            (seconds > 0.0).then_some((*count, grown as f64 / seconds))
+        });
         Recent {
             times: times.collect(),
+            rates: rates.collect(),
             busy,
             throttled,
             quorum: before.and_then(|before| QuorumRates::between(before, self)),
@@ -162,6 +186,11 @@ impl Recent {
         self.of(Of::Api(key))
     }
 
+    /// Per second. Nothing if the counter is younger than the window, or has started again within it.
+    pub(super) fn rate(&self, count: Count) -> Option<f64> {
+        self.rates.get(&count).copied()
+    }
+
     fn of(&self, of: Of) -> Snapshot {
         self.times.get(&of).cloned().unwrap_or_default()
     }
@@ -174,7 +203,7 @@ mod tests {
     use crate::monitoring::tests::report;
 
     /// A report at that second, in which the values have come so far.
-    fn at(second: u64, values: &[u64]) -> Report {
+    fn at(second: u64, values: &[u64]) -> ShardReport {
         let mut histogram = Histogram::default();
         values.iter().for_each(|value| histogram.record(*value));
         let mut report = report(0);
@@ -182,7 +211,7 @@ mod tests {
         report.counters.worked_us = second * 250_000;
         report.rows.retain(|row| row.stage == "append");
         report.rows[0].values = histogram.snapshot();
-        report
+        report.into()
     }
 
     #[test]
@@ -190,7 +219,7 @@ mod tests {
         let mut window = Window::default();
         // The median, and of how many.
         let mut look = |second, values: &[u64]| {
-            let recent = window.look([at(second, values)].iter(), None);
+            let recent = window.look([at(second, values)].iter());
             let times = recent.stage("append", None);
             (times.value_at(0.5), times.count())
         };
@@ -205,7 +234,7 @@ mod tests {
     fn a_reader_who_looks_all_the_time_costs_no_memory() {
         let mut window = Window::default();
         for second in 0..1_000 {
-            window.look([at(second, &[])].iter(), None);
+            window.look([at(second, &[])].iter());
         }
         assert!(window.looks.len() <= 7, "{}", window.looks.len());
         let first = window.looks[0].at_us;
@@ -213,13 +242,28 @@ mod tests {
     }
 
     #[test]
+    fn counter_has_no_rate_while_it_is_new_or_has_started_again() {
+        let mut window = Window::default();
+        let mut rates = |second: u64, responses: &[(NodeId, u64)]| {
+            let mut report = at(second, &[]);
+            report.leader_responses = responses.to_vec();
+            let recent = window.look([report].iter());
+            [2, 3, 4].map(|id| recent.rate(Count::Responses(ShardId(0), NodeId(id))))
+        };
+        let first = [(NodeId(2), 10), (NodeId(3), 10)];
+        assert_eq!(rates(100, &first), [None, None, None]);
+        let second = [(NodeId(2), 35), (NodeId(3), 4), (NodeId(4), 9)];
+        assert_eq!(rates(110, &second), [Some(2.5), None, None]);
+    }
+
+    #[test]
     fn shards_add_up_and_are_busy_together() {
         let mut window = Window::default();
         let first = [at(100, &[1]), at(100, &[1])];
-        assert_eq!(window.look(first.iter(), None).busy, None);
+        assert_eq!(window.look(first.iter()).busy, None);
         let mut second = [at(110, &[1, 3]), at(110, &[1, 3])];
-        second[1].counters.worked_us = 100 * 250_000;
-        let recent = window.look(second.iter(), None);
+        second[1].core.counters.worked_us = 100 * 250_000;
+        let recent = window.look(second.iter());
         assert_eq!(recent.busy, Some(0.125));
         assert_eq!(recent.stage("append", None).count(), 2);
     }

@@ -2,6 +2,7 @@
 
 use super::members;
 use super::voter::Voter;
+use crate::types::Timestamp;
 use millstream_formats::internal::{QuorumCounters, QuorumFigures};
 use raft::StateRole;
 use std::collections::VecDeque;
@@ -11,9 +12,29 @@ pub(super) struct Meter {
     pub(super) counters: QuorumCounters,
     /// The last Raft index of each uncommitted proposal, and when it was made, in microseconds.
     proposals: VecDeque<(u64, u64)>,
+    leaderless_since_us: Option<u64>,
+    election_us: Option<u64>,
+    /// The timestamp of the last applied record, until [`Meter::note_applied`] takes it.
+    pub(super) applied_timestamp: Option<Timestamp>,
+    apply_lag_ms: Option<i64>,
 }
 
 impl Meter {
+    pub(super) fn note_leader(&mut self, now_us: u64, is_known: bool) {
+        if !is_known {
+            self.leaderless_since_us.get_or_insert(now_us);
+        } else if let Some(since_us) = self.leaderless_since_us.take() {
+            self.election_us = Some(now_us.saturating_sub(since_us));
+        }
+    }
+
+    /// Kafka reports the record's age at the scrape, which its periodic no-op records keep low. This log has none.
+    pub(super) fn note_applied(&mut self, wall: Timestamp) {
+        if let Some(written) = self.applied_timestamp.take() {
+            self.apply_lag_ms = Some(wall.0.saturating_sub(written.0).max(0));
+        }
+    }
+
     /// `last_index` is the end of the leader's Raft log, or `None` on any other member.
     pub(super) fn note_progress(&mut self, now_us: u64, last_index: Option<u64>, applied: u64) {
         let Some(last_index) = last_index else {
@@ -48,6 +69,8 @@ impl Voter {
             vote: members::find(self.members(), raft.vote).map(|it| it.node),
             epoch: self.epoch(),
             high_watermark: self.state().position.end,
+            election_us: self.meter.election_us,
+            apply_lag_ms: self.meter.apply_lag_ms,
             counters: self.meter.counters,
         })
     }
@@ -56,6 +79,28 @@ impl Voter {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn election_lasts_from_the_loss_of_the_leader_to_the_next_one() {
+        let mut meter = Meter::default();
+        meter.note_leader(50, true);
+        assert_eq!(meter.election_us, None);
+        for (now_us, is_known) in [(100, false), (130, false), (170, true), (900, true)] {
+            meter.note_leader(now_us, is_known);
+        }
+        assert_eq!(meter.election_us, Some(70));
+    }
+
+    #[test]
+    fn lag_does_not_grow_while_the_log_is_idle() {
+        let mut meter = Meter {
+            applied_timestamp: Some(Timestamp(1_000)),
+            ..Meter::default()
+        };
+        meter.note_applied(Timestamp(1_004));
+        meter.note_applied(Timestamp(9_000));
+        assert_eq!(meter.apply_lag_ms, Some(4));
+    }
 
     #[test]
     fn commit_latency_runs_from_the_proposal_and_ends_with_the_leadership() {

@@ -946,6 +946,9 @@ impl Voter {
         let applied = self.node.store().applied.index;
         self.meter
             .note_progress(now.monotonic_us, last_index, applied);
+        self.meter.note_applied(now.wall);
+        let has_leader = self.node.raft.leader_id != INVALID_ID;
+        self.meter.note_leader(now.monotonic_us, has_leader);
         if self.leader_epoch().is_some() {
             let members = self.node.store().applied.members.iter();
             let voters = members.filter(|member| member.is_voter());
@@ -1016,6 +1019,7 @@ impl Voter {
             }
             replayed += bytes.len();
             *records += u64::try_from(header.record_count).unwrap_or(0);
+            self.meter.applied_timestamp = Some(header.max_timestamp);
             self.writer.stage_committed(&bytes);
             self.events
                 .push(Event::Committed(applied.state.position, bytes));

@@ -62,6 +62,8 @@ pub struct Fetch {
     incremental: bool,
     /// Owners that have not answered yet.
     missing: usize,
+    /// The first round is complete.
+    has_read: bool,
     watching: SortedSet<ShardId>,
     /// The deadline has passed: the next complete round is answered, whatever it holds.
     is_late: bool,
@@ -303,6 +305,7 @@ impl Terms {
             session_id: self.session_id,
             incremental: self.incremental,
             missing: 0,
+            has_read: false,
             watching: SortedSet::new(),
             is_late: max_wait_us == 0,
             gathers_until_us: None,
@@ -437,6 +440,7 @@ fn enter_session(
             if !has_room || has_invalid_name() {
                 // The client opens another one, which will be served without a session.
                 session.fetch_session = None;
+                context.metrics.fetch_session_evictions += 1;
                 return Err(ErrorCode::FETCH_SESSION_ID_NOT_FOUND);
             }
             for topic in &request.topics {
@@ -457,6 +461,7 @@ fn enter_session(
             }));
             if exceeds_cluster(context.image, open.len()) {
                 session.fetch_session = None;
+                context.metrics.fetch_session_evictions += 1;
                 return Err(ErrorCode::FETCH_SESSION_ID_NOT_FOUND);
             }
             if open.is_empty() {
@@ -714,6 +719,13 @@ impl Fetch {
     }
 
     fn progress(mut self: Box<Self>, context: &mut Context<'_>) -> Progress {
+        if self.missing == 0 && !self.has_read {
+            self.has_read = true;
+            let of_follower = self.follower.is_some();
+            context
+                .metrics
+                .record_fetch_read(of_follower, self.began_us, context.now);
+        }
         while self.missing == 0 {
             let Some(bytes) = self.lacking_bytes(context) else {
                 return self.charge(context);

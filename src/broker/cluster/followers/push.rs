@@ -378,6 +378,7 @@ impl Followers {
         let Some((led, index)) = found else {
             return false;
         };
+        led.responses += 1;
         match led.push.on_frame(index, frame, shard, context) {
             Ok(Handled::Records) => return false,
             Ok(Handled::Heartbeat) => return true,

@@ -61,8 +61,8 @@ pub(crate) struct VoterHost {
     space_check: SpaceCheck,
     phase: Phase,
     due_us: Option<u64>,
-    unclean_elections: u64,
-    write_errors: u64,
+    pub(crate) unclean_elections: u64,
+    pub(crate) write_errors: u64,
 }
 
 impl VoterHost {

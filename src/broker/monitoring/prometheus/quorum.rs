@@ -35,6 +35,14 @@ pub(super) const METRICS: Table = metric_table! { scrape: Scrape => Text;
         Gauge kafka_server_raft_metrics_commit_latency_avg
             "Milliseconds from a proposal to its commit." => scrape.recent.quorum?.commit_ms;
     }
+    /// In a quorum, in milliseconds: for how long the controller last knew no leader, and the age of the last metadata
+    /// record when it was applied there
+    Controller {
+        Gauge kafka_server_raft_metrics_election_latency_max
+            "Milliseconds for which it last knew no leader." => member(scrape)?.election_us? as f64 / 1e3;
+        Gauge kafka_controller_kafkacontroller_lastappliedrecordlagms
+            "Milliseconds from the last record's timestamp to its application here." => member(scrape)?.apply_lag_ms?;
+    }
     /// In a quorum: the Raft messages that a controller has sent and received, and their bytes
     Controller {
         Counter kafka_server_raft_channel_metrics_request_total
@@ -62,6 +70,8 @@ fn view(scrape: &Scrape) -> Option<QuorumFigures> {
             vote: node,
             epoch: cluster.epoch,
             high_watermark: cluster.log_end,
+            election_us: None,
+            apply_lag_ms: None,
             counters: QuorumCounters::default(),
         })
     })

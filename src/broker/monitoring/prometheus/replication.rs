@@ -5,6 +5,7 @@ use super::{Scrape, Table};
 use crate::metadata::NO_LEADER;
 use crate::metrics::table::metric_table;
 use crate::metrics::{ClusterReport, ControllerCounters, FollowerReport, LogReport, MemberReport};
+use crate::monitoring::window::Count;
 use crate::sorted::SortedSet;
 use crate::types::NodeId;
 
@@ -68,6 +69,12 @@ pub(super) const METRICS: Table = metric_table! { scrape: Scrape => Text;
             "The most records that a partition here lacks of its leader's."
             => [("Replica", scrape.logs().map(|it| it.lag).max().unwrap_or(0))];
     }
+    /// The lowest rate of fetch responses and pushed frames from a leader to a shard, per second; 0 without leaders
+    Replication {
+        Gauge kafka_server_replicafetchermanager_minfetchrate {clientId}
+            "The fewest responses per second that a shard gets from one of its leaders."
+            => [("Replica", lowest_fetch_rate(scrape)?)];
+    }
     /// Bytes from leaders, to followers, and for reassignments to this broker
     Replication {
         Counter kafka_server_brokertopicmetrics_replicationbytesin_total
@@ -116,11 +123,12 @@ pub(super) const METRICS: Table = metric_table! { scrape: Scrape => Text;
         Gauge kafka_controller_kafkacontroller_preferredreplicaimbalancecount
             "Partitions not led by their first replica." => cluster(scrape)?.partitions_elsewhere;
     }
-    /// Elections that may have lost records
+    /// On every controller: its elections that may have lost records
     Controller {
         Counter kafka_controller_controllerstats_uncleanleaderelections_total
             "Leaders elected that were not in sync." => controller(scrape)?.unclean_elections;
     }
+    /// On every controller: failed writes of the metadata log and its snapshots
     Controller {
         Gauge kafka_controller_kafkacontroller_metadataerrorcount
             "Failed writes of the metadata log and its snapshots." => controller(scrape)?.metadata_errors;
@@ -144,8 +152,27 @@ fn cluster(scrape: &Scrape) -> Option<ClusterReport> {
     scrape.reports().find_map(|report| report.cluster)
 }
 
+/// Standby controllers report too. Otherwise a failover would end an alert, and `rate` would miss what a new leader does
+/// before its first scrape.
 fn controller(scrape: &Scrape) -> Option<ControllerCounters> {
-    scrape.shard_reports()?.find_map(|report| report.controller)
+    let mut reports = scrape.shard_reports()?;
+    reports.find_map(|report| report.controller.or(report.voter))
+}
+
+/// A leader that was not followed throughout the window has no rate yet.
+fn lowest_fetch_rate(scrape: &Scrape) -> Option<f64> {
+    let (mut has_leaders, mut rates) = (false, Vec::new());
+    for report in scrape.shard_reports()? {
+        for (leader, _) in &report.leader_responses {
+            let count = Count::Responses(report.core.shard, *leader);
+            rates.extend(scrape.recent.rate(count));
+            has_leaders = true;
+        }
+    }
+    match has_leaders {
+        true => rates.into_iter().reduce(f64::min),
+        false => Some(0.0),
+    }
 }
 
 fn count_led(scrape: &Scrape, counts: fn(&LogReport) -> bool) -> usize {

@@ -51,23 +51,23 @@ pub(super) const METRICS: Table = metric_table! { scrape: Scrape => Text;
     /// Milliseconds from its arrival to its handler
     Throughput {
         Gauge kafka_network_requestmetrics_requestqueuetimems {request, quantile}
-            "From the arrival of a request to its handler." => quantiles(stage_times(scrape, "queue"));
+            "From the arrival of a request to its handler." => quantiles(joined_times(scrape, QUEUE));
         Counter kafka_network_requestmetrics_requestqueuetimems_count {request}
-            "How many of them." => counts(stage_times(scrape, "queue"));
+            "How many of them." => counts(joined_times(scrape, QUEUE));
     }
-    /// Milliseconds until a produced batch is committed
+    /// Milliseconds until a produced batch is committed, or a fetch has read its partitions once
     Throughput {
         Gauge kafka_network_requestmetrics_localtimems {request, quantile}
-            "From a batch's way to its log to its commit." => quantiles(stage_times(scrape, "acknowledge"));
+            "Until a batch is committed, or a fetch has read its partitions once." => quantiles(joined_times(scrape, LOCAL));
         Counter kafka_network_requestmetrics_localtimems_count {request}
-            "How many of them." => counts(stage_times(scrape, "acknowledge"));
+            "How many of them." => counts(joined_times(scrape, LOCAL));
     }
-    /// Milliseconds that a fetch waits for records
+    /// Milliseconds that a fetch waits for records, or a batch with `acks=all` for followers
     Throughput {
         Gauge kafka_network_requestmetrics_remotetimems {request, quantile}
-            "How long a fetch waits for records." => quantiles(stage_times(scrape, "fetch_wait"));
+            "How long a fetch waits for records, or a batch for followers." => quantiles(joined_times(scrape, REMOTE));
         Counter kafka_network_requestmetrics_remotetimems_count {request}
-            "How many of them." => counts(stage_times(scrape, "fetch_wait"));
+            "How many of them." => counts(joined_times(scrape, REMOTE));
     }
     /// Milliseconds to send a response
     Throughput {
@@ -109,6 +109,11 @@ const QUANTILES: [(&str, f64); 6] = [
     ("0.99", 0.99),
     ("0.999", 0.999),
 ];
+
+/// The stages that stand for one of Kafka's. No request is in both of a pair.
+const QUEUE: [&str; 2] = ["queue", "metadata_queue"];
+const LOCAL: [&str; 2] = ["acknowledge", "fetch_read"];
+const REMOTE: [&str; 2] = ["replicate", "fetch_wait"];
 
 /// Kafka's key of Fetch.
 const FETCH: i16 = 1;
@@ -186,10 +191,18 @@ fn total_times(scrape: &Scrape) -> Vec<Times> {
     times.collect()
 }
 
+fn joined_times(scrape: &Scrape, stages: [&'static str; 2]) -> Vec<Times> {
+    let stages = stages.into_iter();
+    stages
+        .flat_map(|stage| stage_times(scrape, stage))
+        .collect()
+}
+
 fn stage_times(scrape: &Scrape, stage: &'static str) -> Vec<Times> {
     let requests: &[(&str, &[Option<Class>])] = match stage {
-        // Only produces are acknowledged, so this stage has no classes.
-        "acknowledge" => &[("Produce", &[None])],
+        // Only produces are acknowledged, so these stages have no classes.
+        "acknowledge" | "replicate" => &[("Produce", &[None])],
+        "metadata_queue" => &[("Metadata", &[None])],
         _ => &[
             ("Produce", &[Some(Class::Produce)]),
             ("Fetch", &[Some(Class::Fetch), Some(Class::Follower)]),
@@ -199,7 +212,7 @@ fn stage_times(scrape: &Scrape, stage: &'static str) -> Vec<Times> {
     };
     let times = requests.iter().filter_map(|&(request, classes)| {
         let names = || classes.iter().map(|class| class.map_or("", Class::name));
-        let rows = scrape.reports().flat_map(|report| &report.rows);
+        let rows = scrape.said.iter().flat_map(|said| said.report.all_rows());
         let rows = rows.filter(|row| row.stage == stage && names().any(|name| name == row.class));
         let recent = classes.iter().map(|it| scrape.recent.stage(stage, *it));
         Some(Times {

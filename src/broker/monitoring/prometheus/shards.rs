@@ -4,6 +4,7 @@ use super::exposition::Text;
 use super::{Scrape, Table};
 use crate::metrics::StallTotal;
 use crate::metrics::table::metric_table;
+use crate::monitoring::window::Count;
 use crate::types::ShardId;
 
 pub(super) const METRICS: Table = metric_table! { scrape: Scrape => Text;
@@ -17,6 +18,24 @@ pub(super) const METRICS: Table = metric_table! { scrape: Scrape => Text;
             "Connections accepted." => scrape.per_shard(|it| it.counters.connections_opened);
         Counter kafka_server_socket_server_metrics_connection_close_total {networkProcessor}
             "Connections ended." => scrape.per_shard(|it| it.counters.connections_closed);
+    }
+    /// The same per second, over the last minute
+    Connections {
+        Gauge kafka_server_socket_server_metrics_connection_creation_rate {listener, networkProcessor}
+            "Connections accepted per second." => connection_rates(scrape, Count::Opened);
+        Gauge kafka_server_socket_server_metrics_connection_close_rate {listener, networkProcessor}
+            "Connections closed per second." => connection_rates(scrape, Count::Closed);
+    }
+    /// Open connections by client library. A shard names 64 kinds, and counts the rest as `other`
+    Connections {
+        Gauge kafka_server_socket_server_metrics_connections_software
+            {clientSoftwareName, clientSoftwareVersion, listener, networkProcessor}
+            "Open connections by client library." => software(scrape);
+    }
+    Connections {
+        Counter kafka_network_acceptor_acceptorblockedpercent_count {listener}
+            "Nanoseconds for which accepting was paused, by a connection rate limit or after an error."
+            => accept_pauses_ns(scrape);
     }
     /// Bytes and requests received, and bytes and responses sent
     Connections {
@@ -97,6 +116,44 @@ fn connections(scrape: &Scrape) -> impl Iterator<Item = (&String, ShardId, u64)>
         let listeners = scrape.watched.listeners.iter().zip(&report.connections);
         listeners.map(|(listener, count)| (listener, report.shard, *count))
     })
+}
+
+fn connection_rates(
+    scrape: &Scrape,
+    count: fn(ShardId, usize) -> Count,
+) -> Vec<(&str, ShardId, Option<f64>)> {
+    let mut samples = Vec::new();
+    for report in scrape.reports() {
+        for (index, listener) in scrape.watched.listeners.iter().enumerate() {
+            let rate = scrape.recent.rate(count(report.shard, index));
+            samples.push((listener.as_str(), report.shard, rate));
+        }
+    }
+    samples
+}
+
+/// Controller listeners are left out, as in the other metrics of listeners.
+fn software(scrape: &Scrape) -> Vec<(&str, &str, &str, ShardId, u64)> {
+    let mut samples = Vec::new();
+    for said in &scrape.said {
+        let shard = said.report.core.shard;
+        for (index, software, count) in &said.report.software {
+            if let Some(listener) = scrape.watched.listeners.get(*index) {
+                let (name, version) = (software.name.as_str(), software.version.as_str());
+                samples.push((name, version, listener.as_str(), shard, *count));
+            }
+        }
+    }
+    samples
+}
+
+fn accept_pauses_ns(scrape: &Scrape) -> impl Iterator<Item = (&String, u64)> {
+    let pauses_us = scrape
+        .said
+        .iter()
+        .flat_map(|it| &it.report.accept_pauses_us);
+    let listeners = scrape.watched.listeners.iter();
+    listeners.zip(pauses_us.map(|us| *us * 1_000))
 }
 
 fn stalls(

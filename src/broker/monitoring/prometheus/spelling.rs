@@ -15,10 +15,11 @@ pub(super) enum Spelling {
 }
 
 /// The families whose `_total` stands for the count of one of Kafka's `PerSec` meters.
-const METERS: [&str; 4] = [
+const METERS: [&str; 5] = [
     "kafka_controller_controllerstats_",
     "kafka_network_requestmetrics_",
     "kafka_server_brokertopicmetrics_",
+    "kafka_server_fetchsessioncache_",
     "kafka_server_replicamanager_",
 ];
 
@@ -43,6 +44,11 @@ impl Spelling {
                     "handleravgidlepercent_oneminuterate",
                 ),
                 ("idle_percent", "idlepercent"),
+                ("blockedpercent_count", "blockedpercent"),
+                (
+                    "socket_server_metrics_connections_software",
+                    "socketservermetrics_connections",
+                ),
                 ("socket_server_metrics", "socketservermetrics"),
             ],
             Spelling::Strimzi => &[
@@ -61,6 +67,8 @@ impl Spelling {
     pub(super) fn label(self, family: &str, label: &'static str) -> &'static str {
         match (self, label) {
             (Spelling::Confluent, "clientId") => "clientid",
+            (Spelling::Confluent, "clientSoftwareName") => "client_software_name",
+            (Spelling::Confluent, "clientSoftwareVersion") => "client_software_version",
             (Spelling::Confluent, "delayedOperation") => "delayedoperation",
             (Spelling::Confluent, "networkProcessor") => "network_processor",
             (Spelling::Strimzi, "state") if family.ends_with("raftmetrics_current_state") => {

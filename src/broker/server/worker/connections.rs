@@ -51,6 +51,7 @@ impl Worker {
         };
         let secured = live.secure(&self.config, now);
         self.metrics.counters.connections_opened += 1;
+        self.metrics.turnover.entry(listener).or_default().opened += 1;
         self.connections.put(id, live);
         self.with_connection(now, id, out, |connection, context| match secured {
             Ok(()) => connection.start(context),
@@ -114,6 +115,8 @@ impl Worker {
     fn finish(&mut self, now: Now, id: u64, out: &mut Outbox) {
         let mut live = self.connections.remove(id).expect("it has just been used");
         self.metrics.counters.connections_closed += 1;
+        let turnover = self.metrics.turnover.entry(live.session.listener);
+        turnover.or_default().closed += 1;
         self.diagnostics.connection_closed(now, &live);
         if let Some(timer) = live.timer {
             self.timers.remove(&(timer, id));

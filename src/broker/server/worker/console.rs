@@ -6,6 +6,7 @@ use crate::mail::{Answer, Ask, InspectAsk, Inspected, Mail, Outbox, TimePart};
 use crate::metrics::table::{Readings, Samples, Table, metric_table};
 use crate::metrics::{
     LogReport, Replicated, Report, ShardMoveCounters, ShardReport, ShareReport, Traffic,
+    count_software,
 };
 use crate::server::certificates;
 use crate::shard::Shard;
@@ -18,6 +19,14 @@ use millstream_client::internal::CertificateExpiry;
 impl Worker {
     /// The metrics that are read from a worker. `/metrics` adds up the samples of all shards.
     pub(crate) const METRICS: Table<Worker, Samples> = metric_table! { worker: Worker => Samples;
+        Throughput {
+            Gauge kafka_network_requestchannel_requestqueuesize
+                "Requests that wait for memory before their handler begins."
+                => (worker.metrics.memory_wait_count() + worker.large_requests.deferred_count()) as u64;
+            Counter kafka_server_fetchsessioncache_incrementalfetchsessionevictions_total
+                "Fetch sessions that were closed because they had outgrown a limit." => worker.metrics.fetch_session_evictions;
+        }
+
         /// Logins
         Connections {
             Counter kafka_server_socket_server_metrics_successful_authentication_total {networkProcessor}
@@ -146,8 +155,19 @@ impl Worker {
         readings.read(Worker::METRICS, self);
         readings.read(Worker::SHARD_METRICS, &self.shard);
         let history = self.metrics.history.iter();
-        ShardReport {
+        let turnover = (0..core.connections.len()).map(|listener| {
+            let counts = self.metrics.turnover.get(&listener);
+            counts.copied().unwrap_or_default()
+        });
+        let software = self.connections.iter().map(|(_, live)| {
+            let session = &live.session;
+            (session.listener, session.activity.software.as_deref())
+        });
+        let mut report = ShardReport {
             readings,
+            turnover: turnover.collect(),
+            software: count_software(software),
+            leader_responses: self.cluster.leader_responses(),
             stalls: Vec::from_iter(history.flat_map(|log| log.totals(self.shard.id()))),
             authentications: self.metrics.authentications,
             shard_traffic: self.metrics.shard_traffic,
@@ -160,7 +180,9 @@ impl Worker {
                 ..self.shard.share_report(now)
             },
             ..self.shard.complete_report(core)
-        }
+        };
+        report.substages.extend(self.metrics.substages());
+        report
     }
 
     /// The shard's figures, for the console.

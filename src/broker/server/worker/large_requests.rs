@@ -58,6 +58,10 @@ impl LargeRequests {
                 && self.waiting.values().all(|it| it.owner != *owner)
     }
 
+    pub(super) fn deferred_count(&self) -> usize {
+        self.deferred.len()
+    }
+
     pub(super) fn take_stalled(&mut self, now: Now) -> Vec<Frame> {
         match self
             .stalled_us

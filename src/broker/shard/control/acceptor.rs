@@ -30,6 +30,8 @@ pub(crate) struct Acceptor {
     due_us: Option<u64>,
     /// Listeners, with the time at which they accept again.
     paused: Vec<(u64, usize)>,
+    /// By listener: the sum of its pauses in microseconds, each counted when it begins.
+    pauses_us: Vec<u64>,
     /// Refused connections, with the time at which they are closed. The delay slows the client's retries.
     throttled: Vec<(u64, Socket)>,
     rates: ConnectionRates,
@@ -103,6 +105,7 @@ impl Acceptor {
             throttled: Vec::new(),
             rates: ConnectionRates::default(),
             paused: Vec::new(),
+            pauses_us: Vec::new(),
             limits: ConnectionLimits {
                 per_shard: vec![0; shards.into()],
                 per_listener: Vec::new(),
@@ -117,7 +120,12 @@ impl Acceptor {
     /// Sets the listening sockets.
     pub(crate) fn listen(&mut self, listeners: Vec<Socket>) {
         self.limits.per_listener = vec![0; listeners.len()];
+        self.pauses_us = vec![0; listeners.len()];
         self.listeners = listeners.into_iter().map(Some).collect();
+    }
+
+    pub(crate) fn pauses_us(&self) -> &[u64] {
+        &self.pauses_us
     }
 
     /// Begins to accept.
@@ -177,8 +185,9 @@ impl Acceptor {
             .min();
     }
 
-    fn pause(&mut self, index: usize, until_us: u64) {
-        self.paused.push((until_us, index));
+    fn pause(&mut self, now: Now, index: usize, for_us: u64) {
+        self.paused.push((now.monotonic_us + for_us, index));
+        self.pauses_us[index] += for_us;
         self.update_timer();
     }
 
@@ -225,7 +234,7 @@ impl Acceptor {
                     .rates
                     .charge_listener(index, role == Role::Client, config, now_ms)
                 {
-                    Some(pause_ms) => self.pause(index, now.monotonic_us + pause_ms * 1000),
+                    Some(pause_ms) => self.pause(now, index, pause_ms * 1000),
                     None => self.accept(index, out),
                 }
                 // Dropping a refused socket closes it, which is what Kafka does.
@@ -246,7 +255,7 @@ impl Acceptor {
                     "accepting pauses for {} ms: {error}",
                     ACCEPT_PAUSE_US / 1000
                 );
-                self.pause(index, now.monotonic_us + ACCEPT_PAUSE_US);
+                self.pause(now, index, ACCEPT_PAUSE_US);
             }
         }
         Ok(())

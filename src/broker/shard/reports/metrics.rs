@@ -147,6 +147,12 @@ impl Shard {
                 unclean_elections: controller.unclean_elections,
                 metadata_errors: controller.write_errors,
             }),
+            voter: self.control.voter.as_ref().map(|host| ControllerCounters {
+                unclean_elections: host.unclean_elections,
+                metadata_errors: host.write_errors,
+            }),
+            substages: self.partitions.metrics().substages(),
+            accept_pauses_us: self.control.acceptor.pauses_us().to_vec(),
             quorum: (self.control.voter.as_ref()).and_then(|host| host.voter().figures()),
             client_quotas: Some(self.quotas.client_ledger()),
             spelling: (self.config().value("millstream.metrics.names")).map(str::to_owned),

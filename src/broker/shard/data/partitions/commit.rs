@@ -51,6 +51,10 @@ impl Partitions {
             #[inline(always)]
             |ack| {
                 self.metrics.acknowledged(ack.since_us, now.monotonic_us);
+                if partition.leadership.waits_for_others() && ack.acks != Acks::Leader {
+                    self.metrics
+                        .record_replication(ack.since_us, now.monotonic_us);
+                }
                 if self.metrics.waits.is_long(ack.since_us, now.monotonic_us) {
                     let (leadership, acks) = (&partition.leadership, ack.acks);
                     record_wait(&mut self.metrics, leadership, acks, ack.since_us, now);
