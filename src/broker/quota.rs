@@ -113,6 +113,12 @@ impl Rate {
         (sum * 1000.0 / over_ms as f64, over_ms)
     }
 
+    fn count_throttle(&mut self, throttle_ms: u64) {
+        let sample = &mut self.samples[self.newest];
+        sample.throttled += 1;
+        sample.throttled_ms = sample.throttled_ms.saturating_add(throttle_ms);
+    }
+
     fn debt_ms(&self, bound: f64, now_ms: u64) -> u64 {
         let debt = self.debt.filter(|(_, quota)| *quota == bound);
         debt.map_or(0, |(until_ms, _)| until_ms.saturating_sub(now_ms))
@@ -163,9 +169,7 @@ impl<K: Ord> Ledger<K> {
         }
         let throttle_ms = debt_ms.max(((used - bound) / bound * over_ms as f64).round() as u64);
         if amount > 0.0 {
-            let sample = &mut rate.samples[rate.newest];
-            sample.throttled += 1;
-            sample.throttled_ms = sample.throttled_ms.saturating_add(throttle_ms);
+            rate.count_throttle(throttle_ms);
         }
         throttle_ms
     }
@@ -177,7 +181,12 @@ impl<K: Ord> Ledger<K> {
         K: Clone,
     {
         let throttle_ms = self.charge(owner.clone(), 0.0, bound, now_ms);
-        if let Some(rate) = self.rates.get_mut(&owner).filter(|_| throttle_ms == 0) {
+        let Some(rate) = self.rates.get_mut(&owner) else {
+            return throttle_ms;
+        };
+        if throttle_ms > 0 {
+            rate.count_throttle(throttle_ms);
+        } else {
             rate.record(self.window, amount, now_ms);
             let until_ms = now_ms.saturating_add((amount / bound * 1000.0) as u64);
             rate.debt = Some((until_ms, bound));
@@ -186,6 +195,7 @@ impl<K: Ord> Ledger<K> {
     }
 
     /// The wanted owners that have used something within the window: their rates, and their mean throttle times in ms.
+    /// A debt can outlast the window. Without a throttled request in it, the throttle time is what remains of the debt.
     pub(crate) fn usage(
         &self,
         now_ms: u64,
@@ -202,7 +212,12 @@ impl<K: Ord> Ledger<K> {
             let samples = || rate.samples.iter();
             let throttled: u64 = samples().map(|it| it.throttled).sum();
             let throttled_ms: f64 = samples().map(|it| it.throttled_ms as f64).sum();
-            (owner, used.max(0.0), throttled_ms / throttled.max(1) as f64)
+            let debt_ms = rate.debt.map_or(0, |it| it.0.saturating_sub(now_ms));
+            let throttle_ms = match throttled {
+                0 => debt_ms as f64,
+                _ => throttled_ms / throttled as f64,
+            };
+            (owner, used.max(0.0), throttle_ms)
         })
     }
 

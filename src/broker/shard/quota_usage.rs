@@ -77,4 +77,20 @@ mod tests {
         assert!(ledger.usage(QuotaKind::Fetch, 0).is_empty());
         assert!(ledger.usage(QuotaKind::Produce, 11_000).is_empty());
     }
+
+    #[test]
+    fn consumer_in_debt_has_a_throttle_time() {
+        let mut ledger = Ledger::new(Window {
+            samples: 11,
+            sample_ms: 1000,
+            least: Least::AllSamples,
+        });
+        assert_eq!(ledger.borrow((), 100_000.0, 1_000.0, 0), 0);
+        let refused_ms = ledger.borrow((), 100_000.0, 1_000.0, 500);
+        assert!(refused_ms >= 99_500);
+        let throttle_ms = |now_ms| ledger.usage(now_ms, |_| true).next().map(|it| it.2);
+        assert_eq!(throttle_ms(1_000), Some(refused_ms as f64));
+        assert_eq!(throttle_ms(60_000), Some(40_000.0));
+        assert_eq!(throttle_ms(100_000), None);
+    }
 }
