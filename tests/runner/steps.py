@@ -347,6 +347,7 @@ def measurements(level: Level) -> Iterator[Step]:
     yield suite("perf/workloads", FULL, WHOLE, "java go", workloads)
     yield suite("perf/replication", FULL, WHOLE, "python", "perf/replication --check --seconds 10 --rounds 1",
                 exclusive=True)
+    yield suite("perf/neighbours", FULL, WHOLE, "", "perf/neighbours --brokers millstream --seconds 3", exclusive=True)
     yield suite("perf/smoke", FULL, WHOLE, "", "perf/smoke", "build/perf", exclusive=True)
     yield suite("hostile", CI, WHOLE, "go", f"tests/clients/hostile.sh {'300 2' if level == FULL else '20 0'}",
                 exclusive=True, shipped=True)
