@@ -7,6 +7,7 @@
 use crate::io::{self, Disk, HandshakeStep, Operation, StagedFiles, Token};
 use std::any::{Any, type_name};
 use std::fmt::Debug;
+use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
@@ -16,7 +17,7 @@ pub(crate) type Operations = Vec<(Token, Operation<BoxedJob>)>;
 /// The threads that run a job. A job never queues behind those of another pool.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Pool {
-    /// Compression and validation.
+    /// Compression and validation. Topics take turns.
     Cpu,
     /// Disk work that appends or responses wait for.
     Disk,
@@ -26,7 +27,7 @@ pub(crate) enum Pool {
     Control,
     /// Host name lookups.
     Lookup,
-    /// TLS handshakes, which anyone can cause.
+    /// TLS handshakes, which anyone can cause. Client addresses take turns.
     Handshake,
     /// Downloads from the remote tier. A shutdown waits for neither remote pool.
     RemoteRead,
@@ -89,6 +90,7 @@ pub struct BoxedJob(
     Option<LogDirIndex>,
     Option<Arc<StagedFiles>>,
     Option<QueuePlace>,
+    Option<u32>,
 );
 
 /// What all shards know of one log directory's disk, by which each tells a stalled disk from a long queue.
@@ -144,12 +146,23 @@ pub(crate) fn operation(job: impl Job) -> Operation<BoxedJob> {
 
 impl BoxedJob {
     pub(crate) fn new(job: impl Job) -> BoxedJob {
-        BoxedJob(Box::new(job), None, None, None)
+        BoxedJob(Box::new(job), None, None, None, None)
     }
 
     /// Names the log directory that the job works in, which may have threads of its own.
     pub(crate) fn set_log_dir(&mut self, log_dir: Option<LogDirIndex>) {
         self.1 = log_dir;
+    }
+
+    /// Names whom the job works for. Its pool serves owners in turn; two whose hashes collide share their turns.
+    pub(crate) fn set_owner(&mut self, owner: impl Hash) {
+        let mut hasher = DefaultHasher::new();
+        owner.hash(&mut hasher);
+        self.4 = Some(hasher.finish() as u32);
+    }
+
+    pub(crate) fn owner(&self) -> Option<u32> {
+        self.4
     }
 
     /// Has the job see the staged bytes of these segments.
@@ -258,7 +271,10 @@ impl io::Task for BoxedJob {
     }
 
     fn tls_handshake(step: Box<HandshakeStep>) -> Option<BoxedJob> {
-        Some(BoxedJob(step, None, None, None))
+        let client = step.client;
+        let mut job = BoxedJob(step, None, None, None, None);
+        job.set_owner(client);
+        Some(job)
     }
 
     fn completed_tls_handshake(output: JobOutput) -> Option<Box<HandshakeStep>> {

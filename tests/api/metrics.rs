@@ -159,6 +159,7 @@ fn figures_agree_with_what_a_client_did() {
         samples.get(&format!("{name}{{request=\"{request}\"}}"))
     };
     assert_eq!(count("localtimems", "FetchConsumer"), 1.0);
+    assert_eq!(count("responsequeuetimems", "Produce"), 41.0);
     assert_eq!(count("remotetimems", "Produce"), 0.0, "no followers");
     assert!(samples.stage("append", "") >= 1.0);
     assert!(samples.stage("crc", "") >= 1.0, "a shard's first is timed");
@@ -218,6 +219,18 @@ fn connections_are_counted_by_software_and_per_second() {
         assert!(Instant::now() < deadline, "no connection has closed");
         sleep(Duration::from_millis(50));
     }
+}
+
+#[test]
+fn only_recompressed_records_count_as_converted() {
+    let directory = Directory::new();
+    let broker = broker(&directory);
+    let topic = broker.topic_with("lz4", 1, &[("compression.type", "lz4")]);
+    let mut client = broker.client();
+    client.append(&topic, 0, batch(&["a", "b", "c"]));
+    client.append(&topic, 0, batch_at(Codec::Lz4, &[now_ms()]));
+    let name = "kafka_server_brokertopicmetrics_producemessageconversions_total";
+    assert_eq!(metric(&broker, name), 3);
 }
 
 #[test]

@@ -6,11 +6,18 @@ use crate::members::until;
 use crate::metrics::metric;
 use crate::records::{batch, large, sequenced};
 use crate::tiers_command::run;
-use millstream::wire::{ErrorCode, ProduceResponse, encode_request};
+use millstream::wire::{
+    DeleteTopic, DeleteTopicsRequest, DeleteTopicsResponse, ErrorCode, ProduceResponse,
+    encode_request,
+};
 use std::io::{self, BufRead, BufReader, Write};
 use std::net::TcpStream;
 use std::process::Child;
-use std::{fs, thread};
+use std::sync::mpsc;
+use std::time::Duration;
+use std::{fs, iter, thread};
+
+const PATIENCE: Duration = Duration::from_secs(60);
 
 #[test]
 fn produce_passes_requests_that_hold_the_budget_while_they_arrive() {
@@ -54,6 +61,18 @@ fn produce_passes_requests_that_hold_the_budget_while_they_arrive() {
 }
 
 #[test]
+fn wait_for_recompression_shows_in_the_history() {
+    let directory = Directory::new();
+    let broker = Broker::start(&directory, &["millstream.stall.threshold.ms=1"]);
+    let topic = broker.topic_with("t", 1, &[("compression.type", "gzip")]);
+    let stalls = || {
+        broker.client().append(&topic, 0, large(900_000));
+        run(&broker, "stats --stalls").out
+    };
+    until(stalls, |out| out.contains("compression"));
+}
+
+#[test]
 fn leaked_connections_leave_descriptors_for_segments() {
     let directory = Directory::new();
     let broker = Broker::start_with_files(&directory, 400, &["num.shards=1"]);
@@ -92,10 +111,29 @@ fn broker_starts_and_serves_while_nobody_reads_its_log() {
     drop(command);
 
     until(|| TcpStream::connect(("127.0.0.1", port)).is_ok(), |it| *it);
-    crate::three::topic_on(&mut Client::connect(port), "t", &[1]);
-    let mut lines = BufReader::new(reader).lines().map(Result::unwrap);
+    let mut client = Client::connect(port);
+    crate::three::topic_on(&mut client, "t", &[1]);
+    let request = DeleteTopicsRequest {
+        topics: vec![DeleteTopic {
+            name: Some("t".into()),
+            ..Default::default()
+        }],
+        timeout_ms: 30_000,
+        ..Default::default()
+    };
+    let response: DeleteTopicsResponse<'_> = client.call(6, &request);
+    assert_eq!(response.responses[0].error_code, ErrorCode::NONE);
+
+    let (sender, receiver) = mpsc::channel();
+    thread::spawn(move || {
+        let lines = BufReader::new(reader).lines().map_while(Result::ok);
+        lines
+            .filter(|line| !line.is_empty())
+            .try_for_each(|line| sender.send(line))
+    });
+    let mut lines = iter::from_fn(|| receiver.recv_timeout(PATIENCE).ok());
     assert!(lines.any(|line| line.contains("the broker is ready")));
-    assert!(lines.any(|line| line.contains("audit:") && line.contains("\"t\"")));
+    assert!(lines.any(|line| line.contains("deleted topic \"t\"")));
 }
 
 #[test]

@@ -248,6 +248,14 @@ pub struct Sealed {
     pub snapshot: Option<(Offset, Vec<u8>)>,
 }
 
+impl super::ExpiryCursor {
+    /// Returns whether it has reached the end of the log's producers, and so is at the start again.
+    pub(crate) fn expire_in(&mut self, log: &mut Log, now: Timestamp) -> bool {
+        let expiration_ms = log.config.producer_expiration_ms;
+        log.producers.expire(now, expiration_ms, self).1
+    }
+}
+
 impl super::DeferredSnapshot {
     /// Takes the snapshot of a roll to `new_base` if it is large. [`Log::roll`] then encodes none.
     pub(crate) fn before_roll(log: &mut Log, new_base: Offset) -> Option<Self> {
@@ -983,8 +991,9 @@ impl Log {
 
     /// Forgets producers not heard of for `producer.id.expiration.ms`. Returns how many.
     pub fn expire_producers(&mut self, now: Timestamp) -> usize {
-        self.producers
-            .expire(now, self.config.producer_expiration_ms)
+        let mut cursor = super::ExpiryCursor::START;
+        let expiration_ms = self.config.producer_expiration_ms;
+        self.producers.expire(now, expiration_ms, &mut cursor).0
     }
 
     /// Where `offset` lies, or a position before it.

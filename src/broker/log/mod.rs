@@ -84,8 +84,8 @@ pub use names::{
     FileKind, Stage, TidyPlan, file_name, parse_file_name, plan_tidy, staged_file_name,
     swaps_to_finish,
 };
-pub(crate) use producers::DeferredSnapshot;
 pub use producers::ProducerState;
+pub(crate) use producers::{DeferredSnapshot, ExpiryCursor};
 #[cfg(test)]
 use recovery::load_replica;
 pub use recovery::{Cut, Files, LoadError, Loaded, Rebuilt, SegmentFiles, load};

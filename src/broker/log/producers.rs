@@ -31,6 +31,25 @@ const NO_SEQUENCE: i32 = -1;
 /// The snapshot of more producers takes too long for a shard.
 const INLINE_SNAPSHOT_PRODUCERS_MAX: usize = 2048;
 
+/// A position among the producers of a log, from which their expiry continues.
+#[derive(Clone, Copy)]
+pub(crate) struct ExpiryCursor {
+    next: ProducerId,
+    /// How many more producers it may examine.
+    allowance: usize,
+}
+
+impl ExpiryCursor {
+    pub(crate) const START: ExpiryCursor = ExpiryCursor {
+        next: ProducerId(i64::MIN),
+        allowance: usize::MAX,
+    };
+
+    pub(crate) fn allow(&mut self, producers: usize) {
+        self.allowance = producers;
+    }
+}
+
 /// A batch that a producer may send again.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Remembered {
@@ -546,17 +565,37 @@ impl Producers {
         })
     }
 
-    /// Drops producers that have written nothing for `expiration_ms` and have no transaction open.
-    pub(crate) fn expire(&mut self, now: Timestamp, expiration_ms: i64) -> usize {
-        // The next check finds the table free again.
+    /// Drops producers that have written nothing for `expiration_ms` and have no transaction open, as far as the cursor
+    /// may advance. Returns how many, and whether it has reached the end.
+    pub(crate) fn expire(
+        &mut self,
+        now: Timestamp,
+        expiration_ms: i64,
+        cursor: &mut ExpiryCursor,
+    ) -> (usize, bool) {
+        let first = std::mem::replace(&mut cursor.next, ExpiryCursor::START.next);
+        // The next pass finds the table free again.
         if self.known.is_shared() {
-            return 0;
+            return (0, true);
         }
-        let before = self.known.len();
-        self.known.merged().retain(|_, producer| {
-            producer.open_since.is_some() || now.0.saturating_sub(producer.heard.0) < expiration_ms
-        });
-        before - self.known.len()
+        let known = self.known.merged();
+        let (mut expired, mut is_complete) = (Vec::new(), true);
+        for (id, producer) in known.range(first..) {
+            if cursor.allowance == 0 {
+                (cursor.next, is_complete) = (*id, false);
+                break;
+            }
+            cursor.allowance -= 1;
+            let silent_ms = now.0.saturating_sub(producer.heard.0);
+            if producer.open_since.is_none() && silent_ms >= expiration_ms {
+                expired.push(*id);
+            }
+        }
+        // From the back, a removal moves the fewest entries.
+        for id in expired.iter().rev() {
+            known.remove(id);
+        }
+        (expired.len(), is_complete)
     }
 
     /// Estimates when each producer last appended, so that a load does not restart its expiry. `modified` gives the

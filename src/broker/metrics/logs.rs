@@ -87,6 +87,8 @@ pub struct Logs {
     pub(crate) waits: Waits,
     /// Records that producers have appended to any partition.
     pub(crate) records_in: u64,
+    /// Produced records that came in another codec than their topic's `compression.type`.
+    pub(crate) records_recompressed: u64,
     /// How often one of the partitions has got this broker as its leader.
     pub(crate) elections: u64,
 }

@@ -32,6 +32,7 @@
 //! metadata queue  the queue stage of Metadata requests
 //! fetch read      a fetch begins -> all its partitions have been read once
 //! replicate       the acknowledge stage of batches that wait for followers
+//! response queue  the start of the send stage, until the earlier requests of its connection are answered
 //! ```
 
 mod clients;

@@ -218,6 +218,7 @@ pub struct Requests {
     fetch_wait: Histogram,
     follower_wait: Histogram,
     metadata_queue: Histogram,
+    response_queue: [Histogram; 4],
     /// Of consumers, and of followers.
     fetch_read: [Histogram; 2],
     /// By the listener's index.
@@ -254,6 +255,7 @@ impl Default for Requests {
             fetch_wait: Histogram::default(),
             follower_wait: Histogram::default(),
             metadata_queue: Histogram::default(),
+            response_queue: Default::default(),
             fetch_read: Default::default(),
             turnover: SortedMap::new(),
             fetch_session_evictions: 0,
@@ -289,6 +291,15 @@ impl Requests {
             self.metadata_queue.record(queue_us);
         }
         Meter::new(api, came_us)
+    }
+
+    /// A response goes to its connection's sender, because all earlier ones have.
+    #[inline]
+    pub(crate) fn record_dequeue(&mut self, meter: Meter, now_us: u64) {
+        if let Some(after_us) = meter.answered_after_us() {
+            let waited_us = meter.since_us(now_us).saturating_sub(after_us);
+            self.response_queue[Class::of(meter.api()) as usize].record(waited_us);
+        }
     }
 
     /// The last byte of an answer is in the socket, or there is none to send.
@@ -449,10 +460,17 @@ impl Requests {
 
     /// The parts of stages that only Kafka's request metrics show.
     pub(crate) fn substages(&self) -> Vec<Row> {
+        let response_queue = |class: Class| {
+            let values = &self.response_queue[class as usize];
+            Row::of_us("response_queue", class.name(), values)
+        };
         vec![
             Row::of_us("metadata_queue", "", &self.metadata_queue),
             Row::of_us("fetch_read", Class::Fetch.name(), &self.fetch_read[0]),
             Row::of_us("fetch_read", Class::Follower.name(), &self.fetch_read[1]),
+            response_queue(Class::Produce),
+            response_queue(Class::Fetch),
+            response_queue(Class::Follower),
         ]
     }
 
@@ -568,9 +586,14 @@ mod tests {
         requests.begun(3, 12, 100, at_us(107));
         requests.begun(18, 3, 100, at_us(150));
         requests.record_fetch_read(true, 200, at_us(230));
+        let mut produce = requests.begun(0, 13, 300, at_us(300));
+        produce.answered(at_us(310));
+        requests.record_dequeue(produce, 350);
         let rows = requests.substages().into_iter();
         let found = Vec::from_iter(rows.map(|it| (it.class, it.values.count(), it.values.sum())));
-        assert_eq!(found, [("", 1, 7), ("fetch", 0, 0), ("follower", 1, 30)]);
+        let others = [("", 1, 7), ("fetch", 0, 0), ("follower", 1, 30)];
+        let queues = [("produce", 1, 40), ("fetch", 0, 0), ("follower", 0, 0)];
+        assert_eq!(found, [others, queues].concat());
     }
 
     #[test]

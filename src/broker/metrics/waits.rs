@@ -20,6 +20,10 @@ pub(crate) enum WaitFor {
     FullSocket(u64),
     /// Room in `queued.max.request.bytes`.
     RequestMemory,
+    /// A step of a TLS handshake, in its queue and on its thread.
+    Handshake,
+    /// The decompression or recompression of a batch, likewise.
+    Compression,
 }
 
 /// A time in which requests have waited, in microseconds of the monotonic clock.

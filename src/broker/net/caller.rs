@@ -401,7 +401,10 @@ impl Caller {
             return Err(Hangup::Unreachable(io::Error::other(cause)));
         }
         self.stage = Stage::Handshaking;
-        if let Some(step) = self.link().begin_handshake_step() {
+        if let Some(step) = self
+            .link()
+            .begin_handshake_step(None, context.now.monotonic_us)
+        {
             self.submit(step, context);
         }
         Ok(())

@@ -474,12 +474,18 @@ impl Connection {
         self.slots.waiting()
     }
 
+    /// Responses that are ready and have not left as a whole.
+    pub(crate) fn responses_waiting(&self) -> usize {
+        self.slots.len() - self.slots.waiting() + self.link.sender.replies()
+    }
+
     /// Does whatever can be done now: to be called when its requests have been answered.
     pub fn proceed<T: Task>(&mut self, context: &mut ConnectionContext<'_, T>) {
         if self.closed.is_some() || self.is_at_rest() {
             return;
         }
         while let Some((reply, meter)) = self.slots.next() {
+            (context.metrics).record_dequeue(meter, context.now.monotonic_us);
             self.link.sender.push(reply, meter);
         }
         let stop = self.cut_frames(context);

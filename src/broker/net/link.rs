@@ -16,6 +16,7 @@ use crate::metrics::Requests;
 use bytes::BytesMut;
 use millstream_auth::tls::{TlsError, TlsSession};
 use std::io;
+use std::net::IpAddr;
 
 /// A socket and the bytes that pass through it.
 pub(super) struct Link {
@@ -220,8 +221,12 @@ impl Link {
     }
 
     /// The task for the next step of an incomplete handshake. Nothing is received while it runs.
-    pub(super) fn begin_handshake_step<T: Task>(&mut self) -> Option<Operation<T>> {
-        let task = T::tls_handshake(self.tls.as_mut()?.begin_step()?);
+    pub(super) fn begin_handshake_step<T: Task>(
+        &mut self,
+        client: Option<IpAddr>,
+        now_us: u64,
+    ) -> Option<Operation<T>> {
+        let task = T::tls_handshake(self.tls.as_mut()?.begin_step(client, now_us)?);
         self.reading = Reading::Handshaking;
         Some(Operation::Task(
             task.expect("the owner of a TLS link runs handshakes"),

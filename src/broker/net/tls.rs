@@ -17,6 +17,7 @@ use bytes::{Buf, Bytes, BytesMut};
 use millstream_auth::tls::{RECORD_BYTES_MAX, TlsError, TlsSession};
 use std::collections::VecDeque;
 use std::io;
+use std::net::IpAddr;
 
 /// Room for a record's header, padding and tag under any cipher suite, and for a key update in front of it.
 const RECORD_OVERHEAD_BYTES: usize = 128;
@@ -101,10 +102,14 @@ impl Tls {
     }
 
     /// Gives up the session for the next step of its handshake, unless that is complete.
-    pub(super) fn begin_step(&mut self) -> Option<Box<HandshakeStep>> {
+    pub(super) fn begin_step(
+        &mut self,
+        client: Option<IpAddr>,
+        now_us: u64,
+    ) -> Option<Box<HandshakeStep>> {
         self.session
             .take_if(|session| !session.is_established())
-            .map(HandshakeStep::new)
+            .map(|session| HandshakeStep::new(session, client, now_us))
     }
 
     /// Takes the session back. Of one that has failed, only the alert is kept.
@@ -112,6 +117,7 @@ impl Tls {
         let HandshakeStep {
             mut session,
             result,
+            ..
         } = step;
         self.ciphertext.extend(take_output(&mut session));
         result?;

@@ -51,6 +51,7 @@ impl Threads {
             let own = log_dir_pools(shards.len(), config.log_dirs.len());
             let pool = TaskThreads::with_sizes(sizes, &affinity, &disk)
                 .and_then(|mut pool| {
+                    pool.share_fairly(BoxedJob::owner);
                     pool.add_log_dirs(own, BoxedJob::log_dir, &affinity, &disk)?;
                     if let Some(threads) = remote_threads {
                         pool.add_remote_pools(threads, BoxedJob::remote_pool, &affinity, &disk)?;

@@ -8,7 +8,7 @@ use crate::mail::Outbox;
 use crate::store::jobs::Remove;
 use crate::store::journal::{Guarded, LogChange};
 use crate::store::{LoadFault, LoadTiered, LogToLoad, OpenedLog};
-use crate::types::Now;
+use crate::types::{Now, TopicId};
 use std::any::Any;
 use std::io::ErrorKind;
 use std::path::PathBuf;
@@ -72,6 +72,20 @@ impl ShardEnv {
     ) {
         self.submit(job, out, then);
         assign_last_job(log_dir, out);
+    }
+
+    /// [`ShardEnv::submit`] for a job whose topic takes turns with the others.
+    pub(crate) fn submit_for<J: Job, S: Service>(
+        &mut self,
+        topic: TopicId,
+        job: J,
+        out: &mut Outbox,
+        then: impl FnOnce(&mut S, &mut S::Context, Now, J::Output, &mut Outbox) + Send + Sync + 'static,
+    ) {
+        self.submit(job, out, then);
+        if let Some((_, Operation::Task(job))) = out.operations.last_mut() {
+            job.set_owner(topic);
+        }
     }
 
     /// [`ShardEnv::submit`] for a job that opens or removes the logs in these directories, which the journals have to know.

@@ -263,6 +263,13 @@ pub struct Store {
     journal: Option<Box<journal::Link>>,
 }
 
+impl log::ExpiryCursor {
+    /// [`log::ExpiryCursor::expire_in`] for a store's log.
+    pub(crate) fn expire_in_store(&mut self, store: &mut Store, now: Now) -> bool {
+        self.expire_in(&mut store.log, now.wall)
+    }
+}
+
 impl Store {
     /// Takes over a loaded log, durable up to `recovery_point`, and the open file of its active
     /// segment.

@@ -41,6 +41,7 @@ mod direct;
 mod disk_workers;
 mod epoll;
 mod error;
+mod fair_queue;
 mod files;
 mod inflight;
 mod inline_writes;

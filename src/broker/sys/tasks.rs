@@ -62,6 +62,7 @@ pub(super) struct Queues<T: Task> {
     log_dir_of: fn(&T) -> Option<usize>,
     remote: Vec<Queue<Job<T>>>,
     remote_pool_of: fn(&T) -> Option<usize>,
+    owner_of: fn(&T) -> Option<u32>,
 }
 
 impl<T: Task> Queues<T> {
@@ -80,7 +81,10 @@ impl<T: Task> Queues<T> {
             _ if task.is_handshake() => &self.handshakes,
             _ => &self.other,
         };
-        queue.send(job);
+        match (self.owner_of)(task) {
+            Some(owner) => queue.send_as(owner, job),
+            None => queue.send(job),
+        }
     }
 }
 
@@ -97,6 +101,7 @@ impl<T: Task> Clone for Queues<T> {
             log_dir_of: self.log_dir_of,
             remote: self.remote.clone(),
             remote_pool_of: self.remote_pool_of,
+            owner_of: self.owner_of,
         }
     }
 }
@@ -145,6 +150,7 @@ impl<T: Task> TaskThreads<T> {
             log_dir_of: |_| None,
             remote: Vec::new(),
             remote_pool_of: |_| None,
+            owner_of: |_| None,
         };
         Ok(TaskThreads {
             queues,
@@ -194,6 +200,11 @@ impl<T: Task> TaskThreads<T> {
             self.queues.remote.push(queue);
         }
         Ok(())
+    }
+
+    /// Has each pool serve the owners of its tasks in turn.
+    pub(crate) fn share_fairly(&mut self, owner_of: fn(&T) -> Option<u32>) {
+        self.queues.owner_of = owner_of;
     }
 
     pub(super) fn queues(&self) -> Queues<T> {

@@ -2,11 +2,12 @@
 //!
 //! They start each other, so a shard that submits work never pays for a new thread.
 
+use super::fair_queue::FairQueue;
 use super::topology::restrict_to;
 use crossbeam_channel::{Receiver, RecvTimeoutError, Sender, bounded, unbounded};
 use std::io::Result;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 /// A thread ends after so long without work, unless it is the last idle one.
@@ -24,26 +25,51 @@ pub(super) struct ThreadSpec {
     pub(super) stack_bytes: Option<usize>,
 }
 
+enum Message<W> {
+    Work(W),
+    /// Stands for one item of the fair queue.
+    Turn,
+    Stop,
+}
+
 /// Submits work. The threads end after a stop, or when all clones are gone.
-pub(super) struct Queue<W>(Sender<Option<W>>);
+pub(super) struct Queue<W> {
+    messages: Sender<Message<W>>,
+    fair: Arc<Mutex<FairQueue<W>>>,
+}
 
 impl<W> Queue<W> {
     /// Work is dropped if the threads have ended.
     pub(super) fn send(&self, work: W) {
-        let _ = self.0.send(Some(work));
+        let _ = self.messages.send(Message::Work(work));
+    }
+
+    /// Like [`Queue::send`], but the threads serve the owners in turn.
+    pub(super) fn send_as(&self, owner: u32, work: W) {
+        lock(&self.fair).push(owner, work);
+        if self.messages.send(Message::Turn).is_err() {
+            lock(&self.fair).pop();
+        }
     }
 }
 
 impl<W> Clone for Queue<W> {
     fn clone(&self) -> Queue<W> {
-        Queue(self.0.clone())
+        Queue {
+            messages: self.messages.clone(),
+            fair: self.fair.clone(),
+        }
     }
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// The owner's handle.
 pub(super) struct ThreadPool<W> {
     queue: Queue<W>,
-    queued: Receiver<Option<W>>,
+    queued: Receiver<Message<W>>,
     threads_max: usize,
     /// Disconnected when the last thread has ended.
     ended: Receiver<()>,
@@ -52,7 +78,8 @@ pub(super) struct ThreadPool<W> {
 /// What the threads share.
 struct Threads<W> {
     spec: ThreadSpec,
-    queued: Receiver<Option<W>>,
+    queued: Receiver<Message<W>>,
+    fair: Arc<Mutex<FairQueue<W>>>,
     perform: Box<dyn Fn(W) + Send + Sync>,
     /// By number: whether that thread runs.
     running: Mutex<Vec<bool>>,
@@ -67,11 +94,13 @@ impl<W: Send + 'static> ThreadPool<W> {
         spec: ThreadSpec,
         perform: impl Fn(W) + Send + Sync + 'static,
     ) -> Result<ThreadPool<W>> {
-        let ((sender, queued), (_ended, ended)) = (unbounded(), bounded(0));
+        let ((messages, queued), (_ended, ended)) = (unbounded(), bounded(0));
+        let fair = Arc::new(Mutex::new(FairQueue::new()));
         let threads_max = spec.threads_max.max(1);
         let threads = Arc::new(Threads {
             spec,
             queued: queued.clone(),
+            fair: fair.clone(),
             perform: Box::new(perform),
             running: Mutex::new(vec![false; threads_max]),
             idle: AtomicUsize::new(0),
@@ -79,7 +108,7 @@ impl<W: Send + 'static> ThreadPool<W> {
         });
         threads.grow(true)?;
         Ok(ThreadPool {
-            queue: Queue(sender),
+            queue: Queue { messages, fair },
             queued,
             threads_max,
             ended,
@@ -93,13 +122,17 @@ impl<W> ThreadPool<W> {
     }
 
     pub(super) fn discard_queued(&self) {
-        self.queued.try_iter().for_each(drop);
+        for message in self.queued.try_iter() {
+            if let Message::Turn = message {
+                lock(&self.queue.fair).pop();
+            }
+        }
     }
 
     /// Has the threads end once they have done what was submitted.
     pub(super) fn stop(&self) {
         for _ in 0..self.threads_max {
-            let _ = self.queue.0.send(None);
+            let _ = self.queue.messages.send(Message::Stop);
         }
     }
 
@@ -134,14 +167,14 @@ impl<W: Send + 'static> Threads<W> {
     }
 
     fn claim_number(&self) -> Option<usize> {
-        let mut running = self.running.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut running = lock(&self.running);
         let number = running.iter().position(|is_running| !is_running)?;
         running[number] = true;
         Some(number)
     }
 
     fn release_number(&self, number: usize) {
-        self.running.lock().unwrap_or_else(PoisonError::into_inner)[number] = false;
+        lock(&self.running)[number] = false;
     }
 
     fn run(self: Arc<Self>, number: usize) {
@@ -162,12 +195,13 @@ impl<W: Send + 'static> Threads<W> {
     fn next(&self, number: usize) -> Option<W> {
         loop {
             match self.queued.recv_timeout(IDLE_TIMEOUT) {
-                Ok(work) => return work,
-                Err(RecvTimeoutError::Disconnected) => return None,
+                Ok(Message::Work(work)) => return Some(work),
+                Ok(Message::Turn) => return lock(&self.fair).pop(),
+                Ok(Message::Stop) | Err(RecvTimeoutError::Disconnected) => return None,
                 Err(RecvTimeoutError::Timeout) => {}
             }
             // Under the lock, so that a thread which finds no idle one left also finds this number free.
-            let mut running = self.running.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut running = lock(&self.running);
             let leave = |idle| (idle > 1).then(|| idle - 1);
             if self.idle.fetch_update(Relaxed, Relaxed, leave).is_ok() {
                 running[number] = false;

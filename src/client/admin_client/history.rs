@@ -149,6 +149,8 @@ named! {
         Quota "quota" "held back by a client quota",
         FullSocket "full_socket" "waiting for a client to read",
         RequestMemory "request_memory" "waiting for request memory",
+        Handshake "handshake" "waiting for a TLS handshake",
+        Compression "compression" "waiting for a batch to be decompressed",
         .. Unknown "unknown" "unknown"
     }
 }

@@ -117,6 +117,12 @@ fn remedy(cause: StallCause) -> &'static str {
         StallCause::RequestMemory => {
             "Requests that arrive or commit slowly fill queued.max.request.bytes. Raise it, or check those producers' links."
         }
+        StallCause::Handshake => {
+            "Many TLS clients connect at once. Have them keep their connections, or set max.connection.creation.rate."
+        }
+        StallCause::Compression => {
+            "Let the topic keep its producers' codec with compression.type=producer, or have them send smaller batches."
+        }
         StallCause::Unknown => {
             "`millstream stats --trace FILE` shows what else happened then. Check whether the machine was suspended or migrated."
         }

@@ -273,6 +273,22 @@ fn producers_expire_by_when_they_were_heard_and_not_by_their_timestamps() {
 }
 
 #[test]
+fn expiry_examines_no_more_producers_than_a_step_allows() {
+    let mut store = Store::new(config());
+    for id in 0..7 {
+        store.append(&from_producer(id, 0, 0, 1)).unwrap();
+    }
+    let expired = Timestamp(NOW.0 + config().producer_expiration_ms);
+    let mut cursor = crate::log::ExpiryCursor::START;
+    let steps = [NOW, expired, expired, expired].map(|now| {
+        cursor.allow(3);
+        let is_complete = cursor.expire_in(&mut store.log, now);
+        (is_complete, store.log.producers())
+    });
+    assert_eq!(steps, [(false, 7), (false, 4), (true, 3), (true, 0)]);
+}
+
+#[test]
 fn a_slice_ends_at_the_bound_but_holds_one_batch() {
     let mut store = Store::new(config());
     let bytes = batch(2, 100, NOW.0);

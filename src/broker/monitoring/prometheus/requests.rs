@@ -69,6 +69,13 @@ pub(super) const METRICS: Table = metric_table! { scrape: Scrape => Text;
         Counter kafka_network_requestmetrics_remotetimems_count {request}
             "How many of them." => counts(joined_times(scrape, REMOTE));
     }
+    /// Milliseconds that a response waits for those of earlier requests on its connection
+    Throughput {
+        Gauge kafka_network_requestmetrics_responsequeuetimems {request, quantile}
+            "How long a response waits for earlier ones." => quantiles(stage_times(scrape, "response_queue"));
+        Counter kafka_network_requestmetrics_responsequeuetimems_count {request}
+            "How many of them." => counts(stage_times(scrape, "response_queue"));
+    }
     /// Milliseconds to send a response
     Throughput {
         Gauge kafka_network_requestmetrics_responsesendtimems {request, quantile}

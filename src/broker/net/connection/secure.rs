@@ -58,7 +58,8 @@ impl Connection {
         context: &mut ConnectionContext<'_, T>,
     ) -> Result<(), Disconnect> {
         self.link.feed_tls(buffers, context.pool);
-        if let Some(step) = self.link.begin_handshake_step() {
+        let (client, now_us) = (Some(self.peer.ip()), context.now.monotonic_us);
+        if let Some(step) = self.link.begin_handshake_step(client, now_us) {
             self.submit(step, context);
         }
         self.decrypt(context)

@@ -151,6 +151,8 @@ pub(super) fn explain_wait(
         WaitFor::Quota(_) => StallCause::Quota,
         WaitFor::FullSocket(_) => StallCause::FullSocket,
         WaitFor::RequestMemory => StallCause::RequestMemory,
+        WaitFor::Handshake => StallCause::Handshake,
+        WaitFor::Compression => StallCause::Compression,
     };
     parts.take(cause, &mut left_us, u64::MAX);
     let mut stall = parts.into_stall(wait.from_us);

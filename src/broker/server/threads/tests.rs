@@ -242,4 +242,29 @@ fn a_stalled_log_directory_holds_up_no_task_of_another() {
 crate::job::jobs! {
     Awaited(_disk) in Disk -> () {}
     InBackground(_disk) in Bulk -> () {}
+    Held(_disk, released: Receiver<()>) in Cpu -> () {
+        let _ = released.recv();
+    }
+}
+
+#[test]
+fn a_backlog_of_one_owner_delays_another_by_one_task() {
+    let (release, released) = unbounded();
+    let mut pools = TaskThreads::<BoxedJob>::start(1, Arc::new(crate::sys::Files)).unwrap();
+    pools.share_fairly(BoxedJob::owner);
+    let mut kernel = Kernel::new(KernelConfig::default(), &pools).unwrap();
+    for ticket in 0..=20 {
+        let released = released.clone();
+        let mut job = BoxedJob::new(Held { released });
+        job.set_owner(ticket == 20);
+        kernel.submit(Token::Ticket(ticket), Operation::Task(job));
+    }
+    drop(release);
+    let (mut completions, deadline_us) = (Vec::new(), monotonic_us() + PATIENCE_US);
+    while completions.len() < 21 && monotonic_us() < deadline_us {
+        kernel.poll(Some(deadline_us), &mut || false, &mut completions);
+    }
+    // The first task may have been running already.
+    let mut first = completions.iter().take(3);
+    assert!(first.any(|it| it.token == Token::Ticket(20)));
 }

@@ -23,6 +23,9 @@ impl Worker {
             Gauge kafka_network_requestchannel_requestqueuesize
                 "Requests that wait for memory before their handler begins."
                 => (worker.metrics.memory_wait_count() + worker.large_requests.deferred_count()) as u64;
+            Gauge kafka_network_requestchannel_responsequeuesize
+                "Responses that are ready and not completely sent."
+                => worker.connections.iter().map(|(_, live)| live.connection.responses_waiting() as u64).sum::<u64>();
             Counter kafka_server_fetchsessioncache_incrementalfetchsessionevictions_total
                 "Fetch sessions that were closed because they had outgrown a limit." => worker.metrics.fetch_session_evictions;
         }

@@ -182,7 +182,11 @@ impl Worker {
             WaitFor::Quota(id) | WaitFor::FullSocket(id) => {
                 Some(clip(self.connections.get_mut(id)?.session.client_id.as_deref()?).to_owned())
             }
-            WaitFor::LocalCommit | WaitFor::Replication(_) | WaitFor::RequestMemory => None,
+            WaitFor::LocalCommit
+            | WaitFor::Replication(_)
+            | WaitFor::RequestMemory
+            | WaitFor::Handshake
+            | WaitFor::Compression => None,
         };
         let waits = requests.waits.take().into_iter().chain(logs.waits.take());
         Figures {

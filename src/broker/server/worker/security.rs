@@ -5,6 +5,7 @@ use crate::config::BrokerConfig;
 use crate::io::{HandshakeStep, Outcome};
 use crate::job::JobOutput;
 use crate::mail::Outbox;
+use crate::metrics::WaitFor;
 use crate::prelude::*;
 use crate::security::Principal;
 use crate::types::Now;
@@ -55,6 +56,7 @@ impl Worker {
         if let (Some(live), Outcome::Done(output)) = (self.connections.get_mut(id), &outcome)
             && let Some(step) = output.downcast_ref::<HandshakeStep>()
         {
+            (self.metrics.waits).record(WaitFor::Handshake, step.queued_us, now.monotonic_us);
             let counters = &mut self.metrics.authentications;
             let is_login = !self
                 .config

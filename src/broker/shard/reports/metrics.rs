@@ -31,6 +31,12 @@ impl Shard {
                 "Voters of the metadata quorum." => shard.control.voter.as_ref()?.voter().voters().count() as u64;
         }
 
+        Throughput {
+            Counter kafka_server_brokertopicmetrics_producemessageconversions_total
+                "Produced records that came in another codec than their topic's compression.type."
+                => shard.partitions.metrics().records_recompressed;
+        }
+
         /// Replicas here that their leaders [push](clusters.md#push-replication) to, how often one has returned to fetching,
         /// and the frames that this broker has pushed
         Replication {

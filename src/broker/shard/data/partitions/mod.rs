@@ -9,6 +9,7 @@ mod group_commit;
 mod markers;
 mod prefetch;
 mod produce;
+mod producer_expiry;
 pub(crate) mod push;
 mod rejections;
 mod repair;
@@ -82,8 +83,7 @@ pub(crate) struct Partitions {
     pub(crate) staging: Staging,
     /// Partitions by when a produce has waited for followers too long, and the next check of `switches`.
     late_acks: SortedSet<(u64, u32)>,
-    /// When producers that have not been heard of are forgotten next.
-    expire_us: u64,
+    producer_expiry: producer_expiry::ProducerExpiry,
     responses: Responses,
     pub(crate) verifications: Verifications,
     pub(crate) schema_ids: SchemaIds,
@@ -119,7 +119,7 @@ impl Partitions {
             gathered_bytes: 0,
             flushes: Flushes::default(),
             late_acks: SortedSet::new(),
-            expire_us: 0,
+            producer_expiry: producer_expiry::ProducerExpiry::default(),
             responses: Responses::default(),
             verifications: Verifications::default(),
             schema_ids: SchemaIds::default(),
@@ -342,19 +342,6 @@ impl Partitions {
         }
     }
 
-    /// Forgets producers that have been silent for too long.
-    pub(crate) fn expire_producers(&mut self, now: Now) {
-        let now = self.env.expiry_time(now);
-        self.expire_us = now.monotonic_us + self.env.config.producer_id_expiration_check_ms * 1000;
-        self.verifications.expire(
-            now,
-            self.env.config.producer_id_expiration_ms.unsigned_abs(),
-        );
-        for partition in self.slots.iter_mut().flatten() {
-            partition.store.expire_producers(now);
-        }
-    }
-
     pub(crate) fn find(&mut self, id: PartitionId) -> Option<(u32, &mut Partition)> {
         self.find_inline(id)
     }
@@ -424,7 +411,7 @@ impl Partitions {
     }
 
     pub(crate) fn producer_expiry_due_us(&self) -> Option<u64> {
-        Some(self.expire_us)
+        Some(self.producer_expiry.due_us)
     }
 
     pub(crate) fn wants_drive(&self) -> bool {

@@ -10,6 +10,7 @@ use crate::io::Pieces;
 use crate::limits::INFLATED_BYTES_MAX;
 use crate::log::{AppendOrigin, Refused, TxnMarker};
 use crate::mail::{Outbox, ProduceAsk, ProducePart, Produced};
+use crate::metrics::WaitFor;
 use crate::mutation::{Mutation, planted};
 use crate::prelude::*;
 use crate::shard::data::Partition;
@@ -302,7 +303,12 @@ impl Partitions {
             let codec = checked.header.codec().expect("a checked batch has one");
             // As Kafka, which looks at every batch of a topic with a codec of its own.
             let looks = rules.compressed == Look::Later && codec != Codec::None;
-            converts = looks || target.is_some_and(|target| target.codec != codec);
+            let recompresses = target.is_some_and(|target| target.codec != codec);
+            if recompresses {
+                let records = u64::try_from(checked.header.record_count).unwrap_or(0);
+                self.metrics.records_recompressed += records;
+            }
+            converts = looks || recompresses;
             let has_claim =
                 codec != Codec::None && checked.timestamp_type == TimestampType::CreateTime;
             samples = has_claim && !converts && self.slot(slot).times.wants();
@@ -316,7 +322,7 @@ impl Partitions {
                     target: *target,
                     only_time: false,
                 };
-                self.inflate_and_check_ids(slot, (place, acks), conversion, out);
+                self.inflate_and_check_ids(now, slot, (place, acks), conversion, out);
                 return Ok(());
             }
             let partition = occupied(&mut self.slots, slot);
@@ -347,7 +353,7 @@ impl Partitions {
                 target: *target,
                 only_time: samples && !checked.has_doubtful_times,
             };
-            self.convert(slot, (place, acks), conversion, out);
+            self.convert(now, slot, (place, acks), conversion, out);
         } else if self.slot(slot).converting.is_empty() {
             self.append(now, slot, (place, acks), checked, records, out);
         } else {
@@ -361,6 +367,7 @@ impl Partitions {
 
     fn convert(
         &mut self,
+        now: Now,
         slot: u32,
         (place, acks): (Place, Acks),
         conversion: Conversion,
@@ -368,10 +375,14 @@ impl Partitions {
     ) {
         let (partition, env) = self.slot_with_env(slot);
         let number = partition.reserve_turn(env, (place, acks), &conversion.checked);
-        self.env.submit(
+        let queued_us = now.monotonic_us;
+        env.submit_for(
+            partition.id.topic,
             conversion,
             out,
             move |partitions: &mut Partitions, _, now, result, out| {
+                let waits = &mut partitions.metrics.waits;
+                waits.record(WaitFor::Compression, queued_us, now.monotonic_us);
                 partitions.converted(now, slot, number, result, out);
                 partitions.wake(slot);
             },

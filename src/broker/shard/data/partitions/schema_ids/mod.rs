@@ -14,6 +14,7 @@ use crate::config::RequiredIds;
 use crate::io::Pieces;
 use crate::job::jobs;
 use crate::mail::{Outbox, Produced, WhyRefused};
+use crate::metrics::WaitFor;
 use crate::shard::data::Partition;
 use crate::shard::data::waiters::{Acks, Place};
 use crate::shard_env::ShardEnv;
@@ -114,6 +115,7 @@ impl Partitions {
     /// Takes a batch that needs a job.
     pub(super) fn inflate_and_check_ids(
         &mut self,
+        now: Now,
         slot: u32,
         client: (Place, Acks),
         conversion: Conversion,
@@ -128,10 +130,14 @@ impl Partitions {
             conversion,
             required: self.slot(slot).required_ids(),
         };
-        self.env.submit(
+        let (topic, queued_us) = (self.slot(slot).id.topic, now.monotonic_us);
+        self.env.submit_for(
+            topic,
             job,
             out,
             move |partitions: &mut Partitions, _, now, result, out| {
+                let waits = &mut partitions.metrics.waits;
+                waits.record(WaitFor::Compression, queued_us, now.monotonic_us);
                 partitions.on_scanned(now, slot, number, result, out);
                 partitions.wake(slot);
             },
