@@ -8,6 +8,7 @@ use clap::{Args, Subcommand};
 use millstream::types::NodeId;
 use millstream::wire::ErrorCode;
 use serde_json::{Value, json};
+use std::collections::BTreeMap;
 
 /// Shows the log directories of the brokers, with the sizes of the partitions in them, or moves replicas between them.
 #[derive(Args)]
@@ -71,6 +72,7 @@ impl LogDirs {
         let mut documents: Vec<Value> = Vec::new();
         for broker in brokers {
             let described = client.describe_log_dirs(To::Node(broker), parts)?;
+            let symptoms = symptoms(&mut client, broker)?;
             for directory in accepted(described, &format!("broker {broker}"))? {
                 let mut held: Vec<_> = directory
                     .replicas
@@ -80,6 +82,9 @@ impl LogDirs {
                 held.sort_by_key(|(name, it)| (name.to_string(), it.partition_index));
                 let bytes: i64 = held.iter().map(|(_, it)| it.partition_size).sum();
                 let state = match directory.error {
+                    ErrorCode::NONE if symptoms.contains_key(&directory.path) => {
+                        symptoms[&directory.path].as_str()
+                    }
                     ErrorCode::NONE if directory.is_cordoned => "cordoned",
                     ErrorCode::NONE => "ok",
                     ErrorCode::KAFKA_STORAGE_ERROR => "offline",
@@ -133,6 +138,30 @@ impl LogDirs {
         }
         out.flush()
     }
+}
+
+/// `stalled` or `full`, by the path of each directory in which a replica cannot write. DescribeLogDirs has no error for that.
+fn symptoms(client: &mut Client, broker: NodeId) -> Result<BTreeMap<String, String>, Failure> {
+    let health = client.reported_health(broker, false);
+    let sick = health.map(|it| it.sick).unwrap_or_default();
+    let mut found = BTreeMap::new();
+    for state in ["full", "stalled"] {
+        let mut parts = Parts::new();
+        for replica in sick.iter().filter(|it| it.state == state) {
+            let indexes = parts.entry(replica.topic.clone()).or_default();
+            indexes.push(replica.partition);
+        }
+        if parts.is_empty() {
+            continue;
+        }
+        let described = client.describe_log_dirs(To::Node(broker), Some(&parts))?;
+        for directory in accepted(described, &format!("broker {broker}"))? {
+            if directory.sizes().next().is_some() {
+                found.insert(directory.path.clone(), state.to_owned());
+            }
+        }
+    }
+    Ok(found)
 }
 
 /// The live brokers. Warns of the others that have replicas.
