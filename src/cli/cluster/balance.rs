@@ -58,7 +58,10 @@ impl Balance {
             status = settled(&mut client, dry_run)?;
         }
         let mut progress = Progress::default();
-        while self.wait && !["balanced", "off"].contains(&&*status.state) {
+        while self.wait
+            && !["balanced", "off"].contains(&&*status.state)
+            && !status.is_as_even_as_disks_allow
+        {
             let line = summary(&status) + &progress.time_left(status.bytes_to_copy, now_ns());
             progress.show(&mut out, line, &status, |_| true)?;
             sleep(PAUSE);

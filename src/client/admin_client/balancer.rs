@@ -15,6 +15,9 @@ pub struct BalancerStatus {
     pub state: String,
     /// Why nothing starts, if that has one reason for the whole cluster.
     pub reason: Option<String>,
+    /// It waits only because a broker's disk is too full for its share. With unequal disks that lasts.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_as_even_as_disks_allow: bool,
     /// The limit for each broker's copies, while there are any.
     pub throttle_bytes_per_second: Option<u64>,
     /// Producers' p99 without copies, and now.

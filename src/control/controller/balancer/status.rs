@@ -55,6 +55,7 @@ impl Balancer {
         }
         let is_copying = status.moves.iter().any(|it| it.reason.is_none());
         let hindrance = self.lacks_space.then_some(NO_SPACE_REASON);
+        let mut is_only_too_full = false;
         if let Some(plan) = plan {
             add_planned(&mut status, image, plan, hindrance);
             let pause = self.survey.pause.clone();
@@ -68,7 +69,9 @@ impl Balancer {
             let too_full = plan.too_full_for_share.first().map(|id| {
                 format!("broker {id} has less than its share, but its disk is too near the limit to take more")
             });
-            status.reason = overfull.or(pause).or(too_full).filter(|_| is_balancing);
+            let obstacle = overfull.or(pause);
+            is_only_too_full = obstacle.is_none() && too_full.is_some();
+            status.reason = obstacle.or(too_full).filter(|_| is_balancing);
         }
         let is_stuck = status.reason.is_some() || !status.moves.is_empty();
         let is_draining = image.brokers_to_decommission().next().is_some();
@@ -86,6 +89,8 @@ impl Balancer {
             _ if config.is_enabled => "balanced",
             _ => "off",
         };
+        status.is_as_even_as_disks_allow =
+            state == "waiting" && is_only_too_full && status.moves.is_empty();
         status.state = state.into();
         status
     }

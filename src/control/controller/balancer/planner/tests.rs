@@ -258,7 +258,11 @@ fn full_disk_is_drained_below_the_limit_and_not_refilled() {
     cluster.brokers[0].releasing_bytes = 0;
     let plan = cluster.run(ALL);
     assert_eq!((plan.moves[0].goal(), copies(&plan)), (Goal::Disk, 15));
-    assert_eq!(cluster.run(ALL), Plan::default());
+    let settled = Plan {
+        too_full_for_share: vec![0],
+        ..Plan::default()
+    };
+    assert_eq!(cluster.run(ALL), settled);
 
     cluster
         .brokers
