@@ -81,7 +81,7 @@ jobs! {
 
     /// Makes a partition's topic id durable.
     SyncTopicId(disk, directory: PathBuf) in Disk -> Result<()> {
-        topic_id::sync(disk, &directory)
+        topic_id::sync(disk, &directory).map_err(|error| check_log_dir(disk, &directory, error))
     }
 
     /// Moves partitions' directories into the quarantine.
