@@ -31,9 +31,10 @@ fn is_enabled() -> bool {
 }
 
 /// A round takes no time, so no load ever activates a shard. Runs without moves keep all of them active, and so do a
-/// quarter of the others.
+/// quarter of the others unless `SIM_SHARD_MOVES` is set.
 pub fn setting(seed: u64) -> (&'static str, &'static str) {
-    let is_fixed = !is_enabled() || Random::new(seed).fork("active shards").one_in(4);
+    let is_fixed = number("SIM_SHARD_MOVES").is_none()
+        && (!IS_ENABLED.get() || Random::new(seed).fork("active shards").one_in(4));
     (
         "millstream.shard.active.min",
         if is_fixed { "1024" } else { "1" },
