@@ -16,12 +16,12 @@ use std::fs;
 use std::ops::Range;
 use std::path::Path;
 
-const DAY: i64 = 86_400;
+pub const DAY: i64 = 86_400;
 const EXPIRY: &str =
     "millstream_certificate_expiry_timestamp_seconds{listener=\"SSL\",store=\"key\"}";
 
 /// Replaces a key store by one with a self-signed certificate, valid for these seconds from now. Returns its expiry.
-fn issue(store: &Path, validity: Range<i64>) -> u64 {
+pub fn issue(store: &Path, validity: Range<i64>) -> u64 {
     let curve = EcGroup::from_curve_name(Nid::X9_62_PRIME256V1).unwrap();
     let key = PKey::from_ec_key(EcKey::generate(&curve).unwrap()).unwrap();
     let mut name = X509Name::builder().unwrap();
@@ -42,7 +42,7 @@ fn issue(store: &Path, validity: Range<i64>) -> u64 {
     (now + validity.end) as u64
 }
 
-fn start(directory: &Directory, store: &Path) -> Broker {
+pub fn start(directory: &Directory, store: &Path) -> Broker {
     let listeners = format!(
         "listeners=PLAINTEXT://127.0.0.1:0,SSL://127.0.0.1:{}",
         free_port()

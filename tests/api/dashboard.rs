@@ -2,6 +2,7 @@
 //! the values that they ask for.
 
 use crate::broker::{Broker, Directory};
+use crate::certificates::{self, DAY};
 use crate::client::{PRODUCE, produce_request};
 use crate::command_line::run_at;
 use crate::metrics::ask;
@@ -188,6 +189,13 @@ fn dashboard_and_alerts_name_only_what_is_served() {
     // And with a mirror.
     let (_source, copy) = crate::mirrors::mirrored(&["a"]);
     for (name, series) in Served::by(copy.broker()).0 {
+        served.0.entry(name).or_insert(series);
+    }
+    // And with a certificate.
+    let directory = Directory::new();
+    let store = directory.path().join("node.pem");
+    certificates::issue(&store, -DAY..DAY);
+    for (name, series) in Served::by(&certificates::start(&directory, &store)).0 {
         served.0.entry(name).or_insert(series);
     }
     let dashboard = of_dashboard(include_str!("../../docs/monitoring/dashboard.json"));

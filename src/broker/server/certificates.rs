@@ -65,7 +65,7 @@ impl ExpiryWarnings {
                 ),
                 seconds => tracing::warn!(
                     "listener {listener}: {subject} in its {store} store expires within {} h",
-                    seconds / 3600 + 1
+                    seconds.unsigned_abs().div_ceil(3600).max(1)
                 ),
             }
             self.logged.insert(key, (state, now));
