@@ -73,21 +73,25 @@ fn the_elected_replica_keeps_the_records_after_batches_that_no_replica_has() {
         let kept = (0..).zip(values).filter(|(at, _)| !corrupt.contains(at));
         let expected: String = kept.map(|(_, value)| format!("{value}\n")).collect();
 
-        // The gaps also survive the next crash.
-        for is_first_start in [true, false] {
-            [2, 3].into_iter().for_each(|id| three.start_broker(id));
-            wait_for_isr(&three, &topic, 2);
+        let check = |three: &Three| {
+            wait_for_isr(three, &topic, 2);
             until(
                 || three.run("consume t --from 0 --exit", "").out,
                 |out| *out == expected,
             );
             assert!(three.log(2, &topic) == three.log(3, &topic));
-            if is_first_start {
-                let lost = format!("offsets {0} to {0} of t-0", corrupt[0]);
-                await_finding(three.broker(3), "lost_records", &lost);
-            }
-            [2, 3].into_iter().for_each(|id| three.take(id).kill());
-        }
+        };
+        [2, 3].into_iter().for_each(|id| three.start_broker(id));
+        check(&three);
+        let lost = format!("offsets {0} to {0} of t-0", corrupt[0]);
+        await_finding(three.broker(3), "lost_records", &lost);
+
+        // After the next crash, its recovery does not take the gaps for damage.
+        three.take(3).kill();
+        three.start_broker(3);
+        check(&three);
+        let log = three.broker(3).said();
+        assert!(!log.contains(" cut at "), "{log}");
     }
 }
 

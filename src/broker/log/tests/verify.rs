@@ -213,6 +213,8 @@ fn a_salvage_passes_the_gaps_of_compaction_but_no_corrupt_batch() {
 #[test]
 fn an_elected_replica_skips_one_corrupt_batch_unless_it_is_torn_or_may_be_a_marker() {
     type Damage<'a> = &'a dyn Fn(&mut [u8]);
+    // The epoch before it must be a known one.
+    const EPOCH: LeaderEpoch = LeaderEpoch(3);
     let batches = [4, 6, 8].map(|base| placed(&batch(2, 600, NOW.0), Offset(base), EPOCH));
     let size = batches[0].len();
     let after = |damage: Damage<'_>, last_epoch| {
