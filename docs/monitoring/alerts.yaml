@@ -173,9 +173,7 @@ groups:
           description: Its consumers are too slow, or there are none. `millstream groups describe` shows the members and their partitions.
 
       - alert: MillstreamCertificateExpires
-        expr: |
-          millstream_certificate_expiry_timestamp_seconds - time()
-            < clamp_max((millstream_certificate_expiry_timestamp_seconds - millstream_certificate_start_timestamp_seconds) / 5, 30 * 86400)
+        expr: millstream_certificate_expiry_timestamp_seconds - time() < clamp_max((millstream_certificate_expiry_timestamp_seconds - millstream_certificate_start_timestamp_seconds) / 5, 30 * 86400)
         for: 5m
         labels:
           severity: warning

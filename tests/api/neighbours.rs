@@ -106,7 +106,13 @@ fn broker_starts_and_serves_while_nobody_reads_its_log() {
     let mut filler = writer.try_clone().unwrap();
     thread::spawn(move || filler.write_all(&vec![b'\n'; 2 << 20]));
     let listeners = format!("listeners=PLAINTEXT://127.0.0.1:{port}");
-    let mut command = broker::command(&directory.data(), &[&listeners]);
+    // Only a node with security writes an audit log.
+    let settings = [
+        listeners.as_str(),
+        "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer",
+        "super.users=User:ANONYMOUS",
+    ];
+    let mut command = broker::command(&directory.data(), &settings);
     let _broker = Killed(command.stderr(writer).spawn().unwrap());
     drop(command);
 
@@ -132,7 +138,7 @@ fn broker_starts_and_serves_while_nobody_reads_its_log() {
             .try_for_each(|line| sender.send(line))
     });
     let mut lines = iter::from_fn(|| receiver.recv_timeout(PATIENCE).ok());
-    assert!(lines.any(|line| line.contains("the broker is ready")));
+    assert!(lines.any(|line| line.contains("listening on")));
     assert!(lines.any(|line| line.contains("deleted topic \"t\"")));
 }
 

@@ -23,6 +23,8 @@ struct Balanced {
     silent: Vec<i32>,
     /// Whether brokers report produce requests, which copies make twice as slow.
     has_producers: bool,
+    /// The broker whose disk is 79 % full.
+    nearly_full: Option<i32>,
     records: usize,
 }
 
@@ -45,6 +47,7 @@ impl Balanced {
             config: BrokerConfig::of(&[]).expect("defaults"),
             silent: Vec::new(),
             has_producers: false,
+            nearly_full: None,
             records: 0,
         }
     }
@@ -69,6 +72,9 @@ impl Balanced {
             is_asked = false;
             for id in world.active().filter(|id| !self.silent.contains(id)) {
                 let mut report = report(&world.image, NodeId(id));
+                if self.nearly_full == Some(id) {
+                    report.free_bytes = report.disk_bytes / 100 * 21;
+                }
                 if self.has_producers {
                     let rate = world.image.balancer_rate().unwrap_or(0);
                     let mut latencies = Latencies::default();
@@ -176,6 +182,18 @@ fn disabled_balancer_previews_on_request_and_otherwise_sleeps() {
     assert_eq!(cluster.status(false).replica_moves, 0);
     assert!(!cluster.run(61) && cluster.balancer.poll_timeout().is_none());
     assert_eq!(cluster.records, 0);
+}
+
+#[test]
+fn broker_whose_disk_is_too_full_for_its_share_is_named_and_ends_a_wait() {
+    let mut cluster = Balanced::new(4, &[]);
+    cluster.nearly_full = Some(4);
+    cluster.set(ENABLE, "true");
+    cluster.run(10);
+    let status = cluster.status(false);
+    assert_eq!(status.state, "waiting");
+    assert!(status.reason.unwrap().starts_with("broker 4 has less than"));
+    assert!(status.is_as_even_as_disks_allow);
 }
 
 #[test]
