@@ -72,8 +72,8 @@ def leftovers(scratch: Path) -> Iterator[str]:
 
 
 def check_leftovers(scratch: Path) -> Result:
-    # A broker that tests share is stopped shortly after the last of them.
-    deadline = time.monotonic() + 5
+    # A broker that tests share is stopped after the last of them, and removing its data takes a while on a busy disk.
+    deadline = time.monotonic() + 60
     while (found := list(leftovers(scratch))) and time.monotonic() < deadline:
         time.sleep(0.2)
     detail = "".join(f"\n    {line}" for line in found)
