@@ -843,7 +843,9 @@ fn every_voter_reports_its_state_and_the_leader_its_commits() {
             && count("metrics_current_state{state=\"follower\"} 1") == 2
             && count("metrics_fetch_records_rate 0\n") == 1
             && count("metrics_append_records_rate 0\n") == 2
-            && count("metrics_commit_latency_avg ") == 1
+            && count("metrics_commit_latency_avg ") == 3
+            && count("metrics_commit_latency_avg NaN\n") == 2
+            && count("metrics_election_latency_max ") == 3
             && count("channel_metrics_incoming_byte_total 0\n") == 0
     });
 }

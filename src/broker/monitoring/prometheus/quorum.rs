@@ -26,20 +26,20 @@ pub(super) const METRICS: Table = metric_table! { scrape: Scrape => Text;
             "The metadata log's end." => view(scrape)?.high_watermark.0;
     }
     /// In a quorum, over the last minute: metadata records per second as leader and as follower, and the mean milliseconds
-    /// of a commit if there was one
+    /// of a commit, which as in Kafka is NaN if there was none
     Controller {
         Gauge kafka_server_raft_metrics_append_records_rate
             "Records per second that it has committed as the leader." => scrape.recent.quorum?.appended;
         Gauge kafka_server_raft_metrics_fetch_records_rate
             "Records per second from the leader." => scrape.recent.quorum?.fetched;
         Gauge kafka_server_raft_metrics_commit_latency_avg
-            "Milliseconds from a proposal to its commit." => scrape.recent.quorum?.commit_ms;
+            "Milliseconds from a proposal to its commit." => scrape.recent.quorum?.commit_ms.unwrap_or(f64::NAN);
     }
     /// In a quorum, in milliseconds: for how long the controller last knew no leader, and the age of the last metadata
     /// record when it was applied there
     Controller {
         Gauge kafka_server_raft_metrics_election_latency_max
-            "Milliseconds for which it last knew no leader." => member(scrape)?.election_us? as f64 / 1e3;
+            "Milliseconds for which it last knew no leader." => member(scrape)?.election_us.map_or(f64::NAN, |us| us as f64 / 1e3);
         Gauge kafka_controller_kafkacontroller_lastappliedrecordlagms
             "Milliseconds from the last record's timestamp to its application here." => member(scrape)?.apply_lag_ms?;
     }
