@@ -198,6 +198,8 @@ impl Poller {
                 StallCause::Quota if is_own && self.has_responses => continue,
                 StallCause::Quota | StallCause::FullSocket if !is_own => Affected::Nobody,
                 StallCause::FullSocket => Affected::Consumers,
+                // Open connections are served as usual.
+                StallCause::Descriptors => Affected::Nobody,
                 _ => Affected::All,
             };
             let what = match (&stall.what, &stall.file, stall.follower) {

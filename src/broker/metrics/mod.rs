@@ -76,7 +76,7 @@ pub use requests::{
 };
 pub(crate) use shares::{ShareCounters, ShareReport};
 pub(crate) use slow::{Arrival, Origin, SLOW_PER_MINUTE};
-pub(crate) use waits::{Wait, WaitFor};
+pub(crate) use waits::{Wait, WaitFor, Waits};
 
 pub use crate::compat::server::Supplement;
 pub use transactions::TransactionReport;

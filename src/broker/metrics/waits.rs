@@ -24,6 +24,8 @@ pub(crate) enum WaitFor {
     Handshake,
     /// The decompression or recompression of a batch, likewise.
     Compression,
+    /// A file descriptor for a connection that was refused.
+    Descriptors,
 }
 
 /// A time in which requests have waited, in microseconds of the monotonic clock.

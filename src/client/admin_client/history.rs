@@ -151,6 +151,7 @@ named! {
         RequestMemory "request_memory" "waiting for request memory",
         Handshake "handshake" "waiting for a TLS handshake",
         Compression "compression" "waiting for a batch to be decompressed",
+        Descriptors "descriptors" "connections refused for lack of file descriptors",
         .. Unknown "unknown" "unknown"
     }
 }

@@ -123,6 +123,9 @@ fn remedy(cause: StallCause) -> &'static str {
         StallCause::Compression => {
             "Let the topic keep its producers' codec with compression.type=producer, or have them send smaller batches."
         }
+        StallCause::Descriptors => {
+            "Find the client that leaks connections: the broker's log names its address. Otherwise raise LimitNOFILE= or `ulimit -n`."
+        }
         StallCause::Unknown => {
             "`millstream stats --trace FILE` shows what else happened then. Check whether the machine was suspended or migrated."
         }

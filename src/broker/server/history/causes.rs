@@ -153,6 +153,7 @@ pub(super) fn explain_wait(
         WaitFor::RequestMemory => StallCause::RequestMemory,
         WaitFor::Handshake => StallCause::Handshake,
         WaitFor::Compression => StallCause::Compression,
+        WaitFor::Descriptors => StallCause::Descriptors,
     };
     parts.take(cause, &mut left_us, u64::MAX);
     let mut stall = parts.into_stall(wait.from_us);

@@ -118,6 +118,7 @@ impl Worker {
         self.history.laps.clock = Some(clock);
         self.metrics.waits.threshold_us = wait_threshold_us;
         self.shard.log_metrics().waits.threshold_us = wait_threshold_us;
+        self.shard.acceptor_mut().waits.threshold_us = wait_threshold_us;
     }
 
     #[inline]
@@ -157,6 +158,7 @@ impl Worker {
     }
 
     pub(in crate::server) fn take_figures(&mut self, now_us: u64) -> Figures {
+        let refusals = self.shard.acceptor_mut().take_waits(now_us);
         let (state, counters) = (&mut self.history, self.metrics.counters);
         let events = self.shard.event_counts().chain([
             (HistoryEvent::SegmentRoll, state.rolls),
@@ -186,9 +188,11 @@ impl Worker {
             | WaitFor::Replication(_)
             | WaitFor::RequestMemory
             | WaitFor::Handshake
-            | WaitFor::Compression => None,
+            | WaitFor::Compression
+            | WaitFor::Descriptors => None,
         };
         let waits = requests.waits.take().into_iter().chain(logs.waits.take());
+        let waits = waits.chain(refusals);
         Figures {
             totals: Totals {
                 records_in: logs.records_in,

@@ -159,7 +159,7 @@ impl Worker {
 
             Mail::ShardMove(mail) => self.handle_shard_move_mail(now, *mail, out),
             Mail::LeftListener { listener, address } => {
-                self.shard.acceptor_mut().left(from, listener, address)
+                self.shard.acceptor_mut().left(now, from, listener, address)
             }
             Mail::Stop(StopStep::Drain) => {
                 self.shard.begin_shutdown(out);

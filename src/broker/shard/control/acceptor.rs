@@ -7,6 +7,7 @@ use crate::config::BrokerConfig;
 use crate::io::{Operation, Socket, Token};
 use crate::mail::{ActiveShards, Mail, Outbox};
 use crate::metadata::Image;
+use crate::metrics::{Wait, WaitFor, Waits};
 use crate::prelude::*;
 use crate::sorted::SortedMap;
 use crate::types::{Now, ShardId};
@@ -36,10 +37,23 @@ pub(crate) struct Acceptor {
     throttled: Vec<(u64, Socket)>,
     rates: ConnectionRates,
     limits: ConnectionLimits,
+    shortage: Option<Shortage>,
+    /// The shortages that the history has not taken yet.
+    pub(crate) waits: Waits,
     /// The index of the first listener that accepts; controller listeners come last.
     first_open: usize,
     is_open: bool,
     is_closed: bool,
+}
+
+/// A time in which connections are refused for lack of descriptors. It ends when the last refused client has room.
+struct Shortage {
+    /// The time before this is recorded.
+    since_us: u64,
+    /// That client's listener and address.
+    client: (usize, IpAddr),
+    /// It has room while fewer connections are open.
+    connections_max: usize,
 }
 
 /// Admits connections by `max.connections` and its relatives: counts those that are open.
@@ -111,6 +125,8 @@ impl Acceptor {
                 per_listener: Vec::new(),
                 per_address: SortedMap::new(),
             },
+            shortage: None,
+            waits: Waits::default(),
             first_open: usize::MAX,
             is_open: false,
             is_closed: false,
@@ -238,10 +254,9 @@ impl Acceptor {
                     None => self.accept(index, out),
                 }
                 // Dropping a refused socket closes it, which is what Kafka does.
-                let limits = &mut self.limits;
-                let to = limits
-                    .check_descriptors(index, peer.ip(), config, descriptors)
-                    .and_then(|()| limits.enter(index, peer.ip(), config, active))
+                let to = self
+                    .check_descriptors(now, (index, peer.ip()), role, descriptors)
+                    .and_then(|()| self.limits.enter(index, peer.ip(), config, active))
                     .map_err(|why| (peer, why))?;
                 let mail = Mail::Connection {
                     socket,
@@ -261,14 +276,61 @@ impl Acceptor {
         Ok(())
     }
 
+    fn check_descriptors(
+        &mut self,
+        now: Now,
+        client: (usize, IpAddr),
+        role: Role,
+        descriptors: Descriptors,
+    ) -> Result<(), String> {
+        let open = self.limits.open();
+        let from_address = self.limits.per_address.get(&client).copied().unwrap_or(0);
+        let connections_max = descriptors.connections_max(role, from_address);
+        if open < connections_max {
+            self.end_shortage_if(now, |it| it.client == client);
+            return Ok(());
+        }
+        let since_us = (self.shortage.as_ref()).map_or(now.monotonic_us, |it| it.since_us);
+        self.shortage = Some(Shortage {
+            since_us,
+            client,
+            connections_max,
+        });
+        Err(format!(
+            "{open} connections are open, {from_address} of them from {}, and the rest of the limit of {} open \
+             files is reserved; raise LimitNOFILE= or `ulimit -n`",
+            client.1, descriptors.limit
+        ))
+    }
+
+    fn end_shortage_if(&mut self, now: Now, has_ended: impl FnOnce(&mut Shortage) -> bool) {
+        if let Some(Shortage { since_us, .. }) = self.shortage.take_if(has_ended) {
+            let until_us = now.monotonic_us.max(since_us);
+            self.waits.record(WaitFor::Descriptors, since_us, until_us);
+        }
+    }
+
+    /// The long shortages of descriptors since the last call. One that has not ended counts up to now.
+    pub(crate) fn take_waits(&mut self, now_us: u64) -> Vec<Wait> {
+        if let Some(shortage) = &mut self.shortage
+            && self.waits.is_long(shortage.since_us.min(now_us), now_us)
+        {
+            let from_us = std::mem::replace(&mut shortage.since_us, now_us);
+            self.waits.record(WaitFor::Descriptors, from_us, now_us);
+        }
+        self.waits.take()
+    }
+
     pub(super) fn migrated(&mut self, from: ShardId, to: ShardId) {
         self.limits.per_shard[usize::from(from.0)] -= 1;
         self.limits.per_shard[usize::from(to.0)] += 1;
     }
 
     /// A connection of that shard has ended.
-    pub(crate) fn left(&mut self, shard: ShardId, listener: usize, address: IpAddr) {
+    pub(crate) fn left(&mut self, now: Now, shard: ShardId, listener: usize, address: IpAddr) {
         self.limits.left(shard, listener, address);
+        let open = self.limits.open();
+        self.end_shortage_if(now, |it| open < it.connections_max);
     }
 
     pub(crate) fn is_open(&self) -> bool {
@@ -277,24 +339,8 @@ impl Acceptor {
 }
 
 impl ConnectionLimits {
-    fn check_descriptors(
-        &self,
-        listener: usize,
-        address: IpAddr,
-        config: &BrokerConfig,
-        descriptors: Descriptors,
-    ) -> Result<(), String> {
-        let open = self.per_listener.iter().sum::<u32>() as usize;
-        let from_address = self.per_address.get(&(listener, address)).copied();
-        let from_address = from_address.unwrap_or(0);
-        if open < descriptors.connections_max(Role::of(listener, config), from_address) {
-            return Ok(());
-        }
-        Err(format!(
-            "{open} connections are open, {from_address} of them from {address}, and the rest of the limit of {} open \
-             files is reserved; raise LimitNOFILE= or `ulimit -n`",
-            descriptors.limit
-        ))
+    fn open(&self) -> usize {
+        self.per_listener.iter().sum::<u32>() as usize
     }
 
     /// Lets a connection in and names the active shard with the fewest.
@@ -357,6 +403,7 @@ impl ConnectionLimits {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use millstream_model::fixtures::at_us;
 
     const BROKERS: usize = 0;
     const CLIENTS: usize = 1;
@@ -375,6 +422,34 @@ mod tests {
         };
         assert_eq!(limits(2048, 48), [1488, 1616, 1744]);
         assert_eq!(limits(100_000, 99_000), [500, 625, 750]);
+    }
+
+    #[test]
+    fn shortage_of_descriptors_lasts_from_a_refusal_until_that_client_has_room() {
+        let [leaker, other] = [1, 2].map(|host| (0, IpAddr::from([127, 0, 0, host])));
+        let mut acceptor = Acceptor::new(1);
+        acceptor.waits.threshold_us = 10;
+        acceptor.limits.per_listener = vec![300];
+        acceptor.limits.per_address.insert(leaker, 300);
+        let admits = |acceptor: &mut Acceptor, now_us, client| {
+            let descriptors = Descriptors {
+                limit: 400,
+                replicas: 0,
+            };
+            (acceptor.check_descriptors(at_us(now_us), client, Role::Client, descriptors)).is_ok()
+        };
+        let waits = |acceptor: &mut Acceptor, now_us| {
+            let waits = acceptor.take_waits(now_us).into_iter();
+            Vec::from_iter(waits.map(|it| (it.from_us, it.until_us)))
+        };
+        assert!(waits(&mut acceptor, 50).is_empty());
+        assert!(!admits(&mut acceptor, 100, leaker));
+        assert!(admits(&mut acceptor, 120, other));
+        assert!(!admits(&mut acceptor, 140, leaker));
+        assert_eq!(waits(&mut acceptor, 200), [(100, 200)]);
+        acceptor.left(at_us(250), ShardId(0), leaker.0, leaker.1);
+        assert_eq!(waits(&mut acceptor, 300), [(200, 250)]);
+        assert!(waits(&mut acceptor, 400).is_empty());
     }
 
     #[test]
