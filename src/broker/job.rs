@@ -19,9 +19,9 @@ pub(crate) type Operations = Vec<(Token, Operation<BoxedJob>)>;
 pub(crate) enum Pool {
     /// Compression and validation. Topics take turns.
     Cpu,
-    /// Disk work that appends or responses wait for.
+    /// Disk work that appends or responses wait for. The reads of clients get every second turn, in which topics take turns.
     Disk,
-    /// Disk work in the background.
+    /// Disk work in the background, and lookups by time, which take turns like the reads of [`Pool::Disk`].
     Bulk,
     /// The metadata log.
     Control,
@@ -96,7 +96,8 @@ pub struct BoxedJob(
 /// What all shards know of one log directory's disk, by which each tells a stalled disk from a long queue.
 #[derive(Default, Debug)]
 pub(crate) struct DiskActivity {
-    /// The jobs of [`Pool::Disk`] that were submitted, and those that have left the queue, which they do in order.
+    /// The jobs of [`Pool::Disk`] that were submitted, and those that have left the queue. Only jobs without an owner
+    /// count, because they leave it in order.
     pub(crate) submitted: AtomicU64,
     pub(crate) begun: AtomicU64,
     /// How often a shard has found that one of its writes had completed.
@@ -174,6 +175,7 @@ impl BoxedJob {
     pub(crate) fn count_in(&mut self, disks: &[Arc<DiskActivity>]) {
         let log_dir = self.log_dir().or((disks.len() == 1).then_some(0));
         if self.pool() == Pool::Disk
+            && self.owner().is_none()
             && let Some(disk) = log_dir.and_then(|at| disks.get(at))
         {
             disk.submitted.fetch_add(1, Relaxed);

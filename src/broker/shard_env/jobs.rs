@@ -38,6 +38,13 @@ fn assign_last_job(log_dir: usize, out: &mut Outbox) {
     }
 }
 
+/// Has the job that was just submitted wait for that topic's turn.
+fn set_last_owner(topic: TopicId, out: &mut Outbox) {
+    if let Some((_, Operation::Task(job))) = out.operations.last_mut() {
+        job.set_owner(topic);
+    }
+}
+
 impl ShardEnv {
     /// Runs a job in its pool, and later `then` with its result on this shard. A shutdown waits for both, except in
     /// the pools of the remote tier, whose continuations are dropped when it closes the logs.
@@ -83,9 +90,20 @@ impl ShardEnv {
         then: impl FnOnce(&mut S, &mut S::Context, Now, J::Output, &mut Outbox) + Send + Sync + 'static,
     ) {
         self.submit(job, out, then);
-        if let Some((_, Operation::Task(job))) = out.operations.last_mut() {
-            job.set_owner(topic);
-        }
+        set_last_owner(topic, out);
+    }
+
+    /// [`ShardEnv::submit_in`] for a job that reads a topic for a client. Clients decide how many there are, so topics
+    /// take turns, and other jobs overtake them.
+    pub(crate) fn submit_read<J: Job, S: Service>(
+        &mut self,
+        (topic, log_dir): (TopicId, usize),
+        job: J,
+        out: &mut Outbox,
+        then: impl FnOnce(&mut S, &mut S::Context, Now, J::Output, &mut Outbox) + Send + Sync + 'static,
+    ) {
+        self.submit_in(log_dir, job, out, then);
+        set_last_owner(topic, out);
     }
 
     /// [`ShardEnv::submit`] for a job that opens or removes the logs in these directories, which the journals have to know.

@@ -81,9 +81,10 @@ impl<T: Task> Queues<T> {
             _ if task.is_handshake() => &self.handshakes,
             _ => &self.other,
         };
-        match (self.owner_of)(task) {
-            Some(owner) => queue.send_as(owner, job),
-            None => queue.send(job),
+        match remote {
+            // Shards limit and order their transfers themselves.
+            Some(_) => queue.send(job),
+            None => queue.send_as((self.owner_of)(task), job),
         }
     }
 }
@@ -202,7 +203,8 @@ impl<T: Task> TaskThreads<T> {
         Ok(())
     }
 
-    /// Has each pool serve the owners of its tasks in turn.
+    /// Has each pool but those of the remote tier serve the owners of its tasks in turn. Tasks without an owner get every
+    /// second turn.
     pub(crate) fn share_fairly(&mut self, owner_of: fn(&T) -> Option<u32>) {
         self.queues.owner_of = owner_of;
     }

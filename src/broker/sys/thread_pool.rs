@@ -44,8 +44,9 @@ impl<W> Queue<W> {
         let _ = self.messages.send(Message::Work(work));
     }
 
-    /// Like [`Queue::send`], but the threads serve the owners in turn.
-    pub(super) fn send_as(&self, owner: u32, work: W) {
+    /// Like [`Queue::send`], but the threads serve the owners in turn. A pool should get all its work one way: work from
+    /// `send` waits for as many items as were queued before it.
+    pub(super) fn send_as(&self, owner: Option<u32>, work: W) {
         lock(&self.fair).push(owner, work);
         if self.messages.send(Message::Turn).is_err() {
             lock(&self.fair).pop();

@@ -1,7 +1,7 @@
 //! The broker's tasks on real pools, with a name server or a disk that does not respond.
 
 use crate::io::{Closer, Disk, Entry, File, FileInfo, OpenMode, Operation, Space, Token};
-use crate::job::BoxedJob;
+use crate::job::{BoxedJob, DiskActivity};
 use crate::log::tests::timeless_config;
 use crate::log::{Cut, Sealed};
 use crate::store::{LogToLoad, Remembered, Seal, jobs};
@@ -13,6 +13,7 @@ use std::io::{Error, Result};
 use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 
 /// How long a task that nothing holds up may take, in microseconds.
 const PATIENCE_US: u64 = 30_000_000;
@@ -242,6 +243,9 @@ fn a_stalled_log_directory_holds_up_no_task_of_another() {
 crate::job::jobs! {
     Awaited(_disk) in Disk -> () {}
     InBackground(_disk) in Bulk -> () {}
+    HeldRead(_disk, released: Receiver<()>) in Disk -> () {
+        let _ = released.recv();
+    }
     Held(_disk, released: Receiver<()>) in Cpu -> () {
         let _ = released.recv();
     }
@@ -267,4 +271,34 @@ fn a_backlog_of_one_owner_delays_another_by_one_task() {
     // The first task may have been running already.
     let mut first = completions.iter().take(3);
     assert!(first.any(|it| it.token == Token::Ticket(20)));
+}
+
+#[test]
+fn writes_overtake_the_reads_of_many_topics_and_alone_count_in_the_queue() {
+    const READS: u64 = 20;
+    let (release, released) = unbounded();
+    let mut pools = TaskThreads::<BoxedJob>::start(1, Arc::new(crate::sys::Files)).unwrap();
+    pools.share_fairly(BoxedJob::owner);
+    let mut kernel = Kernel::new(KernelConfig::default(), &pools).unwrap();
+    let disks = [Arc::new(DiskActivity::default())];
+    let reads = (0..READS).map(|topic| {
+        let released = released.clone();
+        let mut job = BoxedJob::new(HeldRead { released });
+        job.set_owner(topic);
+        job
+    });
+    for (ticket, mut job) in (0..).zip(reads.chain([BoxedJob::new(Awaited {})])) {
+        job.count_in(&disks);
+        kernel.submit(Token::Ticket(ticket), Operation::Task(job));
+    }
+    drop(release);
+    let (mut completions, deadline_us) = (Vec::new(), monotonic_us() + PATIENCE_US);
+    while completions.len() <= READS as usize && monotonic_us() < deadline_us {
+        kernel.poll(Some(deadline_us), &mut || false, &mut completions);
+    }
+    // The first read may have been running already.
+    let mut first = completions.iter().take(2);
+    assert!(first.any(|it| it.token == Token::Ticket(READS)));
+    let counts = [&disks[0].submitted, &disks[0].begun].map(|it| it.load(Relaxed));
+    assert_eq!(counts, [1, 1]);
 }

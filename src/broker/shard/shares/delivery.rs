@@ -417,8 +417,8 @@ impl Entry {
             expects_gaps: partition.config.is_compacted(),
             trusts_first,
         };
-        context.partitions.env_mut().submit_in(
-            log_dir,
+        context.partitions.env_mut().submit_read(
+            (self.key.partition.topic, log_dir),
             ScanBatches { range, plan },
             context.out,
             move |shares: &mut Shares, partitions: &mut Partitions, now, spans, out| {
@@ -454,8 +454,8 @@ impl Entry {
             verification: partition.store.verify_from(read.from),
             offset: read.from,
         };
-        partitions.env_mut().submit_in(
-            log_dir,
+        partitions.env_mut().submit_read(
+            (self.key.partition.topic, log_dir),
             job,
             out,
             move |shares: &mut Shares, partitions: &mut Partitions, now, verified, out| {

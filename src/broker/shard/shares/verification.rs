@@ -138,8 +138,8 @@ impl Entry {
         let (number, id) = (self.number, self.key.partition);
         let partition = context.partitions.by_id(id);
         let log_dir = partition.expect("the entry was just refreshed").log_dir;
-        context.partitions.env_mut().submit_in(
-            log_dir,
+        context.partitions.env_mut().submit_read(
+            (id.topic, log_dir),
             job,
             context.out,
             move |shares: &mut Shares, partitions: &mut Partitions, now, result, out| {

@@ -73,8 +73,8 @@ impl Readers {
         + 'static,
     ) {
         *self.jobs.entry(id).or_default() += 1;
-        env.submit_in(
-            log_dir,
+        env.submit_read(
+            (id.topic, log_dir),
             job,
             out,
             move |readers: &mut Readers, partitions, now, output, out| {

@@ -160,7 +160,8 @@ impl Readers {
         self.remote.searches.open.insert(ticket, query);
         self.remote.searches.new.push(ticket);
         self.remote.due_us = Some(0);
-        env.submit(
+        env.submit_for(
+            partition.id.topic,
             job,
             out,
             move |readers: &mut Readers, partitions, _, candidate, out| match candidate {
