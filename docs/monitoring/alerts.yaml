@@ -187,7 +187,7 @@ groups:
           severity: warning
         annotations:
           summary: "{{ $labels.instance }} has dropped lines of its {{ $labels.log }} log"
-          description: The reader of the broker's stderr has paused. Check journald, the container runtime or the log shipper.
+          description: The broker's stderr is blocked or fails. Check journald, the container runtime, the log shipper or the log file's disk.
 
       - alert: MillstreamOpenFiles
         expr: process_open_fds{job="millstream"} / process_max_fds{job="millstream"} > 0.8

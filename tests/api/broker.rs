@@ -198,9 +198,23 @@ impl Broker {
         port.expect("it says where").parse().expect("a port")
     }
 
-    /// What it has written to stderr so far.
+    /// What it has logged so far.
     pub fn said(&self) -> String {
+        let deadline = Instant::now() + PATIENCE;
+        while self.is_writing_its_log() && Instant::now() < deadline {
+            sleep(Duration::from_millis(1));
+        }
         std::fs::read_to_string(self.directory.join("stderr")).unwrap_or_default()
+    }
+
+    /// Queueing a line wakes the thread `log`, which sleeps again once the queue is empty.
+    fn is_writing_its_log(&self) -> bool {
+        let threads = std::fs::read_dir(format!("/proc/{}/task", self.pid()));
+        let threads = threads.into_iter().flatten().flatten();
+        threads
+            .filter_map(|thread| std::fs::read_to_string(thread.path().join("stat")).ok())
+            .find_map(|stat| Some(stat.split_once("(log) ")?.1.starts_with(['R', 'D'])))
+            .unwrap_or(false)
     }
 
     /// The memory that it holds.

@@ -149,7 +149,21 @@ class Node:
 
     @property
     def log(self) -> str:
+        deadline = time.monotonic() + 10
+        while self.is_writing_its_log() and time.monotonic() < deadline:
+            time.sleep(0.001)
         return (self.directory / "log").read_text(errors="replace")
+
+    def is_writing_its_log(self) -> bool:
+        """Queueing a line wakes Millstream's second thread, which sleeps again once the queue is empty."""
+        if self.process is None:
+            return False
+        threads = Path(f"/proc/{self.process.pid}/task")
+        try:
+            states = [(threads / it / "stat").read_text() for it in os.listdir(threads)[:2]]
+        except OSError:
+            return False
+        return any(re.search(r"\(log\) [RD]", it) for it in states)
 
     def staging_log_dirs(self) -> list[Path]:
         """Those with a staging journal, whose segments may lack acknowledged records."""

@@ -73,7 +73,7 @@ impl StopHandler {
             Demand::Nothing => tracing::info!("{signal} again, together with the first: stopping"),
             Demand::EndAtOnce => {
                 tracing::warn!("{signal} again: ending without a clean stop");
-                std::process::exit(1);
+                sys::log_output::flush_and_exit(1);
             }
         })?;
         Ok(handler)
@@ -99,7 +99,7 @@ impl StopHandler {
 
     fn stop(&self) {
         match &mut *self.stage() {
-            Stage::Waiting => std::process::exit(0),
+            Stage::Waiting => sys::log_output::flush_and_exit(0),
             Stage::Opening { is_stop_asked } => *is_stop_asked = true,
             Stage::Running(stop) => stop(),
         }

@@ -1,15 +1,16 @@
-//! Writes log lines to stderr without waiting for its reader.
+//! Writes log lines to stderr without waiting for its reader or its disk.
 //!
 //! A line is written at once if the pipe, socket or terminal has room, so a crash loses none. Otherwise it joins a bounded
-//! queue, which a thread drains. A regular file always has room, so its disk can still hold the caller up.
+//! queue, which a thread drains. Nothing tells whether a write to a regular file will block, so its lines always join the
+//! queue. An exit and a panic wait for the queue; a fatal signal does not.
 
 use std::io::{self, Write};
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd};
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Condvar, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
-use std::{fs, thread};
+use std::{fs, mem, panic, process, thread};
 
 /// The queue takes no line of that log once it has so many bytes.
 const SERVER_BYTES_MAX: usize = 4 << 20;
@@ -17,6 +18,9 @@ const AUDIT_BYTES_MAX: usize = 16 << 20;
 
 /// By [`LogKind`], since the start of the process.
 static DROPPED: [AtomicU64; 2] = [AtomicU64::new(0), AtomicU64::new(0)];
+
+/// The output that the end of the process waits for, and for how long.
+static FLUSHED_AT_EXIT: OnceLock<(Arc<LogOutput>, Duration)> = OnceLock::new();
 
 /// The log that a line belongs to.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -30,6 +34,7 @@ pub enum LogKind {
 /// The destination of the log.
 pub struct LogOutput {
     file: fs::File,
+    is_regular_file: bool,
     queue: Mutex<Queue>,
     changed: Condvar,
     /// Logs how many lines of a log were dropped.
@@ -39,6 +44,8 @@ pub struct LogOutput {
 #[derive(Default)]
 struct Queue {
     bytes: Vec<u8>,
+    /// The log of each line in `bytes`, and where the line ends.
+    lines: Vec<(LogKind, usize)>,
     /// How many earlier bytes the thread is writing.
     writing: usize,
     /// By [`LogKind`], the dropped lines that the log has not mentioned yet.
@@ -54,14 +61,31 @@ pub(crate) fn dropped_lines() -> [(&'static str, u64); 2] {
     ]
 }
 
+/// Ends the process like [`process::exit`], after a flush of the log.
+pub(crate) fn flush_and_exit(status: i32) -> ! {
+    flush_before_exit();
+    process::exit(status)
+}
+
+fn flush_before_exit() {
+    if let Some((output, timeout)) = FLUSHED_AT_EXIT.get() {
+        output.flush(*timeout);
+    }
+}
+
 impl Queue {
     fn len(&self) -> usize {
         self.writing + self.bytes.len()
     }
+
+    fn count_dropped(&mut self, kind: LogKind) {
+        self.unreported[kind as usize] += 1;
+        DROPPED[kind as usize].fetch_add(1, Relaxed);
+    }
 }
 
 impl LogOutput {
-    /// Writes to a duplicate of that descriptor. Starts the thread, unless it is a regular file.
+    /// Starts the thread, which writes to a duplicate of that descriptor.
     ///
     /// # Errors
     /// The process has no descriptor or thread left.
@@ -69,21 +93,38 @@ impl LogOutput {
         descriptor: BorrowedFd<'_>,
         report_dropped: fn(LogKind, u64),
     ) -> io::Result<Arc<LogOutput>> {
-        let output = Arc::new(LogOutput {
-            file: descriptor.try_clone_to_owned()?.into(),
+        let output = Arc::new(LogOutput::new(descriptor, report_dropped)?);
+        let drained = output.clone();
+        thread::Builder::new().name("log".into()).spawn(move || {
+            // Another thread takes the signals that stop the broker.
+            let _ = super::signals::block();
+            loop {
+                drained.drain();
+            }
+        })?;
+        Ok(output)
+    }
+
+    fn new(descriptor: BorrowedFd<'_>, report_dropped: fn(LogKind, u64)) -> io::Result<LogOutput> {
+        let file = fs::File::from(descriptor.try_clone_to_owned()?);
+        Ok(LogOutput {
+            is_regular_file: file.metadata()?.is_file(),
+            file,
             queue: Mutex::default(),
             changed: Condvar::new(),
             report_dropped,
-        });
-        if !output.file.metadata()?.is_file() {
-            let output = output.clone();
-            thread::Builder::new().name("log".into()).spawn(move || {
-                // Another thread takes the signals that stop the broker.
-                let _ = super::signals::block();
-                output.drain();
-            })?;
+        })
+    }
+
+    /// Has a panic, and an exit without a clean stop, flush this output first. Only the first call has an effect.
+    pub fn flush_at_exit(self: &Arc<Self>, timeout: Duration) {
+        if FLUSHED_AT_EXIT.set((self.clone(), timeout)).is_ok() {
+            let print_message = panic::take_hook();
+            panic::set_hook(Box::new(move |info| {
+                flush_before_exit();
+                print_message(info);
+            }));
         }
-        Ok(output)
     }
 
     /// Writes, queues or drops a whole line.
@@ -94,52 +135,60 @@ impl LogOutput {
         };
         let mut queue = self.queue();
         let rest = match queue.len() {
-            0 => self.write_out(line, false),
-            queued if queued < bytes_max => line,
-            _ => {
-                queue.unreported[kind as usize] += 1;
-                DROPPED[kind as usize].fetch_add(1, Relaxed);
-                return;
-            }
+            0 if !self.is_regular_file => self.write_out(line, false).ok(),
+            queued => (queued < bytes_max).then_some(line),
         };
-        if !rest.is_empty() {
-            queue.bytes.extend_from_slice(rest);
-            self.changed.notify_all();
+        match rest {
+            None => queue.count_dropped(kind),
+            Some([]) => {}
+            Some(rest) => {
+                queue.bytes.extend_from_slice(rest);
+                let end = queue.bytes.len();
+                queue.lines.push((kind, end));
+                drop(queue);
+                self.changed.notify_all();
+            }
         }
     }
 
-    /// Waits until the queue is empty, but no longer than `timeout`.
+    /// Blocks until all queued lines are written, or until `timeout` has passed.
     pub fn flush(&self, timeout: Duration) {
         let waited = (self.changed).wait_timeout_while(self.queue(), timeout, |it| it.len() > 0);
         drop(waited);
     }
 
-    fn drain(&self) -> ! {
-        loop {
-            let waited = self.changed.wait_while(self.queue(), |it| it.len() == 0);
-            let mut queue = waited.unwrap_or_else(PoisonError::into_inner);
-            let bytes = std::mem::take(&mut queue.bytes);
-            queue.writing = bytes.len();
-            drop(queue);
-            self.write_out(&bytes, true);
-            let mut queue = self.queue();
-            queue.writing = 0;
-            // The report needs room, or it would be dropped too.
-            let unreported =
-                (queue.len() < SERVER_BYTES_MAX / 2).then(|| std::mem::take(&mut queue.unreported));
-            drop(queue);
-            let counts = unreported.into_iter().flatten();
-            for (kind, count) in [LogKind::Server, LogKind::Audit].into_iter().zip(counts) {
-                if count > 0 {
-                    (self.report_dropped)(kind, count);
-                }
+    /// Waits for lines, and writes those that are queued then.
+    fn drain(&self) {
+        let waited = self.changed.wait_while(self.queue(), |it| it.len() == 0);
+        let mut queue = waited.unwrap_or_else(PoisonError::into_inner);
+        let (bytes, lines) = (mem::take(&mut queue.bytes), mem::take(&mut queue.lines));
+        queue.writing = bytes.len();
+        drop(queue);
+        let unwritten = self.write_out(&bytes, true).err().unwrap_or(0);
+        let lost = &lines[lines.partition_point(|(_, end)| *end <= bytes.len() - unwritten)..];
+        let mut queue = self.queue();
+        queue.writing = 0;
+        lost.iter().for_each(|(kind, _)| queue.count_dropped(*kind));
+        // The report needs room and an output that works, or it would be dropped too.
+        let can_report = lost.is_empty() && queue.len() < SERVER_BYTES_MAX / 2;
+        let unreported = can_report.then(|| mem::take(&mut queue.unreported));
+        drop(queue);
+        let counts = unreported.into_iter().flatten();
+        for (kind, count) in [LogKind::Server, LogKind::Audit].into_iter().zip(counts) {
+            if count > 0 {
+                (self.report_dropped)(kind, count);
             }
-            self.changed.notify_all();
         }
+        self.changed.notify_all();
     }
 
-    /// Returns what has found no room. Bytes that cannot be written at all are discarded.
-    fn write_out<'a>(&self, mut bytes: &'a [u8], waits: bool) -> &'a [u8] {
+    /// Returns the bytes that have found no room. If a write fails, the error is the number of unwritten bytes.
+    fn write_out<'a>(&self, mut bytes: &'a [u8], waits: bool) -> Result<&'a [u8], usize> {
+        // Only so much is sure to fit into a pipe. A file gets whole lines, because other processes may append to it.
+        let step = match self.is_regular_file {
+            true => usize::MAX,
+            false => libc::PIPE_BUF,
+        };
         while !bytes.is_empty() {
             if !has_room(self.file.as_fd(), waits) {
                 match waits {
@@ -147,16 +196,15 @@ impl LogOutput {
                     false => break,
                 }
             }
-            // Only so much is sure to fit.
-            match (&self.file).write(&bytes[..bytes.len().min(libc::PIPE_BUF)]) {
+            match (&self.file).write(&bytes[..bytes.len().min(step)]) {
                 Ok(count @ 1..) => bytes = &bytes[count..],
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock && waits => {}
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => break,
-                Ok(0) | Err(_) => return &[],
+                Ok(0) | Err(_) => return Err(bytes.len()),
             }
         }
-        bytes
+        Ok(bytes)
     }
 
     fn queue(&self) -> MutexGuard<'_, Queue> {
@@ -178,7 +226,13 @@ fn has_room(descriptor: BorrowedFd<'_>, waits: bool) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use std::env;
     use std::io::{BufRead, BufReader};
+    use std::path::PathBuf;
+
+    fn temporary_path(name: &str) -> PathBuf {
+        env::temp_dir().join(format!("millstream-log-{name}-{}", process::id()))
+    }
 
     #[test]
     fn unread_pipe_costs_whole_lines_and_the_audit_log_last() {
@@ -188,8 +242,10 @@ mod tests {
         let line = |number: u64| format!("{number:05000}\n");
         (0..LINES).for_each(|number| output.write(LogKind::Server, line(number).as_bytes()));
         output.write(LogKind::Audit, b"audit\n");
-        let [(_, dropped), (_, dropped_audit)] = dropped_lines();
+        let [dropped, dropped_audit] = output.queue().unreported;
         assert_eq!(dropped_audit, 0);
+        // Other tests drop lines too.
+        assert!(dropped_lines()[0].1 >= dropped);
         let kept = LINES - dropped;
         assert!((SERVER_BYTES_MAX as u64 / 5001..LINES / 2).contains(&kept));
 
@@ -198,5 +254,67 @@ mod tests {
         assert_eq!(lines.next().unwrap(), "audit");
         output.write(LogKind::Server, b"later\n");
         assert_eq!(lines.next().unwrap(), "later");
+    }
+
+    #[test]
+    fn only_the_thread_writes_to_a_regular_file() {
+        let path = temporary_path("queued");
+        let file = fs::File::create(&path).unwrap();
+        let output = LogOutput::new(file.as_fd(), |_, _| ()).unwrap();
+        output.write(LogKind::Server, b"first\n");
+        output.write(LogKind::Audit, b"second\n");
+        assert_eq!(fs::read_to_string(&path).unwrap(), "");
+        output.drain();
+        assert_eq!(fs::read_to_string(&path).unwrap(), "first\nsecond\n");
+        fs::remove_file(path).unwrap();
+    }
+
+    #[test]
+    fn lines_of_a_failed_write_are_counted_and_reported_once_writes_succeed() {
+        static REPORTED: Mutex<Vec<(LogKind, u64)>> = Mutex::new(Vec::new());
+        let path = temporary_path("failing");
+        let writable = fs::File::create(&path).unwrap();
+        let read_only = fs::File::open(&path).unwrap();
+        fs::remove_file(path).unwrap();
+        let report = |kind, count| REPORTED.lock().unwrap().push((kind, count));
+        let mut output = LogOutput::new(read_only.as_fd(), report).unwrap();
+        for kind in [LogKind::Audit, LogKind::Server, LogKind::Audit] {
+            output.write(kind, b"lost\n");
+        }
+        output.drain();
+        assert!(REPORTED.lock().unwrap().is_empty());
+        output.file = writable;
+        output.write(LogKind::Server, b"kept\n");
+        output.drain();
+        let expected = [(LogKind::Server, 1), (LogKind::Audit, 2)];
+        assert_eq!(*REPORTED.lock().unwrap(), expected);
+    }
+
+    /// Runs itself in another process, which logs and then ends.
+    #[test]
+    fn queued_lines_are_written_before_an_exit_or_a_panic() {
+        const ENDING: &str = "MILLSTREAM_TEST_ENDING";
+        const NAME: &str = "queued_lines_are_written_before_an_exit_or_a_panic";
+        let lines = "a line\n".repeat(100_000);
+        if let Ok(ending) = env::var(ENDING) {
+            let output = LogOutput::start(io::stderr().as_fd(), |_, _| ()).unwrap();
+            output.flush_at_exit(Duration::from_secs(60));
+            for line in lines.split_inclusive('\n') {
+                output.write(LogKind::Audit, line.as_bytes());
+            }
+            assert_eq!(ending, "exit", "the last words");
+            flush_and_exit(1);
+        }
+        for ending in ["exit", "panic"] {
+            let path = temporary_path(ending);
+            let mut child = process::Command::new(env::current_exe().unwrap());
+            child.args([NAME, "--nocapture"]).env(ENDING, ending);
+            child.stderr(fs::File::create(&path).unwrap());
+            assert!(!child.output().unwrap().status.success());
+            let log = fs::read_to_string(&path).unwrap();
+            fs::remove_file(path).unwrap();
+            let rest = log.strip_prefix(lines.as_str()).expect(ending);
+            assert_eq!(rest.contains("the last words"), ending == "panic");
+        }
     }
 }

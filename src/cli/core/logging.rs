@@ -46,7 +46,7 @@ const MODULES: [&str; 19] = [
     "millstream_registry",
 ];
 
-/// For how long the end of the program waits for a paused reader of its log.
+/// For how long the end of the program waits for a blocked stderr.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Writes out the queued lines when it is dropped.
@@ -93,10 +93,10 @@ impl Write for LineWriter<'_> {
 fn report_dropped(kind: LogKind, count: u64) {
     match kind {
         LogKind::Server => {
-            tracing::error!("dropped {count} log lines, because stderr was not read");
+            tracing::error!("dropped {count} log lines, because stderr was blocked or failed");
         }
         LogKind::Audit => {
-            tracing::error!(target: AUDIT, "audit: dropped {count} lines, because stderr was not read");
+            tracing::error!(target: AUDIT, "audit: dropped {count} lines, because stderr was blocked or failed");
         }
     }
 }
@@ -110,6 +110,7 @@ pub fn start(flag: Option<Targets>) -> Result<FlushGuard, String> {
     };
     let output = LogOutput::start(io::stderr().as_fd(), report_dropped);
     let output = output.map_err(|error| format!("cannot log to stderr: {error}"))?;
+    output.flush_at_exit(FLUSH_TIMEOUT);
     let levels = Levels::new(&targets);
     let (filter, handle) = reload::Layer::new(levels.filter());
     let lines = tracing_subscriber::fmt::layer()

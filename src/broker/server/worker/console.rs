@@ -57,10 +57,10 @@ impl Worker {
             Gauge millstream_certificate_expiry_timestamp_seconds {listener, store}
                 "When it expires." => worker.certificate_samples(|it| it.not_after)?;
         }
-        /// Lines of the `server` and the `audit` log that were dropped because [nobody read stderr](troubleshooting.md)
+        /// Lines dropped from the `server` or `audit` log because [stderr was blocked or a write failed](troubleshooting.md)
         Process {
             Counter millstream_log_lines_dropped_total {log}
-                "Log lines that were dropped because stderr was blocked."
+                "Log lines dropped because stderr was blocked or a write to it failed."
                 => (worker.shard.id().0 == 0).then(crate::sys::log_output::dropped_lines)?;
         }
 
