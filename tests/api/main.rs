@@ -171,6 +171,7 @@ mod share_members;
 mod share_repairs;
 mod share_sessions;
 mod share_states;
+mod shared_resources;
 mod staging;
 mod start_checks;
 mod stats;

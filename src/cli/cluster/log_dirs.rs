@@ -81,15 +81,8 @@ impl LogDirs {
                     .collect();
                 held.sort_by_key(|(name, it)| (name.to_string(), it.partition_index));
                 let bytes: i64 = held.iter().map(|(_, it)| it.partition_size).sum();
-                let state = match directory.error {
-                    ErrorCode::NONE if symptoms.contains_key(&directory.path) => {
-                        symptoms[&directory.path].as_str()
-                    }
-                    ErrorCode::NONE if directory.is_cordoned => "cordoned",
-                    ErrorCode::NONE => "ok",
-                    ErrorCode::KAFKA_STORAGE_ERROR => "offline",
-                    code => code.name(),
-                };
+                let symptom = symptoms.get(&directory.path).map(String::as_str);
+                let state = state_of(directory.error, symptom, directory.is_cordoned);
                 directories.row([
                     broker.to_string(),
                     directory.path.clone(),
@@ -140,6 +133,16 @@ impl LogDirs {
     }
 }
 
+fn state_of(error: ErrorCode, symptom: Option<&str>, is_cordoned: bool) -> &str {
+    match (error, symptom) {
+        (ErrorCode::NONE, Some(symptom)) => symptom,
+        (ErrorCode::NONE, None) if is_cordoned => "cordoned",
+        (ErrorCode::NONE, None) => "ok",
+        (ErrorCode::KAFKA_STORAGE_ERROR, _) => "offline",
+        (code, _) => code.name(),
+    }
+}
+
 /// `stalled` or `full`, by the path of each directory in which a replica cannot write. DescribeLogDirs has no error for that.
 fn symptoms(client: &mut Client, broker: NodeId) -> Result<BTreeMap<String, String>, Failure> {
     let health = client.reported_health(broker, false);
@@ -174,4 +177,27 @@ fn live_brokers(client: &mut Client) -> Result<Vec<NodeId>, Failure> {
         ));
     }
     Ok(snapshot.brokers.into_keys().collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn stalled_directory_is_listed_as_such_unless_it_is_offline() {
+        for (error, symptom, is_cordoned, expected) in [
+            (ErrorCode::NONE, None, false, "ok"),
+            (ErrorCode::NONE, None, true, "cordoned"),
+            (ErrorCode::NONE, Some("stalled"), false, "stalled"),
+            (ErrorCode::NONE, Some("stalled"), true, "stalled"),
+            (
+                ErrorCode::KAFKA_STORAGE_ERROR,
+                Some("stalled"),
+                false,
+                "offline",
+            ),
+        ] {
+            assert_eq!(state_of(error, symptom, is_cordoned), expected);
+        }
+    }
 }
