@@ -71,8 +71,8 @@ impl Expiries {
         self.key_store.as_ref()
     }
 
-    /// The next entry to expire. Bundles keep expired authorities that nobody relies on, so one counts only if the
-    /// listener's own certificate needs it, or no other is left.
+    /// The trust store's next certificate to expire. CA bundles often contain expired certificates, so these are ignored,
+    /// with two exceptions: the CA of the listener's own certificate, and the last to expire if all have expired.
     pub(super) fn trust_store(&self, now: i64) -> Option<&Validity> {
         let unexpired = self.trusted.iter().filter(|it| it.not_after >= now);
         let next = unexpired

@@ -180,6 +180,7 @@ impl Console {
             log_dirs: retention::forecast(&self.watched, &said),
             image: view.map(|view| view.image),
             transactions: cluster.and_then(|cluster| cluster.transactions()),
+            quota_owners: Default::default(),
             now: (self.watched.wall)(),
             said,
         }

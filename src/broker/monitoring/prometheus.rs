@@ -65,6 +65,7 @@ pub(super) struct Scrape {
     pub(super) image: Option<Arc<Image>>,
     /// Only if every shard has responded.
     pub(super) transactions: Option<TransactionReport>,
+    pub(super) quota_owners: quotas::QuotaOwners,
     pub(super) now: Timestamp,
 }
 

@@ -5,6 +5,7 @@ use super::{Scrape, Table};
 use crate::metrics::QuotaKind::{self, Fetch, Produce, Request};
 use crate::metrics::QuotaUsage;
 use crate::metrics::table::metric_table;
+use std::cell::OnceCell;
 
 pub(super) const METRICS: Table = metric_table! { scrape: Scrape => Text;
     /// Within the quota window: bytes per second or percent of a thread, and the mean milliseconds of throttling. Each lists
@@ -25,17 +26,19 @@ pub(super) const METRICS: Table = metric_table! { scrape: Scrape => Text;
     }
 };
 
+/// By [`QuotaKind`], the owners that one page lists. The ledger is scanned once for each kind.
+#[derive(Default)]
+pub(in crate::monitoring) struct QuotaOwners([OnceCell<Vec<QuotaUsage>>; 3]);
+
 fn usage(
     scrape: &Scrape,
     kind: QuotaKind,
     value: fn(&QuotaUsage) -> f64,
-) -> Option<impl Iterator<Item = (String, String, f64)>> {
+) -> Option<impl Iterator<Item = (&str, &str, f64)>> {
     let report = scrape.shard_reports()?.max_by_key(|it| it.core.at_us)?;
     let ledger = report.client_quotas.as_ref()?;
-    let owners = ledger.usage(kind, report.core.at_us / 1000);
-    let samples = owners.into_iter().map(move |usage| {
-        let value = value(&usage);
-        (usage.user, usage.client_id, value)
-    });
-    (samples.len() > 0).then_some(samples)
+    let scan = || ledger.usage(kind, report.core.at_us / 1000);
+    let owners = scrape.quota_owners.0[kind as usize].get_or_init(scan);
+    let samples = (owners.iter()).map(move |it| (&*it.user, &*it.client_id, value(it)));
+    (!owners.is_empty()).then_some(samples)
 }

@@ -7,6 +7,7 @@ use super::{Partitions, occupied};
 use crate::batch::{Checked, Codec, Fault, Look, Rules, Target, TimestampType};
 use crate::config::{self, Compression, TopicConfig};
 use crate::io::Pieces;
+use crate::job::Job;
 use crate::limits::INFLATED_BYTES_MAX;
 use crate::log::{AppendOrigin, Refused, TxnMarker};
 use crate::mail::{Outbox, ProduceAsk, ProducePart, Produced};
@@ -17,7 +18,7 @@ use crate::shard::data::Partition;
 use crate::shard::data::waiters::{Acks, Appended, PendingAck, Place};
 use crate::shard_env::ShardEnv;
 use crate::store::{Admitted, Conversion, Rejected};
-use crate::types::{Now, ProducerEpoch, ProducerId, ReturnTo, Timestamp};
+use crate::types::{Now, ProducerEpoch, ProducerId, ReturnTo, Timestamp, TopicId};
 use crate::wire::ErrorCode;
 use millstream_formats::internal::check_with_crc;
 use std::sync::Arc;
@@ -375,16 +376,14 @@ impl Partitions {
     ) {
         let (partition, env) = self.slot_with_env(slot);
         let number = partition.reserve_turn(env, (place, acks), &conversion.checked);
-        let queued_us = now.monotonic_us;
-        env.submit_for(
-            partition.id.topic,
+        submit_conversion(
+            env,
+            now,
+            (partition.id.topic, slot),
             conversion,
             out,
-            move |partitions: &mut Partitions, _, now, result, out| {
-                let waits = &mut partitions.metrics.waits;
-                waits.record(WaitFor::Compression, queued_us, now.monotonic_us);
+            move |partitions, now, result, out| {
                 partitions.converted(now, slot, number, result, out);
-                partitions.wake(slot);
             },
         );
     }
@@ -599,4 +598,27 @@ fn target(config: &TopicConfig) -> Option<Target> {
         Compression::Lz4 => target(Codec::Lz4, config.lz4_level),
         Compression::Zstd => target(Codec::Zstd, config.zstd_level),
     }
+}
+
+/// Runs a job on a batch of the partition in that slot, in its topic's turn, and records the wait for the history.
+pub(super) fn submit_conversion<J: Job>(
+    env: &mut ShardEnv,
+    now: Now,
+    (topic, slot): (TopicId, u32),
+    job: J,
+    out: &mut Outbox,
+    then: impl FnOnce(&mut Partitions, Now, J::Output, &mut Outbox) + Send + Sync + 'static,
+) {
+    let queued_us = now.monotonic_us;
+    env.submit_for(
+        topic,
+        job,
+        out,
+        move |partitions: &mut Partitions, _, now, result, out| {
+            let waits = &mut partitions.metrics.waits;
+            waits.record(WaitFor::Compression, queued_us, now.monotonic_us);
+            then(partitions, now, result, out);
+            partitions.wake(slot);
+        },
+    );
 }

@@ -8,13 +8,13 @@ mod scan;
 
 pub(crate) use scan::{RecordPart, SchemaId};
 
+use super::produce::submit_conversion;
 use super::{Partitions, Slots, occupied};
 use crate::batch::{self, Checked, Codec, Fault, HEADER_BYTES};
 use crate::config::RequiredIds;
 use crate::io::Pieces;
 use crate::job::jobs;
 use crate::mail::{Outbox, Produced, WhyRefused};
-use crate::metrics::WaitFor;
 use crate::shard::data::Partition;
 use crate::shard::data::waiters::{Acks, Place};
 use crate::shard_env::ShardEnv;
@@ -130,16 +130,15 @@ impl Partitions {
             conversion,
             required: self.slot(slot).required_ids(),
         };
-        let (topic, queued_us) = (self.slot(slot).id.topic, now.monotonic_us);
-        self.env.submit_for(
-            topic,
+        let topic = self.slot(slot).id.topic;
+        submit_conversion(
+            &mut self.env,
+            now,
+            (topic, slot),
             job,
             out,
-            move |partitions: &mut Partitions, _, now, result, out| {
-                let waits = &mut partitions.metrics.waits;
-                waits.record(WaitFor::Compression, queued_us, now.monotonic_us);
+            move |partitions, now, result, out| {
                 partitions.on_scanned(now, slot, number, result, out);
-                partitions.wake(slot);
             },
         );
     }
