@@ -35,7 +35,7 @@ fn produce_passes_requests_that_hold_the_budget_while_they_arrive() {
     let request = produce_request(1, &topic, vec![(0, large(900_000))]);
     let frame = encode_request(PRODUCE, 1, Some("slow"), &request).unwrap();
     let (start, rest) = frame.bytes.split_at(500_000);
-    let mut slow = [(); 4].map(|()| broker.client());
+    let mut slow = [(); 6].map(|()| broker.client());
     for client in &mut slow {
         client.stream.write_all(start).unwrap();
     }
@@ -57,7 +57,34 @@ fn produce_passes_requests_that_hold_the_budget_while_they_arrive() {
             });
         }
     });
-    assert_eq!(steady.append(&topic, 0, batch(&["last"])), 7);
+    assert_eq!(steady.append(&topic, 0, batch(&["last"])), 9);
+}
+
+#[test]
+fn requests_hold_only_the_memory_of_the_bytes_that_have_arrived() {
+    let directory = Directory::new();
+    let settings = [
+        "num.shards=1",
+        "queued.max.request.bytes=4000000",
+        "socket.request.max.bytes=1000000",
+    ];
+    let broker = Broker::start(&directory, &settings);
+    let topic = broker.topic("t", 1);
+    let request = produce_request(1, &topic, vec![(0, large(900_000))]);
+    let frame = encode_request(PRODUCE, 1, Some("slow"), &request).unwrap();
+    let (start, rest) = frame.bytes.split_at(30_000);
+    let mut slow = [(); 20].map(|()| broker.client());
+    for client in &mut slow {
+        client.stream.write_all(start).unwrap();
+    }
+
+    assert_eq!(broker.client().append(&topic, 0, large(900_000)), 0);
+    for client in &mut slow {
+        client.stream.write_all(rest).unwrap();
+        client.frame().expect("a response");
+    }
+    assert_eq!(metric(&broker, "millstream_requests_parked_total"), 0);
+    assert_eq!(broker.client().append(&topic, 0, batch(&["last"])), 21);
 }
 
 #[test]

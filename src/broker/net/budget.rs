@@ -1,5 +1,8 @@
-//! How many bytes of requests a shard may hold at once. The whole length of a frame is taken before
-//! its body is read, so frames that are read by halves cannot starve each other.
+//! How many bytes of requests a shard may hold at once.
+//!
+//! A frame that is still arriving is charged for the bytes that have come. Such partial reservations share a limit that
+//! leaves room for one frame of the largest size. A frame that would exceed it reserves its whole length instead, so
+//! frames that are read by halves cannot deadlock.
 //!
 //! Connections that find no room wait in one line, served in order: none overtakes, so a large frame is not
 //! starved by small ones. A frame larger than the whole budget takes all of it, that is, it is
@@ -17,6 +20,7 @@
 //! Invariants:
 //! - `free <= capacity + headroom`; what is not free is the sum of the [`Reservation`]s, each given back exactly
 //!   once.
+//! - `partial <= partial_max`, and the rest of the capacity, or the overflow budget, admits any frame.
 //! - A connection waits at most once in each line, and in that for the reserve only while it is in the other.
 
 use crate::io::{Loan, Semaphore};
@@ -35,6 +39,9 @@ pub struct Budget {
     /// Requested from `overflow` and not yet used.
     loan: Option<Loan>,
     reserve: Reserve,
+    /// The sum of the partial reservations.
+    partial: usize,
+    partial_max: usize,
 }
 
 #[derive(Default)]
@@ -49,6 +56,8 @@ struct Reserve {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Origin {
     Own,
+    /// Like `Own`, for the bytes of a frame that have come so far.
+    Partial,
     Overflow,
     Reserve,
 }
@@ -91,7 +100,19 @@ impl Budget {
             overflow: None,
             loan: None,
             reserve: Reserve::default(),
+            partial: 0,
+            partial_max: 0,
         }
+    }
+
+    /// Allows partial reservations, as far as frames of up to `frame_max` bytes can still complete.
+    pub(crate) fn with_partial_frames(mut self, frame_max: usize) -> Budget {
+        let kept = match self.overflow {
+            Some(_) => 0,
+            None => frame_max,
+        };
+        self.partial_max = (self.capacity / 2).min(self.capacity.saturating_sub(kept));
+        self
     }
 
     /// Adds so many bytes for [`Budget::reserve_prompt`].
@@ -210,6 +231,36 @@ impl Budget {
         })
     }
 
+    /// Takes the first `arrived` bytes of a frame, unless others wait or the frame has to reserve its whole length.
+    pub(super) fn reserve_partial(&mut self, arrived: usize) -> Option<Reservation> {
+        let mut reservation = Reservation {
+            bytes: 0,
+            origin: Origin::Partial,
+        };
+        (self.waiting.is_empty() && self.grow(&mut reservation, arrived)).then_some(reservation)
+    }
+
+    /// Extends a partial reservation to `arrived` bytes, if there is room. It may overtake the line, which no new frame
+    /// does.
+    pub(super) fn grow(&mut self, reservation: &mut Reservation, arrived: usize) -> bool {
+        debug_assert_eq!(reservation.origin, Origin::Partial);
+        let more = arrived - reservation.bytes as usize;
+        let fits = self.partial + more <= self.partial_max && more <= self.free();
+        if fits {
+            self.partial += more;
+            self.free -= more;
+            reservation.bytes = arrived as u32;
+        }
+        fits
+    }
+
+    /// The frame of a partial reservation has arrived whole.
+    pub(super) fn complete(&mut self, reservation: &mut Reservation) {
+        debug_assert_eq!(reservation.origin, Origin::Partial);
+        self.partial -= reservation.bytes as usize;
+        reservation.origin = Origin::Own;
+    }
+
     /// Takes `bytes`, at most the headroom, ahead of ordinary requests, or queues `who` in front of them.
     pub(super) fn reserve_priority(&mut self, who: u64, bytes: usize) -> Option<Reservation> {
         assert!(bytes <= self.headroom);
@@ -259,9 +310,14 @@ impl Budget {
 
     #[cold]
     fn release_foreign(&mut self, reservation: &Reservation) {
+        let bytes = reservation.bytes as usize;
         match (reservation.origin, &self.overflow) {
-            (Origin::Overflow, Some(overflow)) => overflow.release(reservation.bytes as usize),
-            _ => self.reserve.free += reservation.bytes as usize,
+            (Origin::Overflow, Some(overflow)) => overflow.release(bytes),
+            (Origin::Partial, _) => {
+                self.partial -= bytes;
+                self.free += bytes;
+            }
+            _ => self.reserve.free += bytes,
         }
     }
 
@@ -389,6 +445,25 @@ mod tests {
         budget.release(second);
         assert!(budget.waiting.is_empty() && budget.reserve.waiting.is_empty());
         assert_eq!((budget.free(), budget.reserve.free), (100, 10));
+    }
+
+    #[test]
+    fn partial_frames_leave_room_for_the_largest_frame() {
+        let mut budget = Budget::new(100).with_partial_frames(70);
+        let mut first = budget.reserve_partial(10).unwrap();
+        let mut second = budget.reserve_partial(10).unwrap();
+        assert!(budget.grow(&mut first, 20) && !budget.grow(&mut second, 11));
+        let whole = budget.reserve(2, 70).unwrap();
+        budget.release(second);
+        assert_eq!(budget.reserve(3, 20), None);
+        assert_eq!(budget.reserve_partial(1), None, "nobody overtakes");
+
+        assert!(budget.grow(&mut first, 25));
+        budget.complete(&mut first);
+        assert_eq!((budget.free(), budget.partial), (5, 0));
+        budget.release(first);
+        budget.release(whole);
+        assert_eq!((budget.free(), budget.next_admitted()), (100, Some(3)));
     }
 
     #[test]

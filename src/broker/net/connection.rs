@@ -18,9 +18,11 @@
 //! has completed. (Pieces of its requests may then still be in the hands of an append that is in
 //! flight; the request that waits for it has taken over their reservation.)
 
+mod admission;
 mod secure;
 mod stream;
 
+use self::admission::Body;
 use self::secure::PendingLogin;
 use super::budget::{Budget, Reservation};
 use super::disconnect::Disconnect;
@@ -31,30 +33,13 @@ use super::replies::{Reply, SlotId, Slots};
 use super::sender::ColdMode;
 use crate::cost::UnreadResponse;
 use crate::io::{Interest, Operation, Outcome, Pieces, Socket, Task, Token};
-use crate::limits::{
-    PIPELINED_REQUESTS_MAX, SLOW_FRAME_BYTES_PER_SECOND, SLOW_FRAME_US, UNSENT_BYTES_MAX,
-};
+use crate::limits::{PIPELINED_REQUESTS_MAX, UNSENT_BYTES_MAX};
 use crate::metrics::{Meter, Requests};
-use crate::mutation::{Mutation, planted};
 use crate::types::Now;
-use crate::wire::ApiKey;
 use bytes::{Buf, BytesMut};
 use std::io;
 use std::net::SocketAddr;
 use std::num::NonZeroUsize;
-
-/// The APIs that brokers call on each other and on their controller with requests that can be large.
-const CLUSTER_APIS: [ApiKey; 6] = [
-    ApiKey::FETCH,
-    ApiKey::LIST_OFFSETS,
-    ApiKey::OFFSET_FOR_LEADER_EPOCH,
-    ApiKey::ALTER_PARTITION,
-    ApiKey::ASSIGN_REPLICAS_TO_DIRS,
-    ApiKey::ENVELOPE,
-];
-
-/// A frame that takes longer to arrive shows a slow link, in microseconds.
-const PROMPT_FRAME_US: u64 = 250_000;
 
 /// What a connection works with during one call: lent by its event loop.
 pub struct ConnectionContext<'a, T: Task> {
@@ -126,15 +111,6 @@ pub struct Connection {
     active_us: u64,
     /// When the socket last became readable: what is received from then on came at that time.
     readable_us: u64,
-}
-
-/// The admitted frame.
-struct Body {
-    reservation: Reservation,
-    admitted_us: u64,
-    /// When its rate is checked next, and what had come by the last check.
-    check_us: u64,
-    come: u64,
 }
 
 /// Why no more frames can be cut.
@@ -237,8 +213,7 @@ impl Connection {
     /// connection.
     pub fn handle_admitted<T: Task>(&mut self, context: &mut ConnectionContext<'_, T>) {
         assert!(self.parked, "connection {} was not in line", self.id);
-        self.parked = false;
-        (context.metrics).end_memory_wait(self.id, context.now.monotonic_us);
+        self.unpark(context);
         self.proceed(context);
         if !self.parked {
             // It may have had to stop for another reason: then it joins the line again later.
@@ -430,15 +405,7 @@ impl Connection {
             };
             return self.close(why, context);
         }
-        let Some(body) = self.body.as_mut().filter(|body| body.check_us <= now_us) else {
-            return;
-        };
-        let came = self.link.bytes_received - body.come;
-        body.come = self.link.bytes_received;
-        body.check_us = now_us + SLOW_FRAME_US;
-        if context.budget.is_contended()
-            && came < SLOW_FRAME_BYTES_PER_SECOND * SLOW_FRAME_US / 1_000_000
-        {
+        if self.is_too_slow(now_us, context.budget) {
             self.close(Disconnect::TooSlow, context);
         }
     }
@@ -537,14 +504,11 @@ impl Connection {
     fn cut_what_came<T: Task>(&mut self, context: &mut ConnectionContext<'_, T>) -> Stop {
         while self.ending.is_none() && !self.parked {
             if self.body.is_some() {
-                let Some(pieces) = self.link.frames.take_complete() else {
-                    return Stop::NeedsBytes;
-                };
-                let body = self.body.take().expect("just seen");
-                if body.come != self.link.bytes_received {
-                    self.is_slow = context.now.monotonic_us > body.admitted_us + PROMPT_FRAME_US;
+                match self.take_body(context) {
+                    Some((pieces, reservation)) => self.hand_out(pieces, reservation, context),
+                    None if !self.parked => return Stop::NeedsBytes,
+                    None => {}
                 }
-                self.hand_out(pieces, body.reservation, context);
                 continue;
             }
             if !self.may_admit() {
@@ -560,71 +524,11 @@ impl Connection {
                 {
                     return Stop::MustWait;
                 }
-                Ok(Some(length)) => match self.reserve(length, context.budget) {
-                    Some(reservation) => {
-                        self.link.usual_bytes = LENGTH_BYTES + length;
-                        self.link.frames.admit(length);
-                        self.body = Some(Body {
-                            reservation,
-                            admitted_us: context.now.monotonic_us,
-                            check_us: context.now.monotonic_us + SLOW_FRAME_US,
-                            come: self.link.bytes_received,
-                        });
-                    }
-                    None => {
-                        self.parked = true;
-                        (context.metrics).begin_memory_wait(self.id, context.now.monotonic_us);
-                    }
-                },
+                Ok(Some(length)) => self.begin_body(length, context),
                 Err(BadLength(length)) => self.end(self.bad_length(length), context),
             }
         }
         Stop::MustWait
-    }
-
-    /// Reserves the bytes of the next frame, or queues the connection for them.
-    #[inline]
-    fn reserve(&self, length: usize, budget: &mut Budget) -> Option<Reservation> {
-        if self.is_logging_in() || self.is_stream() {
-            // A frame that came whole may have queued it already.
-            budget.cancel(self.id);
-            return Some(Reservation::NOTHING);
-        }
-        budget
-            .reserve(self.id, length)
-            .or_else(|| self.skip_line(length, budget))
-    }
-
-    /// Admits a request although the budget is exhausted: the produces that hold it may be waiting for this one, or for
-    /// slow links.
-    #[cold]
-    fn skip_line(&self, length: usize, budget: &mut Budget) -> Option<Reservation> {
-        let api = self.link.frames.next_api(length)?;
-        if api == ApiKey::PRODUCE && self.is_prompt(length) {
-            return budget.reserve_prompt(self.id, length);
-        }
-        if api == ApiKey::PRODUCE
-            || length > budget.headroom()
-            || planted(Mutation::FollowersWaitForBudget)
-        {
-            return None;
-        }
-        // Its bytes are in memory already, and a connection has one such request at a time.
-        if self.link.frames.is_next_complete(length) {
-            budget.cancel(self.id);
-            return Some(Reservation::NOTHING);
-        }
-        if !CLUSTER_APIS.contains(&api) {
-            return None;
-        }
-        budget.reserve_priority(self.id, length)
-    }
-
-    /// Whether the next frame has arrived, or the peer has sent as much before without being slow.
-    fn is_prompt(&self, length: usize) -> bool {
-        let frames = &self.link.frames;
-        let earlier_bytes = (self.link.bytes_received).saturating_sub(frames.len() as u64);
-        frames.is_next_complete(length) || !self.is_slow && earlier_bytes >= length as u64
     }
 
     /// Whether another request may be begun, as far as those before it are concerned.

@@ -41,6 +41,7 @@ const REQUEST_RESERVE_BYTES_MAX: usize = 8 << 20;
 pub(super) struct SharedBudget {
     per_shard: usize,
     overflow: Option<Semaphore>,
+    frame_max: usize,
 }
 
 impl Shared {
@@ -65,27 +66,31 @@ impl Shared {
 }
 
 impl SharedBudget {
-    /// The size of each shard's reserve for frames that arrive promptly.
-    pub(super) fn reserve_bytes(&self) -> usize {
-        (self.per_shard / 4).min(REQUEST_RESERVE_BYTES_MAX)
-    }
-
     /// There is always room for one frame of `frame_max` bytes.
     fn new(total: usize, frame_max: usize, shards: usize) -> SharedBudget {
         if shards == 1 {
             return SharedBudget {
                 per_shard: total.max(frame_max),
                 overflow: None,
+                frame_max,
             };
         }
         SharedBudget {
             per_shard: (total / 2 / shards).max(1),
             overflow: Some(Semaphore::new((total / 2).max(frame_max))),
+            frame_max,
         }
     }
 
     pub(super) fn for_shard(&self, headroom: usize) -> Budget {
         Budget::with_headroom(self.per_shard, headroom).with_overflow(self.overflow.clone())
+    }
+
+    /// The same, with the provisions against clients on slow links.
+    pub(super) fn for_clients(&self, headroom: usize) -> Budget {
+        self.for_shard(headroom)
+            .with_reserve((self.per_shard / 4).min(REQUEST_RESERVE_BYTES_MAX))
+            .with_partial_frames(self.frame_max)
     }
 }
 

@@ -269,8 +269,7 @@ impl Worker {
             pool: Pool::new(pool_pieces(&config, active_shards.budget_shares(id))),
             budget: shared
                 .requests
-                .for_shard(limits::REQUEST_HEADROOM_BYTES + ENVELOPE_BYTES_MAX)
-                .with_reserve(shared.requests.reserve_bytes()),
+                .for_clients(limits::REQUEST_HEADROOM_BYTES + ENVELOPE_BYTES_MAX),
             client_memory: shared.client_memory,
             share_sessions: shared.share_sessions,
             loan_poll_us: 0,

@@ -3,7 +3,9 @@
 
 use super::*;
 use crate::io::{Closer, Disk, File, FileRange, Pipe};
-use crate::limits::{COLD_READ_BYTES_MAX, IOVECS_MAX, PIECE_BYTES, SENDFILE_BYTES_MIN};
+use crate::limits::{
+    COLD_READ_BYTES_MAX, IOVECS_MAX, PIECE_BYTES, SENDFILE_BYTES_MIN, SLOW_FRAME_US,
+};
 use crate::metrics::Meter;
 use crate::net::{Part, Parts};
 use bytes::Bytes;
@@ -977,6 +979,43 @@ fn who_holds_the_budget_with_half_a_frame_gives_way_to_others() {
     assert_eq!(shard.budget.next_admitted(), Some(2));
     healthy.handle_admitted(&mut shard.context());
     assert_eq!(shard.frames[0].pieces.to_vec(), [7; 20_000]);
+}
+
+#[test]
+fn frames_are_charged_for_what_has_arrived_and_all_complete() {
+    let mut shard = Shard::new(300_000);
+    shard.budget = Budget::new(300_000).with_partial_frames(200_000);
+    let mut connections = [0, 1, 2].map(|id| shard.connection(id, SETTINGS));
+    shard.operations.clear();
+    let frame = framed(&[7; 200_000]);
+    for connection in &mut connections {
+        shard.deliver(connection, &frame[..30_004]);
+    }
+    assert_eq!(shard.budget.free(), 210_000);
+
+    // The first outgrows the limit of partial frames, and leaves too little for the second to do the same.
+    let [first, second, third] = &mut connections;
+    shard.deliver(first, &frame[30_004..50_004]);
+    assert_eq!(shard.budget.free(), 40_000);
+    shard.deliver(second, &frame[30_004..80_004]);
+    assert_eq!(shard.budget.waiting(), 1);
+    shard.deliver(first, &frame[50_004..]);
+    for checks in 1..=2 {
+        shard.now = at_us(checks * SLOW_FRAME_US);
+        second.handle_timeout(&mut shard.context());
+        third.handle_timeout(&mut shard.context());
+    }
+    assert!(second.disconnect().is_none(), "it waits for the broker");
+    assert!(matches!(third.disconnect(), Some(Disconnect::TooSlow)));
+
+    first.answer_nothing(SlotId(0), &mut shard.context());
+    assert_eq!(shard.budget.next_admitted(), Some(1));
+    second.handle_admitted(&mut shard.context());
+    shard.deliver(second, &frame[80_004..]);
+    second.answer_nothing(SlotId(0), &mut shard.context());
+    assert_eq!(shard.frames.len(), 2);
+    assert!((shard.frames.iter()).all(|it| it.pieces.to_vec() == frame[4..]));
+    assert_eq!(shard.budget.free(), 300_000);
 }
 
 #[test]
