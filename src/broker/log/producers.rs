@@ -23,7 +23,8 @@ use crate::log::producer_table::ProducerTable;
 use crate::sorted::SortedMap;
 use crate::types::{Offset, ProducerEpoch, ProducerId, Timestamp};
 use std::fmt;
-use std::sync::Arc;
+use std::panic::UnwindSafe;
+use std::sync::{Arc, LazyLock};
 
 const SNAPSHOT_HEAD_BYTES: usize = 10;
 const SNAPSHOT_ENTRY_BYTES: usize = 46;
@@ -131,6 +132,11 @@ pub(crate) struct LastRecord {
     /// Its epoch.
     pub(crate) epoch: ProducerEpoch,
 }
+
+/// The last records of all producers. They are listed at the first use, which is off the shard.
+pub(crate) type LastRecords = Arc<LazyLock<LastRecordMap, ListLastRecords>>;
+type LastRecordMap = SortedMap<ProducerId, LastRecord>;
+type ListLastRecords = Box<dyn FnOnce() -> LastRecordMap + Send + UnwindSafe>;
 
 /// Why a batch of an idempotent producer is not appended.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -251,6 +257,10 @@ impl Producer {
         }
     }
 
+    fn has_marker(&self) -> bool {
+        self.coordinator_epoch >= 0
+    }
+
     #[inline]
     fn newest(&self) -> Option<&Remembered> {
         let Window { entries, unused } = &self.window;
@@ -301,6 +311,8 @@ pub(crate) struct Producers {
     known: ProducerTable,
     /// Open transactions by their first offset.
     open: SortedMap<Offset, ProducerId>,
+    /// How many of the known producers have a marker.
+    with_markers: usize,
     end: Offset,
     snapshot_at: Offset,
 }
@@ -455,25 +467,28 @@ impl Producers {
             .collect()
     }
 
+    /// Makes the next [`Producers::last_records`] take constant time, if there are many producers.
+    pub(super) fn prepare_last_records(&mut self) {
+        if self.len() > INLINE_SNAPSHOT_PRODUCERS_MAX && !self.known.is_shared() {
+            self.known.freeze();
+        }
+    }
+
     /// What each has sent last.
-    pub(crate) fn last_records(&self) -> Vec<(ProducerId, LastRecord)> {
-        let known = self.known.iter();
-        known
-            .map(|(id, producer)| {
-                let last = LastRecord {
-                    data: producer.newest().map(|newest| newest.last),
-                    epoch: producer.epoch,
-                };
-                (*id, last)
-            })
-            .collect()
+    pub(crate) fn last_records(&self) -> LastRecords {
+        let known = self.known.clone();
+        Arc::new(LazyLock::new(Box::new(move || {
+            let last = |producer: &Producer| LastRecord {
+                data: producer.newest().map(|newest| newest.last),
+                epoch: producer.epoch,
+            };
+            known.iter().map(|(id, it)| (*id, last(it))).collect()
+        })))
     }
 
     /// Whether a coordinator has written a marker for any of them.
     pub(crate) fn has_markers(&self) -> bool {
-        self.known
-            .iter()
-            .any(|(_, producer)| producer.coordinator_epoch >= 0)
+        self.with_markers > 0
     }
 
     /// The last snapshot that was taken could not be written.
@@ -552,7 +567,7 @@ impl Producers {
         if let Some(first) = open_since {
             self.open.remove(&first);
         }
-        self.known.insert(batch.producer_id, producer);
+        self.set(batch.producer_id, producer);
         open_since.map(|first| Ended {
             first,
             marker: batch.base_offset,
@@ -593,7 +608,7 @@ impl Producers {
         }
         // From the back, a removal moves the fewest entries.
         for id in expired.iter().rev() {
-            known.remove(id);
+            self.with_markers -= usize::from(known.remove(id).is_some_and(|it| it.has_marker()));
         }
         (expired.len(), is_complete)
     }
@@ -640,6 +655,8 @@ impl Producers {
         if let Some(first) = producer.open_since {
             self.open.insert(first, id);
         }
+        self.with_markers += usize::from(producer.has_marker());
+        self.with_markers -= usize::from(self.known.get(id).is_some_and(Producer::has_marker));
         self.known.insert(id, producer);
     }
 }

@@ -6,11 +6,11 @@ use super::plan::CompactionPlan;
 use super::transactions::{Behind, Transactions};
 use crate::batch::{self, Contents, Fault, Header, Record};
 use crate::log::aborted::Aborted;
-use crate::log::producers::{LastRecord, Marker};
+use crate::log::producers::{LastRecord, LastRecords, Marker};
 use crate::mutation::{Mutation, planted};
-use crate::sorted::SortedMap;
-use crate::types::{Offset, ProducerId, Timestamp};
+use crate::types::{Offset, Timestamp};
 use millstream_formats::internal::{inflate, inflate_with, thin_records};
+use std::sync::LazyLock;
 
 /// What a pass of compaction knows.
 #[derive(Debug)]
@@ -21,7 +21,7 @@ pub struct Cleaner {
     noting: Transactions,
     /// Of the whole, while it is cleaned.
     transactions: Transactions,
-    producers: SortedMap<ProducerId, LastRecord>,
+    producers: LastRecords,
     /// Where the part that may be compacted ends.
     upper: Offset,
     now: Timestamp,
@@ -55,7 +55,7 @@ impl Cleaner {
             first_dirty: plan.first_dirty,
             noting: Transactions::new(&plan.aborted, plan.first_dirty),
             transactions: Transactions::new(&plan.aborted, start),
-            producers: plan.producers.iter().copied().collect(),
+            producers: plan.producers.clone(),
             upper: plan.upper,
             now: plan.now,
             clock_ahead_ms: plan.clock_ahead_ms,
@@ -72,6 +72,8 @@ impl Cleaner {
     /// # Errors
     /// It is a control batch that cannot be decompressed.
     pub fn note(&mut self, header: &Header, batch: &[u8]) -> Result<bool, Fault> {
+        // Until then the log shares its table of producers, and cannot expire any.
+        LazyLock::force(&self.producers);
         if header.is_control() {
             let contents = inflate(header, batch)?;
             let marker = Marker::parse(&contents.records);

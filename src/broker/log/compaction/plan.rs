@@ -5,9 +5,9 @@ use crate::batch::HEADER_BYTES;
 use crate::log::aborted::Aborted;
 use crate::log::index::{OFFSET_ENTRY_BYTES, TIME_ENTRY_BYTES};
 use crate::log::machine::{Log, LogConfig};
-use crate::log::producers::LastRecord;
+use crate::log::producers::LastRecords;
 use crate::log::segment::Segment;
-use crate::types::{Offset, ProducerId, Timestamp};
+use crate::types::{Offset, Timestamp};
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -55,7 +55,7 @@ pub struct CompactionPlan {
     /// Aborted transactions that begin below.
     pub(super) aborted: Vec<Aborted>,
     /// What is known of each producer.
-    pub(super) producers: Vec<(ProducerId, LastRecord)>,
+    pub(super) producers: LastRecords,
     pub(super) now: Timestamp,
     /// How far the wall clock is ahead of `now`. Delete horizons count from it, because it may turn out to be right.
     pub(crate) clock_ahead_ms: u64,
@@ -133,6 +133,16 @@ struct Parts {
     dirty_bytes: u64,
     /// When the oldest record of the dirty part was written, as far as is known.
     oldest: Option<Timestamp>,
+}
+
+/// [`Log::plan_compaction`] in a time that does not grow with the log's producers.
+pub(crate) fn plan_on_shard(
+    log: &mut Log,
+    rules: &CompactionRules,
+    now: Timestamp,
+) -> CompactionPlan {
+    log.producers.prepare_last_records();
+    log.plan_compaction(rules, now)
 }
 
 impl Log {

@@ -289,6 +289,25 @@ fn expiry_examines_no_more_producers_than_a_step_allows() {
 }
 
 #[test]
+fn compaction_lists_many_producers_as_they_were_when_it_was_planned() {
+    let mut store = Store::new(config());
+    for id in 0..2100 {
+        store.append(&from_producer(id, 0, 0, 1)).unwrap();
+    }
+    store.log.producers.prepare_last_records();
+    let planned = store.log.producers.last_records();
+    store.append(&from_producer(7, 0, 1, 1)).unwrap();
+    let expired = Timestamp(NOW.0 + config().producer_expiration_ms);
+    assert_eq!(
+        store.log.expire_producers(expired),
+        0,
+        "the plan reads them"
+    );
+    assert_eq!(planned[&ProducerId(7)].data, Some(Offset(7)));
+    assert_eq!(store.log.expire_producers(expired), 2100);
+}
+
+#[test]
 fn a_slice_ends_at_the_bound_but_holds_one_batch() {
     let mut store = Store::new(config());
     let bytes = batch(2, 100, NOW.0);
