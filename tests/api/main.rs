@@ -172,6 +172,7 @@ mod share_repairs;
 mod share_sessions;
 mod share_states;
 mod shared_resources;
+mod spare_segments;
 mod staging;
 mod start_checks;
 mod stats;

@@ -1,6 +1,7 @@
 //! Handles of files and sockets, counted: the last holder closes.
 
 use super::staged::StagedBytes;
+use super::volume::Volume;
 use std::any::Any;
 use std::fmt;
 use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
@@ -26,6 +27,7 @@ struct Shared {
     attachment: OnceLock<Box<dyn Any + Send + Sync>>,
     staged: OnceLock<Arc<StagedBytes>>,
     allocation: Mutex<()>,
+    volume: OnceLock<Arc<Volume>>,
     /// See [`Socket::take_arrival_us`]; 0 if unknown.
     arrival_us: AtomicU64,
 }
@@ -60,6 +62,7 @@ macro_rules! handle {
                     attachment: OnceLock::new(),
                     staged: OnceLock::new(),
                     allocation: Mutex::new(()),
+                    volume: OnceLock::new(),
                     arrival_us: AtomicU64::new(0),
                 }))
             }
@@ -128,6 +131,16 @@ impl File {
     /// it gets this at once.
     pub(crate) fn allocation_lock(&self) -> &Mutex<()> {
         &self.0.allocation
+    }
+
+    /// The state of a segment's disk, if that is watched.
+    pub(crate) fn volume(&self) -> Option<&Arc<Volume>> {
+        self.0.volume.get()
+    }
+
+    /// Sets [`File::volume`], unless it is set.
+    pub(crate) fn set_volume(&self, volume: Arc<Volume>) {
+        let _ = self.0.volume.set(volume);
     }
 
     /// Prefetches what a clone and [`File::staged`] touch.

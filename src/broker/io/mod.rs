@@ -21,6 +21,7 @@ mod pieces;
 mod semaphore;
 mod staged;
 mod staged_disk;
+mod volume;
 
 pub use address::literal_address;
 pub(crate) use appended::AppendedBytes;
@@ -35,6 +36,7 @@ pub use pieces::Pieces;
 pub(crate) use semaphore::{Loan, Semaphore};
 pub(crate) use staged::{Backlog, Residence, StagedBytes};
 pub(crate) use staged_disk::{StagedFile, StagedFiles};
+pub(crate) use volume::{SpaceGrant, Volume};
 
 /// An implementation of CRC-32C. `sys` chooses one for the processor.
 pub(crate) type Crc32c = fn(&[u8]) -> u32;

@@ -21,7 +21,7 @@ impl Store {
     /// Writes the file now, or after the write that is under way.
     pub(super) fn write_epochs(&mut self, out: &mut Operations) {
         let checkpoint = self.durability.epochs_mut();
-        if matches!(self.lane, Lane::RenamingSpare { .. }) {
+        if matches!(self.lane, Lane::RenamingSubstitute { .. }) {
             return checkpoint.mark_stale();
         }
         let Some(write) = checkpoint.begin_write(self.log.is_tiered()) else {

@@ -22,6 +22,8 @@ pub(super) enum Background {
     Reserving {
         then: Option<PendingSeal>,
     },
+    /// The spare segment is allocated or removed.
+    Spare,
     Headers {
         file: File,
         range: Range<u64>,

@@ -55,6 +55,7 @@ pub(crate) mod journal;
 mod lazy_files;
 mod load;
 mod metadata_copy;
+pub(crate) mod preallocation;
 pub mod quarantine;
 mod read;
 mod relocation;
@@ -109,13 +110,14 @@ use crate::log::{self, FileKind, Log, Refused};
 use crate::mutation::{Mutation, planted};
 use crate::random::Random;
 use crate::types::{Now, Offset, PartitionId, Timestamp};
-use active::{ActiveSegment, Spare};
+use active::{ActiveSegment, Substitute};
 use bytes::{Bytes, BytesMut};
 use cleaning::Cleaning;
 use closed_files::ClosedFiles;
 use durability::Durability;
 use health::Health;
 use in_flight::{Background, InFlight};
+use preallocation::Preallocation;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -220,7 +222,7 @@ enum Lane {
     Rolling {
         base: Offset,
     },
-    RenamingSpare {
+    RenamingSubstitute {
         base: Offset,
     },
     Cutting,
@@ -241,6 +243,7 @@ pub struct Store {
     directory: PathBuf,
     log: Log,
     active: ActiveSegment,
+    preallocation: Preallocation,
     closed: ClosedFiles,
     queue: Vec<Queued>,
     lane: Lane,
@@ -296,7 +299,8 @@ impl Store {
             touched: log.lacks_derived_files(),
             directory,
             log,
-            active: ActiveSegment::new(active, slot),
+            active: ActiveSegment::new(active),
+            preallocation: Preallocation::new(slot),
             closed: ClosedFiles::default(),
             queue: Vec::new(),
             lane: Lane::Idle,
@@ -445,6 +449,11 @@ impl Store {
                 if let Some(seal) = then {
                     self.run_syncs(out, |durability, log| durability.start_seal(seal, log));
                 }
+                None
+            }
+            (Background::Spare, Outcome::Done(output)) => {
+                let result = output.of::<preallocation::AllocateSpare>();
+                self.preallocation.spare_job_ended(result.is_ok());
                 None
             }
             // Short of a header, and not at the end of the file: reads on.
@@ -636,24 +645,28 @@ impl Store {
         abort_checksums::write(self, out);
     }
 
-    /// Makes the file of the segment that the log has rolled to. If a spare is renamed first, the opening that follows
+    /// Makes the file of the segment that the log has rolled to. If a substitute is renamed first, the opening that follows
     /// reports a rename that has failed.
     fn open_next(&mut self, base: Offset, out: &mut Operations) {
         let operation = match self.active.begin_open(base) {
-            Some(spare) => {
-                if spare == Spare::Epochs {
+            Some(substitute) => {
+                if substitute == Substitute::Epochs {
                     self.durability.epochs_mut().mark_stale();
                 }
-                self.lane = Lane::RenamingSpare { base };
+                self.lane = Lane::RenamingSubstitute { base };
                 job::operation(jobs::SetAside {
-                    directory: self.directory.join(spare.file_name()),
+                    directory: self.directory.join(substitute.file_name()),
                     renamed: self.directory.join(log::file_name(base, FileKind::Log)),
                 })
             }
             None => {
                 self.lane = Lane::Rolling { base };
                 let directory = self.directory.clone();
-                job::operation(jobs::OpenNext { directory, base })
+                // An idle log would hold the spare's blocks for good.
+                match !self.queue.is_empty() && self.preallocation.begin_open() {
+                    true => job::operation(preallocation::OpenSpare { directory, base }),
+                    false => job::operation(jobs::OpenNext { directory, base }),
+                }
             }
         };
         self.in_flight.submit_lane(operation, out);
@@ -707,6 +720,7 @@ impl Store {
                 match output.of::<jobs::OpenNext>() {
                     Ok(file) => {
                         let closed = self.active.opened(file);
+                        self.preallocation.opened();
                         if let Some(before) = self.before(base) {
                             self.closed.insert(before, closed);
                         }
@@ -721,7 +735,7 @@ impl Store {
                     }
                 }
             }
-            (Lane::RenamingSpare { base }, Outcome::Done(output)) => {
+            (Lane::RenamingSubstitute { base }, Outcome::Done(output)) => {
                 match output.of::<jobs::SetAside>() {
                     Err(error) if is_of_the_disk(&error) => {
                         Some(self.fail_for_good("opening the next segment", &error, true))
@@ -813,15 +827,8 @@ impl Store {
             self.write_epochs(out);
         }
         self.durability.appended(&self.log, bytes);
-        let size = self.log.active_segment().size;
-        let size_max = self.log.config().segment_bytes;
-        let is_allocating = || {
-            self.in_flight
-                .has(|it| matches!(it, Background::Reserving { then: None }))
-        };
-        if let Some(job) = self.active.appended(bytes, size, size_max, is_allocating) {
-            self.in_flight
-                .submit(Background::Reserving { then: None }, job, out);
+        if self.preallocation.appended(bytes) {
+            preallocation::review(self, out);
         }
         self.flush_if_awaited(out);
     }
@@ -837,7 +844,11 @@ impl Store {
     fn cut_back(&mut self, why: &str, out: &mut Operations) -> Event {
         let event = self.appends_failed(why);
         self.lane = Lane::Cutting;
-        let task = self.active.truncate(self.log.active_segment().size);
+        self.preallocation.truncated();
+        let task = jobs::Truncate {
+            file: self.active_file(),
+            length: self.log.active_segment().size,
+        };
         self.in_flight.submit_lane(job::operation(task), out);
         event
     }

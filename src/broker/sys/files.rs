@@ -113,7 +113,12 @@ impl Disk for Files {
             false => FallocateFlags::FALLOC_FL_KEEP_SIZE,
         };
         let _allocating = file.allocation_lock().lock();
-        match uninterrupted(|| fallocate(borrow(file), mode, start, count)) {
+        let began_us = super::monotonic_us();
+        let result = uninterrupted(|| fallocate(borrow(file), mode, start, count));
+        if let Some(segment) = Segment::of(file) {
+            segment.allocated(began_us);
+        }
+        match result {
             // This file system reserves nothing: appends are slower there, not wrong.
             Err(error) if error.raw_os_error() == Some(libc::EOPNOTSUPP) => Ok(()),
             other => other,
@@ -206,6 +211,11 @@ impl Disk for Files {
     }
 }
 
+/// The bytes of a file's blocks. They include those that writeback has yet to allocate.
+pub(super) fn allocated_bytes(file: &File) -> Result<u64> {
+    Ok(nix::sys::stat::fstat(borrow(file))?.st_blocks as u64 * STAT_BLOCK_BYTES)
+}
+
 /// What is reserved for one log is lost to the others, so the last of a disk's room is left to appends.
 /// Nor is there anything to reserve for a file that has as much.
 fn is_worth_reserving(file: &File, length: u64) -> Result<bool> {
@@ -214,7 +224,7 @@ fn is_worth_reserving(file: &File, length: u64) -> Result<bool> {
     if is_appended_to && fstatfs(borrow(file))?.filesystem_type() == TMPFS_MAGIC {
         return Ok(false);
     }
-    let has = nix::sys::stat::fstat(borrow(file))?.st_blocks as u64 * STAT_BLOCK_BYTES;
+    let has = allocated_bytes(file)?;
     if length <= has {
         return Ok(false);
     }

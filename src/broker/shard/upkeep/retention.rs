@@ -24,6 +24,7 @@ use crate::shard::data::{Activity, Partition, Partitions};
 use crate::shard::integrity::Confirmations;
 use crate::sorted::{SortedMap, SortedSet};
 use crate::store::jobs::UnlinkDeleted;
+use crate::store::preallocation::release_unneeded;
 use crate::tiers::{History, copy, expiry};
 use crate::types::{Now, Offset};
 use std::path::PathBuf;
@@ -161,6 +162,9 @@ impl Retention {
             self.trim(partitions, confirmations, slot, now, out);
             if let Some(partition) = partitions.get_mut(slot) {
                 partition.store.retry_epochs(&mut out.operations);
+                if partition.may_begin(Activity::Retention) {
+                    release_unneeded(&mut partition.store, now, &mut out.operations);
+                }
             }
         }
     }

@@ -7,6 +7,7 @@
 //! | [`eviction`] | The two above | Releases old pages of the tail and of backlogs, each from its own share |
 //! | [`program`] | The same | Locks the program's code in memory |
 //! | [`directory`] | `writeback` | Keeps the metadata cached that a roll needs |
+//! | [`congestion`] | `congestion` | Tells when allocating blocks would make appends wait |
 //! | [`deletion`] | `deletion` | Frees unlinked segments gradually |
 //!
 //! All of it is advice to Linux: it changes neither a file's content nor what counts as durable. So it lives below the
@@ -17,6 +18,7 @@
 //! on the few workers that appends need, so a hanging disk would hold up more than its own pacing.
 
 mod backlog;
+mod congestion;
 mod deletion;
 mod directory;
 mod eviction;
@@ -27,12 +29,14 @@ pub(super) use backlog::{Access, Waiter};
 pub(super) use deletion::unlink;
 
 use crate::io::File;
-use crossbeam_channel::{Receiver, Sender, bounded, select_biased};
+use congestion::Congestion;
+use crossbeam_channel::{Receiver, RecvTimeoutError, Sender, bounded, select_biased};
 use eviction::{Memory, SlowestReader};
 use std::io::Result;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
 /// The settings. Sizes and rates are per log directory.
 #[derive(Clone, Copy, Debug, Default)]
@@ -77,6 +81,9 @@ impl PageCache {
                 path: path.clone(),
                 exempt: exempt.to_owned(),
                 writeback: writeback::Pacer::start(&config, &memory, &threads)?,
+                congestion: (config.writeback_bytes > 0)
+                    .then(|| Congestion::start(path, &threads))
+                    .transpose()?,
                 backlog: backlog::Loader::start(&config, &memory, &threads)?,
                 deletion: deletion::Queue::start(&config, &threads)?,
             }));
@@ -99,6 +106,7 @@ struct LogDir {
     path: PathBuf,
     exempt: PathBuf,
     writeback: Option<writeback::Pacer>,
+    congestion: Option<Arc<Congestion>>,
     backlog: Option<backlog::Loader>,
     deletion: Option<deletion::Queue>,
 }
@@ -129,6 +137,9 @@ impl Segment {
     /// Manages a file that was just opened, if it is a segment.
     pub(super) fn attach(file: &File, path: &Path) {
         if let Some(log_dir) = LogDir::of_segment(path) {
+            if let Some(congestion) = &log_dir.congestion {
+                file.set_volume(congestion.volume.clone());
+            }
             file.attach(Segment {
                 log_dir,
                 tail: writeback::Tail::default(),
@@ -141,6 +152,13 @@ impl Segment {
 
     pub(super) fn of(file: &File) -> Option<&Segment> {
         file.attachment()
+    }
+
+    /// Takes note of an allocation that has just ended.
+    pub(super) fn allocated(&self, began_us: u64) {
+        if let Some(congestion) = &self.log_dir.congestion {
+            congestion.allocated(began_us);
+        }
     }
 }
 
@@ -163,6 +181,11 @@ impl Spawner {
 struct Stopped(Receiver<()>);
 
 impl Stopped {
+    /// `false` tells the thread to end.
+    fn sleep(&self, duration: Duration) -> bool {
+        self.0.recv_timeout(duration) == Err(RecvTimeoutError::Timeout)
+    }
+
     /// Waits for the next item; `None` tells the thread to end.
     fn or_next<T>(&self, queue: &Receiver<T>) -> Option<T> {
         select_biased! {

@@ -4,9 +4,11 @@
 //! It never waits for writeback: the waiting forms of sync_file_range(2) consume the error that the next fdatasync(2)
 //! must report. An error in starting writeback is kept, and fails every later sync of the segment.
 
+use super::congestion::Congestion;
 use super::eviction::{Extents, Kind, Memory};
 use super::{PageCacheConfig, Segment, Spawner, lock};
 use crate::io::{File, FileIdentity};
+use crate::sys::files::allocated_bytes;
 use crossbeam_channel::{Sender, unbounded};
 use std::io::{Error, Result};
 use std::ops::Range;
@@ -18,6 +20,10 @@ use std::sync::{Arc, Mutex};
 const ALIGNMENT_BYTES: u64 = 64 << 10;
 /// The most bytes of one call while the thread catches up, unless the step is larger.
 const CALL_BYTES_MAX: u64 = 1 << 20;
+/// The most bytes of a segment whose writeback waits for a congested disk.
+const POSTPONED_BYTES_MAX: u64 = 256 << 20;
+/// An append in flight has blocks before it counts in the tail. So many more bytes show a preallocation.
+const APPEND_BYTES_MAX: u64 = 4 << 20;
 /// 2^16 divided by the golden ratio: any number of its consecutive multiples is spread evenly.
 const PHASE_INCREMENT: u16 = 40_503;
 
@@ -151,13 +157,29 @@ fn write_back(file: &File, call_bytes: u64, extents: &Extents) {
     let tail = &segment.tail;
     tail.is_queued.swap(false, SeqCst);
     let end = tail.end.load(Relaxed) / ALIGNMENT_BYTES * ALIGNMENT_BYTES;
+    let congestion = segment.log_dir.congestion.as_deref();
+    if congestion.is_some_and(Congestion::postpones_writeback) && may_postpone(file, tail) {
+        return;
+    }
     for start in (tail.submitted.swap(end, Relaxed)..end).step_by(call_bytes as usize) {
         let range = start..end.min(start + call_bytes);
         if segment.start_writeback(|| sync_file_range(file, &range)) {
+            if let Some(congestion) = congestion {
+                congestion.count_paced(range.end - range.start);
+            }
             extents.add(file, range);
         }
     }
     segment.directory.run_if_due(file);
+}
+
+/// Whether writeback would have to allocate blocks, and is not too far behind.
+fn may_postpone(file: &File, tail: &Tail) -> bool {
+    let allocated = allocated_bytes(file);
+    // Read second, so that appends in between do not look like blocks allocated ahead.
+    let end = tail.end.load(Relaxed);
+    allocated.is_ok_and(|bytes| bytes < end + APPEND_BYTES_MAX)
+        && end.saturating_sub(tail.submitted.load(Relaxed)) < POSTPONED_BYTES_MAX
 }
 
 fn sync_file_range(file: &File, range: &Range<u64>) -> Result<()> {
