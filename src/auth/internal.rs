@@ -53,6 +53,10 @@ pub fn expiries(tls: &ReloadableTls, now: i64) -> [Option<Validity>; 2] {
     tls.expiries(now)
 }
 
+pub fn unusable_renewal(tls: &ReloadableTls) -> Option<String> {
+    tls.unusable_renewal()
+}
+
 pub fn all_warnings(tls: &ReloadableTls) -> Vec<String> {
     tls.all_warnings()
 }

@@ -61,10 +61,19 @@ fn renewal_is_loaded_once_it_is_valid_and_not_before() {
     let refusal = "keeps its TLS stores: the new certificate is not yet valid";
     until(|| broker.said(), |log| log.contains(refusal));
     assert_eq!(metric(&broker, EXPIRY), old);
+    let cause = "listener SSL: the new certificate is not yet valid";
+    await_finding(&broker, "unusable_renewal", cause);
+    let check = run(&broker, "cluster check --stop 1");
+    assert!(
+        check.out.contains("that listener SSL has refused"),
+        "{}",
+        check.out
+    );
 
     let renewed = issue(&store, 3..3 * DAY);
     until(|| metric(&broker, EXPIRY), |expiry| *expiry == renewed);
     assert!(now_ms() / 1000 >= renewed as i64 - 3 * DAY + 3);
+    await_cleared(&broker, "unusable_renewal");
 }
 
 #[test]

@@ -22,6 +22,8 @@ pub struct Validity {
 #[derive(Default, Debug)]
 pub(super) struct Expiries {
     key_store: Option<Validity>,
+    /// The subject of a needed certificate of the presented chain that was not valid when it was loaded, and why.
+    invalid_at_load: Option<(String, &'static str)>,
     /// The longest-lived entry of the trust store that vouches for the listener's own certificate.
     own_anchor: Option<Validity>,
     /// The longest-lived entry of each subject.
@@ -42,10 +44,16 @@ impl Expiries {
     pub(super) fn new(identity: Option<&Identity>, trusted: &[X509]) -> Expiries {
         let mut chain: Vec<&X509> = Vec::new();
         if let Some(identity) = identity {
-            // Peers find another path around an expired issuer, such as an old cross-signed root.
-            let issuers = identity.issuers.iter();
+            let is_valid = |it: &X509| certificate::check_validity_period(it).is_ok();
+            let has_issued = |it: &X509| certificate::is_issued_by(&identity.certificate, it);
+            let mut candidates = identity.issuers.iter().chain(trusted);
+            let has_valid_issuer = candidates.any(|it| is_valid(it) && has_issued(it));
+            // Peers find another path around an expired root, also a cross-signed one, but need the leaf's intermediate.
+            let is_needed = |it: &X509| {
+                !has_valid_issuer && has_issued(it) && !certificate::is_issued_by(it, it)
+            };
             chain.push(&identity.certificate);
-            chain.extend(issuers.filter(|it| certificate::check_validity_period(it).is_ok()));
+            chain.extend((identity.issuers.iter()).filter(|it| is_valid(it) || is_needed(it)));
         }
         let vouches = |anchor: &&X509| {
             let mut chain = chain.iter();
@@ -55,7 +63,12 @@ impl Expiries {
         let mut entries = Vec::from_iter(trusted.iter().filter_map(|it| Validity::of(it)));
         entries.sort_by(|a, b| (&a.subject, b.not_after).cmp(&(&b.subject, a.not_after)));
         entries.dedup_by(|a, b| a.subject == b.subject);
+        let mut invalid = chain.iter().filter_map(|it| {
+            let why = certificate::check_validity_period(it).err()?;
+            Some((certificate::quote(it.subject_name()), why))
+        });
         Expiries {
+            invalid_at_load: invalid.next(),
             own_anchor: anchors
                 .filter_map(|it| Validity::of(it))
                 .max_by_key(|it| it.not_after),
@@ -69,6 +82,21 @@ impl Expiries {
     /// The first certificate of the presented chain to expire.
     pub(super) fn key_store(&self) -> Option<&Validity> {
         self.key_store.as_ref()
+    }
+
+    /// Fails if peers would reject the chain of `next`, which was just loaded, for its dates, and accept this one.
+    pub(super) fn check_successor(&self, next: &Expiries) -> Result<(), String> {
+        let now = Asn1Time::days_from_now(0)
+            .ok()
+            .and_then(|it| unix_seconds(&it));
+        let is_current =
+            |(it, now): (&Validity, i64)| (it.not_before..=it.not_after).contains(&now);
+        match &next.invalid_at_load {
+            Some((subject, why)) if self.key_store().zip(now).is_some_and(is_current) => {
+                Err(format!("{subject} in the new chain: {why}"))
+            }
+            _ => Ok(()),
+        }
     }
 
     /// The trust store's next certificate to expire. CA bundles often contain expired certificates, so these are ignored,
@@ -106,9 +134,9 @@ mod tests {
             (Some(30), 15, 20),
         ] {
             let expiries = Expiries {
-                key_store: None,
                 own_anchor: own_anchor.map(until),
                 trusted: [20, 10, 30].map(until).into(),
+                ..Expiries::default()
             };
             assert_eq!(expiries.trust_store(now), Some(&until(expected)));
         }

@@ -10,7 +10,7 @@ use super::session::{KeyUpdates, TlsSession};
 use super::settings::{ClientAuth, TlsSettings};
 use super::{certificate, distinguished_name, store, verify};
 use openssl::asn1::Asn1Time;
-use openssl::x509::{GeneralName, X509};
+use openssl::x509::{GeneralName, X509, X509ExtendedKeyUsage};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
 /// So many refreshes pass before rejected stores are tried again.
@@ -43,6 +43,8 @@ struct State {
     attempted: Option<(TlsSettings, Digests)>,
     /// Why that refresh has failed, and how many are still skipped.
     rejection: Option<(String, u8)>,
+    /// Why the stores of that refresh would not work after a restart either.
+    unusable: Option<String>,
     loaded: Option<Arc<Loaded>>,
     key_updates: Option<KeyUpdates>,
 }
@@ -77,6 +79,7 @@ impl ReloadableTls {
             settings,
             attempted: None,
             rejection: None,
+            unusable: None,
             loaded: None,
             key_updates: None,
         };
@@ -145,14 +148,18 @@ impl ReloadableTls {
     }
 
     fn replace(&self, settings: TlsSettings) -> Result<(), String> {
-        let next = self.load(settings)?;
+        let next = self.load(settings);
+        self.state().unusable = next.as_ref().err().cloned();
+        let next = next?;
         // New settings were validated when they were set, possibly against a later certificate than the one that a
         // restarted node has loaded first.
         if let Some(current) = self
             .loaded()
             .filter(|current| current.settings == next.settings)
         {
-            current.check_successor(&next)?;
+            let usable = current.check_usable(&next);
+            self.state().unusable = usable.clone().err();
+            current.check_names(&next).and(usable)?;
         }
         self.state().loaded = Some(Arc::new(next));
         Ok(())
@@ -168,7 +175,11 @@ impl ReloadableTls {
     /// A store cannot be loaded, or the change would lock out clients or brokers.
     pub fn validate(&self, settings: TlsSettings) -> Result<(), String> {
         match self.loaded() {
-            Some(current) => current.check_successor(&self.load(settings)?),
+            Some(current) => {
+                let next = self.load(settings)?;
+                current.check_names(&next)?;
+                current.check_usable(&next)
+            }
             None => Ok(()),
         }
     }
@@ -190,6 +201,11 @@ impl ReloadableTls {
         };
         let expiries = &loaded.expiries;
         [expiries.key_store(), expiries.trust_store(now)].map(Option::<&Validity>::cloned)
+    }
+
+    /// Why the configured stores were rejected, unless only their names differ, which a restart accepts.
+    pub(crate) fn unusable_renewal(&self) -> Option<String> {
+        self.state().unusable.clone()
     }
 
     /// What is probably a mistake in the stores in use, for the log.
@@ -334,12 +350,18 @@ impl Loaded {
         }
     }
 
+    fn check_names(&self, next: &Loaded) -> Result<(), String> {
+        match (&self.certificate, &next.certificate) {
+            (Some(old), Some(new)) => check_names(old, new, &next.settings),
+            _ => Ok(()),
+        }
+    }
+
     /// The conditions for replacing stores while clients and other nodes rely on the current ones. Kafka checks only the
     /// names, and the inter-broker listener.
-    fn check_successor(&self, next: &Loaded) -> Result<(), String> {
+    fn check_usable(&self, next: &Loaded) -> Result<(), String> {
         match (&self.certificate, &next.certificate) {
             (Some(old), Some(new)) => {
-                check_names(old, new, &next.settings)?;
                 if certificate::check_validity_period(old).is_ok() {
                     certificate::check_validity_period(new)
                         .map_err(|why| format!("the new {why}"))?;
@@ -358,16 +380,25 @@ impl Loaded {
             })?;
         }
         // A certificate that has expired must remain replaceable.
-        if self.connect_to(self).is_err() {
-            return Ok(());
+        if self.connect_to(self).is_ok() {
+            self.connect_to(next)
+                .and_then(|()| next.connect_to(self))
+                .map_err(|error| {
+                    format!(
+                        "brokers with the old and the new stores cannot connect to each other: {error}"
+                    )
+                })?;
         }
-        self.connect_to(next)
-            .and_then(|()| next.connect_to(self))
-            .map_err(|error| {
-                format!(
-                    "brokers with the old and the new stores cannot connect to each other: {error}"
-                )
-            })
+        // The trust stores of clients are unknown, so no handshake can stand in for them.
+        if self.authenticates_server() && !next.authenticates_server() {
+            return Err("the new certificate's extended key usage lacks serverAuth".into());
+        }
+        self.expiries.check_successor(&next.expiries)
+    }
+
+    fn authenticates_server(&self) -> bool {
+        let allows = |it: &X509| certificate::allows(it, X509ExtendedKeyUsage::SSL_SERVER);
+        self.acceptor.is_some() && self.certificate.as_ref().is_some_and(allows)
     }
 }
 

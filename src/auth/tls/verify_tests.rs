@@ -451,6 +451,33 @@ fn one_end_of_a_listener_between_nodes_refuses_a_renewal_that_the_other_would_re
 }
 
 #[test]
+fn client_listener_keeps_its_certificate_unless_clients_would_accept_the_renewal() {
+    let root = issue("root", None, &[CA]);
+    let stores = |issuer_options: &[&str], leaf_options: &[&str]| {
+        let issuer = issue("intermediate", Some(&root), issuer_options);
+        let leaf = issue("node", Some(&issuer), leaf_options);
+        settings(&key_store(&[&leaf, &issuer])).unwrap()
+    };
+    let tls = ReloadableTls::new(stores(&[CA], &[]), TlsUse::Server);
+    tls.refresh().unwrap();
+    assert_eq!(tls.validate(stores(&[CA], &[])), Ok(()));
+    let refusal = tls.validate(stores(&[CA], &["extendedKeyUsage=clientAuth"]));
+    assert!(refusal.unwrap_err().contains("lacks serverAuth"));
+    let expired = "\"CN=intermediate\" in the new chain: certificate has expired";
+    assert_eq!(
+        tls.validate(stores(&[CA, "expired"], &[])),
+        Err(expired.into())
+    );
+
+    // A node that starts with such a chain reports it, and takes any renewal.
+    let tls = ReloadableTls::new(stores(&[CA, "expired"], &[]), TlsUse::Server);
+    tls.refresh().unwrap();
+    let [key_store, _] = tls.expiries(0);
+    assert_eq!(key_store.unwrap().subject, "\"CN=intermediate\"");
+    assert_eq!(tls.validate(stores(&[CA, "expired"], &[])), Ok(()));
+}
+
+#[test]
 fn key_store_expires_with_its_leaf_and_trust_store_with_the_authority_of_that() {
     let root = issue("root", None, &[CA, "expired"]);
     let (leaf, other) = (issue("node", Some(&root), &[]), issue("other", None, &[CA]));

@@ -30,11 +30,18 @@ pub(super) fn expiries(config: &BrokerConfig, now: Timestamp) -> Vec<Certificate
                 not_before: validity.not_before,
                 not_after: validity.not_after,
                 remaining_seconds: validity.not_after - now,
+                unusable_renewal: millstream_auth::internal::unusable_renewal(tls),
             };
             let mut known = found.iter_mut();
             match known.find(|it| it.listener == spec.name && it.store == store) {
-                Some(known) if expiry.not_after < known.not_after => *known = expiry,
-                Some(_) => {}
+                Some(known) => {
+                    let unusable = known.unusable_renewal.take();
+                    let unusable = unusable.or_else(|| expiry.unusable_renewal.clone());
+                    if expiry.not_after < known.not_after {
+                        *known = expiry;
+                    }
+                    known.unusable_renewal = unusable;
+                }
                 None => found.push(expiry),
             }
         }

@@ -20,7 +20,7 @@ pub(super) const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Checks whether nodes can be stopped now. Exits with 0 if so, 3 if not, and 1 if it cannot tell.
 ///
 /// Stopping is not safe if a partition would go offline or below min.insync.replicas, a reassignment would stall, the
-/// metadata quorum would lose its majority, or an expired certificate would keep the node from rejoining. Only topics that
+/// metadata quorum would lose its majority, or a certificate would keep the node from rejoining or serving. Only topics that
 /// the user may describe are checked.
 #[derive(Args)]
 pub(super) struct Check {
@@ -115,6 +115,8 @@ impl Check {
         if nodes.len() > 1 {
             reasons.extend(certificate_reason(client, &live));
         }
+        let stopped = live.iter().filter(|id| self.stop.contains(id));
+        reasons.extend(stopped.filter_map(|id| renewal_reason(client, *id)));
         Ok(reasons)
     }
 
@@ -191,6 +193,19 @@ fn certificate_reason(client: &mut Client, live: &[i32]) -> Option<Reason> {
         list(&brokers)
     );
     let document = json!({"kind": "expired_certificate", "message": message, "brokers": brokers});
+    Some(Reason { message, document })
+}
+
+/// A restart loads the store files that the running broker has refused.
+fn renewal_reason(client: &mut Client, broker: i32) -> Option<Reason> {
+    let health = client.reported_health(NodeId(broker), false);
+    let mut certificates = health.iter().flat_map(|it| &it.certificates);
+    let (listener, cause) =
+        certificates.find_map(|it| Some((&it.listener, it.unusable_renewal.as_ref()?)))?;
+    let message = format!(
+        "broker {broker} would restart with TLS stores that listener {listener} has refused: {cause}"
+    );
+    let document = json!({"kind": "unusable_renewal", "message": message, "brokers": [broker]});
     Some(Reason { message, document })
 }
 

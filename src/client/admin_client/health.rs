@@ -79,6 +79,9 @@ pub struct CertificateExpiry {
     pub not_after: i64,
     /// The seconds until then by the node's clock. Negative once it has expired.
     pub remaining_seconds: i64,
+    /// Why the listener's store files are not loaded, and would not work after a restart either.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub unusable_renewal: Option<String>,
 }
 
 impl CertificateExpiry {

@@ -1,4 +1,4 @@
-//! Certificates that have expired, or are due for renewal.
+//! Certificates that have expired, are due for renewal, or have a renewal that cannot be used.
 
 use super::Kind;
 use crate::finding::Finding;
@@ -19,6 +19,23 @@ pub(super) fn expiring(seen: &Observation) -> Vec<Finding> {
         let finding = Finding::new(Kind::ExpiringCertificate, &node.to_string(), problem);
         let finding = finding.evidence(due.into_iter().map(describe));
         Some(finding.critical_if(has_expired).fix(fix, &[]))
+    });
+    findings.collect()
+}
+
+pub(super) fn unusable_renewals(seen: &Observation) -> Vec<Finding> {
+    let findings = seen.brokers.iter().filter_map(|(node, broker)| {
+        let causes = broker.health.certificates.iter().filter_map(|it| {
+            let cause = it.unusable_renewal.as_ref()?;
+            Some(format!("listener {}: {cause}", it.listener))
+        });
+        let mut causes = Vec::from_iter(causes);
+        causes.dedup();
+        let problem = format!("Broker {node} keeps its old TLS stores, and a restart would load ones that do not work.");
+        let fix = "Correct the files or restore the old ones. To change the CA, first add it to the trust store of every \
+                   node, and replace the key stores afterwards.";
+        let finding = Finding::new(Kind::UnusableRenewal, &node.to_string(), problem);
+        (!causes.is_empty()).then(|| finding.evidence(causes).fix(fix, &[]))
     });
     findings.collect()
 }

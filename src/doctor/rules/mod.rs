@@ -150,6 +150,8 @@ kinds! {
     FullSchemaRegistry "full_schema_registry" UnavailableReplicas Critical "broker";
     /// A [certificate](security.md#expiry) has expired, or is due for renewal\*
     ExpiringCertificate "expiring_certificate" UnavailableReplicas Warning "broker";
+    /// A [new key store or trust store](security.md#replacing-certificates) is refused, and would not work after a restart\*
+    UnusableRenewal "unusable_renewal" UnavailableReplicas Warning "broker";
     /// `doctor` cannot reach an advertised address
     UnreachableBroker "unreachable_broker" AdvertisedAddress Critical "broker";
     /// Clients bootstrap, but never reach an advertised address\*
@@ -189,6 +191,7 @@ const RULES: &[fn(&Observation) -> Vec<Finding>] = &[
     clients::stranded,
     registry::full,
     certificates::expiring,
+    certificates::unusable_renewals,
     transactions::blocking,
     shares::blocked_windows,
     shares::failing_dead_letters,
@@ -217,6 +220,7 @@ pub(crate) fn reported(seen: &Observation) -> Vec<Finding> {
         tiers::remote_storage,
         registry::full,
         certificates::expiring,
+        certificates::unusable_renewals,
     ];
     rules.iter().flat_map(|rule| rule(seen)).collect()
 }
