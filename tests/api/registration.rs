@@ -5,6 +5,7 @@ use crate::command_line::run_at;
 use crate::lifecycle::failure;
 use crate::members::until;
 use crate::metadata_log::format;
+use crate::records::batch;
 use crate::three::{Three, partition, topic_on};
 use millstream::metadata::State;
 use std::fs;
@@ -146,6 +147,25 @@ fn replicas_beyond_another_brokers_limit_of_open_files_are_refused() {
         "{refused}"
     );
     run_at(&one, &["topics", "create", "t", "-p", "5", "-r", "2"], b"").ok();
+}
+
+#[test]
+fn log_directory_in_which_no_partition_can_be_created_goes_offline() {
+    let home = Directory::new();
+    let second = home.path().join("second");
+    let log_dirs = format!("log.dirs={},{}", home.data().display(), second.display());
+    // A checkpoint would notice it too.
+    let no_checkpoints = "replica.high.watermark.checkpoint.interval.ms=3600000";
+    let broker = Broker::start(&home, &[&log_dirs, no_checkpoints]);
+    fs::rename(&second, home.path().join("unmounted")).unwrap();
+    run_at(&broker, &["topics", "create", "early", "-p", "4"], b"");
+    let failure = "second is offline until the next start";
+    until(|| broker.said(), |log| log.contains(failure));
+
+    let (topic, mut client) = (broker.topic("late", 4), broker.client());
+    for index in 0..4 {
+        assert_eq!(client.append(&topic, index, batch(&["kept"])), 0);
+    }
 }
 
 #[test]

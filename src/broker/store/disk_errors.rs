@@ -45,12 +45,16 @@ pub(super) fn check_log_dir(disk: &dyn Disk, path: &Path, error: io::Error) -> i
     error
 }
 
+/// Whether [`check_log_dir`] has found the log directory to be at fault.
+pub(crate) fn is_log_dir_unwritable(error: &io::Error) -> bool {
+    error.get_ref().is_some_and(|it| it.is::<Unwritable>())
+}
+
 /// Whether an error speaks of the disk and not of this one operation: what it has of other files is
 /// not to be trusted either.
 pub(crate) fn is_of_the_disk(error: &io::Error) -> bool {
-    error
-        .get_ref()
-        .is_some_and(|it| it.is::<NotSynced>() || it.is::<Unwritable>())
+    error.get_ref().is_some_and(|it| it.is::<NotSynced>())
+        || is_log_dir_unwritable(error)
         || error.kind() == ErrorKind::ReadOnlyFilesystem
         || error
             .raw_os_error()

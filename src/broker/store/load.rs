@@ -6,6 +6,7 @@ mod lost_aborts;
 mod lost_segments;
 mod padding;
 
+use super::disk_errors::check_log_dir;
 use super::files::{self, FileSource, LEADER_EPOCHS};
 use super::full_disk::{replace_checkpoint, written_or_removed};
 use super::lazy_files::{LazyFile, LazyFiles};
@@ -164,7 +165,8 @@ impl LogToLoad {
             )
         };
         if !names.iter().flatten().any(is_segment) {
-            let active = files::create_partition(disk, &self.directory, self.topic)?;
+            let active = files::create_partition(disk, &self.directory, self.topic)
+                .map_err(|error| check_log_dir(disk, &self.directory, error))?;
             // Of a directory that is new there is nothing to read.
             if names.is_none() && self.is_likely_new() {
                 let mut log = Log::empty(self.config, Offset(0), self.now);

@@ -81,7 +81,7 @@ pub(crate) use commits::{NotJoined, OpenCommit};
 pub use compaction::{
     Compaction, CompactionFault, CompactionMeans, SegmentSwap, Stepped, swap_segments,
 };
-pub(crate) use disk_errors::is_of_the_disk;
+pub(crate) use disk_errors::{is_log_dir_unwritable, is_of_the_disk};
 pub(crate) use fetched::Origin;
 pub use fetched::{FetchFault, Fetched};
 pub(crate) use full_disk::{is_disk_full, replace_checkpoint};

@@ -14,7 +14,9 @@ use crate::shard_env::{log_config, topic_config};
 use crate::sorted::{SortedMap, SortedSet};
 use crate::store::exhaustion::advice;
 use crate::store::journal::LogChange;
-use crate::store::{LoadFault, LoadWithSnapshot, LogToLoad, OpenedLog, Remembered};
+use crate::store::{
+    LoadFault, LoadWithSnapshot, LogToLoad, OpenedLog, Remembered, is_log_dir_unwritable,
+};
 use crate::types::{NodeId, Now, Offset, Outlook, PartitionId, ShardId};
 use millstream_client::internal::{OfflineReason, OfflineReplica};
 use std::collections::VecDeque;
@@ -387,6 +389,10 @@ impl Shard {
             Ok(opened) => opened,
             Err(fault) => {
                 let why = fault.to_string();
+                if matches!(&fault, LoadFault::Io(error) if is_log_dir_unwritable(error)) {
+                    let cause = format!("creating a partition: {why}");
+                    (self.partitions.env()).tell_of_log_dir(partition.log_dir, &cause, out);
+                }
                 if why != partition.why {
                     tracing::warn!(%directory, "the partition is still not there: {why}");
                     partition.why = why;
