@@ -1,11 +1,12 @@
 //! Writes log lines to stderr without waiting for its reader or its disk.
 //!
-//! A line is written at once if the pipe, socket or terminal has room, so a crash loses none. Otherwise it joins a bounded
-//! queue, which a thread drains. Nothing tells whether a write to a regular file will block, so its lines always join the
-//! queue. An exit and a panic wait for the queue; a fatal signal does not.
+//! A line is written at once if the pipe or socket has room, so a crash loses none. Otherwise it joins a bounded
+//! queue, which a thread drains. Nothing tells whether a write to a file or terminal will block, so their lines always join
+//! the queue. An exit and a panic wait for the queue; a fatal signal does not.
 
 use std::io::{self, Write};
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd};
+use std::os::unix::fs::FileTypeExt;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, OnceLock, PoisonError};
@@ -34,7 +35,8 @@ pub enum LogKind {
 /// The destination of the log.
 pub struct LogOutput {
     file: fs::File,
-    is_regular_file: bool,
+    /// Whether poll(2) promises that a write does not block.
+    is_pipe_or_socket: bool,
     queue: Mutex<Queue>,
     changed: Condvar,
     /// Logs how many lines of a log were dropped.
@@ -107,8 +109,9 @@ impl LogOutput {
 
     fn new(descriptor: BorrowedFd<'_>, report_dropped: fn(LogKind, u64)) -> io::Result<LogOutput> {
         let file = fs::File::from(descriptor.try_clone_to_owned()?);
+        let kind = file.metadata()?.file_type();
         Ok(LogOutput {
-            is_regular_file: file.metadata()?.is_file(),
+            is_pipe_or_socket: kind.is_fifo() || kind.is_socket(),
             file,
             queue: Mutex::default(),
             changed: Condvar::new(),
@@ -135,7 +138,7 @@ impl LogOutput {
         };
         let mut queue = self.queue();
         let rest = match queue.len() {
-            0 if !self.is_regular_file => self.write_out(line, false).ok(),
+            0 if self.is_pipe_or_socket => self.write_out(line, false).ok(),
             queued => (queued < bytes_max).then_some(line),
         };
         match rest {
@@ -185,9 +188,9 @@ impl LogOutput {
     /// Returns the bytes that have found no room. If a write fails, the error is the number of unwritten bytes.
     fn write_out<'a>(&self, mut bytes: &'a [u8], waits: bool) -> Result<&'a [u8], usize> {
         // Only so much is sure to fit into a pipe. A file gets whole lines, because other processes may append to it.
-        let step = match self.is_regular_file {
-            true => usize::MAX,
-            false => libc::PIPE_BUF,
+        let step = match self.is_pipe_or_socket {
+            true => libc::PIPE_BUF,
+            false => usize::MAX,
         };
         while !bytes.is_empty() {
             if !has_room(self.file.as_fd(), waits) {
@@ -267,6 +270,14 @@ mod tests {
         output.drain();
         assert_eq!(fs::read_to_string(&path).unwrap(), "first\nsecond\n");
         fs::remove_file(path).unwrap();
+    }
+
+    #[test]
+    fn unread_terminal_blocks_no_writer() {
+        let terminal = fs::File::options().write(true).open("/dev/ptmx").unwrap();
+        let output = LogOutput::new(terminal.as_fd(), |_, _| ()).unwrap();
+        (0..100).for_each(|_| output.write(LogKind::Server, &[b'.'; 3000]));
+        assert_eq!(output.queue().len(), 300_000);
     }
 
     #[test]
