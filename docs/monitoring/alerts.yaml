@@ -190,10 +190,10 @@ groups:
           description: The broker's stderr is blocked or fails. Check journald, the container runtime, the log shipper or the log file's disk.
 
       - alert: MillstreamOpenFiles
-        expr: process_open_fds{job="millstream"} / process_max_fds{job="millstream"} > 0.8
+        expr: process_open_fds{job="millstream"} / process_max_fds{job="millstream"} > 0.7
         for: 5m
         labels:
           severity: warning
         annotations:
           summary: "{{ $labels.instance }} uses {{ $value | humanizePercentage }} of the files that it may open"
-          description: At the limit, connections are refused and partitions go offline. Raise LimitNOFILE, or `ulimit -n`.
+          description: From about 75 %, new connections are refused. Look for a client that leaks them, or raise LimitNOFILE, or `ulimit -n`.

@@ -30,7 +30,7 @@ tests:
       - {series: 'millstream_certificate_start_timestamp_seconds{instance="a", listener="SSL", store="key"}', values: 0x180}
       - {series: 'millstream_certificate_expiry_timestamp_seconds{instance="a", listener="SSL", store="key"}', values: 86400x180}
       - {series: 'millstream_log_lines_dropped_total{instance="a", log="audit"}', values: 5x180}
-      - {series: 'process_open_fds{job="millstream", instance="a"}', values: 800x180}
+      - {series: 'process_open_fds{job="millstream", instance="a"}', values: 700x180}
       - {series: 'process_max_fds{job="millstream", instance="a"}', values: 1000x180}
     promql_expr_test:
       - {expr: 'count(ALERTS)', eval_time: 3h, exp_samples: []}
@@ -73,7 +73,7 @@ tests:
       - {series: 'millstream_certificate_start_timestamp_seconds{instance="a", listener="SSL", store="key"}', values: 0x180}
       - {series: 'millstream_certificate_expiry_timestamp_seconds{instance="a", listener="SSL", store="key"}', values: 12000x180}
       - {series: 'millstream_log_lines_dropped_total{instance="a", log="audit"}', values: 0+1x180}
-      - {series: 'process_open_fds{job="millstream", instance="a"}', values: 900x180}
+      - {series: 'process_open_fds{job="millstream", instance="a"}', values: 750x180}
       - {series: 'process_max_fds{job="millstream", instance="a"}', values: 1000x180}
     promql_expr_test:
       - expr: count by (alertname, alertstate) (ALERTS)

@@ -30,7 +30,7 @@ pub(super) fn unreachable_brokers(seen: &Observation) -> Vec<Finding> {
         let finding = Finding::new(Kind::UnreachableBroker, &node.to_string(), problem)
             .evidence([why])
             .fix(
-                "If the broker is running, set its advertised.listeners to an address by which clients reach it.",
+                "If the broker is running, set its advertised.listeners to an address by which clients reach it. If it closes connections at once, its log names the limit that they exceed.",
                 ADVERTISED_LISTENERS,
             );
         Some(finding)
