@@ -65,6 +65,8 @@ LOGGED_CLIENTS, LOGGED_RETRY_SECONDS = 40, 0.2
 DISK_WRITERS, DISK_BLOCK_BYTES, DISK_FILE_BLOCKS = 4, 64 << 20, 12
 BURST_PARTITIONS, BURST_BYTES_PER_SECOND, BURST_SECONDS_MAX = 4, 200_000_000, 20
 BUSY_SHARE_MIN = 0.8
+# Millstream takes 2 s to notice that others saturate its disk.
+DISK_LEAD_SECONDS = 3
 BURST = "burst"
 
 LEAKS_PER_SECOND, LEAKS_MAX = 500, 3 * OPEN_FILES_MAX
@@ -343,9 +345,13 @@ def busy_disk(stage: Stage) -> str:
     # Fails before anything is written, if the disk cannot be watched.
     disk_counters(directory)
     touch_memory(directory, int(bytes_per_second * min(stage.seconds, BURST_SECONDS_MAX)))
-    with server.topic(BURST, BURST_PARTITIONS), stage.steady(server.plaintext), \
-            writers.running(DISK_WRITERS, saturate, nice=0):
+    with server.topic(BURST, BURST_PARTITIONS), stage.steady(server.plaintext), ExitStack() as saturation:
+        # Either broker syncs a new partition's topic id before its first append, which is not part of this scene.
+        with closing(server.plaintext.connect()) as first:
+            first.produce(BURST, dict.fromkeys(range(BURST_PARTITIONS), large_batch(1000)))
+        saturation.enter_context(writers.running(DISK_WRITERS, saturate, nice=0))
         wait("the other writers write", lambda: len(blocks) + len(writers.errors) >= DISK_WRITERS)
+        time.sleep(DISK_LEAD_SECONDS)
         # The burst is measured too, so it keeps its priority.
         with producers.running(BURST_PARTITIONS, produce, nice=0):
             before = disk_counters(directory)
