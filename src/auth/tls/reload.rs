@@ -148,19 +148,17 @@ impl ReloadableTls {
     }
 
     fn replace(&self, settings: TlsSettings) -> Result<(), String> {
-        let next = self.load(settings);
-        self.state().unusable = next.as_ref().err().cloned();
-        let next = next?;
+        let loaded = self.load(settings);
+        let next = loaded.inspect_err(|why| self.state().unusable = Some(why.clone()))?;
         // New settings were validated when they were set, possibly against a later certificate than the one that a
         // restarted node has loaded first.
-        if let Some(current) = self
-            .loaded()
-            .filter(|current| current.settings == next.settings)
-        {
-            let usable = current.check_usable(&next);
-            self.state().unusable = usable.clone().err();
-            current.check_names(&next).and(usable)?;
-        }
+        let current = self.loaded().filter(|it| it.settings == next.settings);
+        let (names, usable) = match current {
+            Some(current) => (current.check_names(&next), current.check_usable(&next)),
+            None => (Ok(()), Ok(())),
+        };
+        self.state().unusable = usable.clone().err();
+        names.and(usable)?;
         self.state().loaded = Some(Arc::new(next));
         Ok(())
     }
