@@ -88,7 +88,7 @@ fn append_until_on_a_spare(broker: &Broker, topic: &Topic) -> i64 {
 }
 
 #[test]
-fn records_in_a_spare_survive_a_crash_and_the_next_spare_is_removed() {
+fn records_in_a_spare_survive_a_crash_and_the_unused_space_is_freed() {
     let directory = Directory::new();
     let Some(broker) = start_on_slow_disk(&directory) else {
         return;
@@ -100,6 +100,11 @@ fn records_in_a_spare_survive_a_crash_and_the_next_spare_is_removed() {
     let broker = Broker::start(&directory, &[]);
     assert_eq!(broker.client().append(&topic, 0, large(100)), end);
     assert!(spares(&broker, &topic).is_empty());
+    let names = fs::read_dir(broker.partition(&topic, 0)).unwrap().flatten();
+    let segments = names
+        .map(|it| it.path())
+        .filter(|it| it.extension() == Some("log".as_ref()));
+    assert!(bytes_ahead(&segments.max().unwrap().metadata().unwrap()) < 1 << 20);
     let stored: u64 = files(&broker, &topic, ".log")
         .iter()
         .map(Metadata::len)

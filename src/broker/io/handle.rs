@@ -27,7 +27,8 @@ struct Shared {
     attachment: OnceLock<Box<dyn Any + Send + Sync>>,
     staged: OnceLock<Arc<StagedBytes>>,
     allocation: Mutex<()>,
-    volume: OnceLock<Arc<Volume>>,
+    /// With the bytes that were allocated beyond the end of the file when it was opened.
+    volume: OnceLock<(Arc<Volume>, u64)>,
     /// See [`Socket::take_arrival_us`]; 0 if unknown.
     arrival_us: AtomicU64,
 }
@@ -135,12 +136,17 @@ impl File {
 
     /// The state of a segment's disk, if that is watched.
     pub(crate) fn volume(&self) -> Option<&Arc<Volume>> {
-        self.0.volume.get()
+        self.0.volume.get().map(|(volume, _)| volume)
     }
 
-    /// Sets [`File::volume`], unless it is set.
-    pub(crate) fn set_volume(&self, volume: Arc<Volume>) {
-        let _ = self.0.volume.set(volume);
+    /// The bytes that were allocated beyond a segment's end when it was opened; 0 if its disk is not watched.
+    pub(crate) fn bytes_ahead_at_open(&self) -> u64 {
+        self.0.volume.get().map_or(0, |(_, bytes)| *bytes)
+    }
+
+    /// Sets [`File::volume`] and [`File::bytes_ahead_at_open`], unless they are set.
+    pub(crate) fn set_volume(&self, volume: Arc<Volume>, bytes_ahead: u64) {
+        let _ = self.0.volume.set((volume, bytes_ahead));
     }
 
     /// Prefetches what a clone and [`File::staged`] touch.

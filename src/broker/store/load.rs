@@ -12,7 +12,7 @@ use super::full_disk::{replace_checkpoint, written_or_removed};
 use super::lazy_files::{LazyFile, LazyFiles};
 use super::quarantine::{self, Reason};
 use super::start::StoredStart;
-use super::{abort_checksums, topic_id};
+use super::{abort_checksums, preallocation, topic_id};
 use crate::io::{Disk, File, OpenMode};
 use crate::job::{Job, Pool, jobs};
 use crate::log::{
@@ -201,6 +201,7 @@ impl LogToLoad {
             self.cut,
             self.now,
         )?;
+        preallocation::trim_inherited(disk, &opened.active);
         let end = opened.log.log_end();
         opened.log.set_cleaned(self.remembered.cleaned.min(end));
         opened.log.has_quarantined |= has_quarantined;

@@ -30,8 +30,8 @@ const SPARE_LEAD_SECONDS: u64 = 10;
 const SPARE_BYTES_MIN: u64 = 256 << 20;
 /// The log rolls to its spare when the active segment has fewer bytes allocated ahead.
 const ROLL_MARGIN_BYTES: u64 = 4 << 20;
-/// A log gives up its spare after so long without an append.
-const SPARE_IDLE_MS: i64 = 600_000;
+/// A log that has not filled a spare so long after its allocation has slowed down, and gives the space back.
+const SPARE_AGE_MS_MAX: i64 = 600_000;
 
 pub(super) struct Preallocation {
     /// Bytes to append before the next review.
@@ -46,22 +46,38 @@ pub(super) struct Preallocation {
 #[derive(Default)]
 struct Spares {
     /// Held while the active segment is a former spare.
-    active: Option<SpaceGrant>,
+    active: Option<Held>,
     next: NextSegment,
-    /// The log's appended bytes, as far as they were reviewed, since the window of the rate began.
+    /// The bytes appended in the current window of the rate, and when that began.
     window: Option<(u64, Timestamp)>,
     reviewed_size: u64,
     bytes_per_second: u64,
+}
+
+/// The space of a spare.
+struct Held {
+    grant: SpaceGrant,
+    since: Timestamp,
+}
+
+impl Held {
+    fn is_revoked(&self) -> bool {
+        self.grant.is_revoked()
+    }
+
+    fn is_unneeded(&self, now: Timestamp) -> bool {
+        self.is_revoked() || now.0.saturating_sub(self.since.0) >= SPARE_AGE_MS_MAX
+    }
 }
 
 #[derive(Default)]
 enum NextSegment {
     #[default]
     Absent,
-    Allocating(SpaceGrant),
-    Ready(SpaceGrant),
+    Allocating(Held),
+    Ready(Held),
     /// It is being renamed to the active segment.
-    Opening(SpaceGrant),
+    Opening(Held),
     Removing,
 }
 
@@ -106,7 +122,7 @@ impl Preallocation {
             return false;
         };
         spares.next = match std::mem::take(&mut spares.next) {
-            NextSegment::Ready(grant) if !grant.is_revoked() => NextSegment::Opening(grant),
+            NextSegment::Ready(held) if !held.is_revoked() => NextSegment::Opening(held),
             other => other,
         };
         matches!(spares.next, NextSegment::Opening(_))
@@ -121,9 +137,9 @@ impl Preallocation {
         };
         spares.reviewed_size = 0;
         match std::mem::take(&mut spares.next) {
-            NextSegment::Opening(grant) => {
-                self.allocated = grant.bytes();
-                spares.active = Some(grant);
+            NextSegment::Opening(held) => {
+                self.allocated = held.grant.bytes();
+                spares.active = Some(held);
             }
             other => spares.next = other,
         }
@@ -141,7 +157,7 @@ impl Preallocation {
     pub(super) fn spare_job_ended(&mut self, is_ok: bool) {
         if let Some(spares) = &mut self.spares {
             spares.next = match std::mem::take(&mut spares.next) {
-                NextSegment::Allocating(grant) if is_ok => NextSegment::Ready(grant),
+                NextSegment::Allocating(held) if is_ok => NextSegment::Ready(held),
                 _ => {
                     // The next attempt waits for the next window.
                     spares.bytes_per_second = 0;
@@ -149,6 +165,22 @@ impl Preallocation {
                 }
             };
         }
+    }
+
+    /// Whether to remove the spare, and whether to roll the active segment so that its seal trims it.
+    fn plan_release(&mut self, size: u64, now: Timestamp) -> (bool, bool) {
+        let Some(spares) = &mut self.spares else {
+            return (false, false);
+        };
+        let removes = matches!(&spares.next, NextSegment::Ready(held) if held.is_unneeded(now));
+        if removes {
+            (spares.next, spares.bytes_per_second) = (NextSegment::Removing, 0);
+        }
+        // An ordinary step reaches as far, so such a rest needs no grant.
+        let is_small = self.allocated <= size + STEP_BYTES_MAX;
+        (spares.active).take_if(|held| is_small && held.is_unneeded(now) && !held.is_revoked());
+        let is_unneeded = (spares.active.as_ref()).is_some_and(|held| held.is_unneeded(now));
+        (removes, is_unneeded && size > 0)
     }
 
     fn plan(&mut self, now: Progress, volume: Option<&Arc<Volume>>) -> Option<Action> {
@@ -178,16 +210,17 @@ impl Spares {
         self.measure_rate(now);
         let ahead = allocated.saturating_sub(now.size);
         match &self.next {
-            NextSegment::Ready(grant) => {
+            NextSegment::Ready(held) => {
                 let runs_out = allocated < now.size_max && ahead < ROLL_MARGIN_BYTES;
-                (runs_out && !grant.is_revoked()).then_some(Action::Roll)
+                (runs_out && !held.is_revoked()).then_some(Action::Roll)
             }
             NextSegment::Absent if ahead < self.bytes_per_second * SPARE_LEAD_SECONDS => {
                 let wanted = self.bytes_per_second * SPARE_SECONDS;
                 let least = SPARE_BYTES_MIN.min(now.size_max);
                 let grant = volume.grant(wanted.min(now.size_max), least)?;
                 let bytes = grant.bytes();
-                self.next = NextSegment::Allocating(grant);
+                let since = now.time;
+                self.next = NextSegment::Allocating(Held { grant, since });
                 Some(Action::Spare(bytes))
             }
             _ => None,
@@ -240,21 +273,30 @@ pub(super) fn review(store: &mut Store, out: &mut Operations) {
     }
 }
 
-/// Gives back the spare of an idle log, and all that spares have allocated if the disk is filling up.
+/// Gives back what spares have allocated, if the log has slowed down or the disk is filling up.
 pub(crate) fn release_unneeded(store: &mut Store, now: Now, out: &mut Operations) {
-    let is_shut = store.is_shut();
-    let Some(spares) = store.preallocation.spares.as_mut().filter(|_| !is_shut) else {
+    if store.is_shut() {
         return;
-    };
-    let segment = store.log.active_segment();
-    let is_idle = now.wall.0.saturating_sub(segment.modified.0) >= SPARE_IDLE_MS;
-    if matches!(&spares.next, NextSegment::Ready(grant) if is_idle || grant.is_revoked()) {
-        spares.next = NextSegment::Removing;
+    }
+    let size = store.log.active_segment().size;
+    let (removes_spare, rolls) = store.preallocation.plan_release(size, now.wall);
+    if removes_spare {
         let directory = store.directory.clone();
         (store.in_flight).submit(Background::Spare, RemoveSpare { directory }, out);
     }
-    if segment.size > 0 && spares.active.as_ref().is_some_and(SpaceGrant::is_revoked) {
+    if rolls {
         store.roll_soon(now, out);
+    }
+}
+
+/// Frees the blocks that a log's active segment had ahead when it was opened, since no grant accounts for them. A failure
+/// leaves them to the seal.
+pub(super) fn trim_inherited(disk: &dyn Disk, active: &File) {
+    if active.bytes_ahead_at_open() > ROLL_MARGIN_BYTES
+        && let Ok(info) = disk.info(active)
+        && disk.truncate(active, info.length).is_ok()
+    {
+        let _ = disk.set_modified(active, info.modified_ms);
     }
 }
 
@@ -374,6 +416,24 @@ mod tests {
             append(&volume, 2000, 20),
             [(17, spare), (18, Action::Roll), (525, spare), (525, spare)]
         );
+        assert!(!volume.has_grants());
+    }
+
+    #[test]
+    fn log_that_has_slowed_down_gives_its_space_back() {
+        let volume = slow_volume(50);
+        let held = || Held {
+            grant: volume.grant(SEGMENT_BYTES, 0).unwrap(),
+            since: Timestamp(0),
+        };
+        let mut preallocation = Preallocation::new(0);
+        preallocation.allocated = SEGMENT_BYTES;
+        let spares = preallocation.spares.get_or_insert_default();
+        (spares.active, spares.next) = (Some(held()), NextSegment::Ready(held()));
+        let (early, late) = (Timestamp(SPARE_AGE_MS_MAX - 1), Timestamp(SPARE_AGE_MS_MAX));
+        assert_eq!(preallocation.plan_release(MIB, early), (false, false));
+        assert_eq!(preallocation.plan_release(MIB, late), (true, true));
+        assert_eq!(preallocation.plan_release(1000 * MIB, late), (false, false));
         assert!(!volume.has_grants());
     }
 

@@ -211,9 +211,11 @@ impl Disk for Files {
     }
 }
 
-/// The bytes of a file's blocks. They include those that writeback has yet to allocate.
-pub(super) fn allocated_bytes(file: &File) -> Result<u64> {
-    Ok(nix::sys::stat::fstat(borrow(file))?.st_blocks as u64 * STAT_BLOCK_BYTES)
+/// The bytes that are allocated beyond a file's end, or 0 if that is unknown.
+pub(super) fn bytes_ahead(file: &File) -> u64 {
+    nix::sys::stat::fstat(borrow(file)).map_or(0, |stat| {
+        (stat.st_blocks as u64 * STAT_BLOCK_BYTES).saturating_sub(stat.st_size as u64)
+    })
 }
 
 /// What is reserved for one log is lost to the others, so the last of a disk's room is left to appends.
@@ -224,7 +226,7 @@ fn is_worth_reserving(file: &File, length: u64) -> Result<bool> {
     if is_appended_to && fstatfs(borrow(file))?.filesystem_type() == TMPFS_MAGIC {
         return Ok(false);
     }
-    let has = allocated_bytes(file)?;
+    let has = nix::sys::stat::fstat(borrow(file))?.st_blocks as u64 * STAT_BLOCK_BYTES;
     if length <= has {
         return Ok(false);
     }

@@ -1,8 +1,8 @@
 //! Watches whether allocating blocks in a log directory waits for the disk.
 //!
 //! A file system that allocates may have to read its bitmaps, and keeps the file locked meanwhile. On a congested disk,
-//! appends then wait for hundreds of milliseconds, whether fallocate(2) or writeback does the allocation. So there stores
-//! allocate only [spare segments](crate::store), and unallocated bytes are not written back early.
+//! appends then wait for hundreds of milliseconds, whether fallocate(2) or writeback does the allocation. On such a disk, logs
+//! allocate only spare segments (`store::preallocation`), and unallocated bytes are not written back early.
 //!
 //! Only the I/O of others postpones writeback. Catching up would otherwise congest the disk, and postpone it again.
 
@@ -26,9 +26,10 @@ const BUSY_PERCENT_MIN: u64 = 90;
 const REQUEST_MS_MIN: u64 = 20;
 /// It counts as congested for so long afterwards.
 const CONGESTED_US: u64 = 3_000_000;
-/// An allocation that takes so long shows the same where the device is unknown, and is remembered for so long.
+/// An allocation that takes so long shows the same where the device is unknown. It is remembered for so long, which
+/// has to outlast the blocks that it has allocated.
 const SLOW_ALLOCATION_US: u64 = 200_000;
-const SLOW_ALLOCATION_MEMORY_US: u64 = 10_000_000;
+const SLOW_ALLOCATION_MEMORY_US: u64 = 300_000_000;
 const SECTOR_BYTES: u64 = 512;
 
 #[derive(Default)]
@@ -57,9 +58,15 @@ impl Congestion {
         let congestion = Arc::new(Congestion::default());
         let (shared, directory) = (congestion.clone(), directory.to_owned());
         threads.spawn("congestion", move |stopped| {
-            let mut device = Device::default();
+            let (mut device, mut was_slow) = (Device::default(), false);
             while stopped.sleep(device.interval()) {
-                shared.update(&mut device, &directory);
+                let is_slow = shared.update(&mut device, &directory);
+                let directory = directory.display();
+                match (std::mem::replace(&mut was_slow, is_slow), is_slow) {
+                    (false, true) => tracing::info!(%directory, "the disk is congested, so busy partitions roll to spare segments"),
+                    (true, false) => tracing::info!(%directory, "the disk is no longer congested"),
+                    _ => {}
+                }
             }
         })?;
         Ok(congestion)
@@ -84,7 +91,8 @@ impl Congestion {
         }
     }
 
-    fn update(&self, device: &mut Device, directory: &Path) {
+    /// Returns whether allocations are slow.
+    fn update(&self, device: &mut Device, directory: &Path) -> bool {
         let now_us = monotonic_us();
         let sample = device.read(directory).map(|sample| Sample {
             at_us: now_us,
@@ -100,6 +108,7 @@ impl Congestion {
         }
         self.is_congested_by_others.store(is_congested, Relaxed);
         self.volume.set_allocation_slow(is_slow);
+        is_slow
     }
 }
 

@@ -138,7 +138,7 @@ impl Segment {
     pub(super) fn attach(file: &File, path: &Path) {
         if let Some(log_dir) = LogDir::of_segment(path) {
             if let Some(congestion) = &log_dir.congestion {
-                file.set_volume(congestion.volume.clone());
+                file.set_volume(congestion.volume.clone(), super::files::bytes_ahead(file));
             }
             file.attach(Segment {
                 log_dir,

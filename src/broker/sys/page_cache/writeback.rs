@@ -8,7 +8,7 @@ use super::congestion::Congestion;
 use super::eviction::{Extents, Kind, Memory};
 use super::{PageCacheConfig, Segment, Spawner, lock};
 use crate::io::{File, FileIdentity};
-use crate::sys::files::allocated_bytes;
+use crate::sys::files::bytes_ahead;
 use crossbeam_channel::{Sender, unbounded};
 use std::io::{Error, Result};
 use std::ops::Range;
@@ -22,7 +22,7 @@ const ALIGNMENT_BYTES: u64 = 64 << 10;
 const CALL_BYTES_MAX: u64 = 1 << 20;
 /// The most bytes of a segment whose writeback waits for a congested disk.
 const POSTPONED_BYTES_MAX: u64 = 256 << 20;
-/// An append in flight has blocks before it counts in the tail. So many more bytes show a preallocation.
+/// An append in flight has blocks before they count in the size. So many bytes ahead show a preallocation.
 const APPEND_BYTES_MAX: u64 = 4 << 20;
 /// 2^16 divided by the golden ratio: any number of its consecutive multiples is spread evenly.
 const PHASE_INCREMENT: u16 = 40_503;
@@ -175,11 +175,8 @@ fn write_back(file: &File, call_bytes: u64, extents: &Extents) {
 
 /// Whether writeback would have to allocate blocks, and is not too far behind.
 fn may_postpone(file: &File, tail: &Tail) -> bool {
-    let allocated = allocated_bytes(file);
-    // Read second, so that appends in between do not look like blocks allocated ahead.
-    let end = tail.end.load(Relaxed);
-    allocated.is_ok_and(|bytes| bytes < end + APPEND_BYTES_MAX)
-        && end.saturating_sub(tail.submitted.load(Relaxed)) < POSTPONED_BYTES_MAX
+    let behind = (tail.end.load(Relaxed)).saturating_sub(tail.submitted.load(Relaxed));
+    behind < POSTPONED_BYTES_MAX && bytes_ahead(file) < APPEND_BYTES_MAX
 }
 
 fn sync_file_range(file: &File, range: &Range<u64>) -> Result<()> {
