@@ -22,6 +22,8 @@ const INTERVAL_US: u64 = 1_000_000;
 const PATIENCE_US: u64 = 500_000;
 /// A sampler that wakes so much too late waits as long again.
 const CATCH_UP_US: u64 = 100_000;
+/// Of a longer pause only the last hour is added, since the history keeps no more.
+const PAUSED_SECONDS_MAX: u64 = 3_600;
 /// The most stalls that a second lists.
 const STALLS_PER_SECOND: usize = 50;
 /// A stall from this length on is logged, at most one per pause.
@@ -32,7 +34,7 @@ const LOG_PAUSE_US: u64 = 10_000_000;
 #[derive(Default)]
 struct Tracked {
     is_due: Arc<AtomicBool>,
-    /// Its last sample.
+    /// Its last sample, moved forward by the seconds of a pause since then.
     at_us: u64,
     totals: Totals,
     /// What its stalls have left of the last losses. A counter may grow a second before the stall is sampled.
@@ -52,6 +54,8 @@ pub(in crate::server) struct Sampler {
     sender: Sender<Sample>,
     samples: Receiver<Sample>,
     may_log_us: u64,
+    /// How many shards were active at the end of the last second.
+    active_shards: Option<u16>,
 }
 
 impl Sampler {
@@ -64,6 +68,7 @@ impl Sampler {
             sender,
             samples,
             may_log_us: 0,
+            active_shards: None,
         }
     }
 
@@ -92,9 +97,10 @@ impl Sampler {
             };
             // After the samples, so that the counters include their stalls.
             let losses = machine.take_losses();
-            let second = self.second(from_us..until_us, samples, losses, sys::wall_offset_us());
-            self.log_longest(&second.stalls, until_us);
-            self.log.push(second, STALLS_PER_SECOND);
+            for second in self.seconds(from_us..until_us, samples, losses, sys::wall_offset_us()) {
+                self.log_longest(&second.stalls, until_us);
+                self.log.push(second, STALLS_PER_SECOND);
+            }
             from_us = until_us;
         }
     }
@@ -115,6 +121,36 @@ impl Sampler {
             }
         }
         Some(samples)
+    }
+
+    /// Divides a span into seconds. There are several only after a pause of the whole process: all shards are silent in
+    /// its seconds, and the last second, in which it has ended, has the samples.
+    fn seconds(
+        &mut self,
+        span: Range<u64>,
+        samples: Vec<Sample>,
+        losses: Losses,
+        offset_us: i64,
+    ) -> Vec<Second> {
+        let paused = ((span.end - span.start) / INTERVAL_US).saturating_sub(1);
+        let start_us = |index: u64| span.start + index * INTERVAL_US;
+        for shard in &mut self.shards {
+            shard.at_us += paused * INTERVAL_US;
+        }
+        let last = self.second(start_us(paused)..span.end, samples, losses, offset_us);
+        let shards = self.shards.len() as u16;
+        let active_before = self.active_shards.replace(last.active_shards);
+        let active_shards = active_before.unwrap_or(last.active_shards);
+        let empty = |index: u64| Second {
+            at_ms: (start_us(index) as i64 + offset_us) / 1_000,
+            length_ms: INTERVAL_US / 1_000,
+            busy_percent: vec![0; shards.into()],
+            active_shards,
+            silent_shards: (0..shards).collect(),
+            ..Second::default()
+        };
+        let kept = paused.saturating_sub(PAUSED_SECONDS_MAX)..paused;
+        kept.map(empty).chain([last]).collect()
     }
 
     /// `span` is on the monotonic clock, which the wall clock is `offset_us` ahead of.
@@ -368,5 +404,47 @@ mod tests {
         assert_eq!(second.stalled_us, [(StallCause::Unknown, 450_000)]);
         assert_eq!(second.waited_us, [(StallCause::Follower, 50_000)]);
         assert_eq!(second.silent_shards, [2]);
+    }
+
+    /// The seconds of a shard that has stalled for most of this time, and then appended 1,000 records in 150 ms.
+    fn seconds_until(until_us: u64) -> Vec<Second> {
+        let round = SlowRound {
+            gap_us: until_us - CATCH_UP_US,
+            ended_us: until_us - CATCH_UP_US,
+            ..SlowRound::default()
+        };
+        let mut sample = sample(0, vec![round], Vec::new());
+        sample.at_us = until_us;
+        sample.figures.totals.records_in = 1_000;
+        sample.figures.totals.worked_us = 150_000;
+        Sampler::new(1, Some(2_000)).seconds(0..until_us, vec![sample], Losses::default(), 0)
+    }
+
+    #[test]
+    fn a_pause_leaves_empty_seconds_and_one_that_catches_up() {
+        let seconds = seconds_until(3_500_000);
+        let figures = |it: &Second| (it.at_ms, it.length_ms, it.records_in, it.stalls.len());
+        assert_eq!(
+            Vec::from_iter(seconds.iter().map(figures)),
+            [
+                (0, 1_000, 0, 0),
+                (1_000, 1_000, 0, 0),
+                (2_000, 1_500, 1_000, 1)
+            ]
+        );
+        let shards = |it: &Second| (it.busy_percent[0], it.active_shards, it.silent_shards.len());
+        assert_eq!(
+            Vec::from_iter(seconds.iter().map(shards)),
+            [(0, 1, 1), (0, 1, 1), (10, 1, 0)]
+        );
+        assert_eq!(seconds_until(1_999_999).len(), 1);
+    }
+
+    #[test]
+    fn a_pause_of_days_adds_only_its_last_hour() {
+        let end: i64 = 3 * 86_400;
+        let seconds = seconds_until(end as u64 * INTERVAL_US);
+        let starts = seconds.iter().map(|it| it.at_ms / 1_000);
+        assert!(starts.eq(end - 3_601..end));
     }
 }

@@ -89,10 +89,12 @@ fn table<'a>(
         let mut causes = Vec::from_iter(causes);
         causes.sort_by_key(|(_, us)| Reverse(*us));
         causes.dedup_by_key(|(cause, _)| *cause);
-        let silent = second
-            .silent_shards
-            .iter()
-            .map(|shard| format!("shard {shard} silent"));
+        let silent = &second.silent_shards;
+        let silent = if silent.len() > 1 && silent.len() == second.busy_percent.len() {
+            vec!["all shards silent".to_owned()]
+        } else {
+            Vec::from_iter(silent.iter().map(|shard| format!("shard {shard} silent")))
+        };
         let causes = causes.iter().map(|(cause, _)| cause.name().to_owned());
         words(causes.chain(silent).collect())
     };
