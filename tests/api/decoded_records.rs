@@ -23,7 +23,7 @@ fn run(broker: &Broker, arguments: &str, input: &str) -> Ran {
 }
 
 /// Writes `ORDER` into a registry's topic.
-fn register(broker: &Broker, topic: &str, subject: &str, id: i32) {
+pub fn register(broker: &Broker, topic: &str, subject: &str, id: i32) {
     let key = json!({ "keytype": "SCHEMA", "subject": subject, "version": 1, "magic": 1 });
     let value =
         json!({ "subject": subject, "version": 1, "id": id, "schema": ORDER, "deleted": false });
@@ -31,7 +31,7 @@ fn register(broker: &Broker, topic: &str, subject: &str, id: i32) {
     run(broker, &format!("produce {topic} --input json"), &line).ok();
 }
 
-fn call(broker: &Broker, name: &str, token: &str, body: &Value) -> String {
+pub fn call(broker: &Broker, name: &str, token: &str, body: &Value) -> String {
     let body = body.to_string();
     let mut stream = TcpStream::connect(("127.0.0.1", broker.metrics_port())).unwrap();
     let head = format!(

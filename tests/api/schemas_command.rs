@@ -3,6 +3,7 @@
 use crate::broker::{Broker, Directory};
 use crate::command_line::{Ran, run_at};
 use crate::create_acls::{AUTHORIZER, create, topic_acl};
+use crate::decoded_records;
 use crate::members::until;
 use crate::sasl::{PASSWORD, Secured};
 use crate::schema_registry::{LISTENER, Registry};
@@ -101,6 +102,43 @@ fn subject_is_registered_checked_listed_and_deleted_through_a_broker_or_a_url() 
         assert!(schemas("get SUBJECT").failed(1).contains("not found"));
         run(&broker, "schemas delete kept", "").ok();
     }
+}
+
+#[test]
+fn stored_subjects_that_a_path_cannot_carry_are_listed_read_and_deleted() {
+    let directory = Directory::new();
+    let broker = Broker::start(&directory, &[LISTENER]);
+    let registry = Registry::of(&broker);
+    registry.register("orders-value", "a");
+    // Another registry may have stored any name. The last is too long for a request.
+    let long = "x".repeat(20_000);
+    for subject in ["", ".", "..", long.as_str()] {
+        decoded_records::register(&broker, "_schemas", subject, 2);
+    }
+    let ids = || {
+        let page = decoded_records::call(&broker, "subjects", "-", &json!({"paging": {}}));
+        let page: Value = serde_json::from_str(&page).unwrap();
+        let rows = page["rows"].as_array().into_iter().flatten();
+        Vec::from_iter(rows.map(|row| row["id"].as_i64()))
+    };
+    until(ids, |ids| {
+        ids[..] == [Some(2), Some(2), Some(2), Some(1), None]
+    });
+
+    let url = format!(" --schema-registry {}", registry.url());
+    let file = write(&directory, "Address.avsc", ADDRESS);
+    for (subject, place) in [("", ""), (".", ""), ("..", url.as_str())] {
+        let schemas = |line: &str| {
+            let line = format!("schemas {}{place}", line.replace("SUBJECT", subject));
+            run(&broker, &line, "")
+        };
+        let listed = document(schemas("list SUBJECT --json"));
+        assert_eq!(listed["versions"][0]["id"], 2);
+        let refused = schemas(&format!("register SUBJECT {file}")).failed(1);
+        assert!(refused.contains("is not a valid name"), "{refused}");
+        schemas("delete SUBJECT --permanent").ok();
+    }
+    until(ids, |ids| ids[..] == [Some(1), None]);
 }
 
 #[test]

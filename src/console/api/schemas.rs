@@ -36,9 +36,9 @@ pub fn list(context: &Context, body: &[u8]) -> Result<Output> {
     let mut document = selection.document(|name| json!({ "name": name }));
     for (index, name) in selection.rows.iter().enumerate() {
         let latest = match registry.version(name, None) {
-            // It has just been deleted, or is too large to show.
+            // A refusal concerns only this subject: it has just been deleted, say, or it or its name is too large.
             Err(RestError {
-                status: 404 | 413, ..
+                status: 400..500, ..
             }) => continue,
             latest => latest?,
         };

@@ -184,7 +184,7 @@ impl Http {
         let unavailable = |what| Fault::Server(describe(what));
         let unusable = |what| Fault::Final(describe(what));
         let failed = |what| Fault::Request(describe(what));
-        let path = path(selector).ok_or_else(|| unusable(format!("has no {selector}")))?;
+        let path = path(selector);
         let mut response = self
             .send(rest::get(&path))
             .map_err(|error| unavailable(format!("is unreachable: {}", cause(&error))))?;
@@ -250,7 +250,7 @@ pub fn ask_broker(
     let missing = || LookupError::Unusable(format!("the schema registry has no {selector}"));
     let unavailable =
         |cause| LookupError::Unavailable(format!("the schema registry is unavailable: {cause}"));
-    let path = path(selector).ok_or_else(missing)?;
+    let path = path(selector);
     let response = cluster.call_registry(rest::get(&path));
     let Some(response) = response.map_err(|error| unavailable(error.to_string()))? else {
         return Ok(None);
@@ -268,20 +268,19 @@ fn read_body(response: &mut Response<Body>) -> Result<Vec<u8>, ureq::Error> {
     body.limit(RESPONSE_BYTES_MAX).read_to_vec()
 }
 
-/// `None` for a subject that would lead out of its place in the path.
-fn path(selector: &Selector) -> Option<String> {
-    Some(match selector {
+fn path(selector: &Selector) -> String {
+    match selector {
         Selector::Id(id @ SchemaId::Number(_)) => format!("/schemas/ids/{id}"),
         Selector::Id(id @ SchemaId::Guid(_)) => format!("/schemas/guids/{id}"),
         Selector::Subject(name, version) => {
-            let name = rest::segment(name)?;
+            let name = rest::segment(name);
             match version {
                 // Old records may reference a version that is soft-deleted.
                 Some(version) => format!("/subjects/{name}/versions/{version}?deleted=true"),
                 None => format!("/subjects/{name}/versions/latest"),
             }
         }
-    })
+    }
 }
 
 fn cause(error: &ureq::Error) -> String {

@@ -69,9 +69,15 @@ pub(super) fn get(target: &str) -> RestRequest<'_> {
     }
 }
 
-/// `None` for a name that would lead out of its place in the path.
-pub(super) fn segment(name: &str) -> Option<String> {
-    (!matches!(name, "" | "." | "..")).then(|| utf8_percent_encode(name, ESCAPED).to_string())
+/// Whether the name would lead out of its place in a path. Proxies resolve percent-encoded dots too.
+fn leaves_path(subject: &str) -> bool {
+    matches!(subject, "" | "." | "..")
+}
+
+/// A subject as a segment of a path. A name that cannot be one by itself is qualified with the default context.
+pub(super) fn segment(subject: &str) -> String {
+    let context = if leaves_path(subject) { ":.:" } else { "" };
+    format!("{context}{}", utf8_percent_encode(subject, ESCAPED))
 }
 
 pub(super) fn parse<T: DeserializeOwned>(response: RestResponse) -> Result<T, RestError> {
@@ -103,8 +109,14 @@ pub(super) fn parse<T: DeserializeOwned>(response: RestResponse) -> Result<T, Re
     })
 }
 
-fn escaped(subject: &str) -> Result<String, RestError> {
-    segment(subject).ok_or_else(|| RestError::unanswered(format!("'{subject}' is not a subject")))
+/// Refuses a name that needs the qualifier, which a registry without contexts would register as part of the name.
+fn unqualified(subject: &str) -> Result<String, RestError> {
+    if leaves_path(subject) {
+        return Err(RestError::unanswered(format!(
+            "'{subject}' is not a valid name for a subject"
+        )));
+    }
+    Ok(segment(subject))
 }
 
 /// Every call fails if there is no registry, if it does not answer, or if it refuses.
@@ -159,7 +171,7 @@ impl Catalog<'_> {
     pub fn versions(&mut self, subject: &str, with_deleted: bool) -> Result<Vec<i32>, RestError> {
         let target = format!(
             "/subjects/{}/versions?deleted={with_deleted}",
-            escaped(subject)?
+            segment(subject)
         );
         self.call("GET", &target, None)
     }
@@ -171,7 +183,7 @@ impl Catalog<'_> {
         number: Option<i32>,
     ) -> Result<SubjectVersion, RestError> {
         let version = number.map_or("latest".to_owned(), |it| format!("{it}?deleted=true"));
-        let target = format!("/subjects/{}/versions/{version}", escaped(subject)?);
+        let target = format!("/subjects/{}/versions/{version}", segment(subject));
         self.call("GET", &target, None)
     }
 
@@ -186,7 +198,7 @@ impl Catalog<'_> {
 
     /// The compatibility level that applies to a subject.
     pub fn level(&mut self, subject: &str) -> Result<Option<String>, RestError> {
-        let target = format!("/config/{}?defaultToGlobal=true", escaped(subject)?);
+        let target = format!("/config/{}?defaultToGlobal=true", segment(subject));
         #[derive(Deserialize)]
         #[serde(rename_all = "camelCase")]
         struct Config {
@@ -204,7 +216,7 @@ impl Catalog<'_> {
         schema: &Value,
         normalize: bool,
     ) -> Result<Option<SubjectVersion>, RestError> {
-        let target = format!("/subjects/{}?normalize={normalize}", escaped(subject)?);
+        let target = format!("/subjects/{}?normalize={normalize}", unqualified(subject)?);
         match self.call("POST", &target, Some(schema)) {
             Err(RestError {
                 code: 40401 | 40403,
@@ -227,7 +239,7 @@ impl Catalog<'_> {
         }
         let target = format!(
             "/subjects/{}/versions?normalize={normalize}",
-            escaped(subject)?
+            unqualified(subject)?
         );
         Ok(self.call::<Registered>("POST", &target, Some(schema))?.id)
     }
@@ -244,7 +256,7 @@ impl Catalog<'_> {
             is_compatible: bool,
             messages: Option<Vec<String>>,
         }
-        let subject = escaped(subject)?;
+        let subject = unqualified(subject)?;
         let path = format!("/compatibility/subjects/{subject}/versions");
         let query = format!("verbose=true&normalize={normalize}");
         let mut verdict = self.call::<Verdict>("POST", &format!("{path}?{query}"), Some(schema));
@@ -276,11 +288,13 @@ impl Catalog<'_> {
         is_permanent: bool,
     ) -> Result<Vec<i32>, RestError> {
         let version_path = version.map(|it| format!("/versions/{it}"));
-        let path = format!(
-            "/subjects/{}{}",
-            escaped(subject)?,
-            version_path.unwrap_or_default()
-        );
+        // Another registry may take the qualifier by itself for the whole context.
+        let subject = if subject.is_empty() && !self.registry.asks_broker {
+            unqualified(subject)?
+        } else {
+            segment(subject)
+        };
+        let path = format!("/subjects/{subject}{}", version_path.unwrap_or_default());
         let mut delete = |target: &str| match version {
             Some(number) => (self.call::<IgnoredAny>("DELETE", target, None)).map(|_| vec![number]),
             None => self.call("DELETE", target, None),
