@@ -139,7 +139,8 @@ impl File {
         self.0.volume.get().map(|(volume, _)| volume)
     }
 
-    /// The bytes that were allocated beyond a segment's end when it was opened; 0 if its disk is not watched.
+    /// The bytes that were allocated beyond a segment's end when it was opened; 0 if it is read-only, or its disk is not
+    /// watched.
     pub(crate) fn bytes_ahead_at_open(&self) -> u64 {
         self.0.volume.get().map_or(0, |(_, bytes)| *bytes)
     }

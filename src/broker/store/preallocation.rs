@@ -30,7 +30,7 @@ const SPARE_LEAD_SECONDS: u64 = 10;
 const SPARE_BYTES_MIN: u64 = 256 << 20;
 /// The log rolls to its spare when the active segment has fewer bytes allocated ahead.
 const ROLL_MARGIN_BYTES: u64 = 4 << 20;
-/// A log that has not filled a spare so long after its allocation has slowed down, and gives the space back.
+/// The time that a log has to fill a spare, from its allocation. A log that takes longer gives the space back.
 const SPARE_AGE_MS_MAX: i64 = 600_000;
 
 pub(super) struct Preallocation {

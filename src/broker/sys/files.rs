@@ -39,7 +39,7 @@ impl Disk for Files {
         // set the flag, and it is no error to lack it.
         let _ = fcntl(&descriptor, FcntlArg::F_SETFL(OFlag::O_NOATIME));
         let file = File::new(descriptor.into_raw_fd(), reaper());
-        Segment::attach(&file, path);
+        Segment::attach(&file, path, mode);
         Ok(file)
     }
 

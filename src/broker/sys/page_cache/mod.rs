@@ -28,7 +28,7 @@ mod writeback;
 pub(super) use backlog::{Access, Waiter};
 pub(super) use deletion::unlink;
 
-use crate::io::File;
+use crate::io::{File, OpenMode};
 use congestion::Congestion;
 use crossbeam_channel::{Receiver, RecvTimeoutError, Sender, bounded, select_biased};
 use eviction::{Memory, SlowestReader};
@@ -135,10 +135,15 @@ pub(super) struct Segment {
 
 impl Segment {
     /// Manages a file that was just opened, if it is a segment.
-    pub(super) fn attach(file: &File, path: &Path) {
+    pub(super) fn attach(file: &File, path: &Path, mode: OpenMode) {
         if let Some(log_dir) = LogDir::of_segment(path) {
             if let Some(congestion) = &log_dir.congestion {
-                file.set_volume(congestion.volume.clone(), super::files::bytes_ahead(file));
+                // A read-only handle cannot free blocks, and a new file has none.
+                let bytes_ahead = match mode {
+                    OpenMode::Write | OpenMode::Create => super::files::bytes_ahead(file),
+                    OpenMode::Read | OpenMode::CreateNew => 0,
+                };
+                file.set_volume(congestion.volume.clone(), bytes_ahead);
             }
             file.attach(Segment {
                 log_dir,
