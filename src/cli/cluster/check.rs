@@ -10,7 +10,7 @@ use clap::Args;
 use millstream::config::Address;
 use millstream::types::NodeId;
 use millstream::wire::DescribeClusterBroker;
-use millstream_client::internal::{MIN_ISR, PartitionState, in_parallel, present};
+use millstream_client::internal::{Health, MIN_ISR, PartitionState, in_parallel, present};
 use serde_json::{Value, json};
 use std::time::Duration;
 
@@ -112,11 +112,13 @@ impl Check {
             let harmed = partitions.iter().filter(|it| it.harm() == Some(harm));
             reasons.extend(harm.reason(&harmed.collect::<Vec<_>>()));
         }
+        let report = |id: &i32| Some((*id, client.reported_health(NodeId(*id), false)?));
+        let reports: Vec<(i32, Health)> = live.iter().filter_map(report).collect();
         if nodes.len() > 1 {
-            reasons.extend(certificate_reason(client, &live));
+            reasons.extend(certificate_reason(&reports));
         }
-        let stopped = live.iter().filter(|id| self.stop.contains(id));
-        reasons.extend(stopped.filter_map(|id| renewal_reason(client, *id)));
+        let stopped = reports.iter().filter(|(id, _)| self.stop.contains(id));
+        reasons.extend(stopped.filter_map(|(id, health)| renewal_reason(*id, health)));
         Ok(reasons)
     }
 
@@ -177,13 +179,12 @@ pub(crate) fn live_brokers(connect: &Connect, brokers: &[DescribeClusterBroker<'
 }
 
 /// Nodes keep the connections that they have, so only one that restarts meets an expired certificate.
-fn certificate_reason(client: &mut Client, live: &[i32]) -> Option<Reason> {
-    let mut brokers = live.to_vec();
-    brokers.retain(|id| {
-        let health = client.reported_health(NodeId(*id), false);
-        let mut certificates = health.iter().flat_map(|it| &it.certificates);
+fn certificate_reason(reports: &[(i32, Health)]) -> Option<Reason> {
+    let expired = reports.iter().filter(|(_, health)| {
+        let mut certificates = health.certificates.iter();
         certificates.any(|it| it.is_between_nodes && it.has_expired())
     });
+    let brokers: Vec<i32> = expired.map(|(id, _)| *id).collect();
     if brokers.is_empty() {
         return None;
     }
@@ -197,9 +198,8 @@ fn certificate_reason(client: &mut Client, live: &[i32]) -> Option<Reason> {
 }
 
 /// A restart loads the store files that the running broker has refused.
-fn renewal_reason(client: &mut Client, broker: i32) -> Option<Reason> {
-    let health = client.reported_health(NodeId(broker), false);
-    let mut certificates = health.iter().flat_map(|it| &it.certificates);
+fn renewal_reason(broker: i32, health: &Health) -> Option<Reason> {
+    let mut certificates = health.certificates.iter();
     let (listener, cause) =
         certificates.find_map(|it| Some((&it.listener, it.unusable_renewal.as_ref()?)))?;
     let message = format!(
