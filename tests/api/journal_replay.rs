@@ -314,13 +314,9 @@ fn staged_records_have_space_and_need_no_file_beside_their_segment() {
     let (directory, writer) = killed_with_staged_records();
     let segment = writer.directory.join(SEGMENT);
     let allocated = fs::metadata(&segment).unwrap().blocks() * 512;
-    let file_system = Command::new("stat")
-        .args(["-f", "-c", "%T"])
-        .arg(&segment)
-        .output();
     // Segments are not preallocated there.
     assert!(
-        allocated >= 64 << 10 || file_system.unwrap().stdout == b"tmpfs\n",
+        allocated >= 64 << 10 || directory.file_system() == "tmpfs",
         "{allocated}"
     );
     for file in files_with(&writer.directory, "") {

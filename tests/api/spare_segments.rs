@@ -34,11 +34,7 @@ int statvfs(const char *path, struct statvfs *volume) {
 
 /// `None` if the file system allocates nothing ahead.
 fn start_on_slow_disk(directory: &Directory) -> Option<Broker> {
-    let file_system = Command::new("stat")
-        .args(["-f", "-c", "%T"])
-        .arg(directory.path())
-        .output();
-    if !matches!(&file_system.unwrap().stdout[..], b"ext2/ext3\n" | b"xfs\n") {
+    if !matches!(directory.file_system().as_str(), "ext2/ext3" | "xfs") {
         eprintln!("skipped: the temporary directory is on neither ext4 nor XFS");
         return None;
     }
