@@ -20,6 +20,15 @@ groups:
           summary: "Shard {{ $labels.shard }} of {{ $labels.instance }} does not answer in time"
           description: Clients of its partitions wait. The broker's log and `millstream stats` tell more.
 
+      - alert: MillstreamShardStalls
+        expr: sum without (cause) (rate(millstream_stall_seconds_total[5m])) > 0.05
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Shard {{ $labels.shard }} of {{ $labels.instance }} stalls for {{ $value | humanizePercentage }} of its time"
+          description: Its requests wait meanwhile. `millstream stats --stalls` names the causes.
+
       - alert: MillstreamLogDirFailed
         expr: kafka_log_logmanager_offlinelogdirectorycount > 0
         labels:

@@ -5,6 +5,7 @@ use crate::broker::{Broker, Directory};
 use crate::certificates::{self, DAY};
 use crate::client::{PRODUCE, produce_request};
 use crate::command_line::run_at;
+use crate::members::until;
 use crate::metrics::ask;
 use crate::records::{batch, batch_at, large, now_ms};
 use crate::tiers_command::{Bucket, archived};
@@ -14,6 +15,7 @@ use millstream::wire::ProduceResponse;
 use regex::Regex;
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 /// Labels that Prometheus adds to whatever it scrapes.
 const OF_PROMETHEUS: [&str; 2] = ["instance", "job"];
@@ -168,6 +170,18 @@ fn busy(directory: &Directory) -> Broker {
     *broken.last_mut().expect("bytes") ^= 1;
     let request = produce_request(1, &topic, vec![(0, broken)]);
     let _: ProduceResponse<'_> = client.call(PRODUCE, &request);
+    // The series of stalls begin with the first one.
+    let stall = || {
+        let mut client = broker.client();
+        client.append(&topic, 0, batch(&["before"]));
+        broker.pause();
+        client.send(PRODUCE, &request);
+        std::thread::sleep(Duration::from_millis(100));
+        broker.resume();
+        let served = Served::by(&broker);
+        served.0.contains_key("millstream_stall_seconds_total")
+    };
+    until(stall, |is_served| *is_served);
     broker
 }
 

@@ -8,6 +8,7 @@ tests:
     input_series:
       - {series: 'up{job="millstream", instance="a"}', values: 1x180}
       - {series: 'millstream_shard_up{instance="a", shard="0"}', values: 1x180}
+      - {series: 'millstream_stall_seconds_total{instance="a", shard="0", cause="stolen"}', values: 0+2x180}
       - {series: 'kafka_log_logmanager_offlinelogdirectorycount{instance="a"}', values: 0x180}
       - {series: 'kafka_controller_kafkacontroller_offlinepartitionscount{instance="a"}', values: 0x180}
       - {series: 'kafka_server_replicamanager_underreplicatedpartitions{instance="a"}', values: 0x180}
@@ -51,6 +52,9 @@ tests:
       - {series: 'process_open_fds{job="other", instance="c"}', values: 1000x180}
       - {series: 'process_max_fds{job="other", instance="c"}', values: 1000x180}
       - {series: 'millstream_shard_up{instance="a", shard="1"}', values: 0x180}
+      # Neither cause is enough by itself.
+      - {series: 'millstream_stall_seconds_total{instance="a", shard="0", cause="stolen"}', values: 0+2x180}
+      - {series: 'millstream_stall_seconds_total{instance="a", shard="0", cause="memory"}', values: 0+2x180}
       - {series: 'kafka_log_logmanager_offlinelogdirectorycount{instance="a"}', values: 1x180}
       - {series: 'millstream_quorum_up{instance="a"}', values: 0x180}
       - {series: 'millstream_offline_partitions{instance="a"}', values: 3x180}
@@ -81,6 +85,7 @@ tests:
         exp_samples:
           - {labels: '{alertname="MillstreamDown", alertstate="firing"}', value: 1}
           - {labels: '{alertname="MillstreamShardSilent", alertstate="firing"}', value: 1}
+          - {labels: '{alertname="MillstreamShardStalls", alertstate="firing"}', value: 1}
           - {labels: '{alertname="MillstreamLogDirFailed", alertstate="firing"}', value: 1}
           - {labels: '{alertname="MillstreamQuorumDown", alertstate="firing"}', value: 1}
           - {labels: '{alertname="MillstreamPartitionsOffline", alertstate="firing"}', value: 1}
