@@ -68,6 +68,14 @@ impl Ledger {
         }
     }
 
+    /// The end of the range that was last added to a stream.
+    pub(crate) fn end_of(&self, stream: Stream) -> Option<u64> {
+        match &self.open {
+            Some((open_stream, open)) if *open_stream == stream => Some(open.end),
+            _ => Some(self.streams.get(&stream)?.last()?.end),
+        }
+    }
+
     pub(crate) fn merge(&mut self, mut other: Ledger) {
         other.close_range();
         for (stream, ranges) in other.streams {

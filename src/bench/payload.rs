@@ -1,10 +1,11 @@
-//! Record values, generated before the run, and the stamp that replaces their first bytes.
+//! Record values, generated before the run, and the stamp that a record carries in its value or in a header.
 
 use crate::random::Random;
-use crate::settings::{Mode, RECORD_BYTES_MAX, Settings};
+use crate::settings::{KeyDistribution, Mode, RECORD_BYTES_MAX, Settings, StampPlace};
 use crate::workload::read_file;
 use crate::{Environment, Result};
-use millstream_formats::batch::Codec;
+use millstream_client::internal::record_header_bytes;
+use millstream_formats::batch::{Codec, Record};
 
 const POOL_BYTES_MIN: usize = 1 << 20;
 const POOL_BYTES_MAX: usize = 1 << 30;
@@ -21,6 +22,8 @@ pub(crate) struct Stamp {
 
 impl Stamp {
     pub(crate) const BYTES: usize = 24;
+    /// The name of the record header.
+    pub(crate) const HEADER: &[u8] = b"bench";
 
     pub(crate) fn encode(self) -> [[u8; 8]; 3] {
         [
@@ -31,7 +34,17 @@ impl Stamp {
         .map(u64::to_be_bytes)
     }
 
-    pub(crate) fn decode(value: &[u8]) -> Option<Stamp> {
+    /// The stamp of this run, wherever the record has it.
+    pub(crate) fn find(record: &Record<'_>, run: u32) -> Option<Stamp> {
+        let of_run = |bytes: Option<&[u8]>| Stamp::decode(bytes?).filter(|stamp| stamp.run == run);
+        let mut headers = record.headers;
+        headers
+            .find(|(name, _)| *name == Stamp::HEADER)
+            .and_then(|(_, bytes)| of_run(bytes))
+            .or_else(|| of_run(record.value))
+    }
+
+    fn decode(value: &[u8]) -> Option<Stamp> {
         let [origin, sequence, due_ns] = value.as_chunks().0.first_chunk()?.map(u64::from_be_bytes);
         Some(Stamp {
             run: (origin >> 32) as u32,
@@ -47,6 +60,8 @@ pub(crate) struct Payloads {
     pub(crate) values: Vec<Vec<u8>>,
     pub(crate) mean_bytes: f64,
     pub(crate) max_bytes: usize,
+    /// `None` if no consumer reads the records.
+    pub(crate) stamp: Option<StampPlace>,
 }
 
 impl Payloads {
@@ -64,19 +79,49 @@ impl Payloads {
         Payloads::of(generate(settings)?, settings)
     }
 
+    /// What the stamp adds to a record when a producer judges whether it fits a batch.
+    pub(crate) fn stamp_header_bytes(&self) -> usize {
+        match self.stamp {
+            Some(StampPlace::Header) => {
+                record_header_bytes(&[(Stamp::HEADER, None)]) + Stamp::BYTES
+            }
+            _ => 0,
+        }
+    }
+
     pub(crate) fn of(values: Vec<Vec<u8>>, settings: &Settings) -> Result<Payloads> {
         if values.is_empty() {
             return Err("there are no values to send".into());
         }
         let sizes = || values.iter().map(Vec::len);
-        if settings.mode != Mode::Produce && sizes().any(|size| size < Stamp::BYTES) {
-            return Err(format!("values need at least {} bytes for their due time and sequence number; smaller ones require --mode produce", Stamp::BYTES).into());
-        }
+        let has_short_value = sizes().any(|size| size < Stamp::BYTES);
+        let stamp = match settings.stamp {
+            _ if settings.mode == Mode::Produce || settings.prebuilt => None,
+            Some(StampPlace::Value) if has_short_value => {
+                let bytes = Stamp::BYTES;
+                return Err(
+                    format!("--stamp value requires values of at least {bytes} bytes").into(),
+                );
+            }
+            Some(place) => Some(place),
+            None if has_short_value || settings.payload_file.is_some() => Some(StampPlace::Header),
+            None => Some(StampPlace::Value),
+        };
         Ok(Payloads {
+            stamp,
             mean_bytes: sizes().sum::<usize>() as f64 / values.len() as f64,
             max_bytes: sizes().max().unwrap_or(0),
             values,
         })
+    }
+}
+
+/// The key of a producer's record with this number.
+pub(crate) fn key(settings: &Settings, number: u64, random: &mut Random) -> Option<[u8; 8]> {
+    match settings.key_distribution {
+        KeyDistribution::None => None,
+        KeyDistribution::RoundRobin => Some((number % settings.keys).to_be_bytes()),
+        KeyDistribution::Random => Some(random.below(settings.keys).to_be_bytes()),
     }
 }
 
@@ -102,6 +147,8 @@ fn generate(settings: &Settings) -> Result<Vec<Vec<u8>>> {
     // A codec would find values that repeat within a batch.
     let open_bytes = if settings.compression == Codec::None {
         0
+    } else if settings.prebuilt {
+        settings.batch_size
     } else {
         settings.batch_size * settings.partitions
     };

@@ -22,7 +22,7 @@ pub enum Metric {
     Commit,
     /// From the due time of a fetch to the end of its response.
     Fetch,
-    /// How late the generator acted on its own timers.
+    /// How late the generator took up a record, without linger and back-pressure.
     GeneratorDelay,
     /// Like `Produce`, from the time at which the request was sent.
     ProduceService,
@@ -69,7 +69,9 @@ impl Metric {
             Metric::EndToEnd => "from a record's due time until a consumer has it",
             Metric::Commit => "from a transaction's last record to the response to EndTxn",
             Metric::Fetch => "from a fetch request to the end of its response",
-            Metric::GeneratorDelay => "how late the generator acted on its own timers",
+            Metric::GeneratorDelay => {
+                "how late the generator took up a record, without linger and back-pressure"
+            }
             Metric::ProduceService | Metric::FetchService => {
                 "from sending a request to the end of its response"
             }
@@ -131,12 +133,15 @@ impl<const UNIT_NS: u64> Latencies<UNIT_NS> {
 pub(crate) struct Volume {
     pub(crate) records: u64,
     pub(crate) bytes: u64,
+    /// The bytes of the record batches as sent or received, after compression.
+    pub(crate) batch_bytes: u64,
 }
 
 impl Volume {
     pub(crate) fn add(&mut self, other: Volume) {
         self.records += other.records;
         self.bytes += other.bytes;
+        self.batch_bytes += other.batch_bytes;
     }
 }
 

@@ -15,6 +15,8 @@ use std::time::Duration;
 
 pub(crate) const RECORD_BYTES_MAX: usize = 64 << 20;
 const COUNT_MAX: u64 = 1_000_000;
+/// Without idempotence, a prebuilt batch has its producer's number in the field of the epoch.
+const PREBUILT_PRODUCERS_MAX: usize = 1 << 15;
 /// Bounds the memory of the generator: every client has state for each partition of its topic.
 const CLIENT_PARTITIONS_MAX: f64 = 20e6;
 
@@ -41,6 +43,14 @@ pub(crate) enum KeyDistribution {
     None,
     RoundRobin,
     Random,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum)]
+pub(crate) enum StampPlace {
+    /// It replaces the first 24 bytes of the value.
+    Value,
+    /// The record header `bench`, which adds 31 bytes.
+    Header,
 }
 
 #[derive(Clone, Copy, PartialEq, Debug)]
@@ -120,6 +130,11 @@ pub(crate) struct Settings {
     #[arg(long, default_value = "1", value_name = "N", value_parser = within(1..=1024), help_heading = LOAD)]
     pub(crate) threads: usize,
 
+    /// Sends full batches that were built and compressed before the run, to the partitions in turn. Consumers read
+    /// only batch headers, and latency is sampled once per batch.
+    #[arg(long, help_heading = LOAD)]
+    pub(crate) prebuilt: bool,
+
     /// The topic, or the prefix of several [default: a unique name]. An existing topic is used as it is, and kept.
     #[arg(short, long, value_name = "NAME", help_heading = TOPICS)]
     pub(crate) topic: Option<String>,
@@ -171,6 +186,11 @@ pub(crate) struct Settings {
     /// Sends each line of --payload-file as a value.
     #[arg(long, help_heading = RECORDS)]
     pub(crate) payload_lines: bool,
+
+    /// Where a record carries its due time and sequence number [default: header with --payload-file or values below
+    /// 24 bytes, else value].
+    #[arg(long, value_name = "WHERE", help_heading = RECORDS)]
+    pub(crate) stamp: Option<StampPlace>,
 
     /// How keys are chosen. Records without a key fill one partition's batch at a time.
     #[arg(long, default_value = "random", value_name = "HOW", help_heading = RECORDS)]
@@ -318,6 +338,24 @@ impl Settings {
             (
                 self.transaction_records.is_some() && !self.is_idempotent(),
                 "--transaction-records requires idempotence and --acks all",
+            ),
+            (
+                self.prebuilt && self.transaction_records.is_some(),
+                "--prebuilt cannot be combined with --transaction-records",
+            ),
+            (
+                self.prebuilt && self.share_records.is_some(),
+                "--prebuilt cannot be combined with --share-records: share groups acknowledge single records",
+            ),
+            (
+                self.prebuilt && self.batch_size > RECORD_BYTES_MAX,
+                "--prebuilt requires a --batch-size of at most 64MiB",
+            ),
+            (
+                self.prebuilt
+                    && !self.is_idempotent()
+                    && self.topics * self.producers > PREBUILT_PRODUCERS_MAX,
+                "--prebuilt without idempotence allows at most 32,768 producers",
             ),
             (
                 self.p99.is_some() && !self.max_rate,

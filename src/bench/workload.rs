@@ -1,7 +1,7 @@
 //! Merges the sources of settings into a [`Plan`]. In rising precedence: defaults, the OpenMessaging Benchmark
 //! (OMB) workload and driver files, `--command-config`, flags.
 
-use crate::payload::Payloads;
+use crate::payload::{Payloads, Stamp};
 use crate::settings::{Flags, Mode, Settings, share};
 use crate::{Environment, Options, Properties, ReportApplied, Result};
 use clap::{ArgMatches, FromArgMatches};
@@ -13,6 +13,7 @@ use std::fs::File;
 use std::io::Read;
 use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
 use yaml_rust2::parser::{Event, Parser};
 use yaml_rust2::scanner::TScalarStyle;
 
@@ -74,6 +75,8 @@ pub(crate) struct Plan {
     /// The settings that apply, by flag name, for reports. They include no secrets.
     pub(crate) shown: Properties,
     pub(crate) payloads: Arc<Payloads>,
+    /// When the coordinator's monotonic clock began, in nanoseconds since 1970.
+    pub(crate) epoch_ns: u64,
     /// Empty if the run needs a temporary broker.
     pub(crate) bootstrap: Vec<String>,
     pub(crate) client: Config,
@@ -171,6 +174,8 @@ impl Plan {
             name: settings.name.clone().or(output_name).unwrap_or_default(),
             shown: shown(&matches, &settings, &properties),
             payloads: Arc::new(Payloads::new(&settings, environment)?),
+            epoch_ns: (clock::wall_ms() as u64 * clock::MILLISECOND_NS)
+                .saturating_sub(clock::now_ns()),
             settings,
             arguments,
             bootstrap,
@@ -185,8 +190,12 @@ impl Plan {
 
 pub(crate) fn parse_settings(arguments: Vec<OsString>) -> Result<(Settings, ArgMatches)> {
     let matches = parse_flags(arguments)?;
-    let settings = Settings::from_arg_matches(&matches)?;
+    let mut settings = Settings::from_arg_matches(&matches)?;
     settings.validate()?;
+    // A full batch does not linger.
+    if settings.prebuilt {
+        settings.linger = Duration::ZERO;
+    }
     Ok((settings, matches))
 }
 
@@ -341,6 +350,10 @@ impl Merged<'_> {
                 return Err(format!("messageSize is {size}, but {file} has {length} bytes").into());
             }
             self.set("payloadFile", "payload-file", &found.to_string_lossy())?;
+            // OMB's payloads are opaque, and a header would make the records larger than OMB's.
+            if length >= Stamp::BYTES as u64 && !self.has_flag(&["payload-lines"]) {
+                self.set("payloadFile", "stamp", "value")?;
+            }
         }
         Ok(())
     }
@@ -534,6 +547,8 @@ fn shown(matches: &ArgMatches, settings: &Settings, properties: &Properties) -> 
             "drain-ratio" => settings.mode == Mode::Backlog,
             "record-size" | "compressibility" => settings.payload_file.is_none(),
             "payload-lines" => settings.payload_lines,
+            "prebuilt" => settings.prebuilt,
+            "linger" | "stamp" => !settings.prebuilt,
             "commit-interval" | "fetch-sessions" | "partition-fetch-bytes"
                 if settings.share_records.is_some() =>
             {

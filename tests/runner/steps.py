@@ -244,6 +244,7 @@ def systems(level: Level, against_kafka: bool) -> Iterator[Step]:
     yield suite("bench/faults", CI, HEAVY, "", "tests/cluster/bench Faults Sweeps")
     yield suite("bench/workers", CI, HEAVY, "python", "tests/cluster/bench Workers Machines")
     yield suite("bench/causes", CI, LIGHT, "python", "tests/cluster/causes")
+    yield suite("bench/payloads", CI, LIGHT, "", "tests/cluster/payloads")
     yield suite("bench/kafka", FULL, HEAVY, "java", "tests/cluster/bench ApacheKafka")
     yield suite("monitoring", DEFAULT, HEAVY, "prometheus", "tests/monitoring.sh")
     yield suite("proofs/tls", DEFAULT, HEAVY, "", "tests/proofs/tls Records Refusals Metrics")

@@ -2,6 +2,7 @@
 
 use super::ClockOffset;
 use super::client::{Client, Role};
+use super::prebuilt::Prebuilt;
 use super::reader::Reader;
 use super::source::{Recipe, Source};
 use crate::Result;
@@ -23,6 +24,7 @@ pub(super) fn producers(
     plan: &Plan,
     cluster: &Cluster,
     clock: &ClockOffset,
+    prebuilt: Option<Arc<Prebuilt>>,
 ) -> Result<Vec<Client>> {
     let settings = &plan.settings;
     let recipe = Arc::new(Recipe {
@@ -30,6 +32,7 @@ pub(super) fn producers(
         clock: clock.clone(),
         settings: settings.clone(),
         payloads: plan.payloads.clone(),
+        prebuilt,
     });
     let mut clients = Vec::new();
     for (index, topic) in cluster
@@ -53,7 +56,7 @@ pub(super) fn producers(
                 linger_ns: nanoseconds(settings.linger),
                 batch_bytes: settings.batch_size,
                 request_bytes: settings.max_request_size,
-                buffer_bytes: buffer_bytes(plan, partitions, cluster.metadata.brokers.len()),
+                buffer_bytes: buffer_bytes(&recipe, partitions, cluster.metadata.brokers.len()),
                 in_flight: settings.max_in_flight,
                 timeout_ms: milliseconds(plan.client.timeout),
             };
@@ -72,12 +75,15 @@ pub(super) fn producers(
 
 /// A closed loop keeps its buffer full, so it gets only what the requests in flight and one batch per partition
 /// need. More would add nothing but queueing time.
-fn buffer_bytes(plan: &Plan, partitions: usize, brokers: usize) -> usize {
-    let settings = &plan.settings;
+fn buffer_bytes(recipe: &Recipe, partitions: usize, brokers: usize) -> usize {
+    let settings = &recipe.settings;
     if settings.rate != Rate::Unlimited {
         return settings.buffer_memory;
     }
-    let batch = settings.batch_size.max(plan.payloads.max_bytes + 128);
+    let batch = match &recipe.prebuilt {
+        Some(prebuilt) => prebuilt.batch_bytes_max(),
+        None => settings.batch_size.max(recipe.payloads.max_bytes + 128),
+    };
     let requests = (batch * partitions).min(settings.max_request_size.max(batch) * brokers);
     settings
         .buffer_memory

@@ -1,6 +1,7 @@
 //! A producer or consumer of the generator, and the recording of its results.
 
 use super::ClockOffset;
+use super::prebuilt::{Prebuilt, origin_of, unwrap_sequence};
 use super::reader::Reader;
 use super::requests::{Requester, Slice};
 use super::source::Source;
@@ -8,12 +9,14 @@ use crate::causes::{Affected, Span};
 use crate::ledger::Ledger;
 use crate::payload::Stamp;
 use crate::sample::{Metric, Sample, Volume};
-use millstream_client::internal::{Delivery, ShareListener};
-use millstream_client::reactor::Event;
-use millstream_client::{
-    Error, Metadata, NEVER, Peer, Result, Retries, Transport, consumer, producer,
+use millstream_client::internal::{
+    AcknowledgedBatch, Delivery, FetchListener, ProduceListener, ShareListener,
+    handle_producer_response, poll_producer,
 };
-use millstream_formats::batch::Record;
+use millstream_client::reactor::Event;
+use millstream_client::{Error, Metadata, NEVER, Peer, Result, Retries, Transport, consumer};
+use millstream_formats::batch::{Header, Record};
+use std::sync::Arc;
 
 pub(super) enum Role {
     Producer(Box<Source>),
@@ -37,6 +40,8 @@ pub(super) struct Client {
 pub(super) struct Recorder {
     pub(super) run_id: u32,
     pub(super) clock: ClockOffset,
+    /// With it, consumers count and time batches by their headers.
+    pub(super) prebuilt: Option<Arc<Prebuilt>>,
     /// Consume mode counts the records of other producers too, and times fetches.
     pub(super) is_consume_mode: bool,
     /// Operations that began earlier belong to another phase, and their latency is not recorded.
@@ -59,17 +64,16 @@ impl Client {
         match &mut self.role {
             Role::Producer(source) => {
                 source.is_connected = source.is_connected || source.producer.connect(transport);
-                source.append_due(now_ns);
+                source.append_due(now_ns, &mut recorder.sample.latencies);
                 let mut listener = Listener {
                     recorder,
                     ledger: &mut self.ledger,
-                    producer: source.id,
+                    producer: source.origin(),
                     now_ns,
                 };
-                Ok(source
-                    .producer
-                    .poll(now_ns, transport, &mut listener)?
-                    .min(source.deadline(now_ns)))
+                let send_ns =
+                    poll_producer(&mut source.producer, now_ns, transport, &mut listener)?;
+                Ok(source.end_turn(now_ns, send_ns))
             }
             Role::Consumer(consumer) => consumer.poll(now_ns, transport),
             Role::Requester(requester) => requester.poll(now_ns, transport, &mut recorder.slices),
@@ -103,10 +107,14 @@ impl Client {
         };
         match (&mut self.role, event) {
             (Role::Producer(source), Event::Response(response)) => {
-                listener.producer = source.id;
-                source
-                    .producer
-                    .handle_response(now_ns, peer, response, &mut listener)
+                listener.producer = source.origin();
+                handle_producer_response(
+                    &mut source.producer,
+                    now_ns,
+                    peer,
+                    response,
+                    &mut listener,
+                )
             }
             (Role::Producer(source), Event::Disconnected(error)) => {
                 source.producer.handle_disconnect(peer, error)
@@ -166,25 +174,20 @@ impl Listener<'_> {
     }
 }
 
-impl producer::Listener for Listener<'_> {
-    fn acknowledged(
-        &mut self,
-        partition: usize,
-        first_record: u64,
-        created_ns: &[u64],
-        value_bytes: usize,
-    ) {
-        let records = created_ns.len() as u64;
+impl ProduceListener for Listener<'_> {
+    fn acknowledged(&mut self, batch: &AcknowledgedBatch<'_>) {
+        let records = batch.record_count as u64;
         self.ledger.add(
-            (self.producer, partition),
-            first_record..first_record + records,
+            (self.producer, batch.partition),
+            batch.first_record..batch.first_record + records,
         );
         self.recorder.acknowledged += records;
         self.recorder.sample.produced.add(Volume {
             records,
-            bytes: value_bytes as u64,
+            bytes: batch.value_bytes as u64,
+            batch_bytes: batch.batch_bytes as u64,
         });
-        for due_ns in created_ns {
+        for due_ns in batch.created_ns {
             self.time(Metric::Produce, *due_ns);
         }
     }
@@ -198,8 +201,7 @@ impl producer::Listener for Listener<'_> {
 impl consumer::Listener for Listener<'_> {
     fn record(&mut self, partition: usize, record: &Record<'_>) {
         let value = record.value.unwrap_or_default();
-        if let Some(stamp) = Stamp::decode(value).filter(|stamp| stamp.run == self.recorder.run_id)
-        {
+        if let Some(stamp) = Stamp::find(record, self.recorder.run_id) {
             self.ledger.add(
                 (stamp.producer, partition),
                 stamp.sequence..stamp.sequence.saturating_add(1),
@@ -212,6 +214,7 @@ impl consumer::Listener for Listener<'_> {
         self.recorder.sample.consumed.add(Volume {
             records: 1,
             bytes: value.len() as u64,
+            batch_bytes: 0,
         });
     }
 
@@ -226,7 +229,37 @@ impl consumer::Listener for Listener<'_> {
     }
 }
 
+impl FetchListener for Listener<'_> {
+    fn batch(&mut self, partition: usize, header: &Header) {
+        let Some(prebuilt) = &self.recorder.prebuilt else {
+            return self.received(header.size());
+        };
+        let Some(origin) = origin_of(header) else {
+            return;
+        };
+        let (stream, records) = ((origin, partition), header.record_count.max(0) as u64);
+        let first = unwrap_sequence(header.base_sequence, self.ledger.end_of(stream));
+        self.ledger.add(stream, first..first + records);
+        let due_ns = prebuilt.due_ns(stream, header);
+        self.recorder.consumed += records;
+        self.recorder.sample.consumed.add(Volume {
+            records,
+            bytes: prebuilt.value_bytes(records),
+            batch_bytes: header.size() as u64,
+        });
+        self.time(Metric::EndToEnd, self.recorder.clock.to_local(due_ns));
+    }
+
+    fn reads_records(&self) -> bool {
+        self.recorder.prebuilt.is_none()
+    }
+}
+
 impl ShareListener for Listener<'_> {
+    fn received(&mut self, batch_bytes: usize) {
+        self.recorder.sample.consumed.batch_bytes += batch_bytes as u64;
+    }
+
     fn record(&mut self, delivery: &Delivery<'_>) -> bool {
         consumer::Listener::record(self, delivery.partition as usize, delivery.record);
         true

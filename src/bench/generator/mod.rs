@@ -6,7 +6,9 @@ mod client;
 mod control;
 mod direct;
 mod driver;
+mod lateness;
 mod portion;
+mod prebuilt;
 mod reader;
 pub mod requests;
 mod source;
@@ -30,6 +32,7 @@ use millstream_client::admin::Admin;
 use millstream_client::clock::{SECOND_NS, now_ns};
 use millstream_client::reactor::{Reactor, Waker};
 use millstream_client::{Config, NEVER, NEWEST, Retries};
+use prebuilt::Prebuilt;
 use serde::{Deserialize, Serialize};
 use source::Load;
 use std::fmt::Display;
@@ -180,7 +183,11 @@ impl Generator {
         clock: &ClockOffset,
     ) -> Result<Generator> {
         let settings = &plan.settings;
-        let mut clients = build::producers(plan, cluster, clock)?;
+        let prebuilt = settings
+            .prebuilt
+            .then(|| Prebuilt::new(plan, &cluster.topics).map(Arc::new))
+            .transpose()?;
+        let mut clients = build::producers(plan, cluster, clock, prebuilt.clone())?;
         let mut generator = Generator::new(clients.len());
         clients.extend(build::consumers(settings, cluster)?);
         // A hung connection is replaced well before the run gives up on the cluster.
@@ -194,6 +201,7 @@ impl Generator {
             let recorder = Recorder {
                 run_id: cluster.run_id,
                 clock: clock.clone(),
+                prebuilt: prebuilt.clone(),
                 is_consume_mode: settings.mode == Mode::Consume,
                 ..Recorder::default()
             };

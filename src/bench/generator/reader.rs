@@ -1,7 +1,9 @@
 //! A consumer of the generator, with or without a share group.
 
-use millstream_client::consumer::{self, Consumer};
-use millstream_client::internal::{ShareConsumer, ShareListener};
+use millstream_client::consumer::Consumer;
+use millstream_client::internal::{
+    FetchListener, ShareConsumer, ShareListener, handle_consumer_response,
+};
 use millstream_client::reactor::Event;
 use millstream_client::{Metadata, Peer, Result, Retries, Transport};
 
@@ -30,11 +32,14 @@ impl Reader {
         now_ns: u64,
         peer: Peer,
         event: Event<'_>,
-        listener: &mut (impl consumer::Listener + ShareListener),
+        listener: &mut (impl FetchListener + ShareListener),
     ) -> Result<()> {
         match (self, event) {
-            (reader, Event::Response(response)) => {
-                either!(reader, handle_response(now_ns, peer, response, listener))
+            (Reader::Plain(consumer), Event::Response(response)) => {
+                handle_consumer_response(consumer, now_ns, peer, response, listener)
+            }
+            (Reader::Share(consumer), Event::Response(response)) => {
+                consumer.handle_response(now_ns, peer, response, listener)
             }
             (Reader::Plain(consumer), Event::Disconnected(error)) => {
                 consumer.handle_disconnect(peer, error)

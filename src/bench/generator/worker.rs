@@ -9,7 +9,7 @@ use super::source::Source;
 use super::watch::Watch;
 use super::{Shared, Status};
 use crate::causes::to_seconds;
-use crate::sample::{Metric, Sample};
+use crate::sample::Sample;
 use millstream_client::clock::{now_ns, thread_time};
 use millstream_client::{Metadata, NEVER};
 use std::sync::Arc;
@@ -95,12 +95,6 @@ impl Worker {
             self.deadlines.iter_mut().zip(&mut self.clients).enumerate()
         {
             if *deadline <= now {
-                if *deadline != IMMEDIATELY && matches!(client.role, Role::Producer(_)) {
-                    self.recorder
-                        .sample
-                        .latencies
-                        .record(Metric::GeneratorDelay, now - *deadline);
-                }
                 let polled = self.driver.poll(index, now, |transport| {
                     client.poll(now, transport, &mut self.recorder)
                 });

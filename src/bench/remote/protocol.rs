@@ -133,8 +133,10 @@ impl Reply {
                 are_counts(&[
                     sample.produced.records,
                     sample.produced.bytes,
+                    sample.produced.batch_bytes,
                     sample.consumed.records,
                     sample.consumed.bytes,
+                    sample.consumed.batch_bytes,
                     sample.transactions,
                     sample.acknowledgements,
                     sample.retries,
@@ -169,6 +171,7 @@ pub(super) struct Job {
     pub(super) client_id: String,
     pub(super) timeout_ms: u32,
     pub(super) run_id: u32,
+    pub(super) epoch_ns: u64,
     pub(super) topics: Vec<Topic>,
 }
 
@@ -196,6 +199,7 @@ impl Job {
             client_id: plan.client.client_id.clone(),
             timeout_ms: milliseconds(plan.client.timeout),
             run_id: cluster.run_id,
+            epoch_ns: plan.epoch_ns,
             topics: cluster.topics.clone(),
         }
     }
@@ -241,9 +245,10 @@ mod tests {
 
     fn load(change: impl FnOnce(&mut Value)) -> Result<(Settings, Payloads)> {
         let mut job = json!({
-            "arguments": ["--groups=1", "--payload-file=/absent"],
+            "arguments": ["--groups=1", "--payload-file=/absent", "--stamp=value"],
             "values": [base64::encode_block(&[7; 25])],
             "bootstrap": [], "cluster_id": "", "security_protocol": "", "client_id": "", "timeout_ms": 1, "run_id": 1,
+            "epoch_ns": 0,
             "topics": [{"name": "t", "start_offsets": [0], "groups": ["g"], "has_producers": true}],
         });
         change(&mut job);

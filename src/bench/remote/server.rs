@@ -185,6 +185,7 @@ impl Server {
             arguments: Vec::new(),
             shown: Properties::new(),
             payloads: Arc::new(payloads),
+            epoch_ns: job.epoch_ns,
             bootstrap: bootstrap.clone(),
             client: Config {
                 client_id: self.client_id.as_ref().unwrap_or(&job.client_id).clone(),

@@ -2,6 +2,7 @@
 //!
 //! It keeps one fetch in flight per leader, in a fetch session (KIP-227), and retries retriable errors without limit.
 
+pub(crate) mod extension;
 mod group;
 #[cfg(test)]
 mod tests;
@@ -11,7 +12,7 @@ use crate::routing::Route;
 use crate::share_consumer::Delivery;
 use crate::{Error, Metadata, NEVER, Peer, Response, Result, Retries, Transport};
 use group::Group;
-use millstream_formats::batch::{Fault, Record};
+use millstream_formats::batch::{Fault, Header, Record};
 use millstream_formats::sorted::SortedMap;
 use millstream_formats::types::Offset;
 use millstream_formats::wire::FetchRequest;
@@ -172,14 +173,26 @@ impl Consumer {
         response: Response<'_>,
         listener: &mut impl Listener,
     ) -> Result<()> {
+        let sink = Sink {
+            listener,
+            on_batch: |_, _, _| {},
+            reads_records: true,
+            retriable: None,
+        };
+        self.handle_response_with(now_ns, peer, response, sink)
+    }
+
+    fn handle_response_with<L: Listener>(
+        &mut self,
+        now_ns: u64,
+        peer: Peer,
+        response: Response<'_>,
+        mut sink: Sink<'_, L>,
+    ) -> Result<()> {
         let Peer::Leader(node) = peer else {
             return self.handle_group_response(now_ns, response);
         };
         let mut progress = Progress::default();
-        let mut sink = Sink {
-            listener,
-            retriable: None,
-        };
         let result =
             (self.fetcher).handle_response(now_ns, node, response, &mut sink, &mut progress);
         if let Some(sent_ns) = progress.fetched_ns {
@@ -266,6 +279,8 @@ fn merge(fetcher: &Fetcher, positions: &mut [i64]) {
 /// Passes records to a listener, and keeps the last retriable error so that the other partitions are still delivered.
 struct Sink<'a, L> {
     listener: &'a mut L,
+    on_batch: fn(&mut L, usize, &Header),
+    reads_records: bool,
     retriable: Option<Error>,
 }
 
@@ -275,6 +290,14 @@ impl<L: Listener> RecordSink for Sink<'_, L> {
     fn record(&mut self, delivery: &Delivery<'_>) -> Result<ControlFlow<()>> {
         (self.listener).record(delivery.partition as usize, delivery.record);
         Ok(ControlFlow::Continue(()))
+    }
+
+    fn batch(&mut self, partition: i32, header: &Header) {
+        (self.on_batch)(self.listener, partition as usize, header);
+    }
+
+    fn reads_records(&self) -> bool {
+        self.reads_records
     }
 
     fn error(&mut self, _: &str, _: Option<i32>, error: Error) -> Result<()> {

@@ -238,6 +238,8 @@ fn aborted_records_markers_and_a_partial_batch_are_skipped() {
         let mut values = Vec::new();
         let mut sink = Sink {
             listener: &mut values,
+            on_batch: |_, _, _| {},
+            reads_records: true,
             retriable: None,
         };
         let flow = records::deliver((TOPIC, 0), bytes, aborted, &mut position, &mut sink);

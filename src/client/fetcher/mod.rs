@@ -97,6 +97,14 @@ pub trait RecordSink {
     /// response is discarded.
     fn record(&mut self, delivery: &Delivery<'_>) -> Result<ControlFlow<()>, Self::Error>;
 
+    /// A batch with wanted records, before they are delivered.
+    fn batch(&mut self, _partition: i32, _header: &Header) {}
+
+    /// If false, only [`RecordSink::batch`] is called: nothing is decoded, and no CRC is checked.
+    fn reads_records(&self) -> bool {
+        true
+    }
+
     /// The broker returned an error code for a partition, or for the whole request. `Ok` has it retried.
     fn error(
         &mut self,

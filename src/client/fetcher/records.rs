@@ -30,8 +30,14 @@ pub(crate) fn deliver<S: RecordSink>(
         }
         let batch = &bytes[start..start + header.size()];
         let corrupt = |position: &_, fault| S::corrupt(corruption(position, Some((header, fault))));
-        verify(batch).map_err(|fault| corrupt(position, fault))?;
-        if !aborted.covers(&header, batch) {
+        if sink.reads_records() {
+            verify(batch).map_err(|fault| corrupt(position, fault))?;
+        }
+        let is_visible = !aborted.covers(&header, batch);
+        if is_visible && header.next_offset() > position.next {
+            sink.batch(partition, &header);
+        }
+        if is_visible && sink.reads_records() {
             let contents = contents(&header, batch).map_err(|fault| corrupt(position, fault))?;
             for record in records(&contents.records) {
                 let record = record.map_err(|fault| corrupt(position, fault))?;

@@ -1,6 +1,7 @@
 //! A record batch from its first record to its acknowledgement. Without compression, a value is copied once.
 
 use super::Record;
+use super::extension::PrebuiltBatch;
 use bytes::Bytes;
 use millstream_formats::batch::{
     CRC, CRC_START, Codec, HEADER_BYTES, Header, LENGTH_END, MAGIC_V2, TRANSACTIONAL, compress,
@@ -31,13 +32,15 @@ pub(super) struct Extras<'a> {
 pub(super) struct Batch {
     /// Space for the header, then the records. Empty once the batch is sealed.
     buffer: Vec<u8>,
-    /// The bytes that every attempt sends.
+    /// The bytes that every attempt sends. Those of a prebuilt batch lack the header.
     pub(super) sealed: Option<Bytes>,
-    /// Before compression.
+    /// Its `records` move to `sealed`.
+    prebuilt: Option<PrebuiltBatch>,
+    /// Before compression, unless it is prebuilt.
     pub(super) size: usize,
     /// How many records were appended to the partition before this batch.
     pub(super) first_record: u64,
-    /// [`Record::created_ns`] of each record.
+    /// [`Record::created_ns`] of each record, or one time for a prebuilt batch.
     pub(super) created_ns: Vec<u64>,
     pub(super) value_bytes: usize,
     base_timestamp: i64,
@@ -45,6 +48,37 @@ pub(super) struct Batch {
 }
 
 impl Batch {
+    /// Makes an empty batch a prebuilt one.
+    pub(super) fn fill(&mut self, prebuilt: PrebuiltBatch) {
+        self.size = HEADER_BYTES + prebuilt.records.len();
+        self.value_bytes = prebuilt.value_bytes;
+        self.created_ns.push(prebuilt.created_ns);
+        self.prebuilt = Some(prebuilt);
+    }
+
+    /// The header that precedes the sealed bytes of a prebuilt batch.
+    pub(super) fn separate_header(&self) -> Option<&[u8; HEADER_BYTES]> {
+        self.prebuilt.as_ref().map(|prebuilt| &prebuilt.header)
+    }
+
+    /// Whether records can still be added.
+    pub(super) fn is_open(&self) -> bool {
+        self.sealed.is_none() && self.prebuilt.is_none()
+    }
+
+    pub(super) fn record_count(&self) -> usize {
+        let prebuilt = self.prebuilt.as_ref();
+        prebuilt.map_or(self.created_ns.len(), |prebuilt| prebuilt.record_count)
+    }
+
+    /// Its size in a request. It is exact once the batch is not open.
+    pub(super) fn sent_bytes(&self) -> usize {
+        match (&self.prebuilt, &self.sealed) {
+            (None, Some(sealed)) => sealed.len(),
+            _ => self.size,
+        }
+    }
+
     pub(super) fn push(&mut self, record: &Record<'_>, Extras { is_null, headers }: Extras<'_>) {
         let buffer = &mut self.buffer;
         if self.created_ns.is_empty() {
@@ -89,6 +123,10 @@ impl Batch {
     }
 
     pub(super) fn seal(&mut self, codec: Codec, origin: &Origin) -> Bytes {
+        if let Some(prebuilt) = &mut self.prebuilt {
+            let records = std::mem::take(&mut prebuilt.records);
+            return self.sealed.insert(records).clone();
+        }
         let mut bytes = std::mem::take(&mut self.buffer);
         if codec != Codec::None {
             let compressed = compress(codec, &bytes[HEADER_BYTES..]);
@@ -146,14 +184,18 @@ impl Pool {
         &mut self,
         Batch {
             sealed,
+            prebuilt,
             mut created_ns,
             ..
         }: Batch,
     ) {
-        if let Some(mut bytes) = sealed
-            .filter(|bytes| bytes.is_unique() && self.bytes < Self::BYTES_MAX)
-            .map(Vec::from)
-        {
+        let buffer = match prebuilt {
+            Some(_) => Some(Vec::new()),
+            None => sealed
+                .filter(|bytes| bytes.is_unique() && self.bytes < Self::BYTES_MAX)
+                .map(Vec::from),
+        };
+        if let Some(mut bytes) = buffer {
             bytes.clear();
             created_ns.clear();
             self.bytes += bytes.capacity();

@@ -12,6 +12,7 @@
 
 mod batch;
 pub(crate) mod blocking;
+pub(crate) mod extension;
 #[cfg(test)]
 mod tests;
 mod transaction;
@@ -98,6 +99,8 @@ trait Outcomes {
     fn written(&mut self, partition: usize, batch: &Batch, base_offset: Option<Offset>);
 
     fn rejected(&mut self, _: &ProducePartitionResponse<'_>) {}
+
+    fn transaction_committed(&mut self, _requested_ns: u64) {}
 }
 
 impl Outcomes for dyn Listener + '_ {
@@ -108,6 +111,10 @@ impl Outcomes for dyn Listener + '_ {
             &batch.created_ns,
             batch.value_bytes,
         );
+    }
+
+    fn transaction_committed(&mut self, requested_ns: u64) {
+        self.committed(requested_ns);
     }
 }
 
@@ -227,7 +234,7 @@ impl Producer {
         let batch = self.partitions[partition]
             .batches
             .back()
-            .filter(|batch| batch.sealed.is_none())?;
+            .filter(|batch| batch.is_open())?;
         Some(self.config.batch_bytes.saturating_sub(batch.size))
     }
 
@@ -243,12 +250,7 @@ impl Producer {
 
     /// Appends a record. [`Producer::may_append`] must be true.
     pub fn append(&mut self, index: usize, record: &Record<'_>) {
-        debug_assert!(self.may_append());
-        let size = record.key.map_or(0, <[u8]>::len) + record.value_bytes();
-        if !self.fits_open_batch(index, size) {
-            self.open_batch(index);
-        }
-        self.push(index, record, Extras::default());
+        extension::append_with_headers(self, index, record, &[]);
     }
 
     fn open_batch(&mut self, index: usize) {
@@ -285,6 +287,15 @@ impl Producer {
         transport: &mut dyn Transport,
         listener: &mut dyn Listener,
     ) -> Result<u64> {
+        self.poll_with(now_ns, transport, listener)
+    }
+
+    fn poll_with(
+        &mut self,
+        now_ns: u64,
+        transport: &mut dyn Transport,
+        outcomes: &mut (impl Outcomes + ?Sized),
+    ) -> Result<u64> {
         self.transactions
             .poll(now_ns, self.buffered_bytes == 0, &self.route, transport)?;
         let mut deadline = self.find_sendable(now_ns);
@@ -300,7 +311,7 @@ impl Producer {
                 if self.config.acks == 0 {
                     connection.expect_no_response();
                     sent.into_iter()
-                        .for_each(|index| self.acknowledge(index, None, listener));
+                        .for_each(|index| self.acknowledge(index, None, outcomes));
                 } else {
                     node.requests.push_back(sent);
                 }
@@ -327,11 +338,21 @@ impl Producer {
         response: Response<'_>,
         listener: &mut dyn Listener,
     ) -> Result<()> {
+        self.handle_response_with(now_ns, peer, response, listener)
+    }
+
+    fn handle_response_with(
+        &mut self,
+        now_ns: u64,
+        peer: Peer,
+        response: Response<'_>,
+        outcomes: &mut (impl Outcomes + ?Sized),
+    ) -> Result<()> {
         if let Peer::Leader(node) = peer {
-            return self.handle_produce(now_ns, node, response.body()?, listener);
+            return self.handle_produce(now_ns, node, response.body()?, outcomes);
         }
         match self.transactions.handle_response(response) {
-            Ok(Some(requested_ns)) => listener.committed(requested_ns),
+            Ok(Some(requested_ns)) => outcomes.transaction_committed(requested_ns),
             Ok(None) => {}
             Err(error) => {
                 self.transactions
@@ -395,7 +416,7 @@ impl Producer {
                     let is_full = batch.size >= self.config.batch_bytes
                         || partition.batches.len() > partition.in_flight + 1;
                     let linger_end = batch.created_ns[0] + self.config.linger_ns;
-                    if is_flushing || is_full || batch.sealed.is_some() || linger_end <= now_ns {
+                    if is_flushing || is_full || !batch.is_open() || linger_end <= now_ns {
                         node.is_due = true;
                     } else if !node.is_due {
                         deadline = deadline.min(linger_end);
@@ -422,6 +443,8 @@ impl Producer {
                 .map(|batch| batch.created_ns[0])
         });
         let mut batches = Vec::with_capacity(sendable.len());
+        let mut headers = Vec::with_capacity(sendable.len());
+        let mut partition_data = Vec::with_capacity(sendable.len());
         let mut size = 0;
         for index in &*sendable {
             let partition = &mut self.partitions[*index];
@@ -436,27 +459,24 @@ impl Producer {
             }
             let bytes = batch.sealed.clone().unwrap_or_else(|| {
                 let origin = self.transactions.origin(partition.sequence);
-                partition.sequence = partition
-                    .sequence
-                    .wrapping_add(batch.created_ns.len() as i32)
-                    & i32::MAX;
+                partition.sequence =
+                    partition.sequence.wrapping_add(batch.record_count() as i32) & i32::MAX;
                 batch.seal(self.config.codec, &origin)
             });
-            size += bytes.len();
+            size += batch.sent_bytes();
+            partition_data.push(ProducePartition {
+                index: *index as i32,
+                records: Records::Hole(batch.sent_bytes()),
+            });
+            headers.push(batch.separate_header().copied());
             batches.push(bytes);
             partition.in_flight += 1;
             partition.sent_to = node;
         }
-        let partitions = sendable.iter().zip(&batches);
         let topic = ProduceTopic {
             name: self.route.topic.as_str().into(),
             topic_id: self.route.topic_id,
-            partition_data: partitions
-                .map(|(index, bytes)| ProducePartition {
-                    index: *index as i32,
-                    records: Records::Hole(bytes.len()),
-                })
-                .collect(),
+            partition_data: partition_data.into_iter().collect(),
         };
         let request = ProduceRequest {
             transactional_id: self.config.transactional_id.as_deref().map(Into::into),
@@ -468,9 +488,10 @@ impl Producer {
             .route
             .version_cap()
             .min(self.transactions.produce_cap());
-        connection.send_as(
+        connection.send_split(
             connection.version::<ProduceRequest>(cap)?,
             &request,
+            &headers,
             &batches,
         )?;
         let mut sent = sendable[..batches.len()].to_vec();

@@ -61,6 +61,9 @@ pub trait ShareListener {
     /// Returns whether the record is processed. Otherwise it is released.
     fn record(&mut self, delivery: &Delivery<'_>) -> bool;
 
+    /// A batch of this size has arrived. Only some of its records may have been acquired.
+    fn received(&mut self, _batch_bytes: usize) {}
+
     /// For the record that was processed last.
     fn verdict(&self) -> Verdict {
         Verdict::Accept

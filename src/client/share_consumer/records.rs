@@ -113,6 +113,7 @@ pub(super) fn deliver(
             return Err("CRC mismatch".into());
         }
         if !header.is_control() {
+            listener.received(batch.len());
             let contents = contents(&header, batch).map_err(|fault| fault.to_string())?;
             for record in records(&contents.records) {
                 let record = record.map_err(|fault| fault.to_string())?;

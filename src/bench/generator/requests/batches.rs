@@ -71,22 +71,8 @@ impl Batches {
         codec: Codec,
         records: impl IntoIterator<Item = (Option<K>, usize)>,
     ) -> Batch {
-        let mut builder = Builder::new(Offset(0), LeaderEpoch::UNKNOWN).codec(codec);
-        let (now, mut stamp_at) = (Timestamp(wall_ms()), None);
-        for (key, size) in records {
-            builder.push(
-                now,
-                key.as_ref().map(K::as_ref),
-                Some(&self.value(size)),
-                &[],
-            );
-            if builder.len() == 1 && size >= STAMP_BYTES && codec == Codec::None {
-                // Only the count of headers, one byte, follows the value.
-                stamp_at = Some(builder.size() - 1 - size);
-            }
-        }
-        let bytes = builder.finish().into();
-        Batch { bytes, stamp_at }
+        let records = records.into_iter();
+        Batch::new(codec, records.map(|(key, size)| (key, self.value(size))))
     }
 
     /// A batch of records without keys.
@@ -137,6 +123,25 @@ fn event(random: &mut Random) -> String {
 }
 
 impl Batch {
+    /// A batch of at least one key and value. All records have the same timestamp.
+    pub(crate) fn new<K: AsRef<[u8]>, V: AsRef<[u8]>>(
+        codec: Codec,
+        records: impl Iterator<Item = (Option<K>, V)>,
+    ) -> Batch {
+        let mut builder = Builder::new(Offset(0), LeaderEpoch::UNKNOWN).codec(codec);
+        let (now, mut stamp_at) = (Timestamp(wall_ms()), None);
+        for (key, value) in records {
+            let value = value.as_ref();
+            builder.push(now, key.as_ref().map(K::as_ref), Some(value), &[]);
+            if builder.len() == 1 && value.len() >= STAMP_BYTES && codec == Codec::None {
+                // Only the count of headers, one byte, follows the value.
+                stamp_at = Some(builder.size() - 1 - value.len());
+            }
+        }
+        let bytes = builder.finish().into();
+        Batch { bytes, stamp_at }
+    }
+
     /// A copy with this due time and timestamp.
     pub fn stamped(&self, due_ns: u64, timestamp_ms: i64) -> Bytes {
         let mut bytes = self.bytes.to_vec();
