@@ -4,7 +4,7 @@ use crate::broker_settings::{self, BrokerSettings};
 use crate::settings::{Mode, Settings};
 use crate::units::plural;
 use crate::workload::Plan;
-use crate::{Properties, Result, interrupt, progress};
+use crate::{Properties, Result, interrupt, progress, storage};
 use millstream_client::admin::{Admin, NewTopic, OffsetSpec, creation_steps};
 use millstream_client::clock::{nanoseconds, now_ns};
 use millstream_client::internal::{
@@ -16,6 +16,8 @@ use millstream_formats::wire::ErrorCode;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{BuildHasher, RandomState};
+use std::net::SocketAddr;
+use std::path::PathBuf;
 use std::time::Duration;
 
 const RETRY_BACKOFF: Duration = Duration::from_millis(100);
@@ -45,6 +47,8 @@ pub(crate) struct Cluster {
     /// The addresses of the brokers that keep a history. Others log an error when they are asked for one.
     pub(crate) history_brokers: BTreeMap<i32, String>,
     pub(crate) broker_settings: BrokerSettings,
+    /// What [`storage::facts`] knows of the brokers on this machine.
+    pub(crate) storage: Properties,
     /// False if the cluster is about to be removed, or another process has prepared it.
     needs_cleanup: bool,
     timeout: Duration,
@@ -67,6 +71,7 @@ impl Cluster {
             io_backends: BTreeSet::new(),
             history_brokers: BTreeMap::new(),
             broker_settings: BrokerSettings::default(),
+            storage: Properties::new(),
             timeout: plan.client.timeout,
             created: Vec::new(),
             configured: Vec::new(),
@@ -145,6 +150,7 @@ impl Cluster {
         }
         cluster.await_topics()?;
         cluster.describe_brokers();
+        cluster.describe_storage(&settings.broker_pid);
         Ok(cluster)
     }
 
@@ -189,6 +195,34 @@ impl Cluster {
             }
         }
         self.broker_settings = BrokerSettings::merge(&described);
+    }
+
+    /// Asks only the brokers that may run on this machine.
+    fn describe_storage(&mut self, broker_pids: &[i32]) {
+        let mut log_dirs = Vec::new();
+        for (&node, address) in &self.metadata.brokers {
+            let is_loopback = address.starts_with("localhost:")
+                || address
+                    .parse::<SocketAddr>()
+                    .is_ok_and(|address| address.ip().is_loopback());
+            if (is_loopback || !broker_pids.is_empty())
+                && let Ok(described) = client_of(&mut self.admin)
+                    .describe_log_dirs(To::Node(NodeId(node)), Some(&Default::default()))
+            {
+                log_dirs.extend(described.value.into_iter().map(|it| PathBuf::from(it.path)));
+            }
+        }
+        self.storage = storage::facts(&log_dirs, broker_pids, &self.metadata.cluster_id);
+    }
+
+    /// Whether the run's topics or the brokers are set to flush records.
+    pub(crate) fn flushes(&self, settings: &Settings) -> bool {
+        let mut of_topics = settings.topic_config.iter();
+        let of_brokers = &self.broker_settings.configured;
+        of_topics.any(|(name, _)| matches!(name.as_str(), "flush.messages" | "flush.ms"))
+            || ["log.flush.interval.messages", "log.flush.interval.ms"]
+                .into_iter()
+                .any(|name| of_brokers.contains_key(name))
     }
 
     /// Where a share group starts and what it reads are properties of the group, not of its members.

@@ -23,20 +23,25 @@ pub(crate) fn facts() -> Properties {
     let line = |path, key| Some(procfs::value(&read_to_string(path).ok()?, key)?.to_owned());
     let cores = std::thread::available_parallelism().ok();
     let gibibytes = meminfo_bytes("MemTotal:").map(|bytes| bytes as f64 / f64::from(1 << 30));
-    let release = line("/proc/sys/kernel/osrelease", "");
     let facts = [
         ("cpu", line("/proc/cpuinfo", "model name")),
         ("cores", cores.map(|cores| cores.to_string())),
         ("memory", gibibytes.map(|size| format!("{size:.1} GiB"))),
-        (
-            "kernel",
-            release.map(|release| format!("Linux {release} {}", std::env::consts::ARCH)),
-        ),
+        ("kernel", kernel()),
     ];
     facts
         .into_iter()
         .filter_map(|(name, value)| Some((name.to_owned(), value?)))
         .collect()
+}
+
+pub(crate) fn kernel() -> Option<String> {
+    let release = read_to_string("/proc/sys/kernel/osrelease").ok()?;
+    Some(format!(
+        "Linux {} {}",
+        release.trim(),
+        std::env::consts::ARCH
+    ))
 }
 
 /// Allocates memory until about `left_bytes` are available. Dropping the result frees it.

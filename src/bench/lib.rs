@@ -3,10 +3,11 @@
 //! ```text
 //! settings, workload   flags, OpenMessaging Benchmark files and client properties -> one Plan
 //! temporary, cluster   the broker and the topics of a run, and their removal
-//! host                 this machine's memory and disks
+//! host, storage        this machine's memory and disks, and which of them hold the brokers' data
 //! generator            threads that drive producers and consumers with epoll, by records or by whole requests
 //! remote               the same on several machines: `bench worker`, and its coordinator
 //! runner, search       warm-up, measurement and drain; the search for the highest rate
+//! queue_watch, growth  whether a queue grows during a measurement
 //! causes               the stalls of brokers and generator, and their overlap with slow records
 //! sweep                many runs: for each value of a flag, each cluster and each round
 //! report               text, JSON, HdrHistogram log and HTML
@@ -19,10 +20,12 @@ mod broker_settings;
 mod causes;
 mod cluster;
 mod generator;
+mod growth;
 mod host;
 mod interrupt;
 mod ledger;
 mod payload;
+mod queue_watch;
 pub mod random;
 mod remote;
 mod report;
@@ -31,6 +34,7 @@ mod sample;
 pub mod schedule;
 mod search;
 mod settings;
+mod storage;
 mod sweep;
 mod temporary;
 mod throttle;
@@ -76,7 +80,7 @@ pub mod internal {
     pub use super::report::html::percentile_label;
     pub use super::sample::{Latencies, Metric};
     pub use super::settings::{acks, codec, key_value};
-    pub use super::units::{bytes, count, micros, parse_size, seconds, short};
+    pub use super::units::{bytes, count, micros, parse_duration, parse_size, seconds, short};
 
     /// Like [`Options::run`], but leaves the warning about unused properties to the caller.
     pub fn run(
@@ -166,9 +170,9 @@ pub struct Options {
 
 #[derive(Subcommand)]
 enum Command {
-    /// Shows runs side by side, relative to the first.
+    /// Shows runs or sweeps side by side, relative to the first.
     Compare {
-        /// The JSON files of two to eight runs.
+        /// The JSON files of two to eight runs or sweeps.
         #[arg(value_name = "RUN.json", required = true, num_args = 2..=8)]
         runs: Vec<PathBuf>,
 

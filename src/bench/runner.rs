@@ -1,20 +1,24 @@
 //! The phases of a run. The runner samples the generator once a second.
 //!
 //! Rates count what completed during the measurement. Latencies count every record that was due during it, so the
-//! runner waits for those that are still in flight at its end.
+//! runner waits for those that are still in flight at its end. A run that is interrupted or fails keeps the intervals
+//! that it has completed.
 
 use crate::causes::{BrokerHistory, Cohorts, Collector, RUN_SPANS, Span, keep_longest, to_seconds};
 use crate::cluster::Cluster;
 use crate::generator::{Control, ScheduleEnd, Status};
+use crate::growth::Queue;
 use crate::host::{self, ContentionMeter, DiskCounters};
+use crate::queue_watch::QueueWatch;
 use crate::report::{
     BrokerStages, Delivery, DiskLoad, Drain, HistogramLog, Interval, Phase, Report, Trial,
     TrialTrace, WorkerLoad,
 };
 use crate::sample::{Metric, Sample};
+use crate::search::{Outcome, Step, Verdict};
 use crate::settings::{Mode, Rate, Settings};
 use crate::throttle::Throttling;
-use crate::units::{count, micros, seconds};
+use crate::units::{count, seconds};
 use crate::workload::Plan;
 use crate::{Result, StageProbe, interrupt, progress, search};
 use millstream_client::NEVER;
@@ -35,8 +39,6 @@ const CONSUMER_SILENCE_NS: u64 = 3 * SECOND_NS;
 const OVERTIME_US_MIN: u64 = 100_000;
 const WARMUP_SECONDS_MAX: usize = 60;
 const TEMPORARY_WARMUP_SECONDS_MAX: usize = 10;
-/// How often the rate that the search found is lowered by a tenth if it does not hold for the whole duration.
-const CONFIRMATIONS_MAX: usize = 5;
 
 /// One measured period.
 #[derive(Default)]
@@ -51,7 +53,9 @@ pub(crate) struct Measurement {
     pub(crate) log: HistogramLog,
     /// Records that were due but never sent.
     pub(crate) unsent: u64,
+    /// False if it was cut short.
     pub(crate) kept_up: bool,
+    pub(crate) growing: Option<Queue>,
     pub(crate) broker_cpu: Option<Duration>,
     pub(crate) idle_share: Option<f64>,
     pub(crate) disk: Option<DiskLoad>,
@@ -73,8 +77,11 @@ pub(crate) struct History {
     pub(crate) trials: Vec<Trial>,
     pub(crate) delivery: Delivery,
     pub(crate) warnings: Vec<String>,
+    /// Why the run ended early.
+    pub(crate) partial: Option<String>,
 }
 
+/// Fails only if nothing was measured. Any later failure is in the report.
 pub(crate) fn run(
     plan: &Plan,
     cluster: &mut Cluster,
@@ -94,19 +101,23 @@ pub(crate) fn run(
         contention: ContentionMeter::default(),
         last_throttle: (Throttling::default(), 0),
         current: Measurement::default(),
+        is_measuring: false,
+        queues: None,
+        completed: None,
         history: History {
             started_ms: wall_ms(),
             ..History::default()
         },
     };
-    let measurement = runner.run();
+    let outcome = runner.run();
+    // A failure of the generator explains whatever followed it.
+    let failure = runner.generator.check().and(outcome).err();
+    let measurement = runner.conclude(failure);
     let Runner {
         generator,
         mut history,
         ..
     } = runner;
-    // A failure of the generator explains whatever followed it.
-    let measurement = generator.check().and(measurement);
     generator.close(&mut cluster.admin);
     let measurement = measurement?;
     history.brokers = collector?.finish(measurement.window.end);
@@ -131,11 +142,17 @@ struct Runner<'a> {
     /// The throttling of the last sample that had any, and the latest time at which it ends.
     last_throttle: (Throttling, u64),
     current: Measurement,
+    /// False while `current` is a warm-up or a fill.
+    is_measuring: bool,
+    /// Of `current`, if it has a fixed rate and length.
+    queues: Option<QueueWatch>,
+    /// The last measurement that ran to its end.
+    completed: Option<Measurement>,
     history: History,
 }
 
 impl Runner<'_> {
-    fn run(&mut self) -> Result<Measurement> {
+    fn run(&mut self) -> Result<()> {
         if !self.wait(self.timeout_ns(), |_, status| !status.is_starting)? {
             return Err(self.stalled("the producers and consumers did not start"));
         }
@@ -155,11 +172,46 @@ impl Runner<'_> {
             (Mode::Backlog, _) => {
                 self.measure(rate, ScheduleEnd::Open, Runner::build_and_drain_backlog)?
             }
-            (_, Rate::PerSecond(start)) if self.settings.max_rate => self.search(start)?,
+            (_, Rate::PerSecond(start)) if self.settings.max_rate => {
+                self.search(start)?;
+                return self.verify();
+            }
             _ => self.measure_for(rate, duration, Phase::Measure)?,
         };
-        self.verify()?;
-        Ok(measurement)
+        self.completed = Some(measurement);
+        self.verify()
+    }
+
+    /// The measurement to report. After a failure, that is the one in progress if it has records, or else the last.
+    fn conclude(&mut self, failure: Option<crate::Error>) -> Result<Measurement> {
+        let (status, delivery) = (self.generator.status(), &mut self.history.delivery);
+        delivery.acknowledged = status.acknowledged;
+        delivery.consumed = status.consumed;
+        delivery.deleted_unread = status.skipped;
+        delivery.last_error = self
+            .generator
+            .last_retried_error()
+            .filter(|_| delivery.retries > 0);
+        let Some(failure) = failure else {
+            return self
+                .completed
+                .take()
+                .ok_or_else(|| "nothing was measured".into());
+        };
+        // An audit that lacks a client or a worker counts its records as missing.
+        (delivery.missing, delivery.duplicates) = (None, None);
+        self.history.partial = Some(failure.to_string());
+        let sample = &self.current.sample;
+        if !self.is_measuring || sample.produced.records + sample.consumed.records == 0 {
+            return self.completed.take().ok_or(failure);
+        }
+        self.current.window.end = to_seconds(self.generator.sampled_ns());
+        Ok(Measurement {
+            growing: self.queues.as_ref().and_then(QueueWatch::growing),
+            stages: self.probe.read(),
+            workers: self.generator.worker_loads(),
+            ..std::mem::take(&mut self.current)
+        })
     }
 
     fn warm_up(&mut self) -> Result<()> {
@@ -192,51 +244,41 @@ impl Runner<'_> {
         Ok(())
     }
 
-    fn search(&mut self, start: f64) -> Result<Measurement> {
-        let Settings {
-            trial, duration, ..
-        } = *self.settings;
+    fn search(&mut self, start: f64) -> Result<()> {
         self.drain()?;
-        let found = search::highest_rate(start, |rate| -> Result<bool> {
-            let (holds, measurement) = self.try_rate(rate, trial, Phase::Search)?;
-            // One latency spike must not end the search, so a rate that was sustained gets a second trial.
-            Ok(holds || measurement.kept_up && self.try_rate(rate, trial, Phase::Search)?.0)
-        })?;
-        let mut rate = found.ok_or_else(|| {
-            let last = self.history.trials.last().map(|trial| trial.throttling);
-            let advice = match last.filter(|throttling| throttling.occurred()) {
-                Some(throttling) => throttling.to_string(),
-                None => "raise --p99 or lower --linger".to_owned(),
-            };
-            format!(
-                "no rate down to {} records/s holds the limit; {advice}",
-                search::RATE_MIN
-            )
-        })?;
-        for _ in 0..CONFIRMATIONS_MAX {
-            let first = self.history.intervals.len();
-            if let (true, measurement) = self.try_rate(rate, duration, Phase::Measure)? {
-                return Ok(measurement);
-            }
-            self.history.intervals[first..]
-                .iter_mut()
-                .for_each(|interval| interval.phase = Phase::Search);
-            rate *= 0.9;
+        if search::run(start, |rate, step| self.try_rate(rate, step))? != Outcome::NoRate {
+            return Ok(());
         }
-        Ok(self.try_rate(rate, duration, Phase::Measure)?.1)
+        let last = self.history.trials.last().map(|trial| trial.throttling);
+        let advice = match last.filter(|throttling| throttling.occurred()) {
+            Some(throttling) => throttling.to_string(),
+            None => "raise --p99 or lower --linger".to_owned(),
+        };
+        Err(format!(
+            "no rate down to {} records/s holds the limit; {advice}",
+            search::RATE_MIN
+        )
+        .into())
     }
 
-    fn try_rate(&mut self, rate: f64, time: Duration, phase: Phase) -> Result<(bool, Measurement)> {
-        let rate = rate.round();
+    fn try_rate(&mut self, rate: f64, step: Step) -> Result<Verdict> {
+        let (time, phase) = match step {
+            Step::Trial => (self.settings.trial, Phase::Search),
+            Step::Confirmation => (self.settings.duration, Phase::Measure),
+        };
+        // A confirmation that is followed by another rate has failed, and was only a part of the search.
+        let intervals = self.history.intervals.iter_mut().rev();
+        intervals
+            .take_while(|interval| interval.phase == Phase::Measure)
+            .for_each(|interval| interval.phase = Phase::Search);
         // A broker does not read a throttled connection, which would fail this trial for the previous one's load.
         while let Some(left_ns) = self.last_throttle.1.checked_sub(now_ns()) {
             self.sleep(left_ns.min(IDLE_POLL_NS))?;
         }
         let measurement = self.measure_for(Rate::PerSecond(rate), time, phase)?;
         let sample = &measurement.sample;
-        let p99_us = sample
-            .latencies
-            .quantile_us(Metric::main(self.settings.mode), 0.99);
+        let metric = Metric::main(self.settings.mode);
+        let p99_us = sample.latencies.quantile_us(metric, 0.99);
         let is_fast = self
             .settings
             .p99
@@ -257,6 +299,7 @@ impl Runner<'_> {
             produced_per_second: sample.per_second(sample.produced.records),
             seconds: time.as_secs_f64(),
             p99_us: p99_us.unwrap_or(0),
+            samples: sample.latencies.get(metric).map_or(0, |it| it.len()),
             generator_busy: sample.busiest_thread(),
             generator_delay_p99_us: sample
                 .latencies
@@ -264,16 +307,14 @@ impl Runner<'_> {
                 .unwrap_or(0),
             throttling: sample.throttling,
             kept_up: measurement.kept_up,
+            growing: measurement.growing,
             holds,
         };
-        progress(&format!(
-            "{} records/s, p99 {}: {}",
-            count(rate),
-            micros(trial.p99_us as f64),
-            trial.outcome()
-        ));
+        progress(&trial.progress_line());
+        let verdict = trial.verdict();
         self.history.trials.push(trial);
-        Ok((holds, measurement))
+        self.completed = Some(measurement);
+        Ok(verdict)
     }
 
     fn consume(&mut self) -> Result<Measurement> {
@@ -378,7 +419,16 @@ impl Runner<'_> {
         };
         self.disk_counters = self.read_disk_counters();
         self.contention.take(&self.settings.broker_pid);
+        let before = self.generator.status();
         self.generator.produce(rate, end);
+        self.queues = match (rate, end) {
+            (Rate::PerSecond(rate), ScheduleEnd::AfterNs(time_ns)) => {
+                let start_ns = self.generator.sampled_ns();
+                let schedule_ns = start_ns..start_ns + time_ns;
+                Some(QueueWatch::new(self.settings, rate, schedule_ns, before))
+            }
+            _ => None,
+        };
         self.current.window.start = to_seconds(self.generator.sampled_ns());
         self.progress_ns = now_ns();
     }
@@ -399,6 +449,7 @@ impl Runner<'_> {
     ) -> Result<Measurement> {
         self.probe.read();
         self.begin(rate, end);
+        self.is_measuring = true;
         let cpu_before = host::cpu_time(&self.settings.broker_pid);
         let ticks_before = self.has_local_brokers().then(host::cpu_ticks).flatten();
         let disk_before = self.disk_counters;
@@ -407,11 +458,13 @@ impl Runner<'_> {
             DiskLoad::between(disk_before, self.disk_counters, self.current.sample.seconds);
         self.current.idle_share =
             ticks_before.and_then(|before| host::idle_share(before, host::cpu_ticks()?));
-        let broker_cpu = host::cpu_time(&self.settings.broker_pid)
+        self.current.broker_cpu = host::cpu_time(&self.settings.broker_pid)
             .zip(cpu_before)
             .and_then(|(after, before)| after.checked_sub(before));
         let unsent = self.drain()?;
         let tail = self.take_sample();
+        self.generator.check()?;
+        self.is_measuring = false;
         let mut measurement = std::mem::take(&mut self.current);
         measurement.window.end = to_seconds(self.generator.sampled_ns());
         let end = measurement.window.end - self.history.start_seconds;
@@ -424,21 +477,40 @@ impl Runner<'_> {
         let sample = &mut measurement.sample;
         sample.latencies.add(&tail.latencies);
         sample.throttling.add(tail.throttling);
-        // A sustained load completes nearly all of its records in time, or the rest right after its end.
-        let due = rate.per_second().unwrap_or(0.0) * sample.seconds * 0.98;
-        let is_on_time = sample.produced.records as f64 >= due
-            && sample.consumed.records as f64 >= due * self.settings.fan_out() as f64;
-        let has_short_tail =
-            tail.seconds <= 0.02 * sample.seconds + self.expected_tail(sample).as_secs_f64() + 0.02;
-        let kept_up = unsent == 0 && (is_on_time || has_short_tail);
+        let trend = self.queues.take().and_then(|queues| queues.growing());
+        let growing = if unsent > 0 {
+            Some(Queue::Producers)
+        } else {
+            trend.or_else(|| self.left_behind(rate, sample, tail.seconds))
+        };
         Ok(Measurement {
             unsent,
-            kept_up,
-            broker_cpu,
+            kept_up: growing.is_none(),
+            growing,
             stages: self.probe.read(),
             workers: self.generator.worker_loads(),
             ..measurement
         })
+    }
+
+    /// The queue that the measurement left too long, which reveals growth that began too late to show as a trend.
+    /// A sustained load completes nearly all of its records in time, or the rest right after its end.
+    fn left_behind(&self, rate: Rate, sample: &Sample, tail_seconds: f64) -> Option<Queue> {
+        let due = rate.per_second()? * sample.seconds;
+        let produced = sample.produced.records as f64;
+        let completed = match self.settings.fan_out() {
+            0 => produced,
+            groups => produced.min(sample.consumed.records as f64 / groups as f64),
+        };
+        let has_short_tail =
+            tail_seconds <= 0.02 * sample.seconds + self.expected_tail(sample).as_secs_f64() + 0.02;
+        if completed >= 0.98 * due || has_short_tail {
+            None
+        } else if due - produced >= produced - completed {
+            Some(Queue::Producers)
+        } else {
+            Some(Queue::Consumers)
+        }
     }
 
     /// How long the last records may take without being a backlog. A measurement that starts with nothing in flight
@@ -471,7 +543,8 @@ impl Runner<'_> {
         let poll_ns = if is_done.is_some() {
             CONDITION_POLL_NS
         } else {
-            IDLE_POLL_NS
+            let reading_ns = self.queues.as_ref().map_or(NEVER, QueueWatch::interval_ns);
+            reading_ns.min(IDLE_POLL_NS)
         };
         let mut tick_ns = self.generator.sampled_ns();
         let end_ns = tick_ns.saturating_add(limit_ns);
@@ -479,6 +552,9 @@ impl Runner<'_> {
             tick_ns = end_ns.min(tick_ns + SECOND_NS);
             while let Some(left_ns) = tick_ns.checked_sub(now_ns()) {
                 self.sleep(left_ns.min(poll_ns))?;
+                if let Some(queues) = &mut self.queues {
+                    queues.poll(now_ns(), || self.generator.status());
+                }
                 if is_done.as_mut().is_some_and(|is_done| is_done(self)) {
                     return self.record_interval(phase);
                 }
@@ -584,14 +660,6 @@ impl Runner<'_> {
             self.history.delivery.missing = Some(missing);
             self.history.delivery.duplicates = Some(duplicates);
         }
-        let (status, delivery) = (self.generator.status(), &mut self.history.delivery);
-        delivery.acknowledged = status.acknowledged;
-        delivery.consumed = status.consumed;
-        delivery.deleted_unread = status.skipped;
-        delivery.last_error = self
-            .generator
-            .last_retried_error()
-            .filter(|_| delivery.retries > 0);
         Ok(())
     }
 

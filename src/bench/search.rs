@@ -1,22 +1,92 @@
-//! The search for the highest rate that holds: double it until it fails, then bisect.
+//! The search for the highest rate that holds: double it until it fails, bisect, then confirm it for the whole
+//! duration. Rates are whole numbers.
 
-/// The search ends when the lowest failed rate is within this factor of the highest that held.
-const PRECISION: f64 = 1.05;
+use crate::growth::GROWTH_MAX;
+
+/// Bisection ends when the lowest failed rate is within this factor of the highest that held.
+const PRECISION: f64 = 1.03;
 pub(crate) const RATE_MIN: f64 = 20.0;
 const RATE_MAX: f64 = 1e9;
+/// The rate of each confirmation, relative to the one before. The first makes up for the growth that a trial allows.
+/// Small steps keep the result near the capacity, and large ones reach a capacity that only a long run reveals.
+const BACK_OFF: [f64; 6] = [1.0 - 2.0 * GROWTH_MAX, 0.96, 0.96, 0.92, 0.85, 0.75];
+/// A bottleneck is judged against a trial that held at no more than this share of the result.
+const REFERENCE_SHARE_MAX: f64 = 0.7;
+/// The shares of the result that are tried until there is such a trial.
+const REFERENCE_SHARES: [f64; 2] = [0.5, 0.25];
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Step {
+    /// For `--trial`.
+    Trial,
+    /// For `--duration`.
+    Confirmation,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Verdict {
+    Holds,
+    /// No queue grew, but the latency exceeded `--p99`.
+    OverLimit,
+    FallsBehind,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Outcome {
+    /// The last rate that was tried is the result.
+    Confirmed,
+    Unconfirmed,
+    /// No trial held, down to [`RATE_MIN`].
+    NoRate,
+}
+
+pub(crate) fn run<E>(
+    start: f64,
+    mut try_rate: impl FnMut(f64, Step) -> Result<Verdict, E>,
+) -> Result<Outcome, E> {
+    let mut lowest_held = f64::INFINITY;
+    let found = bisect::<E>(start, |rate| {
+        let mut verdict = try_rate(rate, Step::Trial)?;
+        // One latency spike must not end the search, so a rate that was sustained gets a second trial.
+        if verdict == Verdict::OverLimit {
+            verdict = try_rate(rate, Step::Trial)?;
+        }
+        if verdict == Verdict::Holds {
+            lowest_held = lowest_held.min(rate);
+        }
+        Ok(verdict == Verdict::Holds)
+    })?;
+    let Some(mut rate) = found else {
+        return Ok(Outcome::NoRate);
+    };
+    for factor in BACK_OFF {
+        rate = (rate * factor).floor();
+        for share in REFERENCE_SHARES {
+            let reference = (rate * share).ceil();
+            if lowest_held > rate * REFERENCE_SHARE_MAX
+                && try_rate(reference, Step::Trial)? == Verdict::Holds
+            {
+                lowest_held = reference;
+            }
+        }
+        if try_rate(rate, Step::Confirmation)? == Verdict::Holds {
+            return Ok(Outcome::Confirmed);
+        }
+    }
+    Ok(Outcome::Unconfirmed)
+}
 
 /// The highest rate for which `holds` was true, or `None` if it fails down to [`RATE_MIN`].
-pub(crate) fn highest_rate<E>(
-    start: f64,
-    mut holds: impl FnMut(f64) -> Result<bool, E>,
-) -> Result<Option<f64>, E> {
-    let (mut held, mut failed, mut rate) = (None, None, start.max(RATE_MIN));
+fn bisect<E>(start: f64, mut holds: impl FnMut(f64) -> Result<bool, E>) -> Result<Option<f64>, E> {
+    let (mut held, mut failed, mut rate) = (None, None, start.max(RATE_MIN).round());
     loop {
         *if holds(rate)? { &mut held } else { &mut failed } = Some(rate);
         rate = match (held, failed) {
             (Some(held), None) if held < RATE_MAX => held * 2.0,
-            (None, Some(failed)) if failed > RATE_MIN => (failed / 4.0).max(RATE_MIN),
-            (Some(held), Some(failed)) if failed > held * PRECISION => (held * failed).sqrt(),
+            (None, Some(failed)) if failed > RATE_MIN => (failed / 4.0).max(RATE_MIN).round(),
+            (Some(held), Some(failed)) if failed > (held * PRECISION).max(held + 1.0) => {
+                (held * failed).sqrt().round()
+            }
             _ => return Ok(held),
         };
     }
@@ -36,15 +106,100 @@ pub(crate) fn is_stable(rates: &[f64]) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::growth::{Queue, growing, simulate};
+
+    /// Producers and consumers in series, each with a capacity in records per second.
+    #[derive(Clone, Copy, Debug)]
+    struct Model {
+        produce: f64,
+        consume: f64,
+        latency: f64,
+        /// The records that pass at any rate before the capacity applies, as under a quota.
+        burst: f64,
+    }
+
+    impl Model {
+        fn growing(self, rate: f64, seconds: f64) -> Option<Queue> {
+            let due = |time: f64| rate * time;
+            let acknowledged = |time: f64| {
+                due(time - self.latency).min(self.burst + self.produce * (time - self.latency))
+            };
+            let consumed = |time: f64| acknowledged(time).min(self.consume * (time - self.latency));
+            growing(&simulate(seconds, [&due, &acknowledged, &consumed]), rate)
+        }
+    }
+
+    /// The outcome, and each rate with whether it held.
+    fn search(start: f64, holds: impl Fn(f64, Step) -> bool) -> (Outcome, Vec<(f64, bool)>) {
+        let mut tried = Vec::new();
+        let outcome = run(start, |rate, step| {
+            let holds = holds(rate, step);
+            tried.push((rate, holds));
+            Ok::<_, ()>(if holds {
+                Verdict::Holds
+            } else {
+                Verdict::FallsBehind
+            })
+        });
+        (outcome.unwrap(), tried)
+    }
 
     #[test]
-    fn search_ends_just_below_the_capacity() {
-        let search =
-            |capacity| highest_rate(10_000.0, |rate| Ok::<_, ()>(rate <= capacity)).unwrap();
-        for capacity in [20.0, 777.0, 10_000.0, 3.3e6] {
-            assert!((capacity / PRECISION..=capacity).contains(&search(capacity).unwrap()));
+    fn search_ends_within_a_tenth_below_the_capacity_and_has_a_reference() {
+        let free = Model {
+            produce: 1e12,
+            consume: 1e12,
+            latency: 0.001,
+            burst: 0.0,
+        };
+        for capacity in [50.0, 167.0, 9950.0, 3.3e6] {
+            let (produce, consume, burst) = (capacity, capacity, capacity / 4.0);
+            for (model, queue) in [
+                (
+                    Model {
+                        produce,
+                        latency: 0.1,
+                        ..free
+                    },
+                    Queue::Producers,
+                ),
+                (Model { consume, ..free }, Queue::Consumers),
+                (
+                    Model {
+                        produce,
+                        burst,
+                        ..free
+                    },
+                    Queue::Producers,
+                ),
+            ] {
+                assert_eq!(model.growing(capacity * 1.5, 2.0), Some(queue));
+                for start in [30.0, capacity, 10_000.0] {
+                    let (outcome, tried) = search(start, |rate, step| {
+                        let seconds = if step == Step::Trial { 2.0 } else { 60.0 };
+                        model.growing(rate, seconds).is_none()
+                    });
+                    let (result, _) = tried[tried.len() - 1];
+                    assert_eq!(outcome, Outcome::Confirmed);
+                    assert!(
+                        (0.9 * capacity..=capacity).contains(&result),
+                        "{model:?} {tried:?}"
+                    );
+                    assert!(
+                        tried
+                            .iter()
+                            .any(|(rate, holds)| *holds && *rate <= 0.7 * result)
+                    );
+                }
+            }
         }
-        assert_eq!(search(19.0), None);
+    }
+
+    #[test]
+    fn search_without_a_result_says_why() {
+        assert_eq!(search(1000.0, |rate, _| rate < 20.0).0, Outcome::NoRate);
+        let only_briefly = |rate: f64, step: Step| rate < 500.0 && step == Step::Trial;
+        assert_eq!(search(1000.0, only_briefly).0, Outcome::Unconfirmed);
     }
 
     #[test]

@@ -1,10 +1,10 @@
 //! Sweeps and repetitions: one run for each combination of `--vary` and `--cluster`, in several rounds.
 //!
 //! The values of the first `--vary` are the steps of a series, and each combination of the others with a cluster is a
-//! series. Series alternate at each step, and every other round runs backwards, so that a drift of the machine favours
-//! no point.
+//! series. Series alternate at each step, every other round runs backwards, and the series take turns to lead, so that
+//! neither a drift of the machine nor a place in the order favours one.
 
-use crate::report::{Outputs, Point, Report, Summary, settings, stem};
+use crate::report::{Outputs, Point, ROUNDS_MAX, Report, Summary, settings, stem};
 use crate::settings::{Flags, Settings};
 use crate::workload::{Plan, redact};
 use crate::{Environment, Options, ReportApplied, Result, host, interrupt, print, progress};
@@ -14,8 +14,6 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 const ROUNDS_DEFAULT: u8 = 3;
-/// Keeps the counts of the rank test within 128 bits.
-const ROUNDS_MAX: i64 = 50;
 const STEPS_MAX: usize = 50;
 /// The number of colours in a chart.
 const SERIES_MAX: usize = 8;
@@ -40,9 +38,9 @@ pub(crate) struct SweepFlags {
     #[arg(long, value_name = "NAME=PID,...", value_parser = cluster_pids, help_heading = HEADING)]
     cluster_pid: Vec<(String, Vec<i32>)>,
 
-    /// Repeats every run, and reports medians with their ranges. --output then writes no histogram log [default: 3 with
-    /// --vary or --cluster].
-    #[arg(long, value_name = "N", value_parser = value_parser!(u8).range(1..=ROUNDS_MAX), help_heading = HEADING)]
+    /// Repeats every run, and reports medians with their ranges. A difference takes about six rounds to be significant
+    /// [default: 3 with --vary or --cluster].
+    #[arg(long, value_name = "N", value_parser = value_parser!(u8).range(1..=ROUNDS_MAX as i64), help_heading = HEADING)]
     rounds: Option<u8>,
 
     /// Writes the HTML, JSON and histogram log of each run into this directory, as POINT-ROUND.*; both count from 1.
@@ -227,17 +225,23 @@ impl<'a> Sweep<'a> {
         })
     }
 
-    /// Checks every point before the first run. After an error, it still reports the runs that have ended.
+    /// Checks every point before the first run. After an error, it still reports what has been measured.
     pub(crate) fn run(&self, mut benchmark: impl FnMut(Plan) -> Result<Report>) -> Result<()> {
         let (mut shown, mut notes) = (BTreeMap::new(), BTreeSet::new());
         let (mut points, mut pids) = (Vec::new(), BTreeSet::new());
         for index in 0..self.steps.len() * self.series.len() {
             let (series, step) = self.choices(index);
             let plan = self.plan(index)?;
+            // The first series at the same step, or the first step of the only series.
+            let baseline = match self.series.len() {
+                1 => 0,
+                count => index - index % count,
+            };
             points.push(Point::new(
                 plan.name.clone(),
                 series.labels.join(" "),
                 step.labels.join(" "),
+                (baseline < index).then_some(baseline),
             ));
             pids.extend(plan.settings.broker_pid);
             notes.extend(plan.notes);
@@ -264,7 +268,8 @@ impl<'a> Sweep<'a> {
             .map(Outputs::check)
             .transpose()?;
         let completed = self.run_rounds(&mut points, &Vec::from_iter(pids), &mut benchmark);
-        let Some(summary) = Summary::new(self.title(), points) else {
+        let partial = completed.as_ref().err().map(ToString::to_string);
+        let Some(summary) = Summary::new(self.title(), points, partial) else {
             return completed;
         };
         let printed = print(&if self.environment.json {
@@ -284,22 +289,20 @@ impl<'a> Sweep<'a> {
     ) -> Result<()> {
         let rounds = self.options.sweep.rounds.unwrap_or(ROUNDS_DEFAULT);
         for round in 1..=rounds {
-            for position in 0..points.len() {
+            for index in order(usize::from(round - 1), self.steps.len(), self.series.len()) {
                 await_rest(|| host::cpu_time(broker_pids))?;
-                let index = if round % 2 == 0 {
-                    points.len() - 1 - position
-                } else {
-                    position
-                };
                 let point = &mut points[index];
                 progress(&format!("round {round} of {rounds}: {}", point.name));
                 let directory = self.options.sweep.output_runs.as_ref();
                 let name = directory.map(|it| it.join(format!("{}-{round}", index + 1)));
                 let outputs = name.as_deref().map(Outputs::check).transpose()?;
-                let run = self.plan(index).and_then(&mut *benchmark);
-                let run = run.map_err(|error| format!("{}, round {round}: {error}", point.name))?;
+                let locate =
+                    |error: crate::Error| format!("{}, round {round}: {error}", point.name);
+                let run = self.plan(index).and_then(&mut *benchmark).map_err(locate)?;
                 let written = outputs.map_or(Ok(()), |outputs| outputs.write(&run));
+                let finished = run.finished().map_err(locate);
                 point.runs.push(run);
+                finished?;
                 written?;
             }
         }
@@ -361,6 +364,16 @@ impl<'a> Sweep<'a> {
         let output = output.as_ref().and_then(|path| path.file_name()?.to_str());
         named.or(output).unwrap_or("Benchmark").to_owned()
     }
+}
+
+/// The indexes of the points in a round, which counts from 0.
+fn order(round: usize, steps: usize, series: usize) -> Vec<usize> {
+    let point = |place: usize| place - place % series + (place + round / 2) % series;
+    let mut points = Vec::from_iter((0..steps * series).map(point));
+    if round % 2 == 1 {
+        points.reverse();
+    }
+    points
 }
 
 /// Lets local brokers finish deleting topics and a JVM finish compiling, which would take a core from the next run.
@@ -426,6 +439,25 @@ fn check_flags(options: &Options, environment: &Environment) -> Result<(), &'sta
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn order_favours_no_series() {
+        for (steps, series) in [(1, 2), (3, 2), (2, 3), (4, 1)] {
+            let runs =
+                Vec::from_iter((0..2 * series).flat_map(|round| order(round, steps, series)));
+            for point in 0..steps * series {
+                let times = Vec::from_iter((0..runs.len()).filter(|time| runs[*time] == point));
+                // Its mean time is the middle of the sweep, and it has each place within its step twice.
+                assert_eq!(times.iter().sum::<usize>(), series * (runs.len() - 1));
+                for place in 0..series {
+                    assert_eq!(
+                        times.iter().filter(|time| *time % series == place).count(),
+                        2
+                    );
+                }
+            }
+        }
+    }
 
     #[test]
     fn run_waits_for_the_first_quiet_sample() {

@@ -19,7 +19,8 @@ fn scaled(text: &str, units: &[(&str, f64)]) -> Option<f64> {
     (value.is_finite() && value >= 0.0).then_some(value)
 }
 
-pub(crate) fn parse_duration(text: &str) -> Result<Duration, String> {
+/// A time with a unit, such as `500ms` or `2m`.
+pub fn parse_duration(text: &str) -> Result<Duration, String> {
     let units = [
         ("us", 1e-6),
         ("µs", 1e-6),
@@ -70,6 +71,15 @@ pub fn count(value: f64) -> String {
         text.insert(at, ',');
     }
     text
+}
+
+/// A number per second. One below ten keeps its fraction.
+pub(crate) fn frequency(value: f64) -> String {
+    if value < 10.0 {
+        with_unit(value, &[""])
+    } else {
+        count(value)
+    }
 }
 
 pub(crate) fn plural(number: usize, noun: &str) -> String {
@@ -165,6 +175,10 @@ mod tests {
         assert_eq!(
             [0.0, 999.0, 1000.0, 1234567.0].map(count),
             ["0", "999", "1,000", "1,234,567"]
+        );
+        assert_eq!(
+            [0.0, 0.5, 3.0, 9.999, 1234.5].map(frequency),
+            ["0", "0.5", "3", "10", "1,235"]
         );
     }
 }

@@ -1,23 +1,27 @@
-//! The files that a run writes, and `bench compare`, which reads them.
+//! The files that a run or a sweep writes.
 
-use super::{FORMAT, Report, Summary, html, tables, text};
+use super::{Report, Summary, html};
 use crate::sample::{Latencies, Sample};
-use crate::workload::read_file;
-use crate::{Environment, Result, progress};
+use crate::units::printable;
+use crate::{Result, progress};
 use hdrhistogram::serialization::V2DeflateSerializer;
 use hdrhistogram::serialization::interval_log::{IntervalLogWriterBuilder, Tag};
 use millstream_client::clock::wall_ms;
+use millstream_formats::internal::ColdSort;
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 const EXTENSIONS: [&str; 3] = ["html", "json", "hlog"];
-const REPORT_BYTES_MAX: u64 = 1 << 30;
+const LOG_COMMENT: &str =
+    "millstream bench: values are in microseconds, Interval_Max in milliseconds";
 
 /// An HdrHistogram interval log with a tag for each metric.
 #[derive(Default)]
 pub struct HistogramLog {
     bytes: Vec<u8>,
+    /// In seconds since 1970.
+    start: f64,
     elapsed: Duration,
 }
 
@@ -30,6 +34,7 @@ impl HistogramLog {
         );
         HistogramLog {
             bytes: header.into_bytes(),
+            start,
             elapsed: Duration::ZERO,
         }
     }
@@ -42,15 +47,44 @@ impl HistogramLog {
     /// Appends a sample that has just ended.
     pub(crate) fn append(&mut self, sample: &Sample) -> Result<()> {
         if self.bytes.is_empty() {
-            *self = HistogramLog::new(
-                "millstream bench: values are in microseconds, Interval_Max in milliseconds",
-                wall_ms() as f64 / 1e3 - sample.seconds,
-            );
+            *self = HistogramLog::new(LOG_COMMENT, wall_ms() as f64 / 1e3 - sample.seconds);
         }
         let length = Duration::from_secs_f64(sample.seconds);
         self.write(&sample.latencies, self.elapsed, length)?;
         self.elapsed += length;
         Ok(())
+    }
+
+    /// The intervals of several logs on one time axis, with a prefix before the tags of each.
+    pub(super) fn join(mut logs: Vec<(String, &HistogramLog)>) -> HistogramLog {
+        logs.retain(|(_, log)| !log.bytes.is_empty());
+        logs.cold_sort_by(|a, b| a.1.start.total_cmp(&b.1.start));
+        let start = logs.first().map_or(0.0, |(_, log)| log.start);
+        let mut joined = HistogramLog::new(LOG_COMMENT, start);
+        for (prefix, log) in logs {
+            for line in String::from_utf8_lossy(&log.bytes).lines() {
+                if let Some((tag, rest)) =
+                    line.strip_prefix("Tag=").and_then(|it| it.split_once(','))
+                    && let Some((time, rest)) = rest.split_once(',')
+                    && let Ok(time) = time.parse::<f64>()
+                {
+                    let time = time + (log.start - start);
+                    let line = format!("Tag={prefix}{tag},{time:.3},{rest}\n");
+                    joined.bytes.extend_from_slice(line.as_bytes());
+                }
+            }
+        }
+        joined
+    }
+
+    /// The text of the log, after these comments.
+    fn commented(&self, comments: impl Iterator<Item = String>) -> Vec<u8> {
+        let mut bytes = Vec::new();
+        for comment in comments {
+            bytes.extend_from_slice(format!("#{}\n", printable(&comment)).as_bytes());
+        }
+        bytes.extend_from_slice(&self.bytes);
+        bytes
     }
 
     /// Writes the histograms of one interval.
@@ -112,76 +146,62 @@ impl Outputs {
     pub(crate) fn write(&self, report: &Report) -> Result<()> {
         let [page, json, log] = &self.0;
         write(json, report.json()?.as_bytes())?;
-        write(log, &report.log.bytes)?;
+        write(
+            log,
+            &report
+                .log
+                .commented(partial_comment(report.partial.as_deref())),
+        )?;
         write(page, html::render(std::slice::from_ref(report)).as_bytes())
     }
 
     pub(crate) fn write_summary(&self, summary: &Summary) -> Result<()> {
-        let [page, json, _] = &self.0;
+        let [page, json, log] = &self.0;
         write(json, summary.json()?.as_bytes())?;
+        let comments = partial_comment(summary.partial.as_deref()).chain(summary.log_legend());
+        write(log, &summary.log().commented(comments))?;
         write(page, summary.html().as_bytes())
     }
 }
 
-fn write(path: &Path, bytes: &[u8]) -> Result<()> {
+fn partial_comment(reason: Option<&str>) -> impl Iterator<Item = String> {
+    reason
+        .map(|reason| format!("Partial: {reason}"))
+        .into_iter()
+}
+
+pub(super) fn write(path: &Path, bytes: &[u8]) -> Result<()> {
     fs::write(path, bytes)
         .map_err(|error| format!("failed to write {}: {error}", path.display()))?;
     progress(&format!("wrote {}", path.display()));
     Ok(())
 }
 
-/// Writes the HTML comparison if `output` is given, and returns the text to print.
-pub(crate) fn compare(
-    names: &[PathBuf],
-    output: Option<&Path>,
-    environment: &Environment,
-) -> Result<String> {
-    let mut runs = Vec::new();
-    for name in names {
-        let is_exact = name.exists() && !name.is_dir() && stem(name) == *name;
-        let path = if is_exact {
-            name.clone()
-        } else {
-            stem(name).with_added_extension("json")
-        };
-        runs.push(
-            read(&path, environment).map_err(|error| format!("{}: {error}", path.display()))?,
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::sample::Metric;
+
+    #[test]
+    fn joined_log_has_prefixed_tags_in_the_order_of_time() {
+        let [late, early] = [1030.5, 1000.0].map(|start| {
+            let (mut log, mut sample) = (HistogramLog::new("a run", start), Sample::default());
+            sample.latencies.record(Metric::Produce, 5000);
+            let second = Duration::from_secs(1);
+            log.write(&sample.latencies, second, second).unwrap();
+            log
+        });
+        let joined = HistogramLog::join(vec![("1.".into(), &late), ("2.".into(), &early)]);
+        let text = String::from_utf8(joined.bytes).unwrap();
+        let intervals = Vec::from_iter(text.lines().filter(|line| !line.starts_with('#')));
+        assert_eq!(intervals.len(), 2);
+        assert!(
+            intervals[0].starts_with("Tag=2.produce,1.000,1.000,"),
+            "{text}"
+        );
+        assert!(
+            intervals[1].starts_with("Tag=1.produce,31.500,1.000,"),
+            "{text}"
         );
     }
-    let is_ambiguous = |run: &Report| {
-        run.name.is_empty() || runs.iter().filter(|other| other.name == run.name).count() > 1
-    };
-    if runs.iter().any(is_ambiguous) {
-        for (run, name) in runs.iter_mut().zip(names) {
-            run.name = stem(name).display().to_string();
-        }
-    }
-    if let Some(output) = output {
-        write(
-            &stem(output).with_added_extension("html"),
-            html::render(&runs).as_bytes(),
-        )?;
-    }
-    if environment.json {
-        let names: Vec<&str> = runs.iter().map(|run| run.name.as_str()).collect();
-        return Ok(format!(
-            "{}\n",
-            serde_json::json!({ "runs": names, "figures": tables::figures(&runs) })
-        ));
-    }
-    Ok(text::comparison(&runs))
-}
-
-fn read(path: &Path, environment: &Environment) -> Result<Report> {
-    let text = (environment.decode_text)(read_file(path, REPORT_BYTES_MAX)?)?;
-    let report: Report = serde_json::from_str(&text)
-        .map_err(|error| format!("not the result of a single run of millstream bench: {error}"))?;
-    if report.format != FORMAT {
-        return Err(format!(
-            "the result has format {}, but this version reads format {FORMAT}",
-            report.format
-        )
-        .into());
-    }
-    Ok(report)
 }

@@ -1,7 +1,8 @@
 //! The HTML report of one run, or of several overlaid: one file without scripts or external resources.
 
 use super::chart::{Axis, Band, Chart, Scale, Series};
-use super::tables::{self, MAX, P50, P99, Table};
+use super::percentile::{MAX, P50, P99, Percentile};
+use super::tables::{self, Table};
 use super::{BrokerStages, Interval, Phase, Report, causes, workers};
 use crate::Properties;
 use crate::causes::Cohorts;
@@ -35,6 +36,7 @@ pub(super) fn render(runs: &[Report]) -> String {
             escape(&tables::description(run)),
             date(run)
         );
+        heading.extend(tables::platform(run).map(|line| element("p", &line)));
     }
     let notes = notes(tables::warnings(runs));
     let mut body = match runs {
@@ -43,7 +45,10 @@ pub(super) fn render(runs: &[Report]) -> String {
             notes
                 + &section(
                     "Results",
-                    "Ratios are relative to the first run.",
+                    &format!(
+                        "Ratios are relative to the first run. {}",
+                        tables::SINGLE_RUNS
+                    ),
                     &(table(&tables::comparison(runs)) + &table(&tables::differences(runs))),
                 )
         }
@@ -123,7 +128,7 @@ pub(super) fn escape(text: &str) -> String {
         .replace('"', "&quot;")
 }
 
-fn element(tag: &str, text: &str) -> String {
+pub(super) fn element(tag: &str, text: &str) -> String {
     format!("<{tag}>{}</{tag}>", escape(text))
 }
 
@@ -166,12 +171,10 @@ fn tiles(run: &Report) -> String {
         .iter()
         .filter(|(metric, _)| **metric != Metric::GeneratorDelay)
         .map(|(metric, latency)| {
-            let [p50, p99, max] =
-                [latency.p50, latency.p99, latency.max].map(|us| micros(us as f64));
             [
-                format!("{} p99", metric.name()),
-                p99,
-                format!("p50 {p50}, max {max}"),
+                format!("{} {}", metric.name(), P99.name_for(latency.count)),
+                micros(latency.p99 as f64),
+                format!("p50 {}, max {}", P50.text(latency), MAX.text(latency)),
             ]
         });
     let rates = tiles
@@ -205,27 +208,29 @@ pub fn percentile_label(percentile: f64) -> String {
     }
 }
 
+pub(super) fn curve(run: &Report, metric: Metric, label: &str, colour: usize) -> Series {
+    let points = run
+        .percentiles_us
+        .get(&metric)
+        .into_iter()
+        .flatten()
+        .map(|(percentile, us)| (*percentile, *us as f64));
+    Series::new(label, colour, "", points)
+}
+
+pub(super) fn percentile_chart(title: &str, series: Vec<Series>) -> String {
+    Chart {
+        title,
+        is_wide: true,
+        x: (Scale::Nines, percentile_label),
+        y: LATENCY,
+        bands: &[],
+        series,
+    }
+    .render()
+}
+
 fn percentiles(runs: &[Report]) -> String {
-    let curve = |run: &Report, metric, label: &str, colour| {
-        let points = run
-            .percentiles_us
-            .get(&metric)
-            .into_iter()
-            .flatten()
-            .map(|(percentile, us)| (*percentile, *us as f64));
-        Series::new(label, colour, "", points)
-    };
-    let chart = |title: &str, series| {
-        Chart {
-            title,
-            is_wide: true,
-            x: (Scale::Nines, percentile_label),
-            y: LATENCY,
-            bands: &[],
-            series,
-        }
-        .render()
-    };
     let mut metrics = tables::cluster_metrics(runs);
     let cards = if let [run] = runs {
         let series = metrics
@@ -233,14 +238,14 @@ fn percentiles(runs: &[Report]) -> String {
             .map(|metric| curve(run, *metric, metric.name(), *metric as usize))
             .collect();
         metrics.extend(run.latency_us.keys());
-        chart("Latency by percentile", series) + &table(&tables::latencies(run))
+        percentile_chart("Latency by percentile", series) + &table(&tables::latencies(run))
     } else {
         let charts = metrics.iter().map(|metric| {
             let series = runs
                 .iter()
                 .enumerate()
                 .map(|(index, run)| curve(run, *metric, &run.name, index));
-            chart(
+            percentile_chart(
                 &format!("{} latency by percentile", metric.name()),
                 series.collect(),
             )
@@ -292,7 +297,7 @@ fn explanation(run: &Report) -> String {
     let intervals = run.intervals.iter().chain(&run.overtime);
     let mut series = Vec::new();
     for metric in Cohorts::METRICS {
-        for ((name, value), stroke) in [(P99, ""), (MAX, "faint")] {
+        for (Percentile { name, value, .. }, stroke) in [(P99, ""), (MAX, "faint")] {
             let points = intervals.clone().filter_map(|interval| {
                 Some((
                     interval.end_seconds,
@@ -349,11 +354,13 @@ fn timeline(run: &Report) -> String {
         vec![cpu],
     );
     for metric in tables::cluster_metrics(std::slice::from_ref(run)) {
-        let lines = [(P50, "dashed"), (P99, ""), (MAX, "faint")].map(|((name, value), stroke)| {
-            series(name, metric as usize, stroke, &|interval| {
-                Some(value(interval.latency_us.get(&metric)?) as f64)
-            })
-        });
+        let lines = [(P50, "dashed"), (P99, ""), (MAX, "faint")].map(
+            |(Percentile { name, value, .. }, stroke)| {
+                series(name, metric as usize, stroke, &|interval| {
+                    Some(value(interval.latency_us.get(&metric)?) as f64)
+                })
+            },
+        );
         cards += &time_chart(
             &format!("{} latency", metric.name()),
             LATENCY,

@@ -1,6 +1,7 @@
 //! What ended the search of `--max-rate`, if it was not the cluster's capacity.
 
 use super::Trial;
+use crate::search::Verdict;
 use serde::{Deserialize, Serialize};
 
 /// A thread that has work for this share of the time queues work behind itself.
@@ -42,11 +43,20 @@ pub(super) fn lowest_failures(trials: &[Trial]) -> impl Iterator<Item = &Trial> 
 }
 
 impl Trial {
-    pub(crate) fn outcome(&self) -> String {
-        let outcome = match (self.holds, self.kept_up) {
-            (true, _) => "holds",
-            (false, true) => "over the limit",
-            (false, false) => "falls behind",
+    pub(crate) fn verdict(&self) -> Verdict {
+        match (self.holds, self.kept_up) {
+            (true, _) => Verdict::Holds,
+            (false, true) => Verdict::OverLimit,
+            (false, false) => Verdict::FallsBehind,
+        }
+    }
+
+    pub(super) fn outcome(&self) -> String {
+        let outcome = match (self.verdict(), self.growing) {
+            (Verdict::Holds, _) => "holds".to_owned(),
+            (Verdict::OverLimit, _) => "over the limit".to_owned(),
+            (Verdict::FallsBehind, Some(queue)) => format!("{} fall behind", queue.who()),
+            (Verdict::FallsBehind, None) => "falls behind".to_owned(),
         };
         let cause = if self.throttling.occurred() {
             ", throttled by a quota"

@@ -4,10 +4,12 @@
 mod bottleneck;
 mod causes;
 pub(crate) mod chart;
+mod compare;
 mod files;
 pub(crate) mod html;
 mod limit;
 mod noise;
+mod percentile;
 mod summary;
 mod sustained;
 mod tables;
@@ -16,8 +18,10 @@ mod warnings;
 mod workers;
 
 pub(crate) use bottleneck::TrialTrace;
+pub(crate) use compare::compare;
 pub use files::HistogramLog;
-pub(crate) use files::{Outputs, compare, stem};
+pub(crate) use files::{Outputs, stem};
+pub(crate) use noise::ROUNDS_MAX;
 pub(crate) use summary::{Point, Summary};
 pub(crate) use sustained::DiskLoad;
 pub(crate) use text::settings;
@@ -25,6 +29,7 @@ pub(crate) use workers::WorkerLoad;
 
 use crate::broker_settings::BrokerSettings;
 use crate::cluster::Cluster;
+use crate::growth::Queue;
 use crate::runner::{History, Measurement};
 use crate::sample::{Metric, Sample, Volume};
 use crate::throttle::Throttling;
@@ -36,6 +41,7 @@ use causes::Causes;
 use hdrhistogram::Histogram;
 use limit::Limit;
 use millstream_formats::internal::ColdCollect;
+use percentile::Latency;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use warnings::Warning;
@@ -49,6 +55,8 @@ const POINTS_PER_NINE: f64 = 20.0;
 pub(crate) struct Report {
     format: u32,
     name: String,
+    /// Why the run ended early. Its figures are then those of the intervals that it completed.
+    partial: Option<String>,
     started_at_ms: i64,
     /// The length of the measurement.
     seconds: f64,
@@ -62,6 +70,8 @@ pub(crate) struct Report {
     #[serde(default)]
     throttling: Throttling,
     kept_up: bool,
+    /// The queue that grew, if the load was not sustained.
+    growing: Option<Queue>,
     produced: Throughput,
     consumed: Throughput,
     transactions_per_second: Option<f64>,
@@ -106,18 +116,9 @@ struct Throughput {
     records_per_second: f64,
     /// Of the values, before compression.
     bytes_per_second: f64,
-}
-
-#[derive(Serialize, Deserialize)]
-struct Latency {
-    count: u64,
-    mean: f64,
-    p50: u64,
-    p90: u64,
-    p99: u64,
-    p99_9: u64,
-    p99_99: u64,
-    max: u64,
+    /// Of the record batches as they were sent or received, after compression.
+    #[serde(default)]
+    batch_bytes_per_second: f64,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -168,12 +169,17 @@ pub(crate) struct Trial {
     pub(crate) produced_per_second: f64,
     pub(crate) seconds: f64,
     pub(crate) p99_us: u64,
+    /// The number of latencies behind `p99_us`.
+    #[serde(default)]
+    pub(crate) samples: u64,
     pub(crate) generator_busy: f64,
     #[serde(default)]
     pub(crate) generator_delay_p99_us: u64,
     #[serde(default)]
     pub(crate) throttling: Throttling,
     pub(crate) kept_up: bool,
+    /// The queue that grew, unless it kept up.
+    pub(crate) growing: Option<Queue>,
     pub(crate) holds: bool,
     #[serde(skip)]
     pub(crate) trace: TrialTrace,
@@ -278,7 +284,7 @@ impl Interval {
             is_throttled: sample.throttling.occurred(),
             contention: None,
             disk,
-            latency_us: by_metric(sample, summarize),
+            latency_us: by_metric(sample, Latency::of),
         }
     }
 }
@@ -295,6 +301,7 @@ impl Report {
             records: volume.records,
             records_per_second: sample.per_second(volume.records),
             bytes_per_second: sample.per_second(volume.bytes),
+            batch_bytes_per_second: sample.per_second(volume.batch_bytes),
         };
         let records = [sample.produced.records, sample.consumed.records]
             .into_iter()
@@ -309,25 +316,30 @@ impl Report {
                     .map(|first| ("replication-factor".into(), first.replicas.to_string())),
             );
         }
-        let limited_by = Limit::of(&history.trials);
+        // A search that was cut short has no result.
+        let is_complete = history.partial.is_none();
+        let limited_by = Limit::of(&history.trials).filter(|_| is_complete);
         let machine = machine(plan, cluster, &measurement);
         let (mode, brokers) = (plan.settings.mode, cluster.metadata.brokers.len());
         let mut report = Report {
-            bottleneck: Bottleneck::of(&history, Metric::main(mode), brokers),
+            bottleneck: Bottleneck::of(&history, Metric::main(mode), brokers)
+                .filter(|_| is_complete),
             causes: Causes::new(&measurement, &history, mode, brokers),
             format: FORMAT,
             name: plan.name.clone(),
+            partial: history.partial,
             started_at_ms: history.started_ms,
             seconds: sample.seconds,
             target_rate: measurement.target_rate,
             max_rate: history
                 .trials
                 .last()
-                .filter(|trial| trial.holds)
+                .filter(|trial| trial.holds && is_complete)
                 .map(|trial| trial.rate),
             limited_by,
             throttling: sample.throttling,
             kept_up: measurement.kept_up,
+            growing: measurement.growing,
             produced: throughput(sample.produced),
             consumed: throughput(sample.consumed),
             transactions_per_second: (sample.transactions > 0)
@@ -335,8 +347,11 @@ impl Report {
             records_per_acknowledgement: (sample.acknowledgements > 0)
                 .then(|| sample.consumed.records as f64 / sample.acknowledgements as f64),
             drain: measurement.drain,
-            latency_us: by_metric(sample, summarize),
-            worst_second: sustained::worst_seconds(&history.intervals),
+            latency_us: by_metric(sample, Latency::of),
+            worst_second: sustained::worst_seconds(
+                &history.intervals,
+                measurement.overtime.as_ref(),
+            ),
             disk: measurement.disk,
             delivery: Delivery {
                 unsent: measurement.unsent,
@@ -372,7 +387,7 @@ impl Report {
             percentiles_us: by_metric(sample, percentile_curve),
             log: measurement.log,
         };
-        report.warnings = warnings::of(&report, &plan.settings);
+        report.warnings = warnings::of(&report, &plan.settings, cluster);
         let notes = history.warnings.into_iter().chain(plan.notes.clone());
         report.warnings.extend(notes.map(Warning::note));
         report
@@ -382,8 +397,17 @@ impl Report {
         Ok(serde_json::to_string(self)? + "\n")
     }
 
-    /// Fails if the cluster lost records, or the search has no result.
+    /// Fails with the reason why the run ended early.
+    pub(crate) fn finished(&self) -> Result<()> {
+        match &self.partial {
+            Some(reason) => Err(reason.as_str().into()),
+            None => Ok(()),
+        }
+    }
+
+    /// Fails if the run ended early, the cluster lost records, or the search has no result.
     pub(crate) fn verdict(&self) -> Result<()> {
+        self.finished()?;
         match self
             .delivery
             .missing
@@ -409,21 +433,6 @@ fn by_metric<T>(sample: &Sample, convert: fn(&Histogram<u64>) -> T) -> BTreeMap<
         .iter()
         .map(|(metric, histogram)| (metric, convert(histogram)))
         .cold_collect()
-}
-
-fn summarize(histogram: &Histogram<u64>) -> Latency {
-    let [p50, p90, p99, p99_9, p99_99] =
-        [0.5, 0.9, 0.99, 0.999, 0.9999].map(|quantile| histogram.value_at_quantile(quantile));
-    Latency {
-        count: histogram.len(),
-        mean: histogram.mean().round(),
-        p50,
-        p90,
-        p99,
-        p99_9,
-        p99_99,
-        max: histogram.max(),
-    }
 }
 
 /// The curve ends with the maximum, at the highest percentile that the number of values supports.
@@ -469,5 +478,6 @@ fn machine(plan: &Plan, cluster: &Cluster, measurement: &Measurement) -> Propert
         .into_iter()
         .filter_map(|(name, value)| Some((name.to_owned(), value?)))
         .chain(workers::machines(&measurement.workers).unwrap_or_else(host::facts))
+        .chain(cluster.storage.clone())
         .collect()
 }

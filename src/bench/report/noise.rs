@@ -1,11 +1,17 @@
 //! Medians, and whether the difference between two sets of rounds exceeds their noise.
 //!
 //! The test is Mann and Whitney's, on ranks: it assumes no distribution, and one outlying round does not decide it.
+//! Bonferroni's correction makes the confidence hold for all comparisons of a report together, however they depend on
+//! each other.
 
 use serde::Serialize;
 
+/// The chance that a report on equal systems claims no difference at all.
+pub(super) const CONFIDENCE: f64 = 0.95;
+/// Keeps the counts of the rank test within 128 bits.
+pub(crate) const ROUNDS_MAX: usize = 50;
+/// Fewer rounds say nothing about the noise.
 const ROUNDS_MIN: usize = 3;
-const SIGNIFICANCE: f64 = 0.05;
 /// Medians that are closer than this share differ only by rounding and by where a measurement ended.
 const RESOLUTION: f64 = 0.01;
 
@@ -15,17 +21,62 @@ pub(super) enum Difference {
     Higher,
     Lower,
     WithinNoise,
+    /// No outcome of so few rounds would be significant.
     TooFewRounds,
 }
 
 impl Difference {
-    /// Both must be sorted and not empty. Ranges that do not overlap always differ: with three rounds each, chance does
-    /// that one time in ten, and no stronger result is possible.
-    pub(super) fn between(values: &[f64], baseline: &[f64]) -> Difference {
-        let (n, m) = (values.len(), baseline.len());
-        if n.min(m) < ROUNDS_MIN {
-            return Difference::TooFewRounds;
+    pub(super) fn name(self) -> &'static str {
+        match self {
+            Difference::Higher => "higher",
+            Difference::Lower => "lower",
+            Difference::WithinNoise => "within the noise",
+            Difference::TooFewRounds => "too few rounds to tell",
         }
+    }
+}
+
+pub(super) struct Judgement {
+    pub(super) difference: Difference,
+    /// Two-sided, and multiplied by the number of comparisons.
+    pub(super) p_value: f64,
+    /// The rounds that would make the difference significant if they overlap as these do.
+    pub(super) rounds_needed: Option<usize>,
+}
+
+/// The test for each of a number of comparisons.
+pub(super) struct RankTest {
+    comparisons: f64,
+    /// By the number of rounds on each side: a difference is significant with fewer contradicting pairs than this.
+    critical: Vec<usize>,
+}
+
+impl RankTest {
+    pub(super) fn new(comparisons: usize) -> RankTest {
+        let comparisons = comparisons.max(1) as f64;
+        let critical = (0..=ROUNDS_MAX).map(|rounds| {
+            p_values(rounds, rounds).partition_point(|p| p * comparisons <= 1.0 - CONFIDENCE)
+        });
+        RankTest {
+            comparisons,
+            critical: critical.collect(),
+        }
+    }
+
+    /// The fewest rounds with which any difference can be significant.
+    pub(super) fn rounds_min(&self) -> Option<usize> {
+        self.rounds_for(0.0, 0)
+    }
+
+    /// The fewest rounds above `rounds` with which this share of contradicting pairs is significant.
+    fn rounds_for(&self, share: f64, rounds: usize) -> Option<usize> {
+        (rounds + 1..=ROUNDS_MAX)
+            .find(|n| ((share * (n * n) as f64).ceil() as usize) < self.critical[*n])
+    }
+
+    /// Both must be sorted, and have 1 to [`ROUNDS_MAX`] values.
+    pub(super) fn judge(&self, values: &[f64], baseline: &[f64]) -> Judgement {
+        let (n, m) = (values.len(), baseline.len());
         let pairs = || {
             values
                 .iter()
@@ -38,22 +89,25 @@ impl Difference {
             .filter(|(a, b)| if own > base { a < b } else { a > b })
             .count()
             + ties.div_ceil(2);
-        let is_significant = against == 0 || p_value(n, m, against) <= SIGNIFICANCE;
-        if !is_significant || (own - base).abs() <= RESOLUTION * base {
-            Difference::WithinNoise
-        } else if own > base {
+        let chances = p_values(n, m);
+        let [p_value, lowest] = [against, 0].map(|at| (chances[at] * self.comparisons).min(1.0));
+        let is_close = (own - base).abs() <= RESOLUTION * base;
+        let is_claimed = !is_close && p_value <= 1.0 - CONFIDENCE;
+        let difference = if is_claimed && own > base {
             Difference::Higher
-        } else {
+        } else if is_claimed {
             Difference::Lower
-        }
-    }
-
-    pub(super) fn name(self) -> &'static str {
-        match self {
-            Difference::Higher => "higher",
-            Difference::Lower => "lower",
-            Difference::WithinNoise => "within the noise",
-            Difference::TooFewRounds => "too few rounds to tell",
+        } else if n.min(m) < ROUNDS_MIN || !is_close && lowest > 1.0 - CONFIDENCE {
+            Difference::TooFewRounds
+        } else {
+            Difference::WithinNoise
+        };
+        Judgement {
+            difference,
+            p_value,
+            rounds_needed: self
+                .rounds_for(against as f64 / (n * m) as f64, n.min(m))
+                .filter(|_| !is_claimed && !is_close),
         }
     }
 }
@@ -63,8 +117,8 @@ pub(super) fn median(values: &[f64]) -> f64 {
     values[(values.len() - 1) / 2].midpoint(values[values.len() / 2])
 }
 
-/// The two-sided chance that at most `against` of the pairs of `n` and `m` random values are out of order.
-fn p_value(n: usize, m: usize, against: usize) -> f64 {
+/// For each count from 0, the two-sided chance that at most so many pairs of `n` and `m` random values are out of order.
+fn p_values(n: usize, m: usize) -> Vec<f64> {
     // The numbers of orders by their count of such pairs are the coefficients of a Gaussian binomial: the product of
     // (1 - q^(n + i)) / (1 - q^i) for i from 1 to m.
     let mut orders = vec![0_i128; n * m + 1];
@@ -77,55 +131,105 @@ fn p_value(n: usize, m: usize, against: usize) -> f64 {
             orders[power] += orders[power - i];
         }
     }
-    2.0 * orders.iter().take(against + 1).sum::<i128>() as f64 / orders.iter().sum::<i128>() as f64
+    let (all, mut at_most) = (orders.iter().sum::<i128>() as f64, 0_i128);
+    let chances = orders.iter().map(|count| {
+        at_most += count;
+        2.0 * at_most as f64 / all
+    });
+    chances.collect()
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::random::Random;
 
-    #[test]
-    fn p_values_match_the_critical_values_of_the_rank_test() {
-        assert_eq!(p_value(3, 3, 0), 0.1);
-        for (rounds, critical) in [(4, 0), (5, 2), (10, 23), (20, 127)] {
-            assert!(
-                p_value(rounds, rounds, critical) <= SIGNIFICANCE,
-                "{rounds}"
-            );
-            assert!(
-                p_value(rounds, rounds, critical + 1) > SIGNIFICANCE,
-                "{rounds}"
-            );
-        }
-        assert_eq!(p_value(50, 50, 2500), 2.0);
+    type Distribution = fn(&mut Random) -> f64;
+    const DISTRIBUTIONS: [Distribution; 3] = [
+        |random| 100.0 + 10.0 * normal(random),
+        |random| 100.0 * (0.3 * normal(random)).exp(),
+        |random| (100.0 + 10.0 * normal(random)) * if random.below(20) == 0 { 30.0 } else { 1.0 },
+    ];
+
+    fn normal(random: &mut Random) -> f64 {
+        (-2.0 * random.fraction().ln()).sqrt() * (std::f64::consts::TAU * random.fraction()).cos()
+    }
+
+    fn draw(
+        distribution: Distribution,
+        random: &mut Random,
+        rounds: usize,
+        factor: f64,
+    ) -> Vec<f64> {
+        let mut values = Vec::from_iter((0..rounds).map(|_| factor * distribution(random)));
+        values.sort_by(f64::total_cmp);
+        values
     }
 
     #[test]
-    fn difference_needs_separated_rounds_and_survives_one_outlier_of_many() {
-        let baseline = [10.0, 11.0, 12.0];
-        for (values, expected) in [
-            (&[13.0, 14.0, 15.0][..], Difference::Higher),
-            (&[7.0, 8.0, 9.0], Difference::Lower),
-            (&[11.5, 20.0, 30.0], Difference::WithinNoise),
-            (&[20.0, 30.0], Difference::TooFewRounds),
-        ] {
-            assert_eq!(
-                Difference::between(values, &baseline),
-                expected,
-                "{values:?}"
-            );
+    fn critical_values_are_those_of_the_rank_test() {
+        assert_eq!(p_values(3, 3)[0], 0.1);
+        assert_eq!(p_values(50, 50)[2500], 2.0);
+        let test = RankTest::new(1);
+        for (rounds, most) in [(4, 0), (5, 2), (10, 23), (20, 127)] {
+            assert_eq!(test.critical[rounds], most + 1, "{rounds}");
         }
-        for (values, baseline) in [([0.0; 3], [0.0; 3]), ([1001.0; 3], [1000.0; 3])] {
-            assert_eq!(
-                Difference::between(&values, &baseline),
-                Difference::WithinNoise
-            );
+    }
+
+    #[test]
+    fn at_most_one_sweep_of_equal_systems_in_twenty_claims_a_difference() {
+        const SWEEPS: usize = 200;
+        let sizes = [(1, 3), (1, 5), (12, 3), (12, 6), (12, 7), (60, 8)];
+        let tests = sizes.map(|(comparisons, _)| RankTest::new(comparisons));
+        let mut random = Random::new(1);
+        for distribution in DISTRIBUTIONS {
+            let mut all_wrong = 0;
+            for ((comparisons, rounds), test) in sizes.into_iter().zip(&tests) {
+                let mut claims = || {
+                    let [one, other] =
+                        [(); 2].map(|()| draw(distribution, &mut random, rounds, 1.0));
+                    let difference = test.judge(&one, &other).difference;
+                    matches!(difference, Difference::Higher | Difference::Lower)
+                };
+                let wrong = (0..SWEEPS).filter(|_| (0..comparisons).any(|_| claims()));
+                let wrong = wrong.count();
+                // The count of one size has a standard deviation of up to three.
+                assert!(wrong <= SWEEPS / 20 + 9, "{comparisons} {rounds}: {wrong}");
+                all_wrong += wrong;
+            }
+            assert!(all_wrong <= sizes.len() * SWEEPS / 20, "{all_wrong}");
         }
-        let with_outlier = [1.0, 2.0, 3.0, 4.0, 5.0, 6.0, 7.0, 99.0];
-        let baseline = with_outlier.map(|value| value + 10.0);
-        assert_eq!(
-            Difference::between(&with_outlier, &baseline),
-            Difference::Lower
-        );
+    }
+
+    #[test]
+    fn large_difference_is_claimed_with_a_practical_number_of_rounds() {
+        let (test, mut random) = (RankTest::new(15), Random::new(2));
+        for distribution in DISTRIBUTIONS {
+            let found = (0..100).filter(|_| {
+                let [fast, slow] =
+                    [1.0, 3.0].map(|factor| draw(distribution, &mut random, 10, factor));
+                test.judge(&fast, &slow).difference == Difference::Lower
+            });
+            let found = found.count();
+            assert!(found >= 85, "{found}");
+        }
+        assert_eq!(test.rounds_min(), Some(6));
+        assert_eq!(RankTest::new(200).rounds_min(), Some(8));
+    }
+
+    #[test]
+    fn undecided_difference_names_the_rounds_that_decide_it() {
+        let test = RankTest::new(15);
+        let judge = |rounds: u32, shift: f64| {
+            let baseline = Vec::from_iter((0..rounds).map(|round| 100.0 + f64::from(round)));
+            let values = Vec::from_iter(baseline.iter().map(|value| value + shift));
+            let judgement = test.judge(&values, &baseline);
+            (judgement.difference, judgement.rounds_needed)
+        };
+        assert_eq!(judge(3, 50.0), (Difference::TooFewRounds, Some(6)));
+        assert_eq!(judge(6, 50.0), (Difference::Higher, None));
+        assert_eq!(judge(6, 0.5), (Difference::WithinNoise, None));
+        let (difference, rounds) = judge(6, 2.5);
+        assert!(difference == Difference::WithinNoise && rounds > Some(6));
     }
 }

@@ -10,34 +10,46 @@ use std::collections::BTreeMap;
 /// Dirty pages grow by less than this without any load.
 const NOTABLE_DIRTY_BYTES: f64 = 32e6;
 
-/// The measured interval with the highest p99.
+/// The measured interval with the highest p99. The records that completed after the last one count as another.
 #[derive(Serialize, Deserialize)]
 pub(super) struct WorstSecond {
     /// Since the start of the run.
     pub(super) end_seconds: f64,
     pub(super) p99_us: u64,
+    /// The number of latencies behind `p99_us`.
+    #[serde(default)]
+    pub(super) samples: u64,
     /// The p99 of the median interval.
     pub(super) median_p99_us: u64,
 }
 
-pub(super) fn worst_seconds(intervals: &[Interval]) -> BTreeMap<Metric, WorstSecond> {
-    let worst = |metric| {
+pub(super) fn worst_seconds(
+    intervals: &[Interval],
+    overtime: Option<&Interval>,
+) -> BTreeMap<Metric, WorstSecond> {
+    let worst = |metric: Metric| {
+        let second = |interval: &Interval| {
+            let latency = interval.latency_us.get(&metric)?;
+            Some((latency.p99, interval.end_seconds, latency.count))
+        };
         let measured = intervals
             .iter()
             .filter(|interval| interval.phase.is_measured());
-        let mut seconds: Vec<_> = measured
-            .filter_map(|interval| {
-                Some((interval.latency_us.get(&metric)?.p99, interval.end_seconds))
-            })
-            .collect();
-        seconds.cold_sort_by_key(|(p99_us, _)| *p99_us);
-        let (p99_us, end_seconds) = *seconds.last()?;
-        let median_p99_us = seconds[seconds.len() / 2].0;
+        let mut seconds = Vec::from_iter(measured.filter_map(second));
+        seconds.cold_sort_by_key(|(p99_us, ..)| *p99_us);
+        let candidates = seconds
+            .last()
+            .copied()
+            .into_iter()
+            .chain(overtime.and_then(second));
+        let (p99_us, end_seconds, samples) = candidates.max_by_key(|(p99_us, ..)| *p99_us)?;
+        let median_p99_us = seconds.get(seconds.len() / 2).map_or(p99_us, |it| it.0);
         Some((
             metric,
             WorstSecond {
                 end_seconds,
                 p99_us,
+                samples,
                 median_p99_us,
             },
         ))
@@ -85,24 +97,30 @@ mod tests {
     use crate::sample::Sample;
 
     #[test]
-    fn worst_second_ignores_the_warm_up() {
+    fn worst_second_ignores_the_warm_up_and_includes_the_overtime() {
         let seconds = [
             (Phase::Warmup, 1.0, 900),
             (Phase::Measure, 2.0, 20),
             (Phase::Drain, 3.0, 70),
             (Phase::Measure, 4.0, 10),
         ];
-        let worst = worst_seconds(&seconds.map(|(phase, end, latency_us)| {
+        let interval = |(phase, end, latency_us): (Phase, f64, u64)| {
             let mut sample = Sample::default();
             sample.latencies.record(Metric::Produce, latency_us * 1000);
             Interval::new(phase, end, &sample, None, 0, None)
-        }));
+        };
+        let intervals = seconds.map(interval);
+        let worst = worst_seconds(&intervals, None);
         let produce = &worst[&Metric::Produce];
         assert_eq!(
             (produce.end_seconds, produce.p99_us, produce.median_p99_us),
             (3.0, 70, 20)
         );
         assert_eq!(worst.len(), 1);
+        let overtime = interval((Phase::Measure, 4.5, 500));
+        let worst = worst_seconds(&intervals, Some(&overtime));
+        let produce = &worst[&Metric::Produce];
+        assert_eq!((produce.p99_us, produce.median_p99_us), (500, 20));
     }
 
     #[test]

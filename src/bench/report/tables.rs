@@ -1,22 +1,17 @@
 //! The tables that the text and the HTML report share. Cells are plain text.
 
-use super::{Latency, Limit, Report, Throughput};
-use crate::Properties;
+use super::percentile::{self, MAX, P50, P99, P99_9, Percentile};
+use super::{Limit, Report, Throughput};
 use crate::broker_settings::BrokerSettings;
 use crate::sample::Metric;
-use crate::units::{bytes_per_second, count, micros, percent, plural, seconds};
+use crate::units::{bytes_per_second, count, frequency, micros, percent, plural, seconds};
+use crate::{Properties, storage};
 use millstream_formats::internal::ColdCollect;
 use serde::Serialize;
 use std::collections::BTreeSet;
 
 /// Rows of cells. The first row is the header.
 pub(super) type Table = Vec<Vec<String>>;
-
-type Percentile = (&'static str, fn(&Latency) -> u64);
-pub(super) const P50: Percentile = ("p50", |latency| latency.p50);
-pub(super) const P99: Percentile = ("p99", |latency| latency.p99);
-const P99_9: Percentile = ("p99.9", |latency| latency.p99_9);
-pub(super) const MAX: Percentile = ("max", |latency| latency.max);
 
 pub(super) fn row(label: &str, cells: impl IntoIterator<Item = impl Into<String>>) -> Vec<String> {
     [label.to_owned()]
@@ -37,6 +32,7 @@ pub(super) fn description(run: &Report) -> String {
     let has_producers = run.delivery.acknowledged > 0;
     let producing = |name| setting(name).filter(|_| has_producers);
     let parts = [
+        run.partial.as_ref().map(|_| "partial".to_owned()),
         setting("mode").map(|mode| format!("{mode} for {}", seconds(run.seconds))),
         counted("topics", "topic").filter(|_| setting("topics") != Some("1")),
         counted("partitions", "partition"),
@@ -54,11 +50,34 @@ pub(super) fn description(run: &Report) -> String {
     parts.into_iter().flatten().collect::<Vec<_>>().join(", ")
 }
 
+/// One line on the kernel and the storage, as far as they are known.
+pub(super) fn platform(run: &Report) -> Option<String> {
+    let fact = |name: &str| run.machine.get(name);
+    let Some(kernel) = fact(storage::KERNEL) else {
+        return fact("kernel").map(|kernel| format!("generator on {kernel}"));
+    };
+    let data = match fact(storage::FILE_SYSTEM).zip(fact(storage::DEVICE)) {
+        Some((file_system, device)) if file_system == device => format!(", data on {file_system}"),
+        Some((file_system, device)) => format!(", data on {file_system} ({device})"),
+        None => String::new(),
+    };
+    Some(format!("brokers on {kernel}{data}"))
+}
+
+/// The latency by which a run's seconds are ranked. A backlog's end-to-end latency is long by design.
+pub(super) fn main_metric(run: &Report) -> Metric {
+    match run.settings.get("mode").map(String::as_str) {
+        Some("end-to-end") => Metric::EndToEnd,
+        Some("consume") => Metric::Fetch,
+        _ => Metric::Produce,
+    }
+}
+
 /// The main results: a label, a value and a detail each.
 pub(super) fn headlines(run: &Report) -> Vec<[String; 3]> {
     let mut lines = Vec::new();
     let mut add = |label: &str, value, detail| lines.push([label.to_owned(), value, detail]);
-    let rate = |records| format!("{} records/s", count(records));
+    let rate = |records| format!("{} records/s", frequency(records));
     if let Some(highest) = run.max_rate {
         let condition = run.settings.get("p99").map_or("sustained".into(), |limit| {
             format!("with p99 within {limit}")
@@ -85,17 +104,18 @@ pub(super) fn headlines(run: &Report) -> Vec<[String; 3]> {
     }
     for (label, volume) in [("Produced", &run.produced), ("Consumed", &run.consumed)] {
         if volume.records > 0 {
-            add(
-                label,
-                rate(volume.records_per_second),
-                bytes_per_second(volume.bytes_per_second),
-            );
+            let mut detail = bytes_per_second(volume.bytes_per_second);
+            if volume.batch_bytes_per_second > 0.0 {
+                let batches = bytes_per_second(volume.batch_bytes_per_second);
+                detail += &format!(" of values, {batches} of batches");
+            }
+            add(label, rate(volume.records_per_second), detail);
         }
     }
     if let Some(transactions) = run.transactions_per_second {
         add(
             "Committed",
-            format!("{} transactions/s", count(transactions)),
+            format!("{} transactions/s", frequency(transactions)),
             format!(
                 "of size {}",
                 run.settings
@@ -133,7 +153,7 @@ pub(super) fn headlines(run: &Report) -> Vec<[String; 3]> {
             ),
         );
     }
-    let worst = [Metric::Produce, Metric::Fetch]
+    let worst = [main_metric(run), Metric::Produce]
         .iter()
         .find_map(|metric| run.worst_second.get_key_value(metric));
     if let Some((metric, worst)) = worst {
@@ -141,8 +161,9 @@ pub(super) fn headlines(run: &Report) -> Vec<[String; 3]> {
             "Worst second",
             micros(worst.p99_us as f64),
             format!(
-                "{} p99 at {}; {} in the median second",
+                "{} {} at {}; {} in the median second",
                 metric.name(),
+                P99.name_for(worst.samples),
                 seconds(worst.end_seconds),
                 micros(worst.median_p99_us as f64)
             ),
@@ -200,22 +221,13 @@ pub(super) fn headlines(run: &Report) -> Vec<[String; 3]> {
 }
 
 pub(super) fn latencies(run: &Report) -> Table {
-    let columns: [Percentile; 6] = [
-        P50,
-        ("p90", |latency| latency.p90),
-        P99,
-        P99_9,
-        ("p99.99", |latency| latency.p99_99),
-        MAX,
-    ];
+    let columns = percentile::ALL;
     let mut table = vec![row(
         "Latency",
-        columns.iter().map(|(name, _)| *name).chain(["samples"]),
+        columns.iter().map(|it| it.name).chain(["samples"]),
     )];
     for (metric, latency) in &run.latency_us {
-        let cells = columns
-            .iter()
-            .map(|(_, value)| micros(value(latency) as f64));
+        let cells = columns.iter().map(|it| it.text(latency));
         table.push(row(
             metric.name(),
             cells.chain([count(latency.count as f64)]),
@@ -233,7 +245,11 @@ pub(super) fn trials(run: &Report) -> Table {
         let cells = [
             count(trial.produced_per_second),
             seconds(trial.seconds),
-            micros(trial.p99_us as f64),
+            if P99.is_supported_by(trial.samples) {
+                micros(trial.p99_us as f64)
+            } else {
+                format!("max {}", micros(trial.p99_us as f64))
+            },
             percent(trial.generator_busy),
             trial.outcome(),
         ];
@@ -248,6 +264,8 @@ pub(super) struct Figure {
     pub(super) name: String,
     pub(super) unit: &'static str,
     pub(super) values: Vec<Option<f64>>,
+    /// For each value, false if it is a percentile of too few samples.
+    pub(super) supported: Vec<bool>,
     /// A sweep has it only in JSON.
     #[serde(skip)]
     pub(super) is_detail: bool,
@@ -255,10 +273,10 @@ pub(super) struct Figure {
 
 /// Formats a value of a [`Figure`].
 pub(super) fn quantity(value: f64, unit: &str) -> String {
-    if unit == "us" {
-        micros(value)
-    } else {
-        count(value) + unit
+    match unit {
+        "us" => micros(value),
+        "B/s" => bytes_per_second(value),
+        _ => frequency(value) + unit,
     }
 }
 
@@ -267,6 +285,7 @@ pub(super) fn figures(runs: &[Report]) -> Vec<Figure> {
         name: name.to_owned(),
         unit,
         values: runs.iter().map(value).collect(),
+        supported: vec![true; runs.len()],
         is_detail: false,
     };
     let detail = |figure| Figure {
@@ -287,10 +306,18 @@ pub(super) fn figures(runs: &[Report]) -> Vec<Figure> {
         }),
     ];
     for metric in cluster_metrics(runs) {
-        let percentile = |(name, value): Percentile| {
-            figure(&format!("{} {name}", metric.name()), "us", &|run| {
-                Some(value(run.latency_us.get(&metric)?) as f64)
-            })
+        let percentile = |percentile: Percentile| {
+            let is_supported = |run: &Report| {
+                let latency = run.latency_us.get(&metric);
+                latency.is_none_or(|latency| percentile.is_supported_by(latency.count))
+            };
+            let name = format!("{} {}", metric.name(), percentile.name);
+            Figure {
+                supported: runs.iter().map(is_supported).collect(),
+                ..figure(&name, "us", &|run| {
+                    Some((percentile.value)(run.latency_us.get(&metric)?) as f64)
+                })
+            }
         };
         let worst_second = figure(
             &format!("{} p99 of the worst second", metric.name()),
@@ -311,6 +338,19 @@ pub(super) fn figures(runs: &[Report]) -> Vec<Figure> {
             Some(run.delivery.duplicates? as f64)
         })),
     ]);
+    // Those that were produced, or those that were consumed if there are none.
+    let bytes = |run: &Report, of: fn(&Throughput) -> f64| {
+        let sides = [of(&run.produced), of(&run.consumed)];
+        sides.into_iter().find(|bytes| *bytes > 0.0)
+    };
+    figures.extend([
+        figure("bytes of values", "B/s", &|run| {
+            bytes(run, |it| it.bytes_per_second)
+        }),
+        figure("bytes of batches", "B/s", &|run| {
+            bytes(run, |it| it.batch_bytes_per_second)
+        }),
+    ]);
     figures.retain(|figure| figure.values.iter().any(Option::is_some));
     figures
 }
@@ -323,6 +363,9 @@ pub(super) fn cluster_metrics(runs: &[Report]) -> BTreeSet<Metric> {
         .cold_collect()
 }
 
+/// What a comparison of single runs cannot tell.
+pub(super) const SINGLE_RUNS: &str = "One run of each cannot tell a difference from noise. Repeat them with --rounds, and compare those results.";
+
 /// Each run after the first has a column with its ratio to the first.
 pub(super) fn comparison(runs: &[Report]) -> Table {
     let mut table = vec![row(
@@ -330,9 +373,19 @@ pub(super) fn comparison(runs: &[Report]) -> Table {
         runs.iter().flat_map(|run| [run.name.as_str(), "ratio"]),
     )];
     for Figure {
-        name, unit, values, ..
+        name,
+        unit,
+        values,
+        supported,
+        ..
     } in figures(runs)
     {
+        let values = values.into_iter().zip(supported);
+        let values =
+            Vec::from_iter(values.map(|(value, is_supported)| value.filter(|_| is_supported)));
+        if values.iter().all(Option::is_none) {
+            continue;
+        }
         let cells = values.iter().flat_map(|value| {
             let shown = value.map(|value| quantity(value, unit));
             let ratio = value

@@ -1,10 +1,11 @@
 //! Progress lines and results for a terminal.
 
+use super::percentile::P99;
 use super::tables::{self, Table};
-use super::{Interval, Phase, Report, causes, workers};
+use super::{Interval, Phase, Report, Trial, causes, workers};
 use crate::sample::Metric;
 use crate::settings::Mode;
-use crate::units::{count, micros, percent, printable};
+use crate::units::{count, frequency, micros, percent, printable};
 use crate::{Properties, Result};
 
 impl Interval {
@@ -14,7 +15,11 @@ impl Interval {
             let [p50, p99] = latency.map_or(["-".into(), "-".into()], |latency| {
                 [latency.p50, latency.p99].map(|us| micros(us as f64))
             });
-            format!(" | {verb} {:>7}/s p50 {p50:>7} p99 {p99:>7}", count(rate))
+            let tail = latency.map_or(P99.name, |latency| P99.name_for(latency.count));
+            format!(
+                " | {verb} {:>7}/s p50 {p50:>7} {tail} {p99:>7}",
+                count(rate)
+            )
         };
         let mut line = format!("{:>5.0} s {:<7}", self.end_seconds, self.phase.name());
         if mode != Mode::Consume || self.phase == Phase::Fill {
@@ -43,11 +48,25 @@ impl Interval {
     }
 }
 
+impl Trial {
+    pub(crate) fn progress_line(&self) -> String {
+        format!(
+            "{} records/s, {} {}: {}",
+            frequency(self.rate),
+            P99.name_for(self.samples),
+            micros(self.p99_us as f64),
+            self.outcome()
+        )
+    }
+}
+
 impl Report {
     pub(crate) fn text(&self) -> String {
         let headlines = tables::headlines(self).into_iter().map(Vec::from).collect();
+        let mut heading = printable(&tables::description(self)) + "\n";
+        heading.extend(tables::platform(self).map(|line| printable(&line) + "\n"));
         let mut sections = vec![
-            printable(&tables::description(self)) + "\n",
+            heading,
             columns(&headlines, 3),
             columns(&tables::latencies(self), 1),
         ];
@@ -57,6 +76,9 @@ impl Report {
         ];
         for (table, left) in explanations.iter().filter(|(table, _)| table.len() > 1) {
             sections.push(columns(table, *left));
+        }
+        if self.partial.is_some() && !self.trials.is_empty() {
+            sections.push(columns(&tables::trials(self), 1));
         }
         if !self.workers.is_empty() {
             sections.push(columns(&workers::table(self), 1));
@@ -75,7 +97,8 @@ pub(super) fn comparison(runs: &[Report]) -> String {
         .iter()
         .filter(|(table, _)| table.len() > 1)
         .map(|(table, left)| columns(table, *left));
-    sections.collect::<Vec<_>>().join("\n") + &notes(tables::warnings(runs))
+    let warnings = tables::warnings(runs).chain([tables::SINGLE_RUNS.to_owned()]);
+    sections.collect::<Vec<_>>().join("\n") + &notes(warnings)
 }
 
 pub(crate) fn settings(settings: &Properties, as_json: bool) -> Result<String> {

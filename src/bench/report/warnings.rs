@@ -1,10 +1,14 @@
 //! What a reader must know before trusting a run's numbers.
 
+use super::limit::lowest_failures;
+use super::percentile::P99;
 use super::{Limit, Report};
+use crate::cluster::Cluster;
 use crate::sample::Metric;
 use crate::settings::Settings;
+use crate::storage;
 use crate::throttle::Throttling;
-use crate::units::{bytes, count, micros, percent};
+use crate::units::{bytes, count, frequency, micros, percent, plural};
 use serde::{Deserialize, Serialize};
 
 /// Timer delays below this are ordinary wake-up latency.
@@ -24,7 +28,10 @@ pub(super) struct Warning {
 
 #[derive(PartialEq)]
 enum Kind {
+    Partial,
     Rate,
+    FewSamples,
+    FlushInMemory,
     QuotaSearch,
     Quota,
     Stall,
@@ -51,7 +58,7 @@ impl Warning {
     }
 }
 
-pub(super) fn of(report: &Report, settings: &Settings) -> Vec<Warning> {
+pub(super) fn of(report: &Report, settings: &Settings, cluster: &Cluster) -> Vec<Warning> {
     let mut warnings = Vec::new();
     let mut warn = |kind, text| {
         warnings.push(Warning {
@@ -78,12 +85,48 @@ pub(super) fn of(report: &Report, settings: &Settings) -> Vec<Warning> {
             "Records that were due but never sent, and are not in the percentiles",
         ),
     ];
-    if let Some(target) = report.target_rate.filter(|_| !report.kept_up) {
+    if let Some(reason) = &report.partial {
+        warn(
+            Kind::Partial,
+            format!(
+                "This result is partial: {reason}. Records that were still in flight are not in the percentiles, and delivery was not checked."
+            ),
+        );
+    }
+    if let Some((target, queue)) = report.target_rate.zip(report.growing) {
         warn(
             Kind::Rate,
             format!(
-                "The load of {} records/s was not sustained, so latency grows with the length of the run.",
-                count(target)
+                "The load of {} records/s was not sustained: {} fell behind, so latency grows with the length of the run.",
+                frequency(target),
+                queue.who()
+            ),
+        );
+    }
+    let deciding = lowest_failures(&report.trials).chain(report.trials.last());
+    let judged = deciding.filter(|trial| trial.kept_up && settings.p99.is_some());
+    if let Some(samples) = judged.map(|trial| trial.samples).min()
+        && !P99.is_supported_by(samples)
+    {
+        warn(
+            Kind::FewSamples,
+            format!(
+                "--p99 was judged on the maximum of {}, because a p99 needs {}. Raise --trial and --duration.",
+                plural(samples as usize, "sample"),
+                P99.samples_min
+            ),
+        );
+    }
+    if storage::is_in_memory(&cluster.storage) && cluster.flushes(settings) {
+        let advice = if cluster.is_temporary {
+            " Set TMPDIR to a directory on a disk."
+        } else {
+            ""
+        };
+        warn(
+            Kind::FlushInMemory,
+            format!(
+                "The brokers' data is on a file system in memory, where a flush costs nothing and makes nothing durable.{advice}"
             ),
         );
     }
@@ -125,7 +168,17 @@ pub(super) fn of(report: &Report, settings: &Settings) -> Vec<Warning> {
     };
     let delay = p99(Metric::GeneratorDelay);
     if report.generator.is_bottleneck {
-        warn(Kind::SaturatedGenerator, "The generator is the bottleneck: one of its threads was saturated or late. Give it idle cores, and raise --threads along with --producers or --consumers.".into());
+        let advice = if settings.prebuilt || report.produced.records == 0 {
+            ""
+        } else {
+            " With --prebuilt, it builds its batches before the run and needs less CPU."
+        };
+        warn(
+            Kind::SaturatedGenerator,
+            format!(
+                "The generator is the bottleneck: one of its threads was saturated or late. Give it idle cores, and raise --threads along with --producers or --consumers.{advice}"
+            ),
+        );
     } else if report.target_rate.is_some() && delay > NOTABLE_DELAY_US.max(p99(Metric::Produce) / 3)
     {
         warn(

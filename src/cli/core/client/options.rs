@@ -52,8 +52,8 @@ struct ConnectFlags {
     )]
     bootstrap: Vec<String>,
 
-    /// How long to wait for a broker, in seconds [default: default.api.timeout.ms or request.timeout.ms of
-    /// --command-config, or 30].
+    /// How long to wait for a broker, in seconds or with a unit such as 500ms [default: default.api.timeout.ms or
+    /// request.timeout.ms of --command-config, or 30].
     #[arg(long, value_name = "SECONDS", value_parser = seconds, global = true)]
     timeout: Option<Duration>,
 
@@ -371,7 +371,12 @@ pub fn address(text: &str) -> Result<String, String> {
 }
 
 fn seconds(text: &str) -> Result<Duration, String> {
-    let seconds: f64 = text.parse().map_err(|_| "not a number of seconds")?;
+    let seconds = match text.parse::<f64>() {
+        Ok(seconds) => seconds,
+        Err(_) => millstream_bench::internal::parse_duration(text)
+            .map_err(|error| format!("not a number of seconds; {error}"))?
+            .as_secs_f64(),
+    };
     match Duration::try_from_secs_f64(seconds) {
         Ok(time) if time >= Duration::from_millis(1) => Ok(time),
         _ => Err("at least a millisecond".into()),
@@ -381,6 +386,22 @@ fn seconds(text: &str) -> Result<Duration, String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn timeout_is_in_seconds_unless_it_has_a_unit() {
+        for (text, ms) in [
+            ("5", 5000),
+            ("0.5", 500),
+            ("5s", 5000),
+            ("250ms", 250),
+            ("2m", 120_000),
+        ] {
+            assert_eq!(seconds(text), Ok(Duration::from_millis(ms)), "{text}");
+        }
+        for bad in ["0", "0s", "-1", "10us", "5 parsecs", "nan"] {
+            assert!(seconds(bad).is_err(), "{bad}");
+        }
+    }
 
     fn connect(flag: &[&str], file: &[u8]) -> Connect {
         Connect {

@@ -1,0 +1,199 @@
+//! Whether a queue grows during a measurement, judged from readings of the records that are due and that are done.
+//!
+//! A queue is measured by its wait: how long ago the record that has just left it was due. Stalls and batches raise
+//! the wait for a while, and a long latency raises it by a constant. Only a load above the capacity raises its minimum
+//! from one part of the measurement to the next.
+
+use serde::{Deserialize, Serialize};
+
+/// A queue may grow by this share of the rate, which is a rise of its wait by this share of the time.
+pub(crate) const GROWTH_MAX: f64 = 0.01;
+/// A larger rise is growth however long the measurement is.
+const RISE_SECONDS_MAX: f64 = 0.25;
+
+/// The records that wait for one side of the load.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum Queue {
+    /// Due, but not acknowledged.
+    Producers,
+    /// Acknowledged, but not consumed.
+    Consumers,
+}
+
+impl Queue {
+    pub(crate) fn who(self) -> &'static str {
+        match self {
+            Queue::Producers => "the producers",
+            Queue::Consumers => "the consumers",
+        }
+    }
+}
+
+/// Counts of records up to one moment. None of them decreases from one reading to the next.
+#[derive(Clone, Copy)]
+pub(crate) struct Reading {
+    pub(crate) seconds: f64,
+    pub(crate) due: f64,
+    pub(crate) acknowledged: f64,
+    /// The mean of the groups.
+    pub(crate) consumed: f64,
+}
+
+/// The time between readings at which [`growing`] resolves [`GROWTH_MAX`], in measurements of 2 s or more.
+pub(crate) fn reading_interval(seconds: f64) -> f64 {
+    (seconds / 400.0).clamp(0.005, 0.1).max(seconds / 100_000.0)
+}
+
+/// The queue that grows; the producers' if both do. One that records have left fewer than twice has no trend.
+pub(crate) fn growing(readings: &[Reading], rate: f64) -> Option<Queue> {
+    let produce = Trend::of(readings, rate, |it| it.acknowledged);
+    // Due times are spread evenly and acknowledgements are not, so the consumers' wait counts from the former too.
+    let end_to_end = Trend::of(readings, rate, |it| it.consumed);
+    if !produce.is_growth && !end_to_end.is_growth {
+        None
+    } else if produce.is_growth || produce.rise_seconds > end_to_end.rise_seconds / 2.0 {
+        Some(Queue::Producers)
+    } else {
+        Some(Queue::Consumers)
+    }
+}
+
+#[derive(Default)]
+struct Trend {
+    /// Of the shortest wait, from the middle third of the departures to the last. The first third fills the pipeline.
+    rise_seconds: f64,
+    is_growth: bool,
+}
+
+impl Trend {
+    fn of(readings: &[Reading], rate: f64, done: fn(&Reading) -> f64) -> Trend {
+        let departures = readings
+            .iter()
+            .zip(readings.iter().skip(1))
+            .filter(|(before, after)| done(after) > done(before));
+        let departures = Vec::from_iter(departures.map(|(_, after)| after));
+        let count = departures.len();
+        if count < 2 {
+            return Trend::default();
+        }
+        let (middle, last) = (
+            &departures[count / 3..count * 2 / 3],
+            &departures[count * 2 / 3..],
+        );
+        let shortest_wait = |part: &[&Reading]| {
+            let waits = part
+                .iter()
+                .map(|it| it.seconds - due_time(readings, rate, done(it)));
+            waits.fold(f64::INFINITY, f64::min)
+        };
+        let rise_seconds = shortest_wait(last) - shortest_wait(middle);
+        let allowed = (GROWTH_MAX * (last[0].seconds - middle[0].seconds)).min(RISE_SECONDS_MAX);
+        // A departure is seen up to one reading late, and a queue cannot grow by less than a record.
+        let span = readings[readings.len() - 1].seconds - readings[0].seconds;
+        let resolution = (span / (readings.len() - 1) as f64).max(1.0 / rate);
+        Trend {
+            rise_seconds,
+            is_growth: rise_seconds > allowed.max(resolution),
+        }
+    }
+}
+
+/// When so many records had become due. There must be a reading.
+fn due_time(readings: &[Reading], rate: f64, records: f64) -> f64 {
+    let (earlier, later) = readings.split_at(readings.partition_point(|it| it.due < records));
+    match (earlier.last(), later.first()) {
+        (Some(before), Some(after)) => {
+            let share = (records - before.due) / (after.due - before.due);
+            before.seconds + share * (after.seconds - before.seconds)
+        }
+        (Some(last), None) => last.seconds,
+        (None, _) => readings[0].seconds - (readings[0].due - records) / rate,
+    }
+}
+
+/// The readings of a simulated measurement. Each function gives a count of records by the time.
+#[cfg(test)]
+pub(crate) fn simulate(seconds: f64, counts: [&dyn Fn(f64) -> f64; 3]) -> Vec<Reading> {
+    let interval = reading_interval(seconds);
+    let times = (0..=(seconds / interval) as u32).map(|index| f64::from(index) * interval);
+    let readings = times.map(|seconds| {
+        let [due, acknowledged, consumed] = counts.map(|count| count(seconds).max(0.0).floor());
+        Reading {
+            seconds,
+            due,
+            acknowledged,
+            consumed,
+        }
+    });
+    readings.collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::random::Random;
+
+    const RATE: f64 = 10_000.0;
+
+    /// The verdicts on 2 s in which the producers, or else only the consumers, reach the records that were due at
+    /// `reached(time)`.
+    fn verdicts(reached: impl Fn(f64) -> f64) -> [Option<Queue>; 2] {
+        let due = |time: f64| RATE * time;
+        let done = |time: f64| RATE * reached(time);
+        [
+            growing(&simulate(2.0, [&due, &done, &done]), RATE),
+            growing(&simulate(2.0, [&due, &due, &done]), RATE),
+        ]
+    }
+
+    fn in_batches(time: f64, period: f64) -> f64 {
+        (time / period).floor() * period
+    }
+
+    #[test]
+    fn queue_that_grows_by_two_percent_of_the_rate_is_named() {
+        let named = [Some(Queue::Producers), Some(Queue::Consumers)];
+        for share in [0.98, 0.8, 0.1] {
+            for latency in [0.0, 0.1, 0.8] {
+                assert_eq!(verdicts(|time| share * (time - latency)), named);
+            }
+            assert_eq!(verdicts(|time| share * in_batches(time, 0.047)), named);
+        }
+        // A quota allows a burst first.
+        assert_eq!(verdicts(|time| time.min(0.1 + 0.9 * time)), named);
+    }
+
+    #[test]
+    fn stall_that_is_caught_up_is_no_growth() {
+        for start in [0.0, 0.3, 0.6, 0.9, 1.2] {
+            let reached = |time: f64| time.min(start + 2.0 * (time - start - 0.35).max(0.0));
+            assert_eq!(verdicts(reached), [None; 2], "{start}");
+        }
+    }
+
+    #[test]
+    fn long_latency_and_batches_are_no_growth() {
+        for latency in [0.001, 0.3, 1.2] {
+            for period in [0.0001, 0.0203, 0.1004, 0.333, 0.9] {
+                let reached = |time| in_batches(time - latency, period);
+                assert_eq!(verdicts(reached), [None; 2], "{latency} {period}");
+            }
+        }
+    }
+
+    #[test]
+    fn random_arrivals_are_no_growth() {
+        for seed in 0..20 {
+            let (mut random, mut time) = (Random::new(seed), 0.0);
+            let arrivals = Vec::from_iter((0..2500).map(|_| {
+                time -= random.fraction().ln() / 1000.0;
+                time
+            }));
+            let due = |time: f64| arrivals.partition_point(|at| *at <= time) as f64;
+            let done = |time: f64| due(time - 0.203);
+            let readings = simulate(2.0, [&due, &done, &done]);
+            assert_eq!(growing(&readings, 1000.0), None, "{seed}");
+        }
+    }
+}

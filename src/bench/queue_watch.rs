@@ -1,0 +1,77 @@
+//! Takes the readings by which [`growth`] judges a measurement at a fixed rate.
+
+use crate::generator::Status;
+use crate::growth::{self, Queue, Reading};
+use crate::schedule::Arrivals;
+use crate::settings::Settings;
+use millstream_client::clock::SECOND_NS;
+use std::ops::Range;
+
+/// Random arrivals fall short of their mean by more standard deviations in one of 30,000 cases.
+const POISSON_DEVIATIONS: f64 = 4.0;
+
+pub(crate) struct QueueWatch {
+    rate: f64,
+    arrivals: Arrivals,
+    groups: f64,
+    schedule_ns: Range<u64>,
+    appended_before: f64,
+    interval_ns: u64,
+    next_ns: u64,
+    readings: Vec<Reading>,
+}
+
+impl QueueWatch {
+    /// `before` is the status just before the schedule began.
+    pub(crate) fn new(
+        settings: &Settings,
+        rate: f64,
+        schedule_ns: Range<u64>,
+        before: Status,
+    ) -> QueueWatch {
+        let seconds = (schedule_ns.end - schedule_ns.start) as f64 / SECOND_NS as f64;
+        let start_ns = schedule_ns.start;
+        let mut watch = QueueWatch {
+            rate,
+            arrivals: settings.arrivals,
+            groups: settings.fan_out().max(1) as f64,
+            schedule_ns,
+            appended_before: before.appended as f64,
+            interval_ns: (growth::reading_interval(seconds) * SECOND_NS as f64) as u64,
+            next_ns: start_ns,
+            readings: Vec::new(),
+        };
+        watch.poll(start_ns, || before);
+        watch
+    }
+
+    pub(crate) fn interval_ns(&self) -> u64 {
+        self.interval_ns
+    }
+
+    /// Takes a reading if one is due.
+    pub(crate) fn poll(&mut self, now_ns: u64, status: impl FnOnce() -> Status) {
+        if now_ns < self.next_ns || !self.schedule_ns.contains(&now_ns) {
+            return;
+        }
+        self.next_ns = now_ns + self.interval_ns;
+        let (status, elapsed_ns) = (status(), now_ns - self.schedule_ns.start);
+        let seconds = elapsed_ns as f64 / SECOND_NS as f64;
+        // Producers append what is due unless they are behind, and then only the schedule tells how much that is.
+        let mean = self.rate * seconds;
+        let scheduled = match self.arrivals {
+            Arrivals::Constant => mean,
+            Arrivals::Poisson => (mean - POISSON_DEVIATIONS * mean.sqrt()).max(0.0),
+        };
+        self.readings.push(Reading {
+            seconds,
+            due: (self.appended_before + scheduled).max(status.appended as f64),
+            acknowledged: status.acknowledged as f64,
+            consumed: status.consumed as f64 / self.groups,
+        });
+    }
+
+    pub(crate) fn growing(&self) -> Option<Queue> {
+        growth::growing(&self.readings, self.rate)
+    }
+}
