@@ -19,6 +19,8 @@ IDLE = "idle share"
 # The columns of the tables, as paths in the JSON of a run.
 FIGURES = {
     RATE: "produced.records_per_second",
+    "values MB/s": "produced.bytes_per_second",
+    "batches MB/s": "produced.batch_bytes_per_second",
     HIGHEST: "max_rate",
     CONSUMED: "consumed.records_per_second",
     "produce p50 µs": "latency_us.produce.p50",

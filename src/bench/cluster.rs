@@ -7,9 +7,7 @@ use crate::workload::Plan;
 use crate::{Properties, Result, interrupt, progress, storage};
 use millstream_client::admin::{Admin, NewTopic, OffsetSpec, creation_steps};
 use millstream_client::clock::{nanoseconds, now_ns};
-use millstream_client::internal::{
-    ConfigChange, ConfigProperty, StallCause, To, client_of, resource,
-};
+use millstream_client::internal::{ConfigChange, ConfigProperty, To, client_of, resource};
 use millstream_client::{Error, Metadata};
 use millstream_formats::types::NodeId;
 use millstream_formats::wire::ErrorCode;
@@ -262,28 +260,6 @@ impl Cluster {
             .iter()
             .map(|name| self.offsets(name, spec))
             .collect()
-    }
-
-    /// What an acknowledgement waits for. `None` if it may be both followers and a flush.
-    pub(crate) fn commit_cause(&self, settings: &Settings) -> Option<StallCause> {
-        let mut partitions = self
-            .metadata
-            .topics
-            .values()
-            .flat_map(|topic| &topic.partitions);
-        if settings.acks >= 0 || partitions.all(|partition| partition.replicas == 1) {
-            return Some(StallCause::Disk);
-        }
-        let may_flush = self.created.len() < self.topics.len()
-            || settings
-                .topic_config
-                .iter()
-                .any(|(name, _)| name == "flush.messages")
-            || self
-                .broker_settings
-                .configured
-                .contains_key("log.flush.interval.messages");
-        (!may_flush).then_some(StallCause::Follower)
     }
 
     pub(crate) fn topic_names(&self) -> Vec<String> {

@@ -8,7 +8,7 @@
 //! remote               the same on several machines: `bench worker`, and its coordinator
 //! runner, search       warm-up, measurement and drain; the search for the highest rate
 //! queue_watch, growth  whether a queue grows during a measurement
-//! causes               the stalls of brokers and generator, and their overlap with slow records
+//! causes               the paths of requests, and the stalls of brokers and generator that they have met
 //! sweep                many runs: for each value of a flag, each cluster and each round
 //! report               text, JSON, HdrHistogram log and HTML
 //! ```

@@ -284,17 +284,8 @@ impl Runner<'_> {
             .p99
             .is_none_or(|limit| p99_us.is_some_and(|p99| Duration::from_micros(p99) <= limit));
         let holds = measurement.kept_up && is_fast;
-        let mut trace = TrialTrace {
-            window: measurement.window.clone(),
-            cohorts: Cohorts::default(),
-            commit_cause: self.cluster.commit_cause(self.settings),
-            round_trip_us: (sample.latencies.quantile_us(Metric::Produce, 0.5))
-                .filter(|_| sample.retries == 0 && self.settings.transaction_records.is_none())
-                .map(|us| us.saturating_sub(self.settings.linger.as_micros() as u64)),
-        };
-        trace.cohorts.add(&measurement.cohorts, Cohorts::PER_TRIAL);
         let trial = Trial {
-            trace,
+            trace: TrialTrace::new(&measurement),
             rate,
             produced_per_second: sample.per_second(sample.produced.records),
             seconds: time.as_secs_f64(),

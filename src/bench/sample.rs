@@ -1,7 +1,7 @@
 //! The counters and histograms of an interval. Threads and intervals are merged by adding histograms; percentiles
 //! are never averaged.
 
-use crate::causes::{Cohorts, SAMPLE_SPANS, Span, keep_longest};
+use crate::causes::{Cohorts, SAMPLE_SPANS, Span, StageTotals, keep_longest};
 use crate::settings::Mode;
 use crate::throttle::Throttling;
 use hdrhistogram::Histogram;
@@ -165,6 +165,8 @@ pub(crate) struct Sample {
     /// The generator's stalls and throttle times.
     pub(crate) spans: Vec<Span>,
     pub(crate) cohorts: Cohorts,
+    pub(crate) produces: StageTotals,
+    pub(crate) fetches: StageTotals,
 }
 
 /// How a generator thread spent an interval.
@@ -214,6 +216,8 @@ impl Sample {
         self.retries += other.retries;
         self.throttling.add(other.throttling);
         self.latencies.add(&other.latencies);
+        self.produces.add(&other.produces);
+        self.fetches.add(&other.fetches);
     }
 
     pub(crate) fn per_second(&self, count: u64) -> f64 {

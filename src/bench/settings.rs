@@ -135,6 +135,10 @@ pub(crate) struct Settings {
     #[arg(long, help_heading = LOAD)]
     pub(crate) prebuilt: bool,
 
+    /// Whether Millstream brokers are asked where each request has spent its time.
+    #[arg(long, default_value = "true", value_name = "BOOL", action = ArgAction::Set, help_heading = LOAD)]
+    pub(crate) traces: bool,
+
     /// The topic, or the prefix of several [default: a unique name]. An existing topic is used as it is, and kept.
     #[arg(short, long, value_name = "NAME", help_heading = TOPICS)]
     pub(crate) topic: Option<String>,
@@ -290,6 +294,15 @@ impl Settings {
                 .no_binary_name(true)
                 .args_override_self(true),
         )
+    }
+
+    /// Prebuilt batches are full, and do not linger.
+    pub(crate) fn effective_linger(&self) -> Duration {
+        if self.prebuilt {
+            Duration::ZERO
+        } else {
+            self.linger
+        }
     }
 
     pub(crate) fn is_idempotent(&self) -> bool {

@@ -2,6 +2,7 @@
 
 use crate::units::{micros, plural};
 use millstream_client::Response;
+use millstream_formats::internal::RequestTrace;
 use millstream_formats::wire::{ApiKey, ProduceResponse, Reader, decode_response_header};
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -58,11 +59,15 @@ impl fmt::Display for Throttling {
     }
 }
 
-/// Only tagged fields follow it, so a response that ends in zeros need not be decoded.
+/// Only tagged fields follow it, so a response that ends in zeros, or in zeros and a trace, need not be decoded.
 fn produce_throttle_ms(response: Response<'_>) -> Option<i32> {
     let is_flexible = response.api.response_header_version(response.version) >= 1;
-    let zeros = &[0; 5][..4 + usize::from(is_flexible)];
-    if response.frame.ends_with(zeros) {
+    let frame = response.frame;
+    let is_zero = match RequestTrace::length_in(frame).filter(|_| is_flexible) {
+        Some(length) => frame[..frame.len() - length].ends_with(&[0; 4]),
+        None => frame.ends_with(&[0; 5][..4 + usize::from(is_flexible)]),
+    };
+    if is_zero {
         return None;
     }
     Some(response.body::<ProduceResponse>().ok()?.throttle_time_ms)

@@ -8,6 +8,8 @@ use crate::handshake::{ApiVersions, Handshake, HandshakeError, Step};
 use crate::{ClientSecurity, Error, NEVER, Outgoing, Result};
 use bytes::Bytes;
 use millstream_auth::tls::{TlsError, TlsSession};
+use millstream_formats::batch::HEADER_BYTES;
+use millstream_formats::internal::TRACE_REQUEST;
 use millstream_formats::wire::{
     ApiKey, Body, Frame, Reader, Versions, decode_response_header, encode_request,
 };
@@ -23,6 +25,8 @@ pub const NEWEST: i16 = i16::MAX;
 const HANDSHAKE_FRAME_BYTES_MAX: usize = 1 << 20;
 /// Smaller record batches are cheaper to copy than to write as a slice of their own.
 const SHARED_BYTES_MIN: usize = 4096;
+/// In a request frame with its size.
+const CLIENT_ID_AT: usize = 14;
 const READ_BYTES_MIN: usize = 16 << 10;
 const CIPHERTEXT_READ_BYTES: usize = 128 << 10;
 
@@ -76,6 +80,8 @@ struct InFlight {
     correlation_id: i32,
     api: ApiKey,
     version: i16,
+    /// When it was queued, or first written if the driver says so.
+    sent_ns: u64,
 }
 
 struct Tls {
@@ -95,6 +101,10 @@ pub struct Connection {
     reauthenticate_ns: u64,
     correlation_id: i32,
     responses: u64,
+    /// The time of the last [`Connection::poll_ready`].
+    polled_ns: u64,
+    /// The next flexible Produce or Fetch asks the broker for traces.
+    pub(crate) asks_for_traces: bool,
     in_flight: VecDeque<InFlight>,
     incoming: Incoming,
     outgoing: Outgoing,
@@ -112,6 +122,8 @@ impl Connection {
             reauthenticate_ns: NEVER,
             correlation_id: 0,
             responses: 0,
+            polled_ns: 0,
+            asks_for_traces: false,
             in_flight: VecDeque::new(),
             incoming: Incoming::default(),
             outgoing: Outgoing::default(),
@@ -161,6 +173,7 @@ impl Connection {
     /// Whether requests may be sent. When the SASL session is about to expire, this waits for the requests in
     /// flight and then starts to re-authenticate (KIP-368).
     pub fn poll_ready(&mut self, now_ns: u64) -> Result<bool> {
+        self.polled_ns = now_ns;
         if now_ns < self.reauthenticate_ns {
             return Ok(self.is_established());
         }
@@ -192,26 +205,53 @@ impl Connection {
         request: &Q,
         batches: &[Bytes],
     ) -> Result<()> {
+        self.send_split(version, request, &[], batches)
+    }
+
+    /// Like [`Connection::send_as`]. A batch with an entry in `headers` consists of that and its bytes in `batches`.
+    pub(crate) fn send_split<'a, Q: Body<'a>>(
+        &mut self,
+        version: i16,
+        request: &Q,
+        headers: &[Option<[u8; HEADER_BYTES]>],
+        batches: &[Bytes],
+    ) -> Result<()> {
         let sent = InFlight {
             correlation_id: self.correlation_id.wrapping_add(1) & i32::MAX,
             api: Q::KEY,
             version,
+            sent_ns: self.polled_ns,
         };
         let client_id = Some(self.config.client_id.as_str());
         let frame = encode_request(version, sent.correlation_id, client_id, request)?;
-        self.queue(sent, frame, batches)
+        self.queue(sent, frame, headers, batches)
     }
 
     /// Not generic, so that it is compiled once for all requests.
-    fn queue(&mut self, request: InFlight, frame: Frame, batches: &[Bytes]) -> Result<()> {
+    fn queue(
+        &mut self,
+        request: InFlight,
+        frame: Frame,
+        headers: &[Option<[u8; HEADER_BYTES]>],
+        batches: &[Bytes],
+    ) -> Result<()> {
         assert_eq!(frame.holes.len(), batches.len(), "one batch per hole");
         self.correlation_id = request.correlation_id;
-        self.in_flight.push_back(request);
         let mut written = 0;
-        for (hole, batch) in frame.holes.iter().zip(batches) {
+        if self.asks_for_traces
+            && matches!(request.api, ApiKey::PRODUCE | ApiKey::FETCH)
+            && request.api.request_header_version(request.version) >= 2
+        {
+            written = self.write_header_with_trace_request(&frame.bytes);
+        }
+        self.in_flight.push_back(request);
+        for (index, (hole, batch)) in frame.holes.iter().zip(batches).enumerate() {
             self.write_buffer()
                 .extend_from_slice(&frame.bytes[written..hole.at]);
             written = hole.at;
+            if let Some(Some(header)) = headers.get(index) {
+                self.write_buffer().extend_from_slice(header);
+            }
             if batch.len() >= SHARED_BYTES_MIN && self.tls.is_none() {
                 self.outgoing.share(batch.clone());
             } else {
@@ -219,6 +259,31 @@ impl Connection {
             }
         }
         self.finish_frame(&frame.bytes[written..])
+    }
+
+    /// Returns the length of the header that it replaces, with the frame's size.
+    #[cold]
+    fn write_header_with_trace_request(&mut self, frame: &[u8]) -> usize {
+        self.asks_for_traces = false;
+        let tags_at = CLIENT_ID_AT + self.config.client_id.len();
+        let size = u32::from_be_bytes(*frame.first_chunk().expect("a frame begins with its size"));
+        let size = size + TRACE_REQUEST.len() as u32 - 1;
+        for part in [&size.to_be_bytes()[..], &frame[4..tags_at], &TRACE_REQUEST] {
+            self.write_buffer().extend_from_slice(part);
+        }
+        tags_at + 1
+    }
+
+    /// The requests that were queued since the last poll are being written now.
+    pub(crate) fn mark_sent(&mut self, now_ns: u64) {
+        let requests = self.in_flight.iter_mut().rev();
+        let queued = requests.take_while(|request| request.sent_ns == self.polled_ns);
+        queued.for_each(|request| request.sent_ns = now_ns);
+    }
+
+    /// When the request was sent that the next response is for.
+    pub(crate) fn oldest_sent_ns(&self) -> Option<u64> {
+        self.in_flight.front().map(|request| request.sent_ns)
     }
 
     /// Declares that the last request gets no response, as a Produce with `acks=0`.

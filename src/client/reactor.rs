@@ -68,6 +68,7 @@ pub struct Reactor {
     slots: Vec<Slot>,
     tokens: BTreeMap<(usize, Peer), usize>,
     unflushed: Vec<usize>,
+    asks_for_traces: bool,
 }
 
 impl Reactor {
@@ -95,6 +96,7 @@ impl Reactor {
             slots: Vec::new(),
             tokens: BTreeMap::new(),
             unflushed: Vec::new(),
+            asks_for_traces: false,
         };
         Ok((reactor, waker))
     }
@@ -124,9 +126,13 @@ impl Reactor {
     pub fn flush(&mut self) {
         for token in self.unflushed.drain(..) {
             let slot = &mut self.slots[token];
-            if let State::Open(stream, connection) = &mut slot.state
-                && let Err(error) = connection.write_to(stream)
-            {
+            let State::Open(stream, connection) = &mut slot.state else {
+                continue;
+            };
+            if connection.wants_write() {
+                connection.mark_sent(now_ns());
+            }
+            if let Err(error) = connection.write_to(stream) {
                 slot.state = State::Failed(error);
                 self.sweep_ns = 0;
             }
@@ -151,6 +157,19 @@ impl Reactor {
 
     /// Serves the sockets that [`Reactor::wait`] found ready, and passes each event to `handle` with its client.
     pub fn dispatch(&mut self, mut handle: impl FnMut(usize, Peer, Event<'_>)) {
+        self.dispatch_timed(|client, peer, event, _| handle(client, peer, event));
+    }
+
+    /// Has new connections ask Millstream brokers for a trace in each Produce and Fetch response.
+    pub(crate) fn ask_for_traces(&mut self) {
+        self.asks_for_traces = true;
+    }
+
+    /// [`Reactor::dispatch`], and with a response also the time at which its request was sent.
+    pub(crate) fn dispatch_timed(
+        &mut self,
+        mut handle: impl FnMut(usize, Peer, Event<'_>, Option<u64>),
+    ) {
         let now_ns = now_ns();
         for event in &self.events {
             if let Some(slot) = self.slots.get_mut(event.token().0)
@@ -165,7 +184,7 @@ impl Reactor {
             self.sweep_ns = now_ns + SWEEP_NS;
             for slot in &mut self.slots {
                 if let Some(event) = slot.sweep(now_ns, nanoseconds(self.config.timeout)) {
-                    handle(slot.client, slot.peer, event);
+                    handle(slot.client, slot.peer, event, None);
                 }
             }
         }
@@ -180,7 +199,8 @@ impl Reactor {
         let target = targets
             .get(slot.attempts % targets.len().max(1))
             .ok_or_else(unavailable)?;
-        let connection = Connection::new(&self.config, address)?;
+        let mut connection = Connection::new(&self.config, address)?;
+        connection.asks_for_traces = self.asks_for_traces;
         let stream = TcpStream::connect(*target).and_then(|mut stream| {
             stream.set_nodelay(true)?;
             self.poll.registry().register(
@@ -200,7 +220,7 @@ impl Slot {
         &mut self,
         event: &mio::event::Event,
         now_ns: u64,
-        handle: &mut impl FnMut(usize, Peer, Event<'_>),
+        handle: &mut impl FnMut(usize, Peer, Event<'_>, Option<u64>),
     ) -> Result<()> {
         let State::Open(stream, connection) = &mut self.state else {
             return Ok(());
@@ -210,8 +230,11 @@ impl Slot {
         let mut is_readable = event.is_readable() || is_closed;
         while is_readable {
             is_readable = connection.read_from(&*stream)?;
-            while let Some(response) = connection.poll_response(now_ns)? {
-                handle(self.client, self.peer, Event::Response(response));
+            while let (sent_ns, Some(response)) = (
+                connection.oldest_sent_ns(),
+                connection.poll_response(now_ns)?,
+            ) {
+                handle(self.client, self.peer, Event::Response(response), sent_ns);
             }
         }
         if is_closed {
@@ -219,7 +242,7 @@ impl Slot {
         }
         self.progress_ns = now_ns;
         if connection.write_to(stream)? && was_blocked && connection.is_established() {
-            handle(self.client, self.peer, Event::Ready);
+            handle(self.client, self.peer, Event::Ready, None);
         }
         Ok(())
     }

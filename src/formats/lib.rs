@@ -17,6 +17,7 @@ pub mod internal {
     pub use crate::batch::budget::WhenSpent;
     pub use crate::batch::check::check_with_crc;
     pub use crate::batch::contents::{Inflated, inflate, inflate_now, inflate_with};
+    pub use crate::batch::crc::replace_front;
     pub use crate::batch::stream::RecordStream;
     pub use crate::batch::thin::thin_records;
     pub use crate::cold::{ColdCollect, ColdSort};
@@ -48,5 +49,6 @@ pub mod internal {
     pub use crate::wire::streams_group_records::*;
     pub use crate::wire::streams_group_topology_description_update::*;
     pub use crate::wire::text::Text;
+    pub use crate::wire::trace::*;
     pub use crate::wire::write_share_group_state::*;
 }

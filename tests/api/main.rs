@@ -186,6 +186,7 @@ mod three;
 mod tiering_settings;
 mod tiers_command;
 mod tls_keys;
+mod traces;
 mod transactional_produce;
 mod transactor;
 mod txn_commands;

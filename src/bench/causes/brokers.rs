@@ -10,7 +10,9 @@ use millstream_client::Config;
 use millstream_client::admin::Admin;
 use millstream_client::clock::now_ns;
 use millstream_client::diagnostics::clip;
-use millstream_client::internal::{History, Second, Stage, Stall, StallCause, To, client_of};
+use millstream_client::internal::{
+    History, HistoryEvent, Second, Stall, StallCause, To, client_of,
+};
 use nix::time::ClockId;
 use std::ops::Range;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
@@ -44,11 +46,7 @@ pub(crate) struct BrokerSecond {
     pub(crate) busy_percent: Vec<u8>,
     /// 0 if the broker does not say.
     pub(crate) active_shards: u16,
-    /// An upper bound on the time that produce requests spent in the broker, added up.
-    pub(crate) produce_us: f64,
-    pub(crate) produce_p99_us: u64,
-    /// About the time that batches waited for their commits, added up, if that was most of the median request's.
-    pub(crate) commit_us: f64,
+    pub(crate) events: Vec<(HistoryEvent, u64)>,
     /// The time in the stalls that the broker has left out, and the most that one of them can have lasted.
     pub(crate) omitted_us: u64,
     pub(crate) omitted_max_us: u64,
@@ -217,6 +215,7 @@ impl Poller {
                 parts_us: stall.parts.clone(),
                 broker: Some((self.history.node, stall.shard)),
                 worker: None,
+                thread: None,
                 what: what.clone(),
                 has_file: stall.file.is_some(),
                 client_id: stall.client_id.clone(),
@@ -252,12 +251,6 @@ fn pieces(stall: &Stall, all: &[Stall]) -> Vec<Range<f64>> {
 }
 
 fn summarize(second: &Second, time: Range<f64>) -> BrokerSecond {
-    let [produce, commit] = [Stage::Produce, Stage::Acknowledge].map(|stage| {
-        let found = second.stages.iter().find(|it| it.stage == stage);
-        found.copied().unwrap_or_default()
-    });
-    let [p50_us, p99_us, max_us] =
-        [produce.p50_us, produce.p99_us, produce.max_us].map(|us| us as f64);
     let stalled = second.stalled_us.iter().map(|(_, us)| *us);
     let listed = second.stalls.iter().filter(|stall| !stall.is_wait);
     let shortest_us = second.stalls.iter().map(|stall| stall.duration_us).min();
@@ -265,13 +258,7 @@ fn summarize(second: &Second, time: Range<f64>) -> BrokerSecond {
         time,
         busy_percent: second.busy_percent.clone(),
         active_shards: second.active_shards,
-        produce_us: produce.count as f64 * (0.5 * p50_us + 0.49 * p99_us + 0.01 * max_us),
-        produce_p99_us: produce.p99_us,
-        commit_us: if commit.p50_us >= produce.p50_us / 2 {
-            commit.count as f64 * commit.p50_us as f64
-        } else {
-            0.0
-        },
+        events: second.events.clone(),
         omitted_us: listed.fold(stalled.fold(0, u64::saturating_add), |left_us, stall| {
             left_us.saturating_sub(stall.duration_us)
         }),

@@ -1,14 +1,15 @@
-//! When records were in flight, as a bounded sample that favours the slow ones.
+//! The records of responses, with the paths of their requests, as a bounded sample that favours the slow ones.
 //!
 //! Which records are in the tail is known only after the run. So cohorts are thinned by priority sampling (Duffield,
 //! Lund and Thorup): a survivor stands for the dropped ones like it, and every sum over records stays unbiased.
 
+use super::Path;
 use crate::random::Random;
 use crate::sample::Metric;
 use serde::{Deserialize, Serialize};
 
 /// The records of one response. Their start times are taken to be evenly spaced.
-#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Cohort {
     pub(crate) first_ns: u64,
     pub(crate) last_ns: u64,
@@ -16,14 +17,24 @@ pub(crate) struct Cohort {
     pub(crate) records: u32,
     /// How many cohorts it stands for.
     pub(crate) weight: f32,
+    /// The producer of its oldest record.
+    pub(crate) producer: u32,
+    pub(crate) path: Path,
     /// The index of the run's interval that has its latencies.
     #[serde(skip)]
     pub(crate) interval: usize,
 }
 
+impl Cohort {
+    /// Between the start times of two of its records.
+    pub(super) fn spacing_ns(&self) -> u64 {
+        (self.last_ns - self.first_ns) / u64::from(self.records.max(2) - 1)
+    }
+}
+
 /// Cohorts by metric.
 #[derive(Clone, Default, Serialize, Deserialize)]
-pub(crate) struct Cohorts([Vec<Cohort>; Cohorts::METRICS.len()]);
+pub(crate) struct Cohorts(pub(super) [Vec<Cohort>; Cohorts::METRICS.len()]);
 
 impl Cohorts {
     /// The latencies whose tail is explained.
@@ -31,7 +42,7 @@ impl Cohorts {
     /// What is kept of each metric for a sample, a trial and a measurement. There may be up to twice as many.
     pub(crate) const PER_SAMPLE: usize = 256;
     pub(crate) const PER_TRIAL: usize = 2048;
-    pub(crate) const PER_MEASUREMENT: usize = 65_536;
+    pub(crate) const PER_MEASUREMENT: usize = 32_768;
 
     fn index(metric: Metric) -> Option<usize> {
         Cohorts::METRICS.iter().position(|known| *known == metric)
@@ -42,14 +53,21 @@ impl Cohorts {
     }
 
     #[inline]
-    pub(crate) fn record(&mut self, metric: Metric, start_ns: u64, end_ns: u64) {
+    pub(crate) fn record(
+        &mut self,
+        metric: Metric,
+        (start_ns, end_ns): (u64, u64),
+        (producer, path): (u32, &Path),
+    ) {
         let Some(index) = Cohorts::index(metric) else {
             return;
         };
         let (cohorts, start_ns) = (&mut self.0[index], start_ns.min(end_ns));
         match cohorts.last_mut() {
             Some(open) if open.end_ns == end_ns => {
-                open.first_ns = open.first_ns.min(start_ns);
+                if start_ns < open.first_ns {
+                    (open.first_ns, open.producer) = (start_ns, producer);
+                }
                 open.last_ns = open.last_ns.max(start_ns);
                 open.records = open.records.saturating_add(1);
             }
@@ -61,6 +79,8 @@ impl Cohorts {
                     end_ns,
                     records: 1,
                     weight: 1.0,
+                    producer,
+                    path: path.clone(),
                     interval: 0,
                 });
             }
@@ -69,7 +89,7 @@ impl Cohorts {
 
     pub(crate) fn add(&mut self, other: &Cohorts, kept: usize) {
         for (own, other) in self.0.iter_mut().zip(&other.0) {
-            own.extend(other);
+            own.extend_from_slice(other);
             thin(own, kept);
         }
     }
@@ -93,6 +113,7 @@ impl Cohorts {
         let is_valid = |cohort: &Cohort| {
             [cohort.first_ns, cohort.last_ns, cohort.end_ns].is_sorted()
                 && cohort.records > 0
+                && cohort.path.is_valid()
                 && (1.0..1e20).contains(&cohort.weight)
         };
         let mut lists = self.0.iter();
@@ -115,11 +136,12 @@ fn thin(cohorts: &mut Vec<Cohort>, count: usize) {
             .drain(..)
             .map(|cohort| (size(&cohort) / random.fraction(), cohort)),
     );
-    let (kept, (threshold, _), _) =
+    let (_, &mut (threshold, _), _) =
         ranked.select_nth_unstable_by(count, |a, b| b.0.total_cmp(&a.0));
-    cohorts.extend(kept.iter().map(|(_, cohort)| Cohort {
-        weight: cohort.weight * (*threshold / size(cohort)).max(1.0) as f32,
-        ..*cohort
+    ranked.truncate(count);
+    cohorts.extend(ranked.into_iter().map(|(_, cohort)| Cohort {
+        weight: cohort.weight * (threshold / size(&cohort)).max(1.0) as f32,
+        ..cohort
     }));
 }
 
@@ -133,7 +155,8 @@ mod tests {
         for step in 1000..21_000_u64 {
             let latency_ms = if step == 2000 { 500 } else { 1 };
             let end_ns = step * 1_000_000;
-            cohorts.record(Metric::Produce, end_ns - latency_ms * 1_000_000, end_ns);
+            let time = (end_ns - latency_ms * 1_000_000, end_ns);
+            cohorts.record(Metric::Produce, time, (0, &Path::default()));
         }
         assert!(cohorts.are_valid());
         let kept = cohorts.of(Metric::Produce);

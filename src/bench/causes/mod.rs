@@ -1,13 +1,19 @@
-//! The evidence for why records were slow: the stalls and waits of the brokers and the generator, and when the slow
-//! records were in flight. All of it is bounded, and its times are on the coordinator's monotonic clock.
+//! The evidence for why records were slow: the paths of a sample of requests, and the stalls of the brokers and the
+//! generator. All of it is bounded, and its times are on the coordinator's monotonic clock.
 
+mod blame;
 mod brokers;
 mod cohorts;
-mod shares;
+mod journey;
+mod path;
 
-pub(crate) use brokers::{BrokerHistory, BrokerSecond, Collector};
+pub(crate) use blame::{Evidence, Explanation, Share};
+#[cfg(test)]
+pub(crate) use brokers::BrokerSecond;
+pub(crate) use brokers::{BrokerHistory, Collector};
 pub(crate) use cohorts::{Cohort, Cohorts};
-pub(crate) use shares::{Share, Tail, Timeline};
+pub(crate) use journey::{Leg, Record, draw};
+pub(crate) use path::{ConnectionId, Path, PathStage, Place, StageTotals, Step};
 
 use millstream_client::internal::StallCause;
 use serde::{Deserialize, Serialize};
@@ -55,6 +61,9 @@ pub(crate) struct Span {
     /// The node id and the shard. A throttle time in a response has none.
     pub(crate) broker: Option<(i32, u16)>,
     pub(crate) worker: Option<String>,
+    /// The generator thread, as in a [`ConnectionId`].
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) thread: Option<u32>,
     /// The system call, handler or job, with its file or follower.
     pub(crate) what: Option<String>,
     pub(crate) has_file: bool,
@@ -100,5 +109,49 @@ pub(crate) fn keep_longest(spans: &mut Vec<Span>, count: usize) {
     if spans.len() >= 2 * count {
         spans.select_nth_unstable_by_key(count, |span| std::cmp::Reverse(span.duration_us()));
         spans.truncate(count);
+    }
+}
+
+#[cfg(test)]
+pub(crate) mod tests {
+    use super::*;
+    use std::ops::RangeInclusive;
+
+    pub(crate) const NODE: i32 = 7;
+    pub(crate) const SHARD: u16 = 1;
+
+    /// A record per millisecond, sent in one request with these steps. All times are milliseconds.
+    pub(crate) fn cohort(
+        due: RangeInclusive<u64>,
+        sent: u64,
+        steps: &[(PathStage, u64)],
+    ) -> Cohort {
+        let round_trip: u64 = steps.iter().map(|(_, ms)| ms).sum();
+        let step = |(stage, ms): &(PathStage, u64)| {
+            let shard = (stage.place() == Place::Broker).then_some(SHARD);
+            Step(*stage, shard, *ms as f32 * 1e6)
+        };
+        Cohort {
+            first_ns: due.start() * 1_000_000,
+            last_ns: due.end() * 1_000_000,
+            end_ns: (sent + round_trip) * 1_000_000,
+            records: due.count() as u32,
+            weight: 1.0,
+            producer: 0,
+            path: Path {
+                connection: ConnectionId {
+                    node: NODE,
+                    ..ConnectionId::default()
+                },
+                round_trip_ns: round_trip * 1_000_000,
+                steps: steps.iter().map(step).collect(),
+                ..Path::default()
+            },
+            interval: 0,
+        }
+    }
+
+    pub(crate) fn cohorts(produced: &[Cohort], consumed: &[Cohort]) -> Cohorts {
+        Cohorts([produced.to_vec(), consumed.to_vec(), Vec::new()])
     }
 }

@@ -1,6 +1,7 @@
 //! A producer or consumer of the generator, and the recording of its results.
 
 use super::ClockOffset;
+use super::paths::Paths;
 use super::prebuilt::{Prebuilt, origin_of, unwrap_sequence};
 use super::reader::Reader;
 use super::requests::{Requester, Slice};
@@ -14,7 +15,9 @@ use millstream_client::internal::{
     handle_producer_response, poll_producer,
 };
 use millstream_client::reactor::Event;
-use millstream_client::{Error, Metadata, NEVER, Peer, Result, Retries, Transport, consumer};
+use millstream_client::{
+    Error, Metadata, NEVER, Peer, Response, Result, Retries, Transport, consumer,
+};
 use millstream_formats::batch::{Header, Record};
 use std::sync::Arc;
 
@@ -47,6 +50,7 @@ pub(super) struct Recorder {
     /// Operations that began earlier belong to another phase, and their latency is not recorded.
     pub(super) since_ns: u64,
     pub(super) sample: Sample,
+    pub(super) paths: Paths,
     /// The results of requesters.
     pub(super) slices: Vec<Slice>,
     pub(super) acknowledged: u64,
@@ -81,6 +85,29 @@ impl Client {
         }
     }
 
+    /// Records the path and the throttle time of a response, before it is handled.
+    pub(super) fn observe(
+        &self,
+        (sent_ns, now_ns): (u64, u64),
+        peer: Peer,
+        response: Response<'_>,
+        Recorder { paths, sample, .. }: &mut Recorder,
+    ) {
+        let Peer::Leader(node) = peer else {
+            return;
+        };
+        let (affects, totals, was_caught_up) = match &self.role {
+            Role::Consumer(it) => (Affected::Consumers, &mut sample.fetches, it.is_caught_up()),
+            _ => (Affected::All, &mut sample.produces, false),
+        };
+        paths.on_response(node, (sent_ns, now_ns), response, was_caught_up);
+        totals.record(&paths.current);
+        if let Some(time_ms) = sample.throttling.observe(response) {
+            paths.on_throttle(now_ns, time_ms);
+            sample.add_span(Span::throttle(now_ns, time_ms, affects));
+        }
+    }
+
     pub(super) fn handle_event(
         &mut self,
         now_ns: u64,
@@ -88,17 +115,6 @@ impl Client {
         event: Event<'_>,
         recorder: &mut Recorder,
     ) -> Result<()> {
-        if let Event::Response(response) = event
-            && let Some(time_ms) = recorder.sample.throttling.observe(response)
-        {
-            let affects = match self.role {
-                Role::Consumer(_) => Affected::Consumers,
-                _ => Affected::All,
-            };
-            recorder
-                .sample
-                .add_span(Span::throttle(now_ns, time_ms, affects));
-        }
         let mut listener = Listener {
             recorder,
             ledger: &mut self.ledger,
@@ -158,6 +174,7 @@ impl Client {
 struct Listener<'a> {
     recorder: &'a mut Recorder,
     ledger: &'a mut Ledger,
+    /// Of the record that is being timed.
     producer: u32,
     now_ns: u64,
 }
@@ -165,11 +182,14 @@ struct Listener<'a> {
 impl Listener<'_> {
     fn time(&mut self, metric: Metric, start_ns: u64) {
         if start_ns >= self.recorder.since_ns {
-            let sample = &mut self.recorder.sample;
+            let Recorder { sample, paths, .. } = self.recorder;
             sample
                 .latencies
                 .record(metric, self.now_ns.saturating_sub(start_ns));
-            sample.cohorts.record(metric, start_ns, self.now_ns);
+            let origin = (self.producer, &paths.current);
+            sample
+                .cohorts
+                .record(metric, (start_ns, self.now_ns), origin);
         }
     }
 }
@@ -206,6 +226,7 @@ impl consumer::Listener for Listener<'_> {
                 (stamp.producer, partition),
                 stamp.sequence..stamp.sequence.saturating_add(1),
             );
+            self.producer = stamp.producer;
             self.time(Metric::EndToEnd, self.recorder.clock.to_local(stamp.due_ns));
         } else if !self.recorder.is_consume_mode {
             return;
@@ -247,6 +268,7 @@ impl FetchListener for Listener<'_> {
             bytes: prebuilt.value_bytes(records),
             batch_bytes: header.size() as u64,
         });
+        self.producer = origin;
         self.time(Metric::EndToEnd, self.recorder.clock.to_local(due_ns));
     }
 

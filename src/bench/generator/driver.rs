@@ -2,6 +2,7 @@
 
 use super::direct::Direct;
 use millstream_client::clock::now_ns;
+use millstream_client::internal::dispatch_timed;
 use millstream_client::reactor::{Event, Reactor};
 use millstream_client::{Metadata, Peer, Transport};
 use std::io;
@@ -42,10 +43,13 @@ impl Driver {
         }
     }
 
-    pub(super) fn dispatch(&mut self, handle: impl FnMut(usize, Peer, Event<'_>)) {
+    /// With a cluster's response, `handle` also gets the time at which its request was sent.
+    pub(super) fn dispatch(&mut self, mut handle: impl FnMut(usize, Peer, Event<'_>, Option<u64>)) {
         match self {
-            Driver::Cluster(reactor) => reactor.dispatch(handle),
-            Driver::Direct(direct) => direct.dispatch(handle),
+            Driver::Cluster(reactor) => dispatch_timed(reactor, handle),
+            Driver::Direct(direct) => {
+                direct.dispatch(|client, peer, event| handle(client, peer, event, None));
+            }
         }
     }
 

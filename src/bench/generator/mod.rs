@@ -7,6 +7,7 @@ mod control;
 mod direct;
 mod driver;
 mod lateness;
+mod paths;
 mod portion;
 mod prebuilt;
 mod reader;
@@ -19,7 +20,7 @@ pub(crate) use control::Control;
 pub(crate) use portion::{ClockOffset, Portion};
 
 use crate::Result;
-use crate::cluster::Cluster;
+use crate::cluster::{Cluster, unique_id};
 use crate::host::StealMeter;
 use crate::ledger::Ledgers;
 use crate::report::WorkerLoad;
@@ -30,8 +31,10 @@ use client::{Client, Recorder};
 use driver::Driver;
 use millstream_client::admin::Admin;
 use millstream_client::clock::{SECOND_NS, now_ns};
+use millstream_client::internal::ask_for_traces;
 use millstream_client::reactor::{Reactor, Waker};
 use millstream_client::{Config, NEVER, NEWEST, Retries};
+use paths::Paths;
 use prebuilt::Prebuilt;
 use serde::{Deserialize, Serialize};
 use source::Load;
@@ -198,10 +201,14 @@ impl Generator {
         for clients in distribute(portion.select(clients), settings.threads) {
             let (mut reactor, waker) = Reactor::new(config.clone())?;
             reactor.handle_metadata(&cluster.metadata);
+            if settings.traces {
+                ask_for_traces(&mut reactor);
+            }
             let recorder = Recorder {
                 run_id: cluster.run_id,
                 clock: clock.clone(),
                 prebuilt: prebuilt.clone(),
+                paths: Paths::new(unique_id()),
                 is_consume_mode: settings.mode == Mode::Consume,
                 ..Recorder::default()
             };

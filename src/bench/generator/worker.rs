@@ -11,6 +11,7 @@ use super::{Shared, Status};
 use crate::causes::to_seconds;
 use crate::sample::Sample;
 use millstream_client::clock::{now_ns, thread_time};
+use millstream_client::reactor::Event;
 use millstream_client::{Metadata, NEVER};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -62,7 +63,8 @@ impl Worker {
             if let Some(watch) = &mut watch {
                 let stall;
                 (stall, deadline_ns) = watch.end_round(now_ns(), deadline_ns);
-                if let Some(stall) = stall {
+                if let Some(mut stall) = stall {
+                    stall.thread = Some(self.recorder.paths.thread());
                     self.recorder.sample.add_span(stall);
                 }
             }
@@ -73,11 +75,15 @@ impl Worker {
             if let Some(watch) = &mut watch {
                 watch.begin_round(now_ns());
             }
-            self.driver.dispatch(|index, peer, event| {
+            self.driver.dispatch(|index, peer, event, sent_ns| {
                 let client = &mut self.clients[index];
                 let now_ns = now_ns();
                 if self.deadlines[index] > now_ns {
                     self.deadlines[index] = IMMEDIATELY;
+                }
+                self.recorder.paths.reset(index);
+                if let (Event::Response(response), Some(sent_ns)) = (&event, sent_ns) {
+                    client.observe((sent_ns, now_ns), peer, *response, &mut self.recorder);
                 }
                 if let Err(error) = client.handle_event(now_ns, peer, event, &mut self.recorder) {
                     self.shared.fail(&error);
@@ -95,6 +101,7 @@ impl Worker {
             self.deadlines.iter_mut().zip(&mut self.clients).enumerate()
         {
             if *deadline <= now {
+                self.recorder.paths.reset(index);
                 let polled = self.driver.poll(index, now, |transport| {
                     client.poll(now, transport, &mut self.recorder)
                 });
@@ -109,6 +116,9 @@ impl Worker {
                 };
                 let retries = client.take_retries();
                 self.recorder.sample.retries += retries.count;
+                if retries.count > 0 || retries.needs_metadata {
+                    self.recorder.paths.on_failure(index, now);
+                }
                 self.shared.note_retries(retries);
                 now = now_ns();
             }

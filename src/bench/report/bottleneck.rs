@@ -1,23 +1,33 @@
-//! What ended the search of `--max-rate`, judged by the last trial at the lowest rate that failed.
+//! What ended the search of `--max-rate`.
+//!
+//! The last trial at the lowest rate that failed is compared with the lowest rate that held. A resource is named only if
+//! the run's own requests spent more time in it at the higher rate: what takes as long at every rate is not saturated.
 
 use super::limit::{Limit, lowest_failures};
 use super::{Trial, causes};
-use crate::causes::{BrokerHistory, BrokerSecond, Cohorts, Source, Span, Tail, Timeline};
-use crate::runner::History;
+use crate::causes::{
+    BrokerHistory, Cohorts, Evidence, Explanation, PathStage, Share, Source, StageTotals, draw,
+};
+use crate::growth::Queue;
+use crate::runner::{History, Measurement};
 use crate::sample::Metric;
-use crate::units::{count, micros, percent};
+use crate::settings::Settings;
+use crate::units::{bytes, count, micros, percent};
 use millstream_client::internal::StallCause;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
 use std::ops::Range;
 
 /// A shard that works for this share of the time queues work behind itself.
 const SHARD_SATURATED: f64 = 0.85;
-/// The share of the tail that names a bottleneck.
+/// It must be busier than at the lower rate by this share of the time. Otherwise other clients keep it busy.
+const SHARD_GROWTH_MIN: f64 = 0.05;
+/// The share of the tail, or of a request's time, that names a bottleneck.
 const MOST: f64 = 0.5;
-/// The share of the time with a commit pending, counted from medians, which understate it.
-const COMMITTING: f64 = 1.0 / 3.0;
+/// Requests must spend so many times as long in a resource as at the lower rate.
+const GROWTH_MIN: f64 = 1.5;
 /// A shorter time outside the brokers may be that of waking threads.
-const NETWORK_US_MIN: u64 = 5000;
+const NETWORK_US_MIN: f64 = 5000.0;
 
 #[derive(Serialize, Deserialize)]
 pub(super) struct Bottleneck {
@@ -38,37 +48,115 @@ enum Kind {
     Unknown,
 }
 
+impl Kind {
+    /// The resource that a request waits for in a stage. `None` if it waits for records or for another request.
+    fn of(stage: PathStage) -> Option<Kind> {
+        use PathStage::*;
+        match stage {
+            RequestMemory | Queue | OtherShard | Validation | Append | Lookup | Send => {
+                Some(Kind::Shard)
+            }
+            Sync | DiskRead | RemoteRead => Some(Kind::Disk),
+            Follower => Some(Kind::Followers),
+            NetworkOut | Socket | FullSocket | NetworkBack => Some(Kind::Network),
+            Quota => Some(Kind::Quota),
+            Untraced | Unknown => Some(Kind::Unknown),
+            Linger | ClientQueue | Retry | Uncommitted | AwaitingFetch | LongPoll
+            | EarlierRequests => None,
+        }
+    }
+
+    /// Completes "a request spent 5 ms".
+    fn phrase(self) -> &'static str {
+        match self {
+            Kind::Shard => "in the shards",
+            Kind::Disk => "waiting for the disk",
+            Kind::Network => "in the network",
+            Kind::Followers => "waiting for followers",
+            Kind::Quota => "throttled",
+            Kind::Generator | Kind::Unknown => "without a trace from its broker",
+        }
+    }
+}
+
 /// What a trial keeps until the brokers' histories are there.
 #[derive(Default)]
 pub(crate) struct TrialTrace {
-    pub(crate) window: Range<f64>,
-    pub(crate) cohorts: Cohorts,
-    /// The median produce latency beyond the linger. `None` if retries or transactions may account for it.
-    pub(crate) round_trip_us: Option<u64>,
-    /// What an acknowledgement waits for, unless it may be both the disk and followers.
-    pub(crate) commit_cause: Option<StallCause>,
+    window: Range<f64>,
+    cohorts: Cohorts,
+    produces: StageTotals,
+    fetches: StageTotals,
+    produced_bytes: u64,
+    fetched_bytes: u64,
+}
+
+impl TrialTrace {
+    pub(crate) fn new(measurement: &Measurement) -> TrialTrace {
+        let (sample, mut cohorts) = (&measurement.sample, Cohorts::default());
+        cohorts.add(&measurement.cohorts, Cohorts::PER_TRIAL);
+        TrialTrace {
+            window: measurement.window.clone(),
+            cohorts,
+            produces: sample.produces.clone(),
+            fetches: sample.fetches.clone(),
+            produced_bytes: sample.produced.batch_bytes,
+            fetched_bytes: sample.consumed.batch_bytes,
+        }
+    }
+
+    fn totals(&self, queue: Queue) -> &StageTotals {
+        match queue {
+            Queue::Producers => &self.produces,
+            Queue::Consumers => &self.fetches,
+        }
+    }
+
+    /// The brokers and shards that the trial's requests have been on.
+    fn shards(&self) -> BTreeSet<(i32, u16)> {
+        let cohorts = Cohorts::METRICS.into_iter();
+        let paths = cohorts
+            .flat_map(|it| self.cohorts.of(it))
+            .map(|it| &it.path);
+        let shards = paths.flat_map(|path| {
+            let steps = path.steps.iter();
+            steps.filter_map(|step| Some((path.connection.node, step.1?)))
+        });
+        shards.collect()
+    }
 }
 
 impl Bottleneck {
-    /// `None` without a search. `metric` is the one that the search limits.
-    pub(super) fn of(history: &History, metric: Metric, brokers: usize) -> Option<Bottleneck> {
+    /// `None` without a search.
+    pub(super) fn of(history: &History, settings: &Settings) -> Option<Bottleneck> {
         history.trials.last()?;
         let failed = lowest_failures(&history.trials).last();
-        let (kind, evidence) = match (Limit::of(&history.trials), failed) {
-            (Some(Limit::Quota), _) => (Kind::Quota, "responses had throttle times".into()),
-            (Some(Limit::Generator), _) => {
+        let held = history.trials.iter().filter(|trial| trial.holds);
+        let held = held.min_by(|a, b| a.rate.total_cmp(&b.rate));
+        let (kind, evidence) = match (Limit::of(&history.trials), failed, held) {
+            (Some(Limit::Quota), ..) => (Kind::Quota, "responses had throttle times".into()),
+            (Some(Limit::Generator), ..) => {
                 (Kind::Generator, "a thread was saturated or late".into())
             }
-            (None, None) => (Kind::Unknown, "no higher rate failed".into()),
-            (None, Some(trial)) => {
-                let timeline = Timeline::new(&history.spans, metric);
-                let tail = timeline.explain(trial.trace.cohorts.of(metric), trial.p99_us);
-                let (kind, evidence) = judge(trial, &tail, &history.brokers, brokers);
-                (
-                    kind,
-                    format!("at {} records/s, {evidence}", count(trial.rate)),
-                )
+            (None, Some(failed), Some(held)) => {
+                let (cohorts, metric) = (&failed.trace.cohorts, Metric::main(settings.mode));
+                let linger = settings.effective_linger().as_secs_f64();
+                let slow = failed.p99_us as f64 * 0.998e-6..=f64::MAX;
+                let comparison = Comparison {
+                    failed,
+                    held,
+                    tail: Evidence::new(cohorts, &history.spans, linger).explain(&draw(
+                        metric,
+                        cohorts.of(metric),
+                        &slow,
+                    )),
+                    brokers: &history.brokers,
+                };
+                let (kind, evidence) = comparison.judge();
+                let rate = count(failed.rate);
+                (kind, format!("at {rate} records/s, {evidence}"))
             }
+            (None, Some(_), None) => (Kind::Unknown, "no rate held".into()),
+            (None, None, _) => (Kind::Unknown, "no higher rate failed".into()),
         };
         Some(Bottleneck { kind, evidence })
     }
@@ -86,250 +174,258 @@ impl Bottleneck {
     }
 }
 
-fn judge(
-    trial: &Trial,
-    tail: &Tail<'_>,
-    histories: &[BrokerHistory],
-    brokers: usize,
-) -> (Kind, String) {
-    use StallCause::*;
-    let share = |is_counted: fn(&Span) -> bool| -> f64 {
-        let counted = tail.spans.iter().filter(|(span, _)| is_counted(span));
-        counted.map(|(_, share)| share).sum()
-    };
-    let most = |kind, what: &str, is_counted: fn(&Span) -> bool| {
-        let share = share(is_counted);
-        (share >= MOST).then(|| (kind, format!("{} of the tail was {what}", percent(share))))
-    };
-    let window = &trial.trace.window;
-    // A shard that is blocked or without a CPU counts as busy too, so those causes come first.
-    most(Kind::Generator, "in stalls of the generator", |it| {
-        it.source == Source::Generator
-    })
-    .or_else(|| {
-        most(Kind::Disk, "spent waiting for the disk", |it| {
-            it.cause() == Disk || it.cause() == SystemCall && it.has_file
+type Verdict = (Kind, String);
+
+struct Comparison<'a> {
+    failed: &'a Trial,
+    held: &'a Trial,
+    /// Of the trial that failed.
+    tail: Explanation,
+    brokers: &'a [BrokerHistory],
+}
+
+impl Comparison<'_> {
+    fn judge(&self) -> Verdict {
+        use StallCause::*;
+        let most = |kind, what: &str, is_counted: fn(&Share) -> bool| {
+            let counted = self.tail.shares.iter().filter(|it| is_counted(it));
+            let share: f64 = counted.map(|it| it.share).sum();
+            (share >= MOST).then(|| (kind, format!("{} of the tail was {what}", percent(share))))
+        };
+        let grown = self.grown_resource();
+        // A shard that is blocked or without a CPU counts as busy too, so those causes come first.
+        most(Kind::Generator, "in stalls of the generator", |it| {
+            it.source == Some(Source::Generator)
         })
-    })
-    .or_else(|| {
-        most(
-            Kind::Unknown,
-            "in stalls of a broker that did not get a CPU",
-            |it| matches!(it.cause(), NotScheduled | Stolen | Throttled | Stopped),
-        )
-    })
-    .or_else(|| saturated_shard(histories, window))
-    .or_else(|| {
-        most(Kind::Shard, "in long rounds of a shard", |it| {
-            it.source == Source::Broker && matches!(it.cause(), Busy | Handler)
+        .or_else(|| {
+            most(
+                Kind::Unknown,
+                "in stalls of a broker that did not get a CPU",
+                |it| matches!(it.cause, NotScheduled | Stolen | Throttled | Stopped),
+            )
         })
-    })
-    .or_else(|| {
-        most(Kind::Followers, "spent waiting for followers", |it| {
-            it.cause() == Follower
+        .or_else(|| {
+            let (kind, evidence) = grown.as_ref()?;
+            let share = percent(self.tail.disk_share);
+            (*kind == Kind::Shard && self.tail.disk_share >= MOST).then(|| {
+                let evidence = format!("{evidence}, and {share} of the tail was in writes");
+                (Kind::Disk, evidence)
+            })
         })
-    })
-    .or_else(|| {
-        most(Kind::Network, "spent waiting for room in a socket", |it| {
-            it.cause() == FullSocket
+        .or_else(|| self.saturated_shard())
+        .or_else(|| match grown.clone()? {
+            (Kind::Shard, evidence) => most(Kind::Shard, "in long rounds of a shard", |it| {
+                matches!(it.cause, Busy | Handler)
+            })
+            .or_else(|| Some((Kind::Unknown, evidence + ", but none was saturated"))),
+            verdict => Some(verdict),
         })
-    })
-    .or_else(|| {
-        let is_unexplained = histories.len() == brokers && share(|_| true) < MOST;
-        let found =
-            slow_network(&trial.trace, histories).or_else(|| slow_commits(trial, histories));
-        found.filter(|_| is_unexplained)
-    })
-    .unwrap_or_else(|| {
-        let evidence = tail
-            .shares
-            .first()
-            .map_or("no record was timed".into(), |first| {
-                format!(
-                    "{} of the tail was {}",
+        .or_else(|| self.client_limit())
+        .unwrap_or_else(|| {
+            let evidence = match self.tail.shares.first() {
+                Some(first) => format!(
+                    "nothing was saturated, and {} of the tail was {}",
                     percent(first.share),
                     causes::label(first)
-                )
-            });
-        (Kind::Unknown, evidence)
-    })
-}
-
-/// The seconds that lie mostly in the window.
-fn seconds_in<'a>(broker: &'a BrokerHistory, window: &Range<f64>) -> Vec<&'a BrokerSecond> {
-    let is_inside = |it: &&BrokerSecond| window.contains(&it.time.start.midpoint(it.time.end));
-    broker.seconds.iter().filter(is_inside).collect()
-}
-
-fn saturated_shard(brokers: &[BrokerHistory], window: &Range<f64>) -> Option<(Kind, String)> {
-    let shards = brokers.iter().flat_map(|broker| {
-        let seconds = seconds_in(broker, window);
-        let shards = seconds
-            .first()
-            .map_or(0, |second| second.busy_percent.len());
-        (0..shards).map(move |shard| {
-            let percents = seconds.iter().filter_map(|it| it.busy_percent.get(shard));
-            let sum: f64 = percents.map(|percent| f64::from(*percent)).sum();
-            (sum / 100.0 / seconds.len() as f64, broker.node, shard)
+                ),
+                None => "no record was timed".into(),
+            };
+            (Kind::Unknown, evidence)
         })
-    });
-    let (busy, node, shard) = shards.max_by(|a, b| a.0.total_cmp(&b.0))?;
-    let evidence = format!(
-        "shard {shard} of broker {node} was busy {} of the time",
-        percent(busy)
-    );
-    (busy >= SHARD_SATURATED).then_some((Kind::Shard, evidence))
-}
-
-/// Whether the load fell behind because of commits that are each too short to be recorded as a wait.
-fn slow_commits(trial: &Trial, brokers: &[BrokerHistory]) -> Option<(Kind, String)> {
-    let (kind, awaited) = match trial.trace.commit_cause.filter(|_| !trial.kept_up)? {
-        StallCause::Disk => (Kind::Disk, "the disk"),
-        _ => (Kind::Followers, "followers"),
-    };
-    let broker = brokers.iter().find(|broker| {
-        let seconds = seconds_in(broker, &trial.trace.window);
-        let waited_us: f64 = seconds.iter().map(|second| second.commit_us).sum();
-        waited_us > COMMITTING * 1e6 * seconds.len() as f64
-    })?;
-    Some((
-        kind,
-        format!(
-            "requests at broker {} spent most of their time waiting for {awaited}",
-            broker.node
-        ),
-    ))
-}
-
-/// Whether the typical record waited long although every broker answered quickly and mostly had no request.
-fn slow_network(trace: &TrialTrace, brokers: &[BrokerHistory]) -> Option<(Kind, String)> {
-    let mut inside_us = 0;
-    for broker in brokers {
-        let seconds = seconds_in(broker, &trace.window);
-        let occupied_us: f64 = seconds.iter().map(|second| second.produce_us).sum();
-        if occupied_us >= MOST * 1e6 * seconds.len() as f64 {
-            return None;
-        }
-        inside_us = seconds
-            .iter()
-            .map(|it| it.produce_p99_us)
-            .fold(inside_us, u64::max);
     }
-    let round_trip_us = trace.round_trip_us?;
-    (inside_us > 0 && round_trip_us >= NETWORK_US_MIN.max(inside_us.saturating_mul(2))).then(|| {
-        let [median, p99] = [round_trip_us, inside_us].map(|us| micros(us as f64));
+
+    /// The resource that takes most of a request's time, if it takes much longer than at the lower rate.
+    fn grown_resource(&self) -> Option<Verdict> {
+        let kinds = [
+            Kind::Shard,
+            Kind::Disk,
+            Kind::Followers,
+            Kind::Network,
+            Kind::Unknown,
+        ];
+        let queues = [Queue::Producers, Queue::Consumers].into_iter();
+        let mut queues = queues.filter(|queue| self.failed.growing.is_none_or(|it| it == *queue));
+        queues.find_map(|queue| {
+            let [failed, held] = [self.failed, self.held].map(|it| it.trace.totals(queue));
+            let all_us = failed.mean_us(|stage| Kind::of(stage).is_some());
+            kinds.into_iter().find_map(|kind| {
+                let [us, before_us] =
+                    [failed, held].map(|it| it.mean_us(|stage| Kind::of(stage) == Some(kind)));
+                let has_grown = us > MOST * all_us
+                    && us >= GROWTH_MIN * before_us
+                    && (kind != Kind::Network || us >= NETWORK_US_MIN);
+                has_grown.then(|| {
+                    let evidence = format!(
+                        "a {} spent {} {}, against {} at {} records/s",
+                        request_name(queue),
+                        micros(us),
+                        kind.phrase(),
+                        micros(before_us),
+                        count(self.held.rate)
+                    );
+                    (kind, evidence)
+                })
+            })
+        })
+    }
+
+    /// The busiest of the shards that the run has used.
+    fn saturated_shard(&self) -> Option<Verdict> {
+        let (failed, held) = (&self.failed.trace, &self.held.trace);
+        let shards = failed.shards().into_iter().filter_map(|(node, shard)| {
+            let broker = self.brokers.iter().find(|broker| broker.node == node)?;
+            let [busy, before] = [failed, held].map(|it| busy_share(broker, shard, &it.window));
+            Some((busy?, before?, node, shard))
+        });
+        let saturated = shards.filter(|(busy, before, ..)| {
+            *busy >= SHARD_SATURATED && *busy >= before + SHARD_GROWTH_MIN
+        });
+        let (busy, before, node, shard) = saturated.max_by(|a, b| a.0.total_cmp(&b.0))?;
         let evidence = format!(
-            "the median record took {median}, but requests spent only {p99} in a broker at p99"
+            "shard {shard} of broker {node} was busy {} of the time, against {} at {} records/s",
+            percent(busy),
+            percent(before),
+            count(self.held.rate)
         );
-        (Kind::Network, evidence)
-    })
+        Some((Kind::Shard, evidence))
+    }
+
+    /// Clients that fall behind while their requests take no longer send too little per round trip.
+    fn client_limit(&self) -> Option<Verdict> {
+        let (queue, trace) = (self.failed.growing?, &self.failed.trace);
+        let [us, before_us] = [self.failed, self.held].map(|trial| {
+            let totals = trial.trace.totals(queue);
+            totals.mean_us(|stage| Kind::of(stage).is_some())
+        });
+        let (clients, total_bytes, remedy) = match queue {
+            Queue::Producers => (
+                "producers",
+                trace.produced_bytes,
+                "--batch-size, --max-request-size, --max-in-flight or --producers",
+            ),
+            Queue::Consumers => (
+                "consumers",
+                trace.fetched_bytes,
+                "--partition-fetch-bytes, --fetch-max-bytes or --consumers",
+            ),
+        };
+        let requests = trace.totals(queue).requests;
+        (requests > 0 && us < GROWTH_MIN * before_us).then(|| {
+            let evidence = format!(
+                "the {clients} fell behind with {} per {}, which took {}, against {} at {} records/s; raise {remedy}",
+                bytes(total_bytes as f64 / requests as f64),
+                request_name(queue),
+                micros(us),
+                micros(before_us),
+                count(self.held.rate)
+            );
+            (Kind::Generator, evidence)
+        })
+    }
+}
+
+fn request_name(queue: Queue) -> &'static str {
+    match queue {
+        Queue::Producers => "produce request",
+        Queue::Consumers => "fetch",
+    }
+}
+
+/// Over the seconds that lie mostly in the window, if there are any.
+fn busy_share(broker: &BrokerHistory, shard: u16, window: &Range<f64>) -> Option<f64> {
+    let seconds = broker.seconds.iter();
+    let inside = seconds.filter(|it| window.contains(&it.time.start.midpoint(it.time.end)));
+    let percents = Vec::from_iter(inside.filter_map(|it| it.busy_percent.get(usize::from(shard))));
+    let sum: f64 = percents.iter().map(|percent| f64::from(**percent)).sum();
+    (!percents.is_empty()).then(|| sum / 100.0 / percents.len() as f64)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use StallCause::*;
+    use crate::causes::BrokerSecond;
+    use crate::causes::tests::{NODE, cohort, cohorts};
+    use PathStage::{Append, Follower, NetworkOut, Sync, Untraced};
 
-    /// The verdict on a trial whose tail is mostly of one cause, or has none.
-    fn kind(cause: Option<StallCause>, busy_percent: u8, produce_us: f64, brokers: usize) -> Kind {
-        let span = cause.map(|cause| Span {
-            source: Source::Broker,
-            parts_us: vec![(cause, 1)],
-            ..Span::default()
-        });
-        let tail = Tail {
-            shares: Vec::new(),
-            spans: span.iter().map(|span| (span, 0.8)).collect(),
-        };
-        let trial = Trial {
-            trace: TrialTrace {
-                window: 0.0..1.0,
-                round_trip_us: Some(50_000),
-                commit_cause: Some(Disk),
-                ..TrialTrace::default()
-            },
-            ..Trial::default()
-        };
-        let broker = BrokerHistory {
-            seconds: vec![BrokerSecond {
-                time: 0.0..1.0,
-                busy_percent: vec![5, busy_percent],
-                active_shards: 2,
-                produce_us,
-                produce_p99_us: 1000,
-                commit_us: produce_us - 3e5,
-                omitted_us: 0,
-                omitted_max_us: 0,
-            }],
-            ..BrokerHistory::default()
-        };
-        judge(&trial, &tail, &[broker], brokers).0
-    }
+    /// The milliseconds of a request in each stage, and the load of the broker's two shards. The requests use the second.
+    type Load<'a> = (&'a [(PathStage, u64)], [u8; 2]);
 
-    #[test]
-    fn bottleneck_needs_evidence() {
-        assert_eq!(kind(None, 95, 0.0, 1), Kind::Shard);
-        assert_eq!(kind(Some(Disk), 95, 0.0, 1), Kind::Disk);
-        assert_eq!(kind(Some(Stolen), 95, 0.0, 1), Kind::Unknown);
-        assert_eq!(kind(Some(Follower), 20, 0.0, 1), Kind::Followers);
-        assert_eq!(kind(None, 20, 1e5, 1), Kind::Network);
-        assert_eq!(kind(None, 20, 6e5, 1), Kind::Unknown);
-        assert_eq!(kind(None, 20, 9e5, 1), Kind::Disk);
-        assert_eq!(kind(None, 20, 1e5, 2), Kind::Unknown);
-    }
-
-    /// The verdict on a search that failed at 200 and held at 100, each for a second, after a change to the failed
-    /// trial and to the broker's second that it lies in.
-    fn verdict(change: impl FnOnce(&mut Trial, &mut BrokerSecond)) -> (Kind, String) {
-        let mut trials = [(200.0, 0.0), (100.0, 1.0)].map(|(rate, start)| Trial {
-            rate,
-            holds: rate == 100.0,
-            trace: TrialTrace {
-                window: start..start + 1.0,
-                commit_cause: Some(Follower),
-                ..TrialTrace::default()
-            },
-            ..Trial::default()
-        });
-        let mut seconds = [0.0, 1.0].map(|start| BrokerSecond {
+    fn verdict(held: Load<'_>, failed: Load<'_>, growing: Option<Queue>) -> Verdict {
+        let trial = |index: u8, (steps, _): Load<'_>| {
+            let (cohort, mut totals) = (cohort(0..=0, 0, steps), StageTotals::default());
+            totals.record(&cohort.path);
+            Trial {
+                rate: 100.0 * f64::from(index + 1),
+                growing,
+                trace: TrialTrace {
+                    window: f64::from(index)..f64::from(index + 1),
+                    cohorts: cohorts(&[cohort], &[]),
+                    produces: totals.clone(),
+                    fetches: totals,
+                    produced_bytes: 1000,
+                    fetched_bytes: 16_000,
+                },
+                ..Trial::default()
+            }
+        };
+        let second = |start: f64, (_, busy_percent): Load<'_>| BrokerSecond {
             time: start..start + 1.0,
-            busy_percent: vec![5, 5],
+            busy_percent: busy_percent.into(),
             active_shards: 2,
-            produce_us: 0.0,
-            produce_p99_us: 0,
-            commit_us: 0.0,
+            events: Vec::new(),
             omitted_us: 0,
             omitted_max_us: 0,
-        });
-        change(&mut trials[0], &mut seconds[0]);
-        let history = History {
-            trials: trials.into(),
-            brokers: vec![BrokerHistory {
-                node: 7,
-                seconds: seconds.into(),
+        };
+        let comparison = Comparison {
+            held: &trial(0, held),
+            failed: &trial(1, failed),
+            tail: Explanation::default(),
+            brokers: &[BrokerHistory {
+                node: NODE,
+                seconds: vec![second(0.0, held), second(1.0, failed)],
                 ..BrokerHistory::default()
             }],
-            ..History::default()
         };
-        let found = Bottleneck::of(&history, Metric::Produce, 1).unwrap();
-        (found.kind, found.evidence)
+        comparison.judge()
+    }
+
+    const IDLE: [u8; 2] = [5, 5];
+
+    #[test]
+    fn a_resource_is_named_only_if_it_takes_longer_at_the_higher_rate() {
+        for (stage, kind) in [
+            (Sync, Kind::Disk),
+            (Follower, Kind::Followers),
+            (NetworkOut, Kind::Network),
+            (Untraced, Kind::Unknown),
+        ] {
+            let [usual, long] = [20, 100].map(|ms| [(Append, 1), (stage, ms)]);
+            let behind = Some(Queue::Producers);
+            assert_eq!(verdict((&usual, IDLE), (&long, IDLE), behind).0, kind);
+            assert_eq!(
+                verdict((&long, IDLE), (&long, IDLE), behind).0,
+                Kind::Generator
+            );
+            assert_eq!(verdict((&long, IDLE), (&long, IDLE), None).0, Kind::Unknown);
+        }
     }
 
     #[test]
-    fn search_is_judged_by_the_seconds_of_its_lowest_failure() {
-        assert_eq!(verdict(|_, _| {}).0, Kind::Unknown);
-        let (kind, evidence) = verdict(|_, second| second.busy_percent[1] = 95);
-        assert_eq!(kind, Kind::Shard);
+    fn consumers_that_fetch_too_little_are_told_so() {
+        let load: Load<'_> = (&[(NetworkOut, 80)], IDLE);
+        let (_, evidence) = verdict(load, load, Some(Queue::Consumers));
         assert!(
-            evidence.starts_with("at 200 records/s, shard 1 of broker 7 was busy 95"),
+            evidence.starts_with("the consumers fell behind with 16.0 kB per fetch"),
             "{evidence}"
         );
-        let commits = verdict(|_, second| second.commit_us = 8e5);
-        assert_eq!(commits.0, Kind::Followers);
-        let both = verdict(|trial, second| {
-            trial.generator_busy = 0.95;
-            second.busy_percent[1] = 95;
-        });
-        assert_eq!(both.0, Kind::Generator);
+    }
+
+    #[test]
+    fn a_shard_is_named_only_if_the_run_uses_it_and_has_saturated_it() {
+        let kind =
+            |before, after| verdict((&[(Append, 1)], before), (&[(Append, 9)], after), None).0;
+        assert_eq!(kind([5, 50], [5, 95]), Kind::Shard);
+        assert_eq!(kind([50, 5], [95, 5]), Kind::Unknown);
+        assert_eq!(kind([5, 95], [5, 96]), Kind::Unknown);
     }
 }

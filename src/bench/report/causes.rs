@@ -1,25 +1,37 @@
-//! What the tail of a run's latencies overlapped: its shares by cause, the worst seconds, and the stalls themselves.
+//! Why a run's slow records were slow: the tail's shares by cause, the worst seconds, and the stalls themselves.
 
 use super::chart::{Lane, Mark};
+use super::stages::{Split, between};
 use super::tables::{Table, row};
+use super::waterfall::{self, Waterfall};
 use super::{Interval, Report};
-use crate::causes::{Affected, BrokerHistory, Cohorts, Share, Source, Span, Timeline};
+use crate::causes::{
+    Affected, BrokerHistory, Cohorts, Evidence, PathStage, Share, Source, Span, draw,
+};
 use crate::host::Contention;
 use crate::runner::{History, Measurement};
 use crate::sample::Metric;
-use crate::settings::Mode;
+use crate::settings::{Mode, Settings};
 use crate::units::{micros, percent, plural, seconds};
-use millstream_client::internal::StallCause;
+use millstream_client::internal::{HistoryEvent, StallCause};
 use millstream_formats::internal::ColdSort;
 use serde::{Deserialize, Serialize};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
-pub(super) const DEFINITION: &str = "The tail is the time that the records at or above p99 were in flight, estimated from a \
-    sample of them. A cause's share is the part that overlapped its stalls or waits; of simultaneous ones, the longest counts. \
-    The rest includes linger, the network and ordinary service.";
+pub(super) const DEFINITION: &str = "The tail is the time that the records at or above p99 were in flight. A stall has a \
+    share only for the records that it has delayed on its own shard or generator thread. A record that waited behind \
+    earlier requests of its connection has their causes. The rest includes linger, the network and ordinary service.";
 
+/// What can explain retries, or the end of a wait for a follower.
+const NOTED_EVENTS: [HistoryEvent; 4] = [
+    HistoryEvent::LeaderElection,
+    HistoryEvent::ControllerElection,
+    HistoryEvent::IsrShrink,
+    HistoryEvent::IsrExpand,
+];
+const LISTED_EVENTS_MAX: usize = 1000;
 const WORST_SECONDS: usize = 3;
 const LONG_STALL_US: u64 = 5000;
 /// A pause of a second is measured from the first request that it delays.
@@ -38,7 +50,10 @@ const OTHER_CLIENTS_MAX: usize = 3;
 #[serde(default)]
 pub(super) struct Causes {
     tail: BTreeMap<Metric, Vec<Share>>,
+    pub(super) stages: BTreeMap<Metric, Split>,
+    pub(super) slowest: Vec<Waterfall>,
     worst_seconds: Vec<SlowSecond>,
+    events: Vec<BrokerEvent>,
     brokers: Vec<BrokerStalls>,
     /// A selection for the chart, including the warm-up.
     stalls: Vec<Span>,
@@ -55,6 +70,9 @@ struct SlowSecond {
     shares: Vec<Share>,
     /// The one with the largest part of the first share.
     stall: Option<Span>,
+    /// With its share.
+    #[serde(default)]
+    longest_stage: Option<(PathStage, f64)>,
     /// Counters of the brokers' machine that stand out, if a broker has no history.
     contention: Vec<String>,
 }
@@ -82,11 +100,20 @@ struct ActiveShards {
     count: u16,
 }
 
+/// Something that a broker has counted in one second.
+#[derive(Serialize, Deserialize)]
+struct BrokerEvent {
+    node: i32,
+    end_seconds: f64,
+    event: HistoryEvent,
+    count: u64,
+}
+
 impl Causes {
     pub(super) fn new(
         measurement: &Measurement,
         history: &History,
-        mode: Mode,
+        settings: &Settings,
         brokers: usize,
     ) -> Causes {
         let window = &measurement.window;
@@ -103,24 +130,34 @@ impl Causes {
             ));
         }
         let is_blind = !causes.notes.is_empty();
+        let (cohorts, linger) = (&measurement.cohorts, settings.effective_linger());
+        let evidence = Evidence::new(cohorts, &history.spans, linger.as_secs_f64());
         for metric in Cohorts::METRICS {
-            let p99_us = measurement.sample.latencies.quantile_us(metric, 0.99);
             // A backlog is late by design.
-            let Some(p99_us) =
-                p99_us.filter(|_| (mode, metric) != (Mode::Backlog, Metric::EndToEnd))
+            let histogram = measurement.sample.latencies.get(metric);
+            let Some(histogram) =
+                histogram.filter(|_| (settings.mode, metric) != (Mode::Backlog, Metric::EndToEnd))
             else {
                 continue;
             };
-            let timeline = Timeline::new(&history.spans, metric);
-            let tail = timeline.explain(measurement.cohorts.of(metric), p99_us);
-            causes.tail.insert(metric, tail.shares);
-            if metric != Metric::EndToEnd {
-                causes.worst_seconds =
-                    worst_seconds(&timeline, metric, measurement, history, is_blind);
-            }
+            let cohorts = cohorts.of(metric);
+            let tail = draw(metric, cohorts, &between(histogram, 0.99, 1.0));
+            causes.tail.insert(metric, evidence.explain(&tail).shares);
+            let split = Split::new(metric, histogram, cohorts, &evidence);
+            causes.stages.insert(metric, split);
+            let slowest = waterfall::slowest(metric, cohorts, &evidence, history.start_seconds);
+            causes.slowest.extend(slowest);
         }
+        let main = match settings.mode {
+            Mode::Consume => Metric::Fetch,
+            Mode::Backlog => Metric::Produce,
+            mode => Metric::main(mode),
+        };
+        causes.worst_seconds = worst_seconds(&evidence, main, measurement, history, is_blind);
         let brokers = causes.brokers.iter().zip(&history.brokers);
         (causes.notes).extend(brokers.filter_map(|(it, broker)| it.inactive_shards(broker)));
+        causes.events = events(history, window);
+        causes.notes.extend(event_notes(&causes.events));
         causes.notes.extend(other_clients(&history.spans, window));
         causes.stalls = select(history, window.end);
         causes
@@ -224,10 +261,57 @@ fn since_start(span: &Span, history: &History) -> Span {
     span
 }
 
-fn worst_seconds(
-    timeline: &Timeline<'_>,
+fn events(history: &History, window: &Range<f64>) -> Vec<BrokerEvent> {
+    let mut events = Vec::new();
+    for broker in &history.brokers {
+        let seconds = broker.seconds.iter();
+        // The first second may have begun with the creation of the run's topics.
+        for second in seconds.filter(|it| window.contains(&it.time.start)) {
+            let noted = second
+                .events
+                .iter()
+                .filter(|it| NOTED_EVENTS.contains(&it.0));
+            events.extend(noted.map(|(event, count)| BrokerEvent {
+                node: broker.node,
+                end_seconds: second.time.end - history.start_seconds,
+                event: *event,
+                count: *count,
+            }));
+        }
+    }
+    events.cold_sort_by(|a, b| a.end_seconds.total_cmp(&b.end_seconds));
+    events.truncate(LISTED_EVENTS_MAX);
+    events
+}
+
+/// One for each kind of event. They may concern other clients' partitions, and so get no share.
+fn event_notes(events: &[BrokerEvent]) -> impl Iterator<Item = String> {
+    NOTED_EVENTS.into_iter().filter_map(|kind| {
+        let of_kind = Vec::from_iter(events.iter().filter(|it| it.event == kind));
+        let (first, last) = (of_kind.first()?, of_kind.last()?);
+        let count = of_kind
+            .iter()
+            .map(|it| it.count)
+            .fold(0, u64::saturating_add);
+        let what = match kind {
+            HistoryEvent::LeaderElection => "Partitions that got a new leader",
+            HistoryEvent::ControllerElection => "Elections of a controller, summed over the voters",
+            HistoryEvent::IsrShrink => "ISRs that shrank",
+            _ => "ISRs that expanded",
+        };
+        let [first, last] = [first, last].map(|it| seconds(it.end_seconds.round()));
+        let when = match first == last {
+            true => format!("at {first}"),
+            false => format!("from {first} to {last}"),
+        };
+        Some(format!("{what}, in the whole cluster: {count}, {when}."))
+    })
+}
+
+fn worst_seconds<'a>(
+    evidence: &Evidence<'a>,
     metric: Metric,
-    measurement: &Measurement,
+    measurement: &'a Measurement,
     history: &History,
     is_blind: bool,
 ) -> Vec<SlowSecond> {
@@ -243,11 +327,10 @@ fn worst_seconds(
     slowest.cold_sort_by_key(|(p99_us, ..)| *p99_us);
     let explain = |&(p99_us, index, interval): &(u64, usize, &Interval)| {
         let cohorts = measurement.cohorts.of(metric).iter();
-        let tail = timeline.explain(cohorts.filter(|it| it.interval == index), p99_us);
-        let stall = tail.shares.first().and_then(|first| {
-            let mut spans = tail.spans.iter().map(|(span, _)| *span);
-            spans.find(|span| (Some(span.source), span.cause()) == (first.source, first.cause))
-        });
+        let own = cohorts.filter(|it| it.interval == index);
+        // A percentile is the upper end of a histogram's bucket.
+        let records = draw(metric, own, &(p99_us as f64 * 0.998e-6..=f64::MAX));
+        let tail = evidence.explain(&records);
         let usual = slowest
             .iter()
             .filter_map(|(.., interval)| interval.contention);
@@ -255,7 +338,8 @@ fn worst_seconds(
             metric,
             end_seconds: interval.end_seconds,
             p99_us,
-            stall: stall.map(|span| since_start(span, history)),
+            stall: tail.evidence.map(|span| since_start(&span, history)),
+            longest_stage: tail.longest_stage,
             shares: tail.shares,
             contention: match interval.contention {
                 Some(own) if is_blind => unusual(own, &Vec::from_iter(usual), p99_us),
@@ -394,9 +478,12 @@ pub(super) fn worst_seconds_table(run: &Report) -> Table {
         [format!("{metric} p99"), "main cause".into()],
     )];
     for second in slow_seconds {
-        let mut cause = match second.shares.first() {
-            Some(first) => format!("{} {}", percent(first.share), label(first)),
-            None => "unknown".into(),
+        let mut cause = match (second.shares.first(), second.longest_stage) {
+            (Some(Share { source: None, .. }), Some((stage, share))) => {
+                format!("{} {}, without a stall", percent(share), stage.label())
+            }
+            (Some(first), _) => format!("{} {}", percent(first.share), label(first)),
+            (None, _) => "unknown".into(),
         };
         if let Some(stall) = &second.stall {
             cause += &format!(" ({})", details(stall));

@@ -3,7 +3,7 @@
 use super::chart::{Axis, Band, Chart, Scale, Series};
 use super::percentile::{MAX, P50, P99, Percentile};
 use super::tables::{self, Table};
-use super::{BrokerStages, Interval, Phase, Report, causes, workers};
+use super::{BrokerStages, Interval, Phase, Report, causes, stages, waterfall, workers};
 use crate::Properties;
 use crate::causes::Cohorts;
 use crate::sample::Metric;
@@ -74,7 +74,7 @@ pub(super) fn render(runs: &[Report]) -> String {
     let brokers = runs.iter().flat_map(|run| {
         run.brokers
             .iter()
-            .map(|broker| stages(broker, (runs.len() > 1).then_some(&run.name)))
+            .map(|broker| broker_stages(broker, (runs.len() > 1).then_some(&run.name)))
     });
     body += &section(
         "Broker time by stage",
@@ -292,7 +292,7 @@ fn bands(run: &Report) -> Vec<Band> {
         .collect()
 }
 
-/// The latency of each second above the stalls, and the tables of causes.
+/// The time by stage, the latency of each second above the stalls, the tables of causes, and the slowest records.
 fn explanation(run: &Report) -> String {
     let intervals = run.intervals.iter().chain(&run.overtime);
     let mut series = Vec::new();
@@ -321,8 +321,14 @@ fn explanation(run: &Report) -> String {
         table(&causes::tail_table(run)),
         table(&causes::worst_seconds_table(run)).replacen("<table>", "<table class='prose'>", 1),
     ];
-    section("Causes", causes::DEFINITION, &cards.concat())
+    section("Stages", stages::DEFINITION, &table(&stages::table(run)))
+        + &section("Causes", causes::DEFINITION, &cards.concat())
         + &notes(run.causes.notes.iter().cloned())
+        + &section(
+            "Slowest records",
+            waterfall::DEFINITION,
+            &waterfall::cards(run),
+        )
 }
 
 fn timeline(run: &Report) -> String {
@@ -422,7 +428,7 @@ fn overlaid_timelines(runs: &[Report]) -> String {
     )
 }
 
-fn stages(broker: &BrokerStages, run: Option<&String>) -> String {
+fn broker_stages(broker: &BrokerStages, run: Option<&String>) -> String {
     let of_run = run.map(|name| format!(" of {name}")).unwrap_or_default();
     let title = format!("broker {}{of_run}", broker.node);
     let busy: Vec<String> = broker.shards_busy.iter().copied().map(percent).collect();

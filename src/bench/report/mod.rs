@@ -10,11 +10,13 @@ pub(crate) mod html;
 mod limit;
 mod noise;
 mod percentile;
+mod stages;
 mod summary;
 mod sustained;
 mod tables;
 mod text;
 mod warnings;
+mod waterfall;
 mod workers;
 
 pub(crate) use bottleneck::TrialTrace;
@@ -320,11 +322,10 @@ impl Report {
         let is_complete = history.partial.is_none();
         let limited_by = Limit::of(&history.trials).filter(|_| is_complete);
         let machine = machine(plan, cluster, &measurement);
-        let (mode, brokers) = (plan.settings.mode, cluster.metadata.brokers.len());
+        let brokers = cluster.metadata.brokers.len();
         let mut report = Report {
-            bottleneck: Bottleneck::of(&history, Metric::main(mode), brokers)
-                .filter(|_| is_complete),
-            causes: Causes::new(&measurement, &history, mode, brokers),
+            bottleneck: Bottleneck::of(&history, &plan.settings).filter(|_| is_complete),
+            causes: Causes::new(&measurement, &history, &plan.settings, brokers),
             format: FORMAT,
             name: plan.name.clone(),
             partial: history.partial,

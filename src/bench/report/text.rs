@@ -2,7 +2,7 @@
 
 use super::percentile::P99;
 use super::tables::{self, Table};
-use super::{Interval, Phase, Report, Trial, causes, workers};
+use super::{Interval, Phase, Report, Trial, causes, stages, workers};
 use crate::sample::Metric;
 use crate::settings::Mode;
 use crate::units::{count, frequency, micros, percent, printable};
@@ -71,6 +71,7 @@ impl Report {
             columns(&tables::latencies(self), 1),
         ];
         let explanations = [
+            (stages::table(self), 1),
             (causes::tail_table(self), 1),
             (causes::worst_seconds_table(self), 3),
         ];

@@ -21,7 +21,7 @@ use crate::wire::{
 };
 use crate::{cost, limits};
 use bytes::BytesMut;
-use millstream_formats::internal::{decode_request, encode_response_within};
+use millstream_formats::internal::{TRACE_REQUEST, decode_request, encode_response_within};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -179,12 +179,20 @@ pub(super) fn begin_for_controllers(
     (api, progress)
 }
 
-/// Reads a request's header, and notes what the client calls itself.
+/// The API, its version, the correlation id, and the length of the client id.
+const HEADER_FIXED_BYTES: usize = 10;
+
+/// Reads a request's header, and notes what the client calls itself and whether it asks for traces.
 pub(super) fn head(context: &mut Context<'_>, frame: &Pieces) -> Result<Head, DecodeError> {
     let mut reader = Reader::new(frame.chunks());
     let header = RequestHeader::decode(&mut reader)?;
     if context.session.client_id.as_deref() != header.client_id.as_deref() {
         context.session.client_id = header.client_id.as_deref().map(Arc::from);
+    }
+    let tags_at = HEADER_FIXED_BYTES + header.client_id.as_deref().map_or(0, str::len);
+    if reader.position() == tags_at + TRACE_REQUEST.len() {
+        let tags = (tags_at..reader.position()).map(|at| frame.byte_at(at));
+        context.session.wants_traces |= tags.eq(TRACE_REQUEST);
     }
     Ok(Head {
         key: header.api_key,

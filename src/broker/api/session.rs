@@ -65,6 +65,8 @@ pub struct Session {
     pub held_until_us: Option<u64>,
     /// Another broker fetches over it.
     pub is_follower: bool,
+    /// Its Produce and Fetch responses end with a trace.
+    pub(crate) wants_traces: bool,
     /// It has become a push link.
     pub(crate) push: Option<Box<PushSession>>,
     /// Another node replicates the metadata log over it.
@@ -96,6 +98,7 @@ impl Session {
             request: ReturnTo::request(ShardId(0), 0),
             held_until_us: None,
             is_follower: false,
+            wants_traces: false,
             push: None,
             reads_metadata: false,
             replicas_used_up: UsedUp::default(),

@@ -9,12 +9,14 @@ use crate::log::Isolation;
 use crate::mail::{
     self, Answer as EngineAnswer, Ask as EngineAsk, ControlMessage, Mail as EngineMail, Seen,
 };
+use crate::metrics::Milestones;
 use crate::prelude::*;
 use crate::security::{Principal, Requester};
 use crate::shard::Shard;
 use crate::types::{LeaderEpoch, Offset, PartitionId};
 use std::cell::Cell;
 use std::panic::AssertUnwindSafe;
+use std::sync::Arc;
 
 /// Stands for the engine's `Mail::Journal` in a released message.
 struct JournalNotice;
@@ -34,6 +36,8 @@ conversions! {
         }
         Mail::Migrate(private) => match private.downcast() {
             Err(private) if private.is::<JournalNotice>() => EngineMail::Journal,
+            Err(private) if private.is::<Arc<Milestones>>() =>
+                EngineMail::Trace(*private.downcast().expect("its type was checked")),
             Ok(mail) => EngineMail::Tiers(mail),
             Err(private) => private.downcast().map_or_else(EngineMail::Migrate, EngineMail::ShardMove),
         },
@@ -54,6 +58,7 @@ conversions! {
         EngineMail::Migrate(private) => Mail::Migrate(private),
         EngineMail::ShardMove(private) => Mail::Migrate(private),
         EngineMail::Tiers(private) => Mail::Migrate(private),
+        EngineMail::Trace(milestones) => Mail::Migrate(Box::new(milestones)),
         EngineMail::Journal => Mail::Migrate(Box::new(JournalNotice)),
         EngineMail::Watch { from, isolation, seen, bytes } =>
             Mail::Watch { from, isolation, seen: seen.into_iter().map(pack).collect(), bytes },

@@ -45,6 +45,7 @@ use crate::io::{File, Socket};
 use crate::job::Operations;
 use crate::log::Isolation;
 use crate::metadata::{Image, LogPosition, Refusal};
+use crate::metrics::Milestones;
 use crate::replica::{ChangeAnswer, IsrChange};
 use crate::share_state;
 use crate::sorted::SortedSet;
@@ -84,6 +85,8 @@ pub(crate) enum Mail {
     Unwatch { from: ReturnTo },
     /// There is more to read.
     Moved { ticket: u64 },
+    /// The ask that follows is that of a traced request.
+    Trace(Arc<Milestones>),
     /// A new connection, dealt by shard 0.
     Connection {
         socket: Socket,

@@ -50,6 +50,7 @@ mod requests;
 mod shares;
 mod slow;
 pub(crate) mod table;
+mod trace;
 mod transactions;
 mod waits;
 
@@ -76,6 +77,7 @@ pub use requests::{
 };
 pub(crate) use shares::{ShareCounters, ShareReport};
 pub(crate) use slow::{Arrival, Origin, SLOW_PER_MINUTE};
+pub(crate) use trace::{Milestone, Milestones, Timeline};
 pub(crate) use waits::{Wait, WaitFor, Waits};
 
 pub use crate::compat::server::Supplement;

@@ -18,6 +18,8 @@ pub(crate) enum WaitFor {
     Quota(u64),
     /// Room in the socket of the connection with that id.
     FullSocket(u64),
+    /// Records for a response, which are not in the page cache.
+    Read,
     /// Room in `queued.max.request.bytes`.
     RequestMemory,
     /// A step of a TLS handshake, in its queue and on its thread.

@@ -21,6 +21,9 @@
 mod admission;
 mod secure;
 mod stream;
+mod traces;
+
+pub(crate) use self::traces::{Phase, Tracing};
 
 use self::admission::Body;
 use self::secure::PendingLogin;
@@ -34,9 +37,10 @@ use super::sender::ColdMode;
 use crate::cost::UnreadResponse;
 use crate::io::{Interest, Operation, Outcome, Pieces, Socket, Task, Token};
 use crate::limits::{PIPELINED_REQUESTS_MAX, UNSENT_BYTES_MAX};
-use crate::metrics::{Meter, Requests};
+use crate::metrics::{Meter, Requests, WaitFor};
 use crate::types::Now;
 use bytes::{Buf, BytesMut};
+use millstream_formats::internal::TraceStage;
 use std::io;
 use std::net::SocketAddr;
 use std::num::NonZeroUsize;
@@ -111,6 +115,14 @@ pub struct Connection {
     active_us: u64,
     /// When the socket last became readable: what is received from then on came at that time.
     readable_us: u64,
+    /// Its next request waits for the response to an earlier one.
+    awaits_turn: bool,
+    /// When such a wait last ended. Requests count as having arrived no earlier, as in Kafka, which reads one at a time.
+    turn_us: u64,
+    /// When its last wait for request memory began, and its sender's last wait for a read or for the socket.
+    parked_us: u64,
+    send_wait_us: u64,
+    tracing: Option<Box<Tracing>>,
 }
 
 /// Why no more frames can be cut.
@@ -148,6 +160,11 @@ impl Connection {
             refused_from: SlotId(u64::MAX),
             active_us: now.monotonic_us,
             readable_us: now.monotonic_us,
+            awaits_turn: false,
+            turn_us: 0,
+            parked_us: 0,
+            send_wait_us: 0,
+            tracing: None,
         }
     }
 
@@ -177,18 +194,25 @@ impl Connection {
             Outcome::Received { buffers, result } => self.received(buffers, result, context),
             Outcome::Ready(Interest::Writable) => {
                 metrics.socket_writable(self.id, now_us);
+                if let Some(tracing) = &mut self.tracing {
+                    tracing.record_wait(TraceStage::FullSocket, self.send_wait_us..now_us);
+                }
                 self.link.writable().map(|()| 0).map_err(Disconnect::from)
             }
             Outcome::Sent(result) => self.link.sent(result, metrics, now_us),
             Outcome::SentFile(result) => self.link.sender.sent_file(result, metrics, now_us),
             Outcome::Read { buffer, result } => {
+                self.record_read(metrics, now_us);
                 let ended = self
                     .link
                     .sender
                     .read_ended(buffer, result, context.pool, metrics);
                 ended.map(|()| 0)
             }
-            Outcome::Filled(result) => self.link.sender.filled(result, metrics).map(|()| 0),
+            Outcome::Filled(result) => {
+                self.record_read(metrics, now_us);
+                self.link.sender.filled(result, metrics).map(|()| 0)
+            }
             Outcome::Drained { pipe, result } => {
                 self.link.sender.drained(pipe, result, metrics, now_us)
             }
@@ -207,6 +231,18 @@ impl Connection {
             Err(why) => self.close(why, context),
         }
         self.proceed(context);
+    }
+
+    /// The sender has its records.
+    #[inline]
+    fn record_read(&mut self, metrics: &mut Requests, now_us: u64) {
+        let since_us = self.send_wait_us.min(now_us);
+        if metrics.waits.is_long(since_us, now_us) {
+            metrics.waits.record(WaitFor::Read, since_us, now_us);
+        }
+        if let Some(tracing) = &mut self.tracing {
+            tracing.record_wait(TraceStage::DiskRead, since_us..now_us);
+        }
     }
 
     /// The budget has room for the frame that waits: called when [`Budget::next_admitted`] names this
@@ -228,13 +264,16 @@ impl Connection {
     pub fn reply(
         &mut self,
         slot: SlotId,
-        reply: Reply,
+        mut reply: Reply,
         now: Now,
         metrics: &mut Requests,
         budget: &mut Budget,
     ) {
         if !self.awaits(slot) {
             return;
+        }
+        if let Some(tracing) = &mut self.tracing {
+            tracing.attach(slot, &mut reply, now.monotonic_us);
         }
         let is_empty = reply.is_empty();
         let meter = self.slots.fill(slot, reply, now, budget);
@@ -387,11 +426,10 @@ impl Connection {
                 return self.close(Disconnect::Refused(why), context);
             }
         }
-        if self
-            .held_until_us
-            .is_some_and(|until_us| until_us <= now_us)
-        {
-            self.held_until_us = None;
+        if let Some(until_us) = self.held_until_us.take_if(|until_us| *until_us <= now_us) {
+            if let Some(tracing) = &mut self.tracing {
+                tracing.resume(until_us, now_us);
+            }
             // Its idleness counts from here, and what it has sent meanwhile has waited for this.
             self.active_us = now_us;
             self.readable_us = now_us;
@@ -459,10 +497,15 @@ impl Connection {
         if self.link.end_of_stream && stop == Stop::NeedsBytes {
             self.end(Disconnect::PeerClosed, context);
         }
+        let now_us = context.now.monotonic_us;
+        if let Some(tracing) = &mut self.tracing {
+            tracing.refresh(&mut self.link.sender, self.slots.first(), now_us);
+        }
         if let Some(operation) = self.link.next_send(context.pool) {
             if matches!(operation, Operation::Poll { .. }) {
-                (context.metrics).socket_full(self.id, context.now.monotonic_us);
+                context.metrics.socket_full(self.id, now_us);
             }
+            self.send_wait_us = now_us;
             self.submit(operation, context);
         }
         let sender = &self.link.sender;
@@ -522,9 +565,17 @@ impl Connection {
                         .slots
                         .is_turn_of(|| self.link.frames.is_produce_next(length)) =>
                 {
+                    self.awaits_turn = true;
                     return Stop::MustWait;
                 }
-                Ok(Some(length)) => self.begin_body(length, context),
+                Ok(Some(length)) => {
+                    if self.awaits_turn {
+                        let now_us = context.now.monotonic_us;
+                        (self.awaits_turn, self.turn_us, self.readable_us) =
+                            (false, now_us, now_us);
+                    }
+                    self.begin_body(length, context);
+                }
                 Err(BadLength(length)) => self.end(self.bad_length(length), context),
             }
         }
@@ -568,7 +619,7 @@ impl Connection {
         context.metrics.counters.bytes_received += count as u64;
         context.metrics.counters.receives += 1;
         if let Some(arrival_us) = self.link.take_arrival_us() {
-            self.readable_us = arrival_us.min(context.now.monotonic_us);
+            self.readable_us = arrival_us.max(self.turn_us).min(context.now.monotonic_us);
         }
         if self.link.uses_tls() {
             return self.received_ciphertext(buffers, context).map(|()| count);

@@ -59,6 +59,7 @@ mod tls;
 pub use budget::{Budget, Reservation};
 pub use caller::{Caller, CallerContext, CallerSettings, Heard};
 pub use connection::{Connection, ConnectionContext, ConnectionSettings, Frame};
+pub(crate) use connection::{Phase, Tracing};
 pub use disconnect::Disconnect;
 pub use hangup::Hangup;
 pub use pool::Pool;

@@ -166,6 +166,16 @@ impl Slots {
             .unwrap_or_else(|| panic!("{id:?} is not open"))
     }
 
+    /// The first slot whose reply has not gone to the sender.
+    pub(super) fn first(&self) -> SlotId {
+        SlotId(self.first)
+    }
+
+    /// The slot that the next request gets.
+    pub(super) fn next_id(&self) -> SlotId {
+        SlotId(self.first + self.slots.len() as u64)
+    }
+
     /// Whether the next reply in order is there.
     pub(super) fn is_next_ready(&self) -> bool {
         let first = self.slots.front();

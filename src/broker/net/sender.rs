@@ -440,6 +440,16 @@ impl Sender {
         };
     }
 
+    /// The queued part that shares its memory with `part`, unless a send has taken it. It may be replaced by one of the
+    /// same length.
+    pub(super) fn find_untaken(&mut self, part: &Bytes) -> Option<&mut Bytes> {
+        let mut untaken = self.queue.iter_mut().skip(self.ready).rev();
+        untaken.find_map(|item| match &mut item.what {
+            What::Bytes(bytes) if bytes.as_ptr() == part.as_ptr() => Some(bytes),
+            _ => None,
+        })
+    }
+
     /// Whether an operation is in flight.
     pub(super) fn in_flight(&self) -> bool {
         self.flight != Flight::None

@@ -122,6 +122,7 @@ mod routing;
 mod schema_registry;
 mod security;
 mod shard_moves;
+mod traces;
 
 pub(super) use history::{Figures, Lap, Totals};
 pub(super) use schema_registry::RegistryFigures;

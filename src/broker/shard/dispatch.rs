@@ -7,6 +7,7 @@ use crate::job::JobOutput;
 use crate::mail::{
     Answer, Ask, CheckpointMail, LeaderOutcome, Mail, Outbox, ProduceAsk, QuarantineEvent,
 };
+use crate::metrics::Milestones;
 use crate::shard::coordinators::list_transactions;
 use crate::shard::data::{
     JOURNAL_SLOT, Journaled, LeaderRequest, RemoteQueues, Requester, Verified,
@@ -211,6 +212,7 @@ impl Shard {
                 }
             }
             Mail::Unwatch { from } => self.partitions.unwatch(from),
+            Mail::Trace(milestones) => trace(self, now, milestones),
             Mail::Journal => {
                 self.partitions.journals.wake();
                 end_commits(self, now, out);
@@ -515,6 +517,12 @@ pub(crate) fn produce(
     out: &mut Outbox,
 ) {
     shard.partitions.produce(now, from, ask, out);
+}
+
+/// Has the shard note its progress with a traced request, whose ask follows.
+pub(crate) fn trace(shard: &mut Shard, now: Now, milestones: Arc<Milestones>) {
+    let id = shard.id();
+    shard.partitions.traces.insert(now, id, milestones);
 }
 
 /// Whether [`complete_unjournaled`] has to follow the start of appends.

@@ -39,7 +39,7 @@ pub struct History {
 pub struct Second {
     /// When it began.
     pub at_ms: i64,
-    /// Longer than a second if the whole process did not run.
+    /// Up to two seconds if the whole process did not run.
     pub length_ms: u64,
     /// Records that producers appended.
     pub records_in: u64,
@@ -145,6 +145,7 @@ named! {
         Handler "handler" "a long handler",
         Busy "busy" "much work in one round",
         Disk "disk" "waiting for the disk",
+        DiskRead "disk_read" "waiting for records that are not in the page cache",
         Follower "follower" "waiting for a follower",
         Quota "quota" "held back by a client quota",
         FullSocket "full_socket" "waiting for a client to read",

@@ -105,6 +105,9 @@ fn remedy(cause: StallCause) -> &'static str {
         StallCause::Disk => {
             "Use a faster disk, or sync less often: see flush.messages and flush.ms."
         }
+        StallCause::DiskRead => {
+            "A consumer or a follower reads a backlog from the disk. Check its lag, and millstream.backlog.bytes.per.second."
+        }
         StallCause::Follower => {
             "Check that follower's own stalls with `millstream stats --stalls`, then its disk and the network."
         }

@@ -44,7 +44,7 @@ impl Default for Crc {
 
 /// The CRC of `new_front` followed by the same bytes as before, given the CRC of `old_front` followed
 /// by them. `behind` is how many follow; their values do not matter, the CRC being linear.
-pub(super) fn replace_front(old: u32, old_front: &[u8], new_front: &[u8], behind: usize) -> u32 {
+pub fn replace_front(old: u32, old_front: &[u8], new_front: &[u8], behind: usize) -> u32 {
     debug_assert_eq!(old_front.len(), new_front.len());
     old ^ shift(crc32c(old_front) ^ crc32c(new_front), behind as u64)
 }

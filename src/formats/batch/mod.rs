@@ -27,7 +27,7 @@ pub(crate) mod check;
 mod compression;
 pub(crate) mod contents;
 mod convert;
-mod crc;
+pub(crate) mod crc;
 mod fault;
 mod header;
 mod legacy;

@@ -172,6 +172,7 @@ pub(crate) mod streams_group_records;
 pub(crate) mod streams_group_topology_description_update;
 mod sync_group;
 pub(crate) mod text;
+pub(crate) mod trace;
 mod transaction_records;
 mod txn_offset_commit;
 mod unregister_broker;

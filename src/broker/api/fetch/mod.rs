@@ -69,6 +69,8 @@ pub struct Fetch {
     is_late: bool,
     /// Woken by the first shard of a burst, it waits for the others until then.
     gathers_until_us: Option<u64>,
+    /// Records of a partition have had to be downloaded from the remote tier.
+    awaits_download: bool,
     /// Something moved while a round was under way.
     moved: bool,
     /// What is to be sent unless the client's quota holds it back.
@@ -309,6 +311,7 @@ impl Terms {
             watching: SortedSet::new(),
             is_late: max_wait_us == 0,
             gathers_until_us: None,
+            awaits_download: false,
             moved: false,
             charging: None,
             sent: None,
@@ -568,6 +571,15 @@ impl Fetch {
         (!self.is_late && self.charging.is_none()).then_some(deadline_us)
     }
 
+    /// Whether it waits for shards to answer, and not for records.
+    pub(crate) fn is_looking_up(&self) -> bool {
+        self.missing > 0 || self.charging.is_some()
+    }
+
+    pub(crate) fn awaits_download(&self) -> bool {
+        self.awaits_download
+    }
+
     /// Takes an answer, a movement, or the deadline.
     pub(super) fn handle(mut self: Box<Self>, context: &mut Context<'_>, event: Event) -> Progress {
         match event {
@@ -648,7 +660,7 @@ impl Fetch {
         if until_us > self.deadline_us.max(context.now.monotonic_us) {
             (self.deadline_us, self.is_late) = (until_us, false);
         }
-        self.bytes_min = 1;
+        (self.bytes_min, self.awaits_download) = (1, true);
     }
 
     /// The client is gone.

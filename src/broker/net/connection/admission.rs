@@ -7,6 +7,7 @@ use crate::mutation::{Mutation, planted};
 use crate::net::budget::{Budget, Reservation};
 use crate::net::frames::LENGTH_BYTES;
 use crate::wire::ApiKey;
+use millstream_formats::internal::TraceStage;
 
 /// The APIs that brokers call on each other and on their controller with requests that can be large.
 const CLUSTER_APIS: [ApiKey; 6] = [
@@ -75,6 +76,9 @@ impl Connection {
         let body = self.body.take()?;
         if body.come != self.link.bytes_received {
             self.is_slow = context.now.monotonic_us > body.admitted_us + PROMPT_FRAME_US;
+            if let Some(tracing) = &mut self.tracing {
+                tracing.receive_in_parts(self.slots.next_id(), body.admitted_us);
+            }
         }
         Some((pieces, body.reservation))
     }
@@ -113,7 +117,7 @@ impl Connection {
     }
 
     fn park<T: Task>(&mut self, context: &mut ConnectionContext<'_, T>) {
-        self.parked = true;
+        (self.parked, self.parked_us) = (true, context.now.monotonic_us);
         (context.metrics).begin_memory_wait(self.id, context.now.monotonic_us);
     }
 
@@ -122,6 +126,9 @@ impl Connection {
         let now_us = context.now.monotonic_us;
         self.parked = false;
         context.metrics.end_memory_wait(self.id, now_us);
+        if let Some(tracing) = &mut self.tracing {
+            tracing.pause(TraceStage::RequestMemory, self.parked_us..now_us);
+        }
         if let Some(body) = &mut self.body {
             (body.admitted_us, body.check_us) = (now_us, now_us + SLOW_FRAME_US);
         }

@@ -150,6 +150,7 @@ pub(super) fn explain_wait(
         WaitFor::Replication(_) => StallCause::Follower,
         WaitFor::Quota(_) => StallCause::Quota,
         WaitFor::FullSocket(_) => StallCause::FullSocket,
+        WaitFor::Read => StallCause::DiskRead,
         WaitFor::RequestMemory => StallCause::RequestMemory,
         WaitFor::Handshake => StallCause::Handshake,
         WaitFor::Compression => StallCause::Compression,

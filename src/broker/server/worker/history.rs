@@ -35,6 +35,11 @@ pub(super) struct Laps {
 }
 
 impl Laps {
+    /// When the last timed handler ended, or 0.
+    pub(super) fn ended_us(&self) -> u64 {
+        self.ended_us
+    }
+
     /// A handler has ended that began at `now` or with the end of the last one.
     #[inline]
     pub(super) fn end(
@@ -186,6 +191,7 @@ impl Worker {
             }
             WaitFor::LocalCommit
             | WaitFor::Replication(_)
+            | WaitFor::Read
             | WaitFor::RequestMemory
             | WaitFor::Handshake
             | WaitFor::Compression

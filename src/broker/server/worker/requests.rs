@@ -12,6 +12,7 @@ use crate::net::{Disconnect, Frame, Part, Reply, SlotId};
 use crate::prelude::*;
 use crate::types::{Desk, Few, Now, ReturnTo, ShardId};
 use crate::wire::ApiKey;
+use millstream_formats::internal::TraceStage;
 
 impl Worker {
     pub(super) fn begin(&mut self, now: Now, frame: Frame, out: &mut Outbox) {
@@ -84,9 +85,13 @@ impl Worker {
             }
             (_, None) => None,
         };
+        let is_traced = live.session.wants_traces;
         if let Some(until_us) = live.session.held_until_us.take() {
             live.connection.hold_back(until_us);
             self.throttled(now, id, meter, until_us);
+        }
+        if is_traced {
+            self.begin_trace(now, (ticket, id, slot), (api, came_us), &progress, &asks);
         }
         self.send_asks(now, ticket, &mut asks, out);
         if let Some((key, _)) = api
@@ -179,6 +184,9 @@ impl Worker {
         self.metrics
             .waits
             .record(WaitFor::Quota(id), now.monotonic_us, until_us);
+        if let Some(tracing) = self.tracing(id) {
+            tracing.pause(TraceStage::Quota, now.monotonic_us..until_us);
+        }
     }
 
     /// Gives a request the event that it waited for, and goes on with it. Inlined: a call would move the request
@@ -213,10 +221,14 @@ impl Worker {
         if let Some(lent) = &mut lent {
             lent.answers += asks.asks.len();
         }
+        let is_traced = live.session.wants_traces;
         if let Some(until_us) = live.session.held_until_us.take() {
             live.connection.hold_back(until_us);
             let meter = live.connection.meter(slot);
             self.throttled(now, id, meter, until_us);
+        }
+        if is_traced {
+            self.continue_trace(now, (id, slot), &progress, &asks);
         }
         // Most requests wait once.
         if !asks.is_empty() {
@@ -286,6 +298,9 @@ impl Worker {
                 }
                 if let Some(refusal) = reply.refusal.take() {
                     self.refused(now, id, &refusal);
+                    if let Some(tracing) = self.tracing(id) {
+                        tracing.discard(slot);
+                    }
                 }
                 self.answer(now, id, slot, reply);
             }

@@ -202,7 +202,7 @@ impl Worker {
             }),
 
             Mail::Moved { ticket } => self.woken.push_back(ticket),
-            mail @ (Mail::Watch { .. } | Mail::Unwatch { .. } | Mail::Journal) => {
+            mail @ (Mail::Watch { .. } | Mail::Unwatch { .. } | Mail::Trace(_) | Mail::Journal) => {
                 self.shard.on_mail(now, mail, out)
             }
             mail => {

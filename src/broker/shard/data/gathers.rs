@@ -29,6 +29,10 @@ impl<T> Gathers<T> {
         })
     }
 
+    pub(super) fn recipient(&mut self, gather: u64) -> Option<ReturnTo> {
+        self.0.get_mut(gather).map(|open| open.to)
+    }
+
     /// Adds one part if others are missing too. Returns whether it has.
     #[inline(always)]
     pub(super) fn add_unless_last(

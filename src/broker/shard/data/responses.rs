@@ -24,6 +24,15 @@ impl Responses {
         self.markers.open(to, parts)
     }
 
+    /// The produce that a result is for.
+    pub(super) fn request_of(&mut self, place: Place) -> Option<ReturnTo> {
+        match place {
+            Place::Alone { to, .. } => Some(to),
+            Place::Gathered { gather, .. } => self.produces.recipient(gather),
+            Place::Marker { .. } => None,
+        }
+    }
+
     /// [`Responses::add`] for a batch that has waited. Most are not the last part of their response.
     #[inline(always)]
     pub(super) fn acknowledge(&mut self, ack: &PendingAck, error: ErrorCode, out: &mut Outbox) {

@@ -157,6 +157,12 @@ impl Waiters {
         }
     }
 
+    /// Those whose batches end before that offset.
+    pub(super) fn below(&self, end: Offset) -> impl Iterator<Item = &PendingAck> {
+        let queues = [&self.committed, &self.written].into_iter();
+        queues.flat_map(move |queue| queue.iter().take_while(move |ack| ack.last < end))
+    }
+
     /// All of them: their batches are not in the log.
     pub(crate) fn take(&mut self) -> impl Iterator<Item = PendingAck> + use<> {
         let Waiters { committed, written } = std::mem::take(self);

@@ -44,6 +44,10 @@ impl Partitions {
                 out,
             );
         }
+        if self.traces.is_active() {
+            self.traces
+                .on_commit(now, self.env.id, (slot, partition), &mut self.responses);
+        }
         let high_watermark = partition.store.log().high_watermark();
         partition.waiters.release(
             replica_end,

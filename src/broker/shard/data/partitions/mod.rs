@@ -17,6 +17,7 @@ mod roster;
 mod schema_ids;
 mod staging;
 mod switch;
+mod traces;
 mod verification;
 mod wake;
 mod writers;
@@ -54,6 +55,7 @@ use staging::Staging;
 use std::io;
 use std::sync::Arc;
 use switch::Switches;
+use traces::Traces;
 use verification::Verifications;
 use writers::Writers;
 
@@ -85,6 +87,7 @@ pub(crate) struct Partitions {
     late_acks: SortedSet<(u64, u32)>,
     producer_expiry: producer_expiry::ProducerExpiry,
     responses: Responses,
+    pub(crate) traces: Traces,
     pub(crate) verifications: Verifications,
     pub(crate) schema_ids: SchemaIds,
     switches: Switches,
@@ -121,6 +124,7 @@ impl Partitions {
             late_acks: SortedSet::new(),
             producer_expiry: producer_expiry::ProducerExpiry::default(),
             responses: Responses::default(),
+            traces: Traces::default(),
             verifications: Verifications::default(),
             schema_ids: SchemaIds::default(),
             switches: Switches::new(),

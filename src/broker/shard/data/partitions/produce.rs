@@ -190,6 +190,9 @@ impl Partitions {
         mut ask: ProduceAsk,
         out: &mut Outbox,
     ) {
+        if self.traces.is_active() {
+            self.traces.on_produce(now, self.env.id, from);
+        }
         let gather = match ask.parts.len() {
             1 => None,
             count => Some(self.responses.open_produce(from, count)),

@@ -1,0 +1,527 @@
+//! Finds the cause of each leg of a record's journey.
+//!
+//! A stall explains a leg only if the record was on that shard or generator thread, and was delayed by it. A record that
+//! waited behind earlier requests of its connection gets the causes of those requests. Any other leg has the cause that
+//! its stage implies, or none.
+
+use super::{Cohort, Cohorts, ConnectionId, Leg, PathStage, Record, Source, Span, to_seconds};
+use crate::sample::Metric;
+use millstream_client::internal::StallCause;
+use millstream_formats::internal::ColdSort;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::ops::Range;
+
+/// A stall and a leg that end this close together, in seconds, end together: their clocks are matched no better.
+const TOLERANCE: f64 = 0.002;
+/// A shorter lookup or read, in seconds, has found its records in memory.
+const DISK_SECONDS_MIN: f64 = 0.002;
+
+/// One cause's part of the time of some records.
+#[derive(Clone, Copy, PartialEq, Debug, Serialize, Deserialize)]
+pub(crate) struct Share {
+    /// `None` for the time without a known cause.
+    pub(crate) source: Option<Source>,
+    pub(crate) cause: StallCause,
+    pub(crate) share: f64,
+}
+
+/// What a record's time is put down to.
+#[derive(Clone)]
+enum Reason<'a> {
+    Stall(&'a Span),
+    /// A slow write or sync in the broker's history.
+    Disk(&'a Span),
+    /// The leg itself, of that cohort's request.
+    Wait(StallCause, &'a Cohort, Leg),
+    Unknown,
+}
+
+/// The explanation of some records.
+#[derive(Default)]
+pub(crate) struct Explanation {
+    /// The largest first. They add up to 1, or there are none.
+    pub(crate) shares: Vec<Share>,
+    /// The stall or wait that has the largest part of the first share.
+    pub(crate) evidence: Option<Span>,
+    /// With its share.
+    pub(crate) longest_stage: Option<(PathStage, f64)>,
+    /// The share of waits for the disk, in blocking calls too.
+    pub(crate) disk_share: f64,
+}
+
+/// Spans by their starts, each with the latest end so far.
+#[derive(Default)]
+struct Spans<'a>(Vec<(&'a Span, f64)>);
+
+impl<'a> Spans<'a> {
+    fn sort(&mut self) {
+        let spans = &mut self.0;
+        spans.cold_sort_by(|a, b| a.0.start_seconds.total_cmp(&b.0.start_seconds));
+        let mut latest = f64::MIN;
+        for (span, end) in spans {
+            latest = latest.max(span.end_seconds);
+            *end = latest;
+        }
+    }
+
+    fn overlapping(&self, time: Range<f64>) -> impl Iterator<Item = &'a Span> {
+        let first = self.0.partition_point(|(_, end)| *end <= time.start);
+        let begun = self.0[first..].iter().map(|(span, _)| *span);
+        begun
+            .take_while(move |span| span.start_seconds < time.end)
+            .filter(move |span| span.end_seconds > time.start)
+    }
+}
+
+/// Whose stalls they are.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Owner {
+    Thread(u32),
+    Shard(i32, u16),
+    /// The waits of a shard for its disk.
+    Disk(i32, u16),
+}
+
+/// A time in which a request was the oldest in flight on its connection.
+struct Hold<'a> {
+    time: Range<f64>,
+    cohort: &'a Cohort,
+    stage: PathStage,
+    reason: Reason<'a>,
+}
+
+/// All that is known about the records of a measurement.
+pub(crate) struct Evidence<'a> {
+    /// The producers', in seconds.
+    pub(crate) linger: f64,
+    spans: BTreeMap<Owner, Spans<'a>>,
+    /// In order.
+    holds: BTreeMap<ConnectionId, Vec<Hold<'a>>>,
+    /// By producer and broker, ordered by their last records.
+    produces: BTreeMap<(u32, i32), Vec<&'a Cohort>>,
+}
+
+/// Takes seconds, and what they are put down to.
+type Charge<'a, 'f> = &'f mut dyn FnMut(f64, &Reason<'a>);
+
+impl<'a> Evidence<'a> {
+    pub(crate) fn new(cohorts: &'a Cohorts, spans: &'a [Span], linger: f64) -> Evidence<'a> {
+        let mut evidence = Evidence {
+            linger,
+            spans: BTreeMap::new(),
+            holds: BTreeMap::new(),
+            produces: BTreeMap::new(),
+        };
+        for span in spans {
+            let owner = match (span.is_wait, span.broker, span.thread) {
+                (false, Some((node, shard)), _) => Owner::Shard(node, shard),
+                (false, None, Some(thread)) => Owner::Thread(thread),
+                (true, Some((node, shard)), _) if span.cause() == StallCause::Disk => {
+                    Owner::Disk(node, shard)
+                }
+                _ => continue,
+            };
+            evidence.spans.entry(owner).or_default().0.push((span, 0.0));
+        }
+        evidence.spans.values_mut().for_each(Spans::sort);
+        for cohort in cohorts.of(Metric::Produce) {
+            let key = (cohort.producer, cohort.path.connection.node);
+            evidence.produces.entry(key).or_default().push(cohort);
+        }
+        for cohorts in evidence.produces.values_mut() {
+            cohorts.cold_sort_by_key(|cohort| cohort.last_ns);
+        }
+        let mut all = Vec::from_iter(Cohorts::METRICS.into_iter().flat_map(|it| cohorts.of(it)));
+        all.cold_sort_by_key(|cohort| cohort.end_ns);
+        let mut holds: BTreeMap<_, Vec<Hold<'a>>> = BTreeMap::new();
+        for cohort in all {
+            evidence.add_holds(cohort, holds.entry(cohort.path.connection).or_default());
+        }
+        Evidence { holds, ..evidence }
+    }
+
+    fn add_holds(&self, cohort: &'a Cohort, holds: &mut Vec<Hold<'a>>) {
+        let since = holds.last().map_or(f64::MIN, |hold| hold.time.end);
+        for leg in cohort.request_legs() {
+            for (time, reason) in self.divide(cohort, &leg) {
+                let time = time.start.max(since)..time.end;
+                if time.is_empty() {
+                    continue;
+                }
+                match holds.last_mut() {
+                    // Most time has no cause, and its stages do not matter.
+                    Some(last)
+                        if std::ptr::eq(last.cohort, cohort)
+                            && matches!(
+                                (&last.reason, &reason),
+                                (Reason::Unknown, Reason::Unknown)
+                            ) =>
+                    {
+                        last.time.end = time.end;
+                    }
+                    _ => holds.push(Hold {
+                        time,
+                        cohort,
+                        stage: leg.stage,
+                        reason,
+                    }),
+                }
+            }
+        }
+    }
+
+    /// The record's stages. Where a consumed record's own produce request is in the sample, it shows how the record
+    /// became readable. Each leg comes with the cohort whose request it belongs to.
+    pub(crate) fn journey(&self, record: Record<'a>) -> Vec<(&'a Cohort, Leg)> {
+        let mut journey = Vec::new();
+        for mut leg in record.legs(self.linger) {
+            if leg.stage == PathStage::Uncommitted
+                && let Some(produced) = self.produce_of(record)
+            {
+                let legs = produced.legs(self.linger).into_iter();
+                for mut earlier in legs.take_while(|it| it.stage < PathStage::EarlierRequests) {
+                    earlier.time.end = earlier.time.end.min(leg.time.end);
+                    if !earlier.time.is_empty() {
+                        leg.time.start = earlier.time.end;
+                        journey.push((produced.cohort, earlier));
+                    }
+                }
+            }
+            if !leg.time.is_empty() {
+                journey.push((record.cohort, leg));
+            }
+        }
+        journey
+    }
+
+    fn produce_of(&self, record: Record<'a>) -> Option<Record<'a>> {
+        let key = (record.cohort.producer, record.cohort.path.connection.node);
+        let cohorts = self.produces.get(&key)?;
+        let at = cohorts.partition_point(|it| to_seconds(it.last_ns) < record.start - 1e-6);
+        let cohort = *cohorts.get(at)?;
+        // A drawn record's due time is an estimate, which may fall between two requests.
+        let slack = 1e-6 + to_seconds(record.cohort.spacing_ns());
+        (to_seconds(cohort.first_ns) <= record.start + slack).then_some(Record {
+            metric: Metric::Produce,
+            cohort,
+            start: record.start,
+        })
+    }
+
+    /// Divides the time of these records, each with the number that it stands for, among its causes.
+    pub(crate) fn explain(&self, records: &[(Record<'a>, f64)]) -> Explanation {
+        let mut tally = Tally::default();
+        for (record, count) in records {
+            for (cohort, leg) in self.journey(*record) {
+                *tally.stages.entry(leg.stage).or_default() += leg.seconds() * count;
+                self.charge(cohort, &leg, &mut |seconds, reason| {
+                    tally.add(seconds * count, reason);
+                });
+            }
+        }
+        tally.into_explanation()
+    }
+
+    pub(crate) fn explain_leg(&self, cohort: &'a Cohort, leg: &Leg) -> Explanation {
+        let mut tally = Tally::default();
+        self.charge(cohort, leg, &mut |seconds, reason| {
+            tally.add(seconds, reason);
+        });
+        tally.into_explanation()
+    }
+
+    fn charge(&self, cohort: &'a Cohort, leg: &Leg, charge: Charge<'a, '_>) {
+        use PathStage::*;
+        for (time, reason) in self.divide(cohort, leg) {
+            match (&reason, leg.stage) {
+                (Reason::Unknown, ClientQueue | AwaitingFetch | EarlierRequests) => {
+                    self.inherit(cohort, time, |_| true, charge);
+                }
+                // A broker reads the requests of a connection in order.
+                (Reason::Unknown, NetworkOut) => {
+                    self.inherit(cohort, time, |stage| stage <= Queue, charge);
+                }
+                _ => charge(time.end - time.start, &reason),
+            }
+        }
+    }
+
+    /// Puts a time down to what held the earlier requests of the connection in those stages.
+    fn inherit(
+        &self,
+        cohort: &Cohort,
+        time: Range<f64>,
+        is_in_the_way: fn(PathStage) -> bool,
+        charge: Charge<'a, '_>,
+    ) {
+        let holds = self.holds.get(&cohort.path.connection);
+        let holds = holds.map_or(&[][..], Vec::as_slice);
+        let first = holds.partition_point(|hold| hold.time.end <= time.start);
+        let earlier = holds[first..]
+            .iter()
+            .take_while(|hold| hold.time.start < time.end && hold.cohort.end_ns < cohort.end_ns);
+        // A sampled request also stands for those that were dropped.
+        let weighted = earlier.map(|hold| {
+            let seconds = hold.time.end.min(time.end) - hold.time.start.max(time.start);
+            (hold, seconds * f64::from(hold.cohort.weight))
+        });
+        let mut left = time.end - time.start;
+        let scale = left / left.max(weighted.clone().map(|(_, seconds)| seconds).sum());
+        for (hold, seconds) in weighted {
+            if is_in_the_way(hold.stage) && !matches!(hold.reason, Reason::Unknown) {
+                left -= seconds * scale;
+                charge(seconds * scale, &hold.reason);
+            }
+        }
+        charge(left.max(0.0), &Reason::Unknown);
+    }
+
+    /// Cuts a leg into its stalls and the times between them, in order.
+    fn divide(&self, cohort: &'a Cohort, leg: &Leg) -> Vec<(Range<f64>, Reason<'a>)> {
+        use PathStage::*;
+        let ConnectionId { thread, node, .. } = cohort.path.connection;
+        let spans = |owner: Option<Owner>| {
+            let spans = owner.and_then(|owner| self.spans.get(&owner));
+            spans
+                .into_iter()
+                .flat_map(|spans| spans.overlapping(leg.time.clone()))
+        };
+        let ends_it = |span: &&Span| span.end_seconds >= leg.time.end - TOLERANCE;
+        let mut found: Vec<(&Span, Reason<'a>)> = Vec::new();
+        let of_thread = spans(Some(Owner::Thread(thread))).filter(|span| match leg.stage {
+            ClientQueue | AwaitingFetch | Retry => true,
+            NetworkOut | Socket | FullSocket | NetworkBack | Untraced => ends_it(span),
+            _ => false,
+        });
+        found.extend(of_thread.map(|span| (span, Reason::Stall(span))));
+        let shard = leg.shard.or_else(|| {
+            let mut shards = cohort.path.steps.iter().filter_map(|step| step.1);
+            match leg.stage {
+                NetworkOut => shards.next(),
+                Uncommitted | NetworkBack => shards.next_back(),
+                _ => None,
+            }
+        });
+        let of_shard =
+            spans(shard.map(|it| Owner::Shard(node, it))).filter(|span| match leg.stage {
+                Queue | OtherShard | Append | Lookup | Send => true,
+                // The round that has answered must end before its response leaves.
+                NetworkBack => {
+                    span.start_seconds <= leg.time.start
+                        && span.end_seconds <= leg.time.end + TOLERANCE
+                }
+                _ => ends_it(span),
+            });
+        found.extend(of_shard.map(|span| (span, Reason::Stall(span))));
+        let disk = shard.filter(|_| matches!(leg.stage, Append | Sync));
+        found.extend(spans(disk.map(|it| Owner::Disk(node, it))).map(|it| (it, Reason::Disk(it))));
+
+        let rest = match leg.stage {
+            RequestMemory => Some(StallCause::RequestMemory),
+            Quota => Some(StallCause::Quota),
+            Sync => Some(StallCause::Disk),
+            Follower => Some(StallCause::Follower),
+            FullSocket => Some(StallCause::FullSocket),
+            RemoteRead => Some(StallCause::DiskRead),
+            Lookup | DiskRead if leg.seconds() >= DISK_SECONDS_MIN => Some(StallCause::DiskRead),
+            _ => None,
+        };
+        let rest = rest.map_or(Reason::Unknown, |it| Reason::Wait(it, cohort, leg.clone()));
+        overlay(leg.time.clone(), found, &rest)
+    }
+}
+
+/// Covers a time with the reasons of the spans, of which earlier ones take precedence, and with `rest`.
+fn overlay<'a>(
+    time: Range<f64>,
+    spans: Vec<(&Span, Reason<'a>)>,
+    rest: &Reason<'a>,
+) -> Vec<(Range<f64>, Reason<'a>)> {
+    let (mut pieces, mut gaps) = (Vec::new(), vec![time]);
+    for (span, reason) in spans {
+        let first = gaps.partition_point(|gap| gap.end <= span.start_seconds);
+        let end = gaps.partition_point(|gap| gap.start < span.end_seconds);
+        let mut left = Vec::new();
+        for gap in &gaps[first..end.max(first)] {
+            let covered = gap.start.max(span.start_seconds)..gap.end.min(span.end_seconds);
+            left.extend([gap.start..covered.start, covered.end..gap.end]);
+            pieces.push((covered, reason.clone()));
+        }
+        left.retain(|gap| !gap.is_empty());
+        gaps.splice(first..end.max(first), left);
+    }
+    pieces.extend(gaps.into_iter().map(|gap| (gap, rest.clone())));
+    pieces.cold_sort_by(|a, b| a.0.start.total_cmp(&b.0.start));
+    pieces
+}
+
+/// Seconds by cause.
+#[derive(Default)]
+struct Tally<'a> {
+    /// With the largest single contribution, and its reason.
+    causes: BTreeMap<(Option<Source>, StallCause), (f64, f64, Reason<'a>)>,
+    stages: BTreeMap<PathStage, f64>,
+    disk_seconds: f64,
+}
+
+impl<'a> Tally<'a> {
+    fn add(&mut self, seconds: f64, reason: &Reason<'a>) {
+        let mut add = |source, cause, seconds: f64, is_of_disk: bool| {
+            let (sum, largest, kept) =
+                (self.causes.entry((source, cause))).or_insert((0.0, 0.0, Reason::Unknown));
+            *sum += seconds;
+            if seconds > *largest {
+                (*largest, *kept) = (seconds, reason.clone());
+            }
+            if is_of_disk {
+                self.disk_seconds += seconds;
+            }
+        };
+        match reason {
+            Reason::Stall(span) => {
+                let duration_us = span.duration_us().max(1) as f64;
+                for (cause, us) in &span.parts_us {
+                    let is_of_disk = *cause == StallCause::SystemCall && span.has_file;
+                    let part = seconds * *us as f64 / duration_us;
+                    add(Some(span.source), *cause, part, is_of_disk);
+                }
+            }
+            Reason::Disk(_) => add(Some(Source::Broker), StallCause::Disk, seconds, true),
+            Reason::Wait(cause, ..) => {
+                let is_of_disk = matches!(cause, StallCause::Disk | StallCause::DiskRead);
+                add(Some(Source::Broker), *cause, seconds, is_of_disk);
+            }
+            Reason::Unknown => add(None, StallCause::Unknown, seconds, false),
+        }
+    }
+
+    fn into_explanation(mut self) -> Explanation {
+        let total: f64 = self.causes.values().map(|(seconds, ..)| seconds).sum();
+        if total <= 0.0 {
+            return Explanation::default();
+        }
+        self.add(0.0, &Reason::Unknown);
+        let mut causes = Vec::from_iter(self.causes);
+        causes.cold_sort_by(|a, b| b.1.0.total_cmp(&a.1.0));
+        let shares = causes.iter().map(|((source, cause), (seconds, ..))| Share {
+            source: *source,
+            cause: *cause,
+            share: seconds / total,
+        });
+        let stages = self.stages.into_iter();
+        let longest_stage = stages.max_by(|a, b| a.1.total_cmp(&b.1));
+        Explanation {
+            longest_stage: longest_stage.map(|(stage, seconds)| (stage, seconds / total)),
+            shares: shares.collect(),
+            evidence: causes.first().and_then(|(_, (.., reason))| reason.span()),
+            disk_share: self.disk_seconds / total,
+        }
+    }
+}
+
+impl Reason<'_> {
+    fn span(&self) -> Option<Span> {
+        match self {
+            Reason::Stall(span) | Reason::Disk(span) => Some((*span).clone()),
+            Reason::Wait(cause, cohort, leg) => Some(Span {
+                start_seconds: leg.time.start,
+                end_seconds: leg.time.end,
+                source: Source::Broker,
+                is_wait: true,
+                parts_us: vec![(*cause, (leg.seconds() * 1e6) as u64)],
+                broker: leg.shard.map(|shard| (cohort.path.connection.node, shard)),
+                what: match (leg.stage, cohort.path.follower) {
+                    (PathStage::Follower, Some(follower)) => Some(format!("follower {follower}")),
+                    (PathStage::RemoteRead, _) => Some("the remote tier".into()),
+                    _ => None,
+                },
+                ..Span::default()
+            }),
+            Reason::Unknown => None,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::causes::tests::{NODE, SHARD, cohort, cohorts};
+    use PathStage::{Append, Follower, LongPoll, NetworkBack, NetworkOut, Queue, Send};
+    use StallCause::{Stopped, Unknown};
+
+    fn stall(broker: (i32, u16), ms: Range<u32>) -> Span {
+        Span {
+            start_seconds: f64::from(ms.start) / 1e3,
+            end_seconds: f64::from(ms.end) / 1e3,
+            source: Source::Broker,
+            parts_us: vec![(Stopped, u64::from(ms.end - ms.start) * 1000)],
+            broker: Some(broker),
+            ..Span::default()
+        }
+    }
+
+    /// Percentages for the oldest record of the last cohort of that metric.
+    fn explain(all: &Cohorts, metric: Metric, spans: &[Span]) -> Vec<(StallCause, u32)> {
+        let record = Record::oldest(metric, all.of(metric).last().unwrap());
+        let shares = Evidence::new(all, spans, 0.0)
+            .explain(&[(record, 1.0)])
+            .shares;
+        let percents = shares
+            .iter()
+            .map(|it| (it.cause, (it.share * 100.0).round() as u32));
+        percents.filter(|(_, percent)| *percent > 0).collect()
+    }
+
+    #[test]
+    fn a_stall_explains_only_the_records_on_its_shard() {
+        let all = cohorts(&[cohort(0..=0, 0, &[(Queue, 80), (Append, 20)])], &[]);
+        let of = |broker| explain(&all, Metric::Produce, &[stall(broker, 0..80)]);
+        assert_eq!(of((NODE, SHARD)), [(Stopped, 80), (Unknown, 20)]);
+        assert_eq!(of((NODE, SHARD + 1)), [(Unknown, 100)]);
+        assert_eq!(of((NODE + 1, SHARD)), [(Unknown, 100)]);
+    }
+
+    #[test]
+    fn a_stall_that_ends_during_a_wait_has_delayed_nothing() {
+        let steps = [(NetworkOut, 40), (Follower, 50), (NetworkBack, 10)];
+        let all = cohorts(&[cohort(0..=0, 0, &steps)], &[]);
+        let of = |ms| explain(&all, Metric::Produce, &[stall((NODE, SHARD), ms)]);
+        let unaffected = [(Unknown, 50), (StallCause::Follower, 50)];
+        for harmless in [10..30, 50..70, 93..99] {
+            let mut found = of(harmless);
+            found.sort_by_key(|(cause, _)| *cause != Unknown);
+            assert_eq!(found, unaffected);
+        }
+        assert_eq!(of(70..90).last(), Some(&(Stopped, 20)));
+    }
+
+    #[test]
+    fn a_record_behind_earlier_requests_has_their_cause() {
+        let held = cohort(0..=0, 0, &[(Follower, 100)]);
+        let mut queued = cohort(20..=20, 100, &[(Append, 20)]);
+        let all = cohorts(&[held.clone(), queued.clone()], &[]);
+        assert_eq!(
+            explain(&all, Metric::Produce, &[]),
+            [(StallCause::Follower, 80), (Unknown, 20)]
+        );
+        queued.path.connection.client += 1;
+        let all = cohorts(&[held, queued], &[]);
+        assert_eq!(explain(&all, Metric::Produce, &[]), [(Unknown, 100)]);
+    }
+
+    #[test]
+    fn a_consumed_record_has_the_causes_of_its_own_produce() {
+        let produce = cohort(10..=10, 10, &[(Follower, 90), (Send, 5)]);
+        let mut fetch = cohort(10..=10, 0, &[(LongPoll, 100), (Send, 10)]);
+        fetch.path.connection.client += 1;
+        let all = cohorts(std::slice::from_ref(&produce), std::slice::from_ref(&fetch));
+        assert_eq!(
+            explain(&all, Metric::EndToEnd, &[]),
+            [(StallCause::Follower, 90), (Unknown, 10)]
+        );
+        fetch.producer += 1;
+        let all = cohorts(&[produce], &[fetch]);
+        assert_eq!(explain(&all, Metric::EndToEnd, &[]), [(Unknown, 100)]);
+    }
+}

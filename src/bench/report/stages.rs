@@ -1,0 +1,127 @@
+//! Where the typical and the slow records of a run have spent their time, stage by stage.
+
+use super::Report;
+use super::tables::{Table, row};
+use crate::causes::{Cohort, Evidence, PathStage, Record, draw};
+use crate::sample::Metric;
+use crate::units::micros;
+use hdrhistogram::Histogram;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
+
+pub(super) const DEFINITION: &str = "The mean time of the records between p45 and p55 (median), and of those at or above \
+    p99 (tail), from a weighted sample of their requests. A Millstream broker returns its stages with each response. The \
+    rest is the network, the kernels, and the generator's reading. The last row is from the histogram of all records.";
+
+/// The median's records lie this many percentiles around it; more if the sample has none of those.
+const MEDIAN_WIDTHS: [f64; 2] = [0.05, 0.25];
+/// Tables leave out a stage with a smaller share in every column.
+const SHOWN_SHARE_MIN: f64 = 0.005;
+
+/// One latency's median and tail.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct Split {
+    median: Option<Band>,
+    tail: Option<Band>,
+}
+
+/// The records whose latencies lie in a range.
+#[derive(Serialize, Deserialize)]
+struct Band {
+    /// Their mean latency, from the histogram.
+    measured_us: f64,
+    /// Their mean time in each stage, from the sample.
+    stages_us: BTreeMap<PathStage, f64>,
+}
+
+/// The latencies between two quantiles, in seconds. A histogram has whole microseconds, in buckets.
+pub(super) fn between(histogram: &Histogram<u64>, low: f64, high: f64) -> RangeInclusive<f64> {
+    let low_us = histogram.lowest_equivalent(histogram.value_at_quantile(low));
+    let high_us = histogram.value_at_quantile(high) + 1;
+    low_us as f64 / 1e6..=high_us as f64 / 1e6
+}
+
+impl Split {
+    pub(super) fn new(
+        metric: Metric,
+        histogram: &Histogram<u64>,
+        cohorts: &[Cohort],
+        evidence: &Evidence<'_>,
+    ) -> Split {
+        let band = |low, high| {
+            let range = between(histogram, low, high);
+            Band::new(&draw(metric, cohorts, &range), histogram, &range, evidence)
+        };
+        Split {
+            median: (MEDIAN_WIDTHS.into_iter()).find_map(|width| band(0.5 - width, 0.5 + width)),
+            tail: band(0.99, 1.0),
+        }
+    }
+}
+
+impl Band {
+    fn new(
+        records: &[(Record<'_>, f64)],
+        histogram: &Histogram<u64>,
+        range: &RangeInclusive<f64>,
+        evidence: &Evidence<'_>,
+    ) -> Option<Band> {
+        let drawn: f64 = records.iter().map(|(_, count)| count).sum();
+        let mut stages_us = BTreeMap::new();
+        for (record, count) in records {
+            for leg in record.legs(evidence.linger) {
+                *stages_us.entry(leg.stage).or_insert(0.0) += leg.seconds() * 1e6 * count / drawn;
+            }
+        }
+        let (mut sum_us, mut count) = (0.0, 0.0);
+        for bucket in histogram.iter_recorded() {
+            let lowest_us = histogram.lowest_equivalent(bucket.value_iterated_to());
+            let middle_us = (lowest_us + bucket.value_iterated_to() + 1) as f64 / 2.0;
+            if range.contains(&(middle_us / 1e6)) {
+                sum_us += middle_us * bucket.count_at_value() as f64;
+                count += bucket.count_at_value() as f64;
+            }
+        }
+        (drawn > 0.0 && count > 0.0).then(|| Band {
+            measured_us: sum_us / count,
+            stages_us,
+        })
+    }
+
+    fn sum_us(&self) -> f64 {
+        self.stages_us.values().sum()
+    }
+}
+
+pub(super) fn table(run: &Report) -> Table {
+    let mut columns = Vec::new();
+    for (metric, split) in &run.causes.stages {
+        for (name, band) in [("median", &split.median), ("tail", &split.tail)] {
+            columns.extend(
+                band.as_ref()
+                    .map(|it| (format!("{} {name}", metric.name()), it)),
+            );
+        }
+    }
+    let mut table = vec![row("Time by stage", columns.iter().map(|(name, _)| name))];
+    let mut push = |label: &str, us: &dyn Fn(&Band) -> Option<f64>| {
+        let cells = columns.iter().map(|(_, band)| us(band));
+        table.push(row(label, cells.map(|us| us.map_or("-".into(), micros))));
+    };
+    for stage in PathStage::ALL {
+        let is_shown = |(_, band): &(String, &Band)| {
+            let us = band.stages_us.get(stage);
+            us.is_some_and(|us| *us >= SHOWN_SHARE_MIN * band.sum_us())
+        };
+        if columns.iter().any(is_shown) {
+            push(&stage.label(), &|band| band.stages_us.get(stage).copied());
+        }
+    }
+    if !columns.is_empty() {
+        push("all stages", &|band| Some(band.sum_us()));
+        push("measured", &|band| Some(band.measured_us));
+    }
+    table
+}
