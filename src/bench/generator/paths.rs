@@ -136,11 +136,11 @@ impl ConnectionState {
         let highest_ns = i128::from(sent_ns + path.round_trip_ns)
             - start_ns
             - i128::from(trace.duration_us()) * 1000;
-        let first_guess_ns = match (lowest_ns..=highest_ns).contains(&0) {
-            true => 0,
-            false => lowest_ns.midpoint(highest_ns),
+        let offset_ns = match self.offset_ns {
+            // The broker runs on this machine.
+            _ if (lowest_ns..=highest_ns).contains(&0) => 0,
+            known => known.unwrap_or(lowest_ns.midpoint(highest_ns)),
         };
-        let offset_ns = self.offset_ns.unwrap_or(first_guess_ns);
         let offset_ns = offset_ns.max(lowest_ns).min(highest_ns);
         self.offset_ns = Some(offset_ns);
         path.follower = trace.follower;
