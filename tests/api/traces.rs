@@ -4,10 +4,11 @@ use crate::alter_client_quotas::{alter, set};
 use crate::broker::{self, Broker, Directory, Topic, shard_of};
 use crate::client::{Client, FETCH, PRODUCE, fetch_request, fetched, produce_request};
 use crate::members::until;
+use crate::metrics::metric;
 use crate::records::{batch, large, values};
 use crate::tiers_command::run;
 use millstream::wire::{
-    ErrorCode, FetchRequest, MetadataRequest, MetadataResponse, ProduceResponse,
+    ErrorCode, FetchRequest, MetadataRequest, MetadataResponse, ProduceResponse, encode_request,
 };
 use millstream_formats::internal::{RequestTrace, TraceStage};
 use serde_json::Value;
@@ -126,6 +127,42 @@ fn a_throttle_time_is_in_the_trace_of_the_request_that_waits_for_it() {
     };
     let (throttled_ms, waited_ms) = until(&mut next, |(_, waited_ms)| *waited_ms > 0);
     assert_eq!(waited_ms, throttled_ms);
+}
+
+#[test]
+fn a_request_that_waits_for_request_memory_says_so() {
+    let directory = Directory::new();
+    let settings = [
+        "num.shards=1",
+        "queued.max.request.bytes=2000000",
+        "socket.request.max.bytes=1000000",
+    ];
+    let broker = Broker::start(&directory, &settings);
+    let topic = broker.topic("t", 1);
+    let request = produce_request(1, &topic, vec![(0, large(900_000))]);
+    let frame = encode_request(PRODUCE, 1, Some("tests"), &request).unwrap();
+    let (start, rest) = frame.bytes.split_at(500_000);
+    let mut clients = [(); 6].map(|()| traced(&broker));
+    for client in &mut clients {
+        produce(client, PRODUCE, &topic, vec![(0, batch(&["a"]))]);
+    }
+    for client in &mut clients {
+        client.stream.write_all(start).unwrap();
+    }
+    let parked = || metric(&broker, "millstream_requests_parked_total");
+    until(parked, |count| *count >= 2);
+    let traces = std::thread::scope(|scope| {
+        let threads = clients.each_mut().map(|client| {
+            scope.spawn(move || {
+                client.stream.write_all(rest).unwrap();
+                RequestTrace::find(&client.frame().unwrap()).unwrap()
+            })
+        });
+        threads.map(|thread| thread.join().unwrap())
+    });
+    for stage in [TraceStage::RequestMemory, TraceStage::Socket] {
+        assert!(traces.iter().any(|it| time_us(it, stage) > 0), "{traces:?}");
+    }
 }
 
 #[test]

@@ -16,6 +16,8 @@ use std::ops::Range;
 const TOLERANCE: f64 = 0.002;
 /// A shorter lookup or read, in seconds, has found its records in memory.
 const DISK_SECONDS_MIN: f64 = 0.002;
+/// The share of a stage's time for which a broker is named.
+const NODE_SHARE_MIN: f64 = 0.7;
 
 /// One cause's part of the time of some records.
 #[derive(Clone, Copy, PartialEq, Debug, Serialize, Deserialize)]
@@ -44,10 +46,18 @@ pub(crate) struct Explanation {
     pub(crate) shares: Vec<Share>,
     /// The stall or wait that has the largest part of the first share.
     pub(crate) evidence: Option<Span>,
-    /// With its share.
-    pub(crate) longest_stage: Option<(PathStage, f64)>,
+    pub(crate) longest_stage: Option<LongestStage>,
     /// The share of waits for the disk, in blocking calls too.
     pub(crate) disk_share: f64,
+}
+
+/// The stage in which some records have spent the most time.
+#[derive(Clone, Copy, Serialize, Deserialize)]
+pub(crate) struct LongestStage {
+    pub(crate) stage: PathStage,
+    pub(crate) share: f64,
+    /// The broker that has most of that time, if any. In the stage `follower`, it is the follower.
+    pub(crate) node: Option<i32>,
 }
 
 /// Spans by their starts, each with the latest end so far.
@@ -81,6 +91,8 @@ enum Owner {
     Shard(i32, u16),
     /// The waits of a shard for its disk.
     Disk(i32, u16),
+    /// The throttle times of a connection.
+    Quota(ConnectionId),
 }
 
 /// A time in which a request was the oldest in flight on its connection.
@@ -120,6 +132,7 @@ impl<'a> Evidence<'a> {
                 (true, Some((node, shard)), _) if span.cause() == StallCause::Disk => {
                     Owner::Disk(node, shard)
                 }
+                _ if let Some(connection) = span.throttled => Owner::Quota(connection),
                 _ => continue,
             };
             evidence.spans.entry(owner).or_default().0.push((span, 0.0));
@@ -214,7 +227,10 @@ impl<'a> Evidence<'a> {
         let mut tally = Tally::default();
         for (record, count) in records {
             for (cohort, leg) in self.journey(*record) {
-                *tally.stages.entry(leg.stage).or_default() += leg.seconds() * count;
+                let follower = (cohort.path.follower).filter(|_| leg.stage == PathStage::Follower);
+                let node = follower.unwrap_or(cohort.path.connection.node);
+                let by_node = tally.stages.entry(leg.stage).or_default();
+                *by_node.entry(node).or_default() += leg.seconds() * count;
                 self.charge(cohort, &leg, &mut |seconds, reason| {
                     tally.add(seconds * count, reason);
                 });
@@ -290,11 +306,14 @@ impl<'a> Evidence<'a> {
         let ends_it = |span: &&Span| span.end_seconds >= leg.time.end - TOLERANCE;
         let mut found: Vec<(&Span, Reason<'a>)> = Vec::new();
         let of_thread = spans(Some(Owner::Thread(thread))).filter(|span| match leg.stage {
-            ClientQueue | AwaitingFetch | Retry => true,
+            Commit | ClientQueue | AwaitingFetch | Retry => true,
             NetworkOut | Socket | FullSocket | NetworkBack | Untraced => ends_it(span),
             _ => false,
         });
         found.extend(of_thread.map(|span| (span, Reason::Stall(span))));
+        let is_held_back = matches!(leg.stage, ClientQueue | AwaitingFetch | NetworkOut);
+        let quota = is_held_back.then_some(Owner::Quota(cohort.path.connection));
+        found.extend(spans(quota).map(|span| (span, Reason::Stall(span))));
         let shard = leg.shard.or_else(|| {
             let mut shards = cohort.path.steps.iter().filter_map(|step| step.1);
             match leg.stage {
@@ -361,7 +380,8 @@ fn overlay<'a>(
 struct Tally<'a> {
     /// With the largest single contribution, and its reason.
     causes: BTreeMap<(Option<Source>, StallCause), (f64, f64, Reason<'a>)>,
-    stages: BTreeMap<PathStage, f64>,
+    /// By stage and broker.
+    stages: BTreeMap<PathStage, BTreeMap<i32, f64>>,
     disk_seconds: f64,
 }
 
@@ -409,10 +429,17 @@ impl<'a> Tally<'a> {
             cause: *cause,
             share: seconds / total,
         });
-        let stages = self.stages.into_iter();
-        let longest_stage = stages.max_by(|a, b| a.1.total_cmp(&b.1));
+        let stages = self.stages.into_iter().map(|(stage, by_node)| {
+            let seconds: f64 = by_node.values().sum();
+            let is_most = |(node, own): &(i32, f64)| *node >= 0 && *own > NODE_SHARE_MIN * seconds;
+            LongestStage {
+                stage,
+                share: seconds / total,
+                node: by_node.into_iter().find(is_most).map(|(node, _)| node),
+            }
+        });
         Explanation {
-            longest_stage: longest_stage.map(|(stage, seconds)| (stage, seconds / total)),
+            longest_stage: stages.max_by(|a, b| a.share.total_cmp(&b.share)),
             shares: shares.collect(),
             evidence: causes.first().and_then(|(_, (.., reason))| reason.span()),
             disk_share: self.disk_seconds / total,
@@ -446,6 +473,7 @@ impl Reason<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::causes::Affected;
     use crate::causes::tests::{NODE, SHARD, cohort, cohorts};
     use PathStage::{Append, Follower, LongPoll, NetworkBack, NetworkOut, Queue, Send};
     use StallCause::{Stopped, Unknown};
@@ -508,6 +536,21 @@ mod tests {
         queued.path.connection.client += 1;
         let all = cohorts(&[held, queued], &[]);
         assert_eq!(explain(&all, Metric::Produce, &[]), [(Unknown, 100)]);
+    }
+
+    #[test]
+    fn a_record_that_waits_for_a_throttled_consumer_has_its_quota() {
+        let fetch = cohort(0..=0, 90, &[(Send, 10)]);
+        let all = cohorts(&[], std::slice::from_ref(&fetch));
+        let of = |connection| {
+            let throttle = Span::throttle(connection, 0, 80, Affected::Consumers);
+            explain(&all, Metric::EndToEnd, &[throttle])
+        };
+        assert_eq!(
+            of(fetch.path.connection),
+            [(StallCause::Quota, 80), (Unknown, 20)]
+        );
+        assert_eq!(of(ConnectionId::default()), [(Unknown, 100)]);
     }
 
     #[test]

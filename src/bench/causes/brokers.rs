@@ -216,6 +216,7 @@ impl Poller {
                 broker: Some((self.history.node, stall.shard)),
                 worker: None,
                 thread: None,
+                throttled: None,
                 what: what.clone(),
                 has_file: stall.file.is_some(),
                 client_id: stall.client_id.clone(),

@@ -86,7 +86,7 @@ impl<'a> Record<'a> {
                 let woken = request.iter().rfind(|leg| leg.stage.awaits_records());
                 let readable = woken.map(|leg| leg.time.end);
                 let readable = readable.or(before(cohort.path.caught_up_ns));
-                [
+                vec![
                     (PathStage::Uncommitted, readable.unwrap_or(0.0)),
                     (PathStage::AwaitingFetch, sent),
                 ]
@@ -101,13 +101,20 @@ impl<'a> Record<'a> {
                     Some(failed) if failed > first => PathStage::Retry,
                     _ => PathStage::ClientQueue,
                 };
-                [(PathStage::Linger, lingered), (waiting, sent)]
+                let committed = before(cohort.path.commit_ns).unwrap_or(0.0);
+                vec![
+                    (PathStage::Commit, committed),
+                    (PathStage::Linger, lingered),
+                    (waiting, sent),
+                ]
             }
         };
-        let in_client = in_client.map(|(stage, until)| (stage, None, until));
+        let in_client = in_client
+            .into_iter()
+            .map(|(stage, until)| (stage, None, until));
         let in_request = request.iter().map(|it| (it.stage, it.shard, it.time.end));
         let (mut legs, mut at) = (Vec::new(), self.start);
-        for (stage, shard, until) in in_client.into_iter().chain(in_request) {
+        for (stage, shard, until) in in_client.chain(in_request) {
             if until > at {
                 let time = std::mem::replace(&mut at, until)..until;
                 legs.push(Leg { stage, shard, time });
@@ -178,6 +185,8 @@ mod tests {
         assert_eq!(legs(&cohort)[1], (Retry, 45));
         cohort.path.failure_ns = Some(60_000_000);
         assert_eq!(legs(&cohort)[1], (ClientQueue, 45));
+        cohort.path.commit_ns = Some(10_000_000);
+        assert_eq!(legs(&cohort)[..2], [(Commit, 40), (ClientQueue, 10)]);
     }
 
     #[test]

@@ -7,7 +7,7 @@ mod cohorts;
 mod journey;
 mod path;
 
-pub(crate) use blame::{Evidence, Explanation, Share};
+pub(crate) use blame::{Evidence, Explanation, LongestStage, Share};
 #[cfg(test)]
 pub(crate) use brokers::BrokerSecond;
 pub(crate) use brokers::{BrokerHistory, Collector};
@@ -64,6 +64,9 @@ pub(crate) struct Span {
     /// The generator thread, as in a [`ConnectionId`].
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) thread: Option<u32>,
+    /// The connection whose response had this throttle time.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) throttled: Option<ConnectionId>,
     /// The system call, handler or job, with its file or follower.
     pub(crate) what: Option<String>,
     pub(crate) has_file: bool,
@@ -72,13 +75,19 @@ pub(crate) struct Span {
 
 impl Span {
     /// The throttle time of a response that has just arrived.
-    pub(crate) fn throttle(now_ns: u64, time_ms: u32, affects: Affected) -> Span {
+    pub(crate) fn throttle(
+        connection: ConnectionId,
+        now_ns: u64,
+        time_ms: u32,
+        affects: Affected,
+    ) -> Span {
         Span {
             start_seconds: to_seconds(now_ns),
             end_seconds: to_seconds(now_ns) + f64::from(time_ms) / 1e3,
             source: Source::Broker,
             is_wait: true,
             affects,
+            throttled: Some(connection),
             parts_us: vec![(StallCause::Quota, u64::from(time_ms) * 1000)],
             ..Span::default()
         }

@@ -45,6 +45,7 @@ macro_rules! stages {
 }
 
 stages! {
+    Commit Client "committing the previous transaction",
     Linger Client "linger",
     ClientQueue Client "waiting to be sent",
     Retry Client "failed attempts",
@@ -135,6 +136,8 @@ pub(crate) struct Path {
     pub(crate) follower: Option<i32>,
     /// How long before the request the client last had to retry.
     pub(crate) failure_ns: Option<u64>,
+    /// How long before the request its producer last ended a transaction.
+    pub(crate) commit_ns: Option<u64>,
     /// How long before a fetch the broker had no further records for it.
     pub(crate) caught_up_ns: Option<u64>,
 }

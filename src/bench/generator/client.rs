@@ -104,7 +104,12 @@ impl Client {
         totals.record(&paths.current);
         if let Some(time_ms) = sample.throttling.observe(response) {
             paths.on_throttle(now_ns, time_ms);
-            sample.add_span(Span::throttle(now_ns, time_ms, affects));
+            sample.add_span(Span::throttle(
+                paths.current.connection,
+                now_ns,
+                time_ms,
+                affects,
+            ));
         }
     }
 
@@ -214,6 +219,7 @@ impl ProduceListener for Listener<'_> {
 
     fn committed(&mut self, requested_ns: u64) {
         self.recorder.sample.transactions += 1;
+        self.recorder.paths.on_commit(self.now_ns);
         self.time(Metric::Commit, requested_ns);
     }
 }

@@ -22,8 +22,9 @@ pub(super) struct Paths {
     /// That of the response which is being handled.
     pub(super) current: Path,
     connections: BTreeMap<(u32, i32), ConnectionState>,
-    /// By client: when it last had to retry.
+    /// By client: when it last had to retry, and when it last ended a transaction.
     failures_ns: BTreeMap<u32, u64>,
+    commits_ns: BTreeMap<u32, u64>,
 }
 
 impl Paths {
@@ -39,6 +40,12 @@ impl Paths {
 
     pub(super) fn on_failure(&mut self, client: usize, now_ns: u64) {
         self.failures_ns.insert(client as u32, now_ns);
+    }
+
+    /// The current response has ended a transaction.
+    pub(super) fn on_commit(&mut self, now_ns: u64) {
+        self.commits_ns
+            .insert(self.current.connection.client, now_ns);
     }
 
     /// Begins an empty path, which is all that a request without a response has.
@@ -71,6 +78,7 @@ impl Paths {
         path.connection.node = node;
         path.round_trip_ns = now_ns.saturating_sub(sent_ns);
         path.failure_ns = self.failures_ns.get(&client).copied().map(before_sent);
+        path.commit_ns = self.commits_ns.get(&client).copied().map(before_sent);
         let looked_up_ns = state.looked_up_ns.take();
         path.caught_up_ns = looked_up_ns.filter(|_| was_caught_up).map(before_sent);
         let has_tags = matches!(
@@ -86,10 +94,11 @@ impl Paths {
         }
     }
 
-    /// The current response has a throttle time.
+    /// The current response has a throttle time. Such a fetch response is empty although there may be records.
     pub(super) fn on_throttle(&mut self, now_ns: u64, time_ms: u32) {
         let ConnectionId { client, node, .. } = self.current.connection;
         let state = self.connections.entry((client, node)).or_default();
+        state.looked_up_ns = None;
         state.throttled_until_ns = now_ns + u64::from(time_ms) * MILLISECOND_NS;
     }
 }

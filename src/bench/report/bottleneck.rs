@@ -61,7 +61,7 @@ impl Kind {
             NetworkOut | Socket | FullSocket | NetworkBack => Some(Kind::Network),
             Quota => Some(Kind::Quota),
             Untraced | Unknown => Some(Kind::Unknown),
-            Linger | ClientQueue | Retry | Uncommitted | AwaitingFetch | LongPoll
+            Commit | Linger | ClientQueue | Retry | Uncommitted | AwaitingFetch | LongPoll
             | EarlierRequests => None,
         }
     }
@@ -415,7 +415,7 @@ mod tests {
         let load: Load<'_> = (&[(NetworkOut, 80)], IDLE);
         let (_, evidence) = verdict(load, load, Some(Queue::Consumers));
         assert!(
-            evidence.starts_with("the consumers fell behind with 16.0 kB per fetch"),
+            evidence.starts_with("the consumers fell behind with 16 kB per fetch"),
             "{evidence}"
         );
     }

@@ -6,7 +6,7 @@ use super::tables::{Table, row};
 use super::waterfall::{self, Waterfall};
 use super::{Interval, Report};
 use crate::causes::{
-    Affected, BrokerHistory, Cohorts, Evidence, PathStage, Share, Source, Span, draw,
+    Affected, BrokerHistory, Cohorts, Evidence, LongestStage, Share, Source, Span, draw,
 };
 use crate::host::Contention;
 use crate::runner::{History, Measurement};
@@ -34,6 +34,7 @@ const NOTED_EVENTS: [HistoryEvent; 4] = [
 const LISTED_EVENTS_MAX: usize = 1000;
 const WORST_SECONDS: usize = 3;
 const LONG_STALL_US: u64 = 5000;
+const NOTED_STALL_US: u64 = 50_000;
 /// A pause of a second is measured from the first request that it delays.
 const WARNED_STALL_US: u64 = 900_000;
 /// A lane lists its longest span in each of so many parts of the run.
@@ -70,9 +71,7 @@ struct SlowSecond {
     shares: Vec<Share>,
     /// The one with the largest part of the first share.
     stall: Option<Span>,
-    /// With its share.
-    #[serde(default)]
-    longest_stage: Option<(PathStage, f64)>,
+    longest_stage: Option<LongestStage>,
     /// Counters of the brokers' machine that stand out, if a broker has no history.
     contention: Vec<String>,
 }
@@ -156,6 +155,8 @@ impl Causes {
         causes.worst_seconds = worst_seconds(&evidence, main, measurement, history, is_blind);
         let brokers = causes.brokers.iter().zip(&history.brokers);
         (causes.notes).extend(brokers.filter_map(|(it, broker)| it.inactive_shards(broker)));
+        causes.notes.extend(causes.untraced_note());
+        causes.notes.extend(causes.unblamed_note(measurement));
         causes.events = events(history, window);
         causes.notes.extend(event_notes(&causes.events));
         causes.notes.extend(other_clients(&history.spans, window));
@@ -163,21 +164,44 @@ impl Causes {
         causes
     }
 
-    /// Names the longest stall of a broker, if it is about a second or more.
-    pub(super) fn warning(&self) -> Option<String> {
-        let stalls = self
-            .brokers
-            .iter()
-            .filter_map(|it| it.longest_stall.as_ref());
-        let stall = stalls.max_by_key(|stall| stall.duration_us())?;
-        (stall.duration_us() >= WARNED_STALL_US).then(|| {
-            let (at, cause) = (seconds(stall.start_seconds.max(0.0)), stall.cause().text());
+    fn untraced_note(&self) -> Option<String> {
+        self.stages.values().any(Split::has_untraced_requests).then(|| {
+            "Requests without a trace show only what the client saw. Traces need Millstream 0.1.5 and --traces true, and share fetches have none.".into()
+        })
+    }
+
+    fn longest_stall(&self) -> Option<&Span> {
+        let brokers = self.brokers.iter();
+        let stalls = brokers.filter_map(|it| it.longest_stall.as_ref());
+        stalls.max_by_key(|stall| stall.duration_us())
+    }
+
+    /// Names the longest stall of a broker, if it could explain a tail that has no known cause.
+    fn unblamed_note(&self, measurement: &Measurement) -> Option<String> {
+        let stall = self.longest_stall()?;
+        let could_explain = |(metric, shares): (&Metric, &Vec<Share>)| {
+            let p99_us = measurement.sample.latencies.quantile_us(*metric, 0.99);
+            shares.first().is_some_and(|it| it.source.is_none())
+                && p99_us.is_some_and(|us| stall.duration_us() >= NOTED_STALL_US.max(us / 2))
+        };
+        self.tail.iter().any(could_explain).then(|| {
             format!(
-                "A broker stalled at {at}, cause: {cause} ({}).",
-                details(stall)
+                "A broker {}. No trace shows that this made the tail, but traces do not cover coordinators and followers.",
+                stalled(stall)
             )
         })
     }
+
+    /// Names the longest stall of a broker, if it is about a second or more.
+    pub(super) fn warning(&self) -> Option<String> {
+        let stall = self.longest_stall()?;
+        (stall.duration_us() >= WARNED_STALL_US).then(|| format!("A broker {}.", stalled(stall)))
+    }
+}
+
+fn stalled(stall: &Span) -> String {
+    let (at, cause) = (seconds(stall.start_seconds.max(0.0)), stall.cause().text());
+    format!("stalled at {at}, cause: {cause} ({})", details(stall))
 }
 
 impl BrokerStalls {
@@ -238,7 +262,7 @@ impl BrokerStalls {
 
     fn gap(&self, broker: &BrokerHistory) -> Option<String> {
         let lacking = format!(
-            "The history of broker {} lacks {} of the measurement",
+            "The history of broker {} lacks {} of the run",
             self.node,
             micros(self.seconds_without_history * 1e6)
         );
@@ -418,7 +442,7 @@ fn select(history: &History, end: f64) -> Vec<Span> {
 
 pub(super) fn label(share: &Share) -> String {
     match (share.source, share.cause) {
-        (None, _) => "unknown: no stall or wait".into(),
+        (None, _) => "no known cause".into(),
         (Some(Source::Broker), StallCause::Unknown) => {
             "broker: stalled or waiting, cause unknown".into()
         }
@@ -479,8 +503,10 @@ pub(super) fn worst_seconds_table(run: &Report) -> Table {
     )];
     for second in slow_seconds {
         let mut cause = match (second.shares.first(), second.longest_stage) {
-            (Some(Share { source: None, .. }), Some((stage, share))) => {
-                format!("{} {}, without a stall", percent(share), stage.label())
+            (Some(Share { source: None, .. }), Some(longest)) => {
+                let node = longest.node.map(|node| format!(" (broker {node})"));
+                let (share, stage) = (percent(longest.share), longest.stage.label());
+                format!("unknown; {share} in {stage}{}", node.unwrap_or_default())
             }
             (Some(first), _) => format!("{} {}", percent(first.share), label(first)),
             (None, _) => "unknown".into(),

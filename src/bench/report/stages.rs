@@ -59,6 +59,11 @@ impl Split {
             tail: band(0.99, 1.0),
         }
     }
+
+    pub(super) fn has_untraced_requests(&self) -> bool {
+        let mut bands = self.median.iter().chain(&self.tail);
+        bands.any(|band| band.stages_us.contains_key(&PathStage::Untraced))
+    }
 }
 
 impl Band {

@@ -2,19 +2,22 @@
 
 use super::limit::lowest_failures;
 use super::percentile::P99;
-use super::{Limit, Report};
+use super::{Interval, Limit, Report};
 use crate::cluster::Cluster;
+use crate::growth::Queue;
 use crate::sample::Metric;
 use crate::settings::Settings;
 use crate::storage;
 use crate::throttle::Throttling;
-use crate::units::{bytes, count, frequency, micros, percent, plural};
+use crate::units::{bytes, count, frequency, micros, percent, plural, seconds};
 use serde::{Deserialize, Serialize};
 
 /// Timer delays below this are ordinary wake-up latency.
 const NOTABLE_DELAY_US: u64 = 500;
 /// With less idle time, threads often wait for a CPU.
 const IDLE_SHARE_MIN: f64 = 0.15;
+/// One batch more or less changes the rate by a hundredth.
+const BATCHES_MIN: u64 = 100;
 
 /// In JSON, only its text.
 #[derive(Serialize, Deserialize)]
@@ -43,6 +46,7 @@ enum Kind {
     Retries,
     ClosedLoop,
     NoAcks,
+    FewBatches,
     /// A count of records, with its label.
     Delivery(&'static str),
 }
@@ -86,14 +90,28 @@ pub(super) fn of(report: &Report, settings: &Settings, cluster: &Cluster) -> Vec
         ),
     ];
     if let Some(reason) = &report.partial {
+        let is_silent = |it: &&Interval| it.produced_per_second + it.consumed_per_second == 0.0;
+        let silent = report.intervals.iter().rev().take_while(is_silent);
+        let silent_seconds: f64 = silent.map(|it| it.seconds).sum();
+        let outage = if silent_seconds > 0.0 {
+            format!(
+                " No record completed in its last {}.",
+                seconds(silent_seconds)
+            )
+        } else {
+            String::new()
+        };
         warn(
             Kind::Partial,
             format!(
-                "This result is partial: {reason}. Records that were still in flight are not in the percentiles, and delivery was not checked."
+                "This result is partial: {reason}.{outage} Records that were still in flight are not in the percentiles, and delivery was not checked."
             ),
         );
     }
-    if let Some((target, queue)) = report.target_rate.zip(report.growing) {
+    // Records that the cluster has lost look like a lag of the consumers.
+    let has_lost = delivery.missing.is_some_and(|missing| missing > 0);
+    let growing = (report.growing).filter(|queue| *queue == Queue::Producers || !has_lost);
+    if let Some((target, queue)) = report.target_rate.zip(growing) {
         warn(
             Kind::Rate,
             format!(
@@ -238,6 +256,15 @@ pub(super) fn of(report: &Report, settings: &Settings, cluster: &Cluster) -> Vec
     }
     if report.produced.records > 0 && report.target_rate.is_none() {
         warn(Kind::ClosedLoop, "--rate unlimited is a closed loop: record latencies show the depth of the queue and understate stalls.".into());
+    }
+    let batches = report.latency_us.get(&Metric::Produce).map(|it| it.count);
+    if let Some(batches) = batches.filter(|batches| settings.prebuilt && *batches < BATCHES_MIN) {
+        warn(
+            Kind::FewBatches,
+            format!(
+                "The load was only {batches} of the prebuilt batches, so its rate is imprecise. Lower --batch-size."
+            ),
+        );
     }
     if report.produced.records > 0 && settings.acks == 0 {
         warn(

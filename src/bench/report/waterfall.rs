@@ -90,7 +90,8 @@ impl Waterfall {
             broker.unwrap_or_default()
         );
         let percent_of = |us: f64| (us / self.latency_us.max(1e-3) * 100.0).clamp(0.0, 100.0);
-        for step in &self.steps {
+        // A broker counts in microseconds, so anything shorter is an error of rounding.
+        for step in self.steps.iter().filter(|step| step.duration_us >= 1.0) {
             let place = match (step.follower, step.shard) {
                 (Some(follower), _) => format!("broker {follower}"),
                 (None, Some(shard)) => format!("shard {shard}"),

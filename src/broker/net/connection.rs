@@ -119,9 +119,10 @@ pub struct Connection {
     awaits_turn: bool,
     /// When such a wait last ended. Requests count as having arrived no earlier, as in Kafka, which reads one at a time.
     turn_us: u64,
-    /// When its last wait for request memory began, and its sender's last wait for a read or for the socket.
+    /// When its last wait for request memory began.
     parked_us: u64,
-    send_wait_us: u64,
+    /// When its sender's last read ended.
+    read_us: u64,
     tracing: Option<Box<Tracing>>,
 }
 
@@ -163,7 +164,7 @@ impl Connection {
             awaits_turn: false,
             turn_us: 0,
             parked_us: 0,
-            send_wait_us: 0,
+            read_us: 0,
             tracing: None,
         }
     }
@@ -195,7 +196,7 @@ impl Connection {
             Outcome::Ready(Interest::Writable) => {
                 metrics.socket_writable(self.id, now_us);
                 if let Some(tracing) = &mut self.tracing {
-                    tracing.record_wait(TraceStage::FullSocket, self.send_wait_us..now_us);
+                    tracing.end_wait(TraceStage::FullSocket, now_us);
                 }
                 self.link.writable().map(|()| 0).map_err(Disconnect::from)
             }
@@ -233,15 +234,16 @@ impl Connection {
         self.proceed(context);
     }
 
-    /// The sender has its records.
+    /// A read has ended. It began with a response, a send or the end of another read, so sends need not note the time.
     #[inline]
     fn record_read(&mut self, metrics: &mut Requests, now_us: u64) {
-        let since_us = self.send_wait_us.min(now_us);
+        let since_us = std::mem::replace(&mut self.read_us, now_us);
+        let since_us = since_us.max(self.active_us).min(now_us);
         if metrics.waits.is_long(since_us, now_us) {
             metrics.waits.record(WaitFor::Read, since_us, now_us);
         }
         if let Some(tracing) = &mut self.tracing {
-            tracing.record_wait(TraceStage::DiskRead, since_us..now_us);
+            tracing.end_wait(TraceStage::DiskRead, now_us);
         }
     }
 
@@ -497,15 +499,14 @@ impl Connection {
         if self.link.end_of_stream && stop == Stop::NeedsBytes {
             self.end(Disconnect::PeerClosed, context);
         }
-        let now_us = context.now.monotonic_us;
         if let Some(tracing) = &mut self.tracing {
+            let now_us = context.now.monotonic_us;
             tracing.refresh(&mut self.link.sender, self.slots.first(), now_us);
         }
         if let Some(operation) = self.link.next_send(context.pool) {
             if matches!(operation, Operation::Poll { .. }) {
-                context.metrics.socket_full(self.id, now_us);
+                (context.metrics).socket_full(self.id, context.now.monotonic_us);
             }
-            self.send_wait_us = now_us;
             self.submit(operation, context);
         }
         let sender = &self.link.sender;

@@ -40,6 +40,8 @@ pub(crate) struct Tracing {
     received_in_parts: Option<(SlotId, u64)>,
     requests: VecDeque<Request>,
     responses: Vec<Response>,
+    /// When the sender last had no operation in flight, or ended a wait.
+    sender_idle_us: u64,
 }
 
 struct Request {
@@ -147,6 +149,7 @@ impl Tracing {
     }
 
     /// Puts the request's trace in the place of its response's empty tagged fields.
+    #[cold]
     #[inline(never)]
     pub(super) fn attach(&mut self, slot: SlotId, reply: &mut Reply, now_us: u64) {
         let at = self.requests.iter().position(|it| it.slot == slot);
@@ -170,7 +173,10 @@ impl Tracing {
     }
 
     /// The sender has waited for a read or for the socket.
-    pub(super) fn record_wait(&mut self, stage: TraceStage, time: Range<u64>) {
+    #[cold]
+    #[inline(never)]
+    pub(super) fn end_wait(&mut self, stage: TraceStage, now_us: u64) {
+        let time = std::mem::replace(&mut self.sender_idle_us, now_us)..now_us;
         for response in &mut self.responses {
             let since_us = response.dequeued_us.unwrap_or(u64::MAX).max(time.start);
             let waited_us = time.end.saturating_sub(since_us);
@@ -182,8 +188,12 @@ impl Tracing {
     }
 
     /// Brings the traces up to date that the sender has yet to take. It has the responses before `first_kept`.
+    #[cold]
     #[inline(never)]
     pub(super) fn refresh(&mut self, sender: &mut Sender, first_kept: SlotId, now_us: u64) {
+        if !sender.in_flight() {
+            self.sender_idle_us = now_us;
+        }
         self.responses.retain_mut(|response| {
             if response.slot >= first_kept {
                 return true;
@@ -219,6 +229,8 @@ impl Request {
     }
 }
 
+/// The reply must have no tagged fields. Its last byte does not prove that, but only errors bring any.
+///
 /// Leaves the reply as it is and returns `None` if it is empty, or would grow beyond the largest frame.
 fn replace_tagged_fields(reply: &mut Reply, fields: &Bytes) -> Option<()> {
     const SIZE_BYTES: usize = size_of::<i32>();

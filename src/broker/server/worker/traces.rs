@@ -18,6 +18,7 @@ impl Worker {
     }
 
     /// Traces a request whose handler has just run, if its response has tagged fields.
+    #[cold]
     #[inline(never)]
     pub(super) fn begin_trace(
         &mut self,
@@ -42,6 +43,7 @@ impl Worker {
     }
 
     /// Notes what a request waits for next, and tells the shards that it is about to ask.
+    #[cold]
     #[inline(never)]
     pub(super) fn continue_trace(
         &mut self,

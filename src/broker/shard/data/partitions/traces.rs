@@ -41,6 +41,7 @@ impl Traces {
     }
 
     /// A produce may come later than its trace, because it needs credit.
+    #[cold]
     #[inline(never)]
     pub(super) fn on_produce(&self, now: Now, shard: ShardId, from: ReturnTo) {
         if let Some(milestones) = self.requests.get(&from) {
@@ -49,6 +50,7 @@ impl Traces {
     }
 
     /// To be called after the partition's high watermark has been set, and before its waiters are released.
+    #[cold]
     #[inline(never)]
     pub(super) fn on_commit(
         &mut self,
