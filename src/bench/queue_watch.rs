@@ -71,7 +71,9 @@ impl QueueWatch {
         });
     }
 
+    /// In less than a second, a trend cannot be told from noise.
     pub(crate) fn growing(&self) -> Option<Queue> {
-        growth::growing(&self.readings, self.rate)
+        let is_long = self.schedule_ns.end - self.schedule_ns.start >= SECOND_NS;
+        is_long.then(|| growth::growing(&self.readings, self.rate))?
     }
 }

@@ -28,6 +28,8 @@ pub(crate) enum Verdict {
     Holds,
     /// No queue grew, but the latency exceeded `--p99`.
     OverLimit,
+    /// A queue grew, but so little that a few stalls can explain it.
+    Slips,
     FallsBehind,
 }
 
@@ -47,8 +49,8 @@ pub(crate) fn run<E>(
     let mut lowest_held = f64::INFINITY;
     let found = bisect::<E>(start, |rate| {
         let mut verdict = try_rate(rate, Step::Trial)?;
-        // One latency spike must not end the search, so a rate that was sustained gets a second trial.
-        if verdict == Verdict::OverLimit {
+        // One latency spike must not end the search, so a rate that has nearly held gets a second trial.
+        if matches!(verdict, Verdict::OverLimit | Verdict::Slips) {
             verdict = try_rate(rate, Step::Trial)?;
         }
         if verdict == Verdict::Holds {

@@ -145,7 +145,7 @@ impl<'a> Evidence<'a> {
         for cohorts in evidence.produces.values_mut() {
             cohorts.cold_sort_by_key(|cohort| cohort.last_ns);
         }
-        let mut all = Vec::from_iter(Cohorts::METRICS.into_iter().flat_map(|it| cohorts.of(it)));
+        let mut all = Vec::from_iter(cohorts.all());
         all.cold_sort_by_key(|cohort| cohort.end_ns);
         let mut holds: BTreeMap<_, Vec<Hold<'a>>> = BTreeMap::new();
         for cohort in all {
@@ -532,6 +532,12 @@ mod tests {
         assert_eq!(
             explain(&all, Metric::Produce, &[]),
             [(StallCause::Follower, 80), (Unknown, 20)]
+        );
+        let mut after_warm_up = cohorts(std::slice::from_ref(&queued), &[]);
+        after_warm_up.record(None, (0, held.end_ns), (0, &held.path));
+        assert_eq!(
+            explain(&after_warm_up, Metric::Produce, &[])[0],
+            (StallCause::Follower, 80)
         );
         queued.path.connection.client += 1;
         let all = cohorts(&[held, queued], &[]);

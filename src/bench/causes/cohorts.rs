@@ -32,9 +32,9 @@ impl Cohort {
     }
 }
 
-/// Cohorts by metric.
+/// Cohorts by metric, and last those of an earlier phase that have ended in this one.
 #[derive(Clone, Default, Serialize, Deserialize)]
-pub(crate) struct Cohorts(pub(super) [Vec<Cohort>; Cohorts::METRICS.len()]);
+pub(crate) struct Cohorts(pub(super) [Vec<Cohort>; Cohorts::METRICS.len() + 1]);
 
 impl Cohorts {
     /// The latencies whose tail is explained.
@@ -52,14 +52,20 @@ impl Cohorts {
         Cohorts::index(metric).map_or(&[], |index| &self.0[index])
     }
 
+    /// Those of an earlier phase too, because later records may have waited behind their requests.
+    pub(super) fn all(&self) -> impl Iterator<Item = &Cohort> {
+        self.0.iter().flatten()
+    }
+
+    /// Without a metric, the record is of an earlier phase.
     #[inline]
     pub(crate) fn record(
         &mut self,
-        metric: Metric,
+        metric: Option<Metric>,
         (start_ns, end_ns): (u64, u64),
         (producer, path): (u32, &Path),
     ) {
-        let Some(index) = Cohorts::index(metric) else {
+        let Some(index) = metric.map_or(Some(Cohorts::METRICS.len()), Cohorts::index) else {
             return;
         };
         let (cohorts, start_ns) = (&mut self.0[index], start_ns.min(end_ns));
@@ -156,7 +162,7 @@ mod tests {
             let latency_ms = if step == 2000 { 500 } else { 1 };
             let end_ns = step * 1_000_000;
             let time = (end_ns - latency_ms * 1_000_000, end_ns);
-            cohorts.record(Metric::Produce, time, (0, &Path::default()));
+            cohorts.record(Some(Metric::Produce), time, (0, &Path::default()));
         }
         assert!(cohorts.are_valid());
         let kept = cohorts.of(Metric::Produce);

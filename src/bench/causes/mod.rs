@@ -161,6 +161,6 @@ pub(crate) mod tests {
     }
 
     pub(crate) fn cohorts(produced: &[Cohort], consumed: &[Cohort]) -> Cohorts {
-        Cohorts([produced.to_vec(), consumed.to_vec(), Vec::new()])
+        Cohorts([produced.to_vec(), consumed.to_vec(), Vec::new(), Vec::new()])
     }
 }

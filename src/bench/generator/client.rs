@@ -186,16 +186,16 @@ struct Listener<'a> {
 
 impl Listener<'_> {
     fn time(&mut self, metric: Metric, start_ns: u64) {
-        if start_ns >= self.recorder.since_ns {
-            let Recorder { sample, paths, .. } = self.recorder;
-            sample
-                .latencies
-                .record(metric, self.now_ns.saturating_sub(start_ns));
-            let origin = (self.producer, &paths.current);
-            sample
-                .cohorts
-                .record(metric, (start_ns, self.now_ns), origin);
+        let is_timed = start_ns >= self.recorder.since_ns;
+        let Recorder { sample, paths, .. } = self.recorder;
+        if is_timed {
+            let elapsed_ns = self.now_ns.saturating_sub(start_ns);
+            sample.latencies.record(metric, elapsed_ns);
         }
+        let (time, origin) = ((start_ns, self.now_ns), (self.producer, &paths.current));
+        sample
+            .cohorts
+            .record(is_timed.then_some(metric), time, origin);
     }
 }
 

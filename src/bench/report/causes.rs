@@ -184,12 +184,14 @@ impl Causes {
             shares.first().is_some_and(|it| it.source.is_none())
                 && p99_us.is_some_and(|us| stall.duration_us() >= NOTED_STALL_US.max(us / 2))
         };
-        self.tail.iter().any(could_explain).then(|| {
-            format!(
-                "A broker {}. No trace shows that this made the tail, but traces do not cover coordinators and followers.",
-                stalled(stall)
-            )
-        })
+        let metric = self.tail.iter().find(|it| could_explain(*it))?.0.name();
+        let which = match self.warning() {
+            Some(_) => "No trace shows that the broker's stall".into(),
+            None => format!("A broker {}. No trace shows that this", stalled(stall)),
+        };
+        Some(format!(
+            "{which} made the {metric} tail, but traces do not cover coordinators and followers."
+        ))
     }
 
     /// Names the longest stall of a broker, if it is about a second or more.

@@ -6,6 +6,8 @@ use serde::{Deserialize, Serialize};
 
 /// A thread that has work for this share of the time queues work behind itself.
 pub(super) const SATURATED: f64 = 0.9;
+/// A trial whose p99 is below this share of its length has hardly fallen behind.
+const SLIP_MAX: f64 = 0.1;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -47,6 +49,9 @@ impl Trial {
         match (self.holds, self.kept_up) {
             (true, _) => Verdict::Holds,
             (false, true) => Verdict::OverLimit,
+            (false, false) if (self.p99_us as f64) < SLIP_MAX * self.seconds * 1e6 => {
+                Verdict::Slips
+            }
             (false, false) => Verdict::FallsBehind,
         }
     }
@@ -55,8 +60,10 @@ impl Trial {
         let outcome = match (self.verdict(), self.growing) {
             (Verdict::Holds, _) => "holds".to_owned(),
             (Verdict::OverLimit, _) => "over the limit".to_owned(),
-            (Verdict::FallsBehind, Some(queue)) => format!("{} fall behind", queue.who()),
-            (Verdict::FallsBehind, None) => "falls behind".to_owned(),
+            (Verdict::Slips | Verdict::FallsBehind, Some(queue)) => {
+                format!("{} fall behind", queue.who())
+            }
+            (Verdict::Slips | Verdict::FallsBehind, None) => "falls behind".to_owned(),
         };
         let cause = if self.throttling.occurred() {
             ", throttled by a quota"

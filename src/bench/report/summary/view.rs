@@ -256,7 +256,10 @@ impl Summary {
             ([first, .., last], 1) => vec![first, last],
             _ => series.iter().filter_map(first_of).collect(),
         };
-        tables::differences(compared.into_iter().map(|point| &point.runs[0]))
+        let mut table = tables::differences(compared.iter().map(|point| &point.runs[0]));
+        // Runs of different sweeps may have the same name.
+        table[0] = tables::row("Difference", compared.iter().map(|point| &point.name));
+        table
     }
 
     fn metrics(&self) -> BTreeSet<Metric> {
