@@ -35,7 +35,7 @@ pub(crate) enum Verdict {
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Outcome {
-    /// The last rate that was tried is the result.
+    /// The final trial held, and its rate is the result.
     Confirmed,
     Unconfirmed,
     /// No trial held, down to [`RATE_MIN`].

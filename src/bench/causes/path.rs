@@ -3,7 +3,7 @@
 use millstream_formats::internal::{TRACE_STEPS_MAX, TraceStage};
 use serde::{Deserialize, Serialize};
 
-/// Who has a record during a stage.
+/// The component in which a stage takes place.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Place {
     Client,

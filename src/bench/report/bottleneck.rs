@@ -290,7 +290,7 @@ impl Comparison<'_> {
         Some((Kind::Shard, evidence))
     }
 
-    /// Clients that fall behind while their requests take no longer send too little per round trip.
+    /// A backlog that grows while request latency stays flat means that the clients send too little per round trip.
     fn client_limit(&self) -> Option<Verdict> {
         let (queue, trace) = (self.failed.growing?, &self.failed.trace);
         let [us, before_us] = [self.failed, self.held].map(|trial| {

@@ -17,7 +17,7 @@ struct Outline {
     points: Option<IgnoredAny>,
 }
 
-/// A sweep, or a run as a sweep of one point and one round. Statistics are computed anew from the runs.
+/// A saved result. A single run is loaded as a sweep with one point and one round. Statistics are recomputed.
 #[derive(Deserialize)]
 struct Stored {
     name: String,
