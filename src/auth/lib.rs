@@ -4,6 +4,7 @@ mod basic;
 mod client;
 #[doc(hidden)]
 pub mod internal;
+mod java_regex;
 mod protocol;
 pub mod sasl;
 pub mod tls;

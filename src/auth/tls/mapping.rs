@@ -1,7 +1,7 @@
 //! `ssl.principal.mapping.rules`: a list of `RULE:pattern/replacement/[LU]` and `DEFAULT`, with Java's patterns and
 //! replacements. The first rule whose pattern matches the whole distinguished name applies.
 
-use fancy_regex::Regex;
+use crate::java_regex::{MissingGroup, Pattern, Replacement};
 
 /// Maps distinguished names to user names.
 #[derive(Clone, Debug)]
@@ -13,16 +13,9 @@ pub struct PrincipalMapper {
 
 #[derive(Clone, Debug)]
 struct Rule {
-    anchored: Regex,
-    pattern: Regex,
-    replacement: Vec<Part>,
+    pattern: Pattern,
+    replacement: Replacement,
     change_case: fn(&str) -> String,
-}
-
-#[derive(Clone, Debug)]
-enum Part {
-    Literal(char),
-    Group(usize),
 }
 
 impl PrincipalMapper {
@@ -64,8 +57,14 @@ impl PrincipalMapper {
     /// The user name, or `None` if no rule matches or a pattern exceeds its backtracking limit.
     pub fn map(&self, distinguished_name: &str) -> Option<String> {
         for rule in &self.rules {
-            if rule.anchored.is_match(distinguished_name).ok()? {
-                return Some((rule.change_case)(&rule.replace_all(distinguished_name)?));
+            if rule.pattern.matches(distinguished_name).ok()? {
+                let replaced = rule.pattern.replace(
+                    distinguished_name,
+                    &rule.replacement,
+                    usize::MAX,
+                    usize::MAX,
+                );
+                return Some((rule.change_case)(&replaced.ok()?));
             }
         }
         self.has_default.then(|| distinguished_name.to_owned())
@@ -86,42 +85,14 @@ impl Rule {
             Some(("U", rest)) => (str::to_uppercase, rest),
             _ => (str::to_owned, rest),
         };
-        let translated = translate(pattern);
-        let compile = |pattern: &str| Regex::new(pattern).map_err(|error| error.to_string());
-        let pattern = compile(&translated)?;
+        let pattern = Pattern::lenient(pattern)?;
         let rule = Rule {
-            anchored: compile(&format!(r"\A(?:{translated})\z"))?,
-            replacement: parse_replacement(replacement, &pattern)
+            replacement: Replacement::parse(replacement, &pattern, MissingGroup::Literal)
                 .ok_or("invalid group reference")?,
             pattern,
             change_case,
         };
         Ok((rule, rest))
-    }
-
-    /// Java's `replaceAll`, which unlike Rust's also replaces an empty match right after another match.
-    fn replace_all(&self, name: &str) -> Option<String> {
-        let mut result = String::new();
-        let (mut copied, mut from) = (0, 0);
-        while from <= name.len()
-            && let Some(groups) = self.pattern.captures_from_pos(name, from).ok()?
-        {
-            let found = groups.get(0)?;
-            result.push_str(name.get(copied..found.start())?);
-            for part in &self.replacement {
-                match part {
-                    Part::Literal(symbol) => result.push(*symbol),
-                    Part::Group(index) => {
-                        result.extend(groups.get(*index).map(|group| group.as_str()))
-                    }
-                }
-            }
-            (copied, from) = (found.end(), found.end());
-            if found.start() == found.end() {
-                from += name[from..].chars().next().map_or(1, char::len_utf8);
-            }
-        }
-        Some(result + &name[copied..])
     }
 }
 
@@ -133,90 +104,4 @@ fn split_at_slash(text: &str) -> Option<(&str, &str)> {
         escaped = symbol == '\\' && !escaped;
         found
     })
-}
-
-fn parse_replacement(mut text: &str, pattern: &Regex) -> Option<Vec<Part>> {
-    let mut parts = Vec::new();
-    while let Some(symbol) = next_char(&mut text) {
-        parts.push(match symbol {
-            '\\' => Part::Literal(next_char(&mut text)?),
-            '$' if text.starts_with('{') => {
-                let (name, rest) = text[1..].split_once('}')?;
-                text = rest;
-                Part::Group(
-                    pattern
-                        .capture_names()
-                        .position(|group| group == Some(name))?,
-                )
-            }
-            '$' if text.starts_with(|next: char| next.is_ascii_digit()) => {
-                // The longest number that names a group. Kafka keeps a reference to no group as text.
-                let group = |digits| {
-                    text.get(..digits)?
-                        .parse()
-                        .ok()
-                        .filter(|index| *index < pattern.captures_len())
-                };
-                match (1..)
-                    .map_while(|digits| Some((digits, group(digits)?)))
-                    .last()
-                {
-                    Some((digits, index)) => {
-                        text = &text[digits..];
-                        Part::Group(index)
-                    }
-                    None if pattern.captures_len() > 1 => Part::Literal('$'),
-                    None => return None,
-                }
-            }
-            '$' => return None,
-            literal => Part::Literal(literal),
-        });
-    }
-    Some(parts)
-}
-
-/// Rewrites the escapes that mean something else in Java: its predefined classes are ASCII only, `\<` and `\>` are
-/// literals, and `\Q...\E` quotes.
-fn translate(mut pattern: &str) -> String {
-    const POSIX: [&str; 12] = [
-        "Alnum", "Alpha", "Blank", "Cntrl", "Digit", "Graph", "Lower", "Print", "Punct", "Space",
-        "Upper", "XDigit",
-    ];
-    let mut translated = String::new();
-    while let Some(symbol) = next_char(&mut pattern) {
-        let Some(escape) = (symbol == '\\').then(|| next_char(&mut pattern)).flatten() else {
-            translated.push(symbol);
-            continue;
-        };
-        let negation = if escape.is_ascii_uppercase() { "^" } else { "" };
-        let class = |name: &str| format!("[{negation}[:{}:]]", name.to_ascii_lowercase());
-        let posix = pattern
-            .strip_prefix('{')
-            .and_then(|rest| rest.split_once('}'));
-        translated += &match (escape, posix) {
-            ('d' | 'D', _) => class("digit"),
-            ('s' | 'S', _) => class("space"),
-            ('w' | 'W', _) => class("word"),
-            ('h' | 'H', _) => format!(r"[{negation}\t\p{{Zs}}]"),
-            ('p' | 'P', Some((name, rest))) if POSIX.contains(&name) => {
-                pattern = rest;
-                class(name)
-            }
-            ('Q', _) => {
-                let (quoted, rest) = pattern.split_once(r"\E").unwrap_or((pattern, ""));
-                pattern = rest;
-                fancy_regex::escape(quoted).into_owned()
-            }
-            ('<' | '>', _) => escape.to_string(),
-            _ => format!("\\{escape}"),
-        };
-    }
-    translated
-}
-
-fn next_char(text: &mut &str) -> Option<char> {
-    let symbol = text.chars().next()?;
-    *text = &text[symbol.len_utf8()..];
-    Some(symbol)
 }
