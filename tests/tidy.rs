@@ -294,7 +294,9 @@ fn only_sys_is_unsafe_or_names_a_clock() {
     nothing(
         sources()
             .iter()
-            .filter(|file| file.room != "sys")
+            .filter(|file| {
+                file.room != "sys" && !file.name.starts_with("src/auth/sasl/kerberos/sys/")
+            })
             .flat_map(|file| {
                 // lib.rs and Cargo.toml hold the lint's level.
                 let unsafety = ["unsafe", "unsafe_code"].into_iter();

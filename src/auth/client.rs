@@ -1,6 +1,7 @@
 //! A client's security settings, from the properties of Kafka's Java client.
 
 use crate::sasl::ClientConfig;
+use crate::sasl::client::Kerberos;
 use crate::sasl::settings::JaasFile;
 use crate::tls::{TlsConnector, TlsSettings};
 use crate::{Lookup, SecurityProtocol};
@@ -20,10 +21,14 @@ impl ClientSecurity {
     /// # Errors
     /// A message that names the property at fault.
     pub fn from_properties(lookup: Lookup<'_>) -> Result<ClientSecurity, String> {
-        ClientSecurity::load(lookup, JaasFile::Read)
+        ClientSecurity::load(lookup, JaasFile::Read, Kerberos::Refused)
     }
 
-    pub(crate) fn load(lookup: Lookup<'_>, jaas_file: JaasFile) -> Result<ClientSecurity, String> {
+    pub(crate) fn load(
+        lookup: Lookup<'_>,
+        jaas_file: JaasFile,
+        kerberos: Kerberos,
+    ) -> Result<ClientSecurity, String> {
         let mut security = ClientSecurity::default();
         let Some(name) = lookup("security.protocol") else {
             return Ok(security);
@@ -38,7 +43,8 @@ impl ClientSecurity {
         }
         if protocol.uses_sasl() {
             security.sasl = Some(
-                ClientConfig::for_client(lookup, jaas_file).map_err(|error| error.to_string())?,
+                ClientConfig::for_client(lookup, jaas_file, kerberos)
+                    .map_err(|error| error.to_string())?,
             );
         }
         Ok(security)

@@ -2,11 +2,16 @@
 //!
 //! An undocumented function calls a private method of its first argument, which is documented there.
 
+use crate::sasl::client::Kerberos;
 use crate::sasl::settings::JaasFile;
-use crate::sasl::{ClientConfig, ConfigError, ScramCredential, ScramMechanism, ServerConfig};
+use crate::sasl::{
+    ClientConfig, ClientExchange, ConfigError, ScramCredential, ScramMechanism, ServerConfig,
+};
 use crate::tls::{ReloadableTls, TlsConnector, TlsSettings, TlsUse};
 use crate::{ClientSecurity, Lookup};
+use std::sync::Arc;
 
+pub use crate::sasl::client::Preparation;
 pub use crate::sasl::delegation::{TokenHmac, TokenHmacs};
 pub use crate::tls::expiry::Validity;
 pub use crate::tls::key_choice::{
@@ -14,10 +19,55 @@ pub use crate::tls::key_choice::{
 };
 pub use openssl::ssl::SslRef;
 
+/// SASL GSSAPI.
+pub mod kerberos {
+    pub use crate::sasl::kerberos::{
+        Acceptor, Error, Exchange, Failure, NAME, Outcome, Step, adopt_java_config,
+    };
+}
+
+/// [`ClientSecurity::from_properties`], with GSSAPI.
+pub fn client_security(lookup: Lookup<'_>) -> Result<ClientSecurity, String> {
+    ClientSecurity::load(lookup, JaasFile::Read, Kerberos::Allowed)
+}
+
+/// [`ClientConfig::for_broker`], with GSSAPI.
+pub fn node_login(
+    listener: &str,
+    mechanism: &str,
+    lookup: Lookup<'_>,
+) -> Result<ClientConfig, ConfigError> {
+    ClientConfig::for_node(listener, mechanism, lookup, Kerberos::Allowed)
+}
+
 /// The security of a connection to another cluster. It has only the credentials that these properties name, and never
 /// those of this process.
 pub fn foreign_security(lookup: Lookup<'_>) -> Result<ClientSecurity, String> {
-    ClientSecurity::load(lookup, JaasFile::Ignored)
+    ClientSecurity::load(lookup, JaasFile::Ignored, Kerberos::Allowed)
+}
+
+pub fn mechanism_name(login: &ClientConfig) -> &'static str {
+    login.mechanism_name()
+}
+
+pub fn prepare(login: &ClientConfig, host: &str) -> Option<Preparation> {
+    login.prepare(host)
+}
+
+pub fn verify(login: &ClientConfig) -> Result<(), kerberos::Error> {
+    login.verify()
+}
+
+pub fn on_rejection(exchange: &ClientExchange) {
+    exchange.on_rejection();
+}
+
+pub fn mechanism_names(server: &ServerConfig) -> Vec<&'static str> {
+    server.mechanism_names()
+}
+
+pub fn acceptor(server: &ServerConfig) -> Option<Arc<kerberos::Acceptor>> {
+    server.acceptor()
 }
 
 pub fn scram_credential(login: &ClientConfig) -> Option<(String, ScramMechanism, ScramCredential)> {

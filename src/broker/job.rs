@@ -5,6 +5,7 @@
 //! [`JobOutput`].
 
 use crate::io::{self, Disk, HandshakeStep, Operation, StagedFiles, Token};
+use millstream_auth::internal::kerberos;
 use std::any::{Any, type_name};
 use std::fmt::Debug;
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -27,7 +28,7 @@ pub(crate) enum Pool {
     Control,
     /// Host name lookups.
     Lookup,
-    /// TLS handshakes, which anyone can cause. Client addresses take turns.
+    /// TLS handshakes and Kerberos logins, which anyone can cause. Client addresses take turns.
     Handshake,
     /// Downloads from the remote tier. A shutdown waits for neither remote pool.
     RemoteRead,
@@ -301,6 +302,18 @@ impl Job for HandshakeStep {
 
     fn run(self, _: &dyn Disk) -> HandshakeStep {
         *HandshakeStep::run(Box::new(self))
+    }
+}
+
+impl Job for Box<kerberos::Step> {
+    type Output = Result<kerberos::Outcome, kerberos::Failure>;
+
+    fn pool(&self) -> Pool {
+        Pool::Handshake
+    }
+
+    fn run(self, _: &dyn Disk) -> Self::Output {
+        kerberos::Step::run(*self)
     }
 }
 

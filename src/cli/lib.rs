@@ -65,6 +65,7 @@ use std::process::ExitCode;
 
 /// Parses the command line and runs it. `version` is what `--version` says.
 pub fn main(version: &'static str) -> ExitCode {
+    millstream_auth::internal::kerberos::adopt_java_config();
     match run(version) {
         Ok(()) => ExitCode::SUCCESS,
         Err(failure) => failure.report(),

@@ -7,6 +7,8 @@ use crate::clock::nanoseconds;
 use crate::handshake::{ApiVersions, Handshake, HandshakeError, Step};
 use crate::{ClientSecurity, Error, NEVER, Outgoing, Result};
 use bytes::Bytes;
+use millstream_auth::internal::prepare;
+use millstream_auth::sasl::ClientConfig;
 use millstream_auth::tls::{TlsError, TlsSession};
 use millstream_formats::batch::HEADER_BYTES;
 use millstream_formats::internal::TRACE_REQUEST;
@@ -23,6 +25,8 @@ pub const NEWEST: i16 = i16::MAX;
 
 /// A larger size prefix during the handshake is another protocol's greeting, such as a TLS alert.
 const HANDSHAKE_FRAME_BYTES_MAX: usize = 1 << 20;
+/// How long a login waits for the KDC.
+const TICKET_TIMEOUT: Duration = Duration::from_secs(10);
 /// Smaller record batches are cheaper to copy than to write as a slice of their own.
 const SHARED_BYTES_MIN: usize = 4096;
 /// In a request frame with its size.
@@ -129,8 +133,7 @@ impl Connection {
             outgoing: Outgoing::default(),
         };
         if let Some(connector) = &config.security.tls {
-            let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
-            let session = connector.connect(host.trim_matches(['[', ']']));
+            let session = connector.connect(host_of(address));
             connection.tls = Some(Tls {
                 session: session.map_err(|error| tls_error(address, &error))?,
                 ciphertext: vec![0; CIPHERTEXT_READ_BYTES],
@@ -177,8 +180,8 @@ impl Connection {
         if now_ns < self.reauthenticate_ns {
             return Ok(self.is_established());
         }
-        if let Some(sasl) = &self.config.security.sasl
-            && self.in_flight.is_empty()
+        if self.in_flight.is_empty()
+            && let Some(sasl) = &self.prepare_login()?
         {
             self.reauthenticate_ns = NEVER;
             let started =
@@ -439,10 +442,25 @@ impl Connection {
                 return Ok(());
             }
         }
-        self.begin_handshake(Handshake::start(
-            &self.config.client_id,
-            self.config.security.sasl.as_ref(),
-        ))
+        let sasl = self.prepare_login()?;
+        self.begin_handshake(Handshake::start(&self.config.client_id, sasl.as_ref()))
+    }
+
+    /// The credentials of the next login. With Kerberos it waits for the KDC if no ticket for this broker is cached.
+    fn prepare_login(&self) -> Result<Option<ClientConfig>> {
+        let sasl = self.config.security.sasl.as_ref();
+        let Some(preparation) = sasl.and_then(|sasl| prepare(sasl, host_of(&self.address))) else {
+            return Ok(sasl.cloned());
+        };
+        let prepared = preparation.finish(self.config.timeout.min(TICKET_TIMEOUT));
+        prepared.map(Some).map_err(|error| {
+            let message = format!("{}: no Kerberos ticket: {error}", self.address);
+            if error.is_outage() {
+                Error::Network(message)
+            } else {
+                Error::Handshake(message)
+            }
+        })
     }
 
     fn begin_handshake(
@@ -488,6 +506,11 @@ impl Connection {
         }
         Ok(())
     }
+}
+
+fn host_of(address: &str) -> &str {
+    let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
+    host.trim_matches(['[', ']'])
 }
 
 fn tls_error(address: &str, error: &TlsError) -> Error {

@@ -4,6 +4,7 @@
 //! response; no other request may be in flight meanwhile. After an error the connection must be closed.
 
 use bytes::Bytes;
+use millstream_auth::internal::{kerberos, mechanism_name, on_rejection};
 use millstream_auth::sasl::{ClientConfig, ClientExchange, ClientStep, Mechanism};
 use millstream_formats::wire::{
     ApiKey, ApiVersionsRequest, ApiVersionsResponse, Body, ErrorCode, Message,
@@ -111,17 +112,22 @@ impl fmt::Display for HandshakeError {
                 formatter,
                 "the listener does not use SASL; check security.protocol"
             ),
-            Self::MechanismNotEnabled(mechanism, enabled) => write!(
-                formatter,
-                "the SASL mechanism {mechanism} is not enabled; the listener has {}",
-                enabled.join(", ").escape_debug()
-            ),
+            Self::MechanismNotEnabled(mechanism, enabled) => {
+                formatter.write_str(&not_enabled(mechanism.name(), enabled))
+            }
             Self::Authentication(cause) => write!(formatter, "SASL login failed: {cause}"),
         }
     }
 }
 
 impl std::error::Error for HandshakeError {}
+
+fn not_enabled(mechanism: &str, enabled: &[String]) -> String {
+    format!(
+        "the SASL mechanism {mechanism} is not enabled; the listener has {}",
+        enabled.join(", ").escape_debug()
+    )
+}
 
 /// A handshake with one request in flight.
 #[derive(Debug)]
@@ -232,7 +238,7 @@ impl Handshake {
     fn request_mechanism(&mut self, sasl: ClientConfig) -> Result<Bytes, HandshakeError> {
         self.authenticate_version()?;
         let request = SaslHandshakeRequest {
-            mechanism: sasl.mechanism().name().into(),
+            mechanism: mechanism_name(&sasl).into(),
         };
         self.encode(
             SASL_HANDSHAKE_VERSION,
@@ -253,7 +259,11 @@ impl Handshake {
                 self.send_token(token, exchange)
             }
             ErrorCode::UNSUPPORTED_SASL_MECHANISM => {
-                let enabled = response.mechanisms.into_iter().map(String::from).collect();
+                let enabled: Vec<_> = response.mechanisms.into_iter().map(String::from).collect();
+                if mechanism_name(sasl) == kerberos::NAME {
+                    let cause = not_enabled(kerberos::NAME, &enabled);
+                    return Err(HandshakeError::Authentication(cause));
+                }
                 Err(HandshakeError::MechanismNotEnabled(
                     sasl.mechanism(),
                     enabled,
@@ -287,6 +297,7 @@ impl Handshake {
     ) -> Result<Step, HandshakeError> {
         let response: SaslAuthenticateResponse = self.decode(frame)?;
         if !response.error_code.is_none() {
+            on_rejection(&exchange);
             return Err(HandshakeError::Authentication(
                 match response.error_message {
                     Some(message) => message.replace(char::is_control, " "),

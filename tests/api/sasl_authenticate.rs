@@ -207,7 +207,8 @@ fn sasl_settings_are_refused_only_if_they_cannot_be_loaded() {
     let secured = Secured::start(&["node.id=1"]);
     for (name, value, cause) in [
         (JAAS, "x", "line 1: expected"),
-        ("sasl.enabled.mechanisms", "GSSAPI", "not supported"),
+        ("sasl.enabled.mechanisms", "GSSAPI", "Krb5LoginModule"),
+        ("sasl.enabled.mechanisms", "NTLM", "not supported"),
         ("sasl.enabled.mechanisms", "OAUTHBEARER", "needs a restart"),
         (
             "listener.name.sasl_plaintext.plain.sasl.login.class",

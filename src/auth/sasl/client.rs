@@ -1,5 +1,6 @@
 //! The client side, for tools and for a broker's connections to other nodes.
 
+use super::kerberos::{self, Initiator, InitiatorExchange, PendingToken};
 use super::oauth::{self, TokenSource};
 use super::scram::{self, Challenge, ClientFirst};
 use super::settings::{JaasFile, Settings};
@@ -8,6 +9,7 @@ use super::{
 };
 use std::fmt;
 use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
 
 /// A mechanism and the credentials for it. Clones share them.
 #[derive(Clone)]
@@ -18,6 +20,40 @@ enum Credentials {
     Plain(Arc<Login>),
     Scram(ScramMechanism, Arc<Login>),
     OAuthBearer(Arc<TokenSource>),
+    /// Each login needs [`ClientConfig::prepare`] first.
+    Kerberos(Arc<Initiator>),
+    /// For one login to one broker.
+    KerberosToken(Arc<Mutex<Option<(Vec<u8>, InitiatorExchange)>>>),
+}
+
+/// Whether GSSAPI may be chosen. The released API cannot name it, and so refuses it.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Kerberos {
+    Allowed,
+    Refused,
+}
+
+/// A login to one broker whose first token is being made by another thread.
+pub struct Preparation(PendingToken);
+
+impl Preparation {
+    /// The configuration for that one login, or `None` if it is not ready within the timeout, which may be zero.
+    pub fn take(&self, timeout: Duration) -> Option<Result<ClientConfig, kerberos::Error>> {
+        let token = self.0.take(timeout)?;
+        Some(
+            token
+                .map(|it| ClientConfig(Credentials::KerberosToken(Arc::new(Mutex::new(Some(it)))))),
+        )
+    }
+
+    /// Like [`Preparation::take`], but gives up after the timeout.
+    ///
+    /// # Errors
+    /// If there is no ticket.
+    pub fn finish(&self, timeout: Duration) -> Result<ClientConfig, kerberos::Error> {
+        self.take(timeout)
+            .unwrap_or_else(|| Err(kerberos::Error::timed_out()))
+    }
 }
 
 struct Login {
@@ -42,19 +78,20 @@ impl ClientConfig {
     pub fn from_properties(
         lookup: &dyn Fn(&str) -> Option<String>,
     ) -> Result<ClientConfig, ConfigError> {
-        ClientConfig::for_client(lookup, JaasFile::Read)
+        ClientConfig::for_client(lookup, JaasFile::Read, Kerberos::Refused)
     }
 
     pub(crate) fn for_client(
         lookup: &dyn Fn(&str) -> Option<String>,
         jaas_file: JaasFile,
+        kerberos: Kerberos,
     ) -> Result<ClientConfig, ConfigError> {
         let settings = Settings::client(lookup, jaas_file);
         let name = settings
             .get("sasl.mechanism")
             .or_else(|| settings.get("sasl.mechanisms"));
-        let mechanism = Mechanism::parse("sasl.mechanism", name.as_deref().unwrap_or("GSSAPI"))?;
-        ClientConfig::load(mechanism, &settings)
+        let name = name.as_deref().unwrap_or(kerberos::NAME);
+        ClientConfig::load("sasl.mechanism", name, &settings, kerberos)
     }
 
     /// Loads a broker's own login for a listener. `lookup` returns a broker property by its full name.
@@ -66,13 +103,19 @@ impl ClientConfig {
         mechanism: &str,
         lookup: &dyn Fn(&str) -> Option<String>,
     ) -> Result<ClientConfig, ConfigError> {
+        ClientConfig::for_node(listener, mechanism, lookup, Kerberos::Refused)
+    }
+
+    pub(crate) fn for_node(
+        listener: &str,
+        mechanism: &str,
+        lookup: &dyn Fn(&str) -> Option<String>,
+        kerberos: Kerberos,
+    ) -> Result<ClientConfig, ConfigError> {
         let properties =
             "sasl.mechanism.inter.broker.protocol or sasl.mechanism.controller.protocol";
-        let mechanism = Mechanism::parse(properties, mechanism.trim())?;
-        ClientConfig::load(
-            mechanism,
-            &Settings::listener(lookup, listener, Some(mechanism)),
-        )
+        let settings = Settings::listener(lookup, listener, Some(mechanism.trim()));
+        ClientConfig::load(properties, mechanism.trim(), &settings, kerberos)
     }
 
     /// Exactly this user and password, whatever JAAS file the process has. `None` for a mechanism without passwords.
@@ -90,19 +133,27 @@ impl ClientConfig {
         }
     }
 
-    fn load(mechanism: Mechanism, settings: &Settings<'_>) -> Result<ClientConfig, ConfigError> {
-        settings.require_built_in(
-            "sasl.login.class",
-            &["authenticator.DefaultLogin", oauth::LOGIN],
-        )?;
-        settings.require_built_in("sasl.login.callback.handler.class", oauth::LOGIN_HANDLERS)?;
+    /// `name` is the value of `property`.
+    fn load(
+        property: &str,
+        name: &str,
+        settings: &Settings<'_>,
+        kerberos: Kerberos,
+    ) -> Result<ClientConfig, ConfigError> {
+        settings.require_built_in_login()?;
         settings.require_built_in(
             "sasl.client.callback.handler.class",
             &[
                 "authenticator.SaslClientCallbackHandler",
+                "kerberos.KerberosClientCallbackHandler",
                 oauth::CLIENT_HANDLER,
             ],
         )?;
+        if kerberos == Kerberos::Allowed && name.eq_ignore_ascii_case(kerberos::NAME) {
+            let initiator = Initiator::load(settings).map_err(ConfigError)?;
+            return Ok(ClientConfig(Credentials::Kerberos(initiator)));
+        }
+        let mechanism = Mechanism::parse(property, name)?;
         let login = || Login::load(mechanism, settings).map(Arc::new);
         Ok(ClientConfig(match mechanism {
             Mechanism::Plain => Credentials::Plain(login()?),
@@ -118,7 +169,34 @@ impl ClientConfig {
         match self.0 {
             Credentials::Plain(_) => Mechanism::Plain,
             Credentials::Scram(scram, _) => Mechanism::Scram(scram),
-            Credentials::OAuthBearer(_) => Mechanism::OAuthBearer,
+            // Only the internal API loads GSSAPI, which is like OAUTHBEARER in that it has no password.
+            Credentials::OAuthBearer(_)
+            | Credentials::Kerberos(_)
+            | Credentials::KerberosToken(_) => Mechanism::OAuthBearer,
+        }
+    }
+
+    /// Unlike [`ClientConfig::mechanism`], it can tell GSSAPI.
+    pub(crate) fn mechanism_name(&self) -> &'static str {
+        match self.0 {
+            Credentials::Kerberos(_) | Credentials::KerberosToken(_) => kerberos::NAME,
+            _ => self.mechanism().name(),
+        }
+    }
+
+    /// Begins what must precede a login to that host, without blocking. `None` if nothing must.
+    pub(crate) fn prepare(&self, host: &str) -> Option<Preparation> {
+        match &self.0 {
+            Credentials::Kerberos(initiator) => Some(Preparation(initiator.request_token(host))),
+            _ => None,
+        }
+    }
+
+    /// Logs in to the KDC, if this is a login from a keytab.
+    pub(crate) fn verify(&self) -> Result<(), kerberos::Error> {
+        match &self.0 {
+            Credentials::Kerberos(initiator) => initiator.verify(),
+            _ => Ok(()),
         }
     }
 
@@ -151,6 +229,16 @@ impl ClientConfig {
                 )
             }
             Credentials::OAuthBearer(source) => (source.initial_response(), State::Outcome),
+            Credentials::KerberosToken(token)
+                if let Some((token, exchange)) =
+                    token.lock().unwrap_or_else(PoisonError::into_inner).take() =>
+            {
+                (token, State::KerberosOffer(exchange))
+            }
+            // The broker refuses a login that was not prepared.
+            Credentials::Kerberos(_) | Credentials::KerberosToken(_) => {
+                (Vec::new(), State::Outcome)
+            }
         };
         (token, ClientExchange(state))
     }
@@ -158,7 +246,7 @@ impl ClientConfig {
 
 impl fmt::Debug for ClientConfig {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(formatter, "ClientConfig({})", self.mechanism())
+        write!(formatter, "ClientConfig({})", self.mechanism_name())
     }
 }
 
@@ -215,6 +303,7 @@ enum State {
     ScramChallenge(ScramMechanism, Arc<Login>, Box<ClientFirst>),
     /// Holds the expected server-final-message.
     ScramFinal(Vec<u8>),
+    KerberosOffer(InitiatorExchange),
 }
 
 /// What a client does after a token from the server.
@@ -262,6 +351,17 @@ impl ClientExchange {
                 }
                 Ok(ClientStep::Done)
             }
+            State::KerberosOffer(exchange) => Ok(ClientStep::Respond(
+                exchange.choose(token)?,
+                ClientExchange(State::Outcome),
+            )),
+        }
+    }
+
+    /// The server has responded with an error.
+    pub(crate) fn on_rejection(&self) {
+        if let State::KerberosOffer(exchange) = &self.0 {
+            exchange.on_rejection();
         }
     }
 }

@@ -1,13 +1,15 @@
-//! SASL as Kafka uses it: PLAIN, SCRAM with delegation tokens, and OAUTHBEARER.
+//! SASL as Kafka uses it: PLAIN, SCRAM with delegation tokens, and OAUTHBEARER. GSSAPI is available to Millstream's broker
+//! and commands, but has no [`Mechanism`].
 //!
 //! [`ServerConfig`] and [`ClientConfig`] are loaded from Kafka's properties, which may read files and contact an
 //! identity provider. The exchanges that they start do no I/O and read no clock. Each step consumes its exchange, so a
 //! failed one cannot be resumed. No error and no `Debug` output contains a secret.
 
-mod client;
+pub(crate) mod client;
 pub(crate) mod delegation;
 mod gs2;
 pub mod jaas;
+pub(crate) mod kerberos;
 mod oauth;
 mod plain;
 mod scram;
@@ -58,13 +60,16 @@ impl Mechanism {
     fn parse(property: &str, name: &str) -> Result<Mechanism, ConfigError> {
         let matches = |mechanism: &Mechanism| mechanism.name().eq_ignore_ascii_case(name);
         Mechanism::ALL.into_iter().find(matches).ok_or_else(|| {
-            let name = match name {
-                "GSSAPI" => "GSSAPI (Kerberos), Kafka's default,",
-                other => other,
+            let (name, others) = match name.eq_ignore_ascii_case(kerberos::NAME) {
+                true => (
+                    "GSSAPI (Kerberos), Kafka's default,",
+                    " by the Rust library; use",
+                ),
+                false => (name, "; use GSSAPI,"),
             };
             ConfigError(format!(
-                "{property}: the mechanism {name} is not supported; \
-                 use PLAIN, SCRAM-SHA-256, SCRAM-SHA-512 or OAUTHBEARER"
+                "{property}: the mechanism {name} is not supported{others} \
+                 PLAIN, SCRAM-SHA-256, SCRAM-SHA-512 or OAUTHBEARER"
             ))
         })
     }

@@ -1,6 +1,7 @@
 //! The server side: the mechanisms enabled on a listener, and one client's exchange.
 
 use super::delegation::TokenCredentials;
+use super::kerberos::{self, Acceptor};
 use super::oauth::{self, Validator};
 use super::plain::Accounts;
 use super::scram::{self, Challenge, ClientFirst};
@@ -93,7 +94,17 @@ pub(super) fn quote(text: &str) -> String {
 
 /// The SASL configuration of one listener. Clones share it, so a replacement also applies to re-authentications.
 #[derive(Clone)]
-pub struct ServerConfig(Arc<Mutex<Vec<Arc<Enabled>>>>);
+pub struct ServerConfig(Arc<Mutex<Arc<Mechanisms>>>);
+
+#[derive(Default)]
+struct Mechanisms {
+    /// In the order of `sasl.enabled.mechanisms`, with GSSAPI.
+    names: Vec<&'static str>,
+    enabled: Vec<Arc<Enabled>>,
+    kerberos: Option<Arc<Acceptor>>,
+}
+
+const HANDLER: &str = "sasl.server.callback.handler.class";
 
 struct Enabled {
     mechanism: Mechanism,
@@ -143,8 +154,8 @@ impl ServerConfig {
 
     /// Makes this configuration and its clones start their exchanges as `next` does.
     pub(crate) fn replace(&self, next: &ServerConfig) {
-        let enabled = next.enabled();
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = enabled;
+        let mechanisms = next.current();
+        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = mechanisms;
     }
 
     fn load_with(
@@ -157,26 +168,47 @@ impl ServerConfig {
         if names.is_empty() {
             return Err(ConfigError(format!("{PROPERTY} names no mechanism")));
         }
-        let mut enabled: Vec<Arc<Enabled>> = Vec::new();
+        let mut all = Mechanisms::default();
         for name in names {
-            let mechanism = Mechanism::parse(PROPERTY, &name)?;
-            if enabled.iter().all(|other| other.mechanism != mechanism) {
-                let settings = Settings::listener(lookup, listener, Some(mechanism));
-                enabled.push(Arc::new(Enabled::load(mechanism, &settings, validator)?));
+            if all.names.iter().any(|it| it.eq_ignore_ascii_case(&name)) {
+                continue;
+            }
+            let settings = Settings::listener(lookup, listener, Some(&name));
+            if name.eq_ignore_ascii_case(kerberos::NAME) {
+                settings.require_built_in_login()?;
+                settings.require_built_in(HANDLER, &["authenticator.SaslServerCallbackHandler"])?;
+                let acceptor = Acceptor::load(&settings)
+                    .map_err(|cause| ConfigError(format!("{PROPERTY} has GSSAPI: {cause}")))?;
+                all.kerberos = Some(Arc::new(acceptor));
+                all.names.push(kerberos::NAME);
+            } else {
+                let mechanism = Mechanism::parse(PROPERTY, &name)?;
+                (all.enabled).push(Arc::new(Enabled::load(mechanism, &settings, validator)?));
+                all.names.push(mechanism.name());
             }
         }
-        Ok(ServerConfig(Arc::new(Mutex::new(enabled))))
+        Ok(ServerConfig(Arc::new(Mutex::new(Arc::new(all)))))
     }
 
-    /// The enabled mechanisms.
+    /// The enabled mechanisms, without GSSAPI.
     pub fn mechanisms(&self) -> impl Iterator<Item = Mechanism> {
         self.enabled().into_iter().map(|enabled| enabled.mechanism)
     }
 
+    /// The names of all enabled mechanisms.
+    pub(crate) fn mechanism_names(&self) -> Vec<&'static str> {
+        self.current().names.clone()
+    }
+
+    /// Present if GSSAPI is enabled.
+    pub(crate) fn acceptor(&self) -> Option<Arc<Acceptor>> {
+        self.current().kerberos.clone()
+    }
+
     /// Whether the client is known to be rejected: its mechanism is disabled, or PLAIN lacks its account.
     pub(crate) fn rejects(&self, client: &ClientConfig) -> bool {
-        let Some(exchange) = self.start(client.mechanism().name()) else {
-            return true;
+        let Some(exchange) = self.start(client.mechanism_name()) else {
+            return !self.mechanism_names().contains(&client.mechanism_name());
         };
         match &exchange.enabled.verifier {
             Verifier::Plain(accounts) => accounts.authenticate(&client.start().0).is_err(),
@@ -194,6 +226,10 @@ impl ServerConfig {
     }
 
     fn enabled(&self) -> Vec<Arc<Enabled>> {
+        self.current().enabled.clone()
+    }
+
+    fn current(&self) -> Arc<Mechanisms> {
         self.0
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
@@ -224,12 +260,7 @@ impl Enabled {
         settings: &Settings<'_>,
         validator: LoadValidator<'_>,
     ) -> Result<Enabled, ConfigError> {
-        const HANDLER: &str = "sasl.server.callback.handler.class";
-        settings.require_built_in(
-            "sasl.login.class",
-            &["authenticator.DefaultLogin", oauth::LOGIN],
-        )?;
-        settings.require_built_in("sasl.login.callback.handler.class", oauth::LOGIN_HANDLERS)?;
+        settings.require_built_in_login()?;
         let verifier = match mechanism {
             Mechanism::Plain => {
                 settings
@@ -252,10 +283,9 @@ impl Enabled {
                 Verifier::OAuthBearer(validator(settings)?)
             }
         };
-        let lifetime_ms = settings.parse("connections.max.reauth.ms", 0)?;
         Ok(Enabled {
             mechanism,
-            session_lifetime_ms_max: (lifetime_ms > 0).then_some(lifetime_ms),
+            session_lifetime_ms_max: settings.session_lifetime_ms_max()?,
             verifier,
         })
     }

@@ -1,15 +1,14 @@
 //! Finds the SASL properties and the JAAS login modules that apply to a listener and mechanism, or to a client.
 
 use super::jaas::{self, LoginModule};
-use super::{ConfigError, Mechanism};
+use super::{ConfigError, Mechanism, oauth};
 use std::str::FromStr;
 use std::time::Duration;
 
 /// The package of the classes that Kafka ships.
 const PACKAGE: &str = "org.apache.kafka.common.security.";
 const JAAS_FILE_PROPERTY: &str = "java.security.auth.login.config";
-/// Has no effect unless GSSAPI is enabled, which is refused.
-const KERBEROS_MODULE: &str = "com.sun.security.auth.module.Krb5LoginModule";
+pub(super) const KERBEROS_MODULE: &str = "com.sun.security.auth.module.Krb5LoginModule";
 
 /// Whether a login may come from the process's JAAS file, which `KAFKA_OPTS` names.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -41,7 +40,7 @@ impl<'a> Settings<'a> {
     pub(super) fn listener(
         lookup: &'a dyn Fn(&str) -> Option<String>,
         listener: &str,
-        mechanism: Option<Mechanism>,
+        mechanism: Option<&str>,
     ) -> Self {
         let listener = listener.to_lowercase();
         let prefix = format!("listener.name.{listener}.");
@@ -56,6 +55,31 @@ impl<'a> Settings<'a> {
             prefixes,
             jaas_file: JaasFile::Read,
         }
+    }
+
+    pub(super) fn is_broker(&self) -> bool {
+        self.listener.is_some()
+    }
+
+    pub(super) fn jaas_file(&self) -> JaasFile {
+        self.jaas_file
+    }
+
+    /// `connections.max.reauth.ms`, if it sets a limit.
+    pub(super) fn session_lifetime_ms_max(&self) -> Result<Option<i64>, ConfigError> {
+        let lifetime_ms = self.parse("connections.max.reauth.ms", 0)?;
+        Ok((lifetime_ms > 0).then_some(lifetime_ms))
+    }
+
+    /// Refuses a class of the user's for the login.
+    pub(super) fn require_built_in_login(&self) -> Result<(), ConfigError> {
+        let logins = [
+            "authenticator.DefaultLogin",
+            "kerberos.KerberosLogin",
+            oauth::LOGIN,
+        ];
+        self.require_built_in("sasl.login.class", &logins)?;
+        self.require_built_in("sasl.login.callback.handler.class", oauth::LOGIN_HANDLERS)
     }
 
     /// The trimmed value, unless it is blank.
@@ -189,7 +213,7 @@ impl LoginModule {
 }
 
 /// The last `-Dname=value` among the options, which Kafka's scripts split at white space.
-fn system_property<'a>(java_options: &'a str, name: &str) -> Option<&'a str> {
+pub(super) fn system_property<'a>(java_options: &'a str, name: &str) -> Option<&'a str> {
     let mut options = java_options.split_whitespace().rev();
     options.find_map(|option| {
         option

@@ -13,6 +13,7 @@ use super::request::{Context, Head, Progress};
 use super::{Session, api_versions, table};
 use crate::config::{InitialUsers, ListenerRole};
 use crate::io::Pieces;
+use crate::mail::{Answer, Ask};
 use crate::metadata::Image;
 use crate::net::Reply;
 use crate::prelude::*;
@@ -20,9 +21,10 @@ use crate::security::{AUDIT, Principal};
 use crate::types::Now;
 use crate::wire::{ApiKey, ApiVersionsResponse, ErrorCode};
 use bytes::Bytes;
+use millstream_auth::internal::{acceptor, kerberos, mechanism_names};
 use millstream_auth::sasl::{
-    CredentialStore, Mechanism, ScramCredential, ScramMechanism, ServerConfig, ServerExchange,
-    ServerStep, TokenOwner,
+    Authenticated, CredentialStore, Rejection, ScramCredential, ScramMechanism, ServerConfig,
+    ServerExchange, ServerStep, TokenOwner,
 };
 
 const NEVER_US: u64 = u64::MAX;
@@ -41,7 +43,7 @@ struct Sasl {
     config: ServerConfig,
     phase: Phase,
     /// The mechanism of the first successful login, which a re-authentication must keep.
-    established: Option<Mechanism>,
+    established: Option<&'static str>,
     /// The client sent SaslHandshake v0, after which tokens are frames without a header.
     has_bare_tokens: bool,
     is_failure_reported: bool,
@@ -50,10 +52,16 @@ struct Sasl {
 #[derive(Debug, Default)]
 enum Phase {
     Connected,
-    Exchanging(ServerExchange),
+    Exchanging(Exchange),
     Authenticated,
     #[default]
     Failed,
+}
+
+#[derive(Debug)]
+enum Exchange {
+    Inline(ServerExchange),
+    Kerberos(kerberos::Exchange),
 }
 
 /// A SASL request that is answered with an error.
@@ -63,11 +71,14 @@ pub(super) struct LoginError {
     pub(super) message: String,
     /// For the log. `None` if the request was only superfluous, and the connection stays usable.
     cause: Option<String>,
+    /// The connection is closed without a response, so that the client tries again.
+    is_silent: bool,
 }
 
 /// The server's part of one round of the exchange.
 pub(super) struct Round {
-    pub(super) token: Vec<u8>,
+    /// `None` in the last round of a mechanism that ends with the client's token.
+    pub(super) token: Option<Vec<u8>>,
     /// 0 before the last round, and if the session does not expire.
     pub(super) session_lifetime_ms: i64,
 }
@@ -90,8 +101,10 @@ impl Login {
     }
 
     /// The mechanisms enabled on the listener.
-    pub(super) fn mechanisms(&self) -> impl Iterator<Item = Mechanism> {
-        self.sasl.iter().flat_map(|sasl| sasl.config.mechanisms())
+    pub(super) fn mechanisms(&self) -> impl Iterator<Item = &'static str> {
+        self.sasl
+            .iter()
+            .flat_map(|sasl| mechanism_names(&sasl.config))
     }
 
     /// Starts an exchange.
@@ -114,7 +127,11 @@ impl Login {
                 "SaslHandshake during an exchange".into(),
             ));
         };
-        let exchange = sasl.config.start(name).ok_or_else(|| {
+        let exchange = match name {
+            kerberos::NAME => acceptor(&sasl.config).map(|it| Exchange::Kerberos(it.start())),
+            _ => sasl.config.start(name).map(Exchange::Inline),
+        };
+        let exchange = exchange.ok_or_else(|| {
             let name = &name[..name.floor_char_boundary(32)];
             let cause = format!("the mechanism {name:?} is not in sasl.enabled.mechanisms");
             LoginError::fatal(ErrorCode::UNSUPPORTED_SASL_MECHANISM, cause)
@@ -122,6 +139,63 @@ impl Login {
         sasl.phase = Phase::Exchanging(exchange);
         sasl.has_bare_tokens = has_bare_tokens;
         Ok(())
+    }
+
+    /// Takes the exchange out for a step.
+    fn take_exchange(&mut self) -> Result<Exchange, LoginError> {
+        let sasl = self.sasl.as_mut();
+        let Some(sasl) = sasl.filter(|sasl| !matches!(sasl.phase, Phase::Authenticated)) else {
+            return Err(LoginError::superfluous(ApiKey::SASL_AUTHENTICATE));
+        };
+        let Phase::Exchanging(exchange) = std::mem::take(&mut sasl.phase) else {
+            return Err(LoginError::fatal(
+                ErrorCode::ILLEGAL_SASL_STATE,
+                "SaslAuthenticate before SaslHandshake".into(),
+            ));
+        };
+        let mechanism = match &exchange {
+            Exchange::Inline(exchange) => exchange.mechanism().name(),
+            Exchange::Kerberos(_) => kerberos::NAME,
+        };
+        match sasl
+            .established
+            .filter(|established| *established != mechanism)
+        {
+            None => Ok(exchange),
+            Some(established) => Err(LoginError::failed(format!(
+                "Cannot change the mechanism during re-authentication from {established} to {mechanism}"
+            ))),
+        }
+    }
+
+    /// Puts the exchange back after a step that was not its last.
+    fn challenge(&mut self, token: Vec<u8>, exchange: Exchange) -> Round {
+        if let Some(sasl) = &mut self.sasl {
+            sasl.phase = Phase::Exchanging(exchange);
+        }
+        Round {
+            token: Some(token),
+            session_lifetime_ms: 0,
+        }
+    }
+
+    fn rejected(&self, mechanism: &str, rejection: Rejection) -> LoginError {
+        let is_repeated = self
+            .sasl
+            .as_ref()
+            .is_some_and(|sasl| sasl.established.is_some());
+        let stage = if is_repeated {
+            "re-authentication"
+        } else {
+            "authentication"
+        };
+        let message = rejection.message.unwrap_or_else(|| {
+            format!("Authentication failed during {stage} due to invalid credentials with SASL mechanism {mechanism}")
+        });
+        LoginError {
+            message,
+            ..LoginError::failed(format!("{mechanism}: {}", rejection.cause))
+        }
     }
 }
 
@@ -216,19 +290,53 @@ pub(super) fn intercept(context: &mut Context<'_>, frame: Pieces) -> Progress {
 
 /// Bare tokens cannot carry an error, so a failure only closes the connection.
 fn bare_token(context: &mut Context<'_>, token: &[u8]) -> Progress {
-    match evaluate(context, token) {
-        Ok(Round { token, .. }) => {
+    evaluate(context, token, |context, round| match round {
+        Ok(Round { token: None, .. }) => Progress::NoReply,
+        Ok(Round {
+            token: Some(token), ..
+        }) => {
             let size = (token.len() as u32).to_be_bytes();
             Progress::Reply(Bytes::from([&size[..], &token].concat()).into())
         }
         Err(error) => error.respond(context, Progress::NoReply),
-    }
+    })
 }
 
-/// Passes the client's token to the exchange, and sets the principal when that succeeds.
-pub(super) fn evaluate(context: &mut Context<'_>, token: &[u8]) -> Result<Round, LoginError> {
-    let rejected = |cause| LoginError::fatal(ErrorCode::SASL_AUTHENTICATION_FAILED, cause);
-    let previous = context.session.principal().clone();
+/// Passes the client's token to the exchange, sets the principal when that succeeds, and calls `respond`. A token of
+/// GSSAPI is evaluated off the shard.
+pub(super) fn evaluate(
+    context: &mut Context<'_>,
+    token: &[u8],
+    respond: impl FnOnce(&mut Context<'_>, Result<Round, LoginError>) -> Progress + Send + 'static,
+) -> Progress {
+    let round = match context.session.login.take_exchange() {
+        Ok(Exchange::Inline(exchange)) => step(context, exchange, token),
+        Ok(Exchange::Kerberos(exchange)) => {
+            match exchange.admit(token, context.session.peer.to_canonical()) {
+                Ok(step) => {
+                    let own_shard = context.session.request.shard;
+                    (context.asks.asks).push((own_shard, Ask::Kerberos(Box::new(step))));
+                    return Progress::Wait(Pending::boxed(|context, answer| {
+                        let Answer::Kerberos(outcome) = answer else {
+                            unreachable!("a token is not answered with {answer:?}")
+                        };
+                        let round = end_kerberos_step(context, *outcome);
+                        respond(context, round)
+                    }));
+                }
+                Err(failure) => end_kerberos_step(context, Err(failure)),
+            }
+        }
+        Err(error) => Err(error),
+    };
+    respond(context, round)
+}
+
+fn step(
+    context: &mut Context<'_>,
+    exchange: ServerExchange,
+    token: &[u8],
+) -> Result<Round, LoginError> {
     let credentials = Credentials {
         image: context.image,
         initial_users: context.config.initial_users().filter(|_| {
@@ -237,53 +345,62 @@ pub(super) fn evaluate(context: &mut Context<'_>, token: &[u8]) -> Result<Round,
                 && (context.image.is_stale() || context.image.metadata_version() == 0)
         }),
     };
-    let login = &mut context.session.login;
-    let Some(sasl) = login
-        .sasl
-        .as_mut()
-        .filter(|sasl| !matches!(sasl.phase, Phase::Authenticated))
-    else {
-        return Err(LoginError::superfluous(ApiKey::SASL_AUTHENTICATE));
-    };
-    let Phase::Exchanging(exchange) = std::mem::take(&mut sasl.phase) else {
-        return Err(LoginError::fatal(
-            ErrorCode::ILLEGAL_SASL_STATE,
-            "SaslAuthenticate before SaslHandshake".into(),
-        ));
-    };
-    let mechanism = exchange.mechanism();
-    if let Some(established) = sasl
-        .established
-        .filter(|established| *established != mechanism)
-    {
-        return Err(rejected(format!(
-            "Cannot change the mechanism during re-authentication from {established} to {mechanism}"
-        )));
-    }
-    let step = exchange.step(token, &credentials, context.now.wall.0).map_err(|rejection| {
-        let stage = if sasl.established.is_some() { "re-authentication" } else { "authentication" };
-        let message = rejection.message.unwrap_or_else(|| {
-            format!("Authentication failed during {stage} due to invalid credentials with SASL mechanism {mechanism}")
-        });
-        LoginError { message, ..rejected(format!("{mechanism}: {}", rejection.cause)) }
-    })?;
-    let (token, authenticated) = match step {
-        ServerStep::Done(token, authenticated) => (token, authenticated),
-        ServerStep::Challenge(token, exchange) => {
-            let cause = exchange
-                .rejection()
-                .map(|rejection| format!("{mechanism}: {}", rejection.cause));
-            sasl.phase = Phase::Exchanging(exchange);
-            if let Some(cause) = cause {
-                report_failure(context, &cause);
-            }
-            return Ok(Round {
-                token,
-                session_lifetime_ms: 0,
-            });
+    let mechanism = exchange.mechanism().name();
+    let step = exchange.step(token, &credentials, context.now.wall.0);
+    match step.map_err(|rejection| context.session.login.rejected(mechanism, rejection))? {
+        ServerStep::Done(token, authenticated) => {
+            establish(context, mechanism, Some(token), &authenticated)
         }
-    };
+        ServerStep::Challenge(token, exchange) => {
+            if let Some(rejection) = exchange.rejection() {
+                report_failure(context, &format!("{mechanism}: {}", rejection.cause));
+            }
+            Ok(context
+                .session
+                .login
+                .challenge(token, Exchange::Inline(exchange)))
+        }
+    }
+}
 
+fn end_kerberos_step(
+    context: &mut Context<'_>,
+    outcome: Result<kerberos::Outcome, kerberos::Failure>,
+) -> Result<Round, LoginError> {
+    let login = &mut context.session.login;
+    match outcome {
+        Ok(kerberos::Outcome::Challenge(token, exchange)) => {
+            Ok(login.challenge(token, Exchange::Kerberos(exchange)))
+        }
+        Ok(kerberos::Outcome::Done(authenticated)) => {
+            establish(context, kerberos::NAME, None, &authenticated)
+        }
+        Err(kerberos::Failure {
+            cause,
+            is_retriable,
+        }) => Err(LoginError {
+            is_silent: is_retriable,
+            ..login.rejected(
+                kerberos::NAME,
+                Rejection {
+                    cause,
+                    message: None,
+                },
+            )
+        }),
+    }
+}
+
+/// Ends an exchange that has succeeded.
+fn establish(
+    context: &mut Context<'_>,
+    mechanism: &'static str,
+    token: Option<Vec<u8>>,
+    authenticated: &Authenticated,
+) -> Result<Round, LoginError> {
+    let previous = context.session.principal().clone();
+    let login = &mut context.session.login;
+    let sasl = login.sasl.as_mut().expect("an exchange implies SASL");
     let principal = Principal::user(&authenticated.user).with_token(authenticated.by_token);
     let counters = &mut context.metrics.authentications;
     match sasl.established.replace(mechanism) {
@@ -291,7 +408,7 @@ pub(super) fn evaluate(context: &mut Context<'_>, token: &[u8]) -> Result<Round,
         Some(_) if principal == previous => counters.successful_reauthentications += 1,
         Some(_) => {
             let (from, to) = (previous.as_str(), principal.as_str());
-            return Err(rejected(format!(
+            return Err(LoginError::failed(format!(
                 "Cannot change principals during re-authentication from {from:?} to {to:?}"
             )));
         }
@@ -320,7 +437,12 @@ impl LoginError {
             code,
             message: cause.clone(),
             cause: Some(cause),
+            is_silent: false,
         }
+    }
+
+    fn failed(cause: String) -> LoginError {
+        LoginError::fatal(ErrorCode::SASL_AUTHENTICATION_FAILED, cause)
     }
 
     fn superfluous(api: ApiKey) -> LoginError {
@@ -332,6 +454,7 @@ impl LoginError {
             code: ErrorCode::ILLEGAL_SASL_STATE,
             message,
             cause: None,
+            is_silent: false,
         }
     }
 
@@ -339,7 +462,7 @@ impl LoginError {
     pub(super) fn respond(&self, context: &mut Context<'_>, response: Progress) -> Progress {
         match (&self.cause, response) {
             (None, response) => response,
-            (Some(cause), Progress::Reply(reply)) => fail(context, cause, reply),
+            (Some(cause), Progress::Reply(reply)) if !self.is_silent => fail(context, cause, reply),
             (Some(cause), _) => fail(context, cause, Reply::default()),
         }
     }

@@ -1,6 +1,6 @@
 //! SaslAuthenticate: one round of the exchange that SaslHandshake has started.
 
-use super::login;
+use super::login::{self, LoginError, Round};
 use super::request::{Context, Head, Progress};
 use crate::io::Pieces;
 use crate::wire::{DecodeError, ErrorCode, SaslAuthenticateRequest, SaslAuthenticateResponse};
@@ -11,11 +11,17 @@ pub(super) fn begin(
     frame: Pieces,
 ) -> Result<Progress, DecodeError> {
     let request: SaslAuthenticateRequest<'_> = head.decode(&frame)?;
-    Ok(match login::evaluate(context, &request.auth_bytes) {
+    let head = *head;
+    let respond = move |context: &mut Context<'_>, round| respond(context, &head, round);
+    Ok(login::evaluate(context, &request.auth_bytes, respond))
+}
+
+fn respond(context: &mut Context<'_>, head: &Head, round: Result<Round, LoginError>) -> Progress {
+    match round {
         Ok(round) => head.reply(&SaslAuthenticateResponse {
             error_code: ErrorCode::NONE,
             error_message: Some("".into()),
-            auth_bytes: round.token.into(),
+            auth_bytes: round.token.unwrap_or_default().into(),
             session_lifetime_ms: round.session_lifetime_ms,
         }),
         Err(error) => {
@@ -26,5 +32,5 @@ pub(super) fn begin(
             });
             error.respond(context, response)
         }
-    })
+    }
 }

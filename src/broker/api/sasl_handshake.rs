@@ -17,10 +17,7 @@ pub(super) fn begin(
     let error_code = error.as_ref().map_or(ErrorCode::NONE, |error| error.code);
     let mechanisms = match error_code {
         ErrorCode::ILLEGAL_SASL_STATE => Vec::new(),
-        _ => login
-            .mechanisms()
-            .map(|mechanism| mechanism.name().into())
-            .collect(),
+        _ => login.mechanisms().map(Into::into).collect(),
     };
     let response = head.reply(&SaslHandshakeResponse {
         error_code,

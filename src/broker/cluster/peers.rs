@@ -563,7 +563,8 @@ impl Peers {
     pub(super) fn poll_timeout(&self) -> Option<u64> {
         let pauses = self.peers.iter().filter_map(|(_, peer)| match peer.stage {
             Stage::Pausing { until_us } => Some(until_us),
-            _ => peer.login_failure.as_ref().map(|_| 0),
+            _ if peer.login_failure.is_some() => Some(0),
+            _ => peer.login.as_ref().and_then(Login::poll_timeout),
         });
         let callers = self
             .callers
@@ -584,6 +585,7 @@ impl Peers {
                 caller.handle_timeout(context);
             });
         }
+        self.resume_logins(context);
         let failed = self
             .peers
             .iter_mut()
@@ -596,6 +598,22 @@ impl Peers {
         );
         for id in due.map(|(id, _)| *id).collect::<Vec<_>>() {
             self.call(id, context);
+        }
+    }
+
+    /// Goes on with the logins whose Kerberos tickets have arrived.
+    fn resume_logins(&mut self, context: &mut PeerContext<'_>) {
+        let mut requests = Vec::new();
+        for peer in self.peers.values_mut() {
+            if let (Some(login), Stage::Calling { caller, .. }) = (&mut peer.login, peer.stage) {
+                match login.handle_timeout(context.now.monotonic_us) {
+                    Ok(request) => requests.extend(request.map(|request| (caller, request))),
+                    Err(error) => peer.login_failure = Some(error.to_string()),
+                }
+            }
+        }
+        for (caller, request) in requests {
+            self.transmit(caller, request, context);
         }
     }
 
@@ -720,16 +738,20 @@ impl Peers {
                     .listener
                     .as_ref()
                     .and_then(|listener| listener.credentials().ok());
+                let start =
+                    |config| Login::start(config, &peer.address.host, context.now.monotonic_us);
                 let login = match &peer.foreign {
-                    Some(security) => Some(Login::start(security.sasl.as_ref())),
+                    Some(security) => Some(start(security.sasl.clone())),
                     None => (credentials.and_then(|credentials| credentials.sasl_client()))
-                        .map(|config| Login::start(Some(&config))),
+                        .map(|config| start(Some(config))),
                 };
                 match login {
                     None => self.on_ready(id, from),
                     Some(Ok((login, request))) => {
                         peer.login = Some(login);
-                        self.transmit(from, request, context);
+                        if let Some(request) = request {
+                            self.transmit(from, request, context);
+                        }
                     }
                     Some(Err(error)) => self.fail(id, &error.to_string(), context),
                 }

@@ -56,6 +56,7 @@ use crate::types::{
 };
 use crate::wire::ErrorCode;
 use bytes::Bytes;
+use millstream_auth::internal::kerberos;
 use millstream_client::internal::{BalancerStatus, MirrorReply};
 use millstream_formats::internal::ReplicaLog;
 use std::any::Any;
@@ -241,6 +242,8 @@ pub(crate) enum Ask {
     SchemaRegistry(Box<RegistryCall>),
     /// For this broker's mirror service (the request's own shard).
     Mirrors(Box<MirrorRequest>),
+    /// Has a thread evaluate a client's GSSAPI token.
+    Kerberos(Box<kerberos::Step>),
 }
 
 /// The answer to the [`Ask`] of the same name.
@@ -306,6 +309,8 @@ pub(crate) enum Answer {
     SchemaRegistry(Box<RegistryReply>),
     /// The mirror service's response.
     Mirrors(Box<MirrorReply>),
+    /// What has come of a GSSAPI token.
+    Kerberos(Box<Result<kerberos::Outcome, kerberos::Failure>>),
 }
 
 /// A share group's change of state, with the replies that wait for its result.

@@ -577,6 +577,13 @@ impl Connection {
                     }
                     self.begin_body(length, context);
                 }
+                // After SaslHandshake v0, a client of GSSAPI may send an empty token as a frame.
+                Err(BadLength(0)) if self.is_logging_in() => {
+                    if !self.slots.is_turn_of(|| false) {
+                        return Stop::MustWait;
+                    }
+                    self.begin_body(0, context);
+                }
                 Err(BadLength(length)) => self.end(self.bad_length(length), context),
             }
         }

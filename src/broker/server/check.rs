@@ -1,6 +1,6 @@
 //! `serve --check`: the start's own checks, without a change to any file, also while a broker runs on the directories.
 //!
-//! No other node is contacted, and the partitions' logs are not opened: damage to those does not prevent a start.
+//! No other node is contacted, only the KDC of a listener with Kerberos, and the partitions' logs are not opened: damage to those does not prevent a start.
 
 use super::boot::{self, StartError, Traces, at, make_directories};
 use super::dry_run::{DryRun, check_writable, is_locked};
@@ -31,6 +31,7 @@ const ATTEMPT_PAUSE: Duration = Duration::from_millis(250);
 pub fn check_start(config: BrokerConfig) -> Result<(), StartError> {
     let (mut config, _) = check_surroundings(config, Lookups::Immediate)?;
     Placement::check(&config)?;
+    super::security::verify_kerberos(&config)?;
     let mut log_dirs = config.log_dirs.iter();
     if !log_dirs.any(|directory| is_locked(&directory.join(LOCK))) {
         // The start opens the metrics port first, so another listener on it would fail.

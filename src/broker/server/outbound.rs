@@ -12,6 +12,7 @@ use crate::shard::address_of;
 use crate::sys::monotonic_us;
 use crate::types::NodeId;
 use crate::wire::{Body, decode_response, encode_request};
+use millstream_auth::internal::prepare;
 use millstream_auth::sasl::ClientConfig;
 use millstream_auth::tls::TlsStream;
 use millstream_client::handshake::{Handshake, Step};
@@ -85,7 +86,14 @@ impl Outbound {
             deadline_us,
         };
         if let Some(sasl) = &credentials.sasl_client() {
-            outbound.log_in(sasl)?;
+            let prepared = match prepare(sasl, &address.host) {
+                Some(preparation) => {
+                    let timeout = time_left(outbound.deadline_us.load(Ordering::Relaxed))?;
+                    Some(preparation.finish(timeout).map_err(io::Error::other)?)
+                }
+                None => None,
+            };
+            outbound.log_in(prepared.as_ref().unwrap_or(sasl))?;
         }
         Ok(outbound)
     }

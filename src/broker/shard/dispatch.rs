@@ -169,6 +169,10 @@ impl Shard {
             ),
             // The worker routes it to the cluster; a shard that runs without one has no controller to tell.
             Ask::ReportLog(_) | Ask::ReportStalledInstall { .. } => {}
+            Ask::Kerberos(step) => self
+                .partitions
+                .env_mut()
+                .submit_kerberos_step(from, step, out),
             Ask::Ping => out.answer(from, Answer::Ping),
             Ask::NoteClusterTime(None) => self.partitions.env_mut().clock.await_cluster_time(now),
             Ask::NoteClusterTime(Some(time)) => {

@@ -4,12 +4,14 @@ use super::ShardEnv;
 use crate::io::Operation;
 use crate::io::Token;
 use crate::job::{self, Job, JobOutput};
-use crate::mail::Outbox;
+use crate::mail::{Answer, Outbox};
 use crate::store::jobs::Remove;
 use crate::store::journal::{Guarded, LogChange};
 use crate::store::{LoadFault, LoadTiered, LogToLoad, OpenedLog};
-use crate::types::{Now, TopicId};
+use crate::types::{Now, ReturnTo, TopicId};
+use millstream_auth::internal::kerberos;
 use std::any::Any;
+use std::hash::Hash;
 use std::io::ErrorKind;
 use std::path::PathBuf;
 
@@ -38,10 +40,10 @@ fn assign_last_job(log_dir: usize, out: &mut Outbox) {
     }
 }
 
-/// Has the job that was just submitted wait for that topic's turn.
-fn set_last_owner(topic: TopicId, out: &mut Outbox) {
+/// Has the job that was just submitted wait for its owner's turn.
+fn set_last_owner(owner: impl Hash, out: &mut Outbox) {
     if let Some((_, Operation::Task(job))) = out.operations.last_mut() {
-        job.set_owner(topic);
+        job.set_owner(owner);
     }
 }
 
@@ -156,6 +158,20 @@ impl ShardEnv {
         } else {
             self.submit_change(LogChange::Open, &directories, load, out, then);
         }
+    }
+
+    /// Evaluates a GSSAPI token beside the TLS handshakes, where client addresses take turns.
+    pub(crate) fn submit_kerberos_step(
+        &mut self,
+        from: ReturnTo,
+        step: Box<kerberos::Step>,
+        out: &mut Outbox,
+    ) {
+        let client = Some(step.client());
+        self.submit(step, out, move |_: &mut ShardEnv, _, _, result, out| {
+            out.answer(from, Answer::Kerberos(Box::new(result)));
+        });
+        set_last_owner(client, out);
     }
 
     /// Runs a job whose failure only deserves a warning, which begins with `consequence`.

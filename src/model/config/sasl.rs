@@ -90,17 +90,17 @@ impl BrokerConfig {
             let mechanism = self.value(property).unwrap_or_default().trim();
             let is_oauth = mechanism.eq_ignore_ascii_case(Mechanism::OAuthBearer.name());
             let client = match running.and_then(Credentials::sasl_client) {
-                Some(client) if is_oauth != (client.mechanism() == Mechanism::OAuthBearer) => {
+                Some(client) if is_oauth != uses_oauth(&client) => {
                     return Err(format!(
                         "{property}: a change from or to OAUTHBEARER needs a restart"
                     ));
                 }
                 Some(client) if is_oauth => client,
-                _ => ClientConfig::for_broker(&spec.name, mechanism, &lookup)
+                _ => auth::node_login(&spec.name, mechanism, &lookup)
                     .map_err(|error| format!("{property}={mechanism}: {error}"))?,
             };
             if let Some(server) = &logins.server
-                && server.mechanisms().all(|other| other != client.mechanism())
+                && !auth::mechanism_names(server).contains(&auth::mechanism_name(&client))
             {
                 return Err(format!(
                     "{property}={mechanism} must be included in sasl.enabled.mechanisms"
@@ -164,14 +164,12 @@ impl BrokerConfig {
             || (name.contains(".oauthbearer.") && base.starts_with("sasl."));
         affects_oauth
             && self.sasl_listeners().any(|(_, running)| {
-                let accepted = running
+                let mut accepted = running
                     .sasl_server
                     .iter()
                     .flat_map(ServerConfig::mechanisms);
-                let own = running.sasl_client().map(|client| client.mechanism());
-                accepted
-                    .chain(own)
-                    .any(|used| used == Mechanism::OAuthBearer)
+                accepted.any(|used| used == Mechanism::OAuthBearer)
+                    || running.sasl_client().as_ref().is_some_and(uses_oauth)
             })
     }
 
@@ -226,7 +224,7 @@ pub impl BrokerConfig {
         for name in self.own.keys().filter(|name| base_name(name) == JAAS) {
             let is_used =
                 |mechanism| name.ends_with(&format!(".{mechanism}.{JAAS}").to_lowercase());
-            if !Mechanism::ALL.into_iter().any(is_used) {
+            if !mechanism_names().any(is_used) {
                 tracing::warn!(target: LOG_TARGET, "{name:?} has no effect: set listener.name.NAME.MECHANISM.{JAAS}");
             }
         }
@@ -272,6 +270,16 @@ pub impl BrokerConfig {
     fn failed_authentication_delay_ms(&self) -> u64 {
         self.number("connection.failed.authentication.delay.ms")
     }
+}
+
+/// Every supported mechanism.
+pub(super) fn mechanism_names() -> impl Iterator<Item = &'static str> {
+    let names = Mechanism::ALL.into_iter().map(Mechanism::name);
+    names.chain([auth::kerberos::NAME])
+}
+
+fn uses_oauth(client: &ClientConfig) -> bool {
+    auth::mechanism_name(client) == Mechanism::OAuthBearer.name()
 }
 
 /// The name without the prefixes of a listener and a mechanism.

@@ -493,7 +493,7 @@ pub impl BrokerConfig {
             let resolved = self.resolve_dynamic_secrets(spec)?;
             let lookup = |name: &str| resolved.value(name).map(str::to_owned);
             let mechanism = self.value(MECHANISM).unwrap_or_default();
-            let login = sasl::ClientConfig::for_broker(&spec.name, mechanism, &lookup);
+            let login = millstream_auth::internal::node_login(&spec.name, mechanism, &lookup);
             sasl = Some(login.map_err(|error| format!("{MECHANISM}={mechanism}: {error}"))?);
         }
         Ok(ClientSecurity {

@@ -3,6 +3,7 @@
 use super::properties::Properties;
 use clap::Args;
 use millstream_auth::SecurityProtocol;
+use millstream_auth::internal::kerberos;
 use millstream_auth::sasl::jaas;
 use std::fs::File;
 use std::io::IsTerminal;
@@ -18,6 +19,7 @@ const MECHANISM: &str = "sasl.mechanism";
 
 /// The mechanisms with a user and a password. The first is the default.
 const MECHANISMS: [&str; 3] = ["SCRAM-SHA-512", "SCRAM-SHA-256", "PLAIN"];
+const FLAG_MECHANISMS: [&str; 4] = [MECHANISMS[0], MECHANISMS[1], MECHANISMS[2], kerberos::NAME];
 
 // The fields are not named like the flags: clap would mix them up with subcommands' arguments of the same name.
 #[derive(Args, Default)]
@@ -30,8 +32,8 @@ pub struct LoginFlags {
     #[arg(long = "password", value_name = "PASSWORD", value_parser = not_empty, allow_hyphen_values = true, help_heading = HEADING, global = true)]
     sasl_password: Option<String>,
 
-    /// The SASL mechanism [default: that of the file or profile, or SCRAM-SHA-512].
-    #[arg(long, value_name = "MECHANISM", value_parser = MECHANISMS, ignore_case = true, help_heading = HEADING, global = true)]
+    /// The SASL mechanism [default: that of the file or profile, or SCRAM-SHA-512]. GSSAPI uses the ticket from kinit.
+    #[arg(long, value_name = "MECHANISM", value_parser = FLAG_MECHANISMS, ignore_case = true, help_heading = HEADING, global = true)]
     sasl_mechanism: Option<String>,
 
     /// Connect with TLS. The other --tls flags imply it.
@@ -96,6 +98,9 @@ impl LoginFlags {
         };
         properties.remove("sasl.mechanisms");
         set(properties, MECHANISM, &mechanism);
+        if mechanism == kerberos::NAME {
+            return self.apply_kerberos(properties);
+        }
         let known = user(properties);
         let Some(user) = self.sasl_user.as_ref().or(known.as_ref()) else {
             return Err("--password and --sasl-mechanism need --user".into());
@@ -107,6 +112,17 @@ impl LoginFlags {
                 Some(password) => set(properties, JAAS, &login_module(&mechanism, user, password)),
                 None => set(properties, USERNAME, user),
             }
+        }
+        Ok(())
+    }
+
+    /// Keeps a login module for Kerberos, and removes any password.
+    fn apply_kerberos(&self, properties: &mut Properties) -> Result<(), String> {
+        if self.sasl_user.is_some() || self.sasl_password.is_some() {
+            return Err("GSSAPI takes no --user or --password: run kinit".into());
+        }
+        if user(properties).is_some() {
+            remove(properties, &[JAAS, USERNAME, PASSWORD]);
         }
         Ok(())
     }

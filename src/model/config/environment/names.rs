@@ -4,8 +4,8 @@ use crate::config::broker_property;
 use crate::config::dynamic::LISTENER_PREFIX;
 use crate::config::load::{closest, removed};
 use crate::config::providers;
+use crate::config::sasl::mechanism_names;
 use crate::config::security::is_security_property;
-use millstream_auth::sasl::Mechanism;
 
 /// In Bitnami's order of precedence.
 pub(super) const CLUSTER_IDS: [&str; 3] =
@@ -250,9 +250,9 @@ pub(super) fn with_listener_name(property: &str, listeners: &[String]) -> String
     let readings = listeners.iter().filter_map(|listener| {
         let setting = rest.strip_prefix(&format!("{}.", dotted(listener)))?;
         let of_mechanism = || {
-            Mechanism::ALL.into_iter().find_map(|mechanism| {
-                let name = setting.strip_prefix(&format!("{}.", dotted(mechanism.name())))?;
-                Some(format!("{}.{name}", mechanism.name())).filter(|_| is_setting(name))
+            mechanism_names().find_map(|mechanism| {
+                let name = setting.strip_prefix(&format!("{}.", dotted(mechanism)))?;
+                Some(format!("{mechanism}.{name}")).filter(|_| is_setting(name))
             })
         };
         let setting = Some(setting.to_owned())

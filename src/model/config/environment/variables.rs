@@ -8,6 +8,7 @@ use std::ffi::{OsStr, OsString};
 use std::path::Path;
 
 const JAAS_OPTION: &str = "-Djava.security.auth.login.config";
+const KERBEROS_OPTION: &str = "-Djava.security.krb5.conf";
 
 /// Options by which a JVM chooses whom to trust and which algorithms to allow.
 const SECURITY_OPTIONS: [&str; 6] = [
@@ -171,6 +172,8 @@ impl Variables {
                 self.jaas_file = Some(value.trim_start_matches('=').to_owned());
             } else if option == JAAS_OPTION {
                 return Err(format!("move {JAAS_OPTION} to KAFKA_OPTS"));
+            } else if option == KERBEROS_OPTION && name == "KAFKA_OPTS" {
+                // It is read with the SASL settings.
             } else if SECURITY_OPTIONS.iter().any(|it| option.starts_with(it)) {
                 return Err(format!(
                     "there is no JVM to apply {option}: remove it, and use the ssl.* properties"

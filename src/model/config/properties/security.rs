@@ -90,20 +90,20 @@ pub(super) const TABLE: &[Property] = &[
     class("sasl.client.callback.handler.class")
         .doc("Kafka's SASL client callback handler; a custom class is refused."),
     list("sasl.enabled.mechanisms").default("GSSAPI").per_broker()
-        .doc("The enabled SASL mechanisms: PLAIN, SCRAM-SHA-256, SCRAM-SHA-512, OAUTHBEARER. The default, GSSAPI, is not supported."),
+        .doc("The enabled SASL mechanisms: GSSAPI, PLAIN, SCRAM-SHA-256, SCRAM-SHA-512, OAUTHBEARER."),
     password("sasl.jaas.config").per_broker()
         .doc("The JAAS login module of a listener and mechanism, set as listener.name.NAME.MECHANISM.sasl.jaas.config."),
-    string("sasl.kerberos.kinit.cmd").default("/usr/bin/kinit").per_broker().later(SECURITY)
+    string("sasl.kerberos.kinit.cmd").default("/usr/bin/kinit").per_broker().later("tickets are renewed without another program")
         .doc("The program that renews Kerberos tickets."),
-    long("sasl.kerberos.min.time.before.relogin").default("60000").per_broker().later(SECURITY)
-        .doc("The pause between attempts to renew a ticket, in milliseconds."),
-    list("sasl.kerberos.principal.to.local.rules").default("DEFAULT").per_broker().later(SECURITY)
+    long("sasl.kerberos.min.time.before.relogin").default("60000").per_broker()
+        .doc("The least time between renewals of a Kerberos ticket that would not expire first, in milliseconds."),
+    list("sasl.kerberos.principal.to.local.rules").default("DEFAULT").per_broker()
         .doc("How a Kerberos principal becomes a user's name."),
-    string("sasl.kerberos.service.name").per_broker().later(SECURITY)
+    string("sasl.kerberos.service.name").per_broker()
         .doc("The Kerberos name that brokers run under."),
-    double("sasl.kerberos.ticket.renew.jitter").default("0.05").per_broker().later(SECURITY)
+    double("sasl.kerberos.ticket.renew.jitter").default("0.05").per_broker()
         .doc("The random jitter of a ticket's renewal time."),
-    double("sasl.kerberos.ticket.renew.window.factor").default("0.8").per_broker().later(SECURITY)
+    double("sasl.kerberos.ticket.renew.window.factor").default("0.8").per_broker()
         .doc("The share of a ticket's life after which it is renewed."),
     class("sasl.login.callback.handler.class")
         .doc("Kafka's SASL login callback handler; a custom class is refused."),

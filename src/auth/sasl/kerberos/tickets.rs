@@ -1,0 +1,272 @@
+//! An initiator's tickets, and their renewal.
+//!
+//! A renewal fills a new cache with a ticket for every known host before it replaces the old one. So a login rarely has
+//! to wait for the KDC, and an outage goes unnoticed for at least the last fifth of a ticket's lifetime.
+
+use super::error::Error;
+use super::identity::Identity;
+use super::sys::{self, Context, TicketCache};
+use crate::sasl::settings::Settings;
+use crate::sasl::{ConfigError, random_bytes};
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+/// The hosts whose tickets are renewed. Logins to further ones wait for the KDC's thread.
+const HOSTS_MAX: usize = 1024;
+/// Lifetimes are in whole seconds, so a ticket with less than this left may have expired.
+const LIFETIME_MIN: Duration = Duration::from_secs(2);
+/// The pause after a failed login doubles from the first to the second.
+const BACKOFF: [Duration; 2] = [Duration::from_millis(250), Duration::from_secs(10)];
+
+/// The `sasl.kerberos.*` properties that pace renewals.
+#[derive(Clone, Copy, PartialEq)]
+pub(super) struct Schedule {
+    window: f64,
+    jitter: f64,
+    interval_min: Duration,
+}
+
+impl Schedule {
+    pub(super) fn load(settings: &Settings<'_>) -> Result<Schedule, ConfigError> {
+        let share = |key: &str, default: f64| match settings.parse(key, default)? {
+            share @ 0.0..=1.0 => Ok(share),
+            _ => Err(ConfigError(format!("{key} must be between 0 and 1"))),
+        };
+        Ok(Schedule {
+            window: share("sasl.kerberos.ticket.renew.window.factor", 0.8)?,
+            jitter: share("sasl.kerberos.ticket.renew.jitter", 0.05)?,
+            interval_min: settings.duration("sasl.kerberos.min.time.before.relogin", 60_000)?,
+        })
+    }
+
+    /// After how long a ticket with that lifetime is renewed. `random` is between 0 and 1. The minimum interval gives
+    /// way to a ticket that would expire first.
+    fn delay(&self, lifetime: Duration, random: f64) -> Duration {
+        let delay = lifetime.mul_f64((self.window + self.jitter * random).min(1.0));
+        let fits = self.interval_min < lifetime;
+        delay.max(if fits { self.interval_min } else { BACKOFF[0] })
+    }
+}
+
+/// One cache. Times are Unix times.
+pub(super) struct Tickets {
+    cache: TicketCache,
+    expires_at: Duration,
+    /// When the ticket for each host expires.
+    hosts: Mutex<BTreeMap<String, Duration>>,
+}
+
+impl Tickets {
+    fn new(cache: TicketCache) -> Result<Tickets, Error> {
+        let lifetime = cache.lifetime()?;
+        if lifetime.is_zero() {
+            return Err(Error::expired("Ticket expired"));
+        }
+        Ok(Tickets {
+            cache,
+            expires_at: sys::now() + lifetime,
+            hosts: Mutex::default(),
+        })
+    }
+}
+
+/// A client's first token.
+pub(super) type Token = (Vec<u8>, Context);
+
+/// The current tickets, which the KDC's thread replaces.
+#[derive(Clone)]
+pub(super) struct Wallet {
+    service: String,
+    current: Arc<Mutex<Option<Arc<Tickets>>>>,
+}
+
+impl Wallet {
+    /// A token for the host, if that needs no request to the KDC.
+    pub(super) fn cached_token(&self, host: &str) -> Option<Token> {
+        let tickets = self.get()?;
+        let expires_at = *lock(&tickets.hosts).get(host)?;
+        if expires_at.min(tickets.expires_at) < sys::now() + LIFETIME_MIN {
+            return None;
+        }
+        let initiated = Context::initiate(&tickets.cache, &self.service, host).ok()?;
+        Some((initiated.token, initiated.context))
+    }
+
+    fn get(&self) -> Option<Arc<Tickets>> {
+        lock(&self.current).clone()
+    }
+}
+
+/// What talks to the KDC. Each method may block until the library gives up.
+pub(super) struct Renewer {
+    identity: Identity,
+    schedule: Schedule,
+    wallet: Wallet,
+    renewed_at: Duration,
+    /// `None` until a ticket is needed.
+    renew_at: Option<Duration>,
+    /// Why the last login has failed, the pause after it, and when that ends.
+    failure: Option<(Error, Duration, Duration)>,
+}
+
+impl Renewer {
+    pub(super) fn new(identity: Identity, schedule: Schedule) -> Renewer {
+        let wallet = Wallet {
+            service: identity.service.clone(),
+            current: Arc::default(),
+        };
+        Renewer {
+            identity,
+            schedule,
+            wallet,
+            renewed_at: Duration::ZERO,
+            renew_at: None,
+            failure: None,
+        }
+    }
+
+    pub(super) fn wallet(&self) -> Wallet {
+        self.wallet.clone()
+    }
+
+    /// The time until [`Renewer::renew`] is due.
+    pub(super) fn time_left(&self) -> Duration {
+        self.renew_at
+            .map_or(Duration::MAX, |at| at.saturating_sub(sys::now()))
+    }
+
+    /// A broker has refused a ticket, perhaps because it no longer has that key.
+    pub(super) fn renew_early(&mut self) {
+        let earliest = self
+            .renewed_at
+            .saturating_add(self.schedule.interval_min.max(BACKOFF[0]));
+        if self.failure.is_none() {
+            self.renew_at = self.renew_at.map(|at| at.min(earliest));
+        }
+    }
+
+    pub(super) fn token(&mut self, host: &str) -> Result<Token, Error> {
+        let valid = self.wallet.get().filter(|it| sys::now() < it.expires_at);
+        let tickets = match (valid, &self.failure) {
+            (Some(tickets), _) => tickets,
+            (None, Some((error, _, until))) if sys::now() < *until => return Err(error.clone()),
+            (None, _) => self.renew()?,
+        };
+        self.initiate(&tickets, host)
+    }
+
+    /// Replaces the tickets. After a failure, the old ones stay in use.
+    pub(super) fn renew(&mut self) -> Result<Arc<Tickets>, Error> {
+        let old = self.wallet.get();
+        let renewed = self.log_in(old.as_deref()).and_then(|tickets| {
+            self.renew_at = Some(self.renewal_time(tickets.expires_at));
+            let hosts = old.as_ref().map(|old| lock(&old.hosts).clone());
+            for host in hosts.unwrap_or_default().keys() {
+                // A host that the KDC no longer knows is forgotten.
+                if let Err(error) = self.initiate(&tickets, host)
+                    && error.is_outage()
+                {
+                    return Err(error);
+                }
+            }
+            Ok(Arc::new(tickets))
+        });
+        match &renewed {
+            Ok(tickets) => {
+                if self.failure.take().is_some() {
+                    tracing::info!("got a Kerberos ticket again");
+                }
+                self.renewed_at = sys::now();
+                *lock(&self.wallet.current) = Some(tickets.clone());
+            }
+            Err(error) => {
+                let pause = self.failure.as_ref().map(|(_, pause, _)| *pause * 2);
+                if pause.is_none() && old.is_some() {
+                    tracing::warn!("failed to renew the Kerberos ticket: {error}");
+                }
+                let pause = pause.unwrap_or(BACKOFF[0]).min(BACKOFF[1]);
+                let until = sys::now() + pause;
+                self.failure = Some((error.clone(), pause, until));
+                self.renew_at = old.map(|_| until);
+            }
+        }
+        renewed
+    }
+
+    fn log_in(&self, old: Option<&Tickets>) -> Result<Tickets, Error> {
+        let Identity {
+            principal,
+            keytab,
+            cache,
+            ..
+        } = &self.identity;
+        let from_cache = cache.as_ref().map(|cache| {
+            let copy =
+                TicketCache::copy_of(cache.name(), principal.as_deref()).and_then(Tickets::new);
+            match (copy, old) {
+                (Ok(copy), Some(old)) if copy.expires_at > old.expires_at + LIFETIME_MIN => {
+                    Ok(copy)
+                }
+                // Nobody has run kinit meanwhile.
+                (_, Some(old)) => old.cache.renewed().and_then(Tickets::new),
+                (copy, None) => copy,
+            }
+        });
+        match (from_cache, keytab, principal) {
+            (Some(Ok(tickets)), ..) => Ok(tickets),
+            (_, Some(keytab), Some(principal)) => {
+                Tickets::new(TicketCache::from_keytab(keytab.name(), principal)?.0)
+            }
+            (Some(failed), ..) => failed,
+            (None, ..) => Err(Error::other("a login from a keytab needs a principal")),
+        }
+    }
+
+    /// Adds the host's ticket, which may expire before the others.
+    fn initiate(&mut self, tickets: &Tickets, host: &str) -> Result<Token, Error> {
+        let initiated = Context::initiate(&tickets.cache, &self.identity.service, host)?;
+        let expires_at = sys::now() + initiated.lifetime;
+        let mut hosts = lock(&tickets.hosts);
+        if hosts.len() < HOSTS_MAX
+            && hosts.insert(host.to_owned(), expires_at).is_none()
+            && expires_at + LIFETIME_MIN < tickets.expires_at
+        {
+            self.renew_at = self.renew_at.min(Some(self.renewal_time(expires_at)));
+        }
+        Ok((initiated.token, initiated.context))
+    }
+
+    fn renewal_time(&self, expires_at: Duration) -> Duration {
+        let (now, [random]) = (sys::now(), random_bytes());
+        let lifetime = expires_at.saturating_sub(now);
+        now + self.schedule.delay(lifetime, f64::from(random) / 255.0)
+    }
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::sasl::settings::JaasFile;
+
+    #[test]
+    fn a_ticket_is_renewed_in_its_window_and_before_it_expires() {
+        let schedule = Schedule::load(&Settings::client(&|_| None, JaasFile::Ignored)).unwrap();
+        for (lifetime, random, expected_ms) in [
+            (1000, 0.0, 800_000),
+            (1000, 1.0, 850_000),
+            (70, 0.0, 60_000),
+            (10, 0.0, 8000),
+            (0, 0.0, 250),
+        ] {
+            let delay = schedule.delay(Duration::from_secs(lifetime), random);
+            assert_eq!(delay.as_millis(), expected_ms, "{lifetime} s");
+        }
+        let nonsense = Settings::client(&|_| Some("NaN".into()), JaasFile::Ignored);
+        assert!(Schedule::load(&nonsense).is_err());
+    }
+}
