@@ -1,9 +1,9 @@
 //! Takes the readings by which [`growth`] judges a measurement at a fixed rate.
 
-use crate::generator::Status;
+use crate::generator::{Status, records_per_arrival};
 use crate::growth::{self, Queue, Reading};
 use crate::schedule::Arrivals;
-use crate::settings::Settings;
+use crate::workload::Plan;
 use millstream_client::clock::SECOND_NS;
 use std::ops::Range;
 
@@ -13,6 +13,7 @@ const POISSON_DEVIATIONS: f64 = 4.0;
 pub(crate) struct QueueWatch {
     rate: f64,
     arrivals: Arrivals,
+    records_per_arrival: f64,
     groups: f64,
     schedule_ns: Range<u64>,
     appended_before: f64,
@@ -24,7 +25,7 @@ pub(crate) struct QueueWatch {
 impl QueueWatch {
     /// `before` is the status just before the schedule began.
     pub(crate) fn new(
-        settings: &Settings,
+        plan: &Plan,
         rate: f64,
         schedule_ns: Range<u64>,
         before: Status,
@@ -33,8 +34,9 @@ impl QueueWatch {
         let start_ns = schedule_ns.start;
         let mut watch = QueueWatch {
             rate,
-            arrivals: settings.arrivals,
-            groups: settings.fan_out().max(1) as f64,
+            arrivals: plan.settings.arrivals,
+            records_per_arrival: records_per_arrival(plan) as f64,
+            groups: plan.settings.fan_out().max(1) as f64,
             schedule_ns,
             appended_before: before.appended as f64,
             interval_ns: (growth::reading_interval(seconds) * SECOND_NS as f64) as u64,
@@ -61,7 +63,7 @@ impl QueueWatch {
         let mean = self.rate * seconds;
         let scheduled = match self.arrivals {
             Arrivals::Constant => mean,
-            Arrivals::Poisson => (mean - POISSON_DEVIATIONS * mean.sqrt()).max(0.0),
+            Arrivals::Poisson => fewest_scheduled(mean, self.records_per_arrival),
         };
         self.readings.push(Reading {
             seconds,
@@ -75,5 +77,22 @@ impl QueueWatch {
     pub(crate) fn growing(&self) -> Option<Queue> {
         let is_long = self.schedule_ns.end - self.schedule_ns.start >= SECOND_NS;
         is_long.then(|| growth::growing(&self.readings, self.rate))?
+    }
+}
+
+/// How many records Poisson arrivals have brought at least, if `mean` are expected.
+fn fewest_scheduled(mean: f64, records_per_arrival: f64) -> f64 {
+    (mean - POISSON_DEVIATIONS * (mean * records_per_arrival).sqrt()).max(0.0)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_margin_counts_arrivals_and_not_records() {
+        // 10,000 arrivals have a standard deviation of 100.
+        assert_eq!(fewest_scheduled(10_000.0, 1.0), 9_600.0);
+        assert_eq!(fewest_scheduled(1_000_000.0, 100.0), 960_000.0);
     }
 }

@@ -416,7 +416,7 @@ impl Runner<'_> {
             (Rate::PerSecond(rate), ScheduleEnd::AfterNs(time_ns)) => {
                 let start_ns = self.generator.sampled_ns();
                 let schedule_ns = start_ns..start_ns + time_ns;
-                Some(QueueWatch::new(self.settings, rate, schedule_ns, before))
+                Some(QueueWatch::new(self.plan, rate, schedule_ns, before))
             }
             _ => None,
         };

@@ -18,6 +18,7 @@ mod worker;
 
 pub(crate) use control::Control;
 pub(crate) use portion::{ClockOffset, Portion};
+pub(crate) use prebuilt::records_per_arrival;
 
 use crate::Result;
 use crate::cluster::{Cluster, unique_id};

@@ -245,6 +245,14 @@ fn batch_values(
     })
 }
 
+/// How many records are due at once.
+pub(crate) fn records_per_arrival(plan: &Plan) -> usize {
+    match plan.settings.prebuilt {
+        true => records_per_batch(&plan.payloads, plan.settings.batch_size),
+        false => 1,
+    }
+}
+
 /// About as many records as fit, such that no batch of several exceeds `batch_size` before compression.
 fn records_per_batch(payloads: &Payloads, batch_size: usize) -> usize {
     let room = batch_size.saturating_sub(HEADER_BYTES);

@@ -47,6 +47,7 @@ enum Kind {
     ClosedLoop,
     NoAcks,
     FewBatches,
+    OtherProducers,
     /// A count of records, with its label.
     Delivery(&'static str),
 }
@@ -106,6 +107,13 @@ pub(super) fn of(report: &Report, settings: &Settings, cluster: &Cluster) -> Vec
             format!(
                 "This result is partial: {reason}.{outage} Records that were still in flight are not in the percentiles, and delivery was not checked."
             ),
+        );
+    }
+    let mut start_offsets = cluster.topics.iter().flat_map(|it| &it.start_offsets);
+    if settings.prebuilt && settings.fan_out() > 0 && start_offsets.any(|offset| *offset > 0) {
+        warn(
+            Kind::OtherProducers,
+            "The topic was in use before this run. With --prebuilt, consumers count the batches of other producers too, so stop those or use a new topic.".to_owned(),
         );
     }
     // Records that the cluster has lost look like a lag of the consumers.
