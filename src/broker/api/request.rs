@@ -466,7 +466,7 @@ impl Context<'_> {
     pub(super) fn lone_topic(&self, topic: &SingleTopic<'_>) -> Option<&Arc<Topic>> {
         match topic {
             SingleTopic::Id(id) => self.image.topic_by_id(*id),
-            SingleTopic::Name(name) => self.image.topic(std::str::from_utf8(name).ok()?),
+            SingleTopic::Name(name) => self.image.topic_by_bytes(name),
         }
     }
 

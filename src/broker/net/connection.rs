@@ -535,7 +535,7 @@ impl Connection {
     }
 
     /// Hands out the frames that are there.
-    #[inline]
+    #[inline(always)]
     fn cut_frames<T: Task>(&mut self, context: &mut ConnectionContext<'_, T>) -> Stop {
         let has_none = self.link.frames.is_empty() && self.body.is_none();
         if has_none && !self.parked && self.ending.is_none() && self.may_admit() {
@@ -545,6 +545,7 @@ impl Connection {
     }
 
     /// The same, where there is something, or something is in the way: admits one after the other.
+    #[inline(never)]
     fn cut_what_came<T: Task>(&mut self, context: &mut ConnectionContext<'_, T>) -> Stop {
         while self.ending.is_none() && !self.parked {
             if self.body.is_some() {

@@ -520,6 +520,13 @@ impl Image {
 
 #[ext(ImageExt)]
 pub impl Image {
+    /// [`Image::topic`] for a name from the wire. One that matches is valid UTF-8, so it needs no check.
+    #[inline]
+    fn topic_by_bytes(&self, name: &[u8]) -> Option<&Arc<Topic>> {
+        let by_name = &self.topics.by_name;
+        self.topic_by_id(*by_name.get_by(|other| other.as_bytes().cmp(name))?)
+    }
+
     fn is_stale(&self) -> bool {
         self.is_stale
     }

@@ -45,13 +45,19 @@ impl<K: Ord + Clone, V: Clone> SharedMap<K, V> {
     where
         K: Borrow<Q>,
     {
+        self.search_by(|other| other.borrow().cmp(key))
+    }
+
+    /// The same for the key that `compare` finds equal. It must order the keys as they do themselves.
+    #[inline]
+    fn search_by(&self, compare: impl Fn(&K) -> Ordering) -> (usize, Result<usize, usize>) {
         let Some((_, rest)) = self.chunks.split_first() else {
             return (0, Err(0));
         };
-        let chunk = rest.partition_point(|chunk| chunk[0].0.borrow() <= key);
+        let chunk = rest.partition_point(|chunk| compare(&chunk[0].0).is_le());
         (
             chunk,
-            self.chunks[chunk].binary_search_by(|entry| entry.0.borrow().cmp(key)),
+            self.chunks[chunk].binary_search_by(|entry| compare(&entry.0)),
         )
     }
 
@@ -61,6 +67,13 @@ impl<K: Ord + Clone, V: Clone> SharedMap<K, V> {
         K: Borrow<Q>,
     {
         let (chunk, found) = self.search(key);
+        found.ok().map(|index| &self.chunks[chunk][index].1)
+    }
+
+    /// See [`SharedMap::search_by`].
+    #[inline]
+    pub(super) fn get_by(&self, compare: impl Fn(&K) -> Ordering) -> Option<&V> {
+        let (chunk, found) = self.search_by(compare);
         found.ok().map(|index| &self.chunks[chunk][index].1)
     }
 
@@ -201,6 +214,7 @@ mod tests {
                     model.insert(key, Arc::new(step));
                 }
                 assert_eq!(map.get(&key), model.get(&key));
+                assert_eq!(map.get_by(|other| other.cmp(&key)), model.get(&key));
             }
             assert_eq!(map.len(), model.len());
             assert!(before.iter().eq(model_before.iter()));
