@@ -24,7 +24,6 @@ const WRONG_PRINCIPAL: i32 = BASE + 144;
 const REPLY_CLOCK_SKEW: i32 = BASE + 148;
 const REALM_UNKNOWN: i32 = BASE + 154;
 const KDC_UNREACHABLE: i32 = BASE + 156;
-const NOT_IN_KEYTAB: i32 = BASE + 181;
 const NO_CACHE: i32 = BASE + 195;
 const REALM_UNRESOLVED: i32 = BASE + 220;
 const KEY_VERSION_NOT_IN_KEYTAB: i32 = BASE + 230;
@@ -98,9 +97,6 @@ impl Error {
             }
             NOT_US | NO_KEY | WRONG_PRINCIPAL => {
                 "the broker's principal and keytab must match the client's sasl.kerberos.service.name, the host name that it connects to, and the realm"
-            }
-            NOT_IN_KEYTAB => {
-                "correct the principal, or add its key to the keytab (`klist -k` lists them)"
             }
             CLOCK_SKEW | REPLY_CLOCK_SKEW | TICKET_NOT_YET_VALID => {
                 "synchronize the clocks of the clients, the brokers and the KDC"

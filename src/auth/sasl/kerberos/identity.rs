@@ -93,7 +93,10 @@ impl Identity {
             return Err("Krb5LoginModule needs the path of its keyTab or ticketCache: the broker's own are not used".to_owned());
         }
         if let Some(keytab) = &identity.keytab {
-            Context::check_keytab(keytab.name(), identity.principal.as_deref())?;
+            Context::check_keytab(keytab.name(), identity.principal.as_deref()).map_err(|error| {
+                let name = keytab.name().unwrap_or("of the system");
+                format!("the keytab {name} cannot be used: {error}; correct the principal, or add its key (`klist -k` lists them)")
+            })?;
         }
         Ok(identity)
     }
