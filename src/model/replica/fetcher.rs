@@ -921,9 +921,10 @@ impl Followed {
             errors::FENCED_LEADER_EPOCH => (Next::Enter(Phase::Aside), None),
             errors::NOT_LEADER_OR_FOLLOWER if newer_leader => (Next::Enter(Phase::Aside), None),
             // The leader's image is older than ours.
-            errors::NOT_LEADER_OR_FOLLOWER | errors::UNKNOWN_LEADER_EPOCH => {
-                (Next::WaitFrom(ELECTED_BACKOFF_MS), None)
-            }
+            errors::NOT_LEADER_OR_FOLLOWER
+            | errors::UNKNOWN_LEADER_EPOCH
+            | errors::UNKNOWN_TOPIC_ID
+            | errors::UNKNOWN_TOPIC_OR_PARTITION => (Next::WaitFrom(ELECTED_BACKOFF_MS), None),
             _ => (Next::WaitFrom(u32::MAX), None),
         }
     }

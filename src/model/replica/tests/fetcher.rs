@@ -272,10 +272,9 @@ fn errors_wait_for_time_or_for_the_next_image() {
     assert_eq!(after(6, true), None);
     // The leader has not heard of its election yet.
     assert_eq!((after(6, false), after(75, false)), (Some(10), Some(10)));
-    assert_eq!(
-        (after(56, false), after(3, false)),
-        (Some(1_000), Some(1_000))
-    );
+    // Nor of a new topic.
+    assert_eq!((after(3, false), after(100, false)), (Some(10), Some(10)));
+    assert_eq!(after(56, false), Some(1_000));
 
     let mut fetcher = following(1);
     let mut now = 0;
