@@ -68,6 +68,7 @@ pub(crate) mod tls;
 pub(crate) mod topology;
 mod transfers;
 mod uring;
+mod uring_fixes;
 mod usage;
 mod waker;
 

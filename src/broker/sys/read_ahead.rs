@@ -13,7 +13,6 @@ use crate::io::Socket;
 use bytes::BytesMut;
 use io_uring::types::Fd;
 use io_uring::{cqueue, opcode, squeue};
-use millstream_client::internal::procfs;
 use std::cell::UnsafeCell;
 use std::io::{Error, Result};
 use std::ops::Range;
@@ -88,9 +87,7 @@ struct Inbox {
 }
 
 impl ProvidedBuffers {
-    pub(super) fn new(wants_timestamps: bool) -> ProvidedBuffers {
-        let release = super::error::kernel_release().unwrap_or_default();
-        let has_timestamps = wants_timestamps && has_sound_recvmsg(&release);
+    pub(super) fn new(has_timestamps: bool) -> ProvidedBuffers {
         let memory = Arc::new(Memory {
             bytes: Box::into_raw(vec![0; MEMORY_BYTES].into_boxed_slice()),
             released: AtomicU32::new(u32::MAX),
@@ -168,11 +165,6 @@ impl ProvidedBuffers {
             Some(entry.build().flags(squeue::Flags::SKIP_SUCCESS))
         })
     }
-}
-
-/// Before Linux 6.6, RECVMSG with POLL_FIRST and a provided buffer uses an uninitialized iterator (its commit c21a8027ad8a).
-fn has_sound_recvmsg(release: &str) -> bool {
-    procfs::kernel_version(release) >= Some((6, 6))
 }
 
 /// Whether [`take`] has a result.
@@ -264,19 +256,5 @@ impl Drop for Memory {
     fn drop(&mut self) {
         // SAFETY: this is the box of `ProvidedBuffers::new`, and the ring and all leases are gone.
         drop(unsafe { Box::from_raw(self.bytes) });
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn older_kernels_receive_without_timestamps() {
-        let releases = ["", "6.1.0-18-amd64", "6.5.13", "6.6-rc1", "6.12.9\n", "7.0"];
-        assert_eq!(
-            releases.map(has_sound_recvmsg),
-            [false, false, false, true, true, true]
-        );
     }
 }

@@ -8,11 +8,12 @@
 //! have to be ended before its socket closes.
 
 use super::clock::monotonic_us;
-use super::error::{KernelError, kernel_release};
+use super::error::KernelError;
 use super::inflight::{Finished, InFlight, fill_bytes};
 use super::kernel::KernelConfig;
 use super::read_ahead::ProvidedBuffers;
 use super::socket_poll::Watched;
+use super::uring_fixes::Fixes;
 use super::waker::Waker;
 use crate::io::{Interest, Socket};
 use crate::types::Places;
@@ -42,7 +43,7 @@ pub(super) struct Uring {
     results: Vec<i32>,
     results_missing: usize,
     waker: Waker,
-    ring_messages: bool,
+    fixes: Fixes,
 }
 
 /// What an entry of the ring stands for.
@@ -92,6 +93,7 @@ impl Uring {
             .map_err(|error| KernelError::new("enter an io_uring", error))?;
         let waker = Waker::new(ring.as_raw_fd())
             .map_err(|error| KernelError::new("make an eventfd", error))?;
+        let fixes = Fixes::probe(&ring);
         let mut uring = Uring {
             ring,
             buffers: None,
@@ -100,7 +102,7 @@ impl Uring {
             results: Vec::new(),
             results_missing: 0,
             waker,
-            ring_messages: rings_take_messages(),
+            fixes,
         };
         uring.watch_bell();
         Ok(uring)
@@ -115,7 +117,8 @@ impl Uring {
     }
 
     /// Lets waits for sockets receive.
-    pub(super) fn enable_read_ahead(&mut self, has_timestamps: bool) {
+    pub(super) fn enable_read_ahead(&mut self, wants_timestamps: bool) {
+        let has_timestamps = wants_timestamps && self.fixes.recvmsg;
         self.buffers
             .get_or_insert_with(|| ProvidedBuffers::new(has_timestamps));
     }
@@ -169,7 +172,7 @@ impl Uring {
 
     pub(super) fn wake(&mut self, other: &Waker) {
         let ring = other.ring_fd();
-        if !self.ring_messages || ring < 0 {
+        if !self.fixes.msg_ring || ring < 0 {
             other.ring_bell();
             return;
         }
@@ -383,15 +386,4 @@ fn timespec(duration_us: u64) -> Timespec {
     Timespec::new()
         .sec(duration_us / 1_000_000)
         .nsec((duration_us % 1_000_000 * 1_000) as u32)
-}
-
-/// Whether MSG_RING wakes a DEFER_TASKRUN ring reliably: from Linux 6.3 on the message is posted by
-/// the target's own task. Before, the eventfd does it at the same cost.
-fn rings_take_messages() -> bool {
-    let release = kernel_release().unwrap_or_default();
-    let mut numbers = release.split(|c: char| !c.is_ascii_digit()).map(str::parse);
-    match (numbers.next(), numbers.next()) {
-        (Some(Ok(major)), Some(Ok(minor))) => (major, minor) >= (6u32, 3u32),
-        _ => false,
-    }
 }
