@@ -687,8 +687,9 @@ impl<T: Task> Kernel<T> {
             self.slow_calls
                 .inline("preadv2", &file, from_us, self.slow_calls.now_us());
             match read {
-                // The rest is not in the page cache, or the file ends: the back end tells which.
-                Ok(count) if count > 0 && count < length => already = count,
+                // The rest is not in the page cache, or the file ends: the back end tells which. That includes 0,
+                // which Linux 5.9 and 5.10 can return before the end of the file (readv(2), BUGS).
+                Ok(count) if count < length => already = count,
                 Ok(count) => {
                     let result = Ok(count);
                     self.done(token, Outcome::Read { buffer, result });

@@ -112,6 +112,19 @@ fn a_read_that_may_not_ask_what_is_in_memory_goes_to_the_ring() {
 }
 
 #[test]
+fn zero_from_a_nowait_read_is_not_taken_for_the_end_of_the_file() {
+    filtered(|| {
+        // With errno 0, the call returns 0 without reading.
+        refuse(libc::SYS_preadv2, None, 0);
+        let directory = Directory::new();
+        let file = file_of(&directory, b"0123456789");
+        let mut machine = Machine::new();
+        assert_eq!(machine.read(&file, 2, 5, Patience::Hot), b"23456");
+        assert_eq!(machine.read(&file, 10, 5, Patience::Hot), b"");
+    });
+}
+
+#[test]
 fn a_close_that_fails_ends_nothing() {
     filtered(|| {
         let directory = Directory::new();
