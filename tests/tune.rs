@@ -136,6 +136,40 @@ fn a_configuration_that_cannot_be_served_is_refused() {
     assert!(error.contains("server.properties:1: num.shards"), "{error}");
 }
 
+#[test]
+fn apply_keeps_io_uring_restricted_to_a_group_of_the_service() {
+    for (group, expected) in [("900", "1"), ("-1", "0")] {
+        let machine = Root::new("io-uring", 0);
+        machine.write("/etc/group", "millstream:x:900:\n");
+        machine.write("/proc/sys/kernel/io_uring_disabled", "1\n");
+        machine.write("/proc/sys/kernel/io_uring_group", group);
+        json(&tune(&["--apply", "--json", "--root", machine.path()]));
+        assert_eq!(machine.read("/proc/sys/kernel/io_uring_disabled"), expected);
+    }
+}
+
+#[test]
+fn seccomp_filter_is_named_with_the_system_calls_to_allow() {
+    let filter = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/without-io-uring");
+    let output = Command::new(filter)
+        .args([env!("CARGO_BIN_EXE_millstream"), "tune", "--json"])
+        .output()
+        .expect("the filter runs");
+    let answer = json(&output);
+    let checks = answer["checks"].as_array().expect("a list of checks");
+    let check = |id: &str| checks.iter().find(|it| it["check"] == id).expect("a check");
+    let backend = check("millstream.io.backend");
+    assert_eq!(backend["now"], "epoll");
+    // Where the sysctl forbids io_uring too, the advice names that first.
+    if check("kernel.io_uring_disabled")["now"] == "0" {
+        let say = backend["say"].as_str().expect("advice");
+        assert!(
+            say.contains("seccomp") && say.contains("io_uring_setup"),
+            "{say}"
+        );
+    }
+}
+
 fn tune(arguments: &[&str]) -> Output {
     Command::new(env!("CARGO_BIN_EXE_millstream"))
         .arg("tune")
@@ -171,11 +205,15 @@ impl Root {
                 "[always] madvise never\n",
             ),
         ] {
-            let path = root.0.join(&path[1..]);
-            fs::create_dir_all(path.parent().expect("a parent")).expect("a directory");
-            fs::write(path, text).expect("a file");
+            root.write(path, text);
         }
         root
+    }
+
+    fn write(&self, path: &str, text: &str) {
+        let path = self.0.join(&path[1..]);
+        fs::create_dir_all(path.parent().expect("a parent")).expect("a directory");
+        fs::write(path, text).expect("a file");
     }
 
     fn path(&self) -> &str {

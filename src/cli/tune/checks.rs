@@ -3,7 +3,7 @@
 //! is explained there.
 
 use super::finding::{Asked, Check, Finding, Unknown};
-use super::{memory, network, processors, storage};
+use super::{io_uring, memory, network, processors, storage};
 
 /// Every check.
 #[rustfmt::skip] // one check per three lines reads as a table
@@ -14,11 +14,11 @@ pub(super) static CHECKS: &[Check] = &[
     check("log.append.mode", "Appends", "server.properties", processors::append_mode,
         "Which way is faster depends on the file system and on how busy the disk is."),
     // -- the kernel
-    check("kernel.osrelease", "Kernel and io_uring", "/proc/sys/kernel/osrelease", memory::kernel_release,
+    check("kernel.osrelease", "Kernel and io_uring", "/proc/sys/kernel/osrelease, io_uring_setup(2)", io_uring::kernel_release,
         "A shard's ring needs IORING_SETUP_DEFER_TASKRUN."),
-    check("millstream.io.backend", "Kernel and io_uring", "server.properties, io_uring_setup(2)", memory::io_backend,
+    check("millstream.io.backend", "Kernel and io_uring", "server.properties, io_uring_setup(2)", io_uring::backend,
         "A broker that is started like this command uses this back end."),
-    check("kernel.io_uring_disabled", "Kernel and io_uring", "/proc/sys/kernel/io_uring_disabled, /proc/self/status", memory::io_uring,
+    check("kernel.io_uring_disabled", "Kernel and io_uring", "/proc/sys/kernel/io_uring_disabled, io_uring_group, /proc/self/status, /etc/group", io_uring::sysctl,
         "Without io_uring the broker uses epoll."),
     check("vm.dirty_background_bytes", "Dirty pages", "/proc/sys/vm/dirty_background_bytes, dirty_background_ratio", memory::dirty_background,
         "Where the kernel begins to write back, and log.append.mode=auto to leave appends to the ring on ext4."),
@@ -41,7 +41,7 @@ pub(super) static CHECKS: &[Check] = &[
     check("limits.nofile", "Open files, mappings and locked memory", "/proc/self/limits", memory::open_files,
         "Each segment in use, index in use and connection is an open file."),
     check("limits.memlock", "Open files, mappings and locked memory", "/proc/self/limits", memory::locked_memory,
-        "Rings counted against it before Linux 5.12."),
+        "The broker locks its code in memory."),
     // -- processors
     check("cpu.governor", "Frequency and idle states", "/sys/devices/system/cpu/cpu*/cpufreq/scaling_governor", processors::governor,
         "A core that is asleep or slow answers late."),

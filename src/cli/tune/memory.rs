@@ -1,13 +1,8 @@
-//! The kernel itself, what it keeps in memory and when it writes that back, and the process's limits.
+//! What the kernel keeps in memory and when it writes that back, and the process's limits.
 
 use super::finding::{Asked, Finding, Unknown};
 use super::parse::{chosen, cores, meminfo, number, size};
-use millstream_client::internal::procfs;
 
-/// The first Linux with everything that a shard's ring needs (`IORING_SETUP_DEFER_TASKRUN`).
-const RELEASE_MIN: (u32, u32) = (6, 1);
-/// From here on rings no longer count as locked memory.
-const RELEASE_UNLOCKED: (u32, u32) = (5, 12);
 /// Enough for the broker's code.
 const LOCKED_BYTES_MIN: u64 = 64 << 20;
 /// Dirty pages from which write-back begins, bytes: what a disk of 0.5 to 2 GB/s takes in seconds.
@@ -33,57 +28,6 @@ fn within(asked: &Asked, range: Range) -> Result<Vec<Finding>, Unknown> {
     let advice = Finding::advice(now, wanted, range.say).change(range.path, range.set);
     let is_within = (range.least..=range.most).contains(&now);
     Ok(vec![advice.unless(is_within)])
-}
-
-fn release(asked: &Asked) -> Result<(String, (u32, u32)), Unknown> {
-    let text = asked.machine.read("/proc/sys/kernel/osrelease")?;
-    match procfs::kernel_version(&text) {
-        Some(version) => Ok((text, version)),
-        None => Err(Unknown("the kernel's release is no number".into())),
-    }
-}
-
-pub(super) fn kernel_release(asked: &Asked) -> Result<Vec<Finding>, Unknown> {
-    let (text, number) = release(asked)?;
-    let wanted = format!("{}.{} or later", RELEASE_MIN.0, RELEASE_MIN.1);
-    let say =
-        "Millstream cannot use io_uring on this kernel and falls back to epoll: boot a newer one.";
-    let advice = Finding::advice(text, wanted, say);
-    Ok(vec![advice.unless(number >= RELEASE_MIN)])
-}
-
-pub(super) fn io_backend(asked: &Asked) -> Result<Vec<Finding>, Unknown> {
-    let requested = millstream::internal::requested_io_backend(asked.config);
-    let finding = match (requested, asked.machine.probe_io_uring()) {
-        ("epoll", _) => Finding::ok("epoll", "epoll"),
-        (_, Ok(())) => Finding::ok("io_uring", "io_uring"),
-        ("auto", Err(cause)) => Finding::advice(
-            "epoll",
-            "io_uring",
-            format!("The broker falls back to epoll: {cause}."),
-        ),
-        (_, Err(cause)) => Finding::advice(
-            "none",
-            "io_uring",
-            format!("The broker does not start: {cause}."),
-        ),
-    };
-    Ok(vec![finding])
-}
-
-pub(super) fn io_uring(asked: &Asked) -> Result<Vec<Finding>, Unknown> {
-    const PATH: &str = "/proc/sys/kernel/io_uring_disabled";
-    let disabled = match number(asked.machine, PATH) {
-        Ok(disabled) => disabled,
-        // The sysctl came with Linux 6.6; before, only seccomp could forbid io_uring.
-        Err(_) if release(asked)?.1 < (6, 6) => 0,
-        Err(unknown) => return Err(unknown),
-    };
-    if disabled != 0 {
-        let say = "io_uring is forbidden (1: to all but its group and privileged processes, 2: to all), so the broker falls back to epoll: allow it.";
-        return Ok(vec![Finding::advice(disabled, 0, say).change(PATH, 0)]);
-    }
-    Ok(vec![Finding::ok(0, 0)])
 }
 
 const BACKGROUND_BYTES: &str = "/proc/sys/vm/dirty_background_bytes";
@@ -277,17 +221,10 @@ pub(super) fn open_files(asked: &Asked) -> Result<Vec<Finding>, Unknown> {
 
 pub(super) fn locked_memory(asked: &Asked) -> Result<Vec<Finding>, Unknown> {
     let [soft, _] = limits(asked, "Max locked memory")?;
-    let (_, number) = release(asked)?;
-    let wanted = "64 MiB or more";
-    let why = match soft {
-        Some(_) if number < RELEASE_UNLOCKED => "On this kernel the rings count as locked memory.",
-        Some(..LOCKED_BYTES_MIN) => {
-            "The broker cannot lock its code, and a shard that runs evicted code waits for the disk."
-        }
-        _ => return Ok(vec![Finding::ok(limit(soft), wanted)]),
-    };
-    let advice = Finding::advice(limit(soft), wanted, why);
-    Ok(vec![advice.by_hand(
-        "LimitMEMLOCK=infinity in the systemd unit, or ulimit -l unlimited",
-    )])
+    let say =
+        "The broker cannot lock its code, and a shard that runs evicted code waits for the disk.";
+    let advice = Finding::advice(limit(soft), "64 MiB or more", say)
+        .by_hand("LimitMEMLOCK=infinity in the systemd unit, or ulimit -l unlimited");
+    let is_enough = soft.is_none_or(|bytes| bytes >= LOCKED_BYTES_MIN);
+    Ok(vec![advice.unless(is_enough)])
 }

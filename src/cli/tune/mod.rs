@@ -11,6 +11,7 @@
 mod apply;
 mod checks;
 mod finding;
+mod io_uring;
 mod machine;
 mod memory;
 mod network;

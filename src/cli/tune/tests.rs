@@ -13,12 +13,15 @@ struct Fake {
     files: SortedMap<String, String>,
     ethtool: SortedMap<String, String>,
     space: Option<(u64, u64)>,
+    /// Whether a probe fails although the sysctl allows io_uring.
+    refuses_io_uring: bool,
 }
 
 impl Machine for Fake {
     fn probe_io_uring(&self) -> Result<(), String> {
         match self.read("/proc/sys/kernel/io_uring_disabled") {
             Ok(disabled) if disabled != "0" => Err("io_uring is switched off".into()),
+            _ if self.refuses_io_uring => Err("io_uring is refused".into()),
             _ => Ok(()),
         }
     }
@@ -190,7 +193,9 @@ fn bad() -> Fake {
         let affinity = format!("/proc/irq/{}/effective_affinity_list", 40 + core);
         fake = fake.with(&[(&xps, "0"), (&affinity, "0")]);
     }
-    let limits = LIMITS.replace("524288", "4096");
+    let limits = LIMITS
+        .replace("524288", "4096")
+        .replace("67108864", "65536");
     let mut fake = fake.with(&[
         ("/proc/77/comm", "irqbalance"),
         ("/proc/sys/kernel/osrelease", "5.10.0"),
@@ -306,16 +311,15 @@ fn every_check_advises_on_a_bad_machine_and_says_what_to_do() {
         match id {
             // Only its owner knows whether the device keeps what it was told.
             "disk.write_cache" => assert_eq!(finding.status, Status::Unknown),
+            // A backport cannot be probed while io_uring is switched off.
+            "kernel.osrelease" => assert_eq!(finding.status, Status::Unknown),
             // Nothing paces here: see the test of bbr.
             "net.core.default_qdisc" => assert_eq!(finding.status, Status::Ok),
             _ => {
                 assert_eq!(finding.status, Status::Advice, "{id}: {finding:?}");
                 assert!(finding.say.ends_with('.'), "{id}: {}", finding.say);
                 let is_told = !finding.commands().is_empty();
-                assert!(
-                    is_told || ["kernel.osrelease", "millstream.io.backend"].contains(&id),
-                    "{id}"
-                );
+                assert!(is_told || id == "millstream.io.backend", "{id}");
             }
         }
     }
@@ -407,6 +411,91 @@ fn the_io_backend_follows_the_setting_and_the_machine() {
         let finding = of(&lines, "millstream.io.backend")[0];
         assert_eq!((finding.now.as_str(), finding.status), (backend, status));
     }
+}
+
+#[test]
+fn old_release_number_is_judged_by_probing_io_uring() {
+    for (disabled, seccomp, refuses_io_uring, status) in [
+        ("0", "0", false, Status::Ok),
+        ("0", "0", true, Status::Advice),
+        ("0", "2", true, Status::Unknown),
+        ("2", "0", false, Status::Unknown),
+    ] {
+        let mut machine = good().with(&[
+            ("/proc/sys/kernel/osrelease", "5.14.0-570.el9.x86_64"),
+            ("/proc/sys/kernel/io_uring_disabled", disabled),
+            ("/proc/self/status", &format!("Seccomp:\t{seccomp}")),
+        ]);
+        machine.refuses_io_uring = refuses_io_uring;
+        let lines = machine.lines(&[]);
+        let finding = of(&lines, "kernel.osrelease")[0];
+        assert_eq!(finding.status, status, "{disabled} {seccomp}: {finding:?}");
+    }
+}
+
+#[test]
+fn kernel_without_io_uring_gets_advice_only_about_its_release() {
+    let mut machine = good().with(&[("/proc/sys/kernel/osrelease", "4.18.0-553.el8.x86_64")]);
+    machine.files.remove("/proc/sys/kernel/io_uring_disabled");
+    machine.refuses_io_uring = true;
+    let lines = machine.lines(&[]);
+    let statuses = [
+        "kernel.osrelease",
+        "kernel.io_uring_disabled",
+        "limits.memlock",
+    ]
+    .map(|id| of(&lines, id)[0].status);
+    assert_eq!(statuses, [Status::Advice, Status::Ok, Status::Ok]);
+}
+
+#[test]
+fn io_uring_disabled_is_advised_against_unless_its_group_includes_the_broker() {
+    for (disabled, group, cause) in [
+        ("2", "900", Some("switched off for all processes.")),
+        ("1", "-1", Some("restricted to privileged processes.")),
+        ("1", "50", Some("group 50, which includes neither")),
+        ("1", "900", None),
+        ("1", "901", None),
+        ("1", "1000", None),
+        ("1", "27", None),
+    ] {
+        let machine = good().with(&[
+            ("/proc/sys/kernel/io_uring_disabled", disabled),
+            ("/proc/sys/kernel/io_uring_group", group),
+            (
+                "/proc/self/status",
+                "Gid:\t1000\t1000\t1000\t1000\nGroups:\t4 27",
+            ),
+            (
+                "/etc/group",
+                "staff:x:50:bob\nmillstream:x:900:\nuring:x:901:bob,millstream",
+            ),
+        ]);
+        let lines = machine.lines(&[]);
+        let finding = of(&lines, "kernel.io_uring_disabled")[0];
+        let Some(cause) = cause else {
+            assert_eq!(finding.status, Status::Ok, "{group}: {finding:?}");
+            continue;
+        };
+        assert!(finding.say.contains(cause), "{finding:?}");
+        assert!(
+            finding
+                .say
+                .contains("kernel.io_uring_group=$(id -g millstream)")
+        );
+        assert_eq!(
+            finding.commands(),
+            ["sysctl -w kernel.io_uring_disabled='0'"]
+        );
+    }
+}
+
+#[test]
+fn io_uring_stays_disabled_for_a_broker_that_uses_epoll() {
+    let machine = good().with(&[("/proc/sys/kernel/io_uring_disabled", "2")]);
+    let lines = machine.lines(&[("millstream.io.backend", "epoll")]);
+    let finding = of(&lines, "kernel.io_uring_disabled")[0];
+    assert_eq!((finding.status, finding.changes.len()), (Status::Ok, 0));
 }
 
 #[test]
