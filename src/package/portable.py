@@ -69,6 +69,11 @@ def target_of(binary: Path) -> str:
     return TARGETS[machine]
 
 
+def architecture_of(binary: Path) -> str:
+    """As `uname -m` and RPM name it."""
+    return target_of(binary).split("-")[0]
+
+
 def needed_libraries(binary: Path) -> list[str]:
     return re.findall(r"\(NEEDED\).*\[(.*)\]", text("readelf", "--dynamic", "--wide", binary))
 

@@ -42,6 +42,7 @@ setup_valgrind() { need valgrind valgrind; }
 # To build a package, and a Debian to install it in.
 setup_debian() {
     need dpkg-shlibdeps dpkg-dev
+    need rpmbuild rpm --no-install-recommends
     need mmdebstrap mmdebstrap
     need ip iproute2
 }
