@@ -1,58 +1,11 @@
 #!/usr/bin/env bash
 # package.sh: the Debian package from its installation to its purge, in a Debian of its own.
 #
-# It packs MILLSTREAM (default target/dist/millstream). The Debian lies in memory, with
-# processes, mounts and a loopback interface of its own, so nothing of it outlives this script.
+# It packs MILLSTREAM (default target/dist/millstream).
 set -u
-source "$(dirname "$0")/clients/broker.sh"
-[ "$(id -u)" = 0 ] || { say "only root can install packages"; exit 3; }
-"$HERE/setup.sh" debian cargo-deb || exit
-PATH=$CACHE/cargo-deb/bin:$PATH
+source "$(dirname "$0")/package-root.sh"
 
-# expect WHAT COMMAND...: the command succeeds.
-expect() {
-    "${@:2}" || fail "$1"
-    say "ok: $1"
-}
-same() { [ "$1" = "$2" ] || { say "'$1' instead of '$2'"; return 1; }; }
-inside() { chroot "$DEBIAN" "$@"; }
-has() { [ -e "$DEBIAN$1" ]; }
-mode() { inside stat -c %U:%G:%a "$1"; }
-lacks() { [ ! -e "$DEBIAN$1" ]; }
-
-# The broker as systemd starts it: by the unit's own line, as its user, in its directory.
-of_unit() { sed -n "s/^$1=//p" "$DEBIAN/usr/lib/systemd/system/millstream.service"; }
-start() {
-    : >"$DEBIAN/tmp/log"
-    # shellcheck disable=SC2046 # the line is split into words, as systemd does
-    chroot --userspec="$(of_unit User):$(of_unit User)" "$DEBIAN" \
-        env --chdir="$(of_unit WorkingDirectory)" $(of_unit ExecStart) >"$DEBIAN/tmp/log" 2>&1 &
-    broker=$!
-    for _ in {1..300}; do
-        grep -q 'the broker is ready' "$DEBIAN/tmp/log" && return
-        kill -0 $broker 2>/dev/null || break
-        sleep 0.1
-    done
-    cat "$DEBIAN/tmp/log" >&2
-    return 1
-}
-stop() { kill -TERM "$broker" && wait "$broker"; }
-
-# A systemd that reports the running broker as the service's process, and only notes what else it is told.
-pretend_systemd() {
-    mkdir -p "$DEBIAN/run/systemd/system"
-    printf '%s\n' '#!/bin/sh' "case \$* in *MainPID*) echo $broker ;; *) echo \"\$*\" >>/tmp/told ;; esac" \
-        >"$DEBIAN/usr/bin/systemctl"
-    chmod 755 "$DEBIAN/usr/bin/systemctl"
-}
-# upgrade restarts|refuses: installs the newer package beside the running broker.
-upgrade() {
-    local outcome=refuses
-    : >"$DEBIAN/tmp/told"
-    inside dpkg --force-confdef --install /tmp/next.deb >"$DEBIAN/tmp/said" 2>&1 || outcome=fails
-    if grep -q 'restart.*millstream' "$DEBIAN/tmp/told"; then outcome=restarts; fi
-    same $outcome "$1" || { cat "$DEBIAN/tmp/said" >&2; return 1; }
-}
+install_next() { inside dpkg --force-confdef --install /tmp/next.deb; }
 
 # In the Debian's own namespaces: $DEBIAN is empty, $WORK has the packages.
 story() {
@@ -78,7 +31,7 @@ story() {
 
     echo num.partitions=3 >>"$DEBIAN$settings"
     expect "the settings are as earlier versions installed them" inside sh -c "chown root:root $settings && chmod 644 $settings"
-    expect "a newer version takes its place" inside dpkg --force-confdef --install /tmp/next.deb
+    expect "a newer version takes its place" install_next
     expect "it is the newer one" same "$(inside dpkg-query -f '${Version}' -W millstream)" 99.0.0-1
     expect "edited settings stay" grep -qx num.partitions=3 "$DEBIAN$settings"
     expect "the upgrade hides them from other users" same "$(mode $settings)" root:millstream:640
@@ -97,11 +50,11 @@ story() {
     expect "SIGTERM stops it again" stop
 
     inside chmod 664 $settings
-    expect "it is installed once more" inside dpkg --force-confdef --install /tmp/next.deb
+    expect "it is installed once more" install_next
     expect "a mode that was chosen stays" same "$(mode $settings)" root:millstream:664
     inside sh -c "chown root:root $settings && chmod 644 $settings && mkdir -p /etc/systemd/system/millstream.service.d"
     printf '[Service]\nUser=kafka\n' >"$DEBIAN/etc/systemd/system/millstream.service.d/user.conf"
-    expect "it is installed for a service with another user" inside dpkg --force-confdef --install /tmp/next.deb
+    expect "it is installed for a service with another user" install_next
     expect "that user can still read the settings" same "$(mode $settings)" root:root:644
 
     expect "the package is removed" inside dpkg --remove millstream
@@ -114,29 +67,6 @@ story() {
     expect "the user stays" inside id millstream
 }
 
-debian() {
-    mount -t tmpfs tmpfs "$DEBIAN" || { say "nothing can be mounted here"; exit 3; }
-    mkdir "$DEBIAN/tmp"
-    # The release of this machine, whose C library the broker was built with.
-    TMPDIR=$DEBIAN/tmp mmdebstrap --quiet --variant=essential --include=passwd,libssl3 \
-        "$(sed -n 's/^VERSION_CODENAME=//p' /etc/os-release)" "$DEBIAN/root" || fail "there is no Debian"
-    DEBIAN=$DEBIAN/root
-    exec unshare --net bash -uc story
-}
-
 work_dir package
-export WORK DEBIAN=$WORK/debian
-mkdir "$DEBIAN"
-
-expect "there is a binary" install -D "$MILLSTREAM" "$WORK/dist/millstream"
-cd "$ROOT" || exit
-CARGO_TARGET_DIR=$WORK expect "the package is built" src/package/deb --no-build --fast --output "$WORK/now.deb"
-# A newer one, whose settings are others.
-dpkg-deb --raw-extract "$WORK/now.deb" "$WORK/next"
-sed -i 's/^Version: .*/Version: 99.0.0-1/' "$WORK/next/DEBIAN/control"
-echo '# What is new.' >>"$WORK/next/etc/millstream/server.properties"
-expect "a newer one is made" dpkg-deb -Znone --build "$WORK/next" "$WORK/next.deb"
-
-export -f say fail expect same inside has mode lacks of_unit start stop pretend_systemd upgrade story debian
-unshare --mount --pid --fork --kill-child bash -uc debian &
-wait $!
+build_debs
+run_story passwd,libssl3

@@ -1,0 +1,76 @@
+#!/usr/bin/env bash
+# package-rpm.sh: the RPM from its installation to its removal, with its scriptlets, in a root of its own.
+#
+# It packs MILLSTREAM (default target/dist/millstream). The root is a Debian with rpm, whose RPM database is empty, so
+# dependencies are not resolved here: tests/release checks them. systemctl is a script that records its arguments.
+set -u
+source "$(dirname "$0")/package-root.sh"
+
+install_next() { inside rpm --force-debian --nodeps --upgrade --replacepkgs /tmp/next.rpm; }
+
+story() {
+    local settings=/etc/millstream/server.properties data=/var/lib/millstream output broker=0
+    install_now() { inside rpm --force-debian --nodeps --install /tmp/now.rpm; }
+    erase() { inside rpm --force-debian --erase millstream; }
+    systemctl_calls() { paste -sd ';' "$DEBIAN/tmp/told" && : >"$DEBIAN/tmp/told"; }
+    expect "the packages are there" cp "$WORK"/{now,next}.rpm "$DEBIAN/tmp"
+    expect "there is a loopback interface" ip link set lo up
+    expect "there are processes" mount -t proc proc "$DEBIAN/proc"
+
+    output=$(install_now 2>&1) || fail "the installation: $output"
+    expect "it installs without systemd and without a warning" same "$output" ""
+    expect "it is removed before it has data" erase
+    expect "the empty data directory is gone" lacks $data
+    expect "the unchanged configuration is gone" lacks /etc/millstream
+
+    pretend_systemd
+    expect "it installs where its user exists" install_now
+    expect "the service is neither enabled nor started" same "$(systemctl_calls)" "--system daemon-reload"
+    expect "its files are as they were packed" inside rpm --verify --nodeps millstream
+    expect "only the service reads the configuration" same "$(mode $settings)" root:millstream:640
+    expect "the service owns the data directory" same "$(mode $data)" millstream:millstream:750
+    expect "its user cannot log in" grep -q "^millstream:.*:$data:/usr/sbin/nologin$" "$DEBIAN/etc/passwd"
+    echo num.partitions=1 >>"$DEBIAN$settings"
+    expect "the unit's command starts the broker" start
+    expect "a record is produced" inside sh -c 'echo kept | millstream produce first'
+
+    pretend_systemd
+    inside chmod 660 $settings
+    inside chmod 700 $data
+    echo vm.swappiness=2 >>"$DEBIAN/etc/sysctl.d/60-millstream.conf"
+    expect "an upgrade restarts a running service" upgrade restarts
+    expect "it does not stop or disable it" same "$(systemctl_calls)" \
+        "--system daemon-reload;try-restart millstream.service"
+    expect "only the newer version is installed" same "$(inside rpm --query --queryformat '%{VERSION}' millstream)" 99.0.0
+    expect "the edited configuration stays" grep -qx num.partitions=1 "$DEBIAN$settings"
+    expect "the new one is beside it" grep -q 'What is new' "$DEBIAN$settings.rpmnew"
+    expect "edited kernel settings stay" grep -qx vm.swappiness=2 "$DEBIAN/etc/sysctl.d/60-millstream.conf"
+    expect "chosen modes stay" same "$(mode $settings) $(mode $data)" "root:millstream:660 millstream:millstream:700"
+    expect "SIGTERM stops the broker" stop
+    expect "the broker starts again" start
+    expect "the record is still there" same "$(inside millstream consume first --exit)" kept
+
+    pretend_systemd
+    echo num.shards=one >>"$DEBIAN$settings"
+    expect "an upgrade does not restart a service that would not start" upgrade refuses
+    expect "it says why" grep -q 'server.properties:.*num.shards' "$DEBIAN/tmp/said"
+    expect "SIGTERM stops it again" stop
+
+    : >"$DEBIAN/tmp/told"
+    output=$(erase 2>&1) || fail "the removal: $output"
+    expect "the removal stops and disables the service" same "$(systemctl_calls)" \
+        "stop millstream.service;--no-reload disable millstream.service;--system daemon-reload"
+    expect "nothing of it is left in /usr" same "$(cd "$DEBIAN" && find usr -name '*millstream*')" ""
+    expect "the edited configuration is saved" grep -qx num.partitions=1 "$DEBIAN$settings.rpmsave"
+    expect "the data stays" grep -q kept "$DEBIAN$data/first-0/00000000000000000000.log"
+    expect "it says so" grep -q "The data in $data is kept" <<<"$output"
+    expect "the user stays" inside id millstream
+}
+
+work_dir package-rpm
+build_debs
+for version in now next; do
+    built=$(src/package/rpm.py "$WORK/$version.deb" "$WORK") || fail "cannot build $version.rpm"
+    mv "$built" "$WORK/$version.rpm"
+done
+run_story passwd,libssl3,rpm
