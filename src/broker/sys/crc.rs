@@ -5,21 +5,67 @@ use crate::io::Crc32c;
 
 /// The fastest implementation for short inputs on this processor.
 pub(crate) fn short_crc32c() -> Crc32c {
-    #[cfg(target_arch = "x86_64")]
-    if is_x86_feature_detected!("sse4.2") && is_x86_feature_detected!("pclmulqdq") {
-        // SAFETY: the processor has both features.
-        return |bytes| unsafe { x86::crc32c(bytes) }.unwrap_or_else(|| batch::crc32c(bytes));
+    #[cfg(any(target_arch = "x86_64", target_arch = "aarch64"))]
+    if instructions::are_supported() {
+        // SAFETY: the processor has the instructions.
+        return |bytes| unsafe { hardware::crc32c(bytes) }.unwrap_or_else(|| batch::crc32c(bytes));
     }
     batch::crc32c
 }
 
-/// CRC32 has a latency of three cycles and issues every cycle, so three thirds of the input are summed side by side.
 #[cfg(target_arch = "x86_64")]
-mod x86 {
-    use std::arch::x86_64::{
-        _mm_clmulepi64_si128, _mm_crc32_u8, _mm_crc32_u16, _mm_crc32_u32, _mm_crc32_u64,
-        _mm_cvtsi64_si128, _mm_cvtsi128_si64,
+mod instructions {
+    use std::arch::x86_64::{_mm_clmulepi64_si128, _mm_cvtsi64_si128, _mm_cvtsi128_si64};
+    pub(super) use std::arch::x86_64::{
+        _mm_crc32_u8 as crc_u8, _mm_crc32_u16 as crc_u16, _mm_crc32_u32 as crc_u32,
+        _mm_crc32_u64 as crc_u64,
     };
+
+    pub(super) fn are_supported() -> bool {
+        is_x86_feature_detected!("sse4.2") && is_x86_feature_detected!("pclmulqdq")
+    }
+
+    /// The low half of the carry-less product.
+    #[inline]
+    #[target_feature(enable = "pclmulqdq")]
+    pub(super) fn multiply(a: u64, b: u32) -> u64 {
+        let (a, b) = (_mm_cvtsi64_si128(a as i64), _mm_cvtsi64_si128(b.into()));
+        _mm_cvtsi128_si64(_mm_clmulepi64_si128::<0>(a, b)) as u64
+    }
+}
+
+#[cfg(target_arch = "aarch64")]
+mod instructions {
+    pub(super) use std::arch::aarch64::{
+        __crc32cb as crc_u8, __crc32ch as crc_u16, __crc32cw as crc_u32,
+    };
+    use std::arch::aarch64::{__crc32cd, vmull_p64};
+    use std::arch::is_aarch64_feature_detected;
+
+    /// The feature `aes` includes PMULL.
+    pub(super) fn are_supported() -> bool {
+        is_aarch64_feature_detected!("crc") && is_aarch64_feature_detected!("aes")
+    }
+
+    #[inline]
+    #[target_feature(enable = "crc")]
+    pub(super) fn crc_u64(sum: u64, word: u64) -> u64 {
+        __crc32cd(sum as u32, word).into()
+    }
+
+    /// The low half of the carry-less product.
+    #[inline]
+    #[target_feature(enable = "aes")]
+    pub(super) fn multiply(a: u64, b: u32) -> u64 {
+        vmull_p64(a, b.into()) as u64
+    }
+}
+
+/// The CRC instruction has a latency of up to three cycles and issues every cycle, so three thirds of the input are summed
+/// side by side.
+#[cfg(any(target_arch = "x86_64", target_arch = "aarch64"))]
+mod hardware {
+    use super::instructions::{crc_u8, crc_u16, crc_u32, crc_u64, multiply};
 
     /// Bit 31 is x^0.
     const POLYNOMIAL: u32 = 0x82f6_3b78;
@@ -42,7 +88,8 @@ mod x86 {
     };
 
     /// Returns nothing for a long input, on which the library's vector code is worth its setup.
-    #[target_feature(enable = "sse4.2,pclmulqdq")]
+    #[cfg_attr(target_arch = "x86_64", target_feature(enable = "sse4.2,pclmulqdq"))]
+    #[cfg_attr(target_arch = "aarch64", target_feature(enable = "crc,aes"))]
     pub(super) fn crc32c(bytes: &[u8]) -> Option<u32> {
         let steps = bytes.len() / (3 * STEP_BYTES);
         if steps > STEPS_MAX {
@@ -58,7 +105,8 @@ mod x86 {
             for ((a, b), c) in first.iter().zip(second).zip(third) {
                 sums = [add(sums[0], a), add(sums[1], b), add(sums[2], c)];
             }
-            sum = sums[2] ^ _mm_crc32_u64(0, shift(sums[0], 2 * steps) ^ shift(sums[1], steps));
+            let shifted = multiply(sums[0], SHIFTS[2 * steps]) ^ multiply(sums[1], SHIFTS[steps]);
+            sum = sums[2] ^ crc_u64(0, shifted);
         }
         sum = add_next::<128>(sum, &mut rest);
         sum = add_next::<64>(sum, &mut rest);
@@ -66,26 +114,28 @@ mod x86 {
         sum = add_next::<16>(sum, &mut rest);
         let mut sum = add_next::<8>(sum, &mut rest) as u32;
         if let Some((four, after)) = rest.split_first_chunk() {
-            (sum, rest) = (_mm_crc32_u32(sum, u32::from_le_bytes(*four)), after);
+            (sum, rest) = (crc_u32(sum, u32::from_le_bytes(*four)), after);
         }
         if let Some((two, after)) = rest.split_first_chunk() {
-            (sum, rest) = (_mm_crc32_u16(sum, u16::from_le_bytes(*two)), after);
+            (sum, rest) = (crc_u16(sum, u16::from_le_bytes(*two)), after);
         }
-        Some(!rest.first().map_or(sum, |byte| _mm_crc32_u8(sum, *byte)))
+        Some(!rest.first().map_or(sum, |byte| crc_u8(sum, *byte)))
     }
 
     #[inline]
-    #[target_feature(enable = "sse4.2")]
+    #[cfg_attr(target_arch = "x86_64", target_feature(enable = "sse4.2"))]
+    #[cfg_attr(target_arch = "aarch64", target_feature(enable = "crc"))]
     fn add<const N: usize>(mut sum: u64, bytes: &[u8; N]) -> u64 {
         for word in bytes.as_chunks().0 {
-            sum = _mm_crc32_u64(sum, u64::from_le_bytes(*word));
+            sum = crc_u64(sum, u64::from_le_bytes(*word));
         }
         sum
     }
 
     /// Takes `N` bytes, if there are as many.
     #[inline]
-    #[target_feature(enable = "sse4.2")]
+    #[cfg_attr(target_arch = "x86_64", target_feature(enable = "sse4.2"))]
+    #[cfg_attr(target_arch = "aarch64", target_feature(enable = "crc"))]
     fn add_next<const N: usize>(sum: u64, rest: &mut &[u8]) -> u64 {
         let Some((bytes, after)) = rest.split_first_chunk::<N>() else {
             return sum;
@@ -93,20 +143,10 @@ mod x86 {
         *rest = after;
         add(sum, bytes)
     }
-
-    #[inline]
-    #[target_feature(enable = "pclmulqdq")]
-    fn shift(sum: u64, steps: usize) -> u64 {
-        let factor = _mm_cvtsi64_si128(SHIFTS[steps].into());
-        _mm_cvtsi128_si64(_mm_clmulepi64_si128::<0>(
-            _mm_cvtsi64_si128(sum as i64),
-            factor,
-        )) as u64
-    }
 }
 
 #[cfg(test)]
-#[cfg(target_arch = "x86_64")]
+#[cfg(any(target_arch = "x86_64", target_arch = "aarch64"))]
 mod tests {
     #[test]
     fn equals_the_library_at_every_length_and_alignment() {
@@ -119,9 +159,9 @@ mod tests {
                 assert_eq!(super::short_crc32c()(part), expected, "{start}..{end}");
             }
         }
-        if is_x86_feature_detected!("sse4.2") && is_x86_feature_detected!("pclmulqdq") {
-            // SAFETY: the processor has both features.
-            let is_short = |length| unsafe { super::x86::crc32c(&bytes[..length]) }.is_some();
+        if super::instructions::are_supported() {
+            // SAFETY: the processor has the instructions.
+            let is_short = |length| unsafe { super::hardware::crc32c(&bytes[..length]) }.is_some();
             assert!(is_short(1727) && !is_short(1728));
         }
     }

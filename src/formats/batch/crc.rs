@@ -119,6 +119,14 @@ mod tests {
     }
 
     #[test]
+    #[cfg(target_arch = "aarch64")]
+    fn the_crc_is_computed_by_the_processor_where_it_can() {
+        let target = crc_fast::get_calculator_target(CrcAlgorithm::Crc32Iscsi);
+        let has_pmull = std::arch::is_aarch64_feature_detected!("aes");
+        assert_eq!(target.starts_with("aarch64"), has_pmull, "{target}");
+    }
+
+    #[test]
     fn replacing_the_front_gives_the_crc_of_the_new_bytes() {
         for behind in [0, 1, 2, 9, 64, 1000, 65_537, 1 << 20] {
             let mut bytes: Vec<u8> = (0..40 + behind).map(|at| (at * 7 + 3) as u8).collect();

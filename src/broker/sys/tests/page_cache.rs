@@ -160,10 +160,16 @@ fn writeback_follows_the_append_point_and_keeps_the_pages() {
     }
 }
 
+/// The crate `libc` lacks this number on arm64.
+#[cfg(target_arch = "aarch64")]
+const SYNC_FILE_RANGE: libc::c_long = 84;
+#[cfg(not(target_arch = "aarch64"))]
+const SYNC_FILE_RANGE: libc::c_long = libc::SYS_sync_file_range;
+
 #[test]
 fn failure_to_start_writeback_fails_every_later_sync() {
     filtered(|| {
-        refuse(libc::SYS_sync_file_range, None, libc::EIO);
+        refuse(SYNC_FILE_RANGE, None, libc::EIO);
         let Some(mut fixture) = Fixture::new(PACED) else {
             return;
         };
