@@ -152,6 +152,7 @@ pub mod console {
 /// What the other packages of the workspace need beyond the released API. It may change in any release.
 #[doc(hidden)]
 pub mod internal {
+    use crate::io::File;
     use crate::prelude::*;
 
     pub use crate::api::loggers::{LogLevels, ROOT_LOGGER, install_log_levels};
@@ -187,6 +188,11 @@ pub mod internal {
         pub use crate::server::schema_registry::{
             AppendFailure, Batches, Catalog, Denial, Host, User,
         };
+    }
+
+    /// Gives a file that a simulated disk has just opened the page size that `page_bytes` returns.
+    pub fn with_page_bytes(file: File, page_bytes: fn(&File) -> u64) -> File {
+        file.with_page_bytes(page_bytes)
     }
 
     /// Has a broker that is yet to start use `store` instead of the one that its configuration names.

@@ -10,6 +10,7 @@ mod sickness;
 
 use crate::random::Random;
 use crate::weather::DiskWeather;
+use millstream::internal::with_page_bytes;
 use millstream::io::{
     Closer, Disk, Entry, File, FileInfo, FileRange, OpenMode, Operation, Outcome, Pieces, Space,
     Task,
@@ -31,6 +32,18 @@ pub enum Crash {
     Kill,
     /// The machine goes dark: the page cache is gone.
     PowerLoss,
+}
+
+/// The pages of the simulated machine.
+#[derive(Clone, Copy, Debug)]
+pub enum PageSize {
+    Kib4 = 4 << 10,
+    Kib16 = 16 << 10,
+    Kib64 = 64 << 10,
+}
+
+impl PageSize {
+    pub const ALL: [PageSize; 3] = [PageSize::Kib4, PageSize::Kib16, PageSize::Kib64];
 }
 
 /// The disk of the simulated machine. Outlives the broker.
@@ -73,6 +86,7 @@ impl Closer for Closed {
 
 struct State {
     weather: DiskWeather,
+    page_size: PageSize,
     /// The directory to which ENOSPC and EIO are confined, if any.
     faulty: Option<u64>,
     /// The directory whose next sync fails, and whether that has happened and left its names read-only.
@@ -132,6 +146,7 @@ impl SimDisk {
         SimDisk {
             state: Mutex::new(State {
                 weather: crate::weather::Weather::calm().disk,
+                page_size: PageSize::Kib4,
                 faulty: None,
                 doomed: None,
                 random,
@@ -159,6 +174,11 @@ impl SimDisk {
     /// Changes delays and faults.
     pub fn set_weather(&self, weather: DiskWeather) {
         self.state().weather = weather;
+    }
+
+    /// Sets the page size of the files that are opened from now on.
+    pub fn set_page_size(&self, page_size: PageSize) {
+        self.state().page_size = page_size;
     }
 
     /// Confines the weather's ENOSPC and EIO to one directory, as if it were a disk of its own.
@@ -372,7 +392,12 @@ impl SimDisk {
     fn handle(&self, state: &mut State, inode: u64) -> File {
         state.handles_made += 1;
         state.handles.insert(state.handles_made, inode);
-        File::new(state.handles_made, self.closed.clone())
+        let file = File::new(state.handles_made, self.closed.clone());
+        match state.page_size {
+            PageSize::Kib4 => file,
+            PageSize::Kib16 => with_page_bytes(file, |_| PageSize::Kib16 as u64),
+            PageSize::Kib64 => with_page_bytes(file, |_| PageSize::Kib64 as u64),
+        }
     }
 }
 

@@ -6,10 +6,11 @@
 //! `SIM_JOURNALS` sets the number of seeds.
 
 mod overlap;
+mod page_sizes;
 
 use crate::alone::Alone;
 use crate::broker::boot;
-use crate::disk::{Crash, SimDisk};
+use crate::disk::{Crash, PageSize, SimDisk};
 use crate::random::Random;
 use crate::runs::{Failure, attempt, catch_all, number, on_all_cores, report};
 use crate::scenario::{Plan, play};
@@ -56,7 +57,12 @@ struct Run {
 
 impl Run {
     fn new(seed: u64, journal_bytes: u64, segment_bytes: u64) -> Run {
+        Run::with_pages(PageSize::Kib4, seed, journal_bytes, segment_bytes)
+    }
+
+    fn with_pages(page_size: PageSize, seed: u64, journal_bytes: u64, segment_bytes: u64) -> Run {
         let disk = Arc::new(SimDisk::new(Random::new(seed).fork("disk")));
+        disk.set_page_size(page_size);
         for (path, _) in LOG_DIRS {
             disk.create_directory(Path::new(path)).unwrap();
         }

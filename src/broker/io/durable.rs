@@ -42,6 +42,15 @@ impl AlignedBuffer {
         self.length += bytes;
         &mut self.memory[start..self.length]
     }
+
+    /// Adds zeros up to a multiple of `alignment`, a power of two that divides the capacity.
+    #[inline]
+    pub(crate) fn pad(&mut self, alignment: usize) {
+        let missing = self.length.wrapping_neg() & (alignment - 1);
+        if missing > 0 {
+            self.grow(missing).fill(0);
+        }
+    }
 }
 
 impl Deref for AlignedBuffer {

@@ -7,6 +7,10 @@ use std::fmt;
 use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, OnceLock, Weak};
 
+/// The bounds of [`File::page_bytes`].
+pub(crate) const PAGE_BYTES_MIN: u64 = 4 << 10;
+pub(crate) const PAGE_BYTES_MAX: u64 = 64 << 10;
+
 /// Closes what a handle stands for. `sys` hands file descriptors of files to a thread off the shards
 /// (the last close of an unlinked segment frees its pages for tens of milliseconds) and closes
 /// sockets at once; the simulation takes note.
@@ -31,6 +35,8 @@ struct Shared {
     volume: OnceLock<(Arc<Volume>, u64)>,
     /// See [`Socket::take_arrival_us`]; 0 if unknown.
     arrival_us: AtomicU64,
+    /// Finds [`File::page_bytes`], which may take a system call.
+    page_bytes: fn(&File) -> u64,
 }
 
 impl Handle {
@@ -65,6 +71,7 @@ macro_rules! handle {
                     allocation: Mutex::new(()),
                     volume: OnceLock::new(),
                     arrival_us: AtomicU64::new(0),
+                    page_bytes: |_| PAGE_BYTES_MIN,
                 }))
             }
 
@@ -118,6 +125,19 @@ pub(crate) struct FileIdentity(Weak<Shared>);
 const UNCACHED: u8 = u8::MAX;
 
 impl File {
+    /// Has [`File::page_bytes`] call that function. The file has just been opened.
+    pub(crate) fn with_page_bytes(mut self, page_bytes: fn(&File) -> u64) -> File {
+        let shared = Arc::get_mut(&mut self.0).expect("a new file has one holder");
+        shared.page_bytes = page_bytes;
+        self
+    }
+
+    /// The unit in which the page cache reads and writes this file, a power of two. A write to a part of a page may rewrite
+    /// all of it, and one bad sector makes all of it unreadable. Only for jobs, because it may block.
+    pub(crate) fn page_bytes(&self) -> u64 {
+        (self.0.page_bytes)(self).clamp(PAGE_BYTES_MIN, PAGE_BYTES_MAX)
+    }
+
     /// From now on blocking reads and aligned writes go to the device, without changing what the page cache holds. An
     /// allocation may then set the length too, because a direct write beyond the end locks out all others.
     pub(crate) fn bypass_cache(&self) {

@@ -29,7 +29,7 @@ pub(crate) use disk::write_all_at;
 pub use disk::{Disk, Entry, FileInfo, OpenMode, Space, Task};
 pub(crate) use durable::{AlignedBuffer, DurableWrite};
 pub use handle::{Closer, File, Pipe, Socket};
-pub(crate) use handle::{FileIdentity, SocketIdentity};
+pub(crate) use handle::{FileIdentity, PAGE_BYTES_MAX, PAGE_BYTES_MIN, SocketIdentity};
 pub use handshake::HandshakeStep;
 pub use operation::{Completion, FileRange, Interest, Operation, Outcome, Patience, Token};
 pub use pieces::Pieces;

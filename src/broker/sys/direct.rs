@@ -7,7 +7,7 @@ use std::fs::OpenOptions;
 use std::io::{ErrorKind, Result};
 use std::os::unix::fs::{FileExt, OpenOptionsExt};
 
-/// The alignment that every device accepts of positions, lengths and buffers.
+/// The alignment of positions, lengths and buffers. A device with larger sectors refuses it, and gets buffered I/O.
 const BLOCK_BYTES: usize = 4096;
 
 /// The notes of a handle for durable writes.

@@ -7,7 +7,7 @@ use crossbeam_channel::{Sender, bounded, unbounded};
 use millstream_formats::internal::ColdSort;
 use nix::fcntl::{FallocateFlags, FcntlArg, OFlag, fallocate, fcntl, open};
 use nix::sys::stat::{Mode, futimens};
-use nix::sys::statfs::{TMPFS_MAGIC, fstatfs};
+use nix::sys::statfs::{EXT4_SUPER_MAGIC, TMPFS_MAGIC, XFS_SUPER_MAGIC, fstatfs};
 use nix::sys::time::TimeSpec;
 use std::fs;
 use std::io::{Error, ErrorKind, Result};
@@ -38,7 +38,7 @@ impl Disk for Files {
         // Even under `relatime`, each read that follows an append would write the inode. Only the file's owner may
         // set the flag, and it is no error to lack it.
         let _ = fcntl(&descriptor, FcntlArg::F_SETFL(OFlag::O_NOATIME));
-        let file = File::new(descriptor.into_raw_fd(), reaper());
+        let file = File::new(descriptor.into_raw_fd(), reaper()).with_page_bytes(page_bytes);
         Segment::attach(&file, path, mode);
         Ok(file)
     }
@@ -209,6 +209,16 @@ impl Disk for Files {
             usable: bytes(volume.blocks_available()),
         })
     }
+}
+
+/// The larger of the machine's page and the file system's block. ext4 and XFS overwrite blocks in place. Others, such as NFS
+/// and ZFS, report a preferred size of transfers instead.
+fn page_bytes(file: &File) -> u64 {
+    let block_bytes = fstatfs(borrow(file))
+        .ok()
+        .filter(|it| [EXT4_SUPER_MAGIC, XFS_SUPER_MAGIC].contains(&it.filesystem_type()))
+        .map_or(0, |it| it.block_size() as u64);
+    block_bytes.max(super::kernel::page_bytes())
 }
 
 /// The bytes that are allocated beyond a file's end, or 0 if that is unknown.

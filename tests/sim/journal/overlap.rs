@@ -8,8 +8,8 @@ use crate::trace::Detail;
 use millstream::internal::Bug;
 use millstream::store::Submissions;
 
-const COMMIT: &str = "Commit {";
-const FILL: &str = "FillJournal {";
+pub(super) const COMMIT: &str = "Commit {";
+pub(super) const FILL: &str = "FillJournal {";
 
 impl Run {
     fn take_jobs(&mut self, name: &str) -> Submissions {
@@ -20,7 +20,7 @@ impl Run {
     }
 
     /// Finishes everything but these jobs, and returns them.
-    fn finish_except(&mut self, name: &str) -> Submissions {
+    pub(super) fn finish_except(&mut self, name: &str) -> Submissions {
         let mut held = Vec::new();
         loop {
             self.alone
@@ -35,7 +35,7 @@ impl Run {
     }
 
     /// Returns the number of new acknowledgements.
-    fn finish_jobs(&mut self, jobs: Submissions) -> usize {
+    pub(super) fn finish_jobs(&mut self, jobs: Submissions) -> usize {
         self.alone.out.operations.extend(jobs);
         self.alone.finish();
         self.collect_responses()

@@ -1,7 +1,6 @@
 //! The jobs that create a durable journal, fill it and write to it.
 
-use super::block::BLOCK_BYTES;
-use crate::io::{AlignedBuffer, Disk, DurableWrite, File, OpenMode};
+use crate::io::{AlignedBuffer, Disk, DurableWrite, File, OpenMode, PAGE_BYTES_MAX};
 use crate::job::jobs;
 use crate::mutation::bug::Bug;
 use crate::store::files;
@@ -21,12 +20,19 @@ const FREE_SPACE_SHARE: u64 = 16;
 const FILE_BYTES_MAX: u64 = 1 << 30;
 /// With less space than this, in bytes, no journal is created, unless it is configured to be that small.
 const WORTHWHILE_BYTES: u64 = 1024 * 1024;
+/// A smaller limit is rounded up to so many of the file's pages: two in each lap.
+const PAGES_MIN: u64 = 4;
+
+const _: () = assert!(COMMIT_BYTES_MAX.is_multiple_of(PAGE_BYTES_MAX));
 
 /// An open journal.
 #[derive(Debug)]
 pub(crate) struct JournalFile {
     /// The handle for [`FillJournal`].
     pub(crate) file: File,
+    /// Every write begins and ends at a multiple of this, [`File::page_bytes`], and so do the extents. The file's blocks have
+    /// 4 KiB on every machine, so a replay need not know it.
+    pub(crate) alignment: u64,
     pub(crate) extent_bytes: u64,
     /// How many extents one of its two laps may have, by the shards, the free space and [`FILE_BYTES_MAX`].
     pub(crate) lap_extents_max: u64,
@@ -44,10 +50,14 @@ jobs! {
         if share < WORTHWHILE_BYTES.min(bytes_max) {
             return Err(ErrorKind::StorageFull.into());
         }
-        let (path, block) = (log_dir.join(name), BLOCK_BYTES as u64);
-        let extent_bytes = bytes_max.min(share) / 2 / block * block;
-        let growth_bytes = GROWTH_BYTES.min(extent_bytes / 4).next_multiple_of(block);
+        let path = log_dir.join(name);
         let file = disk.open(&path, OpenMode::Create)?;
+        let alignment = file.page_bytes();
+        if share < PAGES_MIN * alignment {
+            return Err(ErrorKind::StorageFull.into());
+        }
+        let extent_bytes = bytes_max.max(PAGES_MIN * alignment).min(share) / 2 / alignment * alignment;
+        let growth_bytes = GROWTH_BYTES.min(extent_bytes / 4).next_multiple_of(alignment);
         file.bypass_cache();
         fill(disk, &file, 0..growth_bytes)?;
         disk.sync_directory(&log_dir)?;
@@ -57,7 +67,7 @@ jobs! {
             idle.push((disk.open(&path, OpenMode::Write)?, buffer));
         }
         let lap_extents_max = (share.min(FILE_BYTES_MAX) / (2 * extent_bytes)).min(shards.into());
-        Ok(JournalFile { file, extent_bytes, lap_extents_max, growth_bytes, filled: growth_bytes, idle })
+        Ok(JournalFile { file, alignment, extent_bytes, lap_extents_max, growth_bytes, filled: growth_bytes, idle })
     }
 
     /// Writes zeros to a range of a journal of `size` bytes, durably.

@@ -13,8 +13,9 @@
 //! Of the durable journal:
 //!
 //! - Its streams end only after a sync of their segment.
-//! - Commits in flight share no block, and a partition's count in the order in which they began. So everything before a committed range
-//!   is durable, in the segment or in the journal.
+//! - Commits share no page of the page cache and no block of the file system, so none rewrites what another has made durable.
+//! - A partition's commits count in the order in which they began. So everything before a committed range is durable, in the
+//!   segment or in the journal.
 //! - It is written in laps. One is overwritten only after a checkpoint, which syncs the segments of its entries.
 //! - Whatever it cannot take is flushed directly, by a sync of its segment.
 //!

@@ -22,6 +22,7 @@ use std::io::{Error, ErrorKind, Result};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+/// The same on every machine. The file is never synced, so its writes may share the larger pages of a page cache.
 pub(crate) const PAGE_BYTES: u64 = BLOCK_BYTES as u64;
 
 pub(super) const JOURNAL: &str = "journal";

@@ -243,11 +243,13 @@ impl Writer {
             return self.open.is_none();
         };
         let (file, space) = self.file.as_mut().expect("the journal is open");
-        let write = DurableWrite {
+        let mut write = DurableWrite {
             file: open.file,
             position: space.position(),
             buffer: open.commit.pages.into_pages(),
         };
+        // It still fits, because all bounds of its space are aligned.
+        write.buffer.pad(file.alignment as usize);
         if space.take(write.buffer.len() as u64, lap_extents(file, env)) {
             notify(self.debtors[1].iter().copied(), env.id, out);
         }
