@@ -1,13 +1,14 @@
 //! Lets a scrub read past bad sectors, which then look like any other corruption and are repaired from a replica. Writing
 //! a sector makes the device remap it.
 
+use super::files::FileSource;
 use super::is_of_the_disk;
+use crate::io::PAGE_BYTES_MIN;
 use crate::log::Source;
 use crate::sorted::SortedMap;
 use std::cell::RefCell;
 use std::io;
 
-const PAGE_BYTES: u64 = 4096;
 /// So many failed reads in one step of a scrub give up one page each.
 const SINGLE_PAGES: usize = 64;
 /// A failed read may take seconds, so what each further one gives up doubles after this many.
@@ -15,17 +16,21 @@ const FAILURES_PER_DOUBLING: usize = 16;
 /// More than this, by when 512 MiB are given up, are taken for a failing disk.
 const FAILURES_MAX: usize = 256;
 
-/// A file whose unreadable pages read as zeros.
+/// A file whose unreadable pages read as zeros. Direct reads give up whole pages too, because the repair that follows them
+/// goes through the page cache.
 pub(super) struct PastBadSectors<'a> {
     file: &'a dyn Source,
+    /// Asked only after a read has failed.
+    page_bytes: Box<dyn Fn() -> u64 + 'a>,
     /// The end of each unreadable range, by its start.
     unreadable: RefCell<SortedMap<u64, u64>>,
 }
 
 impl<'a> PastBadSectors<'a> {
-    pub(super) fn new(file: &'a dyn Source) -> PastBadSectors<'a> {
+    pub(super) fn new(file: &'a FileSource<'_>) -> PastBadSectors<'a> {
         PastBadSectors {
             file,
+            page_bytes: Box::new(|| file.page_bytes()),
             unreadable: RefCell::default(),
         }
     }
@@ -44,14 +49,14 @@ impl Source for PastBadSectors<'_> {
         let end = match known.map(|(_, end)| *end) {
             Some(end) => end,
             None => {
-                let page = position - position % PAGE_BYTES;
-                let in_page = into.len().min((page + PAGE_BYTES - position) as usize);
-                let read = match self.file.read_at(position, into) {
-                    Err(error) if is_of_the_disk(&error) => {
-                        self.file.read_at(position, &mut into[..in_page])
-                    }
-                    read => read,
-                };
+                match self.file.read_at(position, into) {
+                    Err(error) if is_of_the_disk(&error) => {}
+                    read => return read,
+                }
+                let page_bytes = (self.page_bytes)();
+                let page = position - position % page_bytes;
+                let in_page = into.len().min((page + page_bytes - position) as usize);
+                let read = self.file.read_at(position, &mut into[..in_page]);
                 let failures = unreadable.len();
                 if failures == FAILURES_MAX || !read.as_ref().is_err_and(is_of_the_disk) {
                     return read;
@@ -59,7 +64,7 @@ impl Source for PastBadSectors<'_> {
                 let doublings = (failures + 1)
                     .saturating_sub(SINGLE_PAGES)
                     .div_ceil(FAILURES_PER_DOUBLING);
-                let end = page + (PAGE_BYTES << doublings);
+                let end = page + page_bytes.max(PAGE_BYTES_MIN << doublings);
                 unreadable.insert(page, end);
                 end
             }
@@ -75,6 +80,8 @@ impl Source for PastBadSectors<'_> {
 mod tests {
     use super::*;
     use std::ops::Range;
+
+    const PAGE_BYTES: u64 = 4096;
 
     /// A file of ones, in which reads of these bytes fail.
     struct Failing(Range<u64>);
@@ -93,8 +100,19 @@ mod tests {
         }
     }
 
-    fn zeros(file: &Failing) -> io::Result<Vec<u64>> {
-        let (source, mut bytes) = (PastBadSectors::new(file), vec![2; file.length() as usize]);
+    fn with_pages(file: &Failing, page_bytes: u64) -> PastBadSectors<'_> {
+        PastBadSectors {
+            file,
+            page_bytes: Box::new(move || page_bytes),
+            unreadable: RefCell::default(),
+        }
+    }
+
+    fn zeros(file: &Failing, page_bytes: u64) -> io::Result<Vec<u64>> {
+        let (source, mut bytes) = (
+            with_pages(file, page_bytes),
+            vec![2; file.length() as usize],
+        );
         let mut position = 0;
         while position < bytes.len() {
             position += source.read_at(position as u64, &mut bytes[position..])?;
@@ -106,15 +124,21 @@ mod tests {
 
     #[test]
     fn only_the_bad_page_is_zeroed() {
-        assert_eq!(
-            zeros(&Failing(9000..9001)).unwrap(),
-            Vec::from_iter(8192..12288)
-        );
+        for page_bytes in [4 << 10, 16 << 10, 64 << 10] {
+            let bad = 3 * page_bytes - 1000;
+            let zeros = zeros(&Failing(bad..bad + 1), page_bytes).unwrap();
+            assert!(
+                zeros.into_iter().eq(2 * page_bytes..3 * page_bytes),
+                "{page_bytes}"
+            );
+        }
     }
 
     #[test]
     fn a_large_bad_area_is_zeroed_with_little_beyond_it() {
-        let zeros = zeros(&Failing(0..300 * PAGE_BYTES)).unwrap().len() as u64;
+        let zeros = zeros(&Failing(0..300 * PAGE_BYTES), PAGE_BYTES)
+            .unwrap()
+            .len() as u64;
         assert!(
             (300 * PAGE_BYTES..320 * PAGE_BYTES).contains(&zeros),
             "{zeros}"
@@ -124,8 +148,10 @@ mod tests {
     #[test]
     fn a_failing_disk_stays_an_error() {
         let file = Failing(0..1 << 30);
-        let source = PastBadSectors::new(&file);
-        let mut pages = (0..1 << 30).step_by(1 << 20);
-        assert!(pages.any(|position| source.read_at(position, &mut [0]).is_err()));
+        for page_bytes in [4 << 10, 64 << 10] {
+            let source = with_pages(&file, page_bytes);
+            let mut pages = (0..1 << 30).step_by(1 << 20);
+            assert!(pages.any(|position| source.read_at(position, &mut [0]).is_err()));
+        }
     }
 }

@@ -509,6 +509,10 @@ impl<'a> FileSource<'a> {
         let info = disk.info(&file)?;
         Ok(FileSource { disk, file, info })
     }
+
+    pub(super) fn page_bytes(&self) -> u64 {
+        self.file.page_bytes()
+    }
 }
 
 impl log::Source for FileSource<'_> {
