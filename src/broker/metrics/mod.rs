@@ -42,6 +42,7 @@ mod histogram;
 mod history;
 mod listeners;
 mod logs;
+mod milestones;
 mod oversized;
 mod quotas;
 mod remote_writes;
@@ -62,6 +63,7 @@ pub use histogram::{Histogram, Snapshot};
 pub(crate) use history::{HistoryLog, StallTotal};
 pub(crate) use listeners::{Software, count_software};
 pub use logs::{Logs, Replicated, Timing, Traffic};
+pub(crate) use milestones::{Milestone, Milestones};
 pub(crate) use oversized::{Excess, OversizedLog};
 pub(crate) use quotas::{QuotaKind, QuotaSource, QuotaUsage};
 pub(crate) use remote_writes::{RemoteTopicReport, RemoteWriteCounters, RemoteWriteReport};
@@ -77,7 +79,7 @@ pub use requests::{
 };
 pub(crate) use shares::{ShareCounters, ShareReport};
 pub(crate) use slow::{Arrival, Origin, SLOW_PER_MINUTE};
-pub(crate) use trace::{Milestone, Milestones, Timeline};
+pub(crate) use trace::Timeline;
 pub(crate) use waits::{Wait, WaitFor, Waits};
 
 pub use crate::compat::server::Supplement;

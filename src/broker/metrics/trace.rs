@@ -1,9 +1,8 @@
 //! The stages of one traced request, while it is under way. See [`RequestTrace`] for what its client receives.
 
-use crate::types::{NodeId, ReturnTo, ShardId};
+use super::milestones::{Milestone, Milestones};
+use crate::types::ShardId;
 use millstream_formats::internal::{RequestTrace, TRACE_STEPS_MAX, TraceStage, TraceStep};
-use std::sync::atomic::Ordering::Relaxed;
-use std::sync::atomic::{AtomicBool, AtomicI32, AtomicU64};
 
 /// The stages that follow a request's handler, in the order of their steps.
 const RESPONSE_STAGES: [TraceStage; 4] = [
@@ -12,68 +11,6 @@ const RESPONSE_STAGES: [TraceStage; 4] = [
     TraceStage::FullSocket,
     TraceStage::Send,
 ];
-
-/// What the owners of a request's partitions have done with it.
-#[derive(Clone, Copy)]
-pub(crate) enum Milestone {
-    Received,
-    Validated,
-    Written,
-    Synced,
-    Committed,
-}
-
-/// When the last of a request's partitions reached each [`Milestone`], and on which shard.
-///
-/// The owners write before they answer, and the connection's shard reads after it has the answers. That mail orders the
-/// accesses.
-#[derive(Debug)]
-pub(crate) struct Milestones {
-    pub(crate) request: ReturnTo,
-    /// Microseconds on the monotonic clock in the upper 48 bits, and the shard in the others.
-    reached: [AtomicU64; 5],
-    follower: AtomicI32,
-    is_awaited: AtomicBool,
-}
-
-impl Milestones {
-    pub(crate) fn new(request: ReturnTo) -> Milestones {
-        Milestones {
-            request,
-            reached: Default::default(),
-            follower: AtomicI32::new(-1),
-            is_awaited: AtomicBool::new(true),
-        }
-    }
-
-    /// Whether the request has yet to end.
-    pub(crate) fn is_awaited(&self) -> bool {
-        self.is_awaited.load(Relaxed)
-    }
-
-    pub(crate) fn end(&self) {
-        self.is_awaited.store(false, Relaxed);
-    }
-
-    /// Returns whether no partition has reached it as late before.
-    pub(crate) fn reach(&self, milestone: Milestone, shard: ShardId, at_us: u64) -> bool {
-        let (latest, packed) = (
-            &self.reached[milestone as usize],
-            at_us << 16 | u64::from(shard.0),
-        );
-        // The partitions of one shard mostly have the same time, and a load is cheaper.
-        latest.load(Relaxed) < packed && latest.fetch_max(packed, Relaxed) < packed
-    }
-
-    pub(crate) fn set_follower(&self, follower: NodeId) {
-        self.follower.store(follower.0, Relaxed);
-    }
-
-    fn get(&self, milestone: Milestone) -> Option<(ShardId, u64)> {
-        let packed = self.reached[milestone as usize].load(Relaxed);
-        (packed > 0).then_some((ShardId(packed as u16), packed >> 16))
-    }
-}
 
 /// The steps of a request so far. Times are microseconds on the monotonic clock.
 pub(crate) struct Timeline {
@@ -149,8 +86,7 @@ impl Timeline {
             }
         }
         self.extend(self.transfer(last), now_us);
-        let follower = milestones.follower.load(Relaxed);
-        self.trace.follower = (follower >= 0).then_some(follower);
+        self.trace.follower = milestones.follower().map(|it| it.0);
     }
 
     /// Adds the steps of a fetch whose partitions have all been looked up.
@@ -195,6 +131,7 @@ fn saturate(us: u64) -> u32 {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::types::ReturnTo;
     use TraceStage::*;
 
     fn steps(timeline: &Timeline) -> Vec<(TraceStage, u16, u32)> {

@@ -54,6 +54,7 @@ mod prefetch;
 mod pressure;
 mod random;
 mod read_ahead;
+mod released_buffers;
 mod residency;
 mod retry;
 pub mod rlimit;

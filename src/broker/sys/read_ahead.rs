@@ -8,6 +8,7 @@
 //! provided by entries, because some distribution kernels confuse receives that share a mapped ring (liburing issue 1538).
 
 use super::arrivals::{Arrivals, Control};
+use super::released_buffers::ReleasedBuffers;
 use super::socket;
 use crate::io::Socket;
 use bytes::BytesMut;
@@ -17,8 +18,8 @@ use std::cell::UnsafeCell;
 use std::io::{Error, Result};
 use std::ops::Range;
 use std::ptr::null_mut;
-use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
-use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU32};
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicU8};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 /// One for each bit of [`Memory::released`].
@@ -44,7 +45,7 @@ pub(super) struct ProvidedBuffers {
 struct Memory {
     bytes: *mut [u8],
     /// The buffers that neither the kernel nor a [`Lease`] has.
-    released: AtomicU32,
+    released: ReleasedBuffers,
 }
 
 // SAFETY: each buffer has one user at a time: the kernel or a `Lease`.
@@ -90,7 +91,7 @@ impl ProvidedBuffers {
     pub(super) fn new(has_timestamps: bool) -> ProvidedBuffers {
         let memory = Arc::new(Memory {
             bytes: Box::into_raw(vec![0; MEMORY_BYTES].into_boxed_slice()),
-            released: AtomicU32::new(u32::MAX),
+            released: ReleasedBuffers::all(),
         });
         ProvidedBuffers {
             memory,
@@ -150,11 +151,8 @@ impl ProvidedBuffers {
 
     /// The entries that give the free buffers to the kernel. Only a failed one completes.
     pub(super) fn provide(&self) -> impl Iterator<Item = squeue::Entry> + use<> {
-        let (start, released) = (self.memory.buffer(0), &self.memory.released);
-        let mut free = match released.load(Relaxed).count_ones() {
-            PROVIDED_AT_ONCE.. => u64::from(released.swap(0, Acquire)),
-            _ => 0,
-        };
+        let start = self.memory.buffer(0);
+        let mut free = u64::from(self.memory.released.take(PROVIDED_AT_ONCE));
         std::iter::from_fn(move || {
             let first = (free != 0).then_some(free.trailing_zeros() as u16)?;
             let count = (free >> first).trailing_ones() as u16;
@@ -240,7 +238,7 @@ impl Lease {
 
 impl Drop for Lease {
     fn drop(&mut self) {
-        self.memory.released.fetch_or(1 << self.buffer, Release);
+        self.memory.released.release(self.buffer);
     }
 }
 

@@ -23,6 +23,7 @@ mod deletion;
 mod directory;
 mod eviction;
 mod program;
+mod tail;
 mod writeback;
 
 pub(super) use backlog::{Access, Waiter};
@@ -127,7 +128,9 @@ impl LogDir {
 /// The state of an open segment, which shards and the directory's threads share.
 pub(super) struct Segment {
     log_dir: Arc<LogDir>,
-    tail: writeback::Tail,
+    tail: tail::Tail,
+    /// The errno of a failed start of writeback. It is locked during the call, so a concurrent sync cannot miss it.
+    writeback_failure: Mutex<Option<i32>>,
     chunks: backlog::Chunks,
     directory: directory::Refresh,
     slowest_reader: SlowestReader,
@@ -147,7 +150,8 @@ impl Segment {
             }
             file.attach(Segment {
                 log_dir,
-                tail: writeback::Tail::default(),
+                tail: tail::Tail::default(),
+                writeback_failure: Mutex::default(),
                 chunks: backlog::Chunks::default(),
                 directory: directory::Refresh::default(),
                 slowest_reader: SlowestReader::default(),

@@ -6,18 +6,19 @@
 
 use super::congestion::Congestion;
 use super::eviction::{Extents, Kind, Memory};
+use super::tail::Tail;
 use super::{PageCacheConfig, Segment, Spawner, lock};
-use crate::io::{File, FileIdentity};
+use crate::io::{File, FileIdentity, PAGE_BYTES_MAX};
 use crate::sys::files::bytes_ahead;
 use crossbeam_channel::{Sender, unbounded};
 use std::io::{Error, Result};
 use std::ops::Range;
-use std::sync::atomic::Ordering::{Relaxed, SeqCst};
-use std::sync::atomic::{AtomicBool, AtomicU16, AtomicU64};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
+use std::sync::atomic::AtomicU16;
+use std::sync::atomic::Ordering::Relaxed;
 
 /// Writeback ends at a multiple of the largest page size, so it leaves out the page that is being filled.
-const ALIGNMENT_BYTES: u64 = 64 << 10;
+const ALIGNMENT_BYTES: u64 = PAGE_BYTES_MAX;
 /// The most bytes of one call while the thread catches up, unless the step is larger.
 const CALL_BYTES_MAX: u64 = 1 << 20;
 /// The most bytes of a segment whose writeback waits for a congested disk.
@@ -32,22 +33,6 @@ pub(super) struct Pacer {
     due: Sender<FileIdentity>,
     step_bytes: u64,
     phase: AtomicU16,
-}
-
-/// What this process has appended to a segment, as positions.
-#[derive(Default)]
-pub(super) struct Tail {
-    /// The first byte that was not released.
-    start: AtomicU64,
-    /// Writeback was started up to here.
-    submitted: AtomicU64,
-    /// 0 before the first append.
-    end: AtomicU64,
-    /// The end at which the next step is due.
-    due: AtomicU64,
-    is_queued: AtomicBool,
-    /// The errno of a failed start. It is locked during the call, so a concurrent sync cannot miss it.
-    failure: Mutex<Option<i32>>,
 }
 
 impl Pacer {
@@ -86,35 +71,21 @@ impl Pacer {
 impl Segment {
     /// Takes note of a completed append. Only one shard appends to a segment.
     pub(in crate::sys) fn appended(&self, file: &File, range: Range<u64>) {
-        let (Some(pacer), tail) = (&self.log_dir.writeback, &self.tail) else {
-            return;
-        };
-        if tail.end.load(Relaxed) == 0 {
-            tail.start.store(range.start, Relaxed);
-            tail.submitted.store(range.start, Relaxed);
-            tail.due
-                .store(range.start + pacer.first_step_bytes(), Relaxed);
-        }
-        tail.end.fetch_max(range.end, Relaxed);
-        if let Some(excess) = range.end.checked_sub(tail.due.load(Relaxed)) {
-            tail.due.store(
-                range.end + pacer.step_bytes - excess % pacer.step_bytes,
-                Relaxed,
-            );
-            if !tail.is_queued.swap(true, SeqCst) {
-                let _ = pacer.due.send(file.identity());
-            }
+        if let Some(pacer) = &self.log_dir.writeback
+            && (self.tail).appended(range, pacer.step_bytes, || pacer.first_step_bytes())
+        {
+            let _ = pacer.due.send(file.identity());
         }
     }
 
     /// Fails if starting writeback has ever failed. Call it after a sync; it may wait for the disk.
     pub(in crate::sys) fn check_writeback(&self) -> Result<()> {
-        lock(&self.tail.failure).map_or(Ok(()), |errno| Err(Error::from_raw_os_error(errno)))
+        lock(&self.writeback_failure).map_or(Ok(()), |errno| Err(Error::from_raw_os_error(errno)))
     }
 
     /// Makes the call that starts writeback, unless an earlier one has lost data. Returns whether it succeeded.
     pub(in crate::sys) fn start_writeback(&self, call: impl FnOnce() -> Result<()>) -> bool {
-        let mut failure = lock(&self.tail.failure);
+        let mut failure = lock(&self.writeback_failure);
         if failure.is_some() {
             return false;
         }
@@ -140,28 +111,15 @@ impl Segment {
     }
 }
 
-impl Tail {
-    /// What was appended and not released; `None` if nothing was appended.
-    pub(super) fn range(&self) -> Option<Range<u64>> {
-        let end = self.end.load(Relaxed);
-        (end > 0).then(|| self.start.load(Relaxed)..end)
-    }
-
-    pub(super) fn released(&self, end: u64) {
-        self.start.fetch_max(end, Relaxed);
-    }
-}
-
 fn write_back(file: &File, call_bytes: u64, extents: &Extents) {
     let segment = Segment::of(file).expect("only segments are queued");
     let tail = &segment.tail;
-    tail.is_queued.swap(false, SeqCst);
-    let end = tail.end.load(Relaxed) / ALIGNMENT_BYTES * ALIGNMENT_BYTES;
+    let end = tail.dequeue() / ALIGNMENT_BYTES * ALIGNMENT_BYTES;
     let congestion = segment.log_dir.congestion.as_deref();
     if congestion.is_some_and(Congestion::postpones_writeback) && may_postpone(file, tail) {
         return;
     }
-    for start in (tail.submitted.swap(end, Relaxed)..end).step_by(call_bytes as usize) {
+    for start in tail.submit(end).step_by(call_bytes as usize) {
         let range = start..end.min(start + call_bytes);
         if segment.start_writeback(|| sync_file_range(file, &range)) {
             if let Some(congestion) = congestion {
@@ -175,8 +133,7 @@ fn write_back(file: &File, call_bytes: u64, extents: &Extents) {
 
 /// Whether writeback would have to allocate blocks, and is not too far behind.
 fn may_postpone(file: &File, tail: &Tail) -> bool {
-    let behind = (tail.end.load(Relaxed)).saturating_sub(tail.submitted.load(Relaxed));
-    behind < POSTPONED_BYTES_MAX && bytes_ahead(file) < APPEND_BYTES_MAX
+    tail.unsubmitted_bytes() < POSTPONED_BYTES_MAX && bytes_ahead(file) < APPEND_BYTES_MAX
 }
 
 fn sync_file_range(file: &File, range: &Range<u64>) -> Result<()> {
