@@ -4,7 +4,7 @@
 //! lost: a shard that finds the segment queued has published its end to the thread's next [`Tail::dequeue`].
 
 use std::ops::Range;
-use std::sync::atomic::Ordering::{Relaxed, SeqCst};
+use std::sync::atomic::Ordering::{Acquire, Relaxed, Release, SeqCst};
 use std::sync::atomic::{AtomicBool, AtomicU64};
 
 /// Positions in the segment.
@@ -14,7 +14,7 @@ pub(super) struct Tail {
     start: AtomicU64,
     /// Writeback was started up to here.
     submitted: AtomicU64,
-    /// 0 before the first append.
+    /// 0 before the first append, with which it publishes `start`.
     end: AtomicU64,
     /// The end at which the next step is due.
     due: AtomicU64,
@@ -35,7 +35,7 @@ impl Tail {
             self.submitted.store(range.start, Relaxed);
             self.due.store(range.start + first_step_bytes(), Relaxed);
         }
-        self.end.fetch_max(range.end, Relaxed);
+        self.end.fetch_max(range.end, Release);
         let Some(excess) = range.end.checked_sub(self.due.load(Relaxed)) else {
             return false;
         };
@@ -61,7 +61,7 @@ impl Tail {
 
     /// What was appended and not released; `None` if nothing was appended.
     pub(super) fn range(&self) -> Option<Range<u64>> {
-        let end = self.end.load(Relaxed);
+        let end = self.end.load(Acquire);
         (end > 0).then(|| self.start.load(Relaxed)..end)
     }
 
