@@ -99,6 +99,7 @@ def source_checks(level: Level) -> Iterator[Step]:
     # These take cargo's lock on its packages, for which the builds would wait.
     for name in "policy", "advisories":
         yield Step(f"deny/{name}", f"tests/lint/deny {name}", CI, ("setup/cargo-deny",), nice=URGENT)
+    yield Step("loom", "tests/loom/run", CI, nice=IDLE)
     yield Step("fuzz/guided", "tests/fuzz/run 22", FULL, share=WHOLE, writes="debug")
     yield Step("instructions/test", "tests/proofs/instructions --test-build", CI,
                ("build/instructions", "setup/valgrind"), nice=IDLE)
