@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# setup.sh go|go-oldest|kcat|valgrind|debian|prometheus|python|python-older|python-oldest|yaml|busybox|helm|minio|node|javascript|chromium|java|java-versions|connect|spring|flink|aiven|avro|schemas|kafka-versions|nftables|xfs|lint|cargo-deb|cargo-deny|previous-release|older-releases...: installs what these suites need,
+# setup.sh go|go-oldest|kcat|valgrind|debian|prometheus|python|python-older|python-oldest|yaml|busybox|helm|minio|node|javascript|chromium|java|java-versions|connect|spring|flink|aiven|avro|schemas|kafka-versions|arm64|nftables|xfs|lint|cargo-deb|cargo-deny|previous-release|older-releases...: installs what these suites need,
 # each version pinned: Go modules by go.sum, Python packages by their hashes, Node's by package-lock.json, jars by *.sha256. Exits 3 where a toolchain is missing and cannot be installed.
 set -u
 source "$(dirname "$0")/broker.sh"
@@ -276,6 +276,21 @@ setup_helm() {
     rm -rf "$at"
     micromamba create -q -y -p "$at" -c conda-forge "${packages[@]}" || { say "cannot install ${packages[*]}"; exit 3; }
     echo "${packages[*]}" >"$at/made"
+}
+
+# A cross compiler and an emulator. OpenSSL is prebuilt, because compiling it takes minutes.
+setup_arm64() {
+    need aarch64-linux-gnu-gcc gcc-aarch64-linux-gnu libc6-dev-arm64-cross --no-install-recommends
+    need qemu-aarch64 qemu-user --no-install-recommends
+    local at=$CACHE/arm64 package=openssl==3.6.4 target=aarch64-unknown-linux-gnu
+    [ -d "$(rustc --print target-libdir --target $target)" ] || rustup target add $target ||
+        { say "no Rust standard library for $target"; exit 3; }
+    [ "$(cat "$at/made" 2>/dev/null)" = "$package" ] && return
+    command -v micromamba >/dev/null || { say "no micromamba, which installs OpenSSL for arm64"; exit 3; }
+    rm -rf "$at"
+    micromamba create -q -y -p "$at" -c conda-forge --platform linux-aarch64 --no-deps "$package" ||
+        { say "cannot install $package"; exit 3; }
+    echo "$package" >"$at/made"
 }
 
 # An S3 server.

@@ -24,6 +24,7 @@ RUST_TESTS = "python3 tests/runner/rust_tests.py"
 TOOLCHAINS = """lint python kcat java debian go node kafka-versions prometheus connect java-versions go-oldest
     python-older python-oldest valgrind spring flink aiven yaml""".split()
 TOOLCHAINS += ["javascript", "chromium", "nftables", "xfs", "busybox", "helm", "minio", "oci", "schemas", "avro"]
+TOOLCHAINS += ["arm64"]
 # The sections that also run against Apache Kafka.
 KAFKA_SECTIONS = "clients groups applications load crash compare compare-tools both-ways hostile kafka-go-suite".split()
 
@@ -55,6 +56,7 @@ def prerequisites(level: Level) -> Iterator[Step]:
     yield Step("build/tests", tests, ON_DEMAND, ("build/debug",), nice=AWAITED, writes="debug")
     yield Step("build/instructions", f"{debug} --bin instructions", ON_DEMAND, nice=LATE, writes="debug")
     yield Step("build/perf", f"{dist} -p perf", ON_DEMAND, nice=IDLE, writes="dist")
+    yield Step("build/arm64", "tests/proofs/arm64 build", ON_DEMAND, ("setup/arm64",), nice=IDLE, writes="arm64")
     for name in TOOLCHAINS:
         yield Step(f"setup/{name}", f"tests/clients/setup.sh {name}", ON_DEMAND, nice=URGENT, writes="toolchains")
     for name in "cargo-deny", "previous-release", "older-releases", "cargo-deb":
@@ -260,6 +262,7 @@ def systems(level: Level, against_kafka: bool) -> Iterator[Step]:
                     f"tests/proofs/power_cuts {size(3, 50)} {file_system}")
     yield suite("proofs/stale-journal", FULL, HEAVY, "java older-releases",
                 "tests/clients/stale-journal.sh stale release-fence")
+    yield suite("proofs/arm64", FULL, BUSY, "", "tests/proofs/arm64 run", "build/arm64", reads="arm64")
     yield suite("proofs/staging-fence", CI, HEAVY, "java", "tests/clients/stale-journal.sh kafka-fence")
 
     yield suite("cluster/faults", DEFAULT, BUSY, "java python debian",
