@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# setup.sh go|go-oldest|kcat|valgrind|debian|prometheus|python|python-older|python-oldest|yaml|busybox|helm|minio|node|javascript|chromium|java|java-versions|connect|spring|flink|aiven|avro|schemas|kafka-versions|arm64|nftables|xfs|lint|cargo-deb|cargo-deny|previous-release|older-releases...: installs what these suites need,
+# setup.sh go|go-oldest|kcat|kerberos|valgrind|debian|prometheus|python|python-older|python-oldest|yaml|busybox|helm|minio|node|javascript|chromium|java|java-versions|connect|spring|flink|aiven|avro|schemas|kafka-versions|arm64|nftables|xfs|lint|cargo-deb|cargo-deny|previous-release|older-releases...: installs what these suites need,
 # each version pinned: Go modules by go.sum, Python packages by their hashes, Node's by package-lock.json, jars by *.sha256. Exits 3 where a toolchain is missing and cannot be installed.
 set -u
 source "$(dirname "$0")/broker.sh"
@@ -36,6 +36,24 @@ setup_go_oldest() {
 }
 
 setup_kcat() { need kcat kcat; }
+
+# MIT's KDC and tools, and the Cyrus SASL plugin with which kcat logs in. Each test starts a KDC of its own, so the
+# services are turned off, unless the machine had them before.
+setup_kerberos() {
+    local entry command package
+    export DEBIAN_FRONTEND=noninteractive
+    need openssl openssl
+    need kinit krb5-user
+    for entry in /usr/sbin/krb5kdc:krb5-kdc /usr/sbin/kadmin.local:krb5-admin-server; do
+        command=${entry%:*} package=${entry#*:}
+        [ -x "$command" ] && continue
+        need "$command" "$package"
+        { service "$package" stop; update-rc.d "$package" disable; } >/dev/null 2>&1
+    done
+    compgen -G '/usr/lib/*/sasl2/libgssapiv2.so' >/dev/null && return
+    apt-get install -y -qq libsasl2-modules-gssapi-mit >/dev/null 2>&1 ||
+        { say "no way to install libsasl2-modules-gssapi-mit"; exit 3; }
+}
 
 setup_valgrind() { need valgrind valgrind; }
 
