@@ -1,0 +1,71 @@
+"""A slow or dead KDC holds up only the logins that need a new ticket."""
+
+import time
+from collections.abc import Callable
+from contextlib import AbstractContextManager
+
+from case import KerberosCase, millstream_only
+from kerberized import NO_FAILOVER, KerberizedCluster
+from nodes import wait
+from session import REQUEST_TIMED_OUT, SERVICE, Session
+
+TICKET_SECONDS = 3
+# MIT's library waits at least twice as long for a KDC that has accepted its connection.
+PROMPT_SECONDS = 5
+
+
+@millstream_only
+class Outage(KerberosCase):
+    """Each node has one shard. The followers of the second must log in again while the KDC is away; those of the first
+    keep their connections."""
+
+    @classmethod
+    def setUpClass(cls) -> None:
+        super().setUpClass()
+        cls.kdc.add("alice")
+        cls.alice = cls.kdc.kinit("alice", "-S", SERVICE)
+        cls.kdc.limit_lifetime(SERVICE, TICKET_SECONDS)
+        properties = NO_FAILOVER | {"num.shards": "1", "sasl.kerberos.min.time.before.relogin": "500"}
+        cls.cluster = cls.start(KerberizedCluster(cls.work, cls.kdc, ["millstream"] * 3, voters=3, **properties))
+        for topic, leader in zip(["connected", "disconnected"], cls.cluster.brokers, strict=False):
+            cls.cluster.create_topic(topic, leader)
+            cls.cluster.allow("alice", topic)
+
+    def assert_prompt(self, what: str, produce: Callable[[], int]) -> None:
+        began = time.monotonic()
+        self.assertEqual(produce(), 0, what)
+        self.assertLess(time.monotonic() - began, PROMPT_SECONDS, what)
+
+    def check_outage(self, outage: AbstractContextManager, await_failing_login: Callable[[], object]) -> None:
+        first, second, _ = self.cluster.brokers
+        established, at_second = (Session(node.port).login(self.alice) for node in (first, second))
+        wait("all replicate", lambda: established.produce("connected") == at_second.produce("disconnected") == 0)
+
+        def others_are_served() -> None:
+            self.assert_prompt("an established connection", lambda: established.produce("connected"))
+            self.assert_prompt("a PLAIN login", lambda: self.cluster.admin(first).produce("connected"))
+            self.assert_prompt("a GSSAPI login", lambda: Session(first.port).login(self.alice).produce("connected"))
+
+        def serve_for(seconds: float) -> None:
+            until = time.monotonic() + seconds
+
+            def is_over() -> bool:
+                others_are_served()
+                return time.monotonic() > until
+
+            wait("the outage has lasted", is_over)
+
+        with outage:
+            # Afterwards every ticket of the nodes has expired. End times are in whole seconds.
+            serve_for(TICKET_SECONDS + 1)
+            self.cluster.relays[second, "INTERNAL"].drop_connections()
+            await_failing_login()
+            serve_for(1)
+            self.assertEqual(at_second.produce("disconnected", timeout_ms=200), REQUEST_TIMED_OUT)
+        wait("the followers have logged in again", lambda: at_second.produce("disconnected", timeout_ms=1000) == 0)
+
+    def test_frozen_kdc_holds_up_only_new_tickets(self):
+        self.check_outage(self.kdc.frozen(), lambda: wait("a node waits for the KDC", self.kdc.has_waiting_client))
+
+    def test_dead_kdc_holds_up_only_new_tickets(self):
+        self.check_outage(self.kdc.dead(), lambda: self.assert_logged(self.cluster.brokers[0], "(?i)contact.* KDC"))
