@@ -24,7 +24,7 @@ RUST_TESTS = "python3 tests/runner/rust_tests.py"
 TOOLCHAINS = """lint python kcat java debian go node kafka-versions prometheus connect java-versions go-oldest
     python-older python-oldest valgrind spring flink aiven yaml""".split()
 TOOLCHAINS += ["javascript", "chromium", "nftables", "xfs", "busybox", "helm", "minio", "oci", "schemas", "avro"]
-TOOLCHAINS += ["arm64"]
+TOOLCHAINS += ["arm64", "kerberos"]
 # The sections that also run against Apache Kafka.
 KAFKA_SECTIONS = "clients groups applications load crash compare compare-tools both-ways hostile kafka-go-suite".split()
 
@@ -219,6 +219,9 @@ def security() -> Iterator[Step]:
     yield suite("security/acls", DEFAULT, HEAVY, "java python", "tests/acls/run scenarios")
     yield suite("security/acl-matrix", FULL, WHOLE, "java python", "tests/acls/run matrix")
     yield suite("security/credentials", FULL, WHOLE, "java", "tests/clients/compare-credentials.sh")
+    yield suite("security/kerberos", CI, HEAVY, "kerberos java go kcat python", "tests/kerberos/run")
+    for name in "mixed", "mirror":
+        yield suite(f"security/kerberos-{name}", FULL, HEAVY, "kerberos java python", f"tests/kerberos/run test_{name}")
 
 
 def systems(level: Level, against_kafka: bool) -> Iterator[Step]:
