@@ -27,7 +27,7 @@ pub(crate) fn install(is_worker: bool) -> Result<()> {
             }
             IS_INTERRUPTED.store(true, SeqCst);
             if NEEDS_CLEANUP.load(SeqCst) {
-                progress("cleaning up; interrupt again to exit at once");
+                progress("writing the result, then cleaning up; interrupt again to exit at once");
                 // Wrappers such as timeout(1) deliver one signal twice.
                 let first_ns = now_ns();
                 while signals.wait().is_ok() && now_ns() < first_ns + SECOND_NS {}

@@ -225,9 +225,10 @@ impl Options {
         let token = self.token_file.as_deref().map(Token::read).transpose()?;
         let workers = token.as_ref().map(|token| (&self.workers[..], token));
         prepare_process(false)?;
+        let mut leftovers = None;
         if self.sweep.are_given() {
             return Sweep::new(&self, environment, report_applied)?
-                .run(|plan| benchmark(plan, workers, probe));
+                .run(|plan| benchmark(plan, workers, probe, &mut leftovers));
         }
         let plan = Plan::new(&self, &self.flags, environment, report_applied)?;
         plan.notes
@@ -237,7 +238,7 @@ impl Options {
             return print(&report::settings(&plan.shown, environment.json)?);
         }
         let outputs = self.output.as_deref().map(Outputs::check).transpose()?;
-        let report = benchmark(plan, workers, probe)?;
+        let report = benchmark(plan, workers, probe, &mut leftovers)?;
         let printed = print(&if environment.json {
             report.json()?
         } else {
@@ -259,11 +260,13 @@ fn prepare_process(is_worker: bool) -> Result<()> {
     Ok(())
 }
 
-/// Locals are dropped in reverse order on every path: first the topics go, then the temporary broker.
+/// Locals are dropped in reverse order on every path: first the topics go, then the temporary broker. An interrupted run
+/// puts both into `leftovers`, so that its result is written before a clean-up that a second signal may cut short.
 fn benchmark(
     mut plan: Plan,
     workers: Option<(&[String], &Token)>,
     probe: &mut dyn StageProbe,
+    leftovers: &mut Option<(Cluster, Option<TemporaryBroker>)>,
 ) -> Result<Report> {
     let fleet = workers
         .map(|(addresses, token)| Fleet::connect(addresses, token, plan.client.timeout))
@@ -293,7 +296,11 @@ fn benchmark(
             &ClockOffset::default(),
         )?),
     };
-    runner::run(&plan, &mut cluster, generator, probe)
+    let report = runner::run(&plan, &mut cluster, generator, probe);
+    if interrupt::check().is_err() {
+        *leftovers = Some((cluster, temporary));
+    }
+    report
 }
 
 fn print(text: &str) -> Result<()> {
