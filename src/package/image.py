@@ -24,6 +24,8 @@ from commands import PACKAGE, Refused, run, text
 DATA_PACKAGES = ["base-files", "ca-certificates"]
 # Health checks use bash's /dev/tcp and `nc -z`, which Debian's busybox lacks.
 TOOL_PACKAGES = ["busybox", "bash", "netcat-openbsd"]
+# Millstream loads it at first use, so its package does not depend on it.
+KERBEROS_PACKAGE = "libgssapi-krb5-2"
 # Documents except for licences, character set converters, and the scripts and templates of an installed system.
 UNUSED = re.compile(
     rf"usr/share/doc/[^/]+/(?!(copyright|{licences.FILE_NAME})$)"
@@ -85,7 +87,7 @@ class Package:
 def download_base(millstream: Package) -> list[Package]:
     """The packages of the first layer, in the versions that apt would install."""
     packages: dict[str, Package] = {}
-    wanted = {*DATA_PACKAGES, *TOOL_PACKAGES, *millstream.libraries()}
+    wanted = {*DATA_PACKAGES, *TOOL_PACKAGES, KERBEROS_PACKAGE, *millstream.libraries()}
     while missing := sorted(wanted - packages.keys()):
         with tempfile.TemporaryDirectory() as folder:
             try:
