@@ -18,12 +18,11 @@ AnyCluster = TypeVar("AnyCluster", bound=Cluster)
 
 class KerberosCase(unittest.TestCase):
     OTHER_REALMS: tuple[str, ...] = ()
-    CLOCK_SKEW_SECONDS = 300
 
     @classmethod
     def setUpClass(cls) -> None:
         cls.work = Path(cls.enterClassContext(tempfile.TemporaryDirectory(prefix="millstream-kerberos.")))
-        cls.kdc = cls.enterClassContext(running_kdc(cls.work / "kdc", cls.OTHER_REALMS, cls.CLOCK_SKEW_SECONDS))
+        cls.kdc = cls.enterClassContext(running_kdc(cls.work / "kdc", cls.OTHER_REALMS))
         cls.kdc.add(SERVICE)
         cls.nodes: list[Node] = []
 

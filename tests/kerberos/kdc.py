@@ -30,7 +30,7 @@ def run_tool(*command: str | Path) -> str:
 class Kdc:
     """Serves REALM and `other_realms`. A principal without a realm is in REALM."""
 
-    def __init__(self, directory: Path, other_realms: tuple[str, ...], clock_skew_seconds: int):
+    def __init__(self, directory: Path, other_realms: tuple[str, ...]):
         self.directory, self.realms = directory, (REALM, *other_realms)
         [self.port] = free_ports(1)
         self.process: subprocess.Popen[bytes] | None = None
@@ -40,7 +40,6 @@ class Kdc:
         self.config.write_text(f"""\
 [libdefaults]
     default_realm = {REALM}
-    clockskew = {clock_skew_seconds}
     dns_lookup_kdc = false
     dns_lookup_realm = false
     dns_uri_lookup = false
@@ -158,9 +157,9 @@ class Kdc:
 
 
 @contextmanager
-def running_kdc(directory: Path, other_realms: tuple[str, ...] = (), clock_skew_seconds: int = 300) -> Iterator[Kdc]:
+def running_kdc(directory: Path, other_realms: tuple[str, ...]) -> Iterator[Kdc]:
     """Meanwhile this process and its children have the KDC's environment."""
-    kdc = Kdc(directory, other_realms, clock_skew_seconds)
+    kdc = Kdc(directory, other_realms)
     with patch.dict(os.environ, kdc.environment):
         for realm in kdc.realms:
             run_tool("kdb5_util", "-r", realm, "-P", "master-key", "create", "-s")

@@ -14,8 +14,6 @@ TICKET_SECONDS = 5
 
 
 class Mirror(KerberosCase):
-    CLOCK_SKEW_SECONDS = 3
-
     def setUp(self) -> None:
         self.kdc.add("mirror")
         self.kdc.limit_lifetime("mirror", TICKET_SECONDS)
@@ -43,7 +41,8 @@ class Mirror(KerberosCase):
         wait(f"the copy has {self.values}", lambda: read(self.copy, TOPIC, 1) == [self.values], 120)
 
     def outlive_tickets(self) -> None:
-        time.sleep(TICKET_SECONDS + self.CLOCK_SKEW_SECONDS + 1)
+        """Afterwards the library makes no token from a ticket that was issued before."""
+        time.sleep(TICKET_SECONDS + 1)
 
     def test_mirror_renews_its_ticket(self):
         self.produce("before the mirror")

@@ -9,15 +9,12 @@ from nodes import START_SECONDS, say, wait
 from session import SERVICE
 
 TOPIC = "orders"
-TICKET_SECONDS = 15
+TICKET_SECONDS = 20
 LIFETIMES = 3
 
 
 class MixedCluster(KerberosCase):
     """Apache Kafka is the controller. Each broker leads one partition, and no broker restarts."""
-
-    # Acceptors take a ticket for so long after its end.
-    CLOCK_SKEW_SECONDS = 3
 
     def setUp(self) -> None:
         self.kdc.limit_lifetime(SERVICE, TICKET_SECONDS)
@@ -46,7 +43,8 @@ class MixedCluster(KerberosCase):
         say(f"{when}: replicated after {wait(f'replication {when}', is_acknowledged, START_SECONDS):.1f} s")
 
     def outlive_tickets(self) -> None:
-        time.sleep(TICKET_SECONDS + self.CLOCK_SKEW_SECONDS + 1)
+        """Afterwards the library makes no token from a ticket that was issued before."""
+        time.sleep(TICKET_SECONDS + 1)
 
     def drop_connections(self) -> None:
         for relay in self.cluster.relays.values():

@@ -15,6 +15,8 @@ from session import NO_SECURITY_LAYER, SASL_AUTHENTICATION_FAILED, SERVICE, TOPI
 PARTNER, FOREIGN = "PARTNER.TEST", "FOREIGN.TEST"
 # The default of sasl.server.max.receive.size.
 RECEIVE_BYTES_MAX = 512 * 1024
+# The default of clockskew in krb5.conf.
+CLOCK_SKEW_SECONDS = 300
 
 
 class TicketCase(KerberosCase):
@@ -105,7 +107,7 @@ class Tickets(TicketCase):
 
     def test_clock_skew_is_refused_and_logged(self):
         cache = self.kdc.kinit("alice", "-S", SERVICE)
-        ticket_cache.shift_clock(cache, 3 * self.CLOCK_SKEW_SECONDS)
+        ticket_cache.shift_clock(cache, 3 * CLOCK_SKEW_SECONDS)
         with self.refusal(session := self.connect()):
             session.login(cache)
         self.assert_logged(self.broker, "(?i)clock skew", "(?i)synchronize|NTP")
