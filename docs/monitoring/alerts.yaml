@@ -190,6 +190,15 @@ groups:
           summary: "A certificate in the {{ $labels.store }} store of {{ $labels.listener }} on {{ $labels.instance }} is due for renewal"
           description: Once it has expired, new connections fail. `millstream doctor` names it.
 
+      - alert: MillstreamKerberosTicketUnrenewed
+        expr: millstream_kerberos_unrenewed_tickets > 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} cannot renew its Kerberos ticket"
+          description: Once it has expired, the node cannot connect to others. `millstream doctor` names the cause.
+
       - alert: MillstreamLogLinesDropped
         expr: increase(millstream_log_lines_dropped_total[15m]) > 0
         labels:

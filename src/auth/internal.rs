@@ -22,7 +22,7 @@ pub use openssl::ssl::SslRef;
 /// SASL GSSAPI.
 pub mod kerberos {
     pub use crate::sasl::kerberos::{
-        Acceptor, Error, Exchange, Failure, NAME, Outcome, Step, adopt_java_config,
+        Acceptor, Error, Exchange, Failure, NAME, Outcome, RenewalFailure, Step, adopt_java_config,
     };
 }
 
@@ -56,6 +56,10 @@ pub fn prepare(login: &ClientConfig, host: &str) -> Option<Preparation> {
 
 pub fn verify(login: &ClientConfig) -> Result<(), kerberos::Error> {
     login.verify()
+}
+
+pub fn renewal_failure(login: &ClientConfig) -> Option<kerberos::RenewalFailure> {
+    login.renewal_failure()
 }
 
 pub fn on_rejection(exchange: &ClientExchange) {

@@ -27,6 +27,8 @@ pub const NEWEST: i16 = i16::MAX;
 const HANDSHAKE_FRAME_BYTES_MAX: usize = 1 << 20;
 /// How long a login waits for the KDC.
 const TICKET_TIMEOUT: Duration = Duration::from_secs(10);
+/// In the error of a login that has failed before any token was sent.
+pub const NO_TICKET: &str = "no Kerberos ticket";
 /// Smaller record batches are cheaper to copy than to write as a slice of their own.
 const SHARED_BYTES_MIN: usize = 4096;
 /// In a request frame with its size.
@@ -454,7 +456,7 @@ impl Connection {
         };
         let prepared = preparation.finish(self.config.timeout.min(TICKET_TIMEOUT));
         prepared.map(Some).map_err(|error| {
-            let message = format!("{}: no Kerberos ticket: {error}", self.address);
+            let message = format!("{}: {NO_TICKET}: {error}", self.address);
             if error.is_outage() {
                 Error::Network(message)
             } else {

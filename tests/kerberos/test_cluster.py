@@ -4,7 +4,7 @@ import json
 import os
 import subprocess
 
-from case import KIND, KerberosCase
+from case import KIND, KerberosCase, millstream_only
 from kdc import qualified
 from kerberized import MODULE, NO_FAILOVER, PLAIN_ACCOUNTS, KerberizedCluster, keytab_login, write_properties
 from nodes import MILLSTREAM, wait
@@ -75,6 +75,18 @@ class ThreeNodes(KerberosCase):
             self.cluster.allow("alice", topic)
             session = Session(node.port).login(cache)
             wait(f"{topic} is replicated", lambda session=session, topic=topic: session.produce(topic) == 0)
+
+    @millstream_only
+    def test_rules_that_would_lock_the_nodes_out_are_refused(self):
+        def alter(rules):
+            setting = {"Name": "sasl.kerberos.principal.to.local.rules", "ConfigOperation": 0, "Value": rules}
+            node = self.cluster.brokers[0]
+            resource = {"ResourceType": 4, "ResourceName": str(node.number), "Configs": [setting]}
+            request = {"Resources": [resource], "ValidateOnly": True}
+            return self.cluster.admin(node).call("IncrementalAlterConfigs", request)["Responses"][0]
+
+        self.assertIn("would reject this node's own login", alter("RULE:[1:$1]")["ErrorMessage"])
+        self.assertEqual(alter("RULE:[1:$1],RULE:[2:$1]")["ErrorCode"], 0)
 
     def test_command_line_logs_in_from_a_keytab_or_a_ticket_cache(self):
         for name, login in self.logins("alice").items():

@@ -67,5 +67,16 @@ class Outage(KerberosCase):
     def test_frozen_kdc_holds_up_only_new_tickets(self):
         self.check_outage(self.kdc.frozen(), lambda: wait("a node waits for the KDC", self.kdc.has_waiting_client))
 
+    def test_failed_renewal_is_reported_until_it_succeeds(self):
+        def health():
+            return self.cluster.run("cluster", "health").stdout
+
+        with self.kdc.dead():
+            wait("health names the expired ticket", lambda: "Kerberos ticket of broker" in health())
+            check = self.cluster.run("cluster", "check", "--stop", str(self.cluster.brokers[0].number))
+            self.assertEqual(check.returncode, 3)
+            self.assertIn("cannot get a new Kerberos ticket", check.stdout + check.stderr)
+        wait("the tickets are renewed", lambda: "Kerberos" not in health())
+
     def test_dead_kdc_holds_up_only_new_tickets(self):
         self.check_outage(self.kdc.dead(), lambda: self.assert_logged(self.cluster.brokers[0], "(?i)contact.* KDC"))

@@ -45,6 +45,28 @@ class Check(KerberosCase):
         del self.node.properties["sasl.kerberos.service.name"]
         self.assert_fails("sasl.kerberos.service.name")
 
+    def test_service_name_that_the_kdc_lacks_is_named(self):
+        self.node.properties["sasl.kerberos.service.name"] = "kafak"
+        self.assert_fails("kafak/", "sasl.kerberos.service.name")
+
+    def test_rules_must_map_the_nodes(self):
+        self.node.properties["sasl.kerberos.principal.to.local.rules"] = "RULE:[1:$1]"
+        self.assert_fails("sasl.kerberos.principal.to.local.rules", SERVICE)
+
+    def test_unwritable_replay_cache_names_its_variable(self):
+        self.node.before = [*self.node.before, "env", f"KRB5RCACHEDIR={self.work}/missing"]
+        self.assert_fails("KRB5RCACHEDIR")
+
+    def test_principal_that_only_accepts_need_not_log_in(self):
+        self.kdc.add("kafka/acceptor")
+        login = keytab_login(self.kdc.keytab("kafka/acceptor"), "kafka/acceptor")
+        self.kdc.change_key("kafka/acceptor")
+        self.node.properties[CLIENT_LOGIN] = login
+        self.assert_fails("current key")
+        self.node.properties[CLIENT_LOGIN] = login.replace(";", " isInitiator=false;")
+        done = check(self.node)
+        self.assertEqual(done.returncode, 0, done.stderr)
+
     def test_missing_library_names_its_package(self):
         (self.node.directory / "libgssapi_krb5.so.2").touch()
         self.node.before = ["env", f"LD_LIBRARY_PATH={self.node.directory}"]

@@ -186,18 +186,25 @@ impl ClientConfig {
 
     /// Begins what must precede a login to that host, without blocking. `None` if nothing must.
     pub(crate) fn prepare(&self, host: &str) -> Option<Preparation> {
+        Some(Preparation(self.initiator()?.request_token(host)))
+    }
+
+    /// Present if this is a login with GSSAPI.
+    pub(super) fn initiator(&self) -> Option<&Initiator> {
         match &self.0 {
-            Credentials::Kerberos(initiator) => Some(Preparation(initiator.request_token(host))),
+            Credentials::Kerberos(initiator) => Some(initiator),
             _ => None,
         }
     }
 
+    /// Present while this login's Kerberos tickets cannot be renewed.
+    pub(crate) fn renewal_failure(&self) -> Option<kerberos::RenewalFailure> {
+        self.initiator()?.renewal_failure()
+    }
+
     /// Logs in to the KDC, if this is a login from a keytab.
     pub(crate) fn verify(&self) -> Result<(), kerberos::Error> {
-        match &self.0 {
-            Credentials::Kerberos(initiator) => initiator.verify(),
-            _ => Ok(()),
-        }
+        self.initiator().map_or(Ok(()), Initiator::verify)
     }
 
     /// The user and a credential with which a server accepts this login, if it is a SCRAM password.

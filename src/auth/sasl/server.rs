@@ -205,8 +205,12 @@ impl ServerConfig {
         self.current().kerberos.clone()
     }
 
-    /// Whether the client is known to be rejected: its mechanism is disabled, or PLAIN lacks its account.
+    /// Whether the client is known to be rejected: its mechanism is disabled, PLAIN lacks its account, or no rule maps
+    /// its Kerberos principal.
     pub(crate) fn rejects(&self, client: &ClientConfig) -> bool {
+        if let (Some(acceptor), Some(initiator)) = (self.acceptor(), client.initiator()) {
+            return initiator.principal().is_some_and(|it| !acceptor.maps(it));
+        }
         let Some(exchange) = self.start(client.mechanism_name()) else {
             return !self.mechanism_names().contains(&client.mechanism_name());
         };

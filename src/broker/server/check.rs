@@ -31,7 +31,7 @@ const ATTEMPT_PAUSE: Duration = Duration::from_millis(250);
 pub fn check_start(config: BrokerConfig) -> Result<(), StartError> {
     let (mut config, _) = check_surroundings(config, Lookups::Immediate)?;
     Placement::check(&config)?;
-    super::security::verify_kerberos(&config)?;
+    super::kerberos_check::check(&config)?;
     let mut log_dirs = config.log_dirs.iter();
     if !log_dirs.any(|directory| is_locked(&directory.join(LOCK))) {
         // The start opens the metrics port first, so another listener on it would fail.

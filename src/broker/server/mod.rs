@@ -22,6 +22,7 @@ mod hung_writes;
 mod initial_users;
 mod inventory;
 mod io_backend;
+mod kerberos_check;
 mod load_estimate;
 mod log_condition;
 mod member;

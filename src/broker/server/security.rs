@@ -11,7 +11,6 @@ use crate::shard::effective;
 use crate::sys::{self, Files};
 use crate::types::Timestamp;
 use millstream_auth::SecurityProtocol;
-use millstream_auth::internal::{acceptor, kerberos, verify};
 use millstream_auth::tls::{KeyUpdates, ReloadableTls};
 use millstream_client::clock::wall_ms;
 use std::sync::{Arc, mpsc};
@@ -20,8 +19,6 @@ use std::time::Duration;
 
 /// How often store files are checked for changes. A change of dynamic settings is applied at once.
 const RELOAD_INTERVAL: Duration = Duration::from_secs(1);
-/// How long `serve --check` waits for the KDC.
-const KDC_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Loads what the secured listeners need, and warns of unsecured ones. It writes nothing.
 pub(super) fn load(config: &BrokerConfig) -> Result<(), StartError> {
@@ -49,47 +46,6 @@ pub(super) fn load(config: &BrokerConfig) -> Result<(), StartError> {
         tracing::warn!("{warning}");
     }
     warn_of_denied_listeners(config);
-    Ok(())
-}
-
-/// Has the KDC confirm the principals, keys and clock of the loaded listeners. A KDC that does not respond is no obstacle
-/// to a start, and only causes a warning.
-pub(super) fn verify_kerberos(config: &BrokerConfig) -> Result<(), StartError> {
-    for spec in config.listener_specs() {
-        let Ok(credentials) = spec.credentials() else {
-            continue;
-        };
-        let (server, client) = (
-            credentials.sasl_server.as_ref().and_then(acceptor),
-            credentials.sasl_client(),
-        );
-        let (done, verdict) = mpsc::channel();
-        let check = move || {
-            let accepts = server.map_or(Ok(()), |server| server.verify());
-            done.send(accepts.and_then(|()| client.as_ref().map_or(Ok(()), verify)))
-        };
-        (thread::Builder::new()
-            .name("kerberos-check".into())
-            .spawn(check))
-        .map_err(|error| StartError(format!("cannot start a thread: {error}")))?;
-        let verdict = verdict.recv_timeout(KDC_TIMEOUT);
-        match verdict.unwrap_or_else(|_| Err(kerberos::Error::timed_out())) {
-            Ok(()) => {}
-            Err(error) if error.is_outage() => {
-                tracing::warn!(
-                    "the Kerberos keys of listener {} are not verified: {error}",
-                    spec.name
-                );
-                return Ok(());
-            }
-            Err(error) => {
-                return Err(StartError(format!(
-                    "listener {}: Kerberos logins would fail: {error}",
-                    spec.name
-                )));
-            }
-        }
-    }
     Ok(())
 }
 

@@ -116,6 +116,7 @@ impl Check {
         let reports: Vec<(i32, Health)> = live.iter().filter_map(report).collect();
         if nodes.len() > 1 {
             reasons.extend(certificate_reason(&reports));
+            reasons.extend(ticket_reason(&reports));
         }
         let stopped = reports.iter().filter(|(id, _)| self.stop.contains(id));
         reasons.extend(stopped.filter_map(|(id, health)| renewal_reason(*id, health)));
@@ -194,6 +195,22 @@ fn certificate_reason(reports: &[(i32, Health)]) -> Option<Reason> {
         list(&brokers)
     );
     let document = json!({"kind": "expired_certificate", "message": message, "brokers": brokers});
+    Some(Reason { message, document })
+}
+
+/// A node that restarts needs a new ticket, and so do the others for their new connections to it.
+fn ticket_reason(reports: &[(i32, Health)]) -> Option<Reason> {
+    let failing = (reports.iter()).filter(|(_, health)| !health.unrenewed_tickets.is_empty());
+    let brokers: Vec<i32> = failing.map(|(id, _)| *id).collect();
+    if brokers.is_empty() {
+        return None;
+    }
+    let message = format!(
+        "a restarted node may not rejoin: {} {} cannot get a new Kerberos ticket; see `millstream cluster health`",
+        plural(brokers.len() as u64, "broker"),
+        list(&brokers)
+    );
+    let document = json!({"kind": "unrenewed_ticket", "message": message, "brokers": brokers});
     Some(Reason { message, document })
 }
 

@@ -57,6 +57,9 @@ pub struct Health {
     /// The stores of its TLS listeners.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub certificates: Vec<CertificateExpiry>,
+    /// The listeners for which it cannot renew the Kerberos tickets that it logs in to other nodes with.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub unrenewed_tickets: Vec<UnrenewedTicket>,
     /// Its work with remote storage.
     pub remote: RemoteHealth,
 }
@@ -96,6 +99,18 @@ impl CertificateExpiry {
         let lifetime = self.not_after.saturating_sub(self.not_before);
         self.remaining_seconds < (lifetime / 5).clamp(0, 30 * 86_400)
     }
+}
+
+/// A node's Kerberos ticket whose last renewal has failed.
+#[derive(Clone, Default, PartialEq, Debug, Serialize, Deserialize)]
+#[serde(default)]
+pub struct UnrenewedTicket {
+    /// The listener's name.
+    pub listener: String,
+    /// The error, with its remedy.
+    pub cause: String,
+    /// The seconds until the ticket expires, or 0 afterwards.
+    pub remaining_seconds: u64,
 }
 
 /// A broker's uploads to remote storage and its downloads.
@@ -261,6 +276,8 @@ impl Health {
         self.offline.extend_from_slice(&other.offline);
         self.doubted_starts.extend_from_slice(&other.doubted_starts);
         self.certificates.extend_from_slice(&other.certificates);
+        self.unrenewed_tickets
+            .extend_from_slice(&other.unrenewed_tickets);
         self.quorum = self.quorum.take().or_else(|| other.quorum.clone());
         self.unscrubbed_logs += other.unscrubbed_logs;
         self.oldest_scrub_at_ms = self

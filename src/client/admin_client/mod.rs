@@ -61,7 +61,7 @@ pub use groups::{CommittedOffset, Committer, Group, GroupKind, GroupMember, List
 pub use health::{
     CertificateExpiry, DamagedSegment, DoubtedStart, ExtendedDiagnostics, HEALTH_SECTION, Health,
     OfflineReason, OfflineReplica, OffsetRange, RemoteHealth, Repair, SickReplica, UnplacedRecords,
-    UploadBacklog,
+    UnrenewedTicket, UploadBacklog,
 };
 pub use history::{History, HistoryEvent, Second, Stage, StagePercentiles, Stall, StallCause};
 pub use internal_topics::InternalTopic;

@@ -6,6 +6,7 @@ mod certificates;
 mod clients;
 mod groups;
 mod health;
+mod kerberos;
 mod lag;
 #[cfg(test)]
 mod manual;
@@ -152,6 +153,8 @@ kinds! {
     ExpiringCertificate "expiring_certificate" UnavailableReplicas Warning "broker";
     /// A [new key store or trust store](security.md#replacing-certificates) is refused, and would not work after a restart\*
     UnusableRenewal "unusable_renewal" UnavailableReplicas Warning "broker";
+    /// A node cannot renew its [Kerberos](security.md#kerberos) ticket\*
+    UnrenewedTicket "unrenewed_ticket" UnavailableReplicas Warning "broker";
     /// `doctor` cannot reach an advertised address
     UnreachableBroker "unreachable_broker" AdvertisedAddress Critical "broker";
     /// Clients bootstrap, but never reach an advertised address\*
@@ -192,6 +195,7 @@ const RULES: &[fn(&Observation) -> Vec<Finding>] = &[
     registry::full,
     certificates::expiring,
     certificates::unusable_renewals,
+    kerberos::unrenewed_tickets,
     transactions::blocking,
     shares::blocked_windows,
     shares::failing_dead_letters,
@@ -208,7 +212,7 @@ pub(crate) fn findings(seen: &Observation) -> Vec<Finding> {
     findings
 }
 
-/// Only the findings about records, voters and certificates that the brokers' reports show at one moment.
+/// Only the findings about records, voters and credentials that the brokers' reports show at one moment.
 pub(crate) fn reported(seen: &Observation) -> Vec<Finding> {
     let rules = [
         quorum::damaged_journals,
@@ -221,6 +225,7 @@ pub(crate) fn reported(seen: &Observation) -> Vec<Finding> {
         registry::full,
         certificates::expiring,
         certificates::unusable_renewals,
+        kerberos::unrenewed_tickets,
     ];
     rules.iter().flat_map(|rule| rule(seen)).collect()
 }

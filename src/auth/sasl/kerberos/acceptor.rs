@@ -4,7 +4,7 @@ use super::NO_SECURITY_LAYER;
 use super::error::Error;
 use super::identity::{Identity, Location};
 use super::names::NameRules;
-use super::sys::{self, Context};
+use super::sys::{self, Accepted, Context};
 use crate::sasl::Authenticated;
 use crate::sasl::settings::Settings;
 use std::collections::BTreeMap;
@@ -13,6 +13,8 @@ use std::net::IpAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 const RULES_PROPERTY: &str = "sasl.kerberos.principal.to.local.rules";
+/// Anyone can get a ticket for this name from a KDC that allows it (RFC 8062).
+const ANONYMOUS_PREFIX: &str = "WELLKNOWN/ANONYMOUS@";
 /// Active Directory's limit.
 const TOKEN_BYTES_MAX: usize = 64 << 10;
 /// The tokens that may wait for their verification, on one listener and from one address.
@@ -40,8 +42,7 @@ impl Acceptor {
             identity,
             keytab: keytab
                 .ok_or("a listener's Krb5LoginModule needs useKeyTab=true and a keyTab")?,
-            rules: NameRules::parse(rules.as_deref().unwrap_or("DEFAULT"))
-                .map_err(|cause| format!("{RULES_PROPERTY}: {cause}"))?,
+            rules: NameRules::parse(rules.as_deref().unwrap_or("DEFAULT"))?,
             default_realm: sys::default_realm()?,
             session_lifetime_ms: settings.session_lifetime_ms_max()?,
             steps: Arc::default(),
@@ -56,22 +57,56 @@ impl Acceptor {
         }
     }
 
-    /// Asks the KDC for a ticket to this listener, and verifies it with the keytab.
+    /// Asks the KDC for a ticket to this listener, and verifies it with the keytab. Does nothing with
+    /// `isInitiator=false`, since such a principal may be unable to log in.
     ///
     /// # Errors
     /// If clients' tickets would be refused, or the KDC does not respond.
     pub fn verify(&self) -> Result<(), Error> {
-        if let (Some(cache), Some(principal)) = (self.identity.verify()?, &self.identity.principal)
+        if self.identity.is_initiator
+            && let (Some(cache), Some(principal)) =
+                (self.identity.verify()?, &self.identity.principal)
         {
             let token = Context::initiate_to_principal(&cache, principal)?.token;
-            Context::accept(self.keytab.name(), Some(principal), false, &token)?;
+            Context::accept(self.keytab.name(), Some(principal), &token)?;
         }
         Ok(())
     }
 
+    /// Checks a client's first token, and that a rule maps its principal.
+    ///
+    /// # Errors
+    /// If its login would fail.
+    pub fn verify_token(&self, token: &[u8]) -> Result<(), Error> {
+        self.accept(token).map(drop)
+    }
+
+    /// The accepted client and its user.
+    fn accept(&self, token: &[u8]) -> Result<(Accepted, String), Error> {
+        let accepted = Context::accept(
+            self.keytab.name(),
+            self.identity.principal.as_deref(),
+            token,
+        )?;
+        if accepted.principal.starts_with(ANONYMOUS_PREFIX) {
+            return Err(Error::other("the ticket is anonymous"));
+        }
+        let user = self.user(&accepted.principal)?;
+        Ok((accepted, user))
+    }
+
     fn user(&self, principal: &str) -> Result<String, Error> {
         let user = self.rules.short_name(principal, &self.default_realm);
-        user.map_err(|cause| Error::other(format!("{RULES_PROPERTY}: {cause}")))
+        user.map_err(Error::other)
+    }
+
+    /// Whether a rule maps the principal, which may lack its realm.
+    pub(in crate::sasl) fn maps(&self, principal: &str) -> bool {
+        match principal.contains('@') {
+            true => self.user(principal),
+            false => self.user(&format!("{principal}@{}", self.default_realm)),
+        }
+        .is_ok()
     }
 }
 
@@ -164,12 +199,7 @@ impl Step {
         };
         let (token, state) = match state {
             State::Ticket => {
-                let (keytab, own) = (
-                    acceptor.keytab.name(),
-                    acceptor.identity.principal.as_deref(),
-                );
-                let accepted = Context::accept(keytab, own, true, &self.token)?;
-                let user = acceptor.user(&accepted.principal)?;
+                let (accepted, user) = acceptor.accept(&self.token)?;
                 if accepted.token.is_empty() {
                     offer(accepted.context, user)?
                 } else {

@@ -87,7 +87,8 @@ impl Error {
         Some(match self.code {
             CLIENT_UNKNOWN => "correct the principal, or create it in the KDC",
             SERVICE_UNKNOWN => {
-                "the KDC needs a principal SERVICE/HOST for sasl.kerberos.service.name and each host name that is connected to"
+                "the KDC needs a principal SERVICE/HOST for sasl.kerberos.service.name and each host name that is connected to; \
+                 dns_canonicalize_hostname = false in krb5.conf keeps DNS from changing that name"
             }
             PREAUTHENTICATION_FAILED
             | BAD_INTEGRITY

@@ -63,6 +63,7 @@ pub(super) struct Identity {
     pub(super) cache: Option<Location>,
     /// The first component of the brokers' principals.
     pub(super) service: String,
+    pub(super) is_initiator: bool,
 }
 
 impl Identity {
@@ -82,6 +83,7 @@ impl Identity {
             cache: is_on("useTicketCache")
                 .then(|| option("ticketCache").map_or(Location::Default, Location::cache)),
             service: service(settings, option("serviceName"))?,
+            is_initiator: option("isInitiator").is_none() || is_on("isInitiator"),
         };
         if identity.keytab.is_none() && identity.cache.is_none() {
             return Err("Krb5LoginModule needs useKeyTab=true or useTicketCache=true".to_owned());

@@ -6,7 +6,7 @@ use super::NO_SECURITY_LAYER;
 use super::error::Error;
 use super::identity::Identity;
 use super::sys::Context;
-use super::tickets::{Renewer, Schedule, Token, Wallet};
+use super::tickets::{RenewalFailure, Renewer, Schedule, Token, Wallet};
 use crate::sasl::settings::Settings;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, TrySendError, sync_channel};
 use std::sync::{Arc, Condvar, Mutex, PoisonError, Weak};
@@ -20,6 +20,7 @@ const QUEUED_MAX: usize = 1024;
 pub(in crate::sasl) struct Initiator {
     identity: Identity,
     schedule: Schedule,
+    wallet: Wallet,
     messages: SyncSender<Message>,
 }
 
@@ -55,17 +56,18 @@ impl Initiator {
 
     fn start(identity: Identity, schedule: Schedule) -> Result<Initiator, String> {
         let renewer = Renewer::new(identity.clone(), schedule);
-        let wallet = renewer.wallet();
+        let (wallet, cached) = (renewer.wallet(), renewer.wallet());
         let ((messages, all), (to_kdc, uncached)) =
             (sync_channel(QUEUED_MAX), sync_channel(QUEUED_MAX));
         let thread = |name: &str| thread::Builder::new().name(name.to_owned());
         thread("kerberos-kdc")
             .spawn(move || ask_kdc(renewer, &uncached))
-            .and_then(|_| thread("kerberos").spawn(move || use_cached(&wallet, all, &to_kdc)))
+            .and_then(|_| thread("kerberos").spawn(move || use_cached(&cached, all, &to_kdc)))
             .map_err(|error| format!("failed to start the threads for Kerberos: {error}"))?;
         Ok(Initiator {
             identity,
             schedule,
+            wallet,
             messages,
         })
     }
@@ -77,6 +79,16 @@ impl Initiator {
         send(&self.messages, Message::Login { host, result });
         let messages = self.messages.clone();
         PendingToken { slot, messages }
+    }
+
+    /// `None` for the owner of a ticket cache.
+    pub(in crate::sasl) fn principal(&self) -> Option<&str> {
+        self.identity.principal.as_deref()
+    }
+
+    /// It does not wait for the KDC.
+    pub(in crate::sasl) fn renewal_failure(&self) -> Option<RenewalFailure> {
+        self.wallet.renewal_failure()
     }
 
     /// Logs in to the KDC, if there is a keytab.

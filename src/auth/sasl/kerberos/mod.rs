@@ -24,6 +24,7 @@ pub use acceptor::{Acceptor, Exchange, Failure, Outcome, Step};
 pub use error::Error;
 pub(super) use initiator::{Initiator, InitiatorExchange, PendingToken};
 pub use sys::adopt_java_config;
+pub use tickets::RenewalFailure;
 
 /// The mechanism's registered name.
 pub const NAME: &str = "GSSAPI";

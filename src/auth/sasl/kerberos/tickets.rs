@@ -55,6 +55,8 @@ pub(super) struct Tickets {
     expires_at: Duration,
     /// When the ticket for each host expires.
     hosts: Mutex<BTreeMap<String, Duration>>,
+    /// Why the last attempt to replace them has failed.
+    renewal_error: Mutex<Option<Error>>,
 }
 
 impl Tickets {
@@ -67,12 +69,22 @@ impl Tickets {
             cache,
             expires_at: sys::now() + lifetime,
             hosts: Mutex::default(),
+            renewal_error: Mutex::default(),
         })
     }
 }
 
 /// A client's first token.
 pub(super) type Token = (Vec<u8>, Context);
+
+/// Why tickets that have worked are not being replaced.
+#[derive(Debug)]
+pub struct RenewalFailure {
+    /// The error of the last attempt.
+    pub cause: Error,
+    /// How long the old tickets still work.
+    pub time_left: Duration,
+}
 
 /// The current tickets, which the KDC's thread replaces.
 #[derive(Clone)]
@@ -91,6 +103,15 @@ impl Wallet {
         }
         let initiated = Context::initiate(&tickets.cache, &self.service, host).ok()?;
         Some((initiated.token, initiated.context))
+    }
+
+    pub(super) fn renewal_failure(&self) -> Option<RenewalFailure> {
+        let tickets = self.get()?;
+        let cause = lock(&tickets.renewal_error).clone()?;
+        let hosts = lock(&tickets.hosts);
+        let expires_at = hosts.values().copied().fold(tickets.expires_at, Ord::min);
+        let time_left = expires_at.saturating_sub(sys::now());
+        Some(RenewalFailure { cause, time_left })
     }
 
     fn get(&self) -> Option<Arc<Tickets>> {
@@ -182,7 +203,9 @@ impl Renewer {
             }
             Err(error) => {
                 let pause = self.failure.as_ref().map(|(_, pause, _)| *pause * 2);
-                if pause.is_none() && old.is_some() {
+                if let Some(old) = &old
+                    && lock(&old.renewal_error).replace(error.clone()).is_none()
+                {
                     tracing::warn!("failed to renew the Kerberos ticket: {error}");
                 }
                 let pause = pause.unwrap_or(BACKOFF[0]).min(BACKOFF[1]);

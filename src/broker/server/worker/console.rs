@@ -8,7 +8,7 @@ use crate::metrics::{
     LogReport, Replicated, Report, ShardMoveCounters, ShardReport, ShareReport, Traffic,
     count_software,
 };
-use crate::server::certificates;
+use crate::server::{certificates, kerberos_check};
 use crate::shard::Shard;
 use crate::sorted::SortedMap;
 use crate::types::{Desk, InSyncChanges, Now, ReturnTo, Timestamp};
@@ -56,6 +56,12 @@ impl Worker {
                 "When the certificate that limits the store became valid." => worker.certificate_samples(|it| it.not_before)?;
             Gauge millstream_certificate_expiry_timestamp_seconds {listener, store}
                 "When it expires." => worker.certificate_samples(|it| it.not_after)?;
+        }
+        /// Listeners for which the node cannot renew its [Kerberos](security.md#kerberos) ticket
+        Connections {
+            Gauge millstream_kerberos_unrenewed_tickets
+                "Listeners for which the last renewal of the node's Kerberos ticket has failed."
+                => worker.unrenewed_tickets()?;
         }
         /// Lines dropped from the `server` or `audit` log because [stderr was blocked or a write failed](troubleshooting.md)
         Process {
@@ -132,6 +138,12 @@ impl Worker {
     /// Only shard 0 reports their number, so that it is the sum over all shards.
     pub(super) fn reported_active_shards(&self) -> Option<u16> {
         (self.shard.id().0 == 0).then_some(self.active_shards.count())
+    }
+
+    /// Only shard 0 reports them.
+    fn unrenewed_tickets(&self) -> Option<u64> {
+        let count = || kerberos_check::unrenewed_tickets(self.shard.config()).len() as u64;
+        (self.shard.id().0 == 0).then(count)
     }
 
     /// Only shard 0 reports them.

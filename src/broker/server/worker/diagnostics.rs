@@ -123,6 +123,8 @@ impl Worker {
         if let Some(health) = part.health.as_mut().filter(|_| part.shard.0 == 0) {
             health.certificates =
                 crate::server::certificates::expiries(self.shard.config(), now.wall);
+            health.unrenewed_tickets =
+                crate::server::kerberos_check::unrenewed_tickets(self.shard.config());
         }
         if sections.contains(Sections::REBALANCES) {
             part.rejoins.extend(self.metrics.rejoins.iter().cloned());

@@ -2,7 +2,7 @@
 
 use super::Connect;
 use crate::failure::Failure;
-use millstream_client::internal::{Outcome, Settings, Unreachable};
+use millstream_client::internal::{NO_TICKET, Outcome, Settings, Unreachable};
 use millstream_client::{Config, Error};
 use std::time::Duration;
 
@@ -25,7 +25,12 @@ impl Settings for Connect {
                 let failures = errors.into_iter().map(|it| Failure::from(it).to_string());
                 let mut failures: Vec<String> = failures.collect();
                 failures.dedup();
-                Failure::connection(format!("no broker answers: {}", failures.join(", "))).advise(
+                let causes = failures.join(", ");
+                // No broker was asked, and the cause has its own remedy.
+                if failures.iter().all(|it| it.contains(NO_TICKET)) && !failures.is_empty() {
+                    return verbatim(Failure::connection(causes));
+                }
+                Failure::connection(format!("no broker answers: {causes}")).advise(
                     "start one (`millstream serve`) or name one with --bootstrap-server host:port",
                 )
             }

@@ -16,7 +16,6 @@ const HOST_BASED_NAME: &[u8] = b"\x2a\x86\x48\x86\xf7\x12\x01\x02\x01\x04";
 const INITIATE: c_int = 1;
 const ACCEPT: c_int = 2;
 const INTEGRITY_FLAG: u32 = 32;
-const ANONYMOUS_FLAG: u32 = 64;
 const CONTINUE_NEEDED: u32 = 1;
 /// The other bits of a major status only inform.
 const ERROR_BITS: u32 = 0xffff_0000;
@@ -104,13 +103,12 @@ impl Context {
     pub fn accept(
         keytab: Option<&str>,
         principal: Option<&str>,
-        detects_replays: bool,
         token: &[u8],
     ) -> Result<Accepted, Error> {
-        let credential = Credential::of_keytab(keytab, principal, detects_replays)?;
+        let credential = Credential::of_keytab(keytab, principal, true)?;
         let library = credential.library;
         let (mut context, mut client) = (Context::empty(library), Name::empty(library));
-        let (mut response, mut flags) = (Output::new(library), 0);
+        let mut response = Output::new(library);
         // SAFETY: the credential and the token are valid, the outputs are writable, and the null arguments are optional.
         call(library, |minor| unsafe {
             (library.gss_accept_sec_context)(
@@ -122,14 +120,11 @@ impl Context {
                 &mut client.handle,
                 null_mut(),
                 &mut response.buffer,
-                &mut flags,
+                null_mut(),
                 null_mut(),
                 null_mut(),
             )
         })?;
-        if flags & ANONYMOUS_FLAG != 0 {
-            return Err(Error::other("the ticket is anonymous"));
-        }
         Ok(Accepted {
             context,
             token: response.to_vec(),

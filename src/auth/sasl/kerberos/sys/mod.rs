@@ -7,7 +7,7 @@ mod bindings;
 mod gss;
 mod krb5;
 
-pub(super) use gss::Context;
+pub(super) use gss::{Accepted, Context};
 pub(super) use krb5::{TicketCache, default_realm};
 
 use super::error::Error;

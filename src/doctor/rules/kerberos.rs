@@ -1,0 +1,25 @@
+//! Kerberos tickets that a node cannot renew.
+
+use super::Kind;
+use crate::finding::Finding;
+use crate::observation::Observation;
+use crate::text::duration;
+
+pub(super) fn unrenewed_tickets(seen: &Observation) -> Vec<Finding> {
+    let findings = seen.brokers.iter().filter_map(|(node, broker)| {
+        let tickets = &broker.health.unrenewed_tickets;
+        let seconds = tickets.iter().map(|it| it.remaining_seconds).min()?;
+        let problem = match seconds {
+            0 => format!("The Kerberos ticket of broker {node} has expired, so it cannot connect to other nodes."),
+            _ => format!(
+                "Broker {node} cannot renew its Kerberos ticket, which expires in {}.",
+                duration(seconds as f64)
+            ),
+        };
+        let causes = (tickets.iter()).map(|it| format!("listener {}: {}", it.listener, it.cause));
+        let fix = "Restore the KDC or the keytab. Until then, restart no node: it could not rejoin.";
+        let finding = Finding::new(Kind::UnrenewedTicket, &node.to_string(), problem);
+        Some(finding.evidence(causes).critical_if(seconds == 0).fix(fix, &[]))
+    });
+    findings.collect()
+}
