@@ -1,6 +1,6 @@
 //! The client side, for tools and for a broker's connections to other nodes.
 
-use super::kerberos::{self, Initiator, InitiatorExchange, PendingToken};
+use super::kerberos::{self, FirstToken, Initiator, InitiatorExchange, PendingToken};
 use super::oauth::{self, TokenSource};
 use super::scram::{self, Challenge, ClientFirst};
 use super::settings::{JaasFile, Settings};
@@ -23,7 +23,7 @@ enum Credentials {
     /// Each login needs [`ClientConfig::prepare`] first.
     Kerberos(Arc<Initiator>),
     /// For one login to one broker.
-    KerberosToken(Arc<Mutex<Option<(Vec<u8>, InitiatorExchange)>>>),
+    KerberosToken(Arc<Mutex<Option<FirstToken>>>),
 }
 
 /// Whether GSSAPI may be chosen. The released API cannot name it, and so refuses it.

@@ -145,6 +145,9 @@ fn fill(slot: &Weak<Slot>, make: impl FnOnce() -> Result<Token, Error>) {
     }
 }
 
+/// A login's first token, and the rest of its exchange.
+pub(in crate::sasl) type FirstToken = (Vec<u8>, InitiatorExchange);
+
 /// A first token that has been requested.
 pub(in crate::sasl) struct PendingToken {
     slot: Arc<Slot>,
@@ -152,11 +155,8 @@ pub(in crate::sasl) struct PendingToken {
 }
 
 impl PendingToken {
-    /// The token and the rest of its exchange, or `None` if it is not ready within that time.
-    pub(in crate::sasl) fn take(
-        &self,
-        timeout: Duration,
-    ) -> Option<Result<(Vec<u8>, InitiatorExchange), Error>> {
+    /// `None` if it is not ready within that time.
+    pub(in crate::sasl) fn take(&self, timeout: Duration) -> Option<Result<FirstToken, Error>> {
         let mut result = self
             .slot
             .result

@@ -22,7 +22,7 @@ mod tickets;
 
 pub use acceptor::{Acceptor, Exchange, Failure, Outcome, Step};
 pub use error::Error;
-pub(super) use initiator::{Initiator, InitiatorExchange, PendingToken};
+pub(super) use initiator::{FirstToken, Initiator, InitiatorExchange, PendingToken};
 pub use sys::adopt_java_config;
 pub use tickets::RenewalFailure;
 

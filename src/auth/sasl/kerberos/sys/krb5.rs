@@ -55,8 +55,8 @@ impl TicketCache {
         }
         let (cache, copy) = session.new_cache(client.handle)?;
         // SAFETY: the handles are valid.
-        session
-            .check(unsafe { (library.krb5_cc_copy_creds)(context, source.handle, copy.handle) })?;
+        let code = unsafe { (library.krb5_cc_copy_creds)(context, source.handle, copy.handle) };
+        session.check(code)?;
         Ok(cache)
     }
 
