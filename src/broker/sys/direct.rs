@@ -7,7 +7,7 @@ use std::fs::OpenOptions;
 use std::io::{ErrorKind, Result};
 use std::os::unix::fs::{FileExt, OpenOptionsExt};
 
-/// The alignment of positions, lengths and buffers. A device with larger sectors refuses it, and gets buffered I/O.
+/// The alignment of buffers. A device that refuses it gets buffered I/O.
 const BLOCK_BYTES: usize = 4096;
 
 /// The notes of a handle for durable writes.
@@ -29,11 +29,13 @@ pub(super) fn disable_for_writes(file: &File) -> bool {
     was_direct && fcntl(borrow(file), FcntlArg::F_SETFL(OFlag::empty())).is_ok()
 }
 
-/// pread(2) with O_DIRECT; `None` where the file system does not offer that.
+/// pread(2) with O_DIRECT; `None` where the file system does not offer that. It reads whole pages, so that a bad sector
+/// fails the same reads as it does through the page cache.
 pub(super) fn read_at(file: &File, position: u64, into: &mut [u8]) -> Option<Result<usize>> {
     let direct = reopen(file, OpenOptions::new().read(true))?;
-    let skipped = (position % BLOCK_BYTES as u64) as usize;
-    let length = (skipped + into.len()).next_multiple_of(BLOCK_BYTES);
+    let page_bytes = file.page_bytes();
+    let skipped = (position % page_bytes) as usize;
+    let length = (skipped + into.len()).next_multiple_of(page_bytes as usize);
     let mut buffer = vec![0u8; length + BLOCK_BYTES];
     let start = buffer.as_ptr().align_offset(BLOCK_BYTES);
     let blocks = &mut buffer[start..start + length];
