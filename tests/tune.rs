@@ -137,8 +137,8 @@ fn a_configuration_that_cannot_be_served_is_refused() {
 }
 
 #[test]
-fn apply_keeps_io_uring_restricted_to_a_group_of_the_service() {
-    for (group, expected) in [("900", "1"), ("-1", "0")] {
+fn apply_keeps_io_uring_restricted_to_a_group() {
+    for (group, expected) in [("900", "1"), ("500", "1"), ("-1", "0")] {
         let machine = Root::new("io-uring", 0);
         machine.write("/etc/group", "millstream:x:900:\n");
         machine.write("/proc/sys/kernel/io_uring_disabled", "1\n");

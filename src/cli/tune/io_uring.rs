@@ -23,23 +23,35 @@ pub(super) fn kernel_release(asked: &Asked) -> Result<Vec<Finding>, Unknown> {
     if procfs::kernel_version(&release) >= Some(RELEASE_MIN) {
         return Ok(vec![Finding::ok(release, wanted)]);
     }
-    if machine.probe_io_uring().is_ok() {
+    let Err(cause) = machine.probe_io_uring() else {
         return Ok(vec![Finding::ok(release, wanted + ", or a backport")]);
-    }
+    };
     let has_seccomp_filter = status(machine, "Seccomp").is_ok_and(|mode| mode == "2");
     if disabled(machine)? != 0 || has_seccomp_filter {
         return Err(Unknown(format!(
             "Linux {release} may have a backport of io_uring, as RHEL 9 does, which cannot be probed while a sysctl or a seccomp filter forbids it"
         )));
     }
-    let say =
-        "Millstream cannot use io_uring on this kernel and falls back to epoll: boot a newer one.";
+    let say = format!("Millstream cannot use io_uring here: {cause}.");
     Ok(vec![Finding::advice(release, wanted, say)])
 }
 
 pub(super) fn backend(asked: &Asked) -> Result<Vec<Finding>, Unknown> {
     let requested = requested_io_backend(asked.config);
-    let finding = match (requested, asked.machine.probe_io_uring()) {
+    let mut probed = asked.machine.probe_io_uring();
+    // The probe tells only what this user may do.
+    if let (Ok(1), Ok(group)) = (disabled(asked.machine), number(asked.machine, GROUP)) {
+        match includes_service(asked.machine, group) {
+            Some(false) => probed = Err(format!("io_uring is not allowed to {SERVICE_ACCOUNT}")),
+            Some(true) if probed.is_err() && requested != "epoll" => {
+                return Err(Unknown(format!(
+                    "io_uring is restricted to group {group}: run this as {SERVICE_ACCOUNT}"
+                )));
+            }
+            _ => {}
+        }
+    }
+    let finding = match (requested, probed) {
         ("epoll", _) => Finding::ok("epoll", "epoll"),
         (_, Ok(())) => Finding::ok("io_uring", "io_uring"),
         ("auto", Err(cause)) => Finding::advice(
@@ -65,20 +77,28 @@ pub(super) fn sysctl(asked: &Asked) -> Result<Vec<Finding>, Unknown> {
             return Ok(vec![Finding::ok(now, "any, with epoll")]);
         }
         1 => match number(asked.machine, GROUP) {
-            Ok(group @ 0..) if includes_broker(asked.machine, group) => {
-                return Ok(vec![Finding::ok(now, format!("0, or 1 in group {group}"))]);
-            }
-            Ok(group @ 0..) => format!(
-                "io_uring is restricted to privileged processes and group {group}, which includes neither this user nor {SERVICE_ACCOUNT}"
-            ),
-            _ => "io_uring is restricted to privileged processes".to_owned(),
+            Ok(group @ 0..) => return Ok(vec![membership(asked.machine, group)]),
+            _ => "io_uring is restricted to privileged processes",
         },
-        _ => "io_uring is switched off for all processes".to_owned(),
+        _ => "io_uring is switched off for all processes",
     };
     let say = format!(
-        "{cause}. To allow it to the broker's group only, run `sysctl -w kernel.io_uring_disabled=1 kernel.io_uring_group=$(id -g {SERVICE_ACCOUNT})`. 0 allows it to all users. Restart the broker afterwards."
+        "{cause}. 0 allows it to all users. To allow only the broker, put kernel.io_uring_disabled=1 and its group id as kernel.io_uring_group into /etc/sysctl.d/60-millstream.conf, and run `sysctl --system`. Restart the broker afterwards."
     );
     Ok(vec![Finding::advice(now, 0, say).change(DISABLED, 0)])
+}
+
+/// A group is a deliberate restriction, so `--apply` does not lift it.
+fn membership(machine: &dyn Machine, group: i64) -> Finding {
+    let (user, is_member) = match includes_service(machine, group) {
+        Some(is_member) => (SERVICE_ACCOUNT, is_member),
+        None => ("$USER", includes_process(machine, group)),
+    };
+    let say = format!(
+        "io_uring is restricted to group {group}, which lacks the broker's user. Add it, and restart the broker."
+    );
+    let advice = Finding::advice(1, format!("0, or 1 in group {group}"), say);
+    (advice.by_hand(format!("usermod -aG {group} {user}"))).unless(is_member)
 }
 
 /// A kernel without the sysctl behaves as with 0.
@@ -90,19 +110,20 @@ fn disabled(machine: &dyn Machine) -> Result<i64, Unknown> {
     number(machine, DISABLED)
 }
 
-/// Whether the group includes this process or the packaged service.
-fn includes_broker(machine: &dyn Machine, group: i64) -> bool {
-    let group = group.to_string();
-    let includes_process = ["Gid", "Groups"].iter().any(|field| {
-        status(machine, field).is_ok_and(|ids| ids.split_whitespace().any(|id| id == group))
-    });
-    let groups = machine.read("/etc/group").unwrap_or_default();
-    let includes_service = groups.lines().any(|line| {
+fn includes_process(machine: &dyn Machine, group: i64) -> bool {
+    let has_group = |ids: String| ids.split_whitespace().any(|id| id.parse() == Ok(group));
+    (["Gid", "Groups"].iter()).any(|field| status(machine, field).is_ok_and(has_group))
+}
+
+/// `None` if the packaged service is not installed.
+fn includes_service(machine: &dyn Machine, group: i64) -> Option<bool> {
+    let groups = machine.read("/etc/group").ok()?;
+    let ids = groups.lines().filter_map(|line| {
         let [name, _, id, members] = line.split(':').collect::<Vec<_>>()[..] else {
-            return false;
+            return None;
         };
-        id == group
-            && (name == SERVICE_ACCOUNT || members.split(',').any(|it| it == SERVICE_ACCOUNT))
+        let mut accounts = members.split(',').chain([name]);
+        accounts.any(|it| it == SERVICE_ACCOUNT).then_some(id)
     });
-    includes_process || includes_service
+    ids.map(|id| id.parse() == Ok(group)).max()
 }

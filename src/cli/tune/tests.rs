@@ -448,46 +448,55 @@ fn kernel_without_io_uring_gets_advice_only_about_its_release() {
     assert_eq!(statuses, [Status::Advice, Status::Ok, Status::Ok]);
 }
 
+/// The caller is in the groups 1000, 4 and 27, and the service in 900 and 901.
+fn with_restricted_io_uring(disabled: &str, group: &str, has_service: bool) -> Fake {
+    let service = "millstream:x:900:\nuring:x:901:bob,millstream";
+    good().with(&[
+        ("/proc/sys/kernel/io_uring_disabled", disabled),
+        ("/proc/sys/kernel/io_uring_group", group),
+        (
+            "/proc/self/status",
+            "Gid:\t1000\t1000\t1000\t1000\nGroups:\t4 27",
+        ),
+        (
+            "/etc/group",
+            if has_service {
+                service
+            } else {
+                "staff:x:50:bob"
+            },
+        ),
+    ])
+}
+
 #[test]
 fn io_uring_disabled_is_advised_against_unless_its_group_includes_the_broker() {
-    for (disabled, group, cause) in [
-        ("2", "900", Some("switched off for all processes.")),
-        ("1", "-1", Some("restricted to privileged processes.")),
-        ("1", "50", Some("group 50, which includes neither")),
-        ("1", "900", None),
-        ("1", "901", None),
-        ("1", "1000", None),
-        ("1", "27", None),
+    let allow_all = "sysctl -w kernel.io_uring_disabled='0'";
+    for (disabled, group, has_service, command) in [
+        ("2", "900", true, Some(allow_all)),
+        ("1", "-1", true, Some(allow_all)),
+        ("1", "900", true, None),
+        ("1", "901", true, None),
+        ("1", "27", true, Some("usermod -aG 27 millstream")),
+        ("1", "27", false, None),
+        ("1", "1000", false, None),
+        ("1", "50", false, Some("usermod -aG 50 $USER")),
     ] {
-        let machine = good().with(&[
-            ("/proc/sys/kernel/io_uring_disabled", disabled),
-            ("/proc/sys/kernel/io_uring_group", group),
-            (
-                "/proc/self/status",
-                "Gid:\t1000\t1000\t1000\t1000\nGroups:\t4 27",
-            ),
-            (
-                "/etc/group",
-                "staff:x:50:bob\nmillstream:x:900:\nuring:x:901:bob,millstream",
-            ),
-        ]);
-        let lines = machine.lines(&[]);
+        let lines = with_restricted_io_uring(disabled, group, has_service).lines(&[]);
         let finding = of(&lines, "kernel.io_uring_disabled")[0];
-        let Some(cause) = cause else {
-            assert_eq!(finding.status, Status::Ok, "{group}: {finding:?}");
-            continue;
-        };
-        assert!(finding.say.contains(cause), "{finding:?}");
-        assert!(
-            finding
-                .say
-                .contains("kernel.io_uring_group=$(id -g millstream)")
-        );
-        assert_eq!(
-            finding.commands(),
-            ["sysctl -w kernel.io_uring_disabled='0'"]
-        );
+        assert_eq!(finding.commands(), Vec::from_iter(command), "{finding:?}");
+        assert_eq!(finding.status == Status::Ok, command.is_none());
     }
+}
+
+#[test]
+fn restricted_io_uring_is_judged_for_the_service_and_not_for_the_caller() {
+    let backend = |group| {
+        let lines = with_restricted_io_uring("1", group, true).lines(&[]);
+        of(&lines, "millstream.io.backend")[0].clone()
+    };
+    assert_eq!(backend("900").status, Status::Unknown);
+    assert!(backend("27").say.contains("not allowed to millstream"));
 }
 
 #[test]
