@@ -25,7 +25,8 @@ story() {
 
     pretend_systemd
     expect "it installs where its user exists" install_now
-    expect "the service is neither enabled nor started" same "$(systemctl_calls)" "--system daemon-reload"
+    expect "the service is neither enabled nor started" same "$(systemctl_calls)" \
+        "--system daemon-reload;try-restart millstream.service"
     expect "its files are as they were packed" inside rpm --verify --nodeps millstream
     expect "only the service reads the configuration" same "$(mode $settings)" root:millstream:640
     expect "the service owns the data directory" same "$(mode $data)" millstream:millstream:750
@@ -37,6 +38,7 @@ story() {
     pretend_systemd
     inside chmod 660 $settings
     inside chmod 700 $data
+    inside chmod 751 /etc/millstream
     echo vm.swappiness=2 >>"$DEBIAN/etc/sysctl.d/60-millstream.conf"
     expect "an upgrade restarts a running service" upgrade restarts
     expect "it does not stop or disable it" same "$(systemctl_calls)" \
@@ -46,6 +48,7 @@ story() {
     expect "the new one is beside it" grep -q 'What is new' "$DEBIAN$settings.rpmnew"
     expect "edited kernel settings stay" grep -qx vm.swappiness=2 "$DEBIAN/etc/sysctl.d/60-millstream.conf"
     expect "chosen modes stay" same "$(mode $settings) $(mode $data)" "root:millstream:660 millstream:millstream:700"
+    expect "so does that of the configuration's directory" same "$(mode /etc/millstream)" root:root:751
     expect "SIGTERM stops the broker" stop
     expect "the broker starts again" start
     expect "the record is still there" same "$(inside millstream consume first --exit)" kept
@@ -65,6 +68,13 @@ story() {
     expect "the data stays" grep -q kept "$DEBIAN$data/first-0/00000000000000000000.log"
     expect "it says so" grep -q "The data in $data is kept" <<<"$output"
     expect "the user stays" inside id millstream
+
+    expect "it installs again" install_now
+    expect "the kept data has its configuration back" grep -qx num.partitions=1 "$DEBIAN$settings"
+    expect "it is removed again" erase
+    echo num.partitions=2 >"$DEBIAN$settings"
+    expect "it installs beside a new configuration" install_now
+    expect "the saved one does not replace that" same "$(cat "$DEBIAN$settings")" num.partitions=2
 }
 
 work_dir package-rpm

@@ -16,7 +16,8 @@ Packager: %{millstream_packager}
 
 # rpmbuild adds the libraries and symbol versions that the binary needs.
 Requires(pre): glibc-common, shadow-utils
-Requires(post): bash, coreutils, findutils, sed, util-linux
+Requires(post): coreutils
+Requires(posttrans): bash, coreutils, findutils, sed, util-linux
 Requires(postun): coreutils
 # The broker loads libgssapi_krb5.so.2 when it first uses Kerberos.
 Recommends: krb5-libs
@@ -38,14 +39,23 @@ getent passwd millstream >/dev/null ||
     useradd --system --gid millstream --home-dir /var/lib/millstream --no-create-home --shell /usr/sbin/nologin millstream
 
 %post
-# $1 is the number of installed versions. The data directory is not among the package's files, so that an upgrade keeps
-# the owner and mode that an administrator has chosen.
+# $1 is the number of installed versions. The directories for data and configuration are not among the package's files,
+# so that an upgrade keeps the owners and modes that an administrator has chosen.
 if [ "$1" = 1 ]; then
     install -d -o millstream -g millstream -m 750 /var/lib/millstream || exit
+    # A removal keeps the data, which the default retention could delete.
+    settings=/etc/millstream/server.properties
+    if [ -f $settings.rpmsave ] && echo "%{millstream_configuration_sha256}  $settings" | sha256sum --check --status; then
+        mv $settings $settings.rpmnew && mv $settings.rpmsave $settings || exit
+        echo "The earlier configuration is restored as $settings."
+    fi
 fi
+
+%posttrans
+# A restart waits until the broker is ready, so it comes after the transaction. It leaves a stopped service alone.
 if [ -d /run/systemd/system ]; then
     systemctl --system daemon-reload || true
-    if [ "$1" -gt 1 ] && /usr/libexec/millstream/check-restart; then
+    if /usr/libexec/millstream/check-restart; then
         systemctl try-restart millstream.service || true
     fi
 fi
@@ -63,6 +73,7 @@ if [ "$1" = 0 ]; then
     if [ -d /run/systemd/system ]; then
         systemctl --system daemon-reload || true
     fi
+    rmdir /etc/millstream 2>/dev/null || true
     if [ -d /var/lib/millstream ] && ! rmdir /var/lib/millstream 2>/dev/null; then
         echo "The data in /var/lib/millstream is kept. To delete it: rm -r /var/lib/millstream"
     fi

@@ -7,6 +7,7 @@ As a command, it keeps the Debian package's binary, compresses little, and print
 9 has the portable binary, and comes from src/package/release.
 """
 
+import hashlib
 import os
 import shutil
 import sys
@@ -42,6 +43,7 @@ def build(deb: Path, replacements: Tree, release_suffix: str, created: int, fast
         macros = metadata(deb, release_suffix) | {
             "millstream_tree": work / "tree",
             "millstream_files": work / "files",
+            "millstream_configuration_sha256": hashlib.sha256(tree[CONFIGURATION].content).hexdigest(),
             "_topdir": work,
             "_tmppath": work,
             "_dbpath": work / "database",
@@ -86,8 +88,9 @@ def write_tree(tree: Tree, root: Path, mtime: int) -> None:
 
 
 def file_list(tree: Tree) -> str:
-    """The spec's %files section. The package owns the directories that have its name, and those below them."""
-    directories = {parent for path in tree for parent in PurePosixPath(path).parents if "millstream" in parent.parts}
+    """The spec's %files section. In /usr, the package owns the directories that have its name, and those below."""
+    parents = {parent for path in tree for parent in PurePosixPath(path).parents}
+    directories = {parent for parent in parents if "millstream" in parent.parts and parent.is_relative_to("usr")}
     lines = [f'%dir %attr(755, root, root) "/{directory}"' for directory in sorted(directories)]
     for path, entry in sorted(tree.items()):
         kind = "%config(noreplace) " if path.startswith("etc/") else "%license " if path == LICENCE else ""
