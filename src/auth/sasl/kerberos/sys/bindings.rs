@@ -154,11 +154,29 @@ fn load(name: &CStr) -> Result<Library, String> {
     } else {
         Library::resolve(file)
     };
+    if library.is_ok() {
+        // SAFETY: the handler has the right signature, and ignores its argument.
+        unsafe { on_exit(exit_without_destructors, std::ptr::null_mut()) };
+    }
     library.map_err(|cause| {
         format!(
             "GSSAPI needs MIT Kerberos: install the package libgssapi-krb5-2 (Debian) or krb5-libs (Red Hat); {cause}"
         )
     })
+}
+
+unsafe extern "C" {
+    fn on_exit(handler: extern "C" fn(c_int, Handle), argument: Handle) -> c_int;
+}
+
+/// The library's destructors free its locks, and it aborts if another thread is using it then. That thread may be waiting for
+/// the KDC, so it cannot be joined. glibc runs this handler before the destructors.
+extern "C" fn exit_without_destructors(status: c_int, _: Handle) {
+    // SAFETY: a null stream stands for all streams. Rust has flushed its own before it called `exit`.
+    unsafe {
+        libc::fflush(std::ptr::null_mut());
+        libc::_exit(status)
+    }
 }
 
 fn symbol(file: Handle, name: &str) -> Result<Handle, String> {
