@@ -473,7 +473,11 @@ pub fn unclean_election(before: &Image, record: &Record) -> Option<String> {
     // A replica that joins the ISR and completes a reassignment is elected by the same record.
     let has_joined = change.leader_recovery_state != 1 && !partition.recovering;
     (leader.0 >= 0 && !has_joined && candidates.all(|id| *id != leader)).then(|| {
-        format!("unclean leader election for {}-{index}: broker {leader} was not in the ISR, so committed records may be lost", topic.name)
+        let cause = match partition.last_known_elr.contains(&leader) {
+            true => "had shut down uncleanly",
+            false => "was not in the ISR",
+        };
+        format!("unclean leader election for {}-{index}: broker {leader} {cause}, so committed records may be lost", topic.name)
     })
 }
 
