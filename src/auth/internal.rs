@@ -94,6 +94,10 @@ pub fn rejects(server: &ServerConfig, client: &ClientConfig) -> bool {
     server.rejects(client)
 }
 
+pub fn kerberos_user(server: &ServerConfig, client: &ClientConfig) -> Option<String> {
+    server.kerberos_user(client)
+}
+
 pub fn anonymous_connector(tls: &ReloadableTls) -> Result<TlsConnector, String> {
     tls.anonymous_connector()
 }

@@ -86,6 +86,7 @@ class ThreeNodes(KerberosCase):
             return self.cluster.admin(node).call("IncrementalAlterConfigs", request)["Responses"][0]
 
         self.assertIn("would reject this node's own login", alter("RULE:[1:$1]")["ErrorMessage"])
+        self.assertIn("as User:svc: first add", alter("RULE:[2:$1]s/kafka/svc/,DEFAULT")["ErrorMessage"])
         self.assertEqual(alter("RULE:[1:$1],RULE:[2:$1]")["ErrorCode"], 0)
 
     def test_command_line_logs_in_from_a_keytab_or_a_ticket_cache(self):
@@ -101,6 +102,12 @@ class ThreeNodes(KerberosCase):
         self.assertEqual(done.returncode, 1)
         self.assertRegex(done.stderr, "(?i)authoriz")
         self.assertEqual(cache.read_bytes(), before)
+
+    def test_exit_leaves_the_library_to_threads_that_still_use_it(self):
+        done = self.command_line("topics", "list", LD_DEBUG="files", **self.logins("alice")["keytab"])
+        self.assertEqual((done.returncode, "orders" in done.stdout), (0, True))
+        self.assertRegex(done.stderr, "calling init: .*libkrb5")
+        self.assertNotRegex(done.stderr, "calling fini: .*libkrb5")
 
     def test_command_line_without_a_valid_ticket_names_kinit(self):
         for cache in self.work / "absent.cache", self.kdc.kinit("alice", "-l", "-30m"):

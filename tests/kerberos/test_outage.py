@@ -72,7 +72,7 @@ class Outage(KerberosCase):
             return self.cluster.run("cluster", "health").stdout
 
         with self.kdc.dead():
-            wait("health names the expired ticket", lambda: "Kerberos ticket of broker" in health())
+            wait("health names the expired ticket", lambda: "no valid Kerberos ticket" in health())
             check = self.cluster.run("cluster", "check", "--stop", str(self.cluster.brokers[0].number))
             self.assertEqual(check.returncode, 3)
             self.assertIn("cannot get a new Kerberos ticket", check.stdout + check.stderr)

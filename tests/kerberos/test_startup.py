@@ -67,6 +67,16 @@ class Check(KerberosCase):
         done = check(self.node)
         self.assertEqual(done.returncode, 0, done.stderr)
 
+    def test_likely_mistakes_cause_warnings(self):
+        self.assertNotRegex(check(self.node).stderr, "advertises|super.users")
+        self.node.properties["super.users"] = f"User:{SERVICE}"
+        advertised = self.node.properties["advertised.listeners"]
+        self.node.properties["advertised.listeners"] = advertised.replace("CLIENT://localhost", "CLIENT://127.0.0.1")
+        done = check(self.node)
+        self.assertEqual(done.returncode, 0, done.stderr)
+        self.assertIn("listener INTERNAL as User:kafka, who has no ACL", done.stderr)
+        self.assertIn("listener CLIENT advertises 127.0.0.1", done.stderr)
+
     def test_missing_library_names_its_package(self):
         (self.node.directory / "libgssapi_krb5.so.2").touch()
         self.node.before = ["env", f"LD_LIBRARY_PATH={self.node.directory}"]

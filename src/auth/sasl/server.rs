@@ -209,7 +209,9 @@ impl ServerConfig {
     /// its Kerberos principal.
     pub(crate) fn rejects(&self, client: &ClientConfig) -> bool {
         if let (Some(acceptor), Some(initiator)) = (self.acceptor(), client.initiator()) {
-            return initiator.principal().is_some_and(|it| !acceptor.maps(it));
+            return initiator
+                .principal()
+                .is_some_and(|it| acceptor.map(it).is_none());
         }
         let Some(exchange) = self.start(client.mechanism_name()) else {
             return !self.mechanism_names().contains(&client.mechanism_name());
@@ -218,6 +220,11 @@ impl ServerConfig {
             Verifier::Plain(accounts) => accounts.authenticate(&client.start().0).is_err(),
             Verifier::Scram(_) | Verifier::OAuthBearer(_) => false,
         }
+    }
+
+    /// The user as whom a client with GSSAPI and a known principal would log in.
+    pub(crate) fn kerberos_user(&self, client: &ClientConfig) -> Option<String> {
+        self.acceptor()?.map(client.initiator()?.principal()?)
     }
 
     /// Starts an exchange, if the mechanism is enabled.

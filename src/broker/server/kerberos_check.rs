@@ -1,10 +1,12 @@
-//! Whether Kerberos logins will work: `serve --check` asks the KDC, and a running node reports failed renewals.
+//! Whether Kerberos logins will work: `serve --check` asks the KDC, and a running node reports failed renewals and
+//! unusable keytabs.
 
 use super::StartError;
 use crate::config::{BrokerConfig, ListenerRole, ListenerSpec};
+use crate::metadata::Image;
 use crate::prelude::*;
 use millstream_auth::internal::kerberos::{Acceptor, Error};
-use millstream_auth::internal::{acceptor, prepare, renewal_failure, verify};
+use millstream_auth::internal::{acceptor, kerberos_user, prepare, renewal_failure, verify};
 use millstream_auth::sasl::ClientConfig;
 use millstream_client::internal::UnrenewedTicket;
 use std::sync::{Arc, mpsc};
@@ -26,18 +28,60 @@ pub(super) fn unrenewed_tickets(config: &BrokerConfig) -> Vec<UnrenewedTicket> {
     tickets.collect()
 }
 
+/// Reads the listeners' keytabs for [`unusable_keytabs`], which must not block.
+pub(super) fn review_keytabs(config: &BrokerConfig) {
+    for (spec, acceptor) in acceptors(config) {
+        if let Some(fault) = acceptor.review_keytab() {
+            tracing::error!("listener {} refuses Kerberos logins: {fault}", spec.name);
+        }
+    }
+}
+
+/// A line for each listener whose keytab no longer works.
+pub(super) fn unusable_keytabs(config: &BrokerConfig) -> Vec<String> {
+    let faults = acceptors(config).filter_map(|(spec, acceptor)| {
+        Some(format!(
+            "listener {}: {}",
+            spec.name,
+            acceptor.keytab_fault()?
+        ))
+    });
+    faults.collect()
+}
+
+/// Warns of settings that are probably wrong. Aliases in the KDC or in DNS, and ACLs that this node has yet to fetch, may
+/// make them work.
+pub(super) fn warn_of_mistakes(config: &BrokerConfig, image: &Image) {
+    for (spec, acceptor) in acceptors(config) {
+        let name = &spec.name;
+        if let Some(host) = own_host(config, spec)
+            && !host.is_empty()
+            && !acceptor.serves(host)
+        {
+            tracing::warn!(
+                "listener {name} advertises {host}, but its Kerberos principal is not the service's at that host"
+            );
+        }
+        if let (Some(authorizer), Some(user)) = (&config.authorizer, own_user(config, spec)) {
+            let principal = format!("User:{user}");
+            let mut acls = image.acl_index().values();
+            if !authorizer.allow_if_no_acl
+                && !authorizer.super_users.contains(&principal)
+                && !acls.any(|acl| acl.principal == principal || acl.principal == "User:*")
+            {
+                tracing::warn!(
+                    "nodes log in to listener {name} as {principal}, who has no ACL: add that to super.users"
+                );
+            }
+        }
+    }
+}
+
 /// Has the KDC confirm the principals, keys and clock of the loaded listeners. A KDC that does not respond is no obstacle
 /// to a start, and only causes a warning.
 pub(super) fn check(config: &BrokerConfig) -> Result<(), StartError> {
     for spec in config.listener_specs() {
-        let credentials = spec.credentials().ok();
-        let server = credentials.and_then(|it| acceptor(it.sasl_server.as_ref()?));
-        // A controller listener has one entry for each direction.
-        let mut namesakes = config
-            .listener_specs()
-            .iter()
-            .filter(|it| it.name == spec.name);
-        let login = namesakes.find_map(|it| it.credentials().ok()?.sasl_client());
+        let (server, login) = (acceptor_of(spec), own_login(config, spec));
         let host = own_host(config, spec).map(str::to_owned);
         let (done, verdict) = mpsc::channel();
         let spawned = thread::Builder::new()
@@ -76,6 +120,27 @@ fn log_in(
         server.verify_token(&token)?;
     }
     Ok(())
+}
+
+fn acceptor_of(spec: &ListenerSpec) -> Option<Arc<Acceptor>> {
+    acceptor(spec.credentials().ok()?.sasl_server.as_ref()?)
+}
+
+fn acceptors(config: &BrokerConfig) -> impl Iterator<Item = (&ListenerSpec, Arc<Acceptor>)> {
+    let specs = config.listener_specs().iter();
+    specs.filter_map(|spec| Some((&**spec, acceptor_of(spec)?)))
+}
+
+/// The login with which this node connects to that listener of the others.
+fn own_login(config: &BrokerConfig, spec: &ListenerSpec) -> Option<ClientConfig> {
+    // A controller listener has one entry for each direction.
+    let mut namesakes = (config.listener_specs().iter()).filter(|it| it.name == spec.name);
+    namesakes.find_map(|it| it.credentials().ok()?.sasl_client())
+}
+
+fn own_user(config: &BrokerConfig, spec: &ListenerSpec) -> Option<String> {
+    let server = spec.credentials().ok()?.sasl_server.as_ref()?;
+    kerberos_user(server, &own_login(config, spec)?)
 }
 
 /// The host name by which other nodes connect to the listener, if this node knows it.

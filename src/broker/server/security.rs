@@ -1,7 +1,7 @@
 //! Loads the listeners' keys and logins at start-up, and reloads them while the node runs.
 
 use super::certificates::ExpiryWarnings;
-use super::{StartError, initial_users};
+use super::{StartError, initial_users, kerberos_check};
 use crate::cluster::StoredMetadata;
 use crate::config::{BrokerConfig, ListenerSpec};
 use crate::metadata::{Acl, Image};
@@ -28,10 +28,13 @@ pub(super) fn load(config: &BrokerConfig) -> Result<(), StartError> {
         .any(|spec| spec.protocol != SecurityProtocol::Plaintext)
     {
         sys::tls::enable_key_choice();
-        let stored = StoredMetadata::read(config, &Files);
-        // After a rotation with `kafka-configs`, the stores in the properties file may be gone or expired.
-        let current = effective(&Arc::new(config.clone()), stored.image());
+        // After a rotation with `kafka-configs`, the stores and keytabs in the properties file may be gone or expired. A voter
+        // cannot tell that its newest changes are committed, and may need them to reach the quorum.
+        let newest = StoredMetadata::newest_image(config, &Files);
+        let current = effective(&Arc::new(config.clone()), &newest);
         current.load_security().map_err(StartError)?;
+        kerberos_check::warn_of_mistakes(&current, &newest);
+        let stored = StoredMetadata::read(config, &Files);
         initial_users::load(config, stored.image(), &Files)?;
         config.token_hmacs(stored.image().tokens());
     }
@@ -114,6 +117,7 @@ pub(super) fn start_reloading(
                     from_file.token_hmacs(image.tokens());
                 }
                 refresh(&from_file);
+                kerberos_check::review_keytabs(&from_file);
                 warnings.review(&from_file, Timestamp(wall_ms()));
             }
         });

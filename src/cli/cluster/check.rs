@@ -119,7 +119,10 @@ impl Check {
             reasons.extend(ticket_reason(&reports));
         }
         let stopped = reports.iter().filter(|(id, _)| self.stop.contains(id));
-        reasons.extend(stopped.filter_map(|(id, health)| renewal_reason(*id, health)));
+        for (id, health) in stopped {
+            reasons.extend(renewal_reason(*id, health));
+            reasons.extend(keytab_reason(*id, health));
+        }
         Ok(reasons)
     }
 
@@ -166,17 +169,30 @@ impl Check {
 
 /// The unfenced brokers that respond. One that has crashed stays in its ISRs until its session expires.
 pub(crate) fn live_brokers(connect: &Connect, brokers: &[DescribeClusterBroker<'_>]) -> Vec<i32> {
+    let probes = probe_brokers(connect, brokers).into_iter();
+    probes
+        .filter_map(|(id, probe)| probe.ok().map(|()| id))
+        .collect()
+}
+
+/// Connects to each unfenced broker.
+pub(super) fn probe_brokers(
+    connect: &Connect,
+    brokers: &[DescribeClusterBroker<'_>],
+) -> Vec<(i32, Result<(), Failure>)> {
     let connect = connect.with_timeout_max(PROBE_TIMEOUT);
     let unfenced: Vec<_> = brokers.iter().filter(|broker| !broker.is_fenced).collect();
-    let live = in_parallel(&unfenced, |broker| {
+    let probes = in_parallel(&unfenced, |broker| {
         let address = Address {
             host: broker.host.to_string(),
             port: u16::try_from(broker.port).ok()?,
         };
-        connect.open(&address.to_string()).ok()?;
-        Some(broker.broker_id)
+        Some((
+            broker.broker_id,
+            connect.open(&address.to_string()).map(drop),
+        ))
     });
-    live.into_iter().flatten().collect()
+    probes.into_iter().flatten().collect()
 }
 
 /// Nodes keep the connections that they have, so only one that restarts meets an expired certificate.
@@ -223,6 +239,13 @@ fn renewal_reason(broker: i32, health: &Health) -> Option<Reason> {
         "broker {broker} would restart with TLS stores that listener {listener} has refused: {cause}"
     );
     let document = json!({"kind": "unusable_renewal", "message": message, "brokers": [broker]});
+    Some(Reason { message, document })
+}
+
+fn keytab_reason(broker: i32, health: &Health) -> Option<Reason> {
+    let cause = health.unusable_keytabs.first()?;
+    let message = format!("broker {broker} would not restart: {cause}");
+    let document = json!({"kind": "unusable_keytab", "message": message, "brokers": [broker]});
     Some(Reason { message, document })
 }
 

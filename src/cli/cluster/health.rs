@@ -3,7 +3,7 @@
 //! A *reason* makes the cluster unhealthy. A *note* is a state that an operator has asked for, or that costs no
 //! redundancy.
 
-use super::check::{PROBE_TIMEOUT, Reason, live_brokers};
+use super::check::{PROBE_TIMEOUT, Reason, probe_brokers};
 use super::overview::{degraded_document, load_degraded};
 use super::quorum;
 use super::selection::name_partitions;
@@ -59,6 +59,12 @@ pub(super) struct Verdict {
     /// Empty if the cluster is healthy.
     pub(super) reasons: Vec<Reason>,
     notes: Vec<Reason>,
+}
+
+/// A broker that runs but cannot be asked counts as down.
+fn refusal(broker: i32, failure: &Failure) -> Reason {
+    let message = format!("broker {broker} responds, but refuses this client: {failure}");
+    reason("client_refused", message, json!({"broker": broker}))
 }
 
 impl Health {
@@ -208,7 +214,13 @@ impl Verdict {
         let mut down: SortedSet<i32> = snapshot.replica_counts().into_keys().collect();
         down.extend(brokers.iter().map(|broker| broker.broker_id));
         let (mut unusable, mut excused) = (Vec::new(), None);
-        for id in live_brokers(client.options(), brokers) {
+        for (id, probe) in probe_brokers(client.options(), brokers) {
+            if let Err(failure) = probe {
+                if !failure.is_connection() {
+                    self.notes.push(refusal(id, &failure));
+                }
+                continue;
+            }
             snapshot.load_log_dirs(client, [(id, Some(&Parts::new()))]);
             let dirs = &snapshot.log_dirs[&id];
             if dirs.as_ref().is_err_and(|error| error.code().is_none()) {

@@ -60,6 +60,9 @@ pub struct Health {
     /// The listeners for which it cannot renew the Kerberos tickets that it logs in to other nodes with.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub unrenewed_tickets: Vec<UnrenewedTicket>,
+    /// A line for each listener whose keytab no longer works.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub unusable_keytabs: Vec<String>,
     /// Its work with remote storage.
     pub remote: RemoteHealth,
 }
@@ -276,6 +279,8 @@ impl Health {
         self.offline.extend_from_slice(&other.offline);
         self.doubted_starts.extend_from_slice(&other.doubted_starts);
         self.certificates.extend_from_slice(&other.certificates);
+        self.unusable_keytabs
+            .extend_from_slice(&other.unusable_keytabs);
         self.unrenewed_tickets
             .extend_from_slice(&other.unrenewed_tickets);
         self.quorum = self.quorum.take().or_else(|| other.quorum.clone());

@@ -155,6 +155,8 @@ kinds! {
     UnusableRenewal "unusable_renewal" UnavailableReplicas Warning "broker";
     /// A node cannot renew its [Kerberos](security.md#kerberos) ticket\*
     UnrenewedTicket "unrenewed_ticket" UnavailableReplicas Warning "broker";
+    /// A listener's keytab no longer works\*
+    UnusableKeytab "unusable_keytab" UnavailableReplicas Critical "broker";
     /// `doctor` cannot reach an advertised address
     UnreachableBroker "unreachable_broker" AdvertisedAddress Critical "broker";
     /// Clients bootstrap, but never reach an advertised address\*
@@ -196,6 +198,7 @@ const RULES: &[fn(&Observation) -> Vec<Finding>] = &[
     certificates::expiring,
     certificates::unusable_renewals,
     kerberos::unrenewed_tickets,
+    kerberos::unusable_keytabs,
     transactions::blocking,
     shares::blocked_windows,
     shares::failing_dead_letters,
@@ -226,6 +229,7 @@ pub(crate) fn reported(seen: &Observation) -> Vec<Finding> {
         certificates::expiring,
         certificates::unusable_renewals,
         kerberos::unrenewed_tickets,
+        kerberos::unusable_keytabs,
     ];
     rules.iter().flat_map(|rule| rule(seen)).collect()
 }

@@ -142,16 +142,33 @@ impl BrokerConfig {
                     (&accepting.sasl_server, connecting.sasl_client())
                     && let (Some(next_server), Some(next_client)) =
                         (&next_accepting.server, &next_connecting.client)
-                    && !auth::rejects(server, &client)
-                    && auth::rejects(next_server, next_client)
+                    && let Some(cause) = self.lockout((server, &client), (next_server, next_client))
                 {
                     return Err(format!(
-                        "Invalid SASL settings for listener {name}: it would reject this node's own login"
+                        "Invalid SASL settings for listener {name}: {cause}"
                     ));
                 }
             }
         }
         Ok(())
+    }
+
+    /// Why a change of a listener's two ends would keep the nodes from using it. It could not be undone on a node that
+    /// has restarted with it.
+    fn lockout(
+        &self,
+        (server, client): (&ServerConfig, &ClientConfig),
+        (next_server, next_client): (&ServerConfig, &ClientConfig),
+    ) -> Option<String> {
+        if !auth::rejects(server, client) && auth::rejects(next_server, next_client) {
+            return Some("it would reject this node's own login".to_owned());
+        }
+        let user = auth::kerberos_user(next_server, next_client)?;
+        let (principal, authorizer) = (format!("User:{user}"), self.authorizer.as_ref()?);
+        let is_unchanged = auth::kerberos_user(server, client) == Some(user);
+        (!is_unchanged && !authorizer.super_users.contains(&principal)).then(|| {
+            format!("this node would log in as {principal}: first add that to super.users")
+        })
     }
 
     fn is_read_at_start_only(&self, name: &str) -> bool {

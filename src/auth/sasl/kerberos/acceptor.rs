@@ -1,16 +1,16 @@
 //! The broker's side: verifies tickets with the keytab as it is at each login, and maps principals to users.
 
-use super::NO_SECURITY_LAYER;
 use super::error::Error;
 use super::identity::{Identity, Location};
 use super::names::NameRules;
 use super::sys::{self, Accepted, Context};
+use super::{NO_SECURITY_LAYER, lock};
 use crate::sasl::Authenticated;
 use crate::sasl::settings::Settings;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::net::IpAddr;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 
 const RULES_PROPERTY: &str = "sasl.kerberos.principal.to.local.rules";
 /// Anyone can get a ticket for this name from a KDC that allows it (RFC 8062).
@@ -27,6 +27,7 @@ const OFFER: [u8; 4] = [NO_SECURITY_LAYER, 1, 0, 0];
 pub struct Acceptor {
     identity: Identity,
     keytab: Location,
+    keytab_fault: Mutex<Option<String>>,
     rules: NameRules,
     default_realm: String,
     session_lifetime_ms: Option<i64>,
@@ -42,6 +43,7 @@ impl Acceptor {
             identity,
             keytab: keytab
                 .ok_or("a listener's Krb5LoginModule needs useKeyTab=true and a keyTab")?,
+            keytab_fault: Mutex::default(),
             rules: NameRules::parse(rules.as_deref().unwrap_or("DEFAULT"))?,
             default_realm: sys::default_realm()?,
             session_lifetime_ms: settings.session_lifetime_ms_max()?,
@@ -100,13 +102,34 @@ impl Acceptor {
         user.map_err(Error::other)
     }
 
-    /// Whether a rule maps the principal, which may lack its realm.
-    pub(in crate::sasl) fn maps(&self, principal: &str) -> bool {
+    /// Whether its principal is the one that clients ask for when they connect to that host.
+    pub fn serves(&self, host: &str) -> bool {
+        let wanted = format!("{}/{host}", self.identity.service);
+        self.identity.principal.as_ref().is_none_or(|principal| {
+            let name = principal.split('@').next().unwrap_or_default();
+            name.eq_ignore_ascii_case(&wanted)
+        })
+    }
+
+    /// Reads the keytab again, and returns why it cannot be used if it could before. It may block on that file.
+    pub fn review_keytab(&self) -> Option<String> {
+        let fault = self.identity.check_keytab().err();
+        let earlier = std::mem::replace(&mut *lock(&self.keytab_fault), fault.clone());
+        fault.filter(|_| earlier.is_none())
+    }
+
+    /// Why the keytab could not be used at the last [`Acceptor::review_keytab`].
+    pub fn keytab_fault(&self) -> Option<String> {
+        lock(&self.keytab_fault).clone()
+    }
+
+    /// The user of a principal, which may lack its realm. `None` if no rule maps it.
+    pub(in crate::sasl) fn map(&self, principal: &str) -> Option<String> {
         match principal.contains('@') {
             true => self.user(principal),
             false => self.user(&format!("{principal}@{}", self.default_realm)),
         }
-        .is_ok()
+        .ok()
     }
 }
 
@@ -279,10 +302,6 @@ impl Drop for Place {
             counts.by_client.insert(self.client, own - 1);
         }
     }
-}
-
-fn lock(steps: &Mutex<Steps>) -> MutexGuard<'_, Steps> {
-    steps.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 #[cfg(test)]

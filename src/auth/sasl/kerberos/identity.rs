@@ -94,13 +94,19 @@ impl Identity {
         {
             return Err("Krb5LoginModule needs the path of its keyTab or ticketCache: the broker's own are not used".to_owned());
         }
-        if let Some(keytab) = &identity.keytab {
-            Context::check_keytab(keytab.name(), identity.principal.as_deref()).map_err(|error| {
-                let name = keytab.name().unwrap_or("of the system");
-                format!("the keytab {name} cannot be used: {error}; correct the principal, or add its key (`klist -k` lists them)")
-            })?;
-        }
+        identity.check_keytab()?;
         Ok(identity)
+    }
+
+    /// Fails if there is a keytab, but no key of the principal can be read from it.
+    pub(super) fn check_keytab(&self) -> Result<(), String> {
+        let Some(keytab) = &self.keytab else {
+            return Ok(());
+        };
+        Context::check_keytab(keytab.name(), self.principal.as_deref()).map_err(|error| {
+            let name = keytab.name().unwrap_or("of the system");
+            format!("the keytab {name} cannot be used: {error}; correct the principal, or add its key (`klist -k` lists them)")
+        })
     }
 
     /// Logs in to the KDC with the keytab, and checks this machine's clock. Does nothing without a keytab and a principal.

@@ -5,11 +5,12 @@
 
 use super::error::Error;
 use super::identity::Identity;
+use super::lock;
 use super::sys::{self, Context, TicketCache};
 use crate::sasl::settings::Settings;
 use crate::sasl::{ConfigError, random_bytes};
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 /// The hosts whose tickets are renewed. Logins to further ones wait for the KDC's thread.
@@ -55,8 +56,6 @@ pub(super) struct Tickets {
     expires_at: Duration,
     /// When the ticket for each host expires.
     hosts: Mutex<BTreeMap<String, Duration>>,
-    /// Why the last attempt to replace them has failed.
-    renewal_error: Mutex<Option<Error>>,
 }
 
 impl Tickets {
@@ -69,7 +68,6 @@ impl Tickets {
             cache,
             expires_at: sys::now() + lifetime,
             hosts: Mutex::default(),
-            renewal_error: Mutex::default(),
         })
     }
 }
@@ -77,12 +75,12 @@ impl Tickets {
 /// A client's first token.
 pub(super) type Token = (Vec<u8>, Context);
 
-/// Why tickets that have worked are not being replaced.
+/// Why there are no new tickets.
 #[derive(Debug)]
 pub struct RenewalFailure {
     /// The error of the last attempt.
     pub cause: Error,
-    /// How long the old tickets still work.
+    /// How long the old ones still work, if there are any.
     pub time_left: Duration,
 }
 
@@ -91,6 +89,8 @@ pub struct RenewalFailure {
 pub(super) struct Wallet {
     service: String,
     current: Arc<Mutex<Option<Arc<Tickets>>>>,
+    /// Why the last attempt to get new ones has failed.
+    error: Arc<Mutex<Option<Error>>>,
 }
 
 impl Wallet {
@@ -106,10 +106,11 @@ impl Wallet {
     }
 
     pub(super) fn renewal_failure(&self) -> Option<RenewalFailure> {
-        let tickets = self.get()?;
-        let cause = lock(&tickets.renewal_error).clone()?;
-        let hosts = lock(&tickets.hosts);
-        let expires_at = hosts.values().copied().fold(tickets.expires_at, Ord::min);
+        let cause = lock(&self.error).clone()?;
+        let expires_at = self.get().map_or(Duration::ZERO, |tickets| {
+            let hosts = lock(&tickets.hosts);
+            hosts.values().copied().fold(tickets.expires_at, Ord::min)
+        });
         let time_left = expires_at.saturating_sub(sys::now());
         Some(RenewalFailure { cause, time_left })
     }
@@ -136,6 +137,7 @@ impl Renewer {
         let wallet = Wallet {
             service: identity.service.clone(),
             current: Arc::default(),
+            error: Arc::default(),
         };
         Renewer {
             identity,
@@ -203,17 +205,16 @@ impl Renewer {
             }
             Err(error) => {
                 let pause = self.failure.as_ref().map(|(_, pause, _)| *pause * 2);
-                if let Some(old) = &old
-                    && lock(&old.renewal_error).replace(error.clone()).is_none()
-                {
+                if pause.is_none() && old.is_some() {
                     tracing::warn!("failed to renew the Kerberos ticket: {error}");
                 }
                 let pause = pause.unwrap_or(BACKOFF[0]).min(BACKOFF[1]);
                 let until = sys::now() + pause;
                 self.failure = Some((error.clone(), pause, until));
-                self.renew_at = old.map(|_| until);
+                self.renew_at = Some(until);
             }
         }
+        *lock(&self.wallet.error) = renewed.as_ref().err().cloned();
         renewed
     }
 
@@ -265,10 +266,6 @@ impl Renewer {
         let lifetime = expires_at.saturating_sub(now);
         now + self.schedule.delay(lifetime, f64::from(random) / 255.0)
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 #[cfg(test)]

@@ -125,6 +125,8 @@ impl Worker {
                 crate::server::certificates::expiries(self.shard.config(), now.wall);
             health.unrenewed_tickets =
                 crate::server::kerberos_check::unrenewed_tickets(self.shard.config());
+            health.unusable_keytabs =
+                crate::server::kerberos_check::unusable_keytabs(self.shard.config());
         }
         if sections.contains(Sections::REBALANCES) {
             part.rejoins.extend(self.metrics.rejoins.iter().cloned());
