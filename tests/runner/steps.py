@@ -242,7 +242,7 @@ def systems(level: Level, against_kafka: bool) -> Iterator[Step]:
                 f"tests/cluster/rollback {size(cells, '')}")
     yield suite("cluster/no-space", DEFAULT, HEAVY, "java xfs", "tests/cluster/no-space")
     yield suite("package", CI, HEAVY, "debian cargo-deb", "tests/package.sh", shipped=True)
-    yield suite("package-rpm", FULL, HEAVY, "debian cargo-deb", "tests/package-rpm.sh", shipped=True)
+    yield suite("package-rpm", CI, HEAVY, "debian cargo-deb", "tests/package-rpm.sh", shipped=True)
     yield suite("release", CI, HEAVY, "debian cargo-deb oci helm", "tests/release", shipped=True)
     yield suite("environment", CI, HEAVY, "python debian yaml", "tests/environment/run")
     yield suite("load", DEFAULT, HEAVY, "go",
