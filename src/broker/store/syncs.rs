@@ -33,7 +33,7 @@ impl Store {
     }
 
     /// Flushes what is complete if acknowledgements wait for it. On a shard, [`Store::advance_flushes`] does that.
-    #[inline]
+    #[inline(always)]
     pub(super) fn flush_if_awaited(&mut self, out: &mut Operations) {
         if self.log.wants_flush().is_some() {
             if self.in_flight.is_on_shard() {

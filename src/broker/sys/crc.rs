@@ -8,7 +8,7 @@ pub(crate) fn short_crc32c() -> Crc32c {
     #[cfg(any(target_arch = "x86_64", target_arch = "aarch64"))]
     if instructions::are_supported() {
         // SAFETY: the processor has the instructions.
-        return |bytes| unsafe { hardware::crc32c(bytes) }.unwrap_or_else(|| batch::crc32c(bytes));
+        return |bytes| unsafe { hardware::crc32c(bytes) };
     }
     batch::crc32c
 }
@@ -87,20 +87,20 @@ mod hardware {
         shifts
     };
 
-    /// Returns nothing for a long input, on which the library's vector code is worth its setup.
+    /// Leaves a long input to the library, whose vector code is then worth its setup.
     #[cfg_attr(target_arch = "x86_64", target_feature(enable = "sse4.2,pclmulqdq"))]
     #[cfg_attr(target_arch = "aarch64", target_feature(enable = "crc,aes"))]
-    pub(super) fn crc32c(bytes: &[u8]) -> Option<u32> {
+    pub(super) fn crc32c(bytes: &[u8]) -> u32 {
         let steps = bytes.len() / (3 * STEP_BYTES);
         if steps > STEPS_MAX {
-            return None;
+            return crate::batch::crc32c(bytes);
         }
         let (mut sum, mut rest) = (u64::from(u32::MAX), bytes);
         if steps > 0 {
-            let (first, later) = bytes.as_chunks::<STEP_BYTES>().0.split_at_checked(steps)?;
-            let (second, later) = later.split_at_checked(steps)?;
-            let third = later.get(..steps)?;
-            rest = bytes.get(3 * STEP_BYTES * steps..)?;
+            let (first, later) = bytes.as_chunks::<STEP_BYTES>().0.split_at(steps);
+            let (second, later) = later.split_at(steps);
+            let third = &later[..steps];
+            rest = &bytes[3 * STEP_BYTES * steps..];
             let mut sums = [sum, 0, 0];
             for ((a, b), c) in first.iter().zip(second).zip(third) {
                 sums = [add(sums[0], a), add(sums[1], b), add(sums[2], c)];
@@ -119,7 +119,7 @@ mod hardware {
         if let Some((two, after)) = rest.split_first_chunk() {
             (sum, rest) = (crc_u16(sum, u16::from_le_bytes(*two)), after);
         }
-        Some(!rest.first().map_or(sum, |byte| crc_u8(sum, *byte)))
+        !rest.first().map_or(sum, |byte| crc_u8(sum, *byte))
     }
 
     #[inline]
@@ -158,11 +158,6 @@ mod tests {
                 let expected = crate::batch::crc32c(part);
                 assert_eq!(super::short_crc32c()(part), expected, "{start}..{end}");
             }
-        }
-        if super::instructions::are_supported() {
-            // SAFETY: the processor has the instructions.
-            let is_short = |length| unsafe { super::hardware::crc32c(&bytes[..length]) }.is_some();
-            assert!(is_short(1727) && !is_short(1728));
         }
     }
 }
