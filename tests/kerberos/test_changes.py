@@ -78,7 +78,7 @@ class Changes(KerberosCase):
         keytab, content = self.keytabs[node], self.keytabs[node].read_bytes()
         self.addCleanup(keytab.write_bytes, content)
         keytab.write_bytes(content[:20])
-        wait("health names the keytab", lambda: f"Broker {node.number} refuses Kerberos logins" in health())
+        wait("health names the keytab", lambda: f"broker {node.number} refuses Kerberos logins" in health())
         check = self.cluster.run("cluster", "check", "--stop", str(node.number))
         self.assertIn("would not restart", check.stdout + check.stderr)
 
