@@ -177,9 +177,16 @@ impl Watch {
         if stalled_from_us.is_none() && !earlier.is_stale(ended_us, sleeps) {
             return;
         }
+        let mut usage = self.meter.read();
+        // A preemption between the round's end and this reading delays the next round, and must explain that one.
+        let late_us = sys::monotonic_us().saturating_sub(ended_us);
+        if self.probe.threshold_us.is_some_and(|us| late_us >= us) {
+            let own_us = usage.run_delay_us.saturating_sub(late_us);
+            usage.run_delay_us = own_us.max(earlier.usage.run_delay_us);
+        }
         self.baseline = Baseline {
             at_us: ended_us,
-            usage: self.meter.read(),
+            usage,
             sleeps,
         };
         if let Some(due_us) = stalled_from_us
