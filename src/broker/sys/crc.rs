@@ -87,14 +87,20 @@ mod hardware {
         shifts
     };
 
-    /// Leaves a long input to the library, whose vector code is then worth its setup.
+    /// On a longer input, the library's vector code is worth its setup.
+    #[inline]
+    pub(super) fn is_short(length: usize) -> bool {
+        length / (3 * STEP_BYTES) <= STEPS_MAX
+    }
+
+    /// Leaves an input that is not short to the library.
     #[cfg_attr(target_arch = "x86_64", target_feature(enable = "sse4.2,pclmulqdq"))]
     #[cfg_attr(target_arch = "aarch64", target_feature(enable = "crc,aes"))]
     pub(super) fn crc32c(bytes: &[u8]) -> u32 {
-        let steps = bytes.len() / (3 * STEP_BYTES);
-        if steps > STEPS_MAX {
+        if !is_short(bytes.len()) {
             return crate::batch::crc32c(bytes);
         }
+        let steps = bytes.len() / (3 * STEP_BYTES);
         let (mut sum, mut rest) = (u64::from(u32::MAX), bytes);
         if steps > 0 {
             let (first, later) = bytes.as_chunks::<STEP_BYTES>().0.split_at(steps);
@@ -159,5 +165,6 @@ mod tests {
                 assert_eq!(super::short_crc32c()(part), expected, "{start}..{end}");
             }
         }
+        assert!(super::hardware::is_short(1727) && !super::hardware::is_short(1728));
     }
 }

@@ -101,6 +101,24 @@ fn uncached_file_is_written_within_its_allocated_length_and_past_the_cache() {
 }
 
 #[test]
+fn uncached_read_covers_whole_pages() {
+    const PAGE: u64 = 64 << 10;
+    let bytes_read = || -> u64 {
+        let counters = std::fs::read_to_string("/proc/thread-self/io").unwrap();
+        counters.split_whitespace().nth(1).unwrap().parse().unwrap()
+    };
+    let (directory, bytes) = (Directory::new(), pattern(3 * PAGE as usize));
+    let file = file_of(&directory, &bytes).with_page_bytes(|_| PAGE);
+    let (before, mut part) = (bytes_read(), [0; 10]);
+    // Some file systems have no O_DIRECT.
+    if let Some(count) = crate::sys::direct::read_at(&file, 2 * PAGE - 5, &mut part) {
+        assert_eq!(count.unwrap(), 10);
+        assert_eq!(part, bytes[2 * PAGE as usize - 5..][..10]);
+        assert_eq!((bytes_read() - before) / PAGE, 2);
+    }
+}
+
+#[test]
 fn append_is_not_inline_while_its_file_is_being_allocated() {
     let (directory, mut machine) = (Directory::new(), Machine::new());
     let file = Files
