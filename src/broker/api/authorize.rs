@@ -12,7 +12,7 @@ use crate::security::{
     TopicFilter,
 };
 use crate::types::TopicId;
-use crate::wire::{ApiKey, Body, ErrorCode, QuorumRequest, RecoveryStateRequest};
+use crate::wire::{ApiKey, Body, ErrorCode, QuorumRequest};
 use std::fmt;
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, LazyLock};
@@ -337,15 +337,7 @@ impl<'a> Context<'a> {
         window_end_us.store(end_us, Relaxed);
         denials.store(count, Relaxed);
         if count <= DENIALS_LOGGED_MAX {
-            let api = if caller.api == RecoveryStateRequest::KEY {
-                "RecoveryState"
-            } else if caller.api == crate::wire::DescribeDiagnosticsRequest::KEY {
-                "DescribeDiagnostics"
-            } else if caller.api == millstream_formats::internal::DescribeHistoryRequest::KEY {
-                "DescribeHistory"
-            } else {
-                caller.api.name()
-            };
+            let api = super::table::api_name(caller.api);
             tracing::info!(target: AUDIT, "audit: {} was denied {operation:?} on {resource_type:?} {name:?} in {api}: {rule}", client());
         } else if count == DENIALS_LOGGED_MAX + 1 {
             let seconds = (end_us - self.now.monotonic_us).div_ceil(1_000_000);

@@ -319,6 +319,22 @@ pub(super) fn find(context: &Context<'_>, key: ApiKey) -> Option<&'static Api> {
         .find(|api| api.key == key && api.is_served(on_controller))
 }
 
+/// The name of one of Kafka's APIs or of Millstream's own.
+pub(super) fn api_name(key: ApiKey) -> &'static str {
+    const OWN: [(ApiKey, &str); 8] = [
+        (CallMirrorsRequest::KEY, "CallMirrors"),
+        (CallSchemaRegistryRequest::KEY, "CallSchemaRegistry"),
+        (DescribeBalancerRequest::KEY, "DescribeBalancer"),
+        (DescribeDiagnosticsRequest::KEY, "DescribeDiagnostics"),
+        (DescribeHistoryRequest::KEY, "DescribeHistory"),
+        (OpenPushRequest::KEY, "OpenPush"),
+        (QuorumRequest::KEY, "Quorum"),
+        (RecoveryStateRequest::KEY, "RecoveryState"),
+    ];
+    let own = OWN.iter().find(|(own_key, _)| *own_key == key);
+    own.map_or(key.name(), |(_, name)| name)
+}
+
 /// The APIs that a controller listener advertises, by key.
 pub(super) fn of_controllers() -> Vec<&'static Api> {
     let mut apis: Vec<_> = APIS_OF_ALL_LISTENERS
@@ -426,6 +442,18 @@ impl Api {
             Listeners::Both => true,
             Listeners::Controller => on_controller,
             Listeners::Broker | Listeners::BrokerUnadvertised => !on_controller,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_served_api_has_a_name() {
+        for api in APIS_OF_ALL_LISTENERS {
+            assert_ne!(api_name(api.key), "unknown", "key {}", api.key.0);
         }
     }
 }
