@@ -6,6 +6,7 @@ use crate::members::until;
 use crate::metrics::metric;
 use crate::records::now_ms;
 use crate::tiers_command::run;
+use crate::voters::Voters;
 use openssl::asn1::Asn1Time;
 use openssl::ec::{EcGroup, EcKey};
 use openssl::hash::MessageDigest;
@@ -130,4 +131,36 @@ fn check_refuses_a_restart_while_a_certificate_between_nodes_has_expired() {
     until(check, |ran| ran.code == 3 && ran.out.contains(reason));
     issue(&store, -DAY..DAY);
     until(check, |ran| ran.code == 0);
+}
+
+#[test]
+fn voters_restart_with_stores_that_were_moved_dynamically() {
+    let stores = Directory::new();
+    let [old, new] = ["old.pem", "new.pem"].map(|name| stores.path().join(name));
+    issue(&old, -DAY..DAY);
+    fs::copy(&old, &new).unwrap();
+    let locations = |store: &Path| {
+        ["keystore", "truststore"].map(|kind| {
+            let path = store.display();
+            format!("listener.name.controller.ssl.{kind}.location={path}")
+        })
+    };
+    let mut voters = Voters::new(3);
+    voters.settings.extend(locations(&old));
+    voters.settings.extend([
+        "listener.security.protocol.map=PLAINTEXT:PLAINTEXT,CONTROLLER:SSL".into(),
+        "ssl.endpoint.identification.algorithm=".into(),
+    ]);
+    voters.start(&[1, 2, 3]);
+    let [key, trust] = locations(&new);
+    for id in 1..=3 {
+        let alter = format!("configs alter broker {id} --set {key} --set {trust}");
+        until(|| run(voters.node(id), &alter), |ran| ran.code == 0);
+    }
+    voters.wait_for_voters(&[1, 2, 3]);
+    (1..=3).for_each(|id| voters.take(id).kill());
+    fs::remove_file(old).unwrap();
+
+    voters.start(&[1, 2, 3]);
+    voters.wait_for_voters(&[1, 2, 3]);
 }

@@ -15,7 +15,7 @@ use crate::wire::MetadataRecord;
 use millstream_auth::internal::scram_credential;
 use millstream_auth::sasl::{ClientConfig, Mechanism, ScramCredential, ScramMechanism};
 
-/// Sets the initial users of a voter whose committed metadata is `stored`.
+/// Sets the initial users of a voter whose newest metadata is `stored`.
 ///
 /// # Errors
 /// The voters log in by SCRAM, and the directory is formatted without a user for that.

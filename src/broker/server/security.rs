@@ -34,9 +34,8 @@ pub(super) fn load(config: &BrokerConfig) -> Result<(), StartError> {
         let current = effective(&Arc::new(config.clone()), &newest);
         current.load_security().map_err(StartError)?;
         kerberos_check::warn_of_mistakes(&current, &newest);
-        let stored = StoredMetadata::read(config, &Files);
-        initial_users::load(config, stored.image(), &Files)?;
-        config.token_hmacs(stored.image().tokens());
+        initial_users::load(config, &newest, &Files)?;
+        config.token_hmacs(newest.tokens());
     }
     for (spec, tls) in tls_listeners(config) {
         tls.set_key_updates(KeyUpdates {
