@@ -25,8 +25,7 @@ story() {
 
     pretend_systemd
     expect "it installs where its user exists" install_now
-    expect "the service is neither enabled nor started" same "$(systemctl_calls)" \
-        "--system daemon-reload;try-restart millstream.service"
+    expect "the service is neither enabled nor started" same "$(systemctl_calls)" "--system daemon-reload"
     expect "its files are as they were packed" inside rpm --verify --nodeps millstream
     expect "only the service reads the configuration" same "$(mode $settings)" root:millstream:640
     expect "the service owns the data directory" same "$(mode $data)" millstream:millstream:750
@@ -70,6 +69,7 @@ story() {
     expect "the user stays" inside id millstream
 
     expect "it installs again" install_now
+    expect "the earlier upgrades cause no restart" same "$(systemctl_calls)" "--system daemon-reload"
     expect "the kept data has its configuration back" grep -qx num.partitions=1 "$DEBIAN$settings"
     expect "it is removed again" erase
     echo num.partitions=2 >"$DEBIAN$settings"

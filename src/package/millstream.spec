@@ -6,6 +6,8 @@
 %global _build_id_links none
 # The format that RHEL 8 reads.
 %global _rpmformat 4
+# Tells the last scriptlet of an upgrade, because the meaning of its argument depends on the version of rpm.
+%global upgrade_marker /run/millstream.upgraded
 
 Name: millstream
 Version: %{millstream_version}
@@ -50,11 +52,16 @@ if [ "$1" = 1 ]; then
         echo "The earlier configuration is restored as $settings."
     fi
 fi
+if [ -d /run/systemd/system ]; then
+    systemctl --system daemon-reload || true
+    if [ "$1" -gt 1 ]; then
+        touch %{upgrade_marker}
+    fi
+fi
 
 %posttrans
 # A restart waits until the broker is ready, so it comes after the transaction. It leaves a stopped service alone.
-if [ -d /run/systemd/system ]; then
-    systemctl --system daemon-reload || true
+if rm %{upgrade_marker} 2>/dev/null; then
     if /usr/libexec/millstream/check-restart; then
         systemctl try-restart millstream.service || true
     fi
