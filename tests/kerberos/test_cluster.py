@@ -65,6 +65,11 @@ class ThreeNodes(KerberosCase):
             "default cache": {"properties": {}, "KRB5CCNAME": f"FILE:{cache}"},
             "default cache by JAAS": {"properties": {"sasl.jaas.config": f"{from_cache};"}, "KRB5CCNAME": str(cache)},
             "named cache": {"properties": {"sasl.jaas.config": f'{from_cache} ticketCache="{cache}";'}},
+            "cache by URL": {"properties": {"sasl.jaas.config": f'{from_cache} ticketCache="file:{cache}";'}},
+            "cache before a missing keytab": {
+                "properties": {"sasl.jaas.config": f'{from_cache} useKeyTab=true keyTab="{keytab}.missing";'},
+                "KRB5CCNAME": str(cache),
+            },
         }
 
     def test_every_node_replicates_from_every_other(self):

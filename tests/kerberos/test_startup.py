@@ -4,7 +4,7 @@ import subprocess
 from pathlib import Path
 
 from case import KerberosCase, millstream_only
-from kerberized import PLAIN_ACCOUNTS, KerberizedCluster, keytab_login
+from kerberized import MODULE, PLAIN_ACCOUNTS, KerberizedCluster, keytab_login
 from nodes import Node, free_ports, wait
 from protocol import Connection
 from session import SERVICE
@@ -40,6 +40,12 @@ class Check(KerberosCase):
     def test_principal_that_the_keytab_lacks_is_named(self):
         self.node.properties[CLIENT_LOGIN] = keytab_login(self.kdc.keytab(SERVICE), "kafka/elsewhere")
         self.assert_fails("CLIENT", "kafka/elsewhere", self.kdc.keytab(SERVICE), "klist")
+
+    def test_listener_needs_a_principal(self):
+        for option in "", 'principal="*"':
+            login = f'{MODULE} useKeyTab=true storeKey=true keyTab="{self.kdc.keytab(SERVICE)}" {option};'
+            self.node.properties[CLIENT_LOGIN] = login
+            self.assert_fails("CLIENT", "a principal other than *")
 
     def test_missing_service_name_is_named(self):
         del self.node.properties["sasl.kerberos.service.name"]

@@ -1,12 +1,15 @@
 """Which tickets and tokens a broker accepts, and what it logs about the others."""
 
 import random
+import subprocess
 from collections.abc import Iterator
 from contextlib import contextmanager
+from typing import ClassVar
 
 import ticket_cache
 from case import KIND, KerberosCase
 from gss import Initiator
+from kdc import ENCRYPTION_TYPE, REALM, qualified
 from kerberized import SESSION_MS, KerberizedCluster
 from nodes import wait
 from session import NO_SECURITY_LAYER, SASL_AUTHENTICATION_FAILED, SERVICE, TOPIC_AUTHORIZATION_FAILED, Refused, Session
@@ -17,20 +20,20 @@ PARTNER, FOREIGN = "PARTNER.TEST", "FOREIGN.TEST"
 RECEIVE_BYTES_MAX = 512 * 1024
 # The default of clockskew in krb5.conf.
 CLOCK_SKEW_SECONDS = 300
+RULES = "sasl.kerberos.principal.to.local.rules"
 
 
 class TicketCase(KerberosCase):
     """One broker, on which only User:alice may write to the topic `orders`."""
 
     RULES = "DEFAULT"
+    PROPERTIES: ClassVar[dict[str, str]] = {}
 
     @classmethod
     def setUpClass(cls) -> None:
         super().setUpClass()
         cls.kdc.add("alice")
-        cls.cluster = cls.start(
-            KerberizedCluster(cls.work, cls.kdc, [KIND], sasl_kerberos_principal_to_local_rules=cls.RULES)
-        )
+        cls.cluster = cls.start(KerberizedCluster(cls.work, cls.kdc, [KIND], **{RULES: cls.RULES}, **cls.PROPERTIES))
         [cls.broker] = cls.cluster.brokers
         cls.cluster.create_topic("orders")
         cls.cluster.allow("alice", "orders")
@@ -175,6 +178,48 @@ class Tickets(TicketCase):
         session = self.connect("EXPIRING").login(self.alice)
         with self.refusal(session):
             session.login(bob)
+
+
+class PrefixedRules(TicketCase):
+    PROPERTIES: ClassVar[dict[str, str]] = {
+        f"listener.name.client.gssapi.{RULES}": "RULE:[1:$1](bob)s/.*/alice/,DEFAULT",
+        f"listener.name.expiring.{RULES}": "",
+    }
+
+    def test_rules_with_the_prefix_of_the_mechanism_have_no_effect(self):
+        self.kdc.add("bob")
+        self.assertEqual(self.connect().login(self.kdc.kinit("bob")).produce("orders"), TOPIC_AUTHORIZATION_FAILED)
+        self.assert_logged(self.broker, f"client.gssapi.{RULES} has no effect")
+
+    def test_blank_rules_map_nobody(self):
+        session = self.connect("EXPIRING")
+        if KIND == "kafka":
+            self.assertFalse(session.login(self.alice).is_served())
+            return
+        with self.refusal(session):
+            session.login(self.alice)
+
+
+class KeyVersions(TicketCase):
+    def test_only_the_principals_own_key_fits_another_version_number(self):
+        self.kdc.admin("modprinc", "-kvno", "5", SERVICE)
+        self.assertEqual(self.connect().login(self.kdc.kinit("alice")).produce("orders"), 0)
+
+        # The keytab has the KDC's next key for the service, but as that of another principal.
+        self.kdc.admin("cpw", "-pw", "secret", SERVICE)
+        salt = f"{REALM}kafkalocalhost"
+
+        def add_key(principal: str) -> None:
+            entry = f"addent -password -p {qualified(principal)} -k 2 -e {ENCRYPTION_TYPE} -s {salt}"
+            script = f"{entry}\nsecret\nwkt {self.kdc.keytab(SERVICE)}\n"
+            subprocess.run(["ktutil"], input=script, text=True, check=True, capture_output=True)
+
+        add_key("http/localhost")
+        with self.refusal(session := self.connect()):
+            session.login(self.kdc.kinit("alice"))
+        self.kdc.admin("ktremove", "-k", self.kdc.keytab(SERVICE), "http/localhost", "all")
+        add_key(SERVICE)
+        self.assertEqual(self.connect().login(self.kdc.kinit("alice")).produce("orders"), 0)
 
 
 class KeyChange(TicketCase):

@@ -208,10 +208,8 @@ impl ServerConfig {
     /// Whether the client is known to be rejected: its mechanism is disabled, PLAIN lacks its account, or no rule maps
     /// its Kerberos principal.
     pub(crate) fn rejects(&self, client: &ClientConfig) -> bool {
-        if let (Some(acceptor), Some(initiator)) = (self.acceptor(), client.initiator()) {
-            return initiator
-                .principal()
-                .is_some_and(|it| acceptor.map(it).is_none());
+        if let (Some(_), Some(initiator)) = (self.acceptor(), client.initiator()) {
+            return initiator.principal().is_some() && self.kerberos_user(client).is_none();
         }
         let Some(exchange) = self.start(client.mechanism_name()) else {
             return !self.mechanism_names().contains(&client.mechanism_name());

@@ -22,7 +22,7 @@ pub(super) struct Settings<'a> {
     lookup: &'a dyn Fn(&str) -> Option<String>,
     /// In lower case; `None` for a client.
     listener: Option<String>,
-    /// Most specific first.
+    /// Most specific first: those of the mechanism and of the listener, if any, and the empty one.
     prefixes: Vec<String>,
     jaas_file: JaasFile,
 }
@@ -84,11 +84,27 @@ impl<'a> Settings<'a> {
 
     /// The trimmed value, unless it is blank.
     pub(super) fn get(&self, key: &str) -> Option<String> {
-        let value = self
-            .prefixes
-            .iter()
-            .find_map(|prefix| (self.lookup)(&format!("{prefix}{key}")))?;
+        let value = self.get_untrimmed(key)?;
         Some(value.trim().to_owned()).filter(|value| !value.is_empty())
+    }
+
+    /// The value, even if it is blank.
+    pub(super) fn get_untrimmed(&self, key: &str) -> Option<String> {
+        let lookup = |prefix: &String| (self.lookup)(&format!("{prefix}{key}"));
+        let prefixes = match &self.prefixes[..] {
+            // Kafka ignores such a line, so applying it could give a client another user's name.
+            [of_mechanism, others @ ..]
+                if others.len() == 2 && key.starts_with("sasl.kerberos.") =>
+            {
+                if lookup(of_mechanism).is_some() {
+                    let remedy = format!("{}{key}", others[0]);
+                    tracing::warn!("{of_mechanism}{key} has no effect, as in Kafka: set {remedy}");
+                }
+                others
+            }
+            all => all,
+        };
+        prefixes.iter().find_map(lookup)
     }
 
     pub(super) fn list(&self, key: &str) -> Vec<String> {

@@ -26,6 +26,7 @@ const OFFER: [u8; 4] = [NO_SECURITY_LAYER, 1, 0, 0];
 /// GSSAPI on one listener.
 pub struct Acceptor {
     identity: Identity,
+    principal: String,
     keytab: Location,
     keytab_fault: Mutex<Option<String>>,
     rules: NameRules,
@@ -37,12 +38,17 @@ pub struct Acceptor {
 impl Acceptor {
     pub(in crate::sasl) fn load(settings: &Settings<'_>) -> Result<Acceptor, String> {
         let identity = Identity::load(settings)?;
-        let keytab = identity.keytab.clone();
-        let rules = settings.get(RULES_PROPERTY);
+        // Without a principal, whoever has the key of another service in the keytab could forge tickets.
+        let (Some(keytab), Some(principal)) = (identity.keytab.clone(), identity.principal.clone())
+        else {
+            return Err("a listener's Krb5LoginModule needs useKeyTab=true, a keyTab, and a principal other than *".to_owned());
+        };
+        identity.check_keytab()?;
+        let rules = settings.get_untrimmed(RULES_PROPERTY);
         Ok(Acceptor {
             identity,
-            keytab: keytab
-                .ok_or("a listener's Krb5LoginModule needs useKeyTab=true and a keyTab")?,
+            principal,
+            keytab,
             keytab_fault: Mutex::default(),
             rules: NameRules::parse(rules.as_deref().unwrap_or("DEFAULT"))?,
             default_realm: sys::default_realm()?,
@@ -66,11 +72,10 @@ impl Acceptor {
     /// If clients' tickets would be refused, or the KDC does not respond.
     pub fn verify(&self) -> Result<(), Error> {
         if self.identity.is_initiator
-            && let (Some(cache), Some(principal)) =
-                (self.identity.verify()?, &self.identity.principal)
+            && let Some(cache) = self.identity.verify()?
         {
-            let token = Context::initiate_to_principal(&cache, principal)?.token;
-            Context::accept(self.keytab.name(), Some(principal), &token)?;
+            let token = Context::initiate_to_principal(&cache, &self.principal)?.token;
+            Context::accept(self.keytab.name(), &self.principal, &token)?;
         }
         Ok(())
     }
@@ -85,15 +90,11 @@ impl Acceptor {
 
     /// The accepted client and its user.
     fn accept(&self, token: &[u8]) -> Result<(Accepted, String), Error> {
-        let accepted = Context::accept(
-            self.keytab.name(),
-            self.identity.principal.as_deref(),
-            token,
-        )?;
+        let accepted = Context::accept(self.keytab.name(), &self.principal, token)?;
         if accepted.principal.starts_with(ANONYMOUS_PREFIX) {
             return Err(Error::other("the ticket is anonymous"));
         }
-        let user = self.user(&accepted.principal)?;
+        let user = self.user(&java_spelling(&accepted.principal)?)?;
         Ok((accepted, user))
     }
 
@@ -105,10 +106,8 @@ impl Acceptor {
     /// Whether its principal is the one that clients ask for when they connect to that host.
     pub fn serves(&self, host: &str) -> bool {
         let wanted = format!("{}/{host}", self.identity.service);
-        self.identity.principal.as_ref().is_none_or(|principal| {
-            let name = principal.split('@').next().unwrap_or_default();
-            name.eq_ignore_ascii_case(&wanted)
-        })
+        let name = self.principal.split('@').next().unwrap_or_default();
+        name.eq_ignore_ascii_case(&wanted)
     }
 
     /// Reads the keytab again, and returns why it cannot be used if it could before. It may block on that file.
@@ -131,6 +130,17 @@ impl Acceptor {
         }
         .ok()
     }
+}
+
+/// MIT escapes a backslash, a slash and some control characters in a component, and Java only `@`. A name with an
+/// escaped slash is refused, because it would become another principal's.
+fn java_spelling(principal: &str) -> Result<String, Error> {
+    let is_plain = |part: &str| !part.replace(r"\@", "").contains('\\');
+    if !principal.split(r"\\").all(is_plain) {
+        let cause = format!("the principal {principal} has an escaped slash or control character");
+        return Err(Error::other(cause));
+    }
+    Ok(principal.replace(r"\\", r"\"))
 }
 
 /// An exchange that waits for the client's next token.
@@ -307,6 +317,19 @@ impl Drop for Place {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn principals_are_spelled_as_by_java() {
+        for (mit, java) in [
+            ("kafka/a@R", Some("kafka/a@R")),
+            (r"DOM\\tom@R", Some(r"DOM\tom@R")),
+            (r"a\@b@R", Some(r"a\@b@R")),
+            (r"kafka\/a@R", None),
+            (r"a\\\tb@R", None),
+        ] {
+            assert_eq!(java_spelling(mit).ok().as_deref(), java, "{mit}");
+        }
+    }
 
     #[test]
     fn one_address_cannot_take_all_places_and_each_is_given_back() {

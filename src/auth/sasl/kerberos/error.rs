@@ -74,6 +74,11 @@ impl Error {
         )
     }
 
+    /// Whether the keytab has the ticket's principal, but not its key version.
+    pub(super) fn is_unknown_key_version(&self) -> bool {
+        matches!(self.code, BAD_KEY_VERSION | KEY_VERSION_NOT_IN_KEYTAB)
+    }
+
     /// Whether a client should try again with a new token. Kafka closes the connection then, since Java's clients give
     /// up on an error response (KAFKA-7119).
     pub(super) fn is_retriable(&self) -> bool {
@@ -88,7 +93,7 @@ impl Error {
             CLIENT_UNKNOWN => "correct the principal, or create it in the KDC",
             SERVICE_UNKNOWN => {
                 "the KDC needs a principal SERVICE/HOST for sasl.kerberos.service.name and each host name that is connected to; \
-                 dns_canonicalize_hostname = false in krb5.conf keeps DNS from changing that name"
+                 dns_canonicalize_hostname = false and qualify_shortname = \"\" in krb5.conf keep DNS from changing that name"
             }
             PREAUTHENTICATION_FAILED
             | BAD_INTEGRITY

@@ -29,34 +29,44 @@ impl Location {
         }
     }
 
-    /// Java takes a path or a `file:` URL. Anything but a regular file could block its reader for ever.
-    fn keytab(option: &str) -> Result<Location, String> {
-        let path = ["file://", "file:", "FILE:"]
-            .iter()
-            .find_map(|prefix| option.strip_prefix(prefix))
-            .unwrap_or(option);
+    /// Java takes a path or a `file:` URL.
+    fn file(option: &str) -> Location {
+        Location::Named(format!("FILE:{}", file_path(option).unwrap_or(option)))
+    }
+
+    fn cache(option: &str) -> Location {
+        if file_path(option).is_none() && !option.starts_with('/') && option.contains(':') {
+            return Location::Named(option.to_owned());
+        }
+        Location::file(option)
+    }
+
+    /// Anything but a regular file could block the keytab's reader for ever.
+    fn check_readable(&self) -> Result<(), String> {
+        let Some(path) = self.name().and_then(file_path) else {
+            return Ok(());
+        };
         let readable = std::fs::metadata(path).and_then(|metadata| {
             if !metadata.is_file() {
                 return Err(std::io::Error::other("not a regular file"));
             }
             std::fs::File::open(path)
         });
-        readable.map_err(|error| {
+        readable.map(drop).map_err(|error| {
             format!("the keytab {path} cannot be read: {error}; correct its path, or let this user read it")
-        })?;
-        Ok(Location::Named(format!("FILE:{path}")))
+        })
     }
+}
 
-    fn cache(option: &str) -> Location {
-        let has_type = !option.starts_with('/') && option.contains(':');
-        let prefix = if has_type { "" } else { "FILE:" };
-        Location::Named(format!("{prefix}{option}"))
-    }
+fn file_path(location: &str) -> Option<&str> {
+    let (kind, path) = location.split_once(':')?;
+    let path = path.strip_prefix("//").unwrap_or(path);
+    kind.eq_ignore_ascii_case("file").then_some(path)
 }
 
 #[derive(Clone, PartialEq)]
 pub(super) struct Identity {
-    /// `None` for the owner of the ticket cache, and for a broker that accepts every principal of its keytab.
+    /// `None` for the owner of the ticket cache.
     pub(super) principal: Option<String>,
     pub(super) keytab: Option<Location>,
     /// Tried before the keytab, as in Java.
@@ -67,19 +77,18 @@ pub(super) struct Identity {
 }
 
 impl Identity {
-    /// Reads the keytab, but does not contact the KDC.
+    /// Reads neither the keytab nor the cache.
     pub(super) fn load(settings: &Settings<'_>) -> Result<Identity, String> {
         let options = options(settings)?;
         let option = |name: &str| options.get(name).map(String::as_str);
         let is_on = |name| option(name).is_some_and(|value| value.eq_ignore_ascii_case("true"));
         sys::check()?;
-        let keytab = is_on("useKeyTab")
-            .then(|| option("keyTab").map_or(Ok(Location::Default), Location::keytab));
         let identity = Identity {
             principal: option("principal")
                 .filter(|name| *name != "*")
                 .map(str::to_owned),
-            keytab: keytab.transpose()?,
+            keytab: is_on("useKeyTab")
+                .then(|| option("keyTab").map_or(Location::Default, Location::file)),
             cache: is_on("useTicketCache")
                 .then(|| option("ticketCache").map_or(Location::Default, Location::cache)),
             service: service(settings, option("serviceName"))?,
@@ -94,7 +103,6 @@ impl Identity {
         {
             return Err("Krb5LoginModule needs the path of its keyTab or ticketCache: the broker's own are not used".to_owned());
         }
-        identity.check_keytab()?;
         Ok(identity)
     }
 
@@ -103,6 +111,7 @@ impl Identity {
         let Some(keytab) = &self.keytab else {
             return Ok(());
         };
+        keytab.check_readable()?;
         Context::check_keytab(keytab.name(), self.principal.as_deref()).map_err(|error| {
             let name = keytab.name().unwrap_or("of the system");
             format!("the keytab {name} cannot be used: {error}; correct the principal, or add its key (`klist -k` lists them)")

@@ -2,11 +2,11 @@
 //!
 //! Both end after the initiator is dropped. Nothing joins them, so a KDC that hangs does not delay a shutdown.
 
-use super::NO_SECURITY_LAYER;
 use super::error::Error;
 use super::identity::Identity;
 use super::sys::Context;
 use super::tickets::{RenewalFailure, Renewer, Schedule, Token, Wallet};
+use super::{NO_SECURITY_LAYER, lock};
 use crate::sasl::settings::Settings;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, TrySendError, sync_channel};
 use std::sync::{Arc, Condvar, Mutex, PoisonError, Weak};
@@ -40,10 +40,14 @@ impl Initiator {
     pub(in crate::sasl) fn load(settings: &Settings<'_>) -> Result<Arc<Initiator>, String> {
         static RUNNING: Mutex<Vec<Weak<Initiator>>> = Mutex::new(Vec::new());
         let (identity, schedule) = (Identity::load(settings)?, Schedule::load(settings)?);
-        if identity.cache.is_none() && identity.principal.is_none() {
-            return Err("a login from a keytab needs a principal other than *".to_owned());
+        // As in Java, a keytab beside a cache is not needed until that has no ticket.
+        if identity.cache.is_none() {
+            if identity.principal.is_none() {
+                return Err("a login from a keytab needs a principal other than *".to_owned());
+            }
+            identity.check_keytab()?;
         }
-        let mut running = RUNNING.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut running = lock(&RUNNING);
         running.retain(|it| it.strong_count() > 0);
         let mut others = running.iter().filter_map(Weak::upgrade);
         if let Some(equal) = others.find(|it| it.identity == identity && it.schedule == schedule) {
@@ -140,7 +144,7 @@ fn send(queue: &SyncSender<Message>, message: Message) {
 fn fill(slot: &Weak<Slot>, make: impl FnOnce() -> Result<Token, Error>) {
     if let Some(slot) = slot.upgrade() {
         let result = make();
-        *slot.result.lock().unwrap_or_else(PoisonError::into_inner) = Some(result);
+        *lock(&slot.result) = Some(result);
         slot.filled.notify_one();
     }
 }
@@ -157,11 +161,7 @@ pub(in crate::sasl) struct PendingToken {
 impl PendingToken {
     /// `None` if it is not ready within that time.
     pub(in crate::sasl) fn take(&self, timeout: Duration) -> Option<Result<FirstToken, Error>> {
-        let mut result = self
-            .slot
-            .result
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let mut result = lock(&self.slot.result);
         if !timeout.is_zero() {
             let waited = (self.slot.filled).wait_timeout_while(result, timeout, |it| it.is_none());
             result = waited.unwrap_or_else(PoisonError::into_inner).0;

@@ -128,8 +128,8 @@ pub(super) struct Renewer {
     renewed_at: Duration,
     /// `None` until a ticket is needed.
     renew_at: Option<Duration>,
-    /// Why the last login has failed, the pause after it, and when that ends.
-    failure: Option<(Error, Duration, Duration)>,
+    /// The pause after the last login, if that has failed. It ends at `renew_at`.
+    backoff: Option<Duration>,
 }
 
 impl Renewer {
@@ -145,7 +145,7 @@ impl Renewer {
             wallet,
             renewed_at: Duration::ZERO,
             renew_at: None,
-            failure: None,
+            backoff: None,
         }
     }
 
@@ -164,16 +164,17 @@ impl Renewer {
         let earliest = self
             .renewed_at
             .saturating_add(self.schedule.interval_min.max(BACKOFF[0]));
-        if self.failure.is_none() {
+        if self.backoff.is_none() {
             self.renew_at = self.renew_at.map(|at| at.min(earliest));
         }
     }
 
     pub(super) fn token(&mut self, host: &str) -> Result<Token, Error> {
         let valid = self.wallet.get().filter(|it| sys::now() < it.expires_at);
-        let tickets = match (valid, &self.failure) {
+        let error = lock(&self.wallet.error).clone();
+        let tickets = match (valid, error) {
             (Some(tickets), _) => tickets,
-            (None, Some((error, _, until))) if sys::now() < *until => return Err(error.clone()),
+            (None, Some(error)) if !self.time_left().is_zero() => return Err(error),
             (None, _) => self.renew()?,
         };
         self.initiate(&tickets, host)
@@ -197,21 +198,19 @@ impl Renewer {
         });
         match &renewed {
             Ok(tickets) => {
-                if self.failure.take().is_some() {
+                if self.backoff.take().is_some() {
                     tracing::info!("got a Kerberos ticket again");
                 }
                 self.renewed_at = sys::now();
                 *lock(&self.wallet.current) = Some(tickets.clone());
             }
             Err(error) => {
-                let pause = self.failure.as_ref().map(|(_, pause, _)| *pause * 2);
-                if pause.is_none() && old.is_some() {
+                if self.backoff.is_none() && old.is_some() {
                     tracing::warn!("failed to renew the Kerberos ticket: {error}");
                 }
-                let pause = pause.unwrap_or(BACKOFF[0]).min(BACKOFF[1]);
-                let until = sys::now() + pause;
-                self.failure = Some((error.clone(), pause, until));
-                self.renew_at = Some(until);
+                let pause = self.backoff.map_or(BACKOFF[0], |it| BACKOFF[1].min(it * 2));
+                self.backoff = Some(pause);
+                self.renew_at = Some(sys::now() + pause);
             }
         }
         *lock(&self.wallet.error) = renewed.as_ref().err().cloned();
@@ -240,6 +239,7 @@ impl Renewer {
         match (from_cache, keytab, principal) {
             (Some(Ok(tickets)), ..) => Ok(tickets),
             (_, Some(keytab), Some(principal)) => {
+                self.identity.check_keytab().map_err(Error::other)?;
                 Tickets::new(TicketCache::from_keytab(keytab.name(), principal)?.0)
             }
             (Some(failed), ..) => failed,

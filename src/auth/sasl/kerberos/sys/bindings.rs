@@ -102,6 +102,7 @@ functions! {
     fn gss_acquire_cred_from(
         *mut u32, Handle, u32, *const OidSet, c_int, *const Store, *mut Handle, *mut Handle, *mut u32
     ) -> u32;
+    fn gss_compare_name(*mut u32, Handle, Handle, *mut c_int) -> u32;
     fn gss_delete_sec_context(*mut u32, *mut Handle, *mut Buffer) -> u32;
     fn gss_display_name(*mut u32, Handle, *mut Buffer, *mut Handle) -> u32;
     fn gss_display_status(*mut u32, u32, c_int, *const Oid, *mut u32, *mut Buffer) -> u32;
@@ -109,6 +110,9 @@ functions! {
     fn gss_init_sec_context(
         *mut u32, Handle, *mut Handle, Handle, *const Oid, u32, u32, Handle, *const Buffer, *mut Handle, *mut Buffer,
         *mut u32, *mut u32
+    ) -> u32;
+    fn gss_inquire_context(
+        *mut u32, Handle, *mut Handle, *mut Handle, *mut u32, *mut Handle, *mut u32, *mut c_int, *mut c_int
     ) -> u32;
     fn gss_release_buffer(*mut u32, *mut Buffer) -> u32;
     fn gss_release_cred(*mut u32, *mut Handle) -> u32;
