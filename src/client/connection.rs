@@ -28,7 +28,7 @@ const HANDSHAKE_FRAME_BYTES_MAX: usize = 1 << 20;
 /// How long a login waits for the KDC.
 const TICKET_TIMEOUT: Duration = Duration::from_secs(10);
 /// In the error of a login that has failed before any token was sent.
-pub const NO_TICKET: &str = "no Kerberos ticket";
+const NO_TICKET: &str = "no Kerberos ticket";
 /// Smaller record batches are cheaper to copy than to write as a slice of their own.
 const SHARED_BYTES_MIN: usize = 4096;
 /// In a request frame with its size.
@@ -538,4 +538,9 @@ impl Incoming {
         }
         &mut self.bytes[self.filled.end..]
     }
+}
+
+/// Whether a login has failed for want of a Kerberos ticket. [`Error`] is released, so it has no variant for that.
+pub fn lacks_ticket(error: &Error) -> bool {
+    matches!(error, Error::Network(message) | Error::Handshake(message) if message.contains(NO_TICKET))
 }

@@ -37,7 +37,7 @@ pub(super) fn review_keytabs(config: &BrokerConfig) {
     }
 }
 
-/// A line for each listener whose keytab no longer works.
+/// A line for each listener whose keytab cannot be used.
 pub(super) fn unusable_keytabs(config: &BrokerConfig) -> Vec<String> {
     let faults = acceptors(config).filter_map(|(spec, acceptor)| {
         Some(format!(

@@ -197,36 +197,40 @@ pub(super) fn probe_brokers(
 
 /// Nodes keep the connections that they have, so only one that restarts meets an expired certificate.
 fn certificate_reason(reports: &[(i32, Health)]) -> Option<Reason> {
-    let expired = reports.iter().filter(|(_, health)| {
+    let has_expired = |health: &Health| {
         let mut certificates = health.certificates.iter();
         certificates.any(|it| it.is_between_nodes && it.has_expired())
-    });
-    let brokers: Vec<i32> = expired.map(|(id, _)| *id).collect();
-    if brokers.is_empty() {
-        return None;
-    }
-    let message = format!(
-        "a restarted node may not rejoin: a certificate of {} {} has expired; see `millstream cluster health`",
-        plural(brokers.len() as u64, "broker"),
-        list(&brokers)
-    );
-    let document = json!({"kind": "expired_certificate", "message": message, "brokers": brokers});
-    Some(Reason { message, document })
+    };
+    rejoin_reason("expired_certificate", reports, has_expired, |brokers| {
+        format!("a certificate of {brokers} has expired")
+    })
 }
 
 /// A node that restarts needs a new ticket, and so do the others for their new connections to it.
 fn ticket_reason(reports: &[(i32, Health)]) -> Option<Reason> {
-    let failing = (reports.iter()).filter(|(_, health)| !health.unrenewed_tickets.is_empty());
-    let brokers: Vec<i32> = failing.map(|(id, _)| *id).collect();
+    let cannot_renew = |health: &Health| !health.unrenewed_tickets.is_empty();
+    rejoin_reason("unrenewed_ticket", reports, cannot_renew, |brokers| {
+        format!("{brokers} cannot get a new Kerberos ticket")
+    })
+}
+
+/// A fault that may keep a restarted node out of the cluster, whichever brokers have it.
+fn rejoin_reason(
+    kind: &str,
+    reports: &[(i32, Health)],
+    has_fault: fn(&Health) -> bool,
+    describe: fn(&str) -> String,
+) -> Option<Reason> {
+    let faulty = reports.iter().filter(|(_, health)| has_fault(health));
+    let brokers: Vec<i32> = faulty.map(|(id, _)| *id).collect();
     if brokers.is_empty() {
         return None;
     }
-    let message = format!(
-        "a restarted node may not rejoin: {} {} cannot get a new Kerberos ticket; see `millstream cluster health`",
-        plural(brokers.len() as u64, "broker"),
-        list(&brokers)
-    );
-    let document = json!({"kind": "unrenewed_ticket", "message": message, "brokers": brokers});
+    let noun = plural(brokers.len() as u64, "broker");
+    let fault = describe(&format!("{noun} {}", list(&brokers)));
+    let message =
+        format!("a restarted node may not rejoin: {fault}; see `millstream cluster health`");
+    let document = json!({"kind": kind, "message": message, "brokers": brokers});
     Some(Reason { message, document })
 }
 

@@ -60,7 +60,7 @@ pub struct Health {
     /// The listeners for which it cannot renew the Kerberos tickets that it logs in to other nodes with.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub unrenewed_tickets: Vec<UnrenewedTicket>,
-    /// A line for each listener whose keytab no longer works.
+    /// A line for each listener whose keytab cannot be used.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub unusable_keytabs: Vec<String>,
     /// Its work with remote storage.

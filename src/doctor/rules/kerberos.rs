@@ -1,4 +1,4 @@
-//! Kerberos tickets that a node cannot renew, and keytabs that no longer work.
+//! Kerberos tickets that a node cannot renew, and keytabs that cannot be used.
 
 use super::Kind;
 use crate::finding::Finding;

@@ -155,7 +155,7 @@ kinds! {
     UnusableRenewal "unusable_renewal" UnavailableReplicas Warning "broker";
     /// A node cannot renew its [Kerberos](security.md#kerberos) ticket\*
     UnrenewedTicket "unrenewed_ticket" UnavailableReplicas Warning "broker";
-    /// A listener's keytab no longer works\*
+    /// A listener's keytab cannot be used\*
     UnusableKeytab "unusable_keytab" UnavailableReplicas Critical "broker";
     /// `doctor` cannot reach an advertised address
     UnreachableBroker "unreachable_broker" AdvertisedAddress Critical "broker";

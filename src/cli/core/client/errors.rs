@@ -2,7 +2,7 @@
 
 use super::Connect;
 use crate::failure::Failure;
-use millstream_client::internal::{NO_TICKET, Outcome, Settings, Unreachable};
+use millstream_client::internal::{Outcome, Settings, Unreachable, lacks_ticket};
 use millstream_client::{Config, Error};
 use std::time::Duration;
 
@@ -22,12 +22,13 @@ impl Settings for Connect {
     fn explain(&self, unreachable: Unreachable) -> Error {
         verbatim(match unreachable {
             Unreachable::Cluster(errors) => {
+                let has_no_ticket = !errors.is_empty() && errors.iter().all(lacks_ticket);
                 let failures = errors.into_iter().map(|it| Failure::from(it).to_string());
                 let mut failures: Vec<String> = failures.collect();
                 failures.dedup();
                 let causes = failures.join(", ");
                 // No broker was asked, and the cause has its own remedy.
-                if failures.iter().all(|it| it.contains(NO_TICKET)) && !failures.is_empty() {
+                if has_no_ticket {
                     return verbatim(Failure::connection(causes));
                 }
                 Failure::connection(format!("no broker answers: {causes}")).advise(
