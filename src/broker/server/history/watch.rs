@@ -179,9 +179,11 @@ impl Watch {
         }
         let mut usage = self.meter.read();
         // A preemption between the round's end and this reading delays the next round, and must explain that one.
-        let late_us = sys::monotonic_us().saturating_sub(ended_us);
-        if self.probe.threshold_us.is_some_and(|us| late_us >= us) {
-            let own_us = usage.run_delay_us.saturating_sub(late_us);
+        let late_us = || sys::monotonic_us().saturating_sub(ended_us);
+        if self.probe.threshold_us.is_some_and(|us| late_us() >= us) {
+            // It may have come just after the counter was read.
+            usage = self.meter.read();
+            let own_us = usage.run_delay_us.saturating_sub(late_us());
             usage.run_delay_us = own_us.max(earlier.usage.run_delay_us);
         }
         self.baseline = Baseline {
