@@ -10,6 +10,8 @@ use serde::{Deserialize, Serialize};
 pub(crate) const GROWTH_MAX: f64 = 0.01;
 /// A larger rise is growth however long the measurement is.
 const RISE_SECONDS_MAX: f64 = 0.25;
+/// Growth that begins late is looked for in parts down to this length.
+const LATE_PART_SECONDS_MIN: f64 = 1.0;
 
 /// The records that wait for one side of the load.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -61,7 +63,7 @@ pub(crate) fn growing(readings: &[Reading], rate: f64) -> Option<Queue> {
 
 #[derive(Default)]
 struct Trend {
-    /// Of the shortest wait, from the middle third of the departures to the last. The first third fills the pipeline.
+    /// Of the shortest wait, from the middle third of the departures to their end. The first third fills the pipeline.
     rise_seconds: f64,
     is_growth: bool,
 }
@@ -92,9 +94,22 @@ impl Trend {
         // A departure is seen up to one reading late, and a queue cannot grow by less than a record.
         let span = readings[readings.len() - 1].seconds - readings[0].seconds;
         let resolution = (span / (readings.len() - 1) as f64).max(1.0 / rate);
+        // Growth that begins in the last third leaves its minimum alone. It shows as two rises in a row between the
+        // last three of smaller parts, where a stall causes at most one.
+        let end_seconds = departures[count - 1].seconds;
+        let late_rise_seconds = std::iter::successors(Some(count / 9), |size| Some(size / 3))
+            .take_while(|size| {
+                *size > 0 && end_seconds - departures[count - size].seconds >= LATE_PART_SECONDS_MIN
+            })
+            .map(|size| {
+                [3, 2, 1].map(|back| shortest_wait(&departures[count - back * size..][..size]))
+            })
+            .filter(|waits| waits.windows(2).all(|pair| pair[1] - pair[0] > resolution))
+            .map(|[.., wait]| wait - shortest_wait(middle))
+            .find(|rise| *rise > RISE_SECONDS_MAX);
         Trend {
-            rise_seconds,
-            is_growth: rise_seconds > allowed.max(resolution),
+            rise_seconds: rise_seconds.max(late_rise_seconds.unwrap_or(rise_seconds)),
+            is_growth: rise_seconds > allowed.max(resolution) || late_rise_seconds.is_some(),
         }
     }
 }
@@ -139,11 +154,15 @@ mod tests {
     /// The verdicts on 2 s in which the producers, or else only the consumers, reach the records that were due at
     /// `reached(time)`.
     fn verdicts(reached: impl Fn(f64) -> f64) -> [Option<Queue>; 2] {
+        verdicts_on(2.0, reached)
+    }
+
+    fn verdicts_on(seconds: f64, reached: impl Fn(f64) -> f64) -> [Option<Queue>; 2] {
         let due = |time: f64| RATE * time;
         let done = |time: f64| RATE * reached(time);
         [
-            growing(&simulate(2.0, [&due, &done, &done]), RATE),
-            growing(&simulate(2.0, [&due, &due, &done]), RATE),
+            growing(&simulate(seconds, [&due, &done, &done]), RATE),
+            growing(&simulate(seconds, [&due, &due, &done]), RATE),
         ]
     }
 
@@ -162,6 +181,27 @@ mod tests {
         }
         // A quota allows a burst first.
         assert_eq!(verdicts(|time| time.min(0.1 + 0.9 * time)), named);
+    }
+
+    #[test]
+    fn growth_that_begins_in_the_last_third_is_named() {
+        for (seconds, start, share) in [
+            (45.0, 31.0, 0.95),
+            (60.0, 54.0, 0.8),
+            (3600.0, 3540.0, 0.98),
+        ] {
+            let reached = |time: f64| time.min(start + share * (time - start));
+            let named = [Some(Queue::Producers), Some(Queue::Consumers)];
+            assert_eq!(verdicts_on(seconds, reached), named, "{seconds}");
+        }
+    }
+
+    #[test]
+    fn late_stall_whose_backlog_shrinks_is_no_growth() {
+        for start in [45.0, 50.0, 53.0, 55.0, 57.0] {
+            let reached = |time: f64| time.min(start + 1.1 * (time - start - 2.0).max(0.0));
+            assert_eq!(verdicts_on(60.0, reached), [None; 2], "{start}");
+        }
     }
 
     #[test]

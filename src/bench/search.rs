@@ -56,7 +56,7 @@ pub(crate) fn run<E>(
         if verdict == Verdict::Holds {
             lowest_held = lowest_held.min(rate);
         }
-        Ok(verdict == Verdict::Holds)
+        Ok(verdict)
     })?;
     let Some(mut rate) = found else {
         return Ok(Outcome::NoRate);
@@ -78,17 +78,28 @@ pub(crate) fn run<E>(
     Ok(Outcome::Unconfirmed)
 }
 
-/// The highest rate for which `holds` was true, or `None` if it fails down to [`RATE_MIN`].
-fn bisect<E>(start: f64, mut holds: impl FnMut(f64) -> Result<bool, E>) -> Result<Option<f64>, E> {
-    let (mut held, mut failed, mut rate) = (None, None, start.max(RATE_MIN).round());
+/// The highest rate that has held, or `None` if all fail down to [`RATE_MIN`].
+fn bisect<E>(
+    start: f64,
+    mut judge: impl FnMut(f64) -> Result<Verdict, E>,
+) -> Result<Option<f64>, E> {
+    let (mut held, mut rate) = (None, start.max(RATE_MIN).round());
+    // In descending order, each with whether it has failed only once.
+    let mut failures: Vec<(f64, bool)> = Vec::new();
     loop {
-        *if holds(rate)? { &mut held } else { &mut failed } = Some(rate);
-        rate = match (held, failed) {
+        let is_first = failures.pop_if(|(failed, _)| *failed == rate).is_none();
+        match judge(rate)? {
+            Verdict::Holds => held = Some(rate),
+            verdict => failures.push((rate, is_first && verdict == Verdict::FallsBehind)),
+        }
+        rate = match (held, failures.last().copied()) {
             (Some(held), None) if held < RATE_MAX => held * 2.0,
-            (None, Some(failed)) if failed > RATE_MIN => (failed / 4.0).max(RATE_MIN).round(),
-            (Some(held), Some(failed)) if failed > (held * PRECISION).max(held + 1.0) => {
+            (None, Some((failed, _))) if failed > RATE_MIN => (failed / 4.0).max(RATE_MIN).round(),
+            (Some(held), Some((failed, _))) if failed > (held * PRECISION).max(held + 1.0) => {
                 (held * failed).sqrt().round()
             }
+            // Nearly the same rate holds, so a pause may have failed this one.
+            (Some(_), Some((failed, true))) => failed,
             _ => return Ok(held),
         };
     }
@@ -194,6 +205,18 @@ mod tests {
                     );
                 }
             }
+        }
+    }
+
+    #[test]
+    fn pause_in_any_one_trial_does_not_lower_the_result() {
+        for paused in 0..20 {
+            let trials = std::cell::Cell::new(0);
+            let (_, tried) = search(50.0, |rate, _| {
+                trials.replace(trials.get() + 1) != paused && rate <= 10_000.0
+            });
+            let (result, _) = tried[tried.len() - 1];
+            assert!((9000.0..=10_000.0).contains(&result), "{tried:?}");
         }
     }
 

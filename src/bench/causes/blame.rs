@@ -14,6 +14,8 @@ use std::ops::Range;
 
 /// A stall and a leg that end this close together, in seconds, end together: their clocks are matched no better.
 const TOLERANCE: f64 = 0.002;
+/// A leader's stall has delayed the commit if its followers then need no more than this share of the stall's length.
+const CATCH_UP_SHARE_MAX: f64 = 0.25;
 /// A shorter lookup or read, in seconds, has found its records in memory.
 const DISK_SECONDS_MIN: f64 = 0.002;
 /// The share of a stage's time for which a broker is named.
@@ -325,6 +327,11 @@ impl<'a> Evidence<'a> {
         let of_shard =
             spans(shard.map(|it| Owner::Shard(node, it))).filter(|span| match leg.stage {
                 Queue | OtherShard | Append | Lookup | Send => true,
+                // A follower that fetches needs further round trips afterwards.
+                Follower => {
+                    let catch_up = CATCH_UP_SHARE_MAX * (span.end_seconds - span.start_seconds);
+                    span.end_seconds + catch_up.max(TOLERANCE) >= leg.time.end
+                }
                 // The round that has answered must end before its response leaves.
                 NetworkBack => {
                     span.start_seconds <= leg.time.start
@@ -522,6 +529,7 @@ mod tests {
             assert_eq!(found, unaffected);
         }
         assert_eq!(of(70..90).last(), Some(&(Stopped, 20)));
+        assert!(of(42..84).contains(&(Stopped, 42)));
     }
 
     #[test]

@@ -253,7 +253,8 @@ impl Comparison<'_> {
                     [failed, held].map(|it| it.mean_us(|stage| Kind::of(stage) == Some(kind)));
                 let has_grown = us > MOST * all_us
                     && us >= GROWTH_MIN * before_us
-                    && (kind != Kind::Network || us >= NETWORK_US_MIN);
+                    && (kind != Kind::Network || us >= NETWORK_US_MIN)
+                    && (self.failed.growing.is_some() || self.may_have_made_the_tail(kind));
                 has_grown.then(|| {
                     let evidence = format!(
                         "a {} spent {} {}, against {} at {} records/s",
@@ -267,6 +268,25 @@ impl Comparison<'_> {
                 })
             })
         })
+    }
+
+    /// A trial without a growing queue has failed by its tail, which mean times need not explain.
+    fn may_have_made_the_tail(&self, kind: Kind) -> bool {
+        use StallCause::{Follower, FullSocket, Unknown};
+        let share_of = |causes: &[StallCause]| -> f64 {
+            let shares = self.tail.shares.iter();
+            shares
+                .filter(|it| causes.contains(&it.cause))
+                .map(|it| it.share)
+                .sum()
+        };
+        match kind {
+            Kind::Disk => self.tail.disk_share >= MOST,
+            Kind::Followers => share_of(&[Follower]) >= MOST,
+            // Time in the network has no cause.
+            Kind::Network => share_of(&[Unknown, FullSocket]) >= MOST,
+            _ => true,
+        }
     }
 
     /// The busiest of the shards that the run has used.
@@ -351,6 +371,15 @@ mod tests {
     type Load<'a> = (&'a [(PathStage, u64)], [u8; 2]);
 
     fn verdict(held: Load<'_>, failed: Load<'_>, growing: Option<Queue>) -> Verdict {
+        verdict_with_tail(held, failed, growing, Explanation::default())
+    }
+
+    fn verdict_with_tail(
+        held: Load<'_>,
+        failed: Load<'_>,
+        growing: Option<Queue>,
+        tail: Explanation,
+    ) -> Verdict {
         let trial = |index: u8, (steps, _): Load<'_>| {
             let (cohort, mut totals) = (cohort(0..=0, 0, steps), StageTotals::default());
             totals.record(&cohort.path);
@@ -379,7 +408,7 @@ mod tests {
         let comparison = Comparison {
             held: &trial(0, held),
             failed: &trial(1, failed),
-            tail: Explanation::default(),
+            tail,
             brokers: &[BrokerHistory {
                 node: NODE,
                 seconds: vec![second(0.0, held), second(1.0, failed)],
@@ -407,6 +436,29 @@ mod tests {
                 Kind::Generator
             );
             assert_eq!(verdict((&long, IDLE), (&long, IDLE), None).0, Kind::Unknown);
+        }
+    }
+
+    #[test]
+    fn a_latency_limit_names_only_a_resource_that_has_made_the_tail() {
+        for (cause, kind) in [
+            (StallCause::Follower, Kind::Followers),
+            (StallCause::SystemCall, Kind::Unknown),
+        ] {
+            let (source, share) = (Some(Source::Broker), 1.0);
+            let tail = Explanation {
+                shares: vec![Share {
+                    source,
+                    cause,
+                    share,
+                }],
+                ..Explanation::default()
+            };
+            let [usual, long] = [20, 35].map(|ms| [(Append, 1), (Follower, ms)]);
+            assert_eq!(
+                verdict_with_tail((&usual, IDLE), (&long, IDLE), None, tail).0,
+                kind
+            );
         }
     }
 
