@@ -1,5 +1,6 @@
 //! SIGINT, SIGTERM and SIGHUP. Once the run has created something, a signal makes it fail with an error, so that
-//! it cleans up on its way out. A second signal exits at once. For a worker, SIGTERM is the ordinary end.
+//! it writes its result and cleans up on its way out. A second signal skips the clean-up, and only a third discards a
+//! result. For a worker, SIGTERM is the ordinary end.
 
 use crate::{Result, progress};
 use millstream_client::clock::{SECOND_NS, now_ns};
@@ -10,6 +11,8 @@ use std::time::Duration;
 
 static NEEDS_CLEANUP: AtomicBool = AtomicBool::new(false);
 static IS_INTERRUPTED: AtomicBool = AtomicBool::new(false);
+static SKIPS_CLEANUP: AtomicBool = AtomicBool::new(false);
+static HAS_UNWRITTEN_RESULT: AtomicBool = AtomicBool::new(false);
 
 pub(crate) fn install(is_worker: bool) -> Result<()> {
     let mut signals = SigSet::from_iter([Signal::SIGINT, Signal::SIGTERM]);
@@ -27,17 +30,42 @@ pub(crate) fn install(is_worker: bool) -> Result<()> {
             }
             IS_INTERRUPTED.store(true, SeqCst);
             if NEEDS_CLEANUP.load(SeqCst) {
-                progress("writing the result, then cleaning up; interrupt again to exit at once");
-                // Wrappers such as timeout(1) deliver one signal twice.
-                let first_ns = now_ns();
-                while signals.wait().is_ok() && now_ns() < first_ns + SECOND_NS {}
+                progress(
+                    "writing the result, then cleaning up; interrupt again to skip the clean-up",
+                );
+                await_another(&signals);
                 progress("millstream: interrupted again; what this run created may remain");
+                // `release_result` uses the two flags in the opposite order, so one of the threads ends the process.
+                SKIPS_CLEANUP.store(true, SeqCst);
+                if HAS_UNWRITTEN_RESULT.load(SeqCst) {
+                    progress(
+                        "the result waits for a broker's timeout; interrupt again to discard it",
+                    );
+                    await_another(&signals);
+                }
             } else {
                 progress("millstream: interrupted");
             }
             std::process::exit(1);
         })?;
     Ok(())
+}
+
+/// Wrappers such as timeout(1) deliver one signal twice, so those of the first second do not count.
+fn await_another(signals: &SigSet) {
+    let first_ns = now_ns();
+    while signals.wait().is_ok() && now_ns() < first_ns + SECOND_NS {}
+}
+
+/// Keeps a second signal from ending the process until [`release_result`].
+pub(crate) fn protect_result() {
+    HAS_UNWRITTEN_RESULT.store(true, SeqCst);
+}
+
+/// The result is written, or cannot be. Returns whether the clean-up is still wanted.
+pub(crate) fn release_result() -> bool {
+    HAS_UNWRITTEN_RESULT.store(false, SeqCst);
+    !SKIPS_CLEANUP.load(SeqCst)
 }
 
 /// Call it before creating anything that must be removed.

@@ -226,11 +226,26 @@ impl Options {
         let workers = token.as_ref().map(|token| (&self.workers[..], token));
         prepare_process(false)?;
         let mut leftovers = None;
-        if self.sweep.are_given() {
-            return Sweep::new(&self, environment, report_applied)?
-                .run(|plan| benchmark(plan, workers, probe, &mut leftovers));
+        let outcome = self.measure_and_write(environment, report_applied, &mut |plan| {
+            benchmark(plan, workers, probe, &mut leftovers)
+        });
+        if !interrupt::release_result() {
+            std::mem::forget(leftovers);
         }
-        let plan = Plan::new(&self, &self.flags, environment, report_applied)?;
+        outcome
+    }
+
+    /// Runs the load or the sweep, and writes the result.
+    fn measure_and_write(
+        &self,
+        environment: &Environment,
+        report_applied: Option<ReportApplied<'_>>,
+        benchmark: &mut dyn FnMut(Plan) -> Result<Report>,
+    ) -> Result<()> {
+        if self.sweep.are_given() {
+            return Sweep::new(self, environment, report_applied)?.run(benchmark);
+        }
+        let plan = Plan::new(self, &self.flags, environment, report_applied)?;
         plan.notes
             .iter()
             .for_each(|note| progress(&format!("warning: {note}")));
@@ -238,7 +253,7 @@ impl Options {
             return print(&report::settings(&plan.shown, environment.json)?);
         }
         let outputs = self.output.as_deref().map(Outputs::check).transpose()?;
-        let report = benchmark(plan, workers, probe, &mut leftovers)?;
+        let report = benchmark(plan)?;
         let printed = print(&if environment.json {
             report.json()?
         } else {
@@ -261,7 +276,7 @@ fn prepare_process(is_worker: bool) -> Result<()> {
 }
 
 /// Locals are dropped in reverse order on every path: first the topics go, then the temporary broker. An interrupted run
-/// puts both into `leftovers`, so that its result is written before a clean-up that a second signal may cut short.
+/// puts both into `leftovers`, so that its result is written before a clean-up that a second signal skips.
 fn benchmark(
     mut plan: Plan,
     workers: Option<(&[String], &Token)>,

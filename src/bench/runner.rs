@@ -441,6 +441,7 @@ impl Runner<'_> {
         self.probe.read();
         self.begin(rate, end);
         self.is_measuring = true;
+        interrupt::protect_result();
         let cpu_before = host::cpu_time(&self.settings.broker_pid);
         let ticks_before = self.has_local_brokers().then(host::cpu_ticks).flatten();
         let disk_before = self.disk_counters;

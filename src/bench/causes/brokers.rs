@@ -3,12 +3,12 @@
 //! A broker keeps only an hour, thins old seconds and forgets all when it restarts, so one request at the end would not do.
 
 use super::{Affected, RUN_SPANS, Source, Span, keep_longest, to_seconds};
-use crate::Result;
 use crate::cluster::Cluster;
 use crate::workload::Plan;
+use crate::{Result, interrupt};
 use millstream_client::Config;
 use millstream_client::admin::Admin;
-use millstream_client::clock::now_ns;
+use millstream_client::clock::{SECOND_NS, now_ns};
 use millstream_client::diagnostics::clip;
 use millstream_client::internal::{
     History, HistoryEvent, Second, Stall, StallCause, To, client_of,
@@ -16,12 +16,15 @@ use millstream_client::internal::{
 use nix::time::ClockId;
 use std::ops::Range;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(10);
 /// Bounds each request, and the wait for the run's last second.
 const PATIENCE: Duration = Duration::from_secs(10);
+/// The wait for all brokers after a signal, which is often followed by SIGKILL.
+const INTERRUPTED_PATIENCE_NS: u64 = 2 * SECOND_NS;
 const LAST_SECOND_POLL_SECONDS: f64 = 0.02;
 /// The quickest of so many requests gives the offset of the broker's clock.
 const CLOCK_PROBES: usize = 4;
@@ -53,7 +56,17 @@ pub(crate) struct BrokerSecond {
 }
 
 /// Dropping it ends the threads without waiting for them.
-pub(crate) struct Collector(Vec<(Sender<f64>, JoinHandle<BrokerHistory>)>);
+pub(crate) struct Collector(Vec<(Sender<f64>, JoinHandle<()>, SharedHistory)>);
+
+/// It is never locked during a request, so a broker that hangs does not withhold what it has already sent.
+#[derive(Clone)]
+struct SharedHistory(Arc<Mutex<BrokerHistory>>);
+
+impl SharedHistory {
+    fn lock(&self) -> MutexGuard<'_, BrokerHistory> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
 
 impl Collector {
     pub(crate) fn start(plan: &Plan, cluster: &Cluster) -> Result<Collector> {
@@ -63,34 +76,44 @@ impl Collector {
         };
         let mut threads = Vec::new();
         for (node, address) in &cluster.history_brokers {
+            let history = SharedHistory(Arc::default());
+            history.lock().node = *node;
             let poller = Poller {
                 admin: Admin::pinned(config.clone(), address.clone()),
                 client_id: clip(&config.client_id).to_owned(),
                 has_responses: plan.settings.acks != 0,
                 known_until: to_seconds(now_ns()),
                 is_settled: true,
-                history: BrokerHistory {
-                    node: *node,
-                    ..BrokerHistory::default()
-                },
+                history: history.clone(),
             };
             let (sender, end) = channel();
             let thread = thread::Builder::new().name(format!("history-{node}"));
-            threads.push((sender, thread.spawn(move || poller.run(&end))?));
+            threads.push((sender, thread.spawn(move || poller.run(&end))?, history));
         }
         Ok(Collector(threads))
     }
 
     /// Waits until the brokers have published the second that includes `end`, which takes them up to a second.
     pub(crate) fn finish(self, end: f64) -> Vec<BrokerHistory> {
-        for (sender, _) in &self.0 {
+        for (sender, ..) in &self.0 {
             // It fails only if the thread has panicked.
             let _ = sender.send(end);
         }
-        let threads = self.0.into_iter();
-        threads
-            .filter_map(|(_, thread)| thread.join().ok())
-            .collect()
+        let deadline_ns = now_ns() + INTERRUPTED_PATIENCE_NS;
+        while self.0.iter().any(|(_, thread, _)| !thread.is_finished())
+            && (interrupt::check().is_ok() || now_ns() < deadline_ns)
+        {
+            thread::sleep(Duration::from_millis(5));
+        }
+        let histories = self.0.iter().map(|(_, thread, shared)| {
+            let is_finished = thread.is_finished();
+            let mut history = std::mem::take(&mut *shared.lock());
+            if !is_finished {
+                history.error = Some("it had not responded when the run was interrupted".into());
+            }
+            history
+        });
+        histories.collect()
     }
 }
 
@@ -103,16 +126,16 @@ struct Poller {
     known_until: f64,
     /// Whether every shard has contributed to that second.
     is_settled: bool,
-    history: BrokerHistory,
+    history: SharedHistory,
 }
 
 impl Poller {
-    fn run(mut self, end: &Receiver<f64>) -> BrokerHistory {
+    fn run(mut self, end: &Receiver<f64>) {
         let end = loop {
             match end.recv_timeout(POLL_INTERVAL) {
                 Ok(end) => break end,
                 Err(RecvTimeoutError::Timeout) => self.poll(),
-                Err(RecvTimeoutError::Disconnected) => return self.history,
+                Err(RecvTimeoutError::Disconnected) => return,
             }
         };
         let deadline = to_seconds(now_ns()) + PATIENCE.as_secs_f64();
@@ -120,36 +143,34 @@ impl Poller {
             self.poll();
             let now = to_seconds(now_ns());
             let is_complete = self.known_until >= end && self.is_settled;
-            if is_complete || self.history.error.is_some() || now > deadline {
-                return self.history;
+            if is_complete || self.history.lock().error.is_some() || now > deadline {
+                return;
             }
-            let due = self
-                .history
-                .seconds
-                .last()
-                .map_or(now, |it| it.time.end + 1.0);
+            let due = (self.history.lock().seconds.last()).map_or(now, |it| it.time.end + 1.0);
             let pause = (due - now).clamp(0.0, 1.0) + LAST_SECOND_POLL_SECONDS;
             thread::sleep(Duration::from_secs_f64(pause));
         }
     }
 
     fn poll(&mut self) {
-        self.history.error = self.fetch().err().map(|error| error.to_string());
+        let error = self.fetch().err();
+        self.history.lock().error = error.map(|error| error.to_string());
     }
 
     fn fetch(&mut self) -> Result<()> {
         let offset = self.clock_offset()?;
         let count = (to_seconds(now_ns()) - self.known_until).clamp(0.0, 1e6) as i64 + 2;
         let history = self.request(-count)?;
-        self.history.threshold_us = history.threshold_us;
+        let mut kept = self.history.lock();
+        kept.threshold_us = history.threshold_us;
         for second in &history.seconds {
             let start = second.at_ms as f64 / 1e3 - offset;
             let time = start..start + second.length_ms as f64 / 1e3;
-            let last = self.history.seconds.last();
+            let last = kept.seconds.last();
             if last.is_none_or(|last| time.start.midpoint(time.end) > last.time.end) {
                 (self.known_until, self.is_settled) = (time.end, second.silent_shards.is_empty());
-                self.history.seconds.push(summarize(second, time));
-                self.add_spans(second, offset);
+                kept.seconds.push(summarize(second, time));
+                self.add_spans(&mut kept, second, offset);
             }
         }
         Ok(())
@@ -177,7 +198,8 @@ impl Poller {
                 (error, offset) = (bound, wall - sent.midpoint(returned));
             }
         }
-        self.history.clock_error_us = self.history.clock_error_us.max((error * 1e6) as u64);
+        let mut history = self.history.lock();
+        history.clock_error_us = history.clock_error_us.max((error * 1e6) as u64);
         // Clocks that agree within the error are the same or synchronized, which is more precise than the estimate.
         let wall = Duration::from(ClockId::CLOCK_REALTIME.now()?);
         let own = wall.as_secs_f64() - to_seconds(now_ns());
@@ -188,7 +210,7 @@ impl Poller {
         })
     }
 
-    fn add_spans(&mut self, second: &Second, offset: f64) {
+    fn add_spans(&self, history: &mut BrokerHistory, second: &Second, offset: f64) {
         for stall in &second.stalls {
             let is_own = stall.client_id.as_ref() == Some(&self.client_id);
             let affects = match stall.cause {
@@ -206,14 +228,14 @@ impl Poller {
                 (what, ..) => what.clone(),
             };
             let pieces = pieces(stall, &second.stalls).into_iter();
-            self.history.spans.extend(pieces.map(|time_us| Span {
+            history.spans.extend(pieces.map(|time_us| Span {
                 start_seconds: time_us.start / 1e6 - offset,
                 end_seconds: time_us.end / 1e6 - offset,
                 source: Source::Broker,
                 is_wait: stall.is_wait,
                 affects,
                 parts_us: stall.parts.clone(),
-                broker: Some((self.history.node, stall.shard)),
+                broker: Some((history.node, stall.shard)),
                 worker: None,
                 thread: None,
                 throttled: None,
@@ -221,7 +243,7 @@ impl Poller {
                 has_file: stall.file.is_some(),
                 client_id: stall.client_id.clone(),
             }));
-            keep_longest(&mut self.history.spans, RUN_SPANS);
+            keep_longest(&mut history.spans, RUN_SPANS);
         }
     }
 }

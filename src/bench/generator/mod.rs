@@ -20,7 +20,6 @@ pub(crate) use control::Control;
 pub(crate) use portion::{ClockOffset, Portion};
 pub(crate) use prebuilt::records_per_arrival;
 
-use crate::Result;
 use crate::cluster::{Cluster, unique_id};
 use crate::host::StealMeter;
 use crate::ledger::Ledgers;
@@ -28,6 +27,7 @@ use crate::report::WorkerLoad;
 use crate::sample::{Sample, ThreadTime};
 use crate::settings::{Mode, Rate};
 use crate::workload::Plan;
+use crate::{Result, interrupt};
 use client::{Client, Recorder};
 use driver::Driver;
 use millstream_client::admin::Admin;
@@ -51,6 +51,8 @@ const METADATA_POLL: Duration = Duration::from_millis(50);
 /// Finds the new leaders when a broker hangs without closing its connections.
 const METADATA_AGE_MAX_NS: u64 = 30 * SECOND_NS;
 const CLOSE_TIMEOUT_NS: u64 = 5 * SECOND_NS;
+/// The result of an interrupted run is written only afterwards.
+const INTERRUPTED_CLOSE_TIMEOUT_NS: u64 = 2 * SECOND_NS;
 
 /// When the producers' schedule ends, unless it is stopped earlier.
 #[derive(Clone, Copy, Serialize, Deserialize)]
@@ -383,7 +385,13 @@ impl Control for Generator {
                 .consumers()
                 .for_each(|(_, consumer)| consumer.close())
         });
-        let deadline_ns = now_ns() + CLOSE_TIMEOUT_NS;
+        let is_interrupted = interrupt::check().is_err();
+        let timeout_ns = if is_interrupted {
+            INTERRUPTED_CLOSE_TIMEOUT_NS
+        } else {
+            CLOSE_TIMEOUT_NS
+        };
+        let deadline_ns = now_ns() + timeout_ns;
         while let Status {
             is_sending: true, ..
         }
@@ -396,6 +404,10 @@ impl Control for Generator {
             }
             thread::sleep(Duration::from_millis(5));
         }
+        // A session that stays open is evicted by the broker later.
+        if is_interrupted {
+            return;
+        }
         let sessions = self.workers.each(|worker| {
             Vec::from_iter(
                 worker
@@ -405,7 +417,6 @@ impl Control for Generator {
             )
         });
         drop(self);
-        // A session that stays open is evicted by the broker later.
         let _ = sessions
             .iter()
             .flatten()
