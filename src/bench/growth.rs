@@ -94,7 +94,7 @@ impl Trend {
         // A departure is seen up to one reading late, and a queue cannot grow by less than a record.
         let span = readings[readings.len() - 1].seconds - readings[0].seconds;
         let resolution = (span / (readings.len() - 1) as f64).max(1.0 / rate);
-        // Growth that begins in the last third leaves its minimum alone. It shows as two rises in a row between the
+        // Growth that begins in the last third leaves its minimum alone. It shows as two similar rises between the
         // last three of smaller parts, where a stall causes at most one.
         let end_seconds = departures[count - 1].seconds;
         let late_rise_seconds = std::iter::successors(Some(count / 9), |size| Some(size / 3))
@@ -104,7 +104,10 @@ impl Trend {
             .map(|size| {
                 [3, 2, 1].map(|back| shortest_wait(&departures[count - back * size..][..size]))
             })
-            .filter(|waits| waits.windows(2).all(|pair| pair[1] - pair[0] > resolution))
+            .filter(|[first, second, third]| {
+                let rise = third - first;
+                rise > resolution && (second - first).min(third - second) > rise / 4.0
+            })
             .map(|[.., wait]| wait - shortest_wait(middle))
             .find(|rise| *rise > RISE_SECONDS_MAX);
         Trend {
@@ -187,6 +190,7 @@ mod tests {
     fn growth_that_begins_in_the_last_third_is_named() {
         for (seconds, start, share) in [
             (45.0, 31.0, 0.95),
+            (45.0, 35.0, 0.95),
             (60.0, 54.0, 0.8),
             (3600.0, 3540.0, 0.98),
         ] {
