@@ -50,7 +50,7 @@ pub struct FailedOver {
     pub partitions: Vec<LastRecord>,
     /// How long ago the source's groups had the offsets that were copied last. Unknown if a partition was never complete.
     pub offsets_age_ms: Option<u64>,
-    /// The groups that may skip records, and why.
+    /// What needs the operator's attention, such as groups that may skip records.
     pub warnings: Vec<String>,
     /// The transactions that were open.
     pub ended: Vec<Ending>,
@@ -137,7 +137,7 @@ pub fn fail_over(admin: &AdminClient, name: &str) -> Result<FailedOver> {
             ended.iter().find(is_its).is_some_and(|it| it.is_commit),
         )?;
     }
-    schema_ids::reserve(&mut local, &sealed)?;
+    let id_warnings = schema_ids::reserve(&mut local, &sealed)?;
     let errors = offsets::raise_to_log_starts(
         &mut local,
         &sealed.definition,
@@ -147,6 +147,7 @@ pub fn fail_over(admin: &AdminClient, name: &str) -> Result<FailedOver> {
         .iter()
         .map(|why| format!("a group's offset may be below the log start: {why}"));
     let mut warnings = [sealed.endangered_groups.clone(), abridge(errors.collect())].concat();
+    warnings.extend(id_warnings);
     warnings.extend(sealed.version_warning.map(str::to_owned));
     cutover::open(&mut local, &sealed)?;
     let has_caught_up = partitions.iter().all(|it| it.complete_ms.is_some());

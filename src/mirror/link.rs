@@ -44,6 +44,25 @@ pub fn whole_names(pattern: &str) -> Result<Regex> {
         })
 }
 
+/// The topic names that a mirror's patterns select.
+pub(crate) struct Selection {
+    included: Regex,
+    excluded: Regex,
+}
+
+impl Selection {
+    pub(crate) fn new(definition: &MirrorDefinition) -> Result<Selection> {
+        Ok(Selection {
+            included: whole_names(&definition.topics)?,
+            excluded: whole_names(&definition.exclude)?,
+        })
+    }
+
+    pub(crate) fn contains(&self, topic: &str) -> bool {
+        self.included.is_match(topic) && !self.excluded.is_match(topic)
+    }
+}
+
 pub(crate) struct Link {
     pub(crate) definition: MirrorDefinition,
     /// Its topics here.
@@ -53,8 +72,7 @@ pub(crate) struct Link {
     pub(crate) default_replication_factor: i16,
     pub(crate) source: Cluster,
     pub(crate) local: Cluster,
-    included: Regex,
-    excluded: Regex,
+    selection: Selection,
     pub(crate) groups: Regex,
 }
 
@@ -94,8 +112,7 @@ impl Link {
         Ok(Link {
             source: Cluster::source(source, &definition.cluster_id),
             local: Cluster::local(local, &view.cluster_id),
-            included: whole_names(&definition.topics)?,
-            excluded: whole_names(&definition.exclude)?,
+            selection: Selection::new(&definition)?,
             groups: whole_names(&definition.groups)?,
             topics: Vec::new(),
             ledger: Ledger::read(&definition.name, &view.settings.0),
@@ -141,7 +158,7 @@ impl Link {
     /// are the diverged records of a selected topic, because this cluster saves its own under the same name.
     pub(crate) fn selected(&self) -> impl Iterator<Item = &TopicState> {
         let topics = &self.source.topics;
-        let is_match = |name: &str| self.included.is_match(name) && !self.excluded.is_match(name);
+        let is_match = |name: &str| self.selection.contains(name);
         topics.values().filter(move |topic| {
             let origin = topic.name.strip_suffix(diverged::SUFFIX);
             is_match(&topic.name)

@@ -4,14 +4,16 @@
 use crate::Result;
 use crate::cluster::{Batch, Cluster, Reader};
 use crate::cutover::set_mirror;
+use crate::link::Selection;
 use crate::status::MirrorStatus;
-use millstream_client::internal::{AdminClient, InternalTopic, SCHEMA_ID_FLOOR, To, resource};
+use millstream_client::internal::{AdminClient, SCHEMA_ID_FLOOR, To, resource};
 use millstream_formats::batch::records;
 use millstream_formats::internal::inflate;
 use serde::Deserialize;
 
 /// The ids that are skipped above the highest copied one.
 const HEADROOM: i64 = 10_000;
+const DEFAULT_TOPIC: &str = "_schemas";
 const REGISTRY_TOPIC: &str = "millstream.schema.registry.topic";
 
 #[derive(Deserialize)]
@@ -19,19 +21,27 @@ struct Registered {
     id: i32,
 }
 
-/// Has this cluster's registry skip ahead, if its topic or `_schemas` is one of the mirror's topics.
-pub(crate) fn reserve(local: &mut Cluster, status: &MirrorStatus) -> Result<()> {
+/// Has this cluster's registry skip ahead, if the mirror has or selects its topic or `_schemas`. A selected topic counts
+/// before it is created or taken over, because other topics may already have records with the source's ids.
+///
+/// Returns a warning for such a topic that cannot be read, which must not hold up the failover of the others.
+pub(crate) fn reserve(local: &mut Cluster, status: &MirrorStatus) -> Result<Vec<String>> {
     let configured = registry_topic(&mut local.admin).map_err(|error| error.to_string())?;
+    let configured = configured.as_deref().filter(|name| *name != DEFAULT_TOPIC);
+    let selection = Selection::new(&status.definition)?;
     // The source of a failback has skipped ids at its own failover, which no copied record need show.
     let headroom = HEADROOM * (1 + i64::from(status.definition.failback));
-    for name in status.topics.iter().map(|topic| &topic.name) {
-        if configured.as_ref() == Some(name)
-            || InternalTopic::named(name) == Some(InternalTopic::Schemas)
-        {
+    let mut warnings = Vec::new();
+    for name in configured.into_iter().chain([DEFAULT_TOPIC]) {
+        if status.topics.iter().any(|topic| topic.name == name) {
             raise_floor(local, name, headroom)?;
+        } else if selection.contains(name) {
+            warnings.extend(raise_floor(local, name, headroom).err().map(|why| {
+                format!("the source's schema ids may be given out again; set {SCHEMA_ID_FLOOR} above them: {why}")
+            }));
         }
     }
-    Ok(())
+    Ok(warnings)
 }
 
 /// The setting of the first broker that answers. Earlier releases have none.
@@ -56,6 +66,16 @@ fn registry_topic(admin: &mut AdminClient) -> millstream_client::Result<Option<S
 }
 
 fn raise_floor(local: &mut Cluster, name: &str, headroom: i64) -> Result<()> {
+    let highest = match local.topics.contains_key(name) {
+        true => highest_id_of_topic(local, name)?,
+        false => 0,
+    };
+    let floor = (highest + 1 + headroom).min(i32::MAX.into());
+    let setting = (SCHEMA_ID_FLOOR.to_owned(), Some(floor.to_string()));
+    set_mirror(&mut local.admin, &[setting])
+}
+
+fn highest_id_of_topic(local: &mut Cluster, name: &str) -> Result<i64> {
     let part = (name.to_owned(), 0);
     let (start, end) = local.bounds(&part)?;
     // Each deleted record may have given an id.
@@ -64,9 +84,7 @@ fn raise_floor(local: &mut Cluster, name: &str, headroom: i64) -> Result<()> {
     while let Some(batch) = reader.next()? {
         highest = highest.max(highest_id(&batch).unwrap_or(0).into());
     }
-    let floor = (highest + 1 + headroom).min(i32::MAX.into());
-    let setting = (SCHEMA_ID_FLOOR.to_owned(), Some(floor.to_string()));
-    set_mirror(&mut local.admin, &[setting])
+    Ok(highest)
 }
 
 fn highest_id(batch: &Batch) -> Option<i32> {

@@ -259,6 +259,33 @@ fn failover_of_a_failback_skips_the_ids_of_the_first_failover() {
 }
 
 #[test]
+fn failover_skips_ids_if_the_selected_registry_topic_is_not_created_yet() {
+    for (options, first_id) in [("--topics .*", 10_001), ("--topics .* --exclude _.*", 1)] {
+        let (mut source, copy) = (Site::start(&[LISTENER]), Site::start(&[LISTENER]));
+        source.broker().topic("t", 1);
+        copy.mirror(&source, options);
+        copy.await_state("copying");
+        source.kill();
+        copy.run("mirror failover site").ok();
+        let id = Registry::of(copy.broker()).register("t-value", "First");
+        assert_eq!(id, first_id, "{options}");
+    }
+}
+
+#[test]
+fn failover_of_a_failback_skips_ids_if_the_registry_topic_is_not_taken_over() {
+    let (first, second) = (Site::start(&[LISTENER]), Site::start(&[LISTENER]));
+    let here = Registry::of(first.broker());
+    let id = here.register("t-value", "First");
+    second.broker().topic("t", 1);
+    // The source lacks the topic, so the failback never takes it over.
+    first.mirror(&second, "--topics t|_schemas --failback");
+    first.await_state("copying");
+    first.run("mirror failover site").ok();
+    assert_eq!(here.register("u-value", "Second"), id + 20_001);
+}
+
+#[test]
 fn consumer_that_names_its_last_epoch_is_told_where_it_diverges() {
     let mut site = Site::start(&[]);
     let topic = site.broker().topic("t", 1);
