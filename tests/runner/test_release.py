@@ -21,7 +21,7 @@ class ReleaseTest(unittest.TestCase):
         script = types.ModuleType("release")
         with mock.patch.object(sys, "path", [str(PACKAGE), *sys.path]), mock.patch.dict(sys.modules, release=script):
             importlib.machinery.SourceFileLoader("release", str(PACKAGE / "release")).exec_module(script)
-        script.ROOT, script.licences = root, mock.Mock()
+        script.ROOT, script.licences, script.rpm = root, mock.Mock(), mock.Mock()
         script.build_with_system_openssl = lambda _: Path("/built")
         release = mock.Mock(**{"debian_package.side_effect": Packing})
         runner = root / "tests/run"
