@@ -6,14 +6,13 @@ use crate::cluster::{Batch, Cluster, Reader};
 use crate::cutover::set_mirror;
 use crate::link::Selection;
 use crate::status::MirrorStatus;
-use millstream_client::internal::{AdminClient, SCHEMA_ID_FLOOR, To, resource};
+use millstream_client::internal::{AdminClient, SCHEMA_ID_FLOOR, SCHEMAS_TOPIC_NAME, To, resource};
 use millstream_formats::batch::records;
 use millstream_formats::internal::inflate;
 use serde::Deserialize;
 
 /// The ids that are skipped above the highest copied one.
 const HEADROOM: i64 = 10_000;
-const DEFAULT_TOPIC: &str = "_schemas";
 const REGISTRY_TOPIC: &str = "millstream.schema.registry.topic";
 
 #[derive(Deserialize)]
@@ -27,12 +26,14 @@ struct Registered {
 /// Returns a warning for such a topic that cannot be read, which must not hold up the failover of the others.
 pub(crate) fn reserve(local: &mut Cluster, status: &MirrorStatus) -> Result<Vec<String>> {
     let configured = registry_topic(&mut local.admin).map_err(|error| error.to_string())?;
-    let configured = configured.as_deref().filter(|name| *name != DEFAULT_TOPIC);
+    let configured = configured
+        .as_deref()
+        .filter(|name| *name != SCHEMAS_TOPIC_NAME);
     let selection = Selection::new(&status.definition)?;
     // The source of a failback has skipped ids at its own failover, which no copied record need show.
     let headroom = HEADROOM * (1 + i64::from(status.definition.failback));
     let mut warnings = Vec::new();
-    for name in configured.into_iter().chain([DEFAULT_TOPIC]) {
+    for name in configured.into_iter().chain([SCHEMAS_TOPIC_NAME]) {
         if status.topics.iter().any(|topic| topic.name == name) {
             raise_floor(local, name, headroom)?;
         } else if selection.contains(name) {

@@ -6,14 +6,14 @@ use millstream::types::TopicId;
 use millstream::wire::ErrorCode;
 use millstream_client::Error;
 use millstream_client::internal::{
-    FetchLimits, Fetched, Outcome, RestRequest, RestResponse, Visibility, Wanted,
+    FetchLimits, Fetched, Outcome, RestRequest, RestResponse, SCHEMAS_TOPIC_NAME, Visibility,
+    Wanted,
 };
 use millstream_schemas::{Catalog, Cluster, Registry, RegistrySettings};
 use std::ops::Range;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-const DEFAULT_TOPIC: &str = "_schemas";
 const FETCH_BYTES_MAX: usize = 1 << 20;
 
 /// `url` and `topic` are those of the flags. Call it before the first connection, which reports the properties that
@@ -45,7 +45,7 @@ pub fn catalog(
         url,
         user_info,
         asks_broker: topic.is_none(),
-        topic: topic.unwrap_or(DEFAULT_TOPIC).to_owned(),
+        topic: topic.unwrap_or(SCHEMAS_TOPIC_NAME).to_owned(),
         timeout: connect.timeout(),
     })?;
     let reader = Reader {

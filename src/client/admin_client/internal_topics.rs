@@ -2,6 +2,9 @@
 
 use super::ConfigChange;
 
+/// The topic of the schema registry. To clients it is an ordinary one, because other registries write to it too.
+pub const SCHEMAS_TOPIC_NAME: &str = "_schemas";
+
 /// A topic that the tools guard. Brokers do not mark all of them as internal in the metadata.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum InternalTopic {
@@ -21,7 +24,7 @@ impl InternalTopic {
             "__transaction_state" => Some(InternalTopic::Transactions),
             "__share_group_state" => Some(InternalTopic::ShareState),
             "__remote_log_metadata" => Some(InternalTopic::RemoteMetadata),
-            "_schemas" => Some(InternalTopic::Schemas),
+            SCHEMAS_TOPIC_NAME => Some(InternalTopic::Schemas),
             _ => None,
         }
     }

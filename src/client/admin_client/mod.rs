@@ -64,7 +64,7 @@ pub use health::{
     UnrenewedTicket, UploadBacklog,
 };
 pub use history::{History, HistoryEvent, Second, Stage, StagePercentiles, Stall, StallCause};
-pub use internal_topics::InternalTopic;
+pub use internal_topics::{InternalTopic, SCHEMAS_TOPIC_NAME};
 pub use log_dirs::LogDir;
 pub use marks::{DECOMMISSION, MAINTENANCE, Marks};
 pub use mirror_settings::{

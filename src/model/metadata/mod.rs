@@ -78,6 +78,7 @@ pub use log::{
     encode_control_batch, leader_change, parse_snapshot_name, read_bootstrap, snapshot_name,
     write_bootstrap,
 };
+pub use millstream_client::internal::SCHEMAS_TOPIC_NAME;
 pub use mirrors::{MIRRORS_FEATURE, MirrorRole, is_mirror_setting};
 pub use partition_change::elects_by_logs;
 pub use partition_change::{BrokerEvent, Election, PartitionChange, change_partitions};
@@ -100,9 +101,7 @@ pub use topics::{
     OFFSETS_TOPIC_NAME, Refusal, TOPIC_NAME_BYTES_MAX, TopicDefaults, check_assignment,
     check_topic_name, create_topics, delete_topics, grow_topics, topic_id,
 };
-pub use topics::{
-    SCHEMAS_TOPIC_NAME, SHARE_STATE_TOPIC_NAME, TRANSACTIONS_TOPIC_NAME, check_replicas,
-};
+pub use topics::{SHARE_STATE_TOPIC_NAME, TRANSACTIONS_TOPIC_NAME, check_replicas};
 pub use upkeep::{Snapshot, SnapshotRules, Snapshots, is_left_of_snapshot};
 
 #[cfg(test)]

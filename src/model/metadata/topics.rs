@@ -31,9 +31,6 @@ pub const TRANSACTIONS_TOPIC_NAME: &str = "__transaction_state";
 /// The topic that holds the state of share partitions.
 pub const SHARE_STATE_TOPIC_NAME: &str = "__share_group_state";
 
-/// The topic of the schema registry. To clients it is an ordinary one, because other registries write to it too.
-pub const SCHEMAS_TOPIC_NAME: &str = "_schemas";
-
 /// Records that belong into one batch, and what the request made of it.
 #[derive(Clone, PartialEq, Debug)]
 pub struct Decision<T> {
