@@ -63,7 +63,9 @@ impl Pattern {
         is_ambiguous: fn(char) -> bool,
     ) -> Result<Pattern, String> {
         let build = |pattern: &str| {
+            // The optimizer changes what adjacent repetitions of the same atom match.
             RegexBuilder::new(pattern)
+                .optimize(false)
                 .backtrack_limit(backtracks_max)
                 .build()
                 .map_err(|error| error.to_string())

@@ -288,6 +288,21 @@ mod tests {
     }
 
     #[test]
+    fn repetitions_of_the_same_atom_match_as_in_java() {
+        for (substitution, name, expected) in [
+            (r"s/^(\w+.*?\w*).*/$1/", "svc-a-b", "svc"),
+            (r"s/^(\w+\.??\w*).*/$1/", "a.b", "a"),
+            ("s/^(?:[a-z]+(?:-[a-z]+)?)+$/admin/", "svc-a-b", "svc-a-b"),
+            (r"s/^(?:\w+-?\w*)+$/admin/", "a--b", "a--b"),
+            (r"s/^((?:\w+(?:\.\w+)?)+).*/$1/", "a.b.c", "a.b"),
+        ] {
+            let rule = format!("RULE:[1:$1]{substitution}");
+            let mapped = map(&rule, &format!("{name}@HOME"));
+            assert_eq!(mapped.unwrap(), expected, "{rule}");
+        }
+    }
+
+    #[test]
     fn name_without_realm_bypasses_the_rules() {
         assert_eq!(map("RULE:[1:other]", "a/b/c").unwrap(), "a/b/c");
     }
