@@ -233,6 +233,11 @@ struct Follower {
 }
 
 impl Follower {
+    /// Whether the high watermark waits for it.
+    fn counts_for_commit(&self) -> bool {
+        self.in_sync || self.joining || self.awaited
+    }
+
     fn new(id: NodeId) -> Follower {
         Follower {
             id,
@@ -485,8 +490,7 @@ impl Leadership {
                 && !follower.has_backlog
                 && follower.is_eligible()
                 && follower.is_caught_up(now, self.end, self.config.lag_ms_max);
-            let counts = follower.in_sync || follower.joining || follower.awaited;
-            if counts && !planted(Mutation::CommittedBeforeFollowers) {
+            if follower.counts_for_commit() && !planted(Mutation::CommittedBeforeFollowers) {
                 common = common.min(follower.end);
             }
         }
@@ -846,18 +850,19 @@ pub impl Leadership {
         heard.map(|it| it.id)
     }
 
-    /// The follower that a commit has waited for last: the one whose fetch is being handled, or else the one that is
-    /// furthest behind.
-    fn slowest_follower(&self, now: Now) -> Option<NodeId> {
+    /// The follower that the commit of `offset` has waited for last. That is the one furthest behind of those that still
+    /// hold it up, or the one whose fetch is being handled. Otherwise the commit has stopped waiting for a follower that
+    /// lacks the record: the one that was caught up most recently.
+    fn slowest_follower(&self, offset: Offset, now: Now) -> Option<NodeId> {
         let followers = || self.followers.iter().flat_map(|it| &it.all);
+        let lacking = || followers().filter(|it| it.end <= offset);
+        let holding = lacking().filter(|it| it.counts_for_commit());
         let is_now = |(at_us, _)| at_us == now.monotonic_us;
-        let fetcher = followers().find(|it| it.in_sync && it.last_fetch.is_some_and(is_now));
-        let behind = || {
-            followers()
-                .filter(|it| it.end < self.end)
-                .min_by_key(|it| it.end)
-        };
-        fetcher.or_else(behind).map(|it| it.id)
+        let fetcher =
+            || followers().find(|it| it.counts_for_commit() && it.last_fetch.is_some_and(is_now));
+        let dropped = || lacking().max_by_key(|it| it.caught_up_us);
+        let slowest = holding.min_by_key(|it| it.end);
+        slowest.or_else(fetcher).or_else(dropped).map(|it| it.id)
     }
 
     /// A periodic check, with the brokers that have fetched anything since the last one. Returns the leader's

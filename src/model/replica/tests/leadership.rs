@@ -79,6 +79,31 @@ fn shrink(
 }
 
 #[test]
+fn slowest_follower_is_not_one_that_left_the_isr_earlier() {
+    let replicas = [0, 1, 2, 3];
+    let without_3 = Partition {
+        isr: [0, 1, 2].map(NodeId).into(),
+        ..partition(&replicas)
+    };
+    let mut leader = lead(&without_3, 5, 5);
+    leader.fetched(at_ms(1), fetch(2, 5)).unwrap();
+    leader.appended(at_ms(2), Offset(6));
+    leader.fetched(at_ms(3), fetch(1, 6)).unwrap();
+    let slowest = |leader: &Leadership, ms| leader.slowest_follower(Offset(5), at_ms(ms));
+    assert_eq!(slowest(&leader, 3), Some(NodeId(2)));
+
+    let mut confirmed = leader.clone();
+    assert_eq!(confirmed.fetched(at_ms(4), fetch(2, 6)), Ok(Offset(6)));
+    assert_eq!(slowest(&confirmed, 4), Some(NodeId(2)));
+
+    // A later record that follower 1 lacks has no bearing on this one.
+    leader.appended(at_ms(1_999), Offset(7));
+    leader.change_wanted(at_ms(2_000)).unwrap();
+    assert_eq!(shrink(&mut leader, 2_001, &replicas, 1, &[0, 1]), Offset(6));
+    assert_eq!(slowest(&leader, 2_001), Some(NodeId(2)));
+}
+
+#[test]
 fn with_one_replica_written_is_committed() {
     let mut leader = lead(&partition(&[0]), 5, 0);
     assert_eq!(leader.high_watermark(), Offset(5));

@@ -61,7 +61,14 @@ impl Partitions {
                 }
                 if self.metrics.waits.is_long(ack.since_us, now.monotonic_us) {
                     let (leadership, acks) = (&partition.leadership, ack.acks);
-                    record_wait(&mut self.metrics, leadership, acks, ack.since_us, now);
+                    record_wait(
+                        &mut self.metrics,
+                        leadership,
+                        acks,
+                        ack.last,
+                        ack.since_us,
+                        now,
+                    );
                 }
                 let error =
                     match partition.leadership.has_enough_replicas() || ack.acks == Acks::Leader {
@@ -133,6 +140,7 @@ impl Partitions {
                     &mut self.metrics,
                     &partition.leadership,
                     ack.acks,
+                    ack.last,
                     ack.since_us,
                     now,
                 );
@@ -212,10 +220,17 @@ impl Partitions {
 
 #[cold]
 #[inline(never)]
-fn record_wait(metrics: &mut Logs, leadership: &Leadership, acks: Acks, since_us: u64, now: Now) {
+fn record_wait(
+    metrics: &mut Logs,
+    leadership: &Leadership,
+    acks: Acks,
+    last: Offset,
+    since_us: u64,
+    now: Now,
+) {
     let what = match leadership {
         Leadership::Leading(leadership) if acks != Acks::Leader => {
-            WaitFor::Replication(leadership.slowest_follower(now))
+            WaitFor::Replication(leadership.slowest_follower(last, now))
         }
         _ => WaitFor::LocalCommit,
     };

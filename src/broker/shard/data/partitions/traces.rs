@@ -85,7 +85,7 @@ impl Traces {
             } else if is_committed
                 && let Leadership::Leading(leadership) = &partition.leadership
                 && milestones.reach(Milestone::Committed, shard, now_us)
-                && let Some(follower) = leadership.slowest_follower(now)
+                && let Some(follower) = leadership.slowest_follower(ack.last, now)
             {
                 milestones.set_follower(follower);
             }
