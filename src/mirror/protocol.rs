@@ -81,6 +81,7 @@ pub struct JobStatus {
 #[serde(default)]
 pub(crate) struct BrokerReport {
     pub(crate) next_producer_id: i64,
+    pub(crate) schema_id_floor: i32,
     pub(crate) mirrors: Vec<MirrorReport>,
     /// Those that it leads.
     pub(crate) partitions: Vec<MirroredPartition>,

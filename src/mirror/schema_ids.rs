@@ -6,7 +6,9 @@ use crate::cluster::{Batch, Cluster, Reader};
 use crate::cutover::set_mirror;
 use crate::link::Selection;
 use crate::status::MirrorStatus;
-use millstream_client::internal::{AdminClient, SCHEMA_ID_FLOOR, SCHEMAS_TOPIC_NAME, To, resource};
+use millstream_client::internal::{
+    AdminClient, MirrorView, SCHEMA_ID_FLOOR, SCHEMAS_TOPIC_NAME, To, resource,
+};
 use millstream_formats::batch::records;
 use millstream_formats::internal::inflate;
 use serde::Deserialize;
@@ -20,6 +22,12 @@ struct Registered {
     id: i32,
 }
 
+/// The cluster's id floor, which DescribeConfigs does not show.
+pub(crate) fn floor(view: &MirrorView) -> i32 {
+    let floor = view.settings.0.get(SCHEMA_ID_FLOOR);
+    floor.and_then(|it| it.trim().parse().ok()).unwrap_or(0)
+}
+
 /// Has this cluster's registry skip ahead, if the mirror has or selects its topic or `_schemas`. A selected topic counts
 /// before it is created or taken over, because other topics may already have records with the source's ids.
 ///
@@ -30,14 +38,12 @@ pub(crate) fn reserve(local: &mut Cluster, status: &MirrorStatus) -> Result<Vec<
         .as_deref()
         .filter(|name| *name != SCHEMAS_TOPIC_NAME);
     let selection = Selection::new(&status.definition)?;
-    // The source of a failback has skipped ids at its own failover, which no copied record need show.
-    let headroom = HEADROOM * (1 + i64::from(status.definition.failback));
     let mut warnings = Vec::new();
     for name in configured.into_iter().chain([SCHEMAS_TOPIC_NAME]) {
         if status.topics.iter().any(|topic| topic.name == name) {
-            raise_floor(local, name, headroom)?;
+            raise_floor(local, name, status)?;
         } else if selection.contains(name) {
-            warnings.extend(raise_floor(local, name, headroom).err().map(|why| {
+            warnings.extend(raise_floor(local, name, status).err().map(|why| {
                 format!("the source's schema ids may be given out again; set {SCHEMA_ID_FLOOR} above them: {why}")
             }));
         }
@@ -66,12 +72,15 @@ fn registry_topic(admin: &mut AdminClient) -> millstream_client::Result<Option<S
     Ok(values.get(REGISTRY_TOPIC).map(|it| it.trim().to_owned()))
 }
 
-fn raise_floor(local: &mut Cluster, name: &str, headroom: i64) -> Result<()> {
+fn raise_floor(local: &mut Cluster, name: &str, status: &MirrorStatus) -> Result<()> {
     let highest = match local.topics.contains_key(name) {
         true => highest_id_of_topic(local, name)?,
         false => 0,
     };
-    let floor = (highest + 1 + headroom).min(i32::MAX.into());
+    // Each site may have skipped ids at its own failover, which no copied record need show.
+    let next = (highest + 1).max(status.schema_id_floor.into());
+    let headroom = HEADROOM * (1 + i64::from(status.definition.failback));
+    let floor = (next + headroom).min(i32::MAX.into());
     let setting = (SCHEMA_ID_FLOOR.to_owned(), Some(floor.to_string()));
     set_mirror(&mut local.admin, &[setting])
 }

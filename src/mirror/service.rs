@@ -16,7 +16,7 @@ use crate::reconcile::offsets::{Conflict, Offsets};
 use crate::share_groups::ShareGroups;
 use crate::timer::{Timer, now_ms};
 use crate::topics::Topics;
-use crate::{Result, label, lock, promote, verify};
+use crate::{Result, label, lock, promote, schema_ids, verify};
 use millstream_client::clock::{now_ns, thread_time, wall_ms};
 use millstream_client::internal::{
     ConfigChange, MirrorCall, MirrorDefinition, MirrorHost, MirrorMetrics, MirrorReply,
@@ -391,6 +391,7 @@ impl Supervisor {
         });
         Ok(BrokerReport {
             next_producer_id: view.next_producer_id,
+            schema_id_floor: schema_ids::floor(&view),
             mirrors: mirrors.collect(),
             partitions: if view.mirrors.is_empty() {
                 Vec::new()

@@ -47,6 +47,9 @@ pub struct MirrorStatus {
     /// When the reports were asked for.
     #[serde(skip)]
     asked_ms: i64,
+    /// The lowest id that this cluster's registry may give out.
+    #[serde(skip)]
+    pub(crate) schema_id_floor: i32,
 }
 
 impl MirrorStatus {
@@ -166,6 +169,7 @@ impl Statuses {
                 endangered_groups: with_ledger.endangered_groups.clone().unwrap_or_default(),
                 version_warning,
                 asked_ms: first.asked_ms,
+                schema_id_floor: first.document.schema_id_floor,
             }
         });
         Statuses {

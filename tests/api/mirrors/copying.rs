@@ -259,6 +259,24 @@ fn failover_of_a_failback_skips_the_ids_of_the_first_failover() {
 }
 
 #[test]
+fn repeated_failovers_without_registrations_give_the_sites_different_ids() {
+    let (first, second) = (Site::start(&[LISTENER]), Site::start(&[LISTENER]));
+    let [here, there] = [&first, &second].map(|site| Registry::of(site.broker()));
+    let id = here.register("t-value", "First");
+    second.mirror(&first, "--topics _schemas");
+    let lookup = || there.call(&format!("GET /schemas/ids/{id}"), "").0;
+    until(lookup, |status| *status == 200);
+    second.run("mirror failover site").ok();
+    for (copy, source) in [(&first, &second), (&second, &first)] {
+        copy.mirror(source, "--topics _schemas --failback");
+        copy.await_state("copying");
+        copy.run("mirror failover site").ok();
+    }
+    assert_eq!(here.register("u-value", "Second"), id + 20_001);
+    assert_eq!(there.register("v-value", "Third"), id + 30_001);
+}
+
+#[test]
 fn failover_skips_ids_if_the_selected_registry_topic_is_not_created_yet() {
     for (options, first_id) in [("--topics .*", 10_001), ("--topics .* --exclude _.*", 1)] {
         let (mut source, copy) = (Site::start(&[LISTENER]), Site::start(&[LISTENER]));
