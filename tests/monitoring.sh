@@ -12,7 +12,8 @@ promtool check rules docs/monitoring/alerts.yaml || fail "the rules"
 promtool test rules tests/monitoring/alerts.test.yaml || fail "the alerts"
 
 read -r metrics web < <(free_ports 2)
-broker_start "$WORK/broker" "millstream.metrics.listener=127.0.0.1:$metrics" log.retention.check.interval.ms=1000
+broker_start "$WORK/broker" "millstream.metrics.listener=127.0.0.1:$metrics" log.retention.check.interval.ms=1000 \
+    log.initial.task.delay.ms=1000
 export MILLSTREAM_BOOTSTRAP_SERVER=$BROKER
 "$MILLSTREAM" topics create watched -p 2 -c retention.ms=3600000 -c retention.bytes=100000000 || fail "a topic"
 

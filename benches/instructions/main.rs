@@ -5,6 +5,7 @@
 //! does the same work [`TIMES`] times, warmed up before.
 
 mod acls;
+mod compressed;
 #[path = "../machine/mod.rs"]
 mod machine;
 mod replication;
@@ -15,7 +16,7 @@ mod sessions;
 
 use bytes::BytesMut;
 use machine::Machine;
-use millstream::batch::{self, Look, Rules, TimestampType};
+use millstream::batch::{self, Codec, Look, Rules, TimestampType};
 use millstream::types::Timestamp;
 use millstream::wire::{Message, MetadataRequest, ProduceRequest, Reader, RequestHeader};
 use sessions::{Cycle, SessionReader, TailSession};
@@ -55,6 +56,9 @@ const BENCHES: &[Bench] = &[
     ("produce-and-fetch-2-partitions", || several(&[0, 1])),
     ("produce-100-records", || produce(1, 1, 100, 100)),
     ("produce-64k", || produce(1, 1, 64, 1000)),
+    ("produce-28-lz4", || compressed::produce(Codec::Lz4)),
+    ("produce-28-zstd", || compressed::produce(Codec::Zstd)),
+    ("produce-28-gzip", || compressed::produce(Codec::Gzip)),
     ("fetch-64k", || fetch(1, 64 << 10)),
     ("fetch-4k", || fetch(1, 4 << 10)),
     ("fetch-64k-16-shards", || fetch(16, 64 << 10)),

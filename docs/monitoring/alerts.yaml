@@ -107,7 +107,7 @@ groups:
           severity: warning
         annotations:
           summary: "{{ $labels.instance }} has quarantined records"
-          description: They may be the only copy, and they expire. The broker's log and `millstream log quarantine list` show them. Export or purge them.
+          description: They may be the only copy, and most of them expire. The broker's log and `millstream log quarantine list` show them. Export or purge them.
 
       - alert: MillstreamDiskFullSoon
         expr: millstream_log_dir_full_timestamp_seconds - time() < 7 * 86400

@@ -337,6 +337,7 @@ fn retention() -> Vec<Case> {
             .topic("retention.bytes", 8 * MIB)
             .topic("min.cleanable.dirty.ratio", 0)
             .property("log.retention.check.interval.ms", 100)
+            .property("log.initial.task.delay.ms", 100)
             .property("log.cleaner.backoff.ms", 100),
     ]
 }

@@ -139,6 +139,8 @@ fn spawn_millstream(
         format!("shard.cpus={}", list(cores, ",")),
         format!("log.dirs={}", directory.join("data").display()),
         "millstream.metrics.listener=".into(),
+        // The files of a deleted topic must be gone before the next run.
+        "log.segment.delete.delay.ms=100".into(),
     ];
     let properties = fixed
         .iter()

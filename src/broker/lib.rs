@@ -52,6 +52,9 @@
 //! (`cluster/followers.rs`) and truncate by leader epochs. The leader derives the high watermark from their fetches
 //! ([`replica::Leadership`]) and asks the controller to change the ISR. `shard/replication` applies both roles.
 //!
+//! A leader answers `acks=1` before the commit only for topics that it has announced in the metadata log
+//! (`cluster/acks_announcer.rs`). The controller takes other partitions from a silent broker before its session ends.
+//!
 //! # Groups and transactions
 //!
 //! The leader of each partition of `__consumer_offsets`, `__transaction_state` and `__share_group_state` runs a
@@ -171,6 +174,7 @@ pub mod internal {
     pub use crate::store::journal::{
         Journaled, REPLAY_SYNC_THREADS, Replayed, Unwritten, read_journals, replay_journals,
     };
+    pub use crate::store::quarantine::deleted::DeletedName;
     pub use crate::sys::log_output::{LogKind, LogOutput};
     pub use crate::sys::tls::enable_key_choice;
     pub use crate::tiers::{

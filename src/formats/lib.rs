@@ -32,7 +32,8 @@ pub mod internal {
     pub use crate::wire::describe_history::{DescribeHistoryRequest, DescribeHistoryResponse};
     pub use crate::wire::describe_share_group_offsets::*;
     pub use crate::wire::extended_heartbeat::{
-        ExtendedHeartbeatRequest, ExtendedHeartbeatResponse, LoadReport, ReplicaLoad, ReplicaLog,
+        AcksAnnouncement, ExtendedHeartbeatRequest, ExtendedHeartbeatResponse, LoadReport,
+        ReplicaLoad, ReplicaLog,
     };
     pub use crate::wire::initialize_share_group_state::*;
     pub use crate::wire::open_push::*;

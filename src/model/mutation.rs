@@ -218,6 +218,14 @@ pub mod bug {
         UnconfirmedPushCommitted,
         /// A leader stops pushing a partition without telling the follower.
         PushEndedSilently,
+        /// An unreachable leader is replaced at once although it serves `acks=1`.
+        UnreachableLeaderReplaced,
+        /// A follower counts as silent while it receives a large response or frame.
+        TransferCountsAsSilence,
+        /// A leader resigns although it serves `acks=1`.
+        ResignedDespiteAcks,
+        /// The preferred replica is elected without a handover from a leader that serves `acks=1`.
+        HandoverSkipped,
     }
 
     #[cfg(feature = "mutations")]
@@ -250,6 +258,7 @@ pub mod bug {
             match self {
                 Bug::TimeIndexTrusted => Some(Bug::OwnLogStartAnnounced),
                 Bug::RecoveredUntiered => Some(Bug::CondemnedDeletedAtOnce),
+                Bug::TransferCountsAsSilence => Some(Bug::ResignedDespiteAcks),
                 _ => None,
             }
         }

@@ -152,10 +152,10 @@ def record_batch(transactional: bool = False) -> bytes:
 
 
 class Connection:
-    """A connection to a port on loopback. A user logs in with PLAIN, and has the password `password`."""
+    """A connection to a port of `host`. A user logs in with PLAIN, and has the password `password`."""
 
-    def __init__(self, port: int, user: str | None = None):
-        self.socket = socket.create_connection(("127.0.0.1", port), 60)
+    def __init__(self, port: int, user: str | None = None, host: str = "127.0.0.1"):
+        self.socket = socket.create_connection((host, port), 60)
         self.input = self.socket.makefile("rb")
         listed = self.call("ApiVersions", {}, 0)["ApiKeys"]
         self.versions = {API_NAMES[api["ApiKey"]]: range(api["MinVersion"], api["MaxVersion"] + 1) for api in listed}

@@ -87,7 +87,12 @@ impl Two {
 
     fn start(&self, more: &[&str]) -> Broker {
         let dirs = self.log_dirs();
-        let settings = [&dirs, "node.id=1", "num.shards=2"];
+        // A start finds what a move has left, and keeps it for these delays.
+        let delays = [
+            "log.segment.delete.delay.ms=0",
+            "log.initial.task.delay.ms=0",
+        ];
+        let settings = [&dirs, "node.id=1", "num.shards=2", delays[0], delays[1]];
         Broker::start(&self.directory, &[&settings, more].concat())
     }
 

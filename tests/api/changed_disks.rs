@@ -2,14 +2,18 @@
 
 use crate::broker::{Broker, Directory, Topic, free_port};
 use crate::elect_leaders::elect;
+use crate::findings::{apply, await_finding, await_health};
 use crate::members::until;
 use crate::records::{batch, builder, now_ms, values};
 use crate::three::{Three, partition, topic_on};
+use crate::tiers_command::run;
 use crate::update_features::disable;
 use millstream::types::Timestamp;
 use millstream::wire::ErrorCode;
 use std::fs;
 use std::path::{Path, PathBuf};
+
+const GIVE_UP: &str = "millstream.lost.directory.ids=*";
 
 /// Waits until the topic's first partition has so many in-sync replicas.
 pub fn wait_for_isr(three: &Three, topic: &Topic, size: usize) {
@@ -23,7 +27,7 @@ pub fn wait_for_isr(three: &Three, topic: &Topic, size: usize) {
 /// Broker 3 stops after the record "both", its leader 2 after "leader". `change` gets the leader's partition directory.
 /// Returns the records that are left once both are in sync again.
 fn records_after(change: impl FnOnce(&Path)) -> Vec<String> {
-    records_in(Three::start(&[]), change)
+    records_in(Three::start(&[GIVE_UP]), change)
 }
 
 fn records_in(mut three: Three, change: impl FnOnce(&Path)) -> Vec<String> {
@@ -72,7 +76,7 @@ fn the_last_leader_does_not_truncate_others_after_its_disk_was_replaced() {
 
 #[test]
 fn a_replaced_disk_names_the_partitions_that_had_no_other_replica() {
-    let mut three = Three::start(&[]);
+    let mut three = Three::start(&[GIVE_UP]);
     let replicated = three.topic_on("replicated", &[3, 2]);
     let sole = three.topic_on("sole", &[2]);
     three.client(2).append(&sole, 0, batch(&["lost"]));
@@ -91,12 +95,163 @@ fn a_replaced_disk_names_the_partitions_that_had_no_other_replica() {
 
 #[test]
 fn without_elr_the_last_leader_does_not_truncate_others_after_its_disk_was_replaced() {
-    let three = Three::start(&[]);
+    let three = Three::start(&[GIVE_UP]);
     disable(&mut three.client(1), "eligible.leader.replicas.version");
     let records = records_in(three, |log| {
         fs::remove_dir_all(log.parent().unwrap()).unwrap()
     });
     assert_eq!(records, ["both"]);
+}
+
+/// Leaves an empty mount point, and returns where the disk's contents are.
+fn unmount(mount_point: &Path) -> PathBuf {
+    let disk = mount_point.with_extension("unmounted");
+    fs::rename(mount_point, &disk).unwrap();
+    fs::create_dir(mount_point).unwrap();
+    disk
+}
+
+fn mount(disk: &Path, mount_point: &Path) {
+    fs::remove_dir_all(mount_point).unwrap();
+    fs::rename(disk, mount_point).unwrap();
+}
+
+fn append_when_led(broker: &Broker, topic: &Topic, index: i32) -> i64 {
+    let produce = || broker.client().produce(topic, index, batch(&["new"]));
+    until(produce, |it| it.error_code.is_none()).base_offset
+}
+
+#[test]
+fn only_replica_waits_for_its_disk_until_it_is_given_up() {
+    let directory = Directory::new();
+    let second = directory.path().join("second");
+    let log_dirs = format!(
+        "log.dirs={},{}",
+        directory.data().display(),
+        second.display()
+    );
+    let start = || Broker::start(&directory, &[&log_dirs, "num.shards=1"]);
+    let broker = start();
+    let topic = broker.topic("t", 2);
+    let index = i32::from(second.join("t-1").exists());
+    broker.client().append(&topic, index, batch(&["old"]));
+    broker.stop();
+
+    let disk = unmount(&second);
+    let broker = start();
+    await_health(&broker, "missing_log_dir", &format!("t-{index}"));
+    assert!(broker.said().contains("log-dirs give-up --broker 1"));
+    assert_eq!(append_when_led(&broker, &topic, 1 - index), 0);
+    broker.topic("meanwhile", 2);
+    assert!(!second.join("meanwhile-0").exists() && !second.join("meanwhile-1").exists());
+    // The mount point is formatted by now.
+    broker.kill();
+    let broker = start();
+    let refused = broker.client().produce(&topic, index, batch(&["hidden"]));
+    assert_ne!(refused.error_code, ErrorCode::NONE);
+    broker.stop();
+
+    mount(&disk, &second);
+    let broker = start();
+    assert_eq!(append_when_led(&broker, &topic, index), 1);
+    broker.stop();
+
+    unmount(&second);
+    let broker = start();
+    let remedy = await_finding(&broker, "missing_log_dir", &format!("t-{index}"));
+    let refusal = run(&broker, "cluster log-dirs give-up --broker 1").failed(3);
+    assert!(
+        refusal.contains(&format!("no other replica exists of t-{index}")),
+        "{refusal}"
+    );
+    apply(&broker, &remedy, "cluster log-dirs give-up");
+    assert_eq!(append_when_led(&broker, &topic, index), 0);
+    run(&broker, "cluster health --wait 30s").ok();
+}
+
+#[test]
+fn only_replica_of_a_failed_directory_waits_for_its_disk() {
+    let directories = [(); 3].map(|()| Directory::new());
+    let (first, second) = (directories[1].data(), directories[1].path().join("second"));
+    let mut three = Three::start_on(directories, &["num.shards=1"]);
+    let log_dirs = format!("log.dirs={},{}", first.display(), second.display());
+    let settings = [log_dirs.as_str()];
+    three.take(2).stop();
+    three.start_broker_with(2, &settings);
+    let [_, topic] = ["other", "t"].map(|name| three.topic_on(name, &[2]));
+    append_when_led(three.broker(2), &topic, 0);
+    // A starting broker sends its assignments before it is unfenced.
+    three.take(2).stop();
+    three.start_broker_with(2, &settings);
+    assert!(second.join("t-0").exists());
+    fs::rename(&second, second.with_extension("failed")).unwrap();
+    // The directory fails when a partition cannot be created in it.
+    three.run("topics create probe --replica-assignment 2,2", "");
+    until(
+        || partition(&mut three.client(1), &topic).unwrap(),
+        |state| state.leader_id == -1,
+    );
+    three.take(2).stop();
+    three.start_broker_with(2, &settings);
+    await_health(three.broker(1), "missing_log_dir", "t-0");
+}
+
+/// Broker 2 is the last leader, has a record that broker 3 lacks, and runs without its disk. Also returns that disk and its
+/// mount point.
+fn with_unmounted_last_leader() -> (Three, Topic, PathBuf, PathBuf) {
+    let mut three = Three::start(&[]);
+    let topic = three.topic_on("t", &[2, 3]);
+    three.client(2).append(&topic, 0, batch(&["both"]));
+    until(|| three.log(3, &topic).len(), |bytes| *bytes > 0);
+    three.take(3).stop();
+    three.client(2).append(&topic, 0, batch(&["leader"]));
+    let log = three.broker(2).partition(&topic, 0);
+    let mount_point = log.parent().unwrap().to_owned();
+    three.take(2).stop();
+    let disk = unmount(&mount_point);
+    three.start_broker(2);
+    three.start_broker(3);
+    await_health(three.broker(1), "missing_log_dir", "t-0");
+    (three, topic, disk, mount_point)
+}
+
+#[test]
+fn last_leader_is_elected_when_its_disk_is_back() {
+    let (mut three, topic, disk, mount_point) = with_unmounted_last_leader();
+    three.take(2).stop();
+    mount(&disk, &mount_point);
+    three.start_broker(2);
+    wait_for_isr(&three, &topic, 2);
+    assert_eq!(values(&three.log(3, &topic)), ["both", "leader"]);
+}
+
+#[test]
+fn last_leader_copies_the_other_replica_once_its_disk_is_given_up() {
+    for command in [
+        "cluster log-dirs give-up --broker 2 --accept-data-loss",
+        "cluster elect --unclean --topic t --accept-data-loss",
+    ] {
+        let (three, topic, ..) = with_unmounted_last_leader();
+        three.run(command, "").ok();
+        wait_for_isr(&three, &topic, 2);
+        assert_eq!(values(&three.log(2, &topic)), ["both"]);
+    }
+}
+
+#[test]
+fn election_that_waits_without_a_limit_logs_the_way_on() {
+    let mut three = Three::start(&[]);
+    let topic = three.topic_on("t", &[2, 3]);
+    three.take(3).stop();
+    three.client(2).append(&topic, 0, batch(&["lost"]));
+    let log = three.broker(2).partition(&topic, 0);
+    three.take(2).stop();
+    fs::remove_dir_all(log).unwrap();
+    three.start_broker(2);
+    until(
+        || three.broker(1).said(),
+        |said| said.contains("cluster elect --unclean --topic t --partition 0"),
+    );
 }
 
 #[test]

@@ -233,6 +233,21 @@ fn offsets_topic_of_a_single_node_grows_when_brokers_join() {
 }
 
 #[test]
+fn short_internal_topic_is_reported_and_grows_when_the_last_broker_returns() {
+    let mut three = Three::start(&["offsets.topic.num.partitions=1"]);
+    three.topic_on("t", &[1, 2, 3]);
+    three.take(2).stop();
+    let log = three.topic_on("__consumer_offsets", &[1]);
+    crate::findings::await_health(
+        three.broker(1),
+        "short_internal_topic",
+        "1 replica instead of 3",
+    );
+    three.start_broker(2);
+    crate::changed_disks::wait_for_isr(&three, &log, 3);
+}
+
+#[test]
 fn controller_of_running_brokers_does_not_start_without_its_listener() {
     let cluster = Growing::start(&[]);
     let second = cluster.join(2, &[]);

@@ -231,6 +231,7 @@ fn segments_before_the_start_go_and_a_fetch_under_way_is_sent_all_the_same() {
     let directory = Directory::new();
     let overrides = [
         "log.retention.check.interval.ms=20",
+        "log.initial.task.delay.ms=0",
         "log.segment.delete.delay.ms=0",
         "log.flush.start.offset.checkpoint.interval.ms=1",
     ];

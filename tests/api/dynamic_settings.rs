@@ -350,6 +350,10 @@ const EFFECTS: &[(&str, &str)] = &[
         "restored_topic_survives_a_failover_and_its_deletion_leaves_the_archive",
     ),
     (
+        "millstream.lost.directory.ids",
+        "only_replica_waits_for_its_disk_until_it_is_given_up",
+    ),
+    (
         "millstream.maintenance.brokers",
         "broker_in_maintenance_leads_only_what_it_must_until_it_is_disabled",
     ),
@@ -415,6 +419,7 @@ fn every_setting_that_is_claimed_to_change_something_has_a_test_of_its_effect() 
     assert_eq!(shown, claimed);
     let tests = [
         include_str!("dynamic_settings.rs"),
+        include_str!("changed_disks.rs"),
         include_str!("cordoned_log_dirs.rs"),
         include_str!("other_brokers.rs"),
         include_str!("balancer.rs"),
@@ -1061,12 +1066,23 @@ const SMALL_SEGMENTS: (&str, &str) = ("internal.segment.bytes", "1000");
 /// As [`at_both_levels`], on brokers that look every 20 ms for what to compact, with a topic whose segments
 /// hold some eight batches.
 fn under_eager_cleaners(name: &str, play: impl Fn(&mut Stage<'_>)) {
+    let eager = ["log.cleaner.backoff.ms=20", "log.segment.delete.delay.ms=0"];
+    on_own_brokers(name, &eager, &[SMALL_SEGMENTS], play);
+}
+
+/// As [`at_both_levels`], on brokers and a topic with these settings.
+fn on_own_brokers(
+    name: &str,
+    overrides: &[&str],
+    settings: &[(&str, &str)],
+    play: impl Fn(&mut Stage<'_>),
+) {
     for kind in [TOPIC, BROKER] {
         let directory = Directory::new();
-        let broker = Broker::start(&directory, &["num.shards=2", "log.cleaner.backoff.ms=20"]);
+        let broker = Broker::start(&directory, &[&["num.shards=2"], overrides].concat());
         play(&mut Stage {
             broker: &broker,
-            topic: broker.topic_with(name, 1, &[SMALL_SEGMENTS]),
+            topic: broker.topic_with(name, 1, settings),
             kind,
             client: broker.client(),
         });
@@ -1177,6 +1193,7 @@ fn what_compaction_may_take() {
     let hourly = [
         "num.shards=2",
         "log.cleaner.backoff.ms=3600000",
+        "log.segment.delete.delay.ms=0",
         // Smaller than may be set while the broker runs.
         "log.cleaner.dedupe.buffer.size=2400",
     ];
@@ -1249,7 +1266,11 @@ fn retention_and_the_delay_of_deletions() {
     const AGE: (&str, &str) = ("retention.ms", "log.retention.ms");
     const DELAY: (&str, &str) = ("file.delete.delay.ms", "log.segment.delete.delay.ms");
     const SEGMENT: (&str, &str) = ("segment.bytes", "log.segment.bytes");
-    at_both_levels("effect-retention", 1, |stage| {
+    let eager = [
+        "log.retention.check.interval.ms=50",
+        "log.initial.task.delay.ms=0",
+    ];
+    on_own_brokers("effect-retention", &eager, &[], |stage| {
         stage.set(SEGMENT, "1048576");
         for _ in 0..6 {
             stage.append(0, large(600_000));
@@ -1257,7 +1278,7 @@ fn retention_and_the_delay_of_deletions() {
         assert_eq!(stage.segments(0), 6);
         let directory = stage.broker.partition(&stage.topic, 0);
         let is_deleted = |base: i64| directory.join(format!("{base:020}.log.deleted")).exists();
-        // Without the oldest it has 3 MB. A change does not wait for the next check.
+        // Without the oldest it has 3 MB.
         stage.set(BYTES, "2600000");
         until(|| is_deleted(0), |is| *is);
         // A delay begins when the new name is durable, which it is before the next deletion begins.
@@ -1286,7 +1307,10 @@ fn retention_and_the_delay_of_deletions() {
 fn retention_counts_from_the_last_append() {
     const CLOCK: &str = "millstream.retention.clock";
     let directory = Directory::new();
-    let hourly = ["log.retention.check.interval.ms=50"];
+    let hourly = [
+        "log.retention.check.interval.ms=50",
+        "log.initial.task.delay.ms=0",
+    ];
     let broker = Broker::start(&directory, &hourly);
     let settings = [
         ("retention.ms", "1"),

@@ -137,7 +137,10 @@ fn abandoned_transaction_is_aborted_and_its_id_expires() {
 
 #[test]
 fn coordinator_with_a_corrupt_log_hands_over_to_a_replica_that_returns() {
-    let mut three = Three::start(&["offsets.topic.num.partitions=1"]);
+    let mut three = Three::start(&[
+        "offsets.topic.num.partitions=1",
+        "transaction.state.log.replication.factor=2",
+    ]);
     let log = three.topic_on("__transaction_state", &[2, 3]);
     let topic = three.topic_on("t", &[2]);
     let mut producer = Transactor::new(three.broker(2), "a");
@@ -168,7 +171,10 @@ fn coordinator_with_a_corrupt_log_hands_over_to_a_replica_that_returns() {
 
 #[test]
 fn transaction_committed_across_a_leader_change_is_visible_to_read_committed() {
-    let mut three = Three::start(&["offsets.topic.num.partitions=1"]);
+    let mut three = Three::start(&[
+        "offsets.topic.num.partitions=1",
+        "transaction.state.log.replication.factor=1",
+    ]);
     three.topic_on("__transaction_state", &[1]);
     let topic = three.topic_on("t", &[2, 3]);
     // The last stable offset, and the number of batches that a consumer gets.

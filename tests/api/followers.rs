@@ -5,9 +5,10 @@ use crate::client::{Client, fetch_request};
 use crate::compaction::log_bytes;
 use crate::delete_records::{delete, earliest};
 use crate::members::until;
-use crate::records::{batch, builder, large, now_ms, sequenced, values};
+use crate::records::{batch, builder, changed, large, now_ms, sequenced, values};
 use crate::settings::{BROKER, TOPIC, set};
 use crate::three::{Three, partition, reassign, topic_on};
+use millstream::batch::{ATTRIBUTES, DELETE_HORIZON};
 use millstream::types::Timestamp;
 use millstream::wire::*;
 use std::fs;
@@ -170,15 +171,21 @@ const EAGER_CLEANER: [&str; 5] = [
     "log.roll.ms=1",
 ];
 
+const DAY_MS: i64 = 86_400_000;
+
 fn put(client: &mut Client, topic: &Topic, key: &str, value: Option<&str>) {
+    client.append(topic, 0, keyed(now_ms(), key, value));
+}
+
+fn keyed(time_ms: i64, key: &str, value: Option<&str>) -> Vec<u8> {
     let mut records = builder();
     records.push(
-        Timestamp(now_ms()),
+        Timestamp(time_ms),
         Some(key.as_bytes()),
         value.map(str::as_bytes),
         &[],
     );
-    client.append(topic, 0, records.finish());
+    records.finish()
 }
 
 /// The files of a partition with their contents, but for those that vanish meanwhile.
@@ -268,9 +275,68 @@ fn a_deleted_key_does_not_return_with_a_restored_replica() {
     }
     three.start_broker(2);
     wait_for_isr(&three, 1, &topic, 2);
+    // Nor does it stay in the quarantine.
+    until(
+        || three.broker(2).said(),
+        |log| log.contains("-outdated-stray from quarantine: its copy is in sync"),
+    );
     three.move_to(&topic, &[2]);
     assert!(serves(&mut three.client(2), &topic, "kept"));
     assert!(!serves(&mut three.client(2), &topic, "deleted"));
+}
+
+#[test]
+fn tombstones_wait_a_week_at_most_for_a_replica() {
+    let mut three = Three::start(&EAGER_CLEANER);
+    let topic = three.topic_on("t", &[1, 2]);
+    let mut client = three.client(1);
+    three.take(2).stop();
+    wait_for_isr(&three, 1, &topic, 1);
+    for (key, days) in [("recent", 6), ("overdue", 8)] {
+        // With this attribute, the base timestamp is the delete horizon.
+        let tombstone = changed(keyed(now_ms() - days * DAY_MS, key, None), |batch| {
+            batch[ATTRIBUTES + 1] |= DELETE_HORIZON as u8;
+        });
+        client.append(&topic, 0, tombstone);
+    }
+    compact_away(&three, &topic, &[1], "overdue");
+    assert!(serves(&mut client, &topic, "recent"));
+}
+
+/// Restarts a follower whose records are two days old while the leader compacts later ones. Returns whether it has copied
+/// its log again.
+fn is_copied_again(meanwhile: impl FnOnce(&Path)) -> bool {
+    let retention = "log.cleaner.delete.retention.ms=86400000";
+    let mut three = Three::start(&[&EAGER_CLEANER[..], &[retention]].concat());
+    let topic = three.topic_on("t", &[1, 2]);
+    let mut client = three.client(1);
+    client.append(&topic, 0, keyed(now_ms() - 2 * DAY_MS, "old", Some("old")));
+    let note = three
+        .broker(2)
+        .partition(&topic, 0)
+        .join("millstream.caught-up");
+    until(|| note.exists(), |exists| *exists);
+    three.take(2).stop();
+    put(&mut client, &topic, "filler", Some("superseded"));
+    compact_away(&three, &topic, &[1], "superseded");
+    meanwhile(&note);
+    three.start_broker(2);
+    wait_for_isr(&three, 1, &topic, 2);
+    three.broker(2).said().contains("copying t-0 again")
+}
+
+#[test]
+fn a_restarted_replica_with_old_event_times_keeps_its_log() {
+    assert!(!is_copied_again(|_| {}));
+}
+
+#[test]
+fn a_replica_from_an_old_backup_is_copied_again_although_its_files_are_new() {
+    assert!(is_copied_again(|note| {
+        let numbers = format!("{} 1", now_ms() - 2 * DAY_MS);
+        let crc = millstream::batch::crc32c(numbers.as_bytes());
+        fs::write(note, format!("{numbers} {crc:08x}\n")).unwrap();
+    }));
 }
 
 /// What else happens to a replica that is elected while it copies its log again.

@@ -14,12 +14,13 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::UNIX_EPOCH;
 
-const SETTINGS: [&str; 5] = [
+const SETTINGS: [&str; 6] = [
     "num.shards=1",
     "transaction.partition.verification.enable=false",
     "log.retention.check.interval.ms=50",
     "log.initial.task.delay.ms=0",
     "log.cleaner.backoff.ms=50",
+    "log.segment.delete.delay.ms=0",
 ];
 /// Four small batches to a segment, of which all but the first have an index entry.
 const FOUR_BATCHES: [(&str, &str); 2] = [

@@ -171,6 +171,8 @@ fn a_metadata_directory_of_its_own_outlives_the_disk_of_the_data() {
     assert_ne!(before, id(&directory.data()));
     fs::remove_dir_all(directory.data()).unwrap();
     let broker = Broker::start(&directory, &["node.id=1", &named]);
+    let give_up = "cluster log-dirs give-up --broker 1 --accept-data-loss";
+    crate::tiers_command::run(&broker, give_up).ok();
     run_at(&broker, &["produce", "t"], b"new\n").ok();
     assert_eq!(read_all(&broker, "t", "0"), "new\n");
     broker.stop();
@@ -211,7 +213,12 @@ fn a_log_directory_may_come_empty_but_not_with_the_partitions_of_others() {
 
     // The root of a new volume; then, twice, one whose disk was replaced.
     let both = format!("log.dirs={},{}", first.display(), second.display());
-    let both = ["node.id=1", "num.shards=1", &both];
+    let both = [
+        "node.id=1",
+        "num.shards=1",
+        "millstream.lost.directory.ids=*",
+        &both,
+    ];
     for topic in ["u", "v", "w"] {
         fs::create_dir_all(second.join("lost+found")).unwrap();
         let broker = Broker::start(&directory, &both);

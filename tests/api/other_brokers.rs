@@ -259,7 +259,7 @@ fn a_partition_moves_when_its_new_replica_is_in_sync() {
 /// Its only in-sync replica falls silent: the other one may lead when it is allowed to lose records.
 #[test]
 fn unclean_leader_election_enable() {
-    let mut guest = Guest::join(3_000);
+    let mut guest = Guest::join_at(3_000, 1, &["unclean.leader.election.interval.ms=1"]);
     let topic = guest.topic_on("unclean", &[GUEST, 1]);
     let altered = guest.alter(&topic, &[GUEST]);
     assert_eq!(

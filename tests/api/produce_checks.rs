@@ -1,6 +1,9 @@
 //! What makes a batch bad, row by row in the order of Kafka's checks, each with its code; and what
 //! looks bad and is taken, as Kafka takes it.
 
+mod compressed;
+mod late_starts;
+
 use crate::broker::{self, Broker, Directory, Topic};
 use crate::client::Client;
 use crate::records::{

@@ -17,7 +17,7 @@ use std::process::Command;
 
 const SEGMENT: &str = "00000000000000000000.log";
 
-fn quarantine(arguments: &str, path: &Path) -> Ran {
+pub fn quarantine(arguments: &str, path: &Path) -> Ran {
     let mut command = Command::new(BINARY);
     command
         .args(["log", "quarantine"])
@@ -26,7 +26,7 @@ fn quarantine(arguments: &str, path: &Path) -> Ran {
     Ran::of(command.output().unwrap())
 }
 
-fn reasons(log_dir: &Path) -> Vec<Value> {
+pub fn reasons(log_dir: &Path) -> Vec<Value> {
     let entries: Vec<Value> =
         serde_json::from_str(&quarantine("list --json", log_dir).ok()).unwrap();
     entries
@@ -35,7 +35,7 @@ fn reasons(log_dir: &Path) -> Vec<Value> {
         .collect()
 }
 
-fn offsets(lines: &str) -> Vec<Value> {
+pub fn offsets(lines: &str) -> Vec<Value> {
     let records = lines
         .lines()
         .map(|line| serde_json::from_str::<Value>(line).unwrap());
@@ -189,6 +189,24 @@ fn a_broker_expires_its_own_entries_and_nothing_else() {
         wait_for_metric(three.broker(2), &format!("millstream_quarantine_{sample}"));
     }
     assert_eq!(reasons(log_dir), ["stray", "stray"]);
+}
+
+#[test]
+fn an_unknown_log_expires_only_if_the_operator_has_set_a_retention() {
+    let directory = Directory::new();
+    Broker::start(&directory, &[]).stop();
+    let log_dir = directory.data();
+    entry(&log_dir, "t-0.1000-unassigned-stray", b"1");
+    entry(&log_dir, "t-1.2000-truncated-stray", b"1");
+    let at_once = "log.initial.task.delay.ms=0";
+    let broker = Broker::start(&directory, &[at_once]);
+    wait_for_metric(&broker, "millstream_quarantine_entries 1");
+    assert_eq!(reasons(&log_dir), ["unassigned"]);
+    broker.stop();
+    let week = "millstream.quarantine.retention.ms=604800000";
+    let broker = Broker::start(&directory, &[at_once, week]);
+    until(|| reasons(&log_dir), Vec::is_empty);
+    broker.stop();
 }
 
 #[test]

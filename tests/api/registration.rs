@@ -80,6 +80,21 @@ fn a_controller_without_the_broker_role_serves_brokers_across_a_restart() {
 }
 
 #[test]
+fn controller_without_the_broker_role_grows_internal_topics_to_the_brokers_factor() {
+    let (quorum, homes) = (Quorum(free_port()), [(); 3].map(|()| Directory::new()));
+    let listeners = format!("listeners=CONTROLLER://127.0.0.1:{}", quorum.0);
+    let _controller = quorum.start(1, &homes[0], &["process.roles=controller", &listeners]);
+    let factor = ["offsets.topic.replication.factor=2"];
+    let first = quorum.start(2, &homes[1], &factor);
+    let log = crate::three::topic_on(&mut first.client(), "__consumer_offsets", &[2]);
+    let _second = quorum.start(3, &homes[2], &factor);
+    until(
+        || partition(&mut first.client(), &log).map(|state| state.isr_nodes.len()),
+        |in_sync| *in_sync == Some(2),
+    );
+}
+
+#[test]
 fn the_controllers_node_hands_its_leaders_over_at_sigterm() {
     let mut three = Three::start(&[]);
     let topic = three.topic_on("t", &[1, 2, 3]);

@@ -550,6 +550,22 @@ fn a_corrupt_marker_holds_uploads_back() {
 }
 
 #[test]
+fn shorter_retention_spares_remote_segments_for_a_check_interval() {
+    let (remote, directory) = (Remote::new(), Directory::new());
+    let broker = remote.broker(&directory, &["log.retention.check.interval.ms=3600000"]);
+    let topic = broker.topic_with("t", 1, &[TIERED, SMALL_SEGMENTS]);
+    let mut client = broker.client();
+    fill_at(&mut client, &topic, 3, now_ms() - 2 * HOUR);
+    remote.await_segments(&topic, 0..2);
+
+    set(&mut client, TOPIC, "t", "retention.ms", "3600000");
+    // The leader applies retention before it uploads.
+    fill(&mut client, &topic, 7);
+    remote.await_segments(&topic, 0..9);
+    assert_eq!(earliest(&mut client, &topic).0, 0);
+}
+
+#[test]
 fn retention_and_delete_records_cover_both_tiers() {
     let (remote, directory) = (Remote::new(), Directory::new());
     let broker = remote.broker(&directory, &[]);

@@ -15,7 +15,8 @@ use std::fs;
 const HOUR: i64 = 3_600_000;
 
 /// Looked at all the time, in segments of about ten small batches.
-const EAGER: [&str; 2] = [
+const EAGER: [&str; 3] = [
+    "log.initial.task.delay.ms=0",
     "log.retention.check.interval.ms=20",
     "log.flush.start.offset.checkpoint.interval.ms=1",
 ];

@@ -242,3 +242,66 @@ fn broker_describes_the_heartbeat_interval_that_applies() {
         broker.stop();
     }
 }
+
+#[test]
+fn ignored_settings_prevent_only_a_first_start() {
+    for (setting, way_on) in [
+        ("zookeeper.connect=127.0.0.1:1", "controller.quorum.voters"),
+        ("create.topic.policy.class.name=a.Policy", "policies"),
+        ("client.quota.callback.class=a.Callback", "quota-callback"),
+    ] {
+        let home = Directory::new();
+        let refusal = failure(&home.data(), &[setting]);
+        assert!(refusal.contains(way_on), "{refusal}");
+        assert!(!home.data().exists());
+        Broker::start(&home, &[]).kill();
+        let broker = Broker::start(&home, &[setting]);
+        crate::findings::await_finding(&broker, "ignored_setting", way_on);
+    }
+}
+
+#[test]
+fn policy_class_prevents_the_takeover_of_kafkas_directory_unless_it_is_accepted() {
+    let (home, policy) = (Directory::new(), "alter.config.policy.class.name=a.Policy");
+    crate::metadata_log::format(&home.data(), 33);
+    assert!(failure(&home.data(), &[policy]).contains("no JVM"));
+    Broker::start(&home, &[policy, "millstream.ignore.unsupported=policies"]).stop();
+}
+
+#[test]
+fn misspelled_quorum_setting_founds_no_cluster() {
+    let (home, setting) = (
+        Directory::new(),
+        "controler.quorum.voters=1@a:1,2@b:1,3@c:1",
+    );
+    let refusal = failure(&home.data(), &[setting]);
+    assert!(
+        refusal.contains("controller.quorum.voters is not set"),
+        "{refusal}"
+    );
+    Broker::start(&home, &[]).stop();
+    Broker::start(&home, &[setting]).stop();
+}
+
+#[test]
+fn without_automatic_formatting_an_empty_directory_prevents_the_start() {
+    let (home, setting) = (Directory::new(), "millstream.auto.format.enable=false");
+    let refusal = failure(&home.data(), &[setting]);
+    assert!(refusal.contains("mount its disk"), "{refusal}");
+    Broker::start(&home, &[]).stop();
+    Broker::start(&home, &[setting]).stop();
+}
+
+#[test]
+fn start_counts_the_partitions_that_only_millstream_syncs_by_time() {
+    let home = Directory::new();
+    let broker = Broker::start(&home, &[]);
+    broker.topic("plain", 1);
+    broker.topic_with("timed", 2, &[("flush.ms", "1000")]);
+    broker.stop();
+    let broker = Broker::start(&home, &[]);
+    until(
+        || broker.said(),
+        |log| log.contains("syncs 2 of this broker's partitions"),
+    );
+}

@@ -234,6 +234,7 @@ fn transaction_stays_open_when_retention_deletes_its_start() {
         "num.shards=1",
         UNVERIFIED,
         "log.retention.check.interval.ms=10",
+        "log.initial.task.delay.ms=0",
     ];
     let broker = Broker::start(&directory, &settings);
     let topic = broker.topic_with("t", 1, &[("retention.ms", "1")]);

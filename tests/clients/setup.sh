@@ -342,7 +342,8 @@ build_release() {
     sed -i '/^\[profile\./,$d' "$release/source/Cargo.toml"
     sed -n '/^\[profile\./,$p' "$ROOT/Cargo.toml" >>"$release/source/Cargo.toml"
     local package setting unoptimized=()
-    for package in auth bench broker cli client console doctor formats mirror registry remote schemas; do
+    for package in auth bench broker cli cli-core client console control doctor formats mirror model registry \
+        remote schemas; do
         for setting in opt-level=0 debug-assertions=false overflow-checks=false; do
             unoptimized+=(--config "profile.dev.package.millstream-$package.$setting")
         done

@@ -196,22 +196,30 @@ class Writer(Told):
                 if not self.running.is_set():
                     continue
                 for partition in range(len(self.sent)):
-                    number = self.sent[partition]
                     try:
-                        self.producer.produce(
-                            self.topic,
-                            f"{self.name} {partition} {number}",
-                            partition=partition,
-                            on_delivery=lambda error, message, p=partition, n=number: self.tell(p, n, error, message),
-                        )
+                        self.send(partition)
                     except BufferError:
                         break
                     except KafkaException as error:
                         self.errors.append(f"{self.name}: {error}")
                         return
-                    self.sent[partition] += 1
             self.producer.poll(len(self.sent) / self.per_second)
             time.sleep(len(self.sent) / self.per_second)
+
+    def send(self, partition: int) -> None:
+        """Queues the partition's next record. The caller holds `sending`."""
+        number = self.sent[partition]
+        self.producer.produce(
+            self.topic,
+            partition=partition,
+            on_delivery=lambda error, message: self.tell(partition, number, error, message),
+            **self.record(partition, number),
+        )
+        self.sent[partition] += 1
+
+    def record(self, partition: int, number: int) -> dict[str, Any]:
+        """The record's fields, as arguments of `Producer.produce`."""
+        return {"value": f"{self.name} {partition} {number}"}
 
     def tell(self, partition: int, number: int, error: KafkaError | None, message: Any) -> None:
         if error is not None:

@@ -122,11 +122,12 @@ class Network:
     def unblock(self, node: Node) -> None:
         run(*node.before, "nft", "delete table inet firewall")
 
-    def heal(self) -> None:
-        """Everything arrives again."""
+    def heal(self, *nodes: Node) -> None:
+        """Everything from and to these nodes arrives again; without any, everything does."""
+        hosts = {it.host for it in nodes}
         with self.lock:
-            while self.dropped:
-                to, source = self.dropped.pop()
+            for to, source in [it for it in self.dropped if not hosts or hosts.intersection(it)]:
+                self.dropped.remove((to, source))
                 self.rule(self.spaces[to], "del", *self.blackhole(to, source))
 
 

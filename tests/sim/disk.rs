@@ -106,6 +106,8 @@ struct State {
     fuse: Option<u64>,
     /// The next new directory is removed at once.
     removes_next_directory: bool,
+    /// The free bytes that it reports. The weather alone decides whether a write fails.
+    usable: u64,
     next_read_errno: Option<i32>,
     /// Count of errors that the broker was made to see.
     errors: u64,
@@ -160,6 +162,7 @@ impl SimDisk {
                 locks: BTreeMap::new(),
                 fuse: None,
                 removes_next_directory: false,
+                usable: 1 << 39,
                 next_read_errno: None,
                 errors: 0,
                 io_errors: 0,
@@ -203,6 +206,11 @@ impl SimDisk {
     /// The next directory is gone as soon as it is created, as if another task had removed it.
     pub fn remove_next_directory(&self) {
         self.state().removes_next_directory = true;
+    }
+
+    /// From now on it reports so many free bytes.
+    pub fn set_usable(&self, bytes: u64) {
+        self.state().usable = bytes;
     }
 
     /// Sets the clocks: faults come at moments, files note the calendar.
@@ -558,6 +566,14 @@ impl Disk for SimDisk {
         }
 
         let inode = state.find(from)?;
+        // As on ext4, where the longer names of many segments need another block of the directory.
+        if to.extension().is_some_and(|it| it == "deleted")
+            && state.weather.full.holds(state.now_us)
+            && state.is_faulty(to_directory)
+        {
+            state.errors += 1;
+            return Err(errno(libc::ENOSPC));
+        }
         if let Ok(there) = state.find(to)
             && there != inode
         {
@@ -653,10 +669,11 @@ impl Disk for SimDisk {
     }
 
     fn space(&self, _: &Path) -> Result<Space> {
-        self.state().tick()?;
+        let mut state = self.state();
+        state.tick()?;
         Ok(Space {
             total: 1 << 40,
-            usable: 1 << 39,
+            usable: state.usable,
         })
     }
 }

@@ -119,6 +119,8 @@ fn retention_goes_on_while_a_truncation_waits_for_space() {
     assert!(has_first_segment());
 
     configure(&mut alone, "retention.bytes", "1");
+    alone.now.monotonic_us += 300_000_000;
+    alone.settle();
     assert!(!has_first_segment());
     assert!(!alone.shard.is_served(PARTITION));
     alone.fill_disk(false);

@@ -599,7 +599,7 @@ fn replay_leaves_a_compacted_segment_alone() {
     for _ in 0..6 {
         run.produce_round(100);
     }
-    run.alone.now.monotonic_us += 15_000_000;
+    run.alone.now.monotonic_us += 90_000_000;
     run.settle();
     let compacted = run.stored(0);
     assert!(compacted.len() < 8, "{compacted:?}");

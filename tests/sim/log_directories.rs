@@ -218,7 +218,7 @@ fn make_dirty(alone: &mut Alone) {
         alone.finish();
         assert_eq!(alone.produced(ticket).0, ErrorCode::NONE);
     }
-    alone.now.monotonic_us += 15_000_000;
+    alone.now.monotonic_us += 90_000_000;
 }
 
 fn fail_second(alone: &mut Alone) {
@@ -711,7 +711,7 @@ fn the_cleaner_waits_for_the_seal_of_a_flushed_segment() {
     let bytes = || disk.content(Path::new(FIRST_SEGMENT)).unwrap().len();
     let seal = roll_without_seal(&mut alone);
     alone.take_records(&[config("cleanup.policy", "compact")]);
-    alone.now.monotonic_us += 15_000_000;
+    alone.now.monotonic_us += 90_000_000;
     alone.settle();
     assert!(bytes() > 900_000);
     alone.out.operations.push(seal);

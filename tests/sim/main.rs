@@ -84,6 +84,7 @@ mod stepwise;
 mod tasks;
 mod toy;
 mod trace;
+mod undo;
 mod weather;
 mod world;
 

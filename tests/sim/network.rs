@@ -9,7 +9,8 @@
 //! put on `touched`.
 //!
 //! Between two hosts the way can be cut, each direction by itself, and takes longer if it is made to. What meets a
-//! cut waits there, as TCP sends it again, and arrives when the way has healed. Actors share one host, [`ACTORS`].
+//! cut waits there, as TCP sends it again, and arrives when the way has healed. A way may have a limited bandwidth, which
+//! its busy connections share. Actors share one host, [`ACTORS`].
 
 use crate::disk::Closed;
 use crate::random::Random;
@@ -138,8 +139,27 @@ pub struct Network {
     held: Vec<(Way, Happening)>,
     /// Microseconds that a way takes beside what the weather says.
     detours: BTreeMap<Way, u64>,
+    bandwidths: BTreeMap<Way, Bandwidth>,
     /// Count of resets that the network made.
     pub resets: u64,
+}
+
+/// The limit of a way.
+struct Bandwidth {
+    bytes_per_second: u64,
+    /// Until when each connection is sending, in microseconds.
+    busy_until_us: BTreeMap<Link, u64>,
+}
+
+impl Bandwidth {
+    /// Queues bytes behind those of their connection, and returns when they have left.
+    fn transmit(&mut self, link: Link, bytes: u64, now_us: u64) -> u64 {
+        self.busy_until_us.retain(|_, until_us| *until_us > now_us);
+        let others = self.busy_until_us.keys().filter(|it| **it != link).count() as u64;
+        let until_us = self.busy_until_us.entry(link).or_insert(now_us);
+        *until_us += bytes * (others + 1) * 1_000_000 / self.bytes_per_second;
+        *until_us
+    }
 }
 
 enum Kind {
@@ -228,6 +248,7 @@ impl Network {
             stalled: BTreeSet::new(),
             held: Vec::new(),
             detours: BTreeMap::new(),
+            bandwidths: BTreeMap::new(),
             resets: 0,
         }
     }
@@ -304,6 +325,20 @@ impl Network {
     /// What is sent by that way takes so much longer, microseconds.
     pub fn slow_way(&mut self, way: Way, us: u64) {
         self.detours.insert(way, us);
+    }
+
+    /// That way carries so many bytes per second, or any number.
+    pub fn limit_way(&mut self, way: Way, bytes_per_second: Option<u64>) {
+        match bytes_per_second {
+            Some(bytes_per_second) => {
+                let bandwidth = Bandwidth {
+                    bytes_per_second,
+                    busy_until_us: BTreeMap::new(),
+                };
+                self.bandwidths.insert(way, bandwidth)
+            }
+            None => self.bandwidths.remove(&way),
+        };
     }
 
     /// That way is as it was. What has waited there arrives now, before all that was sent later.
@@ -385,6 +420,7 @@ impl Network {
 
     /// All ways are as they were.
     pub fn heal_all(&mut self, now_us: u64) {
+        self.bandwidths.clear();
         for filter in self.filters.clone() {
             self.remove_filter(filter, now_us);
         }
@@ -498,10 +534,15 @@ impl Network {
 
     /// Puts something on its way, behind all that is on the same way.
     fn fly(&mut self, link: Link, to: Side, now_us: u64, what: Happening) {
-        let latency = self.latency() + self.detour(self.connections[&link].way(to));
+        let way = self.connections[&link].way(to);
+        let latency = self.latency() + self.detour(way);
+        let sent_us = match (&what, self.bandwidths.get_mut(&way)) {
+            (Happening::Data(.., bytes), Some(it)) => it.transmit(link, bytes.len() as u64, now_us),
+            _ => now_us,
+        };
         let connection = self.connections.get_mut(&link).expect("the caller has it");
         let pipe = connection.pipe(to);
-        pipe.last_us = pipe.last_us.max(now_us + latency);
+        pipe.last_us = pipe.last_us.max(sent_us + latency);
         self.schedule.push((pipe.last_us, what));
     }
 

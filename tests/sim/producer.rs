@@ -426,6 +426,8 @@ impl Producer {
             let forgotten = [
                 ErrorCode::OUT_OF_ORDER_SEQUENCE_NUMBER,
                 ErrorCode::UNKNOWN_PRODUCER_ID,
+                // The response to a sequence above 0 in an empty log.
+                ErrorCode::LEADER_NOT_AVAILABLE,
             ];
             if outlived && forgotten.contains(&code) {
                 // The broker has lost the batches that the sequence builds on.

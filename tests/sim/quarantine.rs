@@ -143,14 +143,21 @@ fn a_power_failure_leaves_no_records_without_their_topic_id() {
 }
 
 #[test]
-fn a_record_deletes_a_log() {
+fn a_record_deletes_a_log_after_the_delay() {
     let removal = RemoveTopicRecord {
         topic_id: PARTITION.topic,
     };
     for record in [removal.into(), partition(&[2], &[2], 2, 1)] {
         let disk = empty_disk(1);
         let mut alone = with_records(&disk, 1);
+        let written = records(&disk, "t-0");
         alone.take_records(&[record]);
+        alone.settle();
+        let [name] = &directories(&disk)[..] else {
+            panic!("{:?}", directories(&disk));
+        };
+        assert!(name.ends_with("-delete") && records(&disk, name) == written);
+        alone.now.monotonic_us += 60_000_000;
         alone.settle();
         assert_eq!(directories(&disk), [""; 0]);
     }
@@ -401,6 +408,56 @@ fn a_failed_append_makes_the_quarantine_give_way() {
     alone.produce_value(1, &[0; 100_000]);
     alone.settle();
     assert_eq!(directories(&disk), ["t-0"]);
+}
+
+#[test]
+fn a_tight_disk_costs_only_old_entries_until_it_is_full() {
+    let disk = empty_disk(1);
+    let mut alone = with_records(&disk, 2);
+    let names = [
+        "u-0.0123456789abcdef0123456789abcdef-delete",
+        "v-0.1000-unassigned-stray",
+        &format!("w-0.{}-truncated-stray", alone.now.wall.0 - 2 * 86_400_000),
+    ];
+    for name in names {
+        let entry = Path::new("/data").join(name);
+        disk.create_directory(&entry).unwrap();
+        files::note(&*disk, &entry.join("00000000000000000000.log"), &[1; 100]).unwrap();
+    }
+    truncate(&mut alone, Cut::From(Offset(1)));
+    let mut all = directories(&disk);
+    assert_eq!(all.len(), 5);
+
+    disk.set_usable(24 << 20);
+    alone.settle();
+    all.retain(|name| name != names[2]);
+    assert_eq!(directories(&disk), all);
+
+    disk.set_usable(4096);
+    alone.settle();
+    assert_eq!(directories(&disk), ["t-0", names[1]]);
+}
+
+#[test]
+fn a_failed_append_costs_deleted_logs_but_no_log_that_the_metadata_does_not_know() {
+    let disk = empty_disk(1);
+    let mut alone = with_records(&disk, 2);
+    let names = [
+        "u-0.0123456789abcdef0123456789abcdef-delete",
+        "v-0.1000-unassigned-stray",
+        "w-0.1000-unidentified-stray",
+    ];
+    for name in names {
+        let entry = Path::new("/data").join(name);
+        disk.create_directory(&entry).unwrap();
+        files::note(&*disk, &entry.join("00000000000000000000.log"), &[1; 100]).unwrap();
+    }
+    truncate(&mut alone, Cut::From(Offset(1)));
+    assert_eq!(directories(&disk).len(), 5);
+    alone.fill_disk(true);
+    alone.produce_value(1, &[0; 100_000]);
+    alone.settle();
+    assert_eq!(directories(&disk), ["t-0", names[1], names[2]]);
 }
 
 #[test]

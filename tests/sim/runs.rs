@@ -213,8 +213,8 @@ fn known_seed(bug: Bug) -> u64 {
         Bug::Released(Mutation::FlushNotAwaited) => 8,
         Bug::Released(Mutation::StaleIndex | Mutation::LossUnderstated) => 18,
         Bug::Released(Mutation::NewestCompactedAway) => 44,
-        Bug::Released(Mutation::CommittedBeforeWritten) => 80,
-        Bug::Released(Mutation::SessionWakeUpLost) => 1540,
+        Bug::Released(Mutation::CommittedBeforeWritten) => 91,
+        Bug::Released(Mutation::SessionWakeUpLost) => 3747,
         Bug::TrimmedToStaleLength => 24,
         _ => 0,
     }

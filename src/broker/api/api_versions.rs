@@ -33,6 +33,10 @@ pub(super) fn begin(
         );
         context.session.activity.software = Some(Box::new(software));
     }
+    // A follower sends this while it receives a large response.
+    if let Some(session) = &context.session.fetch_session {
+        session.keep_alive(context.now);
+    }
     // Version 3 cannot say that a feature may be off (KAFKA-17011): those are left out.
     let supported = FEATURES
         .iter()

@@ -101,6 +101,8 @@ fn heartbeat(
             clock: Timestamp(request.clock_ms),
             logs: request.logs,
             load: request.load,
+            acks: request.acks,
+            is_stalled: request.is_stalled,
         };
         context.ask_controller(Ask::BrokerStatus(Box::new(status)));
     }
@@ -135,6 +137,8 @@ fn heartbeat(
                 is_extended: true,
                 cluster_time_ms: status.cluster_time.map_or(-1, |time| time.0),
                 load_request: status.load_request as i8,
+                records_acks: true,
+                wants_handover: status.wants_handover,
             })
         }))
     }))

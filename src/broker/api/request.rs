@@ -457,6 +457,7 @@ impl Context<'_> {
 
     /// Whether a client calls itself as it did before, and has no quota: then nothing has to be noted or
     /// counted for its request.
+    #[inline]
     pub(super) fn is_as_before(&self, head: &SingleHead<'_>) -> bool {
         let client = self.session.client_id.as_deref().map(str::as_bytes);
         head.client_id == client && (self.image.quotas().is_empty() || throttle::is_exempt(self))
@@ -493,6 +494,7 @@ pub(super) fn absolute(path: &Path) -> PathBuf {
 }
 
 /// The partition of that index, if the topic has it.
+#[inline]
 pub(super) fn partition_of(topic: &Topic, index: i32) -> Result<PartitionId, ErrorCode> {
     // They have no gaps, and their number is known without a walk through them.
     match usize::try_from(index).is_ok_and(|index| index < topic.partitions.len()) {

@@ -6,6 +6,7 @@
 
 mod load;
 
+use super::acks_announcer::{AcksAnnouncer, Installed};
 use super::decisions::{Decisions, Wish};
 use super::directories::Directories;
 use super::in_sync::{InSyncSets, Proposal};
@@ -20,9 +21,11 @@ use super::{Question, link};
 use crate::config::BrokerConfig;
 use crate::controller::balancer::LoadRequest;
 use crate::controller::brokers::BrokerAnswer;
-use crate::controller::{BrokerStatus, StatusResponse, log_reports_feature, may_become_candidate};
+use crate::controller::internal_topics::replication_features;
+use crate::controller::{BrokerStatus, StatusResponse, may_become_candidate, status_features};
 use crate::io::Pieces;
 use crate::mail::{Answer, Ask, BalancerAsk, InspectAsk, Inspected, Mail};
+use crate::metadata::announced_acks::announced_version;
 use crate::metadata::{Image, LOST_DIRECTORY, NO_LOG_DIRECTORY, STEP_ASIDE_DIRECTORY, versions};
 use crate::mutation::{Mutation, planted};
 use crate::prelude::*;
@@ -55,6 +58,7 @@ pub struct Controllers {
     has_reported_lost_logs: bool,
     log_reports: LogReports,
     load: LoadReporter,
+    acks: AcksAnnouncer,
     pub(super) roll_call: RollCall,
     /// Whether the active controller knows Millstream's extensions of heartbeats and assignments.
     is_extended: bool,
@@ -84,6 +88,7 @@ impl Controllers {
             node: config.node_id,
             log_reports: LogReports::default(),
             load: LoadReporter::default(),
+            acks: AcksAnnouncer::new(config.shards, config.replication.session_timeout_ms),
             roll_call: RollCall::default(),
             is_extended: link.remote().is_none(),
             intervals_ms: (
@@ -155,11 +160,16 @@ impl Controllers {
         };
         if has_successor || self.link.remote().is_some() {
             membership.leave(now);
+            self.acks.begin_shutdown(now);
         } else {
             // No broker can take over, so requests in flight are served first. The controller fences this broker
             // when the logs are closed.
             membership.leave_at_once();
         }
+    }
+
+    pub(super) fn awaits_followers(&self) -> bool {
+        self.acks.is_draining()
     }
 
     /// Limits how long clients' requests still wait for a controller.
@@ -210,6 +220,9 @@ impl Controllers {
         response: StatusResponse,
         context: &mut PeerContext<'_>,
     ) {
+        if response.wants_handover {
+            self.acks.begin_handover();
+        }
         (self.load).on_request(context.now, response.load_request, self.shards, context.out);
         if let Some(membership) = &mut self.membership {
             let (usual_ms, quick_ms) = self.intervals_ms;
@@ -260,6 +273,7 @@ impl Controllers {
                     .out
                     .answer(from, Answer::Inspected(Inspected::CommittedMetadata(state)));
             }
+            Ask::Acks(mail) => self.acks.on_mail(mail),
             Ask::Balancer(ask) => match *ask {
                 BalancerAsk::Measured(part) => self.load.on_shard(now, part),
                 BalancerAsk::DisksMeasured(disks) => self.load.on_disks(now, disks),
@@ -280,6 +294,7 @@ impl Controllers {
             heartbeat.filter(|_| self.link.can_heartbeat(peers)),
             self.link.remote().and_then(|link| link.poll_timeout(peers)),
             self.decisions.poll_timeout(),
+            self.acks.poll_timeout(),
             self.directories.poll_timeout().filter(|_| {
                 self.link.can_request(peers) && !self.log_reports.has_unacknowledged_loss()
             }),
@@ -301,6 +316,7 @@ impl Controllers {
         if self.failure.is_none() {
             self.failure = self.check(context.now).err();
         }
+        self.announce_acks(context);
         if self.failure.is_none() && self.is_caught_up() && self.report_lost_logs(shard) {
             let (image, offset) = self.link.committed();
             self.installer.install(image, offset, context.out);
@@ -324,6 +340,19 @@ impl Controllers {
             shard.release_admin_responses(offset, context.out);
         }
         self.due_us = self.next_due_us(peers);
+    }
+
+    fn announce_acks(&mut self, context: &mut PeerContext<'_>) {
+        let installed = Installed {
+            version: announced_version(self.installer.image(), self.node),
+            moves: self.installer.completed_moves(),
+            is_quorum_down: self.link.remote().is_some_and(|link| link.is_quorum_down()),
+        };
+        if self.acks.drive(context.now, installed, context.out)
+            && let Some(membership) = &mut self.membership
+        {
+            membership.hurry(context.now);
+        }
     }
 
     /// Whether the committed image includes this process's registration, before which no role is its to take.
@@ -440,7 +469,10 @@ impl Controllers {
                     .extend(crate::controller::open_files_feature(
                         shard.open_files_max(),
                     ));
-                request.features.push(log_reports_feature());
+                request.features.extend(status_features());
+                request
+                    .features
+                    .extend(replication_features(shard.config()));
                 request.features.push(crate::controller::mirrors_feature());
                 request
                     .features
@@ -449,18 +481,21 @@ impl Controllers {
             }
             Some(Said::Beat(mut request)) => {
                 let session_ms = shard.config().replication.session_timeout_ms;
+                request.want_shut_down &= !self.acks.is_draining();
                 request.want_fence |= can_be_replaced
                     && self
                         .roll_call
                         .check(now, self.shards, session_ms, context.out);
-                request.want_fence |=
-                    can_be_replaced && shard.has_hung_write() && is_dispensable(image, self.node);
                 let status = BrokerStatus {
                     broker: self.node,
                     broker_epoch: request.broker_epoch,
                     clock: shard.steady_time(now),
                     logs: self.log_reports.take(image, self.is_extended),
                     load: self.load.take(),
+                    acks: self.acks.unrecorded(announced_version(image, self.node)),
+                    is_stalled: can_be_replaced
+                        && shard.has_hung_write()
+                        && is_dispensable(image, self.node),
                 };
                 (
                     Question::Heartbeat(link::heartbeat_version(&request)),
@@ -509,6 +544,7 @@ impl Controllers {
         context: &mut PeerContext<'_>,
     ) {
         self.is_extended = response.is_extended;
+        self.acks.set_recorded(response.records_acks);
         (self.heartbeats).set_quick(self.is_extended && self.link.remote().is_some());
         if let Some(membership) = &mut self.membership {
             let (usual_ms, quick_ms) = self.intervals_ms;
@@ -519,6 +555,7 @@ impl Controllers {
             let response = StatusResponse {
                 cluster_time: time,
                 load_request: LoadRequest::from_code(response.load_request),
+                wants_handover: response.wants_handover,
             };
             self.on_cluster_time(response, context);
         }
@@ -600,6 +637,7 @@ impl Controllers {
             tracing::info!("this broker serves in its cluster");
         }
         if error == ErrorCode::NONE {
+            self.acks.on_heartbeat(now);
             self.log_reports.acknowledged();
             if self.log_reports.has_unsent() {
                 membership.hurry(now);

@@ -600,7 +600,8 @@ impl Followers {
             tracing::error!(
                 "keeping offsets {first} to {last} of {partition}, which are committed but missing from a leader that was \
                  elected without this replica: it stays out of sync until you ask for an unclean election of the partition \
-                 or set unclean.leader.election.enable on its topic, which moves them to quarantine"
+                 or its topic has had unclean.leader.election.enable for unclean.leader.election.interval.ms; either moves \
+                 them to quarantine"
             );
         }
     }

@@ -36,6 +36,7 @@ pub(crate) struct Installer {
     is_stopped: bool,
     /// The sources of the moves between shards. No image is installed until all have ended.
     moving: SortedSet<ShardId>,
+    moves_begun: u64,
     /// An image waits for them, so no further one begins.
     awaits_moves: bool,
     /// The installs, on any shard, that have stalled and not ended.
@@ -66,6 +67,7 @@ impl Installer {
             settled: offset,
             is_stopped: false,
             moving: SortedSet::new(),
+            moves_begun: 0,
             awaits_moves: false,
             stalls: 0,
             being_removed: SortedSet::new(),
@@ -109,8 +111,15 @@ impl Installer {
         partitions.retain(|id| {
             self.image.has_replica(*id, self.node) && self.assigner.allows(planned, *id)
         });
-        (self.allows_moves() && !partitions.is_empty() && self.moving.insert(planned.source))
-            .then(|| planned.only(&partitions))
+        let begins =
+            self.allows_moves() && !partitions.is_empty() && self.moving.insert(planned.source);
+        self.moves_begun += u64::from(begins);
+        begins.then(|| planned.only(&partitions))
+    }
+
+    /// The number of moves so far, unless one is under way. While it stays the same, every partition stays on its shard.
+    pub(super) fn completed_moves(&self) -> Option<u64> {
+        self.moving.is_empty().then_some(self.moves_begun)
     }
 
     /// `moved` has the partitions that have arrived.

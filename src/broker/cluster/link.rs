@@ -164,6 +164,8 @@ impl Link {
                     clock_ms: status.clock.0.max(0),
                     logs: status.logs.clone(),
                     load: status.load.clone(),
+                    acks: status.acks.clone(),
+                    is_stalled: status.is_stalled,
                 };
                 peers.frame(peer, heartbeat_version(body), &extended)
             }

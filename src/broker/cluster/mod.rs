@@ -13,6 +13,7 @@
 //! mean is decided by machines that know no connection (`observer`, `membership`).
 
 mod absent;
+mod acks_announcer;
 mod assignment;
 mod controllers;
 mod copy_writer;
@@ -378,6 +379,11 @@ impl Cluster {
         self.go_on(shard, context);
     }
 
+    /// Whether a controlled shutdown still waits for followers to fetch what was acknowledged with `acks=1`.
+    pub(crate) fn awaits_followers(&self) -> bool {
+        (self.controllers.as_ref()).is_some_and(|it| it.awaits_followers())
+    }
+
     /// The shard drains its connections.
     pub(crate) fn begin_drain(&mut self, now: Now) {
         if let Some(controllers) = &mut self.controllers {
@@ -641,12 +647,13 @@ impl Cluster {
                 News::Answer {
                     question: Question::Pushed,
                     ..
-                } => Scope::Nothing,
+                }
+                | News::Receiving(_) => Scope::Nothing,
                 _ => Scope::Everything,
             });
             match news {
                 News::Connected(peer) => {
-                    self.watch.connected(peer);
+                    self.watch.connected(peer, &self.peers);
                     self.followers.on_connected(peer, &mut self.peers, context);
                     self.repairs.connected(peer, &mut self.peers, context);
                     self.starts.ask_next(peer, shard, &mut self.peers, context);
@@ -676,6 +683,9 @@ impl Cluster {
                 } => {
                     self.take_answer(peer, question, frame, shard, context);
                     self.peers.release(reservation);
+                }
+                News::Receiving(peer) => {
+                    (self.followers).on_receiving(peer, shard, &mut self.peers, context);
                 }
                 News::Lost(peer, questions) => {
                     self.peers.log_failures(shard.image(), context.now);

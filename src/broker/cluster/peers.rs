@@ -73,6 +73,8 @@ pub(super) enum News {
         /// To be given back with [`Peers::release`] when the frame is dropped.
         reservation: Reservation,
     },
+    /// An answer is arriving slowly.
+    Receiving(PeerId),
     /// It cannot be asked now, and these questions have no answer.
     Lost(PeerId, Vec<Question>),
 }
@@ -126,6 +128,8 @@ struct Peer {
     refuses: bool,
     /// How many attempts in a row have met silence, or a router that knows no such host.
     silent_calls: u32,
+    /// How long its latest connection took to establish, in microseconds.
+    connect_us: Option<u64>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -320,6 +324,11 @@ impl Peers {
         self.peers.get(&id).map_or(0, |peer| peer.silent_calls)
     }
 
+    /// How long the latest connection to a peer took to establish, in microseconds.
+    pub(super) fn connect_us(&self, id: PeerId) -> Option<u64> {
+        self.peers.get(&id)?.connect_us
+    }
+
     fn add_one(
         &mut self,
         address: Address,
@@ -361,6 +370,7 @@ impl Peers {
             is_stream: false,
             refuses: false,
             silent_calls: 0,
+            connect_us: None,
         };
         self.peers.insert(id, peer);
         id
@@ -714,6 +724,9 @@ impl Peers {
             heard: &mut self.heard,
         };
         act(caller, &mut lent);
+        if caller.take_slow_progress() {
+            self.news.push_back(News::Receiving(id));
+        }
         if caller.is_finished() {
             self.callers.remove(&token);
         }
@@ -734,6 +747,8 @@ impl Peers {
         match (peer, heard) {
             (Some(peer), Heard::Connected) => {
                 (peer.refuses, peer.silent_calls) = (false, 0);
+                let started_us = self.callers.get(&from).map(|(_, it)| it.started_us());
+                peer.connect_us = started_us.map(|us| context.now.monotonic_us - us);
                 let credentials = peer
                     .listener
                     .as_ref()

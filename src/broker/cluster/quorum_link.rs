@@ -19,6 +19,7 @@ use crate::job::{self, JobOutput};
 use crate::metadata::{self, Identity, Image, LogPosition, State};
 use crate::prelude::*;
 use crate::shard::Shard;
+use crate::sorted::SortedSet;
 use crate::store::MetadataWrite;
 use crate::types::{LeaderEpoch, Now, Offset};
 use crate::wire::{DecodeError, FetchResponse, FetchSnapshotResponse, decode_response};
@@ -72,6 +73,8 @@ pub(super) struct QuorumLink {
     servers: Vec<Address>,
     /// Which of them is asked next.
     next_server: usize,
+    /// Those that have refused a connection since the metadata log was last followed.
+    refusing: SortedSet<usize>,
     leader: Option<Leader>,
     /// The leader that was logged last. A controller that cannot serve is forgotten and named again and again.
     logged_leader: Option<Leader>,
@@ -108,6 +111,7 @@ impl QuorumLink {
         QuorumLink {
             config: config.clone(),
             next_server: 0,
+            refusing: SortedSet::new(),
             servers,
             leader: None,
             logged_leader: None,
@@ -157,6 +161,12 @@ impl QuorumLink {
     /// The connection for all other requests to the active controller, if it is usable.
     pub(super) fn request_peer(&self, peers: &Peers) -> Option<PeerId> {
         self.active?.usable(peers)
+    }
+
+    /// Whether so many controllers' processes have ended that the others are no majority.
+    pub(super) fn is_quorum_down(&self) -> bool {
+        let voters = self.state().quorum.voters.as_ref().map_or(0, Vec::len);
+        2 * self.refusing.len() >= voters.max(self.servers.len())
     }
 
     /// Requests that will get no response because the leader changed.
@@ -223,6 +233,12 @@ impl QuorumLink {
             let leader = self.leader.as_ref();
             if let Some(leader) = leader.filter(|it| it.address == *peers.address(peer)) {
                 self.absent.miss(context.now, leader);
+            }
+            if let Some(server) = self.servers.iter().position(|it| it == peers.address(peer)) {
+                match peers.refuses(peer) {
+                    true => self.refusing.insert(server),
+                    false => self.refusing.remove(&server),
+                };
             }
             // The leader may only have restarted, but another one may lead by now.
             self.ask_another(peers, context);
@@ -291,6 +307,9 @@ impl QuorumLink {
     }
 
     fn heard(&mut self, heard: Heard, peers: &mut Peers, context: &mut PeerContext<'_>) {
+        if matches!(heard, Heard::GoOn | Heard::Verified) {
+            self.refusing.clear();
+        }
         match heard {
             Heard::GoOn => self.absent.reached(),
             Heard::Verified => self.accept(peers, context),

@@ -8,11 +8,13 @@
 //!
 //! A machine that dies closes nothing. So a broker that misses its heartbeats is probed with new connections, which the
 //! kernel of a living machine accepts however busy or paused the process is. If those get no answer either while other
-//! nodes are heard, the session ends early too.
+//! nodes are heard, the broker is reported as unreachable. It may be alive behind a broken link, so the controller fails
+//! over only the partitions that can lose nothing by that.
 //!
 //! A broker that was never reached is left to its session: its address may be one that only others reach.
 
 use super::peers::{PeerContext, PeerId, Peers};
+use crate::controller::Loss;
 use crate::mail::{Pulse, PulseSource};
 use crate::prelude::*;
 use crate::shard::{Shard, address_of};
@@ -26,8 +28,9 @@ const RECONNECT_US: u64 = 5_000_000;
 
 /// The shortest silence after which a broker is probed, in microseconds.
 const SILENCE_US_MIN: u64 = 500_000;
-/// How long a probe waits for its connection, in microseconds.
+/// How long a probe waits for its connection at least, in microseconds, and in round trips.
 const PROBE_US: u64 = 300_000;
+const PROBE_ROUND_TRIPS: u64 = 3;
 /// For so long into a silence, a probe that was answered is repeated, in microseconds. Later ones would fill the listen queue of a
 /// process that is only paused.
 const REPROBE_US: u64 = 900_000;
@@ -63,8 +66,10 @@ struct Evidence {
     refused_us: Option<u64>,
     /// The connections of its latest heartbeat and of its latest status.
     connections: [Option<Inbound>; 2],
-    /// The controller has been told that the process has ended.
-    is_reported: bool,
+    /// How long the latest connection to it took to establish, in microseconds.
+    round_trip_us: u64,
+    /// What the controller has been told.
+    reported: Option<Loss>,
 }
 
 #[derive(Clone, Copy)]
@@ -124,6 +129,11 @@ impl Evidence {
             .filter_map(|it| it.interval_us)
             .min()?;
         Some(self.heard_us()? + (2 * interval_us).max(SILENCE_US_MIN))
+    }
+
+    /// How long a probe waits, in microseconds.
+    fn probe_timeout_us(&self) -> u64 {
+        (PROBE_ROUND_TRIPS * self.round_trip_us).max(PROBE_US)
     }
 
     /// From when on the process counts as ended, in microseconds. A connection that has been silent for a session is
@@ -202,7 +212,7 @@ impl Watch {
         let hears_others = heard.any(|heard_us| now_us < heard_us + SILENCE_US_MIN);
         for (id, watched) in self.brokers.iter_mut() {
             let evidence = &mut watched.evidence;
-            let is_watched = evidence.was_reached && !evidence.is_reported;
+            let is_watched = evidence.was_reached && evidence.reported.is_none();
             let (peer, silent_us) = (watched.peer.filter(|_| is_watched), evidence.silent_us());
             let silent = peer
                 .zip(silent_us)
@@ -214,6 +224,7 @@ impl Watch {
                 .probe
                 .take_if(|probe| silent.is_none() || is_repeated && peers.is_connected(*probe))
             {
+                evidence.round_trip_us = peers.connect_us(probe).unwrap_or(evidence.round_trip_us);
                 peers.remove(probe, context);
             }
             let mut due_us = silent_us.filter(|silent_us| peer.is_some() && now_us < *silent_us);
@@ -221,13 +232,13 @@ impl Watch {
                 let address = peers.address(peer).clone();
                 let probe = *watched.probe.get_or_insert_with(|| {
                     watched.probed_us = now_us;
-                    peers.probe(address, PROBE_US, context)
+                    peers.probe(address, evidence.probe_timeout_us(), context)
                 });
                 if peers.silent_calls(probe) >= PROBES {
                     tracing::warn!(
-                        "broker {id} is silent and accepts no connection, as when its machine is down or its disk hangs: fencing it"
+                        "broker {id} is silent and accepts no connection, as when its machine is down or its disk hangs"
                     );
-                    evidence.is_reported = true;
+                    evidence.reported = Some(Loss::Unreachable);
                     shard.machine_died(context.now, *id, watched.epoch, context.out);
                 }
                 due_us = Some(now_us + PROBE_US / 4);
@@ -256,9 +267,10 @@ impl Watch {
     }
 
     /// A connection has been established.
-    pub(super) fn connected(&mut self, peer: PeerId) {
+    pub(super) fn connected(&mut self, peer: PeerId, peers: &Peers) {
         if let Some(evidence) = self.evidence_of(peer) {
             evidence.was_reached = true;
+            evidence.round_trip_us = peers.connect_us(peer).unwrap_or(0);
             // After the process has closed its connections, it may be its successor that listens.
             let mut connections = evidence.connections.iter().flatten();
             if connections.any(|it| it.closed_us.is_none()) {
@@ -304,7 +316,7 @@ impl Watch {
         if watched.peer.is_some_and(|peer| peers.is_connected(peer)) {
             evidence.refused_us = None;
         }
-        if std::mem::take(&mut evidence.is_reported)
+        if evidence.reported.take().is_some()
             && let Some(host) = shard.voter_host_mut()
         {
             host.process_heard(pulse.node);
@@ -329,8 +341,8 @@ impl Watch {
                 Some(end_us) if now_us < end_us => {
                     self.due_us = Some(self.due_us.map_or(end_us, |us| us.min(end_us)));
                 }
-                Some(_) if !watched.evidence.is_reported => {
-                    watched.evidence.is_reported = true;
+                Some(_) if watched.evidence.reported != Some(Loss::Ended) => {
+                    watched.evidence.reported = Some(Loss::Ended);
                     shard.process_ended(*id, watched.epoch);
                 }
                 _ => {}
@@ -394,6 +406,18 @@ mod tests {
         assert_eq!(evidence.silent_us(), Some(6_000_000));
         evidence.on_pulse(2_000_001, pulse);
         assert_eq!(evidence.silent_us(), Some(5_500_001));
+    }
+
+    #[test]
+    fn probe_of_a_distant_broker_waits_for_several_round_trips() {
+        let timeouts_us = [200, 250_000].map(|round_trip_us| {
+            let evidence = Evidence {
+                round_trip_us,
+                ..Evidence::default()
+            };
+            evidence.probe_timeout_us()
+        });
+        assert_eq!(timeouts_us, [300_000, 750_000]);
     }
 
     #[test]

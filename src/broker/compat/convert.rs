@@ -1,6 +1,6 @@
 //! Converts messages between their released and their private form.
 
-use super::messages::{Answer, Ask, Mail, Outbox, QuorumAnswer, QuorumAsk};
+use super::messages::{Answer, Ask, Mail, Outbox, ProduceAsk, QuorumAnswer, QuorumAsk};
 use super::owners;
 use super::task::{Submissions, released_operation};
 use crate::controller::admin::AdminAsk;
@@ -67,13 +67,15 @@ conversions! {
 
 conversions! {
     shared [
-        Produce(a), TransactionalProduce(a, b), WriteMarkers(a), Read { parts, isolation, replicas },
+        WriteMarkers(a), Read { parts, isolation, replicas },
         Replicate { follower, parts }, ReadSession(a), Offsets { parts, isolation }, DeleteRecords(a, b), MoveReplicas(a),
         Group { partition, call }, Transaction { partition, call }, ListTransactions(a), Charge(a),
         ChargeReplicas { way, bytes, bound }, Inspect(a), Admin(a), MetadataLog(a), ObserveMetadataLog(a, b),
         MetadataSnapshot(a, b), ChangeInSyncSet { id, change }, NoteDirectory { id, directory },
     ]
     fn engine_ask(Ask) {
+        Ask::Produce(ask) => EngineAsk::Produce(ask.into_engine()),
+        Ask::TransactionalProduce(id, ask) => EngineAsk::TransactionalProduce(id, Box::new(ask.into_engine())),
         Ask::Forward { frame, client } => {
             let requester = Box::new(Requester::new(Principal::anonymous(), client));
             EngineAsk::Admin(AdminAsk::Forward { frame, requester })
@@ -83,6 +85,8 @@ conversions! {
         Ask::Quorum(ask) => ask.0,
     }
     fn released_ask(EngineAsk) {
+        EngineAsk::Produce(ask) => Ask::Produce(ProduceAsk::from_engine(ask)),
+        EngineAsk::TransactionalProduce(id, ask) => Ask::TransactionalProduce(id, Box::new(ProduceAsk::from_engine(*ask))),
         EngineAsk::Install(change) => Ask::Install(owners::detach(&change)),
         EngineAsk::ForgetStrays(change) => Ask::ForgetStrays(owners::detach(&change)),
         ask => Ask::Quorum(Box::new(QuorumAsk(ask))),

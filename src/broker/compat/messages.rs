@@ -8,7 +8,7 @@ use crate::log::Isolation;
 use crate::mail::{
     self, CheckpointMail, ClosedLog, ControlMessage, CutLog, Debit, DeletePart, HighWatermark,
     InspectAsk, Inspected, LogAnswer, LogAsk, LogReader, MarkerPart, MovePart, OffsetPart,
-    OffsetResult, ProduceAsk, Produced, ReadPart, ReadResult, ReplicaPart, Replicas, SessionRead,
+    OffsetResult, ProducePart, Produced, ReadPart, ReadResult, ReplicaPart, Replicas, SessionRead,
     SnapshotPart, StopStep, Way,
 };
 use crate::metadata::{Image, LogPosition};
@@ -182,6 +182,43 @@ pub enum Mail {
     Stop(StopStep),
     /// For the state that exists once per broker.
     Control(ControlMessage),
+}
+
+/// Record sets for partitions of one shard. Answered when this broker has written them or, for acks=-1, when
+/// they are committed. Also where the client wants no answer (acks=0): its connection's slot is what keeps it
+/// from sending faster than the disk writes.
+#[derive(Debug)]
+pub struct ProduceAsk {
+    /// One per partition of the request.
+    pub parts: Few<ProducePart>,
+    /// The request's version: zstd needs 7.
+    pub version: i16,
+    /// What the producer waits for: -1 for every replica that counts, 0 and 1 for this one.
+    pub acks: i16,
+    /// How long for other replicas, in ms.
+    pub timeout_ms: i32,
+}
+
+impl ProduceAsk {
+    pub(super) fn into_engine(self) -> mail::ProduceAsk {
+        mail::ProduceAsk {
+            parts: self.parts,
+            version: self.version,
+            acks: self.acks,
+            timeout_ms: self.timeout_ms,
+            checks: None,
+        }
+    }
+
+    /// Without the connection's checks, compressed batches are sampled by partition only.
+    pub(super) fn from_engine(ask: mail::ProduceAsk) -> ProduceAsk {
+        ProduceAsk {
+            parts: ask.parts,
+            version: ask.version,
+            acks: ask.acks,
+            timeout_ms: ask.timeout_ms,
+        }
+    }
 }
 
 /// What one shard wants of another.

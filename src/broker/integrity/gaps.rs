@@ -366,6 +366,7 @@ impl Repairs<'_> {
 
     /// Ends an inquiry in which all `sources` have answered. One that has waited `timeout_ms` for them goes on without
     /// holding consumers up, and without the sources that are `leaving`: their replacements could never catch up otherwise.
+    /// Consumers wait without a limit for a source that is `in_maintenance`, since it is expected back.
     ///
     /// `tiered_in` is the leader epoch of a tiered log, whose gaps also wait for a [`RemoteSearch`], one at a time.
     pub(crate) fn review_gaps(
@@ -373,6 +374,7 @@ impl Repairs<'_> {
         now: Now,
         sources: &[NodeId],
         leaving: &[NodeId],
+        in_maintenance: &[NodeId],
         timeout_ms: u64,
         tiered_in: Option<LeaderEpoch>,
     ) -> Option<GapVerdict> {
@@ -429,7 +431,10 @@ impl Repairs<'_> {
                     && awaited
                         .iter()
                         .all(|(_, silent_ms)| *silent_ms >= timeout_ms);
-            if !is_answered && !is_late {
+            let awaits_return = awaited
+                .iter()
+                .any(|(node, _)| in_maintenance.contains(node));
+            if !is_answered && (!is_late || awaits_return) {
                 continue;
             }
             if inquiry.last_source.is_some() {

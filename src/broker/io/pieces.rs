@@ -125,6 +125,7 @@ impl Pieces {
     }
 
     /// How many parts.
+    #[inline]
     pub fn chunk_count(&self) -> usize {
         let rest = self.rest.0.as_ref().map_or(0, |rest| rest.len());
         usize::from(self.first.is_some()) + rest

@@ -149,6 +149,8 @@ pub struct Log {
     pub(super) last_read: usize,
     /// Compaction keeps expired tombstones and markers, because a replica may lack them.
     pub(super) keeps_tombstones: bool,
+    /// When this replica last noted that it had all committed records, and its high watermark then.
+    pub(crate) caught_up: Option<(Timestamp, Offset)>,
     /// The disk was too full for the derived files when the log was loaded.
     lacks_derived_files: bool,
     /// Loading it may have added an entry to the quarantine.
@@ -328,6 +330,7 @@ impl Log {
             roll_due: false,
             last_read: 0,
             keeps_tombstones: false,
+            caught_up: None,
             lacks_derived_files: false,
             has_quarantined: false,
             damage: None,
@@ -613,11 +616,6 @@ impl Log {
             staged = self.staged_producer(header.producer_id);
             staged.as_deref()
         };
-        // No producer can have expired from a log that was never written, so its earlier batches were refused. Accepting
-        // this one would make their retries look like duplicates (KAFKA-15591).
-        if known.is_none() && header.base_sequence != 0 && self.next_offset() == Offset(0) {
-            return Err(Refused::OutOfOrderSequence { last_sequence: -1 });
-        }
         Producer::judge(known, header).map_err(|objection| match objection {
             Objection::Duplicate(batch) => Refused::Duplicate {
                 base_offset: batch.first,

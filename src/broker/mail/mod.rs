@@ -4,11 +4,13 @@
 //! owner; each [`Ask`] gets exactly one [`Answer`], under the ticket that it named. Produces need credit
 //! from their target (`server::post`); no other mail ever waits, so two shards cannot block each other.
 
+mod acks;
 mod active_shards;
 mod balancer;
 mod control;
 mod feed;
 mod inspect;
+mod inspection;
 mod leader_calls;
 mod metadata_log;
 mod mirrors;
@@ -21,11 +23,13 @@ mod shard_moves;
 mod shares;
 mod tiers;
 
+pub(crate) use acks::{AcksMail, Review};
 pub(crate) use active_shards::{ActiveShards, data_shards};
 pub(crate) use balancer::{BalancerAsk, ShardLoad};
 pub use control::*;
 pub(crate) use feed::{FetchParams, LogOffsets, PartitionChange, SessionFeed, TailRecords};
 pub use inspect::*;
+pub(crate) use inspection::{CODEC_BITS, ConnectionChecks, FaultyClients};
 pub(crate) use leader_calls::*;
 pub use metadata_log::*;
 pub(crate) use mirrors::{MirrorRequest, RecordRead};
@@ -131,6 +135,14 @@ pub(crate) enum Mail {
 // Every event moves mail: a larger one costs each request a tenth more instructions.
 const _: () = assert!(size_of::<Mail>() <= 128);
 
+/// How far a lack of disk space reaches.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(crate) enum Shortage {
+    Local,
+    /// It holds up a replicated partition, whose other replicas cannot stand in.
+    Blocking,
+}
+
 /// What one shard wants of another.
 #[derive(Debug)]
 pub(crate) enum Ask {
@@ -230,8 +242,12 @@ pub(crate) enum Ask {
     /// Take note of the median of the brokers' clocks (from shard 0). It is not answered.
     /// `None` while the controller has yet to hear the clocks of a majority.
     NoteClusterTime(Option<Timestamp>),
+    /// An append to this log directory has failed for lack of space. It is not answered.
+    NoteFullDisk { log_dir: usize, shortage: Shortage },
     /// What a broker adds to the heartbeat that follows (shard 0). Answered by [`Answer::ClusterTime`].
     BrokerStatus(Box<BrokerStatus>),
+    /// About the topics for which this broker serves `acks=1`. It is not answered.
+    Acks(AcksMail),
     /// For the balancer, or for this broker's reports to it.
     Balancer(Box<BalancerAsk>),
     /// For the metadata voter on shard 0.

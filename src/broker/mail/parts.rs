@@ -1,6 +1,6 @@
 //! The parts of produces, fetches and other requests to partitions, and their results.
 
-use super::SessionFeed;
+use super::{ConnectionChecks, SessionFeed};
 use crate::batch::{self, HEADER_BYTES, Header};
 use crate::io::{FileRange, Pieces};
 use crate::log::{Aborted, TxnMarker};
@@ -12,15 +12,17 @@ use std::sync::Arc;
 /// they are committed. Also where the client wants no answer (acks=0): its connection's slot is what keeps it
 /// from sending faster than the disk writes.
 #[derive(Debug)]
-pub struct ProduceAsk {
+pub(crate) struct ProduceAsk {
     /// One per partition of the request.
-    pub parts: Few<ProducePart>,
+    pub(crate) parts: Few<ProducePart>,
     /// The request's version: zstd needs 7.
-    pub version: i16,
+    pub(crate) version: i16,
     /// What the producer waits for: -1 for every replica that counts, 0 and 1 for this one.
-    pub acks: i16,
+    pub(crate) acks: i16,
     /// How long for other replicas, in ms.
-    pub timeout_ms: i32,
+    pub(crate) timeout_ms: i32,
+    /// Those of the client's connection, if a batch may be compressed.
+    pub(crate) checks: Option<Arc<ConnectionChecks>>,
 }
 
 /// One partition's record set.

@@ -89,6 +89,9 @@ pub struct Logs {
     pub(crate) records_in: u64,
     /// Produced records that came in another codec than their topic's `compression.type`.
     pub(crate) records_recompressed: u64,
+    /// Compressed batches that were validated record by record, and those of them that had a faulty record.
+    pub(crate) batches_inspected: u64,
+    pub(crate) batches_faulty: u64,
     /// How often one of the partitions has got this broker as its leader.
     pub(crate) elections: u64,
 }

@@ -297,6 +297,7 @@ impl Budget {
     }
 
     /// Gives bytes back.
+    #[inline]
     pub fn release(&mut self, reservation: Reservation) {
         if reservation.origin != Origin::Own {
             return self.release_foreign(&reservation);

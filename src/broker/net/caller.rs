@@ -33,6 +33,9 @@ use std::net::SocketAddr;
 /// A stream ends if its peer leaves more bytes unread.
 const STREAM_UNSENT_BYTES_MAX: usize = 8 << 20;
 
+/// The interval of [`Caller::take_slow_progress`], in microseconds. A leader checks its followers every second.
+const PROGRESS_INTERVAL_US: u64 = 500_000;
+
 /// What a caller works with during one call: lent by its event loop.
 pub struct CallerContext<'a, T: Task> {
     /// The time.
@@ -100,6 +103,9 @@ pub struct Caller {
     connect_by_us: u64,
     /// See [`Caller::begin_stream`].
     is_stream: bool,
+    /// From when on further bytes of the answer that is being read count as slow progress.
+    progress_due_us: u64,
+    has_slow_progress: bool,
 }
 
 /// A request without an answer.
@@ -140,6 +146,8 @@ impl Caller {
             parked: false,
             connect_by_us: now.monotonic_us + settings.connect_us,
             is_stream: false,
+            progress_due_us: 0,
+            has_slow_progress: false,
         }
     }
 
@@ -187,6 +195,18 @@ impl Caller {
             correlation: 0,
             due_us: now.monotonic_us + silence_us,
         });
+    }
+
+    /// Whether bytes have arrived of an answer that takes long, which is reported at intervals. The peer sees nothing of
+    /// that progress, because socket buffers and proxies have taken the bytes long before.
+    #[inline]
+    pub(crate) fn take_slow_progress(&mut self) -> bool {
+        std::mem::take(&mut self.has_slow_progress) && self.admitted.is_some()
+    }
+
+    /// When the attempt to connect began, in microseconds.
+    pub(crate) fn started_us(&self) -> u64 {
+        self.connect_by_us - self.settings.connect_us
     }
 
     /// Sends whole frames on a stream.
@@ -344,6 +364,10 @@ impl Caller {
         if self.is_stream && matches!(result, Ok(1..)) {
             self.count_from(context.now);
         }
+        let now_us = context.now.monotonic_us;
+        if self.admitted.is_some() && self.progress_due_us <= now_us && matches!(result, Ok(1..)) {
+            (self.has_slow_progress, self.progress_due_us) = (true, now_us + PROGRESS_INTERVAL_US);
+        }
         let is_over = self.is_over();
         let link = self.link();
         let result = link.received(result);
@@ -460,6 +484,7 @@ impl Caller {
             };
             match self.admitted {
                 Some(_) => {
+                    self.progress_due_us = context.now.monotonic_us + PROGRESS_INTERVAL_US;
                     let link = self.link();
                     link.usual_bytes = LENGTH_BYTES + length;
                     link.frames.admit(length);

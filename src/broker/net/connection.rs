@@ -99,6 +99,8 @@ pub struct Connection {
     unread: Option<Box<UnreadResponse>>,
     /// Set on a stream: the most bytes that may wait for its peer.
     stream_unsent_max: Option<NonZeroUsize>,
+    /// Reading stops while so many bytes of replies in memory wait for the peer.
+    unsent_bytes_max: usize,
     /// In the budget's line.
     parked: bool,
     /// Its last frame that came in parts took long, so it may not use the budget's reserve.
@@ -152,6 +154,7 @@ impl Connection {
             slots: Slots::default(),
             unread: None,
             stream_unsent_max: None,
+            unsent_bytes_max: UNSENT_BYTES_MAX,
             parked: false,
             is_slow: false,
             is_paused: false,
@@ -331,6 +334,11 @@ impl Connection {
     /// Its next response counts against the broker's memory for large responses.
     pub(crate) fn watch_unread(&mut self, unread: UnreadResponse) {
         self.unread = Some(Box::new(unread));
+    }
+
+    /// Goes on reading while one response with so many bytes in memory waits for the peer.
+    pub(crate) fn keep_reading_during(&mut self, response_bytes: usize) {
+        self.unsent_bytes_max = UNSENT_BYTES_MAX + response_bytes;
     }
 
     /// Whether it has received bytes beyond the requests that it has handed out.
@@ -596,7 +604,7 @@ impl Connection {
         self.held_until_us.is_none()
             && !self.is_paused
             && (self.slots.len() + self.link.sender.replies() < PIPELINED_REQUESTS_MAX
-                && self.link.sender.unsent_bytes() < UNSENT_BYTES_MAX
+                && self.link.sender.unsent_bytes() < self.unsent_bytes_max
                 || self.is_stream())
     }
 

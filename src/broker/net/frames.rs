@@ -34,7 +34,7 @@ const KEY_BYTES: usize = 2;
 #[inline]
 pub(super) fn is_produce(length: usize, byte_at: impl Fn(usize) -> u8) -> bool {
     const { assert!(ApiKey::PRODUCE.0 == 0) };
-    length >= KEY_BYTES && (0..KEY_BYTES).all(|at| byte_at(at) == 0)
+    length >= KEY_BYTES && byte_at(0) == 0 && byte_at(1) == 0
 }
 
 /// What has arrived and is not yet cut. It begins at a frame's length or, once that frame is

@@ -28,6 +28,7 @@ pub enum Part {
 
 impl Part {
     /// Its length in bytes.
+    #[inline]
     pub fn len(&self) -> u64 {
         match self {
             Part::Bytes(bytes) => bytes.len() as u64,
@@ -36,6 +37,7 @@ impl Part {
     }
 
     /// Whether it holds no byte.
+    #[inline]
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
@@ -72,11 +74,13 @@ impl From<Parts> for Reply {
 
 impl Reply {
     /// Its length in bytes.
+    #[inline]
     pub fn len(&self) -> u64 {
         self.parts.iter().map(Part::len).sum()
     }
 
     /// Whether it holds no byte.
+    #[inline]
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
@@ -126,6 +130,7 @@ impl Slots {
     /// Fills a slot and gives the bytes of its request back. Returns what is measured of the request.
     ///
     /// Panics if it is filled already, or was never opened: each request is answered once.
+    #[inline]
     pub(super) fn fill(
         &mut self,
         id: SlotId,
@@ -146,6 +151,7 @@ impl Slots {
     }
 
     /// A request's handler has begun. Hands over its bytes if it waits.
+    #[inline]
     pub(super) fn begun(&mut self, id: SlotId, meter: Meter, waits: bool) -> Option<Reservation> {
         let slot = self.slot(id);
         slot.meter = meter;

@@ -432,8 +432,8 @@ pub(super) fn write_identities(
         write(&directory.path, directory.id)?;
         if home.is_known && !directory.is_formatted {
             tracing::warn!(
-                "formatted {} as a new log directory: if its disk is not mounted, stop this node at once and \
-                 mount it, because partitions whose only replica is on that disk restart empty",
+                "formatted {} as a new log directory: if its disk is not mounted, mount it and \
+                 restart this node",
                 directory.path.display()
             );
         }

@@ -27,6 +27,7 @@ pub fn format_storage(config: &BrokerConfig, format: &Format) -> Result<(), Star
     if !directories.iter().all(|path| is_new(disk, path)) {
         return check_storage(config, format);
     }
+    super::first_start::check_mounts(config)?;
     let write = |directory: &Path, name: &str, bytes: &[u8]| {
         make_directories(disk, directory, &mut Vec::new())
             .and_then(|()| files::replace(disk, &directory.join(name), bytes))
@@ -65,7 +66,7 @@ pub fn check_storage(config: &BrokerConfig, format: &Format) -> Result<(), Start
     }
 }
 
-fn directories(config: &BrokerConfig) -> Vec<&Path> {
+pub(super) fn directories(config: &BrokerConfig) -> Vec<&Path> {
     let mut directories: Vec<&Path> = config.log_dirs.iter().map(|path| &**path).collect();
     if !config.log_dirs.contains(&config.metadata_log_dir) {
         directories.push(&config.metadata_log_dir);

@@ -1,12 +1,14 @@
-//! Has a broker fenced within about a second when a hanging disk blocks one of its shards in an inline append.
+//! Has a broker's partitions fail over within about a second when a hanging disk blocks one of its shards in an inline append.
 //!
 //! Such a shard cannot make its replicas step aside. If it is shard 0, the heartbeats stop, and a thread takes the listeners'
-//! backlog away, so that the controller's probes go unanswered as by a dead machine (`cluster::watch`). If it is another, shard 0 asks
-//! to be fenced. Only a blocked write counts: a shard that is busy or short of CPU has its whole session.
+//! backlog away, so that the controller's probes go unanswered as by a dead machine (`cluster::watch`). If it is another, shard 0 tells
+//! the controller. Only a blocked write counts: a shard that is busy or short of CPU has its whole session.
 //!
 //! A client whose request lies in a blocked shard would wait for its own timeout although other brokers lead by then, so the thread also
-//! closes the clients' connections.
+//! closes the clients' connections. It does so only once the broker is fenced: otherwise they would resend to this broker, which appends
+//! both copies when its disk recovers.
 
+use super::takeover::Takeover;
 use crate::io::Socket;
 use crate::sys::{self, AcceptedSockets, InlineWrites};
 use crossbeam_channel::{Receiver, RecvTimeoutError};
@@ -19,8 +21,10 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 const HUNG_CHECKS: u32 = 10;
 /// The listeners fall silent earlier, because the controller's probes take the rest of that time.
 const SILENT_CHECKS: u32 = 3;
-/// Clients are disconnected when the new leaders are known, and then at intervals, because they may reconnect to the blocked shard.
+/// The other brokers are first asked after so many checks, and again at this interval. Clients are disconnected at the longer one,
+/// because they may reconnect to the blocked shard.
 const DISCONNECT_CHECKS: u32 = 20;
+const ASK_INTERVAL_CHECKS: u32 = 3;
 const DISCONNECT_INTERVAL_CHECKS: u32 = 50;
 
 struct WatchedShard {
@@ -50,6 +54,8 @@ pub(super) struct HungWrites {
     /// `socket.listen.backlog.size`.
     backlog: u32,
     is_silent: bool,
+    /// At how many checks of a blocked write the clients are next to be disconnected.
+    disconnect_checks: u32,
     is_hung: Arc<AtomicBool>,
 }
 
@@ -71,6 +77,7 @@ impl HungWrites {
             accepted: AcceptedSockets::default(),
             backlog: backlog.max(1),
             is_silent: false,
+            disconnect_checks: DISCONNECT_CHECKS,
             is_hung: Arc::default(),
         }
     }
@@ -91,13 +98,14 @@ impl HungWrites {
     }
 
     /// Watches until the channel is closed.
-    pub(super) fn run(mut self, stop: &Receiver<()>) {
+    pub(super) fn run(mut self, stop: &Receiver<()>, mut takeover: Takeover<'_>) {
         while stop.recv_timeout(CHECK_INTERVAL) == Err(RecvTimeoutError::Timeout) {
-            self.check();
+            takeover.refresh();
+            self.check(|| takeover.is_fenced());
         }
     }
 
-    fn check(&mut self) {
+    fn check(&mut self, is_fenced: impl FnOnce() -> bool) {
         let checks: Vec<u32> = self.shards.iter_mut().map(WatchedShard::check).collect();
         let is_silent = checks[0] >= SILENT_CHECKS;
         if std::mem::replace(&mut self.is_silent, is_silent) != is_silent {
@@ -110,8 +118,14 @@ impl HungWrites {
             }
         }
         let longest = checks.iter().copied().max().unwrap_or(0);
-        if longest % DISCONNECT_INTERVAL_CHECKS == DISCONNECT_CHECKS {
-            self.accepted.shut_down(self.client_listeners);
+        if longest < DISCONNECT_CHECKS {
+            self.disconnect_checks = DISCONNECT_CHECKS;
+        } else if longest >= self.disconnect_checks {
+            self.disconnect_checks = longest.saturating_add(ASK_INTERVAL_CHECKS);
+            if is_fenced() {
+                self.accepted.shut_down(self.client_listeners);
+                self.disconnect_checks = longest.saturating_add(DISCONNECT_INTERVAL_CHECKS);
+            }
         }
         let hung = checks.iter().position(|checks| *checks >= HUNG_CHECKS);
         match (self.is_hung.swap(hung.is_some(), Ordering::Relaxed), hung) {
@@ -142,17 +156,17 @@ mod tests {
     fn listeners_are_silent_while_shard_0_is_blocked() {
         let (mut watch, answers) = watch();
         watch.counter(0).during(|| {
-            (0..SILENT_CHECKS).for_each(|_| watch.check());
+            (0..SILENT_CHECKS).for_each(|_| watch.check(|| true));
             assert!(answers(60_000));
-            watch.check();
+            watch.check(|| true);
             assert!(!answers(100));
         });
-        watch.check();
+        watch.check(|| true);
         assert!(answers(60_000));
     }
 
     #[test]
-    fn clients_but_not_controllers_are_disconnected_while_a_write_hangs() {
+    fn clients_but_not_controllers_are_disconnected_once_the_blocked_broker_is_fenced() {
         use crate::io::Token;
         use std::io::{ErrorKind, Read};
         use std::os::unix::net::UnixStream;
@@ -172,9 +186,10 @@ mod tests {
                 .map(|(_, peer)| read(peer) == Err(ErrorKind::WouldBlock))
         };
         watch.counter(1).during(|| {
-            (0..DISCONNECT_CHECKS).for_each(|_| watch.check());
+            (0..DISCONNECT_CHECKS).for_each(|_| watch.check(|| true));
+            (0..DISCONNECT_INTERVAL_CHECKS).for_each(|_| watch.check(|| false));
             assert_eq!(are_open(), [true, true]);
-            watch.check();
+            (0..ASK_INTERVAL_CHECKS).for_each(|_| watch.check(|| true));
             assert_eq!(are_open(), [false, true]);
         });
     }
@@ -184,14 +199,14 @@ mod tests {
         let (mut watch, answers) = watch();
         let (counter, flag) = (watch.counter(1), watch.flag());
         for _ in 0..2 * HUNG_CHECKS {
-            counter.during(|| watch.check());
+            counter.during(|| watch.check(|| true));
             assert!(!flag.load(Ordering::Relaxed));
         }
         counter.during(|| {
-            (0..=HUNG_CHECKS).for_each(|_| watch.check());
+            (0..=HUNG_CHECKS).for_each(|_| watch.check(|| true));
             assert!(flag.load(Ordering::Relaxed) && answers(60_000));
         });
-        watch.check();
+        watch.check(|| true);
         assert!(!flag.load(Ordering::Relaxed));
     }
 }

@@ -7,7 +7,7 @@ use crate::io::Disk;
 use crate::metadata;
 use crate::shard::{FoundDirectory, RECOVERY_POINTS, Shard};
 use crate::sorted::SortedSet;
-use crate::store::quarantine::{EntryName, OutdatedLog, Reason};
+use crate::store::quarantine::{DeletedName, EntryName, OutdatedLog, Reason, segment_bytes};
 use crate::store::{files, probable_topic_of};
 use crate::types::{Offset, PartitionId, PartitionIndex, Uuid};
 use std::path::Path;
@@ -57,8 +57,10 @@ pub(super) fn remember_partitions(
                 copies.push((topic, name.to_owned(), index, log_dir, path));
                 continue;
             }
-            if is_deleted_partition(&entry.name) {
-                if let Err(error) = files::remove_directory_with_files(disk, &path) {
+            if DeletedName::parse(&entry.name).is_some() {
+                if !segment_bytes(disk, &path).is_ok_and(|bytes| bytes == 0) {
+                    shard.note_quarantine_entry();
+                } else if let Err(error) = files::remove_directory_with_files(disk, &path) {
                     tracing::warn!(
                         "failed to remove the deleted partition {}: {error}",
                         path.display()
@@ -113,7 +115,8 @@ pub(super) fn remember_partitions(
             ));
         }
     }
-    shard.note_lost_logs(wiped, checkpointed);
+    let formatted = (0..directories.len()).filter(|at| !directories[*at].is_formatted);
+    shard.note_lost_logs(wiped, checkpointed, formatted.collect());
     // Partitions that were moving to another log directory go on.
     for (topic, name, index, log_dir, copy) in copies {
         // A copy that was interrupted before it had its topic id belongs to the partition of its name.
@@ -142,13 +145,4 @@ fn keep_as_stray(disk: &dyn Disk, copy: &Path) -> Result<(), StartError> {
         stray.display()
     );
     Ok(())
-}
-
-/// `<topic>-<partition>.<hex>-delete`, as brokers name it. An operator's `do-not-delete` is not.
-fn is_deleted_partition(name: &str) -> bool {
-    name.strip_suffix("-delete")
-        .and_then(|stem| stem.rsplit_once('.'))
-        .is_some_and(|(_, unique)| {
-            unique.len() == 32 && unique.bytes().all(|byte| byte.is_ascii_hexdigit())
-        })
 }

@@ -14,6 +14,7 @@ mod discover_voters;
 mod dry_run;
 mod duplicates;
 mod event_loop;
+mod first_start;
 pub(crate) mod format;
 mod history;
 #[doc(hidden)]
@@ -41,6 +42,7 @@ mod security;
 mod serve;
 mod shared;
 mod signals;
+mod takeover;
 mod threads;
 mod utilization;
 mod voter_start;

@@ -36,6 +36,7 @@ pub(super) enum Lookups {
 /// # Errors
 /// Why the node must not start.
 pub(super) fn check(config: BrokerConfig, lookups: Lookups) -> Result<BrokerConfig, StartError> {
+    super::first_start::check(&config)?;
     check_store(&config)?;
     if let Some(server) = config.bootstrap_name()
         && let Some(addresses) = find_controllers(&config, &server, lookups)?

@@ -11,6 +11,7 @@ use super::placement::Placement;
 use super::preflight::Lookups;
 use super::progress::Progress;
 use super::signals::StopHandler;
+use super::takeover::Takeover;
 use super::threads::Threads;
 use super::watch::{self, Shards};
 use super::worker::Event;
@@ -222,6 +223,11 @@ fn run(
         };
         let (_watching, stop_watching) = bounded::<()>(0);
         let stop_sampling = stop_watching.clone();
+        let (sender, waker) = (senders[0].clone(), wakers[0].clone());
+        let takeover = Takeover::new(config, move |to| {
+            let _ = sender.send((ShardId(0), Event::image(to)));
+            waker.wake();
+        });
         let sample = move || sampler.run(&wakers, &stop_sampling);
         if let Err(error) = std::thread::Builder::new()
             .name("history".into())
@@ -232,7 +238,8 @@ fn run(
         // A single controller's node has no successor, and an explicit session timeout applies to blocked shards too.
         if config.controllers != config::Controllers::Own && config.detects_dead_machines() {
             let watcher = std::thread::Builder::new().name("hung-writes".into());
-            if let Err(error) = watcher.spawn_scoped(scope, move || hung_writes.run(&stop_watching))
+            if let Err(error) =
+                watcher.spawn_scoped(scope, move || hung_writes.run(&stop_watching, takeover))
             {
                 tracing::warn!(
                     "failed to start the thread that watches for hanging writes: {error}"

@@ -10,7 +10,7 @@ use crate::mail::{
 use crate::metrics::Milestones;
 use crate::shard::coordinators::list_transactions;
 use crate::shard::data::{
-    JOURNAL_SLOT, Journaled, LeaderRequest, RemoteQueues, Requester, Verified,
+    AcksGate, JOURNAL_SLOT, Journaled, LeaderRequest, RemoteQueues, Requester, Verified,
 };
 use crate::shard::replication::{Symptom, follower_appended, follower_failed};
 use crate::shard::upkeep::recovery_point_moved;
@@ -173,6 +173,10 @@ impl Shard {
                 .partitions
                 .env_mut()
                 .submit_kerberos_step(from, step, out),
+            Ask::Acks(mail) => AcksGate(&mut self.partitions).on_mail(now, mail, out),
+            Ask::NoteFullDisk { log_dir, shortage } => {
+                self.upkeep.retention.on_disk_full(now, log_dir, shortage)
+            }
             Ask::Ping => out.answer(from, Answer::Ping),
             Ask::NoteClusterTime(None) => self.partitions.env_mut().clock.await_cluster_time(now),
             Ask::NoteClusterTime(Some(time)) => {
@@ -462,13 +466,21 @@ impl Shard {
             store::Event::Appended { .. } => return self.on_appended(now, slot, out),
             store::Event::AppendsFailed { why } => {
                 self.upkeep.retention.make_room(now);
+                if store::full_disk::names_full_disk(&why) {
+                    let (partition, env) = self.partitions.slot_with_env(slot);
+                    (self.upkeep.retention.full_disks).on_failed_append(partition, env, now, out);
+                }
                 self.readers.drop_remote_chunks();
                 QuarantineEvent::WriteFailed.send(out);
                 self.appends_failed(slot, &why, out);
                 follower_failed(&mut self.partitions, slot);
-                self.replication
-                    .health
-                    .on_symptom(&mut self.partitions, now, slot, Symptom::Full);
+                self.replication.health.on_symptom(
+                    &mut self.partitions,
+                    now,
+                    slot,
+                    Symptom::Full,
+                    out,
+                );
                 self.replication
                     .handovers
                     .cannot_append(&mut self.partitions, now, slot);

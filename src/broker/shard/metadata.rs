@@ -1,6 +1,7 @@
 //! The shard's entry points for the acceptor and for the controller or voter that it runs.
 
 use super::Shard;
+use crate::controller::Loss;
 use crate::controller_host::single::Controller;
 use crate::controller_host::voter::VoterHost;
 use crate::io::Socket;
@@ -90,15 +91,13 @@ impl Shard {
 
     /// The process of a broker that had registered with this epoch has ended: it is fenced at once.
     pub fn process_ended(&mut self, id: NodeId, epoch: i64) {
-        match &mut self.control.voter {
-            Some(host) => host.process_ended(id, epoch),
-            None => self.control.controller().on_process_ended(id, epoch),
-        }
+        self.control.report_lost_broker(id, epoch, Loss::Ended);
     }
 
     /// The machine of such a broker does not answer. If it led the quorum, the election does not wait for a timeout.
     pub(crate) fn machine_died(&mut self, now: Now, id: NodeId, epoch: i64, out: &mut Outbox) {
-        self.process_ended(id, epoch);
+        self.control
+            .report_lost_broker(id, epoch, Loss::Unreachable);
         if let Some((voter, _)) = self.voter_mut() {
             voter.on_machine_died(now, id);
             self.advance_voter(now, out);

@@ -54,10 +54,11 @@ timers! { |shard, now, out|
     "push heartbeats": shard.partitions.push_links.poll_timeout() => shard.replicator().into_pusher().handle_timeout(now);
     "pushed log starts": shard.partitions.pushed.starts_due_us => shard.follower().report_log_starts(now);
     "pending writes": shard.partitions.writers.poll_timeout() =>
-        for slot in shard.replication.health.check_writes(&mut shard.partitions, now) {
+        for slot in shard.replication.health.check_writes(&mut shard.partitions, now, out) {
             shard.replication.handovers.cannot_append(&mut shard.partitions, now, slot);
         };
-    "replica health": shard.replication.health.poll_timeout() => shard.replication.health.review(&mut shard.partitions, now);
+    "replica health": shard.replication.health.poll_timeout() =>
+        shard.replication.health.review(&mut shard.partitions, now, out);
     "high watermarks": shard.partitions.replica_timers().high_watermarks_due_us() =>
         tell_high_watermarks(&mut shard.partitions, out);
     "share groups": shard.shares.poll_timeout(&shard.readers) => shard.with_shares(now, out, Shares::handle_timeout);

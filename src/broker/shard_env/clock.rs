@@ -1,5 +1,6 @@
 //! The time by which records, offsets and producers expire: the wall clock, unless that has jumped or is ahead of the
-//! cluster's.
+//! cluster's. A jump ahead that lasts for an hour is taken as a correction, or else retention would never resume on a
+//! machine that has booted without the time.
 //!
 //! Each clock is kept as its offset from the monotonic clock, in ms.
 
@@ -12,10 +13,15 @@ const TOLERANCE_MS: u64 = 60_000;
 /// How long a starting broker waits for the cluster's time, in microseconds. Most brokers may be gone for good.
 const AWAIT_US: u64 = 600_000_000;
 
+/// How long the wall clock has to keep a jump ahead before it is trusted, in microseconds. Kafka follows it at once.
+const PROBATION_US: u64 = 3_600_000_000;
+
 #[derive(Default)]
 pub(crate) struct ExpiryClock {
     /// The wall clock without its jumps.
     steady_ms: Option<i64>,
+    /// The wall clock after a jump ahead, and when that was first seen.
+    jump: Option<(i64, u64)>,
     /// The median of the brokers' steady clocks.
     cluster_ms: Option<i64>,
     /// How far the wall clock was ahead when it was last read; 0 while it is trusted.
@@ -55,8 +61,13 @@ impl ExpiryClock {
     pub(crate) fn steady_time(&mut self, now: Now) -> Timestamp {
         let wall_ms = offset_ms(now.wall, now);
         let agrees = |other_ms: i64| other_ms.abs_diff(wall_ms) <= TOLERANCE_MS;
+        let jump = self.jump.take().filter(|(jump_ms, _)| agrees(*jump_ms));
+        let since_us = jump.map_or(now.monotonic_us, |(_, since_us)| since_us);
+        let is_confirmed = self.cluster_ms.is_some_and(agrees)
+            || now.monotonic_us.saturating_sub(since_us) >= PROBATION_US;
         match self.steady_ms {
-            Some(steady_ms) if !agrees(steady_ms) && !self.cluster_ms.is_some_and(agrees) => {
+            Some(steady_ms) if !agrees(steady_ms) && !is_confirmed => {
+                self.jump = (wall_ms > steady_ms).then_some((wall_ms, since_us));
                 time_at(steady_ms, now)
             }
             _ => {
@@ -141,6 +152,28 @@ mod tests {
         assert_eq!(clock.ahead_ms(), 8 * DAY_MS as u64);
         assert_eq!(clock.read(at(10, 300)), at(10, 300));
         assert_eq!(clock.ahead_ms(), 0);
+    }
+
+    #[test]
+    fn jump_ahead_is_trusted_once_it_has_lasted_for_an_hour() {
+        let mut clock = ExpiryClock::default();
+        clock.read(at(0, 0));
+        clock.read(at(5, DAY_MS));
+        // Another jump begins the probation again.
+        assert_eq!(clock.read(at(3000, 2 * DAY_MS)), at(3000, 0));
+        assert_eq!(clock.read(at(6599, 2 * DAY_MS)), at(6599, 0));
+        assert_eq!(clock.read(at(6600, 2 * DAY_MS)), at(6600, 2 * DAY_MS));
+        assert_eq!(clock.ahead_ms(), 0);
+    }
+
+    #[test]
+    fn lasting_jump_ahead_still_yields_to_the_cluster() {
+        let mut clock = ExpiryClock::default();
+        clock.read(at(0, 0));
+        clock.on_cluster_time(at(0, 0), at(0, 0).wall);
+        for second in [5, 4000, 8000] {
+            assert_eq!(clock.read(at(second, DAY_MS)), at(second, 0));
+        }
     }
 
     #[test]

@@ -170,7 +170,7 @@ impl ShardEnv {
             _ if self.id != ShardId(0) => {}
             (false, seconds @ 1..) => tracing::error!(
                 "the clock is {seconds} s ahead of the time that has passed or of the other brokers, so retention does \
-                 not follow it: correct it or, if it is right, restart this broker"
+                 not follow it: correct it; if it is right, wait an hour or restart this broker"
             ),
             (true, 0) => tracing::info!("retention follows the clock again"),
             _ => {}

@@ -256,7 +256,13 @@ pub fn delete_segments(disk: &dyn Disk, directory: &Path, segments: &[Offset]) -
         for kind in KINDS {
             let from = directory.join(log::file_name(*base, kind));
             let to = directory.join(log::staged_file_name(*base, kind, Stage::Deleted));
-            if_there(disk.rename(&from, &to))?;
+            match disk.rename(&from, &to) {
+                // The longer name needs room in the directory, which only the deletion can make.
+                Err(error) if super::full_disk::is_disk_full(&error) => {
+                    unlink_if_there(disk, &from)?
+                }
+                result => if_there(result)?,
+            }
         }
     }
     disk.sync_directory(directory)

@@ -12,6 +12,13 @@ pub(crate) fn is_disk_full(error: &Error) -> bool {
     )
 }
 
+/// [`is_disk_full`] for the text of an operating system's error, which is all that a failed append reports.
+pub(crate) fn names_full_disk(message: &str) -> bool {
+    let code = message.rsplit_once("(os error ");
+    let code = code.and_then(|(_, rest)| rest.split(')').next()?.parse().ok());
+    code.is_some_and(|code| is_disk_full(&Error::from_raw_os_error(code)))
+}
+
 /// Takes the result of writing files that the next load can rebuild. If the disk was full, removes them, so that no
 /// outdated or partial one is trusted. Returns whether they were written.
 pub(super) fn written_or_removed(

@@ -37,6 +37,8 @@ pub(super) enum Background {
     Listing,
     /// The checksums of the transaction indexes are written.
     AbortChecksums,
+    /// The time at which the replica was caught up is written.
+    CaughtUp,
     /// Files of segments that are out of the log get their new names.
     Deleting {
         /// How many segments.

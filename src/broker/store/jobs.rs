@@ -137,6 +137,15 @@ jobs! {
         Ok(buffer)
     }
 
+    /// Validates the records of a compressed batch although its topic does not demand that. Kafka does not limit their
+    /// total size, so a batch that is too large to be decompressed passes.
+    Inspect(_disk, pieces: Pieces, checked: Checked, rules: Rules) in Cpu -> std::result::Result<(Checked, Pieces), Fault> {
+        match batch::convert(&pieces.to_vec(), &checked, &rules, None) {
+            Err(Fault::TooLargeInflated { .. }) => Ok((checked, pieces)),
+            result => Ok((result?.0, pieces)),
+        }
+    }
+
     /// Looks for batches without records.
     Sift(disk, range: FileRange) in Disk -> Result<log::Sifted> {
         files::sift(disk, &range)

@@ -12,7 +12,7 @@ use super::full_disk::{replace_checkpoint, written_or_removed};
 use super::lazy_files::{LazyFile, LazyFiles};
 use super::quarantine::{self, Reason};
 use super::start::StoredStart;
-use super::{abort_checksums, preallocation, topic_id};
+use super::{abort_checksums, caught_up, preallocation, topic_id};
 use crate::io::{Disk, File, OpenMode};
 use crate::job::{Job, Pool, jobs};
 use crate::log::{
@@ -181,10 +181,9 @@ impl LogToLoad {
             }
         }
         let is_compacted = self.config.compact;
-        let has_abort_checksums = names
-            .iter()
-            .flatten()
-            .any(|name| name == log::abort_checksums::FILE_NAME);
+        let has_file = |wanted: &str| names.iter().flatten().any(|name| name == wanted);
+        let has_abort_checksums = has_file(log::abort_checksums::FILE_NAME);
+        let has_caught_up = has_file(caught_up::FILE_NAME);
         let stored_start = names.and_then(|names| StoredStart::read(disk, &self.directory, &names));
         let name = self.directory.file_name().unwrap_or_default();
         let on_corruption = match is_only_copy {
@@ -210,6 +209,9 @@ impl LogToLoad {
         }
         if has_abort_checksums {
             abort_checksums::read(disk, &self.directory, &mut opened.log);
+        }
+        if has_caught_up {
+            opened.log.caught_up = caught_up::read(disk, &self.directory);
         }
         if is_compacted {
             opened.log.expect_emptied();

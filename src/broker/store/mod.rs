@@ -33,6 +33,7 @@ mod abort_checksums;
 mod active;
 mod append;
 mod bad_sectors;
+mod caught_up;
 pub(crate) mod checkpoints;
 mod cleaning;
 mod closed_files;
@@ -76,6 +77,7 @@ pub(crate) mod upload;
 mod voter_files;
 
 pub(crate) use append::AwaitedWrite;
+pub(crate) use caught_up::note_caught_up;
 pub use cleaning::{Compacted, HeldSegment};
 pub(crate) use commits::{NotJoined, OpenCommit};
 pub use compaction::{
@@ -496,6 +498,8 @@ impl Store {
             }
             // After a failure, the next process verifies the segments instead.
             (Background::AbortChecksums, Outcome::Done(_)) => None,
+            // A failure can only cause a needless copy of the log.
+            (Background::CaughtUp, Outcome::Done(_)) => None,
             (Background::Listing, Outcome::Done(_)) => {
                 self.segment_list_written(out);
                 None

@@ -1,6 +1,7 @@
 //! What replication needs of a store besides appends: a log start that survives a crash, a leader epoch for an empty
 //! log, and tombstones that reach every replica.
 
+use super::caught_up::was_caught_up_within;
 use super::load::UNKNOWN_HIGH_WATERMARK;
 use super::{Lane, Remembered, Store};
 use crate::batch::{HEADER_BYTES, Header};
@@ -171,14 +172,16 @@ impl Store {
     }
 
     /// Whether the leader may have removed a tombstone or marker from `records` that applies to records in this log:
-    /// it has compacted them, and this log's newest record is older than `delete_retention_ms`.
+    /// it has compacted them, and both this log's newest record and the last time that it was caught up are older than
+    /// `delete_retention_ms`.
     pub(crate) fn may_miss_tombstones(
         &self,
         records: &Pieces,
         delete_retention_ms: i64,
         now: Now,
     ) -> bool {
-        self.is_older_than(delete_retention_ms, now)
+        !was_caught_up_within(&self.log, delete_retention_ms, now)
+            && self.is_older_than(delete_retention_ms, now)
             && skips_offsets(records, self.log.next_offset())
     }
 

@@ -8,6 +8,7 @@
 //! | `millstream.segments` | Marked as outdated here |
 //! | `millstream-log-start` | Advanced here to the start that the other broker has recorded |
 //! | `millstream.aborts` | An entry applies only to a segment with the same offsets, size and leader epoch |
+//! | `millstream.caught-up` | Still valid while the log reaches its offset |
 //! | `millstream.outdated` | Applies only while the live log has neither caught up nor got a newer leader epoch |
 //! | `millstream.quorum` | Superseded by a newer `quorum-state` |
 //! | `millstream.quorum.end` | Still valid: it is a lower bound for the journal of one member id |

@@ -108,7 +108,8 @@ mod hardware {
             let third = &later[..steps];
             rest = &bytes[3 * STEP_BYTES * steps..];
             let mut sums = [sum, 0, 0];
-            for ((a, b), c) in first.iter().zip(second).zip(third) {
+            for step in 0..steps {
+                let (a, b, c) = (&first[step], &second[step], &third[step]);
                 sums = [add(sums[0], a), add(sums[1], b), add(sums[2], c)];
             }
             let shifted = multiply(sums[0], SHIFTS[2 * steps]) ^ multiply(sums[1], SHIFTS[steps]);

@@ -1,6 +1,7 @@
 //! `cluster log-dirs`: what lies in each broker's log directories.
 
 use super::dir_moves::MoveReplicas;
+use super::give_up::GiveUp;
 use crate::client::{Client, Connect, Parts, To, accepted};
 use crate::failure::{Failure, warn};
 use crate::output::{Out, Table, known, known_json};
@@ -32,15 +33,22 @@ pub(super) struct LogDirs {
 #[derive(Subcommand)]
 enum Command {
     Move(MoveReplicas),
+    GiveUp(GiveUp),
 }
 
 impl LogDirs {
     pub(super) fn run(self, connect: &Connect) -> Result<(), Failure> {
-        if let Some(Command::Move(replicas)) = self.command {
-            if !self.broker.is_empty() || !self.topic.is_empty() || self.partitions {
+        let has_options = !self.broker.is_empty() || !self.topic.is_empty() || self.partitions;
+        match self.command {
+            Some(Command::Move(_)) if has_options => {
                 return Err(Failure::new("the options of a move belong after `move`"));
             }
-            return replicas.run(connect);
+            Some(Command::GiveUp(_)) if has_options => {
+                return Err(Failure::new("the options belong after `give-up`"));
+            }
+            Some(Command::Move(replicas)) => return replicas.run(connect),
+            Some(Command::GiveUp(directories)) => return directories.run(connect),
+            None => {}
         }
         let mut client = Client::new(connect);
         let brokers: Vec<NodeId> = match self.broker.is_empty() {

@@ -9,6 +9,7 @@ mod dir_moves;
 mod elect;
 mod feature_levels;
 mod features;
+mod give_up;
 mod health;
 mod lag;
 mod log_dirs;

@@ -1,12 +1,13 @@
 //! `configs alter`: single properties, by IncrementalAlterConfigs (KIP-339).
 
-use super::Kind;
+use super::{ALL_BROKERS, Kind};
 use crate::client::{Client, Connect, accepted};
 use crate::failure::{Failure, warn};
 use crate::key_value;
 use crate::output::Out;
 use crate::size;
 use crate::topics::guard::Guard;
+use crate::topics::losses::{Level, announce_change};
 use clap::Args;
 use millstream::internal::unknown_own_property;
 use millstream_client::internal::{ConfigChange, ConfigDetails, InternalTopic};
@@ -44,7 +45,7 @@ pub(super) struct Alter {
     #[arg(long, value_name = "key=value", group = "change", value_parser = key_value)]
     subtract: Vec<(String, String)>,
 
-    /// Validate the request without changing anything.
+    /// Validate the request and say what it would delete, without changing anything.
     #[arg(long)]
     validate_only: bool,
 
@@ -68,6 +69,14 @@ impl Alter {
         let mut done = Vec::new();
         for name in &self.name {
             let (to, changes) = (self.kind.home(name)?, self.changes());
+            match self.kind {
+                Kind::Topic => announce_change(connect, (Level::Topic, to), Some(name), &changes),
+                Kind::Broker if name == ALL_BROKERS => {
+                    announce_change(connect, (Level::AllBrokers, to), None, &changes);
+                }
+                Kind::Broker => announce_change(connect, (Level::Broker, to), None, &changes),
+                Kind::BrokerLogger | Kind::ClientMetrics | Kind::Group => {}
+            }
             let (kind, wire_name) = (self.kind.wire(), self.kind.wire_name(name));
             let result = client.alter_configs(to, kind, wire_name, &changes, self.validate_only)?;
             let subject = self.kind.called(name);

@@ -2,6 +2,7 @@
 
 use super::change::refused;
 use super::guard::Guard;
+use super::losses::announce_truncation;
 use crate::client::{At, Client, Connect, Partitions, To, group_by, is_stale};
 use crate::failure::Failure;
 use crate::output::{Out, Table, counted};
@@ -101,6 +102,7 @@ impl DeleteRecords {
             Before::Offset(offset) => Some(offset),
             Before::End => None,
         };
+        announce_truncation(connect, (&topic, &left), before);
         let mut starts = SortedMap::new();
         let mut attempts = 0;
         while !left.is_empty() {

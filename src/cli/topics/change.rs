@@ -2,6 +2,7 @@
 
 use super::Names;
 use super::guard::Guard;
+use super::losses::announce_deletion;
 use crate::client::{Client, Connect};
 use crate::failure::Failure;
 use crate::output::{Out, known, known_json};
@@ -126,6 +127,7 @@ impl Delete {
         if names.is_empty() {
             return Out::new(connect.json).conclude(|| json!({ "topics": [] }), failures);
         }
+        announce_deletion(connect, &names);
         let results = client.delete_topics(&names)?;
         let deleted = results.iter().filter(|(_, result)| result.code.is_none());
         let (names, ids): (Vec<&str>, Vec<_>) =

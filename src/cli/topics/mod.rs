@@ -3,6 +3,7 @@
 mod alter;
 mod change;
 pub(crate) mod guard;
+pub(crate) mod losses;
 mod offsets;
 mod retention;
 mod show;

@@ -63,6 +63,12 @@ pub struct Health {
     /// A line for each listener whose keytab cannot be used.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub unusable_keytabs: Vec<String>,
+    /// A line for each setting that it ignores, and that would prevent a first start.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub ignored_settings: Vec<String>,
+    /// The coordinators' topics with fewer replicas than it is configured for, although there are enough brokers.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub short_internal_topics: Vec<ShortTopic>,
     /// Its work with remote storage.
     pub remote: RemoteHealth,
 }
@@ -220,6 +226,21 @@ pub struct SickReplica {
     pub state: String,
 }
 
+/// A topic with too few replicas.
+#[derive(Clone, Default, PartialEq, Debug, Serialize, Deserialize)]
+#[serde(default)]
+pub struct ShortTopic {
+    /// The topic.
+    pub topic: String,
+    /// The fewest replicas of any of its partitions.
+    pub replicas: u32,
+    /// The configured replication factor.
+    pub wanted: u32,
+}
+
+/// The broker property that gives up the records of missing log directories.
+pub const LOST_DIRECTORY_IDS: &str = "millstream.lost.directory.ids";
+
 /// A replica whose log does not open.
 #[derive(Clone, Default, PartialEq, Debug, Serialize, Deserialize)]
 #[serde(default)]
@@ -230,7 +251,7 @@ pub struct OfflineReplica {
     pub partition: i32,
     /// What it waits for.
     pub reason: OfflineReason,
-    /// The last failure, or empty.
+    /// The last failure, the id of the missing log directory, or empty.
     pub cause: String,
 }
 
@@ -242,6 +263,8 @@ pub enum OfflineReason {
     Snapshot,
     /// It has lost records that others rely on, and waits for a restart.
     ShortLog,
+    /// Its log directory is missing, and no other replica is known to have its records.
+    MissingDirectory,
     /// Opening it is retried.
     #[default]
     #[serde(other)]
@@ -283,6 +306,10 @@ impl Health {
             .extend_from_slice(&other.unusable_keytabs);
         self.unrenewed_tickets
             .extend_from_slice(&other.unrenewed_tickets);
+        self.ignored_settings
+            .extend_from_slice(&other.ignored_settings);
+        self.short_internal_topics
+            .extend_from_slice(&other.short_internal_topics);
         self.quorum = self.quorum.take().or_else(|| other.quorum.clone());
         self.unscrubbed_logs += other.unscrubbed_logs;
         self.oldest_scrub_at_ms = self

@@ -123,6 +123,7 @@ export function deleteTopic({ name, partitions, size }) {
   confirmByName("Delete the topic", "Delete", name, [
     banner("bad", `This deletes ${plural(partitions, "partition")}${size ? ` with ${bytes(size)} of records` : ""}, and cannot be undone.`),
     h("p", {}, "Its settings and the groups’ offsets in it are deleted too. A client that still uses the topic may create it again."),
+    h("p", {}, "The brokers keep its local files for log.segment.delete.delay.ms (a minute by default), and can export them meanwhile."),
   ], async (confirmation) => {
     await call("delete-topic", { topic: name, confirmation });
     location.hash = "#/topics";
@@ -153,6 +154,8 @@ export function emptyTopic({ name, partitions }, done) {
 export function alterSetting(page, topic, { name, value, source, documentation }) {
   open(name, "Save", [
     field("Value", h("input", { name: "value", value, autocomplete: "off" }), documentation ?? ""),
+    /^(retention\.(ms|bytes)|cleanup\.policy)$/.test(name) &&
+      h("p", {}, "A change can delete records. By default retention starts 5 minutes later, and compaction after 75 seconds. Until then you can undo it."),
     source === "topic" && h("label", { class: "check" }, h("input", { type: "checkbox", name: "inherit" }), "Use the broker’s value"),
   ], async (values) => {
     await call("alter-setting", { topic, name, value: values.inherit ? null : values.value });

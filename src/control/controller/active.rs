@@ -10,6 +10,7 @@ use super::leaders::LeaderMoves;
 use super::log_election::LogElections;
 use super::shortage::Shortage;
 use super::status::Statuses;
+use super::unclean::UncleanElections;
 use super::{Cluster, Record, Sessions, settings};
 use crate::config::{self, BrokerConfig};
 use crate::metadata::versions::KRAFT_VERSION;
@@ -38,8 +39,7 @@ pub struct ActiveController {
     pub balancer: Balancer,
     /// When expired delegation tokens are next removed, in microseconds.
     token_sweep_us: u64,
-    /// Leaderless partitions may have become eligible for an unclean election.
-    pub may_elect_uncleanly: bool,
+    pub(super) unclean_elections: UncleanElections,
     random: Random,
     /// Brokers with an expired session whose fence is being appended.
     pub fencing: Vec<NodeId>,
@@ -79,8 +79,7 @@ impl ActiveController {
             leader_moves: LeaderMoves::new(now),
             balancer: Balancer::new(),
             token_sweep_us: 0,
-            // The configuration file may have changed, or a predecessor may not have completed its elections.
-            may_elect_uncleanly: true,
+            unclean_elections: UncleanElections::new(now),
             random: Random::new(seed),
             fencing: Vec::new(),
             mutation_buckets: MutationBuckets::default(),
@@ -128,9 +127,12 @@ impl ActiveController {
         self.leader_moves
             .note_records(&self.state.image, now, records);
         self.balancer.note_records(records);
-        self.may_elect_uncleanly |= records.iter().any(|record| {
-            matches!(record, MetadataRecord::Config(setting) if setting.name == controller::UNCLEAN_ELECTION)
-        });
+        self.unclean_elections.note_records(now, records);
+    }
+
+    /// The records of [`ActiveController::decide_due`] could not be written.
+    pub fn retry_due(&mut self) {
+        self.unclean_elections.retry();
     }
 
     /// The log lines for the brokers that the last decision has fenced.

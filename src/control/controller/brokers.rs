@@ -4,7 +4,8 @@
 
 use super::active::{ActiveController, Then};
 use super::admin::AdminAnswer;
-use super::{Cluster, ELECTIONS_MAX, Record, Registration};
+use super::internal_topics::wanted_factors;
+use super::{Cluster, Loss, Record, Registration};
 use crate::config::BrokerConfig;
 use crate::metadata::{Decision, Refusal};
 use crate::prelude::*;
@@ -128,6 +129,12 @@ impl ActiveController {
         let (records, answer) = match ask {
             BrokerAsk::Register(asked) => {
                 let decision = cluster.register(sessions, now, end, asked);
+                let known = cluster.image.broker(asked.broker.id);
+                if decision.outcome.is_ok()
+                    && known.is_some_and(|it| it.epoch == asked.previous_epoch)
+                {
+                    self.leader_moves.flapping.on_clean_restart(asked.broker.id);
+                }
                 settle(ask, decision, |epoch| {
                     BrokerAnswer::Registered(BrokerRegistrationResponse {
                         broker_epoch: epoch,
@@ -139,34 +146,10 @@ impl ActiveController {
                 let mut decision = self.heartbeat(now, config, beat);
                 let cluster = Cluster::new(&self.state.image, &self.rules);
                 // A heartbeat that changes nothing unfences nobody.
-                if config.is_broker() && !decision.records.is_empty() {
-                    let schemas = config.registry_address().map(|_| {
-                        (
-                            config.registry_topic(),
-                            config.offsets_topic_replication_factor,
-                        )
-                    });
-                    let of_coordinators = [
-                        (
-                            crate::metadata::OFFSETS_TOPIC_NAME,
-                            config.offsets_topic_replication_factor,
-                        ),
-                        (
-                            crate::txn::TOPIC_NAME,
-                            config.transactions().log_replication_factor,
-                        ),
-                        (
-                            crate::metadata::SHARE_STATE_TOPIC_NAME,
-                            config.share_state().log_replication_factor,
-                        ),
-                    ];
-                    for (name, factor) in of_coordinators.into_iter().chain(schemas) {
-                        decision = cluster.grow_internal_topic(
-                            decision,
-                            NodeId(beat.broker_id),
-                            name,
-                            factor as usize,
-                        );
+                if !decision.records.is_empty() {
+                    let broker = NodeId(beat.broker_id);
+                    for (name, factor) in wanted_factors(config, cluster.image, broker) {
+                        decision = cluster.grow_internal_topic(decision, broker, name, factor);
                     }
                 }
                 settle(ask, decision, BrokerAnswer::Beaten)
@@ -213,6 +196,13 @@ impl ActiveController {
     pub(super) fn decide_by_time(&mut self, now: Now, config: &BrokerConfig) -> Vec<Record> {
         self.sessions.look(now);
         let cluster = Cluster::new(&self.state.image, &self.rules);
+        while let Some((id, epoch)) = self.sessions.take_early_failover() {
+            let records = cluster.fail_over_early(&mut self.sessions, id, epoch);
+            if !records.is_empty() {
+                self.leader_moves.flapping.on_failure(id, now);
+                return records;
+            }
+        }
         if self
             .sessions
             .poll_timeout()
@@ -222,13 +212,10 @@ impl ActiveController {
             self.fencing = decision.outcome;
             return decision.records;
         }
-        if self.may_elect_uncleanly {
-            let mut records = cluster.elect_uncleanly().records;
-            records.extend(cluster.release_unclean_topics().take(ELECTIONS_MAX));
-            self.may_elect_uncleanly = records.len() >= ELECTIONS_MAX;
-            if !records.is_empty() {
-                return records;
-            }
+        let interval_ms = config.unclean_election_interval_ms();
+        let records = self.unclean_elections.decide_due(cluster, now, interval_ms);
+        if !records.is_empty() {
+            return records;
         }
         let is_prompt = config.returns_leaders_promptly();
         if self.balance_due_us <= now.monotonic_us {
@@ -236,9 +223,9 @@ impl ActiveController {
             let skipped = self.sessions.skip_round();
             return (self.leader_moves).decide_periodic(cluster, now, is_prompt, skipped);
         }
-        let records = self
-            .leader_moves
-            .decide_due(cluster, now, is_prompt, |id| self.sessions.is_skipped(id));
+        let records = self.leader_moves.decide_due(cluster, now, is_prompt, |id| {
+            self.sessions.is_skipped(id) || self.sessions.is_unresponsive(id)
+        });
         if !records.is_empty() {
             return records;
         }
@@ -246,9 +233,12 @@ impl ActiveController {
         (self.balancer).decide_due((cluster, &self.sessions), now, config, may_write)
     }
 
-    /// The process of a broker that had registered with this epoch has ended.
-    pub fn process_ended(&mut self, id: NodeId, epoch: i64) {
-        self.sessions.process_ended(id, epoch);
+    /// The broker that had registered with this epoch is lost.
+    pub fn on_broker_lost(&mut self, id: NodeId, epoch: i64, loss: Loss) {
+        match loss {
+            Loss::Unreachable => self.sessions.set_responsive(id, epoch, false),
+            Loss::Ended => self.sessions.process_ended(id, epoch),
+        }
     }
 
     /// When `ActiveController::decide_by_time` has something to do, microseconds.
@@ -262,7 +252,8 @@ impl ActiveController {
             .chain(self.leader_moves.poll_timeout())
             .chain(self.balancer.poll_timeout())
             .chain(self.token_sweep_due_us())
-            .chain(self.may_elect_uncleanly.then_some(0))
+            .chain(self.unclean_elections.poll_timeout())
+            .chain(self.sessions.is_early_failover_due().then_some(0))
             .min()
     }
 }

@@ -97,18 +97,21 @@ impl Cluster<'_> {
     /// What `auto.leader.rebalance.enable` does every `leader.imbalance.check.interval.seconds`: first replicas
     /// lead again, [`ELECTIONS_MAX`] at a time. The answer says whether there may be more.
     pub fn balance_leaders(&self) -> Decision<bool> {
-        self.balance_leaders_except(&[], &StandIns::new())
+        self.balance_leaders_except(&[], &StandIns::new(), |_, _| false)
     }
 
-    /// The same for the partitions that prefer none of these brokers.
+    /// The same for the partitions that prefer none of these brokers, and need not wait.
     pub(super) fn balance_leaders_except(
         &self,
         skipped: &[NodeId],
         stand_ins: &StandIns,
+        must_wait: impl Fn(&Topic, &Partition) -> bool,
     ) -> Decision<bool> {
-        let is_due = |_: &Topic, _, partition: &Partition| {
+        let is_due = |topic: &Topic, _, partition: &Partition| {
             let preferred = partition.replicas.first();
-            !has_preferred_leader(partition) && preferred.is_none_or(|id| !skipped.contains(id))
+            !has_preferred_leader(partition)
+                && preferred.is_none_or(|id| !skipped.contains(id))
+                && !must_wait(topic, partition)
         };
         let is_fit = |_, node| !skipped.contains(&node);
         self.elect_due(
@@ -123,8 +126,13 @@ impl Cluster<'_> {
     /// Finds leaders for partitions that have none, where an unclean one is allowed: it may have been allowed
     /// only after the last leader had gone. The answer says whether there may be more.
     pub fn elect_uncleanly(&self) -> Decision<bool> {
+        self.elect_uncleanly_in(|topic| self.is_unclean(topic))
+    }
+
+    /// The same for the chosen topics.
+    pub(super) fn elect_uncleanly_in(&self, is_chosen: impl Fn(&Topic) -> bool) -> Decision<bool> {
         let is_due = |topic: &Topic, _, partition: &Partition| {
-            partition.leader == NO_LEADER && self.is_unclean(topic)
+            partition.leader == NO_LEADER && is_chosen(topic)
         };
         self.elect_due(
             Election::Unclean,

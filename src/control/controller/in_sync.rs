@@ -1,12 +1,15 @@
 //! AlterPartition: a leader asks for another in-sync set. With it a reassignment ends when all new replicas
 //! are in sync, which may take the lead away from the broker that asks.
 //!
-//! Beyond Kafka's rules, a leader that its followers cannot reach resigns by asking for the ISR without itself.
+//! Beyond Kafka's rules, a leader that its followers cannot reach resigns by asking for the ISR without itself. It may
+//! not if it serves `acks=1`, or if its successor would commit alone.
 
 use super::{Answer, Cluster, Draft, Sessions, refused};
+use crate::metadata::announced_acks::AnnouncedAcks;
 use crate::metadata::{
     BrokerEvent, Election, LOST_DIRECTORY, Partition, PartitionChange, Successors,
 };
+use crate::mutation::bug::Bug;
 use crate::mutation::{Mutation, planted};
 use crate::prelude::*;
 use crate::types::{NodeId, Now, PartitionIndex, TopicId};
@@ -38,9 +41,9 @@ impl Cluster<'_> {
         now: Now,
         request: &AlterPartitionRequest,
     ) -> Answer<AlterPartitionResponse> {
-        let mut successors = Successors::default();
+        let mut resignations = Resignations::default();
         self.alter_each(request, |draft, sender, topic, wanted| {
-            match draft.resign(sessions, &mut successors, now, sender, topic, wanted) {
+            match draft.resign(sessions, &mut resignations, now, sender, topic, wanted) {
                 Some(error) => Err(error),
                 None => draft.alter(self, sender, topic, wanted),
             }
@@ -141,13 +144,20 @@ impl Cluster<'_> {
     }
 }
 
+/// What the resignations of one request share. Most requests have none.
+#[derive(Default)]
+struct Resignations {
+    successors: Successors,
+    announced: Option<AnnouncedAcks>,
+}
+
 impl Draft {
     /// If the change is a current leader's resignation, returns NEW_LEADER_ELECTED, or INELIGIBLE_REPLICA unless every
     /// successor is healthy: followers that hang are silent too, and if no broker reaches another, an election mends nothing.
     fn resign(
         &mut self,
         sessions: &mut Sessions,
-        successors: &mut Successors,
+        resignations: &mut Resignations,
         now: Now,
         sender: NodeId,
         topic: TopicId,
@@ -181,6 +191,16 @@ impl Draft {
         }
         let change = PartitionChange::new(&self.image, topic, index, partition);
         let change = change.after(BrokerEvent::Leaves(sender));
+        let Resignations {
+            successors,
+            announced,
+        } = resignations;
+        let announced = announced.get_or_insert_with(|| AnnouncedAcks::of(&self.image));
+        let serves_acks =
+            announced.covers(sender, topic.id) && !Bug::ResignedDespiteAcks.is_planted();
+        if serves_acks || members.len().max(change.in_sync_min()) < 2 {
+            return Some(ErrorCode::INELIGIBLE_REPLICA);
+        }
         let record = change.record_spread(successors, |id| !sessions.is_skipped(id));
         let elects = matches!(&record, Some(MetadataRecord::PartitionChange(it)) if it.leader >= 0);
         if !elects {

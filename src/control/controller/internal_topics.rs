@@ -1,10 +1,16 @@
-//! How a broker has the topics of its coordinators created.
+//! How a broker has the topics of its coordinators created, and how many replicas they should have.
 
+use super::support::marker_feature;
 use crate::config::{BrokerConfig, Controllers};
 use crate::metadata::{
     Image, NewTopic, OFFSETS_TOPIC_NAME, SHARE_STATE_TOPIC_NAME, TRANSACTIONS_TOPIC_NAME,
 };
 use crate::prelude::*;
+use crate::types::NodeId;
+use crate::wire::RegisteredFeature;
+
+/// The prefix of a feature `PREFIX.FACTOR.TOPIC`.
+const REPLICAS_FEATURE: &str = "millstream.replicas.";
 
 /// `__consumer_offsets`.
 pub fn offsets_topic(config: &BrokerConfig, image: &Image) -> NewTopic {
@@ -111,6 +117,55 @@ pub fn replication_factor(
         .brokers()
         .filter(|it| it.takes_partitions() && (it.fenced || !it.in_controlled_shutdown));
     factor.min(i16::try_from(usable.count()).unwrap_or(i16::MAX).max(1))
+}
+
+/// The topics that may have been created with fewer replicas than configured, each with its configured factor.
+pub fn replication_factors(config: &BrokerConfig) -> impl Iterator<Item = (&str, usize)> {
+    let offsets = config.offsets_topic_replication_factor;
+    let transactions = config.transactions().log_replication_factor;
+    let shares = config.share_state().log_replication_factor;
+    let schemas = config
+        .registry_address()
+        .map(|_| (config.registry_topic(), offsets));
+    let of_coordinators = [
+        (OFFSETS_TOPIC_NAME, offsets),
+        (TRANSACTIONS_TOPIC_NAME, transactions),
+        (SHARE_STATE_TOPIC_NAME, shares),
+    ];
+    let all = of_coordinators.into_iter().chain(schemas);
+    all.map(|(name, factor)| (name, factor as usize))
+}
+
+/// The features by which a broker declares those factors. A controller without the broker role may have another file.
+pub fn replication_features<'a>(config: &BrokerConfig) -> Vec<RegisteredFeature<'a>> {
+    let factors = replication_factors(config).filter(|_| config.controllers != Controllers::Own);
+    factors
+        .map(|(name, factor)| marker_feature(format!("{REPLICAS_FEATURE}{factor}.{name}")))
+        .collect()
+}
+
+/// The factors that a controller applies when a broker joins: its own if it is a broker too, or else that broker's.
+pub(super) fn wanted_factors<'a>(
+    config: &'a BrokerConfig,
+    image: &'a Image,
+    broker: NodeId,
+) -> Vec<(&'a str, usize)> {
+    if config.is_broker() {
+        return replication_factors(config).collect();
+    }
+    let features = image.broker(broker).into_iter().flat_map(|it| &it.features);
+    let declared = features.filter_map(|(feature, ..)| {
+        let (factor, name) = feature.strip_prefix(REPLICAS_FEATURE)?.split_once('.')?;
+        Some((name, factor.parse().ok()?))
+    });
+    declared.collect()
+}
+
+/// The fewest replicas of any partition of a topic, if that is below `factor`.
+pub fn shortfall(image: &Image, name: &str, factor: usize) -> Option<usize> {
+    let partitions = image.topic(name)?.partitions.values();
+    let fewest = partitions.map(|it| it.replicas.len()).min()?;
+    (fewest < factor).then_some(fewest)
 }
 
 fn new_topic(

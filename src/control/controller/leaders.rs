@@ -3,12 +3,19 @@
 //! Both begin shortly after the change that calls for them, and go on in small batches, because the clients of each
 //! partition pause until they have found its new leader. Kafka's `auto.leader.rebalance.enable=false` keeps preferred
 //! replicas waiting for an operator, and an explicit `leader.imbalance.check.interval.seconds` for that interval.
+//!
+//! A return that Kafka would not make yet must cost nothing: it waits for a broker that is [`Flapping`], and for the
+//! [`Handovers`] of a leader that serves `acks=1`. A leader that cannot hand over is replaced at Kafka's interval.
 
+use super::flapping::Flapping;
+use super::handovers::Handovers;
 use super::stand_ins::{self, StandIns};
 use super::{Cluster, Record};
-use crate::metadata::{Election, Image, LOST_DIRECTORY, Partition, Resource, Topic};
+use crate::metadata::announced_acks::{AnnouncedAcks, announcing_broker, supports_early_failover};
+use crate::metadata::{Election, Image, LOST_DIRECTORY, NO_LEADER, Partition, Resource, Topic};
+use crate::mutation::bug::Bug;
 use crate::prelude::*;
-use crate::sorted::SortedMap;
+use crate::sorted::{SortedMap, SortedSet};
 use crate::types::{NodeId, Now, PartitionId, PartitionIndex};
 use crate::wire::{MetadataRecord, PartitionChangeRecord};
 
@@ -28,6 +35,8 @@ pub(super) struct LeaderMoves {
     /// The brokers that the last periodic round left out, because their followers could not reach them.
     skipped: Vec<NodeId>,
     holds: SortedMap<(PartitionId, NodeId), Hold>,
+    pub(super) flapping: Flapping,
+    pub(super) handovers: Handovers,
 }
 
 #[derive(Clone, Copy)]
@@ -43,6 +52,8 @@ impl LeaderMoves {
             due_us: Some(now.monotonic_us + DELAY_US),
             skipped: Vec::new(),
             holds: SortedMap::new(),
+            flapping: Flapping::default(),
+            handovers: Handovers::default(),
         }
     }
 
@@ -61,15 +72,33 @@ impl LeaderMoves {
                     self.holds.retain(|(_, id), _| *id != restarted);
                 }
                 MetadataRecord::Config(setting) if setting.resource_type == Resource::BROKER => {}
+                MetadataRecord::BrokerRegistrationChange(change) if change.fenced == 1 => {
+                    self.flapping.on_failure(NodeId(change.broker_id), now);
+                }
                 MetadataRecord::Partition(_) | MetadataRecord::BrokerRegistrationChange(_) => {}
+                // The election has to precede the broker's next announcement.
+                _ if announcing_broker(record).is_some_and(|id| self.handovers.is_awaited(id)) => {
+                    self.schedule(now.monotonic_us);
+                }
                 _ => continue,
             }
-            let due_us = now.monotonic_us + DELAY_US;
-            self.due_us = Some(self.due_us.map_or(due_us, |it| it.min(due_us)));
+            self.schedule(now.monotonic_us + DELAY_US);
         }
     }
 
-    /// A leader that cannot append gives up by reporting its replica's directory as lost.
+    /// The broker is active and responsive.
+    pub(super) fn note_heartbeat(&mut self, id: NodeId, now: Now) {
+        if self.flapping.on_heartbeat(id, now) {
+            self.schedule(now.monotonic_us + DELAY_US);
+        }
+    }
+
+    fn schedule(&mut self, due_us: u64) {
+        self.due_us = Some(self.due_us.map_or(due_us, |it| it.min(due_us)));
+    }
+
+    /// A leader that cannot append gives up by reporting its replica's directory as lost. Its hold also grows if it does
+    /// that again as a follower.
     fn note_handover(&mut self, image: &Image, now: Now, change: &PartitionChangeRecord) {
         let (Some(directories), None) = (&change.directories, &change.replicas) else {
             return;
@@ -78,19 +107,22 @@ impl LeaderMoves {
         let Some((_, partition)) = image.partition(topic, index) else {
             return;
         };
-        let mut replicas = partition.replicas.iter().zip(directories);
-        if !replicas.any(|(id, it)| *id == partition.leader && *it == LOST_DIRECTORY) {
-            return;
+        for (node, directory) in partition.replicas.iter().zip(directories) {
+            let key = (PartitionId { topic, index }, *node);
+            let last = self.holds.get(&key);
+            let is_newly_lost = partition.directory_of(*node) != Some(LOST_DIRECTORY);
+            let has_relapsed = last.is_some() && is_newly_lost;
+            if *directory != LOST_DIRECTORY || *node != partition.leader && !has_relapsed {
+                continue;
+            }
+            let (first_us, longest_us) = HOLD_US;
+            let length_us = last.map_or(first_us, |it| longest_us.min(4 * it.length_us));
+            let hold = Hold {
+                until_us: now.monotonic_us + length_us,
+                length_us,
+            };
+            self.holds.insert(key, hold);
         }
-        let key = (PartitionId { topic, index }, partition.leader);
-        let (first_us, longest_us) = HOLD_US;
-        let last = self.holds.get(&key);
-        let length_us = last.map_or(first_us, |it| longest_us.min(4 * it.length_us));
-        let hold = Hold {
-            until_us: now.monotonic_us + length_us,
-            length_us,
-        };
-        self.holds.insert(key, hold);
     }
 
     fn is_fit(&self, now: Now, id: PartitionId, node: NodeId) -> bool {
@@ -107,13 +139,24 @@ impl LeaderMoves {
         skipped: Vec<NodeId>,
     ) -> Vec<Record> {
         self.skipped = skipped;
-        let stand_ins = match is_prompt {
-            true => stand_ins::choose(cluster.image, |id, node| self.is_fit(now, id, node)),
-            false => StandIns::new(),
+        if !is_prompt {
+            let balanced =
+                cluster.balance_leaders_except(&self.skipped, &StandIns::new(), |_, _| false);
+            return balanced.records;
+        }
+        let image = cluster.image;
+        let flapping =
+            (image.brokers().map(|it| it.id)).filter(|id| self.flapping.is_held(*id, now));
+        let skipped: Vec<NodeId> = flapping.chain(self.skipped.iter().copied()).collect();
+        let is_fit = |id, node| self.is_fit(now, id, node) && !skipped.contains(&node);
+        let stand_ins = stand_ins::choose(image, is_fit);
+        let announced = AnnouncedAcks::of(image);
+        let awaits_handover = |topic: &Topic, partition: &Partition| {
+            can_hand_over(image, partition.leader) && announced.covers(partition.leader, topic.id)
         };
-        cluster
-            .balance_leaders_except(&self.skipped, &stand_ins)
-            .records
+        let balanced = cluster.balance_leaders_except(&skipped, &stand_ins, awaits_handover);
+        self.schedule(now.monotonic_us + DELAY_US);
+        balanced.records
     }
 
     /// The next batch, if it is due. Preferred replicas get their partitions back only if `is_prompt`.
@@ -131,7 +174,8 @@ impl LeaderMoves {
         self.holds
             .retain(|_, hold| now_us < hold.until_us + hold.length_us);
         let in_maintenance: Vec<NodeId> = cluster.image.brokers_in_maintenance().collect();
-        let is_fit = |id, node| self.is_fit(now, id, node) && !is_unreachable(node);
+        let can_lead = |id, node| self.is_fit(now, id, node) && !is_unreachable(node);
+        let is_fit = |id, node| can_lead(id, node) && !self.flapping.is_held(node, now);
         let stand_ins = match is_prompt {
             true => stand_ins::choose(cluster.image, is_fit),
             false => StandIns::new(),
@@ -142,19 +186,48 @@ impl LeaderMoves {
             let is_candidate =
                 |node: &&NodeId| partition.isr.contains(node) && !in_maintenance.contains(node);
             let mut replicas = partition.replicas.iter();
-            let successor = match in_maintenance.contains(&partition.leader) {
+            let is_drained = in_maintenance.contains(&partition.leader);
+            let successor = match is_drained {
                 true => replicas.find(is_candidate),
                 false => replicas.next().filter(|it| is_prompt && is_candidate(it)),
             };
             let successor = stand_ins.get(&id).or(successor);
-            successor.is_some_and(|node| *node != partition.leader && is_fit(id, *node))
+            successor.is_some_and(|node| {
+                *node != partition.leader
+                    && (is_fit(id, *node) || is_drained && can_lead(id, *node))
+            })
         };
-        let batch = cluster.elect_due(Election::Preferred, &stand_ins, BATCH, is_due, is_fit);
+        // An operator has asked for maintenance, and is waiting.
+        let announced = AnnouncedAcks::of(cluster.image);
+        let may_lose_records = |topic: &Topic, partition: &Partition| {
+            announced.covers(partition.leader, topic.id)
+                && !in_maintenance.contains(&partition.leader)
+                && partition.leader != NO_LEADER
+                && !Bug::HandoverSkipped.is_planted()
+        };
+        let is_ready = |topic: &Topic, index, partition: &Partition| {
+            is_due(topic, index, partition) && !may_lose_records(topic, partition)
+        };
+        let batch = cluster.elect_due(Election::Preferred, &stand_ins, BATCH, is_ready, is_fit);
+        let partitions = cluster.image.partitions();
+        let waiting = partitions.filter(|(topic, index, partition)| {
+            may_lose_records(topic, partition) && is_due(topic, *index, partition)
+        });
+        let leaders = waiting.map(|(.., partition)| partition.leader);
+        let leaders: SortedSet<NodeId> = leaders
+            .filter(|id| can_hand_over(cluster.image, *id))
+            .collect();
+        self.handovers.await_brokers(&leaders, now);
         let ends = self.holds.values().map(|hold| hold.until_us);
+        let ends = (ends.chain(self.flapping.ends_us())).chain(self.handovers.repeats_us());
         self.due_us = match batch.outcome {
             true => Some(now_us + BATCH_INTERVAL_US),
             false => ends.filter(|until_us| now_us < *until_us).min(),
         };
         batch.records
     }
+}
+
+fn can_hand_over(image: &Image, leader: NodeId) -> bool {
+    (image.broker(leader)).is_some_and(|broker| supports_early_failover(broker))
 }

@@ -62,6 +62,8 @@ struct Reports {
     salvage_since_us: Option<u64>,
     /// The replicas that the controller's log has named as awaited.
     awaited: Vec<NodeId>,
+    /// Whether that log has said that only they or an operator can end the wait.
+    has_warned: bool,
 }
 
 /// How long an election waits for a replica.
@@ -351,6 +353,17 @@ impl LogElections {
                     "{name}-{index} has no clean candidate: waiting for the logs of brokers {brokers:?}"
                 );
                 reports.awaited = awaited;
+            }
+            if has_loss
+                && !timeout.accepts_loss
+                && !std::mem::replace(&mut reports.has_warned, true)
+            {
+                tracing::warn!(
+                    target: LOG_TARGET,
+                    "{name}-{index} stays offline, because every available log lacks committed records. Start its other \
+                     replicas, or give the records up with `millstream cluster elect --unclean --topic {name} --partition \
+                     {index} --accept-data-loss`"
+                );
             }
             return None;
         }

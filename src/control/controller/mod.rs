@@ -24,7 +24,10 @@ mod assign;
 pub mod balancer;
 pub mod brokers;
 mod capacity;
+mod early_failover;
 mod elect;
+mod flapping;
+mod handovers;
 mod heartbeat;
 mod in_sync;
 pub mod internal_topics;
@@ -42,16 +45,18 @@ mod status;
 mod support;
 #[cfg(test)]
 mod tests;
+mod unclean;
 mod uncompared;
 
 pub use capacity::open_files_feature;
+pub use early_failover::Loss;
 pub use elect::{ELECTIONS_MAX, Elected, ElectionKind};
 pub use log_election::partition_of;
 pub use lost_logs::may_become_candidate;
 pub use reassign::Reassignment;
 pub use register::Registration;
 pub use sessions::{Observer, Sessions};
-pub use status::{BrokerStatus, LOGS_PER_HEARTBEAT_MAX, StatusResponse, log_reports_feature};
+pub use status::{BrokerStatus, LOGS_PER_HEARTBEAT_MAX, StatusResponse, status_features};
 pub use support::{cannot_serve, lacking_features, mirrors_feature};
 
 use crate::metadata::{BrokerEvent, Decision, Image, Refusal, Resource, Topic};
@@ -94,17 +99,21 @@ impl<'a> Cluster<'a> {
 
     /// Whether a topic would rather lose records than have no leader.
     fn is_unclean(&self, topic: &Topic) -> bool {
-        let places = [
-            Resource::topic(&topic.name),
-            Resource::broker(self.rules.node),
-            Resource::cluster(),
-        ];
+        let places = self.unclean_settings(topic);
         let mut set = places
             .iter()
             .filter_map(|place| self.image.config_value(place, UNCLEAN_ELECTION));
-        set.next().map_or(self.rules.unclean_leader_election, |it| {
-            it.trim().eq_ignore_ascii_case("true")
-        })
+        set.next()
+            .map_or(self.rules.unclean_leader_election, is_true)
+    }
+
+    /// Where that may be set, in order of precedence.
+    fn unclean_settings(&self, topic: &Topic) -> [Resource; 3] {
+        [
+            Resource::topic(&topic.name),
+            Resource::broker(self.rules.node),
+            Resource::cluster(),
+        ]
     }
 
     /// Requests of brokers name their registration.
@@ -122,6 +131,10 @@ impl<'a> Cluster<'a> {
         };
         Err(Refusal::new(ErrorCode::STALE_BROKER_EPOCH, why))
     }
+}
+
+fn is_true(value: &str) -> bool {
+    value.trim().eq_ignore_ascii_case("true")
 }
 
 fn refused<T>(why: Refusal) -> Answer<T> {

@@ -1,10 +1,12 @@
 //! Grows the coordinators' topics to their configured replication factor when a cluster gets enough brokers.
 //!
-//! A single node creates them with one replica, so that it can serve clients. Only a new broker triggers the
-//! reassignment: restarts do not undo an operator's own assignment.
+//! A single node creates them with one replica, so that it can serve clients. Every broker that is unfenced triggers the
+//! reassignment, because any of them may be the last one that was missing. An operator who wants fewer replicas sets the
+//! factor.
 
+use super::internal_topics::shortfall;
 use super::{Cluster, Draft, Reassignment};
-use crate::metadata::{Decision, Image};
+use crate::metadata::{Decision, Image, NO_LEADER};
 use crate::prelude::*;
 use crate::sorted::SortedMap;
 use crate::types::NodeId;
@@ -12,7 +14,7 @@ use crate::types::NodeId;
 const LOG_TARGET: &str = "millstream::controller::offsets_topic";
 
 impl Cluster<'_> {
-    /// Adds the reassignments to the decision on a heartbeat, if that unfences a broker without replicas.
+    /// Adds the reassignments to the decision on a heartbeat, if that unfences its broker.
     pub(crate) fn grow_internal_topic<T>(
         &self,
         heartbeat: Decision<T>,
@@ -23,7 +25,7 @@ impl Cluster<'_> {
         let is_fenced = |image: &Image| image.broker(broker).is_none_or(|known| known.fenced);
         if heartbeat.records.is_empty()
             || !is_fenced(self.image)
-            || self.image.broker_load(broker).replicas > 0
+            || shortfall(self.image, name, factor).is_none()
         {
             return heartbeat;
         }
@@ -65,6 +67,7 @@ fn plan(image: &Image, name: &str, factor: usize) -> Vec<Reassignment> {
     let mut plan = Vec::new();
     for (index, partition) in &topic.partitions {
         if partition.replicas.len() >= factor
+            || partition.leader == NO_LEADER
             || !partition.adding.is_empty()
             || !partition.removing.is_empty()
         {

@@ -59,6 +59,7 @@ pub(super) struct Session {
     pub is_restarting_uncleanly: bool,
     /// Its process has ended.
     is_over: bool,
+    responsiveness: Responsiveness,
     heard_us: u64,
     /// When its last heartbeat arrived, in microseconds. Unlike `heard_us`, it allows for no pause of the controller.
     heartbeat_us: Option<u64>,
@@ -66,6 +67,14 @@ pub(super) struct Session {
     resigning_us: Option<(u64, u64)>,
     /// How many rounds of preferred elections leave it out after its last resignation, and how many of them remain.
     skipped_rounds: (u8, u8),
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Responsiveness {
+    Responsive,
+    /// Its machine is unreachable, or a write blocks it. Its partitions have yet to be considered for an early failover.
+    Lost,
+    FailedOver,
 }
 
 impl Sessions {
@@ -135,6 +144,7 @@ impl Sessions {
             leaves_at: None,
             is_restarting_uncleanly: false,
             is_over: false,
+            responsiveness: Responsiveness::Responsive,
             heard_us: now.monotonic_us,
             heartbeat_us: None,
             resigning_us: None,
@@ -181,13 +191,41 @@ impl Sessions {
         }
     }
 
+    /// Notes whether the broker of this registration is reachable and not blocked. Its session goes on either way.
+    pub(super) fn set_responsive(&mut self, id: NodeId, epoch: i64, is_responsive: bool) {
+        if let Some(session) = self.brokers.get_mut(&id).filter(|it| it.epoch == epoch) {
+            session.responsiveness = match session.responsiveness {
+                _ if is_responsive => Responsiveness::Responsive,
+                Responsiveness::Responsive => Responsiveness::Lost,
+                known => known,
+            };
+        }
+    }
+
+    pub(super) fn is_unresponsive(&self, id: NodeId) -> bool {
+        let session = self.brokers.get(&id);
+        session.is_some_and(|it| it.is_over || it.responsiveness != Responsiveness::Responsive)
+    }
+
+    pub(super) fn is_early_failover_due(&self) -> bool {
+        (self.remote()).any(|(_, it)| it.responsiveness == Responsiveness::Lost)
+    }
+
+    /// The next broker that has become unresponsive, with its epoch.
+    pub(super) fn take_early_failover(&mut self) -> Option<(NodeId, i64)> {
+        let mut sessions = self.brokers.iter_mut().filter(|(id, _)| **id != self.own);
+        let (id, session) = sessions.find(|(_, it)| it.responsiveness == Responsiveness::Lost)?;
+        session.responsiveness = Responsiveness::FailedOver;
+        Some((*id, session.epoch))
+    }
+
     /// Whether that registration has sent a heartbeat since shortly before `asked_us`, when the leader first asked to
     /// resign, and does not miss its own followers.
     pub(super) fn may_succeed(&self, id: NodeId, epoch: i64, asked_us: u64, now: Now) -> bool {
         self.brokers.get(&id).is_some_and(|session| {
             let (heartbeat_us, resigning_us) = (session.heartbeat_us, session.resigning_us);
             session.epoch == epoch
-                && !session.is_over
+                && !self.is_unresponsive(id)
                 && heartbeat_us.is_some_and(|at_us| asked_us < at_us + RECENT_US)
                 && resigning_us
                     .is_none_or(|(_, last_us)| last_us + RESIGNING_US <= now.monotonic_us)

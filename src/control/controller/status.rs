@@ -1,4 +1,5 @@
-//! What Millstream's brokers add to their heartbeats: the logs of leaderless partitions, their clocks, and their load.
+//! What Millstream's brokers add to their heartbeats: the logs of leaderless partitions, their clocks, their load, and
+//! the topics for which they serve `acks=1`.
 //!
 //! A status reaches the controller just before its heartbeat, whose decision then includes what follows from it.
 
@@ -8,12 +9,13 @@ use super::log_election::{Timeout, partition_of};
 use super::support::marker_feature;
 use super::{Answer, Cluster, Draft};
 use crate::config::BrokerConfig;
+use crate::metadata::announced_acks::{EARLY_FAILOVER_FEATURE, announcement_record};
 use crate::metadata::{Broker, LOG_REPORTS};
 use crate::prelude::*;
 use crate::sorted::SortedMap;
 use crate::types::{NodeId, Now, Offset, Timestamp};
 use crate::wire::{BrokerHeartbeatRequest, BrokerHeartbeatResponse, RegisteredFeature};
-use millstream_formats::internal::{ColdSort, LoadReport, ReplicaLog};
+use millstream_formats::internal::{AcksAnnouncement, ColdSort, LoadReport, ReplicaLog};
 
 /// The most logs in one heartbeat. Each leads to at most two records.
 pub const LOGS_PER_HEARTBEAT_MAX: usize = 2000;
@@ -26,6 +28,9 @@ pub struct BrokerStatus {
     pub clock: Timestamp,
     pub logs: Vec<ReplicaLog>,
     pub load: Option<LoadReport>,
+    pub acks: Option<AcksAnnouncement>,
+    /// A write blocks one of its shards.
+    pub is_stalled: bool,
 }
 
 /// What the controller adds to the heartbeat's response.
@@ -34,14 +39,16 @@ pub struct StatusResponse {
     /// The median of the brokers' clocks, if the controller knows enough of them.
     pub cluster_time: Option<Timestamp>,
     pub load_request: LoadRequest,
+    /// Preferred elections wait for the broker to withdraw its announcement of `acks=1`.
+    pub wants_handover: bool,
 }
 
 /// The latest status of each registered broker, with the time of its arrival in microseconds.
 pub(super) type Statuses = SortedMap<NodeId, (BrokerStatus, u64)>;
 
-/// The feature by which a broker declares that it sends statuses.
-pub fn log_reports_feature<'a>() -> RegisteredFeature<'a> {
-    marker_feature(LOG_REPORTS)
+/// The features by which a broker declares what its statuses contain.
+pub fn status_features<'a>() -> [RegisteredFeature<'a>; 2] {
+    [LOG_REPORTS, EARLY_FAILOVER_FEATURE].map(marker_feature)
 }
 
 impl ActiveController {
@@ -55,12 +62,14 @@ impl ActiveController {
         let load_request = self
             .balancer
             .on_report(image, now, status.broker, status.load.take());
+        let wants_handover = self.leader_moves.handovers.take_request(status.broker);
         self.statuses
             .insert(status.broker, (status, now.monotonic_us));
         self.statuses.retain(|id, _| image.broker(*id).is_some());
         Some(StatusResponse {
             cluster_time: self.cluster_time(now),
             load_request,
+            wants_handover,
         })
     }
 
@@ -89,9 +98,38 @@ impl ActiveController {
         (2 * clocks.len() > brokers).then(|| Timestamp(clocks[(clocks.len() - 1) / 2]))
     }
 
-    /// Decides a heartbeat. Replicas that have lost records leave the ELR before their broker is unfenced, and logs are
-    /// compared after that.
+    /// Decides a heartbeat together with its status.
     pub(super) fn heartbeat(
+        &mut self,
+        now: Now,
+        config: &BrokerConfig,
+        request: &BrokerHeartbeatRequest,
+    ) -> Answer<BrokerHeartbeatResponse> {
+        let (node, epoch) = (NodeId(request.broker_id), request.broker_epoch);
+        let status = self.statuses.get_mut(&node).map(|(status, _)| status);
+        let status = status.filter(|status| status.broker_epoch == epoch);
+        let (acks, is_stalled) = status.map_or((None, false), |it| (it.acks.take(), it.is_stalled));
+        let broker = self.state.image.broker(node).cloned();
+        let stays_fenced = is_stalled && broker.as_ref().is_some_and(|it| it.fenced);
+        let request = BrokerHeartbeatRequest {
+            want_fence: request.want_fence || stays_fenced,
+            ..request.clone()
+        };
+        let mut decision = self.heartbeat_with_logs(now, config, &request);
+        let (Ok(response), Some(broker)) = (&decision.outcome, broker) else {
+            return decision;
+        };
+        self.sessions.set_responsive(node, epoch, !is_stalled);
+        if !response.is_fenced && !is_stalled {
+            self.leader_moves.note_heartbeat(node, now);
+        }
+        let record = acks.and_then(|it| announcement_record(&self.state.image, &broker, &it));
+        decision.records.extend(record);
+        decision
+    }
+
+    /// Replicas that have lost records leave the ELR before their broker is unfenced, and logs are compared after that.
+    fn heartbeat_with_logs(
         &mut self,
         now: Now,
         config: &BrokerConfig,

@@ -5,7 +5,7 @@
 //! of the ISR. The assignment ends when the replica has joined the ISR, or when an operator asks for an unclean election
 //! or enables them.
 
-use super::{Cluster, Record};
+use super::Record;
 use crate::metadata::{NO_LEADER, Partition, Topic, UNASSIGNED_DIRECTORY, UNCOMPARED_DIRECTORY};
 use crate::types::{NodeId, PartitionIndex, Uuid};
 use crate::wire::PartitionChangeRecord;
@@ -51,15 +51,4 @@ pub(super) fn release(
             ..Default::default()
         })
     })
-}
-
-impl Cluster<'_> {
-    /// The records that release the replicas of topics with `unclean.leader.election.enable`.
-    pub(super) fn release_unclean_topics(&self) -> impl Iterator<Item = Record> {
-        self.image
-            .partitions()
-            .filter_map(|(topic, index, partition)| {
-                release(topic, index, partition).filter(|_| self.is_unclean(topic))
-            })
-    }
 }

@@ -281,6 +281,7 @@ mod tests {
             servers: vec![Address::parse("127.0.0.1:9093").unwrap()],
             listener: "CONTROLLER".into(),
             election_timeout_ms: 1_000,
+            fetch_timeout_ms: None,
             auto_join: false,
             has_shared_name: true,
             bytes_between_snapshots: 1 << 20,

@@ -1,6 +1,7 @@
 //! One controller's Raft node: steps messages, applies committed entries, and says what to write and to send.
 
 mod full_disk;
+mod patience;
 
 use super::codec::{self, Received};
 use super::figures::Meter;
@@ -408,6 +409,7 @@ impl Voter {
         if let Some(leader) = self
             .leader()
             .filter(|leader| leader.node == node && leader.id != self.own.id)
+            && self.config.fetch_timeout_ms.is_none()
         {
             self.on_member_ended(now, leader.id);
         }
@@ -663,7 +665,7 @@ impl Voter {
             self.await_refill(now);
         } else if self.node.raft.state == StateRole::Leader {
             let is_stalled = self.writer.waited_us(now)
-                > STALL_TIMEOUTS * self.election_timeout_us()
+                > (STALL_TIMEOUTS * self.election_timeout_us()).max(self.fetch_timeout_us())
                 && !self.node.raft.prs().is_singleton();
             if is_stalled || self.writer.is_failing() {
                 tracing::warn!(
@@ -683,6 +685,7 @@ impl Voter {
                 );
             }
             self.hand_over_if_full(now);
+            self.tolerate_silent_followers(now);
             self.node.tick();
             self.read_index.on_tick();
             self.admit(now);
@@ -706,7 +709,7 @@ impl Voter {
             let ticks = if self.node.raft.prs().is_singleton() {
                 ELECTION_TICKS
             } else {
-                1
+                usize::from(!self.tolerates_silent_leader(now))
             };
             for _ in 0..ticks {
                 self.node

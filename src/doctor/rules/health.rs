@@ -1,4 +1,4 @@
-//! What brokers report of their own disks and clocks.
+//! What brokers report of their own disks, clocks and settings.
 
 use super::Kind;
 use crate::finding::Finding;
@@ -14,6 +14,22 @@ pub(super) fn sick_brokers(seen: &Observation) -> Vec<Finding> {
     brokers
         .flat_map(|(node, broker)| findings(*node, &broker.health, seen.now_ms))
         .collect()
+}
+
+pub(super) fn ignored_settings(seen: &Observation) -> Vec<Finding> {
+    let brokers = seen.brokers.iter();
+    let brokers = brokers.filter(|(_, broker)| !broker.health.ignored_settings.is_empty());
+    let findings = brokers.map(|(node, broker)| {
+        let lines = &broker.health.ignored_settings;
+        let problem = format!(
+            "Broker {node} ignores {} that a new node would refuse.",
+            count(lines.len(), "setting")
+        );
+        Finding::new(Kind::IgnoredSetting, &node.to_string(), problem)
+            .evidence(lines.iter().cloned())
+            .fix("Change its properties, and restart it.", &[])
+    });
+    findings.collect()
 }
 
 pub(super) fn last_scrub(health: &Health, now_ms: i64) -> String {

@@ -97,6 +97,8 @@ kinds! {
     OversizedRequests "oversized_requests" OversizedRecords Critical "client";
     /// A topic has one replica, though the cluster has several brokers
     SingleReplica "single_replica" WeakReplication Warning "cluster";
+    /// An [internal topic](clusters.md#internal-topics) has fewer replicas than configured\*
+    ShortInternalTopic "short_internal_topic" WeakReplication Warning "cluster";
     /// A replicated topic has `min.insync.replicas=1`, though the cluster has three brokers or more
     MinIsrTooLow "min_isr_too_low" WeakReplication Warning "cluster";
     /// A replicated topic needs all its replicas for `min.insync.replicas`
@@ -125,6 +127,10 @@ kinds! {
     DoubtedLogStart "doubted_log_start" UnavailableReplicas Warning "broker";
     /// A replica's log does not open\*
     OfflineReplicas "offline_replicas" UnavailableReplicas Critical "broker";
+    /// Replicas wait for a [missing log directory](operations.md#replace-a-disk)\*
+    MissingLogDir "missing_log_dir" UnavailableReplicas Critical "broker";
+    /// A broker ignores a setting that would [prevent a first start](kafka.md#refused-features)\*
+    IgnoredSetting "ignored_setting" UnavailableReplicas Warning "broker";
     /// A tiered replica waits for its producer snapshot\*
     AwaitedSnapshot "awaited_snapshot" UnavailableReplicas Critical "broker";
     /// A replica's disk is [stalled or full](recovery.md#a-disk-is-stalled-or-full)\*
@@ -183,6 +189,8 @@ const RULES: &[fn(&Observation) -> Vec<Finding>] = &[
     topics::small_batches,
     topics::oversized_records,
     replication::weak_settings,
+    replication::short_internal_topics,
+    health::ignored_settings,
     replication::unavailable_replicas,
     quorum::no_active_controller,
     quorum::damaged_journals,
@@ -215,7 +223,7 @@ pub(crate) fn findings(seen: &Observation) -> Vec<Finding> {
     findings
 }
 
-/// Only the findings about records, voters and credentials that the brokers' reports show at one moment.
+/// Only the findings about records, voters, settings and credentials that the brokers' reports show at one moment.
 pub(crate) fn reported(seen: &Observation) -> Vec<Finding> {
     let rules = [
         quorum::damaged_journals,
@@ -224,6 +232,8 @@ pub(crate) fn reported(seen: &Observation) -> Vec<Finding> {
         replicas::unplaced_records,
         replicas::doubted_starts,
         replicas::offline,
+        replication::short_internal_topics,
+        health::ignored_settings,
         tiers::remote_storage,
         registry::full,
         certificates::expiring,

@@ -124,7 +124,17 @@ pub(super) fn offline(seen: &Observation) -> Vec<Finding> {
     ];
     let mut findings = Vec::new();
     for (node, broker) in &seen.brokers {
-        for (reason, kind, why, fix) in reasons {
+        let give_up = format!(
+            "Mount the disk, and restart the broker. If the disk is lost, `millstream cluster log-dirs give-up --broker \
+             {node} --accept-data-loss` gives up the records that only it has."
+        );
+        let missing = (
+            OfflineReason::MissingDirectory,
+            Kind::MissingLogDir,
+            "because a log directory is missing",
+            give_up.as_str(),
+        );
+        for (reason, kind, why, fix) in [missing].into_iter().chain(reasons) {
             let replicas = broker.health.offline.iter();
             let evidence = replicas.filter(|it| it.reason == reason).map(|it| {
                 let separator = if it.cause.is_empty() { "" } else { ": " };

@@ -70,6 +70,23 @@ pub(super) fn weak_settings(seen: &Observation) -> Vec<Finding> {
     findings.collect()
 }
 
+pub(super) fn short_internal_topics(seen: &Observation) -> Vec<Finding> {
+    let brokers = seen.brokers.values();
+    let reports = brokers.flat_map(|broker| &broker.health.short_internal_topics);
+    let by_name = BTreeMap::from_iter(reports.map(|it| (&it.topic, it)));
+    let findings = by_name.into_iter().map(|(name, short)| {
+        let (replicas, wanted) = (count(short.replicas as usize, "replica"), short.wanted);
+        let problem = format!("Internal topic {name} has {replicas} instead of {wanted}.");
+        let fix = format!(
+            "Start any broker that is down, or add replicas with `millstream cluster move --topic {name} \
+             --replication-factor {wanted} --execute`. If fewer are intended, set the topic's replication factor in the \
+             brokers' properties."
+        );
+        Finding::new(Kind::ShortInternalTopic, &seen.cluster_id, problem).fix(fix, &[])
+    });
+    findings.collect()
+}
+
 pub(super) fn unavailable_replicas(seen: &Observation) -> Vec<Finding> {
     let (mut offline, mut read_only, mut degraded) = (Vec::new(), Vec::new(), Vec::new());
     for (name, index, partition) in seen.partitions() {

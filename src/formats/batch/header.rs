@@ -132,8 +132,9 @@ pub struct Header {
 
 impl Header {
     /// Takes the fields apart.
-    #[inline]
+    #[inline(always)]
     pub fn decode(bytes: &[u8; HEADER_BYTES]) -> Header {
+        #[inline(always)]
         fn at<const N: usize>(bytes: &[u8; HEADER_BYTES], offset: usize) -> [u8; N] {
             bytes[offset..offset + N]
                 .try_into()

@@ -27,6 +27,20 @@ message! {
         logs:                     Vec<ReplicaLog>    [0+]  tag 19796;
         /// Its load, if the last response has asked for it.
         load:                     Option<LoadReport> [0+]  tag 19797;
+        /// Its latest announcement, until its metadata have it.
+        acks:                     Option<AcksAnnouncement> [0+]  tag 19798;
+        /// A write blocks one of its shards.
+        is_stalled:               bool               [0+]  tag 19799;
+    }
+
+    /// The topics for which a broker may acknowledge records that are not replicated yet.
+    struct AcksAnnouncement {
+        /// Grows with each announcement of the broker's process. Version 0 has no topic.
+        version:         i64        [0+];
+        /// There are too many topics to list.
+        has_all_topics:  bool       [0+];
+        /// Their ids.
+        topics:          Vec<Uuid>  [0+];
     }
 
     /// What the controller's balancer needs to know of a broker.
@@ -105,5 +119,9 @@ message! {
         cluster_time_ms:   i64        [0+]  tag 19796 = -1;
         /// What the next heartbeat is to report of the load: 0 nothing, 1 the totals, 2 also the replicas.
         load_request:      i8         [0+]  tag 19797;
+        /// The controller records announcements of `acks=1`.
+        records_acks:      bool       [0+]  tag 19798;
+        /// It waits for the broker to withdraw its announcement, in order to elect preferred leaders.
+        wants_handover:    bool       [0+]  tag 19799;
     }
 }

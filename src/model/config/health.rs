@@ -47,6 +47,11 @@ pub impl BrokerConfig {
         self.is_set("millstream.unclean.recovery.timeout.ms")
     }
 
+    /// The time from enabling unclean elections until those of the partitions that are already offline.
+    fn unclean_election_interval_ms(&self) -> u64 {
+        self.number("unclean.leader.election.interval.ms")
+    }
+
     /// The heartbeat interval under a controller of Millstream.
     fn quick_heartbeat_interval_ms(&self) -> u64 {
         if self.is_set("broker.heartbeat.interval.ms") {
@@ -56,7 +61,7 @@ pub impl BrokerConfig {
         }
     }
 
-    /// Whether a broker whose machine is unreachable is fenced before its session ends.
+    /// Whether the partitions of a broker whose machine is unreachable may fail over before its session ends.
     fn detects_dead_machines(&self) -> bool {
         !self.is_set("broker.session.timeout.ms") && !Bug::DeadMachineAwaited.is_planted()
     }

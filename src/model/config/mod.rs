@@ -20,6 +20,7 @@ mod describe;
 pub(crate) mod dynamic;
 pub mod environment;
 pub(crate) mod group;
+mod hazards;
 pub(crate) mod health;
 pub(crate) mod host;
 mod java_properties;
@@ -65,6 +66,7 @@ pub use dynamic::{
     Unfit, list_default, validate_broker, validate_client_metrics, validate_other_broker,
 };
 pub use group::validate_group;
+pub use hazards::{hazards, misspelled_founding_setting};
 pub use health::Heartbeats;
 pub use host::Host;
 pub use leftovers::{Configured, leftovers};

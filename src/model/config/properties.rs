@@ -166,9 +166,9 @@ const MAIN: &[Property] = &[
     long("millstream.backlog.bytes.per.second").default("-1").check(Check::BetweenOrMinusOne(1 << 20, i64::MAX))
         .doc("Millstream: how fast fetches load cold records from each log directory; -1 is unlimited."),
     string("millstream.produce.validation").default("batch").one_of(&["batch", "records"])
-        .doc("Millstream: validate compressed batches by header, size and CRC, or (records) decompress them and validate each record, like Kafka."),
-    list("millstream.ignore.unsupported").default("").one_of(&["tiered-storage", "acls", "transactions"])
-        .doc("Millstream: tiered topics without a supported store, or ACLs without an authorizer, that a node ignores instead of refusing to run, at the cost of records or access control. The value transactions has no effect."),
+        .doc("Millstream: validate the records of a connection's first compressed batches and of samples, or (records) those of every batch, like Kafka."),
+    list("millstream.ignore.unsupported").default("").one_of(&["tiered-storage", "acls", "policies", "quota-callback", "transactions"])
+        .doc("Millstream: what a node ignores instead of refusing to run, at the cost of records or access control: tiered topics without a supported store, ACLs without an authorizer, policy classes, or a quota callback. The value transactions has no effect."),
     string("millstream.metrics.listener").default("127.0.0.1:9644")
         .doc("Millstream: the HTTP address of the console, /metrics and the probes, as host:port; empty disables it. If the port is in use, the broker runs without it and retries."),
     int("num.network.threads").default("3").at_least(1).high().cluster_wide().not_needed(SHARDS)
@@ -201,6 +201,10 @@ const MAIN: &[Property] = &[
         .doc("The log directory, if log.dirs is not set."),
     list("cordoned.log.dirs").default("").per_broker()
         .doc("Directories of log.dirs in which no new partitions are placed; * for all."),
+    boolean("millstream.auto.format.enable").default("true")
+        .doc("Millstream: whether a start formats directories that have no meta.properties. If not, it fails, as in Kafka."),
+    list("millstream.lost.directory.ids").default("").cluster_wide()
+        .doc("Millstream: the ids of missing log directories whose records are given up, so that their replicas restart empty; * for any."),
     string("metadata.log.dir").high()
         .doc("Where the metadata log is kept; by default the first of log.dirs."),
     int("message.max.bytes").default("1048588").at_least(0).high().cluster_wide()
@@ -242,8 +246,8 @@ const MAIN: &[Property] = &[
     boolean("log.preallocate").default("false").cluster_wide().not_needed(RESERVED)
         .doc("Whether a new segment is created at its full size."),
     long("log.segment.delete.delay.ms").default("60000").at_least(0).high().cluster_wide()
-        .doc("The delay before the files of a deleted segment are removed."),
-    long("log.dir.failure.timeout.ms").default("30000").at_least(1).low().later("a broker with a failed directory keeps running")
+        .doc("The delay before the files of a deleted segment, topic or replica are removed."),
+    long("log.dir.failure.timeout.ms").default("30000").at_least(1).low().not_needed("every heartbeat reports failed directories, and a broker whose heartbeats fail is fenced")
         .doc("How long a broker keeps running if it cannot report a failed log directory to the controller."),
     string("compression.type").default("producer").one_of(COMPRESSION).high().cluster_wide()
         .doc("The compression codec of stored batches; producer keeps the producer's codec."),
@@ -269,11 +273,11 @@ const MAIN: &[Property] = &[
     long("log.retention.bytes").default("-1").high().cluster_wide()
         .doc("The size of a partition above which its oldest segments are deleted; -1 for no limit."),
     long("log.retention.check.interval.ms").default("300000").at_least(1)
-        .doc("How often segments are checked for deletion."),
+        .doc("How often segments are checked for deletion, and how long a shorter retention waits."),
     string("millstream.retention.clock").default("records").one_of(&["records", "appends"]).cluster_wide()
         .doc("Millstream: measure a segment's age from its largest record timestamp, as Kafka does, or (appends) from its last append, which ignores future timestamps."),
     long("millstream.quarantine.retention.ms").default("604800000").at_least(-1)
-        .doc("Millstream: how long quarantined records are kept; -1 for no limit."),
+        .doc("Millstream: how long quarantined records are kept; -1 for no limit. Logs that the metadata does not know expire only if this is set."),
     long("millstream.quarantine.retention.bytes").default("-1").at_least(-1)
         .doc("Millstream: the maximum size of the quarantine per log directory; -1 limits it only by free space. The oldest entries are deleted first."),
     long("millstream.journal.bytes").default("134217728").between(0, 1 << 30)
@@ -341,8 +345,8 @@ const MAIN: &[Property] = &[
         .doc("How long a voter waits for a leader before it starts an election."),
     int("controller.quorum.election.backoff.max.ms").default("1000").at_least(0).high().not_needed(QUORUM)
         .doc("The maximum backoff between elections."),
-    int("controller.quorum.fetch.timeout.ms").default("2000").at_least(0).high().not_needed(QUORUM)
-        .doc("How long a voter goes without a successful fetch before it starts an election."),
+    int("controller.quorum.fetch.timeout.ms").default("2000").at_least(0).high()
+        .doc("The shortest silence after which voters give up their leader, and the leader its quorum."),
     int("controller.quorum.request.timeout.ms").default("2000").at_least(0)
         .doc("The timeout of a request to a controller, after which another one is tried."),
     int("controller.quorum.append.linger.ms").default("25").at_least(0).not_needed(QUORUM)
@@ -540,7 +544,6 @@ pub static FAMILIES: &[(&str, &str)] = &[
     ("num.replica.", REPLICATION),
     ("controller.socket.timeout.ms", REPLICATION),
     ("socket.connection.setup.timeout.", REPLICATION),
-    ("unclean.leader.election.interval.ms", REPLICATION),
     ("alter.log.dirs.replication.quota.", QUOTAS),
     ("client.quota.", "there is no JVM to run a quota plug-in"),
     ("metric.", METRICS),
@@ -562,7 +565,7 @@ pub static FAMILIES: &[(&str, &str)] = &[
 pub static REMOVED: &[(&str, &str)] = &[
     (
         "zookeeper.connect",
-        "there is no ZooKeeper: the broker keeps its own metadata log; remove the line",
+        "there is no ZooKeeper: nodes form a cluster by controller.quorum.voters; remove the line",
     ),
     (
         "zookeeper.",

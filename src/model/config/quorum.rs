@@ -16,6 +16,7 @@ const ELECTION_TIMEOUT_MS_MIN: u64 = 100;
 
 const ROLES: &str = "process.roles";
 const VOTERS: &str = "controller.quorum.voters";
+const FETCH_TIMEOUT: &str = "controller.quorum.fetch.timeout.ms";
 const AUTO_JOIN: &str = "controller.quorum.auto.join.enable";
 const SERVERS: &str = "controller.quorum.bootstrap.servers";
 
@@ -39,6 +40,8 @@ pub struct VoterConfig {
     /// The first of `controller.listener.names`, by which voters reach each other.
     pub listener: String,
     pub election_timeout_ms: u64,
+    /// `controller.quorum.fetch.timeout.ms`, if it is written out: no leader is given up after a shorter silence.
+    pub fetch_timeout_ms: Option<u64>,
     pub auto_join: bool,
     /// `servers` are the present addresses of one name, which may not list every controller.
     pub has_shared_name: bool,
@@ -94,6 +97,8 @@ impl VoterConfig {
             election_timeout_ms: settings
                 .number::<u64>("controller.quorum.election.timeout.ms")
                 .max(ELECTION_TIMEOUT_MS_MIN),
+            fetch_timeout_ms: (settings.explicit(FETCH_TIMEOUT))
+                .map(|_| settings.number(FETCH_TIMEOUT)),
             auto_join: settings.flag(AUTO_JOIN),
             has_shared_name: false,
             bytes_between_snapshots: settings
@@ -263,6 +268,7 @@ pub impl BrokerConfig {
             election_timeout_ms: self
                 .number::<u64>("controller.quorum.election.timeout.ms")
                 .max(ELECTION_TIMEOUT_MS_MIN),
+            fetch_timeout_ms: (self.is_set(FETCH_TIMEOUT)).then(|| self.number(FETCH_TIMEOUT)),
             auto_join: self.joins_automatically(),
             has_shared_name: true,
             bytes_between_snapshots: self.metadata_bytes_between_snapshots,

@@ -14,7 +14,12 @@ pub(super) fn behaviour_if_unset(name: &str) -> Option<&'static str> {
         "broker.heartbeat.interval.ms" => {
             "250 applies in a cluster with Millstream's controllers, except on a single controller's own node"
         }
-        "broker.session.timeout.ms" => "a broker whose machine is unreachable is fenced sooner",
+        "broker.session.timeout.ms" => {
+            "partitions without acks=1 fail over sooner from an unreachable machine"
+        }
+        "controller.quorum.fetch.timeout.ms" => {
+            "a silent controller is replaced after one or two election timeouts, or sooner if it is unreachable"
+        }
         "replica.lag.time.max.ms" => "a follower that stops fetching leaves the ISR sooner",
         "millstream.unclean.recovery.timeout.ms" => {
             "an election waits without a limit for committed records that are known to be missing. Setting it accepts their loss"

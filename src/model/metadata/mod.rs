@@ -16,6 +16,7 @@
 //! - Everything that the log has said is kept, understood by the broker or not, and is in a snapshot.
 
 pub(crate) mod acls;
+pub mod announced_acks;
 pub(crate) mod balancer;
 pub(crate) mod broker_marks;
 mod brokers;

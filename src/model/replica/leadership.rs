@@ -900,6 +900,13 @@ pub impl Leadership {
         Some(change)
     }
 
+    /// The same check for a leader that must not resign, whatever it has heard.
+    fn forget_silence(&mut self) {
+        if let Some(followers) = &mut self.followers {
+            followers.silent_checks = 0;
+        }
+    }
+
     /// The same check for single followers. One that has held records up for [`SILENT_CHECKS`] while another fetches
     /// counts as lagging at once, if the partition can spare it. Returns whether there is one.
     fn expire_silent_followers(&mut self, heard: &SortedSet<NodeId>) -> bool {

@@ -392,6 +392,7 @@ fn padding_is_told_from_corrupt_batches_and_from_the_gaps_of_compaction() {
     let settings = [
         SETTINGS[0],
         "log.cleaner.backoff.ms=20",
+        "log.segment.delete.delay.ms=0",
         "log.cleaner.min.cleanable.ratio=0",
     ];
     let broker = Broker::start(&directory, &settings);

@@ -153,6 +153,19 @@ for (const [number, codec] of CODECS.entries()) {
   }
 }
 
+test('an idempotent producer continues in a topic that is created again', { skip: !ACKS.idempotent }, async () => {
+  const topic = await newTopic()
+  const values = ['1', '2', '3']
+  await connected(kafka.producer({ idempotent: true }), async producer => {
+    const send = value => producer.send({ topic, acks: -1, messages: [{ value, partition: 0 }] })
+    await send('old')
+    await ask({ recreate: topic })
+    for (const value of values) await send(value)
+  })
+  const got = await ask({ read: topic, partition: 0, offset: 0, count: values.length })
+  assert.deepEqual(got.map(record => record.value), values.map(packed))
+})
+
 test('a batch goes to many topics and partitions, in order', async () => {
   const made = [await newTopic(3), await newTopic(3)]
   const messages = [0, 1, 2].flatMap(partition => Array.from({ length: 500 }, (_, n) => ({ partition, key: null, value: `${partition}/${n}` })))

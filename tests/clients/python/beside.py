@@ -5,6 +5,7 @@ It reads one JSON command a line from its standard input and answers with one JS
     {"create": TOPIC, "partitions": N, "config": {NAME: VALUE}}   null, once each broker knows it and each leader answers
     {"await": TOPIC, "partitions": N}                             null, once each broker knows that many partitions
     {"delete": TOPIC}                                             null, once it is gone
+    {"recreate": TOPIC}                                           null, once an empty topic of one partition has replaced it
     {"read": TOPIC, "partition": N, "offset": N, "count": N}      [{"offset", "timestamp", "key", "value", "headers"}]
 
 It is confluent-kafka of requirements.txt, which test_confluent.py tests for itself.
@@ -47,6 +48,14 @@ def delete(name):
     ADMIN.delete_topics([name])[name].result(30)
 
 
+def recreate(name: str) -> None:
+    delete(name)
+    # A broker may still know the deleted topic for a moment.
+    while name in ADMIN.list_topics(timeout=10).topics:
+        time.sleep(0.05)
+    create(name, 1, {})
+
+
 def read(topic, partition, offset, count):
     # A consumer of its own: one that is assigned another partition takes a second over it.
     reader = Consumer(
@@ -87,6 +96,8 @@ def main():
             answer = create(command["create"], command["partitions"], command["config"])
         elif "await" in command:
             answer = wait_for_partitions(BROKER, command["await"], command["partitions"])
+        elif "recreate" in command:
+            answer = recreate(command["recreate"])
         elif "delete" in command:
             answer = delete(command["delete"])
         else:

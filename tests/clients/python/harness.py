@@ -125,6 +125,10 @@ class Records:
         """Sends Records and answers the offset of each, or None where the client does not say."""
         raise NotImplementedError
 
+    def idempotent_sender(self):
+        """A function that sends values to partition 0 of a topic and awaits them, always with the same producer."""
+        raise NotImplementedError
+
     def consume(self, topic, count, partition=0, offset=0):
         """Placed records."""
         raise NotImplementedError
@@ -180,6 +184,17 @@ class Records:
         for partition in range(4):
             got = self.consumed(topic, count, partition)
             self.assertEqual([record.value.decode() for record in got], ["{}/{}".format(partition, n) for n in range(count)])
+
+    def test_an_idempotent_producer_continues_in_a_topic_that_is_created_again(self):
+        if "idempotent" not in self.acks:
+            self.skipTest("this version has no idempotent producer")
+        topic, send, values = new_topic(), self.idempotent_sender(), [b"1", b"2", b"3"]
+        send(topic, [b"old"])
+        Beside.ask(recreate=topic)
+        send(topic, values[:2])
+        send(topic, values[2:])
+        self.assertEqual([record.value for record in self.consumed(topic, 3)], values)
+        self.assertEqual(self.ends(topic), (0, 3))
 
     def test_consumption_starts_at_any_offset(self):
         topic = new_topic()

@@ -63,6 +63,20 @@ class AioKafka(Records, unittest.TestCase):
 
         return run(sent())
 
+    def idempotent_sender(self):
+        async def started():
+            producer = AIOKafkaProducer(bootstrap_servers=BROKER, enable_idempotence=True, **IN_LOOP)
+            await producer.start()
+            return producer
+
+        async def sent(topic, values):
+            for value in values:
+                await producer.send_and_wait(topic, value, partition=0)
+
+        producer = run(started())
+        self.addCleanup(lambda: run(producer.stop()))
+        return lambda topic, values: run(sent(topic, values))
+
     async def with_consumer(self, use, *topics, **settings):
         consumer = AIOKafkaConsumer(
             *topics, bootstrap_servers=BROKER, group_id=None, enable_auto_commit=False,

@@ -63,6 +63,16 @@ class Confluent(Records, unittest.TestCase):
             raise KafkaException(errors[0])
         return offsets
 
+    def idempotent_sender(self):
+        producer, errors = Producer(configured(self.acks["idempotent"])), []
+
+        def send(topic, values):
+            for value in values:
+                producer.produce(topic, value, partition=0, on_delivery=lambda error, _: error and errors.append(error))
+            self.assertEqual((producer.flush(60), errors), (0, []))
+
+        return send
+
     def consumer(self, **settings):
         common = {
             "group.id": "none is joined", "enable.auto.commit": False, "fetch.message.max.bytes": LARGEST,

@@ -50,6 +50,11 @@ class KafkaPython(Records, unittest.TestCase):
             self.clients[key] = kind(bootstrap_servers=BROKER, **settings)
         return self.clients[key]
 
+    def idempotent_sender(self):
+        producer = KafkaProducer(bootstrap_servers=BROKER, enable_idempotence=True)
+        self.addCleanup(producer.close)
+        return lambda topic, values: [producer.send(topic, it, partition=0).get(60) for it in values]
+
     def send(self, topic, records, partition=0, codec="none", **acks):
         settings = {"compression_type": None if codec == "none" else codec, "max_request_size": LARGEST, "linger_ms": 5}
         settings.update(acks or {"acks": "all"})

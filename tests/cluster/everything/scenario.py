@@ -56,6 +56,8 @@ NODE_SETTINGS = {
     "min.insync.replicas": "2",
     "auto.create.topics.enable": "false",
     "millstream.metrics.listener": "",
+    # Replaced disks are given up.
+    "millstream.lost.directory.ids": "*",
     "millstream.journal.bytes": str(1 << 20),
     "millstream.scrub.interval.ms": "10000",
     "millstream.shard.balancing.enable": "true",

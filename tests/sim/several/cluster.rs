@@ -162,6 +162,8 @@ pub fn config(plan: &Plan, machine: usize, is_single: bool) -> BrokerConfig {
         ("log.dirs", LOG_DIRS[..plan.log_dirs].join(",")),
         ("auto.create.topics.enable", "false".into()),
         ("controller.listener.names", "CONTROLLER".into()),
+        // The operator gives up each disk that is replaced.
+        ("millstream.lost.directory.ids", "*".into()),
         ("process.roles", roles.into()),
         ("listeners", listeners.join(",")),
     ];

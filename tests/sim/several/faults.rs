@@ -36,6 +36,8 @@ pub enum Fault {
     Cut(usize, u64),
     /// What it sends to that machine takes so much longer.
     Detour(usize, u64, u64),
+    /// It sends to that machine at so many bytes per second.
+    Throttle(usize, u64, u64),
     /// What it sends to that port of that machine is rejected, or else dropped.
     Filter {
         to: usize,

@@ -6,7 +6,9 @@
 //!
 //! - An acknowledged record that any replica's disk holds intact is served, whether that replica runs or not. The losses
 //!   that remain are listed below (`promises.rs`, `elections.rs`). Where bits flip or one machine is sick, there are none.
-//! - While one machine is sick, every partition takes a write within [`PAUSE_US_MAX`].
+//! - If no process dies and every outage is shorter than Kafka's timeouts, no acknowledged record is lost, whatever its
+//!   `acks` (`outages.rs`).
+//! - While one machine is sick, every partition without `acks=1` takes a write within [`PAUSE_US_MAX`].
 //! - No two members of a group get one partition in one epoch, and in the end they share all (`member.rs`).
 //! - No broker forgets an ACL (`guard.rs`).
 //! - The balancer's moves cost no redundancy, and they end (`balancer.rs`).
@@ -73,6 +75,7 @@ mod member;
 mod metadata_log;
 mod mirrors;
 mod operator;
+mod outages;
 mod owner;
 mod plan;
 mod planted;

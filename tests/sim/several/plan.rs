@@ -490,6 +490,7 @@ fn settings(plan: &Plan, random: &mut Random) -> Settings {
             random.between(3, 60),
         ),
         ("initial.broker.registration.timeout.ms", 600_000),
+        ("unclean.leader.election.interval.ms", 2_000),
         ("offsets.topic.num.partitions", 1),
         ("offsets.topic.replication.factor", REPLICAS_MAX),
         ("min.insync.replicas", plan.min_in_sync),

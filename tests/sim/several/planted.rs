@@ -49,14 +49,14 @@ const REPLICATION: &[Search] = &[
     search(
         Released(Mutation::OldLeaderAcknowledges),
         Theme::Machines,
-        56902,
+        61410,
     )
     .among(commits_alone_soon),
     search(Released(Mutation::EligibleTakenBlindly), Theme::Disks, 93),
     search(
         Released(Mutation::FetchedPastDivergence),
         Theme::Machines,
-        598,
+        736,
     ),
     search(
         Released(Mutation::SessionNotNotified),
@@ -91,20 +91,20 @@ const REPLICATION: &[Search] = &[
     search(
         Released(Mutation::CompactedGapKept),
         Theme::Compaction,
-        14337,
+        15717,
     )
     .among(loses_power_at_rolls),
     search(Released(Mutation::TombstoneMissed), Theme::Compaction, 399),
     search(
         Released(Mutation::AdoptedWithoutTopicId),
         Theme::Topics,
-        1709,
+        1755,
     ),
     search(Released(Mutation::LostLogElected), Theme::Disks, 93),
     search(
         Released(Mutation::OwnShutdownAssumedClean),
         Theme::Disks,
-        5337,
+        8971,
     )
     .among(has_single_controller),
     search(
@@ -115,7 +115,7 @@ const REPLICATION: &[Search] = &[
     search(
         Released(Mutation::CancelDropsEligibleReplica),
         Theme::Reassignments,
-        40899,
+        48788,
     ),
     search(
         Released(Mutation::ElectedWithoutCandidates),
@@ -125,7 +125,7 @@ const REPLICATION: &[Search] = &[
     search(
         Released(Mutation::ShrunkBeforeImage),
         Theme::StaleMetadata,
-        35499,
+        41479,
     )
     .among(has_single_controller),
 ];
@@ -133,7 +133,7 @@ const REPLICATION: &[Search] = &[
 const PUSH: &[Search] = &[
     search(Bug::UnconfirmedPushCommitted, Theme::Machines, 115),
     search(Bug::PushEndedSilently, Theme::Machines, 690),
-    search(Bug::DeposedLeaderPushes, Theme::Machines, 4048).with_harm("deposed"),
+    search(Bug::DeposedLeaderPushes, Theme::Machines, 5198).with_harm("deposed"),
     search(Bug::PushConfirmedBeforeSync, Theme::Disks, 162).drawn_by(durable::plan),
 ];
 
@@ -149,7 +149,7 @@ const HEALTH: &[Search] = &[
     search(Bug::SickReplicaStays, Theme::SickMachines, 218)
         .among(has_stuck_disk)
         .with_harm("has taken no write"),
-    search(Bug::StalledRemovalNotAwaited, Theme::Topics, 858).drawn_by(stalled_installs::plan),
+    search(Bug::StalledRemovalNotAwaited, Theme::Topics, 3342).drawn_by(stalled_installs::plan),
     search(Bug::LogsNotScrubbed, Theme::FlippedBits, 449).with_harm("is still corrupt"),
     search(Bug::CorruptionNotRepaired, Theme::FlippedBits, 518).with_harm("is still corrupt"),
     search(Bug::ClockTrusted, Theme::SickMachines, 10062)

@@ -3,7 +3,7 @@
 use super::TOPIC;
 use super::brokers::{Brokers, Heard, Question};
 use super::ledger::{Ledger, Phase, Recipient};
-use super::plan::Plan;
+use super::plan::{Plan, Theme};
 use super::stored::Stored;
 use crate::conversation::Answer;
 use crate::history::RecordId;
@@ -111,6 +111,12 @@ impl Producer {
     ) -> Producer {
         let (acks, is_idempotent) =
             *random.pick(&[(-1, true), (-1, true), (-1, false), (1, false)]);
+        // The bound on its pauses is for topics without acks=1, which `outages` has.
+        let acks = if plan.theme == Theme::SickMachines {
+            -1
+        } else {
+            acks
+        };
         if is_idempotent {
             ledger.borrow_mut().idempotent.insert(client);
         }
@@ -172,6 +178,36 @@ impl Producer {
             lanes: BTreeMap::new(),
             ..Producer::burst(client, plan, random, ledger)
         }
+    }
+
+    /// One with these acks, which begins at that time and never rests.
+    pub fn with_acks(self, acks: i16, start_us: u64) -> Producer {
+        let is_idempotent = self.is_idempotent && acks == -1;
+        if !is_idempotent {
+            self.ledger.borrow_mut().idempotent.remove(&self.client);
+        }
+        Producer {
+            acks,
+            is_idempotent,
+            in_flight_max: if is_idempotent { self.in_flight_max } else { 1 },
+            pace_us: self.pace_us.max(20_000),
+            rests_until_us: start_us,
+            is_steady: true,
+            ..self
+        }
+    }
+
+    /// Sends nothing but one record of that size to each of the first partitions, and waits as long as Kafka's producer.
+    pub fn in_bulk(mut self, partitions: i32, bytes: usize) -> Producer {
+        let start_us = std::mem::replace(&mut self.rests_until_us, u64::MAX);
+        self.timeout_ms = (30_000, 30_000);
+        for partition in 0..partitions {
+            let lane = self.lanes.entry(partition).or_default();
+            let lengths = vec![bytes];
+            lane.pending.push_back(Batch { first: 0, lengths });
+            (lane.next_number, lane.retry_us) = (1, start_us);
+        }
+        self
     }
 
     fn tick(&mut self, stage: &mut Stage<'_>) {

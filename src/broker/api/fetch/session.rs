@@ -383,6 +383,13 @@ impl FetchSession {
         std::mem::take(&mut self.stale)
     }
 
+    /// The client is still reading the last response, which counts as a fetch of all partitions.
+    pub(crate) fn keep_alive(&self, now: Now) {
+        if let Some(feed) = &self.feed {
+            feed.last_fetch.set(now);
+        }
+    }
+
     /// Takes back the list from [`FetchSession::begin_fetch`], for its memory.
     pub(super) fn recycle(&mut self, mut stale: Vec<u32>) {
         debug_assert!(self.stale.is_empty());

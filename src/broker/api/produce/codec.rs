@@ -6,7 +6,7 @@
 #[cfg(test)]
 mod tests;
 
-use super::{Partition, Produce, may_be_transactional};
+use super::{Partition, Produce, attributes_of};
 use crate::api::request::Head;
 use crate::io::Pieces;
 use crate::net::Pool;
@@ -35,8 +35,8 @@ pub(super) struct Request<'a> {
     pub(super) acks: i16,
     pub(super) timeout_ms: i32,
     pub(super) topics: Few<RequestTopic<'a>>,
-    /// If not, no record set begins with a transactional batch.
-    pub(super) may_be_transactional: bool,
+    /// The union of [`attributes_of`] all record sets, or more bits.
+    pub(super) attributes: u8,
 }
 
 #[derive(PartialEq, Debug)]
@@ -89,7 +89,7 @@ fn decode_generic<'a>(
         acks: request.acks,
         timeout_ms: request.timeout_ms,
         topics,
-        may_be_transactional: true,
+        attributes: u8::MAX,
     })
 }
 
@@ -118,7 +118,7 @@ fn decode_plain<'a>(
     let mut elements_left = limits::REQUEST_ELEMENTS_MAX - topic_count;
     // Each topic takes at least a byte.
     let mut topics = Few::with_capacity(topic_count.min(frame.len()));
-    let mut has_transactional_bit = false;
+    let mut all_attributes = 0;
     for _ in 0..topic_count {
         let (name, id) = if head.version >= TOPIC_IDS_FROM {
             ("", Uuid(cursor.array()?))
@@ -135,10 +135,7 @@ fn decode_plain<'a>(
             let attributes = cursor.chunk.get(batch::ATTRIBUTES_AT).copied();
             cursor.skip(length)?;
             cursor.no_tagged_fields()?;
-            has_transactional_bit |= match attributes {
-                Some(attributes) => batch::may_be_transactional(attributes),
-                None => may_be_transactional(frame, start, length),
-            };
+            all_attributes |= attributes.unwrap_or_else(|| attributes_of(frame, start, length));
             partitions.push(Partition {
                 index,
                 records: Some(start as u32..(start + length) as u32),
@@ -158,7 +155,7 @@ fn decode_plain<'a>(
         acks,
         timeout_ms,
         topics,
-        may_be_transactional: has_transactional_bit,
+        attributes: all_attributes,
     })
 }
 

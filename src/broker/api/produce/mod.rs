@@ -11,7 +11,9 @@ use super::request::{Context, Head, Progress, partition_of};
 use super::{internal_topics, throttle};
 use crate::batch;
 use crate::io::Pieces;
-use crate::mail::{Ask, ProduceAsk, ProducePart, Produced, WhyRefused, transactional_header};
+use crate::mail::{
+    Ask, CODEC_BITS, ProduceAsk, ProducePart, Produced, WhyRefused, transactional_header,
+};
 use crate::metadata::Topic;
 use crate::net::{Pool, Reply};
 use crate::security::Operation;
@@ -91,7 +93,7 @@ struct RecordSet {
 
 /// Whether a record set begins with a batch of a transaction. Few do: the bit that says so is looked at first.
 fn is_transactional(frame: &Pieces, (start, length): (usize, usize)) -> bool {
-    if !may_be_transactional(frame, start, length) {
+    if !batch::may_be_transactional(attributes_of(frame, start, length)) {
         return false;
     }
     let mut head = [0; batch::HEADER_BYTES];
@@ -100,10 +102,13 @@ fn is_transactional(frame: &Pieces, (start, length): (usize, usize)) -> bool {
     batch::is_transactional(head, length)
 }
 
-/// Whether that bit is set, if the record set has come so far.
-pub(super) fn may_be_transactional(frame: &Pieces, start: usize, length: usize) -> bool {
-    length > batch::ATTRIBUTES_AT
-        && batch::may_be_transactional(frame.byte_at(start + batch::ATTRIBUTES_AT))
+/// The low byte of the attributes of a record set's first batch, or 0 if the set is shorter.
+#[inline]
+fn attributes_of(frame: &Pieces, start: usize, length: usize) -> u8 {
+    match length > batch::ATTRIBUTES_AT {
+        true => frame.byte_at(start + batch::ATTRIBUTES_AT),
+        false => 0,
+    }
 }
 
 /// Whether clients may not write to the topic. Kafka lets those that go by its tools' own name.
@@ -178,7 +183,7 @@ pub(super) fn begin(
         });
     }
     let mut transactional_id = None;
-    if request.may_be_transactional
+    if batch::may_be_transactional(request.attributes)
         && partitions
             .iter()
             .any(|partition| is_transactional(&frame, partition.records()))
@@ -200,6 +205,7 @@ pub(super) fn begin(
             }
         }
     }
+    let is_compressed = request.attributes & CODEC_BITS != 0;
     drop(request);
     (produce.head, produce.acks, produce.is_charged) = (*head, acks, false);
     (produce.missing, produce.bytes) = (produce.sets.len(), frame.len() as u64);
@@ -219,6 +225,7 @@ pub(super) fn begin(
             version: head.version,
             acks,
             timeout_ms,
+            checks: is_compressed.then(|| context.session.checks()),
         };
         let ask = match &transactional_id {
             None => Ask::Produce(ask),

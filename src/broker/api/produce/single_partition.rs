@@ -3,13 +3,14 @@
 //! It is only taken where nothing stands against the request: whatever would be refused before it reaches its
 //! partition, and everything of a client that may have a quota, goes the way of all others.
 
-use super::{endpoints, hint, is_closed, may_be_transactional, response, unanswered};
+use super::{attributes_of, endpoints, hint, is_closed, response, unanswered};
 use crate::api::leaders::Leaders;
 use crate::api::pending::Pending;
 use crate::api::request::{Context, Head, Progress, partition_of};
+use crate::batch::may_be_transactional;
 use crate::io::Pieces;
 use crate::limits;
-use crate::mail::{Ask, ProduceAsk, ProducePart, Produced};
+use crate::mail::{Ask, CODEC_BITS, ProduceAsk, ProducePart, Produced};
 use crate::net::Reply;
 use crate::security::Operation;
 use crate::types::{Few, PartitionId, Uuid};
@@ -33,7 +34,8 @@ pub(in crate::api) fn begin(
 ) -> Result<(i16, Progress), Pieces> {
     let byte_at = |at| frame.byte_at(at);
     let read = wire::SingleProduce::read(frame.first_chunk(), frame.len(), byte_at);
-    let Some((request, partition)) = read.and_then(|it| Some((it, target(context, &frame, &it)?)))
+    let Some((request, (partition, attributes))) =
+        read.and_then(|it| Some((it, target(context, &frame, &it)?)))
     else {
         return Err(frame);
     };
@@ -59,27 +61,31 @@ pub(in crate::api) fn begin(
         version,
         acks,
         timeout_ms,
+        checks: (attributes & CODEC_BITS != 0).then(|| context.session.checks()),
     });
     let owner = context.record_transfer(partition, length as u64);
     context.asks.asks.push((owner, ask));
     Ok((version, Progress::Wait(Pending::SingleProduce(waiting))))
 }
 
-/// Where the record set belongs, if nothing is known that speaks against it.
+/// Where the record set belongs and its attributes, if nothing is known that speaks against it.
+#[inline(always)]
 fn target(
     context: &Context<'_>,
     frame: &Pieces,
     request: &wire::SingleProduce<'_>,
-) -> Option<PartitionId> {
+) -> Option<(PartitionId, u8)> {
+    let attributes = attributes_of(frame, request.start, request.length);
     let is_plain = context.is_as_before(&request.head)
         && (-1..=1).contains(&request.acks)
-        && !may_be_transactional(frame, request.start, request.length);
+        && !may_be_transactional(attributes);
     if !is_plain {
         return None;
     }
     let topic = context.lone_topic(&request.topic)?;
     let is_open = !is_closed(context, topic) && context.may_use_topic(Operation::Write, topic);
-    is_open.then(|| partition_of(topic, request.partition).ok())?
+    let partition = is_open.then(|| partition_of(topic, request.partition).ok())??;
+    Some((partition, attributes))
 }
 
 impl SingleProduce {

@@ -7,6 +7,8 @@ use super::{Followers, Led, MOVING_US};
 use crate::cluster::Question;
 use crate::cluster::peers::{PeerContext, PeerId, Peers};
 use crate::io::Pieces;
+use crate::metadata::announced_acks::supports_early_failover;
+use crate::mutation::bug::Bug;
 use crate::prelude::*;
 use crate::replica::FetchPlan;
 use crate::shard::Shard;
@@ -195,18 +197,7 @@ impl Led {
         let now_us = context.now.monotonic_us;
         if self.push.versions_due_us <= now_us {
             self.push.versions_due_us = u64::MAX;
-            let request = ApiVersionsRequest {
-                client_software_name: REPLICA_SOFTWARE_NAME.into(),
-                client_software_version: env!("CARGO_PKG_VERSION").into(),
-                ..Default::default()
-            };
-            peers.ask(
-                self.peer,
-                API_VERSIONS,
-                &request,
-                Question::PushVersions,
-                context,
-            );
+            self.ask_versions(peers, context);
         }
         // Pending news are about the partitions as they were in the fetch session.
         if self.push.is_offered
@@ -217,6 +208,16 @@ impl Led {
             self.push.search_after_us = now_us + SEARCH_INTERVAL_US;
             self.join_links(broker_epoch, shard, peers, context);
         }
+    }
+
+    fn ask_versions(&self, peers: &mut Peers, context: &mut PeerContext<'_>) {
+        let request = ApiVersionsRequest {
+            client_software_name: REPLICA_SOFTWARE_NAME.into(),
+            client_software_version: env!("CARGO_PKG_VERSION").into(),
+            ..Default::default()
+        };
+        let question = Question::PushVersions;
+        peers.ask(self.peer, API_VERSIONS, &request, question, context);
     }
 
     #[cold]
@@ -274,6 +275,29 @@ impl Led {
 }
 
 impl Followers {
+    /// A leader's response or frame is arriving slowly. The follower tells it that it is not silent: by a heartbeat on a
+    /// push link, and by ApiVersions on the fetch connection.
+    #[cold]
+    pub(in crate::cluster) fn on_receiving(
+        &mut self,
+        peer: PeerId,
+        shard: &mut Shard,
+        peers: &mut Peers,
+        context: &mut PeerContext<'_>,
+    ) {
+        if Bug::TransferCountsAsSilence.is_planted() || !peers.is_connected(peer) {
+            return;
+        }
+        for (leader, led) in &self.leaders {
+            let registration = shard.image().broker(*leader);
+            if led.peer == peer && registration.is_some_and(|it| supports_early_failover(it)) {
+                led.ask_versions(peers, context);
+            } else if let Some(link) = led.push.links.iter().find(|link| link.peer == peer) {
+                shard.follower().pushed().send_heartbeat(link.id);
+            }
+        }
+    }
+
     /// Handles a leader's ApiVersions response.
     pub(in crate::cluster) fn on_push_versions(
         &mut self,

@@ -217,6 +217,7 @@ fn take_news(sources: &mut SortedMap<Arc<str>, Source>, news: News, context: &mu
             }
             context.peers.release(reservation);
         }
+        News::Receiving(_) => {}
         News::Lost(peer, _) => {
             if let Some(source) = sources.values_mut().find(|it| it.has_peer(peer)) {
                 let why = context.peers.failure(peer).unwrap_or_default().to_owned();

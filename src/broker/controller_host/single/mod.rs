@@ -497,7 +497,7 @@ impl Controller {
         match then {
             Then::GoOn(..) => unreachable!("a change goes on once"),
             Then::Nothing => {
-                self.active.may_elect_uncleanly = true;
+                self.active.retry_due();
                 self.paused_until_us = now.monotonic_us + RETRY_US;
             }
             Then::Answer(to, answer) => {
@@ -559,8 +559,8 @@ impl Controller {
         std::mem::take(&mut self.has_left)
     }
 
-    pub(crate) fn on_process_ended(&mut self, id: NodeId, epoch: i64) {
-        self.active.process_ended(id, epoch);
+    pub(crate) fn on_broker_lost(&mut self, id: NodeId, epoch: i64, loss: controller::Loss) {
+        self.active.on_broker_lost(id, epoch, loss);
     }
 
     /// All shards have applied the metadata up to that offset.

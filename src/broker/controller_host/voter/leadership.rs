@@ -12,7 +12,7 @@ use crate::config::BrokerConfig;
 use crate::controller::active::{ActiveController, Then, all_refused, refused, unclean_election};
 use crate::controller::admin::{AdminAnswer, AdminAsk};
 use crate::controller::brokers::{BrokerAnswer, BrokerAsk};
-use crate::controller::{Record, Rules, Sessions};
+use crate::controller::{Loss, Record, Rules, Sessions};
 use crate::limits;
 use crate::mail::{Answer, Outbox, QuorumAnswer};
 use crate::metadata::{self, Refusal, versions};
@@ -156,7 +156,7 @@ impl Leadership {
                         && voter.runs_as(now, broker.id, broker.incarnation)
                     {
                         let epoch = known.epoch;
-                        self.active.process_ended(broker.id, epoch);
+                        self.active.on_broker_lost(broker.id, epoch, Loss::Ended);
                     }
                     None
                 }

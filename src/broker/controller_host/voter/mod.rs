@@ -5,7 +5,7 @@ mod leadership;
 
 use crate::config::BrokerConfig;
 use crate::controller::active::refused;
-use crate::controller::{BrokerStatus, Rules, StatusResponse};
+use crate::controller::{BrokerStatus, Loss, Rules, StatusResponse};
 use crate::controller_host::single::{
     ControllerFigures, MakePlans, Published, Reserve, SpaceCheck,
 };
@@ -53,9 +53,9 @@ pub(crate) struct VoterHost {
     rules: Rules,
     random: Random,
     reassembly: Reassembly,
-    /// The brokers of quorum members whose process has ended, by the epoch of their registration. Every voter watches, so
-    /// that a new leader fences the broker of its predecessor at once.
-    ended: SortedMap<NodeId, i64>,
+    /// The brokers of quorum members that are lost, with the epoch of their registration. Every voter watches, so that a
+    /// new leader fails over from the broker of its predecessor at once.
+    lost: SortedMap<NodeId, (i64, Loss)>,
     /// A controller has started since the connections last looked.
     has_new_peer: bool,
     space_check: SpaceCheck,
@@ -92,7 +92,7 @@ impl VoterHost {
             },
             random: Random::new(random),
             reassembly: Reassembly::default(),
-            ended: SortedMap::new(),
+            lost: SortedMap::new(),
             has_new_peer: false,
             space_check: SpaceCheck::default(),
             phase: Phase::Running,
@@ -110,13 +110,13 @@ impl VoterHost {
         !matches!(self.phase, Phase::Closing | Phase::Closed)
     }
 
-    pub(crate) fn process_ended(&mut self, id: NodeId, epoch: i64) {
+    pub(crate) fn on_broker_lost(&mut self, id: NodeId, epoch: i64, loss: Loss) {
         // Only a member stays in touch with a voter that does not lead, and so would refute this.
         if self.voter.members().iter().any(|member| member.node == id) {
-            self.ended.insert(id, epoch);
+            self.lost.insert(id, (epoch, loss));
         }
         if let Some(leadership) = &mut self.leadership {
-            leadership.active.process_ended(id, epoch);
+            leadership.active.on_broker_lost(id, epoch, loss);
             self.due_us = Some(0);
         }
     }
@@ -337,7 +337,7 @@ impl VoterHost {
             self.image = listener_image(&self.voter, &env.config, is_stale);
         }
         if !events.is_empty() {
-            self.ended.retain(|id, epoch| {
+            self.lost.retain(|id, (epoch, _)| {
                 self.image
                     .broker(*id)
                     .is_some_and(|broker| broker.epoch == *epoch && !broker.fenced)
@@ -361,8 +361,8 @@ impl VoterHost {
                     self.random.draw(),
                     now,
                 );
-                for (id, broker_epoch) in &self.ended {
-                    leadership.active.process_ended(*id, *broker_epoch);
+                for (id, (broker_epoch, loss)) in &self.lost {
+                    leadership.active.on_broker_lost(*id, *broker_epoch, *loss);
                 }
                 self.leadership = Some(leadership);
             }
@@ -498,9 +498,9 @@ impl VoterHost {
         std::mem::take(&mut self.has_new_peer)
     }
 
-    /// A broker whose process seemed to have ended has been heard again.
+    /// A broker that seemed to be lost has been heard again.
     pub(crate) fn process_heard(&mut self, id: NodeId) {
-        self.ended.remove(&id);
+        self.lost.remove(&id);
     }
 
     pub(crate) fn is_resigning(&self) -> bool {

@@ -12,6 +12,10 @@ use crate::types::{Offset, Timestamp};
 use millstream_formats::internal::{inflate, inflate_with, thin_records};
 use std::sync::LazyLock;
 
+/// How long after its delete horizon a tombstone or marker is kept for a replica that is out of sync. A replica that
+/// returns later copies the log again.
+const TOMBSTONE_HOLD_MS: i64 = 7 * 24 * 3_600_000;
+
 /// What a pass of compaction knows.
 #[derive(Debug)]
 pub struct Cleaner {
@@ -29,7 +33,7 @@ pub struct Cleaner {
     delete_retention_ms: i64,
     /// Tombstones of the old formats, which have no delete horizon, stay from there on.
     legacy_tombstones_from: Offset,
-    /// No tombstone or marker is removed in this pass.
+    /// A replica is out of sync, so tombstones and markers stay for [`TOMBSTONE_HOLD_MS`] longer.
     keeps_tombstones: bool,
     /// The first batch that was kept because its records cannot be read, and why.
     unreadable: Option<(Offset, Fault)>,
@@ -160,7 +164,7 @@ impl Cleaner {
             self.transactions.data(header)
         };
         let goes = match is_control {
-            true => stands_for_nothing && !self.keeps_tombstones && self.is_due(header),
+            true => stands_for_nothing && self.is_due(header),
             false => stands_for_nothing,
         };
         if goes {
@@ -262,19 +266,23 @@ impl Cleaner {
                     false => offset >= newest,
                 });
         let is_due = || match is_legacy {
-            true => offset < self.legacy_tombstones_from,
+            true => !self.keeps_tombstones && offset < self.legacy_tombstones_from,
             false => self.is_due(header),
         };
         // An unreadable batch may hold an earlier record of the key.
-        let keeps_tombstones = self.keeps_tombstones || self.unreadable.is_some();
-        is_newest && (record.value.is_some() || keeps_tombstones || !is_due())
+        is_newest && (record.value.is_some() || self.unreadable.is_some() || !is_due())
     }
 
     /// Whether tombstones in this batch, or the marker that it is, have waited long enough.
     fn is_due(&self, header: &Header) -> bool {
+        let hold_ms = if self.keeps_tombstones {
+            TOMBSTONE_HOLD_MS
+        } else {
+            0
+        };
         header
             .delete_horizon()
-            .is_some_and(|horizon| horizon <= self.now)
+            .is_some_and(|horizon| horizon.0.saturating_add(hold_ms) <= self.now.0)
     }
 
     fn horizon(&self) -> Timestamp {

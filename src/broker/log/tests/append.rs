@@ -537,14 +537,3 @@ fn the_time_of_an_offset_is_that_of_the_record_there() {
         assert_eq!(found, Some(102), "{codec:?}");
     }
 }
-
-#[test]
-fn a_log_that_was_never_written_takes_only_a_producers_first_batch() {
-    let mut store = Store::new(config());
-    let refused = store.append(&from_producer(7, 0, 3, 1)).unwrap_err();
-    assert_eq!(refused, Refused::OutOfOrderSequence { last_sequence: -1 });
-    store.append(&from_producer(7, 0, 0, 3)).unwrap();
-    store.append(&from_producer(7, 0, 3, 1)).unwrap();
-    // This one's state may have expired.
-    store.append(&from_producer(8, 0, 3, 1)).unwrap();
-}

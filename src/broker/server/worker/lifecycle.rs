@@ -110,13 +110,14 @@ impl Worker {
                 self.stop(out)
             }
             Some(Phase::Leaving)
-                if self
-                    .shard
-                    .voter_host()
-                    .is_some_and(|host| host.voter().lacks_majority()) =>
+                if !self.cluster.awaits_followers()
+                    && self
+                        .shard
+                        .voter_host()
+                        .is_some_and(|host| host.voter().lacks_majority()) =>
             {
                 tracing::info!(
-                    "stopping without a controlled shutdown: the metadata quorum has no majority"
+                    "stopping without a controlled shutdown: this node does not reach a majority of the metadata quorum"
                 );
                 self.stop(out);
             }

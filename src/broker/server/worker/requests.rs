@@ -348,6 +348,14 @@ impl Worker {
             return Ok(());
         };
         let session = &live.session;
+        if session.is_follower {
+            // Its signs of life must be read, however long it takes over the response.
+            let in_memory = reply.parts.iter().map(|part| match part {
+                Part::Bytes(bytes) => bytes.len(),
+                _ => 0,
+            });
+            live.connection.keep_reading_during(in_memory.sum());
+        }
         let mut memory_bytes = 0;
         for part in &mut reply.parts {
             let Part::Bytes(bytes) = part else { continue };

@@ -230,6 +230,7 @@ impl Worker {
             | Ask::Inspect(InspectAsk::CommittedMetadata | InspectAsk::Diagnostics(..))
             | Ask::Admin(AdminAsk::ProducerId | AdminAsk::Forward { .. }) => true,
             Ask::Quorum(ask) => matches!(**ask, QuorumAsk::Pulse(_)),
+            Ask::Acks(mail) => mail.is_for_announcer(),
             Ask::Admin(_) => !self.shard.has_controller(),
             _ => false,
         };

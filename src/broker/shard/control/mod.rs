@@ -15,13 +15,13 @@ pub(super) use quarantine::Sweeper;
 pub use stop::LOCK;
 
 use crate::config::BrokerConfig;
-use crate::controller::{BrokerStatus, StatusResponse};
+use crate::controller::{BrokerStatus, Loss, StatusResponse};
 use crate::controller_host::single::{Controller, ControllerFigures};
 use crate::controller_host::voter::VoterHost;
 use crate::mail::{ControlMessage, Outbox};
 use crate::metadata::State;
 use crate::shard_env::ShardEnv;
-use crate::types::Now;
+use crate::types::{NodeId, Now};
 use stop::StopReports;
 
 pub(super) struct ControlPlane {
@@ -119,6 +119,13 @@ impl ControlPlane {
         self.controller
             .as_mut()
             .expect("shard 0 owns the metadata log")
+    }
+
+    pub(super) fn report_lost_broker(&mut self, id: NodeId, epoch: i64, loss: Loss) {
+        match &mut self.voter {
+            Some(host) => host.on_broker_lost(id, epoch, loss),
+            None => self.controller().on_broker_lost(id, epoch, loss),
+        }
     }
 
     /// The committed metadata of the controller or the voter on this shard.

@@ -1,17 +1,21 @@
 //! When the quarantine ([`crate::store::quarantine`]) is swept.
 //!
 //! Any shard adds entries and tells shard 0, which runs one sweep at a time for the whole broker. An empty quarantine
-//! has no timer.
+//! without deleted logs has no timer.
 
 use crate::limits::{QUARANTINE_IDLE_SWEEP_US, QUARANTINE_SWEEP_PAUSE_US, QUARANTINE_SWEEP_US};
 use crate::mail::{Outbox, QuarantineEvent};
 use crate::metrics::QuarantineReport;
+use crate::prelude::*;
 use crate::shard_env::ShardEnv;
 use crate::store::journal::is_unplaced_entry;
-use crate::store::quarantine::{EntryName, Sweep};
+use crate::store::quarantine::{EntryName, Protections, SweepAll};
 use crate::types::{Now, ShardId, Timestamp};
 use millstream_client::internal::UnplacedRecords;
 use std::path::PathBuf;
+
+/// An entry is young for so long, in ms: the time that an operator may need to notice it.
+const YOUNG_MS: i64 = 86_400_000;
 
 /// The schedule and the findings of sweeps (shard 0).
 #[derive(Default)]
@@ -23,7 +27,7 @@ pub(crate) struct Sweeper {
     is_running: bool,
     has_admitted: bool,
     has_failed_write: bool,
-    previous: Sweep,
+    previous: SweepAll,
     report: QuarantineReport,
     /// The topic and path of each entry that a replay has made.
     unplaced: Vec<(String, PathBuf)>,
@@ -63,24 +67,32 @@ impl Sweeper {
         }
     }
 
-    fn begin(&mut self) -> Sweep {
+    fn begin(&mut self) -> SweepAll {
         self.is_running = true;
-        let mut sweep = std::mem::take(&mut self.previous);
+        let mut all = std::mem::take(&mut self.previous);
+        let sweep = &mut all.quarantine;
         sweep.probes = std::mem::take(&mut self.has_failed_write);
         if std::mem::take(&mut self.has_admitted) {
             // An entry may have been measured while it was being filled.
             sweep.entries.clear();
         }
-        sweep
+        all
     }
 
-    fn handle_swept(&mut self, now: Now, sweep: Sweep) {
+    fn handle_swept(&mut self, now: Now, mut all: SweepAll) {
+        let deletion_us = all.deleted.end_sweep(now.monotonic_us);
+        let sweep = &all.quarantine;
         self.is_running = false;
         self.earliest_us = now.monotonic_us + QUARANTINE_SWEEP_PAUSE_US;
         self.due_us = if self.has_admitted || self.has_failed_write {
             Some(self.earliest_us)
-        } else if !sweep.entries.is_empty() || !sweep.failed.is_empty() {
-            Some(now.monotonic_us + QUARANTINE_SWEEP_US)
+        } else if !sweep.entries.is_empty() || !sweep.failed.is_empty() || !all.deleted.is_empty() {
+            // A removal that has failed is overdue, and waits for the regular sweep.
+            let deletion_us = deletion_us.filter(|_| sweep.failed.is_empty());
+            let regular_us = now.monotonic_us + QUARANTINE_SWEEP_US;
+            Some(deletion_us.map_or(regular_us, |due_us| {
+                due_us.clamp(self.earliest_us, regular_us)
+            }))
         } else {
             (!sweep.permanent.is_empty()).then_some(now.monotonic_us + QUARANTINE_IDLE_SWEEP_US)
         };
@@ -100,7 +112,7 @@ impl Sweeper {
             Some((EntryName::parse(name)?.topic.to_owned(), path.clone()))
         });
         self.unplaced = unplaced.collect();
-        self.previous = sweep;
+        self.previous = all;
     }
 
     pub(crate) fn sweep_if_due(&mut self, env: &mut ShardEnv, now: Now, out: &mut Outbox) {
@@ -118,7 +130,18 @@ impl Sweeper {
         let trusts_clock = (now.monotonic_us - first_us) / 1000 >= delay_ms;
         let limits = env.config.quarantine;
         let retention_ms = limits.retention_ms.filter(|_| trusts_clock);
-        let mut sweep = self.begin();
+        let mut all = self.begin();
+        all.protections = Protections {
+            keeps_unknown_logs: !env.config.is_set("millstream.quarantine.retention.ms"),
+            young_since: Some(Timestamp(now.wall.0.saturating_sub(YOUNG_MS))),
+        };
+        let delete_delay_ms = env.config.topic_defaults.file_delete_delay_ms;
+        all.deleted.begin_sweep(
+            now.monotonic_us,
+            (env.image_offset.0 >= 0).then_some(delete_delay_ms.unsigned_abs()),
+            env.config.initial_task_delay_ms,
+        );
+        let sweep = &mut all.quarantine;
         sweep.expired_before =
             retention_ms.map(|ms| Timestamp(now.wall.0.saturating_sub_unsigned(ms)));
         sweep.bytes_max = limits.retention_bytes;
@@ -127,8 +150,8 @@ impl Sweeper {
             .filter(|(index, _)| !env.failed_dirs.contains(index))
             .map(|(_, (path, _))| path.clone())
             .collect();
-        env.submit(sweep, out, |sweeper: &mut Sweeper, _, now, sweep, _| {
-            sweeper.handle_swept(now, sweep)
+        env.submit(all, out, |sweeper: &mut Sweeper, _, now, all, _| {
+            sweeper.handle_swept(now, all)
         });
     }
 }

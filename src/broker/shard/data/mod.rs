@@ -2,6 +2,7 @@
 //! part of the shard.
 
 mod activity;
+mod cleanup_delays;
 mod gathers;
 mod leader_channel;
 mod leadership;
@@ -16,6 +17,7 @@ mod waiters;
 mod work;
 
 pub(crate) use activity::Activity;
+pub(crate) use cleanup_delays::RetentionLimits;
 pub(crate) use leader_channel::selection::select_records;
 pub(crate) use leader_channel::{LeaderChannel, RemoteQueues, Requester, Verification, Verified};
 pub(crate) use leader_channel::{
@@ -25,8 +27,8 @@ pub(crate) use leadership::Leadership;
 pub(crate) use partition::{AttachedCoordinator, Partition};
 pub(crate) use partitions::push;
 pub(crate) use partitions::{
-    FirstSequences, Flushes, JOURNAL_SLOT, Journaled, Journals, Lap, Partitions, SharedJournal,
-    WRITE_CHECK_US,
+    AcksGate, FirstSequences, Flushes, JOURNAL_SLOT, Journaled, Journals, Lap, Partitions,
+    SharedJournal, WRITE_CHECK_US,
 };
 pub(crate) use partitions::{
     IdLookup, LOG_ENDS_ELSEWHERE, RecordPart, RegisteredIds, SchemaId, conditional_base_offset,

@@ -1,9 +1,10 @@
 //! One partition on the shard that owns it.
 
 use super::activity::Activity;
+use super::cleanup_delays::{CleanupDelays, RetentionLimits};
 use super::leader_channel::LeaderChannel;
 use super::leadership::Leadership;
-use super::partitions::Converting;
+use super::partitions::{Converting, LeaderAcks};
 use super::readers::Watcher;
 use super::state::{CutStep, Life, PartitionState};
 use super::waiters::Waiters;
@@ -31,6 +32,7 @@ pub(crate) struct Partition {
     pub(crate) config: Arc<TopicConfig>,
     /// `None` unless the topic has to do with the remote tier.
     pub(crate) tiering: Option<Arc<TopicTiering>>,
+    pub(crate) cleanup_delays: CleanupDelays,
     required_ids: RequiredIds,
     /// `None` unless its topic belongs to a mirror.
     mirror: Option<Box<MirrorRole>>,
@@ -38,6 +40,7 @@ pub(crate) struct Partition {
     pub(crate) store: Store,
     /// The replicas that must have a record before it is committed.
     pub(crate) leadership: Leadership,
+    pub(crate) leader_acks: LeaderAcks,
     pub(crate) state: PartitionState,
     /// Produces whose batches are in the store.
     pub(super) waiters: Waiters,
@@ -143,6 +146,11 @@ impl Partition {
         }
     }
 
+    /// What its current settings let retention keep.
+    pub(crate) fn retention_limits(&self) -> RetentionLimits {
+        RetentionLimits::of(&self.config, self.tiering.as_deref())
+    }
+
     /// Whether a coordinator is loading its state from the log.
     pub(crate) fn is_loading(&self) -> bool {
         self.groups.as_ref().is_some_and(|it| it.is_loading())
@@ -163,11 +171,13 @@ impl Partition {
             log_dir,
             config,
             tiering: None,
+            cleanup_delays: CleanupDelays::default(),
             required_ids: RequiredIds::default(),
             mirror: None,
             epoch,
             store,
             leadership: Leadership::Alone,
+            leader_acks: LeaderAcks::new(),
             state: PartitionState::new(),
             waiters: Waiters::default(),
             acks_due_us: None,

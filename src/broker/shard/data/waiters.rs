@@ -103,6 +103,11 @@ impl Waiters {
         self.committed.is_empty() && self.written.is_empty()
     }
 
+    /// Whether a produce with `acks=1` waits.
+    pub(super) fn has_leader_acks(&self) -> bool {
+        !self.written.is_empty()
+    }
+
     pub(super) fn prefetch(&self, prefetch: Prefetch) {
         let first = self.committed.as_slices().0.as_ptr();
         prefetch(first.cast(), size_of::<PendingAck>());
@@ -169,8 +174,11 @@ impl Waiters {
         committed.into_iter().chain(written)
     }
 
-    /// Those that wait for the high watermark.
-    pub(super) fn take_uncommitted(&mut self) -> VecDeque<PendingAck> {
+    /// Those that wait for the high watermark, as `acks=1` does while it is held.
+    pub(super) fn take_uncommitted(&mut self, holds_acks: bool) -> VecDeque<PendingAck> {
+        if holds_acks {
+            self.committed.append(&mut self.written);
+        }
         std::mem::take(&mut self.committed)
     }
 

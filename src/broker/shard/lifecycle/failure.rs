@@ -44,7 +44,7 @@ impl Shard {
     /// A partition's storage has failed. Where the disk is at fault, all shards learn of it.
     pub(crate) fn partition_failed(&mut self, slot: u32, why: &str, disk: bool, out: &mut Outbox) {
         let log_dir = self.partitions.slot(slot).log_dir;
-        self.out_of_service(slot, why, out);
+        self.out_of_service(slot, why, disk, out);
         self.upkeep
             .cleaner
             .give_compaction_up(&mut self.partitions, slot, out);
@@ -55,11 +55,20 @@ impl Shard {
 
     /// A partition's store is offline: requests that wait for it end, another replica is to lead, and the leader that it
     /// follows is not asked for more.
-    fn out_of_service(&mut self, slot: u32, why: &str, out: &mut Outbox) {
-        let id = self.partitions.slot(slot).id;
+    fn out_of_service(&mut self, slot: u32, why: &str, disk: bool, out: &mut Outbox) {
+        let (partition, env) = self.partitions.slot_with_env(slot);
+        let (id, node) = (partition.id, env.config.node_id);
         tell_of_missing(id, true, out);
-        let image = self.partitions.env().image.clone();
-        self.partitions.env_mut().note_directory(id, None, &image);
+        let image = env.image.clone();
+        // Heartbeats report a failed directory. The last copy's assignment stays, so that a start without the disk holds it.
+        let directory = env.placement.log_dirs[partition.log_dir].1;
+        let assigned = image.partition(id.topic, id.index);
+        let is_last_copy_there = assigned.is_some_and(|(_, it)| {
+            (it.replicas == [node] || it.isr == [node]) && it.directory_of(node) == Some(directory)
+        });
+        if !(disk && is_last_copy_there) {
+            self.partitions.env_mut().note_directory(id, None, &image);
+        }
         self.partitions.env_mut().stop_fetching(id);
         self.appends_failed(slot, why, out);
         self.partitions.wake_watchers(slot, out);
@@ -93,7 +102,7 @@ impl Shard {
             partition.store.abandon_staging();
             if !partition.store.is_offline() {
                 partition.store.take_offline();
-                self.out_of_service(slot, why, out);
+                self.out_of_service(slot, why, true, out);
             }
         }
         if self.partitions.env().id != ShardId(0) {

@@ -3,16 +3,17 @@
 //! A shard shows the image to its clients only when the partitions that it owns in it are ready. Those of other
 //! shards may still be opening, and give a retriable error until then. `stalled_installs` limits that wait.
 //!
-//! Only a metadata record deletes a log. A log that is merely absent from an image that came from a snapshot is
+//! Only a metadata record deletes a log, whose files then wait for their delay (`store::quarantine`). A log that is merely absent from an image that came from a snapshot is
 //! quarantined.
 
 use super::missing::MissingPartition;
+use super::missing_disks::{find_holds, review_holds};
 use super::stalled_installs::{report_stall, step_aside};
 use super::strays::{AfterQuarantine, Inventory};
 use crate::config::TopicConfig;
 use crate::mail::{Answer, Change, Outbox, QuarantineEvent};
 use crate::metadata::{
-    self, Image, MirrorRole, NO_LEADER, NO_LOG_DIRECTORY, Topic, UNASSIGNED_DIRECTORY,
+    self, Image, MirrorRole, NO_LEADER, NO_LOG_DIRECTORY, Resource, Topic, UNASSIGNED_DIRECTORY,
 };
 use crate::mutation::{Mutation, planted};
 use crate::prelude::*;
@@ -20,14 +21,12 @@ use crate::shard::Shard;
 use crate::shard::coordinators::configure_coordinator;
 use crate::shard::data::{Activity, Flushes, Leadership, Life, Partition};
 use crate::shard::replication::meet_brokers;
-use crate::shard::upkeep::correct_checkpoints;
-use crate::shard_env::{
-    deleted_name, emptiest, log_config, required_ids, topic_config, topic_tiering,
-};
+use crate::shard::upkeep::{correct_checkpoints, delay_compaction, delay_retention};
+use crate::shard_env::{log_config, required_ids, topic_config, topic_tiering};
 use crate::sorted::SortedMap;
 use crate::store::jobs::SetAside;
 use crate::store::journal::LogChange;
-use crate::store::quarantine::Reason;
+use crate::store::quarantine::{Reason, deleted_log_name};
 use crate::store::{LoadFault, LogToLoad, OpenedLog, Remembered, Store};
 use crate::types::{
     Desk, LeaderEpoch, NodeId, Now, Offset, PartitionId, ReturnTo, Timestamp, Uuid,
@@ -120,19 +119,22 @@ impl Shard {
     }
 
     /// Puts its topic's settings into force for a partition.
-    pub(crate) fn configure(&mut self, slot: u32, config: &Arc<TopicConfig>) {
+    pub(crate) fn configure(&mut self, now: Now, slot: u32, config: &Arc<TopicConfig>) {
         let id = self.partitions.slot(slot).id;
         let log_config = log_config(&self.partitions.env().config, config, id);
         let log_config = self.lifecycle.log_configs.share(log_config);
         let partition = self.partitions.slot(slot);
         partition.store.configure(log_config);
+        let limits_before = partition.retention_limits();
         let before = std::mem::replace(&mut partition.config, config.clone());
         Flushes::on_configured(&mut self.partitions, slot, &before);
-        if !config.has_retention_of(&before) {
-            self.upkeep.retention.look_again(slot);
-        }
         self.configure_batch_rules(slot);
         self.configure_tiering(slot);
+        let (partition, env) = self.partitions.slot_with_env(slot);
+        delay_compaction(partition, &before, &env.config, now);
+        if delay_retention(partition, limits_before, &env.config, now) {
+            self.upkeep.retention.look_again(slot);
+        }
         configure_coordinator(&mut self.partitions, slot);
     }
 
@@ -182,7 +184,11 @@ impl Shard {
         self.partitions.env_mut().newest_image = change.image.clone();
         self.partitions.env_mut().newest_owners = change.owners.clone();
         self.partitions.env_mut().postponed = change.postponed.clone();
-        let has_other_settings = self.take_settings(&change.image);
+        if self.partitions.env().image_offset.0 < 0 {
+            find_holds(self, &change.image);
+        }
+        let has_other_settings = self.take_settings(now, &change.image);
+        review_holds(self, &change.image);
         if self.partitions.env().image_offset.0 < 0 {
             self.plan_opening(now, &change.image);
         }
@@ -326,7 +332,8 @@ impl Shard {
                         .and_then(|topic| topic.partitions.get(index))
                         == Some(assigned);
                 if !is_current {
-                    self.configure(slot, &config);
+                    self.configure(now, slot, &config);
+                    self.delete_superseded_log(slot, assigned, out);
                     self.replicator().take_role(now, slot, assigned, image, out);
                 }
                 continue;
@@ -368,11 +375,8 @@ impl Shard {
                 .or_else(|| self.partitions.env().placement.find(assigned_to))
                 .or(unreadable)
                 .unwrap_or_else(|| {
-                    emptiest(
-                        crowds,
-                        &self.partitions.env().config,
-                        &self.partitions.env().failed_dirs,
-                    )
+                    let holds = &self.lifecycle.missing.holds;
+                    holds.place(self.partitions.env(), crowds, id, assigned)
                 });
             crowds[log_dir] += 1;
             let directory =
@@ -409,6 +413,10 @@ impl Shard {
                     why: String::new(),
                 },
             };
+            if self.lifecycle.missing.holds.directory(id).is_some() {
+                self.lifecycle.missing.hold(creation.partition, out);
+                continue;
+            }
             if self.lifecycle.opening.over_limit.remove(&id)
                 || is_unserved
                 || self.partitions.env().failed_dirs.contains(&log_dir)
@@ -590,6 +598,7 @@ impl Shard {
         );
         self.partitions.env_mut().image_offset = done.change.offset;
         self.partitions.env_mut().owners = done.change.owners.clone();
+        self.upkeep.retention.on_image();
         self.coordinators
             .note_topics(&done.change.touched, &before, &done.change.image);
         if self.partitions.env().config.has_tiered_storage() {
@@ -673,7 +682,7 @@ impl Shard {
         );
     }
 
-    /// Has a deleted partition's directory renamed, then removed; or quarantined, if no record has deleted it.
+    /// Has a deleted partition's directory renamed for a later sweep; or quarantined, if no record has deleted it.
     pub(super) fn put_aside(
         &mut self,
         install: u64,
@@ -685,7 +694,14 @@ impl Shard {
         if self.lifecycle.installs[&install].is_inferred {
             return self.quarantine_unassigned(install, directory, out);
         }
-        let name = deleted_name(topic, id, self.partitions.env_mut().next_ticket());
+        let (now, env) = (
+            self.lifecycle.installs[&install].began_at,
+            self.partitions.env_mut(),
+        );
+        // The previous metadata image still has the deleted topic's configs.
+        let settings = env.image.config(&Resource::topic(topic));
+        let delay_ms = settings.and_then(|it| it.get("file.delete.delay.ms")?.trim().parse().ok());
+        let name = deleted_log_name((topic, id), now, delay_ms.unwrap_or(0), env.next_ticket());
         let renamed = directory.with_file_name(name);
         let directories = [directory.clone()];
         let job = SetAside {
@@ -711,7 +727,7 @@ impl Shard {
         out: &mut Outbox,
     ) {
         match result {
-            Ok(()) => self.partitions.env_mut().remove_directory(renamed, out),
+            Ok(()) => QuarantineEvent::Admitted.send(out),
             // The next start finds it without a topic and sets it aside.
             Err(error) => {
                 tracing::error!("{}: a deleted partition stays: {error}", renamed.display());

@@ -4,6 +4,7 @@
 //! They are tried again, one at a time and with growing pauses, until they are there. Until then the cluster
 //! tells of them without a leader ([`Image::without_leaders`]), as of any partition that is offline.
 
+use super::missing_disks::Holds;
 use super::snapshots::SnapshotRestores;
 use crate::mail::{ClosedLog, Mail, Outbox, QuarantineEvent};
 use crate::metadata::Image;
@@ -64,6 +65,7 @@ pub(crate) struct Missing {
     /// Those that fell short of it. The next start reports an unclean shutdown, after which they are fetched again.
     damaged: SortedSet<PartitionId>,
     pub(super) snapshots: SnapshotRestores,
+    pub(super) holds: Holds,
     pause_ms: u64,
     due_us: Option<u64>,
     /// When a partition last went offline, and the pause before its first retry.
@@ -84,6 +86,12 @@ impl Missing {
     /// Keeps a replica offline if its log ends before that offset when it opens.
     pub(super) fn require_end(&mut self, id: PartitionId, end: Offset) {
         self.required_ends.insert(id, end);
+    }
+
+    /// Keeps a replica offline, without a change of its assignment, while its log directory is awaited.
+    pub(super) fn hold(&mut self, partition: MissingPartition, out: &mut Outbox) {
+        tell_of_missing(partition.id, true, out);
+        self.waiting.push_back(partition);
     }
 
     /// Ends the pause: one of them has become usable.
@@ -192,7 +200,9 @@ impl Shard {
             !env.failed_dirs.contains(&it.log_dir) && !self.cannot_serve(&it.topic)
         });
         let failed = waiting.map(move |it| {
+            let directory = missing.holds.directory(it.id).map(|id| id.to_string());
             let (reason, cause) = match missing.snapshots.obstacle(it.id) {
+                _ if let Some(id) = &directory => (OfflineReason::MissingDirectory, id.as_str()),
                 _ if missing.damaged.contains(&it.id) => (OfflineReason::ShortLog, ""),
                 Some(obstacle) => (OfflineReason::Snapshot, obstacle),
                 None => (OfflineReason::Other, it.why.as_str()),
@@ -301,6 +311,12 @@ impl Shard {
                 .contains(&partition.log_dir)
                 && !self.lifecycle.missing.is_loading_in(partition.log_dir)
                 && !self.lifecycle.missing.damaged.contains(&partition.id)
+                && self
+                    .lifecycle
+                    .missing
+                    .holds
+                    .directory(partition.id)
+                    .is_none()
                 && !self.cannot_serve(&partition.topic)
         });
         let waiting = &mut self.lifecycle.missing.waiting;

@@ -3,6 +3,7 @@
 mod failure;
 mod install;
 mod missing;
+mod missing_disks;
 mod opening;
 mod placing;
 mod reopen;
@@ -12,6 +13,7 @@ mod snapshots;
 mod stalled_installs;
 mod stop;
 mod strays;
+mod superseded;
 mod unserved;
 
 pub use install::FoundPartition;

@@ -1,11 +1,14 @@
 //! Opening the logs of the first image: which of them stay offline, and how far the others have come.
 
 use super::install::Creation;
+use crate::config::BrokerConfig;
 use crate::limits;
 use crate::mail::Outbox;
 use crate::metadata::{Image, Resource};
+use crate::prelude::*;
 use crate::shard::Shard;
 use crate::shard::control::Checkpoints;
+use crate::shard_env::topic_config;
 use crate::sorted::{SortedMap, SortedSet};
 use crate::store::journal::{Ledger, LogChange};
 use crate::store::quarantine::OutdatedLog;
@@ -49,6 +52,26 @@ pub(crate) struct Opening {
 /// How many replicas a broker opens under a limit of open files. The others stay offline.
 pub(crate) fn open_replicas_max(files_max: usize, shards: u16) -> usize {
     files_max.saturating_sub(limits::FILES_BESIDE_PARTITIONS + 8 * usize::from(shards))
+}
+
+/// Apache Kafka ignores `flush.ms` unless its scheduler has an interval, so a forgotten setting may cost syncs only here.
+fn log_timed_flushes(config: &BrokerConfig, image: &Image) {
+    if config.is_set("log.flush.scheduler.interval.ms") {
+        return;
+    }
+    let topics = image.topics();
+    let timed =
+        topics.filter(|topic| topic_config(config, image, &topic.name).flush_ms != i64::MAX);
+    let count = timed
+        .flat_map(|topic| topic.partitions.values())
+        .filter(|partition| partition.replicas.contains(&config.node_id))
+        .count();
+    if count > 0 {
+        tracing::info!(
+            "flush.ms or log.flush.interval.ms syncs {count} of this broker's partitions by time. Apache Kafka would \
+             not, because log.flush.scheduler.interval.ms is not set"
+        );
+    }
 }
 
 impl Opening {
@@ -238,6 +261,9 @@ impl Shard {
                 )
             })
             .collect();
+        if self.partitions.env().id == ShardId(0) {
+            log_timed_flushes(&self.partitions.env().config, image);
+        }
         // Internal topics come first, because groups depend on them.
         replicas.cold_sort_by_key(|(is_internal, _)| !is_internal);
         let files = self.open_files_max();

@@ -4,8 +4,9 @@ use crate::config::BrokerConfig;
 use crate::metadata::{Image, Resource};
 use crate::prelude::*;
 use crate::shard::Shard;
+use crate::shard::upkeep::delay_retention;
 use crate::sorted::SortedMap;
-use crate::types::NodeId;
+use crate::types::{NodeId, Now};
 use std::sync::Arc;
 
 /// The broker's configuration under the dynamic settings of this image.
@@ -63,7 +64,7 @@ impl<T: PartialEq> Common<T> {
 impl Shard {
     /// Puts the dynamic settings of a broker into force: for what it does itself, and as defaults of
     /// every topic's. Says whether they have changed.
-    pub(super) fn take_settings(&mut self, image: &Image) -> bool {
+    pub(super) fn take_settings(&mut self, now: Now, image: &Image) -> bool {
         let config = effective(&self.partitions.env().config, image);
         if Arc::ptr_eq(&config, &self.partitions.env().config) {
             return false;
@@ -72,6 +73,8 @@ impl Shard {
             self.upkeep.cleaner.hurry_compaction();
         }
         config.wake_security_reloader();
+        let has_other_clock =
+            config.retention_clock != self.partitions.env().config.retention_clock;
         self.partitions.env_mut().config = config;
         let mut by_topic = SortedMap::new();
         for slot in 0..self.partitions.slot_count() {
@@ -81,7 +84,15 @@ impl Shard {
             let config = by_topic
                 .entry(partition.topic.clone())
                 .or_insert_with_key(|topic| self.topic_config(image, topic));
-            self.configure(slot, config);
+            self.configure(now, slot, config);
+            if has_other_clock {
+                // A segment can be older by either clock.
+                let (partition, env) = self.partitions.slot_with_env(slot);
+                let ageless = partition.retention_limits().without_age();
+                if delay_retention(partition, ageless, &env.config, now) {
+                    self.upkeep.retention.look_again(slot);
+                }
+            }
         }
         true
     }

@@ -14,7 +14,7 @@ use crate::metadata::{
 use crate::mutation::bug::Bug;
 use crate::prelude::*;
 use crate::shard::Shard;
-use crate::shard::data::{Activity, FirstSequences, Lap, Leadership, Partition, Turn};
+use crate::shard::data::{AcksGate, Activity, FirstSequences, Lap, Leadership, Partition, Turn};
 use crate::shard::integrity::ScrubProgress;
 use crate::shard::replication::address_of;
 use crate::store::quarantine::OutdatedLog;
@@ -272,6 +272,7 @@ impl Shard {
             self.partition_failed(slot, "its log directory has failed", false, out);
         } else {
             self.resume_fetching(now, id, out);
+            AcksGate(&mut self.partitions).update(slot, out);
             // This enters it into the timers of replicated partitions.
             self.partitions.commit(now, slot, out);
             self.replicator().want_start_review(id);

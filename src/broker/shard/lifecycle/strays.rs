@@ -5,6 +5,7 @@
 //! Shard 0 quarantines them before any shard gets the image, so their names are free for new partitions.
 
 use super::install::is_relied_on;
+use super::missing_disks::awaited_directory;
 use crate::log::is_near_topic_id;
 use crate::mail::{Change, Outbox, QuarantineEvent};
 use crate::metadata::Topic;
@@ -46,6 +47,8 @@ pub(super) struct Inventory {
     vanished: SortedMap<(Arc<str>, PartitionIndex), Remembered>,
     /// Directories of which an equal copy is kept in another log directory.
     duplicates: Candidates,
+    /// The log directories that this start has formatted.
+    pub(super) formatted: SortedSet<usize>,
 }
 
 impl Inventory {
@@ -111,13 +114,15 @@ impl Shard {
     }
 
     /// The start has found all directories, the `wiped` ones without the records that they had. The `checkpointed`
-    /// partitions should each have one (shard 0).
+    /// partitions should each have one, and the `formatted` log directories are new (shard 0).
     pub(crate) fn note_lost_logs(
         &mut self,
         wiped: SortedSet<PartitionId>,
         checkpointed: Vec<((Arc<str>, PartitionIndex), Remembered)>,
+        formatted: SortedSet<usize>,
     ) {
         let found = &mut self.lifecycle.found;
+        found.formatted = formatted;
         found.wiped = wiped;
         for (name, remembered) in checkpointed {
             if !found.by_name.contains_key(&name) {
@@ -129,8 +134,8 @@ impl Shard {
         }
     }
 
-    /// Whether the start has not found a replica's log, and no failed directory may hold it (shard 0, before the first
-    /// image).
+    /// Whether the start has not found a replica's log, and no failed or missing directory may hold it (shard 0, before
+    /// the first image).
     pub(crate) fn has_lost_log(&self, topic: &Topic, index: PartitionIndex) -> bool {
         let node = self.partitions.env().config.node_id;
         let partition = &topic.partitions[&index];
@@ -145,7 +150,9 @@ impl Shard {
             index,
         };
         self.lifecycle.found.wiped.contains(&id)
-            || was_searched && self.lifecycle.found.find(topic, index, node).is_none()
+            || was_searched
+                && self.lifecycle.found.find(topic, index, node).is_none()
+                && awaited_directory(self.partitions.env(), partition).is_none()
     }
 
     /// Quarantines the strays of the first image, then removes them from the checkpoints (shard 0).

@@ -1,5 +1,5 @@
 //! A leader that cannot append, and that its ISR cannot spare (`health`), still lets another in-sync replica lead: that
-//! one can serve `acks=1`.
+//! one can serve `acks=1`. It waits until its followers have what it has acknowledged, because their disks may be full too.
 
 use crate::shard::data::Partitions;
 use crate::sorted::SortedMap;
@@ -28,6 +28,7 @@ impl Handovers {
         let (partition, env) = partitions.slot_with_env(slot);
         let high_watermark = partition.store.log().high_watermark();
         if partition.leadership.leads()
+            && !partition.has_uncommitted_acks()
             && !env.aside.contains(&partition.id)
             && self.admit(
                 partition.id,

@@ -2,14 +2,17 @@
 //! producers up for `replica.lag.time.max.ms`.
 //!
 //! It asks to be assigned to no directory, so that no election chooses it and no leader waits for it. It goes on
-//! following, and names its directory again after a pause without symptoms, which doubles with each relapse. A replica
-//! that its partition cannot spare stays, or returns at once.
+//! following, and names its directory again after a pause without symptoms. A replica that its partition cannot spare
+//! stays, or returns at once.
+//!
+//! Kafka rides a stall out, so stepping aside for one must cost nothing: the leader has no uncommitted records that it
+//! has acknowledged, two replicas remain to commit, and the pause stays short. Only that of a full disk grows.
 
 use super::stalls::{StallDetector, Writer};
-use crate::mail::ReplicaNews;
+use crate::mail::{Outbox, ReplicaNews};
 use crate::metadata::{LOST_DIRECTORY, NO_LEADER, STEP_ASIDE_DIRECTORY, versions};
 use crate::prelude::*;
-use crate::shard::data::{Activity, Partitions, WRITE_CHECK_US};
+use crate::shard::data::{AcksGate, Activity, Partitions, WRITE_CHECK_US};
 use crate::shard_env::ShardEnv;
 use crate::sorted::SortedMap;
 use crate::types::{Now, PartitionId};
@@ -20,6 +23,8 @@ const PAUSE_US: (u64, u64) = (5_000_000, 320_000_000);
 const RELAPSE_US: u64 = 600_000_000;
 /// A request to step aside that has had no effect is repeated after this time, in microseconds.
 const REPEAT_US: u64 = 1_000_000;
+/// Symptoms that are further apart belong to different stalls, in microseconds.
+const SAME_STALL_US: u64 = 1_000_000;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Symptom {
@@ -36,6 +41,10 @@ struct Sickness {
     until_us: u64,
     /// Before this time it does not ask to step aside.
     ask_us: u64,
+    /// The first and the latest symptom of the current stall.
+    symptoms_us: (u64, u64),
+    /// Until then the leader holds `acks=1`: its request may have taken effect although it has not heard of that.
+    hold_until_us: Option<u64>,
 }
 
 #[derive(Default)]
@@ -67,8 +76,14 @@ impl Health {
         partitions.env_mut().aside.remove(&id);
     }
 
-    /// Looks for writes that do not complete. Returns the slots of the replicas that have been stalled for long.
-    pub(crate) fn check_writes(&mut self, partitions: &mut Partitions, now: Now) -> Vec<u32> {
+    /// Looks for writes that do not complete. Returns the slots of the replicas that have been stalled for long, and may
+    /// hand over their leadership.
+    pub(crate) fn check_writes(
+        &mut self,
+        partitions: &mut Partitions,
+        now: Now,
+        out: &mut Outbox,
+    ) -> Vec<u32> {
         let mut writers = Vec::new();
         for slot in partitions.writers.take() {
             let Some(partition) = partitions.get(slot) else {
@@ -86,7 +101,7 @@ impl Health {
         }
         let were_stalled = self.stalls.stalled_directories();
         self.stalls.check(&writers, &partitions.env().disks);
-        let (stalled, overdue) = (
+        let (stalled, mut overdue) = (
             self.stalls.stalled_directories(),
             self.stalls.overdue_slots(),
         );
@@ -99,8 +114,12 @@ impl Health {
             slots.extend(affected.map(|(slot, _)| slot));
         }
         for slot in slots {
-            self.on_symptom(partitions, now, slot, Symptom::Stalled);
+            self.on_symptom(partitions, now, slot, Symptom::Stalled, out);
         }
+        overdue.retain(|slot| {
+            let sickness = self.sick.get_mut(&partitions.slot(*slot).id);
+            sickness.is_some_and(|it| it.prepare_to_leave(partitions, now, *slot, out))
+        });
         overdue
     }
 
@@ -110,12 +129,15 @@ impl Health {
         now: Now,
         slot: u32,
         symptom: Symptom,
+        out: &mut Outbox,
     ) {
         let (id, now_us) = (partitions.slot(slot).id, now.monotonic_us);
         let sickness = self.sick.entry(id).or_insert_with(|| {
             partitions.claim(id, Activity::Sickness);
             let pause_us = match self.recovered.remove(&id) {
-                Some((pause_us, ended_us)) if now_us < ended_us + RELAPSE_US => {
+                Some((pause_us, ended_us))
+                    if symptom == Symptom::Full && now_us < ended_us + RELAPSE_US =>
+                {
                     (2 * pause_us).min(PAUSE_US.1)
                 }
                 _ => PAUSE_US.0,
@@ -125,16 +147,21 @@ impl Health {
                 pause_us,
                 until_us: 0,
                 ask_us: 0,
+                symptoms_us: (now_us, now_us),
+                hold_until_us: None,
             }
         });
+        let (first_us, latest_us) = sickness.symptoms_us;
+        let is_same_stall = now_us <= latest_us + SAME_STALL_US;
+        sickness.symptoms_us = (if is_same_stall { first_us } else { now_us }, now_us);
         sickness.symptom = symptom;
         sickness.until_us = now_us + sickness.pause_us;
-        sickness.update_assignment(partitions, now, id);
+        sickness.update_assignment(partitions, now, id, out);
         self.due_us.get_or_insert(now_us + WRITE_CHECK_US);
     }
 
     /// Lets the replicas return that are well or needed.
-    pub(crate) fn review(&mut self, partitions: &mut Partitions, now: Now) {
+    pub(crate) fn review(&mut self, partitions: &mut Partitions, now: Now, out: &mut Outbox) {
         let now_us = now.monotonic_us;
         self.sick.retain(|id, sickness| {
             let has_room = sickness.symptom == Symptom::Full
@@ -145,12 +172,19 @@ impl Health {
                 sickness.until_us = sickness.until_us.min(now_us + PAUSE_US.0);
             }
             if now_us < sickness.until_us {
-                sickness.update_assignment(partitions, now, *id);
+                sickness.update_assignment(partitions, now, *id, out);
                 return true;
+            }
+            step_back_in(partitions, *id);
+            if let (Some(until_us), Some(slot)) = (sickness.hold_until_us, partitions.slot_of(*id))
+            {
+                if now_us < until_us && partitions.slot(slot).leadership.leads() {
+                    return true;
+                }
+                AcksGate(partitions).hold(now, slot, false, out);
             }
             self.recovered.insert(*id, (sickness.pause_us, now_us));
             partitions.release(*id, Activity::Sickness);
-            step_back_in(partitions, *id);
             false
         });
         self.due_us = (!self.sick.is_empty()).then_some(now_us + WRITE_CHECK_US);
@@ -159,13 +193,17 @@ impl Health {
 
 impl Sickness {
     /// Steps aside if the other replicas can do without this one, and back in if they cannot.
-    fn update_assignment(&mut self, partitions: &mut Partitions, now: Now, id: PartitionId) {
-        let Some(insync_min) = partitions
-            .by_id(id)
-            .map(|partition| partition.config.insync_replicas_min as usize)
-        else {
+    fn update_assignment(
+        &mut self,
+        partitions: &mut Partitions,
+        now: Now,
+        id: PartitionId,
+        out: &mut Outbox,
+    ) {
+        let Some((slot, partition)) = partitions.find(id) else {
             return;
         };
+        let insync_min = partition.config.insync_replicas_min as usize;
         let env = partitions.env_mut();
         let (image, me) = (env.newest_image.clone(), env.config.node_id);
         let Some((_, assigned)) = image.partition(id.topic, id.index) else {
@@ -179,6 +217,10 @@ impl Sickness {
         if !is_dispensable {
             return step_back_in(partitions, id);
         }
+        if !self.prepare_to_leave(partitions, now, slot, out) {
+            return;
+        }
+        let env = partitions.env_mut();
         env.aside.insert(id);
         if assigned.directory_of(me) != Some(LOST_DIRECTORY) && self.ask_us <= now.monotonic_us {
             self.ask_us = now.monotonic_us + REPEAT_US;
@@ -187,6 +229,36 @@ impl Sickness {
                 directory: STEP_ASIDE_DIRECTORY,
             });
         }
+    }
+
+    /// Returns whether the replica may leave the ISR now. A stalled leader then holds `acks=1`, because its disk may
+    /// recover before the election.
+    fn prepare_to_leave(
+        &mut self,
+        partitions: &mut Partitions,
+        now: Now,
+        slot: u32,
+        out: &mut Outbox,
+    ) -> bool {
+        let (partition, env) = partitions.slot_with_env(slot);
+        if self.symptom == Symptom::Full {
+            return !partition.has_uncommitted_acks();
+        }
+        let (id, replication) = (partition.id, &env.config.replication);
+        let assigned = env.newest_image.partition(id.topic, id.index);
+        let leaves_one_copy = partition.config.insync_replicas_min <= 1
+            && assigned
+                .is_some_and(|(_, it)| it.isr.len() == 2 && it.isr.contains(&env.config.node_id));
+        let (first_us, latest_us) = self.symptoms_us;
+        let is_lagging = latest_us - first_us >= replication.lag_ms_max * 1000;
+        if leaves_one_copy && !is_lagging || partition.has_uncommitted_acks() {
+            return false;
+        }
+        if partition.leadership.waits_for_others() && self.hold_until_us.is_none() {
+            self.hold_until_us = Some(now.monotonic_us + replication.session_timeout_ms * 1000);
+            AcksGate(partitions).hold(now, slot, true, out);
+        }
+        true
     }
 }
 

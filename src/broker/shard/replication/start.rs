@@ -9,7 +9,7 @@ use crate::metadata::NO_LEADER;
 use crate::prelude::*;
 use crate::replica::{StartFinding, StartInquiry, StartQuery};
 use crate::shard::data::Partitions;
-use crate::shard::upkeep::retention_rules;
+use crate::shard::upkeep::applied_retention_rules;
 use crate::store::Extension;
 use crate::store::quarantine::Swap;
 use crate::tiers::RemoteSegments;
@@ -88,7 +88,7 @@ impl Replicator<'_> {
         }
 
         let log = partition.store.log();
-        let rules = retention_rules(&partition.config, env.config.retention_clock);
+        let rules = applied_retention_rules(partition, env.config.retention_clock);
         let ages_by_records = matches!(env.config.retention_clock, RetentionClock::Records);
         // No other replica can check the log's size, or when this one has appended a record.
         let is_past_retention = rules.is_some_and(|rules| {

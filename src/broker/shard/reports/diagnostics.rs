@@ -1,12 +1,15 @@
 //! The partitions' and coordinators' part of a shard's diagnostics.
 
+use crate::config::{BrokerConfig, hazards};
+use crate::controller::internal_topics::{replication_factors, shortfall};
+use crate::metadata::Image;
 use crate::metrics::{Growth, ShardDiagnostics};
 use crate::prelude::*;
 use crate::shard::Shard;
 use crate::shard::coordinators::group_coordinator;
-use crate::types::Now;
+use crate::types::{Now, ShardId};
 use millstream_client::diagnostics::{PartitionLoad, Sections, TopicTraffic};
-use millstream_client::internal::{DoubtedStart, HEALTH_SECTION, Health, OffsetRange};
+use millstream_client::internal::{DoubtedStart, HEALTH_SECTION, Health, OffsetRange, ShortTopic};
 
 /// The most partitions that a shard lists in one state.
 const PARTITIONS_MAX: usize = 1000;
@@ -15,7 +18,14 @@ impl Shard {
     /// [`Shard::health`] with the states that have no metric.
     fn diagnosed_health(&self, now: Now) -> Health {
         let unplaced = self.control.sweeper.unplaced(self.partitions.env());
+        let env = self.partitions.env();
+        let (ignored_settings, short_internal_topics) = match env.id {
+            ShardId(0) => (hazards(&env.config), short_topics(&env.config, &env.image)),
+            _ => Default::default(),
+        };
         Health {
+            ignored_settings,
+            short_internal_topics,
             unplaced: unplaced.take(PARTITIONS_MAX).collect(),
             offline: self.offline_replicas().take(PARTITIONS_MAX).collect(),
             doubted_starts: self.awaited_starts().take(PARTITIONS_MAX).collect(),
@@ -107,4 +117,18 @@ impl Shard {
         }
         count
     }
+}
+
+/// The internal topics that have fewer replicas than configured, although enough brokers are registered.
+fn short_topics(config: &BrokerConfig, image: &Image) -> Vec<ShortTopic> {
+    let brokers = image.brokers().count();
+    let possible = replication_factors(config).filter(|(_, factor)| *factor <= brokers);
+    let short = possible.filter_map(|(name, factor)| {
+        Some(ShortTopic {
+            topic: name.to_owned(),
+            replicas: shortfall(image, name, factor)? as u32,
+            wanted: factor as u32,
+        })
+    });
+    short.collect()
 }

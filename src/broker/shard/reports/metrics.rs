@@ -37,6 +37,15 @@ impl Shard {
                 => shard.partitions.metrics().records_recompressed;
         }
 
+        /// Compressed batches that were [validated record by record](kafka.md#compressed-batches), and those refused for
+        /// their records. The log names the client
+        Throughput {
+            Counter millstream_compressed_batches_inspected_total
+                "Compressed batches that were validated record by record." => shard.partitions.metrics().batches_inspected;
+            Counter millstream_compressed_batches_faulty_total
+                "Compressed batches that were refused for their records." => shard.partitions.metrics().batches_faulty;
+        }
+
         /// Replicas here that their leaders [push](clusters.md#push-replication) to, how often one has returned to fetching,
         /// and the frames that this broker has pushed
         Replication {

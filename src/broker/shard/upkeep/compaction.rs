@@ -8,8 +8,10 @@
 //!
 //! Tombstones and transaction markers are removed only while every assigned replica is in the ISR. Compaction stays
 //! below the high watermark, so all replicas have them then.
+//!
+//! A wrong `cleanup.policy` costs no more than in Kafka: the first pass waits (`changed_settings`), and spares the
+//! segment that would still be active there.
 
-use crate::config::TopicConfig;
 use crate::io::{Loan, Semaphore};
 use crate::limits::{
     COMPACTION_BUFFER_BYTES_MIN, COMPACTION_RETRY_US, COMPACTION_STEP_BYTES_MAX,
@@ -18,7 +20,7 @@ use crate::limits::{
 use crate::log::CompactionRules;
 use crate::mail::{ControlMessage, Outbox};
 use crate::mutation::{Mutation, planted};
-use crate::shard::data::{Activity, Leadership, Partitions};
+use crate::shard::data::{Activity, Leadership, Partition, Partitions};
 use crate::shard::integrity::Confirmations;
 use crate::shard_env::ShardEnv;
 use crate::store::CompactionMeans;
@@ -34,6 +36,8 @@ pub(crate) struct Cleaner {
     due_us: u64,
     /// When its last step began.
     begun_us: u64,
+    /// When the cleaner first ran. What policy a topic had before the start is not known.
+    started_us: Option<u64>,
 }
 
 /// A step is in flight: its end says when the next is due.
@@ -59,6 +63,7 @@ impl Cleaner {
             of: None,
             due_us: 0,
             begun_us: 0,
+            started_us: None,
         }
     }
 
@@ -120,11 +125,15 @@ impl Cleaner {
         self.due_us = now
             .monotonic_us
             .saturating_add(cleaner_backoff_us(partitions.env()));
+        let started_us = *self.started_us.get_or_insert(now.monotonic_us);
+        let check_ms = partitions.env().config.retention_check_ms;
         let dirty = partitions.listed().filter_map(|(slot, partition)| {
-            if !partition.may_begin(Activity::Compaction) {
+            if !partition.may_begin(Activity::Compaction)
+                || !partition.cleanup_delays.allows_compaction(now.monotonic_us)
+            {
                 return None;
             }
-            let rules = rules(&partition.config);
+            let rules = rules(partition, started_us, check_ms, now);
             let ratio = partition.store.compaction_due(&rules, now)?;
             confirmations
                 .admits_compaction(partition)
@@ -165,7 +174,7 @@ impl Cleaner {
         // A leader learns of a smaller ISR before the image has it.
         let has_shrunk = matches!(&partition.leadership, Leadership::Leading(leadership) if leadership.is_under_replicated());
         let is_replica_missing = !is_isr_complete || has_shrunk;
-        let rules = rules(&partition.config);
+        let rules = rules(partition, started_us, check_ms, now);
         let store = &mut partition.store;
         store.keep_tombstones(is_replica_missing && !planted(Mutation::TombstoneMissed));
         store.start_compaction(&rules, &means, time, &mut out.operations);
@@ -265,10 +274,23 @@ impl Cleaner {
     }
 }
 
-fn rules(config: &TopicConfig) -> CompactionRules {
+/// Kafka rolls only for an append, so its cleaner never reaches the newest records of an idle log. Here they count as
+/// too young until the topic has been compacted for `segment.ms`, and for one interval of retention checks.
+fn rules(partition: &Partition, started_us: u64, check_ms: u64, now: Now) -> CompactionRules {
+    let (config, log) = (&partition.config, partition.store.log());
+    let since_us = started_us.max(partition.cleanup_delays.compacted_since_us());
+    let spared_ms = check_ms.max(log.config().segment_ms.unsigned_abs());
+    let mut lag_ms_min = config.compaction_lag_ms_min;
+    if log.active_segment().size == 0
+        && now.monotonic_us.saturating_sub(since_us) / 1000 < spared_ms
+        && let Some(newest) = log.segments().rfind(|segment| segment.size > 0)
+    {
+        let age_ms = now.wall.0.saturating_sub(newest.largest_timestamp().0);
+        lag_ms_min = lag_ms_min.max(age_ms.max(0).saturating_add(1));
+    }
     CompactionRules {
         dirty_ratio_min: config.cleanable_dirty_ratio_min,
-        lag_ms_min: config.compaction_lag_ms_min,
+        lag_ms_min,
         lag_ms_max: config.compaction_lag_ms_max,
         delete_retention_ms: config.delete_retention_ms,
     }

@@ -1,19 +1,22 @@
 //! Background work on the logs. Each service owns its state and borrows the partitions.
 
+mod changed_settings;
 mod checkpoints;
 mod compaction;
 mod delete_records;
+mod full_disks;
 mod moves;
 mod preferred_dirs;
 mod retention;
 
+pub(crate) use changed_settings::{delay_compaction, delay_retention};
 pub(crate) use checkpoints::{
     checkpoint_log_start, correct_checkpoints, durable, recovery_point_moved,
     report_recovery_points, tell_high_watermarks,
 };
 pub(crate) use compaction::{Cleaner, RESOURCE_UNITS};
 pub(crate) use moves::Moves;
-pub(crate) use retention::{local_retention_rules, retention_rules};
+pub(crate) use retention::{applied_retention_rules, local_retention_rules, retention_rules};
 
 use crate::shard::integrity::Waiter;
 use delete_records::Deletions;

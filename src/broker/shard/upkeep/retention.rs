@@ -2,8 +2,11 @@
 //!
 //! Every `log.retention.check.interval.ms` all partitions of the shard are looked at, some at a time, so that
 //! connections are served between them. The rules are the log's, the files' work is the store's. A partition
-//! in whose way something is in flight, or whose settings of retention have changed, does not wait for the
-//! next round.
+//! in whose way something is in flight does not wait for the next round. The first round comes
+//! `log.initial.task.delay.ms` after the logs were opened.
+//!
+//! A shorter retention applies one interval after the change (`changed_settings`), or sooner if appends depend on
+//! it (`full_disks`).
 //!
 //! No segment goes by its age until its batches have confirmed what its time index says.
 //!
@@ -14,12 +17,13 @@
 //! rounds follow each other more closely.
 
 use super::checkpoints::checkpoint_log_start;
+use super::full_disks::FullDisks;
 use crate::config::{RetentionClock, TopicConfig};
 use crate::limits::{
     RETENTION_NEED_US, RETENTION_PARTITIONS_PER_TURN, RETENTION_RETRY_US, RETENTION_TURN_PAUSE_US,
 };
 use crate::log::{AgeClock, RetentionRules};
-use crate::mail::Outbox;
+use crate::mail::{Outbox, Shortage};
 use crate::shard::data::{Activity, Partition, Partitions};
 use crate::shard::integrity::Confirmations;
 use crate::sorted::{SortedMap, SortedSet};
@@ -37,6 +41,8 @@ const FULL_DISK_ROUND_US: u64 = 5_000_000;
 pub(crate) struct Retention {
     /// When the next partitions are looked at; not known before the first turn.
     due_us: Option<u64>,
+    /// `log.initial.task.delay.ms` starts only when the first metadata image is installed.
+    awaits_image: bool,
     /// The first round has begun.
     is_begun: bool,
     /// When this round began.
@@ -46,6 +52,9 @@ pub(crate) struct Retention {
     /// Slots of partitions to look at again, and when.
     again: SortedSet<u32>,
     again_us: u64,
+    /// When the superseded limits of the partition in a slot end.
+    delayed: SortedSet<(u64, u32)>,
+    pub(crate) full_disks: FullDisks,
     /// Segments whose files are to be unlinked, by when that is and a number.
     deleted: SortedMap<(u64, u64), (PathBuf, Vec<Offset>)>,
     deletions: u64,
@@ -66,11 +75,27 @@ impl Retention {
         }
     }
 
+    /// A shard has reported a full log directory.
+    pub(crate) fn on_disk_full(&mut self, now: Now, log_dir: usize, shortage: Shortage) {
+        self.make_room(now);
+        self.full_disks.on_report(now, log_dir, shortage);
+    }
+
+    /// A metadata image has been installed.
+    pub(crate) fn on_image(&mut self) {
+        self.awaits_image = false;
+    }
+
     /// When it wants to hear that time has passed.
     pub(crate) fn poll_timeout(&self) -> Option<u64> {
+        let round_us = self.due_us.or((!self.awaits_image).then_some(0));
+        if self.again.is_empty() && self.deleted.is_empty() && self.delayed.is_empty() {
+            return round_us;
+        }
         let again_us = (!self.again.is_empty()).then_some(self.again_us);
         let unlink_us = self.deleted.keys().next().map(|(due_us, _)| *due_us);
-        let due_us = [Some(self.due_us.unwrap_or(0)), again_us, unlink_us];
+        let delayed_us = self.delayed.first().map(|(due_us, _)| *due_us);
+        let due_us = [round_us, again_us, unlink_us, delayed_us];
         due_us.into_iter().flatten().min()
     }
 
@@ -95,16 +120,23 @@ impl Retention {
             };
         }
         match self.due_us {
-            // A clock that is put right soon after the machine's start deletes nothing.
+            None if partitions.env().image_offset.0 < 0 => self.awaits_image = true,
+            // A clock or a setting that is put right soon after the start deletes nothing.
             None => {
                 let delay_ms = partitions.env().config.initial_task_delay_ms;
-                let delay_us = delay_ms.min(partitions.env().config.retention_check_ms) * 1000;
-                self.due_us = Some(now.monotonic_us + delay_us);
+                let delay_us = delay_ms.saturating_mul(1000);
+                self.due_us = Some(now.monotonic_us.saturating_add(delay_us));
             }
             Some(due_us) if now.monotonic_us >= due_us => {
                 self.go_on_retaining(partitions, confirmations, now, out)
             }
             Some(_) => {}
+        }
+        while let Some(&(due_us, slot)) = self.delayed.first()
+            && due_us <= now.monotonic_us
+        {
+            self.delayed.remove(&(due_us, slot));
+            self.look_again(slot);
         }
         if now.monotonic_us >= self.again_us {
             self.again_us = now.monotonic_us.saturating_add(RETENTION_RETRY_US);
@@ -180,6 +212,9 @@ impl Retention {
         let clock = partitions.env().config.retention_clock;
         let idle_ms = i64::try_from(partitions.env().config.retention_check_ms).unwrap_or(i64::MAX);
         let is_begun = self.is_begun;
+        if partitions.get(slot).is_some() {
+            self.review_delays(partitions, slot, now);
+        }
         if !partitions
             .get(slot)
             .is_some_and(|partition| partition.may_begin(Activity::Retention))
@@ -187,9 +222,10 @@ impl Retention {
             return;
         }
         let (partition, env) = partitions.slot_with_env(slot);
-        let local_rules = local_retention_rules(partition, clock);
+        let local_rules = local_retention_rules(partition, clock)
+            .map(|rules| partition.cleanup_delays.local(rules));
         let remote = env.remote_segments(partition.id).map(|it| &**it);
-        let rules = retention_rules(&partition.config, clock)
+        let rules = applied_retention_rules(partition, clock)
             .map(|rules| expiry::rules_without_copying(partition.store.log(), remote, rules));
         let mut confirmed = |rules: RetentionRules| match !is_begun
             || confirmations.admits_retention(partition, &rules, now.wall)
@@ -234,6 +270,19 @@ impl Retention {
         partitions.wake_readers(slot, out);
     }
 
+    /// Ends the superseded limits of a partition whose time is over or whose disk is full.
+    fn review_delays(&mut self, partitions: &mut Partitions, slot: u32, now: Now) {
+        let (partition, env) = partitions.slot_with_env(slot);
+        let Some(next_us) = partition.cleanup_delays.expire(now.monotonic_us) else {
+            return;
+        };
+        self.delayed.insert((next_us, slot));
+        if self.full_disks.ends_delays(partition, env, now) {
+            let is_copied = local_retention_rules(partition, env.config.retention_clock).is_some();
+            partition.cleanup_delays.release_disk(is_copied);
+        }
+    }
+
     /// The files of segments have the names of deleted ones. Only now may the checkpoint forget the log's
     /// start: with the segments still there, it is what keeps their records deleted.
     pub(crate) fn segments_deleted(
@@ -276,6 +325,14 @@ impl Retention {
             );
         }
     }
+}
+
+/// The rules by which a partition's segments are deleted now, while a shorter retention may still be waiting.
+pub(crate) fn applied_retention_rules(
+    partition: &Partition,
+    clock: RetentionClock,
+) -> Option<RetentionRules> {
+    retention_rules(&partition.config, clock).map(|rules| partition.cleanup_delays.total(rules))
 }
 
 /// By which rules segments of a topic are deleted; nothing where they are not.

@@ -4,19 +4,24 @@
 //! earlier releases accept such a name and never serve it. The name is all the bookkeeping there is, so a log enters
 //! with one atomic rename, also on a full disk. A `-stray` directory with any other name is listed but never expires.
 //!
+//! Logs that a record has deleted wait under Kafka's `-delete` names, and the same sweep removes them.
+//!
 //! Everything here blocks: it runs in tasks and in the command line, never on a shard.
 
+pub(crate) mod deleted;
 mod name;
 mod outdated;
 mod sweep;
 mod tail;
 mod truncation;
 
+pub(crate) use deleted::{DeletedName, deleted_log_name};
 pub(crate) use name::with_suffix;
 pub use name::{EntryName, Reason};
 pub use outdated::prepare_deletion;
 pub(crate) use outdated::{OutdatedLog, Swap, SwapAndLoad};
 pub use sweep::{Evictions, Sweep};
+pub(crate) use sweep::{Protections, SweepAll};
 pub(crate) use tail::{QuarantinedTail, ReadTails};
 pub(super) use truncation::save_truncated;
 
@@ -169,6 +174,7 @@ fn contents(disk: &dyn Disk, directory: &Path) -> Result<Contents> {
                 segment_list::FILE_NAME,
                 log::abort_checksums::FILE_NAME,
                 super::start::AGREED_START,
+                super::caught_up::FILE_NAME,
             ]
             .contains(&name) =>
             {

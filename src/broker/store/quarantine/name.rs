@@ -43,6 +43,11 @@ impl Reason {
         }
     }
 
+    /// Whether it is a whole log that the metadata does not know. It may be the only copy, and Kafka keeps it for good.
+    pub(super) fn is_unknown_log(self) -> bool {
+        matches!(self, Reason::Unassigned | Reason::Unidentified)
+    }
+
     pub(super) fn explanation(self) -> &'static str {
         match self {
             Reason::Unassigned => "the metadata no longer assigns this log to this broker",

@@ -2,7 +2,7 @@
 
 use super::{Reason, name, warn};
 use crate::io::{Disk, File, OpenMode};
-use crate::job::{Job, Pool};
+use crate::job::{Job, Pool, jobs};
 use crate::log::{Log, LogSeed, Tier};
 use crate::store::files::sync_parent;
 use crate::store::full_disk::is_disk_full;
@@ -88,6 +88,10 @@ impl OutdatedLog {
         self.high_watermark
     }
 
+    pub(crate) fn into_deletion(self) -> DeleteOutdated {
+        DeleteOutdated { entry: self.entry }
+    }
+
     fn set_aside(&self, disk: &dyn Disk, directory: &Path) -> Result<()> {
         let state = format!(
             "{} {} {} {}\n",
@@ -121,6 +125,16 @@ impl OutdatedLog {
         sync_parent(disk, directory)?;
         files::unlink_if_there(disk, &directory.join(STATE_FILE))?;
         Ok(true)
+    }
+}
+
+jobs! {
+    /// Deletes an outdated log that its copy has superseded.
+    DeleteOutdated(disk, entry: PathBuf) in Bulk -> Result<()> {
+        prepare_deletion(disk, &entry)?;
+        files::remove_directory_with_files(disk, &entry)?;
+        tracing::info!("deleted {} from quarantine: its copy is in sync", entry.display());
+        Ok(())
     }
 }
 

@@ -1,6 +1,11 @@
-//! Enforces the quarantine's limits of age, size and free disk space, and measures what remains.
+//! Enforces the quarantine's limits of age, size and free disk space, and measures what remains. The same pass removes
+//! the deleted logs whose delay is over.
+//!
+//! A disk that is short of its reserve costs only old entries. One that is full costs deleted logs and young entries
+//! too. Neither costs a log that the metadata does not know.
 
-use super::{EntryName, prepare_deletion, reserve, segment_bytes};
+use super::deleted::{DeletedLogs, DeletedName};
+use super::{EntryName, Reason, prepare_deletion, reserve, segment_bytes};
 use crate::io::{Disk, OpenMode};
 use crate::job::{Job, Pool};
 use crate::limits;
@@ -14,6 +19,9 @@ use std::path::{Path, PathBuf};
 
 /// A file that exists for a moment, to find out whether a log directory accepts writes.
 const PROBE: &str = ".quarantine-probe";
+
+/// With fewer free bytes, a failed write is put down to the disk even if the probe fits: an append can be larger.
+const FAILED_WRITE_BYTES: u64 = 16 << 20;
 
 /// The parameters of the next pass over the log directories, and the findings of the previous ones.
 #[derive(Debug, Default)]
@@ -47,85 +55,164 @@ pub struct Evictions {
     pub disk: u64,
 }
 
+/// What a sweep spares although it exceeds a limit.
+#[derive(Clone, Copy, Default, Debug)]
+pub(crate) struct Protections {
+    /// Logs that the metadata does not know do not expire by age.
+    pub(crate) keeps_unknown_logs: bool,
+    /// Entries from this time on give way only on a disk that is full.
+    pub(crate) young_since: Option<Timestamp>,
+}
+
+/// A sweep of the quarantine and of the deleted logs.
+#[derive(Default, Debug)]
+pub(crate) struct SweepAll {
+    pub(crate) quarantine: Sweep,
+    pub(crate) protections: Protections,
+    pub(crate) deleted: DeletedLogs,
+}
+
 struct Entry {
-    since: Option<Timestamp>,
+    admitted: Option<(Timestamp, Reason)>,
     path: PathBuf,
     log_dir: usize,
     bytes: u64,
 }
 
+/// A `-delete` directory.
+struct Deleted {
+    path: PathBuf,
+    log_dir: usize,
+    own_delay_ms: u64,
+}
+
+/// The state of one pass.
+struct Pass<'a> {
+    disk: &'a dyn Disk,
+    /// By log directory.
+    rooms: Vec<Room>,
+    failures: Vec<(PathBuf, Error)>,
+}
+
 impl Sweep {
     /// Makes one pass. The oldest entries go first across all log directories, which may share a volume.
     pub fn run(&mut self, disk: &dyn Disk) {
-        let mut failures = Vec::new();
-        let mut found = self.list(disk, &mut failures);
-        found.cold_sort_by_key(|entry| entry.since);
+        self.sweep(disk, Protections::default(), None);
+    }
+
+    fn sweep(
+        &mut self,
+        disk: &dyn Disk,
+        protections: Protections,
+        deleted: Option<&mut DeletedLogs>,
+    ) {
+        let rooms = self.log_dirs.iter().map(|it| Room::new(it, self.probes));
+        let mut pass = Pass {
+            disk,
+            rooms: rooms.collect(),
+            failures: Vec::new(),
+        };
+        let (mut found, found_deleted) = self.list(&mut pass);
+        if let Some(deleted) = deleted {
+            pass.remove_deleted_logs(deleted, found_deleted);
+        }
+        found.cold_sort_by_key(|entry| entry.admitted.map(|(since, _)| since));
+        (self.entries, self.permanent) = Default::default();
+        let kept = self.apply_limits(&mut pass, protections, found);
+        self.make_room(&mut pass, protections, kept);
+        self.log_failures(pass.failures);
+    }
+
+    /// Deletes what is too old or too much, and returns the other entries that can expire.
+    fn apply_limits(
+        &mut self,
+        pass: &mut Pass<'_>,
+        protections: Protections,
+        found: Vec<Entry>,
+    ) -> Vec<Entry> {
         let mut held = vec![0; self.log_dirs.len()];
-        for entry in found.iter().filter(|entry| entry.since.is_some()) {
+        for entry in found.iter().filter(|entry| entry.admitted.is_some()) {
             held[entry.log_dir] += entry.bytes;
         }
-        let mut rooms: Vec<Room> = self.log_dirs.iter().map(|_| Room::default()).collect();
-        (self.entries, self.permanent) = Default::default();
-        for Entry {
-            since,
-            path,
-            log_dir,
-            bytes,
-        } in found
-        {
-            let Some(since) = since else {
-                self.permanent.insert(path, bytes);
+        let mut kept = Vec::new();
+        for entry in found {
+            let Some((since, reason)) = entry.admitted else {
+                self.permanent.insert(entry.path, entry.bytes);
                 continue;
             };
-            let (count, cause) = if self.expired_before.is_some_and(|limit| since < limit) {
+            let has_expired = self.expired_before.is_some_and(|limit| since < limit)
+                && !(protections.keeps_unknown_logs && reason.is_unknown_log());
+            let (count, cause) = if has_expired {
                 (
                     &mut self.evictions.age,
                     "it is older than millstream.quarantine.retention.ms",
                 )
-            } else if self.bytes_max.is_some_and(|limit| held[log_dir] > limit) {
+            } else if self
+                .bytes_max
+                .is_some_and(|limit| held[entry.log_dir] > limit)
+            {
                 (
                     &mut self.evictions.size,
                     "millstream.quarantine.retention.bytes is exceeded",
                 )
-            } else if rooms[log_dir].is_short(disk, &self.log_dirs[log_dir], self.probes) {
-                (&mut self.evictions.disk, "the disk is nearly full")
             } else {
-                self.entries.insert(path, bytes);
+                kept.push(entry);
                 continue;
             };
-            held[log_dir] -= bytes;
-            let removed = prepare_deletion(disk, &path)
-                .and_then(|()| files::remove_directory_with_files(disk, &path));
-            match removed {
-                Ok(()) => {
-                    *count += 1;
-                    rooms[log_dir].freed += bytes;
-                    tracing::warn!(
-                        "deleted {} ({bytes} bytes) from quarantine: {cause}",
-                        path.display()
-                    );
-                }
-                Err(error) => {
-                    self.entries.insert(path.clone(), bytes);
-                    failures.push((path, error));
-                }
+            held[entry.log_dir] -= entry.bytes;
+            if pass.evict(&entry, cause) {
+                *count += 1;
+            } else {
+                self.entries.insert(entry.path, entry.bytes);
             }
         }
-        self.log_failures(failures);
+        kept
     }
 
-    fn list(&self, disk: &dyn Disk, failures: &mut Vec<(PathBuf, Error)>) -> Vec<Entry> {
-        let mut found = Vec::new();
+    /// Deletes entries from disks that are short of space, first those whose records are elsewhere too.
+    fn make_room(&mut self, pass: &mut Pass<'_>, protections: Protections, mut kept: Vec<Entry>) {
+        kept.cold_sort_by_key(|entry| {
+            let (since, reason) = entry.admitted?;
+            Some((
+                !matches!(reason, Reason::Outdated | Reason::Duplicate),
+                since,
+            ))
+        });
+        for entry in kept {
+            let room = &mut pass.rooms[entry.log_dir];
+            let gives_way = entry.admitted.is_some_and(|(since, reason)| {
+                let is_young = protections.young_since.is_some_and(|limit| since >= limit);
+                !reason.is_unknown_log()
+                    && (!is_young || room.is_full(pass.disk))
+                    && room.is_short(pass.disk)
+            });
+            if gives_way && pass.evict(&entry, "the disk is nearly full") {
+                self.evictions.disk += 1;
+            } else {
+                self.entries.insert(entry.path, entry.bytes);
+            }
+        }
+    }
+
+    fn list(&self, pass: &mut Pass<'_>) -> (Vec<Entry>, Vec<Deleted>) {
+        let (disk, failures) = (pass.disk, &mut pass.failures);
+        let (mut found, mut deleted) = (Vec::new(), Vec::new());
         for (log_dir, directory) in self.log_dirs.iter().enumerate() {
             let children = disk.list(directory).unwrap_or_else(|error| {
                 failures.push((directory.clone(), error));
                 Vec::new()
             });
             for child in children.iter().filter(|child| child.is_directory) {
+                if let Some(name) = DeletedName::parse(&child.name) {
+                    deleted.push(Deleted {
+                        path: directory.join(&child.name),
+                        log_dir,
+                        own_delay_ms: name.delay_ms,
+                    });
+                }
                 let Some(name) = EntryName::parse(&child.name) else {
                     continue;
                 };
-                let since = name.admitted.map(|(since, _)| since);
                 let path = directory.join(&child.name);
                 let known = self
                     .entries
@@ -133,7 +220,7 @@ impl Sweep {
                     .or_else(|| self.permanent.get(&path));
                 match known.map_or_else(|| segment_bytes(disk, &path), |bytes| Ok(*bytes)) {
                     Ok(bytes) => found.push(Entry {
-                        since,
+                        admitted: name.admitted,
                         path,
                         log_dir,
                         bytes,
@@ -142,7 +229,7 @@ impl Sweep {
                 }
             }
         }
-        found
+        (found, deleted)
     }
 
     fn log_failures(&mut self, failures: Vec<(PathBuf, Error)>) {
@@ -150,12 +237,60 @@ impl Sweep {
         for (path, error) in failures {
             // An operator may purge an entry at any time.
             if error.kind() != ErrorKind::NotFound && !logged.contains(&path) {
-                tracing::warn!(
-                    "cannot apply the quarantine's limits to {}: {error}",
-                    path.display()
-                );
+                tracing::warn!("cannot measure or delete {}: {error}", path.display());
             }
             self.failed.insert(path);
+        }
+    }
+}
+
+impl Pass<'_> {
+    /// Returns whether the entry is gone.
+    fn evict(&mut self, entry: &Entry, cause: &str) -> bool {
+        let Entry { path, bytes, .. } = entry;
+        let removed = prepare_deletion(self.disk, path)
+            .and_then(|()| files::remove_directory_with_files(self.disk, path));
+        if let Err(error) = removed {
+            self.failures.push((path.clone(), error));
+            return false;
+        }
+        self.rooms[entry.log_dir].freed += bytes;
+        let path = path.display();
+        tracing::warn!("deleted {path} ({bytes} bytes) from quarantine: {cause}");
+        true
+    }
+
+    /// Removes the deleted logs that are empty or have waited for their delay, and on a full disk the oldest others.
+    fn remove_deleted_logs(&mut self, deleted: &mut DeletedLogs, mut found: Vec<Deleted>) {
+        let (disk, before) = (self.disk, std::mem::take(&mut deleted.kept));
+        found.cold_sort_by_key(|it| {
+            let since_us = before.get(&it.path).and_then(|log| log.since_us);
+            since_us.unwrap_or(u64::MAX)
+        });
+        for it in found {
+            let known = before.get(&it.path).copied();
+            let log = known.unwrap_or_else(|| deleted.new_log(it.own_delay_ms));
+            let room = &mut self.rooms[it.log_dir];
+            let is_due = deleted.is_due(log)
+                || known.is_none() && segment_bytes(disk, &it.path).is_ok_and(|bytes| bytes == 0);
+            if !(is_due || room.is_full(disk) && room.is_short(disk)) {
+                deleted.kept.insert(it.path, log);
+                continue;
+            }
+            let bytes = segment_bytes(disk, &it.path).unwrap_or(0);
+            match files::remove_directory_with_files(disk, &it.path) {
+                Ok(()) => {
+                    room.freed += bytes;
+                    if !is_due {
+                        let path = it.path.display();
+                        tracing::warn!("removed {path} before its delay: the disk is full");
+                    }
+                }
+                Err(error) => {
+                    deleted.kept.insert(it.path.clone(), log);
+                    self.failures.push((it.path, error));
+                }
+            }
         }
     }
 }
@@ -163,27 +298,56 @@ impl Sweep {
 /// The free space of one log directory during a pass.
 #[derive(Default)]
 struct Room {
+    log_dir: PathBuf,
+    /// See [`Sweep::probes`].
+    probes: bool,
     /// Bytes that this pass has deleted. XFS, Btrfs and ZFS report them as free only later.
     freed: u64,
     /// The free bytes at the first look.
     usable: Option<u64>,
+    is_full: Option<bool>,
     is_settled: bool,
 }
 
 impl Room {
-    fn is_short(&mut self, disk: &dyn Disk, log_dir: &Path, probes: bool) -> bool {
+    fn new(log_dir: &Path, probes: bool) -> Room {
+        Room {
+            log_dir: log_dir.to_owned(),
+            probes,
+            ..Room::default()
+        }
+    }
+
+    /// Whether appends failed at the first look. The write that asks for a probe may have failed for another reason.
+    fn is_full(&mut self, disk: &dyn Disk) -> bool {
+        let (log_dir, probes) = (&self.log_dir, self.probes);
+        *self.is_full.get_or_insert_with(|| {
+            let needed = match probes {
+                true => FAILED_WRITE_BYTES,
+                false => limits::QUARANTINE_PROBE_BYTES,
+            };
+            (disk.space(log_dir)).is_ok_and(|space| space.total > 0 && space.usable < needed)
+                || probes && refuses_writes(disk, log_dir)
+        })
+    }
+
+    /// Whether the disk still lacks its reserve.
+    fn is_short(&mut self, disk: &dyn Disk) -> bool {
         if self.is_settled {
             return false;
         }
-        let is_low = disk.space(log_dir).is_ok_and(|space| {
+        let is_low = disk.space(&self.log_dir).is_ok_and(|space| {
             let before = *self.usable.get_or_insert(space.usable);
             space.usable.max(before.saturating_add(self.freed)) < reserve(space)
         });
-        let probes = probes && self.freed < limits::QUARANTINE_PROBE_BYTES;
-        self.is_settled =
-            !(is_low || probes && probe(disk, log_dir).is_err_and(|error| is_disk_full(&error)));
+        let probes = self.probes && self.freed < limits::QUARANTINE_PROBE_BYTES;
+        self.is_settled = !(is_low || probes && refuses_writes(disk, &self.log_dir));
         !self.is_settled
     }
+}
+
+fn refuses_writes(disk: &dyn Disk, log_dir: &Path) -> bool {
+    probe(disk, log_dir).is_err_and(|error| is_disk_full(&error))
 }
 
 fn probe(disk: &dyn Disk, log_dir: &Path) -> Result<()> {
@@ -202,6 +366,19 @@ impl Job for Sweep {
 
     fn run(mut self, disk: &dyn Disk) -> Self::Output {
         Sweep::run(&mut self, disk);
+        self
+    }
+}
+
+impl Job for SweepAll {
+    type Output = SweepAll;
+
+    fn pool(&self) -> Pool {
+        Pool::Bulk
+    }
+
+    fn run(mut self, disk: &dyn Disk) -> Self::Output {
+        (self.quarantine).sweep(disk, self.protections, Some(&mut self.deleted));
         self
     }
 }

@@ -1,10 +1,11 @@
-//! `log quarantine`: lists, exports and deletes the entries of a broker's quarantine.
+//! `log quarantine`: lists, exports and deletes the entries of a broker's quarantine, and the deleted logs that it still keeps.
 
 use super::{export, places};
 use crate::failure::Failure;
 use crate::output::{Out, Table, or_none};
 use crate::time;
 use clap::{Args, Subcommand};
+use millstream::internal::DeletedName;
 use millstream::limits::FILE_NAME_BYTES_MAX;
 use millstream::store::files;
 use millstream::store::quarantine::{EntryName, Reason, prepare_deletion, segment_bytes};
@@ -15,7 +16,7 @@ use std::fs;
 use std::io::{self, ErrorKind, Write};
 use std::path::{Path, PathBuf};
 
-/// Shows, exports and deletes records that a broker has quarantined. The broker may be running.
+/// Shows, exports and deletes records that a broker has quarantined, or still keeps of a deleted topic. The broker may be running.
 #[derive(Args)]
 pub(super) struct Quarantine {
     #[command(subcommand)]
@@ -32,7 +33,7 @@ enum Command {
     Export(Selection),
     /// Deletes entries. Without --execute it only shows which.
     ///
-    /// A `-stray` directory that never expires is deleted only if it is named itself.
+    /// An entry with the reason `stray` is deleted only if it is named itself.
     Purge {
         #[command(flatten)]
         selection: Selection,
@@ -58,15 +59,24 @@ struct Selection {
     json: bool,
 }
 
-/// A `-stray` directory.
+/// A `-stray` or `-delete` directory.
 pub(super) struct Entry {
     pub(super) path: PathBuf,
     pub(super) topic: String,
     pub(super) partition: i32,
-    admitted: Option<(Timestamp, Reason)>,
+    since: Option<Timestamp>,
+    kind: Kind,
     bytes: u64,
     /// The command line names the entry, not only its log directory.
     is_named: bool,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Kind {
+    Quarantined(Reason),
+    /// A `-stray` directory that the quarantine has not named.
+    Stray,
+    Deleted,
 }
 
 impl Quarantine {
@@ -118,7 +128,7 @@ impl Selection {
                 entry.topic.clone_from(topic);
             }
         }
-        entries.sort_by_cached_key(|entry| (entry.since(), entry.path.clone(), !entry.is_named));
+        entries.sort_by_cached_key(|entry| (entry.since, entry.path.clone(), !entry.is_named));
         entries.dedup_by(|a, b| a.path == b.path);
         Ok(entries)
     }
@@ -127,15 +137,22 @@ impl Selection {
 impl Entry {
     fn read(path: &Path, is_named: bool) -> Result<Option<Entry>, Failure> {
         let name = path.file_name().and_then(|name| name.to_str());
-        let Some(name) = name.and_then(EntryName::parse) else {
+        let (topic, partition, since, kind) = if let Some(it) = name.and_then(EntryName::parse) {
+            let (since, reason) = it.admitted.unzip();
+            let kind = reason.map_or(Kind::Stray, Kind::Quarantined);
+            (it.topic, it.partition, since, kind)
+        } else if let Some(it) = name.and_then(DeletedName::parse) {
+            (it.topic, it.partition, it.since, Kind::Deleted)
+        } else {
             return Ok(None);
         };
         match segment_bytes(&Files, path) {
             Ok(bytes) => Ok(Some(Entry {
                 path: path.to_owned(),
-                topic: name.topic.to_owned(),
-                partition: name.partition.0,
-                admitted: name.admitted,
+                topic: topic.to_owned(),
+                partition: partition.0,
+                since,
+                kind,
                 bytes,
                 is_named,
             })),
@@ -151,12 +168,20 @@ impl Entry {
         topic == self.topic || name.len() == FILE_NAME_BYTES_MAX && topic.starts_with(&self.topic)
     }
 
-    fn since(&self) -> Option<Timestamp> {
-        self.admitted.map(|(since, _)| since)
+    fn reason(&self) -> &'static str {
+        match self.kind {
+            Kind::Quarantined(reason) => reason.name(),
+            Kind::Stray => "stray",
+            Kind::Deleted => "deleted",
+        }
     }
 
-    fn reason(&self) -> &'static str {
-        self.admitted.map_or("stray", |(_, reason)| reason.name())
+    /// Whether a broker with the default settings deletes it in time.
+    fn expires(&self) -> bool {
+        !matches!(
+            self.kind,
+            Kind::Stray | Kind::Quarantined(Reason::Unassigned | Reason::Unidentified)
+        )
     }
 
     fn json(&self) -> Result<Value, Failure> {
@@ -168,8 +193,8 @@ impl Entry {
             "topic_id": topic_id.map(|id| id.to_string()),
             "partition": self.partition,
             "reason": self.reason(),
-            "since": self.since().map(|since| since.0),
-            "expires": self.admitted.is_some(),
+            "since": self.since.map(|since| since.0),
+            "expires": self.expires(),
             "bytes": self.bytes,
         }))
     }
@@ -188,7 +213,7 @@ fn list(entries: &[Entry], out: &mut Out) -> Result<(), Failure> {
             entry.topic.clone(),
             entry.partition.to_string(),
             entry.reason().to_owned(),
-            or_none(entry.since().map(time::format)),
+            or_none(entry.since.map(time::format)),
             entry.bytes.to_string(),
             entry.path.display().to_string(),
         ]);
@@ -199,7 +224,7 @@ fn list(entries: &[Entry], out: &mut Out) -> Result<(), Failure> {
 fn purge(entries: Vec<Entry>, execute: bool, out: &mut Out) -> Result<(), Failure> {
     let (chosen, kept): (Vec<_>, Vec<_>) = entries
         .into_iter()
-        .partition(|entry| entry.admitted.is_some() || entry.is_named);
+        .partition(|entry| entry.kind != Kind::Stray || entry.is_named);
     let documents: Value = chosen.iter().map(Entry::json).collect::<Result<_, _>>()?;
     if execute {
         for entry in &chosen {

@@ -10,6 +10,7 @@ use super::survey::{Absences, Member, State, Survey};
 use crate::config::BalancerConfig;
 use crate::controller::reassign::is_moving;
 use crate::controller::{Cluster, Draft, Reassignment, Sessions};
+use crate::metadata::announced_acks::AnnouncedAcks;
 use crate::metadata::{BALANCER_COPIES_MAX, Election, NO_LEADER, PartitionChange, ReplicaCopy};
 use crate::mutation::bug::Bug;
 use crate::prelude::*;
@@ -32,6 +33,7 @@ const REORDERS_MAX: usize = 50;
 enum CancelReason {
     DecommissionCancelled,
     Disabled,
+    SourceInSync,
     TargetDecommissioning,
     TargetAway,
     ReplicaOffline,
@@ -44,6 +46,7 @@ impl CancelReason {
         match self {
             CancelReason::DecommissionCancelled => "the decommission is cancelled",
             CancelReason::Disabled => "it is disabled",
+            CancelReason::SourceInSync => "the replica that it rebuilds is in sync again",
             CancelReason::TargetDecommissioning => "that broker is being decommissioned",
             CancelReason::TargetAway => "that broker is away",
             CancelReason::ReplicaOffline => "the new replica is offline",
@@ -112,10 +115,14 @@ impl Turn<'_> {
             used_bytes > load.disk_bytes as f64 * (self.config.disk_limit + DISK_OVERSHOOT)
         });
         let is_draining = state(copy.from) == Some(State::Decommissioning);
+        let has_returned =
+            state(copy.from) == Some(State::Active) && partition.isr.contains(&copy.from);
         if !is_draining && copy.goal == Goal::Decommission.name() {
             Some(CancelReason::DecommissionCancelled)
         } else if !is_draining && !self.config.is_enabled {
             Some(CancelReason::Disabled)
+        } else if has_returned && copy.goal == Goal::Rebuild.name() {
+            Some(CancelReason::SourceInSync)
         } else if state(copy.to) == Some(State::Decommissioning) {
             Some(CancelReason::TargetDecommissioning)
         } else if absences.exceeds(image, copy.to, now, timeout_ms.min(TARGET_TIMEOUT_MS)) {
@@ -193,9 +200,11 @@ impl Turn<'_> {
         true
     }
 
-    /// Changes the preferred leaders of a batch of partitions, and elects them.
+    /// Changes the preferred leaders of a batch of partitions, and elects them. A leader that serves `acks=1` has to
+    /// hand over first, so its successor is elected like any preferred replica that returns.
     pub(super) fn reorder(&mut self, plan: &mut Plan, sessions: &Sessions) {
         let count = plan.reorders.len().min(REORDERS_MAX);
+        let announced = AnnouncedAcks::of(self.cluster.image);
         for planned in plan.reorders.drain(..count) {
             let (image, id) = (&self.draft.image, planned.partition);
             let Some((topic, partition)) = image.partition(id.topic, id.index) else {
@@ -207,8 +216,8 @@ impl Turn<'_> {
             }
             let mut change = PartitionChange::new(image, topic, id.index, partition);
             change.replicas = planned.to;
-            // Its followers could not reach it lately.
-            if !sessions.is_skipped(leader) {
+            let is_reachable = !sessions.is_skipped(leader) && !sessions.is_unresponsive(leader);
+            if is_reachable && !announced.covers(partition.leader, topic.id) {
                 change.election = Election::Preferred;
             }
             let record = change.record();

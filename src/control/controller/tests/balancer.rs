@@ -455,3 +455,44 @@ fn rebuild_begins_when_the_configured_timeout_ends() {
     cluster.run(10);
     assert_eq!(cluster.copies().len(), 5);
 }
+
+#[test]
+fn rebuild_is_cancelled_when_its_source_is_in_sync_again() {
+    let mut cluster = Balanced::new(4, &[]);
+    cluster.set(TIMEOUT, "0");
+    cluster.world.lose(&[3]);
+    cluster.set(ENABLE, "true");
+    cluster.run(5);
+    let rebuilds = |cluster: &Balanced| {
+        let copies = cluster.copies();
+        copies.iter().filter(|it| &*it.goal == "rebuild").count()
+    };
+    cluster.world.beat(3, |_| {}).unwrap();
+    cluster.run(2);
+    assert_eq!(rebuilds(&cluster), 5);
+    let image = &cluster.world.image;
+    let records = image.partitions().filter_map(|(topic, index, partition)| {
+        let mut change = PartitionChange::new(image, topic, index, partition);
+        change.isr.push(NodeId(3));
+        change.record()
+    });
+    let records = records.collect();
+    cluster.apply(records);
+    cluster.run(2);
+    assert_eq!(rebuilds(&cluster), 0);
+}
+
+#[test]
+fn leader_that_serves_acks_1_is_not_replaced_before_its_handover() {
+    for (topics, is_replaced) in [(&[][..], true), (&["skewed"][..], false)] {
+        let mut cluster = Balanced::new(3, &[]);
+        cluster.world.create("skewed", &[&[1, 2, 3][..]; 24]);
+        cluster.world.announce(1, topics);
+        cluster.set(ENABLE, "true");
+        cluster.settle();
+        let partitions = &cluster.world.image.topic("skewed").unwrap().partitions;
+        let mut reordered = (partitions.values()).filter(|it| it.replicas[0] != NodeId(1));
+        assert!(reordered.clone().count() > 0);
+        assert!(reordered.all(|it| (it.leader != NodeId(1)) == is_replaced));
+    }
+}

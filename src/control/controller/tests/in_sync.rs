@@ -127,7 +127,7 @@ fn a_leader_that_has_recovered_says_so_and_gets_company() {
     assert!(!world.partition().recovering);
 }
 
-fn resign(world: &mut World, isr: &[i32]) -> ErrorCode {
+pub(super) fn resign(world: &mut World, isr: &[i32]) -> ErrorCode {
     let request = world.wish(isr);
     let cluster = Cluster::new(&world.image, &world.rules);
     let decision = cluster.alter_partitions_or_resign(&mut world.sessions, world.now, &request);
@@ -151,9 +151,10 @@ fn leader_resigns_only_to_followers_that_send_heartbeats() {
     assert_eq!(resign(&mut world, &[1, 3]), ErrorCode::INELIGIBLE_REPLICA);
     for elections in [0, 1] {
         let skipped = world.sessions.skip_round();
-        let balanced = world
-            .cluster()
-            .balance_leaders_except(&skipped, &Default::default());
+        let balanced =
+            world
+                .cluster()
+                .balance_leaders_except(&skipped, &Default::default(), |_, _| false);
         assert_eq!(balanced.records.len(), elections);
     }
 }

@@ -4,6 +4,7 @@ mod anything;
 mod balancer;
 mod brokers;
 mod cost;
+mod early_failover;
 mod elections;
 mod in_sync;
 mod leaders;
@@ -11,8 +12,10 @@ mod logs;
 mod mistakes;
 mod moves;
 mod successors;
+mod unclean;
 
 use super::{Cluster, Reassignment, Registration, Rules, Sessions};
+use crate::metadata::announced_acks::EARLY_FAILOVER_FEATURE;
 use crate::metadata::{
     Broker, Decision, Image, NewTopic, Partition, Refusal, TopicDefaults, bootstrap, config_record,
     create_topics, versions,
@@ -244,6 +247,7 @@ fn directory(id: i32) -> Uuid {
 fn registration(id: i32, run: u8) -> Registration {
     let features = versions::FEATURES.iter();
     let features = features.map(|(name, min, max, _)| (name.to_string(), *min, *max));
+    let features = features.chain([(EARLY_FAILOVER_FEATURE.to_owned(), 0, 0)]);
     Registration {
         cluster_id: "c".into(),
         previous_epoch: -1,

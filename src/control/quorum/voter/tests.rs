@@ -43,6 +43,7 @@ fn start(id: MemberId) -> Voter {
             servers: Vec::new(),
             listener: String::new(),
             election_timeout_ms: 1000,
+            fetch_timeout_ms: None,
             auto_join: false,
             has_shared_name: false,
             bytes_between_snapshots: 1 << 20,
@@ -140,4 +141,33 @@ fn nothing_is_written_after_a_refused_snapshot() {
     assert!(failure.starts_with("failed to install"), "{failure}");
     assert!(voter.poll_write(NOW).is_none());
     assert!(voter.is_settled() && voter.last_write().is_none());
+}
+
+/// For how many ms an elected leader and its follower keep their roles once they hear nothing.
+fn patience_ms(fetch_timeout_ms: Option<u64>) -> [u64; 2] {
+    let (mut leader, mut follower) = (start(1), start(2));
+    elect(&mut leader, &mut follower);
+    [leader, follower].map(|mut voter| {
+        voter.config.fetch_timeout_ms = fetch_timeout_ms;
+        let mut times = (0..20_000).step_by(100);
+        let ended = times.find(|ms| {
+            let monotonic_us = NOW.monotonic_us + ms * 1000;
+            voter.handle_timeout(Now {
+                monotonic_us,
+                ..NOW
+            });
+            voter.leader().is_none()
+        });
+        ended.expect("the leadership ends")
+    })
+}
+
+#[test]
+fn written_fetch_timeout_is_the_least_patience_with_silence() {
+    for ms in patience_ms(None) {
+        assert!(ms <= 2_000, "{ms}");
+    }
+    for ms in patience_ms(Some(8_000)) {
+        assert!((7_900..=9_000).contains(&ms), "{ms}");
+    }
 }

@@ -20,7 +20,7 @@ const SECURITY_OPTIONS: [&str; 6] = [
     "-Djdk.tls.",
 ];
 
-/// Properties that name Java classes which enforce something. In a file they only cause a warning.
+/// Properties that name Java classes which enforce something. Loading a file with them only causes a warning.
 const JAVA_ONLY: [&str; 4] = [
     "alter.config.policy.class.name",
     "create.topic.policy.class.name",

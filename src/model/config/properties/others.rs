@@ -30,8 +30,8 @@ pub(super) const TABLE: &[Property] = &[
         .doc("The longest that connecting to another broker may take after failures."),
     long("socket.connection.setup.timeout.ms").default("10000")
         .doc("How long connecting to another broker may take."),
-    long("unclean.leader.election.interval.ms").default("300000").at_least(1).internal().later("leaders out of sync are elected only when a broker comes or goes")
-        .doc("How often leaders out of sync are elected where that is allowed."),
+    long("unclean.leader.election.interval.ms").default("300000").at_least(1).internal()
+        .doc("How long after unclean.leader.election.enable is turned on, or a controller takes over, offline partitions get an unclean election."),
     // -- quotas
     int("alter.log.dirs.replication.quota.window.num").default("11").at_least(1).low().later(QUOTAS)
         .doc("The number of samples kept for the throttle of moves between log directories."),

@@ -944,6 +944,7 @@ fn a_broker_is_described_as_kafka_describes_it_but_for_our_defaults() {
             "listeners",
             "log.append.mode",
             "log.dir",
+            "millstream.auto.format.enable",
             "millstream.backlog.bytes.per.second",
             "millstream.backlog.cache.bytes",
             "millstream.backlog.threads",
@@ -972,6 +973,7 @@ fn a_broker_is_described_as_kafka_describes_it_but_for_our_defaults() {
             "millstream.io.backend",
             "millstream.journal.bytes",
             "millstream.login.timeout.ms",
+            "millstream.lost.directory.ids",
             "millstream.maintenance.brokers",
             "millstream.metrics.listener",
             "millstream.metrics.names",
@@ -1039,9 +1041,9 @@ fn help_lists_every_property_with_what_it_may_be() {
     ));
     assert!(!help.contains("internal.segment.bytes"));
     assert!(help.contains(
-        "fail over.\n      Writing out the default changes behaviour. Unset: a broker whose machine"
+        "fail over.\n      Writing out the default changes behaviour. Unset: partitions without acks=1"
     ));
-    assert_eq!(help.matches("Writing out the default").count(), 17);
+    assert_eq!(help.matches("Writing out the default").count(), 18);
 }
 
 #[test]

@@ -216,3 +216,25 @@ func TestWhatCannotBeIsRefused(t *testing.T) {
 		t.Errorf("an offset beyond the end: %v", err)
 	}
 }
+
+func TestAnIdempotentProducerContinuesInATopicThatIsCreatedAgain(t *testing.T) {
+	harness.AwaitProducerIDs(t)
+	c, topic := byDefault(), harness.NewTopic(t, 1, nil)
+	c.Producer.RequiredAcks, c.Producer.Idempotent, c.Net.MaxOpenRequests = sarama.WaitForAll, true, 1
+	producer, err := sarama.NewSyncProducer([]string{harness.Broker(t)}, c)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer producer.Close()
+	sendAt := func(expected int64) {
+		message := &sarama.ProducerMessage{Topic: topic, Value: sarama.StringEncoder("value")}
+		if _, offset, err := producer.SendMessage(message); err != nil || offset != expected {
+			t.Fatalf("offset %d instead of %d: %v", offset, expected, err)
+		}
+	}
+	sendAt(0)
+	harness.Recreate(t, topic)
+	for offset := range int64(3) {
+		sendAt(offset)
+	}
+}

@@ -41,10 +41,10 @@ const fn search(bug: Bug, incidents: &'static [Kind], first: u64) -> Search {
 const SEARCHES: &[Search] = &[
     search(Bug::OwnLogStartAnnounced, &[Rebuild, Tiering], 26).among(copies_only_local_tail),
     search(Bug::RecoveredUntiered, &[RecoverWithoutCopy], 34),
-    search(Bug::TimeIndexTrusted, &[TimeIndex], 4974)
+    search(Bug::TimeIndexTrusted, &[TimeIndex], 5687)
         .among(|it| hits_all(it, Timing::Shutdown, &[Harm::Decay])),
     search(Bug::SnapshotLossIgnored, &[Snapshot], 9618).among(replays_from_local_start),
-    search(Bug::EpochsNotChecked, &[Epochs], 12238).among(flips_epochs_of_archive),
+    search(Bug::EpochsNotChecked, &[Epochs], 17827).among(flips_epochs_of_archive),
     search(Bug::ArchiveIgnored, &[Rebuild, Rebuild], 829).with(&[SoleReplica]),
     search(Bug::LeadershipNotConfirmed, &[Pause], 153).among(has_long_sessions),
     search(Bug::ShareBatchNotVerified, &[Segment], 12811).among(is_shared_first),

@@ -35,6 +35,7 @@ enum Step {
     Arm(usize),
     Boot(usize),
     Heal(Way),
+    Unthrottle(Way),
     RemoveFilter(Filter),
     /// The machine's disk is fast again, and its clock right.
     Cure(usize),
@@ -266,6 +267,9 @@ impl<'a> Fleet<'a> {
             Step::Resume(link) => self
                 .world
                 .change_ways(|network, now_us| network.resume(link, now_us)),
+            Step::Unthrottle(way) => self
+                .world
+                .change_ways(|network, _| network.limit_way(way, None)),
             Step::Heal(way) => {
                 self.world
                     .change_ways(|network, now_us| network.heal_way(way, now_us));
@@ -352,6 +356,13 @@ impl<'a> Fleet<'a> {
                     .change_ways(|network, _| network.slow_way(way, detour_us));
                 self.schedule(us, Step::Heal(way));
                 self.count("network faults");
+            }
+            Fault::Throttle(to, bytes_per_second, us) => {
+                let way = (host(machine), host(to));
+                self.world
+                    .change_ways(|network, _| network.limit_way(way, Some(bytes_per_second)));
+                self.schedule(us, Step::Unthrottle(way));
+                self.count("slow links");
             }
             Fault::Filter {
                 to,

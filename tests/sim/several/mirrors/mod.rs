@@ -69,9 +69,9 @@ const COVERAGE_SEEDS: u64 = 96;
 /// Each planted bug, a seed that has caught it, the distance between the seeds that are tried, and a part of the message
 /// that the run has to fail with. Beginning at that seed only saves time.
 const PLANTED: [(Bug, u64, u64, &str); 3] = [
-    (Bug::SourceNotCompared, 816, scenario::WORKLOADS, "follows"),
+    (Bug::SourceNotCompared, 984, scenario::WORKLOADS, "follows"),
     (Bug::DroppedRecordsSkipped, 6, scenario::WORKLOADS, "gap"),
-    (Bug::LostAppendIgnored, 9, 1, "gap"),
+    (Bug::LostAppendIgnored, 404, 1, "gap"),
 ];
 const PLANTED_SEEDS_MAX: u64 = 1_000;
 

@@ -123,6 +123,13 @@ pub fn draw_plan(seed: u64, random: &mut Random) -> Plan {
             }
         }
     }
+    // The controller would otherwise add replicas to the coordinators' topics.
+    for name in [
+        "offsets.topic.replication.factor",
+        "transaction.state.log.replication.factor",
+    ] {
+        plan.settings.push((name, plan.replicas.to_string()));
+    }
     plan.settings
         .retain(|(name, _)| *name != "log.cleaner.backoff.ms");
     for name in [

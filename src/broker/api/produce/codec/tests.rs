@@ -95,7 +95,7 @@ fn is_plain(head: &Head, chunks: &[&[u8]]) -> bool {
     let has_transactional = partitions
         .iter()
         .any(|it| is_transactional(&frame, it.records()));
-    assert!(plain.may_be_transactional || !has_transactional);
+    assert!(crate::batch::may_be_transactional(plain.attributes) || !has_transactional);
     true
 }
 

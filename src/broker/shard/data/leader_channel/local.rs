@@ -90,6 +90,7 @@ impl BatchKey {
                     version: 13,
                     acks: -1,
                     timeout_ms: PRODUCE_TIMEOUT_MS,
+                    checks: None,
                 })
             }
             BatchKey::EpochEnds => {

@@ -2,13 +2,14 @@
 //! polls. Code that moves a log or hears of a follower calls [`Partitions::commit`], the one place where the partition's
 //! leadership is asked.
 
-use super::Partitions;
 use super::switch::SWITCH_CHECK_SLOT;
+use super::{Partitions, occupied};
 use crate::mail::{Outbox, Produced, ReplicaNews, WhyRefused};
 use crate::metrics::{Logs, WaitFor};
 use crate::prelude::*;
 use crate::shard::data::leadership::Leadership;
 use crate::shard::data::waiters::{Acks, PendingAck};
+use crate::store::note_caught_up;
 use crate::types::{Now, Offset};
 use crate::wire::ErrorCode;
 
@@ -28,6 +29,7 @@ impl Partitions {
         let partition = self.slots[slot as usize].as_mut().expect("a slot in use");
         let replica_end = partition.store.log().replica_end();
         let committed = partition.leadership.high_watermark(now, replica_end);
+        let before = partition.store.log().high_watermark();
         partition.store.set_high_watermark(committed);
         if partition.leadership.is_shared() {
             self.replica_timers.on_commit(
@@ -36,6 +38,13 @@ impl Partitions {
                 partition.leadership.waits_for_others(),
                 &self.env.config,
             );
+            if partition.config.cleanup_policy.compact
+                && committed > before
+                && !matches!(partition.leadership, Leadership::Following { high_watermark } if high_watermark > committed)
+            {
+                let retention_ms = partition.config.delete_retention_ms;
+                note_caught_up(&mut partition.store, retention_ms, now, &mut out.operations);
+            }
         }
         if let Some(coordinator) = &mut partition.groups {
             coordinator.on_high_watermark(
@@ -50,7 +59,7 @@ impl Partitions {
         }
         let high_watermark = partition.store.log().high_watermark();
         partition.waiters.release(
-            replica_end,
+            (partition.leader_acks).answered_end(replica_end, high_watermark),
             high_watermark,
             #[inline(always)]
             |ack| {
@@ -90,9 +99,16 @@ impl Partitions {
     #[inline(always)]
     pub(super) fn await_commit(&mut self, slot: u32, ack: PendingAck, out: &mut Outbox) {
         let is_leaving = self.env.is_leaving;
-        let partition = self.slot(slot);
-        if is_leaving && ack.acks != Acks::Leader && partition.leadership.waits_for_others() {
+        let partition = occupied(&mut self.slots, slot);
+        let awaits_followers = ack.acks != Acks::Leader || partition.leader_acks.is_held();
+        if is_leaving && awaits_followers && partition.leadership.waits_for_others() {
             return self.responses.add(ack.place, elsewhere(), out);
+        }
+        if ack.acks == Acks::Leader {
+            partition.leader_acks.on_append(ack.last);
+            if awaits_followers {
+                self.announced.request(partition.id.topic, self.env.id, out);
+            }
         }
         let due_us = ack.until_us();
         partition.waiters.insert(ack);
@@ -110,7 +126,8 @@ impl Partitions {
                 continue;
             };
             if partition.leadership.waits_for_others() {
-                for ack in partition.waiters.take_uncommitted() {
+                let is_held = partition.leader_acks.is_held();
+                for ack in partition.waiters.take_uncommitted(is_held) {
                     self.responses.add(ack.place, elsewhere(), out);
                 }
             }

@@ -6,6 +6,8 @@ mod conditional;
 mod excision;
 mod flush;
 mod group_commit;
+mod late_starts;
+mod leader_acks;
 mod markers;
 mod prefetch;
 mod produce;
@@ -25,6 +27,8 @@ mod writers;
 pub(crate) use conditional::{LOG_ENDS_ELSEWHERE, conditional_base_offset};
 pub(crate) use flush::Flushes;
 pub(crate) use group_commit::{Journals, Lap, SharedJournal};
+pub(crate) use leader_acks::AcksGate;
+pub(super) use leader_acks::LeaderAcks;
 pub(super) use produce::Converting;
 pub(crate) use rejections::READ_ONLY;
 pub(crate) use schema_ids::{IdLookup, RecordPart, RegisteredIds, SchemaId};
@@ -48,6 +52,7 @@ use crate::store::{Event, is_of_the_disk};
 use crate::types::{LeaderEpoch, Now, PartitionId, PartitionIndex, Prefetch, TopicId};
 use crate::wire::ErrorCode;
 use activities::Claims;
+use leader_acks::AnnouncedTopics;
 use push::{PushLinks, PushedReplicas};
 use roster::Roster;
 use schema_ids::SchemaIds;
@@ -98,6 +103,7 @@ pub(crate) struct Partitions {
     pub(crate) push_links: PushLinks,
     pub(crate) pushed: PushedReplicas,
     replica_timers: ReplicaTimers,
+    announced: AnnouncedTopics,
     /// Partitions that have a new corrupt range, or still have one after a repair.
     wanted_repairs: Vec<PartitionId>,
     metrics: Logs,
@@ -134,6 +140,7 @@ impl Partitions {
             push_links: PushLinks::default(),
             pushed: PushedReplicas::default(),
             replica_timers: ReplicaTimers::default(),
+            announced: AnnouncedTopics::default(),
             wanted_repairs: Vec::new(),
             metrics: Logs::default(),
             prefetch: |_, _| {},

@@ -10,13 +10,14 @@ use crate::io::Pieces;
 use crate::job::Job;
 use crate::limits::INFLATED_BYTES_MAX;
 use crate::log::{AppendOrigin, Refused, TxnMarker};
-use crate::mail::{Outbox, ProduceAsk, ProducePart, Produced};
+use crate::mail::{ConnectionChecks, Outbox, ProduceAsk, ProducePart, Produced};
 use crate::metrics::WaitFor;
 use crate::mutation::{Mutation, planted};
 use crate::prelude::*;
 use crate::shard::data::Partition;
 use crate::shard::data::waiters::{Acks, Appended, PendingAck, Place};
 use crate::shard_env::ShardEnv;
+use crate::store::jobs::Inspect;
 use crate::store::{Admitted, Conversion, Rejected};
 use crate::types::{Now, ProducerEpoch, ProducerId, ReturnTo, Timestamp, TopicId};
 use crate::wire::ErrorCode;
@@ -27,6 +28,31 @@ use std::sync::Arc;
 const HOLD: u64 = u64::MAX;
 /// The same for [`Partitions::begin_switch`].
 const BARRIER: u64 = u64::MAX - 1;
+
+/// What validation needs to know of the request that a batch came in.
+#[derive(Clone)]
+pub(super) struct Sender {
+    pub(super) version: i16,
+    pub(super) checks: Option<Arc<ConnectionChecks>>,
+}
+
+/// How far the records of a queued batch are validated.
+enum Records {
+    Uncompressed,
+    /// Only the header speaks for them.
+    Skipped(Option<Arc<ConnectionChecks>>),
+    Inspected(Option<Arc<ConnectionChecks>>),
+}
+
+impl Records {
+    fn new(checked: &Checked, sender: &Sender, is_inspected: bool) -> Records {
+        match (checked.header.codec_id(), is_inspected) {
+            (0, _) => Records::Uncompressed,
+            (_, false) => Records::Skipped(sender.checks.clone()),
+            (_, true) => Records::Inspected(sender.checks.clone()),
+        }
+    }
+}
 
 /// A batch on its way to the store. A partition's batches get there in the order in which they came,
 /// so those behind one that is being converted wait for it.
@@ -40,6 +66,7 @@ pub(crate) struct Converting {
     transaction: Option<(ProducerId, ProducerEpoch)>,
     /// The error that it gets because its transaction or its leader's role has ended meanwhile.
     overtaken: Option<ErrorCode>,
+    records: Records,
 }
 
 impl Converting {
@@ -53,6 +80,7 @@ impl Converting {
                 .is_transactional()
                 .then_some((header.producer_id, header.producer_epoch)),
             overtaken: None,
+            records: Records::Uncompressed,
         }
     }
 
@@ -63,6 +91,7 @@ impl Converting {
             ready: None,
             transaction: None,
             overtaken: None,
+            records: Records::Uncompressed,
         }
     }
 
@@ -149,7 +178,10 @@ impl Validation {
         let target = target(config);
         // Larger ones are not inflated anyway.
         let is_bounded = (config.record_bytes_max as usize) < INFLATED_BYTES_MAX;
-        let inside = validate_all || config.cleanup_policy.compact || is_bounded;
+        // A header has the largest timestamp, but not the smallest.
+        let limits_age = config.timestamp_before_max_ms < i64::MAX
+            && config.timestamp_type == config::TimestampType::CreateTime;
+        let inside = validate_all || config.cleanup_policy.compact || is_bounded || limits_age;
         let rules = Rules {
             max_message_bytes: config.max_message_bytes as usize,
             record_bytes_max: config.record_bytes_max as usize,
@@ -183,32 +215,28 @@ impl Validation {
 
 impl Partitions {
     #[inline(never)]
-    pub(crate) fn produce(
-        &mut self,
-        now: Now,
-        from: ReturnTo,
-        mut ask: ProduceAsk,
-        out: &mut Outbox,
-    ) {
+    pub(crate) fn produce(&mut self, now: Now, from: ReturnTo, ask: ProduceAsk, out: &mut Outbox) {
         if self.traces.is_active() {
             self.traces.on_produce(now, self.env.id, from);
         }
-        let gather = match ask.parts.len() {
+        let (mut parts, version, checks) = (ask.parts, ask.version, ask.checks);
+        let sender = Sender { version, checks };
+        let gather = match parts.len() {
             1 => None,
             count => Some(self.responses.open_produce(from, count)),
         };
         let acks = Acks::new(ask.acks, ask.timeout_ms, now);
-        self.prefetch_appends(ask.parts.iter().map(|part| part.partition));
+        self.prefetch_appends(parts.iter().map(|part| part.partition));
         let mut validation = None;
-        for part in &mut ask.parts {
+        for part in &mut parts {
             let index = part.index;
             let place = match gather {
                 None => Place::Alone { to: from, index },
                 Some(gather) => Place::Gathered { gather, index },
             };
-            let request = (ask.version, &mut validation);
+            let request = (&sender, &mut validation);
             if let Err(refused) = self.take::<false>(now, (place, acks), part, request, out) {
-                self.refuse_or_hold((place, acks), part, ask.version, refused, out);
+                self.refuse_or_hold((place, acks), part, &sender, refused, out);
             }
         }
     }
@@ -220,13 +248,13 @@ impl Partitions {
         now: Now,
         (place, acks): (Place, Acks),
         mut part: ProducePart,
-        version: i16,
+        sender: &Sender,
         out: &mut Outbox,
     ) {
         if let Err(refused) =
-            self.take::<false>(now, (place, acks), &mut part, (version, &mut None), out)
+            self.take::<false>(now, (place, acks), &mut part, (sender, &mut None), out)
         {
-            self.refuse_or_hold((place, acks), &mut part, version, refused, out);
+            self.refuse_or_hold((place, acks), &mut part, sender, refused, out);
         }
     }
 
@@ -237,10 +265,10 @@ impl Partitions {
         now: Now,
         client: (Place, Acks),
         part: &mut ProducePart,
-        version: i16,
+        sender: &Sender,
         out: &mut Outbox,
     ) -> Result<(), Produced> {
-        self.take::<true>(now, client, part, (version, &mut None), out)
+        self.take::<true>(now, client, part, (sender, &mut None), out)
     }
 
     /// Checks a record set and sends it on its way into the log. `validation` is that of the request's previous one.
@@ -250,7 +278,7 @@ impl Partitions {
         now: Now,
         (place, acks): (Place, Acks),
         part: &mut ProducePart,
-        (version, validation): (i16, &mut Option<Validation>),
+        (sender, validation): (&Sender, &mut Option<Validation>),
         out: &mut Outbox,
     ) -> Result<(), Produced> {
         let timing = self.metrics.check_begins();
@@ -260,7 +288,7 @@ impl Partitions {
         partition.check_open().map_err(Produced::refused)?;
         if !IS_DIVERTED && partition.state.diverts_batches() {
             std::hint::cold_path();
-            return self.take_diverted(now, (place, acks), part, version, out);
+            return self.take_diverted(now, (place, acks), part, sender, out);
         }
         if IS_DIVERTED && partition.state.has_pending_role() {
             // Its next epoch begins when the log is at rest. Under steady load it never would be.
@@ -279,7 +307,12 @@ impl Partitions {
             Some(previous) if previous.config == config => previous,
             _ => {
                 let partition = self.slots[slot as usize].as_ref().expect("it is served");
-                validation.insert(Validation::new(&partition.config, &self.env, now, version))
+                validation.insert(Validation::new(
+                    &partition.config,
+                    &self.env,
+                    now,
+                    sender.version,
+                ))
             }
         };
         let records = &mut part.records;
@@ -313,9 +346,12 @@ impl Partitions {
                 self.metrics.records_recompressed += records;
             }
             converts = looks || recompresses;
-            let has_claim =
-                codec != Codec::None && checked.timestamp_type == TimestampType::CreateTime;
-            samples = has_claim && !converts && self.slot(slot).times.wants();
+            if codec != Codec::None && !converts {
+                let has_claim = checked.timestamp_type == TimestampType::CreateTime;
+                let checks = sender.checks.as_deref();
+                samples = checks.is_some_and(|it| it.wants_inspection(now, &checked.header))
+                    || has_claim && self.slot(slot).times.wants();
+            }
         }
         if IS_DIVERTED && self.slot(slot).required_ids().any() {
             if converts || checked.header.codec_id() != 0 {
@@ -327,6 +363,8 @@ impl Partitions {
                     only_time: false,
                 };
                 self.inflate_and_check_ids(now, slot, (place, acks), conversion, out);
+                let queued = self.slot(slot).converting.back_mut();
+                queued.expect("it has its turn").records = Records::new(checked, sender, true);
                 return Ok(());
             }
             let partition = occupied(&mut self.slots, slot);
@@ -355,14 +393,15 @@ impl Partitions {
                 checked: *checked,
                 rules: *rules,
                 target: *target,
-                only_time: samples && !checked.has_doubtful_times,
+                only_time: false,
             };
-            self.convert(now, slot, (place, acks), conversion, out);
+            self.convert(now, slot, (place, acks), sender, conversion, out);
         } else if self.slot(slot).converting.is_empty() {
             self.append(now, slot, (place, acks), checked, records, out);
         } else {
             self.slot(slot).converting.push_back(Converting {
                 ready: Some(Ok((*checked, std::mem::take(records)))),
+                records: Records::new(checked, sender, false),
                 ..Converting::new(0, (place, acks), checked)
             });
         }
@@ -374,21 +413,34 @@ impl Partitions {
         now: Now,
         slot: u32,
         (place, acks): (Place, Acks),
+        sender: &Sender,
         conversion: Conversion,
         out: &mut Outbox,
     ) {
         let (partition, env) = self.slot_with_env(slot);
-        let number = partition.reserve_turn(env, (place, acks), &conversion.checked);
-        submit_conversion(
-            env,
-            now,
-            (partition.id.topic, slot),
-            conversion,
-            out,
-            move |partitions, now, result, out| {
-                partitions.converted(now, slot, number, result, out);
-            },
-        );
+        let (checked, rules, number) = (conversion.checked, conversion.rules, env.next_ticket());
+        partition.converting.push_back(Converting {
+            records: Records::new(&checked, sender, true),
+            ..Converting::new(number, (place, acks), &checked)
+        });
+        let (at, then) = ((partition.id.topic, slot), after_job(slot, number, rules));
+        if rules.compressed == Look::Later || checked.has_doubtful_times {
+            submit_conversion(env, now, at, conversion, out, then);
+        } else {
+            let pieces = conversion.pieces;
+            submit_conversion(
+                env,
+                now,
+                at,
+                Inspect {
+                    pieces,
+                    checked,
+                    rules,
+                },
+                out,
+                then,
+            );
+        }
     }
 
     /// Refuses a batch that is not ready, and lets later ones go on.
@@ -417,7 +469,7 @@ impl Partitions {
         result: Result<(Checked, Pieces), Fault>,
         out: &mut Outbox,
     ) {
-        let partition = self.slot(slot);
+        let partition = occupied(&mut self.slots, slot);
         if let Ok((checked, _)) = &result
             && checked.timestamp_type == TimestampType::CreateTime
         {
@@ -425,7 +477,33 @@ impl Partitions {
         }
         let mut converting = partition.converting.iter_mut();
         let ended = converting.find(|it| it.number == number && it.ready.is_none());
-        ended.expect("it waits for its end").ready = Some(result);
+        let ended = ended.expect("it waits for its end");
+        if let Records::Inspected(checks) = &ended.records {
+            self.metrics.batches_inspected += 1;
+            match &result {
+                Ok((checked, _)) => {
+                    if let Some(checks) = checks {
+                        checks.record_pass(&checked.header);
+                    }
+                }
+                // Neither a size limit nor this broker's clock says anything about the client.
+                Err(
+                    Fault::TooLarge { .. }
+                    | Fault::TooLargeInflated { .. }
+                    | Fault::RecordTooLarge { .. },
+                ) => {}
+                Err(Fault::Records {
+                    timestamp: true, ..
+                }) if self.env.clock.is_unconfirmed(now) => {}
+                Err(fault) => {
+                    self.metrics.batches_faulty += 1;
+                    if let Some(checks) = checks {
+                        checks.record_fault(now, &partition.topic, fault);
+                    }
+                }
+            }
+        }
+        ended.ready = Some(result);
         self.append_ready(now, slot, out);
     }
 
@@ -505,6 +583,13 @@ impl Partitions {
             let moved = Produced::refused(ErrorCode::NOT_LEADER_OR_FOLLOWER);
             return self.responses.add(place, moved, out);
         }
+        let (late_starts, log) = (&mut self.verifications.late_starts, partition.store.log());
+        if late_starts.concerns(log, &checked.header)
+            && let Err(deferred) =
+                late_starts.admit(now, (partition.id, partition.epoch), log, &checked.header)
+        {
+            return self.responses.add(place, deferred, out);
+        }
         let bytes = pieces.len() as u64;
         let (store, epoch) = (&mut partition.store, partition.epoch);
         let appended = store.append_from(AppendOrigin::Client, checked, pieces, epoch, now);
@@ -569,7 +654,9 @@ impl Partitions {
         };
         let reached = match acks {
             Acks::All { .. } => log.high_watermark(),
-            Acks::Leader => log.replica_end(),
+            Acks::Leader => {
+                (partition.leader_acks).answered_end(log.replica_end(), log.high_watermark())
+            }
         };
         if admitted.last < reached || planted(Mutation::AcknowledgedBeforeWritten) {
             return self
@@ -586,6 +673,49 @@ impl Partitions {
         match partition.leadership.waits_for_others() {
             true => self.await_commit(slot, ack, out),
             false => partition.waiters.insert(ack),
+        }
+    }
+}
+
+type Converted = Result<(Checked, Pieces), Fault>;
+
+/// Continues the queued batch with that number when its job has ended.
+fn after_job(
+    slot: u32,
+    number: u64,
+    rules: Rules,
+) -> impl FnOnce(&mut Partitions, Now, Converted, &mut Outbox) + Send + Sync + 'static {
+    move |partitions, now, result, out| {
+        if result.is_err() {
+            inspect_queued(partitions, now, slot, rules, out);
+        }
+        partitions.converted(now, slot, number, result, out);
+    }
+}
+
+/// Inspects the compressed batches that were let through while a faulty one was being inspected.
+fn inspect_queued(
+    partitions: &mut Partitions,
+    now: Now,
+    slot: u32,
+    rules: Rules,
+    out: &mut Outbox,
+) {
+    let (partition, env) = partitions.slot_with_env(slot);
+    for batch in &mut partition.converting {
+        if let Records::Skipped(checks) = &mut batch.records
+            && let Some(Ok((checked, pieces))) = batch.ready.take_if(|ready| ready.is_ok())
+        {
+            (batch.number, batch.records) = (env.next_ticket(), Records::Inspected(checks.take()));
+            let (job, then) = (
+                Inspect {
+                    pieces,
+                    checked,
+                    rules,
+                },
+                after_job(slot, batch.number, rules),
+            );
+            submit_conversion(env, now, (partition.id.topic, slot), job, out, then);
         }
     }
 }

@@ -8,6 +8,7 @@
 //!    still closed then refuses them.
 
 use super::produce::Converting;
+use super::produce::Sender;
 use super::verification::Batch;
 use super::{Partitions, occupied};
 use crate::mail::{Outbox, ProducePart, Produced};
@@ -30,7 +31,7 @@ const CHECK_US: u64 = 100_000;
 pub(super) const SWITCH_CHECK_SLOT: u32 = u32::MAX;
 
 pub(super) enum Unchecked {
-    Plain((Place, Acks), ProducePart, i16),
+    Plain((Place, Acks), ProducePart, Sender),
     Transactional(Batch),
 }
 
@@ -184,7 +185,7 @@ impl Partitions {
         &mut self,
         client: (Place, Acks),
         part: &mut ProducePart,
-        version: i16,
+        sender: &Sender,
         refused: Produced,
         out: &mut Outbox,
     ) {
@@ -192,9 +193,12 @@ impl Partitions {
             Some(queue) => {
                 let records = std::mem::take(&mut part.records);
                 let part = ProducePart { records, ..*part };
-                queue.push(Unchecked::Plain(client, part, version));
+                queue.push(Unchecked::Plain(client, part, sender.clone()));
             }
-            None => self.responses.add(client.0, refused, out),
+            None => {
+                self.verifications.late_starts.on_refused(part);
+                self.responses.add(client.0, refused, out);
+            }
         }
     }
 
@@ -221,8 +225,8 @@ impl Partitions {
         }
         for batch in switch.unchecked {
             match batch {
-                Unchecked::Plain(client, part, version) => {
-                    self.produce_part(now, client, part, version, out);
+                Unchecked::Plain(client, part, sender) => {
+                    self.produce_part(now, client, part, &sender, out);
                 }
                 Unchecked::Transactional(batch) => self.append_or_hold(now, batch, out),
             }

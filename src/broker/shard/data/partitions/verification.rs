@@ -5,6 +5,8 @@
 //! - A producer's later batches wait behind the held one. Other producers do not wait.
 //! - A confirmation is void once the transaction's marker is staged or the leader epoch changes.
 
+use super::late_starts::LateStarts;
+use super::produce::Sender;
 use super::switch::{Unchecked, switch_queue};
 use super::{Partitions, occupied};
 use crate::batch::Header;
@@ -35,6 +37,7 @@ pub(crate) struct Verifications {
     /// A producer without state in the log may start at any sequence. If its first batch fails with a retriable
     /// error, the next one must not take its place.
     first_sequences: SortedMap<Key, FirstSequence>,
+    pub(super) late_starts: LateStarts,
     /// Batches that were rejected after a request to their coordinator.
     failures: u64,
 }
@@ -55,14 +58,14 @@ struct FirstSequence {
 }
 
 /// The first sequences of a partition that moves between shards.
-pub(crate) struct FirstSequences(Vec<(Key, FirstSequence)>);
+pub(crate) struct FirstSequences(Vec<(Key, FirstSequence)>, LateStarts);
 
 pub(super) struct Batch {
     transactional_id: Arc<str>,
     /// Not validated yet: as in Kafka, verification comes first.
     header: Header,
     part: ProducePart,
-    version: i16,
+    sender: Sender,
     pub(super) place: Place,
     acks: Acks,
 }
@@ -73,7 +76,7 @@ impl Batch {
     }
 
     fn adds_partition(&self) -> bool {
-        self.version >= IMPLICIT_ADD_FROM
+        self.sender.version >= IMPLICIT_ADD_FROM
     }
 
     /// Whether it has to wait for its coordinator. Fails if it would have to, and cannot succeed.
@@ -101,10 +104,12 @@ impl Batch {
 impl Verifications {
     pub(super) fn restore(&mut self, first_sequences: FirstSequences) {
         self.first_sequences.extend(first_sequences.0);
+        self.late_starts.restore(first_sequences.1);
     }
 
     /// Forgets the producers that never retried their first batch.
     pub(crate) fn expire(&mut self, now: Now, expiration_ms: u64) {
+        self.late_starts.expire(now);
         self.first_sequences.retain(|_, first| {
             now.monotonic_us.saturating_sub(first.seen_us) / 1000 < expiration_ms
         });
@@ -219,7 +224,7 @@ impl Verifications {
             taken.extend((key.0 == id).then_some((*key, *first)));
             key.0 != id
         });
-        FirstSequences(taken)
+        FirstSequences(taken, self.late_starts.take(id))
     }
 
     /// The number of batches that were rejected after a request to their coordinator.
@@ -239,6 +244,10 @@ impl Partitions {
     ) {
         let gather = self.responses.open_produce(from, ask.parts.len());
         let acks = Acks::new(ask.acks, ask.timeout_ms, now);
+        let sender = Sender {
+            version: ask.version,
+            checks: ask.checks,
+        };
         for part in ask.parts {
             let place = Place::Gathered {
                 gather,
@@ -250,13 +259,13 @@ impl Partitions {
                         transactional_id: transactional_id.clone(),
                         header,
                         part,
-                        version: ask.version,
+                        sender: sender.clone(),
                         place,
                         acks,
                     };
                     self.append_or_hold(now, batch, out);
                 }
-                None => self.produce_part(now, (place, acks), part, ask.version, out),
+                None => self.produce_part(now, (place, acks), part, &sender, out),
             }
         }
     }
@@ -273,7 +282,7 @@ impl Partitions {
         let client = (batch.place, batch.acks);
         match batch.needs_verification(partition, env) {
             Ok(true) => self.verifications.hold(partition, env, leaders, now, batch),
-            Ok(false) => self.produce_part(now, client, batch.part, batch.version, out),
+            Ok(false) => self.produce_part(now, client, batch.part, &batch.sender, out),
             Err(error) => batch.reject(&mut self.responses, error, out),
         }
     }
@@ -307,7 +316,7 @@ impl Partitions {
             });
             let client = (batch.place, batch.acks);
             match checked {
-                Ok(()) => self.produce_part(now, client, batch.part, batch.version, out),
+                Ok(()) => self.produce_part(now, client, batch.part, &batch.sender, out),
                 Err(error) => self.reject_or_await_switch(batch, error, out),
             }
         }
@@ -384,7 +393,7 @@ pub(super) fn error_after(marker: &TxnMarker, epoch: ProducerEpoch) -> ErrorCode
 fn verification_failure(cause: ErrorCode, batch: &Batch) -> Produced {
     let error = match cause {
         ErrorCode::PRODUCER_FENCED => ErrorCode::INVALID_PRODUCER_EPOCH,
-        ErrorCode::TRANSACTION_ABORTABLE if batch.version < ABORTABLE_FROM => {
+        ErrorCode::TRANSACTION_ABORTABLE if batch.sender.version < ABORTABLE_FROM => {
             ErrorCode::INVALID_TXN_STATE
         }
         ErrorCode::CONCURRENT_TRANSACTIONS if batch.adds_partition() => cause,

@@ -10,7 +10,7 @@ use crate::job::jobs;
 use crate::mail::Outbox;
 use crate::shard::data::{Leadership, Partition, Partitions};
 use crate::shard::tiers::Tiers;
-use crate::shard::upkeep::{checkpoint_log_start, retention_rules};
+use crate::shard::upkeep::{applied_retention_rules, checkpoint_log_start};
 use crate::shard_env::ShardEnv;
 use crate::sorted::SortedMap;
 use crate::tiers::expiry::{self, Expiry};
@@ -265,7 +265,7 @@ pub(super) fn apply_retention(
     if is_index_complete && !remote.has_gaps() {
         start = expiry::first_available(log, remote);
     }
-    if let Some(rules) = retention_rules(&partition.config, env.config.retention_clock) {
+    if let Some(rules) = applied_retention_rules(partition, env.config.retention_clock) {
         let (copied_end, now) = (copy::copied_end(log, remote), env.expiry_time(now));
         start = start.max(expiry::retained_from(
             log, remote, copied_end, &rules, now.wall,

@@ -9,7 +9,7 @@ use crate::log::AgreedStart;
 use crate::mail::{ControlMessage, Outbox};
 use crate::shard::data::{Partition, Partitions};
 use crate::shard::tiers::Tiers;
-use crate::shard::upkeep::retention_rules;
+use crate::shard::upkeep::applied_retention_rules;
 use crate::shard_env::ShardEnv;
 use crate::tiers::grace::{self, Condemned, Grace};
 use crate::tiers::{RemoteSegments, copy};
@@ -72,7 +72,7 @@ impl Marks {
         env: &mut ShardEnv,
         now: Now,
     ) -> Grace<'a> {
-        let rules = retention_rules(&partition.config, env.config.retention_clock);
+        let rules = applied_retention_rules(partition, env.config.retention_clock);
         let log = partition.store.log();
         let grace = Grace::new((log, remote), &self.known, rules, env.expiry_time(now).wall);
         match log.is_tiered() {

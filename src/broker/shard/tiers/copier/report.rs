@@ -6,7 +6,7 @@ use crate::shard::data::{Partition, Partitions};
 use crate::shard::upkeep::{local_retention_rules, retention_rules};
 use crate::shard_env::ShardEnv;
 use crate::tiers::{RemoteSegments, copy};
-use crate::types::{Now, Offset, Outlook};
+use crate::types::{Now, Offset, Outlook, Timestamp};
 use millstream_client::internal::{ArchiveIssue, ArchiveIssueKind, OffsetRange};
 use millstream_remote::SegmentState;
 use std::ops::Range;
@@ -146,6 +146,16 @@ impl Copier {
     /// What is to be expected of a log's local segments. While they cannot be copied,
     /// nothing bounds them.
     pub(crate) fn outlook(&self, partition: &Partition, env: &ShardEnv, now: Now) -> Outlook {
+        let mut outlook = self.configured_outlook(partition, env, now);
+        if let Some(until_us) = partition.cleanup_delays.retention_held_until_us() {
+            let delay_ms = until_us.saturating_sub(now.monotonic_us) / 1000;
+            let earliest = Timestamp(now.wall.0.saturating_add_unsigned(delay_ms));
+            outlook.next = outlook.next.map(|next| next.max(earliest));
+        }
+        outlook
+    }
+
+    fn configured_outlook(&self, partition: &Partition, env: &ShardEnv, now: Now) -> Outlook {
         let (log, clock) = (partition.store.log(), env.config.retention_clock);
         let Some(rules) = local_retention_rules(partition, clock) else {
             return log.outlook(retention_rules(&partition.config, clock).as_ref(), now.wall);

@@ -51,12 +51,33 @@ func Topic(t testing.TB) string {
 // NewTopic creates a topic by franz-go, for clients that cannot, and waits until each partition has a leader that answers.
 func NewTopic(t testing.TB, partitions int32, config map[string]string) string {
 	t.Helper()
+	return create(t, Topic(t), partitions, config)
+}
+
+// Recreate replaces a topic by an empty one with one partition.
+func Recreate(t testing.TB, name string) {
+	t.Helper()
 	client, err := kgo.NewClient(kgo.SeedBrokers(Broker(t)))
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer client.Close()
-	admin, name, configs := kadm.NewClient(client), Topic(t), map[string]*string{}
+	ctx, cancel := context.WithTimeout(context.Background(), 30*time.Second)
+	defer cancel()
+	if _, err := kadm.NewClient(client).DeleteTopic(ctx, name); err != nil {
+		t.Fatal(err)
+	}
+	create(t, name, 1, nil)
+}
+
+func create(t testing.TB, name string, partitions int32, config map[string]string) string {
+	t.Helper()
+	client, err := kgo.NewClient(kgo.SeedBrokers(Broker(t)))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer client.Close()
+	admin, configs := kadm.NewClient(client), map[string]*string{}
 	for key, value := range config {
 		configs[key] = &value
 	}

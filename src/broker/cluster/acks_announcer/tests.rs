@@ -1,0 +1,175 @@
+//! When the announcer permits, announces and withdraws topics.
+
+use super::*;
+use crate::mail::{Ask, Mail};
+use crate::types::Uuid;
+use millstream_model::fixtures::at_us;
+
+const A: TopicId = Uuid([1; 16]);
+const B: TopicId = Uuid([2; 16]);
+const SECOND_US: u64 = 1_000_000;
+
+/// An announcer with one shard.
+struct Broker {
+    announcer: AcksAnnouncer,
+    now_us: u64,
+    installed: Installed,
+    permitted: Vec<TopicId>,
+    /// What the shard reports in a review.
+    needed: Vec<TopicId>,
+}
+
+impl Broker {
+    fn new() -> Broker {
+        Broker {
+            announcer: AcksAnnouncer::new(1, 9000),
+            now_us: 0,
+            installed: Installed {
+                version: 0,
+                moves: Some(0),
+                is_quorum_down: false,
+            },
+            permitted: Vec::new(),
+            needed: Vec::new(),
+        }
+    }
+
+    fn serving(topics: &[TopicId]) -> Broker {
+        let mut broker = Broker::new();
+        for topic in topics {
+            broker.request(*topic);
+            broker.install();
+        }
+        assert_eq!(broker.permitted, topics);
+        broker
+    }
+
+    fn drive(&mut self) {
+        let mut out = Outbox::default();
+        loop {
+            (self.announcer).drive(at_us(self.now_us), self.installed, &mut out);
+            let Some((_, mail)) = out.mail.pop_front() else {
+                return;
+            };
+            let Mail::Ask {
+                ask: Ask::Acks(mail),
+                ..
+            } = mail
+            else {
+                panic!("{mail:?}");
+            };
+            match mail {
+                AcksMail::Permit(topics) => self.permitted = topics.iter().copied().collect(),
+                _ => (self.announcer).on_mail(AcksMail::Reviewed(self.needed.clone())),
+            }
+        }
+    }
+
+    fn request(&mut self, topic: TopicId) {
+        self.announcer.on_mail(AcksMail::Request(topic));
+        self.drive();
+    }
+
+    /// Commits and installs the open announcement, and returns its topics.
+    fn install(&mut self) -> Vec<TopicId> {
+        let announcement = self.announcer.unrecorded(self.installed.version).unwrap();
+        self.installed.version = announcement.version;
+        self.drive();
+        announcement.topics
+    }
+
+    fn await_timeout(&mut self) {
+        self.now_us = self.announcer.poll_timeout().unwrap();
+        self.drive();
+    }
+}
+
+#[test]
+fn topic_is_permitted_only_when_its_announcement_is_installed() {
+    let mut broker = Broker::new();
+    broker.request(A);
+    broker.request(B);
+    assert_eq!(broker.permitted, []);
+    assert_eq!((broker.install(), &broker.permitted), (vec![A], &vec![A]));
+    assert_eq!(broker.install(), [A, B]);
+    assert_eq!(broker.announcer.unrecorded(broker.installed.version), None);
+}
+
+#[test]
+fn topic_is_served_unannounced_where_no_controller_would_spare_it() {
+    let mut broker = Broker::new();
+    broker.announcer.set_recorded(false);
+    broker.request(A);
+    assert_eq!(broker.permitted, [A]);
+    assert_eq!(broker.install(), [A]);
+    broker.announcer.set_recorded(true);
+
+    broker.announcer.on_heartbeat(at_us(100 * SECOND_US));
+    broker.now_us = 110 * SECOND_US;
+    broker.request(B);
+    assert_eq!(broker.permitted, [A]);
+    broker.await_timeout();
+    assert_eq!(
+        (broker.now_us, broker.permitted),
+        (118 * SECOND_US, vec![A, B])
+    );
+}
+
+#[test]
+fn idle_topic_is_withdrawn_unless_a_partition_may_have_been_missed() {
+    let mut broker = Broker::serving(&[A, B]);
+    (broker.needed, broker.installed.moves) = (vec![B], None);
+    broker.await_timeout();
+    assert_eq!(broker.permitted, [A, B]);
+    broker.installed.moves = Some(1);
+    broker.await_timeout();
+    assert_eq!((broker.install(), broker.permitted), (vec![B], vec![B]));
+}
+
+#[test]
+fn handover_withdraws_what_is_replicated_within_a_second_before_announcing_it_again() {
+    let mut broker = Broker::serving(&[A, B]);
+    broker.announcer.on_heartbeat(at_us(0));
+    broker.announcer.begin_handover();
+    broker.needed = vec![A, B];
+    broker.drive();
+    broker.request(A);
+    broker.needed = vec![B];
+    while broker
+        .announcer
+        .unrecorded(broker.installed.version)
+        .is_none()
+    {
+        broker.await_timeout();
+    }
+    assert!(broker.now_us <= SECOND_US);
+    assert_eq!(broker.permitted, [B]);
+    assert_eq!(broker.install(), [B]);
+    assert_eq!(broker.install(), [A, B]);
+}
+
+#[test]
+fn shutdown_waits_for_the_followers_for_a_session_or_briefly_once_a_controller_answers() {
+    for (answered_us, caught_up_us, expected_us) in [
+        (None, 0, 0),
+        (None, 5 * SECOND_US, 5 * SECOND_US),
+        (None, u64::MAX, 9 * SECOND_US),
+        (Some(2 * SECOND_US), u64::MAX, 5 * SECOND_US),
+    ] {
+        let mut broker = Broker::serving(&[A]);
+        broker.announcer.begin_shutdown(at_us(0));
+        broker.needed = Vec::from_iter((caught_up_us > 0).then_some(A));
+        broker.request(B);
+        while broker.announcer.is_draining() {
+            if answered_us == Some(broker.now_us) {
+                broker.announcer.on_heartbeat(at_us(broker.now_us));
+            }
+            if broker.announcer.poll_timeout() >= Some(caught_up_us) {
+                broker.needed.clear();
+            }
+            broker.await_timeout();
+        }
+        assert_eq!(broker.now_us, expected_us);
+        assert!(!broker.permitted.contains(&B) && broker.announcer.poll_timeout().is_none());
+    }
+}

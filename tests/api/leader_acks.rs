@@ -1,0 +1,133 @@
+//! `acks=1` on replicated partitions: it is answered before the commit only once its topic is announced.
+
+use crate::broker::Topic;
+use crate::client::{Client, produce_request};
+use crate::members::until;
+use crate::records::{batch, values};
+use crate::three::{Three, partition};
+use millstream::wire::*;
+use std::time::{Duration, Instant};
+
+/// `None` if the broker closes the connection.
+fn try_produce(client: &mut Client, topic: &Topic, value: &str) -> Option<ErrorCode> {
+    let request = produce_request(1, topic, vec![(0, batch(&[value]))]);
+    let response: ProduceResponse = client.try_call(9, &request)?;
+    Some(response.responses[0].partition_responses[0].error_code)
+}
+
+fn produce(client: &mut Client, topic: &Topic, value: &str) -> ErrorCode {
+    try_produce(client, topic, value).expect("a response")
+}
+
+/// A topic on brokers 2 and 3, whose leader serves it. Both stay in sync whatever happens.
+fn replicated_topic() -> (Three, Topic) {
+    let three = Three::start(&["replica.lag.time.max.ms=3600000"]);
+    let topic = three.topic_on("t", &[2, 3]);
+    three.client(2).append(&topic, 0, batch(&["committed"]));
+    (three, topic)
+}
+
+#[test]
+fn the_first_produce_waits_for_the_controller_and_later_ones_for_nobody() {
+    let (three, topic) = replicated_topic();
+    let mut client = three.client(2);
+    three.broker(1).pause();
+    three.broker(3).pause();
+    std::thread::scope(|scope| {
+        let first = scope.spawn(|| produce(&mut client, &topic, "first"));
+        until(|| values(&three.log(2, &topic)).len(), |count| *count == 2);
+        std::thread::sleep(Duration::from_millis(300));
+        assert!(!first.is_finished());
+        three.broker(1).resume();
+        assert_eq!(first.join().unwrap(), ErrorCode::NONE);
+    });
+
+    three.broker(1).pause();
+    assert_eq!(produce(&mut client, &topic, "later"), ErrorCode::NONE);
+    assert_eq!(client.fetch(&topic, 0, 1).response.high_watermark, 1);
+}
+
+#[test]
+fn under_a_silent_controller_the_first_produce_is_answered_when_it_is_committed() {
+    let (three, topic) = replicated_topic();
+    three.broker(1).pause();
+    let error = produce(&mut three.client(2), &topic, "first");
+    assert_eq!(error, ErrorCode::NONE);
+    assert_eq!(values(&three.log(3, &topic)), ["committed", "first"]);
+}
+
+#[test]
+fn the_first_produce_waits_for_nobody_while_the_controller_is_down() {
+    let (mut three, topic) = replicated_topic();
+    three.broker(3).pause();
+    three.take(1).kill();
+    let error = produce(&mut three.client(2), &topic, "first");
+    assert_eq!(error, ErrorCode::NONE);
+}
+
+#[test]
+fn an_announcement_is_no_setting() {
+    let (three, topic) = replicated_topic();
+    let settings =
+        || ["topic t", "broker 2"].map(|it| three.run(&format!("configs describe {it}"), "").ok());
+    let before = settings();
+    three.broker(3).pause();
+    let error = produce(&mut three.client(2), &topic, "announced");
+    assert_eq!(error, ErrorCode::NONE);
+    three.broker(3).resume();
+    assert_eq!(settings(), before);
+}
+
+/// Produces to broker `from` until `change` has made broker `to` the leader, which must have all that was acknowledged.
+fn assert_lossless(
+    three: &mut Three,
+    topic: &Topic,
+    (from, to): (usize, usize),
+    change: fn(&mut Three),
+) {
+    let mut client = three.client(from);
+    assert_eq!(produce(&mut client, topic, "0"), ErrorCode::NONE);
+    let acknowledged = std::thread::scope(|scope| {
+        let producer = scope.spawn(|| {
+            let is_acknowledged =
+                |value: &String| try_produce(&mut client, topic, value) == Some(ErrorCode::NONE);
+            let numbers = (1..).map(|number: u32| number.to_string());
+            numbers.take_while(is_acknowledged).collect::<Vec<_>>()
+        });
+        change(three);
+        three.wait_for_leader(topic, to as i32);
+        producer.join().unwrap()
+    });
+    let kept = values(&three.log(to, topic));
+    assert_eq!(kept[2..][..acknowledged.len()], acknowledged);
+}
+
+#[test]
+fn a_preferred_leader_returns_with_all_that_its_substitute_has_acknowledged() {
+    let (mut three, topic) = replicated_topic();
+    three.take(2).stop();
+    three.wait_for_leader(&topic, 3);
+    assert_lossless(&mut three, &topic, (3, 2), |three| three.start_broker(2));
+}
+
+#[test]
+fn a_controlled_shutdown_leaves_all_that_was_acknowledged() {
+    let (mut three, topic) = replicated_topic();
+    assert_lossless(&mut three, &topic, (2, 3), |three| three.take(2).stop());
+}
+
+#[test]
+fn a_controlled_shutdown_gives_a_slow_follower_three_seconds() {
+    let (mut three, topic) = replicated_topic();
+    three.broker(3).pause();
+    let error = produce(&mut three.client(2), &topic, "alone");
+    assert_eq!(error, ErrorCode::NONE);
+    let (leader, began) = (three.take(2), Instant::now());
+    leader.terminate();
+    let mut client = three.client(1);
+    until(
+        || partition(&mut client, &topic).unwrap().leader_id,
+        |id| *id == 3,
+    );
+    assert!(began.elapsed() >= Duration::from_secs(3));
+}

@@ -1,0 +1,302 @@
+//! Disturbances that Apache Kafka rides out, with default timeouts and producers of both `acks`.
+//!
+//! # The rule
+//!
+//! If no process dies and every outage is shorter than Kafka's timeouts, no acknowledged record is lost, whatever its
+//! `acks`. No replica commits records alone, and links that are slow but work cause no election at all.
+//!
+//! # The faults
+//!
+//! One after the other, for up to [`OUTAGE_US_MAX`]: a machine or two lose their links in one direction or both, a
+//! firewall drops the packets for a port, a process is paused, or a disk hangs. Or a machine's links have so little
+//! bandwidth that one batch takes longer than that. Producers with `acks=1` begin at any time, also during an outage and
+//! while leaders return.
+//!
+//! `SIM_OUTAGES=3000`: so many seeds. `SIM_SEED=7`: only this one, aloud.
+
+use super::cluster::{BROKER_PORT, CONTROLLER_PORT};
+use super::faults::{CALM_US, Fault, SECOND_US, Symptom, ways_from};
+use super::fleet::Fleet;
+use super::founder::Founder;
+use super::ledger::{Counts, Ledger, Phase};
+use super::plan::{Plan, Theme};
+use super::producer::Producer;
+use super::{HEALED_US_MAX, TOPIC};
+use crate::random::Random;
+use crate::runs::{
+    Failure, attempt, catch_all, mutation_of_the_environment, number, on_all_cores, report,
+};
+use crate::trace::{Detail, Trace};
+use millstream::internal::Bug;
+use std::cell::RefCell;
+use std::rc::Rc;
+use std::sync::Mutex;
+use tracing_subscriber::util::SubscriberInitExt;
+
+const SEEDS: u64 = 12;
+/// Kafka's session of 9 s, less its heartbeat interval and a moment to reconnect.
+const OUTAGE_US_MAX: u64 = 6_500_000;
+const POLL_US: u64 = 100_000;
+
+/// Each with the seed at which its search begins.
+const BUGS: [(Bug, u64); 3] = [
+    (Bug::UnreachableLeaderReplaced, 16),
+    (Bug::TransferCountsAsSilence, 33),
+    (Bug::HandoverSkipped, 190),
+];
+
+struct Scene {
+    plan: Plan,
+    /// The acks of each steady producer, and when it begins.
+    producers: Vec<(i16, u64)>,
+    /// The acks, time and size of the large batches.
+    bulk: Option<(i16, u64, usize)>,
+    has_outages: bool,
+}
+
+impl Scene {
+    fn draw(seed: u64) -> Scene {
+        let random = &mut Random::new(seed).fork("outages");
+        let is_fit = |plan: &Plan| {
+            plan.themes == [Theme::Machines]
+                && plan.machines.iter().all(|(shards, _)| *shards <= 3)
+                && !plan.has_acls
+        };
+        let mut plans = (seed * 1000..).map(|n| Plan::draw(Theme::Machines.seed(n)));
+        let mut plan = plans.find(is_fit).expect("the search has no end");
+        let is_timeout = |name: &str| {
+            let prefixes = ["broker.", "replica.", "leader.", "controller.", "unclean."];
+            prefixes.iter().any(|prefix| name.starts_with(prefix))
+        };
+        plan.settings.retain(|(name, _)| !is_timeout(name));
+        let is_unclean = random.one_in(3).to_string();
+        plan.settings
+            .push(("unclean.leader.election.enable", is_unclean));
+        plan.replicas = *random.pick(&[2, 3, 3, 3, 3]);
+        (plan.segment_bytes, plan.timeout_us) = (1 << 20, SECOND_US);
+        plan.weather.network.reset_one_in = 0;
+        plan.detours.values_mut().for_each(|us| *us /= 4);
+        plan.faults.clear();
+        let mut scene = Scene {
+            plan,
+            producers: Vec::new(),
+            bulk: None,
+            has_outages: false,
+        };
+        let mut at_us = CALM_US + random.below(2 * SECOND_US);
+        let is_slow = random.one_in(3);
+        if is_slow {
+            at_us = scene.add_slow_links(at_us, random);
+        }
+        let first_us = at_us;
+        for _ in 0..random.between(u64::from(!is_slow), if is_slow { 1 } else { 3 }) {
+            at_us += scene.add_outage(at_us, random) + random.between(SECOND_US, 4 * SECOND_US);
+        }
+        scene.plan.duration_us = at_us + 4 * SECOND_US;
+        scene.plan.faults.sort_by_key(|(at_us, ..)| *at_us);
+        let start_us = match random.below(4) {
+            0 | 1 => 0,
+            2 => first_us + random.below(SECOND_US) - SECOND_US / 2,
+            _ => random.between(first_us, at_us),
+        };
+        scene.producers.push((-1, 0));
+        (scene.producers).extend(vec![(1, start_us); *random.pick(&[0, 1, 1, 1, 2])]);
+        scene
+    }
+
+    fn any_broker(&self, random: &mut Random) -> usize {
+        let brokers = &self.plan.brokers;
+        random.between(brokers.start as u64, brokers.end as u64 - 1) as usize
+    }
+
+    /// Limits what a broker sends to the others, and has large batches cross those links. Returns when that ends.
+    fn add_slow_links(&mut self, at_us: u64, random: &mut Random) -> u64 {
+        let (bytes, us) = (random.between(300_000, 900_000), 16 * SECOND_US);
+        let (machine, seconds) = (self.any_broker(random), random.between(2, 7));
+        for (_, to) in ways_from(machine, self.plan.machines.len()) {
+            let throttle = Fault::Throttle(to, bytes / seconds, us);
+            self.plan.faults.push((at_us, machine, throttle));
+        }
+        let acks = *random.pick(&[-1, 1]);
+        self.bulk = Some((acks, at_us + random.below(SECOND_US), bytes as usize));
+        at_us + us + SECOND_US
+    }
+
+    /// Returns its length.
+    fn add_outage(&mut self, at_us: u64, random: &mut Random) -> u64 {
+        self.has_outages = true;
+        let (us, machines) = (
+            random.between(300_000, OUTAGE_US_MAX),
+            self.plan.machines.len(),
+        );
+        let mut victims = vec![self.any_broker(random)];
+        if random.one_in(5) {
+            victims.push(random.below(machines as u64) as usize);
+            victims.dedup();
+        }
+        let kind = random.below(10);
+        let port = *random.pick(&[BROKER_PORT, BROKER_PORT, CONTROLLER_PORT]);
+        for victim in victims {
+            let others = || ways_from(victim, machines).map(|(_, other)| other);
+            let outbound = others().map(|other| (victim, Fault::Cut(other, us)));
+            let inbound = others().map(|other| (other, Fault::Cut(victim, us)));
+            let (to, rejects) = (victim, false);
+            let filter = Fault::Filter {
+                to,
+                port,
+                rejects,
+                us,
+            };
+            let faults: Vec<(usize, Fault)> = match kind {
+                0..=3 => outbound.chain(inbound).collect(),
+                4 => outbound.collect(),
+                5 => inbound.collect(),
+                6 | 7 => others().map(|other| (other, filter)).collect(),
+                8 => vec![(victim, Fault::Pause(us))],
+                _ => vec![(victim, Fault::Disk(0, Symptom::Hanging, us))],
+            };
+            let timed = faults
+                .into_iter()
+                .map(|(machine, fault)| (at_us, machine, fault));
+            self.plan.faults.extend(timed);
+        }
+        us
+    }
+
+    fn play(&self, trace: &Rc<RefCell<Trace>>) -> Counts {
+        let plan = &self.plan;
+        let mut fleet = Fleet::start(plan, trace);
+        let (ledger, began_us) = (fleet.audit.ledger.clone(), fleet.world.now_us());
+        let random = &mut Random::new(plan.seed).fork("clients");
+        let mut clients = 0;
+        let mut producer = |acks, start_us| {
+            clients += 1;
+            Producer::new(clients, plan, random, ledger.clone())
+                .with_acks(acks, began_us + start_us)
+        };
+        let steady = self.producers.iter();
+        let mut producers: Vec<_> = steady.map(|(acks, us)| producer(*acks, *us)).collect();
+        if let Some((acks, at_us, bytes)) = self.bulk {
+            producers.push(producer(acks, at_us).in_bulk(plan.partitions.min(3), bytes));
+        }
+        let founder = Founder::new(plan, ledger.clone());
+        fleet.world.add_actor(Box::new(founder), began_us);
+        for producer in producers {
+            fleet.world.add_actor(Box::new(producer), began_us);
+        }
+        fleet.run_for(CALM_US);
+        let was_whole = smallest_isr(&ledger.borrow()) == plan.replicas as usize;
+        while fleet.world.now_us() < began_us + plan.duration_us {
+            fleet.run_for(POLL_US);
+            let commits_alone = plan.min_in_sync == 1 && smallest_isr(&ledger.borrow()) == 1;
+            assert!(!was_whole || !commits_alone, "one replica commits alone");
+        }
+        fleet.heal();
+        ledger.borrow_mut().phase = Phase::Finishing;
+        let until_us = fleet.world.now_us() + HEALED_US_MAX;
+        let replicas = loop {
+            fleet.run_for(POLL_US);
+            let replicas = fleet.audit.replicas(&mut fleet.world);
+            let is_done = ledger.borrow().done.len() == clients as usize;
+            match replicas.unequal() {
+                None if is_done => break replicas,
+                missing => assert!(fleet.world.now_us() < until_us, "not healed: {missing:?}"),
+            }
+        };
+        fleet.audit.check_contents(&mut fleet.world, |_| true);
+        replicas.check_at_last(&mut ledger.borrow_mut());
+        let ledger = ledger.take();
+        for kind in ["acks=1 records lost", "records lost legitimately"] {
+            let lost = ledger.counts.0.get(kind).copied().unwrap_or(0);
+            assert!(
+                lost == 0,
+                "{lost} acknowledged records are lost: {:?}",
+                plan.faults
+            );
+        }
+        let partitions = ledger
+            .image
+            .topic(TOPIC)
+            .expect("it was created")
+            .partitions
+            .values();
+        let elections: i32 = partitions.map(|it| it.leader_epoch.0).sum();
+        assert!(
+            self.has_outages || elections == 0,
+            "slow links have caused {elections} elections"
+        );
+        let mut counts = ledger.counts;
+        counts.add("elections of the topic", elections as u64);
+        counts
+    }
+}
+
+/// The size of the topic's smallest ISR, or 0 before it is created.
+fn smallest_isr(ledger: &Ledger) -> usize {
+    let partitions = (ledger.image.topic(TOPIC).into_iter()).flat_map(|it| it.partitions.values());
+    partitions.map(|it| it.isr.len()).min().unwrap_or(0)
+}
+
+fn run(seed: u64, bug: Option<Bug>, detail: Detail) -> Result<Counts, Box<Failure>> {
+    let (scene, test) = (Scene::draw(seed), "several::outages::short_outages");
+    attempt(seed, bug, (detail, test), |trace| scene.play(trace))
+}
+
+#[test]
+fn short_outages_and_slow_links_lose_no_acknowledged_record() {
+    let bug = mutation_of_the_environment(&BUGS.map(|(bug, _)| bug));
+    if let Some(seed) = number("SIM_SEED") {
+        println!("{:?}", Scene::draw(seed).plan);
+        let brokers_log = tracing_subscriber::fmt().without_time().with_ansi(false);
+        let _guard = brokers_log.with_writer(std::io::stderr).set_default();
+        return drop(run(seed, bug, Detail::Aloud).unwrap_or_else(|failure| panic!("{failure}")));
+    }
+    let (first, count) = (
+        number("SIM_FIRST").unwrap_or(0),
+        number("SIM_OUTAGES").unwrap_or(SEEDS),
+    );
+    let results = Mutex::new((Counts::default(), Vec::new()));
+    on_all_cores(
+        count,
+        |index| run(first + index, bug, Detail::Count),
+        |result| {
+            let (total, failures) = &mut *results.lock().expect("nobody panics with it");
+            match result {
+                Ok(counts) => total.add_all(&counts),
+                Err(failure) => {
+                    println!("seed {}: {}", failure.seed, failure.said);
+                    failures.push(failure);
+                }
+            }
+            failures.len() < 20
+        },
+    );
+    let (total, failures) = results.into_inner().expect("all threads ended");
+    println!("outages {first}..{}: {total:?}", first + count);
+    report(&failures, |seed| run(seed, bug, Detail::Text));
+    for kind in ["acks=1 records", "slow links", "elections of the topic"] {
+        assert!(count < SEEDS || total.0.contains_key(kind), "no {kind}");
+    }
+}
+
+#[test]
+fn each_planted_bug_of_early_failover_loses_records() {
+    for (bug, first) in BUGS {
+        catch_all(&[(bug, 500)], |index, planted, detail| {
+            let seed = first + index;
+            let scene = Scene::draw(seed);
+            if scene.has_outages == (bug == Bug::TransferCountsAsSilence) {
+                return Ok(());
+            }
+            match run(seed, planted, detail) {
+                // A seed that fails without the bug proves nothing.
+                Err(failure)
+                    if failure.said.contains("are lost") && run(seed, None, detail).is_ok() =>
+                {
+                    Err(failure)
+                }
+                _ => Ok(()),
+            }
+        });
+    }
+}
