@@ -91,6 +91,7 @@ def source_checks(level: Level) -> Iterator[Step]:
     counts = f"SIM_SEEDS={seeds} SIM_FRESH={fresh} SIM_CLUSTERS={clusters} SIM_TRANSACTIONS={(20, 30, 5000)[level]}"
     counts += f" SIM_JOURNALS={(100, 100, 5000)[level]} SIM_TIERS={(2, 4, 1000)[level]}"
     counts += f" SIM_SHARES={(3, 3, 1000)[level]} SIM_EVERYTHING={(3, 6, 3000)[level]}"
+    counts += f" SIM_OUTAGES={(12, 60, 3000)[level]}"
     counts += f" SIM_STAGED={(48, 48, 3000)[level]} SIM_MIRRORS={(6, 12, 1000)[level]}"
     yield rust("sim", "sim --nocapture", counts, nice=IDLE)
     clippy = "cargo clippy --locked --workspace --all-targets --features mutations -- -D warnings"
@@ -234,10 +235,10 @@ def systems(level: Level, against_kafka: bool) -> Iterator[Step]:
                 f"tests/clients/applications.sh {size('1 10', '1 5 10')}")
     yield suite("compare", CI, HEAVY, "go kcat java", f"tests/clients/compare.sh {size(24, 96)}")
     yield suite("cluster/upgrade", CI, HEAVY, "python previous-release", "tests/cluster/upgrade")
-    for version in "0.1.2", "0.1.3":
+    for version in "0.1.2", "0.1.3", "0.1.4":
         yield suite(f"cluster/upgrade-{version}", FULL, HEAVY, "python older-releases",
                     f"tests/cluster/upgrade --release {version}")
-    cells = "kill/combined/0.1.4 unstaged/single/0.1.4 power-cut/single/kafka"
+    cells = "kill/combined/0.1.5 power-cut/single/0.1.5 unstaged/single/kafka"
     yield suite("cluster/rollback", CI, HEAVY, f"java python previous-release {size('', 'older-releases')}",
                 f"tests/cluster/rollback {size(cells, '')}")
     yield suite("cluster/no-space", DEFAULT, HEAVY, "java xfs", "tests/cluster/no-space")
@@ -308,6 +309,11 @@ def systems(level: Level, against_kafka: bool) -> Iterator[Step]:
                 f"tests/cluster/voters {size('dev dev-ports rolling-restart', '')}")
     blocked = "leader/client/both/reject follower1/client/in/drop leader/controller/in/drop leader/all/out/reject"
     yield suite("cluster/firewall", CI, HEAVY, "python nftables", f"tests/cluster/firewall {size(blocked, '')}")
+    differential = "tests/cluster/differential"
+    yield suite("cluster/differential", FULL, WHOLE, "java python nftables", f"{differential}/run")
+    yield suite("cluster/differential-short", CI, LIGHT, "java python nftables",
+                f"{differential}/run --short --broker millstream --jobs 2")
+    yield Step("cluster/differential-verdict", f"python3 -m unittest discover -s {differential}", CI)
     yield suite("cluster/sick", CI, HEAVY, "python xfs", f"tests/cluster/sick --rounds {size(5, 100)}")
     rounds = size("2 --only freeze", 100)
     yield suite("cluster/sick-ext4", CI, HEAVY, "python", f"tests/cluster/sick --file-system ext4 --rounds {rounds}")
