@@ -1,9 +1,8 @@
 //! The commands do not delete the records of an internal topic by accident.
 
 use crate::broker::{Broker, Directory};
-use crate::create_acls::AUTHORIZER;
 use crate::members::until;
-use crate::schema_registry::LISTENER;
+use crate::schema_registry::{LISTENER, Registry};
 use crate::tiers_command::{Bucket, archived, run};
 use millstream_remote::METADATA_TOPIC;
 
@@ -63,45 +62,38 @@ fn program_deletes_a_coordinators_topic_only_by_naming_it_alone() {
     );
 }
 
-const CREATE_SCHEMAS: &str = "topics create _schemas -p 1 -c cleanup.policy=compact";
-
 #[test]
-fn topic_of_the_brokers_registry_is_deleted_only_with_force() {
+fn program_deletes_the_registrys_topic_with_or_without_force_and_ids_continue() {
     let directory = Directory::new();
-    let broker = Broker::start(&directory, &[LISTENER, AUTHORIZER[0], AUTHORIZER[1]]);
-    run(&broker, "topics delete _schemas --if-exists").ok();
-    run(&broker, CREATE_SCHEMAS).ok();
-    let expect_refusal = |command: &str| {
-        let error = run(&broker, command).failed(1);
-        assert!(error.contains("--force"), "{error}");
-    };
-    expect_refusal("configs alter topic _schemas --set cleanup.policy=delete");
-    expect_refusal("topics delete-records _schemas --before end");
-    expect_refusal("topics delete _schemas");
-
-    for acl in [
-        "--allow ANONYMOUS --operation all",
-        "--deny ANONYMOUS --operation describe-configs",
-    ] {
-        run(&broker, &format!("acls add {acl} --cluster")).ok();
+    let broker = Broker::start(&directory, &[LISTENER]);
+    let registry = Registry::of(&broker);
+    assert_eq!(registry.register("a-value", "First"), 1);
+    let among_others = run(&broker, "topics delete _schemas other --if-exists");
+    assert!(among_others.code == 1 && among_others.err.contains("--force"));
+    for (flag, name, id) in [("", "Second", 2), (" --force", "Third", 3)] {
+        let deleted = run(&broker, &format!("topics delete _schemas{flag}"));
+        assert_eq!(deleted.code, 0, "{deleted:?}");
+        assert_eq!(deleted.err.contains("is internal"), flag.is_empty());
+        until(
+            || registry.call("GET /subjects", "").1,
+            |all| *all == serde_json::json!([]),
+        );
+        assert_eq!(registry.register("a-value", name), id);
     }
-    let describe = || run(&broker, "configs describe broker").code;
-    until(describe, |code| *code == 1);
-    expect_refusal("topics delete _schemas");
-    run(&broker, "topics delete _schemas --force").ok();
 }
 
 #[test]
-fn program_is_only_warned_of_a_schemas_topic_that_the_brokers_do_not_use() {
-    let elsewhere = [LISTENER, "millstream.schema.registry.topic=kafkastore"];
-    for settings in [&elsewhere[..], &[]] {
-        let directory = Directory::new();
-        let broker = Broker::start(&directory, settings);
-        run(&broker, CREATE_SCHEMAS).ok();
-        let deleted = run(&broker, "topics delete _schemas");
-        assert!(
-            deleted.code == 0 && deleted.err.contains("is internal"),
-            "{deleted:?}"
-        );
+fn refusal_of_more_partitions_does_not_say_that_they_can_be_added() {
+    let directory = Directory::new();
+    let broker = Broker::start(&directory, &[]);
+    run(&broker, "topics create __consumer_offsets -p 5").ok();
+    for count in [2, 9] {
+        let error = run(
+            &broker,
+            &format!("topics alter __consumer_offsets -p {count}"),
+        )
+        .failed(1);
+        assert!(error.contains("keeps the partition count"), "{error}");
+        assert!(!error.contains("can be added"), "{error}");
     }
 }

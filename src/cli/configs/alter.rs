@@ -59,12 +59,12 @@ impl Alter {
             let names = self.changes().into_iter().map(|(name, _)| name);
             names.filter_map(unknown_own_property).for_each(warn);
         }
-        let mut client = Client::new(connect);
         if self.kind == Kind::Topic {
             for topic in self.name.iter().filter(|topic| self.endangers(topic)) {
-                self.guard.check(&mut client, topic, self.name.len())?;
+                self.guard.check(topic, self.name.len())?;
             }
         }
+        let mut client = Client::new(connect);
         let mut out = Out::new(connect.json);
         let mut done = Vec::new();
         for name in &self.name {

@@ -9,6 +9,8 @@ use crate::output::{Out, Table, counted};
 use clap::Args;
 use millstream::sorted::SortedMap;
 use millstream::types::Offset;
+use millstream::wire::ErrorCode;
+use millstream_client::internal::InternalTopic;
 use serde_json::{Value, json};
 
 /// Adds partitions to topics, which can change the partition that a key maps to.
@@ -43,7 +45,12 @@ impl Alter {
         let mut failures = Vec::new();
         let mut done = Vec::new();
         for (name, result) in &results {
-            if !result.code.is_none() {
+            let is_fixed =
+                InternalTopic::named(name).is_some_and(|it| it != InternalTopic::Schemas);
+            if result.code == ErrorCode::INVALID_PARTITIONS && is_fixed {
+                let advice = "an internal topic keeps the partition count that it was created with";
+                failures.push(refused(name, result).advise(advice));
+            } else if !result.code.is_none() {
                 failures.push(refused(name, result));
             } else if out.json {
                 done.push(json!({
@@ -91,8 +98,8 @@ enum Before {
 
 impl DeleteRecords {
     pub(super) fn run(self, connect: &Connect) -> Result<(), Failure> {
+        self.guard.check(&self.topic, 1)?;
         let mut client = Client::new(connect);
-        self.guard.check(&mut client, &self.topic, 1)?;
         let mut topic = client.topic(&self.topic, false)?;
         let mut left: Vec<i32> = match self.partition.is_empty() {
             true => topic.partitions.iter().map(|it| it.index).collect(),
