@@ -76,7 +76,8 @@ impl From<MetadataResponse<'_>> for Metadata {
 
 /// `host:port`, with an IPv6 address in brackets.
 pub fn address(host: &str, port: i32) -> String {
-    if host.contains(':') {
+    // Kafka Streams keeps the brackets of `application.server`.
+    if host.contains(':') && !host.starts_with('[') {
         format!("[{host}]:{port}")
     } else {
         format!("{host}:{port}")

@@ -1,6 +1,6 @@
 //! Commands and metrics cover the whole cluster, or say what is missing.
 
-use crate::broker::BINARY;
+use crate::broker::{BINARY, Broker, Directory, command, free_port};
 use crate::command_line::Ran;
 use crate::members::until;
 use crate::metrics::ask;
@@ -128,4 +128,30 @@ fn a_cleanly_stopped_broker_gets_replicas_of_new_topics() {
     three.take(3).stop();
     let said = three.run("topics create t -r 3", "").ok();
     assert!(said.contains("replicas 3"), "{said}");
+}
+
+#[test]
+fn ipv6_address_is_printed_in_brackets() {
+    let (directory, port) = (Directory::new(), free_port());
+    if std::net::TcpListener::bind(("::1", port)).is_err() {
+        return eprintln!("skipped: there is no IPv6 loopback address");
+    }
+    let address = format!("[::1]:{port}");
+    let listeners = format!("listeners=PLAINTEXT://{address}");
+    let serve = command(&directory.data(), &[&listeners]);
+    let broker = Broker::spawn(&directory, serve);
+    until(|| broker.said(), |log| log.contains("the broker is ready"));
+    let run = |words: &[&str]| {
+        let output = Command::new(BINARY)
+            .args(words)
+            .args(["-b", &address])
+            .output();
+        Ran::of(output.unwrap()).ok()
+    };
+    for words in [&["cluster"][..], &["cluster", "describe"]] {
+        let shown = run(words);
+        assert!(shown.contains(&address), "{shown}");
+    }
+    let described = json(&run(&["cluster", "describe", "--json"]));
+    assert_eq!(described["brokers"][0]["host"], "::1");
 }

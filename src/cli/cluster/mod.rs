@@ -30,6 +30,7 @@ use super::client::{Client, Connect};
 use super::failure::Failure;
 use super::output::{Out, Table};
 use clap::{Args, Subcommand};
+use millstream_client::internal::address;
 use serde_json::{Value, json};
 
 /// Shows cluster health, moves leaders and replicas, manages the metadata quorum and runs a local trial cluster.
@@ -144,7 +145,7 @@ fn describe(connect: &Connect) -> Result<(), Failure> {
         }
         table.row([
             broker.broker_id.to_string(),
-            format!("{}:{}", broker.host, broker.port),
+            address(&broker.host, broker.port),
             broker.rack.as_deref().unwrap_or("-").to_owned(),
             super::output::list(&state),
         ]);

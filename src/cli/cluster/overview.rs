@@ -7,7 +7,9 @@ use crate::failure::{Failure, warn};
 use crate::output::{Out, Table, list, plural, seconds};
 use millstream::types::NodeId;
 use millstream::wire::DescribeClusterBroker;
-use millstream_client::internal::{Availability, Degraded, MIN_ISR, ReplicaCounts, present};
+use millstream_client::internal::{
+    Availability, Degraded, MIN_ISR, ReplicaCounts, address, present,
+};
 use serde_json::{Value, json};
 
 /// Shows the brokers, and the partitions that are not as they should be.
@@ -66,7 +68,7 @@ pub(super) fn run(connect: &Connect) -> Result<(), Failure> {
     ))?;
     let table = Table::of(&brokers)
         .column(">BROKER", |it| it.told.broker_id)
-        .column("ADDRESS", |it| format!("{}:{}", it.told.host, it.told.port))
+        .column("ADDRESS", |it| address(&it.told.host, it.told.port))
         .optional("RACK", |it| it.told.rack.as_ref())
         .column("STATE", Broker::states)
         .column(">LEADS", |it| it.counts.leaders)

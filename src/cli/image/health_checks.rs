@@ -6,7 +6,7 @@ use crate::output::Out;
 use clap::Parser;
 use millstream::types::NodeId;
 use millstream::wire::QuorumReplica;
-use millstream_client::internal::Quorum;
+use millstream_client::internal::{Quorum, address};
 use serde_json::json;
 use std::ffi::{OsStr, OsString};
 use std::path::Path;
@@ -129,8 +129,8 @@ fn list_api_versions(_: &Options, client: &mut Client, out: &mut Out) -> Result<
     let live = crate::cluster::live_brokers(client.options(), &brokers);
     for broker in brokers {
         let (id, rack) = (broker.broker_id, broker.rack.as_deref().unwrap_or("null"));
-        let (host, port) = (&broker.host, broker.port);
-        let node = format!("{host}:{port} (id: {id} rack: {rack} isFenced: false)");
+        let address = address(&broker.host, broker.port);
+        let node = format!("{address} (id: {id} rack: {rack} isFenced: false)");
         let versions = live
             .contains(&id)
             .then(|| client.versions(To::Node(NodeId(id))));
@@ -175,7 +175,7 @@ fn show_quorum(_: &Options, client: &mut Client, out: &mut Out) -> Result<(), Fa
         let replicas = replicas.iter().map(|replica| {
             let (id, directory) = (replica.replica_id, replica.replica_directory_id);
             let endpoints = quorum.listeners.get(&id).map_or_else(String::new, |it| {
-                let endpoint = format!("{}://{}:{}", it.name, it.host, it.port);
+                let endpoint = format!("{}://{}", it.name, address(&it.host, it.port.into()));
                 format!(r#", "endpoints": [{}]"#, json!(endpoint))
             });
             format!(r#"{{"id": {id}, "directoryId": "{directory}"{endpoints}}}"#)

@@ -2,6 +2,7 @@
 
 use super::{AdminClient, Group, GroupKind, GroupMember, Outcome, Parts, To, sorted_parts};
 use crate::Result;
+use crate::metadata::address;
 use millstream_formats::internal::{
     DescribedStreamsGroup, DescribedStreamsMember, StreamsGroupDescribeRequest,
     StreamsGroupDescribeResponse, StreamsTaskIds,
@@ -130,7 +131,7 @@ fn member(
         target: Some(partitions(&member.target_assignment.active_tasks)),
         tasks: Some(MemberTasks {
             process: member.process_id.to_string(),
-            endpoint: endpoint.map(|it| format!("{}:{}", &*it.host, it.port)),
+            endpoint: endpoint.map(|it| address(&it.host, it.port.into())),
             active: by_subtopology(&member.assignment.active_tasks),
             standby: by_subtopology(&member.assignment.standby_tasks),
         }),
