@@ -1,5 +1,7 @@
 //! Connections: what one client does, or fails to do, is not another one's concern.
 
+mod proxy_protocol;
+
 use crate::broker::{self, Broker, Directory, Topic};
 use crate::client::{Client, FETCH, PRODUCE, fetch_request, produce_request};
 use crate::records::{batch, large, values};

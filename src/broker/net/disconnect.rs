@@ -93,6 +93,23 @@ pub(super) fn is_tls_hello(length: i32) -> bool {
     length >> 16 == 0x1603
 }
 
+/// How the headers of versions 1 and 2 of the PROXY protocol begin.
+const PROXY_SIGNATURES: [&[u8]; 2] = [b"PROXY ", b"\r\n\r\n\0\r\nQUIT\n"];
+
+/// Whether the four bytes that were read as a length begin a header of the PROXY protocol.
+#[inline]
+pub(super) fn is_proxy_length(length: i32) -> bool {
+    let bytes = length.to_be_bytes();
+    PROXY_SIGNATURES.iter().any(|it| it.starts_with(&bytes))
+}
+
+/// Whether the bytes begin with a whole signature of the PROXY protocol.
+pub(super) fn is_proxy_header(bytes: &[u8]) -> bool {
+    PROXY_SIGNATURES.iter().any(|it| bytes.starts_with(it))
+}
+
+pub(super) const PROXY_PROTOCOL: &str = "the peer sent a header of the PROXY protocol, which is not supported: turn it off in the load balancer";
+
 impl From<TlsError> for Disconnect {
     fn from(error: TlsError) -> Disconnect {
         Disconnect::Refused(format!("TLS error: {error}"))
@@ -108,6 +125,9 @@ impl fmt::Display for Disconnect {
                 f,
                 "the client began a TLS handshake on a listener without TLS: check security.protocol"
             ),
+            Disconnect::FrameLength { length, .. } if is_proxy_length(*length) => {
+                f.write_str(PROXY_PROTOCOL)
+            }
             Disconnect::FrameLength { length, max } => write!(
                 f,
                 "the client announced a request of {length} bytes; 1 to {max} \

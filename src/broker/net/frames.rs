@@ -7,6 +7,7 @@
 //! byte; what a connection holds is at most about twice what it copied, plus pieces of which it uses
 //! an eighth or more.
 
+use super::disconnect::{is_proxy_header, is_proxy_length};
 use crate::io::Pieces;
 use crate::limits::{PIECE_BYTES, RECEIVE_COPY_BYTES_MAX, UNADMITTED_BYTES_MAX};
 use crate::wire::ApiKey;
@@ -89,10 +90,22 @@ impl Frames {
         match usize::try_from(announced) {
             Ok(length) if (1..=max).contains(&length) => {
                 let come = self.received.len() - LENGTH_BYTES;
-                Ok((come >= length.min(UNADMITTED_BYTES_MAX)).then_some(length))
+                if come >= length.min(UNADMITTED_BYTES_MAX) {
+                    Ok(Some(length))
+                } else if is_proxy_length(announced) && self.has_proxy_header() {
+                    Err(BadLength(announced))
+                } else {
+                    Ok(None)
+                }
             }
             _ => Err(BadLength(announced)),
         }
+    }
+
+    /// Under a large `socket.request.max.bytes`, a header of the PROXY protocol passes for a request that never ends.
+    #[cold]
+    fn has_proxy_header(&self) -> bool {
+        is_proxy_header(&self.received.to_vec())
     }
 
     /// Whether the frame of that length, which [`next_length`](Frames::next_length) told, is a produce.

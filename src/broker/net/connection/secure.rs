@@ -2,7 +2,9 @@
 
 use super::{Connection, ConnectionContext};
 use crate::io::Task;
-use crate::net::disconnect::{Disconnect, is_tls_hello};
+use crate::net::disconnect::{
+    Disconnect, PROXY_PROTOCOL, is_proxy_header, is_proxy_length, is_tls_hello,
+};
 use bytes::BytesMut;
 use millstream_auth::tls::TlsSession;
 
@@ -57,6 +59,11 @@ impl Connection {
         buffers: Vec<BytesMut>,
         context: &mut ConnectionContext<'_, T>,
     ) -> Result<(), Disconnect> {
+        // The PROXY protocol demands that its header is sent at once.
+        if self.link.is_handshaking() && buffers.first().is_some_and(|it| is_proxy_header(it)) {
+            context.pool.give_back(buffers);
+            return Err(Disconnect::Refused(PROXY_PROTOCOL.into()));
+        }
         self.link.feed_tls(buffers, context.pool);
         let (client, now_us) = (Some(self.peer.ip()), context.now.monotonic_us);
         if let Some(step) = self.link.begin_handshake_step(client, now_us) {
@@ -120,7 +127,7 @@ impl Connection {
     #[cold]
     pub(super) fn bad_length(&self, length: i32) -> Disconnect {
         let max = self.settings.request_bytes_max;
-        if self.is_logging_in() && !is_tls_hello(length) {
+        if self.is_logging_in() && !is_tls_hello(length) && !is_proxy_length(length) {
             return Disconnect::Refused(format!(
                 "a frame of {length} bytes before authentication: sasl.server.max.receive.size allows 1 to {max}"
             ));
