@@ -20,7 +20,7 @@
 //! verify         the same for the partitions of a mirror
 //! promote        a planned move
 //! transactions   what a failover does with transactions, without I/O
-//! schema_ids     the ids that a failover keeps a registry from giving out
+//! schema_ids     the ids that a registry must not give out after a move
 //! failover       an unplanned move
 //! cutover        the steps that both moves share
 //! ```

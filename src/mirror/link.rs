@@ -3,7 +3,7 @@
 use crate::cluster::Cluster;
 use crate::compare::Compaction;
 use crate::reconcile::ledger::Ledger;
-use crate::{Result, diverged};
+use crate::{Result, diverged, schema_ids};
 use millstream_client::Config;
 use millstream_client::internal::{
     AdminClient, MirrorDefinition, MirrorHost, MirrorTopic, MirrorView, Part, Routing, To,
@@ -70,6 +70,8 @@ pub(crate) struct Link {
     pub(crate) ledger: Ledger,
     pub(crate) registered_brokers: usize,
     pub(crate) default_replication_factor: i16,
+    /// This cluster's.
+    pub(crate) schema_id_floor: i32,
     pub(crate) source: Cluster,
     pub(crate) local: Cluster,
     selection: Selection,
@@ -118,6 +120,7 @@ impl Link {
             ledger: Ledger::read(&definition.name, &view.settings.0),
             registered_brokers: view.registered_brokers,
             default_replication_factor: view.default_replication_factor,
+            schema_id_floor: schema_ids::floor(view),
             definition,
         })
     }
@@ -137,6 +140,7 @@ impl Link {
         let mut view = current_view(host)?;
         let (definition, topics) = take_mirror(&mut view, &self.definition.name)?;
         self.ledger = Ledger::read(&definition.name, &view.settings.0);
+        self.schema_id_floor = schema_ids::floor(&view);
         let before = std::mem::replace(&mut self.definition, definition);
         (self.topics, self.registered_brokers) = (topics, view.registered_brokers);
         let MirrorDefinition {
@@ -165,6 +169,10 @@ impl Link {
                 && !topic.holds_broker_state()
                 && !origin.is_some_and(|name| is_match(name) && topics.contains_key(name))
         })
+    }
+
+    pub(crate) fn has_or_selects(&self, name: &str) -> bool {
+        self.topic(name).is_some() || self.selection.contains(name)
     }
 
     pub(crate) fn topic(&self, name: &str) -> Option<&MirrorTopic> {

@@ -194,12 +194,14 @@ impl Promotion<'_> {
         self.link.update(self.host)?;
         self.refresh()?;
         self.compare_records()?;
+        follower.id_floor.finish(&mut self.link)?;
         let approval = self
             .checks
             .before_opening(&mut self.link, &mut follower.offsets)?;
         (self.outcome.groups, self.outcome.losses) = (approval.groups, approval.losses);
         self.outcome.notes.append(&mut self.remarks);
         self.outcome.notes.extend(approval.notes);
+        self.outcome.notes.extend(follower.id_floor.note.clone());
         Ok(())
     }
 }

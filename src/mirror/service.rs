@@ -13,6 +13,7 @@ use crate::reconcile::Clusters;
 use crate::reconcile::cutover::abridge;
 use crate::reconcile::ledger::Ledger;
 use crate::reconcile::offsets::{Conflict, Offsets};
+use crate::schema_ids::IdFloor;
 use crate::share_groups::ShareGroups;
 use crate::timer::{Timer, now_ms};
 use crate::topics::Topics;
@@ -124,6 +125,7 @@ pub(crate) struct Follower {
     pub(crate) offsets: Offsets,
     share_groups: ShareGroups,
     acls: Acls,
+    pub(crate) id_floor: IdFloor,
 }
 
 impl Follower {
@@ -158,6 +160,9 @@ impl Follower {
         link.source.refresh()?;
         link.local.refresh()?;
         let results = [
+            self.id_floor
+                .follow(link)
+                .map_err(|why| format!("the schema id floor does not follow: {why}")),
             self.topics.follow(link, report),
             self.share_groups.follow(link),
             self.follow_offsets(link)
@@ -182,6 +187,7 @@ impl Follower {
             .extend(conflicts.describe(&[Conflict::InUse, Conflict::Ahead]));
         report.notes.extend(self.acls.note.clone());
         report.notes.extend_from_slice(&self.share_groups.notes);
+        report.notes.extend(self.id_floor.note.clone());
         Ok(())
     }
 }

@@ -1,6 +1,7 @@
 //! Promotion, failover and failback.
 
 use super::{Site, mirrored};
+use crate::create_acls::AUTHORIZER;
 use crate::members::{Member, commit, until};
 use crate::records::{batch, headers, values};
 use crate::schema_registry::{LISTENER, Registry};
@@ -97,6 +98,58 @@ fn failover_keeps_the_registry_from_repeating_an_id_that_the_copy_has_missed() {
     assert_eq!(registry.register("u-value", "First"), copied);
     assert_eq!(registry.register("v-value", "Second"), copied + 10_001);
     assert_eq!(registry.register("w-value", "Third"), copied + 10_002);
+}
+
+/// A site that has skipped the ids from 2 to 10,001 in a failover, and has given none since.
+fn site_after_a_failover(settings: &[&str]) -> Site {
+    let (first, second) = (Site::start(&[LISTENER]), Site::start(settings));
+    assert_eq!(Registry::of(first.broker()).register("t-value", "First"), 1);
+    second.mirror(&first, "--topics _schemas");
+    second.await_equal(&first, "_schemas", 0);
+    second.run("mirror failover site").ok();
+    second
+}
+
+#[test]
+fn promotions_carry_the_id_floor_through_a_chain_of_sites() {
+    let mut source = site_after_a_failover(&[LISTENER]);
+    for _ in 0..2 {
+        let copy = Site::start(&[LISTENER]);
+        copy.mirror(&source, "--topics _schemas");
+        copy.run("mirror promote site --wait 30s").ok();
+        source = copy;
+    }
+    let id = Registry::of(source.broker()).register("u-value", "Second");
+    assert_eq!(id, 10_002);
+}
+
+#[test]
+fn second_failover_skips_the_ids_that_the_site_of_the_first_may_have_given() {
+    let (mut second, third) = (site_after_a_failover(&[LISTENER]), Site::start(&[LISTENER]));
+    third.mirror(&second, "--topics _schemas");
+    third.await_equal(&second, "_schemas", 0);
+    second.kill();
+    third.run("mirror failover site").ok();
+    let id = Registry::of(third.broker()).register("u-value", "Second");
+    assert_eq!(id, 20_002);
+}
+
+#[test]
+fn promotion_skips_ids_if_the_source_does_not_tell_its_floor() {
+    let second = site_after_a_failover(&[LISTENER, AUTHORIZER[0], AUTHORIZER[1]]);
+    for acl in [
+        "--allow ANONYMOUS --operation all",
+        "--deny ANONYMOUS --operation describe-configs",
+    ] {
+        second.run(&format!("acls add {acl} --cluster")).ok();
+    }
+    until(|| second.run("mirror list").code, |code| *code == 1);
+    let third = Site::start(&[LISTENER]);
+    third.mirror(&second, "--topics _schemas");
+    let promoted = third.run("mirror promote site --wait 30s --json").ok();
+    assert!(promoted.contains("lacks DescribeConfigs"), "{promoted}");
+    let id = Registry::of(third.broker()).register("u-value", "Second");
+    assert_eq!(id, 20_002);
 }
 
 #[test]

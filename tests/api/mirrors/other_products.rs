@@ -6,6 +6,7 @@ use crate::command_line::run_at;
 use crate::delete_records::delete;
 use crate::members::until;
 use crate::records::{batch_in, placed, values};
+use crate::schema_registry::{LISTENER, Registry};
 use crate::voters::Voters;
 use millstream::batch::{Codec, scan};
 use millstream::types::Uuid;
@@ -30,19 +31,34 @@ enum Epochs {
     Denied,
 }
 
+/// What the source makes of CallMirrors.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum MirrorService {
+    /// As in Apache Kafka, the connection is closed.
+    Missing,
+    /// As in Millstream 0.1.4, the report has no schema id floor.
+    WithoutIdFloor,
+}
+
+const CALL_MIRRORS: ApiKey = ApiKey(10050);
+
 /// A source with the topic `t`, and the site that is to copy it. A fetch gets at most one batch from the source.
 fn sites(epochs: Epochs, settings: &[(&str, &str)]) -> (Site, Site) {
+    let source = behind_proxy(Site::start(&[]), epochs, MirrorService::Missing);
+    source.broker().topic_with("t", 1, settings);
+    (source, Site::start(&[]))
+}
+
+fn behind_proxy(mut source: Site, epochs: Epochs, service: MirrorService) -> Site {
     let port = free_port();
     let listener = TcpListener::bind(("127.0.0.1", port)).unwrap();
-    let mut source = Site::start(&[]);
     let broker = std::mem::replace(&mut source.port, port);
     thread::spawn(move || {
         for client in listener.incoming().flatten() {
-            thread::spawn(move || relay(client, broker, epochs));
+            thread::spawn(move || relay(client, broker, epochs, service));
         }
     });
-    source.broker().topic_with("t", 1, settings);
-    (source, Site::start(&[]))
+    source
 }
 
 fn read_frame(from: &mut TcpStream) -> io::Result<Vec<u8>> {
@@ -54,7 +70,12 @@ fn read_frame(from: &mut TcpStream) -> io::Result<Vec<u8>> {
     Ok(frame)
 }
 
-fn relay(mut client: TcpStream, broker: u16, epochs: Epochs) -> io::Result<()> {
+fn relay(
+    mut client: TcpStream,
+    broker: u16,
+    epochs: Epochs,
+    service: MirrorService,
+) -> io::Result<()> {
     let mut broker = TcpStream::connect(("127.0.0.1", broker))?;
     loop {
         let request = read_frame(&mut client)?;
@@ -96,6 +117,14 @@ fn relay(mut client: TcpStream, broker: u16, epochs: Epochs) -> io::Result<()> {
                 // The broker does not wait if it has batches, although the client gets none.
                 thread::sleep(Duration::from_millis(20));
                 encode_response(version, id, &response)
+            }
+            CALL_MIRRORS if service == MirrorService::Missing => return Ok(()),
+            CALL_MIRRORS => {
+                let (mut frame, field) = (frame.clone(), b"schema_id_floor");
+                let at = frame.windows(field.len()).position(|it| it == field);
+                frame[at.unwrap()] = b'_';
+                client.write_all(&frame)?;
+                continue;
             }
             _ => {
                 client.write_all(&frame)?;
@@ -283,4 +312,25 @@ fn tiered_followers_name_no_epoch_of_their_own_for_records_without_one() {
     });
     // One of the two may have been the leader.
     assert!(epochs.iter().any(|it| it == "0\n0\n"), "{epochs:?}");
+}
+
+#[test]
+fn promotion_skips_schema_ids_only_if_the_source_may_have_a_floor() {
+    for (service, next_id) in [
+        (MirrorService::Missing, 2),
+        (MirrorService::WithoutIdFloor, 20_002),
+    ] {
+        let source = behind_proxy(Site::start(&[LISTENER]), Epochs::Shown, service);
+        let copy = Site::start(&[LISTENER]);
+        assert_eq!(
+            Registry::of(source.broker()).register("t-value", "First"),
+            1
+        );
+        copy.mirror(&source, "--topics _schemas");
+        copy.run("mirror promote site --wait 30s").ok();
+        assert_eq!(
+            Registry::of(copy.broker()).register("u-value", "Second"),
+            next_id
+        );
+    }
 }
