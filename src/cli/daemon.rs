@@ -2,7 +2,7 @@
 //! output goes to a file. The command ends when it serves or has failed, and says which.
 
 use super::failure::Failure;
-use millstream::server::notify::SOCKET;
+use millstream::server::notify::{READY, SOCKET};
 use std::fs::{self, File};
 use std::io::{self, Read, Seek, SeekFrom};
 use std::os::linux::net::SocketAddrExt;
@@ -69,11 +69,18 @@ fn listen(name: &str) -> io::Result<UnixDatagram> {
     Ok(socket)
 }
 
+/// Takes the next notification, and returns whether it says that the broker serves. Others report its wait for controllers.
+pub(super) fn is_told_ready(readiness: &UnixDatagram) -> bool {
+    let mut message = [0; 64];
+    let length = readiness.recv(&mut message);
+    length.is_ok_and(|length| message[..length] == *READY)
+}
+
 /// Waits until the broker serves or has ended.
 fn serves(broker: &mut Child, readiness: &UnixDatagram, path: &Path) -> bool {
     let mut looks = 0;
     loop {
-        if readiness.recv(&mut [0; 64]).is_ok() {
+        if is_told_ready(readiness) {
             return true;
         }
         if broker.try_wait().is_ok_and(|ended| ended.is_some()) {

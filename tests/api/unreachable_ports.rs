@@ -1,5 +1,7 @@
 //! Nodes with a port that others cannot use.
 
+mod forgotten;
+
 use crate::broker::{Broker, Directory, free_port};
 use crate::lifecycle::failure;
 use crate::members::until;

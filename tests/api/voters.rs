@@ -1,5 +1,7 @@
 //! A metadata quorum of real Millstream nodes: founding, failover, lost disks, growth and recovery.
 
+mod service_manager;
+
 use crate::alter_client_quotas::set;
 use crate::broker::{Broker, Directory, Topic, command, free_port, wait_until_closed};
 use crate::client::Client;

@@ -4,6 +4,7 @@
 //! shard 0    controllers   the metadata log -> images for every shard; registration and heartbeats;
 //!                          what only a controller may decide
 //! each one   followers     its partitions that other brokers lead: fetched, cut, marked
+//! each one   stalls        whether the connections to their leaders still work
 //! each one   mirrors       its partitions that it leads and copies from another cluster
 //! shard 0    voters        of a voter: Raft messages and statuses for the other controllers
 //! shard 0    watch         of a controller: whether the processes of the other brokers live
@@ -36,6 +37,7 @@ mod quorum_link;
 mod repairs;
 mod replacement;
 mod roll_call;
+mod stalls;
 mod starts;
 mod stored_metadata;
 mod unsupported;
@@ -73,6 +75,7 @@ use peers::{News, PeerId, Peers};
 use quorum_link::QuorumLink;
 use repairs::Repairs;
 use replacement::Replacement;
+use stalls::Stalls;
 use starts::Starts;
 use voters::Voters;
 use watch::Watch;
@@ -125,6 +128,8 @@ enum Question {
     Records,
     /// ApiVersions, which tells whether a leader pushes.
     PushVersions,
+    /// ApiVersions, which tells whether a leader answers on a new connection.
+    StallProbe,
     /// To turn the connection into a push link.
     OpenPush,
     /// Nothing: a leader has sent a frame on such a link.
@@ -178,6 +183,7 @@ pub struct Cluster {
     /// On shard 0.
     controllers: Option<Box<Controllers>>,
     followers: Followers,
+    stalls: Stalls,
     /// Since the shard first led a mirrored partition.
     mirrors: Option<Box<Mirrors>>,
     throttles: Throttles,
@@ -201,6 +207,7 @@ impl Cluster {
             peers: Peers::new(config),
             controllers: None,
             followers: Followers::new(config),
+            stalls: Stalls::default(),
             mirrors: None,
             throttles: Throttles::default(),
             leader_requests: LeaderRequests::default(),
@@ -303,6 +310,15 @@ impl Cluster {
         self.controllers
             .as_ref()
             .is_some_and(|controllers| controllers.is_ready())
+    }
+
+    /// Whether there can be no active controller until further ones are started (shard 0).
+    pub(crate) fn are_controllers_down(&self, now: Now, shard: &Shard) -> bool {
+        if let Some(host) = shard.voter_host() {
+            return host.voter().lacks_quorum(now) && self.voters.are_only_down(&self.peers);
+        }
+        let link = self.controllers.as_ref().and_then(|it| it.link.remote());
+        link.is_some_and(QuorumLink::is_majority_down)
     }
 
     /// The broker epoch for the clean-shutdown marker (shard 0).
@@ -436,6 +452,7 @@ impl Cluster {
         peers
             .chain(controllers)
             .chain(followers)
+            .chain(self.stalls.poll_timeout(&self.followers, &self.peers))
             .chain(self.voters.poll_timeout())
             .chain(self.watch.poll_timeout())
             .chain(self.repairs.poll_timeout())
@@ -449,6 +466,8 @@ impl Cluster {
     pub(crate) fn on_timeout(&mut self, shard: &mut Shard, context: &mut peers::PeerContext<'_>) {
         self.peers.budget.release_unused_loan();
         self.peers.handle_timeout(context);
+        self.stalls
+            .on_timeout(&self.followers, &mut self.peers, context);
         if let Some(mirrors) = &mut self.mirrors {
             mirrors.on_timeout(shard, context);
         }
@@ -655,6 +674,7 @@ impl Cluster {
                 News::Connected(peer) => {
                     self.watch.connected(peer, &self.peers);
                     self.followers.on_connected(peer, &mut self.peers, context);
+                    self.stalls.on_connected(peer, &mut self.peers, context);
                     self.repairs.connected(peer, &mut self.peers, context);
                     self.starts.ask_next(peer, shard, &mut self.peers, context);
                     self.replacement.connected(peer, &mut self.peers, context);
@@ -699,6 +719,7 @@ impl Cluster {
                         .finish(peer, None, shard, &mut self.peers, context);
                     self.starts.close(peer, &mut self.peers, context);
                     self.followers.lost(peer, &questions, context.now);
+                    self.stalls.on_disconnect(peer, &mut self.peers, context);
                     self.followers
                         .close_link(peer, shard, &mut self.peers, context);
                     if let Some(controllers) = &mut self.controllers {
@@ -774,6 +795,7 @@ impl Cluster {
             Question::PushVersions => {
                 return followers.on_push_versions(peer, &frame, shard, context);
             }
+            Question::StallProbe => return self.stalls.on_response(peer, context.now),
             Question::OpenPush => {
                 return followers.on_push_opened(peer, &frame, shard, peers, context);
             }

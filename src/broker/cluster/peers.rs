@@ -126,6 +126,8 @@ struct Peer {
     is_stream: bool,
     /// Nothing listened at its address when it was called last.
     refuses: bool,
+    /// Its last call made no TCP connection.
+    is_down: bool,
     /// How many attempts in a row have met silence, or a router that knows no such host.
     silent_calls: u32,
     /// How long its latest connection took to establish, in microseconds.
@@ -369,6 +371,7 @@ impl Peers {
             is_unlogged: false,
             is_stream: false,
             refuses: false,
+            is_down: false,
             silent_calls: 0,
             connect_us: None,
         };
@@ -449,6 +452,41 @@ impl Peers {
     /// Whether nothing listened at its address when it was called last.
     pub(super) fn refuses(&self, id: PeerId) -> bool {
         self.peers.get(&id).is_some_and(|it| it.refuses)
+    }
+
+    /// Whether its last call made no TCP connection: its name has no address, its machine is silent, or nothing listens.
+    pub(super) fn is_down(&self, id: PeerId) -> bool {
+        self.peers.get(&id).is_some_and(|it| it.is_down)
+    }
+
+    /// While a response is awaited, a mark that changes with every byte received and every new connection.
+    pub(super) fn progress(&self, id: PeerId) -> Option<(u64, u64)> {
+        let Stage::Calling {
+            caller,
+            stands: true,
+        } = self.peers.get(&id)?.stage
+        else {
+            return None;
+        };
+        Some((caller, self.callers.get(&caller)?.1.progress()?))
+    }
+
+    /// Gives up a connection that the network has forgotten, and the idle ones to the same broker, which are as likely to
+    /// be dead. A request in flight on another one keeps its timeout: a transaction marker that is sent again early may
+    /// be overtaken by the retry, and then end the next transaction.
+    pub(super) fn reconnect(&mut self, id: PeerId, why: &str, context: &mut PeerContext<'_>) {
+        let address = self.address(id);
+        let idle = self.peers.iter().filter(|(other, peer)| {
+            peer.address == *address
+                && !(peer.is_watched || peer.is_stream)
+                && peer.asked.is_empty()
+                && self.is_connected(**other)
+        });
+        let idle: Vec<PeerId> = idle.map(|(other, _)| *other).collect();
+        self.fail(id, why, context);
+        for other in idle {
+            self.call_again(other, context);
+        }
     }
 
     /// Whether questions of it have no answer yet.
@@ -560,7 +598,10 @@ impl Peers {
                 };
                 match output.of::<Resolve>() {
                     Ok(addresses) => self.connect_to_any(id, addresses, context),
-                    Err(error) => self.lost(id, &error.to_string(), context.now),
+                    Err(error) => {
+                        self.peers.get_mut(&id).expect("just found").is_down = true;
+                        self.lost(id, &error.to_string(), context.now);
+                    }
                 }
             }
             outcome => self.with_caller(token, context, |caller, context| {
@@ -746,7 +787,7 @@ impl Peers {
             .filter(|peer| matches!(peer.stage, Stage::Calling { caller, .. } if caller == from));
         match (peer, heard) {
             (Some(peer), Heard::Connected) => {
-                (peer.refuses, peer.silent_calls) = (false, 0);
+                (peer.refuses, peer.is_down, peer.silent_calls) = (false, false, 0);
                 let started_us = self.callers.get(&from).map(|(_, it)| it.started_us());
                 peer.connect_us = started_us.map(|us| context.now.monotonic_us - us);
                 let credentials = peer
@@ -821,6 +862,10 @@ impl Peers {
                         if error.kind() == ErrorKind::ConnectionRefused);
                     let is_silent = matches!(&why, Hangup::Unreachable(error)
                         if matches!(error.kind(), ErrorKind::TimedOut | ErrorKind::HostUnreachable));
+                    // A failed TLS handshake has none of these kinds.
+                    let has_no_route = matches!(&why, Hangup::Unreachable(error)
+                        if error.kind() == ErrorKind::NetworkUnreachable);
+                    peer.is_down = peer.refuses || is_silent || has_no_route;
                     peer.silent_calls = if is_silent {
                         peer.silent_calls.saturating_add(1)
                     } else {

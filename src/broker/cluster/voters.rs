@@ -87,6 +87,14 @@ impl Voters {
         self.due_us
     }
 
+    /// Whether some controllers are down, and all others accept this node.
+    pub(super) fn are_only_down(&self, peers: &Peers) -> bool {
+        let is_down = |contact: &Contact| peers.is_down(contact.peer);
+        let accepts = |contact: &Contact| contact.is_ready && contact.complaint.is_none();
+        self.contacts.iter().any(is_down)
+            && self.contacts.iter().all(|it| is_down(it) || accepts(it))
+    }
+
     fn contact(&mut self, peer: PeerId) -> Option<&mut Contact> {
         self.contacts
             .iter_mut()

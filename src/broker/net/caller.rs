@@ -204,6 +204,13 @@ impl Caller {
         std::mem::take(&mut self.has_slow_progress) && self.admitted.is_some()
     }
 
+    /// The bytes received so far, while it waits for the peer's response.
+    pub(crate) fn progress(&self) -> Option<u64> {
+        let is_waiting = self.stage == Stage::Standing && !self.parked && !self.asked.is_empty();
+        let link = self.link.as_ref().filter(|_| is_waiting)?;
+        Some(link.bytes_received)
+    }
+
     /// When the attempt to connect began, in microseconds.
     pub(crate) fn started_us(&self) -> u64 {
         self.connect_by_us - self.settings.connect_us

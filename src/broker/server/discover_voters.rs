@@ -6,6 +6,7 @@
 //! id draws the cluster id and starts, and the others learn it from that one.
 
 use super::boot::StartError;
+use super::notify::ControllerWait;
 use super::{discover, serve};
 use crate::cluster::check_voter_apis;
 use crate::config::{Address, BrokerConfig, ListenerRole, ListenerSpec, VoterConfig};
@@ -69,7 +70,9 @@ pub(super) fn find_cluster_id(
         thread::Builder::new()
             .spawn_scoped(scope, || greet(&socket, own, &is_done))
             .map_err(|error| StartError(format!("cannot start a thread: {error}")))?;
-        let cluster_id = agree(own, &voter.servers, listener, deadline_us);
+        let mut wait = ControllerWait::default();
+        let cluster_id = agree(own, &voter.servers, listener, deadline_us, &mut wait);
+        wait.end();
         is_done.store(true, Ordering::Relaxed);
         cluster_id
     })
@@ -80,12 +83,17 @@ fn agree(
     servers: &[Address],
     listener: &ListenerSpec,
     deadline_us: Option<u64>,
+    wait: &mut ControllerWait,
 ) -> Result<String, StartError> {
     let (mut warn_us, mut pause) = (sys::monotonic_us() + WARN_AFTER_US, PAUSE);
     loop {
         let (mut waiting, mut failures) = (Vec::new(), Vec::new());
+        let mut down = 0;
         for server in servers {
-            match read_greeting(server) {
+            match connect(server)
+                .inspect_err(|_| down += 1)
+                .and_then(read_greeting)
+            {
                 Ok(Some(waiter)) => waiting.push(waiter),
                 Ok(None) => {
                     check_apis(server, listener)?;
@@ -97,6 +105,7 @@ fn agree(
                 Err(error) => failures.push(format!("{server}: {error}")),
             }
         }
+        wait.observe(|| down > 0 && down == failures.len());
         if waiting
             .iter()
             .any(|other| other.node == own.node && *other != own)
@@ -184,13 +193,24 @@ fn answer_probe(mut stream: TcpStream, own: Waiter) -> io::Result<()> {
     Ok(())
 }
 
-/// The process that waits at an address; `None` if something there is silent, as a serving controller is.
-fn read_greeting(server: &Address) -> io::Result<Option<Waiter>> {
+/// Whether a controller is not started, or waits for others that are not.
+pub(super) fn is_down(server: &Address) -> bool {
+    let Ok(stream) = connect(server) else {
+        return true;
+    };
+    matches!(read_greeting(stream), Ok(Some(_)))
+}
+
+fn connect(server: &Address) -> io::Result<TcpStream> {
     let mut stream = Err(io::Error::other("the name has no address"));
     for address in (server.host.as_str(), server.port).to_socket_addrs()? {
         stream = stream.or_else(|_| TcpStream::connect_timeout(&address, 4 * ATTEMPT));
     }
-    let mut stream = stream?;
+    stream
+}
+
+/// The process that waits at the other end; `None` if something there is silent, as a serving controller is.
+fn read_greeting(mut stream: TcpStream) -> io::Result<Option<Waiter>> {
     stream.set_read_timeout(Some(ATTEMPT))?;
     stream.write_all(&PROBE)?;
     let mut bytes = [0; GREETING.len() + 12];

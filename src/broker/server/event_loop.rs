@@ -46,13 +46,18 @@ pub(super) fn run(
     let mut completions = Vec::new();
     let mut round = Round::start(worker, &mut host);
     let mut is_starting = shard == ShardId(0);
+    let mut wait = notify::ControllerWait::default();
     loop {
         let (worker, channels) = (round.worker(), &host.channels);
-        if is_starting && worker.is_ready() {
-            is_starting = false;
-            channels.has_started.store(true, Ordering::Relaxed);
-            tracing::info!(shards = channels.senders.len(), "the broker is ready");
-            notify::ready();
+        if is_starting {
+            if worker.is_ready() {
+                is_starting = false;
+                channels.has_started.store(true, Ordering::Relaxed);
+                tracing::info!(shards = channels.senders.len(), "the broker is ready");
+                notify::ready();
+            } else {
+                wait.observe(|| worker.are_controllers_down(sys::clock()));
+            }
         }
         if worker.is_stopped() {
             return worker.failure().map(str::to_owned);

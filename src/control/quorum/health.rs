@@ -9,6 +9,12 @@ use crate::types::Now;
 use millstream_client::internal::QuorumHealth;
 
 impl Voter {
+    /// Whether it reaches too few voters, or belongs to no quorum yet, and no controller that it reaches has a leader.
+    pub fn lacks_quorum(&self, now: Now) -> bool {
+        let mut others = self.peers.current(now);
+        self.lacks_majority() && others.all(|status| status.leader.is_empty())
+    }
+
     /// This node's member id while its journal is damaged.
     pub fn damaged_member(&self) -> Option<MemberId> {
         self.is_damaged.then_some(self.own.id)

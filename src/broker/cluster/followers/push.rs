@@ -275,6 +275,13 @@ impl Led {
 }
 
 impl Followers {
+    /// The connection to each leader that is no push link, and when its last fetch stops waiting for records.
+    pub(in crate::cluster) fn fetch_connections(&self) -> impl Iterator<Item = (PeerId, u64)> {
+        self.leaders
+            .values()
+            .map(|led| (led.peer, led.wait_ends_us))
+    }
+
     /// A leader's response or frame is arriving slowly. The follower tells it that it is not silent: by a heartbeat on a
     /// push link, and by ApiVersions on the fetch connection.
     #[cold]

@@ -58,6 +58,11 @@ impl Worker {
         self.shard.is_accepting()
     }
 
+    /// See [`Cluster::are_controllers_down`].
+    pub(crate) fn are_controllers_down(&self, now: Now) -> bool {
+        self.cluster.are_controllers_down(now, &self.shard)
+    }
+
     /// The node's metadata voter, if it has one. Known to shard 0.
     #[cfg(feature = "mutations")]
     pub fn voter_probe(&self) -> Option<crate::quorum::VoterProbe<'_>> {

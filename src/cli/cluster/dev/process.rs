@@ -73,7 +73,7 @@ impl Process {
     }
 
     pub(super) fn is_ready(&mut self) -> bool {
-        self.is_ready |= self.readiness.recv(&mut [0; 64]).is_ok();
+        self.is_ready |= crate::daemon::is_told_ready(&self.readiness);
         self.is_ready
     }
 
