@@ -1,5 +1,7 @@
 //! Old segments go by age and size, the log's start survives, and the broker says what it will do.
 
+mod clock;
+
 use crate::broker::{Broker, Directory, Topic};
 use crate::client::Client;
 use crate::command_line::run_at;

@@ -137,8 +137,11 @@ impl Shard {
     }
 
     /// Sets the flag that is raised while a hanging disk blocks a shard of this broker.
-    pub(crate) fn watch_hung_writes(&mut self, flag: Arc<AtomicBool>) {
-        self.partitions.env_mut().has_hung_write = flag;
+    /// `suspended_ms` reads how long the machine has been suspended.
+    pub(crate) fn watch_machine(&mut self, flag: Arc<AtomicBool>, suspended_ms: fn() -> u64) {
+        let env = self.partitions.env_mut();
+        env.has_hung_write = flag;
+        env.clock.watch_suspensions(suspended_ms);
     }
 
     /// Whether a hanging disk blocks a shard of this broker.

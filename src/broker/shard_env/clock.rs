@@ -1,6 +1,6 @@
 //! The time by which records, offsets and producers expire: the wall clock, unless that has jumped or is ahead of the
 //! cluster's. A jump ahead that lasts for an hour is taken as a correction, or else retention would never resume on a
-//! machine that has booted without the time.
+//! machine that has booted without the time. The time in which the machine was suspended has passed, and is no jump.
 //!
 //! Each clock is kept as its offset from the monotonic clock, in ms.
 
@@ -16,8 +16,18 @@ const AWAIT_US: u64 = 600_000_000;
 /// How long the wall clock has to keep a jump ahead before it is trusted, in microseconds. Kafka follows it at once.
 const PROBATION_US: u64 = 3_600_000_000;
 
-#[derive(Default)]
+/// How long the cluster's time may take to confirm the end of a suspension, in microseconds.
+const RESUME_US: u64 = 10_000_000;
+
+/// Reads how long the machine has been suspended in all, in ms. The monotonic clock leaves that time out.
+pub(crate) type SuspendedMs = fn() -> u64;
+
+#[derive(Clone, Default)]
 pub(crate) struct ExpiryClock {
+    /// With the suspended time that `steady_ms` includes.
+    suspensions: Option<(SuspendedMs, u64)>,
+    /// Until then the clock is expected to be ahead of the cluster's time, which is from before a suspension.
+    resuming_until_us: u64,
     /// The wall clock without its jumps.
     steady_ms: Option<i64>,
     /// The wall clock after a jump ahead, and when that was first seen.
@@ -30,8 +40,8 @@ pub(crate) struct ExpiryClock {
     last_behind_ms: u64,
     /// Until then nothing expires without the cluster's time, in microseconds.
     awaited_until_us: Option<u64>,
-    /// That was so when the clock was last read.
-    is_held: bool,
+    /// The cluster's time was awaited when the clock was last read, so `ahead_ms` shows no fault.
+    is_awaiting: bool,
 }
 
 fn offset_ms(time: Timestamp, now: Now) -> i64 {
@@ -43,6 +53,31 @@ fn time_at(offset_ms: i64, now: Now) -> Timestamp {
 }
 
 impl ExpiryClock {
+    pub(crate) fn watch_suspensions(&mut self, suspended_ms: SuspendedMs) {
+        self.suspensions = Some((suspended_ms, suspended_ms()));
+    }
+
+    /// Adds new suspensions to the steady clock. The cluster's time stays until the controller tells it again, because
+    /// the kernel measures a suspension by the hardware clock, which may be wrong.
+    fn count_suspensions(&mut self, now: Now) {
+        let Some((suspended_ms, counted_ms)) = &mut self.suspensions else {
+            return;
+        };
+        let new_ms = suspended_ms().saturating_sub(*counted_ms);
+        // Readings differ by their rounding.
+        if new_ms < 1000 {
+            return;
+        }
+        *counted_ms += new_ms;
+        let jump_ms = self.jump.as_mut().map(|(jump_ms, _)| jump_ms);
+        for offset_ms in self.steady_ms.iter_mut().chain(jump_ms) {
+            *offset_ms = offset_ms.saturating_add_unsigned(new_ms);
+        }
+        if self.ahead_ms == 0 {
+            self.resuming_until_us = now.monotonic_us + RESUME_US;
+        }
+    }
+
     pub(crate) fn on_cluster_time(&mut self, now: Now, time: Timestamp) {
         self.cluster_ms = Some(offset_ms(time, now));
     }
@@ -59,6 +94,7 @@ impl ExpiryClock {
 
     /// The wall clock without its jumps. A jump to the time of the cluster is a correction, and is accepted.
     pub(crate) fn steady_time(&mut self, now: Now) -> Timestamp {
+        self.count_suspensions(now);
         let wall_ms = offset_ms(now.wall, now);
         let agrees = |other_ms: i64| other_ms.abs_diff(wall_ms) <= TOLERANCE_MS;
         let jump = self.jump.take().filter(|(jump_ms, _)| agrees(*jump_ms));
@@ -87,10 +123,27 @@ impl ExpiryClock {
         let wall = cluster
             .filter(|cluster| cluster.0.saturating_add_unsigned(TOLERANCE_MS) < steady.0)
             .unwrap_or(steady);
-        self.is_held = self.is_unconfirmed(now);
-        let wall = if self.is_held { Timestamp(0) } else { wall };
+        let is_held = self.is_unconfirmed(now);
+        self.is_awaiting = is_held || now.monotonic_us < self.resuming_until_us;
+        let wall = if is_held { Timestamp(0) } else { wall };
         self.ahead_ms = now.wall.0.abs_diff(wall.0);
         Now { wall, ..now }
+    }
+
+    /// How far the expiry time lags behind the wall clock now, in ms, and when the wall clock's jump will be trusted.
+    pub(crate) fn lag(&self, now: Now) -> (u64, Option<Timestamp>) {
+        let wall_ms = offset_ms(now.wall, now);
+        let mut others = self.steady_ms.iter().chain(&self.cluster_ms);
+        if others.all(|other_ms| other_ms.abs_diff(wall_ms) <= TOLERANCE_MS) {
+            return (0, None);
+        }
+        let mut clock = self.clone();
+        clock.read(now);
+        let trusted_at = clock.jump.map(|(_, since_us)| {
+            let left_us = (since_us + PROBATION_US).saturating_sub(now.monotonic_us);
+            Timestamp(now.wall.0.saturating_add_unsigned(left_us / 1000))
+        });
+        (clock.ahead_ms(), trusted_at)
     }
 
     /// How far the wall clock is behind the cluster's, or else the steady one, in ms. 0 while they agree.
@@ -125,7 +178,7 @@ impl ExpiryClock {
     }
 
     pub(crate) fn ahead_ms(&self) -> u64 {
-        if self.is_held { 0 } else { self.ahead_ms }
+        if self.is_awaiting { 0 } else { self.ahead_ms }
     }
 }
 

@@ -22,6 +22,13 @@ pub fn monotonic_ns() -> u64 {
     time.tv_sec as u64 * 1_000_000_000 + time.tv_nsec as u64
 }
 
+/// How long the machine has been suspended since its boot, in ms. A thread that loses its CPU meanwhile gets less.
+pub(crate) fn suspended_ms() -> u64 {
+    let boot = read(libc::CLOCK_BOOTTIME);
+    let boot_ms = boot.tv_sec as u64 * 1_000 + boot.tv_nsec as u64 / 1_000_000;
+    boot_ms.saturating_sub(monotonic_us() / 1_000)
+}
+
 /// By how many microseconds the wall clock is ahead of the monotonic one.
 pub(crate) fn wall_offset_us() -> i64 {
     // A thread that loses its CPU between two readings would be off by that time.

@@ -24,9 +24,9 @@ impl Worker {
         self.shard.limit_loads(loads_max, progress.counts());
     }
 
-    /// See [`Shard::watch_hung_writes`].
+    /// See [`Shard::watch_machine`].
     pub(crate) fn watch_hung_writes(&mut self, flag: Arc<AtomicBool>) {
-        self.shard.watch_hung_writes(flag);
+        self.shard.watch_machine(flag, crate::sys::suspended_ms);
     }
 
     /// Joins the cluster; connections are accepted once the node is ready.

@@ -1,6 +1,7 @@
 //! The metrics of the write path, and its part in the disk forecast.
 
 use super::Copier;
+use crate::log::{Log, RetentionRules};
 use crate::metrics::RemoteWriteReport;
 use crate::shard::data::{Partition, Partitions};
 use crate::shard::upkeep::{local_retention_rules, retention_rules};
@@ -158,7 +159,7 @@ impl Copier {
     fn configured_outlook(&self, partition: &Partition, env: &ShardEnv, now: Now) -> Outlook {
         let (log, clock) = (partition.store.log(), env.config.retention_clock);
         let Some(rules) = local_retention_rules(partition, clock) else {
-            return log.outlook(retention_rules(&partition.config, clock).as_ref(), now.wall);
+            return outlook_by(retention_rules(&partition.config, clock), log, env, now);
         };
         let remote = env.remote_segments(partition.id);
         let copied_end = remote.map_or(log.local_log_start(), |remote| {
@@ -171,12 +172,27 @@ impl Copier {
                     && now.wall.0.saturating_sub(segment.modified.0) > STALLED_AFTER_MS
             });
         let task = self.tasks.get(&partition.id);
-        let mut outlook = log.outlook(Some(&rules), now.wall);
+        let mut outlook = outlook_by(Some(rules), log, env, now);
         if is_overdue || task.is_some_and(|task| task.uploads.failures.last.is_some()) {
             (outlook.next, outlook.bytes_max) = (None, None);
         }
         outlook
     }
+}
+
+/// The outlook under these rules. Retention by age comes later by as much as it ignores of the wall clock.
+fn outlook_by(rules: Option<RetentionRules>, log: &Log, env: &ShardEnv, now: Now) -> Outlook {
+    let mut outlook = log.outlook(rules.as_ref(), now.wall);
+    let (lag_ms, trusted_at) = env.clock.lag(now);
+    if let Some(mut rules) = rules.filter(|rules| rules.ms >= 0 && lag_ms > 0) {
+        rules.ms = rules.ms.saturating_add_unsigned(lag_ms);
+        let lagging = log.outlook(Some(&rules), now.wall).next;
+        // Other brokers may go on contradicting the clock.
+        let trusted_at = trusted_at.filter(|_| env.image.brokers().nth(1).is_none());
+        let trusted = outlook.next.zip(trusted_at).map(|(next, at)| next.max(at));
+        outlook.next = lagging.into_iter().chain(trusted).min();
+    }
+    outlook
 }
 
 fn is_copied(partition: &Partition) -> bool {
