@@ -276,8 +276,10 @@ fn a_start_names_its_directories_and_finds_nothing_wrong_with_empty_partitions()
         ] {
             assert!(said.contains(&line), "{line}: {said}");
         }
+        // The checkout may be in /tmp.
+        let mut lines = said.lines().filter(|line| !line.contains("a cleaner"));
         assert!(
-            !said.contains("WARN") && !said.contains("damaged"),
+            !lines.any(|line| line.contains("WARN")) && !said.contains("damaged"),
             "{said}"
         );
         if !directory.data().join("empty-0").exists() {

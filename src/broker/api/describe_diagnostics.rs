@@ -136,6 +136,8 @@ fn merge_health(context: &Context<'_>, parts: &[ShardDiagnostics]) -> Option<Hea
         .archives
         .retain(|issue| may_see(&issue.range.topic));
     all.unplaced.retain(|records| may_see(&records.topic));
+    all.removed
+        .retain(|file| file.topic.as_deref().is_none_or(may_see));
     all.sick.retain(|replica| may_see(&replica.topic));
     all.offline.retain(|replica| may_see(&replica.topic));
     all.doubted_starts

@@ -1,7 +1,7 @@
 //! Tracks the check for segment files that were removed while their log is open.
 //!
-//! Any reader that fails to open a segment requests the check, and the directory listing decides. If a segment is gone,
-//! the log is reopened, which turns its offsets into a gap (`gaps`).
+//! The periodic inspection, or a reader that fails to open a segment, asks for the check, and the directory listing
+//! decides. If a segment is gone, the log is reopened, which turns its offsets into a gap (`gaps`).
 
 use super::{Integrity, Repairs};
 
@@ -9,6 +9,9 @@ use super::{Integrity, Repairs};
 pub(crate) enum FileCheck {
     #[default]
     Idle,
+    /// By the periodic inspection.
+    Suspected,
+    /// By a reader, which cannot go on without it.
     Requested,
     /// No segment may be deleted meanwhile, because the job could restore it.
     Running,
@@ -20,10 +23,14 @@ impl Integrity<'_> {
         gaps.map_or(FileCheck::Idle, |gaps| gaps.file_check)
     }
 
+    /// Whether the files of the log have changed since it was opened.
+    pub(crate) fn awaits_reopen(self) -> bool {
+        (self.ranges.gaps.as_ref()).is_some_and(|gaps| gaps.is_to_reopen)
+    }
+
     /// Whether a file check, or the reopening that follows one, is outstanding.
     pub(crate) fn has_pending_file_check(self) -> bool {
-        let gaps = self.ranges.gaps.as_ref();
-        gaps.is_some_and(|gaps| gaps.file_check != FileCheck::Idle || gaps.is_to_reopen)
+        self.file_check() != FileCheck::Idle || self.awaits_reopen()
     }
 }
 

@@ -1,5 +1,6 @@
 //! Handles of files and sockets, counted: the last holder closes.
 
+use super::inode::Inodes;
 use super::staged::StagedBytes;
 use super::volume::Volume;
 use std::any::Any;
@@ -37,6 +38,7 @@ struct Shared {
     arrival_us: AtomicU64,
     /// Finds [`File::page_bytes`], which may take a system call.
     page_bytes: fn(&File) -> u64,
+    inodes: Option<&'static Inodes>,
 }
 
 impl Handle {
@@ -72,6 +74,7 @@ macro_rules! handle {
                     volume: OnceLock::new(),
                     arrival_us: AtomicU64::new(0),
                     page_bytes: |_| PAGE_BYTES_MIN,
+                    inodes: None,
                 }))
             }
 
@@ -130,6 +133,18 @@ impl File {
         let shared = Arc::get_mut(&mut self.0).expect("a new file has one holder");
         shared.page_bytes = page_bytes;
         self
+    }
+
+    /// Sets [`File::inodes`]. The file has just been opened.
+    pub(crate) fn with_inodes(mut self, inodes: &'static Inodes) -> File {
+        let shared = Arc::get_mut(&mut self.0).expect("a new file has one holder");
+        shared.inodes = Some(inodes);
+        self
+    }
+
+    /// How jobs identify this file and its neighbours; `None` on a disk in memory.
+    pub(crate) fn inodes(&self) -> Option<&'static Inodes> {
+        self.0.inodes
     }
 
     /// The unit in which the page cache reads and writes this file, a power of two. A write to a part of a page may rewrite

@@ -6,6 +6,7 @@ use super::StartError;
 use super::dry_run::check_writable;
 use super::format::directories;
 use super::preflight::has_metadata_log;
+use super::temporary_dirs::resolve;
 use crate::cluster::StoredMetadata;
 use crate::config::{BrokerConfig, hazards, misspelled_founding_setting};
 use crate::metadata::{self, LOG_REPORTS, MetaProperties};
@@ -73,13 +74,9 @@ fn has_run_before(config: &BrokerConfig) -> bool {
 fn unformatted(config: &BrokerConfig) -> impl Iterator<Item = PathBuf> {
     directories(config).into_iter().filter_map(|directory| {
         let has_identity = directory.join(MetaProperties::NAME).try_exists().ok()?;
-        let directory = std::path::absolute(directory)
-            .ok()
-            .filter(|_| !has_identity)?;
-        let existing = directory.ancestors().find(|path| path.exists())?;
-        check_writable(existing).ok()?;
-        let rest = directory.strip_prefix(existing).ok()?;
-        Some(existing.canonicalize().ok()?.iter().chain(rest).collect())
+        let directory = resolve(directory).filter(|_| !has_identity)?;
+        check_writable(directory.ancestors().find(|path| path.exists())?).ok()?;
+        Some(directory)
     })
 }
 

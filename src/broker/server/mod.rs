@@ -5,6 +5,7 @@
 //! own with a ring of its own; the simulation runs all of them on one thread in virtual time.
 
 mod boot;
+mod case_probe;
 mod certificates;
 pub(crate) mod check;
 mod complaints;
@@ -43,6 +44,7 @@ mod serve;
 mod shared;
 mod signals;
 mod takeover;
+mod temporary_dirs;
 mod threads;
 mod utilization;
 mod voter_start;

@@ -102,13 +102,17 @@ pub(super) fn serve_with(config: BrokerConfig, attach: &Attach<'_>) -> Result<()
     run(&config, node, &threads, bound, hung_writes, &stop, attach)
 }
 
-/// The part of the start that neither opens a port nor writes a file.
+/// The part of the start that neither opens a port nor leaves a file.
 pub(super) fn check_surroundings(
     config: BrokerConfig,
     lookups: Lookups,
 ) -> Result<(BrokerConfig, BackendKind), StartError> {
     let backend = super::io_backend::choose(&config)?;
+    super::temporary_dirs::check(&config)?;
+    // Only a start needs to know, and finding out may create a file.
+    let ignores_case = lookups == Lookups::Awaited && super::case_probe::ignores_case(&config);
     let config = super::preflight::check(config, lookups)?.on_host(config::Host {
+        ignores_case,
         io_backend: Some(backend.name()),
         memory_bytes: sys::memory::limit_bytes(),
     });

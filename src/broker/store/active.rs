@@ -71,6 +71,11 @@ impl ActiveSegment {
         std::mem::replace(&mut self.file, file)
     }
 
+    /// Continues in another file of the same segment.
+    pub(super) fn replace(&mut self, file: File) {
+        self.file = file;
+    }
+
     pub(super) fn open_failed(&mut self, is_disk_full: bool) {
         self.lacks_space = is_disk_full;
     }

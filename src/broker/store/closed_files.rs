@@ -9,30 +9,54 @@ const OPEN_MAX: usize = 64;
 
 /// By base offset.
 #[derive(Default)]
-pub(super) struct ClosedFiles(SortedMap<Offset, File>);
+pub(super) struct ClosedFiles {
+    open: SortedMap<Offset, File>,
+    /// Segments whose files were taken away, each with why it is not restored. Their descriptors stay open.
+    unrestored: Box<[(Offset, String)]>,
+}
 
 impl ClosedFiles {
     #[inline]
     pub(super) fn get(&self, base: Offset) -> Option<&File> {
-        self.0.get(&base)
+        self.open.get(&base)
     }
 
     pub(super) fn base_of(&self, file: &File) -> Option<Offset> {
         let found = self
-            .0
+            .open
             .iter()
             .find(|(_, open)| open.number() == file.number());
         found.map(|(base, _)| *base)
     }
 
     pub(super) fn insert(&mut self, base: Offset, file: File) {
-        while self.0.len() >= OPEN_MAX {
-            self.0.pop_first();
+        while self.open.len() >= OPEN_MAX
+            && let Some(oldest) = self.oldest_named()
+        {
+            self.open.remove(&oldest);
         }
-        self.0.insert(base, file);
+        self.open.insert(base, file);
     }
 
     pub(super) fn remove(&mut self, base: Offset) {
-        self.0.remove(&base);
+        self.open.remove(&base);
+        let mut unrestored = std::mem::take(&mut self.unrestored).into_vec();
+        unrestored.retain(|(other, _)| *other != base);
+        self.set_unrestored(unrestored);
+    }
+
+    fn oldest_named(&self) -> Option<Offset> {
+        let mut bases = self.open.keys().copied();
+        bases.find(|base| self.unrestored().all(|(other, _)| other != *base))
+    }
+
+    pub(super) fn unrestored(&self) -> impl Iterator<Item = (Offset, &str)> {
+        self.unrestored
+            .iter()
+            .map(|(base, cause)| (*base, &**cause))
+    }
+
+    pub(super) fn set_unrestored(&mut self, segments: Vec<(Offset, String)>) {
+        self.unrestored = segments.into();
     }
 }

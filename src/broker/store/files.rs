@@ -1,7 +1,7 @@
 //! Files of a partition and of a log directory, through a [`Disk`]: may block, so it runs at start
 //! and in tasks, never on a shard.
 
-use super::HeldSegment;
+use super::{HeldSegment, letter_case};
 use crate::batch::{self, Header};
 use crate::io::{Disk, File, FileInfo, FileRange, OpenMode};
 use crate::log::{self, FileKind, Sealed, Sifted, Stage, TimeFound, TimeLookup};
@@ -29,7 +29,12 @@ pub const LEADER_EPOCHS: &str = "leader-epoch-checkpoint";
 /// what is missing, and the first [`seal`] makes the directory durable before anything in it counts as
 /// durable. (Six fsyncs each made a topic of 1,000 partitions take seconds.)
 pub fn create_partition(disk: &dyn Disk, directory: &Path, topic: TopicId) -> Result<File> {
-    make_directory(disk, directory)?;
+    match disk.create_directory(directory) {
+        Err(error) if error.kind() == ErrorKind::AlreadyExists => {
+            letter_case::check(disk, directory)?;
+        }
+        created => created?,
+    }
     // One without an id was left by an attempt that did not come to its end.
     if topic_of(disk, directory)?.is_some_and(|other| other != topic) {
         return Err(Error::new(
@@ -193,8 +198,12 @@ pub fn set_aside(disk: &dyn Disk, directory: &Path, renamed: &Path) -> Result<()
     sync_parent(disk, directory)
 }
 
-/// Durably frees a directory's name. Renaming is quicker than deleting, but a full disk may refuse the new name.
+/// Durably frees a directory's name. Renaming is quicker than deleting, but a full disk may refuse the new name. A
+/// directory that is spelled in another case is another partition's, and stays.
 pub(super) fn rename_or_remove(disk: &dyn Disk, directory: &Path, renamed: &Path) -> Result<()> {
+    if letter_case::other_spelling(disk, directory).is_ok_and(|other| other.is_some()) {
+        return Ok(());
+    }
     let freed = disk
         .rename(directory, renamed)
         .or_else(|_| remove_directory_with_files(disk, directory));

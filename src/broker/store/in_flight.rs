@@ -2,6 +2,7 @@
 
 use super::durability::{PendingSeal, Step};
 use super::jobs::ReadHeaders;
+use super::removed_segments::Occasion;
 use crate::io::{File, Operation, Patience, Residence, Token};
 use crate::job::{BoxedJob, Job, LogDirIndex, Operations};
 use crate::sorted::SortedMap;
@@ -44,6 +45,8 @@ pub(super) enum Background {
         /// How many segments.
         count: usize,
     },
+    /// Files that were taken away are looked for and restored.
+    Restoring(Occasion),
     /// A step of a compaction.
     Compacting,
     /// Compacted segments take their places in the directory.

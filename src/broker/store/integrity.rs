@@ -7,7 +7,7 @@ use super::bad_sectors::PastBadSectors;
 use super::files::FileSource;
 use super::{Found, Scan, Slice, Store, Want, files, quarantine};
 use crate::batch::Header;
-use crate::integrity::{Integrity, Repairs};
+use crate::integrity::{FileCheck, Integrity, Repairs};
 use crate::io::{Disk, File, FileRange, OpenMode};
 use crate::job::jobs;
 use crate::log::{
@@ -102,9 +102,11 @@ impl Store {
         !self.is_shut() && !self.cleaning.has_transit()
     }
 
-    /// Whether no compaction can replace a segment.
+    /// Whether neither a compaction nor a file check can replace a segment.
     pub(crate) fn is_repairable(&self) -> bool {
-        self.is_verifiable() && !self.cleaning.is_compacting()
+        self.is_verifiable()
+            && !self.cleaning.is_compacting()
+            && self.integrity().file_check() != FileCheck::Running
     }
 
     /// Whether a verification still describes this log.

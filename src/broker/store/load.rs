@@ -12,7 +12,7 @@ use super::full_disk::{replace_checkpoint, written_or_removed};
 use super::lazy_files::{LazyFile, LazyFiles};
 use super::quarantine::{self, Reason};
 use super::start::StoredStart;
-use super::{abort_checksums, caught_up, preallocation, topic_id};
+use super::{abort_checksums, caught_up, letter_case, preallocation, topic_id};
 use crate::io::{Disk, File, OpenMode};
 use crate::job::{Job, Pool, jobs};
 use crate::log::{
@@ -225,6 +225,7 @@ impl LogToLoad {
         if files::topic_of(disk, &self.directory)? == Some(self.topic) {
             return Ok(None);
         }
+        letter_case::check(disk, &self.directory)?;
         match topic_id::probable_topic_of(disk, &self.directory)? {
             Some(stored) if log::is_near_topic_id(stored, self.topic) => {
                 let (directory, name) = (self.directory.display(), files::PARTITION_METADATA);

@@ -45,6 +45,7 @@ pub(crate) mod epochs;
 mod excision;
 pub(crate) mod exhaustion;
 mod fetched;
+pub(crate) mod file_check;
 pub mod files;
 pub(crate) mod full_disk;
 pub(crate) mod gaps;
@@ -54,7 +55,9 @@ pub(crate) mod integrity;
 pub(crate) mod jobs;
 pub(crate) mod journal;
 mod lazy_files;
+pub(crate) mod letter_case;
 mod load;
+pub(crate) mod log_dir_check;
 mod metadata_copy;
 pub(crate) mod preallocation;
 pub mod quarantine;
@@ -117,6 +120,7 @@ use bytes::{Bytes, BytesMut};
 use cleaning::Cleaning;
 use closed_files::ClosedFiles;
 use durability::Durability;
+use file_check::{FileCheckState, FileChecks};
 use health::Health;
 use in_flight::{Background, InFlight};
 use preallocation::Preallocation;
@@ -262,6 +266,7 @@ pub struct Store {
     replica: replica::ReplicaState,
     agreed_start: log::AgreedStart,
     damage: DamagedRanges,
+    file_check: FileCheckState,
     listed: segment_list::Listed,
     staging: staging::Staging,
     /// Absent unless the store is on a shard.
@@ -312,6 +317,7 @@ impl Store {
             cleaning: Cleaning::default(),
             generation: 0,
             damage: DamagedRanges::default(),
+            file_check: FileCheckState::default(),
             staging: staging::Staging::default(),
             journal: None,
         }
@@ -496,6 +502,10 @@ impl Store {
                 self.update_segment_list(out);
                 event
             }
+            (Background::Restoring(occasion), Outcome::Done(output)) => {
+                let result = output.of::<removed_segments::RestoreFiles>();
+                FileChecks::of(self).end(occasion, result, out)
+            }
             // After a failure, the next process verifies the segments instead.
             (Background::AbortChecksums, Outcome::Done(_)) => None,
             // A failure can only cause a needless copy of the log.
@@ -543,10 +553,15 @@ impl Store {
         }
     }
 
-    /// Seals the active segment for a clean stop. Nothing may be in flight. `false` if there is
-    /// nothing to do: nothing was appended since the start, and all of it is durable, its producer snapshot too.
+    /// Restores files that were taken away, and seals the active segment for a clean stop. Nothing may be in flight.
+    /// `false` if there is nothing to do.
     pub(crate) fn begin_close(&mut self, out: &mut Operations) -> bool {
         assert!(self.is_quiet(), "a store closes when nothing is in flight");
+        FileChecks::of(self).begin_last(out) || self.seal_to_close(out)
+    }
+
+    /// `false` if nothing was appended since the start, and all of it is durable, its producer snapshot too.
+    fn seal_to_close(&mut self, out: &mut Operations) -> bool {
         abort_checksums::write(self, out);
         let is_durable =
             !self.touched && self.log.flushed() == self.log.log_end() && !self.log.wants_snapshot();

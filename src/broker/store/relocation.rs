@@ -234,6 +234,7 @@ impl Relocation {
                 self.copy_whole(disk, &entry.name)?;
             }
         }
+        super::letter_case::check(disk, directory)?;
         self.mark_as_newer(disk)?;
         files::sync_names(disk, &self.to)?;
         let placed = files::set_aside(disk, &self.to, directory)

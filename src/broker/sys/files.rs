@@ -2,7 +2,7 @@
 
 use super::page_cache::{self, Segment};
 use super::retry::retry;
-use crate::io::{Closer, Disk, Entry, File, FileInfo, OpenMode, Space};
+use crate::io::{Closer, Disk, Entry, File, FileInfo, Inode, Inodes, OpenMode, Space};
 use crossbeam_channel::{Sender, bounded, unbounded};
 use millstream_formats::internal::ColdSort;
 use nix::fcntl::{FallocateFlags, FcntlArg, OFlag, fallocate, fcntl, open};
@@ -38,7 +38,9 @@ impl Disk for Files {
         // Even under `relatime`, each read that follows an append would write the inode. Only the file's owner may
         // set the flag, and it is no error to lack it.
         let _ = fcntl(&descriptor, FcntlArg::F_SETFL(OFlag::O_NOATIME));
-        let file = File::new(descriptor.into_raw_fd(), reaper()).with_page_bytes(page_bytes);
+        let file = File::new(descriptor.into_raw_fd(), reaper())
+            .with_page_bytes(page_bytes)
+            .with_inodes(&INODES);
         Segment::attach(&file, path, mode);
         Ok(file)
     }
@@ -208,6 +210,22 @@ impl Disk for Files {
             total: bytes(volume.blocks()),
             usable: bytes(volume.blocks_available()),
         })
+    }
+}
+
+static INODES: Inodes = Inodes {
+    of_file: |file| Ok(inode(&nix::sys::stat::fstat(borrow(file))?)),
+    at_path: |path| Ok(inode(&nix::sys::stat::stat(path)?)),
+    path_of: |file| fs::read_link(proc_link(file)),
+};
+
+fn inode(stat: &libc::stat) -> Inode {
+    let (seconds, nanoseconds) =
+        (stat.st_mtime, stat.st_mtime_nsec).max((stat.st_ctime, stat.st_ctime_nsec));
+    Inode {
+        device: stat.st_dev,
+        number: stat.st_ino,
+        changed_ns: (seconds.saturating_mul(1_000_000_000)).saturating_add(nanoseconds),
     }
 }
 

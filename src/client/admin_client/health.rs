@@ -33,6 +33,9 @@ pub struct Health {
     pub lost: Vec<OffsetRange>,
     /// Journaled records that a replay could not place in a log.
     pub unplaced: Vec<UnplacedRecords>,
+    /// Files that were taken away under the broker, and that it has not restored.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub removed: Vec<RemovedFile>,
     /// The newest repairs since the broker's start.
     pub repairs: Vec<Repair>,
     /// Replicas whose disk is stalled or full.
@@ -226,6 +229,18 @@ pub struct SickReplica {
     pub state: String,
 }
 
+/// A file that was removed or replaced while a broker had it in use.
+#[derive(Clone, Default, PartialEq, Debug, Serialize, Deserialize)]
+#[serde(default)]
+pub struct RemovedFile {
+    /// The topic, if it is a partition's segment.
+    pub topic: Option<String>,
+    /// Where it belongs.
+    pub path: String,
+    /// Why it is not restored.
+    pub cause: String,
+}
+
 /// A topic with too few replicas.
 #[derive(Clone, Default, PartialEq, Debug, Serialize, Deserialize)]
 #[serde(default)]
@@ -297,6 +312,7 @@ impl Health {
         self.corrupt.extend_from_slice(&other.corrupt);
         self.lost.extend_from_slice(&other.lost);
         self.unplaced.extend_from_slice(&other.unplaced);
+        self.removed.extend_from_slice(&other.removed);
         self.repairs.extend_from_slice(&other.repairs);
         self.sick.extend_from_slice(&other.sick);
         self.offline.extend_from_slice(&other.offline);

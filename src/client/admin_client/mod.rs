@@ -60,8 +60,8 @@ pub use deadline::{Deadline, RETRY_BACKOFF};
 pub use groups::{CommittedOffset, Committer, Group, GroupKind, GroupMember, ListedGroup};
 pub use health::{
     CertificateExpiry, DamagedSegment, DoubtedStart, ExtendedDiagnostics, HEALTH_SECTION, Health,
-    LOST_DIRECTORY_IDS, OfflineReason, OfflineReplica, OffsetRange, RemoteHealth, Repair,
-    ShortTopic, SickReplica, UnplacedRecords, UnrenewedTicket, UploadBacklog,
+    LOST_DIRECTORY_IDS, OfflineReason, OfflineReplica, OffsetRange, RemoteHealth, RemovedFile,
+    Repair, ShortTopic, SickReplica, UnplacedRecords, UnrenewedTicket, UploadBacklog,
 };
 pub use history::{History, HistoryEvent, Second, Stage, StagePercentiles, Stall, StallCause};
 pub use internal_topics::{InternalTopic, SCHEMAS_TOPIC_NAME};

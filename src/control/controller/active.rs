@@ -11,7 +11,7 @@ use super::log_election::LogElections;
 use super::shortage::Shortage;
 use super::status::Statuses;
 use super::unclean::UncleanElections;
-use super::{Cluster, Record, Sessions, settings};
+use super::{Cluster, Record, Sessions, letter_case, settings};
 use crate::config::{self, BrokerConfig};
 use crate::metadata::versions::KRAFT_VERSION;
 use crate::metadata::{self, Image, Refusal, State, TopicDefaults};
@@ -187,15 +187,21 @@ impl ActiveController {
                     partitions: config.partitions_default,
                     replication_factor: config.replication_factor_default,
                 };
-                let random = &mut self.random;
-                let decision = metadata::create_topics(
-                    &self.state.image,
-                    &topics,
-                    validate_only,
-                    defaults,
-                    &|settings| config::validate_topic(config, settings),
-                    &mut || random.bytes(),
-                );
+                let (image, random) = (&self.state.image, &mut self.random);
+                let mut create = |topics: &[metadata::NewTopic]| {
+                    metadata::create_topics(
+                        image,
+                        topics,
+                        validate_only,
+                        defaults,
+                        &|settings| config::validate_topic(config, settings),
+                        &mut || random.bytes(),
+                    )
+                };
+                let decision = match config.host().ignores_case {
+                    true => letter_case::create_distinct(image, &topics, config.node_id, create),
+                    false => create(&topics),
+                };
                 let answer = AdminAnswer::Created(decision.outcome);
                 (decision.records, Then::Answer(from, answer))
             }

@@ -32,6 +32,7 @@ mod heartbeat;
 mod in_sync;
 pub mod internal_topics;
 mod leaders;
+mod letter_case;
 mod log_election;
 mod lost_logs;
 mod offsets_topic;

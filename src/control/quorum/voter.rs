@@ -1130,6 +1130,16 @@ impl Voter {
             || ((self.writer.is_failing() || self.is_frozen()) && !self.writer.is_writing())
     }
 
+    /// Whether a journal, a snapshot and a segment are on disk.
+    pub fn has_written_checkpoint(&self) -> bool {
+        self.node.store().applied.index > 0 && self.writer.is_idle() && !self.is_frozen()
+    }
+
+    /// Has all files written again from memory.
+    pub fn rewrite_files(&mut self) {
+        self.writer.stage_checkpoint();
+    }
+
     /// The last write of a clean shutdown, once [`Voter::is_settled`].
     pub fn last_write(&mut self) -> Option<DiskWrite> {
         (self.writer.is_idle() && !self.is_frozen()).then(|| {

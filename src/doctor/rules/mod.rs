@@ -121,6 +121,8 @@ kinds! {
     LostRecords "lost_records" UnavailableReplicas Warning "broker";
     /// A replay has kept [journaled records](durability.md#replay) that fit no log\*
     UnplacedRecords "unplaced_records" UnavailableReplicas Warning "broker";
+    /// A broker cannot restore [files that were taken away](recovery.md#files-are-taken-away)\*
+    RemovedFiles "removed_files" UnavailableReplicas Critical "broker";
     /// A broker has repaired corrupt records within a day\*
     RepairedRecords "repaired_records" UnavailableReplicas Warning "broker";
     /// Only a silent replica may have [the oldest records](recovery.md#a-replica-starts-later-than-the-others)\*
@@ -198,6 +200,7 @@ const RULES: &[fn(&Observation) -> Vec<Finding>] = &[
     replicas::corrupt_records,
     replicas::lost_records,
     replicas::unplaced_records,
+    replicas::removed_files,
     replicas::doubted_starts,
     replicas::offline,
     clients::unreachable_brokers,
@@ -230,6 +233,7 @@ pub(crate) fn reported(seen: &Observation) -> Vec<Finding> {
         replicas::corrupt_records,
         replicas::lost_records,
         replicas::unplaced_records,
+        replicas::removed_files,
         replicas::doubted_starts,
         replicas::offline,
         replication::short_internal_topics,

@@ -66,6 +66,24 @@ pub(super) fn unplaced_records(seen: &Observation) -> Vec<Finding> {
     findings.collect()
 }
 
+pub(super) fn removed_files(seen: &Observation) -> Vec<Finding> {
+    let brokers = seen.brokers.iter();
+    let findings = brokers.filter(|(_, broker)| !broker.health.removed.is_empty());
+    let findings = findings.map(|(node, broker)| {
+        let files = &broker.health.removed;
+        let problem = format!(
+            "Broker {node} cannot restore {} that something else has removed or replaced.",
+            count(files.len(), "file")
+        );
+        let fix = "Remove the cause before the broker stops, or a segment that it still has open is lost; it retries by \
+                   itself. To give a segment up and free its space, use `millstream topics delete-records`.";
+        Finding::new(Kind::RemovedFiles, &node.to_string(), problem)
+            .evidence(files.iter().map(|it| format!("{}: {}", it.path, it.cause)))
+            .fix(fix, &[])
+    });
+    findings.collect()
+}
+
 pub(super) fn doubted_starts(seen: &Observation) -> Vec<Finding> {
     let findings = seen.brokers.iter().filter_map(|(node, broker)| {
         let starts = &broker.health.doubted_starts;

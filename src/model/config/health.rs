@@ -79,6 +79,11 @@ pub impl BrokerConfig {
             .filter(|_| !Bug::LogsNotScrubbed.is_planted())
     }
 
+    /// The time between two checks for files that were taken away; `None` on a host without real files.
+    fn file_check_interval_ms(&self) -> Option<u64> {
+        (self.host().io_backend).map(|_| self.number("millstream.file.check.interval.ms"))
+    }
+
     fn scrub_bytes_per_second(&self) -> u64 {
         self.number("millstream.scrub.bytes.per.second")
     }

@@ -15,6 +15,8 @@ pub struct Host {
     pub io_backend: Option<&'static str>,
     /// The machine's memory, or the limit of the control group.
     pub memory_bytes: Option<u64>,
+    /// The node is a broker, and the file system of a log directory does not tell upper from lower case.
+    pub ignores_case: bool,
 }
 
 impl BrokerConfig {
@@ -69,8 +71,8 @@ mod tests {
 
     fn with_memory(mebibytes: u64, settings: &[(&str, &str)]) -> BrokerConfig {
         BrokerConfig::of(settings).unwrap().on_host(Host {
-            io_backend: None,
             memory_bytes: Some(mebibytes << 20),
+            ..Host::default()
         })
     }
 

@@ -292,6 +292,8 @@ const MAIN: &[Property] = &[
         .doc("Millstream 0.1.4: how long a leader on a contended core may gather small batches before it replicates them."),
     int("millstream.replica.linger.contention.percent").default("10").between(0, 100).later("appends are replicated at once")
         .doc("Millstream 0.1.4: the contention from which it does so."),
+    int("millstream.file.check.interval.ms").default("30000").at_least(100)
+        .doc("Millstream: how often the broker looks for files that were removed or replaced while it has them in use."),
     long("millstream.scrub.interval.ms").default("604800000").at_least(-1)
         .doc("Millstream: how often the closed segments of each log are verified; -1 for never."),
     long("millstream.scrub.bytes.per.second").default("16777216").at_least(1024)

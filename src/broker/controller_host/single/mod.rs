@@ -10,11 +10,13 @@
 
 mod planning;
 mod published;
+mod removed_files;
 mod reserve;
 mod snapshots;
 
 pub(crate) use planning::MakePlans;
 pub(crate) use published::Published;
+pub(crate) use removed_files::LastMetadataCheck;
 pub(crate) use reserve::{Reserve, SpaceCheck};
 
 use crate::batch::{self, Rules, TimestampType};
@@ -23,6 +25,7 @@ use crate::controller::active::{ActiveController, Then, all_refused, refused, un
 use crate::controller::admin::{AdminAnswer, AdminAsk};
 use crate::controller::shortage::{self, Urgency};
 use crate::controller::{self, Record, Sessions};
+use crate::integrity::FileCheck;
 use crate::io::{Outcome, Pieces};
 use crate::job::JobOutput;
 use crate::limits;
@@ -86,6 +89,8 @@ pub struct Controller {
     snapshots: Snapshots,
     /// One is being written.
     is_snapshotting: bool,
+    /// The steps that the periodic check of its files may still take.
+    file_check_steps: u8,
     queue: VecDeque<(ReturnTo, AdminAsk)>,
     current: Option<Current>,
     failed: bool,
@@ -143,6 +148,7 @@ impl Controller {
             store: seed.store,
             snapshots: seed.snapshots,
             is_snapshotting: false,
+            file_check_steps: 0,
             queue: VecDeque::new(),
             current: None,
             failed: false,
@@ -190,9 +196,11 @@ impl Controller {
         })
     }
 
-    /// Whether no change is under way or waits.
+    /// Whether no change is under way or waits, and no file is being restored.
     pub(crate) fn is_idle(&self) -> bool {
-        self.current.is_none() && self.queue.is_empty()
+        self.current.is_none()
+            && self.queue.is_empty()
+            && self.store.integrity().file_check() != FileCheck::Running
     }
 
     /// How the metadata log's quorum stands.
@@ -388,6 +396,10 @@ impl Controller {
             .store
             .on_completion(operation, outcome, &mut out.operations);
         self.store.start_appends(now, None, &mut out.operations);
+        // A roll must not come between an append and the choice of the file to sync.
+        if event.is_none() {
+            self.continue_file_check(env, now, out);
+        }
         match event {
             Some(Event::Appended { to }) => {
                 self.store.set_high_watermark(to);
@@ -470,6 +482,7 @@ impl Controller {
             Then::Leave(left) => return self.leave(env, now, left, out),
         }
         env.replica_news.push(ReplicaNews::Brokers);
+        self.continue_file_check(env, now, out);
         self.next_change(env, now, out);
     }
 

@@ -2,6 +2,7 @@
 //! active controller as the node wins and loses elections.
 
 mod leadership;
+mod removed_files;
 
 use crate::config::BrokerConfig;
 use crate::controller::active::refused;
@@ -25,6 +26,7 @@ use crate::store::{Content, VoterAppend, VoterWrite, WriteStage, files};
 use crate::types::{LeaderEpoch, NodeId, Now, ReturnTo, Timestamp};
 use leadership::{Leadership, not_controller};
 use millstream_client::internal::BalancerStatus;
+use removed_files::FileCheck;
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
@@ -59,6 +61,9 @@ pub(crate) struct VoterHost {
     /// A controller has started since the connections last looked.
     has_new_peer: bool,
     space_check: SpaceCheck,
+    file_check: FileCheck,
+    /// A checkpoint has been on disk.
+    expects_files: bool,
     phase: Phase,
     due_us: Option<u64>,
     pub(crate) unclean_elections: u64,
@@ -95,6 +100,8 @@ impl VoterHost {
             lost: SortedMap::new(),
             has_new_peer: false,
             space_check: SpaceCheck::default(),
+            file_check: FileCheck::default(),
+            expects_files: false,
             phase: Phase::Running,
             due_us: Some(0),
             unclean_elections: 0,
@@ -273,7 +280,13 @@ impl VoterHost {
             self.voter.poll_write(now)
         };
         if phase == Phase::Closing && self.voter.is_settled() {
-            (self.phase, write) = (Phase::Closed, self.voter.last_write());
+            let checks_files = env.config.file_check_interval_ms().is_some();
+            if checks_files {
+                self.check_files(env, out);
+            }
+            if !checks_files || self.file_check == FileCheck::Over {
+                (self.phase, write) = (Phase::Closed, self.voter.last_write());
+            }
         }
         if let Some(JournalWrite::Append(_, frame)) =
             write.as_ref().and_then(|write| write.journal.as_ref())

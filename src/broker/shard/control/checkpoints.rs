@@ -182,6 +182,25 @@ impl Checkpoints {
         self.due_us
     }
 
+    /// The names of the checkpoints that have entries on disk in a log directory.
+    pub(super) fn stored_in(&self, log_dir: usize) -> Vec<&'static str> {
+        let is_stored =
+            |it: &&Checkpoint| it.files.get(log_dir).is_some_and(CheckpointFile::is_stored);
+        self.all
+            .iter()
+            .filter(is_stored)
+            .map(Checkpoint::name)
+            .collect()
+    }
+
+    /// Has a checkpoint written whose file was removed.
+    pub(super) fn rewrite(&mut self, log_dir: usize, name: &str) {
+        if let Some(checkpoint) = self.all.iter_mut().find(|it| it.name == name) {
+            checkpoint.files[log_dir].rewrite();
+            self.is_due(0);
+        }
+    }
+
     /// The clean stop writes the files itself, from what the shards report.
     pub(crate) fn stop(&mut self) {
         self.stopped = true;

@@ -4,6 +4,7 @@
 
 mod acceptor;
 mod checkpoints;
+mod log_dirs;
 mod quarantine;
 mod stop;
 
@@ -22,6 +23,7 @@ use crate::mail::{ControlMessage, Outbox};
 use crate::metadata::State;
 use crate::shard_env::ShardEnv;
 use crate::types::{NodeId, Now};
+use log_dirs::LogDirWatch;
 use stop::StopReports;
 
 pub(super) struct ControlPlane {
@@ -34,6 +36,7 @@ pub(super) struct ControlPlane {
     pub(super) broker_epoch: i64,
     pub(super) checkpoints: Checkpoints,
     pub(super) sweeper: Sweeper,
+    pub(super) log_dirs: LogDirWatch,
     stop_reports: StopReports,
 }
 
@@ -50,6 +53,7 @@ impl ControlPlane {
             broker_epoch: -1,
             checkpoints,
             sweeper: Sweeper::default(),
+            log_dirs: LogDirWatch::default(),
             stop_reports: StopReports::default(),
         }
     }

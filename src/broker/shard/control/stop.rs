@@ -125,6 +125,6 @@ impl ControlPlane {
             markers,
             unlink,
         };
-        self.checkpoints.write_last(env, job, out);
+        self.check_files_and_stop(env, job, out);
     }
 }

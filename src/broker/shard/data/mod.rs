@@ -27,8 +27,8 @@ pub(crate) use leadership::Leadership;
 pub(crate) use partition::{AttachedCoordinator, Partition};
 pub(crate) use partitions::push;
 pub(crate) use partitions::{
-    AcksGate, FirstSequences, Flushes, JOURNAL_SLOT, Journaled, Journals, Lap, Partitions,
-    SharedJournal, WRITE_CHECK_US,
+    AcksGate, FirstSequences, Flushes, JOURNAL_SLOT, Journaled, Journals, Lap, OpenJournalFile,
+    Partitions, SharedJournal, WRITE_CHECK_US,
 };
 pub(crate) use partitions::{
     IdLookup, LOG_ENDS_ELSEWHERE, RecordPart, RegisteredIds, SchemaId, conditional_base_offset,

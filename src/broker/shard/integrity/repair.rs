@@ -2,14 +2,14 @@
 
 use super::{IntegrityService, Step};
 use crate::batch::Header;
-use crate::integrity::{FileCheck, GapVerdict, Patch};
+use crate::integrity::{GapVerdict, Patch};
 use crate::log::Corruption;
 use crate::mail::{ControlMessage, Outbox, QuarantineEvent};
 use crate::prelude::*;
 use crate::shard::data::{Activity, Partitions, REMOTE_TIER};
+use crate::store::file_check::FileChecks;
 use crate::store::gaps::{AddSegment, ForgetGap};
 use crate::store::integrity::Overwrite;
-use crate::store::removed_segments::FindRemovedSegments;
 use crate::store::splice::Splice;
 use crate::types::{NodeId, Now, Offset, PartitionId};
 use bytes::Bytes;
@@ -57,8 +57,7 @@ pub(super) fn review_gaps(
     let (slot, partition) = partitions
         .find(id)
         .filter(|(_, it)| !is_stopping && it.may_begin(Activity::Repair))?;
-    if let Some(job) = partition.store.begin_file_check() {
-        check_files(partitions, slot, job, out);
+    if FileChecks::of(&mut partition.store).begin(now, &mut out.operations) {
         return None;
     }
     let tiered_in = partition.is_tiered().then_some(partition.epoch);
@@ -92,26 +91,6 @@ pub(super) fn review_gaps(
             ),
         }
     }
-}
-
-fn check_files(partitions: &mut Partitions, slot: u32, job: FindRemovedSegments, out: &mut Outbox) {
-    let (partition, env) = partitions.slot_with_env(slot);
-    partition.state.begin(Activity::Repair);
-    let id = partition.id;
-    env.submit_in(
-        partition.log_dir,
-        job,
-        out,
-        move |partitions: &mut Partitions, _, now, removed, out: &mut Outbox| {
-            partitions.end(slot, Activity::Repair);
-            let store = &mut partitions.slot(slot).store;
-            store.end_file_check(removed, now, &mut out.operations);
-            // A check that has to be repeated waits for the pause between two attempts.
-            if store.integrity().file_check() == FileCheck::Idle {
-                partitions.want_repair(id);
-            }
-        },
-    );
 }
 
 fn warn_of_missing(directory: &Path, topic: &str, id: PartitionId, offsets: Range<Offset>) {

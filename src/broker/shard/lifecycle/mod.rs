@@ -1,6 +1,7 @@
 //! How partitions come and go: a new image opens and deletes logs, failures take them offline, and a stop closes them.
 
 mod failure;
+mod file_watch;
 mod install;
 mod missing;
 mod missing_disks;
@@ -16,6 +17,7 @@ mod strays;
 mod superseded;
 mod unserved;
 
+pub(super) use file_watch::check_files;
 pub use install::FoundPartition;
 pub(crate) use install::Install;
 pub use missing::MissingPartition;
@@ -26,6 +28,7 @@ pub use strays::FoundDirectory;
 use crate::config::TopicConfig;
 use crate::log::LogConfig;
 use crate::sorted::SortedMap;
+use file_watch::FileWatch;
 use missing::Missing;
 use opening::Opening;
 use settings::Common;
@@ -37,6 +40,7 @@ use unserved::Unserved;
 pub(super) struct Lifecycle {
     installs: SortedMap<u64, Install>,
     pub(super) install_watch: InstallWatch,
+    pub(super) file_watch: FileWatch,
     pub(super) missing: Missing,
     unserved: Unserved,
     opening: Opening,

@@ -128,7 +128,9 @@ impl Shard {
             if !found.by_name.contains_key(&name) {
                 // A move leaves an older entry in its source directory.
                 let newest = found.vanished.entry(name).or_default();
-                newest.recovery_point = newest.recovery_point.max(remembered.recovery_point);
+                // Records that were never synced are missing too.
+                let end = remembered.recovery_point.max(remembered.high_watermark);
+                newest.recovery_point = newest.recovery_point.max(end);
                 newest.log_start = newest.log_start.max(remembered.log_start);
             }
         }

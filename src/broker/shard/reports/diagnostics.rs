@@ -7,9 +7,12 @@ use crate::metrics::{Growth, ShardDiagnostics};
 use crate::prelude::*;
 use crate::shard::Shard;
 use crate::shard::coordinators::group_coordinator;
+use crate::store::file_check::FileView;
 use crate::types::{Now, ShardId};
 use millstream_client::diagnostics::{PartitionLoad, Sections, TopicTraffic};
-use millstream_client::internal::{DoubtedStart, HEALTH_SECTION, Health, OffsetRange, ShortTopic};
+use millstream_client::internal::{
+    DoubtedStart, HEALTH_SECTION, Health, OffsetRange, RemovedFile, ShortTopic,
+};
 
 /// The most partitions that a shard lists in one state.
 const PARTITIONS_MAX: usize = 1000;
@@ -27,6 +30,7 @@ impl Shard {
             ignored_settings,
             short_internal_topics,
             unplaced: unplaced.take(PARTITIONS_MAX).collect(),
+            removed: removed_files(self).take(PARTITIONS_MAX).collect(),
             offline: self.offline_replicas().take(PARTITIONS_MAX).collect(),
             doubted_starts: self.awaited_starts().take(PARTITIONS_MAX).collect(),
             quorum: self.voter_host().and_then(|host| host.voter().health(now)),
@@ -117,6 +121,21 @@ impl Shard {
         }
         count
     }
+}
+
+/// The files that were taken away, and are not restored.
+fn removed_files(shard: &Shard) -> impl Iterator<Item = RemovedFile> {
+    let partitions = shard.partitions.listed();
+    let logs = partitions.map(|(_, it)| (Some(&it.topic), FileView::of(&it.store)));
+    let metadata = shard.control.controller.iter().map(|it| (None, it.files()));
+    let segments = metadata.chain(logs).flat_map(|(topic, files)| {
+        files.unrestored().map(move |(path, cause)| RemovedFile {
+            topic: topic.map(ToString::to_string),
+            path: path.display().to_string(),
+            cause: cause.to_owned(),
+        })
+    });
+    shard.control.log_dirs.unrestored().chain(segments)
 }
 
 /// The internal topics that have fewer replicas than configured, although enough brokers are registered.

@@ -281,7 +281,7 @@ impl Durability {
         }
     }
 
-    pub(super) fn has_marker(&self, segment: Offset) -> bool {
+    pub(in crate::store) fn has_marker(&self, segment: Offset) -> bool {
         self.marker()
             .is_some_and(|marker| marker.segment == segment)
     }

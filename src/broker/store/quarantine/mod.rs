@@ -26,7 +26,7 @@ pub(crate) use tail::{QuarantinedTail, ReadTails};
 pub(super) use truncation::save_truncated;
 
 use super::files;
-use super::segment_list;
+use super::{letter_case, segment_list};
 use crate::io::{Disk, OpenMode, Space};
 use crate::limits;
 use crate::log::{self, FileKind};
@@ -57,6 +57,10 @@ pub(super) fn admit_all(disk: &dyn Disk, logs: &[(PathBuf, Reason)], now: Timest
 }
 
 fn admit(disk: &dyn Disk, directory: &Path, reason: Reason, now: Timestamp) -> Result<()> {
+    // The path of a partition that could not be created may lead into the directory of another.
+    if letter_case::other_spelling(disk, directory).is_ok_and(|other| other.is_some()) {
+        return Err(ErrorKind::NotFound.into());
+    }
     if reason == Reason::Unidentified {
         match contents(disk, directory)? {
             Contents::Records => {}
@@ -208,7 +212,7 @@ fn length(disk: &dyn Disk, path: &Path) -> Result<u64> {
 }
 
 /// The free bytes below which the quarantine gives way.
-fn reserve(space: Space) -> u64 {
+pub(super) fn reserve(space: Space) -> u64 {
     let share = space.total / 100 * limits::QUARANTINE_RESERVE_PERCENT;
     share.min(limits::QUARANTINE_RESERVE_BYTES_MAX)
 }

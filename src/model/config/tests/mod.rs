@@ -967,6 +967,7 @@ fn a_broker_is_described_as_kafka_describes_it_but_for_our_defaults() {
             "millstream.decommission.brokers",
             "millstream.delegation.token.max.per.user",
             "millstream.delegation.token.max.total",
+            "millstream.file.check.interval.ms",
             "millstream.group.share.redelivery.backoff.max.ms",
             "millstream.group.share.redelivery.backoff.ms",
             "millstream.ignore.unsupported",

@@ -23,6 +23,8 @@ pub(super) struct CheckpointFile {
     /// Lowered and removed entries: the highest offset that may still be on disk, and the version that replaces it.
     superseded: SortedMap<Key, (Offset, u64)>,
     due_us: Option<u64>,
+    /// It was read with entries, or has been written.
+    is_stored: bool,
     is_failing: bool,
 }
 
@@ -30,6 +32,7 @@ impl CheckpointFile {
     /// A file that has these entries on disk.
     pub(crate) fn new(entries: Known) -> CheckpointFile {
         CheckpointFile {
+            is_stored: !entries.is_empty(),
             entries,
             ..CheckpointFile::default()
         }
@@ -83,6 +86,17 @@ impl CheckpointFile {
         })
     }
 
+    /// Whether the file should exist, and would be missed.
+    pub(super) fn is_stored(&self) -> bool {
+        self.is_stored && !self.is_failing && !self.entries.is_empty()
+    }
+
+    /// Has it written at once, although no entry has changed.
+    pub(super) fn rewrite(&mut self) {
+        self.version += 1;
+        self.schedule(0);
+    }
+
     fn schedule(&mut self, due_us: u64) {
         self.due_us = Some(self.due_us.map_or(due_us, |due| due.min(due_us)));
     }
@@ -102,7 +116,7 @@ impl CheckpointFile {
         let version = self.writing.take().expect("a write was begun");
         self.is_failing = !is_written;
         if is_written {
-            self.written = version;
+            (self.written, self.is_stored) = (version, true);
             self.superseded.retain(|_, (_, by)| *by > version);
             self.due_us = self.due_us.filter(|_| version < self.version);
         } else {

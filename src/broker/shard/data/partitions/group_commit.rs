@@ -14,7 +14,7 @@ pub(crate) use space::Lap;
 pub(crate) use writer::SharedJournal;
 
 use super::{Partitions, Slots, occupied};
-use crate::io::{Crc32c, DurableWrite};
+use crate::io::{Crc32c, DurableWrite, File, Presence};
 use crate::mail::Outbox;
 use crate::metrics::JournalCounters;
 use crate::mutation::bug::Bug;
@@ -22,11 +22,13 @@ use crate::prelude::*;
 use crate::shard::data::Activity;
 use crate::shard::data::partition::Partition;
 use crate::shard_env::ShardEnv;
+use crate::store::journal::JournalKind;
 use crate::store::{Event, NotJoined, Store};
 use crate::types::{Now, ShardId};
 use checkpoint::Checkpoint;
 use std::collections::VecDeque;
 use std::io;
+use std::path::PathBuf;
 use std::sync::Arc;
 use writer::{CommitResult, Room, Submitted, Writer};
 
@@ -69,6 +71,14 @@ struct PendingCommit {
 pub(crate) struct EndedCommit {
     slots: std::vec::IntoIter<u32>,
     result: io::Result<()>,
+}
+
+/// A journal of either kind that records may depend on.
+#[derive(Debug)]
+pub(crate) struct OpenJournalFile {
+    pub(crate) kind: JournalKind,
+    pub(crate) path: PathBuf,
+    pub(crate) file: File,
 }
 
 /// What a journal uses of its shard.
@@ -209,6 +219,33 @@ impl Journals {
             }
             self.is_due = true;
         }
+    }
+
+    /// The journal of a log directory, if it is in use. One that was removed is first given up if nothing needs it.
+    pub(crate) fn file_to_check(&self, log_dir: usize) -> Option<OpenJournalFile> {
+        let mut writer = self.all.get(log_dir)?.0.lock();
+        writer.renew_if_released();
+        writer.file_in_use()
+    }
+
+    /// Stops relying on a journal that has lost its name or its ledger, and syncs all segments with entries in it.
+    pub(crate) fn abandon(
+        &mut self,
+        log_dir: usize,
+        journal: &OpenJournalFile,
+        presence: Presence,
+        has_ledger: bool,
+        out: &mut Outbox,
+    ) {
+        let is_renewable = has_ledger && presence == Presence::Removed;
+        let mut writer = self.all[log_dir].0.lock();
+        if writer.abandon(&journal.file, is_renewable, self.shard, out)
+            && presence != Presence::InPlace
+        {
+            let (path, fate) = (journal.path.display(), presence.participle());
+            tracing::error!("{path} was {fate}: the segments with records in it are synced");
+        }
+        self.is_due = true;
     }
 
     pub(crate) fn counters(&self) -> JournalCounters {

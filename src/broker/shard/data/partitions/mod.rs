@@ -26,7 +26,7 @@ mod writers;
 
 pub(crate) use conditional::{LOG_ENDS_ELSEWHERE, conditional_base_offset};
 pub(crate) use flush::Flushes;
-pub(crate) use group_commit::{Journals, Lap, SharedJournal};
+pub(crate) use group_commit::{Journals, Lap, OpenJournalFile, SharedJournal};
 pub(crate) use leader_acks::AcksGate;
 pub(super) use leader_acks::LeaderAcks;
 pub(super) use produce::Converting;

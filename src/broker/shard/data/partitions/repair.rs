@@ -54,7 +54,8 @@ impl Partitions {
     pub(crate) fn request_file_check(&mut self, slot: u32) {
         let partition = self.slot(slot);
         let (id, store) = (partition.id, &mut partition.store);
-        if !store.integrity().has_pending_file_check() {
+        let integrity = store.integrity();
+        if !integrity.has_pending_file_check() || integrity.file_check() == FileCheck::Suspected {
             store.repairs().set_file_check(FileCheck::Requested);
             self.want_repair(id);
         }

@@ -25,7 +25,7 @@ use std::sync::Arc;
 /// The same on every machine. The file is never synced, so its writes may share the larger pages of a page cache.
 pub(crate) const PAGE_BYTES: u64 = BLOCK_BYTES as u64;
 
-pub(super) const JOURNAL: &str = "journal";
+pub(crate) const JOURNAL: &str = "journal";
 pub(super) const RESERVE: &str = "reserve";
 
 /// When they are created, the journals and reserves of a log directory take at most one in so many of its free bytes.
@@ -63,7 +63,11 @@ jobs! {
     /// Removes a staging journal whose entries are all in their segments. While streams may be open, an empty one takes its
     /// place, because a replay reports a missing journal as a possible loss.
     RemoveStaging(disk, directory: Arc<Path>, has_streams: bool) in Disk -> Result<()> {
-        files::remove_directory_with_files(disk, &directory)?;
+        match files::remove_directory_with_files(disk, &directory) {
+            // Something else has removed it.
+            Err(error) if error.kind() == ErrorKind::NotFound => {}
+            removed => removed?,
+        }
         if has_streams && files::make_directory(disk, &directory).is_ok() {
             let _ = disk.open(&directory.join(JOURNAL), OpenMode::Create);
         }

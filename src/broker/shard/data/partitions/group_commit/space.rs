@@ -100,6 +100,17 @@ impl Space {
         self.previous.strong_count() > 0
     }
 
+    /// Makes the whole checkpoints of this lap and the previous one due. No flush may join a commit afterwards.
+    pub(super) fn end_laps(&mut self) {
+        self.lap.due.store(ALL_DUE, Relaxed);
+        self.raise_due(ALL_DUE);
+    }
+
+    /// Whether all segments with entries in the file are synced.
+    pub(super) fn is_released(&self) -> bool {
+        Arc::strong_count(&self.lap) == 1 && !self.is_previous_lap_held()
+    }
+
     /// Begins a lap, which may overwrite the previous one.
     pub(super) fn begin_lap(&mut self) {
         let ended = std::mem::replace(&mut self.lap, Lap::new());

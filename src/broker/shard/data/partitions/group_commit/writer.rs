@@ -8,7 +8,7 @@
 
 use super::pacing::{Began, Pacing};
 use super::space::{ALL_DUE, Space};
-use super::{Journals, Partitions};
+use super::{Journals, OpenJournalFile, Partitions};
 use crate::io::{Crc32c, DurableWrite, File};
 use crate::mail::{Mail, Outbox};
 use crate::mutation::bug::Bug;
@@ -57,7 +57,12 @@ pub(super) type CommitResult = Arc<OnceLock<io::Result<()>>>;
 pub(super) struct Writer {
     /// The log directory, for the log. It is set by the first attempt to open the file.
     directory: PathBuf,
+    name: String,
     file: Option<(JournalFile, Space)>,
+    /// The file has lost its name or its ledger, and is bypassed.
+    is_abandoned: bool,
+    /// A new one may then be created once no record depends on it.
+    is_renewable: bool,
     /// A job creates or fills the file.
     is_growing: bool,
     fill_retry_us: u64,
@@ -161,9 +166,10 @@ impl Writer {
             return;
         }
         self.directory = env.placement.log_dirs[log_dir].0.to_path_buf();
+        self.name = env.ledgers[log_dir].journal_name(JournalKind::Durable, env.id);
         let job = OpenJournal {
             log_dir: env.placement.log_dirs[log_dir].0.clone(),
-            name: env.ledgers[log_dir].journal_name(JournalKind::Durable, env.id),
+            name: self.name.clone(),
             bytes_max: env.config.journal_bytes().expect("the journal is on"),
             shards: env.shards,
         };
@@ -401,6 +407,44 @@ impl Writer {
             }
         };
         env.submit_in(log_dir, job, out, then);
+    }
+
+    pub(super) fn file_in_use(&self) -> Option<OpenJournalFile> {
+        let (journal, _) = self.file.as_ref().filter(|_| !self.is_abandoned)?;
+        Some(OpenJournalFile {
+            kind: JournalKind::Durable,
+            path: self.directory.join(&self.name),
+            file: journal.file.clone(),
+        })
+    }
+
+    /// Bypasses the journal, and makes the checkpoints of both laps due. Returns whether `file` was still in use.
+    pub(super) fn abandon(
+        &mut self,
+        file: &File,
+        is_renewable: bool,
+        own: ShardId,
+        out: &mut Outbox,
+    ) -> bool {
+        let in_use = self.file.as_mut().filter(|_| !self.is_abandoned);
+        let Some((_, space)) = in_use.filter(|(it, _)| it.file.number() == file.number()) else {
+            return false;
+        };
+        space.end_laps();
+        (self.is_abandoned, self.is_renewable) = (true, is_renewable);
+        self.retry_us = Some(u64::MAX);
+        let debtors = self.debtors.iter().flatten().copied();
+        notify(debtors.chain(self.waiting.drain(..)), own, out);
+        true
+    }
+
+    /// Lets the next flush create a new journal. A commit in that must not follow bytes that only the old one has.
+    pub(super) fn renew_if_released(&mut self) {
+        let is_idle = self.open.is_none() && self.in_flight.is_empty() && !self.is_growing;
+        if self.is_renewable && is_idle && self.space().is_some_and(Space::is_released) {
+            (self.is_abandoned, self.is_renewable) = (false, false);
+            (self.file, self.retry_us) = (None, Some(0));
+        }
     }
 
     /// Bypasses the journal for a while, or for good if its disk has failed.

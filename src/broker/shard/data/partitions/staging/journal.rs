@@ -141,6 +141,11 @@ impl Journal {
         self.file.as_ref().map_or(0, |file| file.size)
     }
 
+    /// Whether it has had entries, and so has a ledger.
+    pub(super) fn was_written(&self) -> bool {
+        self.head > 0
+    }
+
     /// Whether no record depends on it, as of the last [`Journal::reclaim`].
     pub(super) fn is_unused(&self) -> bool {
         self.runs.is_empty()

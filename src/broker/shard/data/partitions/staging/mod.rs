@@ -7,8 +7,8 @@ mod extents;
 mod journal;
 mod load;
 
-use super::{Partitions, Slots, occupied};
-use crate::io::{Crc32c, Outcome, StagedFiles};
+use super::{OpenJournalFile, Partitions, Slots, occupied};
+use crate::io::{Crc32c, Outcome, Presence, StagedFiles};
 use crate::job::JobOutput;
 use crate::mail::Outbox;
 use crate::metrics::{Logs, StagingCounters};
@@ -16,7 +16,7 @@ use crate::prelude::*;
 use crate::shard::data::Partition;
 use crate::shard_env::ShardEnv;
 use crate::store::journal::JournalKind;
-use crate::store::journal::staging::{OpenStaging, RemoveStaging, WriteOut};
+use crate::store::journal::staging::{JOURNAL, OpenStaging, RemoveStaging, WriteOut};
 use crate::store::{Readiness, is_of_the_disk};
 use crate::types::{Now, Prefetch};
 use journal::{Journal, Write};
@@ -280,6 +280,44 @@ impl Staging {
             }
         }
         has_job
+    }
+
+    /// The journal of a log directory, if it has entries and takes more.
+    pub(crate) fn file_to_check(&self, log_dir: usize) -> Option<OpenJournalFile> {
+        let journal = self.journals.get(log_dir)?;
+        let open = journal.file.as_ref();
+        let open = open.filter(|_| journal.was_written() && !journal.is_draining)?;
+        Some(OpenJournalFile {
+            kind: JournalKind::Staging,
+            path: journal.directory.join(JOURNAL),
+            file: open.file.clone(),
+        })
+    }
+
+    /// Stops relying on a journal that has lost its name or its ledger, and writes its records to their segments.
+    pub(crate) fn abandon(
+        &mut self,
+        context: &mut StagingContext<'_>,
+        now: Now,
+        (log_dir, found): (usize, &OpenJournalFile),
+        presence: Presence,
+        has_ledger: bool,
+        out: &mut Outbox,
+    ) {
+        // The shard may have removed it meanwhile.
+        let open = self.journals[log_dir].file.as_ref();
+        if open.is_none_or(|it| it.file.number() != found.file.number()) {
+            return;
+        }
+        let cause = match has_ledger {
+            true => format!("its journal was {}", presence.participle()),
+            false => "its ledger is gone".to_owned(),
+        };
+        self.on_failure(context, now, log_dir, &io::Error::other(cause), out);
+        if !has_ledger {
+            self.journals[log_dir].retry_us = u64::MAX;
+        }
+        self.write_out(context, now, log_dir, out);
     }
 
     #[cold]

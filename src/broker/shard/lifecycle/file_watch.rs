@@ -1,0 +1,283 @@
+//! Looks for files that were taken away under the running broker, once in `millstream.file.check.interval.ms`.
+//!
+//! A round is spread over that interval. It costs one stat(2) for each partition, in a job: a directory is listed only if
+//! its entries have changed since it was last found complete. That inspection changes nothing and excludes nothing, so it
+//! can only ask the store for a check (`store/file_check.rs`), which decides.
+//!
+//! Each round also covers the shard's journals, and on shard 0 the log directories and the metadata log.
+
+use crate::io::{Inode, Inodes, Presence};
+use crate::job::jobs;
+use crate::mail::Outbox;
+use crate::prelude::*;
+use crate::shard::Shard;
+use crate::shard::data::{Activity, OpenJournalFile, Partition, Partitions};
+use crate::sorted::SortedMap;
+use crate::store::file_check::{FileChecks, FileView};
+use crate::store::journal::JournalKind;
+use crate::store::removed_segments::{DirectoryStamp, InspectLogs, Inspection, StatDirectories};
+use crate::types::{Now, PartitionId, ShardId};
+use std::io::{self, ErrorKind};
+use std::path::PathBuf;
+
+const SLOTS_PER_TURN: u32 = 1024;
+/// A log directory with so many unfinished jobs is left out, so that a hanging disk does not collect more.
+const JOBS_MAX: u32 = 4;
+/// The coarsest timestamps, of FAT, in nanoseconds. A directory that has changed within so long may change again unnoticed.
+const TIMESTAMP_GRANULARITY_NS: i64 = 2_000_000_000;
+
+#[derive(Default)]
+pub(crate) struct FileWatch {
+    due_us: u64,
+    next_slot: u32,
+    log_dirs: SortedMap<usize, LogDirState>,
+}
+
+#[derive(Default)]
+struct LogDirState {
+    jobs: u32,
+    /// The file that its ledger was when it was first seen.
+    ledger: Option<Inode>,
+    has_lost_ledger: bool,
+}
+
+impl FileWatch {
+    #[inline]
+    pub(crate) fn poll_timeout(&self) -> Option<u64> {
+        Some(self.due_us)
+    }
+
+    fn log_dir(&mut self, log_dir: usize) -> &mut LogDirState {
+        self.log_dirs.entry(log_dir).or_default()
+    }
+}
+
+/// Counts a job that is about to be submitted, if the log directory may have one.
+fn admit_job(shard: &mut Shard, log_dir: usize) -> bool {
+    let (env, state) = (
+        shard.partitions.env(),
+        shard.lifecycle.file_watch.log_dir(log_dir),
+    );
+    let is_admitted =
+        state.jobs < JOBS_MAX && !env.failed_dirs.contains(&log_dir) && !env.is_closing_logs();
+    state.jobs += u32::from(is_admitted);
+    is_admitted
+}
+
+/// Returns whether the result of the job still matters.
+fn end_job(shard: &mut Shard, log_dir: usize) -> bool {
+    shard.lifecycle.file_watch.log_dir(log_dir).jobs -= 1;
+    let env = shard.partitions.env();
+    !env.failed_dirs.contains(&log_dir) && !env.is_closing_logs()
+}
+
+/// Checks the next partitions.
+pub(crate) fn check_files(shard: &mut Shard, now: Now, out: &mut Outbox) {
+    let (env, watch) = (shard.partitions.env(), &mut shard.lifecycle.file_watch);
+    let interval_ms = env.config.file_check_interval_ms();
+    let Some(interval_ms) = interval_ms.filter(|_| !env.is_closing_logs()) else {
+        watch.due_us = u64::MAX;
+        return;
+    };
+    let count = shard.partitions.slot_count();
+    let slots = watch.next_slot..count.min(watch.next_slot + SLOTS_PER_TURN);
+    let turns = count.div_ceil(SLOTS_PER_TURN).max(1);
+    watch.due_us = now.monotonic_us + interval_ms * 1000 / u64::from(turns);
+    watch.next_slot = if slots.end < count { slots.end } else { 0 };
+    if slots.start == 0 {
+        for log_dir in 0..env.placement.log_dirs.len() {
+            check_journals(shard, log_dir, out);
+        }
+        if shard.id() == ShardId(0) {
+            (shard.control).check_files(shard.partitions.env_mut(), now, out);
+        }
+    }
+    let mut batches: SortedMap<usize, (Vec<PartitionId>, StatDirectories)> = SortedMap::new();
+    for partition in slots.filter_map(|slot| shard.partitions.get(slot)) {
+        let Some(inodes) = FileView::of(&partition.store).inodes() else {
+            continue;
+        };
+        let (ids, job) = batches.entry(partition.log_dir).or_insert_with(|| {
+            let directories = Vec::new();
+            (
+                Vec::new(),
+                StatDirectories {
+                    inodes,
+                    directories,
+                },
+            )
+        });
+        ids.push(partition.id);
+        job.directories.push(partition.store.directory().to_owned());
+    }
+    for (log_dir, (ids, job)) in batches {
+        if admit_job(shard, log_dir) {
+            let settled_ns = now.wall.0.saturating_mul(1_000_000) - TIMESTAMP_GRANULARITY_NS;
+            let then = move |shard: &mut Shard, _: &mut (), _, inodes: Vec<_>, out: &mut Outbox| {
+                if end_job(shard, log_dir) {
+                    inspect_changed(shard, log_dir, ids.into_iter().zip(inodes), settled_ns, out);
+                }
+            };
+            shard
+                .partitions
+                .env_mut()
+                .submit_in(log_dir, job, out, then);
+        }
+    }
+}
+
+/// The partition, if its files should be what its log says.
+fn checkable(partitions: &mut Partitions, id: PartitionId) -> Option<(u32, &mut Partition)> {
+    let found = partitions.find(id);
+    found.filter(|(_, it)| it.state.is_serving() && it.may_begin(Activity::Scrub))
+}
+
+/// Has the directories listed that have changed. Only a stamp from before `settled_ns` spares the next listing.
+fn inspect_changed(
+    shard: &mut Shard,
+    log_dir: usize,
+    inodes: impl Iterator<Item = (PartitionId, Option<Inode>)>,
+    settled_ns: i64,
+    out: &mut Outbox,
+) {
+    let (mut stamps, mut logs) = (Vec::new(), Vec::new());
+    for (id, inode) in inodes {
+        if let Some((_, partition)) = checkable(&mut shard.partitions, id)
+            && let files = FileView::of(&partition.store)
+            && inode.map(DirectoryStamp::new) != Some(files.stamp())
+        {
+            let settled = inode.filter(|it| it.changed_ns < settled_ns);
+            stamps.push((id, settled.map(DirectoryStamp::new).unwrap_or_default()));
+            logs.push(files.expected());
+        }
+    }
+    if logs.is_empty() || !admit_job(shard, log_dir) {
+        return;
+    }
+    let then = move |shard: &mut Shard,
+                     _: &mut (),
+                     _,
+                     inspections: Vec<io::Result<Inspection>>,
+                     out: &mut Outbox| {
+        if end_job(shard, log_dir) {
+            for ((id, stamp), inspection) in stamps.into_iter().zip(inspections) {
+                // The store's check logs why the directory cannot be read.
+                let inspection = inspection.unwrap_or(Inspection::LacksOtherFile);
+                on_inspected(shard, id, stamp, inspection, out);
+            }
+        }
+    };
+    let env = shard.partitions.env_mut();
+    env.submit_in(log_dir, InspectLogs { logs }, out, then);
+}
+
+fn on_inspected(
+    shard: &mut Shard,
+    id: PartitionId,
+    stamp: DirectoryStamp,
+    inspection: Inspection,
+    out: &mut Outbox,
+) {
+    let Some((slot, partition)) = checkable(&mut shard.partitions, id) else {
+        return;
+    };
+    let store = &mut partition.store;
+    match inspection {
+        Inspection::Complete => FileChecks::of(store).confirm(stamp),
+        // Retention or compaction may have removed the segment meanwhile.
+        Inspection::LacksIndex(base) if store.log().segments().all(|it| it.base != base) => {}
+        Inspection::LacksIndex(base) => {
+            // Without a stamp the directory is listed again anyway.
+            if stamp != DirectoryStamp::default() {
+                let directory = store.directory().display();
+                tracing::warn!(%directory, "an index of segment {base} is missing: a scrub or the next start rebuilds it");
+                shard.integrity.scrubber.scrub_soon(id, base);
+            }
+            FileChecks::of(store).confirm(stamp);
+        }
+        Inspection::LacksActiveSegment | Inspection::LacksOtherFile => {
+            FileChecks::of(store).suspect();
+            shard.partitions.want_repair(id);
+            // The check waits for a pass of the cleaner, which may take long.
+            if inspection == Inspection::LacksActiveSegment {
+                (shard.upkeep.cleaner).give_compaction_up(&mut shard.partitions, slot, out);
+            }
+        }
+    }
+}
+
+jobs! {
+    /// Returns what has become of each journal, and the inode of their ledger.
+    FindJournals(disk, journals: Vec<OpenJournalFile>, ledger: PathBuf, inodes: &'static Inodes)
+        in Bulk -> (Vec<(OpenJournalFile, Presence)>, io::Result<Inode>)
+    {
+        let found = journals.into_iter().map(|journal| {
+            let presence = Presence::of(disk, &journal.file, &journal.path);
+            (journal, presence.unwrap_or(Presence::InPlace))
+        });
+        (found.collect(), (inodes.at_path)(&ledger))
+    }
+}
+
+/// Looks for the journals that records depend on. Each of them has a ledger.
+fn check_journals(shard: &mut Shard, log_dir: usize, out: &mut Outbox) {
+    let partitions = &mut shard.partitions;
+    let journals = [
+        partitions.journals.file_to_check(log_dir),
+        partitions.staging.file_to_check(log_dir),
+    ];
+    let journals = Vec::from_iter(journals.into_iter().flatten());
+    let Some(inodes) = journals.first().and_then(|it| it.file.inodes()) else {
+        return;
+    };
+    if !admit_job(shard, log_dir) {
+        return;
+    }
+    let env = shard.partitions.env_mut();
+    // The ledger is named like a durable journal, with a suffix in place of the shard.
+    let name = env.ledgers[log_dir].journal_name(JournalKind::Durable, env.id);
+    let ledger = (env.placement.log_dirs[log_dir].0.join(name)).with_extension("ledger");
+    let job = FindJournals {
+        journals,
+        ledger: ledger.clone(),
+        inodes,
+    };
+    let then = move |shard: &mut Shard,
+                     _: &mut (),
+                     now,
+                     (journals, inode): (Vec<(OpenJournalFile, Presence)>, io::Result<Inode>),
+                     out: &mut Outbox| {
+        if !end_job(shard, log_dir) {
+            return;
+        }
+        let state = shard.lifecycle.file_watch.log_dir(log_dir);
+        let is_ledger_lost = match inode {
+            Ok(inode) => !state.ledger.get_or_insert(inode).is_same_file(inode),
+            Err(error) => error.kind() == ErrorKind::NotFound,
+        };
+        if is_ledger_lost && !std::mem::replace(&mut state.has_lost_ledger, true) {
+            tracing::error!(
+                "{} was removed or replaced: the journals' records are written to their segments, and the journals of \
+                 this log directory are not used until the next start",
+                ledger.display()
+            );
+        }
+        let has_ledger = !state.has_lost_ledger;
+        for (journal, presence) in journals {
+            if presence == Presence::InPlace && has_ledger {
+                continue;
+            }
+            let partitions = &mut shard.partitions;
+            match journal.kind {
+                JournalKind::Durable => {
+                    (partitions.journals).abandon(log_dir, &journal, presence, has_ledger, out);
+                }
+                JournalKind::Staging => {
+                    let (staging, context) = &mut partitions.staging_with_context();
+                    staging.abandon(context, now, (log_dir, &journal), presence, has_ledger, out);
+                }
+            }
+        }
+    };
+    env.submit_in(log_dir, job, out, then);
+}
