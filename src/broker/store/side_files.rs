@@ -18,13 +18,44 @@
 
 use super::checkpoints::StoredCheckpoint;
 use super::start::AGREED_START;
-use super::{files, segment_list};
+use super::{caught_up, files, segment_list};
 use crate::io::{Disk, OpenMode};
-use crate::log::{EpochStart, Epochs, StartFile};
+use crate::log::{self, EpochStart, Epochs, StartFile};
 use crate::sorted::SortedMap;
 use crate::types::Offset;
 use std::io::Result;
 use std::path::Path;
+
+/// Whether a broker gives that name to a file in a partition's directory.
+pub(super) fn is_log_file(name: &str) -> bool {
+    let name = name.trim_end_matches(".tmp");
+    let fixed = [
+        files::PARTITION_METADATA,
+        files::LEADER_EPOCHS,
+        segment_list::FILE_NAME,
+        log::abort_checksums::FILE_NAME,
+        caught_up::FILE_NAME,
+        AGREED_START,
+    ];
+    log::parse_file_name(name).is_some() || fixed.contains(&name)
+}
+
+/// A file that is missing or damaged has no epochs.
+pub(crate) fn read_epochs(disk: &dyn Disk, directory: &Path) -> Result<Epochs> {
+    let file = files::read_if_there(disk, &directory.join(files::LEADER_EPOCHS))?;
+    let epochs = file.and_then(|text| Epochs::parse(str::from_utf8(&text).ok()?));
+    Ok(epochs.unwrap_or_default())
+}
+
+/// The latest log start offset that a partition's own files know of. Every broker trims the leader epochs when it deletes
+/// records, but does not sync them.
+pub(crate) fn witnessed_start(disk: &dyn Disk, directory: &Path) -> Result<Option<Offset>> {
+    let epochs = read_epochs(disk, directory)?;
+    let file = files::read_if_there(disk, &directory.join(AGREED_START))?;
+    let agreed = file.and_then(|file| StartFile::parse(&file));
+    let by_epochs = epochs.entries().first().map(|it| it.start);
+    Ok(by_epochs.max(agreed.map(|it| it.log_start)))
+}
 
 /// Must precede the repair of the `checkpoints`, which restores their copies. `log_starts` is the name of one of them.
 pub(crate) fn reconcile(

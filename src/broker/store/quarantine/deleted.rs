@@ -4,6 +4,8 @@
 //! wall clock has no say. A topic's own `file.delete.delay.ms` can extend the delay. The topic's settings are gone with
 //! it, so that value is among the name's digits, which mean nothing to Kafka.
 
+pub(crate) mod links;
+
 use super::name::with_suffix;
 use crate::sorted::SortedMap;
 use crate::types::{PartitionId, PartitionIndex, Timestamp};

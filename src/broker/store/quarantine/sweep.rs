@@ -2,9 +2,9 @@
 //! the deleted logs whose delay is over.
 //!
 //! A disk that is short of its reserve costs only old entries. One that is full costs deleted logs and young entries
-//! too. Neither costs a log that the metadata does not know.
+//! too. Neither costs a log that the metadata does not know, or a symbolic link, whose records are on another disk.
 
-use super::deleted::{DeletedLogs, DeletedName};
+use super::deleted::{DeletedLogs, DeletedName, links};
 use super::{EntryName, Reason, prepare_deletion, reserve, segment_bytes};
 use crate::io::{Disk, OpenMode};
 use crate::job::{Job, Pool};
@@ -89,6 +89,7 @@ struct Deleted {
 /// The state of one pass.
 struct Pass<'a> {
     disk: &'a dyn Disk,
+    log_dirs: Vec<PathBuf>,
     /// By log directory.
     rooms: Vec<Room>,
     failures: Vec<(PathBuf, Error)>,
@@ -109,6 +110,7 @@ impl Sweep {
         let rooms = self.log_dirs.iter().map(|it| Room::new(it, self.probes));
         let mut pass = Pass {
             disk,
+            log_dirs: self.log_dirs.clone(),
             rooms: rooms.collect(),
             failures: Vec::new(),
         };
@@ -183,6 +185,7 @@ impl Sweep {
             let gives_way = entry.admitted.is_some_and(|(since, reason)| {
                 let is_young = protections.young_since.is_some_and(|limit| since >= limit);
                 !reason.is_unknown_log()
+                    && links::target(&entry.path).is_none()
                     && (!is_young || room.is_full(pass.disk))
                     && room.is_short(pass.disk)
             });
@@ -248,13 +251,16 @@ impl Pass<'_> {
     /// Returns whether the entry is gone.
     fn evict(&mut self, entry: &Entry, cause: &str) -> bool {
         let Entry { path, bytes, .. } = entry;
+        let is_link = links::target(path).is_some();
         let removed = prepare_deletion(self.disk, path)
-            .and_then(|()| files::remove_directory_with_files(self.disk, path));
+            .and_then(|()| links::remove_log(self.disk, path, &self.log_dirs));
         if let Err(error) = removed {
             self.failures.push((path.clone(), error));
             return false;
         }
-        self.rooms[entry.log_dir].freed += bytes;
+        if !is_link {
+            self.rooms[entry.log_dir].freed += bytes;
+        }
         let path = path.display();
         tracing::warn!("deleted {path} ({bytes} bytes) from quarantine: {cause}");
         true
@@ -273,12 +279,16 @@ impl Pass<'_> {
             let room = &mut self.rooms[it.log_dir];
             let is_due = deleted.is_due(log)
                 || known.is_none() && segment_bytes(disk, &it.path).is_ok_and(|bytes| bytes == 0);
-            if !(is_due || room.is_full(disk) && room.is_short(disk)) {
+            let is_link = links::target(&it.path).is_some();
+            if !(is_due || !is_link && room.is_full(disk) && room.is_short(disk)) {
                 deleted.kept.insert(it.path, log);
                 continue;
             }
-            let bytes = segment_bytes(disk, &it.path).unwrap_or(0);
-            match files::remove_directory_with_files(disk, &it.path) {
+            let bytes = match is_link {
+                true => 0,
+                false => segment_bytes(disk, &it.path).unwrap_or(0),
+            };
+            match links::remove_log(disk, &it.path, &self.log_dirs) {
                 Ok(()) => {
                     room.freed += bytes;
                     if !is_due {

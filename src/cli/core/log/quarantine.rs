@@ -5,7 +5,7 @@ use crate::failure::Failure;
 use crate::output::{Out, Table, or_none};
 use crate::time;
 use clap::{Args, Subcommand};
-use millstream::internal::DeletedName;
+use millstream::internal::{DeletedName, remove_log};
 use millstream::limits::FILE_NAME_BYTES_MAX;
 use millstream::store::files;
 use millstream::store::quarantine::{EntryName, Reason, prepare_deletion, segment_bytes};
@@ -105,6 +105,14 @@ impl Selection {
     fn entries(&self) -> Result<Vec<Entry>, Failure> {
         let mut entries = Vec::new();
         for given in &self.paths {
+            // A link's own name says what the entry is.
+            if let Ok(link) = std::path::absolute(given.components().as_path())
+                && link.is_symlink()
+                && let Some(entry) = Entry::read(&link, true)?
+            {
+                entries.push(entry);
+                continue;
+            }
             let path = fs::canonicalize(given).map_err(|error| failure(given, &error))?;
             if let Some(entry) = Entry::read(&path, true)? {
                 entries.push(entry);
@@ -229,7 +237,7 @@ fn purge(entries: Vec<Entry>, execute: bool, out: &mut Out) -> Result<(), Failur
     if execute {
         for entry in &chosen {
             match prepare_deletion(&Files, &entry.path)
-                .and_then(|()| fs::remove_dir_all(&entry.path))
+                .and_then(|()| remove_log(&Files, &entry.path, &[]))
             {
                 Err(error) if error.kind() != ErrorKind::NotFound => {
                     return Err(failure(&entry.path, &error));
