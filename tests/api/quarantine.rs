@@ -1,7 +1,9 @@
 //! The quarantine of real brokers, and `millstream log quarantine`.
 
-use crate::broker::{BINARY, Broker, Directory};
-use crate::command_line::Ran;
+use crate::broker::{BINARY, Broker, Directory, Topic};
+use crate::changed_disks::wait_for_isr;
+use crate::command_line::{Ran, run_at};
+use crate::elect_leaders::elect;
 use crate::members::until;
 use crate::metrics::ask;
 use crate::records::{batch, builder, changed, placed, put, sequenced, values};
@@ -162,6 +164,69 @@ fn an_unclean_election_leaves_the_lost_records_in_quarantine() {
     assert_eq!(offsets(&quarantine("export", log_dir).ok()), [1, 2]);
 }
 
+/// Has the leader append one batch, and delete the offsets before 4.
+fn write_and_delete(three: &Three, leader: usize, topic: &Topic, count: usize) {
+    three.wait_for_leader(topic, leader as i32);
+    three
+        .client(leader)
+        .append(topic, 0, batch(&vec!["later"; count]));
+    three.run("topics delete-records t --before 4", "").ok();
+}
+
+#[test]
+fn follower_drops_the_records_that_its_leader_has_deleted() {
+    // The replica that stops is a follower, or hands its leadership over.
+    for (stopped, leader) in [(3, 2), (2, 3)] {
+        let mut three = Three::start(&[]);
+        let topic = three.topic_on("t", &[2, 3]);
+        three.run("produce t", "a\nb\n").ok();
+        let directory = three.broker(stopped).partition(&topic, 0);
+        three.take(stopped).stop();
+        wait_for_isr(&three, &topic, 1);
+        write_and_delete(&three, leader, &topic, 4);
+        three.start_broker(stopped);
+        wait_for_isr(&three, &topic, 2);
+        assert!(reasons(directory.parent().unwrap()).is_empty());
+        let said = three.broker(stopped).said();
+        assert!(
+            said.contains("dropped offsets 0 to 1, which the leader has deleted"),
+            "{said}"
+        );
+        assert!(
+            !said.contains("quarantined") && !said.contains("was cut"),
+            "{said}"
+        );
+    }
+}
+
+#[test]
+fn follower_keeps_the_records_that_a_leader_with_a_later_start_never_had() {
+    for is_automatic in [true, false] {
+        let mut three = Three::start(match is_automatic {
+            true => &["unclean.leader.election.enable=true"],
+            false => &[],
+        });
+        let topic = three.topic_on("t", &[2, 3]);
+        three.take(3).stop();
+        three.run("produce t", "lost\nlost too\n").ok();
+        let directory = three.broker(2).partition(&topic, 0);
+        three.take(2).stop();
+        three.start_broker(3);
+        if !is_automatic {
+            until(
+                || elect(&mut three.client(1), 1, "t", 0).error_code,
+                |error| *error == ErrorCode::NONE,
+            );
+        }
+        write_and_delete(&three, 3, &topic, 6);
+        three.start_broker(2);
+        wait_for_isr(&three, &topic, 2);
+        let log_dir = directory.parent().unwrap();
+        assert_eq!(reasons(log_dir), ["truncated"]);
+        assert_eq!(offsets(&quarantine("export", log_dir).ok()), [0, 1]);
+    }
+}
+
 #[test]
 fn a_broker_expires_its_own_entries_and_nothing_else() {
     let mut three = Three::start(&[
@@ -246,7 +311,68 @@ fn deleted_partitions_with_links_and_subdirectories_are_removed_at_startup() {
     std::os::unix::fs::symlink(&foreign, nested.join("link")).unwrap();
     Broker::start(&directory, &[]).stop();
     assert!(!nested.exists() && !linked.is_symlink());
-    assert!(target.join(SEGMENT).exists() && foreign.join(SEGMENT).exists());
+    assert!(target.is_dir() && !target.join(SEGMENT).exists());
+    assert!(foreign.join(SEGMENT).exists());
+}
+
+fn names(directory: &Path) -> Vec<String> {
+    let entries = Files.list(directory).unwrap();
+    entries.into_iter().map(|it| it.name).collect()
+}
+
+#[test]
+fn deleting_a_linked_partition_removes_its_own_files_after_the_delay() {
+    let (directory, elsewhere) = (Directory::new(), Directory::new());
+    let broker = Broker::start(&directory, &[]);
+    broker
+        .client()
+        .append(&broker.topic("t", 1), 0, batch(&["a"]));
+    broker.stop();
+    let (link, target) = (directory.data().join("t-0"), elsewhere.path().join("t"));
+    fs::rename(&link, &target).unwrap();
+    std::os::unix::fs::symlink(&target, &link).unwrap();
+    fs::write(target.join("notes.txt"), "").unwrap();
+    entry(&target, "backup", b"1");
+
+    let broker = Broker::start(&directory, &[]);
+    run_at(&broker, &["topics", "delete", "t"], b"").ok();
+    until(|| reasons(&directory.data()), |it| *it == ["deleted"]);
+    broker.stop();
+    assert_eq!(values(&fs::read(target.join(SEGMENT)).unwrap()), ["a"]);
+
+    let at_once = [
+        "log.segment.delete.delay.ms=0",
+        "log.initial.task.delay.ms=0",
+    ];
+    let _broker = Broker::start(&directory, &at_once);
+    until(|| reasons(&directory.data()), Vec::is_empty);
+    assert_eq!(names(&target), ["backup", "notes.txt"]);
+    assert!(target.join("backup").join(SEGMENT).exists());
+}
+
+#[test]
+fn purge_follows_a_link_unless_its_target_is_in_use() {
+    let (directory, elsewhere) = (Directory::new(), Directory::new());
+    Broker::start(&directory, &[]).stop();
+    let [unused, linked_again] = ["a", "b"].map(|it| entry(elsewhere.path(), it, b"1"));
+    let live = entry(&directory.data(), "live-0", b"1");
+    for (target, name) in [
+        (&unused, "t-0.5-truncated-stray"),
+        (&linked_again, "t-1.5-truncated-stray"),
+        (&linked_again, "t-1"),
+        (&live, "live-0.5-duplicate-stray"),
+    ] {
+        std::os::unix::fs::symlink(target, directory.data().join(name)).unwrap();
+    }
+    quarantine(
+        "purge --execute",
+        &directory.data().join("t-0.5-truncated-stray"),
+    )
+    .ok();
+    assert!(names(&unused).is_empty());
+    quarantine("purge --execute", &directory.data()).ok();
+    assert!(reasons(&directory.data()).is_empty());
+    assert!(linked_again.join(SEGMENT).exists() && live.join(SEGMENT).exists());
 }
 
 #[test]

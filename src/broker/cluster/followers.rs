@@ -624,7 +624,11 @@ impl Followers {
                 }
             }
             Step::Cut(id, offset) => self.truncate(id, offset, shard, context),
-            Step::BeginAt(id, offset) => cut(shard, id, Cut::All(offset), context),
+            Step::BeginAt(id, offset) => {
+                let (now, out) = (context.now, &mut *context.out);
+                let result = (shard.replicator()).restart_at_leader_start(now, id, offset, out);
+                warn_of_failed_truncation(shard, id, offset, result);
+            }
             Step::AskOffsets(id, epoch) => {
                 self.ask_offset(peer, (id, epoch), None, shard, peers, context);
             }
@@ -638,8 +642,18 @@ impl Followers {
 }
 
 fn cut(shard: &mut Shard, id: PartitionId, cut: Cut, context: &mut PeerContext<'_>) {
-    if let Err(error) = shard.replicator().truncate_log(id, cut, context.out) {
-        let (partition, offset) = (partition_name(shard, id), cut.at());
+    let result = shard.replicator().truncate_log(id, cut, context.out);
+    warn_of_failed_truncation(shard, id, cut.at(), result);
+}
+
+fn warn_of_failed_truncation(
+    shard: &Shard,
+    id: PartitionId,
+    offset: Offset,
+    result: Result<(), ErrorCode>,
+) {
+    if let Err(error) = result {
+        let partition = partition_name(shard, id);
         tracing::warn!(
             "failed to truncate {partition} to offset {offset}: {}",
             error.name()

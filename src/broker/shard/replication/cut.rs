@@ -9,7 +9,7 @@
 //! a new record is appended.
 
 use super::{FinishedJob, ReplicationService, Replicator, Step};
-use crate::log::{Cut, LogSeed};
+use crate::log::{Cut, Log, LogSeed};
 use crate::mail::{CheckpointMail, ControlMessage, Outbox, QuarantineEvent};
 use crate::shard::data::{Activity, CutStep, Leadership, Life};
 use crate::shard::upkeep::checkpoint_log_start;
@@ -17,7 +17,7 @@ use crate::shard_env::Stopping;
 use crate::store::journal::LogChange;
 use crate::store::quarantine::{Swap, SwapAndLoad};
 use crate::store::{LoadFault, LogToLoad, OpenedLog, Store};
-use crate::types::{Now, PartitionId, ShardId, Timestamp};
+use crate::types::{Now, Offset, PartitionId, ShardId, Timestamp};
 use crate::wire::ErrorCode;
 use std::path::PathBuf;
 
@@ -136,11 +136,10 @@ impl Replicator<'_> {
             Ok(opened) => {
                 let before = &partition.store;
                 let directory = before.directory().to_owned();
-                let (log_end, was) = (opened.log.log_end(), before.log().log_end());
-                if cut.at() <= was || matches!(cut, Cut::All(_)) {
-                    tracing::info!(directory = %directory.display(), "the log was cut from {was} to {log_end}");
-                }
                 let swap = self.service.recopies.swaps.get(&partition.id);
+                if let Some(change) = describe(cut, swap, before.log(), opened.log.log_end()) {
+                    tracing::info!(directory = %directory.display(), "{change}");
+                }
                 let is_extended = matches!(swap, Some(Swap::Extend(_)));
                 self.install_store(slot, directory, opened, out);
                 if is_extended {
@@ -267,4 +266,22 @@ impl Replicator<'_> {
             None => env.open_log(load, is_tiered, out, then),
         }
     }
+}
+
+/// What a truncation has done to the log that now ends at `end`. The swaps that keep its records report themselves.
+fn describe(cut: Cut, swap: Option<&Swap>, before: &Log, end: Offset) -> Option<String> {
+    let (first, was) = (before.log_start(), before.log_end());
+    let last = was.plus(-1);
+    Some(match (cut, swap) {
+        (_, Some(Swap::Restore(_) | Swap::Extend(_))) => return None,
+        (Cut::From(_), _) if end >= was => return None,
+        (Cut::From(_), _) => format!("the log was cut from {was} to {end}"),
+        (Cut::All(_), _) if first == was => format!("the empty log continues at offset {end}"),
+        (Cut::All(_), Some(Swap::Discard { .. })) => format!(
+            "dropped offsets {first} to {last}, which the leader has deleted: the log continues at offset {end}"
+        ),
+        (Cut::All(_), _) => {
+            format!("removed offsets {first} to {last}: the log continues at offset {end}")
+        }
+    })
 }

@@ -1,5 +1,6 @@
 //! Keeps an outdated replica's whole log while it is copied again, so that an unclean election can fall back to it.
 
+use super::deleted::links;
 use super::{Reason, name, warn};
 use crate::io::{Disk, File, OpenMode};
 use crate::job::{Job, Pool, jobs};
@@ -132,7 +133,7 @@ jobs! {
     /// Deletes an outdated log that its copy has superseded.
     DeleteOutdated(disk, entry: PathBuf) in Bulk -> Result<()> {
         prepare_deletion(disk, &entry)?;
-        files::remove_directory_with_files(disk, &entry)?;
+        links::remove_log(disk, &entry, &[])?;
         tracing::info!("deleted {} from quarantine: its copy is in sync", entry.display());
         Ok(())
     }
@@ -175,6 +176,8 @@ pub(crate) enum Swap {
     Restore(OutdatedLog),
     /// It is emptied, and the log continues after records of the remote tier.
     Restart(Box<LogSeed>),
+    /// It is emptied without a copy in the quarantine, because the leader has deleted its records.
+    Discard { is_tiered: bool },
     /// It stays, and the log starts earlier.
     Extend(Box<Extension>),
 }
@@ -201,6 +204,11 @@ impl Job for SwapAndLoad {
             .map_or(load.remembered, |cut| load.remembered.without(cut));
         match swap {
             Swap::Restart(seed) => return load.open(disk, Tier::Restarted(seed)),
+            Swap::Discard { is_tiered } => {
+                // Only records below the high watermark are quarantined.
+                load.remembered.high_watermark = Offset(0);
+                return load.open(disk, Tier::of(is_tiered));
+            }
             Swap::Extend(extension) => {
                 match extension.prepare(disk, directory) {
                     Ok(()) => load.remembered.log_start = extension.log_start,

@@ -1,0 +1,57 @@
+//! A follower whose log ends before its leader's log start offset restarts there.
+//!
+//! The leader has usually deleted the records in between, and the follower's go with them. But a leader that was elected
+//! uncleanly may have written and deleted other records at those offsets, and its trimmed leader epochs no longer tell.
+//! Unless the follower can rule that out, its committed records go to the quarantine.
+
+use super::Replicator;
+use crate::log::{Cut, Log};
+use crate::mail::Outbox;
+use crate::shard::data::{Activity, Partition};
+use crate::shard::upkeep::applied_retention_rules;
+use crate::store::quarantine::Swap;
+use crate::types::{Now, Offset, PartitionId};
+use crate::wire::ErrorCode;
+
+impl Replicator<'_> {
+    /// Empties the log, like [`Replicator::truncate_log`].
+    pub(crate) fn restart_at_leader_start(
+        &mut self,
+        now: Now,
+        id: PartitionId,
+        start: Offset,
+        out: &mut Outbox,
+    ) -> Result<(), ErrorCode> {
+        let clock = self.partitions.env().config.retention_clock;
+        let (_, partition) = self.partitions.serving(id)?;
+        let log = partition.store.log();
+        let is_deleted = leader_had_the_records(partition)
+            || applied_retention_rules(partition, clock)
+                .is_some_and(|rules| has_expired(log, rules.ms, now));
+        let is_tiered = log.is_tiered();
+        let swap = is_deleted.then_some(Swap::Discard { is_tiered });
+        self.begin_truncation(id, Cut::All(start), swap, out)
+    }
+}
+
+/// Whether the leader is that of the log's latest epoch, or has taken over from it directly. Such a successor was in sync,
+/// unless the topic allows unclean elections: any other election follows an epoch without a leader. Neither of the two has
+/// restarted since, so only a deletion can have moved its log start offset.
+fn leader_had_the_records(partition: &Partition) -> bool {
+    let Some(latest) = partition.store.log().epochs().latest() else {
+        return false;
+    };
+    let elections = partition.epoch.0.saturating_sub(latest.0);
+    !partition.state.is_running(Activity::PassedOver)
+        && (elections == 0 || elections == 1 && !partition.config.unclean_leader_election)
+}
+
+/// Whether retention would delete all records by either of its clocks, whoever leads.
+fn has_expired(log: &Log, retention_ms: i64, now: Now) -> bool {
+    let mut segments = log.segments().filter(|segment| segment.size > 0);
+    retention_ms >= 0
+        && segments.all(|segment| {
+            let newest = segment.largest_timestamp().max(segment.modified);
+            now.wall.0.saturating_sub(newest.0) > retention_ms
+        })
+}
