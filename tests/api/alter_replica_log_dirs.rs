@@ -1,9 +1,10 @@
 //! AlterReplicaLogDirs: a partition moves to another log directory of its broker, or stays where it is.
 
+mod copies;
+
 use crate::broker::{self, Broker, Directory};
 use crate::client::{Client, produce_request, versions};
 use crate::command_line::run_at;
-use crate::lifecycle::failure;
 use crate::members::until;
 use crate::records::batch;
 use millstream::wire::{
@@ -417,31 +418,19 @@ fn of_two_equal_logs_the_one_with_the_later_log_start_offset_is_kept() {
 }
 
 #[test]
-fn a_partition_copied_by_hand_is_quarantined_if_equal_and_refused_otherwise() {
+fn a_partition_copied_by_hand_is_quarantined() {
     let two = Two::with_ten_records();
     let from = two.place("t-0").unwrap();
     let (original, other) = (two.dirs[from].join("t-0"), two.dirs[1 - from].join("t-0"));
-    let copy_by_hand = || {
-        std::fs::create_dir(&other).unwrap();
-        for file in std::fs::read_dir(&original).unwrap().map(Result::unwrap) {
-            std::fs::copy(file.path(), other.join(file.file_name())).unwrap();
-        }
-    };
-
-    copy_by_hand();
+    std::fs::create_dir(&other).unwrap();
+    for file in std::fs::read_dir(&original).unwrap().map(Result::unwrap) {
+        std::fs::copy(file.path(), other.join(file.file_name())).unwrap();
+    }
     let broker = two.start(&[]);
     assert_eq!(consume(&broker), lines(0..10));
     assert_eq!(two.place("t-0"), Some(from));
     assert_eq!(two.count("-duplicate-stray"), 1);
     broker.stop();
-
-    copy_by_hand();
-    std::fs::write(other.join("00000000000000000000.log"), b"").unwrap();
-    let error = failure(&two.dirs[0], &[&two.log_dirs(), "node.id=1"]);
-    assert!(error.contains("move one of the two out of"), "{error}");
-    let outdated = format!("{} was last written", original.display());
-    assert!(error.contains(&outdated), "{error}");
-    assert!(original.exists() && other.exists());
 }
 
 #[test]

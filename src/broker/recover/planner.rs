@@ -571,10 +571,17 @@ impl<'a> Survivors<'a> {
                 nodes.push(*node);
             }
         }
+        // Of a node's copies in several log directories, its start keeps the one that ends last.
+        let kept_copy = |node: NodeId| {
+            let copies = logs.iter().filter(|(holder, _)| *holder == node);
+            copies
+                .map(|(_, replica)| *replica)
+                .max_by_key(|it| it.log_end)
+        };
         let candidate = |node: NodeId| Candidate {
             node,
-            log: match logs.iter().find(|(holder, _)| *holder == node) {
-                Some((_, replica)) => LogState::Ends(replica.last_epoch, replica.log_end),
+            log: match kept_copy(node) {
+                Some(replica) => LogState::Ends(replica.last_epoch, replica.log_end),
                 // A running broker reports only the logs that it has open.
                 None if self.unheard.contains(&node) || self.running.contains(&node) => {
                     LogState::Unknown

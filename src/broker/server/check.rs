@@ -4,8 +4,8 @@
 
 use super::boot::{self, StartError, Traces, at, make_directories};
 use super::dry_run::{DryRun, check_writable, is_locked};
-use super::duplicates::find_duplicates;
 use super::http;
+use super::inventory::MovedLogs;
 use super::member::survey_member;
 use super::placement::Placement;
 use super::preflight::Lookups;
@@ -16,6 +16,7 @@ use crate::config::{BrokerConfig, Controllers};
 use crate::metadata;
 use crate::prelude::*;
 use crate::shard::LOCK;
+use crate::store::journal::fence;
 use crate::sys;
 use std::sync::Arc;
 use std::time::Duration;
@@ -32,8 +33,9 @@ pub fn check_start(config: BrokerConfig) -> Result<(), StartError> {
     let (mut config, _) = check_surroundings(config, Lookups::Immediate)?;
     Placement::check(&config)?;
     super::kerberos_check::check(&config)?;
-    let mut log_dirs = config.log_dirs.iter();
-    if !log_dirs.any(|directory| is_locked(&directory.join(LOCK))) {
+    let is_running = (config.log_dirs.iter()).any(|directory| is_locked(&directory.join(LOCK)));
+    explain_fence(&config, is_running);
+    if !is_running {
         // The start opens the metrics port first, so another listener on it would fail.
         let _metrics = config.metrics_listener.as_ref().map(http::bind);
         let _registry = (config.registry_address())
@@ -55,12 +57,29 @@ pub fn check_start(config: BrokerConfig) -> Result<(), StartError> {
     check_node(&config)
 }
 
+/// A fence does not prevent this version's start, but it fails the check of Apache Kafka and of releases before 0.1.5.
+fn explain_fence(config: &BrokerConfig, is_running: bool) {
+    let is_fenced = config.log_dirs.iter().any(|directory| {
+        let identity = std::fs::read(directory.join(metadata::MetaProperties::NAME));
+        identity.is_ok_and(|it| fence::position(&it).is_some())
+    });
+    let remedy = match is_running {
+        true => "while this one runs: a clean stop is all that is needed to lift the fence",
+        false => {
+            "after an unclean stop: a start and a clean stop, or `millstream log replay`, lift the fence"
+        }
+    };
+    if is_fenced {
+        tracing::info!("the log directories are fenced against other brokers {remedy}");
+    }
+}
+
 fn check_node(config: &Arc<BrokerConfig>) -> Result<(), StartError> {
     let listeners = open_listeners(config)?;
     let (disk, traces) = (&DryRun::default(), &mut Traces::of_dry_run());
     let seed = u64::from_ne_bytes(sys::random_bytes());
     let mut features = FeatureGate::new(config);
-    let (node, served) = if config.controllers == Controllers::Own {
+    let (mut node, served) = if config.controllers == Controllers::Own {
         let (node, log) = boot::survey(config, disk, listeners, seed, sys::clock(), traces)?;
         (node, features.check(log.image()))
     } else {
@@ -69,7 +88,7 @@ fn check_node(config: &Arc<BrokerConfig>) -> Result<(), StartError> {
         (node, features.check(stored.image()))
     };
     served.map_err(StartError)?;
-    find_duplicates(disk, &node.directories)?;
+    MovedLogs::find(config, disk, &mut node.directories)?;
     if config.is_controller() {
         let log = config.metadata_log_dir.join(metadata::DIRECTORY);
         let writable = match log.exists() {

@@ -1,12 +1,16 @@
 //! The scan of the log directories at start-up: which partitions have a directory, and where.
 
+mod moved_logs;
+
+pub(super) use moved_logs::MovedLogs;
+
 use super::boot::{Directory, StartError, at, parse_future_directory, parse_partition_directory};
-use super::duplicates::find_duplicates;
 use super::log_condition::{self, LogCondition};
 use crate::io::Disk;
 use crate::metadata;
 use crate::shard::{FoundDirectory, RECOVERY_POINTS, Shard};
 use crate::sorted::SortedSet;
+use crate::store::quarantine::deleted::links;
 use crate::store::quarantine::{DeletedName, EntryName, OutdatedLog, Reason, segment_bytes};
 use crate::store::{files, probable_topic_of};
 use crate::types::{Offset, PartitionId, PartitionIndex, Uuid};
@@ -17,10 +21,16 @@ use std::path::Path;
 pub(super) fn remember_partitions(
     disk: &dyn Disk,
     directories: &[Directory],
+    moved: &MovedLogs,
     shard: &mut Shard,
 ) -> Result<bool, StartError> {
     let mut is_intact = true;
-    let duplicates = find_duplicates(disk, directories)?;
+    let log_dirs = Vec::from_iter(
+        directories
+            .iter()
+            .filter(|it| !it.is_failed)
+            .map(|it| it.path.clone()),
+    );
     let mut known: SortedSet<(PartitionId, String)> = SortedSet::new();
     let mut copies = Vec::new();
     let (mut wiped, mut checkpointed) = (SortedSet::new(), Vec::new());
@@ -60,7 +70,7 @@ pub(super) fn remember_partitions(
             if DeletedName::parse(&entry.name).is_some() {
                 if !segment_bytes(disk, &path).is_ok_and(|bytes| bytes == 0) {
                     shard.note_quarantine_entry();
-                } else if let Err(error) = files::remove_directory_with_files(disk, &path) {
+                } else if let Err(error) = links::remove_log(disk, &path, &log_dirs) {
                     tracing::warn!(
                         "failed to remove the deleted partition {}: {error}",
                         path.display()
@@ -79,12 +89,13 @@ pub(super) fn remember_partitions(
             if stored.is_some() {
                 known.insert((id, topic.to_owned()));
             }
-            let found = FoundDirectory {
+            let mut found = FoundDirectory {
                 topic: topic.into(),
                 log_dir,
                 remembered: directory.remembered(topic, index),
             };
-            if duplicates.contains(&path) {
+            found.remembered.clean &= !moved.duplicates.unclean.contains(&path);
+            if moved.duplicates.redundant.contains(&path) {
                 shard.note_duplicate(id, found);
                 continue;
             }
@@ -105,8 +116,11 @@ pub(super) fn remember_partitions(
             }
             shard.remember(id, found);
         }
-        let recovery_points = directory.checkpoints[RECOVERY_POINTS].values();
-        is_intact &= intact_logs == recovery_points.filter(|offset| offset.0 > 0).count();
+        let recovery_points = directory.checkpoints[RECOVERY_POINTS].iter();
+        let expected = recovery_points.filter(|(name, offset)| {
+            offset.0 > 0 && !moved.left_behind.contains(&(log_dir, (*name).clone()))
+        });
+        is_intact &= intact_logs == expected.count();
         for (topic, index) in directory.checkpoints[RECOVERY_POINTS].keys() {
             let index = PartitionIndex(*index);
             checkpointed.push((

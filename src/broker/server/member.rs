@@ -8,7 +8,7 @@ use super::boot::{
     look_at_directories, put_back, take_markers, write_identities,
 };
 use super::directory_checks::{check_metadata_location, check_unformatted_directories};
-use super::inventory::remember_partitions;
+use super::inventory::{MovedLogs, remember_partitions};
 use super::metadata_log::MetadataLog;
 use super::shared::Shared;
 use super::voter_start;
@@ -243,6 +243,7 @@ impl Node {
             .iter_mut()
             .map(|it| Ledger::new(&it.path, &unique, std::mem::take(&mut it.pending)));
         let ledgers = ledgers.collect();
+        let moved = MovedLogs::find(config, disk, &mut self.directories)?;
         let directories = &self.directories;
         let placement = Placement {
             log_dirs: directories
@@ -264,11 +265,12 @@ impl Node {
             self.random.draw(),
         );
         shard.set_start_conditions(disk.open_files_max(), failed, ledgers);
-        let are_logs_intact = remember_partitions(disk, directories, &mut shard)?;
+        let are_logs_intact = remember_partitions(disk, directories, &moved, &mut shard)?;
         write_identities(config, disk, directories, &self.home)?;
         for directory in directories.iter() {
             directory.repair_checkpoints(disk);
         }
+        moved.write_checkpoints(disk, directories);
         if let Some(metadata) = metadata {
             let mut controller =
                 metadata.open(config, disk, &directories[0].cluster_id, self.random.draw())?;

@@ -220,6 +220,31 @@ fn partition_directories_without_any_metadata_are_enough() {
 }
 
 #[test]
+fn empty_copy_in_another_log_directory_does_not_hide_a_replica() {
+    let mut nodes = Nodes::start();
+    let topic = nodes.topic("t", &[2, 3, 1]);
+    append(&nodes, &topic, "both");
+    nodes.take(3).stop();
+    nodes.client(2).append(&topic, 0, batch(&["only"]));
+    nodes.take(2).stop();
+    nodes.erase_controller();
+    for id in [2, 3] {
+        remove_dir_all(nodes.data(id).join(DIRECTORY)).unwrap();
+    }
+    let second = Directory::new();
+    std::fs::create_dir_all(second.data().join("t-0")).unwrap();
+    for name in ["meta.properties", "t-0/partition.metadata"] {
+        let text = std::fs::read_to_string(nodes.data(2).join(name)).unwrap();
+        let lines = text.lines().filter(|it| !it.starts_with("directory.id"));
+        std::fs::write(second.data().join(name), Vec::from_iter(lines).join("\n")).unwrap();
+    }
+    let [a, b, c] = [second.data(), nodes.data(2), nodes.data(3)].map(|it| from_directory(&it));
+    nodes.recover(&[&a, &b, &c, "--execute"]).ok();
+    (1..=3).for_each(|id| nodes.start_node(id));
+    assert_values(nodes.leader(&topic), &topic, &["both", "only"]);
+}
+
+#[test]
 fn a_restored_backup_gets_the_newer_topics_and_records() {
     let mut nodes = Nodes::start();
     let old = nodes.topic("old", &[1, 2, 3]);

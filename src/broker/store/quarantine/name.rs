@@ -17,7 +17,7 @@ pub enum Reason {
     Damaged,
     /// A compacted replica may have missed tombstones, and is copied again.
     Outdated,
-    /// Another log directory has an equal log, as after a crash at the end of a move.
+    /// Another log directory has a copy with all of its records that were not deleted, as after a crash at the end of a move.
     Duplicate,
 }
 
@@ -58,7 +58,7 @@ impl Reason {
             }
             Reason::Damaged => "the log is damaged below its high watermark",
             Reason::Outdated => "the replica may have missed tombstones",
-            Reason::Duplicate => "another log directory has the same log",
+            Reason::Duplicate => "another log directory has the same log, or a later state of it",
         }
     }
 }

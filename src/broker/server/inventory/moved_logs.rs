@@ -1,0 +1,160 @@
+//! Gives each log the checkpoint entries that belong to it, when they are in another log directory.
+//!
+//! A partition directory that was moved by hand leaves its entries behind, and a redundant copy may know of a later log
+//! start offset. The first image removes such entries from their old files, so the start writes them to the new ones.
+
+use crate::config::BrokerConfig;
+use crate::io::Disk;
+use crate::job::Job;
+use crate::log;
+use crate::server::boot::{Directory, StartError, at};
+use crate::server::duplicates::{Duplicates, Name, Places, find_duplicates, list_places};
+use crate::shard::{CLEANED, HIGH_WATERMARKS, LOG_STARTS, RECOVERY_POINTS};
+use crate::sorted::SortedSet;
+use crate::store::checkpoints::WriteCheckpoint;
+use crate::store::side_files::witnessed_start;
+use crate::types::Offset;
+use std::io;
+use std::path::Path;
+
+/// The log start offsets are written first: the other entries make a partition count as checkpointed.
+const CHECKPOINTS: [&str; 4] = [LOG_STARTS, CLEANED, HIGH_WATERMARKS, RECOVERY_POINTS];
+
+/// Where the logs are, compared with where the checkpoints have them.
+#[derive(Default)]
+pub(in crate::server) struct MovedLogs {
+    pub(super) duplicates: Duplicates,
+    /// The entries, by log directory, that a log in another one has taken over.
+    pub(super) left_behind: SortedSet<(usize, Name)>,
+    /// The log directories whose checkpoints have changed.
+    changed: SortedSet<usize>,
+}
+
+impl MovedLogs {
+    /// Changes the checkpoints only in memory.
+    ///
+    /// # Errors
+    /// See [`find_duplicates`].
+    pub(in crate::server) fn find(
+        config: &BrokerConfig,
+        disk: &dyn Disk,
+        directories: &mut [Directory],
+    ) -> Result<MovedLogs, StartError> {
+        let (places, aliases) = list_places(disk, directories)?;
+        let mut moved = MovedLogs::default();
+        moved.adopt_entries(disk, directories, &places)?;
+        let found = find_duplicates(config, disk, directories, &places)?;
+        let duplicates = &mut moved.duplicates;
+        duplicates.unclean.extend(found.unclean);
+        (duplicates.redundant).extend(found.redundant.into_iter().chain(aliases));
+        for (log_dir, name, start) in found.log_starts {
+            moved.raise(directories, log_dir, LOG_STARTS, &name, start);
+        }
+        Ok(moved)
+    }
+
+    /// Call it after the checkpoints' repair, which restores what they had on disk.
+    pub(in crate::server) fn write_checkpoints(&self, disk: &dyn Disk, directories: &[Directory]) {
+        for directory in self.changed.iter().map(|log_dir| &directories[*log_dir]) {
+            let written = CHECKPOINTS.iter().try_for_each(|name| {
+                let write = WriteCheckpoint {
+                    path: directory.path.join(name),
+                    content: log::offsets_text(&directory.checkpoints[*name]).into_bytes(),
+                    is_lowering: true,
+                };
+                write.run(disk)
+            });
+            if let Err(error) = written {
+                tracing::warn!(
+                    "failed to write the checkpoints of the partitions that were moved to {}, so a crash may bring their \
+                     deleted records back: {error}",
+                    directory.path.display()
+                );
+            }
+        }
+    }
+
+    fn adopt_entries(
+        &mut self,
+        disk: &dyn Disk,
+        directories: &mut [Directory],
+        places: &Places,
+    ) -> Result<(), StartError> {
+        for (name, places) in places {
+            let sources = (0..directories.len()).filter(|source| {
+                let mut checkpoints = directories[*source].checkpoints.values();
+                places.iter().all(|(log_dir, _)| log_dir != source)
+                    && checkpoints.any(|it| it.contains_key(name))
+            });
+            // The broker's own moves leave older entries in further directories.
+            let newest = sources.max_by_key(|source| {
+                [LOG_STARTS, RECOVERY_POINTS].map(|it| entry(&directories[*source], it, name))
+            });
+            let Some(source) = newest else {
+                continue;
+            };
+            for (log_dir, path) in places {
+                self.adopt(disk, directories, name, (source, *log_dir), path)
+                    .map_err(|error| at(path, &error))?;
+            }
+        }
+        Ok(())
+    }
+
+    fn adopt(
+        &mut self,
+        disk: &dyn Disk,
+        directories: &mut [Directory],
+        name: &Name,
+        (source, log_dir): (usize, usize),
+        path: &Path,
+    ) -> io::Result<()> {
+        let (from, to) = (&directories[source], &directories[log_dir]);
+        let is_listed = entry(to, RECOVERY_POINTS, name).is_some();
+        let start = entry(from, LOG_STARTS, name);
+        if let Some(start) = start.filter(|it| Some(*it) > entry(to, LOG_STARTS, name))
+            && witnessed_start(disk, path)?.map_or(is_listed, |witnessed| witnessed < start)
+        {
+            // The entries are those of another copy, or from before a truncation.
+            return Ok(());
+        }
+        // A directory that was offline in the last run has the entries of an older copy.
+        let was_offline = from.clean && to.is_formatted && !to.clean;
+        let mut adopted = &CHECKPOINTS[..1];
+        if !is_listed && !was_offline {
+            adopted = &CHECKPOINTS[..];
+            self.left_behind.insert((source, name.clone()));
+            if !from.clean {
+                self.duplicates.unclean.insert(path.to_owned());
+            }
+            let (path, from) = (path.display(), from.path.display());
+            tracing::info!("{path} was moved from {from}, and takes its checkpoints along");
+        }
+        for checkpoint in adopted {
+            if let Some(offset) = entry(&directories[source], checkpoint, name) {
+                self.raise(directories, log_dir, checkpoint, name, offset);
+            }
+        }
+        Ok(())
+    }
+
+    fn raise(
+        &mut self,
+        directories: &mut [Directory],
+        log_dir: usize,
+        checkpoint: &str,
+        name: &Name,
+        offset: Offset,
+    ) {
+        if let Some(entries) = directories[log_dir].checkpoints.get_mut(checkpoint)
+            && entries.get(name).is_none_or(|own| *own < offset)
+        {
+            entries.insert(name.clone(), offset);
+            self.changed.insert(log_dir);
+        }
+    }
+}
+
+fn entry(directory: &Directory, checkpoint: &str, name: &Name) -> Option<Offset> {
+    directory.checkpoints[checkpoint].get(name).copied()
+}
