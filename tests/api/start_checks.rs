@@ -12,6 +12,7 @@ use crate::settings::{BROKER, described};
 use crate::three::Three;
 use std::fs;
 use std::path::Path;
+use std::process::Command;
 
 const IDENTITY: &str = "meta.properties";
 const METADATA_LOG: &str = "__cluster_metadata-0";
@@ -304,4 +305,56 @@ fn start_counts_the_partitions_that_only_millstream_syncs_by_time() {
         || broker.said(),
         |log| log.contains("syncs 2 of this broker's partitions"),
     );
+}
+
+#[test]
+fn check_says_that_a_clean_stop_lifts_the_fence() {
+    let home = Directory::new();
+    let broker = Broker::start(&home, &[]);
+    let identity = home.data().join(IDENTITY);
+    let fenced = fs::read_to_string(&identity).unwrap() + "\nversion=fenced\n";
+    fs::write(identity, fenced).unwrap();
+    let ran = check_beside_broker(&home, &[]);
+    assert!(
+        ran.code == 0 && ran.err.contains("a clean stop is all that is needed"),
+        "{ran:?}"
+    );
+    broker.kill();
+    let ran = check(&home, &[]);
+    assert!(
+        ran.code == 0 && ran.err.contains("after an unclean stop"),
+        "{ran:?}"
+    );
+}
+
+#[test]
+fn segments_roll_within_a_limit_on_file_sizes() {
+    const LIMIT_BYTES: u64 = 2 << 20;
+    let home = Directory::new();
+    let limited = |settings: &[&str]| {
+        let serve = command(&home.data(), settings);
+        let mut shell = Command::new("prlimit");
+        shell.arg(format!("--fsize={LIMIT_BYTES}"));
+        shell.arg(serve.get_program()).args(serve.get_args());
+        shell.env_remove("RUST_LOG");
+        shell
+    };
+    let warning = format!("files are limited to {LIMIT_BYTES} bytes: segments roll at that size");
+    let ran = Ran::of(limited(&[]).arg("--check").output().unwrap());
+    assert!(ran.code == 0 && ran.err.contains(&warning), "{ran:?}");
+    assert!(ran.err.contains("millstream.journal.bytes"), "{ran:?}");
+
+    let broker = Broker::run(
+        &home,
+        limited(&["millstream.staging.min.writes.per.second=0"]),
+    );
+    assert!(broker.said().contains(&warning));
+    let lines = format!("{}\n", "x".repeat(9_999)).repeat(600);
+    broker.topic("plain", 1);
+    broker.topic_with("flushed", 1, &[("flush.messages", "1")]);
+    for topic in ["plain", "flushed"] {
+        run_at(&broker, &["produce", topic], lines.as_bytes()).ok();
+        assert!(run_at(&broker, &["consume", topic, "--exit"], b"").ok() == lines);
+    }
+    broker.stop();
 }

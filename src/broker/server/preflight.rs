@@ -3,6 +3,8 @@
 //! A controller whose settings name one bootstrap server may be alone, or one of several behind a shared name. It founds
 //! a cluster of its own only if that server is the node itself.
 
+mod file_size_limit;
+
 use super::StartError;
 use super::voter_start::{Owner, owner};
 use crate::cluster::StoredMetadata;
@@ -37,6 +39,7 @@ pub(super) enum Lookups {
 /// Why the node must not start.
 pub(super) fn check(config: BrokerConfig, lookups: Lookups) -> Result<BrokerConfig, StartError> {
     super::first_start::check(&config)?;
+    let config = file_size_limit::apply(config);
     check_store(&config)?;
     if let Some(server) = config.bootstrap_name()
         && let Some(addresses) = find_controllers(&config, &server, lookups)?

@@ -4,6 +4,7 @@ use crate::config::{BrokerConfig, RequiredIds, TopicConfig};
 use crate::limits;
 use crate::log::LogConfig;
 use crate::metadata::{Image, Resource};
+use crate::prelude::*;
 use crate::sorted::SortedMap;
 use crate::types::PartitionId;
 
@@ -32,7 +33,7 @@ pub fn log_config(broker: &BrokerConfig, topic: &TopicConfig, id: PartitionId) -
         _ => u64::from(id.index.0.unsigned_abs()) ^ u64::from(id.topic.0[15]) << 32,
     };
     LogConfig {
-        segment_bytes: topic.segment_bytes.into(),
+        segment_bytes: broker.file_bytes_max().min(topic.segment_bytes.into()),
         segment_ms,
         segment_jitter_ms: topic.segment_jitter_ms,
         jitter_seed,

@@ -38,6 +38,12 @@ pub fn locked_memory_bytes() -> Option<u64> {
     (soft != libc::RLIM_INFINITY).then_some(soft)
 }
 
+/// RLIMIT_FSIZE in bytes; `None` if unlimited or unreadable.
+pub(crate) fn file_bytes() -> Option<u64> {
+    let (soft, _) = getrlimit(Resource::RLIMIT_FSIZE).ok()?;
+    (soft != libc::RLIM_INFINITY).then_some(soft)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

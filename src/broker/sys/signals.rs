@@ -1,16 +1,18 @@
-//! Signals as calls: SIGTERM and SIGINT ask to stop, SIGHUP and SIGPIPE mean nothing to a broker.
+//! Signals as calls: SIGTERM and SIGINT ask to stop, SIGHUP, SIGPIPE and SIGXFSZ mean nothing to a broker.
 
 use nix::sys::signal::{SigHandler, SigSet, Signal, signal};
 use std::io::Result;
 
 /// Blocks SIGTERM and SIGINT for this thread and all it starts from here on, and ignores SIGHUP (a
-/// closed terminal) and SIGPIPE (a closed peer, which the send tells anyway). Call it first in
+/// closed terminal), SIGPIPE (a closed peer, which the send tells anyway) and SIGXFSZ (a file at its size limit, which the
+/// write tells by EFBIG). Call it first in
 /// `main`, before any other thread exists. SIGCONT is blocked too, so that the broker can tell that it was stopped.
 pub fn block() -> Result<()> {
     // SAFETY: SIG_IGN runs no code of ours.
     unsafe {
         signal(Signal::SIGHUP, SigHandler::SigIgn)?;
         signal(Signal::SIGPIPE, SigHandler::SigIgn)?;
+        signal(Signal::SIGXFSZ, SigHandler::SigIgn)?;
     }
     (stop_signals() | Signal::SIGCONT).thread_block()?;
     Ok(())

@@ -186,6 +186,8 @@ pub struct BrokerConfig {
     /// Where config providers find the secrets that dynamic settings refer to.
     pub(super) outside: Outside,
     pub(super) host: super::Host,
+    /// The process's limit on the size of a file.
+    pub(super) file_bytes_max: u64,
     pub(super) heartbeats: super::Heartbeats,
     pub(super) remote_tier: Result<Option<Arc<RemoteTier>>, ConfigError>,
     /// What was set in the file or by `--override`, in normal form, unknown names included: the static
@@ -199,6 +201,15 @@ pub struct BrokerConfig {
 
 #[ext(BrokerConfigExt)]
 pub impl BrokerConfig {
+    fn with_file_bytes_max(mut self, bytes: u64) -> BrokerConfig {
+        self.file_bytes_max = bytes;
+        self
+    }
+
+    fn file_bytes_max(&self) -> u64 {
+        self.file_bytes_max
+    }
+
     fn voter(&self) -> Option<&VoterConfig> {
         self.voter.as_ref()
     }
@@ -321,6 +332,7 @@ impl BrokerConfig {
             shared_security: Arc::default(),
             outside: machine.outside,
             host: super::Host::default(),
+            file_bytes_max: u64::MAX,
             heartbeats: super::Heartbeats::default(),
             remote_tier: RemoteTier::new(&settings, !listeners.opened.is_empty(), notes),
             node_id,
