@@ -1,5 +1,6 @@
 //! Settings over the wire: changed, and looked at.
 
+use crate::broker::{Broker, Directory};
 use crate::client::Client;
 use millstream::wire::{
     DescribeConfigsRequest, DescribeConfigsResource, DescribeConfigsResponse, ErrorCode,
@@ -91,4 +92,28 @@ pub fn described(
 /// A setting's value, if it is shown and has one.
 pub fn value(client: &mut Client, kind: i8, name: &str, key: &str) -> Option<String> {
     described(client, kind, name, key)?.0
+}
+
+#[test]
+fn property_that_kafka_has_removed_is_called_so_and_a_misspelt_one_is_not() {
+    let directory = Directory::new();
+    let removed = [
+        "replica.lag.max.messages",
+        "controlled.shutdown.max.retries",
+        "password.encoder.iterations",
+        "metrics.jmx.whitelist",
+        "quota.producer.default",
+    ];
+    let settings = removed.map(|name| format!("{name}=4000"));
+    let mut settings = Vec::from_iter(settings.iter().map(String::as_str));
+    settings.push("replica.lag.time.max=4000");
+    let log = Broker::start(&directory, &settings).said();
+    for name in removed {
+        let expected = format!("{name} is ignored: removed in Kafka");
+        assert!(log.contains(&expected), "{log}");
+    }
+    assert!(
+        log.contains("did you mean replica.lag.time.max.ms?"),
+        "{log}"
+    );
 }

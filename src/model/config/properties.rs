@@ -22,7 +22,6 @@ const STREAMS: &str =
     "streams groups use the built-in sticky assignor, without warm-up tasks or plug-ins";
 const TWO_PHASE: &str = "two-phase commit (KIP-939) is not served";
 const RESERVED: &str = "disk space is preallocated according to the write rate of each partition";
-const REPLICATION: &str = "this part of replication is not served yet";
 const QUORUM: &str = "Millstream's voters replicate by Raft, whose timing follows from controller.quorum.election.timeout.ms";
 const CLEANERS: &str = "each shard compacts one log at a time, off its own thread";
 pub(super) const SECURITY: &str = "this security feature is not supported";
@@ -542,16 +541,11 @@ pub static FAMILIES: &[(&str, &str)] = &[
     ),
     ("group.streams.", STREAMS),
     ("transaction.two.phase.", TWO_PHASE),
-    ("replica.", REPLICATION),
-    ("num.replica.", REPLICATION),
-    ("controller.socket.timeout.ms", REPLICATION),
-    ("socket.connection.setup.timeout.", REPLICATION),
     ("alter.log.dirs.replication.quota.", QUOTAS),
     ("client.quota.", "there is no JVM to run a quota plug-in"),
     ("metric.", METRICS),
     ("metrics.", METRICS),
     ("kafka.metrics.", METRICS),
-    ("auto.include.jmx.reporter", METRICS),
     ("confluent.", "it belongs to Confluent's own distribution"),
     ("telemetry.max.bytes", METRICS),
     ("internal.metadata.", INTERNAL),
@@ -598,6 +592,35 @@ pub static REMOVED: &[(&str, &str)] = &[
     (
         "control.plane.listener.name",
         "removed in Kafka 4: controllers have listeners of their own",
+    ),
+    ("controlled.shutdown.max.retries", "removed in Kafka 4"),
+    ("controlled.shutdown.retry.backoff.ms", "removed in Kafka 4"),
+    (
+        "leader.imbalance.per.broker.percentage",
+        "removed in Kafka 4: every preferred leader is restored",
+    ),
+    (
+        "password.encoder.",
+        "removed in Kafka 4: passwords in the metadata log are not encrypted",
+    ),
+    (
+        "delegation.token.master.key",
+        "removed in Kafka 4: set delegation.token.secret.key",
+    ),
+    ("auto.include.jmx.reporter", "removed in Kafka 4"),
+    ("metrics.jmx.blacklist", "removed in Kafka 4"),
+    ("metrics.jmx.whitelist", "removed in Kafka 4"),
+    (
+        "quota.producer.default",
+        "removed in Kafka 3: set a default quota with producer_byte_rate",
+    ),
+    (
+        "quota.consumer.default",
+        "removed in Kafka 3: set a default quota with consumer_byte_rate",
+    ),
+    (
+        "replica.lag.max.messages",
+        "removed in Kafka 0.9: replica.lag.time.max.ms alone decides which replicas are in sync",
     ),
     ("host.name", "removed in Kafka 3: set listeners"),
     ("port", "removed in Kafka 3: set listeners"),
