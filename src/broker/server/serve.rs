@@ -287,7 +287,7 @@ impl Start {
         worker.measure_with(sys::monotonic_ns);
         worker.prefetch_with(sys::prefetch);
         let shard = worker.shard();
-        worker.watch_hung_writes(self.has_hung_write);
+        worker.watch_machine(self.has_hung_write, sys::suspended_ms);
         let mut kernel = match Kernel::with_backend(self.backend, &self.kernel, tasks) {
             Ok(kernel) => kernel,
             Err(error) => {

@@ -46,7 +46,15 @@ pub(super) fn last_scrub(health: &Health, now_ms: i64) -> String {
     }
 }
 
-fn findings(node: i32, health: &Health, now_ms: i64) -> Vec<Finding> {
+/// The part of [`sick_brokers`] that concerns clocks.
+pub(super) fn wrong_clocks(seen: &Observation) -> Vec<Finding> {
+    let brokers = seen.brokers.iter();
+    brokers
+        .flat_map(|(node, broker)| clock_findings(*node, &broker.health))
+        .collect()
+}
+
+fn clock_findings(node: i32, health: &Health) -> Vec<Finding> {
     let finding = |kind, problem| Finding::new(kind, &node.to_string(), problem);
     let mut findings = Vec::new();
     for (error_ms, direction) in [
@@ -72,6 +80,12 @@ fn findings(node: i32, health: &Health, now_ms: i64) -> Vec<Finding> {
             );
         }
     }
+    findings
+}
+
+fn findings(node: i32, health: &Health, now_ms: i64) -> Vec<Finding> {
+    let finding = |kind, problem| Finding::new(kind, &node.to_string(), problem);
+    let mut findings = clock_findings(node, health);
     let repairs = health
         .repairs
         .iter()

@@ -238,6 +238,7 @@ pub(crate) fn reported(seen: &Observation) -> Vec<Finding> {
         replicas::offline,
         replication::short_internal_topics,
         health::ignored_settings,
+        health::wrong_clocks,
         tiers::remote_storage,
         registry::full,
         certificates::expiring,

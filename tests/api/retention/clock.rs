@@ -74,11 +74,18 @@ fn retention_counts_the_time_of_a_suspension() {
 }
 
 #[test]
-fn wrong_clock_deletes_nothing_and_shows_in_the_forecast() {
+fn wrong_clock_deletes_nothing_and_shows_in_health_and_in_the_forecast() {
     let directory = Directory::new();
     let broker = broker_after(&directory, "jumped");
-    let forecast: Value =
-        serde_json::from_str(&run(&broker, "topics retention t --json").ok()).unwrap();
+    until(
+        || run(&broker, "cluster health").out,
+        |verdict| verdict.contains("the clock of broker 1 is 28"),
+    );
+    let line = format!(
+        "topics retention t --json --at 127.0.0.1:{}",
+        broker.metrics_port()
+    );
+    let forecast: Value = serde_json::from_str(&run(&broker, &line).ok()).unwrap();
     let left_ms = forecast["partitions"][0]["next_ms"].as_i64().unwrap() - (now_ms() + 8 * HOUR_MS);
     assert!((HOUR_MS / 3..=HOUR_MS / 2).contains(&left_ms), "{forecast}");
     assert_eq!(run(&broker, "consume t --exit").ok(), "a\n");

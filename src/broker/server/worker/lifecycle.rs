@@ -25,8 +25,8 @@ impl Worker {
     }
 
     /// See [`Shard::watch_machine`].
-    pub(crate) fn watch_hung_writes(&mut self, flag: Arc<AtomicBool>) {
-        self.shard.watch_machine(flag, crate::sys::suspended_ms);
+    pub(crate) fn watch_machine(&mut self, flag: Arc<AtomicBool>, suspended_ms: fn() -> u64) {
+        self.shard.watch_machine(flag, suspended_ms);
     }
 
     /// Joins the cluster; connections are accepted once the node is ready.
