@@ -2,7 +2,7 @@
 //! run without one of the disks.
 //!
 //! The copy that covers all others (`log_copy`) is kept, and they go to the quarantine. Without such a copy the start is
-//! refused. The controller's assignment only breaks a tie: it names the copy that
+//! refused. Modification times decide nothing, and the controller's assignment only breaks a tie: it names the copy that
 //! was served last, which may be an empty stand-in. If the longer copy is stale, because the follower has since truncated
 //! the shorter one, the follower truncates again by leader epochs.
 //!
@@ -13,14 +13,15 @@ mod log_copy;
 use super::boot::{Directory, StartError, at, parse_partition_directory};
 use crate::cluster::StoredMetadata;
 use crate::config::BrokerConfig;
-use crate::io::{Disk, OpenMode};
+use crate::io::Disk;
 use crate::log::is_near_topic_id;
 use crate::metadata::{self, Image, Resource};
 use crate::prelude::*;
 use crate::shard::RECOVERY_POINTS;
 use crate::sorted::{SortedMap, SortedSet};
+use crate::store::probable_topic_of;
 use crate::store::quarantine::deleted::links;
-use crate::store::{files, probable_topic_of};
+use crate::store::side_files::move_count;
 use crate::types::{NodeId, Offset, PartitionIndex, TopicId};
 use log_copy::{Coverage, LogCopy};
 use millstream_formats::internal::ColdSort;
@@ -54,8 +55,8 @@ struct Candidate {
     topic: Option<TopicId>,
     /// The checkpoints of a move's destination list the partition. Those beside a copy made by hand do not.
     is_checkpointed: bool,
-    /// A move dates its destination's `partition.metadata` after the source's.
-    dated_ms: Option<i64>,
+    /// A move's destination has one more than its source.
+    moves: u64,
     is_assigned: bool,
 }
 
@@ -64,12 +65,7 @@ impl Candidate {
     fn rank(&self) -> impl Ord + use<> {
         let log = &self.log;
         let offsets = (log.end, log.start, Reverse(log.local_start));
-        (
-            offsets,
-            self.is_checkpointed,
-            self.dated_ms,
-            self.is_assigned,
-        )
+        (offsets, self.is_checkpointed, self.moves, self.is_assigned)
     }
 }
 
@@ -197,10 +193,7 @@ impl Comparison<'_> {
                     .map_err(fault)?,
                 log_dir: *log_dir,
                 is_checkpointed: directory.checkpoints[RECOVERY_POINTS].contains_key(name),
-                dated_ms: (disk.open(&path.join(files::PARTITION_METADATA), OpenMode::Read))
-                    .and_then(|file| disk.info(&file))
-                    .ok()
-                    .map(|it| it.modified_ms),
+                moves: move_count(disk, path).map_err(fault)?,
                 is_assigned: assigned == Some(directory.id),
             };
             let Some(id) = candidate.topic else {

@@ -1,6 +1,7 @@
 //! Files of a partition and of a log directory, through a [`Disk`]: may block, so it runs at start
 //! and in tasks, never on a shard.
 
+use super::quarantine::deleted::links;
 use super::{HeldSegment, letter_case};
 use crate::batch::{self, Header};
 use crate::io::{Disk, File, FileInfo, FileRange, OpenMode};
@@ -206,7 +207,7 @@ pub(super) fn rename_or_remove(disk: &dyn Disk, directory: &Path, renamed: &Path
     }
     let freed = disk
         .rename(directory, renamed)
-        .or_else(|_| remove_directory_with_files(disk, directory));
+        .or_else(|_| links::remove_log(disk, directory, &[]));
     match freed {
         Err(error) if error.kind() != ErrorKind::NotFound => Err(error),
         // The directory may be missing because an earlier attempt renamed it but failed to sync.

@@ -8,7 +8,7 @@
 
 use super::files::{self, FileSource};
 use super::load::{LoadFault, LogToLoad, OpenedLog};
-use super::{Store, segment_list};
+use super::{Store, segment_list, side_files};
 use crate::io::{Disk, OpenMode};
 use crate::job::{Job, Pool};
 use crate::log::{self, FileKind, Stage, Tier};
@@ -19,8 +19,6 @@ use std::path::{Path, PathBuf};
 
 /// Bytes that are read and written at once.
 const COPY_BYTES: usize = 1 << 20;
-/// Some file systems store modification times in whole seconds.
-const TIMESTAMP_RESOLUTION_MS: i64 = 1000;
 
 /// A segment as its log has it now.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -235,7 +233,7 @@ impl Relocation {
             }
         }
         super::letter_case::check(disk, directory)?;
-        self.mark_as_newer(disk)?;
+        side_files::count_move(disk, &self.from, &self.to)?;
         files::sync_names(disk, &self.to)?;
         let placed = files::set_aside(disk, &self.to, directory)
             .and_then(|()| disk.rename(&self.from, aside));
@@ -251,14 +249,6 @@ impl Relocation {
                 _ => {}
             }
         })
-    }
-
-    /// Dates the copy's `partition.metadata` after the source's, which is how a start tells the two apart.
-    fn mark_as_newer(&self, disk: &dyn Disk) -> Result<()> {
-        let source = disk.open(&self.from.join(files::PARTITION_METADATA), OpenMode::Read)?;
-        let copy = disk.open(&self.to.join(files::PARTITION_METADATA), OpenMode::Write)?;
-        let source_ms = disk.info(&source)?.modified_ms;
-        disk.set_modified(&copy, source_ms.saturating_add(TIMESTAMP_RESOLUTION_MS))
     }
 
     /// Checks the copy's segments on disk, because the source is deleted on the strength of them.

@@ -9,6 +9,7 @@
 //! | `millstream-log-start` | Advanced here to the start that the other broker has recorded |
 //! | `millstream.aborts` | An entry applies only to a segment with the same offsets, size and leader epoch |
 //! | `millstream.caught-up` | Still valid while the log reaches its offset |
+//! | `millstream.moves` | Only breaks a tie between equal copies |
 //! | `millstream.outdated` | Applies only while the live log has neither caught up nor got a newer leader epoch |
 //! | `millstream.quorum` | Superseded by a newer `quorum-state` |
 //! | `millstream.quorum.end` | Still valid: it is a lower bound for the journal of one member id |
@@ -26,6 +27,10 @@ use crate::types::Offset;
 use std::io::Result;
 use std::path::Path;
 
+/// How often a log has moved between log directories, in decimal. After a crash between the last two renames of a move, it
+/// tells the destination from the source.
+const MOVES: &str = "millstream.moves";
+
 /// Whether a broker gives that name to a file in a partition's directory.
 pub(super) fn is_log_file(name: &str) -> bool {
     let name = name.trim_end_matches(".tmp");
@@ -36,8 +41,26 @@ pub(super) fn is_log_file(name: &str) -> bool {
         log::abort_checksums::FILE_NAME,
         caught_up::FILE_NAME,
         AGREED_START,
+        MOVES,
     ];
     log::parse_file_name(name).is_some() || fixed.contains(&name)
+}
+
+/// A file that is missing or damaged counts as no move.
+pub(crate) fn move_count(disk: &dyn Disk, directory: &Path) -> Result<u64> {
+    let file = files::read_if_there(disk, &directory.join(MOVES))?;
+    let count = file.and_then(|text| str::from_utf8(&text).ok()?.trim().parse().ok());
+    Ok(count.unwrap_or(0))
+}
+
+/// Gives a move's destination a higher count than its source has.
+pub(super) fn count_move(disk: &dyn Disk, source: &Path, destination: &Path) -> Result<()> {
+    let count = move_count(disk, source)?.saturating_add(1);
+    files::write_whole(
+        disk,
+        &destination.join(MOVES),
+        format!("{count}\n").as_bytes(),
+    )
 }
 
 /// A file that is missing or damaged has no epochs.

@@ -26,7 +26,8 @@ pub(crate) use tail::{QuarantinedTail, ReadTails};
 pub(super) use truncation::save_truncated;
 
 use super::files;
-use super::{letter_case, segment_list};
+use super::letter_case;
+use super::side_files::is_log_file;
 use crate::io::{Disk, OpenMode, Space};
 use crate::limits;
 use crate::log::{self, FileKind};
@@ -172,18 +173,7 @@ fn contents(disk: &dyn Disk, directory: &Path) -> Result<Contents> {
             Some((_, FileKind::Log, _)) if length(disk, &directory.join(&file.name))? > 0 => {
                 contents = Contents::Records;
             }
-            None if ![
-                files::PARTITION_METADATA,
-                files::LEADER_EPOCHS,
-                segment_list::FILE_NAME,
-                log::abort_checksums::FILE_NAME,
-                super::start::AGREED_START,
-                super::caught_up::FILE_NAME,
-            ]
-            .contains(&name) =>
-            {
-                return Ok(Contents::ForeignFiles);
-            }
+            None if !is_log_file(name) => return Ok(Contents::ForeignFiles),
             _ => {}
         }
     }
