@@ -1,5 +1,8 @@
 //! What an operator, another broker or a bad file can do between a crash and the replay, and the fence against other brokers.
 
+mod memory;
+mod placement;
+
 use crate::broker::{BINARY, Broker, Directory, Topic};
 use crate::command_line::Ran;
 use crate::findings::await_finding;
@@ -147,7 +150,9 @@ impl Disk for RendezvousDisk {
 fn replay_syncs_segments_on_several_threads_at_once() {
     let (directory, [a, b]) = crashed();
     let disk = RendezvousDisk::default();
-    let replayed = replay_journals(&disk, &directory.data(), REPLAY_SYNC_THREADS).unwrap();
+    let replayed = replay_journals(&disk, &[directory.data()], REPLAY_SYNC_THREADS)
+        .remove(0)
+        .unwrap();
     assert_eq!(replayed.segments, 2, "{replayed:?}");
     assert!(a.is_restored() && b.is_restored());
 }
@@ -332,25 +337,9 @@ fn staged_records_have_space_and_need_no_file_beside_their_segment() {
 fn records_of_a_missing_partition_are_kept_and_reported() {
     let (directory, [a, b]) = crashed();
     fs::remove_dir_all(a.segment.parent().unwrap()).unwrap();
-    let broker = Broker::start(&directory, SETTINGS);
-    assert!(b.is_restored());
-    await_finding(&broker, "unplaced_records", "-unplaced-stray");
+    let said = replay(&directory.data(), &[]).ok();
+    assert!(b.is_restored() && said.contains("fit no log"), "{said}");
     assert_eq!(unplaced(&directory, "a-0."), values(&a.content));
-}
-
-#[test]
-fn without_the_ledger_missing_records_are_kept_but_not_written_to_a_log() {
-    let (directory, [a, b]) = crashed();
-    fs::write(&b.segment, &b.content).unwrap();
-    fs::remove_file(&files_with(&directory.data(), ".ledger")[0]).unwrap();
-    let ran = log(&["verify"], &directory.data());
-    assert!(
-        ran.code == 1 && ran.out.contains("its ledger is missing"),
-        "{ran:?}"
-    );
-    replay(&directory.data(), &[]).ok();
-    assert_eq!(fs::read(&a.segment).unwrap(), b"");
-    assert_eq!(unplaced(&directory, ""), values(&a.content));
 }
 
 #[test]

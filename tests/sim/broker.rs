@@ -91,11 +91,16 @@ impl Host for SimHost<'_, Round> {
 
 /// Boots the broker of a plan.
 pub fn boot(plan: &Plan) -> Boot<Round> {
+    boot_with(plan.shards, &settings(plan))
+}
+
+/// The settings of a plan's broker.
+pub fn settings(plan: &Plan) -> Vec<(&str, &str)> {
     let mut settings = staging::settings(plan.seed);
     settings.push(shard_moves::setting(plan.seed));
     let drawn = plan.settings.iter();
     settings.extend(drawn.map(|(name, value)| (name.as_str(), value.as_str())));
-    boot_with(plan.shards, &settings)
+    settings
 }
 
 /// Boots a broker with these settings.

@@ -433,6 +433,9 @@ impl Consumer {
             for record in &batch.records {
                 history.read(ask.life, partition, *record);
             }
+            if batch.records.is_empty() {
+                history.skipped(ask.life, partition, base..last + 1);
+            }
             next = last + 1;
         }
         let position = self

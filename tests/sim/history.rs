@@ -8,7 +8,7 @@
 //! - no record stands twice, and those of one producer stand in their order; an idempotent producer
 //!   leaves no gap;
 //! - no producer id is handed out twice, ever;
-//! - offsets are contiguous;
+//! - offsets are contiguous, but for those of a lost tail that the broker skips so as not to reuse them;
 //! - a power loss takes no more than the broker had said (`power.rs`).
 //!
 //! A broken promise is a panic: the run ends there.
@@ -95,6 +95,8 @@ struct Log {
     sent_in: BTreeMap<RecordId, u32>,
     /// A lower bound of the log's end, and the life that it is of.
     end: (i64, u32),
+    /// The ends of the batches without records, by their base offsets.
+    skipped: BTreeMap<i64, i64>,
     /// By the life in which the broker made it durable: what stood before that offset then survives
     /// even a power loss.
     durable_to: BTreeMap<u32, i64>,
@@ -251,6 +253,33 @@ impl History {
     pub fn read(&mut self, asked_in: u32, partition: Partition, record: Found) {
         self.counts.read += 1;
         self.place(asked_in, partition, record);
+    }
+
+    /// A client read a batch without records. It may only stand for records that a power loss was allowed to take.
+    pub fn skipped(&mut self, asked_in: u32, partition: Partition, offsets: std::ops::Range<i64>) {
+        assert!(
+            asked_in > 0,
+            "{partition:?} skips {offsets:?} without a power loss"
+        );
+        let life = self.lives;
+        if asked_in < life {
+            return;
+        }
+        let log = self.log(partition);
+        log.skipped.insert(offsets.start, offsets.end);
+        let mut lost = 0;
+        for (at, slot) in Vec::from_iter(log.slots.range(offsets).map(|(at, slot)| (*at, *slot))) {
+            assert!(
+                slot.seen_in < life && !log.is_durable(at, &slot),
+                "{partition:?} skips {:?} at {at}, which no power loss may have taken",
+                slot.id
+            );
+            lost += u64::from(slot.acknowledged_us.is_some());
+            log.slots.remove(&at);
+            log.places.remove(&slot.id);
+            log.excused.insert(slot.id);
+        }
+        self.counts.lost += lost;
     }
 
     /// Its producer sends it, perhaps again.
@@ -439,8 +468,13 @@ impl History {
         let idempotent = self.idempotent.clone();
         let log = self.log(partition);
         let mut next: BTreeMap<u32, u64> = BTreeMap::new();
-        for (expected, (offset, slot)) in (0..).zip(&log.slots) {
+        let mut expected = 0;
+        for (offset, slot) in &log.slots {
+            while let Some(end) = log.skipped.get(&expected) {
+                expected = *end;
+            }
             assert_eq!(*offset, expected, "{partition:?} has a gap");
+            expected += 1;
             assert_eq!(slot.seen_in, life, "{partition:?} {offset} was not read");
             if log.excused.contains(&slot.id) {
                 // Given up, and appended at some time nevertheless.
@@ -541,6 +575,15 @@ mod tests {
                 h.audited(P, 5);
             }),
             "gap of offsets"
+        );
+        assert!(fails(|h| h.skipped(0, P, 3..5)), "skipped for no reason");
+        assert!(
+            fails(|h| {
+                h.stopped();
+                h.lives = 1;
+                h.skipped(1, P, 2..5);
+            }),
+            "skipped though durable"
         );
     }
 

@@ -7,6 +7,7 @@
 
 mod overlap;
 mod page_sizes;
+mod rearranged;
 
 use crate::alone::Alone;
 use crate::broker::boot;
@@ -17,7 +18,7 @@ use crate::scenario::{Plan, play};
 use crate::trace::Detail;
 use crate::weather::{DiskWeather, Weather};
 use millstream::batch::scan;
-use millstream::internal::{Bug, Round, replay_journals};
+use millstream::internal::{Bug, Replayed, Round, replay_journals};
 use millstream::io::Disk;
 use millstream::log::Cut;
 use millstream::shard::{Ask, MovePart};
@@ -29,6 +30,7 @@ use millstream::wire::{
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
+use tracing_subscriber::util::SubscriberInitExt;
 
 const SEEDS: u64 = 100;
 const PARTITIONS: usize = 4;
@@ -333,7 +335,7 @@ impl Run {
         remove_deleted_files(&self.disk);
         if self.random.one_in(3) {
             self.disk.die_after(self.random.between(1, 40));
-            let _ = replay_journals(&*self.disk, Path::new("/data"), 1);
+            let _ = replay(&self.disk);
             let crash = *self.random.pick(&[Crash::Kill, Crash::PowerLoss]);
             has_lost_power |= crash == Crash::PowerLoss;
             self.disk.crash(crash);
@@ -341,7 +343,7 @@ impl Run {
         if !self.is_fenced() && self.random.one_in(2) {
             return self.start(0);
         }
-        let replayed = replay_journals(&*self.disk, Path::new("/data"), 1).unwrap();
+        let replayed = replay(&self.disk).unwrap();
         assert!(
             replayed.failures.is_empty() && !self.is_fenced(),
             "{replayed:?}"
@@ -374,10 +376,13 @@ impl Run {
     /// Returns how many segments the replay has written.
     fn lose_power_and_replay(&self) -> u64 {
         self.disk.crash(Crash::PowerLoss);
-        replay_journals(&*self.disk, Path::new("/data"), 1)
-            .unwrap()
-            .segments
+        replay(&self.disk).unwrap().segments
     }
+}
+
+/// Replays both log directories, and returns the result of the first.
+fn replay(disk: &SimDisk) -> std::io::Result<Replayed> {
+    replay_journals(disk, &LOG_DIRS.map(|(path, _)| path.into()), 1).remove(0)
 }
 
 /// `find -name '*.deleted' -delete`, which may fail like any call to the disk.
@@ -436,6 +441,8 @@ pub fn run_seeds(count: u64, run: impl Fn(u64, Detail) -> Result<(), Box<Failure
         },
     );
     report(&failures.into_inner().unwrap(), |seed| {
+        let log = tracing_subscriber::fmt().without_time().with_ansi(false);
+        let _guard = log.with_test_writer().set_default();
         run(seed, Detail::Text)
     });
 }
@@ -483,8 +490,8 @@ fn small_batches_of_a_round_share_one_sync_and_large_ones_bypass_the_journal() {
 #[test]
 fn first_records_of_new_partitions_share_one_sync() {
     let mut run = Run::new(0, 1 << 20, 1 << 20);
-    // Each partition syncs its topic id and the beginning of its stream. The ledger, the fence and the journal take one each.
-    assert_eq!(run.produce_round(100), 2 * PARTITIONS as u64 + 4);
+    // Each partition syncs its topic id and the beginning of its stream. Both ledgers, the fence and the journal take one each.
+    assert_eq!(run.produce_round(100), 2 * PARTITIONS as u64 + 5);
     assert_eq!(run.lose_power_and_replay(), PARTITIONS as u64);
     run.check();
 }
@@ -557,7 +564,7 @@ fn replay_on_a_full_disk_keeps_the_journal_and_restores_the_other_partitions() {
     }
     run.disk.confine_faults(Path::new("/data/t-0"));
     run.alone.fill_disk(true);
-    let replayed = replay_journals(&*run.disk, Path::new("/data"), 1).unwrap();
+    let replayed = replay(&run.disk).unwrap();
     assert_eq!(
         (replayed.failures.len(), replayed.segments),
         (1, PARTITIONS as u64 - 1)
@@ -577,7 +584,7 @@ fn partitions_wait_for_an_unreadable_journal_after_a_power_cut() {
         let journal = run.journal().unwrap();
         run.disk.remove(&journal);
         run.disk.create_directory(&journal).unwrap();
-        let replay = || replay_journals(&*run.disk, Path::new("/data"), 1).unwrap();
+        let replay = || replay(&run.disk).unwrap();
         assert_eq!(replay().failures.len(), 1, "seed {seed}");
         assert!(run.is_fenced(), "seed {seed}");
 

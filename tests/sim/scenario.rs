@@ -59,6 +59,8 @@ pub struct Plan {
     heavy: bool,
     /// Records are few and far between, so that a reader which nobody woke is seen.
     pub sparse: bool,
+    /// How long after a start requests may be refused, because the controller has yet to learn of a replica's new directory.
+    pub reassignment_us: Option<u64>,
 }
 
 /// How a life of the broker ends.
@@ -175,6 +177,7 @@ impl Plan {
             bytes: random.magnitude(100_000, 6_000_000),
             heavy: !sparse && random.percent(20),
             sparse,
+            reassignment_us: None,
         };
         if sparse {
             // A lost wake-up shows only if an append falls between two messages of a fetch and no other follows.
@@ -427,6 +430,9 @@ impl<'a, N: Node> Run<'a, N> {
                     self.world.machines[ONLY].disk.survive();
                     self.errors_before = before;
                     self.began_us = self.world.now_us();
+                    if let Some(us) = self.plan.reassignment_us {
+                        self.history.borrow_mut().failed_us = self.began_us + us;
+                    }
                     let last_words = std::mem::take(&mut self.last_words);
                     last_words.check(&self.world.logs(ONLY), &self.history.borrow());
                     return;

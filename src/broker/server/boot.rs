@@ -18,7 +18,7 @@ use crate::server::{Progress, Worker};
 use crate::shard::{CLEANED, HIGH_WATERMARKS, LOCK, LOG_STARTS, RECOVERY_POINTS};
 use crate::sorted::SortedMap;
 use crate::store::checkpoints::{IfMissing, StoredCheckpoint};
-use crate::store::journal::{self, Pending, fence};
+use crate::store::journal::{self, Pending, Replayed, fence};
 use crate::store::side_files;
 use crate::store::{self, Remembered, files};
 use crate::types::{Now, Offset, PartitionIndex, Uuid};
@@ -277,42 +277,59 @@ pub(super) fn look_at_directories(
     random: &mut Random,
     traces: &mut Traces,
 ) -> Result<(Vec<Directory>, MetadataHome), StartError> {
-    let mut metas = Vec::new();
     let mut failed = Vec::new();
-    let mut unfinished = SortedMap::new();
-    for path in &config.log_dirs {
-        let locked = make_directories(disk, path, &mut traces.directories)
-            .and_then(|()| lock(disk, path, &mut traces.locks))
-            .and_then(|()| match traces.is_dry_run {
-                true => Ok(None),
-                false => replay_journals(disk, path, traces.sync_threads),
-            });
+    let mut fail = |path: &PathBuf, error: io::Error| {
         let is_needed = failed.len() + 1 == config.log_dirs.len()
             || *path == config.metadata_log_dir && config.is_controller();
-        match locked {
-            Ok(pending) => {
-                let lifts_fence = pending.is_none() && !traces.is_dry_run;
-                metas.push(read_identity(disk, path, lifts_fence)?);
-                unfinished.extend(pending.map(|it| (path.clone(), it)));
-            }
+        if is_needed {
+            return Err(at(path, &error));
+        }
+        tracing::error!(
+            "log directory {} is offline until the next start: {error}",
+            path.display()
+        );
+        failed.push(path.clone());
+        Ok(())
+    };
+    let mut locked = Vec::new();
+    for path in &config.log_dirs {
+        let result = make_directories(disk, path, &mut traces.directories)
+            .and_then(|()| lock(disk, path, &mut traces.locks));
+        match result {
+            Ok(()) => locked.push(path.clone()),
             Err(error) if error.kind() == ErrorKind::WouldBlock => {
                 return Err(in_use(config, path));
             }
-            Err(error) if is_needed => return Err(at(path, &error)),
-            Err(error) => {
-                tracing::error!(
-                    "log directory {} is offline until the next start: {error}",
-                    path.display()
-                );
-                failed.push(path);
-                metas.push(None);
+            Err(error) => fail(path, error)?,
+        }
+    }
+    let mut unfinished = SortedMap::new();
+    if !traces.is_dry_run {
+        // This restores what a crash has taken from the segments, before anything reads them.
+        for (path, result) in locked
+            .iter()
+            .zip(journal::replay(disk, &locked, traces.sync_threads))
+        {
+            match result {
+                Ok((replayed, pending)) => {
+                    log_replay(path, &replayed);
+                    unfinished.insert(path.clone(), pending);
+                }
+                Err(error) => fail(path, error)?,
             }
         }
+    }
+    let mut metas = Vec::new();
+    for path in &config.log_dirs {
+        metas.push(match failed.contains(path) {
+            true => None,
+            false => read_identity(disk, path)?,
+        });
     }
     let home = &config.metadata_log_dir;
     let apart = match config.log_dirs.contains(home) {
         true => None,
-        false => read_identity(disk, home, false)?,
+        false => read_identity(disk, home)?,
     };
     let known: Vec<MetaProperties> = metas.iter().chain([&apart]).flatten().cloned().collect();
     metadata::check_directories(&known, config.node_id)
@@ -336,7 +353,7 @@ pub(super) fn look_at_directories(
                 path.display()
             );
         }
-        let is_failed = failed.contains(&path);
+        let is_failed = failed.contains(path);
         let (mut checkpoints, mut stored_checkpoints) = (SortedMap::new(), Vec::new());
         for (name, if_missing) in [
             (RECOVERY_POINTS, IfMissing::Reset),
@@ -387,18 +404,10 @@ pub(super) fn look_at_directories(
     Ok((directories, home))
 }
 
-/// The `meta.properties` of a directory, if it has one. A copy of that file may have a fence without any journal.
-fn read_identity(
-    disk: &dyn Disk,
-    path: &Path,
-    lifts_fence: bool,
-) -> Result<Option<MetaProperties>, StartError> {
+/// The `meta.properties` of a directory, if it has one.
+fn read_identity(disk: &dyn Disk, path: &Path) -> Result<Option<MetaProperties>, StartError> {
     let text = files::read_if_there(disk, &path.join(MetaProperties::NAME))
         .map_err(|error| at(path, &error))?;
-    if lifts_fence && text.as_deref().and_then(fence::position).is_some() {
-        tracing::warn!("{}", fence::orphan_warning(path));
-        fence::lift(disk, path).map_err(|error| at(path, &error))?;
-    }
     let meta = text.map(|text| {
         MetaProperties::parse(&String::from_utf8_lossy(&text)).map_err(|fault| {
             StartError(format!(
@@ -488,14 +497,7 @@ fn lock(disk: &dyn Disk, path: &Path, made: &mut Vec<PathBuf>) -> io::Result<()>
     Ok(())
 }
 
-/// Restores what a crash or a power failure has taken from the segments, before anything reads them. Returns what is left
-/// to do, if the journals stay.
-fn replay_journals(
-    disk: &dyn Disk,
-    path: &Path,
-    sync_threads: usize,
-) -> io::Result<Option<Pending>> {
-    let (replayed, pending) = journal::replay(disk, path, sync_threads)?;
+fn log_replay(path: &Path, replayed: &Replayed) {
     if let Some(warning) = &replayed.warning {
         tracing::warn!("{warning}");
     }
@@ -508,7 +510,6 @@ fn replay_journals(
             path.display()
         );
     }
-    Ok((!replayed.failures.is_empty()).then_some(pending))
 }
 
 fn in_use(config: &BrokerConfig, path: &Path) -> StartError {

@@ -238,11 +238,11 @@ impl Node {
         metadata: Option<MetadataLog>,
     ) -> Result<(Shard, bool), StartError> {
         let unique = self.identity.incarnation.0;
-        let ledgers = self
+        let pending = self
             .directories
             .iter_mut()
-            .map(|it| Ledger::new(&it.path, &unique, std::mem::take(&mut it.pending)));
-        let ledgers = ledgers.collect();
+            .map(|it| (it.path.clone(), std::mem::take(&mut it.pending)));
+        let ledgers = Ledger::for_log_dirs(pending.collect(), &unique);
         let moved = MovedLogs::find(config, disk, &mut self.directories)?;
         let directories = &self.directories;
         let placement = Placement {

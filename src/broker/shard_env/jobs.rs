@@ -6,9 +6,9 @@ use crate::io::Token;
 use crate::job::{self, Job, JobOutput};
 use crate::mail::{Answer, Outbox};
 use crate::store::jobs::Remove;
-use crate::store::journal::{Guarded, LogChange};
+use crate::store::journal::{Guarded, LoadBesideUnplaced, LogChange};
 use crate::store::{LoadFault, LoadTiered, LogToLoad, OpenedLog};
-use crate::types::{Now, ReturnTo, TopicId};
+use crate::types::{Now, PartitionId, PartitionIndex, ReturnTo, TopicId};
 use millstream_auth::internal::kerberos;
 use std::any::Any;
 use std::hash::Hash;
@@ -153,10 +153,47 @@ impl ShardEnv {
         + 'static,
     ) {
         let directories = [load.directory.clone()];
-        if is_tiered {
+        if let Some(id) = self.only_replica_with_unplaced(&load) {
+            let ledgers = self.ledgers.clone();
+            let job = LoadBesideUnplaced {
+                load,
+                is_tiered,
+                id,
+                ledgers,
+            };
+            self.submit_change(LogChange::Open, &directories, job, out, then);
+        } else if is_tiered {
             self.submit_change(LogChange::Open, &directories, LoadTiered(load), out, then);
         } else {
             self.submit_change(LogChange::Open, &directories, load, out, then);
+        }
+    }
+
+    fn only_replica_with_unplaced(&self, load: &LogToLoad) -> Option<PartitionId> {
+        let (_, index) = load.directory.to_str()?.rsplit_once('-')?;
+        let (topic, index) = (load.topic, PartitionIndex(index.parse().ok()?));
+        let id = PartitionId { topic, index };
+        let mut ledgers = self.ledgers.iter();
+        (!load.is_replicated
+            && load.cut.is_none()
+            && ledgers.any(|it| it.may_have_unplaced(id, &load.directory)))
+        .then_some(id)
+    }
+
+    /// Fences the other log directories when this one gets a journal. Apache Kafka would start on them, and create this
+    /// directory's partitions there. Nothing waits for that, because their disks may hang.
+    pub(crate) fn fence_other_log_dirs(&mut self, own: usize, out: &mut Outbox) {
+        for log_dir in (0..self.ledgers.len()).filter(|it| *it != own) {
+            if !self.failed_dirs.contains(&log_dir)
+                && let Some(job) = self.ledgers[log_dir].request_fence()
+            {
+                self.submit_cleanup(
+                    job,
+                    "a log directory is not fenced against other brokers",
+                    out,
+                );
+                assign_last_job(log_dir, out);
+            }
         }
     }
 

@@ -106,7 +106,8 @@ impl ShardEnv {
     ) -> ShardEnv {
         let log_dirs = placement.log_dirs.iter();
         let unique = [&seed.to_be_bytes()[..], &id.0.to_be_bytes()].concat();
-        let ledgers = log_dirs.map(|(path, _)| Ledger::new(path, &unique, Pending::default()));
+        let log_dirs = log_dirs.map(|(path, _)| (path.clone(), Pending::default()));
+        let ledgers = Ledger::for_log_dirs(log_dirs.collect(), &unique);
         ShardEnv {
             id,
             shards: config.shards,
@@ -119,7 +120,7 @@ impl ShardEnv {
             owners: Owners::default(),
             newest_owners: Owners::default(),
             postponed: Arc::default(),
-            ledgers: ledgers.collect(),
+            ledgers,
             disks: placement.log_dirs.iter().map(|_| Arc::default()).collect(),
             placement,
             failed_dirs: SortedSet::new(),

@@ -12,9 +12,17 @@ use super::journal::Ledger;
 use crate::io::Disk;
 use crate::job::jobs;
 use crate::log::{self, OffsetCheckpoint};
+use crate::sorted::SortedMap;
+use crate::types::Offset;
 use std::io::Result;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+
+/// The names of the checkpoints in a log directory.
+pub(crate) const RECOVERY_POINTS: &str = "recovery-point-offset-checkpoint";
+pub(crate) const HIGH_WATERMARKS: &str = "replication-offset-checkpoint";
+pub(crate) const LOG_STARTS: &str = "log-start-offset-checkpoint";
+pub(crate) const CLEANED: &str = "cleaner-offset-checkpoint";
 
 /// The length of a copy's last line.
 const TRAILER_BYTES: usize = "crc32c 00000000\n".len();
@@ -35,7 +43,7 @@ jobs! {
         disk, ledgers: Vec<Arc<Ledger>>, checkpoints: Vec<(PathBuf, Vec<u8>)>, markers: Vec<(PathBuf, Vec<u8>)>,
         unlink: Vec<PathBuf>
     ) in Bulk -> Result<()> {
-        for error in ledgers.iter().filter_map(|it| it.close(disk).err()) {
+        for error in Ledger::close_all(disk, &ledgers) {
             tracing::error!("journals stay until the next start or `millstream log replay`: {error}");
         }
         for (path, content) in &checkpoints {
@@ -43,6 +51,42 @@ jobs! {
             write_copy(disk, path, content)?;
         }
         files::replace_all(disk, &markers, &unlink)
+    }
+}
+
+/// The checkpoints of several log directories, each read when it is first needed. A partition that was moved by hand has
+/// left its entries behind.
+pub(super) struct NamedOffsets<'a> {
+    disk: &'a dyn Disk,
+    log_dirs: &'a [PathBuf],
+    checkpoints: SortedMap<&'static str, Vec<OffsetCheckpoint>>,
+}
+
+impl<'a> NamedOffsets<'a> {
+    pub(super) fn new(disk: &'a dyn Disk, log_dirs: &'a [PathBuf]) -> NamedOffsets<'a> {
+        NamedOffsets {
+            disk,
+            log_dirs,
+            checkpoints: SortedMap::new(),
+        }
+    }
+
+    /// The highest offset that they have for `<topic>-<partition>`. A file that cannot be read has none.
+    pub(super) fn get(&mut self, checkpoint: &'static str, partition: &str) -> Option<Offset> {
+        let (topic, index) = partition.rsplit_once('-')?;
+        let key = (topic.to_owned(), index.parse().ok()?);
+        let read = |log_dir: &PathBuf| {
+            StoredCheckpoint::read(self.disk, log_dir.join(checkpoint), IfMissing::Reset)
+        };
+        let all = self.checkpoints.entry(checkpoint);
+        let all = all.or_insert_with(|| {
+            self.log_dirs
+                .iter()
+                .flat_map(read)
+                .map(|it| it.offsets())
+                .collect()
+        });
+        all.iter().filter_map(|it| it.get(&key).copied()).max()
     }
 }
 

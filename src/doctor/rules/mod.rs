@@ -120,7 +120,7 @@ kinds! {
     /// A segment is lost, and no replica has it\*
     LostRecords "lost_records" UnavailableReplicas Warning "broker";
     /// A replay has kept [journaled records](durability.md#replay) that fit no log\*
-    UnplacedRecords "unplaced_records" UnavailableReplicas Warning "broker";
+    UnplacedRecords "unplaced_records" UnavailableReplicas Critical "broker";
     /// A broker cannot restore [files that were taken away](recovery.md#files-are-taken-away)\*
     RemovedFiles "removed_files" UnavailableReplicas Critical "broker";
     /// A broker has repaired corrupt records within a day\*

@@ -75,7 +75,7 @@ impl fmt::Display for Refused {
             Refused::VoterDirectory { expected, found } => write!(
                 f,
                 "the metadata quorum knows this node with directory {expected}, this is {found}: \
-                 restore meta.properties"
+                 restore meta.properties, or if another log directory's has replaced it, set directory.id={expected} in it"
             ),
             Refused::MetadataVersion(0) => write!(
                 f,

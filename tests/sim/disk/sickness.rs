@@ -72,6 +72,18 @@ impl SimDisk {
         }
     }
 
+    /// Durably moves a file or a directory within the file system, over any of that name. Its content is not synced.
+    pub fn relink(&self, from: &Path, to: &Path) {
+        let inode = self.state().find(from).expect("the source exists");
+        self.remove(from);
+        self.remove(to);
+        let mut state = self.state();
+        let (parent, name) = state.place(to).expect("the parent exists");
+        let parent = state.directory(parent).expect("a directory");
+        parent.entries.insert(name.clone(), inode);
+        parent.durable.insert(name, inode);
+    }
+
     /// All files at or below a path that exists.
     pub fn files(&self, path: &Path) -> Vec<PathBuf> {
         match self.names(path) {

@@ -23,6 +23,7 @@ use crate::mail::{Change, ClosedLog, CutLog, HighWatermark, Mail, Outbox};
 use crate::metadata::Image;
 use crate::shard_env::ShardEnv;
 use crate::sorted::{SortedMap, SortedSet};
+use crate::store::checkpoints as stored;
 use crate::store::checkpoints::WriteAtShutdown;
 use crate::types::{Now, Offset, PartitionId, ReturnTo, ShardId};
 use file::{CheckpointFile, Key};
@@ -30,13 +31,13 @@ use std::sync::Arc;
 use writer::{Awaiting, Waiter};
 
 /// The file of how far logs are durable.
-pub const RECOVERY_POINTS: &str = "recovery-point-offset-checkpoint";
+pub const RECOVERY_POINTS: &str = stored::RECOVERY_POINTS;
 /// The file of log starts that lie behind the first segment's base.
-pub const LOG_STARTS: &str = "log-start-offset-checkpoint";
+pub const LOG_STARTS: &str = stored::LOG_STARTS;
 /// The file of how far logs are compacted.
-pub const CLEANED: &str = "cleaner-offset-checkpoint";
+pub const CLEANED: &str = stored::CLEANED;
 /// The file of high watermarks.
-pub const HIGH_WATERMARKS: &str = "replication-offset-checkpoint";
+pub const HIGH_WATERMARKS: &str = stored::HIGH_WATERMARKS;
 
 /// An offset per topic and partition, as in the files.
 pub type Known = SortedMap<(Arc<str>, i32), Offset>;

@@ -3,12 +3,13 @@
 //! Any shard adds entries and tells shard 0, which runs one sweep at a time for the whole broker. An empty quarantine
 //! without deleted logs has no timer.
 
+use crate::job::jobs;
 use crate::limits::{QUARANTINE_IDLE_SWEEP_US, QUARANTINE_SWEEP_PAUSE_US, QUARANTINE_SWEEP_US};
 use crate::mail::{Outbox, QuarantineEvent};
 use crate::metrics::QuarantineReport;
 use crate::prelude::*;
 use crate::shard_env::ShardEnv;
-use crate::store::journal::is_unplaced_entry;
+use crate::store::journal::{Refetched, is_unplaced_entry};
 use crate::store::quarantine::{EntryName, Protections, SweepAll};
 use crate::types::{Now, ShardId, Timestamp};
 use millstream_client::internal::UnplacedRecords;
@@ -31,6 +32,16 @@ pub(crate) struct Sweeper {
     report: QuarantineReport,
     /// The topic and path of each entry that a replay has made.
     unplaced: Vec<(String, PathBuf)>,
+    refetched: Refetched,
+}
+
+jobs! {
+    /// Removes the unplaced records that their logs have got since, and then sweeps.
+    SweepAfterRefetches(disk, all: SweepAll, refetched: Refetched, unplaced: Vec<PathBuf>) in Bulk -> (SweepAll, Refetched) {
+        let mut refetched = refetched;
+        refetched.sweep(disk, &all.quarantine.log_dirs, &unplaced);
+        (all.run(disk), refetched)
+    }
 }
 
 impl Sweeper {
@@ -93,6 +104,13 @@ impl Sweeper {
             Some(deletion_us.map_or(regular_us, |due_us| {
                 due_us.clamp(self.earliest_us, regular_us)
             }))
+        } else if sweep
+            .permanent
+            .keys()
+            .any(|it| is_unplaced_entry(&it.to_string_lossy()))
+        {
+            // They make the cluster unhealthy until they are fetched again or purged.
+            Some(now.monotonic_us + QUARANTINE_SWEEP_US)
         } else {
             (!sweep.permanent.is_empty()).then_some(now.monotonic_us + QUARANTINE_IDLE_SWEEP_US)
         };
@@ -150,8 +168,18 @@ impl Sweeper {
             .filter(|(index, _)| !env.failed_dirs.contains(index))
             .map(|(_, (path, _))| path.clone())
             .collect();
-        env.submit(all, out, |sweeper: &mut Sweeper, _, now, all, _| {
-            sweeper.handle_swept(now, all)
-        });
+        let job = SweepAfterRefetches {
+            all,
+            refetched: std::mem::take(&mut self.refetched),
+            unplaced: self.unplaced.iter().map(|(_, path)| path.clone()).collect(),
+        };
+        env.submit(
+            job,
+            out,
+            |sweeper: &mut Sweeper, _, now, (all, refetched), _| {
+                sweeper.refetched = refetched;
+                sweeper.handle_swept(now, all)
+            },
+        );
     }
 }

@@ -16,7 +16,7 @@ const COMMIT_BYTES_MAX: u64 = 4 * 1024 * 1024;
 const GROWTH_BYTES: u64 = 1024 * 1024;
 /// The journal of a log directory takes at most one in so many of its free bytes.
 const FREE_SPACE_SHARE: u64 = 16;
-/// A replay reads the whole file into memory.
+/// This bounds the time of a replay.
 const FILE_BYTES_MAX: u64 = 1 << 30;
 /// With less space than this, in bytes, no journal is created, unless it is configured to be that small.
 const WORTHWHILE_BYTES: u64 = 1024 * 1024;

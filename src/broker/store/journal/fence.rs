@@ -4,7 +4,7 @@
 //! `version` line in it, which overrides the first: they reject that version and print it. `MetaProperties::parse` skips the
 //! line. Lifting the fence truncates the file, which needs no free space and keeps its owner.
 
-use super::read::Listing;
+use super::listing::Listing;
 use crate::io::{Disk, OpenMode};
 use crate::store::files;
 use std::io::Result;
@@ -52,7 +52,7 @@ pub(crate) fn write_identity(disk: &dyn Disk, log_dir: &Path, identity: &str) ->
 }
 
 /// The warning for a fence without any journal or ledger.
-pub(crate) fn orphan_warning(log_dir: &Path) -> String {
+pub(super) fn orphan_warning(log_dir: &Path) -> String {
     format!(
         "{} was fenced, but has no journal: if its journals were removed, their records are lost",
         log_dir.display()
@@ -66,7 +66,7 @@ pub(super) fn is_raised(disk: &dyn Disk, log_dir: &Path) -> Result<bool> {
 }
 
 /// The removal of all journals has to be durable.
-pub(crate) fn lift(disk: &dyn Disk, log_dir: &Path) -> Result<()> {
+pub(super) fn lift(disk: &dyn Disk, log_dir: &Path) -> Result<()> {
     let path = log_dir.join(FILE);
     let content = files::read_if_there(disk, &path)?.unwrap_or_default();
     let Some(start) = position(&content) else {

@@ -5,14 +5,16 @@
 //! needs no free space. The first stream creates the file and raises the [`fence`].
 
 use super::block::Label;
+use super::fence;
+use super::listing::Listing;
 use super::names::{JournalKind, RunId};
 use super::pending::Pending;
-use super::read::Listing;
+use super::replay::replay_at_shutdown;
 use super::slots::{SLOT_BYTES, Slot, StreamId, StreamState};
-use super::{fence, replay};
+use super::unplaced::Unplaced;
 use crate::batch::crc32c;
 use crate::io::{Disk, File, OpenMode};
-use crate::job::{Job, Pool};
+use crate::job::{Job, Pool, jobs};
 use crate::mutation::bug::Bug;
 use crate::sorted::SortedMap;
 use crate::store::files;
@@ -45,6 +47,8 @@ struct Streams {
     /// The slots that are durable in it, and whether a job is adding more.
     stored_slots: usize,
     is_growing: bool,
+    /// A [`RaiseFence`] was submitted, and has not failed.
+    is_fence_requested: bool,
     /// The kernel reports a failed writeback only once.
     has_failed_sync: bool,
     /// How many ends were written, and how many of those are durable.
@@ -66,20 +70,58 @@ pub(crate) enum LogChange {
 }
 
 impl Ledger {
-    /// `unique` differs from run to run.
-    pub(crate) fn new(log_dir: &Path, unique: &[u8], pending: Pending) -> Arc<Ledger> {
+    /// The ledgers of a broker's log directories, each with a run of its own. `unique` differs from start to start.
+    pub(crate) fn for_log_dirs(
+        log_dirs: Vec<(PathBuf, Pending)>,
+        unique: &[u8],
+    ) -> Vec<Arc<Ledger>> {
+        let mut taken = Vec::from_iter(log_dirs.iter().flat_map(|(_, it)| it.runs.iter().copied()));
         let mut run = RunId(crc32c(unique));
-        while pending.runs.contains(&run) {
-            run.0 = run.0.wrapping_add(1);
-        }
-        Arc::new(Ledger {
-            log_dir: log_dir.to_owned(),
-            run,
-            streams: Mutex::new(Streams {
+        let ledgers = log_dirs.into_iter().map(|(log_dir, pending)| {
+            while taken.contains(&run) {
+                run.0 = run.0.wrapping_add(1);
+            }
+            taken.push(run);
+            let streams = Mutex::new(Streams {
                 pending,
                 ..Streams::default()
-            }),
+            });
+            Arc::new(Ledger {
+                log_dir,
+                run,
+                streams,
+            })
+        });
+        ledgers.collect()
+    }
+
+    /// The job that fences this log directory for the journals of another, unless that is done or under way.
+    pub(crate) fn request_fence(self: &Arc<Ledger>) -> Option<RaiseFence> {
+        let mut streams = self.lock();
+        let is_due =
+            streams.stored_slots == 0 && !std::mem::replace(&mut streams.is_fence_requested, true);
+        is_due.then(|| RaiseFence {
+            ledger: self.clone(),
         })
+    }
+
+    /// Whether a partition has unplaced records, or may have some once its log in that directory has been replayed.
+    pub(crate) fn may_have_unplaced(&self, id: PartitionId, directory: &Path) -> bool {
+        let pending = &self.lock().pending;
+        pending.unplaced.contains_key(&id) || pending.logs.contains_key(directory)
+    }
+
+    pub(super) fn take_unplaced(&self, id: PartitionId) -> Vec<Unplaced> {
+        self.lock().pending.unplaced.remove(&id).unwrap_or_default()
+    }
+
+    pub(super) fn note_unplaced(&self, id: PartitionId, unplaced: Vec<Unplaced>) {
+        self.lock()
+            .pending
+            .unplaced
+            .entry(id)
+            .or_default()
+            .extend(unplaced);
     }
 
     pub(crate) fn journal_name(&self, kind: JournalKind, shard: ShardId) -> String {
@@ -149,20 +191,28 @@ impl Ledger {
                     || streams.pending.logs.contains_key(directory))
     }
 
-    /// Removes the journals and the fence once all logs are closed, unless a journal has batches that no log can take.
-    pub(crate) fn close(&self, disk: &dyn Disk) -> Result<()> {
-        let listing = Listing::read(disk, &self.log_dir)?;
-        if listing.is_empty() {
-            return Ok(());
-        }
-        let have_all_ended = {
-            let streams = self.lock();
-            streams.free.len() == streams.slots
+    /// Removes the journals and the fences once all logs are closed, unless a journal has batches that no log can take.
+    pub(crate) fn close_all(disk: &dyn Disk, ledgers: &[Arc<Ledger>]) -> Vec<Error> {
+        let finished = ledgers.iter().map(|ledger| {
+            let listing = Listing::read(disk, &ledger.log_dir).ok()?;
+            let have_all_ended = {
+                let streams = ledger.lock();
+                streams.free.len() == streams.slots
+            };
+            (have_all_ended && listing.journals.iter().all(|it| it.run == Some(ledger.run)))
+                .then_some(listing)
+        });
+        let Some(mut listings) = finished.collect::<Option<Vec<Listing>>>() else {
+            return replay_at_shutdown(
+                disk,
+                &Vec::from_iter(ledgers.iter().map(|it| it.log_dir.clone())),
+            );
         };
-        if have_all_ended && listing.journals.iter().all(|it| it.run == Some(self.run)) {
-            return listing.remove(disk);
-        }
-        replay(disk, &self.log_dir, 1).map(drop)
+        listings.retain(|it| !it.is_empty());
+        let results = listings
+            .iter()
+            .map(|it| it.remove_journals(disk).and_then(|()| it.release(disk)));
+        results.filter_map(Result::err).collect()
     }
 
     /// Makes sure that no replay undoes the change.
@@ -181,7 +231,11 @@ impl Ledger {
         };
         if let Some(pending) = pending {
             match change {
-                LogChange::Open => pending.replay(disk, directory)?,
+                LogChange::Open => {
+                    for (id, unplaced) in pending.replay(disk, directory)? {
+                        self.note_unplaced(id, vec![unplaced]);
+                    }
+                }
                 _ => pending.close_streams(disk, state)?,
             }
             self.lock().pending.logs.remove(directory);
@@ -304,6 +358,17 @@ impl Streams {
         let name = name_of(directory);
         let keys = (name.clone(), StreamId(0))..=(name, StreamId(u64::MAX));
         self.open.range(keys).map(|(key, _)| key.1).collect()
+    }
+}
+
+jobs! {
+    /// Fences a log directory that has no stream yet. Its ledger shows a replay that no journal was removed.
+    RaiseFence(disk, ledger: Arc<Ledger>) in Disk -> Result<()> {
+        match ledger.grow(disk, 0) {
+            // The first stream is raising it.
+            Err(error) if error.kind() == ErrorKind::WouldBlock => Ok(()),
+            result => result.inspect_err(|_| ledger.lock().is_fence_requested = false),
+        }
     }
 }
 

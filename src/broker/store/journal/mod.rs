@@ -6,9 +6,11 @@
 //! - An entry names its topic id, partition, segment and position, so pages can be written and read in any order.
 //! - It also names its *stream*: the entries of one segment, for as long as none of the segment's bytes changes. A stream
 //!   counts until the [`ledger`] says that it has ended, which is durable before a truncation, a seal or a deletion.
-//! - The log directory has a [`fence`] against other brokers before the first entry is written, and until none is left.
-//! - A replay drops a batch only if its stream has ended or a log has the same bytes. It quarantines a batch that fits
-//!   no log, and a partition whose batches cannot be read or written stays offline ([`pending`]).
+//! - The log directory has a [`fence`] against other brokers before the first entry is written, and until none is left. The
+//!   broker's other log directories get theirs at the same time.
+//! - A replay ([`place`]) drops a batch only if its stream has ended, a log has the same records, or a log shows that they
+//!   were deleted or truncated. It quarantines a batch that fits no log ([`unplaced`]), and a partition whose batches
+//!   cannot be read or written stays offline ([`pending`]).
 //!
 //! Of the durable journal:
 //!
@@ -24,9 +26,13 @@
 //! with `flush.messages=1` are staged without an entry in it, because nothing acknowledges them before their commit.
 
 mod block;
+mod by_offset;
+mod by_position;
+mod catalog;
 mod commit;
 pub(crate) mod fence;
 mod ledger;
+mod listing;
 mod marker;
 mod names;
 mod page;
@@ -34,8 +40,12 @@ mod pending;
 mod place;
 mod read;
 mod replay;
+mod scan;
 mod slots;
+mod spool;
 pub(crate) mod staging;
+mod unplaced;
+mod window;
 
 pub(crate) use block::space_for;
 pub(super) use block::{ENTRY_HEADER_BYTES, Label};
@@ -48,3 +58,4 @@ pub(crate) use pending::Pending;
 pub use read::{Journaled, Unwritten, read_journals};
 pub(crate) use replay::replay;
 pub use replay::{REPLAY_SYNC_THREADS, Replayed, replay_journals};
+pub(crate) use unplaced::{LoadBesideUnplaced, Refetched};

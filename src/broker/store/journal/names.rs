@@ -1,7 +1,8 @@
 //! The names of journals in a log directory.
 //!
-//! They include the run, one life of a broker's process, so journals that cannot be replayed yet stay beside the next
-//! run's. Releases up to 0.1.4 have no run in theirs, and do not take a name with one for a journal.
+//! They include the run, a number for one life of a broker's process in one log directory. So journals that cannot be
+//! replayed yet stay beside the next run's, and merging two directories overwrites none. Releases up to 0.1.4 have no run
+//! in theirs, and do not take a name with one for a journal.
 
 use crate::io::Entry;
 use crate::types::ShardId;

@@ -1,334 +1,570 @@
-//! Compares journaled batches with their segment, and writes them to it or to the quarantine.
+//! Takes the batches of journals to their logs, or else to the quarantine, with bounded memory.
+//!
+//! A pass scans each journal once, through a [`Window`]. Batches that a log has, or that fit their position at once, are
+//! done. The others wait in a [`Spool`] until the end of the pass, when each stream's are tried in order: by position,
+//! and then by offset. Another pass follows only if one has failed in part, for lack of space for example, and made progress.
 
-use super::block::Entry;
-use super::names::{JournalKind, UNPLACED_SUFFIX};
-use super::read::{Stream, Unwritten};
-use crate::batch::{self, HEADER_BYTES, Header, crc32c};
-use crate::io::{Disk, File, FileRange, OpenMode};
-use crate::log::{self, FileKind, Stage};
-use crate::mutation::bug::Bug;
-use crate::store::{files, quarantine};
-use crate::types::{Offset, TopicId};
-use bytes::Bytes;
-use std::io::{ErrorKind, Result};
+use super::block::Label;
+use super::by_offset::{Place, StoredLog};
+use super::by_position::{self, Target};
+use super::catalog::{self, Catalog, Stream};
+use super::listing::{Journal, at};
+use super::names::{JournalKind, RunId};
+use super::scan::{self, Scanned, Sink};
+use super::slots::{Slot, StreamState};
+use super::spool::{Chain, Spool};
+use super::unplaced::{self, Kept};
+use super::window::{Span, Window};
+use crate::batch::{self, Header};
+use crate::io::{Disk, OpenMode};
+use crate::sorted::{SortedMap, SortedSet};
+use crate::store::checkpoints::{CLEANED, HIGH_WATERMARKS, LOG_STARTS, NamedOffsets};
+use crate::types::{LeaderEpoch, Offset};
+use millstream_formats::internal::ColdSort;
+use std::cmp::Reverse;
+use std::io::{Error, Result};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
-/// Where a batch has its CRC.
-const CRC_FIELD: std::ops::Range<usize> = 17..21;
+/// The window takes an eighth of the journals' size within these bounds, and the spool's memory half as much.
+const WINDOW_BYTES_MIN: u64 = 4096;
+const WINDOW_BYTES_MAX: u64 = 7 << 20;
+/// The window of a broker with many partitions has so many bytes for each stream, fewer than an open log takes.
+const WINDOW_BYTES_PER_STREAM: usize = 2048;
+/// How many segments are searched in all for the batches of an earlier release that have no marker.
+const SEARCHES_MAX: usize = 1_000_000;
 
-/// The bytes of adjacent entries. A torn page leaves stale bytes among them.
-pub(super) struct Extent {
-    pub(super) all: Span,
-    /// Where in them an entry says that a batch begins.
-    starts: Vec<usize>,
+/// What has become of a stream.
+pub(super) struct Outcome {
+    pub(super) stream: Stream,
+    /// Bytes written to segments, whether they had been lost or not.
+    pub(super) bytes: u64,
+    /// The segments to sync before its journals are removed.
+    pub(super) segments: SortedSet<PathBuf>,
+    /// The batches that fit no log, and their entry, which needs a sync too.
+    pub(super) kept: Option<(Kept, Result<PathBuf>)>,
+    /// Why its log still lacks batches.
+    pub(super) failure: Option<Error>,
 }
 
-/// Bytes of a segment.
-#[derive(Clone)]
-pub(super) struct Span {
-    pub(super) position: u64,
-    pub(super) bytes: Bytes,
+struct Progress {
+    outcome: Outcome,
+    target: Target,
+    /// The spans that this pass has not placed, the offset of the first, and the latest leader epoch in them.
+    waiting: Chain,
+    first_offset: Offset,
+    last_epoch: LeaderEpoch,
+    /// The log that has batches of an earlier release's stream without a marker. Another log may have the same.
+    witness: Option<PathBuf>,
+    /// The end of its last intact batch.
+    intact_end: u64,
+    is_done: bool,
 }
 
-impl Extent {
-    /// The entries are sorted by position.
-    pub(super) fn assemble(entries: &[Entry<'_>]) -> Vec<Extent> {
-        let adjacent = entries.chunk_by(|a, b| a.start() + a.bytes.len() as u64 == b.start());
-        let extents = adjacent.map(|entries| {
-            let (mut bytes, mut starts) = (Vec::new(), Vec::new());
-            for entry in entries {
-                starts.extend(entry.begins_batch().then_some(bytes.len()));
-                bytes.extend_from_slice(entry.bytes);
-            }
-            let all = Span {
-                position: entries[0].start(),
-                bytes: bytes.into(),
-            };
-            Extent { all, starts }
-        });
-        extents.collect()
-    }
+/// The journals that share a numbering of streams.
+type Series = (PathBuf, Option<RunId>, JournalKind);
 
-    /// How many whole batches fail their CRC. The checksums of pages do not cover records.
-    pub(super) fn corrupt_batches(&self) -> u64 {
-        let corrupt = self.starts.iter().filter(|start| {
-            let bytes = &self.all.bytes[**start..];
-            let first = batch::scan(bytes).next();
-            first.is_some_and(|(_, header)| !header.crc_holds(&bytes[..header.size()]))
-        });
-        corrupt.count() as u64
-    }
-
-    /// The whole batches with a valid CRC.
-    pub(super) fn intact_spans(&self) -> Vec<Span> {
-        let (mut spans, mut next) = (Vec::new(), 0);
-        for &start in &self.starts {
-            if start < next {
-                continue;
-            }
-            let mut span = self.all.after(start);
-            let ends = batch::scan(&span.bytes).map_while(|(at, header)| {
-                let end = at + header.size();
-                let is_intact = header.crc_holds(&span.bytes[at..end]);
-                (is_intact || Bug::JournalChecksumIgnored.is_planted()).then_some(end)
-            });
-            if let Some(length) = ends.last() {
-                span.bytes.truncate(length);
-                spans.push(span);
-                next = start + length;
-            }
-        }
-        spans
-    }
+pub(super) struct Placement<'a> {
+    disk: &'a dyn Disk,
+    log_dirs: &'a [PathBuf],
+    /// Only the first pass of a start discovers streams.
+    catalog: Option<&'a Catalog>,
+    streams: Vec<Progress>,
+    /// `None` for a stream of a deleted partition.
+    numbers: SortedMap<Series, Numbers>,
+    checkpoints: NamedOffsets<'a>,
+    open_files_max: usize,
+    searches_left: usize,
 }
 
-impl Span {
-    pub(super) fn end(&self) -> u64 {
-        self.position + self.bytes.len() as u64
-    }
+type Numbers = SortedMap<(u64, Offset, Label), Option<usize>>;
 
-    fn after(&self, bytes: usize) -> Span {
-        Span {
-            position: self.position + bytes as u64,
-            bytes: self.bytes.slice(bytes..),
+impl<'a> Placement<'a> {
+    pub(super) fn new(
+        disk: &'a dyn Disk,
+        log_dirs: &'a [PathBuf],
+        catalog: Option<&'a Catalog>,
+    ) -> Placement<'a> {
+        Placement {
+            disk,
+            log_dirs,
+            catalog,
+            streams: Vec::new(),
+            numbers: SortedMap::new(),
+            checkpoints: NamedOffsets::new(disk, log_dirs),
+            // A running broker needs the descriptors for itself.
+            open_files_max: catalog.map_or(0, |_| disk.open_files_max() / 2),
+            searches_left: SEARCHES_MAX,
         }
     }
 
-    /// The batch that has the byte at this index, and all later ones.
-    pub(super) fn batches_from(&self, index: usize) -> Span {
-        let found = batch::scan(&self.bytes).find(|(at, header)| index < at + header.size());
-        self.after(found.map_or(self.bytes.len(), |(at, _)| at))
+    /// Adds a stream that an earlier placement has not finished.
+    pub(super) fn resume(&mut self, stream: Stream) {
+        let numbers = self.numbers.entry(series(stream.journal())).or_default();
+        numbers.insert(key(stream.label, stream.segment), Some(self.streams.len()));
+        self.streams.push(Progress::new(stream));
     }
 
-    /// The part that a file lacks, with its position, if the file differs only by zeros.
-    fn hole_in(&self, stored: &[u8]) -> Option<(u64, Vec<u8>)> {
-        let differs = |at: &usize| stored[*at] != self.bytes[*at];
-        let (first, last) = (
-            (0..stored.len()).find(differs)?,
-            (0..stored.len()).rfind(differs)?,
-        );
-        let is_hole = (first..=last).filter(differs).all(|at| stored[at] == 0);
-        is_hole.then(|| {
-            (
-                self.position + first as u64,
-                self.bytes[first..=last].to_vec(),
-            )
-        })
-    }
-
-    /// The first batch that differs from what a file has in this place, and all later ones.
-    fn missing_in(&self, stored: &[u8]) -> Span {
-        if self.bytes.starts_with(stored) {
-            return self.batches_from(stored.len());
-        }
-        self.batches_from(
-            self.bytes
-                .iter()
-                .zip(stored)
-                .take_while(|(a, b)| a == b)
-                .count(),
-        )
-    }
-}
-
-/// Intact batches of one segment.
-#[derive(Clone)]
-pub(super) struct Batches {
-    /// `<topic>-<partition>`.
-    pub(super) partition: String,
-    pub(super) topic: Option<TopicId>,
-    pub(super) segment: Offset,
-    pub(super) kind: JournalKind,
-    /// The fence was removed by hand, so another broker may have changed the log.
-    pub(super) is_unfenced: bool,
-    /// Sorted by position.
-    pub(super) spans: Vec<Span>,
-}
-
-impl Batches {
-    pub(super) fn segment_path(&self, directory: &Path) -> PathBuf {
-        directory.join(log::file_name(self.segment, FileKind::Log))
-    }
-
-    /// Writes the batches that fit the partition's log, without a sync, and keeps the others. Returns the bytes written.
-    /// After an error it keeps all.
-    pub(super) fn write(&mut self, disk: &dyn Disk, directory: &Path) -> Result<u64> {
-        let file = match disk.open(&self.segment_path(directory), OpenMode::Write) {
-            Err(error) if error.kind() == ErrorKind::NotFound => return Ok(0),
-            opened => opened?,
+    /// Returns what the first scan has found of each journal, with any later error, and the streams.
+    pub(super) fn run(mut self, journals: &[Arc<Journal>]) -> (Vec<Scanned>, Vec<Outcome>) {
+        let length = |it: &Arc<Journal>| {
+            Ok(self
+                .disk
+                .info(&self.disk.open(&it.file(), OpenMode::Read)?)?
+                .length)
         };
-        let (before, is_durable) = (disk.info(&file)?, self.kind == JournalKind::Durable);
-        // Only a durable stream outlives its segment's roll.
-        let mut may_change =
-            is_durable && !self.is_unfenced || last_segment(disk, directory)? == Some(self.segment);
-        let (mut length, mut written, mut rest) = (before.length, 0, Vec::new());
-        for span in &self.spans {
-            let stored = read(disk, &file, span.position, span.bytes.len())?;
-            let missing = span.missing_in(&stored);
-            if !missing.bytes.is_empty() {
-                may_change = may_change
-                    && span.position <= length
-                    && !self.is_contradicted(disk, &file, span, &stored)?;
-                if !may_change {
-                    rest.push(missing);
-                    continue;
+        let total: u64 = journals
+            .iter()
+            .map(length)
+            .map(|it: Result<u64>| it.unwrap_or(0))
+            .sum();
+        let window_bytes = (total / 8).clamp(WINDOW_BYTES_MIN, WINDOW_BYTES_MAX) as usize;
+        let (mut results, mut restored) = (Vec::<Scanned>::new(), 0);
+        loop {
+            let mut spool = Spool::new(self.disk, self.log_dirs, window_bytes / 2);
+            let mut window = Window::default();
+            for (index, journal) in journals.iter().enumerate() {
+                let is_needed =
+                    |it: &Progress| !it.is_done && it.outcome.stream.journals.contains(journal);
+                if index == results.len() {
+                    results.push(self.scan(journal, (&mut window, window_bytes), &mut spool));
+                } else if self.streams.iter().any(is_needed) {
+                    let error = self
+                        .scan(journal, (&mut window, window_bytes), &mut spool)
+                        .error;
+                    results[index].error = results[index].error.take().or(error);
                 }
             }
-            // After a failed sync the page cache shows what the disk lacks.
-            let due = if is_durable { span } else { &missing };
-            files::write_all_at(disk, &file, due.position, &due.bytes)?;
-            length = length.max(span.end());
-            written += due.bytes.len() as u64;
-        }
-        if is_durable {
-            // Retention may go by this time. Only the file's owner can set it.
-            let _ = disk.set_modified(&file, before.modified_ms);
-        }
-        self.spans = rest;
-        Ok(written)
-    }
-
-    /// Whether the file has another intact batch where it differs from the span. Zeros and damage may be overwritten.
-    fn is_contradicted(
-        &self,
-        disk: &dyn Disk,
-        file: &File,
-        span: &Span,
-        stored: &[u8],
-    ) -> Result<bool> {
-        let mut pairs = stored.iter().zip(&span.bytes[..]);
-        let Some(index) = pairs.position(|(stored, own)| stored != own && *stored != 0) else {
-            return Ok(false);
-        };
-        if self.is_unfenced {
-            return Ok(true);
-        }
-        let (own, length) = (span.batches_from(index), disk.info(file)?.length);
-        // The CRC does not cover the offset and the leader epoch, which may be what is damaged.
-        let same_place = &stored[(own.position - span.position) as usize..];
-        if same_place.get(CRC_FIELD) == own.bytes.get(CRC_FIELD) {
-            return Ok(false);
-        }
-        let mut position = 0;
-        while let Some(header) = Header::find(&read(disk, file, position, HEADER_BYTES)?)
-            && position + header.size() as u64 <= length
-        {
-            if span.position + (index as u64) < position + header.size() as u64 {
-                let bytes = read(disk, file, position, header.size())?;
-                return Ok(bytes.len() == header.size() && header.crc_holds(&bytes));
+            drop(window);
+            self.catalog = None;
+            let appended = self.settle(&spool);
+            let total = self.streams.iter().map(|it| it.target.restored).sum();
+            let has_progress = std::mem::replace(&mut restored, total) < total || appended > 0;
+            if !has_progress || self.streams.iter().all(|it| it.is_done) {
+                break;
             }
-            position += header.size() as u64;
+            for progress in self.streams.iter_mut().filter(|it| !it.is_done) {
+                (progress.waiting, progress.outcome.failure) = (Chain::default(), None);
+            }
         }
-        Ok(false)
+        (
+            results,
+            self.streams
+                .into_iter()
+                .map(Progress::into_outcome)
+                .collect(),
+        )
     }
 
-    /// Drops the batches that the log in this directory is found to have.
-    pub(super) fn drop_stored(&mut self, disk: &dyn Disk, directory: &Path) {
-        let Ok(file) = disk.open(&self.segment_path(directory), OpenMode::Read) else {
+    fn scan(
+        &mut self,
+        journal: &Arc<Journal>,
+        (window, window_bytes): (&mut Window, usize),
+        spool: &mut Spool<'a>,
+    ) -> Scanned {
+        let disk = self.disk;
+        let mut scan = Scan {
+            slots: self.catalog.map_or(&[], |it| it.slots(journal)),
+            numbers: self.numbers.remove(&series(journal)).unwrap_or_default(),
+            placement: self,
+            journal,
+            window,
+            window_bytes,
+            spool,
+        };
+        let scanned = scan::scan(disk, journal, &mut scan);
+        scan.drain();
+        let numbers = scan.numbers;
+        self.numbers.insert(series(journal), numbers);
+        scanned
+    }
+
+    /// Places a span at once, or spools it.
+    fn offer(&mut self, number: usize, mut span: Span<'_>, spool: &mut Spool<'_>) {
+        let (disk, progress) = (self.disk, &mut self.streams[number]);
+        let Outcome {
+            stream, failure, ..
+        } = &mut progress.outcome;
+        progress.intact_end = progress.intact_end.max(span.end());
+        if let Some(log) = &stream.log {
+            let written = progress.target.write(disk, stream, log, span);
+            if number >= self.open_files_max {
+                progress.target.close(disk, stream);
+            }
+            match written {
+                Ok(rest) => span = rest,
+                Err(error) => {
+                    failure.get_or_insert_with(|| at(&stream.segment_path(log))(error));
+                    return;
+                }
+            }
+        }
+        if !stream.is_in_place {
+            for copy in stream.copies.iter().chain(&progress.witness) {
+                span = by_position::missing_in(disk, &stream.segment_path(copy), span);
+            }
+        }
+        if let (None, None, Some(catalog)) = (stream.journal().run, stream.state, self.catalog) {
+            let candidates = catalog
+                .by_segment
+                .get(&stream.segment)
+                .into_iter()
+                .flatten();
+            for candidate in candidates.take(self.searches_left) {
+                if span.is_empty() {
+                    break;
+                }
+                self.searches_left -= 1;
+                let rest = by_position::missing_in(disk, &stream.segment_path(candidate), span);
+                if rest.position > span.position {
+                    (span, progress.witness) = (rest, Some(candidate.clone()));
+                }
+            }
+        }
+        let (Some(first), Some((_, last))) = (span.first(), batch::scan(span.bytes).last()) else {
             return;
         };
-        self.spans.retain_mut(|span| {
-            *span = span.missing_in(
-                &read(disk, &file, span.position, span.bytes.len()).unwrap_or_default(),
-            );
-            !span.bytes.is_empty()
+        progress.first_offset = progress.first_offset.min(first.base_offset);
+        progress.last_epoch = progress.last_epoch.max(last.leader_epoch);
+        if let Err(error) = spool.push(&mut progress.waiting, span) {
+            failure.get_or_insert_with(|| at(&stream.journal().path)(error));
+        }
+    }
+
+    /// Ends a pass. Returns the bytes that were appended by offset.
+    fn settle(&mut self, spool: &Spool<'_>) -> u64 {
+        let ended = self.ended_by_successors();
+        let mut by_log: SortedMap<Option<PathBuf>, Vec<usize>> = SortedMap::new();
+        for (number, progress) in self
+            .streams
+            .iter_mut()
+            .enumerate()
+            .filter(|(_, it)| !it.is_done)
+        {
+            if ended.contains(&number) || progress.write_in_order(self.disk, spool) {
+                progress.is_done = progress.outcome.failure.is_none();
+            } else {
+                let log = progress
+                    .outcome
+                    .stream
+                    .log
+                    .as_ref()
+                    .or(progress.witness.as_ref());
+                by_log.entry(log.cloned()).or_default().push(number);
+            }
+            progress.target.close(self.disk, &progress.outcome.stream);
+        }
+        let groups = by_log.into_iter();
+        groups
+            .map(|(log, numbers)| self.settle_by_offset(log.as_deref(), numbers, spool))
+            .sum()
+    }
+
+    /// The streams without a slot of whose slot the journals have a later generation.
+    fn ended_by_successors(&self) -> SortedSet<usize> {
+        let mut latest = SortedMap::new();
+        let slot = |it: &Stream| {
+            (
+                it.journal().log_dir().to_owned(),
+                it.journal().run,
+                it.label.stream().slot(),
+            )
+        };
+        let streams = self.streams.iter().map(|it| &it.outcome.stream).enumerate();
+        let unknown = streams.filter(|(_, it)| it.state.is_none() && it.partition().is_some());
+        for (_, stream) in unknown.clone() {
+            let generation: &mut u32 = latest.entry(slot(stream)).or_default();
+            *generation = stream.label.stream().generation().max(*generation);
+        }
+        let ended = unknown.filter(|(_, it)| it.label.stream().generation() < latest[&slot(it)]);
+        ended.map(|(number, _)| number).collect()
+    }
+
+    fn settle_by_offset(
+        &mut self,
+        directory: Option<&Path>,
+        mut numbers: Vec<usize>,
+        spool: &Spool<'_>,
+    ) -> u64 {
+        let mut log = match directory
+            .map(|it| StoredLog::open(self.disk, it).map_err(at(it)))
+            .transpose()
+        {
+            Ok(log) => log,
+            Err(error) => {
+                for number in numbers {
+                    self.streams[number].outcome.failure =
+                        Some(Error::new(error.kind(), error.to_string()));
+                }
+                return 0;
+            }
+        };
+        // Of two streams that continue the log, the one with the later leader follows the other's truncation.
+        numbers.cold_sort_by_key(|it| {
+            (
+                self.streams[*it].first_offset,
+                Reverse(self.streams[*it].last_epoch),
+            )
         });
-    }
-
-    /// Writes the batches to a quarantine entry that never expires, without a sync. Its name follows from its content, so a
-    /// repeated replay adds no second one.
-    pub(super) fn quarantine(&self, disk: &dyn Disk, log_dir: &Path) -> Result<PathBuf> {
-        let bytes = Vec::from_iter(self.spans.iter().map(|it| &it.bytes[..])).concat();
-        let first = Header::find(&bytes).map_or(self.segment, |it| it.base_offset);
-        let suffix = format!(
-            ".{:08x}{:08x}{UNPLACED_SUFFIX}",
-            bytes.len(),
-            crc32c(&bytes)
-        );
-        let entry = log_dir.join(quarantine::with_suffix(&self.partition, &suffix));
-        files::make_directory(disk, &entry)?;
-        let segment = entry.join(log::file_name(first, FileKind::Log));
-        files::note(disk, &segment, &bytes)?;
-        if let Some(topic) = self.topic {
-            let text = log::partition_metadata_text(topic);
-            files::note(
-                disk,
-                &entry.join(files::PARTITION_METADATA),
-                text.as_bytes(),
-            )?;
+        while let Some(log) = &mut log {
+            let before = log.appended_bytes;
+            numbers.retain(|number| !self.streams[*number].append(log, spool));
+            if log.appended_bytes == before {
+                break;
+            }
         }
-        tracing::warn!(
-            "{} journaled bytes of {} from offset {first} fit no log, and are kept in {}; see `millstream log quarantine`",
-            bytes.len(),
-            self.partition,
-            entry.display()
-        );
-        Ok(segment)
-    }
-}
-
-/// Syncs a segment that a replay has written, and the names of a new quarantine entry.
-pub(super) fn sync(disk: &dyn Disk, segment: &Path) -> Result<()> {
-    disk.sync(&disk.open(segment, OpenMode::Write)?)?;
-    match segment.parent() {
-        Some(entry) if super::is_unplaced_entry(&entry.to_string_lossy()) => {
-            files::sync_names(disk, entry)
+        for number in numbers {
+            let progress = &mut self.streams[number];
+            if progress.outcome.failure.is_none() {
+                progress.outcome.failure = progress
+                    .keep(self.disk, log.as_mut(), spool, &mut self.checkpoints)
+                    .err();
+                progress.is_done = progress.outcome.failure.is_none();
+            }
         }
-        _ => Ok(()),
+        log.map_or(0, |it| it.appended_bytes)
     }
 }
 
-/// What a stream adds to the end of its segment, intact or not, and the holes that it fills.
-pub(super) fn unwritten(
-    disk: &dyn Disk,
-    directory: &Path,
-    kind: JournalKind,
-    stream: &Stream,
-) -> Result<Option<Unwritten>> {
-    let (base, extents) = (stream.segment, &stream.extents);
-    if kind != JournalKind::Durable && last_segment(disk, directory)? != Some(base) {
-        return Ok(None);
+impl Progress {
+    fn new(stream: Stream) -> Progress {
+        Progress {
+            outcome: Outcome {
+                stream,
+                bytes: 0,
+                segments: SortedSet::new(),
+                kept: None,
+                failure: None,
+            },
+            target: Target::default(),
+            waiting: Chain::default(),
+            first_offset: Offset::MAX,
+            last_epoch: LeaderEpoch::UNKNOWN,
+            witness: None,
+            intact_end: 0,
+            is_done: false,
+        }
     }
-    let segment = directory.join(log::file_name(base, FileKind::Log));
-    let file = match disk.open(&segment, OpenMode::Read) {
-        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
-        opened => opened?,
-    };
-    let (position, mut holes) = (disk.info(&file)?.length, Vec::new());
-    for span in extents.iter().flat_map(Extent::intact_spans) {
-        holes.extend(span.hole_in(&read(disk, &file, span.position, span.bytes.len())?));
+
+    fn into_outcome(self) -> Outcome {
+        let mut outcome = self.outcome;
+        outcome.bytes += self.target.written;
+        if let (Some(log), 1..) = (&outcome.stream.log, self.target.written) {
+            outcome.segments.insert(outcome.stream.segment_path(log));
+        }
+        outcome
     }
-    let rest = extents.iter().find_map(|Extent { all, starts }| {
-        let present = position.checked_sub(all.position)? as usize;
-        (*starts.first()?..all.bytes.len())
-            .contains(&present)
-            .then(|| all.bytes[present..].to_vec())
-    });
-    Ok((rest.is_some() || !holes.is_empty()).then(|| Unwritten {
-        segment,
-        position,
-        bytes: rest.unwrap_or_default(),
-        holes,
-    }))
+
+    /// Writes the waiting spans to their positions. Returns whether nothing is left to try by offset.
+    fn write_in_order(&mut self, disk: &dyn Disk, spool: &Spool<'_>) -> bool {
+        let Outcome {
+            stream, failure, ..
+        } = &mut self.outcome;
+        let Some(log) = stream.log.as_ref().filter(|_| stream.is_in_place) else {
+            return self.waiting.is_empty();
+        };
+        let mut is_complete = true;
+        let result = spool.read(self.waiting, &mut |span| {
+            is_complete &= self.target.write(disk, stream, log, span)?.is_empty();
+            Ok(())
+        });
+        if let Err(error) = result {
+            failure.get_or_insert_with(|| at(&stream.segment_path(log))(error));
+        }
+        is_complete || failure.is_some()
+    }
+
+    /// Appends the waiting batches that continue the log. Returns whether it has them all, or has failed.
+    fn append(&mut self, log: &mut StoredLog<'_>, spool: &Spool<'_>) -> bool {
+        let Outcome {
+            stream,
+            failure,
+            bytes,
+            segments,
+            ..
+        } = &mut self.outcome;
+        let Some(directory) = &stream.log else {
+            return false;
+        };
+        let (mut may_append, mut is_complete) = (stream.state != Some(StreamState::Detached), true);
+        let before = log.appended_bytes;
+        let result = spool.read(self.waiting, &mut |span| {
+            log.compare(
+                span,
+                Some(stream.segment),
+                &mut may_append,
+                &mut |place, _, _| {
+                    is_complete &= place == Place::Stored;
+                    Ok(())
+                },
+            )
+        });
+        *bytes += log.appended_bytes - before;
+        segments.extend(std::mem::take(&mut log.relied_on));
+        if let Err(error) = result {
+            failure.get_or_insert_with(|| at(directory)(error));
+            return true;
+        }
+        self.is_done = is_complete && failure.is_none();
+        is_complete
+    }
+
+    /// Quarantines the waiting batches that no log has, unless they were deleted on purpose.
+    fn keep(
+        &mut self,
+        disk: &dyn Disk,
+        mut log: Option<&mut StoredLog<'_>>,
+        spool: &Spool<'_>,
+        checkpoints: &mut NamedOffsets<'_>,
+    ) -> Result<()> {
+        let stream = &self.outcome.stream;
+        // A stream that has not ended was neither truncated nor sealed. Another broker may have reused its offsets.
+        let may_have_ended = stream.state.is_none() && stream.is_fenced;
+        let mut deleted_before = Offset(0);
+        if stream.log.is_some() {
+            deleted_before = checkpoints
+                .get(LOG_STARTS, &stream.name)
+                .unwrap_or_default();
+            if may_have_ended {
+                deleted_before =
+                    deleted_before.max(checkpoints.get(CLEANED, &stream.name).unwrap_or_default());
+            }
+        }
+        let is_dropped = |place: Place, header: &Header| match place {
+            Place::Stored => true,
+            Place::Superseded | Place::BeforeStart if may_have_ended => true,
+            _ => header.next_offset() <= deleted_before,
+        };
+        let mut batches = |take: &mut dyn FnMut(&Header, &[u8]) -> Result<()>| {
+            spool.read(self.waiting, &mut |mut span| {
+                for copy in stream.copies.iter().filter(|_| stream.is_in_place) {
+                    span = by_position::missing_in(disk, &stream.segment_path(copy), span);
+                }
+                let Some(log) = &mut log else {
+                    return batch::scan(span.bytes)
+                        .try_for_each(|(at, it)| take(&it, &span.bytes[at..][..it.size()]));
+                };
+                log.compare(
+                    span,
+                    Some(stream.segment),
+                    &mut false,
+                    &mut |place, header, bytes| {
+                        if is_dropped(place, header) {
+                            Ok(())
+                        } else {
+                            take(header, bytes)
+                        }
+                    },
+                )
+            })
+        };
+        if let Some(kept) = Kept::measure(&mut batches).map_err(at(&stream.journal().path))? {
+            let log_dir = stream.log.as_deref().and_then(Path::parent);
+            let entry = kept.entry(log_dir.unwrap_or(stream.journal().log_dir()), &stream.name);
+            let topic = stream.partition().map(|it| it.topic);
+            let mut written = unplaced::write_entry(disk, &entry, topic, &kept, &mut batches);
+            // A power failure can take a new partition's directory, until a commit or a checkpoint makes its name durable.
+            if stream.log.is_none()
+                && (stream.is_durable()
+                    || checkpoints.get(HIGH_WATERMARKS, &stream.name) > Some(Offset(0)))
+            {
+                written = written.and_then(|segment| {
+                    unplaced::mark_directory_missing(disk, &entry).map(|()| segment)
+                });
+            }
+            self.outcome.kept = Some((kept, written));
+        }
+        if let Some(log) = log {
+            log.relied_on.clear();
+        }
+        Ok(())
+    }
 }
 
-fn read(disk: &dyn Disk, file: &File, position: u64, bytes: usize) -> Result<Vec<u8>> {
-    let (file, length) = (file.clone(), bytes as u64);
-    files::read_range(
-        disk,
-        &FileRange {
-            file,
-            position,
-            length,
-        },
-    )
+fn series(journal: &Journal) -> Series {
+    (journal.log_dir().to_owned(), journal.run, journal.kind)
 }
 
-fn last_segment(disk: &dyn Disk, partition: &Path) -> Result<Option<Offset>> {
-    let names = disk.list(partition)?.into_iter();
-    let bases = names.filter_map(|it| match log::parse_file_name(&it.name)? {
-        (base, FileKind::Log, Stage::Live) => Some(base),
-        _ => None,
-    });
-    Ok(bases.max())
+/// The stream's id comes first, because it decides most comparisons.
+fn key(label: Label, segment: Offset) -> (u64, Offset, Label) {
+    (label.stream().0, segment, label)
+}
+
+/// The scan of one journal.
+struct Scan<'s, 'a> {
+    placement: &'s mut Placement<'a>,
+    journal: &'s Arc<Journal>,
+    slots: &'a [Option<Slot>],
+    numbers: Numbers,
+    window: &'s mut Window,
+    window_bytes: usize,
+    spool: &'s mut Spool<'a>,
+}
+
+impl Scan<'_, '_> {
+    fn drain(&mut self) {
+        self.window
+            .drain(&mut |number, span| self.placement.offer(number, span, self.spool));
+    }
+}
+
+impl Sink for Scan<'_, '_> {
+    fn select(&mut self, label: Label, segment: Offset) -> Option<usize> {
+        let Placement {
+            disk,
+            catalog,
+            streams,
+            ..
+        } = self.placement;
+        let number = match self.numbers.get(&key(label, segment)) {
+            Some(number) => (*number)?,
+            None if catalog::has_ended(self.slots, self.journal, label) => return None,
+            None => {
+                let stream = (*catalog)?.resolve(*disk, self.journal, label, segment);
+                let number = stream.is_some().then_some(streams.len());
+                streams.extend(stream.map(Progress::new));
+                self.numbers.insert(key(label, segment), number);
+                number?
+            }
+        };
+        let Progress {
+            outcome, is_done, ..
+        } = &mut streams[number];
+        let journals = &mut outcome.stream.journals;
+        if !journals.iter().any(|it| Arc::ptr_eq(it, self.journal)) {
+            journals.push(self.journal.clone());
+        }
+        (!*is_done).then_some(number)
+    }
+
+    fn intact(&mut self, stream: usize, position: u64, batch: &[u8]) {
+        self.window.push(stream, position, batch);
+        if self.window.size()
+            >= self
+                .window_bytes
+                .max(self.placement.streams.len() * WINDOW_BYTES_PER_STREAM)
+        {
+            self.drain();
+        }
+    }
+
+    fn damaged(&mut self, stream: usize, position: u64, bytes: &[u8]) {
+        self.drain();
+        let Progress {
+            outcome,
+            intact_end,
+            ..
+        } = &self.placement.streams[stream];
+        if let (Some(log), JournalKind::Staging) = (&outcome.stream.log, self.journal.kind)
+            && position >= *intact_end
+            && self.placement.catalog.is_some()
+        {
+            tracing::warn!(
+                target: "millstream::store::journal::staging::replay",
+                "the last {} staged bytes of {} are torn or corrupt",
+                bytes.len(),
+                outcome.stream.segment_path(log).display()
+            );
+        }
+    }
 }

@@ -1,27 +1,28 @@
-//! Writes the journals of a log directory back to its segments, before any of its logs is opened.
+//! Writes the journals of a broker's log directories back to their segments, before any log is opened.
 //!
 //! Nothing is removed or ended before all that was written is durable, so a replay can be repeated after any crash.
 
+use super::catalog::Catalog;
+use super::listing::{Journal, Listing, at};
 use super::names::{JournalKind, RunId};
-use super::pending::{Pending, StoredSlot, write_slots};
-use super::place::{self, Batches, Extent};
-use super::read::{Catalog, Journal, Listing, Stream, at};
+use super::pending::{Pending, PendingLog, StoredSlot, write_slots};
+use super::place::{Outcome, Placement};
 use super::slots::{Slot, StreamId, StreamState};
-use super::{fence, staging};
+use super::unplaced::{self, Unplaced};
+use super::{by_offset, fence, staging};
 use crate::io::Disk;
-use crate::sorted::{SortedMap, SortedSet};
-use crate::store::files;
+use crate::sorted::SortedMap;
+use crate::types::PartitionId;
 use std::io::{Error, Result};
 use std::path::{Path, PathBuf};
 use std::thread;
 
 /// How many segments a replay syncs at once on a real disk, where concurrent syncs share the file system's commits.
 pub const REPLAY_SYNC_THREADS: usize = 32;
-/// How many segments are searched in all for the batches of an earlier release that have no marker.
-const SEARCHES_MAX: usize = 1_000_000;
-const CLEAN_SHUTDOWN: &str = ".kafka_cleanshutdown";
+/// The stack of each of those threads, in bytes. A limit on the process's memory counts all of it.
+const SYNC_STACK_BYTES: usize = 128 * 1024;
 
-/// What a replay has done.
+/// What a replay has done with the journals of one log directory.
 #[derive(Clone, Default, PartialEq, Eq, Debug)]
 pub struct Replayed {
     /// Journals that were read.
@@ -34,36 +35,484 @@ pub struct Replayed {
     pub invalid_blocks: u64,
     /// The quarantine entries with batches that fit no log.
     pub unplaced: Vec<PathBuf>,
-    /// What could not be read or written. The journals and the fence stay unless this is empty.
+    /// What could not be read or written. The journals and all fences stay unless this is empty.
     pub failures: Vec<String>,
     /// Set if a journal seems to have been removed.
     pub warning: Option<String>,
 }
 
-/// Replays and removes the journals of any number of shards, and lifts the fence. The caller holds the directory's lock.
+/// Replays and removes the journals of one broker's log directories, and lifts their fences. The caller holds their locks.
 ///
-/// # Errors
-/// The directory or a ledger cannot be read or written. No log may be opened then, and the replay can be repeated.
-pub fn replay_journals(disk: &dyn Disk, log_dir: &Path, sync_threads: usize) -> Result<Replayed> {
-    let (mut replayed, _) = replay(disk, log_dir, sync_threads)?;
-    if replayed.journals == 0 && fence::is_raised(disk, log_dir)? {
-        replayed.warning = Some(fence::orphan_warning(log_dir));
-        fence::lift(disk, log_dir)?;
-    }
-    Ok(replayed)
+/// A directory's result is an error if the directory or a ledger cannot be read or written. None of its logs may be opened
+/// then, and the replay can be repeated.
+pub fn replay_journals(
+    disk: &dyn Disk,
+    log_dirs: &[PathBuf],
+    sync_threads: usize,
+) -> Vec<Result<Replayed>> {
+    let results = replay(disk, log_dirs, sync_threads).into_iter();
+    results
+        .map(|result| result.map(|(replayed, _)| replayed))
+        .collect()
 }
 
-/// [`replay_journals`] for a broker, which opens logs only through a ledger with the returned rest. A directory without
-/// journals is left alone.
+/// [`replay_journals`] for a broker, which opens logs only through ledgers with the returned rest.
 pub(crate) fn replay(
     disk: &dyn Disk,
-    log_dir: &Path,
+    log_dirs: &[PathBuf],
     sync_threads: usize,
-) -> Result<(Replayed, Pending)> {
-    let listing = Listing::read(disk, log_dir)?;
-    if listing.is_empty() {
-        return Ok(Default::default());
+) -> Vec<Result<(Replayed, Pending)>> {
+    let mut replay = Replay::new(disk, log_dirs);
+    replay.place_journals(sync_threads);
+    replay.place_entries();
+    replay.finish()
+}
+
+/// The replay at a shutdown. It leaves the quarantine entries to the next start, because the logs are closed.
+pub(super) fn replay_at_shutdown(disk: &dyn Disk, log_dirs: &[PathBuf]) -> Vec<Error> {
+    let mut replay = Replay::new(disk, log_dirs);
+    replay.place_journals(1);
+    replay
+        .finish()
+        .into_iter()
+        .filter_map(Result::err)
+        .collect()
+}
+
+struct LogDir {
+    listing: Listing,
+    replayed: Replayed,
+    pending: Pending,
+}
+
+/// A stream that has a slot, and had not ended.
+struct SlotUser {
+    kind: JournalKind,
+    name: String,
+    logs: Vec<PathBuf>,
+    /// What it becomes unless one of its logs is pending.
+    state: StreamState,
+}
+
+struct Replay<'a> {
+    disk: &'a dyn Disk,
+    log_dirs: Vec<Result<LogDir>>,
+    catalog: Catalog,
+    /// By the log directory of their ledger.
+    slot_users: SortedMap<(PathBuf, RunId, StreamId), SlotUser>,
+}
+
+impl<'a> Replay<'a> {
+    fn new(disk: &'a dyn Disk, paths: &[PathBuf]) -> Replay<'a> {
+        let listings = Vec::from_iter(paths.iter().map(|it| Listing::read(disk, it)));
+        let mut journals = listings
+            .iter()
+            .flatten()
+            .flat_map(|it| &it.journals)
+            .peekable();
+        let has_work = journals.peek().is_some()
+            || listings
+                .iter()
+                .flatten()
+                .any(|it| !it.is_empty() || it.unplaced_entries().next().is_some());
+        let with_markers = journals.any(|it| it.run.is_none());
+        let mut catalog = Catalog::default();
+        let log_dirs = listings.into_iter().map(|listing| {
+            let (listing, mut replayed) = (listing?, Replayed::default());
+            if has_work {
+                prepare(disk, &listing)?;
+                catalog.add(disk, &listing, with_markers)?;
+                replayed.warning = catalog.missing_journal_warning(disk, &listing);
+            }
+            let pending = Pending::default();
+            Ok(LogDir {
+                listing,
+                replayed,
+                pending,
+            })
+        });
+        Replay {
+            disk,
+            log_dirs: log_dirs.collect(),
+            catalog,
+            slot_users: SortedMap::new(),
+        }
     }
+
+    fn usable(&self) -> impl Iterator<Item = &Listing> {
+        self.log_dirs.iter().flatten().map(|it| &it.listing)
+    }
+
+    /// The log directory of a journal, a partition or an entry.
+    fn parent_of(&mut self, path: &Path) -> &mut LogDir {
+        let mut all = self.log_dirs.iter_mut().flatten();
+        let found = all.find(|it| Some(&*it.listing.log_dir) == path.parent());
+        found.expect("it is in a usable log directory")
+    }
+
+    fn place_journals(&mut self, sync_threads: usize) {
+        let paths = Vec::from_iter(self.usable().map(|it| it.log_dir.clone()));
+        let journals = Vec::from_iter(self.usable().flat_map(|it| it.journals.iter().cloned()));
+        let (scans, outcomes) =
+            Placement::new(self.disk, &paths, Some(&self.catalog)).run(&journals);
+        for outcome in &outcomes {
+            self.note_slot_user(outcome);
+        }
+        for (directory, error) in std::mem::take(&mut self.catalog.unlisted) {
+            let why = format!("cannot list {}: {error}", directory.display());
+            for journal in journals.iter().filter(|it| it.run.is_none()) {
+                self.block(journal, [directory.clone()], why.clone());
+            }
+        }
+        for (journal, scanned) in journals.iter().zip(scans) {
+            let replayed = &mut self.parent_of(&journal.path).replayed;
+            replayed.journals += 1;
+            replayed.invalid_blocks += scanned.invalid_blocks;
+            if let Some(warning) = journal.warning(scanned.invalid_blocks) {
+                tracing::warn!(invalid_blocks = scanned.invalid_blocks, "{warning}");
+            }
+            if let Some(error) = scanned.error {
+                self.block_users_of(journal, &error, &outcomes);
+            }
+        }
+        self.sync(outcomes, sync_threads);
+    }
+
+    fn note_slot_user(&mut self, outcome: &Outcome) {
+        let (stream, journal) = (&outcome.stream, outcome.stream.journal());
+        if let (Some(run), Some(_)) = (journal.run, stream.state) {
+            let user = SlotUser {
+                kind: journal.kind,
+                name: stream.name.clone(),
+                logs: Vec::from_iter(stream.log.clone()),
+                state: StreamState::Ended,
+            };
+            self.slot_users.insert(
+                (journal.log_dir().to_owned(), run, stream.label.stream()),
+                user,
+            );
+        }
+    }
+
+    /// Keeps the partitions offline that may have entries in an unreadable journal.
+    fn block_users_of(&mut self, journal: &Journal, error: &Error, outcomes: &[Outcome]) {
+        let why = journal.explain(error);
+        let Some(run) = journal.run else {
+            let marked = Vec::from_iter(self.catalog.by_marker.values().flatten().cloned());
+            return self.block(journal, marked, why);
+        };
+        // A staged stream is in one journal, but a durable one of 0.1.5 may be in those of several shards.
+        let streams = outcomes.iter().map(|it| &it.stream).filter(|it| {
+            let own = it.journal();
+            match journal.kind {
+                JournalKind::Durable => {
+                    (own.log_dir(), own.run, own.kind)
+                        == (journal.log_dir(), journal.run, journal.kind)
+                }
+                JournalKind::Staging => own == journal,
+            }
+        });
+        let mut logs = Vec::from_iter(streams.filter_map(|it| it.log.clone()));
+        for (index, slot) in self.catalog.slots(journal).iter().enumerate() {
+            let Some(slot) = slot
+                .as_ref()
+                .filter(|it| (it.kind, it.state) == (journal.kind, StreamState::Open))
+            else {
+                continue;
+            };
+            let key = (
+                journal.log_dir().to_owned(),
+                run,
+                StreamId::new(index, slot.generation),
+            );
+            self.slot_users.entry(key).or_insert_with(|| {
+                let mut own = Vec::from_iter(self.catalog.named(&slot.directory).cloned());
+                if own.is_empty() {
+                    own.push(journal.log_dir().join(&slot.directory));
+                }
+                logs.extend(own.iter().cloned());
+                SlotUser {
+                    kind: journal.kind,
+                    name: slot.directory.clone(),
+                    logs: own,
+                    state: StreamState::Ended,
+                }
+            });
+        }
+        self.block(journal, logs, why);
+    }
+
+    fn pending_log(&mut self, directory: PathBuf) -> &mut PendingLog {
+        self.parent_of(&directory)
+            .pending
+            .logs
+            .entry(directory)
+            .or_default()
+    }
+
+    fn block(&mut self, journal: &Journal, logs: impl IntoIterator<Item = PathBuf>, why: String) {
+        for log in logs {
+            self.pending_log(log).obstacle = Some(why.clone());
+        }
+        self.fail(journal, why);
+    }
+
+    fn fail(&mut self, journal: &Journal, why: String) {
+        let failures = &mut self.parent_of(&journal.path).replayed.failures;
+        if failures.last() != Some(&why) {
+            tracing::error!("{why}");
+            failures.push(why);
+        }
+    }
+
+    /// Makes the placed and the quarantined batches durable, and notes the others.
+    fn sync(&mut self, outcomes: Vec<Outcome>, threads: usize) {
+        // With whether the names on the way to it need a sync too. Both journals may have the same batches.
+        let mut due: SortedMap<PathBuf, bool> = SortedMap::new();
+        for outcome in &outcomes {
+            for segment in outcome.segments.iter() {
+                *due.entry(segment.clone()).or_default() |= !outcome.stream.is_in_place;
+            }
+            if let Some((_, Ok(segment))) = &outcome.kept {
+                due.insert(segment.clone(), true);
+            }
+        }
+        let due = Vec::from_iter(due);
+        let results = sync_all(self.disk, &due, threads);
+        // With whether it was counted.
+        let mut results: SortedMap<PathBuf, (Result<()>, bool)> = due
+            .into_iter()
+            .zip(results)
+            .map(|((segment, _), result)| (segment, (result, false)))
+            .collect();
+        for outcome in outcomes {
+            let Outcome {
+                stream,
+                bytes,
+                segments,
+                kept,
+                failure,
+            } = outcome;
+            let journal = stream.journals[0].clone();
+            self.parent_of(&journal.path).replayed.bytes += bytes;
+            for segment in segments {
+                match results.get_mut(&segment).expect("it was due") {
+                    (Ok(()), is_counted) => {
+                        self.parent_of(&journal.path).replayed.segments +=
+                            u64::from(!std::mem::replace(is_counted, true));
+                    }
+                    (Err(error), _) => {
+                        let why =
+                            at(&segment)(Error::new(error.kind(), error.to_string())).to_string();
+                        self.block(&journal, stream.log.clone(), why);
+                    }
+                }
+            }
+            let mut unsaved = None;
+            if let Some((kept, segment)) = kept {
+                let synced = segment
+                    .as_ref()
+                    .and_then(|it| results[it].0.as_ref().map(|()| it));
+                match synced {
+                    Ok(segment) => {
+                        let entry = segment.parent().expect("it is in an entry").to_owned();
+                        let unplaced = &mut self.parent_of(&journal.path).replayed.unplaced;
+                        if !unplaced.contains(&entry) {
+                            unplaced.push(entry);
+                        }
+                    }
+                    Err(error) => {
+                        let (path, end) = (journal.path.clone(), kept.offsets.end);
+                        self.note_unplaced(stream.partition(), Unplaced { path, end });
+                        unsaved = Some(error.to_string());
+                    }
+                }
+            }
+            match (failure, stream.log.clone()) {
+                (Some(error), Some(log)) => {
+                    self.fail(&journal, error.to_string());
+                    self.pending_log(log).streams.push(stream);
+                    continue;
+                }
+                (failure, _) => unsaved = unsaved.or(failure.map(|it| it.to_string())),
+            }
+            if let Some(cause) = unsaved {
+                let key = journal
+                    .run
+                    .map(|run| (journal.log_dir().to_owned(), run, stream.label.stream()));
+                if let Some(user) = key.and_then(|it| self.slot_users.get_mut(&it)) {
+                    user.state = StreamState::Detached;
+                }
+                let topic = stream.name.rsplit_once('-').unwrap_or_default().0;
+                self.parent_of(&journal.path)
+                    .pending
+                    .unsaved
+                    .push((topic.to_owned(), journal.path.clone()));
+                let path = journal.path.display();
+                self.fail(
+                    &journal,
+                    format!(
+                        "cannot quarantine the records of {} in {path}: {cause}",
+                        stream.name
+                    ),
+                );
+            }
+        }
+    }
+
+    fn note_unplaced(&mut self, partition: Option<PartitionId>, unplaced: Unplaced) {
+        if let Some(id) = partition {
+            let pending = &mut self.parent_of(&unplaced.path).pending;
+            pending.unplaced.entry(id).or_default().push(unplaced);
+        }
+    }
+
+    /// Gives the logs what earlier replays have quarantined: a missing directory may be back, or a gap filled.
+    fn place_entries(&mut self) {
+        let new = Vec::from_iter(
+            self.log_dirs
+                .iter()
+                .flatten()
+                .flat_map(|it| it.replayed.unplaced.clone()),
+        );
+        let mut by_partition: SortedMap<PartitionId, Vec<PathBuf>> = SortedMap::new();
+        for entry in self.usable().flat_map(Listing::unplaced_entries).chain(new) {
+            if let Some(id) = unplaced::partition_of(self.disk, &entry) {
+                let entries = by_partition.entry(id).or_default();
+                if !entries.contains(&entry) {
+                    entries.push(entry);
+                }
+            }
+        }
+        for (id, entries) in by_partition {
+            let log = self.catalog.live_log(
+                self.disk,
+                id,
+                entries[0].parent().expect("it is in a log directory"),
+            );
+            let left = match log.filter(|it| !self.parent_of(it).pending.logs.contains_key(it)) {
+                Some(log) => unplaced::adopt_all(self.disk, entries.clone(), &log).0,
+                None => {
+                    let described = |path: &PathBuf| Unplaced {
+                        path: path.clone(),
+                        end: unplaced::end_of(self.disk, path),
+                    };
+                    entries.iter().map(described).collect()
+                }
+            };
+            for log_dir in self.log_dirs.iter_mut().flatten() {
+                let is_gone = |entry: &PathBuf| {
+                    entries.contains(entry) && left.iter().all(|it| it.path != *entry)
+                };
+                log_dir.replayed.unplaced.retain(|it| !is_gone(it));
+            }
+            for unplaced in left {
+                if !entries.contains(&unplaced.path) {
+                    self.parent_of(&unplaced.path)
+                        .replayed
+                        .unplaced
+                        .push(unplaced.path.clone());
+                }
+                self.note_unplaced(Some(id), unplaced);
+            }
+        }
+    }
+
+    /// Removes the journals that are done. The fences stay in all log directories while any journal does.
+    fn finish(mut self) -> Vec<Result<(Replayed, Pending)>> {
+        let disk = self.disk;
+        let mut slots = self.slots_to_record();
+        let mut is_finished = true;
+        for result in &mut self.log_dirs {
+            let Ok(LogDir {
+                listing,
+                replayed,
+                pending,
+            }) = result
+            else {
+                continue;
+            };
+            let done = match replayed.failures.is_empty() {
+                true if listing.is_empty() => Ok(()),
+                true => listing.remove_journals(disk),
+                false => {
+                    pending
+                        .runs
+                        .extend(listing.journals.iter().filter_map(|it| it.run));
+                    write_slots(disk, &slots.remove(&listing.log_dir).unwrap_or_default())
+                }
+            };
+            is_finished &= replayed.failures.is_empty() && done.is_ok();
+            if let Err(error) = done {
+                *result = Err(error);
+            }
+        }
+        if is_finished {
+            self.catalog.remove_markers(disk);
+        }
+        let results = self.log_dirs.into_iter().map(|result| {
+            let LogDir {
+                listing,
+                mut replayed,
+                mut pending,
+            } = result?;
+            if listing.is_empty() {
+                // A copy of `meta.properties` may have a fence without any journal.
+                if fence::is_raised(disk, &listing.log_dir)? {
+                    replayed.warning = Some(fence::orphan_warning(&listing.log_dir));
+                    fence::lift(disk, &listing.log_dir)?;
+                }
+            } else if is_finished {
+                listing.release(disk)?;
+            } else {
+                pending.runs.extend(&listing.ledgers);
+                if replayed.failures.is_empty() {
+                    listing.empty_ledgers(disk)?;
+                }
+            }
+            Ok((replayed, pending))
+        });
+        results.collect()
+    }
+
+    /// The slots of the log directories whose journals stay. They have to say which streams are done before any log changes.
+    fn slots_to_record(&mut self) -> SortedMap<PathBuf, Vec<StoredSlot>> {
+        // Of several generations, the last one stays in the map.
+        let mut latest = SortedMap::new();
+        for ((log_dir, run, stream), user) in std::mem::take(&mut self.slot_users) {
+            latest.insert((log_dir, run, stream.slot()), (stream.generation(), user));
+        }
+        let mut slots: SortedMap<PathBuf, Vec<StoredSlot>> = SortedMap::new();
+        for ((log_dir, run, index), (generation, user)) in latest {
+            let ledger = log_dir.join(run.ledger_name());
+            if self.parent_of(&ledger).replayed.failures.is_empty() {
+                continue;
+            }
+            let waiting = user
+                .logs
+                .into_iter()
+                .find(|it| self.parent_of(it).pending.logs.contains_key(it));
+            let slot = Slot {
+                generation,
+                state: waiting.as_ref().map_or(user.state, |_| StreamState::Open),
+                kind: user.kind,
+                directory: user.name,
+            };
+            let stored = StoredSlot {
+                ledger,
+                index,
+                slot,
+            };
+            if let Some(log) = waiting {
+                self.pending_log(log).slots.push(stored.clone());
+            }
+            slots.entry(log_dir).or_default().push(stored);
+        }
+        slots
+    }
+}
+
+fn prepare(disk: &dyn Disk, listing: &Listing) -> Result<()> {
     for journal in listing
         .journals
         .iter()
@@ -72,351 +521,22 @@ pub(crate) fn replay(
         // A write that lacks this space reports it.
         let _ = disk.unlink(&journal.path.join(staging::RESERVE));
     }
-    let is_unfenced = listing.needs_fence() && fence::is_lifted(disk, log_dir)?;
-    if is_unfenced {
-        // Another broker may have closed the logs that are about to grow.
-        files::unlink_if_there(disk, &log_dir.join(CLEAN_SHUTDOWN))?;
-        disk.sync_directory(log_dir)?;
+    if listing.needs_fence() && fence::is_lifted(disk, &listing.log_dir)? {
+        // Another broker may have closed the logs.
+        by_offset::require_recovery(disk, &listing.log_dir)?;
     }
-    let catalog = Catalog::read(disk, &listing)?;
-    let mut replay = Replay {
-        disk,
-        log_dir,
-        catalog: &catalog,
-        is_unfenced,
-        searches_left: SEARCHES_MAX,
-        written: SortedSet::new(),
-        leftovers: Vec::new(),
-        streams: SortedMap::new(),
-        replayed: Replayed::default(),
-        pending: Pending::default(),
-    };
-    replay.replayed.warning = catalog.missing_journal_warning(disk, &listing)?;
-    for (directory, error) in &catalog.unlisted {
-        replay.block(
-            [directory.clone()],
-            format!("cannot list {}: {error}", directory.display()),
-        );
-    }
-    let unreadable: Vec<_> = listing
-        .journals
-        .iter()
-        .filter_map(|it| Some((it, replay.apply(it)?)))
-        .collect();
-    for (journal, error) in unreadable {
-        replay.block_users_of(journal, &error);
-    }
-    replay.finish_writes(sync_threads);
-    if replay.replayed.failures.is_empty() {
-        listing.remove(disk)?;
-        catalog.remove_markers(disk);
-    } else {
-        replay.record_progress()?;
-        replay
-            .pending
-            .runs
-            .extend(listing.journals.iter().filter_map(|it| it.run));
-        replay.pending.runs.extend(&listing.ledgers);
-    }
-    Ok((replay.replayed, replay.pending))
-}
-
-struct Replay<'a> {
-    disk: &'a dyn Disk,
-    log_dir: &'a Path,
-    catalog: &'a Catalog,
-    is_unfenced: bool,
-    searches_left: usize,
-    /// The segments to sync.
-    written: SortedSet<PathBuf>,
-    leftovers: Vec<Leftover<'a>>,
-    /// The streams that have a slot, and have not ended before.
-    streams: SortedMap<(RunId, StreamId), Progress<'a>>,
-    replayed: Replayed,
-    pending: Pending,
-}
-
-/// Batches that the first attempt has not placed.
-struct Leftover<'a> {
-    journal: &'a Journal,
-    stream: StreamId,
-    target: Option<PathBuf>,
-    batches: Batches,
-}
-
-struct Progress<'a> {
-    journal: &'a Journal,
-    partition: String,
-    targets: Vec<PathBuf>,
-    /// What it becomes unless one of its targets is pending.
-    state: StreamState,
-}
-
-impl<'a> Replay<'a> {
-    /// Returns why the journal could not be read in full.
-    fn apply(&mut self, journal: &'a Journal) -> Option<Error> {
-        let content = journal.read(self.disk, self.catalog);
-        self.replayed.journals += 1;
-        let invalid_blocks = journal.invalid_blocks(&content);
-        self.replayed.invalid_blocks += invalid_blocks;
-        if let Some(warning) = journal.warning(invalid_blocks) {
-            tracing::warn!(invalid_blocks, "{warning}");
-        }
-        for stream in content.streams {
-            self.apply_stream(journal, &stream);
-        }
-        content.error
-    }
-
-    fn apply_stream(&mut self, journal: &'a Journal, stream: &Stream) {
-        let (targets, partition) = (
-            self.catalog.targets(stream),
-            self.catalog.partition_name(stream),
-        );
-        let mut batches = Batches {
-            partition: partition.clone(),
-            topic: stream.run.map(|_| stream.partition.topic),
-            segment: stream.segment,
-            kind: journal.kind,
-            is_unfenced: self.is_unfenced && stream.run.is_some(),
-            spans: stream
-                .extents
-                .iter()
-                .flat_map(Extent::intact_spans)
-                .collect(),
-        };
-        if let (Some(extent), Some(directory), JournalKind::Staging) =
-            (stream.extents.last(), targets.first(), journal.kind)
-        {
-            let intact_end = batches
-                .spans
-                .last()
-                .map_or(0, |it| it.end())
-                .max(extent.all.position);
-            if let dropped @ 1.. = extent.all.end().saturating_sub(intact_end) {
-                tracing::warn!(
-                    target: "millstream::store::journal::staging::replay",
-                    "the last {dropped} staged bytes of {} are torn or corrupt",
-                    batches.segment_path(directory).display()
-                );
-            }
-        }
-        let mut rests = Vec::new();
-        for directory in &targets {
-            let mut rest = batches.clone();
-            // The second attempt reports a failure.
-            let _ = self.write(&mut rest, directory);
-            rests.push((Some(directory.clone()), rest));
-        }
-        if targets.is_empty() {
-            self.drop_stored(stream, &mut batches);
-            rests.push((None, batches));
-        }
-        for (target, batches) in rests {
-            if !batches.spans.is_empty() {
-                self.leftovers.push(Leftover {
-                    journal,
-                    stream: stream.id,
-                    target,
-                    batches,
-                });
-            }
-        }
-        if let Some(run) = stream.run
-            && self.catalog.slot(run, stream.id).is_some()
-        {
-            let state = StreamState::Ended;
-            self.streams.insert(
-                (run, stream.id),
-                Progress {
-                    journal,
-                    partition,
-                    targets,
-                    state,
-                },
-            );
-        }
-    }
-
-    fn write(&mut self, batches: &mut Batches, directory: &Path) -> Result<()> {
-        let segment = batches.segment_path(directory);
-        let bytes = batches.write(self.disk, directory).map_err(at(&segment))?;
-        self.replayed.bytes += bytes;
-        self.written.extend((bytes > 0).then_some(segment));
-        Ok(())
-    }
-
-    /// Drops the batches of a stream without a target that some log has.
-    fn drop_stored(&mut self, stream: &Stream, batches: &mut Batches) {
-        for directory in self.catalog.directories(stream) {
-            batches.drop_stored(self.disk, directory);
-        }
-        // An earlier release's stream may be any partition's. The log that has its last batch has all.
-        let (None, Some(span)) = (stream.run, batches.spans.last()) else {
-            return;
-        };
-        let mut last = Batches {
-            spans: vec![span.batches_from(span.bytes.len() - 1)],
-            ..batches.clone()
-        };
-        let candidates = self.catalog.by_segment.get(&stream.segment);
-        for directory in candidates.into_iter().flatten().take(self.searches_left) {
-            self.searches_left -= 1;
-            last.drop_stored(self.disk, directory);
-            if last.spans.is_empty() {
-                return batches.spans.clear();
-            }
-        }
-    }
-
-    /// Keeps the partitions offline that may have entries in an unreadable journal.
-    fn block_users_of(&mut self, journal: &'a Journal, error: &Error) {
-        let why = journal.explain(error);
-        let Some(run) = journal.run else {
-            return self.block(self.catalog.by_marker.values().flatten().cloned(), why);
-        };
-        for (index, slot) in self
-            .catalog
-            .ledgers
-            .get(&run)
-            .into_iter()
-            .flatten()
-            .enumerate()
-        {
-            if let Some(slot) = slot
-                && (slot.kind, slot.state) == (journal.kind, StreamState::Open)
-            {
-                self.streams
-                    .entry((run, StreamId::new(index, slot.generation)))
-                    .or_insert(Progress {
-                        journal,
-                        partition: slot.directory.clone(),
-                        targets: vec![self.log_dir.join(&slot.directory)],
-                        state: StreamState::Ended,
-                    });
-            }
-        }
-        // A staged stream is in one journal, but a durable one may have moved between shards.
-        let users = self.streams.values().filter(|it| match journal.kind {
-            JournalKind::Durable => {
-                (it.journal.run, it.journal.kind) == (journal.run, journal.kind)
-            }
-            JournalKind::Staging => it.journal.path == journal.path,
-        });
-        let directories = Vec::from_iter(users.flat_map(|it| it.targets.clone()));
-        self.block(directories, why);
-    }
-
-    fn block(&mut self, directories: impl IntoIterator<Item = PathBuf>, why: String) {
-        for directory in directories {
-            self.pending.logs.entry(directory).or_default().obstacle = Some(why.clone());
-        }
-        self.fail(why);
-    }
-
-    fn fail(&mut self, why: String) {
-        tracing::error!("{why}");
-        self.replayed.failures.push(why);
-    }
-
-    /// Tries the leftovers again, because another journal may have filled a hole, and quarantines the rest. Then syncs.
-    fn finish_writes(&mut self, sync_threads: usize) {
-        let (mut entries, mut saved) = (Vec::new(), Vec::new());
-        for mut leftover in std::mem::take(&mut self.leftovers) {
-            if let Some(directory) = &leftover.target {
-                if let Err(error) = self.write(&mut leftover.batches, directory) {
-                    self.pending.logs.entry(directory.clone()).or_default();
-                    self.fail(error.to_string());
-                }
-                if let Some(log) = self.pending.logs.get_mut(directory) {
-                    log.batches.push(leftover.batches);
-                    continue;
-                }
-            }
-            if !leftover.batches.spans.is_empty() {
-                match leftover.batches.quarantine(self.disk, self.log_dir) {
-                    Ok(segment) => {
-                        entries.push(segment);
-                        saved.push(leftover);
-                    }
-                    Err(error) => self.leave_in_journal(&leftover, &error),
-                }
-            }
-        }
-        // Both journals may have the same batches, which then share an entry.
-        let mut unplaced = SortedSet::new();
-        let results = sync_all(self.disk, &entries, sync_threads);
-        for ((segment, leftover), result) in entries.iter().zip(&saved).zip(results) {
-            match result {
-                Ok(()) => unplaced.extend(segment.parent().map(Path::to_owned)),
-                Err(error) => self.leave_in_journal(leftover, &error),
-            }
-        }
-        self.replayed.unplaced = Vec::from_iter(unplaced);
-        let segments = Vec::from_iter(std::mem::take(&mut self.written));
-        for (segment, result) in segments
-            .iter()
-            .zip(sync_all(self.disk, &segments, sync_threads))
-        {
-            match result.map_err(at(segment)) {
-                Ok(()) => self.replayed.segments += 1,
-                Err(error) => self.block(segment.parent().map(Path::to_owned), error.to_string()),
-            }
-        }
-    }
-
-    fn leave_in_journal(&mut self, leftover: &Leftover<'_>, error: &Error) {
-        let (journal, partition) = (leftover.journal, &leftover.batches.partition);
-        if let Some(run) = journal.run
-            && let Some(progress) = self.streams.get_mut(&(run, leftover.stream))
-        {
-            progress.state = StreamState::Detached;
-        }
-        let topic = partition.rsplit_once('-').unwrap_or_default().0;
-        self.pending
-            .unsaved
-            .push((topic.to_owned(), journal.path.clone()));
-        let path = journal.path.display();
-        self.fail(format!(
-            "cannot quarantine the records of {partition} in {path}: {error}"
-        ));
-    }
-
-    /// The journals stay, so their ledgers have to say which streams are done before any log changes.
-    fn record_progress(&mut self) -> Result<()> {
-        // Of several generations, the last one stays in the map.
-        let mut latest = SortedMap::new();
-        for ((run, stream), progress) in &self.streams {
-            latest.insert((*run, stream.slot()), (stream.generation(), progress));
-        }
-        let mut slots = Vec::new();
-        for ((run, index), (generation, progress)) in latest {
-            let logs = &mut self.pending.logs;
-            let waiting = progress.targets.iter().find(|it| logs.contains_key(*it));
-            let slot = Slot {
-                generation,
-                state: waiting.map_or(progress.state, |_| StreamState::Open),
-                kind: progress.journal.kind,
-                directory: progress.partition.clone(),
-            };
-            let ledger = self.log_dir.join(run.ledger_name());
-            let stored = StoredSlot {
-                ledger,
-                index,
-                slot,
-            };
-            if let Some(log) = waiting.and_then(|it| logs.get_mut(it)) {
-                log.streams.push(stored.clone());
-            }
-            slots.push(stored);
-        }
-        write_slots(self.disk, &slots)
-    }
+    Ok(())
 }
 
 /// Returns a result for each segment. With one thread, the calls to the disk are in a fixed order.
-fn sync_all(disk: &dyn Disk, segments: &[PathBuf], threads: usize) -> Vec<Result<()>> {
-    let sync = |share: &[PathBuf]| Vec::from_iter(share.iter().map(|it| place::sync(disk, it)));
+fn sync_all(disk: &dyn Disk, segments: &[(PathBuf, bool)], threads: usize) -> Vec<Result<()>> {
+    let sync = |share: &[(PathBuf, bool)]| {
+        Vec::from_iter(
+            share
+                .iter()
+                .map(|(segment, with_names)| unplaced::sync(disk, segment, *with_names)),
+        )
+    };
     if threads.min(segments.len()) <= 1 {
         return sync(segments);
     }
@@ -424,7 +544,9 @@ fn sync_all(disk: &dyn Disk, segments: &[PathBuf], threads: usize) -> Vec<Result
         let spawned = segments
             .chunks(segments.len().div_ceil(threads))
             .map(|share| {
-                let builder = thread::Builder::new().name("replay".into());
+                let builder = thread::Builder::new()
+                    .name("replay".into())
+                    .stack_size(SYNC_STACK_BYTES);
                 (share, builder.spawn_scoped(scope, move || sync(share)))
             });
         let results =

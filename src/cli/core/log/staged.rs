@@ -53,8 +53,7 @@ impl Staged {
 
     /// What keeps a replay from restoring all records.
     pub(super) fn into_problems(self) -> impl Iterator<Item = (PathBuf, String)> {
-        let why =
-            "its ledger is missing or damaged: a replay quarantines the records that the logs lack";
+        let why = "its ledger is missing or damaged: a replay appends the records that continue a log, and quarantines the others";
         let without_ledger = self
             .without_ledger
             .into_iter()

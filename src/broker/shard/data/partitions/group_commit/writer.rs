@@ -167,6 +167,7 @@ impl Writer {
         }
         self.directory = env.placement.log_dirs[log_dir].0.to_path_buf();
         self.name = env.ledgers[log_dir].journal_name(JournalKind::Durable, env.id);
+        env.fence_other_log_dirs(log_dir, out);
         let job = OpenJournal {
             log_dir: env.placement.log_dirs[log_dir].0.clone(),
             name: self.name.clone(),

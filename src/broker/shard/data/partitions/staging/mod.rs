@@ -327,6 +327,7 @@ impl Staging {
             return;
         }
         journal.is_changing = true;
+        env.fence_other_log_dirs(log_dir, out);
         let job = OpenStaging {
             directory: journal.directory.clone(),
             bytes_max: env.config.staging_bytes().expect("staging is on"),
