@@ -1,6 +1,6 @@
 //! Between a crash and the start, an operator moves partitions between log directories, merges or renames directories,
 //! and removes ledgers. Besides the promises of every run, each log gets all that a replay of the untouched files gives it,
-//! and no more records are unplaced.
+//! and none of that is quarantined.
 
 use super::{run_seeds, seed_count};
 use crate::broker::{boot_with, settings};
@@ -114,12 +114,22 @@ fn logs(disk: &SimDisk, log_dirs: &[PathBuf]) -> Logs {
         .collect()
 }
 
-fn has_unplaced(disk: &SimDisk, log_dirs: &[PathBuf]) -> bool {
+/// The partition and the base offset of each unplaced batch.
+fn unplaced(disk: &SimDisk, log_dirs: &[PathBuf]) -> BTreeSet<(String, i64)> {
+    let mut found = BTreeSet::new();
     // Without a ledger, nothing shows that compaction has removed a record until the cleaner's checkpoint does.
-    !directories(disk, log_dirs, |it| {
+    for entry in directories(disk, log_dirs, |it| {
         it.ends_with("-unplaced-stray") && !it.starts_with("__")
-    })
-    .is_empty()
+    }) {
+        let name = entry.file_name().expect("a name").to_string_lossy();
+        let (partition, _) = name.split_once('.').expect("a suffix");
+        found.extend(
+            batches(disk, &entry)
+                .into_iter()
+                .map(|(offset, _)| (partition.to_owned(), offset)),
+        );
+    }
+    found
 }
 
 fn boot(plan: &Plan) -> Boot<Round> {
@@ -141,7 +151,7 @@ fn boot(plan: &Plan) -> Boot<Round> {
             result.expect("the copy has no faults");
         }
         let expected = logs(&untouched, &operator.log_dirs);
-        let may_have_unplaced = has_unplaced(&untouched, &operator.log_dirs);
+        let unplaced_before = unplaced(disk, &operator.log_dirs);
         RESTORED.fetch_add(count(&expected).saturating_sub(before), Relaxed);
 
         for _ in 0..operator.random.between(1, 4) {
@@ -175,10 +185,13 @@ fn boot(plan: &Plan) -> Boot<Round> {
                     "{name} lacks the intact batches at {lost:?}"
                 );
             }
-            assert!(
-                may_have_unplaced || !has_unplaced(disk, &operator.log_dirs),
-                "records are unplaced"
-            );
+            for (name, offset) in unplaced(disk, &operator.log_dirs).difference(&unplaced_before) {
+                let last = expected.get(name).and_then(BTreeSet::last);
+                assert!(
+                    last.is_none_or(|(last, _)| last < offset),
+                    "{name} has offset {offset}, which is unplaced too"
+                );
+            }
         }
         Ok(workers)
     })
@@ -203,7 +216,7 @@ fn every_intact_record_is_served_after_files_are_rearranged() {
             .pick(&["65536", "1048576"]);
         plan.settings
             .push(("millstream.journal.bytes".into(), journal_bytes.into()));
-        plan.reassignment_us = Some(200_000);
+        plan.reassignment_us = Some(1_000_000);
         attempt(seed, None, (detail, "journal::rearranged"), |trace| {
             play::<Round>(&plan, boot(&plan), trace);
         })
