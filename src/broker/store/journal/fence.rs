@@ -12,9 +12,9 @@ use std::path::Path;
 
 const FILE: &str = "meta.properties";
 const START: &str = "\nversion=fenced";
-const ADVICE: &str = " (journals in this directory may hold acknowledged records. Start Millstream 0.1.5 or later, or \
-    run its `millstream log replay` on every log directory. Ignore other advice: do not move the journals, edit or restore \
-    this file, or replace the disk)\n";
+const ADVICE: &str = " (journals in this directory may hold acknowledged records. If Millstream is running, a clean \
+    stop is all that is needed. Otherwise start Millstream 0.1.5 or later, or run its `millstream log replay` with all log \
+    directories. Ignore other advice: do not move the journals, edit or restore this file, or replace the disk)\n";
 
 /// Where the fence begins in the content of `meta.properties`.
 pub(crate) fn position(content: &[u8]) -> Option<usize> {
