@@ -106,11 +106,8 @@ fn obstruct(path: &Path) -> impl FnOnce() {
     }
 }
 
-/// The real file system, on which the first sync returns only after another thread has begun the second.
-#[derive(Default)]
-struct RendezvousDisk {
-    syncs: AtomicUsize,
-}
+/// The real file system, on which a function runs before each sync of a file.
+struct HookedDisk<F>(F);
 
 macro_rules! forward {
     ($($name:ident($($argument:ident: $type:ty),*) -> $result:ty;)*) => {$(
@@ -120,7 +117,7 @@ macro_rules! forward {
     )*};
 }
 
-impl Disk for RendezvousDisk {
+impl<F: Fn() -> io::Result<()> + Send + Sync> Disk for HookedDisk<F> {
     forward! {
         open(path: &Path, mode: OpenMode) -> File;
         read_at(file: &File, position: u64, into: &mut [u8]) -> usize;
@@ -140,8 +137,7 @@ impl Disk for RendezvousDisk {
     }
 
     fn sync(&self, file: &File) -> io::Result<()> {
-        self.syncs.fetch_add(1, Ordering::Relaxed);
-        until(|| self.syncs.load(Ordering::Relaxed), |begun| *begun >= 2);
+        self.0()?;
         Files.sync(file)
     }
 }
@@ -149,12 +145,36 @@ impl Disk for RendezvousDisk {
 #[test]
 fn replay_syncs_segments_on_several_threads_at_once() {
     let (directory, [a, b]) = crashed();
-    let disk = RendezvousDisk::default();
+    // The first sync returns only after another thread has begun the second.
+    let syncs = AtomicUsize::new(0);
+    let disk = HookedDisk(|| {
+        syncs.fetch_add(1, Ordering::Relaxed);
+        until(|| syncs.load(Ordering::Relaxed), |begun| *begun >= 2);
+        Ok(())
+    });
     let replayed = replay_journals(&disk, &[directory.data()], REPLAY_SYNC_THREADS)
         .remove(0)
         .unwrap();
     assert_eq!(replayed.segments, 2, "{replayed:?}");
     assert!(a.is_restored() && b.is_restored());
+}
+
+#[test]
+fn unplaced_records_leave_their_log_again_if_it_cannot_be_synced() {
+    let (directory, [a, _]) = crashed();
+    let (partition, elsewhere) = (
+        a.segment.parent().unwrap(),
+        directory.path().join("elsewhere"),
+    );
+    fs::rename(partition, &elsewhere).unwrap();
+    replay(&directory.data(), &[]).ok();
+    fs::rename(&elsewhere, partition).unwrap();
+    let disk = HookedDisk(|| Err(io::Error::from_raw_os_error(libc::EIO)));
+    replay_journals(&disk, &[directory.data()], 1)
+        .remove(0)
+        .unwrap();
+    assert_eq!(fs::read(&a.segment).unwrap(), b"");
+    assert_eq!(unplaced(&directory, "a-0."), values(&a.content));
 }
 
 #[test]

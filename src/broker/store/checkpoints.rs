@@ -54,39 +54,38 @@ jobs! {
     }
 }
 
-/// The checkpoints of several log directories, each read when it is first needed. A partition that was moved by hand has
-/// left its entries behind.
+/// Checkpoints that are each read when they are first needed.
 pub(super) struct NamedOffsets<'a> {
     disk: &'a dyn Disk,
-    log_dirs: &'a [PathBuf],
-    checkpoints: SortedMap<&'static str, Vec<OffsetCheckpoint>>,
+    by_path: SortedMap<PathBuf, OffsetCheckpoint>,
 }
 
 impl<'a> NamedOffsets<'a> {
-    pub(super) fn new(disk: &'a dyn Disk, log_dirs: &'a [PathBuf]) -> NamedOffsets<'a> {
+    pub(super) fn new(disk: &'a dyn Disk) -> NamedOffsets<'a> {
         NamedOffsets {
             disk,
-            log_dirs,
-            checkpoints: SortedMap::new(),
+            by_path: SortedMap::new(),
         }
     }
 
-    /// The highest offset that they have for `<topic>-<partition>`. A file that cannot be read has none.
-    pub(super) fn get(&mut self, checkpoint: &'static str, partition: &str) -> Option<Offset> {
+    /// What a log directory's checkpoint has for `<topic>-<partition>`. A file that cannot be read has nothing.
+    pub(super) fn get(
+        &mut self,
+        log_dir: &Path,
+        checkpoint: &str,
+        partition: &str,
+    ) -> Option<Offset> {
         let (topic, index) = partition.rsplit_once('-')?;
-        let key = (topic.to_owned(), index.parse().ok()?);
-        let read = |log_dir: &PathBuf| {
-            StoredCheckpoint::read(self.disk, log_dir.join(checkpoint), IfMissing::Reset)
-        };
-        let all = self.checkpoints.entry(checkpoint);
-        let all = all.or_insert_with(|| {
-            self.log_dirs
-                .iter()
-                .flat_map(read)
-                .map(|it| it.offsets())
-                .collect()
-        });
-        all.iter().filter_map(|it| it.get(&key).copied()).max()
+        let offsets = self
+            .by_path
+            .entry(log_dir.join(checkpoint))
+            .or_insert_with_key(|path| {
+                let stored = StoredCheckpoint::read(self.disk, path.clone(), IfMissing::Reset);
+                stored.map(|it| it.offsets()).unwrap_or_default()
+            });
+        offsets
+            .get(&(topic.to_owned(), index.parse().ok()?))
+            .copied()
     }
 }
 

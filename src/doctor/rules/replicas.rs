@@ -55,7 +55,10 @@ pub(super) fn unplaced_records(seen: &Observation) -> Vec<Finding> {
     let brokers = seen.brokers.iter();
     let findings = brokers.filter(|(_, broker)| !broker.health.unplaced.is_empty());
     let findings = findings.map(|(node, broker)| {
-        let problem = format!("Broker {node} has kept journaled records that fit none of its logs.");
+        let problem = match broker.health.unplaced.len() {
+            1 => format!("Broker {node} has kept journaled records that fit none of its logs."),
+            count => format!("Broker {node} has kept journaled records that fit none of its logs, in {count} places."),
+        };
         let fix = "Read them on that broker with `millstream log quarantine export PATH`, produce those that were lost, \
                    and purge the entry. Leave out any that the topic has, or that were compacted or deleted. \
                    If a partition's directory was taken away, put it back instead. A follower's entry goes once it has \

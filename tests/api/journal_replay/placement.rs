@@ -6,10 +6,11 @@ use crate::command_line::Ran;
 use crate::findings::{await_cleared, await_finding};
 use crate::journal::{append_until_journaled, files_with, replay};
 use crate::members::until;
-use crate::records::{batch, headers, placed, values};
-use crate::staging::log;
+use crate::records::{batch, builder, headers, now_ms, placed, values};
+use crate::staging::{killed_with_staged_records, log};
 use crate::three::Three;
 use millstream::batch::crc32c;
+use millstream::types::{ProducerEpoch, ProducerId, Timestamp};
 use millstream::wire::ErrorCode;
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -189,6 +190,28 @@ fn all_fences_stay_while_one_journal_does() {
 }
 
 #[test]
+fn all_fences_stay_while_a_ledger_is_unreadable() {
+    let disks = TwoDisks::crashed();
+    let ledger = files_with(&disks.log_dirs[1], ".ledger").remove(0);
+    // No ledger is that large.
+    fs::File::create(ledger).unwrap().set_len(1 << 32).unwrap();
+    assert_eq!(disks.replay().code, 1);
+    assert!(disks.lost[0].is_restored() && disks.log_dirs.iter().all(|it| is_fenced(it)));
+}
+
+#[test]
+fn clean_shutdown_lifts_the_fence_of_journals_that_were_removed() {
+    let directory = Directory::new();
+    let broker = Broker::start(&directory, SETTINGS);
+    append_until_journaled(&broker, &broker, &broker.topic("t", 1));
+    for file in files_with(&directory.data(), "millstream.journal.") {
+        fs::remove_file(file).unwrap();
+    }
+    broker.stop();
+    assert!(!is_fenced(&directory.data()));
+}
+
+#[test]
 fn moved_partition_waits_for_an_unreadable_journal() {
     let mut disks = TwoDisks::crashed();
     disks.move_second_partition();
@@ -281,7 +304,7 @@ fn only_replica_skips_the_offsets_of_unplaced_records_and_is_unhealthy_until_the
     );
     assert_eq!(broker.client().append(&a.topic, 0, batch(&["y"])), a.end());
     log(
-        &["quarantine", "purge", "--yes"],
+        &["quarantine", "purge", "--execute"],
         &files_with(&directory.data(), "unplaced")[0],
     )
     .ok();
@@ -289,6 +312,51 @@ fn only_replica_skips_the_offsets_of_unplaced_records_and_is_unhealthy_until_the
     assert_eq!(health(), 0);
     broker.stop();
     log(&["verify"], &directory.data()).ok();
+}
+
+#[test]
+fn only_replica_keeps_the_unplaced_marker_of_its_open_transaction() {
+    let (directory, [a, _]) = crashed();
+    replay(&directory.data(), &[]).ok();
+    let (end, epoch) = (a.end(), headers(&a.content)[0].leader_epoch.0);
+    let transactional = || {
+        builder()
+            .producer(ProducerId(9), ProducerEpoch(0), 0)
+            .transactional()
+    };
+    let (mut aborted, mut marker) = (transactional(), transactional().control());
+    aborted.push(Timestamp(now_ms()), None, Some(b"aborted"), &[]);
+    marker.push_control(Timestamp(now_ms()), 0, &[0; 6]);
+    fs::write(
+        &a.segment,
+        [a.content.clone(), placed(aborted.finish(), end, epoch)].concat(),
+    )
+    .unwrap();
+    let entry = directory.data().join("a-0.1-unplaced-stray");
+    fs::create_dir(&entry).unwrap();
+    fs::copy(
+        a.directory().join("partition.metadata"),
+        entry.join("partition.metadata"),
+    )
+    .unwrap();
+    fs::write(
+        entry.join(format!("{:020}.log", end + 3)),
+        placed(marker.finish(), end + 3, epoch),
+    )
+    .unwrap();
+
+    let broker = Broker::start(&directory, SETTINGS);
+    assert_eq!(broker.client().append(&a.topic, 0, batch(&["y"])), end + 4);
+    let fetched = broker.client().fetch(&a.topic, 0, end);
+    assert_eq!(fetched.response.last_stable_offset, end + 5);
+    let kinds = headers(fetched.records)
+        .into_iter()
+        .map(|it| (it.record_count, it.is_control()));
+    assert_eq!(
+        Vec::from_iter(kinds),
+        [(1, false), (0, false), (1, true), (1, false)]
+    );
+    until(|| entry.exists(), |exists| !exists);
 }
 
 #[test]
@@ -305,6 +373,70 @@ fn only_replica_waits_for_its_missing_directory_and_then_takes_its_records() {
     fs::rename(&elsewhere, a.directory()).unwrap();
     assert!(a.is_served_by(&broker));
     await_cleared(&broker, "unplaced_records");
+}
+
+#[test]
+fn only_replica_with_staged_records_waits_for_its_directory() {
+    let (directory, writer) = killed_with_staged_records();
+    fs::remove_dir_all(&writer.directory).unwrap();
+    let broker = Broker::start(&directory, SETTINGS);
+    await_finding(&broker, "offline_replicas", "put the directory back");
+}
+
+#[test]
+fn neither_a_deleted_copy_nor_another_directorys_checkpoint_drops_records() {
+    let disks = TwoDisks::crashed();
+    let ([first, second], [moved, behind_gap]) = (&disks.log_dirs, &disks.lost);
+    let name = |lost: &Lost| lost.topic.name.clone();
+    fs::rename(
+        moved.directory(),
+        second.join(format!("{}-0.{:032}-delete", name(moved), 1)),
+    )
+    .unwrap();
+    lose_first_batch(second, behind_gap);
+    fs::write(
+        first.join("log-start-offset-checkpoint"),
+        format!("0\n1\n{} 0 1000\n", name(behind_gap)),
+    )
+    .unwrap();
+    let _ = fs::remove_file(first.join("log-start-offset-checkpoint.tmp"));
+    disks.replay().ok();
+    assert!(
+        disks
+            .log_dirs
+            .iter()
+            .all(|it| files_with(it, "unplaced").len() == 1)
+    );
+}
+
+#[test]
+fn log_gets_the_records_that_a_quarantined_copy_has_too() {
+    let (directory, [a, _]) = crashed();
+    let copy = directory.data().join("a-0.1-duplicate-stray");
+    fs::create_dir(&copy).unwrap();
+    fs::copy(
+        a.directory().join("partition.metadata"),
+        copy.join("partition.metadata"),
+    )
+    .unwrap();
+    fs::write(copy.join(SEGMENT), &a.content[..a.batch_bytes()]).unwrap();
+    remove_ledger(&directory.data());
+    replay(&directory.data(), &[]).ok();
+    assert!(a.is_restored());
+}
+
+#[test]
+fn rest_of_an_interrupted_removal_of_unplaced_records_goes() {
+    let (directory, [a, _]) = crashed();
+    let entry = directory.data().join("a-0.1-unplaced-stray");
+    fs::create_dir(&entry).unwrap();
+    fs::copy(
+        a.directory().join("partition.metadata"),
+        entry.join("partition.metadata"),
+    )
+    .unwrap();
+    replay(&directory.data(), &[]).ok();
+    assert!(!entry.exists());
 }
 
 #[test]

@@ -5,18 +5,15 @@
 
 use super::by_position::read;
 use super::window::Span;
-use crate::batch::{self, Header};
+use crate::batch::{self, CRC_START, Header, LEADER_EPOCH, STAMP_BYTES};
 use crate::io::{Disk, File, OpenMode};
 use crate::log::{self, FileKind, Stage, Walk};
-use crate::sorted::SortedSet;
+use crate::sorted::{SortedMap, SortedSet};
 use crate::store::files::{self, FileSource};
 use crate::types::{LeaderEpoch, Offset};
 use std::io::Result;
 use std::path::{Path, PathBuf};
 
-/// A batch's bytes up to the end of its leader epoch, which its CRC does not cover, and up to the end of its CRC.
-const STAMP_BYTES: usize = 16;
-const CHECKSUM_END: usize = 21;
 /// A segment's indexes have 31 bits for a position and for an offset.
 const RELATIVE_MAX: i64 = i32::MAX as i64;
 const CLEAN_SHUTDOWN: &str = ".kafka_cleanshutdown";
@@ -76,6 +73,8 @@ pub(super) struct StoredLog<'a> {
     /// The segments that have batches which were looked for. They need a sync before another copy is removed.
     pub(super) relied_on: SortedSet<PathBuf>,
     pub(super) appended_bytes: u64,
+    /// The length of each segment before the first append to it.
+    lengths: SortedMap<PathBuf, u64>,
 }
 
 impl<'a> StoredLog<'a> {
@@ -96,6 +95,7 @@ impl<'a> StoredLog<'a> {
             cursor: None,
             relied_on: SortedSet::new(),
             appended_bytes: 0,
+            lengths: SortedMap::new(),
         })
     }
 
@@ -126,6 +126,15 @@ impl<'a> StoredLog<'a> {
                 self.relied_on.insert(self.path(cursor.segment));
             }
             span = span.after(length);
+        }
+        Ok(())
+    }
+
+    /// Removes what was appended. After a failed sync, the page cache would show batches that the disk lacks.
+    pub(super) fn undo_appends(&self) -> Result<()> {
+        for (segment, length) in &self.lengths {
+            self.disk
+                .truncate(&self.disk.open(segment, OpenMode::Write)?, *length)?;
         }
         Ok(())
     }
@@ -185,8 +194,9 @@ impl<'a> StoredLog<'a> {
                 &span.bytes[at..][..header.size()],
                 stored.get(at..at + header.size()),
             );
-            stored
-                .is_some_and(|it| it[STAMP_BYTES..] == own[STAMP_BYTES..] && it[..12] == own[..12])
+            stored.is_some_and(|it| {
+                it[STAMP_BYTES..] == own[STAMP_BYTES..] && it[..LEADER_EPOCH] == own[..LEADER_EPOCH]
+            })
         });
         if same > 0 {
             return Ok((Place::Stored, same));
@@ -271,6 +281,10 @@ impl<'a> StoredLog<'a> {
             .disk
             .open(&self.path(cursor.segment), OpenMode::Create)?;
         self.segments.insert(cursor.segment);
+        let length = self.disk.info(&file)?.length;
+        self.lengths
+            .entry(self.path(cursor.segment))
+            .or_insert(length);
         files::write_all_at(self.disk, &file, cursor.position, batches)?;
         self.appended_bytes += batches.len() as u64;
         cursor.file = Some(file);
@@ -297,7 +311,7 @@ fn run_length(span: Span<'_>, test: &mut dyn FnMut(usize, &Header) -> bool) -> u
 
 /// Whether a file has only a damaged copy of the batch, or what a power failure leaves of it.
 fn is_vacant(stored: &[u8], batch: &[u8]) -> bool {
-    stored.get(..CHECKSUM_END) == batch.get(..CHECKSUM_END)
+    stored.get(..CRC_START) == batch.get(..CRC_START)
         || stored
             .iter()
             .zip(batch)

@@ -75,8 +75,8 @@ pub(super) struct Catalog {
     /// Quarantined directories too.
     by_partition: SortedMap<PartitionId, Vec<PathBuf>>,
     by_name: SortedMap<String, Vec<(PathBuf, Option<TopicId>)>>,
-    /// The partitions with a `-delete` directory.
-    deleted: SortedSet<PartitionId>,
+    /// The `-delete` directories.
+    deleted: SortedMap<PartitionId, Vec<PathBuf>>,
     /// These three are empty without a journal of an earlier release.
     pub(super) by_marker: SortedMap<StreamId, Vec<PathBuf>>,
     pub(super) by_segment: SortedMap<Offset, Vec<PathBuf>>,
@@ -112,7 +112,9 @@ impl Catalog {
             let topic = probable_topic_of(disk, &directory).unwrap_or_default();
             let id = topic.map(|topic| PartitionId { topic, index });
             if deleted.is_some() {
-                self.deleted.extend(id);
+                if let Some(id) = id {
+                    self.deleted.entry(id).or_default().push(directory);
+                }
                 continue;
             }
             if let Some(id) = id {
@@ -173,14 +175,14 @@ impl Catalog {
             .map_or(&[], Vec::as_slice)
     }
 
-    /// Describes a stream that has not [ended](has_ended). `None` if its partition was deleted.
+    /// Describes a stream that has not [ended](has_ended).
     pub(super) fn resolve(
         &self,
         disk: &dyn Disk,
         journal: &Arc<Journal>,
         label: Label,
         segment: Offset,
-    ) -> Option<Stream> {
+    ) -> Stream {
         let mut stream = Stream {
             journals: vec![journal.clone()],
             label,
@@ -221,9 +223,6 @@ impl Catalog {
             Some(_) => writable(&directories),
             None => directories.clone(),
         };
-        if logs.is_empty() && stream.is_fenced && self.deleted.contains(&label.partition()) {
-            return None;
-        }
         let is_trusted = stream.state == Some(StreamState::Open) && stream.is_fenced;
         if is_trusted && logs.iter().any(is_own) {
             logs.retain(|it| is_own(it));
@@ -235,7 +234,12 @@ impl Catalog {
         stream.is_in_place = is_trusted && stream.log.as_ref().is_some_and(is_own);
         directories.retain(|it| Some(it) != stream.log.as_ref());
         stream.copies = directories;
-        Some(stream)
+        if stream.state.is_none() {
+            // A deletion ends its partition's streams first.
+            let deleted = self.deleted.get(&label.partition());
+            stream.copies.extend(deleted.into_iter().flatten().cloned());
+        }
+        stream
     }
 
     /// The log in service that has a partition's records.

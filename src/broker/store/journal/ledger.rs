@@ -54,6 +54,9 @@ struct Streams {
     /// How many ends were written, and how many of those are durable.
     ends: u64,
     synced_ends: u64,
+    /// How many logs were opened, and how many of their directories have a durable name.
+    logs: u64,
+    named_logs: u64,
     /// The work that the replay at startup could not finish.
     pending: Pending,
 }
@@ -156,6 +159,24 @@ impl Ledger {
         self.record(disk, directory, label.stream(), StreamState::Open)
     }
 
+    pub(super) fn note_opened_log(&self) {
+        self.lock().logs += 1;
+    }
+
+    /// Makes the directories of all opened logs durable, so that a replay can tell that a missing one was taken away.
+    pub(super) fn sync_names(&self, disk: &dyn Disk) -> Result<()> {
+        let (logs, named_logs) = {
+            let streams = self.lock();
+            (streams.logs, streams.named_logs)
+        };
+        if named_logs < logs {
+            disk.sync_directory(&self.log_dir)?;
+            let mut streams = self.lock();
+            streams.named_logs = streams.named_logs.max(logs);
+        }
+        Ok(())
+    }
+
     /// Makes the streams that have begun durable. If their journal is unreadable, nothing else keeps their partitions offline.
     pub(super) fn sync_beginnings(&self, disk: &dyn Disk) -> Result<()> {
         let file = self.lock().file.clone();
@@ -202,13 +223,13 @@ impl Ledger {
             (have_all_ended && listing.journals.iter().all(|it| it.run == Some(ledger.run)))
                 .then_some(listing)
         });
-        let Some(mut listings) = finished.collect::<Option<Vec<Listing>>>() else {
+        let Some(listings) = finished.collect::<Option<Vec<Listing>>>() else {
             return replay_at_shutdown(
                 disk,
                 &Vec::from_iter(ledgers.iter().map(|it| it.log_dir.clone())),
             );
         };
-        listings.retain(|it| !it.is_empty());
+        // A directory whose files were taken away has only its fence.
         let results = listings
             .iter()
             .map(|it| it.remove_journals(disk).and_then(|()| it.release(disk)));

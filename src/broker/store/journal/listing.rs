@@ -57,6 +57,9 @@ impl Listing {
 
     /// Journals must not outlive the fence or their ledgers, so they go first, durably.
     pub(super) fn remove_journals(&self, disk: &dyn Disk) -> Result<()> {
+        if self.is_empty() {
+            return Ok(());
+        }
         for journal in &self.journals {
             files::remove_directory_with_files(disk, &journal.path).map_err(at(&journal.path))?;
         }

@@ -33,6 +33,7 @@ pub(in crate::store) struct Link {
 
 impl Link {
     pub(in crate::store) fn new(ledger: Arc<Ledger>, partition: PartitionId) -> Link {
+        ledger.note_opened_log();
         Link {
             ledger,
             partition,

@@ -18,7 +18,8 @@ use super::window::{Span, Window};
 use crate::batch::{self, Header};
 use crate::io::{Disk, OpenMode};
 use crate::sorted::{SortedMap, SortedSet};
-use crate::store::checkpoints::{CLEANED, HIGH_WATERMARKS, LOG_STARTS, NamedOffsets};
+use crate::store::checkpoints::{CLEANED, LOG_STARTS, NamedOffsets};
+use crate::store::files;
 use crate::types::{LeaderEpoch, Offset};
 use millstream_formats::internal::ColdSort;
 use std::cmp::Reverse;
@@ -70,14 +71,14 @@ pub(super) struct Placement<'a> {
     /// Only the first pass of a start discovers streams.
     catalog: Option<&'a Catalog>,
     streams: Vec<Progress>,
-    /// `None` for a stream of a deleted partition.
+    /// The index of each in `streams`.
     numbers: SortedMap<Series, Numbers>,
     checkpoints: NamedOffsets<'a>,
     open_files_max: usize,
     searches_left: usize,
 }
 
-type Numbers = SortedMap<(u64, Offset, Label), Option<usize>>;
+type Numbers = SortedMap<(u64, Offset, Label), usize>;
 
 impl<'a> Placement<'a> {
     pub(super) fn new(
@@ -91,7 +92,7 @@ impl<'a> Placement<'a> {
             catalog,
             streams: Vec::new(),
             numbers: SortedMap::new(),
-            checkpoints: NamedOffsets::new(disk, log_dirs),
+            checkpoints: NamedOffsets::new(disk),
             // A running broker needs the descriptors for itself.
             open_files_max: catalog.map_or(0, |_| disk.open_files_max() / 2),
             searches_left: SEARCHES_MAX,
@@ -101,7 +102,7 @@ impl<'a> Placement<'a> {
     /// Adds a stream that an earlier placement has not finished.
     pub(super) fn resume(&mut self, stream: Stream) {
         let numbers = self.numbers.entry(series(stream.journal())).or_default();
-        numbers.insert(key(stream.label, stream.segment), Some(self.streams.len()));
+        numbers.insert(key(stream.label, stream.segment), self.streams.len());
         self.streams.push(Progress::new(stream));
     }
 
@@ -199,10 +200,8 @@ impl<'a> Placement<'a> {
                 }
             }
         }
-        if !stream.is_in_place {
-            for copy in stream.copies.iter().chain(&progress.witness) {
-                span = by_position::missing_in(disk, &stream.segment_path(copy), span);
-            }
+        if let Some(witness) = &progress.witness {
+            span = by_position::missing_in(disk, &stream.segment_path(witness), span);
         }
         if let (None, None, Some(catalog)) = (stream.journal().run, stream.state, self.catalog) {
             let candidates = catalog
@@ -420,25 +419,35 @@ impl Progress {
         let stream = &self.outcome.stream;
         // A stream that has not ended was neither truncated nor sealed. Another broker may have reused its offsets.
         let may_have_ended = stream.state.is_none() && stream.is_fenced;
+        // A log that was moved by hand has left its checkpoints behind. Those of a third directory may be another topic's.
+        let own = stream.journal().log_dir();
+        let log_dirs = [
+            stream.log.as_deref().and_then(Path::parent).unwrap_or(own),
+            own,
+        ];
+        let mut checkpointed = |name| {
+            log_dirs
+                .map(|it| checkpoints.get(it, name, &stream.name))
+                .into_iter()
+                .max()?
+        };
         let mut deleted_before = Offset(0);
         if stream.log.is_some() {
-            deleted_before = checkpoints
-                .get(LOG_STARTS, &stream.name)
-                .unwrap_or_default();
-            if may_have_ended {
-                deleted_before =
-                    deleted_before.max(checkpoints.get(CLEANED, &stream.name).unwrap_or_default());
-            }
+            let cleaned = checkpointed(CLEANED).filter(|_| may_have_ended);
+            deleted_before = checkpointed(LOG_STARTS).max(cleaned).unwrap_or_default();
         }
         let is_dropped = |place: Place, header: &Header| match place {
             Place::Stored => true,
             Place::Superseded | Place::BeforeStart if may_have_ended => true,
             _ => header.next_offset() <= deleted_before,
         };
+        let mut copies = SortedSet::new();
         let mut batches = |take: &mut dyn FnMut(&Header, &[u8]) -> Result<()>| {
             spool.read(self.waiting, &mut |mut span| {
-                for copy in stream.copies.iter().filter(|_| stream.is_in_place) {
-                    span = by_position::missing_in(disk, &stream.segment_path(copy), span);
+                for segment in stream.copies.iter().map(|it| stream.segment_path(it)) {
+                    let rest = by_position::missing_in(disk, &segment, span);
+                    copies.extend((rest.position > span.position).then_some(segment));
+                    span = rest;
                 }
                 let Some(log) = &mut log else {
                     return batch::scan(span.bytes)
@@ -459,24 +468,16 @@ impl Progress {
             })
         };
         if let Some(kept) = Kept::measure(&mut batches).map_err(at(&stream.journal().path))? {
-            let log_dir = stream.log.as_deref().and_then(Path::parent);
-            let entry = kept.entry(log_dir.unwrap_or(stream.journal().log_dir()), &stream.name);
-            let topic = stream.partition().map(|it| it.topic);
-            let mut written = unplaced::write_entry(disk, &entry, topic, &kept, &mut batches);
-            // A power failure can take a new partition's directory, until a commit or a checkpoint makes its name durable.
-            if stream.log.is_none()
-                && (stream.is_durable()
-                    || checkpoints.get(HIGH_WATERMARKS, &stream.name) > Some(Offset(0)))
-            {
-                written = written.and_then(|segment| {
-                    unplaced::mark_directory_missing(disk, &entry).map(|()| segment)
-                });
-            }
+            let entry = kept.entry(log_dirs[0], &stream.name);
+            let stored_topic = || files::topic_of(disk, stream.log.as_ref()?).ok()?;
+            let topic = stream.partition().map(|it| it.topic).or_else(stored_topic);
+            let written = unplaced::write_entry(disk, &entry, topic, &kept, &mut batches);
             self.outcome.kept = Some((kept, written));
         }
         if let Some(log) = log {
             log.relied_on.clear();
         }
+        self.outcome.segments.extend(copies);
         Ok(())
     }
 }
@@ -517,14 +518,13 @@ impl Sink for Scan<'_, '_> {
             ..
         } = self.placement;
         let number = match self.numbers.get(&key(label, segment)) {
-            Some(number) => (*number)?,
+            Some(number) => *number,
             None if catalog::has_ended(self.slots, self.journal, label) => return None,
             None => {
                 let stream = (*catalog)?.resolve(*disk, self.journal, label, segment);
-                let number = stream.is_some().then_some(streams.len());
-                streams.extend(stream.map(Progress::new));
-                self.numbers.insert(key(label, segment), number);
-                number?
+                self.numbers.insert(key(label, segment), streams.len());
+                streams.push(Progress::new(stream));
+                streams.len() - 1
             }
         };
         let Progress {

@@ -198,17 +198,15 @@ impl Sink for Reader<'_> {
         if catalog::has_ended(self.slots, self.journal, label) {
             return None;
         }
-        let mut number = None;
-        if let Some(stream) = self
+        let stream = self
             .catalog
-            .resolve(self.disk, self.journal, label, segment)
-        {
-            self.lacks_ledger |= stream.state.is_none() && self.journal.run.is_some();
-            if let Some(log) = &stream.log {
-                match self.add_stream(&stream, log) {
-                    Ok(added) => number = added,
-                    Err(error) => self.result = Err(at(log)(error)),
-                }
+            .resolve(self.disk, self.journal, label, segment);
+        self.lacks_ledger |= stream.state.is_none() && self.journal.run.is_some();
+        let mut number = None;
+        if let Some(log) = &stream.log {
+            match self.add_stream(&stream, log) {
+                Ok(added) => number = added,
+                Err(error) => self.result = Err(at(log)(error)),
             }
         }
         self.numbers.insert((label, segment), number);

@@ -98,6 +98,8 @@ struct Replay<'a> {
     disk: &'a dyn Disk,
     log_dirs: Vec<Result<LogDir>>,
     catalog: Catalog,
+    /// A log directory that has failed keeps its journals.
+    has_unusable_journals: bool,
     /// By the log directory of their ledger.
     slot_users: SortedMap<(PathBuf, RunId, StreamId), SlotUser>,
 }
@@ -116,12 +118,13 @@ impl<'a> Replay<'a> {
                 .flatten()
                 .any(|it| !it.is_empty() || it.unplaced_entries().next().is_some());
         let with_markers = journals.any(|it| it.run.is_none());
-        let mut catalog = Catalog::default();
+        let (mut catalog, mut has_unusable_journals) = (Catalog::default(), false);
         let log_dirs = listings.into_iter().map(|listing| {
             let (listing, mut replayed) = (listing?, Replayed::default());
             if has_work {
-                prepare(disk, &listing)?;
-                catalog.add(disk, &listing, with_markers)?;
+                let added = prepare(disk, &listing)
+                    .and_then(|()| catalog.add(disk, &listing, with_markers));
+                added.inspect_err(|_| has_unusable_journals |= !listing.journals.is_empty())?;
                 replayed.warning = catalog.missing_journal_warning(disk, &listing);
             }
             let pending = Pending::default();
@@ -135,6 +138,7 @@ impl<'a> Replay<'a> {
             disk,
             log_dirs: log_dirs.collect(),
             catalog,
+            has_unusable_journals,
             slot_users: SortedMap::new(),
         }
     }
@@ -377,7 +381,9 @@ impl<'a> Replay<'a> {
         );
         let mut by_partition: SortedMap<PartitionId, Vec<PathBuf>> = SortedMap::new();
         for entry in self.usable().flat_map(Listing::unplaced_entries).chain(new) {
-            if let Some(id) = unplaced::partition_of(self.disk, &entry) {
+            if !unplaced::remove_if_empty(self.disk, &entry)
+                && let Some(id) = unplaced::partition_of(self.disk, &entry)
+            {
                 let entries = by_partition.entry(id).or_default();
                 if !entries.contains(&entry) {
                     entries.push(entry);
@@ -422,7 +428,7 @@ impl<'a> Replay<'a> {
     fn finish(mut self) -> Vec<Result<(Replayed, Pending)>> {
         let disk = self.disk;
         let mut slots = self.slots_to_record();
-        let mut is_finished = true;
+        let mut is_finished = !self.has_unusable_journals;
         for result in &mut self.log_dirs {
             let Ok(LogDir {
                 listing,
@@ -433,7 +439,6 @@ impl<'a> Replay<'a> {
                 continue;
             };
             let done = match replayed.failures.is_empty() {
-                true if listing.is_empty() => Ok(()),
                 true => listing.remove_journals(disk),
                 false => {
                     pending

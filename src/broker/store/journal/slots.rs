@@ -41,7 +41,8 @@ pub(super) enum StreamState {
     Open,
     /// Its batches have reached their segment, or their partition was deleted.
     Ended,
-    /// Its log may have changed without having all its batches. They are kept, but never written to a log.
+    /// Its log may have changed without having all its batches. They are kept as unplaced records, which only a start
+    /// gives to a log that they continue.
     Detached,
 }
 

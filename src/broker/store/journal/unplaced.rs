@@ -1,31 +1,24 @@
 //! The quarantine entries with journaled batches that fit no log.
 //!
 //! An entry never expires. It shrinks when its log turns out to have some of its batches or can take them, and goes when
-//! none is left. Until then, an only replica does not give their offsets to other records.
+//! none is left.
 
 use super::by_offset::{Place, StoredLog};
-use super::ledger::{Ledger, name_of};
+use super::ledger::name_of;
 use super::names::UNPLACED_SUFFIX;
 use super::scan::fill;
 use super::spool::intact_bytes;
 use super::window::{SPAN_BYTES, Span};
 use crate::batch::{self, Crc, Header};
-use crate::io::{Disk, OpenMode};
-use crate::job::jobs;
-use crate::log::{self, FileKind, Stage, Tier};
+use crate::io::{Disk, Entry, OpenMode};
+use crate::log::{self, FileKind, Stage};
 use crate::sorted::SortedMap;
+use crate::store::files;
 use crate::store::quarantine::{self, EntryName};
-use crate::store::{LoadFault, LogToLoad, OpenedLog, Remembered, files};
-use crate::types::{
-    LeaderEpoch, Offset, PartitionId, ProducerEpoch, ProducerId, Timestamp, TopicId,
-};
+use crate::types::{Offset, PartitionId, TopicId};
 use std::io::{Error, ErrorKind, Result};
 use std::ops::Range;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
-
-/// An empty file in an entry whose partition's directory was taken away. An only replica waits for that directory.
-const DIRECTORY_MISSING: &str = "directory-missing";
 
 /// Passes the same batches to its argument each time that it is called.
 pub(super) type Batches<'a> =
@@ -110,11 +103,6 @@ pub(super) fn write_entry(
     Ok(segment)
 }
 
-/// Notes that the directory of an entry's partition was durable, and is gone.
-pub(super) fn mark_directory_missing(disk: &dyn Disk, entry: &Path) -> Result<()> {
-    files::note(disk, &entry.join(DIRECTORY_MISSING), &[])
-}
-
 /// Syncs a segment that a replay has written, and perhaps the names on the way to it.
 pub(super) fn sync(disk: &dyn Disk, segment: &Path, with_names: bool) -> Result<()> {
     disk.sync(&disk.open(segment, OpenMode::Write)?)?;
@@ -131,8 +119,15 @@ pub(super) fn partition_of(disk: &dyn Disk, entry: &Path) -> Option<PartitionId>
     Some(PartitionId { topic, index })
 }
 
+/// Removes what is left of an entry whose removal was interrupted. Returns whether it was such a rest.
+pub(super) fn remove_if_empty(disk: &dyn Disk, entry: &Path) -> bool {
+    let is_own = |it: &Entry| it.name == files::PARTITION_METADATA;
+    disk.list(entry).is_ok_and(|it| it.iter().all(is_own))
+        && files::remove_directory_with_files(disk, entry).is_ok()
+}
+
 /// Reads an entry in spans. Fails unless it has one segment, of intact batches.
-fn read_entry(
+pub(super) fn read_entry(
     disk: &dyn Disk,
     entry: &Path,
     take: &mut dyn FnMut(Span<'_>) -> Result<()>,
@@ -190,16 +185,18 @@ pub(super) fn adopt(
 ) -> Result<Adopted> {
     let mut log = StoredLog::open(disk, directory)?;
     let mut stored_bytes = 0;
-    read_entry(disk, entry, &mut |span| {
+    let compared = read_entry(disk, entry, &mut |span| {
         log.compare(span, None, &mut may_append, &mut |place, _, batch| {
-            stored_bytes += if place == Place::Stored {
-                batch.len()
-            } else {
-                0
-            };
+            stored_bytes += batch.len() * usize::from(place == Place::Stored);
             Ok(())
         })
-    })?;
+    });
+    if let Err(error) =
+        compared.and_then(|()| log.relied_on.iter().try_for_each(|it| sync(disk, it, true)))
+    {
+        log.undo_appends()?;
+        return Err(error);
+    }
     if stored_bytes == 0 && quarantine::segment_bytes(disk, entry)? > 0 {
         let rest = Some(Unplaced {
             path: entry.to_owned(),
@@ -237,9 +234,6 @@ pub(super) fn adopt(
             path,
             end: kept.offsets.end,
         });
-    }
-    for segment in log.relied_on.iter() {
-        sync(disk, segment, true)?;
     }
     if rest.as_ref().is_none_or(|it| it.path != entry) {
         files::remove_directory_with_files(disk, entry)?;
@@ -342,117 +336,4 @@ impl Refetched {
         }
         Ok(())
     }
-}
-
-jobs! {
-    /// Opens an only replica that may have unplaced records. It takes those that continue it, and skips the offsets of the others.
-    LoadBesideUnplaced(disk, load: LogToLoad, is_tiered: bool, id: PartitionId, ledgers: Vec<Arc<Ledger>>)
-        in Bulk -> std::result::Result<OpenedLog, LoadFault>
-    {
-        let mut unplaced = Vec::from_iter(ledgers.iter().flat_map(|it| it.take_unplaced(id)));
-        unplaced.retain(|it| !disk.list(&it.path).is_err_and(|error| error.kind() == ErrorKind::NotFound));
-        let result = open_beside(disk, &load, is_tiered, &mut unplaced);
-        if result.is_err() {
-            ledgers[0].note_unplaced(id, unplaced);
-        }
-        result
-    }
-}
-
-fn open_beside(
-    disk: &dyn Disk,
-    load: &LogToLoad,
-    is_tiered: bool,
-    unplaced: &mut Vec<Unplaced>,
-) -> std::result::Result<OpenedLog, LoadFault> {
-    let directory = &load.directory;
-    let is_marked = |it: &&Unplaced| {
-        disk.open(&it.path.join(DIRECTORY_MISSING), OpenMode::Read)
-            .is_ok()
-    };
-    if let Some(Unplaced { path, .. }) = unplaced.iter().find(is_marked)
-        && disk
-            .list(directory)
-            .is_err_and(|error| error.kind() == ErrorKind::NotFound)
-    {
-        return Err(LoadFault::Io(Error::other(format!(
-            "{} is missing, and its newest records are in {}: put the directory back, or remove those records with \
-             `millstream log quarantine purge` to start an empty log",
-            directory.display(),
-            path.display()
-        ))));
-    }
-    let open = |clean: bool| {
-        let load = LogToLoad {
-            directory: directory.clone(),
-            config: load.config.clone(),
-            remembered: Remembered {
-                clean,
-                ..load.remembered
-            },
-            ..*load
-        };
-        load.open(disk, Tier::of(is_tiered))
-    };
-    let mut opened = open(load.remembered.clean)?;
-    if unplaced.iter().all(|it| it.end <= opened.log.log_end()) {
-        return Ok(opened);
-    }
-    let is_entry = |it: &Unplaced| super::is_unplaced_entry(&name_of(&it.path));
-    let (entries, journals): (Vec<_>, Vec<_>) = unplaced.drain(..).partition(is_entry);
-    let (left, has_grown) = adopt_all(
-        disk,
-        entries.into_iter().map(|it| it.path).collect(),
-        directory,
-    );
-    unplaced.extend(left.into_iter().chain(journals));
-    if has_grown {
-        opened = open(false)?;
-    }
-    let skipped = opened.log.log_end()..unplaced.iter().map(|it| it.end).max().unwrap_or_default();
-    if skipped.is_empty() {
-        return Ok(opened);
-    }
-    skip(disk, &opened, &skipped)?;
-    tracing::warn!(
-        directory = %directory.display(),
-        "offsets {} to {} are skipped, because they belong to lost or unplaced records",
-        skipped.start,
-        skipped.end.plus(-1)
-    );
-    open(false)
-}
-
-/// Ends a log with a batch without records, as compaction leaves them. Unlike at a gap, consumers reach the log end offset.
-fn skip(disk: &dyn Disk, opened: &OpenedLog, offsets: &Range<Offset>) -> Result<()> {
-    let active = opened.log.active_segment();
-    if offsets.end > active.base.plus(i32::MAX.into()) {
-        let why = format!(
-            "its unplaced records end at offset {}, too far ahead to skip: purge them",
-            offsets.end
-        );
-        return Err(Error::new(ErrorKind::InvalidData, why));
-    }
-    let batch = batch::emptied(&Header {
-        base_offset: offsets.start,
-        length: 0,
-        leader_epoch: opened
-            .log
-            .epochs()
-            .entries()
-            .last()
-            .map_or(LeaderEpoch(0), |it| it.epoch),
-        magic: batch::MAGIC_V2,
-        crc: 0,
-        attributes: 0,
-        last_offset_delta: (offsets.end.0 - offsets.start.0 - 1) as i32,
-        base_timestamp: Timestamp::NONE,
-        max_timestamp: Timestamp::NONE,
-        producer_id: ProducerId(-1),
-        producer_epoch: ProducerEpoch(-1),
-        base_sequence: -1,
-        record_count: 0,
-    });
-    files::write_all_at(disk, &opened.active, active.size, &batch)?;
-    disk.sync(&opened.active)
 }

@@ -94,6 +94,7 @@ jobs! {
         in Disk -> Result<u64>
     {
         if let Some((ledger, label)) = begin {
+            ledger.sync_names(disk)?;
             ledger.begin(disk, &partition, label)?;
         }
         let ahead = ahead.min(disk.space(&partition)?.usable / AHEAD_SHARE);

@@ -1,0 +1,185 @@
+//! Opens an only replica that has [unplaced](super::unplaced) records, so that it does not give their offsets to others.
+
+use super::ledger::{Ledger, name_of};
+use super::unplaced::{Unplaced, adopt_all, read_entry};
+use crate::batch::{self, Header};
+use crate::io::Disk;
+use crate::job::jobs;
+use crate::log::Tier;
+use crate::sorted::SortedMap;
+use crate::store::{LoadFault, LogToLoad, OpenedLog, Remembered, files};
+use crate::types::{LeaderEpoch, Offset, PartitionId, ProducerEpoch, ProducerId, Timestamp};
+use std::io::{Error, ErrorKind, Result};
+use std::ops::Range;
+use std::sync::Arc;
+
+jobs! {
+    /// Opens an only replica that may have unplaced records. It takes those that continue it, and skips the offsets of the others.
+    LoadBesideUnplaced(disk, load: LogToLoad, is_tiered: bool, id: PartitionId, ledgers: Vec<Arc<Ledger>>)
+        in Bulk -> std::result::Result<OpenedLog, LoadFault>
+    {
+        let mut unplaced = Vec::from_iter(ledgers.iter().flat_map(|it| it.take_unplaced(id)));
+        unplaced.retain(|it| !disk.list(&it.path).is_err_and(|error| error.kind() == ErrorKind::NotFound));
+        let result = open_beside(disk, &load, is_tiered, &mut unplaced);
+        if result.is_err() {
+            ledgers[0].note_unplaced(id, unplaced);
+        }
+        result
+    }
+}
+
+fn open_beside(
+    disk: &dyn Disk,
+    load: &LogToLoad,
+    is_tiered: bool,
+    unplaced: &mut Vec<Unplaced>,
+) -> std::result::Result<OpenedLog, LoadFault> {
+    let directory = &load.directory;
+    // A stream begins only once its partition's directory is durable, so no power failure has taken it.
+    if let Some(Unplaced { path, .. }) = unplaced.first()
+        && disk
+            .list(directory)
+            .is_err_and(|error| error.kind() == ErrorKind::NotFound)
+    {
+        return Err(LoadFault::Io(Error::other(format!(
+            "{} is missing, and its newest records are in {}: put the directory back, or remove those records with \
+             `millstream log quarantine purge` to start an empty log, which reuses their offsets",
+            directory.display(),
+            path.display()
+        ))));
+    }
+    let open = |clean: bool| {
+        let load = LogToLoad {
+            directory: directory.clone(),
+            config: load.config.clone(),
+            remembered: Remembered {
+                clean,
+                ..load.remembered
+            },
+            ..*load
+        };
+        load.open(disk, Tier::of(is_tiered))
+    };
+    let mut opened = open(load.remembered.clean)?;
+    if unplaced.iter().all(|it| it.end <= opened.log.log_end()) {
+        return Ok(opened);
+    }
+    let is_entry = |it: &Unplaced| super::is_unplaced_entry(&name_of(&it.path));
+    let (entries, journals): (Vec<_>, Vec<_>) = unplaced.drain(..).partition(is_entry);
+    let (left, has_grown) = adopt_all(
+        disk,
+        entries.into_iter().map(|it| it.path).collect(),
+        directory,
+    );
+    unplaced.extend(left.into_iter().chain(journals));
+    if has_grown {
+        opened = open(false)?;
+    }
+    let skipped = opened.log.log_end()..unplaced.iter().map(|it| it.end).max().unwrap_or_default();
+    if skipped.is_empty() {
+        return Ok(opened);
+    }
+    skip(
+        disk,
+        &opened,
+        &skipped,
+        markers(disk, unplaced, skipped.start),
+    )?;
+    tracing::warn!(
+        directory = %directory.display(),
+        "offsets {} to {} are skipped, because they belong to lost or unplaced records",
+        skipped.start,
+        skipped.end.plus(-1)
+    );
+    open(false)
+}
+
+/// The first marker of each producer in the entries, from that offset on. Without it, the producer's next transaction would
+/// decide the outcome of the one that is open in the log.
+fn markers(disk: &dyn Disk, unplaced: &[Unplaced], from: Offset) -> SortedMap<Offset, Vec<u8>> {
+    let mut by_producer: SortedMap<ProducerId, (Offset, Vec<u8>)> = SortedMap::new();
+    for Unplaced { path, .. } in unplaced {
+        // The markers before any damage still count.
+        let _ = read_entry(disk, path, &mut |span| {
+            for (at, header) in
+                batch::scan(span.bytes).filter(|(_, it)| it.is_control() && it.base_offset >= from)
+            {
+                if by_producer
+                    .get(&header.producer_id)
+                    .is_none_or(|(known, _)| header.base_offset < *known)
+                {
+                    by_producer.insert(
+                        header.producer_id,
+                        (
+                            header.base_offset,
+                            span.bytes[at..][..header.size()].to_vec(),
+                        ),
+                    );
+                }
+            }
+            Ok(())
+        });
+    }
+    by_producer.into_values().collect()
+}
+
+/// Fills these offsets at a log's end with the markers, and with batches without records, as compaction leaves them. Unlike at
+/// a gap, consumers reach the log end offset.
+fn skip(
+    disk: &dyn Disk,
+    opened: &OpenedLog,
+    offsets: &Range<Offset>,
+    markers: SortedMap<Offset, Vec<u8>>,
+) -> Result<()> {
+    let active = opened.log.active_segment();
+    if offsets.end > active.base.plus(i32::MAX.into()) {
+        let why = format!(
+            "its unplaced records end at offset {}, too far ahead to skip: purge them",
+            offsets.end
+        );
+        return Err(Error::new(ErrorKind::InvalidData, why));
+    }
+    let epochs = opened.log.epochs().entries();
+    let leader_epoch = epochs.last().map_or(LeaderEpoch(0), |it| it.epoch);
+    let (mut bytes, mut next) = (Vec::new(), offsets.start);
+    for (offset, mut marker) in markers {
+        let header = Header::find(&marker).expect("it was scanned");
+        if offset >= next {
+            bytes.extend(empty_batch(next..offset, leader_epoch));
+            marker[..batch::STAMP_BYTES].copy_from_slice(
+                &Header {
+                    leader_epoch,
+                    ..header
+                }
+                .encode_stamp(),
+            );
+            bytes.extend(marker);
+            next = header.next_offset();
+        }
+    }
+    bytes.extend(empty_batch(next..offsets.end, leader_epoch));
+    files::write_all_at(disk, &opened.active, active.size, &bytes)?;
+    disk.sync(&opened.active)
+}
+
+/// Nothing if there are no offsets.
+fn empty_batch(offsets: Range<Offset>, leader_epoch: LeaderEpoch) -> Vec<u8> {
+    if offsets.is_empty() {
+        return Vec::new();
+    }
+    batch::emptied(&Header {
+        base_offset: offsets.start,
+        length: 0,
+        leader_epoch,
+        magic: batch::MAGIC_V2,
+        crc: 0,
+        attributes: 0,
+        last_offset_delta: (offsets.end.0 - offsets.start.0 - 1) as i32,
+        base_timestamp: Timestamp::NONE,
+        max_timestamp: Timestamp::NONE,
+        producer_id: ProducerId(-1),
+        producer_epoch: ProducerEpoch(-1),
+        base_sequence: -1,
+        record_count: 0,
+    })
+}
