@@ -34,16 +34,12 @@ impl Replicator<'_> {
     }
 }
 
-/// Whether the leader is that of the log's latest epoch, or has taken over from it directly. Such a successor was in sync,
-/// unless the topic allows unclean elections: any other election follows an epoch without a leader. Neither of the two has
-/// restarted since, so only a deletion can have moved its log start offset.
+/// Whether no leader was elected since the log's latest epoch. Its leader has not restarted then, so only a deletion can
+/// have moved its log start offset. Even a single election may have been unclean: the controller's settings at that time
+/// decide, and the metadata keeps no trace of it.
 fn leader_had_the_records(partition: &Partition) -> bool {
-    let Some(latest) = partition.store.log().epochs().latest() else {
-        return false;
-    };
-    let elections = partition.epoch.0.saturating_sub(latest.0);
-    !partition.state.is_running(Activity::PassedOver)
-        && (elections == 0 || elections == 1 && !partition.config.unclean_leader_election)
+    partition.store.log().epochs().latest() == Some(partition.epoch)
+        && !partition.state.is_running(Activity::PassedOver)
 }
 
 /// Whether retention would delete all records by either of its clocks, whoever leads.
