@@ -312,13 +312,11 @@ impl Cluster {
             .is_some_and(|controllers| controllers.is_ready())
     }
 
-    /// Whether there can be no active controller until further ones are started (shard 0).
+    /// Whether this node is a voter, and there can be no active controller until further ones are started (shard 0).
     pub(crate) fn are_controllers_down(&self, now: Now, shard: &Shard) -> bool {
-        if let Some(host) = shard.voter_host() {
-            return host.voter().lacks_quorum(now) && self.voters.are_only_down(&self.peers);
-        }
-        let link = self.controllers.as_ref().and_then(|it| it.link.remote());
-        link.is_some_and(QuorumLink::is_majority_down)
+        let host = shard.voter_host();
+        host.is_some_and(|it| it.voter().lacks_quorum(now))
+            && self.voters.are_only_down(&self.peers)
     }
 
     /// The broker epoch for the clean-shutdown marker (shard 0).

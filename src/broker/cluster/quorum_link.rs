@@ -75,8 +75,6 @@ pub(super) struct QuorumLink {
     next_server: usize,
     /// Those that have refused a connection since the metadata log was last followed.
     refusing: SortedSet<usize>,
-    /// Those to which no connection could be made since then, for whatever reason.
-    down: SortedSet<usize>,
     leader: Option<Leader>,
     /// The leader that was logged last. A controller that cannot serve is forgotten and named again and again.
     logged_leader: Option<Leader>,
@@ -114,7 +112,6 @@ impl QuorumLink {
             config: config.clone(),
             next_server: 0,
             refusing: SortedSet::new(),
-            down: SortedSet::new(),
             servers,
             leader: None,
             logged_leader: None,
@@ -168,17 +165,8 @@ impl QuorumLink {
 
     /// Whether so many controllers' processes have ended that the others are no majority.
     pub(super) fn is_quorum_down(&self) -> bool {
-        self.leaves_no_majority(&self.refusing)
-    }
-
-    /// The same, but it also counts the controllers whose machines do not answer.
-    pub(super) fn is_majority_down(&self) -> bool {
-        self.leaves_no_majority(&self.down)
-    }
-
-    fn leaves_no_majority(&self, lost: &SortedSet<usize>) -> bool {
         let voters = self.state().quorum.voters.as_ref().map_or(0, Vec::len);
-        2 * lost.len() >= voters.max(self.servers.len())
+        2 * self.refusing.len() >= voters.max(self.servers.len())
     }
 
     /// Requests that will get no response because the leader changed.
@@ -251,10 +239,6 @@ impl QuorumLink {
                     true => self.refusing.insert(server),
                     false => self.refusing.remove(&server),
                 };
-                match peers.is_down(peer) {
-                    true => self.down.insert(server),
-                    false => self.down.remove(&server),
-                };
             }
             // The leader may only have restarted, but another one may lead by now.
             self.ask_another(peers, context);
@@ -325,7 +309,6 @@ impl QuorumLink {
     fn heard(&mut self, heard: Heard, peers: &mut Peers, context: &mut PeerContext<'_>) {
         if matches!(heard, Heard::GoOn | Heard::Verified) {
             self.refusing.clear();
-            self.down.clear();
         }
         match heard {
             Heard::GoOn => self.absent.reached(),

@@ -2,9 +2,7 @@
 //! this cluster's. Directories that belong to a cluster accept only its controllers.
 
 use super::boot::StartError;
-use super::discover_voters::is_down;
 use super::member::Seat;
-use super::notify::ControllerWait;
 use super::outbound::{Outbound, Reply};
 use crate::config::{Address, BrokerConfig, Controllers, ListenerRole, ListenerSpec};
 use crate::limits;
@@ -54,7 +52,6 @@ pub(super) fn find_cluster(config: &BrokerConfig) -> Result<Option<Seat>, StartE
         .expect("a broker has a listener for its controllers");
     let own_id = stored_cluster_id(config);
     let mut has_complained = false;
-    let mut wait = ControllerWait::default();
     loop {
         let mut failures = Vec::new();
         let mut foreign = 0;
@@ -73,7 +70,6 @@ pub(super) fn find_cluster(config: &BrokerConfig) -> Result<Option<Seat>, StartE
                     ));
                 }
                 Ok(cluster_id) => {
-                    wait.end();
                     return Ok(Some(Seat {
                         servers: servers.clone(),
                         cluster_id,
@@ -103,7 +99,6 @@ pub(super) fn find_cluster(config: &BrokerConfig) -> Result<Option<Seat>, StartE
             let seconds = config.replication.registration_timeout_ms / 1000;
             tracing::warn!("waiting for a controller: {failures}; giving up after {seconds} s");
         }
-        wait.observe(|| 2 * servers.iter().filter(|it| is_down(it)).count() > servers.len());
         std::thread::sleep(PAUSE);
     }
 }

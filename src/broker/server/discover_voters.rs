@@ -193,14 +193,6 @@ fn answer_probe(mut stream: TcpStream, own: Waiter) -> io::Result<()> {
     Ok(())
 }
 
-/// Whether a controller is not started, or waits for others that are not.
-pub(super) fn is_down(server: &Address) -> bool {
-    let Ok(stream) = connect(server) else {
-        return true;
-    };
-    matches!(read_greeting(stream), Ok(Some(_)))
-}
-
 fn connect(server: &Address) -> io::Result<TcpStream> {
     let mut stream = Err(io::Error::other("the name has no address"));
     for address in (server.host.as_str(), server.port).to_socket_addrs()? {

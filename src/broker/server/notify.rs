@@ -1,9 +1,12 @@
 //! Tells who started the broker that it serves, as services of systemd do (sd_notify(3), `Type=notify`):
 //! by a datagram to the socket that NOTIFY_SOCKET names.
 //!
-//! `systemctl start` returns at `READY=1`, and a script may start the next node only then. So a node that cannot serve
-//! before controllers are started sends it early, in one datagram with a `STATUS=` that says so. Only a broker that
+//! `systemctl start` returns at `READY=1`, and a script may start the next node only then. So a voter that cannot serve
+//! before further voters are started sends it early, in one datagram with a `STATUS=` that says so. Only a broker that
 //! serves sends exactly [`READY`].
+//!
+//! A wrong address looks like a controller that is not started. No controller waits for a node that is only a broker, so
+//! such a node never sends it early, and a rolling restart stops at the first one with a wrong address.
 
 use crate::sys;
 use std::ffi::OsStr;
@@ -30,7 +33,7 @@ const NO_STATUS: &[u8] = b"STATUS=";
 /// Whether the service manager shows a status, which belongs to the process.
 static HAS_STATUS: AtomicBool = AtomicBool::new(false);
 
-/// One phase of the start in which the node may have to wait for controllers.
+/// One phase of the start in which a voter may have to wait for the others.
 #[derive(Default)]
 pub(super) struct ControllerWait {
     since_us: Option<u64>,
@@ -39,7 +42,7 @@ pub(super) struct ControllerWait {
 
 impl ControllerWait {
     /// `are_down` tells whether the node cannot serve until further controllers are started. A controller that runs and
-    /// refuses this node is not down, so that a rolling restart stops at a node with wrong settings.
+    /// refuses this node is not down, but one with a wrong address is.
     pub(super) fn observe(&mut self, are_down: impl FnOnce() -> bool) {
         if std::env::var_os(SOCKET).is_none() {
             return;

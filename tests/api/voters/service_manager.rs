@@ -84,15 +84,14 @@ fn starts_in_turn_return_in_a_new_cluster_and_after_a_stop_of_all() {
     for needed in [3, 2] {
         let mut units = vec![start_voter(&mut voters, 1)];
         assert!(units[0].returns_waiting());
-        let (mut unit, broker) = start_broker(&voters, &directory);
-        assert!(unit.returns_waiting());
-        units.push(unit);
+        let (mut broker_unit, broker) = start_broker(&voters, &directory);
         for id in 2..=3 {
             let mut unit = start_voter(&mut voters, id);
             assert_eq!(unit.returns_waiting(), id < needed, "voter {id}");
             assert_eq!(is_serving(voters.node(id)), id >= needed);
             units.push(unit);
         }
+        assert!(!broker_unit.returns_waiting());
         for unit in &mut units {
             unit.wait(|unit| unit.status.is_empty());
         }
@@ -103,13 +102,19 @@ fn starts_in_turn_return_in_a_new_cluster_and_after_a_stop_of_all() {
 }
 
 #[test]
-fn start_of_a_broker_returns_before_any_controller_runs() {
-    let (mut voters, directory) = (Voters::new(3), Directory::new());
-    let (mut unit, broker) = start_broker(&voters, &directory);
-    assert!(unit.returns_waiting());
-    voters.start(&[1, 2, 3]);
-    unit.wait(|unit| unit.status.is_empty());
-    assert!(is_serving(&broker));
+fn start_of_a_broker_that_reaches_no_controller_fails_without_returning_early() {
+    let (voters, directory) = (Voters::new(3), Directory::new());
+    let settings = [
+        "node.id=4",
+        "process.roles=broker",
+        "controller.listener.names=CONTROLLER",
+        "initial.broker.registration.timeout.ms=5000",
+        &voters.quorum,
+    ];
+    let (unit, broker) = Unit::start(&directory, &settings.map(str::to_owned));
+    assert!(!broker.ended().success());
+    unit.socket.set_nonblocking(true).unwrap();
+    assert!(unit.socket.recv(&mut [0; 256]).is_err());
 }
 
 #[test]
