@@ -401,6 +401,94 @@ fn broker_fails_a_log_directory_that_was_replaced_and_writes_nothing_there() {
     assert!(!directory.data().join("meta.properties").exists());
 }
 
+/// Every file and directory below `directory`, with its content.
+fn tree(directory: &Path) -> Vec<(PathBuf, Option<Vec<u8>>)> {
+    let mut found = Vec::new();
+    for path in fs::read_dir(directory)
+        .unwrap()
+        .map(|it| it.unwrap().path())
+    {
+        if path.is_dir() {
+            found.extend(tree(&path));
+        }
+        let content = fs::read(&path).ok();
+        found.push((path, content));
+    }
+    found.sort();
+    found
+}
+
+fn back_up(data: &Path) -> PathBuf {
+    let backup = data.with_file_name("backup");
+    let copied = Command::new("cp").arg("-a").args([data, &backup]).status();
+    assert!(copied.unwrap().success());
+    backup
+}
+
+/// Puts the backup in the place of a running node's log directory, and expects the node to end without changing it.
+fn assert_leaves_backup_alone(node: Broker, data: &Path, backup: &Path, stops: bool) {
+    node.pause();
+    fs::rename(data, data.with_file_name("old")).unwrap();
+    fs::rename(backup, data).unwrap();
+    let before = tree(data);
+    node.resume();
+    if stops {
+        node.terminate();
+    }
+    assert!(!node.ended().success());
+    let after = tree(data);
+    let changed = after.iter().filter(|it| !before.contains(it));
+    let removed = before.iter().filter(|it| !after.contains(it));
+    let paths = Vec::from_iter(changed.chain(removed).map(|(path, _)| path));
+    assert!(paths.is_empty(), "{paths:?}");
+}
+
+#[test]
+fn backup_that_replaces_a_log_directory_is_not_written_to() {
+    for interval in [NEVER, OFTEN] {
+        let directory = Directory::new();
+        let broker = Broker::start(&directory, &[]);
+        let topic = broker.topic("t", 1);
+        append(&broker, &topic, 2);
+        broker.stop();
+        let backup = back_up(&directory.data());
+        let broker = Broker::start(&directory, &[interval]);
+        append(&broker, &topic, 2);
+        append(&broker, &broker.topic("later", 1), 1);
+        assert_leaves_backup_alone(broker, &directory.data(), &backup, interval == NEVER);
+        assert_restarts_with(&directory, &topic, 2);
+    }
+}
+
+#[test]
+fn backup_that_replaces_the_log_directory_of_a_voter_is_not_written_to() {
+    let mut voters = Voters::three();
+    voters.settings.push(NEVER.to_owned());
+    let topic = voters.node(1).topic("t", 1);
+    let partition = voters.node(2).partition(&topic, 0);
+    let data = partition.parent().unwrap();
+    voters.take(2).stop();
+    let backup = back_up(data);
+    voters.start(&[2]);
+    // The stop itself changes the metadata log.
+    assert_leaves_backup_alone(voters.take(2), data, &backup, true);
+}
+
+/// Only an open directory keeps its inode number on overlayfs, FUSE and vfat.
+#[test]
+fn separate_metadata_directory_is_held_open_and_its_replacement_is_noticed() {
+    let directory = Directory::new();
+    let home = directory.path().join("metadata");
+    let setting = format!("metadata.log.dir={}", home.display());
+    let broker = Broker::start(&directory, &[OFTEN, &setting]);
+    let descriptors = fs::read_dir(format!("/proc/{}/fd", broker.pid())).unwrap();
+    let mut open = descriptors.filter_map(|it| fs::read_link(it.ok()?.path()).ok());
+    assert!(open.any(|path| path == home.canonicalize().unwrap()));
+    let empty = directory.path().join("empty");
+    fs::create_dir(&empty).unwrap();
+    assert_leaves_backup_alone(broker, &home, &empty, false);
+}
+
 #[test]
 fn removals_of_the_broker_itself_are_not_undone() {
     let directory = Directory::new();

@@ -28,6 +28,7 @@ use crate::shard::{
 use crate::shard_env::Placement;
 use crate::sorted::SortedSet;
 use crate::store::journal::Ledger;
+use crate::store::log_dir_check::KnownDirectory;
 use crate::types::{LeaderEpoch, Offset, ShardId, Uuid};
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -264,9 +265,18 @@ impl Node {
             checkpoints(directories),
             self.random.draw(),
         );
-        shard.set_start_conditions(disk.open_files_max(), failed, ledgers);
         let are_logs_intact = remember_partitions(disk, directories, &moved, &mut shard)?;
         write_identities(config, disk, directories, &self.home)?;
+        // A separate directory of the metadata log may not have existed until now.
+        let online = directories
+            .iter()
+            .filter(|it| !it.is_failed)
+            .map(|it| &it.path);
+        let is_apart = |path: &&PathBuf| directories.iter().all(|it| it.path != **path);
+        let known = online
+            .chain(Some(&config.metadata_log_dir).filter(is_apart))
+            .filter_map(|path| Some((path.clone(), KnownDirectory::open(disk, path)?)));
+        shard.set_start_conditions(disk.open_files_max(), failed, ledgers, known.collect());
         for directory in directories.iter() {
             directory.repair_checkpoints(disk);
         }

@@ -24,12 +24,14 @@ use crate::prelude::*;
 use crate::random::Random;
 use crate::sorted::{SortedMap, SortedSet};
 use crate::store::journal::{Ledger, Pending};
+use crate::store::log_dir_check::KnownDirectory;
 use crate::tiers::RemoteSegments;
 use crate::types::{Now, Offset, PartitionId, ShardId};
 use clock::ExpiryClock;
 use jobs::Continuation;
 use millstream_remote::{DeletionMark, RemoteStorage};
 use mirrors::MirrorNotes;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
@@ -52,6 +54,8 @@ pub(crate) struct ShardEnv {
     pub(crate) placement: Placement,
     /// By log directory. The shards of a broker share them.
     pub(crate) ledgers: Vec<Arc<Ledger>>,
+    /// The log directories and that of the metadata log, as the start has opened them.
+    pub(crate) known_dirs: SortedMap<PathBuf, KnownDirectory>,
     pub(crate) disks: Vec<Arc<DiskActivity>>,
     /// Log directories whose disk has failed, by index.
     pub(crate) failed_dirs: SortedSet<usize>,
@@ -97,6 +101,12 @@ pub(crate) enum Stopping {
 }
 
 impl ShardEnv {
+    pub(crate) fn known_log_dir(&self, log_dir: usize) -> Option<KnownDirectory> {
+        self.known_dirs
+            .get(&self.placement.log_dirs[log_dir].0)
+            .cloned()
+    }
+
     pub(crate) fn new(
         id: ShardId,
         config: Arc<BrokerConfig>,
@@ -121,6 +131,7 @@ impl ShardEnv {
             newest_owners: Owners::default(),
             postponed: Arc::default(),
             ledgers,
+            known_dirs: SortedMap::new(),
             disks: placement.log_dirs.iter().map(|_| Arc::default()).collect(),
             placement,
             failed_dirs: SortedSet::new(),

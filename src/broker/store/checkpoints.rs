@@ -9,6 +9,7 @@ use super::disk_errors::check_log_dir;
 use super::files;
 use super::full_disk::{replace_checkpoint, written_or_removed};
 use super::journal::Ledger;
+use super::log_dir_check::{KnownDirectory, check_in_place};
 use crate::io::Disk;
 use crate::job::jobs;
 use crate::log::{self, OffsetCheckpoint};
@@ -29,7 +30,10 @@ const TRAILER_BYTES: usize = "crc32c 00000000\n".len();
 
 jobs! {
     /// Replaces a checkpoint. One whose entries were lowered or removed is written also on a full disk.
-    WriteCheckpoint(disk, path: PathBuf, content: Vec<u8>, is_lowering: bool) in Bulk -> Result<()> {
+    WriteCheckpoint(
+        disk, log_dir: Option<KnownDirectory>, path: PathBuf, content: Vec<u8>, is_lowering: bool
+    ) in Bulk -> Result<()> {
+        check_in_place(disk, log_dir.as_ref(), &path)?;
         let replaced = match is_lowering {
             true => replace_checkpoint(disk, &path, &content),
             false => files::replace(disk, &path, &content),

@@ -45,6 +45,13 @@ pub(super) fn check_log_dir(disk: &dyn Disk, path: &Path, error: io::Error) -> i
     error
 }
 
+/// The error for a log directory whose path leads elsewhere now.
+pub(super) fn log_dir_gone() -> io::Error {
+    io::Error::other(Unwritable(io::Error::other(
+        "it was removed, renamed or unmounted",
+    )))
+}
+
 /// Whether [`check_log_dir`] has found the log directory to be at fault.
 pub(crate) fn is_log_dir_unwritable(error: &io::Error) -> bool {
     error.get_ref().is_some_and(|it| it.is::<Unwritable>())

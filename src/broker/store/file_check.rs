@@ -8,6 +8,7 @@
 //! - The descriptor of a segment that could not be restored stays open until the segment leaves the log.
 //! - A log with a lost segment is reopened only when all that it has open is restored, because it would come back shorter.
 
+use super::log_dir_check::KnownDirectory;
 use super::removed_segments::{
     DirectoryStamp, ExpectedFiles, ExpectedSegment, Occasion, Restoration, RestoreFiles,
 };
@@ -23,6 +24,7 @@ use std::path::PathBuf;
 
 #[derive(Default)]
 pub(super) struct FileCheckState {
+    pub(super) log_dir: Option<KnownDirectory>,
     /// That of the directory when it was last found complete.
     stamp: DirectoryStamp,
     /// The first and the last segment that were taken away while they were active, until all are restored.
@@ -115,6 +117,7 @@ impl<'a> FileView<'a> {
             is_on_shard && !is_outdated && !is_listing && log.segments().nth(1).is_some();
         ExpectedFiles {
             directory: store.directory.clone(),
+            log_dir: store.file_check.log_dir.clone(),
             topic: store.journal.as_ref().map(|link| link.partition.topic),
             segments: log
                 .segments()

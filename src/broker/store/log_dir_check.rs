@@ -1,8 +1,9 @@
 //! Finds out whether a log directory is still the one that the broker has started on, and restores its own files.
 
+use super::disk_errors::log_dir_gone;
 use super::files;
 use super::journal::fence;
-use crate::io::{Disk, Inode, OpenMode};
+use crate::io::{Disk, File, OpenMode, Presence};
 use crate::job::jobs;
 use millstream_formats::internal::ColdSort;
 use std::io::{ErrorKind, Result};
@@ -10,18 +11,46 @@ use std::path::{Path, PathBuf};
 
 const IDENTITY: &str = "meta.properties";
 
-/// A directory as the first check has found it.
+/// A log directory, or that of the metadata log, as the start has opened it. The descriptor keeps its inode number stable,
+/// which overlayfs, FUSE and vfat otherwise assign anew after evicting it from the cache.
 #[derive(Clone, Debug)]
-pub(crate) struct KnownDirectory {
-    inode: Inode,
-    /// Its `meta.properties`, without a fence.
-    identity: String,
+pub(crate) struct KnownDirectory(File);
+
+impl KnownDirectory {
+    /// `None` for a directory that has failed, and on a disk in memory.
+    pub(crate) fn open(disk: &dyn Disk, path: &Path) -> Option<KnownDirectory> {
+        let directory = disk.open(path, OpenMode::Read).ok()?;
+        directory
+            .inodes()
+            .is_some()
+            .then_some(KnownDirectory(directory))
+    }
+
+    fn is_at(&self, disk: &dyn Disk, path: &Path) -> Result<bool> {
+        Ok(Presence::of(disk, &self.0, path)? == Presence::InPlace)
+    }
+}
+
+/// Precedes a write to `entry`, a file or a partition directory in the log directory `known`.
+///
+/// # Errors
+/// The entry's path no longer leads into that directory, which counts as a failed disk.
+pub(super) fn check_in_place(
+    disk: &dyn Disk,
+    known: Option<&KnownDirectory>,
+    entry: &Path,
+) -> Result<()> {
+    match known.zip(entry.parent()) {
+        Some((known, path)) if known.is_at(disk, path).is_ok_and(|it| !it) => Err(log_dir_gone()),
+        // The write itself reports a disk that cannot be read.
+        _ => Ok(()),
+    }
 }
 
 #[derive(Debug)]
 pub(crate) enum LogDirState {
-    /// The result of the first check.
-    Known(KnownDirectory),
+    /// The first check has read this `meta.properties`, without a fence.
+    Identified(String),
     /// It was removed, renamed, replaced or unmounted. Another broker may own the path, so nothing is written there.
     Gone,
     InPlace {
@@ -35,18 +64,17 @@ pub(crate) enum LogDirState {
 jobs! {
     /// Restores `meta.properties`, and takes the `lock` again if its file is gone.
     CheckLogDir(
-        disk, path: PathBuf, known: Option<KnownDirectory>, lock: Option<&'static str>, checkpoints: Vec<&'static str>
+        disk, path: PathBuf, known: KnownDirectory, identity: Option<String>, lock: Option<&'static str>,
+        checkpoints: Vec<&'static str>
     ) in Bulk -> Result<LogDirState> {
-        let Some(known) = known else {
-            return learn(disk, &path).map(LogDirState::Known);
-        };
-        match inode_of(disk, &path) {
-            Ok(inode) if inode.is_same_file(known.inode) => {}
-            Err(error) if error.kind() != ErrorKind::NotFound => return Err(error),
-            _ => return Ok(LogDirState::Gone),
+        if !known.is_at(disk, &path)? {
+            return Ok(LogDirState::Gone);
         }
+        let Some(identity) = identity else {
+            return read_identity(disk, &path).map(LogDirState::Identified);
+        };
         let mut unrestored = Vec::new();
-        if let Err(error) = restore_identity(disk, &path, &known.identity) {
+        if let Err(error) = restore_identity(disk, &path, &identity) {
             unrestored.push((path.join(IDENTITY), error.to_string()));
         }
         if let Some(lock) = lock.map(|name| path.join(name)).filter(|it| is_missing(disk, it)) {
@@ -69,18 +97,10 @@ fn is_missing(disk: &dyn Disk, path: &Path) -> bool {
     opened.is_err_and(|error| error.kind() == ErrorKind::NotFound)
 }
 
-fn inode_of(disk: &dyn Disk, path: &Path) -> Result<Inode> {
-    let directory = disk.open(path, OpenMode::Read)?;
-    (directory.inodes().ok_or(ErrorKind::Unsupported)?.of_file)(&directory)
-}
-
-fn learn(disk: &dyn Disk, path: &Path) -> Result<KnownDirectory> {
+fn read_identity(disk: &dyn Disk, path: &Path) -> Result<String> {
     let mut content = files::read_whole(disk, &path.join(IDENTITY))?;
     content.truncate(fence::position(&content).unwrap_or(content.len()));
-    Ok(KnownDirectory {
-        inode: inode_of(disk, path)?,
-        identity: String::from_utf8_lossy(&content).into_owned(),
-    })
+    Ok(String::from_utf8_lossy(&content).into_owned())
 }
 
 fn restore_identity(disk: &dyn Disk, directory: &Path, identity: &str) -> Result<()> {

@@ -918,10 +918,12 @@ impl Store {
     pub(crate) fn set_log_dir(
         &mut self,
         log_dir: usize,
+        known: Option<log_dir_check::KnownDirectory>,
         ledger: Arc<journal::Ledger>,
         id: PartitionId,
     ) {
         self.in_flight.set_log_dir(log_dir);
+        self.file_check.log_dir = known;
         self.journal = Some(Box::new(journal::Link::new(ledger, id)));
     }
 }

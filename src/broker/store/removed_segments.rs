@@ -4,6 +4,7 @@
 //! a segment's name is kept in a stray directory, unless the segment has all its bytes. `file_check` is the store's side.
 
 use super::disk_errors::check_log_dir;
+use super::log_dir_check::{KnownDirectory, check_in_place};
 use super::{files, is_log_dir_unwritable, letter_case, quarantine, segment_list, topic_id};
 use crate::integrity::SegmentList;
 use crate::io::{Disk, File, FileRange, Inode, Inodes, OpenMode, Presence};
@@ -47,6 +48,8 @@ pub(super) enum Occasion {
 #[derive(Debug)]
 pub(crate) struct ExpectedFiles {
     pub(super) directory: PathBuf,
+    /// Absent for the metadata log, which is checked only after its log directory.
+    pub(super) log_dir: Option<KnownDirectory>,
     /// The metadata log needs none.
     pub(super) topic: Option<TopicId>,
     pub(super) segments: Vec<ExpectedSegment>,
@@ -198,6 +201,10 @@ impl ExpectedFiles {
     pub(crate) fn restore(&self, disk: &dyn Disk) -> Result<Restoration> {
         let mut outcome = Restoration::default();
         if self.occasion == Occasion::Close && self.is_unchanged() {
+            return Ok(outcome);
+        }
+        outcome.fatal = check_in_place(disk, self.log_dir.as_ref(), &self.directory).err();
+        if outcome.fatal.is_some() {
             return Ok(outcome);
         }
         let mut found = self.compare(disk)?;

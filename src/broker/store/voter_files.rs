@@ -6,6 +6,7 @@
 //! Only the journal has to be written for the quorum to go on, and it has a [`reserve`] for a full disk. An error
 //! says which [`WriteStage`] it is from, so that the voter can defer the others.
 
+use super::log_dir_check::{KnownDirectory, check_in_place};
 use super::{Content, files, reserve};
 use crate::io::{Disk, File, OpenMode};
 use crate::job::{Job, Pool};
@@ -21,6 +22,8 @@ const SEGMENT_AHEAD_BYTES: u64 = 1 << 20;
 #[derive(Debug, Default)]
 pub(crate) struct VoterWrite {
     pub(crate) directory: PathBuf,
+    /// The directory's parent. Nothing is written once another has its path.
+    pub(crate) log_dir: Option<KnownDirectory>,
     pub(crate) snapshot: Option<(String, Box<dyn Content>)>,
     /// Whether `quorum_state` comes here instead of last.
     pub(crate) is_quorum_state_early: bool,
@@ -97,6 +100,7 @@ impl Job for VoterWrite {
     }
 
     fn run(mut self, disk: &dyn Disk) -> Result<()> {
+        check_in_place(disk, self.log_dir.as_ref(), &self.directory)?;
         if self.checks_room {
             return reserve::check_room(disk, &self.directory, self.reserve_bytes);
         }

@@ -305,6 +305,7 @@ impl VoterHost {
         }
         if let Some(write) = write {
             let job = VoterWrite {
+                log_dir: env.known_dirs.get(&env.config.metadata_log_dir).cloned(),
                 reserve_bytes: Reserve::bytes_for(&self.image),
                 requires_reserve: self.voter.is_write_optional(),
                 ..file_operations(&env.config.metadata_log_dir, write)

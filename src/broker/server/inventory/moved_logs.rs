@@ -58,6 +58,7 @@ impl MovedLogs {
         for directory in self.changed.iter().map(|log_dir| &directories[*log_dir]) {
             let written = CHECKPOINTS.iter().try_for_each(|name| {
                 let write = WriteCheckpoint {
+                    log_dir: None,
                     path: directory.path.join(name),
                     content: log::offsets_text(&directory.checkpoints[*name]).into_bytes(),
                     is_lowering: true,

@@ -25,11 +25,30 @@ pub(crate) struct LogDirWatch(Vec<Watched>);
 struct Watched {
     path: PathBuf,
     known: Option<KnownDirectory>,
+    /// Its `meta.properties`, once a check has read that.
+    identity: Option<String>,
     is_checking: bool,
     unrestored: Vec<(PathBuf, String)>,
 }
 
 impl LogDirWatch {
+    fn directories(&mut self, env: &ShardEnv) -> &mut [Watched] {
+        if self.0.is_empty() {
+            let mut paths = Vec::from_iter(env.placement.log_dirs.iter().map(|it| it.0.clone()));
+            if !paths.contains(&env.config.metadata_log_dir) {
+                paths.push(env.config.metadata_log_dir.clone());
+            }
+            self.0.extend(paths.into_iter().map(|path| Watched {
+                known: env.known_dirs.get(&path).cloned(),
+                path,
+                identity: None,
+                is_checking: false,
+                unrestored: Vec::new(),
+            }));
+        }
+        &mut self.0
+    }
+
     pub(crate) fn unrestored(&self) -> impl Iterator<Item = RemovedFile> {
         let files = self.0.iter().flat_map(|it| &it.unrestored);
         files.map(|(path, cause)| RemovedFile {
@@ -57,7 +76,7 @@ fn check_last(disk: &dyn Disk, check: CheckLogDir) -> Option<PathBuf> {
     match check.run(disk).ok()? {
         LogDirState::Gone => return Some(path),
         LogDirState::InPlace { unrestored, .. } => unrestored.iter().for_each(log_unrestored),
-        LogDirState::Known(_) => {}
+        LogDirState::Identified(_) => {}
     }
     None
 }
@@ -70,45 +89,41 @@ fn log_unrestored((path, cause): &(PathBuf, String)) {
 }
 
 impl ControlPlane {
-    /// Begins a check of each directory that has none running, and of the metadata log.
+    /// Begins a check of each directory that has none running. That of the metadata log follows its directory's.
     pub(crate) fn check_files(&mut self, env: &mut ShardEnv, now: Now, out: &mut Outbox) {
         let log_dirs = env.placement.log_dirs.len();
-        if self.log_dirs.0.is_empty() {
-            let mut paths = Vec::from_iter(env.placement.log_dirs.iter().map(|it| it.0.clone()));
-            if !paths.contains(&env.config.metadata_log_dir) {
-                paths.push(env.config.metadata_log_dir.clone());
-            }
-            self.log_dirs
-                .0
-                .extend(paths.into_iter().map(|path| Watched {
-                    path,
-                    known: None,
-                    is_checking: false,
-                    unrestored: Vec::new(),
-                }));
-        }
-        for (at, watched) in self.log_dirs.0.iter_mut().enumerate() {
+        for (at, watched) in self.log_dirs.directories(env).iter_mut().enumerate() {
+            let Some(known) = watched.known.clone() else {
+                continue;
+            };
             if env.failed_dirs.contains(&at) || std::mem::replace(&mut watched.is_checking, true) {
                 continue;
             }
             let job = CheckLogDir {
                 path: watched.path.clone(),
-                known: watched.known.clone(),
+                known,
+                identity: watched.identity.clone(),
                 lock: (at < log_dirs).then_some(LOCK),
                 checkpoints: self.checkpoints.stored_in(at),
             };
             let then = move |control: &mut ControlPlane,
                              env: &mut ShardEnv,
-                             _,
+                             now,
                              state,
                              out: &mut Outbox| {
-                control.on_log_dir_checked(env, at, state, out);
+                control.on_log_dir_checked(env, now, at, state, out);
             };
             match at < log_dirs {
                 true => env.submit_in(at, job, out, then),
                 false => env.submit(job, out, then),
             }
         }
+        if !env.known_dirs.contains_key(&env.config.metadata_log_dir) {
+            self.check_metadata_files(env, now, out);
+        }
+    }
+
+    fn check_metadata_files(&mut self, env: &mut ShardEnv, now: Now, out: &mut Outbox) {
         if let Some(controller) = &mut self.controller {
             controller.check_files(env, now, out);
         }
@@ -120,14 +135,17 @@ impl ControlPlane {
     fn on_log_dir_checked(
         &mut self,
         env: &mut ShardEnv,
+        now: Now,
         at: usize,
         state: io::Result<LogDirState>,
         out: &mut Outbox,
     ) {
         let watched = &mut self.log_dirs.0[at];
         watched.is_checking = false;
+        let has_metadata =
+            watched.path == env.config.metadata_log_dir && !matches!(state, Ok(LogDirState::Gone));
         match state {
-            Ok(LogDirState::Known(known)) => watched.known = Some(known),
+            Ok(LogDirState::Identified(identity)) => watched.identity = Some(identity),
             Ok(LogDirState::Gone) if at < env.placement.log_dirs.len() => {
                 env.tell_of_log_dir(at, GONE, out);
             }
@@ -155,6 +173,9 @@ impl ControlPlane {
             // Whatever needs the directory reports a disk that has failed.
             Err(error) => tracing::debug!("failed to check {}: {error}", watched.path.display()),
         }
+        if has_metadata && !env.is_closing_logs() {
+            self.check_metadata_files(env, now, out);
+        }
     }
 
     /// Checks once more, and ends the stop with `last`, which writes all checkpoints anyway.
@@ -164,13 +185,16 @@ impl ControlPlane {
         mut last: WriteAtShutdown,
         out: &mut Outbox,
     ) {
-        let watched = self.log_dirs.0.iter().enumerate();
-        let online = watched.filter(|(at, it)| it.known.is_some() && !env.failed_dirs.contains(at));
-        let directories = Vec::from_iter(online.map(|(_, it)| CheckLogDir {
-            path: it.path.clone(),
-            known: it.known.clone(),
-            lock: None,
-            checkpoints: Vec::new(),
+        let watched = self.log_dirs.directories(env).iter().enumerate();
+        let online = watched.filter(|(at, _)| !env.failed_dirs.contains(at));
+        let directories = Vec::from_iter(online.filter_map(|(_, it)| {
+            Some(CheckLogDir {
+                path: it.path.clone(),
+                known: it.known.clone()?,
+                identity: it.identity.clone(),
+                lock: None,
+                checkpoints: Vec::new(),
+            })
         }));
         if directories.is_empty() {
             return self.checkpoints.write_last(env, last, out);

@@ -93,9 +93,10 @@ impl Shard {
         }
         let log_config = self.lifecycle.log_configs.share(log.config().clone());
         let ledger = self.partitions.env().ledgers[found.log_dir].clone();
+        let known = self.partitions.env().known_log_dir(found.log_dir);
         let slot = self.partitions.insert(|slot| {
             let mut store = Store::new(slot, found.directory, log, active, recovery_point);
-            store.set_log_dir(found.log_dir, ledger, found.id);
+            store.set_log_dir(found.log_dir, known, ledger, found.id);
             store.configure(log_config);
             Partition::new(
                 found.id,

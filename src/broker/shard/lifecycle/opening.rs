@@ -11,11 +11,13 @@ use crate::shard::control::Checkpoints;
 use crate::shard_env::topic_config;
 use crate::sorted::{SortedMap, SortedSet};
 use crate::store::journal::{Ledger, LogChange};
+use crate::store::log_dir_check::KnownDirectory;
 use crate::store::quarantine::OutdatedLog;
 use crate::store::{LoadFault, LoadOnlyCopy, LogToLoad, OpenedLog};
 use crate::types::{Now, PartitionId, ShardId};
 use millstream_formats::internal::ColdSort;
 use std::collections::VecDeque;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
@@ -97,7 +99,9 @@ impl Shard {
         files_max: usize,
         failed_dirs: SortedSet<usize>,
         ledgers: Vec<Arc<Ledger>>,
+        known_dirs: SortedMap<PathBuf, KnownDirectory>,
     ) {
+        self.partitions.env_mut().known_dirs = known_dirs;
         self.partitions.env_mut().ledgers = ledgers;
         self.lifecycle.opening.files_max = Some(files_max);
         self.partitions.env_mut().failed_dirs = failed_dirs;
@@ -204,7 +208,7 @@ impl Shard {
         let (config, placement) = (own.config.clone(), own.placement.clone());
         let image = (own.image.clone(), own.image_offset);
         let (files_max, failed_dirs) = (self.open_files_max(), own.failed_dirs.clone());
-        let ledgers = own.ledgers.clone();
+        let (ledgers, known_dirs) = (own.ledgers.clone(), own.known_dirs.clone());
         let install_steps = self.lifecycle.install_watch.steps.clone();
         let (found, recopies, salvages) = (
             self.lifecycle.found.clone(),
@@ -221,7 +225,7 @@ impl Shard {
                 Checkpoints::default(),
                 seed,
             );
-            shard.set_start_conditions(files_max, failed_dirs, ledgers);
+            shard.set_start_conditions(files_max, failed_dirs, ledgers, known_dirs);
             shard.lifecycle.found = found;
             shard.lifecycle.install_watch.steps = install_steps;
             shard.replication.recopies = recopies;

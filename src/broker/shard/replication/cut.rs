@@ -188,7 +188,8 @@ impl Replicator<'_> {
         });
         let mut store = Store::new(slot, directory, log, opened.active, opened.recovery_point);
         let ledger = env.ledgers[partition.log_dir].clone();
-        store.set_log_dir(partition.log_dir, ledger, id);
+        let known = env.known_log_dir(partition.log_dir);
+        store.set_log_dir(partition.log_dir, known, ledger, id);
         store.inherit(before, &mut out.operations);
         // After an unclean election other records take the place of committed ones.
         if let Leadership::Following { high_watermark } = &mut partition.leadership {

@@ -104,6 +104,7 @@ impl Checkpoints {
             }
         };
         let job = WriteCheckpoint {
+            log_dir: env.known_log_dir(id.log_dir),
             path,
             content,
             is_lowering: self.is_awaited_by(id, Awaiting::is_lowering),
