@@ -175,7 +175,7 @@ pub mod internal {
         Journaled, REPLAY_SYNC_THREADS, Replayed, Unwritten, read_journals, replay_journals,
     };
     pub use crate::store::quarantine::deleted::DeletedName;
-    pub use crate::store::quarantine::deleted::links::remove_log;
+    pub use crate::store::quarantine::deleted::links::target as link_target;
     pub use crate::sys::log_output::{LogKind, LogOutput};
     pub use crate::sys::tls::enable_key_choice;
     pub use crate::tiers::{

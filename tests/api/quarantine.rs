@@ -175,28 +175,42 @@ fn write_and_delete(three: &Three, leader: usize, topic: &Topic, count: usize) {
 
 #[test]
 fn follower_drops_the_records_that_its_leader_has_deleted() {
-    // The replica that stops is a follower, or hands its leadership over.
-    for (stopped, leader) in [(3, 2), (2, 3)] {
-        let mut three = Three::start(&[]);
-        let topic = three.topic_on("t", &[2, 3]);
-        three.run("produce t", "a\nb\n").ok();
-        let directory = three.broker(stopped).partition(&topic, 0);
-        three.take(stopped).stop();
-        wait_for_isr(&three, &topic, 1);
-        write_and_delete(&three, leader, &topic, 4);
-        three.start_broker(stopped);
-        wait_for_isr(&three, &topic, 2);
-        assert!(reasons(directory.parent().unwrap()).is_empty());
-        let said = three.broker(stopped).said();
-        assert!(
-            said.contains("dropped offsets 0 to 1, which the leader has deleted"),
-            "{said}"
-        );
-        assert!(
-            !said.contains("quarantined") && !said.contains("was cut"),
-            "{said}"
-        );
-    }
+    let mut three = Three::start(&[]);
+    let topic = three.topic_on("t", &[2, 3]);
+    three.run("produce t", "a\nb\n").ok();
+    let directory = three.broker(3).partition(&topic, 0);
+    three.take(3).stop();
+    wait_for_isr(&three, &topic, 1);
+    write_and_delete(&three, 2, &topic, 4);
+    three.start_broker(3);
+    wait_for_isr(&three, &topic, 2);
+    assert!(reasons(directory.parent().unwrap()).is_empty());
+    let said = three.broker(3).said();
+    assert!(
+        said.contains("dropped offsets 0 to 1, which the leader has deleted"),
+        "{said}"
+    );
+    assert!(
+        !said.contains("quarantined") && !said.contains("was cut"),
+        "{said}"
+    );
+}
+
+/// The follower cannot tell this handover from an unclean election that only the controller's settings have allowed.
+#[test]
+fn follower_keeps_its_records_after_a_single_election() {
+    let mut three = Three::start(&[]);
+    let topic = three.topic_on("t", &[2, 3]);
+    three.run("produce t", "a\nb\n").ok();
+    let directory = three.broker(2).partition(&topic, 0);
+    three.take(2).stop();
+    wait_for_isr(&three, &topic, 1);
+    write_and_delete(&three, 3, &topic, 4);
+    three.start_broker(2);
+    wait_for_isr(&three, &topic, 2);
+    let log_dir = directory.parent().unwrap();
+    assert_eq!(reasons(log_dir), ["truncated"]);
+    assert_eq!(offsets(&quarantine("export", log_dir).ok()), [0, 1]);
 }
 
 #[test]
@@ -351,7 +365,7 @@ fn deleting_a_linked_partition_removes_its_own_files_after_the_delay() {
 }
 
 #[test]
-fn purge_follows_a_link_unless_its_target_is_in_use() {
+fn purge_removes_only_a_link_and_names_its_target() {
     let (directory, elsewhere) = (Directory::new(), Directory::new());
     Broker::start(&directory, &[]).stop();
     let [unused, linked_again] = ["a", "b"].map(|it| entry(elsewhere.path(), it, b"1"));
@@ -364,12 +378,16 @@ fn purge_follows_a_link_unless_its_target_is_in_use() {
     ] {
         std::os::unix::fs::symlink(target, directory.data().join(name)).unwrap();
     }
-    quarantine(
+    let said = quarantine(
         "purge --execute",
         &directory.data().join("t-0.5-truncated-stray"),
     )
     .ok();
-    assert!(names(&unused).is_empty());
+    assert!(
+        said.contains(&format!("stay in {}", unused.display())),
+        "{said}"
+    );
+    assert_eq!(names(&unused), [SEGMENT]);
     quarantine("purge --execute", &directory.data()).ok();
     assert!(reasons(&directory.data()).is_empty());
     assert!(linked_again.join(SEGMENT).exists() && live.join(SEGMENT).exists());

@@ -135,7 +135,7 @@ impl Doubt {
 /// The content of the file.
 #[derive(Default)]
 pub(crate) struct StartFile {
-    agreed: Offset,
+    pub(crate) agreed: Offset,
     pub(crate) log_start: Offset,
     reason: u8,
     pub(crate) unmarked_deletion: Option<(Offset, LeaderEpoch)>,

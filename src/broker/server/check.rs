@@ -4,6 +4,7 @@
 
 use super::boot::{self, StartError, Traces, at, make_directories};
 use super::dry_run::{DryRun, check_writable, is_locked};
+use super::duplicates::list_places;
 use super::http;
 use super::inventory::MovedLogs;
 use super::member::survey_member;
@@ -34,14 +35,17 @@ pub fn check_start(config: BrokerConfig) -> Result<(), StartError> {
     Placement::check(&config)?;
     super::kerberos_check::check(&config)?;
     let is_running = (config.log_dirs.iter()).any(|directory| is_locked(&directory.join(LOCK)));
-    explain_fence(&config, is_running);
+    let is_fenced = is_fenced(&config);
+    if is_fenced {
+        explain_fence(is_running);
+    }
     if !is_running {
         // The start opens the metrics port first, so another listener on it would fail.
         let _metrics = config.metrics_listener.as_ref().map(http::bind);
         let _registry = (config.registry_address())
             .map(|address| http::bind(&address).map_err(|error| bind_failure(&address, &error)))
             .transpose()?;
-        return check_node(&Arc::new(config));
+        return check_node(&Arc::new(config), is_fenced);
     }
     tracing::info!("a broker is running on the log directories, so the ports are not checked");
     for listener in (config.listeners.iter_mut()).chain(&mut config.controller_listeners) {
@@ -49,32 +53,33 @@ pub fn check_start(config: BrokerConfig) -> Result<(), StartError> {
     }
     let config = Arc::new(config);
     for _ in 1..ATTEMPTS {
-        if check_node(&config).is_ok() {
+        if check_node(&config, false).is_ok() {
             return Ok(());
         }
         std::thread::sleep(ATTEMPT_PAUSE);
     }
-    check_node(&config)
+    check_node(&config, false)
+}
+
+fn is_fenced(config: &BrokerConfig) -> bool {
+    config.log_dirs.iter().any(|directory| {
+        let identity = std::fs::read(directory.join(metadata::MetaProperties::NAME));
+        identity.is_ok_and(|it| fence::position(&it).is_some())
+    })
 }
 
 /// A fence does not prevent this version's start, but it fails the check of Apache Kafka and of releases before 0.1.5.
-fn explain_fence(config: &BrokerConfig, is_running: bool) {
-    let is_fenced = config.log_dirs.iter().any(|directory| {
-        let identity = std::fs::read(directory.join(metadata::MetaProperties::NAME));
-        identity.is_ok_and(|it| fence::position(&it).is_some())
-    });
+fn explain_fence(is_running: bool) {
     let remedy = match is_running {
         true => "while this one runs: a clean stop is all that is needed to lift the fence",
         false => {
             "after an unclean stop: a start and a clean stop, or `millstream log replay`, lift the fence"
         }
     };
-    if is_fenced {
-        tracing::info!("the log directories are fenced against other brokers {remedy}");
-    }
+    tracing::info!("the log directories are fenced against other brokers {remedy}");
 }
 
-fn check_node(config: &Arc<BrokerConfig>) -> Result<(), StartError> {
+fn check_node(config: &Arc<BrokerConfig>, awaits_replay: bool) -> Result<(), StartError> {
     let listeners = open_listeners(config)?;
     let (disk, traces) = (&DryRun::default(), &mut Traces::of_dry_run());
     let seed = u64::from_ne_bytes(sys::random_bytes());
@@ -88,6 +93,15 @@ fn check_node(config: &Arc<BrokerConfig>) -> Result<(), StartError> {
         (node, features.check(stored.image()))
     };
     served.map_err(StartError)?;
+    if awaits_replay {
+        let (places, _) = list_places(disk, &node.directories)?;
+        if places.values().any(|copies| copies.len() > 1) {
+            tracing::warn!(
+                "this check compares the copies of a partition without replaying the journals, so the start may accept \
+                 copies that it refuses, or refuse copies that it accepts"
+            );
+        }
+    }
     MovedLogs::find(config, disk, &mut node.directories)?;
     if config.is_controller() {
         let log = config.metadata_log_dir.join(metadata::DIRECTORY);

@@ -83,7 +83,7 @@ impl fmt::Display for Candidate {
 }
 
 /// Lists the partition directories, unless there is only one log directory. A symbolic link to a partition directory
-/// in another log directory is no copy: it is returned apart.
+/// in another log directory, or to the target of another link, is an alias and no copy: it is returned apart.
 pub(super) fn list_places(
     disk: &dyn Disk,
     directories: &[Directory],
@@ -109,9 +109,14 @@ pub(super) fn list_places(
     }
     for places in by_name.values_mut().filter(|places| places.len() > 1) {
         for index in (0..places.len()).rev() {
-            let target = links::target(&places[index].1);
-            let mut others = places.iter().enumerate().filter(|(at, _)| *at != index);
-            if target.is_some() && others.any(|(_, (_, path))| path.canonicalize().ok() == target) {
+            let link = &places[index].1;
+            let Some(target) = links::target(link) else {
+                continue;
+            };
+            let others = || places.iter().map(|(_, path)| path).filter(|it| *it != link);
+            if others().any(|path| path.canonicalize().is_ok_and(|it| it == target))
+                && !others().any(|path| links::leads_through(path, link))
+            {
                 aliases.push(places.remove(index).1);
             }
         }

@@ -68,7 +68,9 @@ pub(super) fn remember_partitions(
                 continue;
             }
             if DeletedName::parse(&entry.name).is_some() {
-                if !segment_bytes(disk, &path).is_ok_and(|bytes| bytes == 0) {
+                let may_be_in_use =
+                    log_dirs.len() < directories.len() && links::target(&path).is_some();
+                if may_be_in_use || !segment_bytes(disk, &path).is_ok_and(|bytes| bytes == 0) {
                     shard.note_quarantine_entry();
                 } else if let Err(error) = links::remove_log(disk, &path, &log_dirs) {
                     tracing::warn!(
@@ -81,6 +83,10 @@ pub(super) fn remember_partitions(
             let Some((topic, index)) = parse_partition_directory(&entry.name) else {
                 continue;
             };
+            if moved.aliases.contains(&path) {
+                remove_alias(disk, &path);
+                continue;
+            }
             let stored = probable_topic_of(disk, &path).map_err(|error| at(&path, &error))?;
             let id = PartitionId {
                 topic: stored.unwrap_or(Uuid::ZERO),
@@ -146,6 +152,19 @@ pub(super) fn remember_partitions(
         }
     }
     Ok(is_intact)
+}
+
+/// An alias must not enter the quarantine, whose changes to it would reach the live log.
+fn remove_alias(disk: &dyn Disk, link: &Path) {
+    let shown = link.display();
+    match disk.unlink(link) {
+        Ok(()) => {
+            tracing::warn!("removed the link {shown}: another log directory has the same log")
+        }
+        Err(error) => tracing::warn!(
+            "ignoring the link {shown}, which leads to the log of another log directory and cannot be removed: {error}"
+        ),
+    }
 }
 
 /// A copy without a source may be all that is left of a replica, and a later start would remove it as an interrupted move.

@@ -74,10 +74,15 @@ pub(crate) fn read_epochs(disk: &dyn Disk, directory: &Path) -> Result<Epochs> {
 /// records, but does not sync them.
 pub(crate) fn witnessed_start(disk: &dyn Disk, directory: &Path) -> Result<Option<Offset>> {
     let epochs = read_epochs(disk, directory)?;
-    let file = files::read_if_there(disk, &directory.join(AGREED_START))?;
-    let agreed = file.and_then(|file| StartFile::parse(&file));
+    let agreed = read_start_file(disk, directory)?;
     let by_epochs = epochs.entries().first().map(|it| it.start);
     Ok(by_epochs.max(agreed.map(|it| it.log_start)))
+}
+
+/// The partition's agreed start, unless its file is missing or damaged.
+pub(crate) fn read_start_file(disk: &dyn Disk, directory: &Path) -> Result<Option<StartFile>> {
+    let file = files::read_if_there(disk, &directory.join(AGREED_START))?;
+    Ok(file.and_then(|file| StartFile::parse(&file)))
 }
 
 /// Must precede the repair of the `checkpoints`, which restores their copies. `log_starts` is the name of one of them.

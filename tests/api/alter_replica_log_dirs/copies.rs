@@ -4,7 +4,9 @@ use super::{Two, copy, date_ahead};
 use crate::broker::{Broker, command};
 use crate::changed_disks::wait_for_isr;
 use crate::command_line::{Ran, run_at};
+use crate::journal::append_until_journaled;
 use crate::lifecycle::failure;
+use crate::members::until;
 use crate::records::{batch, placed, values};
 use crate::three::Three;
 use std::fs;
@@ -57,6 +59,13 @@ impl Scene {
 
     fn write_part(&self, offsets: Range<usize>) {
         self.write_other(offsets.start, &self.batches[offsets].concat());
+    }
+
+    /// The same for a copy that has deleted the records before those.
+    fn write_rest(&self, offsets: Range<usize>) {
+        let epochs = format!("0\n1\n0 {}\n", offsets.start);
+        self.write_part(offsets);
+        fs::write(self.other.join(EPOCHS), epochs).unwrap();
     }
 
     /// Starts the broker, twice, and expects these records in `kept`.
@@ -123,7 +132,7 @@ fn longer_copy_is_kept_and_recovered_although_no_checkpoint_lists_it() {
 fn records_that_either_copy_has_deleted_do_not_return() {
     for (part, is_other_kept) in [(4..7, false), (4..4, false), (4..10, true), (10..10, true)] {
         let scene = Scene::new();
-        scene.write_part(part.clone());
+        scene.write_rest(part.clone());
         let kept = if is_other_kept {
             &scene.other
         } else {
@@ -134,9 +143,48 @@ fn records_that_either_copy_has_deleted_do_not_return() {
 }
 
 #[test]
-fn empty_copy_beyond_the_end_of_the_other_is_kept() {
+fn remnant_without_its_first_segment_deletes_no_records() {
+    for part in [4..7, 4..4, 4..10, 10..10] {
+        let scene = Scene::new();
+        scene.write_part(part);
+        scene.assert_keeps(&scene.original, 0..10);
+    }
+}
+
+#[test]
+fn longer_remnant_is_refused_although_its_checkpoint_says_that_it_is_compacted() {
+    let scene = Scene::new();
+    let more = placed(batch(&["10"]), 10, 0);
+    scene.write_other(5, &[&scene.batches[5..].concat()[..], &more].concat());
+    let checkpoint = scene.other.with_file_name("cleaner-offset-checkpoint");
+    fs::write(checkpoint.with_extension("tmp"), "0\n1\nt 0 10\n").unwrap();
+    fs::rename(checkpoint.with_extension("tmp"), checkpoint).unwrap();
+    assert!(scene.refusal().contains("t-0 first differs at offset 0"));
+}
+
+#[test]
+fn check_says_that_it_compares_copies_without_the_journals() {
+    let two = Two::new();
+    let broker = two.start(&["log.flush.interval.messages=1"]);
+    append_until_journaled(&broker, &broker, &broker.topic("t", 1));
+    broker.kill();
+    let warns = || {
+        let mut check = command(&two.dirs[0], &[&two.log_dirs(), "node.id=1"]);
+        let said = check.arg("--check").output().unwrap().stderr;
+        String::from_utf8_lossy(&said).contains("without replaying the journals")
+    };
+    assert!(!warns());
+    let from = two.place("t-0").unwrap();
+    copy(&[two.dirs[from].join("t-0")], &two.dirs[1 - from]);
+    assert!(warns());
+}
+
+#[test]
+fn empty_copy_beyond_the_end_of_the_other_is_kept_only_if_it_has_deleted_the_records() {
     let scene = Scene::new();
     scene.write_other(50, b"");
+    assert!(scene.refusal().contains("t-0 first differs at offset 0"));
+    fs::write(scene.other.join(EPOCHS), "0\n1\n0 50\n").unwrap();
     scene.assert_keeps(&scene.other, 0..0);
 }
 
@@ -214,7 +262,47 @@ fn link_to_the_other_log_directory_is_no_second_copy() {
     let scene = Scene::new();
     fs::rename(&scene.original, &scene.other).unwrap();
     std::os::unix::fs::symlink(&scene.other, &scene.original).unwrap();
-    scene.assert_keeps(&scene.other, 0..10);
+    scene.assert_serves(&scene.other, 0..10);
+    assert_eq!(scene.two.count("-stray"), 0);
+}
+
+#[test]
+fn second_link_to_a_log_is_removed_and_not_quarantined() {
+    for is_chain in [false, true] {
+        let scene = Scene::new();
+        let target = scene.two.directory.path().join("big");
+        fs::rename(&scene.original, &target).unwrap();
+        let [first, second] = scene.two.dirs.each_ref().map(|it| it.join("t-0"));
+        std::os::unix::fs::symlink(&target, &second).unwrap();
+        std::os::unix::fs::symlink(if is_chain { &second } else { &target }, &first).unwrap();
+        scene.assert_serves(if is_chain { &second } else { &first }, 0..10);
+        assert_eq!(scene.two.count("-stray"), 0);
+    }
+}
+
+#[test]
+fn sweep_leaves_links_alone_while_a_log_directory_has_failed() {
+    let two = Two::new();
+    two.start(&[]).stop();
+    let target = two.directory.path().join("big");
+    fs::create_dir(&target).unwrap();
+    fs::write(target.join(SEGMENT), batch(&["live"])).unwrap();
+    let links = [
+        "t-0.5-duplicate-stray".to_owned(),
+        format!("t-0.{:032x}-delete", 1),
+    ];
+    let links = links.map(|name| two.dirs[0].join(name));
+    for link in &links {
+        std::os::unix::fs::symlink(&target, link).unwrap();
+    }
+    fs::remove_dir_all(&two.dirs[1]).unwrap();
+    fs::write(&two.dirs[1], "").unwrap();
+    let broker = two.start(&[]);
+    until(
+        || broker.said(),
+        |said| said.matches("may use its target").count() >= 2,
+    );
+    assert!(links.iter().all(|link| link.join(SEGMENT).exists()));
 }
 
 #[test]

@@ -1,13 +1,14 @@
 //! One of several directories of a partition, read without changing it, and whether it makes another one redundant.
 //!
-//! Only intact batches count, so a torn tail or a corrupt batch is the same as a missing one.
+//! Only intact batches count, so a torn tail or a corrupt batch is the same as a missing one. Missing segments are no
+//! evidence of a deletion: an interrupted `mv` or `rm` leaves a log without its first ones too.
 
 use crate::batch::Header;
 use crate::io::{Disk, OpenMode};
 use crate::log::{self, Epochs, FileKind, Source, Stage, Walk};
 use crate::store::Remembered;
 use crate::store::files::FileSource;
-use crate::store::side_files::read_epochs;
+use crate::store::side_files::{read_epochs, read_start_file};
 use crate::types::{LeaderEpoch, Offset};
 use std::collections::VecDeque;
 use std::fmt;
@@ -18,7 +19,8 @@ use std::path::{Path, PathBuf};
 /// A partition's directory in one log directory.
 pub(super) struct LogCopy {
     pub(super) path: PathBuf,
-    /// The log start offset. That of a tiered log precedes its first segment.
+    /// The offset before which its records are known to be deleted. It precedes the first segment of a tiered log, and
+    /// of one that has lost segments.
     pub(super) start: Offset,
     /// The base offset of the first segment.
     pub(super) local_start: Offset,
@@ -54,9 +56,7 @@ impl LogCopy {
         }
         let epochs = read_epochs(disk, path)?;
         let local_start = segments.first().map_or(Offset(0), |(base, _)| *base);
-        let first_epoch = epochs.entries().first();
-        let implied_start = first_epoch.map_or(local_start, |it| it.start.min(local_start));
-        let start = implied_start.max(remembered.log_start);
+        let start = deleted_before(disk, path, &epochs, local_start)?.max(remembered.log_start);
         let (mut last_batch, mut is_torn, mut hidden_tail) = (None, false, None);
         for &(base, length) in segments.iter().rev() {
             let file = open(disk, path, base)?;
@@ -100,14 +100,15 @@ impl LogCopy {
         self.epochs.latest().max(written)
     }
 
-    /// Reads both logs from this one's start on. A tiered log has the records before its first segment in the remote tier.
+    /// Reads both logs from this one's start on. A tiered log has the records before its first segment in the remote tier,
+    /// but is trusted with that only if it ends later than the other.
     pub(super) fn covers(
         &self,
         disk: &dyn Disk,
         other: &LogCopy,
         is_tiered: bool,
     ) -> Result<Coverage> {
-        let from = if is_tiered {
+        let from = if is_tiered && self.end > other.end {
             self.local_start
         } else {
             self.start
@@ -144,10 +145,11 @@ impl LogCopy {
         })
     }
 
-    /// Whether this log's cleaner has passed the batch's offsets, which had the batch's leader epoch here too.
+    /// Whether this log's cleaner has passed the batch's offsets, which had the batch's leader epoch here too. A cleaned
+    /// segment keeps its base offset, so the cleaner does not explain a gap before the first one.
     fn has_compacted(&self, batch: &Header) -> bool {
         let epoch = self.epochs.epoch_of(batch.last_offset());
-        batch.last_offset() < self.cleaned.min(self.end)
+        (self.local_start..self.cleaned.min(self.end)).contains(&batch.last_offset())
             && epoch.is_none_or(|epoch| epoch == batch.leader_epoch)
     }
 
@@ -174,7 +176,7 @@ impl LogCopy {
 
 impl fmt::Display for LogCopy {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (path, start) = (self.path.display(), self.start);
+        let (path, start) = (self.path.display(), self.start.max(self.local_start));
         let bytes: u64 = self.segments.iter().map(|(_, length)| length).sum();
         match self.last_batch.filter(|_| self.has_records()) {
             Some(last) => write!(
@@ -191,6 +193,22 @@ impl fmt::Display for LogCopy {
             (None, false) => ")",
         })
     }
+}
+
+/// The offset before which the log's own files show that its records were deleted.
+fn deleted_before(
+    disk: &dyn Disk,
+    path: &Path,
+    epochs: &Epochs,
+    local_start: Offset,
+) -> Result<Offset> {
+    let first_epoch = epochs.entries().first();
+    let by_epochs = first_epoch.map_or(Offset(0), |it| it.start.min(local_start));
+    Ok(match read_start_file(disk, path)? {
+        // The epochs are also trimmed when a log is opened without its first segments.
+        Some(file) if by_epochs <= file.log_start => file.agreed,
+        _ => by_epochs,
+    })
 }
 
 fn open<'a>(disk: &'a dyn Disk, directory: &Path, base: Offset) -> Result<FileSource<'a>> {

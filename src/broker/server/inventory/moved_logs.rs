@@ -15,7 +15,7 @@ use crate::store::checkpoints::WriteCheckpoint;
 use crate::store::side_files::witnessed_start;
 use crate::types::Offset;
 use std::io;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 /// The log start offsets are written first: the other entries make a partition count as checkpointed.
 const CHECKPOINTS: [&str; 4] = [LOG_STARTS, CLEANED, HIGH_WATERMARKS, RECOVERY_POINTS];
@@ -24,6 +24,8 @@ const CHECKPOINTS: [&str; 4] = [LOG_STARTS, CLEANED, HIGH_WATERMARKS, RECOVERY_P
 #[derive(Default)]
 pub(in crate::server) struct MovedLogs {
     pub(super) duplicates: Duplicates,
+    /// Symbolic links to a log that another log directory has too.
+    pub(super) aliases: Vec<PathBuf>,
     /// The entries, by log directory, that a log in another one has taken over.
     pub(super) left_behind: SortedSet<(usize, Name)>,
     /// The log directories whose checkpoints have changed.
@@ -41,12 +43,15 @@ impl MovedLogs {
         directories: &mut [Directory],
     ) -> Result<MovedLogs, StartError> {
         let (places, aliases) = list_places(disk, directories)?;
-        let mut moved = MovedLogs::default();
+        let mut moved = MovedLogs {
+            aliases,
+            ..MovedLogs::default()
+        };
         moved.adopt_entries(disk, directories, &places)?;
         let found = find_duplicates(config, disk, directories, &places)?;
         let duplicates = &mut moved.duplicates;
         duplicates.unclean.extend(found.unclean);
-        (duplicates.redundant).extend(found.redundant.into_iter().chain(aliases));
+        duplicates.redundant.extend(found.redundant);
         for (log_dir, name, start) in found.log_starts {
             moved.raise(directories, log_dir, LOG_STARTS, &name, start);
         }

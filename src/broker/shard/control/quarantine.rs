@@ -152,6 +152,7 @@ impl Sweeper {
         all.protections = Protections {
             keeps_unknown_logs: !env.config.is_set("millstream.quarantine.retention.ms"),
             young_since: Some(Timestamp(now.wall.0.saturating_sub(YOUNG_MS))),
+            keeps_links: !env.failed_dirs.is_empty(),
         };
         let delete_delay_ms = env.config.topic_defaults.file_delete_delay_ms;
         all.deleted.begin_sweep(

@@ -62,6 +62,8 @@ pub(crate) struct Protections {
     pub(crate) keeps_unknown_logs: bool,
     /// Entries from this time on give way only on a disk that is full.
     pub(crate) young_since: Option<Timestamp>,
+    /// A log directory has failed. It may have a link to any target, so symbolic links and their targets stay.
+    pub(crate) keeps_links: bool,
 }
 
 /// A sweep of the quarantine and of the deleted logs.
@@ -90,6 +92,7 @@ struct Deleted {
 struct Pass<'a> {
     disk: &'a dyn Disk,
     log_dirs: Vec<PathBuf>,
+    keeps_links: bool,
     /// By log directory.
     rooms: Vec<Room>,
     failures: Vec<(PathBuf, Error)>,
@@ -111,6 +114,7 @@ impl Sweep {
         let mut pass = Pass {
             disk,
             log_dirs: self.log_dirs.clone(),
+            keeps_links: protections.keeps_links,
             rooms: rooms.collect(),
             failures: Vec::new(),
         };
@@ -248,11 +252,22 @@ impl Sweep {
 }
 
 impl Pass<'_> {
+    fn check_removable(&self, is_link: bool) -> Result<()> {
+        match is_link && self.keeps_links {
+            true => Err(Error::other(
+                "it is a link, and a log directory that has failed may use its target",
+            )),
+            false => Ok(()),
+        }
+    }
+
     /// Returns whether the entry is gone.
     fn evict(&mut self, entry: &Entry, cause: &str) -> bool {
         let Entry { path, bytes, .. } = entry;
         let is_link = links::target(path).is_some();
-        let removed = prepare_deletion(self.disk, path)
+        let removed = self
+            .check_removable(is_link)
+            .and_then(|()| prepare_deletion(self.disk, path))
             .and_then(|()| links::remove_log(self.disk, path, &self.log_dirs));
         if let Err(error) = removed {
             self.failures.push((path.clone(), error));
@@ -288,9 +303,10 @@ impl Pass<'_> {
                 true => 0,
                 false => segment_bytes(disk, &it.path).unwrap_or(0),
             };
-            match links::remove_log(disk, &it.path, &self.log_dirs) {
+            let removable = self.check_removable(is_link);
+            match removable.and_then(|()| links::remove_log(disk, &it.path, &self.log_dirs)) {
                 Ok(()) => {
-                    room.freed += bytes;
+                    self.rooms[it.log_dir].freed += bytes;
                     if !is_due {
                         let path = it.path.display();
                         tracing::warn!("removed {path} before its delay: the disk is full");

@@ -5,7 +5,7 @@ use crate::failure::Failure;
 use crate::output::{Out, Table, or_none};
 use crate::time;
 use clap::{Args, Subcommand};
-use millstream::internal::{DeletedName, remove_log};
+use millstream::internal::{DeletedName, link_target};
 use millstream::limits::FILE_NAME_BYTES_MAX;
 use millstream::store::files;
 use millstream::store::quarantine::{EntryName, Reason, prepare_deletion, segment_bytes};
@@ -33,7 +33,7 @@ enum Command {
     Export(Selection),
     /// Deletes entries. Without --execute it only shows which.
     ///
-    /// An entry with the reason `stray` is deleted only if it is named itself.
+    /// An entry with the reason `stray` is deleted only if it is named itself. Of a symbolic link only the link is deleted.
     Purge {
         #[command(flatten)]
         selection: Selection,
@@ -67,6 +67,8 @@ pub(super) struct Entry {
     since: Option<Timestamp>,
     kind: Kind,
     bytes: u64,
+    /// Where it leads, if it is a symbolic link.
+    target: Option<PathBuf>,
     /// The command line names the entry, not only its log directory.
     is_named: bool,
 }
@@ -162,6 +164,7 @@ impl Entry {
                 since,
                 kind,
                 bytes,
+                target: link_target(path),
                 is_named,
             })),
             // The broker has just deleted it.
@@ -195,7 +198,7 @@ impl Entry {
     fn json(&self) -> Result<Value, Failure> {
         let topic_id =
             files::topic_of(&Files, &self.path).map_err(|error| failure(&self.path, &error))?;
-        Ok(json!({
+        let mut document = json!({
             "path": self.path.to_string_lossy(),
             "topic": self.topic,
             "topic_id": topic_id.map(|id| id.to_string()),
@@ -204,7 +207,11 @@ impl Entry {
             "since": self.since.map(|since| since.0),
             "expires": self.expires(),
             "bytes": self.bytes,
-        }))
+        });
+        if let Some(target) = &self.target {
+            document["link_target"] = target.to_string_lossy().into();
+        }
+        Ok(document)
     }
 }
 
@@ -236,8 +243,9 @@ fn purge(entries: Vec<Entry>, execute: bool, out: &mut Out) -> Result<(), Failur
     let documents: Value = chosen.iter().map(Entry::json).collect::<Result<_, _>>()?;
     if execute {
         for entry in &chosen {
+            // A link's target may be in use in a log directory that this command does not know.
             match prepare_deletion(&Files, &entry.path)
-                .and_then(|()| remove_log(&Files, &entry.path, &[]))
+                .and_then(|()| files::remove_directory_with_files(&Files, &entry.path))
             {
                 Err(error) if error.kind() != ErrorKind::NotFound => {
                     return Err(failure(&entry.path, &error));
@@ -259,6 +267,15 @@ fn purge(entries: Vec<Entry>, execute: bool, out: &mut Out) -> Result<(), Failur
         return out.line("nothing to delete");
     }
     list(&chosen, out)?;
+    for entry in &chosen {
+        if let Some(target) = &entry.target {
+            out.line(format!(
+                "{} is a link: its files stay in {}, where you can delete them unless a partition uses them",
+                entry.path.display(),
+                target.display()
+            ))?;
+        }
+    }
     out.line(if execute {
         "deleted"
     } else {

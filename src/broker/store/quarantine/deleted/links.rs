@@ -13,11 +13,22 @@ use std::io::Result;
 use std::path::{Path, PathBuf};
 
 /// Where `path` leads, if it is a symbolic link.
-pub(crate) fn target(path: &Path) -> Option<PathBuf> {
+pub fn target(path: &Path) -> Option<PathBuf> {
     match path.is_symlink() {
         true => path.canonicalize().ok(),
         false => None,
     }
+}
+
+/// Whether `path` is a symbolic link that needs the link `other` to reach its target.
+pub(crate) fn leads_through(path: &Path, other: &Path) -> bool {
+    /// The most links that Linux follows.
+    const LINKS_MAX: usize = 40;
+    let located = |path: &Path| Some(path.parent()?.canonicalize().ok()?.join(path.file_name()?));
+    let follow = |link: &PathBuf| located(&link.parent()?.join(link.read_link().ok()?));
+    let other = located(other);
+    let chain = std::iter::successors(located(path), follow);
+    chain.take(LINKS_MAX).any(|it| Some(it) == other)
 }
 
 /// Removes a log that is out of service. A link's target keeps its files if it is in a log directory, or if another link
@@ -25,7 +36,7 @@ pub(crate) fn target(path: &Path) -> Option<PathBuf> {
 ///
 /// # Errors
 /// A file cannot be removed. A link stays then, so that the removal can be repeated.
-pub fn remove_log(disk: &dyn Disk, path: &Path, log_dirs: &[PathBuf]) -> Result<()> {
+pub(crate) fn remove_log(disk: &dyn Disk, path: &Path, log_dirs: &[PathBuf]) -> Result<()> {
     if let Some(target) = target(path).filter(|target| target.is_dir()) {
         let (link, shown) = (path.display(), target.display());
         if is_in_use(disk, path, &target, log_dirs)? {
