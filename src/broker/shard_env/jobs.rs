@@ -7,7 +7,7 @@ use crate::job::{self, Job, JobOutput};
 use crate::mail::{Answer, Outbox};
 use crate::store::jobs::Remove;
 use crate::store::journal::{Guarded, LoadBesideUnplaced, LogChange};
-use crate::store::{LoadFault, LoadTiered, LogToLoad, OpenedLog};
+use crate::store::{LoadFault, LoadOnlyCopy, LoadTiered, LogToLoad, OpenedLog};
 use crate::types::{Now, PartitionId, PartitionIndex, ReturnTo, TopicId};
 use millstream_auth::internal::kerberos;
 use std::any::Any;
@@ -45,6 +45,12 @@ fn set_last_owner(owner: impl Hash, out: &mut Outbox) {
     if let Some((_, Operation::Task(job))) = out.operations.last_mut() {
         job.set_owner(owner);
     }
+}
+
+fn partition_of(load: &LogToLoad) -> Option<PartitionId> {
+    let (_, index) = load.directory.to_str()?.rsplit_once('-')?;
+    let (topic, index) = (load.topic, PartitionIndex(index.parse().ok()?));
+    Some(PartitionId { topic, index })
 }
 
 impl ShardEnv {
@@ -153,7 +159,14 @@ impl ShardEnv {
         + 'static,
     ) {
         let directories = [load.directory.clone()];
-        if let Some(id) = self.only_replica_with_unplaced(&load) {
+        let id = partition_of(&load).filter(|_| load.cut.is_none());
+        let only_copy = id.filter(|id| !load.is_replicated || self.has_only_copy(*id));
+        let has_unplaced = |id: &PartitionId| {
+            self.ledgers
+                .iter()
+                .any(|it| it.may_have_unplaced(*id, &load.directory))
+        };
+        if let Some(id) = only_copy.filter(has_unplaced) {
             let ledgers = self.ledgers.clone();
             let job = LoadBesideUnplaced {
                 load,
@@ -162,6 +175,14 @@ impl ShardEnv {
                 ledgers,
             };
             self.submit_change(LogChange::Open, &directories, job, out, then);
+        } else if load.is_replicated && only_copy.is_some() {
+            self.submit_change(
+                LogChange::Open,
+                &directories,
+                LoadOnlyCopy { load, is_tiered },
+                out,
+                then,
+            );
         } else if is_tiered {
             self.submit_change(LogChange::Open, &directories, LoadTiered(load), out, then);
         } else {
@@ -169,15 +190,19 @@ impl ShardEnv {
         }
     }
 
-    fn only_replica_with_unplaced(&self, load: &LogToLoad) -> Option<PartitionId> {
-        let (_, index) = load.directory.to_str()?.rsplit_once('-')?;
-        let (topic, index) = (load.topic, PartitionIndex(index.parse().ok()?));
-        let id = PartitionId { topic, index };
-        let mut ledgers = self.ledgers.iter();
-        (!load.is_replicated
-            && load.cut.is_none()
-            && ledgers.any(|it| it.may_have_unplaced(id, &load.directory)))
-        .then_some(id)
+    /// Whether all other replicas of the partition are being added, and none of them is known to have caught up.
+    fn has_only_copy(&self, id: PartitionId) -> bool {
+        let assigned = self.newest_image.partition(id.topic, id.index);
+        assigned.is_some_and(|(_, it)| {
+            let candidates = [&it.isr, &it.elr, &it.last_known_elr];
+            let mut others = it
+                .replicas
+                .iter()
+                .filter(|node| **node != self.config.node_id);
+            others.all(|node| {
+                it.adding.contains(node) && candidates.iter().all(|nodes| !nodes.contains(node))
+            })
+        })
     }
 
     /// Fences the other log directories when this one gets a journal. Apache Kafka would start on them, and create this

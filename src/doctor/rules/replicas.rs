@@ -60,7 +60,7 @@ pub(super) fn unplaced_records(seen: &Observation) -> Vec<Finding> {
             count => format!("Broker {node} has kept journaled records that fit none of its logs, in {count} places."),
         };
         let fix = "Read them on that broker with `millstream log quarantine export PATH`, produce those that were lost, \
-                   and purge the entry. Leave out any that the topic has, or that were compacted or deleted. \
+                   and purge the entry. Leave out any that the topic has, or that were compacted or deleted, also with their topic. \
                    If a partition's directory was taken away, put it back instead. A follower's entry goes once it has \
                    fetched the records. \
                    If the path is a journal, free disk space and restart the broker first.";

@@ -8,7 +8,7 @@ use crate::journal::{append_until_journaled, files_with, replay};
 use crate::members::until;
 use crate::records::{batch, builder, headers, now_ms, placed, values};
 use crate::staging::{killed_with_staged_records, log};
-use crate::three::Three;
+use crate::three::{Three, reassign};
 use millstream::batch::crc32c;
 use millstream::types::{ProducerEpoch, ProducerId, Timestamp};
 use millstream::wire::ErrorCode;
@@ -437,6 +437,31 @@ fn rest_of_an_interrupted_removal_of_unplaced_records_goes() {
     .unwrap();
     replay(&directory.data(), &[]).ok();
     assert!(!entry.exists());
+}
+
+#[test]
+fn reassignment_does_not_restart_an_only_replica_that_waits_for_its_directory() {
+    let mut three = Three::start(&["log.flush.interval.messages=1"]);
+    let topic = three.topic_on("t", &[3]);
+    append_until_journaled(three.broker(3), three.broker(3), &topic);
+    let (partition, content) = (three.broker(3).partition(&topic, 0), three.log(3, &topic));
+    three.take(3).kill();
+    let elsewhere = partition.with_file_name("elsewhere");
+    fs::rename(&partition, &elsewhere).unwrap();
+    assert_eq!(
+        reassign(&mut three.client(1), &topic, Some(&[2])),
+        ErrorCode::NONE
+    );
+    three.start_broker(3);
+    await_finding(
+        three.broker(1),
+        "offline_replicas",
+        "put the directory back",
+    );
+    assert!(!partition.exists());
+    fs::rename(&elsewhere, &partition).unwrap();
+    three.wait_for_leader(&topic, 2);
+    assert_eq!(three.log(2, &topic), content);
 }
 
 #[test]

@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::command_line::Ran;
+use crate::journal::files_with;
 use crate::tiers_command::run;
 use crate::write_txn_markers::{
     UNVERIFIED, aborted, marker, open_transaction, read_committed, write,
@@ -186,6 +187,10 @@ fn sole_replica_without_its_log_waits_for_the_store_and_continues_after_it() {
     for lost in ["t-0", "__remote_log_metadata-0"] {
         fs::remove_dir_all(directory.data().join(lost)).unwrap();
     }
+    // Otherwise the logs would wait for their directories.
+    for journal in files_with(&directory.data(), "millstream.journal.") {
+        fs::remove_file(journal).unwrap();
+    }
     let checkpoint = directory.data().join("log-start-offset-checkpoint");
     fs::remove_file(checkpoint.with_extension("tmp")).unwrap();
     fs::remove_file(checkpoint).unwrap();
@@ -203,6 +208,41 @@ fn sole_replica_without_its_log_waits_for_the_store_and_continues_after_it() {
     let committed = run(&broker, "consume t --isolation committed --exit").ok();
     let lengths = Vec::from_iter(committed.lines().map(str::len));
     assert_eq!(lengths, ["kept".len(), 300, 300, "new".len()]);
+}
+
+#[test]
+fn sole_replica_without_its_segments_does_not_skip_over_its_remote_records() {
+    let (remote, directory) = (Remote::new(), Directory::new());
+    let broker = remote.broker(&directory, &[]);
+    let topic = broker.topic_with("t", 1, &[TIERED, SMALL_SEGMENTS, NOTHING_LOCAL]);
+    fill(&mut broker.client(), &topic, 3);
+    await_local_start(&broker, &topic, 2);
+    let partition = broker.partition(&topic, 0);
+    broker.stop();
+    let entry = directory.data().join("t-0.1-unplaced-stray");
+    fs::create_dir(&entry).unwrap();
+    fs::copy(
+        partition.join("partition.metadata"),
+        entry.join("partition.metadata"),
+    )
+    .unwrap();
+    let unplaced = crate::records::placed(crate::records::batch(&["x"]), 9, 0);
+    fs::write(entry.join(format!("{:020}.log", 9)), unplaced).unwrap();
+    for segment in files_with(&partition, "0000") {
+        fs::remove_file(segment).unwrap();
+    }
+
+    let broker = remote.broker(&directory, &[]);
+    until(
+        || run(&broker, "cluster health").out,
+        |out| out.contains("put the directory back"),
+    );
+    fs::remove_dir_all(entry).unwrap();
+    let first = || broker.client().fetch(&topic, 0, 0);
+    let fetched = until(first, |it| {
+        it.response.error_code == ErrorCode::NONE && !it.records.is_empty()
+    });
+    assert!(crate::records::headers(fetched.records)[0].record_count > 0);
 }
 
 #[test]

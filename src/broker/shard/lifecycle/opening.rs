@@ -10,10 +10,10 @@ use crate::shard::Shard;
 use crate::shard::control::Checkpoints;
 use crate::shard_env::topic_config;
 use crate::sorted::{SortedMap, SortedSet};
-use crate::store::journal::{Ledger, LogChange};
+use crate::store::journal::Ledger;
 use crate::store::log_dir_check::KnownDirectory;
 use crate::store::quarantine::OutdatedLog;
-use crate::store::{LoadFault, LoadOnlyCopy, LogToLoad, OpenedLog};
+use crate::store::{LoadFault, LogToLoad, OpenedLog};
 use crate::types::{Now, PartitionId, ShardId};
 use millstream_formats::internal::ColdSort;
 use std::collections::VecDeque;
@@ -144,7 +144,6 @@ impl Shard {
         let log_dir = creation.partition.log_dir;
         *self.lifecycle.opening.loading.entry(log_dir).or_default() += 1;
         let is_tiered = self.may_have_remote_records(&creation.partition.topic);
-        let is_only_copy = load.is_replicated && self.has_only_copy(creation.partition.id);
         let then = move |shard: &mut Shard,
                          _: &mut (),
                          now: Now,
@@ -153,35 +152,9 @@ impl Shard {
             *shard.lifecycle.opening.loading.entry(log_dir).or_default() -= 1;
             shard.created(now, creation, loaded, out);
         };
-        let env = self.partitions.env_mut();
-        if is_only_copy {
-            let directories = [load.directory.clone()];
-            env.submit_change(
-                LogChange::Open,
-                &directories,
-                LoadOnlyCopy { load, is_tiered },
-                out,
-                then,
-            );
-        } else {
-            env.open_log(load, is_tiered, out, then);
-        }
-    }
-
-    /// Whether all other replicas of the partition are being added, and none of them is known to have caught up.
-    fn has_only_copy(&self, id: PartitionId) -> bool {
-        let env = self.partitions.env();
-        let assigned = env.newest_image.partition(id.topic, id.index);
-        assigned.is_some_and(|(_, it)| {
-            let candidates = [&it.isr, &it.elr, &it.last_known_elr];
-            let mut others = it
-                .replicas
-                .iter()
-                .filter(|node| **node != env.config.node_id);
-            others.all(|node| {
-                it.adding.contains(node) && candidates.iter().all(|nodes| !nodes.contains(node))
-            })
-        })
+        self.partitions
+            .env_mut()
+            .open_log(load, is_tiered, out, then);
     }
 
     /// Whether a topic is tiered, or was until `remote.log.delete.on.disable` ended that. This does not depend on the

@@ -13,7 +13,8 @@ use std::path::Path;
 const FILE: &str = "meta.properties";
 const START: &str = "\nversion=fenced";
 const ADVICE: &str = " (journals in this directory may hold acknowledged records. If Millstream is running, a clean \
-    stop is all that is needed. Otherwise start Millstream 0.1.5 or later, or run its `millstream log replay` with all log \
+    stop is all that is needed. Otherwise start the version of Millstream that ran last, 0.1.5 or later, or \
+    run its `millstream log replay` with all log \
     directories. Ignore other advice: do not move the journals, edit or restore this file, or replace the disk)\n";
 
 /// Where the fence begins in the content of `meta.properties`.

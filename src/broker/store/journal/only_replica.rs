@@ -1,13 +1,13 @@
 //! Opens an only replica that has [unplaced](super::unplaced) records, so that it does not give their offsets to others.
 
+use super::by_position::last_segment;
 use super::ledger::{Ledger, name_of};
 use super::unplaced::{Unplaced, adopt_all, read_entry};
 use crate::batch::{self, Header};
 use crate::io::Disk;
-use crate::job::jobs;
-use crate::log::Tier;
+use crate::job::{Job, jobs};
 use crate::sorted::SortedMap;
-use crate::store::{LoadFault, LogToLoad, OpenedLog, Remembered, files};
+use crate::store::{LoadFault, LoadOnlyCopy, LogToLoad, OpenedLog, Remembered, files};
 use crate::types::{LeaderEpoch, Offset, PartitionId, ProducerEpoch, ProducerId, Timestamp};
 use std::io::{Error, ErrorKind, Result};
 use std::ops::Range;
@@ -35,18 +35,25 @@ fn open_beside(
     unplaced: &mut Vec<Unplaced>,
 ) -> std::result::Result<OpenedLog, LoadFault> {
     let directory = &load.directory;
-    // A stream begins only once its partition's directory is durable, so no power failure has taken it.
-    if let Some(Unplaced { path, .. }) = unplaced.first()
-        && disk
-            .list(directory)
-            .is_err_and(|error| error.kind() == ErrorKind::NotFound)
-    {
-        return Err(LoadFault::Io(Error::other(format!(
-            "{} is missing, and its newest records are in {}: put the directory back, or remove those records with \
-             `millstream log quarantine purge` to start an empty log, which reuses their offsets",
+    let refuse = |what: &str, Unplaced { path, .. }: &Unplaced| {
+        LoadFault::Io(Error::other(format!(
+            "{} {what}, and its newest records are in {}: put the directory back, or remove those records with \
+             `millstream log quarantine purge` to go on without them, which reuses their offsets",
             directory.display(),
             path.display()
-        ))));
+        )))
+    };
+    if let Some(first) = unplaced.first() {
+        match last_segment(disk, directory) {
+            // A stream begins only once its partition's directory is durable, so no power failure has taken it.
+            Err(error) if error.kind() == ErrorKind::NotFound => {
+                return Err(refuse("is missing", first));
+            }
+            Ok(None) if load.remembered.recovery_point > Offset(0) => {
+                return Err(refuse("has no segment", first));
+            }
+            _ => {}
+        }
     }
     let open = |clean: bool| {
         let load = LogToLoad {
@@ -58,7 +65,7 @@ fn open_beside(
             },
             ..*load
         };
-        load.open(disk, Tier::of(is_tiered))
+        LoadOnlyCopy { load, is_tiered }.run(disk)
     };
     let mut opened = open(load.remembered.clean)?;
     if unplaced.iter().all(|it| it.end <= opened.log.log_end()) {
@@ -79,6 +86,10 @@ fn open_beside(
     if skipped.is_empty() {
         return Ok(opened);
     }
+    // Skipping would hide the lost records that the remote tier has.
+    if is_tiered && skipped.start < load.remembered.recovery_point {
+        return Err(refuse("has lost synced records", &unplaced[0]));
+    }
     skip(
         disk,
         &opened,
@@ -87,7 +98,8 @@ fn open_beside(
     )?;
     tracing::warn!(
         directory = %directory.display(),
-        "offsets {} to {} are skipped, because they belong to lost or unplaced records",
+        "offsets {} to {} are skipped, because a crash has taken some of their records and left the others unplaced. If a \
+         segment was taken away, stop the broker and put it back before producers return",
         skipped.start,
         skipped.end.plus(-1)
     );
