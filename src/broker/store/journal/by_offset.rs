@@ -35,6 +35,9 @@ pub(super) enum Place {
     Gap,
 }
 
+/// Takes a batch with its place.
+pub(super) type TakePlaced<'a> = dyn FnMut(Place, &Header, &[u8]) -> Result<()> + 'a;
+
 /// A position between two batches of a segment.
 struct Cursor {
     segment: Offset,
@@ -106,7 +109,7 @@ impl<'a> StoredLog<'a> {
         mut span: Span<'_>,
         origin: Option<Offset>,
         may_append: &mut bool,
-        take: &mut dyn FnMut(Place, &Header, &[u8]) -> Result<()>,
+        take: &mut TakePlaced<'_>,
     ) -> Result<()> {
         while let Some(first) = span.first() {
             let (mut place, length) = self.locate(span, &first, origin)?;
