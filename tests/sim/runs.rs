@@ -214,7 +214,7 @@ fn known_seed(bug: Bug) -> u64 {
         Bug::Released(Mutation::StaleIndex | Mutation::LossUnderstated) => 18,
         Bug::Released(Mutation::NewestCompactedAway) => 44,
         Bug::Released(Mutation::CommittedBeforeWritten) => 91,
-        Bug::Released(Mutation::SessionWakeUpLost) => 3747,
+        Bug::Released(Mutation::SessionWakeUpLost) => 6101,
         Bug::TrimmedToStaleLength => 24,
         _ => 0,
     }

@@ -12,7 +12,6 @@ mod tiers;
 pub(crate) use jobs::Service;
 pub(crate) use log_config::required_ids;
 pub use log_config::{log_config, topic_config};
-pub(crate) use placement::deleted_name;
 pub use placement::{Placement, emptiest};
 pub(crate) use tiers::topic_tiering;
 

@@ -2,8 +2,7 @@
 
 use crate::config::BrokerConfig;
 use crate::sorted::SortedSet;
-use crate::store::quarantine;
-use crate::types::{PartitionId, PartitionIndex, Uuid};
+use crate::types::{PartitionIndex, Uuid};
 use std::path::PathBuf;
 
 /// The log directories of this broker, in the order of `log.dirs`.
@@ -39,12 +38,4 @@ pub fn emptiest(crowds: &[usize], config: &BrokerConfig, failed: &SortedSet<usiz
     // It may have been assigned just before the last one was cordoned.
     let least = open.min_by_key(|log_dir| crowds[*log_dir]);
     least.or_else(|| dirs.min()).unwrap_or(0)
-}
-
-/// `<topic>-<partition>.<32 hex>-delete`, cut to what a file name may have, as Kafka does. The hex
-/// digits differ from those of any other deletion: the topic's id, and a count within this run.
-pub(crate) fn deleted_name(topic: &str, id: PartitionId, count: u64) -> String {
-    let unique = u128::from_be_bytes(id.topic.0) ^ u128::from(count);
-    let suffix = format!(".{unique:032x}-delete");
-    quarantine::with_suffix(&format!("{topic}-{}", id.index), &suffix)
 }

@@ -13,9 +13,9 @@ use super::compaction::Cleaner;
 use crate::mail::{Answer, ClosedLog, ControlMessage, LogSize, MovePart, Outbox};
 use crate::metadata::Partition as Assigned;
 use crate::shard::data::{Activity, Life, MoveStep, Partition, Partitions};
-use crate::shard_env::deleted_name;
 use crate::sorted::{SortedMap, SortedSet};
 use crate::store::jobs::SetAside;
+use crate::store::quarantine::deleted_log_name;
 use crate::store::{CopyStep, LogToLoad, Relocation, TakePlace};
 use crate::types::{Now, Offset, PartitionId, ReturnTo};
 use crate::wire::ErrorCode;
@@ -567,8 +567,12 @@ impl Moves {
             .env()
             .placement
             .partition_directory(log_dir, &topic, id.index);
-        let aside =
-            from.with_file_name(deleted_name(&topic, id, partitions.env_mut().next_ticket()));
+        let aside = from.with_file_name(deleted_log_name(
+            (&topic, id),
+            now,
+            0,
+            partitions.env_mut().next_ticket(),
+        ));
         let take_place = TakePlace {
             relocation,
             parts,
