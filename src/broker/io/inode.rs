@@ -52,7 +52,7 @@ impl Presence {
             if (inodes.at_path)(path)?.is_same_file(own) {
                 return Ok(false);
             }
-            // Some file systems number a path and a descriptor differently, or each descriptor anew.
+            // On some file systems, stat and fstat report different inode numbers, or each open gets a new one.
             let (first, second) = (open()?, open()?);
             let named = (inodes.of_file)(&first)?;
             Ok(!named.is_same_file(own) && named.is_same_file((inodes.of_file)(&second)?))

@@ -34,7 +34,7 @@ impl KnownDirectory {
 /// Precedes a write to `entry`, a file or a partition directory in the log directory `known`.
 ///
 /// # Errors
-/// The entry's path no longer leads into that directory, which counts as a failed disk.
+/// The entry's parent is missing or is another directory, which counts as a failed disk.
 pub(super) fn check_in_place(
     disk: &dyn Disk,
     known: Option<&KnownDirectory>,

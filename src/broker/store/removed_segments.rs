@@ -40,7 +40,7 @@ pub(super) enum Occasion {
     Suspicion,
     /// A reader cannot open a segment.
     FailedRead,
-    /// The log is closed, so the active segment no longer grows.
+    /// The log is closed, so the active segment's size is final.
     Close,
 }
 

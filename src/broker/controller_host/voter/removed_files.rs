@@ -1,6 +1,6 @@
 //! Has a voter write its files again from memory if they were taken away.
 //!
-//! It holds none of them open. An append to one that was removed creates it anew, with a hole in place of the rest.
+//! A voter opens its files by path for each write, so an append recreates a removed file, with a hole before the new bytes.
 
 use super::{Phase, VoterHost};
 use crate::io::{Disk, FileRange, OpenMode};

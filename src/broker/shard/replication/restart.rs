@@ -1,7 +1,7 @@
 //! A follower whose log ends before its leader's log start offset restarts there.
 //!
 //! The leader has usually deleted the records in between, and the follower's go with them. But a leader that was elected
-//! uncleanly may have written and deleted other records at those offsets, and its trimmed leader epochs no longer tell.
+//! uncleanly may have written and deleted other records at those offsets, and trimming its leader epochs hides that.
 //! Unless the follower can rule that out, its committed records go to the quarantine.
 
 use super::Replicator;
@@ -42,7 +42,7 @@ fn leader_had_the_records(partition: &Partition) -> bool {
         && !partition.state.is_running(Activity::PassedOver)
 }
 
-/// Whether retention would delete all records by either of its clocks, whoever leads.
+/// Whether every segment is past `retention.ms` by both its largest timestamp and its modification time.
 fn has_expired(log: &Log, retention_ms: i64, now: Now) -> bool {
     let mut segments = log.segments().filter(|segment| segment.size > 0);
     retention_ms >= 0
