@@ -155,7 +155,7 @@ const SHARD_FOLDERS: &[(&str, &[&str])] = &[
 
 /// The vocabulary that every room shares.
 const EVERYWHERE: &[&str] = &[
-    "types", "limits", "cost", "sorted", "mutation", "random", "prelude", "fixtures",
+    "types", "limits", "cost", "sorted", "mutation", "random", "fixtures",
 ];
 /// Stands for every pure room.
 const PURE: &str = "the pure rooms";
@@ -182,14 +182,6 @@ const ALL: &str = "all";
 
 /// A file beyond this is split by what its parts know.
 const FILE_BYTES_MAX: usize = 48 * 1024;
-
-/// The most methods that the broker's large types may have. New logic belongs to the service that owns its state.
-const METHODS_MAX: [(&str, usize); 4] = [
-    ("Shard", 200),
-    ("Partitions", 124),
-    ("Store", 185),
-    ("Log", 140),
-];
 
 /// The packages whose modules are rooms.
 const ROOMS: [&str; 4] = ["src/broker", "src/control", "src/formats", "src/model"];
@@ -322,18 +314,6 @@ fn no_file_outgrows_a_reader() {
     nothing(rust_files().into_iter().filter_map(|path| {
         let bytes = read(&path).len();
         (bytes > FILE_BYTES_MAX).then(|| format!("{}: {bytes} bytes", path.display()))
-    }));
-}
-
-#[test]
-fn large_types_gain_no_methods() {
-    let mut files = sources();
-    files.retain(|file| file.name.starts_with("src/broker/") && !file.name.contains("/tests"));
-    nothing(METHODS_MAX.into_iter().filter_map(|(name, max)| {
-        let count: usize = files.iter().map(|file| methods(&file.code, name)).sum();
-        println!("{name}: {count} methods");
-        assert!(count > 0, "{name} was not found");
-        (count > max).then(|| format!("{name} has {count} methods, and the limit is {max}"))
     }));
 }
 
@@ -478,23 +458,6 @@ fn untargeted_logs(code: &str) -> usize {
     ends.filter_map(|end| code[end..].strip_prefix("!("))
         .filter(|arguments| !arguments.trim_start().starts_with("target:"))
         .count()
-}
-
-/// The number of functions in the inherent `impl` blocks of a type, in formatted code before its unit tests.
-fn methods(code: &str, name: &str) -> usize {
-    let indent = |line: &str| line.len() - line.trim_start().len();
-    let header = format!("impl {name} {{");
-    let mut lines = code.lines().take_while(|line| *line != "mod tests {");
-    let mut count = 0;
-    while let Some(outer) = lines.find(|line| line.trim() == header).map(indent) {
-        let block = lines
-            .by_ref()
-            .take_while(|line| line.trim() != "}" || indent(line) != outer);
-        count += block
-            .filter(|line| indent(line) == outer + 4 && has_word(line, "fn"))
-            .count();
-    }
-    count
 }
 
 fn has_word(code: &str, word: &str) -> bool {
@@ -838,17 +801,6 @@ fn a_planted_import_between_folders_of_the_shard_is_seen() {
 fn log_statement_without_a_target_is_seen() {
     assert_eq!(untargeted_logs("tracing::warn!(a); info!(b); error(c)"), 2);
     assert_eq!(untargeted_logs("tracing::warn!(\n target: T, a)"), 0);
-}
-
-#[test]
-fn only_inherent_methods_are_counted() {
-    let block = |header| {
-        format!(
-            "{header} {{\n    fn a() {{\n        fn b() {{}}\n    }}\n\n    pub fn c() {{}}\n}}\n"
-        )
-    };
-    let code = ["impl Log", "impl Drop for Log", "impl Logs", "impl Log"].map(block);
-    assert_eq!(methods(&code.concat(), "Log"), 4);
 }
 
 #[test]

@@ -110,7 +110,7 @@
 
 // -- the packages below this one
 mod reexports;
-use millstream_control::{prelude, quorum};
+use millstream_control::quorum;
 use millstream_model::{cost, random};
 pub use reexports::{config, controller, group, metadata, mutation, replica, security, text, txn};
 // -- vocabulary
@@ -156,7 +156,6 @@ pub mod console {
 #[doc(hidden)]
 pub mod internal {
     use crate::io::File;
-    use crate::prelude::*;
 
     pub use crate::api::loggers::{LogLevels, ROOT_LOGGER, install_log_levels};
     pub use crate::job::BoxedJob as Task;

@@ -173,6 +173,16 @@ pub struct PartitionId {
     pub index: PartitionIndex,
 }
 
+#[doc(hidden)]
+impl PartitionId {
+    /// From the index in a message or a record.
+    #[inline]
+    pub fn new(topic: TopicId, index: i32) -> Self {
+        let index = PartitionIndex(index);
+        PartitionId { topic, index }
+    }
+}
+
 /// Both clocks at one moment. Code that decides by time is handed one; only `sys` and the simulation make
 /// them.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

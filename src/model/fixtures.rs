@@ -1,6 +1,5 @@
 //! Values shared by the unit tests of this package and of those above it.
 
-use crate::prelude::*;
 use crate::types::{Now, PartitionId, Timestamp, TopicId, Uuid};
 use crate::wire::{MetadataRecord, PartitionRecord};
 

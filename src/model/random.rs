@@ -1,7 +1,6 @@
 //! Random bits from a seed, for ids: SplitMix64 (Steele, Lea, Flood 2014). The start draws the seed
 //! from the system, the simulation from its own seed; nothing secret depends on it.
 
-use easy_ext::ext;
 /// A sequence of random numbers.
 #[derive(Clone, Debug)]
 pub struct Random(u64);
@@ -28,10 +27,10 @@ impl Random {
     }
 }
 
-#[ext(RandomExt)]
-pub impl Random {
+#[doc(hidden)]
+impl Random {
     /// A number below `bound`, which is positive.
-    fn below(&mut self, bound: u64) -> u64 {
+    pub fn below(&mut self, bound: u64) -> u64 {
         self.draw() % bound
     }
 }

@@ -1,7 +1,7 @@
 """Reduces rustdoc's JSON to facts about a public API, which do not depend on where an item is defined.
 
 An item is named by its first public path. One that has none, but that a public field or signature mentions, is named
-`?Name`. The modules called `internal` are left out.
+`?Name`. The modules called `internal` are left out, and so is what `#[doc(hidden)]` marks, unless it was released.
 """
 
 import json
@@ -23,6 +23,7 @@ FORMAT_VERSION = 57
 # The compiler implements these, and stable Rust cannot name them.
 UNSTABLE_TRAITS = {"Freeze", "UnsafeUnpin", "TrivialClone"}
 STANDARD_CRATES = {"std", "core", "alloc"}
+MEMBER = re.compile(r"(?:(?:const|async|unsafe) )*(?:fn|const) (\w+)")
 NAME_LIST = re.compile(r"(impl|also in) ([\w:]+(?:, [\w:]+)*)")
 
 
@@ -31,16 +32,33 @@ def kind_of(tagged: Json | str) -> tuple[str, Any]:
     return (tagged, None) if isinstance(tagged, str) else next(iter(tagged.items()))
 
 
+def is_hidden(item: Json) -> bool:
+    return {"other": "#[doc(hidden)]"} in item["attrs"]
+
+
 def angled(parts: Iterable[str]) -> str:
     text = ", ".join(parts)
     return f"<{text}>" if text else ""
 
 
+def released_paths(released: set[Fact]) -> Iterator[str]:
+    """Every path of the items, and of their inherent methods and constants."""
+    for item, fact in released:
+        yield item
+        if fact.startswith("also at "):
+            yield fact.removeprefix("also at ")
+        elif fact.startswith("also in "):
+            yield f"{fact.removeprefix('also in ')}::{item.partition('::')[2]}"
+        elif member := MEMBER.match(fact):
+            yield f"{item}::{member[1]}"
+
+
 class Workspace:
     """Libraries by name, each after those it depends on. The paths of `internal` ones are not public."""
 
-    def __init__(self, files: dict[str, Path], internal: Container[str] = ()):
+    def __init__(self, files: dict[str, Path], released: set[Fact], internal: Container[str] = ()):
         self.internal = internal
+        self.released_paths = set(released_paths(released))
         self.crates: dict[str, Json] = {name: json.loads(path.read_bytes()) for name, path in files.items()}
         # By the path of the definition, which is how one crate's JSON refers to an item of another.
         self.definitions: dict[tuple[str, ...], Key] = {}
@@ -83,8 +101,8 @@ class Workspace:
             self.undescribed.append(target)
         return self.names[target]
 
-    def members(self, module: Key) -> dict[tuple[str, str], Key | str]:
-        """What a module exports, by name and kind."""
+    def members(self, module: Key, prefix: str) -> dict[tuple[str, str], Key | str]:
+        """What the module at `prefix` exports, by name and kind."""
         library, explicit, globbed = module[0], {}, {}
         kind, contents = kind_of(self.item(module)["inner"])
         for number in contents["variants" if kind == "enum" else "items"]:
@@ -94,18 +112,21 @@ class Workspace:
                 continue
             target = self.resolve(library, inner["id"]) if kind == "use" else (library, number)
             if kind == "use" and inner["is_glob"]:
-                globbed |= self.members(target)
+                globbed |= self.members(target, prefix)
             else:
                 name = inner["name"] if kind == "use" else item["name"]
+                is_unstable = is_hidden(item) or not isinstance(target, str) and is_hidden(self.item(target))
+                if is_unstable and prefix + name not in self.released_paths:
+                    continue
                 kind = "foreign" if isinstance(target, str) else kind_of(self.item(target)["inner"])[0]
                 explicit[name, kind] = target
         return globbed | explicit
 
-    def exports(self, module: Key, prefix: str = "") -> Iterator[tuple[str, Key | str]]:
-        for (name, kind), target in sorted(self.members(module).items()):
+    def exports(self, module: Key, prefix: str) -> Iterator[tuple[str, Key | str]]:
+        for (name, kind), target in sorted(self.members(module, prefix).items()):
             if kind != "module":
                 yield prefix + name, target
-            elif prefix or name != "internal":
+            elif prefix.count("::") > 1 or name != "internal":
                 yield prefix + name, "module"
                 yield from self.exports(target, f"{prefix}{name}::")
 
@@ -114,18 +135,18 @@ class Workspace:
         for library, crate in self.crates.items():
             if library in self.internal:
                 continue
-            for path, target in self.exports((library, crate["root"])):
+            for path, target in self.exports((library, crate["root"]), f"{library}::"):
                 if isinstance(target, str):
-                    facts.add((f"{library}::{path}", target if target == "module" else f"re-export of {target}"))
+                    facts.add((path, target if target == "module" else f"re-export of {target}"))
                 elif target not in self.names:
-                    self.names[target] = f"{library}::{path}"
+                    self.names[target] = path
                     self.undescribed.append(target)
                 else:
                     name = self.names[target]
-                    same_path = name.partition("::")[2] == path
-                    facts.add((name, f"also in {library}" if same_path else f"also at {library}::{path}"))
+                    same_path = name.partition("::")[2] == path.partition("::")[2]
+                    facts.add((name, f"also in {library}" if same_path else f"also at {path}"))
         impls = [
-            (library, item["inner"]["impl"])
+            (library, item["inner"]["impl"] | {"is_hidden": is_hidden(item)})
             for library, crate in self.crates.items()
             for item in crate["index"].values()
             if "impl" in item["inner"] and item["crate_id"] == 0 and not item["inner"]["impl"]["blanket_impl"]
@@ -256,7 +277,10 @@ class Printer:
             yield "; ".join([header, *types])
         else:
             suffix = "" if is_for_all else f" in impl{generics} {target}"
-            yield from (self.member(member) + suffix for member in members if member["visibility"] == "public")
+            for member in members:
+                is_released = f"{owner}::{member['name']}" in self.workspace.released_paths
+                if member["visibility"] == "public" and (is_released or not (impl["is_hidden"] or is_hidden(member))):
+                    yield self.member(member) + suffix
 
     def member(self, item: Json) -> str:
         kind, inner = kind_of(item["inner"])

@@ -40,7 +40,7 @@ def facts(inner, outer):
             run("rustc", f"{name}.rs", "--emit=metadata", *externs)
             run(Path(__file__).resolve().with_name("rustdoc"), f"{name}.rs", "-o", "doc", *externs, CARGO_PKG_NAME=name)
             files[name] = Path(directory, "public-api", name, f"{name}.json")
-        return Workspace(files).facts()
+        return Workspace(files, {("inner::LIMIT", "also at outer::shard::LIMIT")}).facts()
 
 
 class ListingTest(unittest.TestCase):
@@ -62,6 +62,12 @@ class ListingTest(unittest.TestCase):
         found = self.changes((method, moved), ("private", "elsewhere"), ("state: u32", "state: u32, more: u8"),
                              ("internal { }", f"internal {{ {successor} }}"))
         self.assertEqual(found, [])
+
+    def test_hidden_additions_change_nothing(self):
+        added = """#[doc(hidden)] impl Worker { pub fn unnamed(&self) -> Unnamed { Unnamed } } pub struct Unnamed;
+            impl Worker { #[doc(hidden)] pub fn other(&self) {} } pub type Count"""
+        function = "#[doc(hidden)] pub fn unstable() {} pub mod internal"
+        self.assertEqual(self.changes(("pub type Count", added), ("pub mod internal", function)), [])
 
     def test_new_variant(self):
         self.assertEqual(self.changes(("Stop,", "Stop, Start,")), ["+ inner::Mail: variant Start"])

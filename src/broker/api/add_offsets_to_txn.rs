@@ -4,7 +4,6 @@ use super::request::{Context, Head, Progress};
 use super::{internal_topics, txn_calls};
 use crate::io::Pieces;
 use crate::metadata::{OFFSETS_TOPIC_NAME, coordinating_partition};
-use crate::prelude::*;
 use crate::security::Operation;
 use crate::txn::{AddMode, AddPartitions, Call, Producer, Reply};
 use crate::wire::{AddOffsetsToTxnRequest, AddOffsetsToTxnResponse, DecodeError, ErrorCode};

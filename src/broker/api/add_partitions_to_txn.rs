@@ -4,7 +4,6 @@
 use super::request::{Context, Head, Progress, partition_of};
 use super::{internal_topics, txn_calls};
 use crate::io::Pieces;
-use crate::prelude::*;
 use crate::security::Operation;
 use crate::sorted::SortedMap;
 use crate::txn::{AddMode, AddPartitions, Call, Producer, Reply};

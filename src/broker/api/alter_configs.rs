@@ -8,7 +8,6 @@ use crate::controller::admin::{AdminAnswer, AdminAsk};
 use crate::io::Pieces;
 use crate::mail::Ask;
 use crate::metadata::{ConfigChange, ConfigEdit, ConfigStep, Refusal, Resource};
-use crate::prelude::*;
 use crate::security::{Operation, ResourceType};
 use crate::sorted::{SortedMap, SortedSet};
 use crate::wire::{

@@ -6,7 +6,6 @@ use crate::io::Pieces;
 use crate::metadata::Image;
 use crate::metadata::versions::FEATURES;
 use crate::metrics::Software;
-use crate::prelude::*;
 use crate::wire::{
     ApiKey, ApiVersion, ApiVersionsFinalized, ApiVersionsRequest, ApiVersionsResponse,
     ApiVersionsSupported, Body, DecodeError, ErrorCode,

@@ -4,7 +4,6 @@ use super::request::{Context, Head};
 use super::throttle;
 use crate::controller::admin::{AdminAnswer, AdminAsk};
 use crate::mail::Ask;
-use crate::prelude::*;
 use crate::wire::ApiKey;
 
 /// For an API that counts against `controller_mutation_rate`, its first version with THROTTLING_QUOTA_EXCEEDED.

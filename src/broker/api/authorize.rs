@@ -6,7 +6,6 @@
 use super::grants::Grants;
 use super::request::Context;
 use crate::metadata::{AclIndex, Resource, Topic};
-use crate::prelude::*;
 use crate::security::{
     AUDIT, Authorizer, CLUSTER_NAME, Operation, Principal, Requester, ResourceType, Rule,
     TopicFilter,

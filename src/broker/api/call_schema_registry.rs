@@ -6,7 +6,6 @@ use super::pending::Pending;
 use super::request::{Context, Head, Progress};
 use crate::io::Pieces;
 use crate::mail::{Answer, Ask, RegistryCall, RegistryReply};
-use crate::prelude::*;
 use crate::wire::DecodeError;
 use millstream_formats::internal::{CallSchemaRegistryRequest, CallSchemaRegistryResponse};
 

@@ -6,7 +6,6 @@ use crate::config::TokenConfig;
 use crate::controller::admin::{AdminAsk, Alteration};
 use crate::mail::{Answer, Ask};
 use crate::metadata::{CredentialChange, DelegationToken, Refusal};
-use crate::prelude::*;
 use crate::security::{AUDIT, Principal};
 use crate::wire::ErrorCode;
 use millstream_auth::internal::TokenHmac;

@@ -7,7 +7,6 @@ use crate::controller::admin::{AdminAnswer, AdminAsk};
 use crate::io::Pieces;
 use crate::mail::{Answer, Ask};
 use crate::metadata::{Acl, Refusal};
-use crate::prelude::*;
 use crate::security::AclFilter;
 use crate::wire::{
     DecodeError, DeleteAclsFilterResult, DeleteAclsMatchingAcl, DeleteAclsRequest,

@@ -3,7 +3,6 @@
 
 use super::request::{Context, Head, Progress};
 use crate::io::Pieces;
-use crate::prelude::*;
 use crate::security::AclFilter;
 use crate::sorted::SortedMap;
 use crate::wire::{

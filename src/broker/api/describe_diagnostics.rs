@@ -7,7 +7,6 @@ use super::request::{Context, Head, Progress, absolute};
 use crate::io::{Pieces, Space};
 use crate::mail::{Answer, Ask, InspectAsk, Inspected};
 use crate::metrics::{Growth, SLOW_PER_MINUTE, ShardDiagnostics, full_after};
-use crate::prelude::*;
 use crate::security::{Operation, ResourceType};
 use crate::sorted::SortedMap;
 use crate::types::ShardId;

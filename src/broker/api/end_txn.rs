@@ -3,7 +3,6 @@
 use super::request::{Context, Head, Progress};
 use super::txn_calls;
 use crate::io::Pieces;
-use crate::prelude::*;
 use crate::security::Operation;
 use crate::txn::{Call, End, Outcome, Producer};
 use crate::wire::{DecodeError, EndTxnRequest, EndTxnResponse};

@@ -4,7 +4,6 @@ use super::request::{Context, Head, Progress};
 use super::{credentials, forwarded};
 use crate::io::Pieces;
 use crate::metadata::CredentialChange;
-use crate::prelude::*;
 use crate::types::Timestamp;
 use crate::wire::{
     DecodeError, ErrorCode, ExpireDelegationTokenRequest, ExpireDelegationTokenResponse,

@@ -10,7 +10,6 @@ use crate::controller::admin::AdminAsk;
 use crate::io::Pieces;
 use crate::mail::Ask;
 use crate::net::{Part, Parts, Reply};
-use crate::prelude::*;
 use crate::security::Requester;
 use crate::wire::{Reader, decode_response_header};
 use bytes::Bytes;

@@ -7,7 +7,6 @@ use super::txn_calls;
 use crate::controller::admin::{AdminAnswer, AdminAsk};
 use crate::io::Pieces;
 use crate::mail::Ask;
-use crate::prelude::*;
 use crate::security::Operation;
 use crate::txn::{Call, InitProducer, Producer};
 use crate::wire::{DecodeError, ErrorCode, InitProducerIdRequest, InitProducerIdResponse};

@@ -6,7 +6,6 @@ use crate::controller::internal_topics::{
     offsets_topic, schemas_topic, share_state_log, transaction_log,
 };
 use crate::metadata::{self, NewTopic, OFFSETS_TOPIC_NAME, Topic};
-use crate::prelude::*;
 use crate::types::PartitionId;
 use crate::wire::ErrorCode;
 use crate::{share_state, txn};

@@ -6,7 +6,6 @@ use super::request::{Context, Head, Progress};
 use crate::cost;
 use crate::group::{Call, Join, Joined, JoinedMember, Protocol, Reply};
 use crate::io::Pieces;
-use crate::prelude::*;
 use crate::wire::{DecodeError, ErrorCode, JoinGroupMember, JoinGroupRequest, JoinGroupResponse};
 use bytes::Bytes;
 

@@ -5,7 +5,6 @@ use super::request::{Context, Head, Progress};
 use crate::group::{self, ListFilter};
 use crate::io::Pieces;
 use crate::mail::{Ask, InspectAsk, Inspected};
-use crate::prelude::*;
 use crate::security::{Operation, ResourceType};
 use crate::types::ShardId;
 use crate::wire::{DecodeError, ErrorCode, ListGroupsRequest, ListGroupsResponse, ListedGroup};

@@ -6,7 +6,6 @@ use super::scatter_gather::{Gathered, ScatterGather};
 use crate::io::Pieces;
 use crate::log::Isolation;
 use crate::mail::{Answer, Ask, OffsetPart, OffsetResult};
-use crate::prelude::*;
 use crate::security::Operation;
 use crate::types::{LeaderEpoch, Offset};
 use crate::wire::{

@@ -5,7 +5,6 @@ use super::request::{Context, Head, Progress};
 use super::{listing, txn_calls};
 use crate::io::Pieces;
 use crate::mail::Ask;
-use crate::prelude::*;
 use crate::security::{Operation, ResourceType};
 use crate::txn::{ListFilter, Listed, Reply, State};
 use crate::types::{ProducerId, ShardId, Timestamp};

@@ -10,7 +10,6 @@ use crate::cost;
 use crate::mail::Answer;
 use crate::metadata::Refusal;
 use crate::net::{Part, Parts, Reply};
-use crate::prelude::*;
 use crate::wire::{self, Body, ErrorCode, Field};
 use bytes::BytesMut;
 use millstream_formats::internal::ArrayEncoder;

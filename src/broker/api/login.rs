@@ -16,7 +16,6 @@ use crate::io::Pieces;
 use crate::mail::{Answer, Ask};
 use crate::metadata::Image;
 use crate::net::Reply;
-use crate::prelude::*;
 use crate::security::{AUDIT, Principal};
 use crate::types::Now;
 use crate::wire::{ApiKey, ApiVersionsResponse, ErrorCode};

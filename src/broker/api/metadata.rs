@@ -16,7 +16,6 @@ use crate::io::Pieces;
 use crate::mail::Ask;
 use crate::metadata::{self, NO_LEADER, Partition, Topic};
 use crate::net::Reply;
-use crate::prelude::*;
 use crate::security::{Operation, ResourceType};
 use crate::sorted::{SortedMap, SortedSet};
 use crate::types::{NodeId, PartitionIndex, Uuid};

@@ -2,7 +2,6 @@
 
 use super::request::{Context, Head, Progress, partition_of};
 use crate::io::Pieces;
-use crate::prelude::*;
 use crate::security::Operation;
 use crate::types::{NodeId, ShardId};
 use crate::wire::{DecodeError, ErrorCode};

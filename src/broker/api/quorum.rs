@@ -18,7 +18,6 @@ use crate::mail::{
 };
 use crate::metadata::{LogPosition, METADATA_TOPIC_NAME};
 use crate::net::{Part, Reply};
-use crate::prelude::*;
 use crate::security::Requester;
 use crate::types::{Few, LeaderEpoch, NodeId, Offset, Timestamp, TopicId};
 use crate::wire::{

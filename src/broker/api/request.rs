@@ -12,7 +12,6 @@ use crate::mail::{Ask, Owners, Seen, TopicOwners};
 use crate::metadata::{Image, Topic};
 use crate::metrics::Requests;
 use crate::net::{Pool, Reply};
-use crate::prelude::*;
 use crate::security::Operation;
 use crate::types::{Few, Now, PartitionId, PartitionIndex, ShardId};
 use crate::wire::{

@@ -9,7 +9,6 @@ use super::throttle;
 use crate::io::Pieces;
 use crate::metadata::Refusal;
 use crate::net::{Part, Parts, Reply};
-use crate::prelude::*;
 use crate::share::Budget;
 use crate::types::{Few, PartitionId};
 use crate::wire::{DecodeError, ErrorCode, Records};

@@ -17,7 +17,6 @@ use crate::mail::{
     Answer, Ask, Delivery, ShareAnswer, ShareAsk, ShareCollection, ShareFetch, ShareOutcome,
 };
 use crate::metadata::Refusal;
-use crate::prelude::*;
 use crate::security::Operation;
 use crate::share::{AcknowledgeType, Acknowledgement, Budget};
 use crate::sorted::SortedMap;

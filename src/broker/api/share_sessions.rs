@@ -12,7 +12,6 @@ use super::request::{Context, partition_of};
 use crate::cost::ShareSessionPermit;
 use crate::mail::{Ask, ShareAsk};
 use crate::metadata::{Refusal, SHARE_VERSION};
-use crate::prelude::*;
 use crate::security::{Operation, Principal};
 use crate::share::Member;
 use crate::sorted::{SortedMap, SortedSet};

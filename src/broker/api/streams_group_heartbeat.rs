@@ -14,7 +14,6 @@ use crate::io::Pieces;
 use crate::limits::HEARTBEAT_INTERVAL_MS_WAITING;
 use crate::mail::{Answer, Ask};
 use crate::metadata::{STREAMS_VERSION, check_topic_name};
-use crate::prelude::*;
 use crate::security::{Operation, ResourceType};
 use crate::sorted::SortedSet;
 use crate::wire::{DecodeError, ErrorCode};

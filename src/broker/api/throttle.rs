@@ -18,7 +18,6 @@ use crate::mail::{Ask, Debit, Resource, Way};
 use crate::metadata::{
     self, CONSUMER_BYTE_RATE, PRODUCER_BYTE_RATE, QuotaEntity, QuotaOwner, REQUEST_PERCENTAGE,
 };
-use crate::prelude::*;
 use crate::sorted::SortedMap;
 use crate::wire::ApiKey;
 use std::sync::Arc;

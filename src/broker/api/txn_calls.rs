@@ -5,7 +5,6 @@ use super::pending::Pending;
 use super::request::{Context, Progress};
 use crate::controller::admin::{AdminAnswer, AdminAsk};
 use crate::mail::{Answer, Ask};
-use crate::prelude::*;
 use crate::txn::{self, Call, End, InitProducer, Producer, Reply};
 use crate::wire::ErrorCode;
 

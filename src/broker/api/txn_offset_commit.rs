@@ -5,7 +5,6 @@ use super::offset_commit::{self, Asked};
 use super::request::{Context, Head, Progress};
 use crate::group::{Call, Commit, CommitPartition, TxnCommit};
 use crate::io::Pieces;
-use crate::prelude::*;
 use crate::security::Operation;
 use crate::types::{LeaderEpoch, Offset, PartitionIndex, ProducerEpoch, ProducerId};
 use crate::wire::{

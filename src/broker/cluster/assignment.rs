@@ -9,7 +9,6 @@
 use crate::config::BrokerConfig;
 use crate::mail::{ActiveShards, MoveReason, Owners, ShardMove, data_shards, owner_of};
 use crate::metadata::{Image, SHARE_STATE_TOPIC_NAME, Topic};
-use crate::prelude::*;
 use crate::shard::shard_moves::is_pinned_topic;
 use crate::sorted::SortedMap;
 use crate::types::{NodeId, PartitionId, ShardId, TopicId};

@@ -28,7 +28,6 @@ use crate::mail::{Answer, Ask, BalancerAsk, InspectAsk, Inspected, Mail};
 use crate::metadata::announced_acks::announced_version;
 use crate::metadata::{Image, LOST_DIRECTORY, NO_LOG_DIRECTORY, STEP_ASIDE_DIRECTORY, versions};
 use crate::mutation::{Mutation, planted};
-use crate::prelude::*;
 use crate::replica::ChangeAnswer;
 use crate::shard::Shard;
 use crate::types::{Desk, NodeId, Now, Offset, PartitionId, ReturnTo, ShardId, Timestamp, Uuid};

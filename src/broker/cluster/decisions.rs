@@ -9,7 +9,6 @@ use crate::controller::admin::{AdminAnswer, AdminAsk};
 use crate::io::Pieces;
 use crate::mail::{Answer, Outbox};
 use crate::metadata::{ConfigEdit, ConfigStep, CreatedTopic, Image, NewTopic, Refusal, Resource};
-use crate::prelude::*;
 use crate::security::Requester;
 use crate::sorted::SortedMap;
 use crate::types::{NodeId, Now, ProducerId, ReturnTo};

@@ -6,7 +6,6 @@ use super::link::{Link, Request};
 use super::peers::{PeerContext, Peers};
 use crate::controller::brokers::by_directory;
 use crate::metadata::{Image, NO_LEADER};
-use crate::prelude::*;
 use crate::sorted::SortedMap;
 use crate::types::{NodeId, Now, PartitionId, TopicId, Uuid};
 use crate::wire::{AssignReplicasToDirsRequest, AssignReplicasToDirsResponse, ErrorCode};

@@ -18,7 +18,6 @@ use crate::io::Pieces;
 use crate::log::Cut;
 use crate::mail::{Ask, Mail, ReplicaNews, Way};
 use crate::mutation::bug::Bug;
-use crate::prelude::*;
 use crate::quota::UsedUp;
 use crate::replica::{
     EpochEnd, FetchPlan, Fetcher, FetcherConfig, LeaderOffsets, PartitionAnswer, Step,

@@ -74,7 +74,6 @@ fn regressed_partition(old: &Image, new: &Image) -> Option<String> {
 mod tests {
     use super::*;
     use crate::metadata::topic_record;
-    use crate::prelude::*;
     use crate::types::{LeaderEpoch, Timestamp, TopicId, Uuid};
     use crate::wire::{
         MetadataRecord, NoOpRecord, PartitionChangeRecord, ProducerIdsRecord, RegisterBrokerRecord,

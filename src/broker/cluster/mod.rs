@@ -60,7 +60,6 @@ use crate::job::JobOutput;
 use crate::mail::{Answer, Ask, Mail, Pulse, ReplicaNews, ShardMove};
 use crate::metadata::{Identity, Image};
 use crate::net::Budget;
-use crate::prelude::*;
 use crate::shard::Shard;
 use crate::types::{Desk, LeaderEpoch, NodeId, Now, Offset, PartitionId, ReturnTo, ShardId, Uuid};
 use followers::Followers;

@@ -13,7 +13,6 @@ use crate::limits::{METADATA_BYTES_MAX, PUBLISHED_METADATA_BYTES};
 use crate::mail::HISTORY_REJECTED;
 use crate::metadata::{LogFault, LogPosition, METADATA_TOPIC_NAME, State};
 use crate::mutation::{Mutation, planted};
-use crate::prelude::*;
 use crate::types::{Few, LeaderEpoch, NodeId, Offset, TopicId, Uuid};
 use crate::wire::{
     ErrorCode, FetchEpochEndOffset, FetchPartition, FetchReplicaState, FetchRequest, FetchResponse,

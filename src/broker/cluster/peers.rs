@@ -19,7 +19,6 @@ use crate::mail::Outbox;
 use crate::metadata::Image;
 use crate::metrics::Requests;
 use crate::net::{Budget, Caller, CallerContext, CallerSettings, Hangup, Heard, Pool, Reservation};
-use crate::prelude::*;
 use crate::sorted::SortedMap;
 use crate::store::jobs::Resolve;
 use crate::types::Now;

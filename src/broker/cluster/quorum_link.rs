@@ -17,7 +17,6 @@ use crate::config::{Address, ListenerRole, Replication};
 use crate::io::{Outcome, Pieces, Token};
 use crate::job::{self, JobOutput};
 use crate::metadata::{self, Identity, Image, LogPosition, State};
-use crate::prelude::*;
 use crate::shard::Shard;
 use crate::sorted::SortedSet;
 use crate::store::MetadataWrite;

@@ -9,7 +9,6 @@ use crate::config::BrokerConfig;
 use crate::io::Disk;
 use crate::log::{self, FileKind, Stage};
 use crate::metadata::{self, QuorumState, State};
-use crate::prelude::*;
 use crate::store::files;
 use crate::types::{Offset, Uuid};
 use millstream_formats::internal::ColdSort;

@@ -10,7 +10,6 @@ use crate::config::{
 };
 use crate::metadata::{Image, Resource};
 use crate::mutation::bug::Bug;
-use crate::prelude::*;
 
 /// Checks a node's images before they are applied, and warns once of each feature that it ignores.
 pub(crate) struct FeatureGate {

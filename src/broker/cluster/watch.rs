@@ -16,7 +16,6 @@
 use super::peers::{PeerContext, PeerId, Peers};
 use crate::controller::Loss;
 use crate::mail::{Pulse, PulseSource};
-use crate::prelude::*;
 use crate::shard::{Shard, address_of};
 use crate::sorted::SortedMap;
 use crate::types::{NodeId, Now};

@@ -10,7 +10,6 @@ use crate::mail::{
     self, Answer as EngineAnswer, Ask as EngineAsk, ControlMessage, Mail as EngineMail, Seen,
 };
 use crate::metrics::Milestones;
-use crate::prelude::*;
 use crate::security::{Principal, Requester};
 use crate::shard::Shard;
 use crate::types::{LeaderEpoch, Offset, PartitionId};

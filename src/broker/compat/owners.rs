@@ -4,7 +4,6 @@
 use super::messages::Change;
 use crate::mail::{self, Owners};
 use crate::metadata::Image;
-use crate::prelude::*;
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 
 static OWNERS: Mutex<Vec<Kept>> = Mutex::new(Vec::new());

@@ -110,7 +110,6 @@ impl Eq for ProducerTable {}
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::prelude::*;
     use crate::random::Random;
     use crate::types::ProducerEpoch;
 

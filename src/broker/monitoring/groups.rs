@@ -13,7 +13,6 @@ use super::{ClusterView, Said, Watched};
 use crate::group::{Standing, StandingOffset};
 use crate::limits;
 use crate::metrics::LogReport;
-use crate::prelude::*;
 use crate::sorted::{SortedMap, SortedSet};
 use crate::types::{Offset, PartitionId, ShardId, Timestamp};
 use millstream_formats::internal::ColdSort;

@@ -3,7 +3,6 @@
 use super::{AskReports, Cluster, Console, Watched};
 use crate::config::{BrokerConfig, ListenerRole, ListenerSpec};
 use crate::metrics::Traffic;
-use crate::prelude::*;
 use crate::types::NodeId;
 use millstream_auth::BasicAuth;
 use millstream_auth::tls::TlsSession;

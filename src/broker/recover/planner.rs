@@ -10,7 +10,6 @@ use crate::io::Disk;
 use crate::metadata::{
     self, Image, LogPosition, NO_LEADER, Partition, State, UNASSIGNED_DIRECTORY, VoterNode,
 };
-use crate::prelude::*;
 use crate::random::Random;
 use crate::sorted::SortedMap;
 use crate::types::{LeaderEpoch, NodeId, Offset, PartitionId, Timestamp, Uuid};

@@ -10,7 +10,6 @@ use crate::batch;
 use crate::config::BrokerConfig;
 use crate::io::Disk;
 use crate::log::{self, Epochs, FileKind};
-use crate::prelude::*;
 use crate::sorted::{SortedMap, SortedSet};
 use crate::store::files;
 use crate::types::{Offset, PartitionId, PartitionIndex, TopicId, Uuid};

@@ -10,7 +10,6 @@ use crate::metadata::{
     config_record, topic_record,
 };
 use crate::mutation::bug::Bug;
-use crate::prelude::*;
 use crate::random::Random;
 use crate::sorted::{SortedMap, SortedSet};
 use crate::txn;

@@ -12,7 +12,6 @@ use crate::config::{self, BrokerConfig};
 use crate::io::{Disk, Socket};
 use crate::log::OffsetCheckpoint;
 use crate::metadata::{self, CleanShutdown, MetaProperties, Refused};
-use crate::prelude::*;
 use crate::random::Random;
 use crate::server::{Progress, Worker};
 use crate::shard::{CLEANED, HIGH_WATERMARKS, LOCK, LOG_STARTS, RECOVERY_POINTS};

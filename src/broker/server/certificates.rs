@@ -2,7 +2,6 @@
 //! until a client or a node connects again.
 
 use crate::config::{BrokerConfig, ListenerRole};
-use crate::prelude::*;
 use crate::sorted::SortedMap;
 use crate::types::Timestamp;
 use millstream_client::internal::CertificateExpiry;

@@ -15,7 +15,6 @@ use super::serve::{check_surroundings, open_listeners};
 use crate::cluster::{FeatureGate, StoredMetadata};
 use crate::config::{BrokerConfig, Controllers};
 use crate::metadata;
-use crate::prelude::*;
 use crate::shard::LOCK;
 use crate::store::journal::fence;
 use crate::sys;

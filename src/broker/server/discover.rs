@@ -7,7 +7,6 @@ use super::outbound::{Outbound, Reply};
 use crate::config::{Address, BrokerConfig, Controllers, ListenerRole, ListenerSpec};
 use crate::limits;
 use crate::metadata::MetaProperties;
-use crate::prelude::*;
 use crate::sys;
 use crate::types::{Few, TopicId};
 use crate::wire::{

@@ -10,7 +10,6 @@ use super::notify::ControllerWait;
 use super::{discover, serve};
 use crate::cluster::check_voter_apis;
 use crate::config::{Address, BrokerConfig, ListenerRole, ListenerSpec, VoterConfig};
-use crate::prelude::*;
 use crate::quorum::duplicate_id;
 use crate::sys;
 use crate::types::{NodeId, Uuid};

@@ -16,7 +16,6 @@ use crate::config::BrokerConfig;
 use crate::io::Disk;
 use crate::log::is_near_topic_id;
 use crate::metadata::{self, Image, Resource};
-use crate::prelude::*;
 use crate::shard::RECOVERY_POINTS;
 use crate::sorted::{SortedMap, SortedSet};
 use crate::store::probable_topic_of;

@@ -8,7 +8,6 @@ use crate::config::BrokerConfig;
 use crate::config::environment::{ClusterId, Format};
 use crate::io::Disk;
 use crate::metadata::{self, MetaProperties};
-use crate::prelude::*;
 use crate::store::files;
 use crate::sys::Files;
 use crate::wire::{MetadataRecord, UserScramCredentialRecord};

@@ -9,7 +9,6 @@ use super::metadata_log::read_state;
 use crate::config::{BrokerConfig, InitialUsers, ListenerRole, ListenerSpec, ScramUsers};
 use crate::io::Disk;
 use crate::metadata::{self, Image};
-use crate::prelude::*;
 use crate::store::files;
 use crate::wire::MetadataRecord;
 use millstream_auth::internal::scram_credential;

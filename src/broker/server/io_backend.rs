@@ -2,7 +2,6 @@
 
 use super::boot::StartError;
 use crate::config::BrokerConfig;
-use crate::prelude::*;
 use crate::sys::BackendKind;
 
 /// The back end that `millstream.io.backend` asks for. With `auto` it is epoll only if io_uring does not work.

@@ -4,7 +4,6 @@
 use super::StartError;
 use crate::config::{BrokerConfig, ListenerRole, ListenerSpec};
 use crate::metadata::Image;
-use crate::prelude::*;
 use millstream_auth::internal::kerberos::{Acceptor, Error};
 use millstream_auth::internal::{acceptor, kerberos_user, prepare, renewal_failure, verify};
 use millstream_auth::sasl::ClientConfig;

@@ -18,7 +18,6 @@ use crate::config::{Address, BrokerConfig};
 use crate::controller_host::voter::VoterHost;
 use crate::io::{Disk, Socket};
 use crate::metadata::{self, CleanShutdown, Image};
-use crate::prelude::*;
 use crate::random::Random;
 use crate::server::Worker;
 use crate::shard::{

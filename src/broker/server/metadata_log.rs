@@ -14,7 +14,6 @@ use crate::log::{self, FileKind, LogConfig, Stage};
 use crate::metadata::{
     self, Identity, Image, LogPosition, Quorum, QuorumState, Snapshot, Snapshots, State, VoterNode,
 };
-use crate::prelude::*;
 use crate::shard_env::log_config;
 use crate::sorted::SortedSet;
 use crate::store::{self, OpenedLog, Store, files, reserve};

@@ -4,7 +4,6 @@ use super::StartError;
 use super::watch::Shards;
 use crate::mail::{Answer, MirrorRequest};
 use crate::metadata::Image;
-use crate::prelude::*;
 use crate::shard::address_of;
 use crate::types::{ReturnTo, ShardId};
 use millstream_client::Config;

@@ -7,7 +7,6 @@
 use crate::config::{Address, BrokerConfig, ListenerRole, ListenerSpec};
 use crate::limits;
 use crate::metadata::Image;
-use crate::prelude::*;
 use crate::shard::address_of;
 use crate::sys::monotonic_us;
 use crate::types::NodeId;

@@ -5,7 +5,6 @@
 
 use super::boot::StartError;
 use crate::config::{BrokerConfig, ShardCpus};
-use crate::prelude::*;
 use crate::sys::cgroup;
 use crate::sys::cpu_claims::CpuClaims;
 use crate::sys::topology::{Cpu, Topology};

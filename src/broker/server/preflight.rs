@@ -10,7 +10,6 @@ use super::voter_start::{Owner, owner};
 use crate::cluster::StoredMetadata;
 use crate::config::{Address, BrokerConfig};
 use crate::controller::cannot_serve;
-use crate::prelude::*;
 use crate::quorum::FOUND_ALONE;
 use crate::sys::{self, Files};
 use millstream_formats::internal::ColdSort;

@@ -5,7 +5,6 @@ use super::{StartError, initial_users, kerberos_check};
 use crate::cluster::StoredMetadata;
 use crate::config::{BrokerConfig, ListenerSpec};
 use crate::metadata::{Acl, Image};
-use crate::prelude::*;
 use crate::security::Principal;
 use crate::shard::effective;
 use crate::sys::{self, Files};

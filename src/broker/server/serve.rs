@@ -20,7 +20,6 @@ use crate::config::{self, BrokerConfig, Listener};
 use crate::io::Socket;
 use crate::job::BoxedJob;
 use crate::monitoring::Node;
-use crate::prelude::*;
 use crate::store::journal::REPLAY_SYNC_THREADS;
 use crate::sys::{
     self, BackendKind, Files, InlineWrites, Kernel, KernelConfig, KernelError, Residency,

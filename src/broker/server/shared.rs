@@ -11,7 +11,6 @@ use crate::io::Semaphore;
 use crate::limits;
 use crate::mail::FaultyClients;
 use crate::net::Budget;
-use crate::prelude::*;
 use crate::shard::SharedLimits;
 use std::sync::Arc;
 

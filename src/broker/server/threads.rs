@@ -5,7 +5,6 @@ use super::placement::Placement;
 use crate::config::BrokerConfig;
 use crate::job::BoxedJob;
 use crate::metadata;
-use crate::prelude::*;
 use crate::sys::{BackendKind, Files, PageCache, PageCacheConfig, PoolSizes, TaskThreads};
 use std::sync::Arc;
 

@@ -9,7 +9,6 @@ use super::metadata_log::read_state;
 use crate::config::{BrokerConfig, VoterConfig};
 use crate::io::Disk;
 use crate::metadata::{self, Endpoint, QuorumState, Refused, State};
-use crate::prelude::*;
 use crate::quorum::{Format, FoundLog, JOURNAL_END_NAME, JOURNAL_NAME, Journal, Seed};
 use crate::random::Random;
 use crate::store::files;

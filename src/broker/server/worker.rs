@@ -23,7 +23,6 @@ use crate::mail::{ActiveShards, FaultyClients, Outbox};
 use crate::metadata::Image;
 use crate::metrics::{Arrival, Requests};
 use crate::net::{Budget, Connection, Disconnect, Frame, Pool, Reservation, SlotId};
-use crate::prelude::*;
 use crate::shard::Shard;
 use crate::sorted::{SortedMap, SortedSet};
 use crate::types::{Now, PartitionId, Places, Prefetch, ShardId, Timestamp};

@@ -7,7 +7,6 @@ use crate::controller_host::voter::VoterHost;
 use crate::io::Socket;
 use crate::mail::Outbox;
 use crate::metadata::Image;
-use crate::prelude::*;
 use crate::quorum::Voter;
 use crate::shard::control::{Acceptor, Descriptors};
 use crate::shard::lifecycle::open_replicas_max;

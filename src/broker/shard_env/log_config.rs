@@ -4,7 +4,6 @@ use crate::config::{BrokerConfig, RequiredIds, TopicConfig};
 use crate::limits;
 use crate::log::LogConfig;
 use crate::metadata::{Image, Resource};
-use crate::prelude::*;
 use crate::sorted::SortedMap;
 use crate::types::PartitionId;
 

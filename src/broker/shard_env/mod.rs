@@ -19,7 +19,6 @@ use crate::config::BrokerConfig;
 use crate::job::DiskActivity;
 use crate::mail::{ActiveShards, Mail, Outbox, Owners, ReplicaNews, TopicOwners};
 use crate::metadata::Image;
-use crate::prelude::*;
 use crate::random::Random;
 use crate::sorted::{SortedMap, SortedSet};
 use crate::store::journal::{Ledger, Pending};

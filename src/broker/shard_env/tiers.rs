@@ -4,7 +4,6 @@ use super::{Service, ShardEnv};
 use crate::config::{BrokerConfig, TopicTiering};
 use crate::mail::{MetadataWaiter, Outbox, TiersMail};
 use crate::metadata::{Image, Resource};
-use crate::prelude::*;
 use crate::tiers::RemoteSegments;
 use crate::types::{Now, PartitionId, ShardId};
 use millstream_remote::{DeletionMark, SegmentMetadata};

@@ -2,7 +2,6 @@
 
 use crate::log::EpochStart;
 use crate::metadata::Refusal;
-use crate::prelude::*;
 use crate::types::{LeaderEpoch, Offset, PartitionId, Uuid};
 use std::fmt;
 use std::sync::Arc;

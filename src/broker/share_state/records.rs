@@ -3,7 +3,6 @@
 use super::batches::normalize;
 use super::{ShareKey, StateBatch};
 use crate::log::EpochStart;
-use crate::prelude::*;
 use crate::types::{LeaderEpoch, Offset, PartitionId};
 use crate::wire::{DecodeError, Message, Reader, Writer};
 use millstream_formats::internal::{

@@ -10,7 +10,6 @@ use super::{
     StateSummary, StoredState, WriteState,
 };
 use crate::metadata::Refusal;
-use crate::prelude::*;
 use crate::sorted::SortedMap;
 use crate::types::{LeaderEpoch, Offset, PartitionId, TopicId};
 use crate::wire::{Body, ErrorCode, Str};

@@ -15,7 +15,6 @@ use super::{Cluster, Record, Sessions, letter_case, settings};
 use crate::config::{self, BrokerConfig};
 use crate::metadata::versions::KRAFT_VERSION;
 use crate::metadata::{self, Image, Refusal, State, TopicDefaults};
-use crate::prelude::*;
 use crate::random::Random;
 use crate::sorted::SortedMap;
 use crate::types::{NodeId, Now, PartitionIndex, ProducerId, ReturnTo, TopicId};

@@ -8,7 +8,6 @@ use crate::metadata::{
     elects_by_logs, versions,
 };
 use crate::mutation::bug::Bug;
-use crate::prelude::*;
 use crate::sorted::SortedSet;
 use crate::types::{NodeId, PartitionIndex, ProducerId, TopicId, Uuid};
 use crate::wire::{

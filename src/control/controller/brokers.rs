@@ -8,7 +8,6 @@ use super::internal_topics::wanted_factors;
 use super::{Cluster, Loss, Record, Registration};
 use crate::config::BrokerConfig;
 use crate::metadata::{Decision, Refusal};
-use crate::prelude::*;
 use crate::replica::{ChangeAnswer, IsrChange};
 use crate::sorted::SortedMap;
 use crate::types::{LeaderEpoch, NodeId, Now, PartitionId, ReturnTo, Uuid};

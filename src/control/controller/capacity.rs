@@ -7,7 +7,6 @@ use super::support::marker_feature;
 use super::{Cluster, Record};
 use crate::limits;
 use crate::metadata::{Broker, Refusal};
-use crate::prelude::*;
 use crate::sorted::SortedMap;
 use crate::types::{NodeId, PartitionId};
 use crate::wire::{ErrorCode, RegisteredFeature};

@@ -13,7 +13,6 @@ use super::{Cluster, Record, Sessions};
 use crate::metadata::announced_acks::AnnouncedAcks;
 use crate::metadata::{BrokerEvent, PartitionChange, Successors};
 use crate::mutation::bug::Bug;
-use crate::prelude::*;
 use crate::types::NodeId;
 
 const LOG_TARGET: &str = "millstream::controller::early_failover";

@@ -8,7 +8,6 @@ use crate::limits;
 use crate::metadata::{
     Decision, Election, NO_LEADER, Partition, PartitionChange, Refusal, Successors, Topic,
 };
-use crate::prelude::*;
 use crate::types::{NodeId, PartitionId, PartitionIndex};
 use crate::wire::ErrorCode;
 

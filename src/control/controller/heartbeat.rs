@@ -14,7 +14,6 @@ use crate::metadata::{
     Broker, BrokerEvent, Decision, Election, Image, PartitionChange, Successors,
     registration_change, versions,
 };
-use crate::prelude::*;
 use crate::types::{NodeId, Now, Offset, Uuid};
 use crate::wire::{BrokerHeartbeatRequest, BrokerHeartbeatResponse};
 

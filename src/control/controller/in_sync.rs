@@ -11,7 +11,6 @@ use crate::metadata::{
 };
 use crate::mutation::bug::Bug;
 use crate::mutation::{Mutation, planted};
-use crate::prelude::*;
 use crate::types::{NodeId, Now, PartitionIndex, TopicId};
 use crate::wire::{
     AlterPartitionChange, AlterPartitionRequest, AlterPartitionResponse, AlterPartitionResult,

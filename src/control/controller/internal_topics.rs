@@ -5,7 +5,6 @@ use crate::config::{BrokerConfig, Controllers};
 use crate::metadata::{
     Image, NewTopic, OFFSETS_TOPIC_NAME, SHARE_STATE_TOPIC_NAME, TRANSACTIONS_TOPIC_NAME,
 };
-use crate::prelude::*;
 use crate::types::NodeId;
 use crate::wire::RegisteredFeature;
 

@@ -14,7 +14,6 @@ use super::{Cluster, Record};
 use crate::metadata::announced_acks::{AnnouncedAcks, announcing_broker, supports_early_failover};
 use crate::metadata::{Election, Image, LOST_DIRECTORY, NO_LEADER, Partition, Resource, Topic};
 use crate::mutation::bug::Bug;
-use crate::prelude::*;
 use crate::sorted::{SortedMap, SortedSet};
 use crate::types::{NodeId, Now, PartitionId, PartitionIndex};
 use crate::wire::{MetadataRecord, PartitionChangeRecord};

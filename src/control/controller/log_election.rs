@@ -15,7 +15,6 @@
 use super::{Draft, Record, uncompared};
 use crate::metadata::{BrokerEvent, Image, NO_LEADER, Partition, PartitionChange, elects_by_logs};
 use crate::mutation::bug::Bug;
-use crate::prelude::*;
 use crate::sorted::SortedMap;
 use crate::types::{NodeId, Now, PartitionId, PartitionIndex};
 use millstream_formats::internal::ReplicaLog;

@@ -10,7 +10,6 @@ use super::{Draft, Record};
 use crate::metadata::{
     NO_LEADER, NO_LOG_DIRECTORY, Partition, assign_directories, elects_by_logs, versions,
 };
-use crate::prelude::*;
 use crate::types::{NodeId, PartitionId, PartitionIndex, TopicId};
 use crate::wire::PartitionChangeRecord;
 

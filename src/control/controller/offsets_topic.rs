@@ -7,7 +7,6 @@
 use super::internal_topics::shortfall;
 use super::{Cluster, Draft, Reassignment};
 use crate::metadata::{Decision, Image, NO_LEADER};
-use crate::prelude::*;
 use crate::sorted::SortedMap;
 use crate::types::NodeId;
 

@@ -4,7 +4,6 @@
 use crate::metadata::Image;
 use crate::sorted::SortedMap;
 use crate::types::{NodeId, Now, Offset, Uuid};
-use easy_ext::ext;
 
 const LOG_TARGET: &str = "millstream::controller::sessions";
 
@@ -319,10 +318,10 @@ impl Sessions {
     }
 }
 
-#[ext(SessionsExt)]
-pub impl Sessions {
+#[doc(hidden)]
+impl Sessions {
     /// Lets the broker of this process register.
-    fn admit_own_broker(&mut self, incarnation: Uuid) {
+    pub fn admit_own_broker(&mut self, incarnation: Uuid) {
         self.own_incarnation = Some(incarnation);
     }
 }

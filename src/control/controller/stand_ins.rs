@@ -7,7 +7,6 @@
 //! The result does not depend on who leads the partitions that it considers, so it holds once it is carried out.
 
 use crate::metadata::{FEW_LEADERSHIPS, Image, Partition};
-use crate::prelude::*;
 use crate::sorted::SortedMap;
 use crate::types::{NodeId, PartitionId};
 

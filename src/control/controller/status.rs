@@ -11,7 +11,6 @@ use super::{Answer, Cluster, Draft};
 use crate::config::BrokerConfig;
 use crate::metadata::announced_acks::{EARLY_FAILOVER_FEATURE, announcement_record};
 use crate::metadata::{Broker, LOG_REPORTS};
-use crate::prelude::*;
 use crate::sorted::SortedMap;
 use crate::types::{NodeId, Now, Offset, Timestamp};
 use crate::wire::{BrokerHeartbeatRequest, BrokerHeartbeatResponse, RegisteredFeature};

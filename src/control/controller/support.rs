@@ -7,7 +7,6 @@
 use super::{Cluster, Record};
 use crate::config::{BrokerConfig, TIERED_STORAGE_FEATURE, enables_remote_storage};
 use crate::metadata::{Broker, Image, MIRRORS_FEATURE, Refusal, Resource};
-use crate::prelude::*;
 use crate::sorted::SortedMap;
 use crate::types::NodeId;
 use crate::wire::{ConfigRecord, ErrorCode, RegisteredFeature};

@@ -7,7 +7,6 @@ use super::kind::{Group, Kind};
 use super::records;
 use crate::types::ReturnTo;
 use crate::wire::{ErrorCode, Str};
-use easy_ext::ext;
 
 /// Kafka's name of the state of a group that does not exist.
 const DEAD: &str = "Dead";
@@ -27,10 +26,10 @@ const LISTED_NAMES: [&str; 11] = [
     "streams",
 ];
 
-#[ext(ListFilterExt)]
-pub impl ListFilter {
+#[doc(hidden)]
+impl ListFilter {
     /// The same filter with a few names at most, because each is compared with every group.
-    fn of(states: &[Str<'_>], types: &[Str<'_>]) -> ListFilter {
+    pub fn of(states: &[Str<'_>], types: &[Str<'_>]) -> ListFilter {
         let reduce = |requested: &[Str<'_>]| {
             let is_requested = |name: &&str| requested.iter().any(|text| is_named(text, name));
             // No listed group is dead. An empty filter would match every group.

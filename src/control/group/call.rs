@@ -15,7 +15,6 @@ use crate::security::TopicFilter;
 use crate::types::{LeaderEpoch, Offset, PartitionIndex, ProducerEpoch, ProducerId, TopicId};
 use crate::wire::ErrorCode;
 use bytes::Bytes;
-use easy_ext::ext;
 use std::sync::Arc;
 
 /// One question about one group.
@@ -173,9 +172,9 @@ pub struct TxnCommit {
     pub(crate) commit: Commit,
 }
 
-#[ext(TxnCommitExt)]
-pub impl TxnCommit {
-    fn new(
+#[doc(hidden)]
+impl TxnCommit {
+    pub fn new(
         transactional_id: Arc<str>,
         producer_id: ProducerId,
         producer_epoch: ProducerEpoch,
@@ -191,27 +190,27 @@ pub impl TxnCommit {
         }
     }
 
-    fn transactional_id(&self) -> &Arc<str> {
+    pub fn transactional_id(&self) -> &Arc<str> {
         &self.transactional_id
     }
 
-    fn producer_id(&self) -> ProducerId {
+    pub fn producer_id(&self) -> ProducerId {
         self.producer_id
     }
 
-    fn producer_epoch(&self) -> ProducerEpoch {
+    pub fn producer_epoch(&self) -> ProducerEpoch {
         self.producer_epoch
     }
 
-    fn adds_partition(&self) -> bool {
+    pub fn adds_partition(&self) -> bool {
         self.adds_partition
     }
 
-    fn commit(&self) -> &Commit {
+    pub fn commit(&self) -> &Commit {
         &self.commit
     }
 
-    fn refuse(&self, error: ErrorCode) -> Reply {
+    pub fn refuse(&self, error: ErrorCode) -> Reply {
         Reply::Committed(Committed::refused(error, &self.commit.topics))
     }
 }

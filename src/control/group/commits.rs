@@ -12,7 +12,6 @@ use super::records;
 use crate::cost;
 use crate::types::{LeaderEpoch, Now, Offset, PartitionIndex, ReturnTo, Timestamp, TopicId};
 use crate::wire::ErrorCode;
-use easy_ext::ext;
 
 impl Coordinator {
     /// OffsetCommit. All of it is committed, but for metadata that is too long, or nothing.
@@ -220,10 +219,10 @@ impl Coordinator {
     }
 }
 
-#[ext(CoordinatorExt)]
-pub impl Coordinator {
+#[doc(hidden)]
+impl Coordinator {
     /// OffsetFetch without the changes above the high watermark.
-    fn fetch_replicated(&self, fetch: FetchOffsets) -> OffsetsFetched {
+    pub fn fetch_replicated(&self, fetch: FetchOffsets) -> OffsetsFetched {
         let latest = self.get(&fetch.group).map(|group| &group.offsets);
         let replicated = self.unreplicated.roll_back(&fetch.group, latest);
         self.fetch_from(replicated.as_ref().or(latest), fetch)

@@ -20,7 +20,6 @@ use crate::metadata::Image;
 use crate::sorted::SortedMap;
 use crate::types::{Now, Offset, PartitionIndex, ReturnTo, Timestamp};
 use crate::wire::ErrorCode;
-use easy_ext::ext;
 use std::fmt;
 use std::sync::Arc;
 
@@ -100,21 +99,21 @@ pub struct Coordinator {
     rest_until_us: u64,
 }
 
-#[ext(CoordinatorExt)]
-pub impl Coordinator {
-    fn unreplicated(&mut self) -> &mut Unreplicated {
+#[doc(hidden)]
+impl Coordinator {
+    pub fn unreplicated(&mut self) -> &mut Unreplicated {
         &mut self.unreplicated
     }
 
-    fn set_streams_session_ms(&mut self, timeout_ms: i32) {
+    pub fn set_streams_session_ms(&mut self, timeout_ms: i32) {
         self.streams_session_ms = timeout_ms;
     }
 
-    fn set_streams_budget(&mut self, budget: StreamsBudget) {
+    pub fn set_streams_budget(&mut self, budget: StreamsBudget) {
         self.streams_budget = budget;
     }
 
-    fn set_share_settings(&mut self, settings: share::Settings) {
+    pub fn set_share_settings(&mut self, settings: share::Settings) {
         self.share_settings = settings;
     }
 }

@@ -3,7 +3,6 @@
 
 use super::coordinator::Coordinator;
 use crate::types::Now;
-use easy_ext::ext;
 use millstream_client::diagnostics::{Rebalance, RebalanceCause, clip};
 use std::collections::VecDeque;
 
@@ -82,10 +81,10 @@ impl History {
     }
 }
 
-#[ext(CoordinatorExt)]
-pub impl Coordinator {
+#[doc(hidden)]
+impl Coordinator {
     /// The last rebalances of one group or of all, oldest first.
-    fn rebalances<'a>(&'a self, group: Option<&'a str>) -> impl Iterator<Item = &'a Rebalance> {
+    pub fn rebalances<'a>(&'a self, group: Option<&'a str>) -> impl Iterator<Item = &'a Rebalance> {
         let events = self.history.0.iter();
         events.filter(move |event| group.is_none_or(|group| event.group == group))
     }

@@ -14,7 +14,6 @@ use super::transactions::PendingOffsets;
 use crate::limits::{EXPIRY_GROUPS_PER_TURN, GROUP_TURN_PAUSE_US};
 use crate::types::{Now, PartitionIndex, ReturnTo, Timestamp};
 use crate::wire::ErrorCode;
-use easy_ext::ext;
 use std::collections::VecDeque;
 use std::ops::Bound;
 use std::sync::Arc;
@@ -175,11 +174,11 @@ impl Coordinator {
     }
 }
 
-#[ext(CoordinatorExt)]
-pub impl Coordinator {
+#[doc(hidden)]
+impl Coordinator {
     /// Offsets expire by a time that is so far behind the wall clock. Records are still stamped with the wall clock,
     /// which may turn out to be right.
-    fn set_clock_ahead(&mut self, ahead_ms: u64) {
+    pub fn set_clock_ahead(&mut self, ahead_ms: u64) {
         self.maintenance.clock_ahead_ms = ahead_ms;
     }
 }

@@ -15,7 +15,6 @@ use crate::limits::{
     HEARTBEATS_PER_SECOND_WAITING, HEARTBEATS_PER_SESSION_MIN,
 };
 use crate::metadata::Image;
-use crate::prelude::*;
 
 /// The times by which a group goes, ms: its own settings, or else the broker's.
 #[derive(Clone, Copy, Debug)]

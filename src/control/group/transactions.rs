@@ -12,7 +12,6 @@ use super::records::{self, Entry};
 use crate::mutation::{Mutation, planted};
 use crate::sorted::{SortedMap, SortedSet};
 use crate::types::{PartitionIndex, ProducerId};
-use easy_ext::ext;
 
 /// Group, topic and partition.
 type Key = (String, String, PartitionIndex);
@@ -110,13 +109,13 @@ impl Coordinator {
     }
 }
 
-#[ext(CoordinatorExt)]
-pub impl Coordinator {
+#[doc(hidden)]
+impl Coordinator {
     /// Replays a record of a transactional batch.
     ///
     /// # Errors
     /// When the record cannot be read or is no offset.
-    fn replay_transactional(
+    pub fn replay_transactional(
         &mut self,
         producer: ProducerId,
         key: &[u8],
@@ -150,7 +149,7 @@ pub impl Coordinator {
     }
 
     /// Replays the marker that ends a producer's transaction.
-    fn end_pending_offsets(&mut self, producer: ProducerId, is_commit: bool) {
+    pub fn end_pending_offsets(&mut self, producer: ProducerId, is_commit: bool) {
         for key in self
             .pending
             .by_producer

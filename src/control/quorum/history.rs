@@ -106,7 +106,6 @@ impl EpochHistory {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::prelude::*;
 
     /// From the epoch, the offset and the CRC of each first batch.
     fn history(starts: &[(i32, i64, u32)]) -> EpochHistory {

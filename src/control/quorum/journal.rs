@@ -217,7 +217,6 @@ fn intact_body(bytes: &[u8]) -> Option<&[u8]> {
 #[cfg(test)]
 pub(super) mod tests {
     use super::*;
-    use crate::prelude::*;
     use crate::quorum::members::Role;
 
     /// The only voter of a quorum, and its first checkpoint.

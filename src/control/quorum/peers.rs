@@ -8,7 +8,6 @@ use crate::metadata::{
     Endpoint, LogPosition, endpoints_to_wire, features_to_wire, registered_endpoints,
     registered_features,
 };
-use crate::prelude::*;
 use crate::sorted::SortedMap;
 use crate::types::{NodeId, Now, Timestamp, Uuid};
 use crate::wire::{Message, QuorumStatus, Reader};

@@ -5,7 +5,6 @@ use super::history::EpochHistory;
 use super::members::{self, Member};
 use crate::batch;
 use crate::metadata::{LogPosition, State};
-use crate::prelude::*;
 use crate::types::{Offset, Uuid};
 use crate::wire::QuorumCheckpoint;
 use raft::eraftpb::{Entry, EntryType, HardState, Snapshot};

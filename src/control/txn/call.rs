@@ -4,7 +4,6 @@ use super::state::{Outcome, Producer, State};
 use crate::sorted::SortedSet;
 use crate::types::{PartitionIndex, ProducerId, Timestamp};
 use crate::wire::ErrorCode;
-use easy_ext::ext;
 use std::sync::Arc;
 
 /// The transaction log identifies topics by name.
@@ -124,9 +123,9 @@ pub struct ListFilter {
     pub(crate) started_before: Option<Timestamp>,
 }
 
-#[ext(ListFilterExt)]
-pub impl ListFilter {
-    fn new(
+#[doc(hidden)]
+impl ListFilter {
+    pub fn new(
         states: Option<Vec<State>>,
         producer_ids: Option<SortedSet<ProducerId>>,
         started_before: Option<Timestamp>,
@@ -163,10 +162,10 @@ impl Call {
     }
 }
 
-#[ext(ReplyExt)]
-pub impl Reply {
+#[doc(hidden)]
+impl Reply {
     /// Replaces a reply whose records were not committed.
-    fn fail(self, error: ErrorCode) -> Reply {
+    pub fn fail(self, error: ErrorCode) -> Reply {
         match self {
             Reply::Producer(_) | Reply::NeedsProducerId => Reply::Producer(Err(error)),
             Reply::Partitions(id, codes) => Reply::Partitions(id, vec![error; codes.len()]),

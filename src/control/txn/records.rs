@@ -1,7 +1,6 @@
 //! Converts between a [`Transaction`] and its record in `__transaction_state`.
 
 use super::state::{Producer, State, Transaction};
-use crate::prelude::*;
 use crate::types::{PartitionIndex, ProducerId, Timestamp};
 use crate::wire::{
     DecodeError, EncodeError, Message, Reader, TransactionLogKey, TransactionLogTopic,

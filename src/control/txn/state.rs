@@ -4,7 +4,6 @@ use super::call::{AddMode, AddPartitions, Described, End, InitProducer, Reply, T
 use crate::mutation::{Mutation, planted};
 use crate::types::{ProducerEpoch, ProducerId, Timestamp};
 use crate::wire::ErrorCode;
-use easy_ext::ext;
 
 /// The last epoch that a client gets for a producer id.
 const CLIENT_EPOCH_MAX: ProducerEpoch = ProducerEpoch(i16::MAX - 1);
@@ -47,15 +46,15 @@ impl Producer {
     }
 }
 
-#[ext(ProducerExt)]
-pub impl Producer {
+#[doc(hidden)]
+impl Producer {
     /// No producer, as requests and responses encode it.
-    const NONE: Producer = Producer {
+    pub const NONE: Producer = Producer {
         id: ProducerId(-1),
         epoch: ProducerEpoch(-1),
     };
 
-    fn new(id: i64, epoch: i16) -> Self {
+    pub fn new(id: i64, epoch: i16) -> Self {
         Producer {
             id: ProducerId(id),
             epoch: ProducerEpoch(epoch),
@@ -99,10 +98,10 @@ impl State {
     }
 }
 
-#[ext(StateExt)]
-pub impl State {
+#[doc(hidden)]
+impl State {
     /// All states, indexed by their number in the transaction log.
-    const ALL: [State; 6] = [
+    pub const ALL: [State; 6] = [
         State::Empty,
         State::Ongoing,
         State::Prepare(Outcome::Commit),

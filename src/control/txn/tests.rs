@@ -3,7 +3,6 @@
 use super::coordinator::{HOLD_US, IDS_PER_TURN, RESEND_BACKOFF_US};
 use super::state::Transaction;
 use super::*;
-use crate::prelude::*;
 use crate::types::{Now, PartitionIndex, ProducerId, ReturnTo, ShardId, Timestamp};
 use crate::wire::ErrorCode;
 use Outcome::{Abort, Commit};

@@ -2,7 +2,6 @@
 
 use super::BrokerConfig;
 use super::property::list_elements;
-use easy_ext::ext;
 
 /// `millstream.balancer.*`.
 #[derive(Clone, PartialEq, Debug)]
@@ -29,9 +28,9 @@ impl BalancerConfig {
     }
 }
 
-#[ext(BrokerConfigExt)]
-pub impl BrokerConfig {
-    fn balancer(&self) -> BalancerConfig {
+#[doc(hidden)]
+impl BrokerConfig {
+    pub fn balancer(&self) -> BalancerConfig {
         let text = |name| self.value(name).expect("it has a default");
         let excluded = list_elements(text("millstream.balancer.excluded.topics"));
         let timeout_ms: i64 = self.number("millstream.balancer.rebuild.timeout.ms");
@@ -53,7 +52,7 @@ pub impl BrokerConfig {
     }
 
     /// Whether preferred replicas lead again without waiting for Kafka's interval.
-    fn returns_leaders_promptly(&self) -> bool {
+    pub fn returns_leaders_promptly(&self) -> bool {
         let interval = self.explicit("leader.imbalance.check.interval.seconds");
         self.replication.balance_interval_ms.is_some() && interval.is_none()
     }

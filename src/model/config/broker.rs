@@ -16,7 +16,6 @@ use super::tiering::RemoteTier;
 use super::topic::TopicConfig;
 use crate::sorted::SortedMap;
 use crate::types::NodeId;
-use easy_ext::ext;
 use millstream_formats::internal::ColdSort;
 use std::fmt;
 use std::net::IpAddr;
@@ -199,22 +198,22 @@ pub struct BrokerConfig {
     pub(super) own: SortedMap<String, String>,
 }
 
-#[ext(BrokerConfigExt)]
-pub impl BrokerConfig {
-    fn with_file_bytes_max(mut self, bytes: u64) -> BrokerConfig {
+#[doc(hidden)]
+impl BrokerConfig {
+    pub fn with_file_bytes_max(mut self, bytes: u64) -> BrokerConfig {
         self.file_bytes_max = bytes;
         self
     }
 
-    fn file_bytes_max(&self) -> u64 {
+    pub fn file_bytes_max(&self) -> u64 {
         self.file_bytes_max
     }
 
-    fn voter(&self) -> Option<&VoterConfig> {
+    pub fn voter(&self) -> Option<&VoterConfig> {
         self.voter.as_ref()
     }
 
-    fn shard_cpus(&self) -> &ShardCpus {
+    pub fn shard_cpus(&self) -> &ShardCpus {
         &self.shard_cpus
     }
 }

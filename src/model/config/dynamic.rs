@@ -14,7 +14,6 @@ use super::property::{Property, Scope, Update, list_elements};
 use super::topic::TopicConfig;
 use super::{PROPERTIES, broker_property, client_metrics_property};
 use crate::sorted::{SortedMap, SortedSet};
-use easy_ext::ext;
 use millstream_client::internal::{MIRROR_PREFIX, PRODUCER_ID_FLOOR, SCHEMA_ID_FLOOR};
 
 /// Why settings are refused, by the error that Kafka answers.
@@ -127,11 +126,11 @@ impl BrokerConfig {
     }
 }
 
-#[ext(BrokerConfigExt)]
-pub impl BrokerConfig {
+#[doc(hidden)]
+impl BrokerConfig {
     /// `listener.name.NAME.max.connections` and its value, if it is set. Controller listeners are numbered after the
     /// others.
-    fn listener_connections_max(&self, listener: usize) -> Option<(String, u32)> {
+    pub fn listener_connections_max(&self, listener: usize) -> Option<(String, u32)> {
         let mut all = self.listeners.iter().chain(&self.controller_listeners);
         let name = all.nth(listener)?.name.to_ascii_lowercase();
         let property = format!("{LISTENER_PREFIX}{name}.max.connections");

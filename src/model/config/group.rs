@@ -8,7 +8,6 @@ use super::group_property;
 use super::leftovers::take;
 use super::property::{Property, Scope, list_elements};
 use crate::sorted::{SortedMap, SortedSet};
-use easy_ext::ext;
 
 /// A group's setting, and the broker's that are its least and its greatest value.
 pub(super) type Bounds = (&'static str, Option<&'static str>, Option<&'static str>);
@@ -105,11 +104,11 @@ pub(super) fn in_force(
     Some(number.to_string())
 }
 
-#[ext(BrokerConfigExt)]
-pub impl BrokerConfig {
+#[doc(hidden)]
+impl BrokerConfig {
     /// A group setting's effective value: the group's own within the broker's bounds, else the broker's, else the
     /// default.
-    fn group_setting<T: std::str::FromStr>(
+    pub fn group_setting<T: std::str::FromStr>(
         &self,
         own: Option<&SortedMap<String, String>>,
         name: &str,
@@ -173,7 +172,6 @@ fn check_sessions(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::prelude::*;
 
     fn settings(pairs: &[(&str, &str)]) -> SortedMap<String, String> {
         let owned = pairs.iter().map(|(n, v)| (n.to_string(), v.to_string()));

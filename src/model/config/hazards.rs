@@ -5,7 +5,6 @@
 use super::broker::BrokerConfig;
 use super::load::closest;
 use super::{Controllers, IGNORE_UNSUPPORTED, broker_property};
-use crate::prelude::*;
 
 const VOTERS: &str = "controller.quorum.voters";
 const QUORUM: &[&str] = &[VOTERS, "controller.quorum.bootstrap.servers"];

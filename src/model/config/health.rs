@@ -2,8 +2,6 @@
 
 use super::BrokerConfig;
 use crate::mutation::bug::Bug;
-use crate::prelude::*;
-use easy_ext::ext;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -31,29 +29,29 @@ impl BrokerConfig {
     }
 }
 
-#[ext(BrokerConfigExt)]
-pub impl BrokerConfig {
-    fn heartbeats(&self) -> Heartbeats {
+#[doc(hidden)]
+impl BrokerConfig {
+    pub fn heartbeats(&self) -> Heartbeats {
         self.heartbeats.clone()
     }
 
     /// How long an election by logs waits for replicas that need not have every committed record.
-    fn unclean_recovery_timeout_ms(&self) -> u64 {
+    pub fn unclean_recovery_timeout_ms(&self) -> u64 {
         self.number("millstream.unclean.recovery.timeout.ms")
     }
 
     /// Whether that timeout also ends the wait for committed records that are known to be missing.
-    fn accepts_loss_after_timeout(&self) -> bool {
+    pub fn accepts_loss_after_timeout(&self) -> bool {
         self.is_set("millstream.unclean.recovery.timeout.ms")
     }
 
     /// The time from enabling unclean elections until those of the partitions that are already offline.
-    fn unclean_election_interval_ms(&self) -> u64 {
+    pub fn unclean_election_interval_ms(&self) -> u64 {
         self.number("unclean.leader.election.interval.ms")
     }
 
     /// The heartbeat interval under a controller of Millstream.
-    fn quick_heartbeat_interval_ms(&self) -> u64 {
+    pub fn quick_heartbeat_interval_ms(&self) -> u64 {
         if self.is_set("broker.heartbeat.interval.ms") {
             self.replication.heartbeat_interval_ms
         } else {
@@ -62,17 +60,17 @@ pub impl BrokerConfig {
     }
 
     /// Whether the partitions of a broker whose machine is unreachable may fail over before its session ends.
-    fn detects_dead_machines(&self) -> bool {
+    pub fn detects_dead_machines(&self) -> bool {
         !self.is_set("broker.session.timeout.ms") && !Bug::DeadMachineAwaited.is_planted()
     }
 
     /// Whether a leader acts on followers that do not fetch at all before they count as lagging.
-    fn detects_silent_followers(&self) -> bool {
+    pub fn detects_silent_followers(&self) -> bool {
         !self.is_set("replica.lag.time.max.ms") && !Bug::SilentFollowerAwaited.is_planted()
     }
 
     /// The time between two scrubs of a log; `None` if logs are not scrubbed.
-    fn scrub_interval_ms(&self) -> Option<u64> {
+    pub fn scrub_interval_ms(&self) -> Option<u64> {
         self.number::<i64>("millstream.scrub.interval.ms")
             .try_into()
             .ok()
@@ -80,11 +78,11 @@ pub impl BrokerConfig {
     }
 
     /// The time between two checks for files that were taken away; `None` on a host without real files.
-    fn file_check_interval_ms(&self) -> Option<u64> {
+    pub fn file_check_interval_ms(&self) -> Option<u64> {
         (self.host().io_backend).map(|_| self.number("millstream.file.check.interval.ms"))
     }
 
-    fn scrub_bytes_per_second(&self) -> u64 {
+    pub fn scrub_bytes_per_second(&self) -> u64 {
         self.number("millstream.scrub.bytes.per.second")
     }
 }

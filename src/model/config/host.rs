@@ -2,7 +2,6 @@
 
 use super::BrokerConfig;
 use super::cleaner::CleanerConfig;
-use easy_ext::ext;
 
 const DEDUPE: &str = "log.cleaner.dedupe.buffer.size";
 /// No default budget is larger than this fraction of the memory. There are four: requests, responses of other brokers,
@@ -35,26 +34,26 @@ impl BrokerConfig {
     }
 }
 
-#[ext(BrokerConfigExt)]
-pub impl BrokerConfig {
-    fn on_host(mut self, host: Host) -> BrokerConfig {
+#[doc(hidden)]
+impl BrokerConfig {
+    pub fn on_host(mut self, host: Host) -> BrokerConfig {
         self.host = host;
         self.cleaner = self.fitted_cleaner();
         self
     }
 
-    fn host(&self) -> Host {
+    pub fn host(&self) -> Host {
         self.host
     }
 
     /// `auto`, `io_uring` or `epoll`.
-    fn requested_io_backend(&self) -> &str {
+    pub fn requested_io_backend(&self) -> &str {
         self.value("millstream.io.backend")
             .expect("it has a default")
     }
 
     /// A default budget, reduced if the host has little memory.
-    fn fitted_budget(&self, bytes: usize) -> usize {
+    pub fn fitted_budget(&self, bytes: usize) -> usize {
         let share = self
             .host
             .memory_bytes
@@ -66,7 +65,6 @@ pub impl BrokerConfig {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::prelude::*;
     use crate::sorted::SortedMap;
 
     fn with_memory(mebibytes: u64, settings: &[(&str, &str)]) -> BrokerConfig {

@@ -1,18 +1,16 @@
 //! The settings by which small batches share work: group commit, staging and pushing.
 
 use super::BrokerConfig;
-use crate::prelude::*;
-use easy_ext::ext;
 
 /// A smaller setting is rounded up to this: two blocks in each half.
 const JOURNAL_BYTES_MIN: u64 = 16 * 1024;
 /// A smaller setting is rounded up to this: room for a few appends of the largest size that is staged.
 const STAGING_BYTES_MIN: u64 = 32 * 1024;
 
-#[ext(BrokerConfigExt)]
-pub impl BrokerConfig {
+#[doc(hidden)]
+impl BrokerConfig {
     /// The maximum size of a shard's staging journal in each log directory; `None` if nothing is staged.
-    fn staging_bytes(&self) -> Option<u64> {
+    pub fn staging_bytes(&self) -> Option<u64> {
         const NAME: &str = "millstream.staging.bytes";
         let mut bytes: u64 = self.number(NAME);
         if !self.is_set(NAME) {
@@ -23,16 +21,16 @@ pub impl BrokerConfig {
         (bytes > 0).then_some(bytes.max(STAGING_BYTES_MIN))
     }
 
-    fn staging_min_writes_per_second(&self) -> u64 {
+    pub fn staging_min_writes_per_second(&self) -> u64 {
         self.number("millstream.staging.min.writes.per.second")
     }
 
-    fn is_push_enabled(&self) -> bool {
+    pub fn is_push_enabled(&self) -> bool {
         self.value("millstream.replica.push.enable") == Some("true")
     }
 
     /// The maximum size of a log directory's journal for each active shard; `None` if every flush syncs its segment.
-    fn journal_bytes(&self) -> Option<u64> {
+    pub fn journal_bytes(&self) -> Option<u64> {
         let bytes: u64 = self.number("millstream.journal.bytes");
         (bytes > 0).then_some(bytes.max(JOURNAL_BYTES_MIN))
     }

@@ -5,7 +5,6 @@ use super::listeners::{Listener, Listeners};
 use super::load::{ConfigError, Settings};
 use super::property::list_elements;
 use crate::types::NodeId;
-use easy_ext::ext;
 use std::net::IpAddr;
 
 /// The property that lets a node serve in a cluster although it lacks features that the cluster uses.
@@ -142,15 +141,15 @@ impl BrokerConfig {
     }
 }
 
-#[ext(BrokerConfigExt)]
-pub impl BrokerConfig {
+#[doc(hidden)]
+impl BrokerConfig {
     /// Whether `process.roles` includes `controller`.
-    fn is_controller(&self) -> bool {
+    pub fn is_controller(&self) -> bool {
         self.controllers == Controllers::Own || self.voter.is_some()
     }
 
     /// How long a broker tries to register. A voter waits for its quorum without a limit, unless one is set.
-    fn registration_timeout_ms(&self) -> u64 {
+    pub fn registration_timeout_ms(&self) -> u64 {
         if self.voter.is_some() && !self.is_set("initial.broker.registration.timeout.ms") {
             return u64::MAX / 4000;
         }
@@ -158,17 +157,17 @@ pub impl BrokerConfig {
     }
 
     /// Whether `millstream.ignore.unsupported` names the feature.
-    fn ignores_unsupported(&self, feature: &str) -> bool {
+    pub fn ignores_unsupported(&self, feature: &str) -> bool {
         list_elements(self.value(IGNORE_UNSUPPORTED).unwrap_or("")).contains(&feature)
     }
 
     /// Whether the file or `--override` sets the property.
-    fn is_set(&self, name: &str) -> bool {
+    pub fn is_set(&self, name: &str) -> bool {
         self.set.contains_key(name)
     }
 
     /// The only bootstrap server of a controller without static voters, if it is a name that others may share.
-    fn bootstrap_name(&self) -> Option<Address> {
+    pub fn bootstrap_name(&self) -> Option<Address> {
         let server = parse_address(list_elements(self.value(SERVERS)?).first()?)?;
         let is_name = !server.host.is_empty()
             && !server.host.eq_ignore_ascii_case("localhost")
@@ -178,7 +177,7 @@ pub impl BrokerConfig {
     }
 
     /// Whether the quorum settings name `localhost` and nothing else, as Kafka's sample file does.
-    fn has_local_quorum(&self) -> bool {
+    pub fn has_local_quorum(&self) -> bool {
         let lists = [SERVERS, VOTERS].map(|name| list_elements(self.value(name).unwrap_or("")));
         let is_local = |entry: &&str| {
             let address = entry.rsplit(['/', '@']).next().and_then(Address::parse);
@@ -189,7 +188,7 @@ pub impl BrokerConfig {
     }
 
     /// `controller.quorum.auto.join.enable`.
-    fn joins_automatically(&self) -> bool {
+    pub fn joins_automatically(&self) -> bool {
         self.value(AUTO_JOIN) == Some("true")
     }
 
@@ -197,7 +196,7 @@ pub impl BrokerConfig {
     ///
     /// # Errors
     /// It has none.
-    fn voter_listener(&self) -> Result<usize, String> {
+    pub fn voter_listener(&self) -> Result<usize, String> {
         let names = list_elements(self.value("controller.listener.names").unwrap_or(""));
         let name = names.first().copied().unwrap_or("CONTROLLER");
         let mut listeners = self.controller_listeners.iter();
@@ -212,7 +211,7 @@ pub impl BrokerConfig {
     }
 
     /// Whether the voter listener is advertised by that host, explicitly or because it has a wildcard address.
-    fn advertises_voter_as(&self, host: &str) -> bool {
+    pub fn advertises_voter_as(&self, host: &str) -> bool {
         self.voter_listener().is_ok_and(|index| {
             let advertised = &self.advertised_controller_listeners[index];
             advertised.host.eq_ignore_ascii_case(host)
@@ -224,7 +223,7 @@ pub impl BrokerConfig {
     ///
     /// # Errors
     /// It has no listener for them.
-    fn with_controllers_at(
+    pub fn with_controllers_at(
         mut self,
         name: &Address,
         addresses: &[IpAddr],
@@ -278,7 +277,7 @@ pub impl BrokerConfig {
     }
 
     /// A controller's bootstrap server, unless its settings show that this is the node itself.
-    fn unrecognized_bootstrap_server(&self) -> Option<Address> {
+    pub fn unrecognized_bootstrap_server(&self) -> Option<Address> {
         let server = parse_address(list_elements(self.value(SERVERS)?).first()?)?;
         let own = ["listeners", "advertised.listeners", VOTERS].into_iter();
         let is_own = own

@@ -6,9 +6,7 @@
 use super::BrokerConfig;
 use super::dynamic::listener_property;
 use super::security::{Credentials, ListenerRole, ListenerSpec, is_security_property};
-use crate::prelude::*;
 use crate::sorted::SortedMap;
-use easy_ext::ext;
 use millstream_auth::SecurityProtocol;
 use millstream_auth::internal::{self as auth, TokenHmac};
 use millstream_auth::sasl::{ClientConfig, Mechanism, ScramCredential, ServerConfig, TokenKey};
@@ -217,10 +215,10 @@ impl BrokerConfig {
     }
 }
 
-#[ext(BrokerConfigExt)]
-pub impl BrokerConfig {
+#[doc(hidden)]
+impl BrokerConfig {
     /// Applies the dynamic SASL settings to the running listeners, if they have changed. It may read files.
-    fn reload_logins(&self) {
+    pub fn reload_logins(&self) {
         if !self.note_login_settings() {
             return;
         }
@@ -248,16 +246,16 @@ pub impl BrokerConfig {
     }
 
     /// `None` unless this node is a voter that logs in to the others.
-    fn initial_users(&self) -> Option<&InitialUsers> {
+    pub fn initial_users(&self) -> Option<&InitialUsers> {
         self.shared_security.initial_users.get()
     }
 
-    fn set_initial_users(&self, users: InitialUsers) {
+    pub fn set_initial_users(&self, users: InitialUsers) {
         self.shared_security.initial_users.get_or_init(|| users);
     }
 
     /// `None` if delegation tokens are disabled.
-    fn delegation_tokens(&self) -> Option<TokenConfig> {
+    pub fn delegation_tokens(&self) -> Option<TokenConfig> {
         Some(TokenConfig {
             key: TokenKey::new(self.value("delegation.token.secret.key")?)?,
             renewal_ms: self.number("delegation.token.expiry.time.ms"),
@@ -266,25 +264,25 @@ pub impl BrokerConfig {
     }
 
     /// The HMACs of the tokens, in their order; `None` if delegation tokens are disabled.
-    fn token_hmacs<T>(&self, tokens: &SortedMap<String, T>) -> Option<Arc<[Arc<TokenHmac>]>> {
+    pub fn token_hmacs<T>(&self, tokens: &SortedMap<String, T>) -> Option<Arc<[Arc<TokenHmac>]>> {
         let ids: Vec<&str> = tokens.keys().map(String::as_str).collect();
         let key = self.delegation_tokens()?.key;
         Some(self.shared_security.token_hmacs.of(&key, &ids))
     }
 
-    fn tokens_per_user_max(&self) -> usize {
+    pub fn tokens_per_user_max(&self) -> usize {
         self.number("millstream.delegation.token.max.per.user")
     }
 
-    fn tokens_max(&self) -> usize {
+    pub fn tokens_max(&self) -> usize {
         self.number("millstream.delegation.token.max.total")
     }
 
-    fn token_expiry_check_interval_ms(&self) -> u64 {
+    pub fn token_expiry_check_interval_ms(&self) -> u64 {
         self.number("delegation.token.expiry.check.interval.ms")
     }
 
-    fn failed_authentication_delay_ms(&self) -> u64 {
+    pub fn failed_authentication_delay_ms(&self) -> u64 {
         self.number("connection.failed.authentication.delay.ms")
     }
 }

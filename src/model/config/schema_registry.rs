@@ -5,7 +5,6 @@ use super::load::{ConfigError, Settings};
 use super::topic::effective_value;
 use super::{Address, BrokerConfig, Listener, ListenerRole, ListenerSpec, topic_property};
 use crate::sorted::SortedMap;
-use easy_ext::ext;
 use std::cmp::Reverse;
 use std::sync::Arc;
 
@@ -95,15 +94,15 @@ impl BrokerConfig {
     }
 }
 
-#[ext(BrokerConfigExt)]
-pub impl BrokerConfig {
+#[doc(hidden)]
+impl BrokerConfig {
     /// Where the registry listens. A node that is only a controller has none.
-    fn registry_address(&self) -> Option<Address> {
+    pub fn registry_address(&self) -> Option<Address> {
         Address::parse(self.value(LISTENER)?).filter(|_| self.is_broker())
     }
 
     /// The topic that holds the registry's state.
-    fn registry_topic(&self) -> &str {
+    pub fn registry_topic(&self) -> &str {
         self.value(TOPIC).expect("it has a default").trim()
     }
 
@@ -111,7 +110,7 @@ pub impl BrokerConfig {
     ///
     /// One that authenticates is preferred, because an open listener beside it is usually private and its anonymous
     /// user privileged. Among those, the clients' listener is preferred to the brokers' own.
-    fn registry_security(&self) -> Option<&Arc<ListenerSpec>> {
+    pub fn registry_security(&self) -> Option<&Arc<ListenerSpec>> {
         let mut specs = self.listener_specs[..self.listeners.len()].iter();
         match self.value(SECURITY).map(str::trim) {
             Some(name) => specs.find(|spec| spec.name.eq_ignore_ascii_case(name)),

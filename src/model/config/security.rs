@@ -10,7 +10,6 @@ use super::load::{ConfigError, Note, Settings};
 use super::providers;
 use super::quorum::Controllers;
 use super::sasl::{InitialUsers, LoginSettings};
-use easy_ext::ext;
 use millstream_auth::tls::{ReloadableTls, TlsConnector, TlsSettings, TlsUse};
 use millstream_auth::{ClientSecurity, SecurityProtocol, sasl};
 use std::borrow::Cow;
@@ -108,10 +107,10 @@ impl ListenerSpec {
     }
 }
 
-#[ext(ListenerSpecExt)]
-pub impl ListenerSpec {
+#[doc(hidden)]
+impl ListenerSpec {
     /// The name that the certificate of that host must have.
-    fn server_name<'a>(&'a self, host: &'a str) -> &'a str {
+    pub fn server_name<'a>(&'a self, host: &'a str) -> &'a str {
         match (self.shared_name.get(), host.parse::<IpAddr>()) {
             (Some(name), Ok(_)) => name,
             _ => host,
@@ -120,7 +119,7 @@ pub impl ListenerSpec {
 
     /// # Errors
     /// They have not been loaded.
-    fn credentials(&self) -> Result<&Credentials, String> {
+    pub fn credentials(&self) -> Result<&Credentials, String> {
         let missing = || {
             format!(
                 "the {} settings of listener {} are not loaded",
@@ -131,7 +130,7 @@ pub impl ListenerSpec {
     }
 
     /// The contexts of a loaded TLS listener.
-    fn tls(&self) -> Option<&ReloadableTls> {
+    pub fn tls(&self) -> Option<&ReloadableTls> {
         self.credentials.get()?.tls.as_ref()
     }
 }
@@ -443,26 +442,26 @@ impl BrokerConfig {
     }
 }
 
-#[ext(BrokerConfigExt)]
-pub impl BrokerConfig {
+#[doc(hidden)]
+impl BrokerConfig {
     /// Every listener that this node opens or connects to.
-    fn listener_specs(&self) -> &[Arc<ListenerSpec>] {
+    pub fn listener_specs(&self) -> &[Arc<ListenerSpec>] {
         &self.listener_specs
     }
 
     /// The listener with this role by which this node connects to others, else the first.
-    fn listener_with_role(&self, role: ListenerRole) -> Option<&Arc<ListenerSpec>> {
+    pub fn listener_with_role(&self, role: ListenerRole) -> Option<&Arc<ListenerSpec>> {
         let specs = self.listener_specs.iter().filter(|spec| spec.role == role);
         specs.min_by_key(|spec| spec.usage == TlsUse::Server)
     }
 
     /// The value of `listener.name.LISTENER.NAME`.
-    fn prefixed_value(&self, listener: &str, name: &str) -> Option<&str> {
+    pub fn prefixed_value(&self, listener: &str, name: &str) -> Option<&str> {
         self.value(&prefixed(listener, name))
     }
 
     /// The `ssl.*` settings of a listener.
-    fn tls_settings(&self, spec: &ListenerSpec) -> Result<TlsSettings, String> {
+    pub fn tls_settings(&self, spec: &ListenerSpec) -> Result<TlsSettings, String> {
         // KIP-684: a listener with passwords asks for certificates only if its own setting says so.
         let has_passwords = spec.protocol.uses_sasl() || spec.role == ListenerRole::Metrics;
         let resolved = self.resolve_dynamic_secrets(spec)?;
@@ -479,7 +478,7 @@ pub impl BrokerConfig {
 
     /// How this broker connects to the inter-broker listener as a client, also if it is alone and has never needed to.
     /// It reads files.
-    fn own_client_security(&self) -> Result<ClientSecurity, String> {
+    pub fn own_client_security(&self) -> Result<ClientSecurity, String> {
         let spec = self.listener_with_role(ListenerRole::InterBroker);
         let spec = spec.ok_or("this node has no inter-broker listener")?;
         let connector = |tls| match spec.usage == TlsUse::Server && !self.requires_certificate(spec)
@@ -503,28 +502,28 @@ pub impl BrokerConfig {
     }
 
     /// `sasl.server.max.receive.size` of a listener.
-    fn sasl_frame_bytes_max(&self, spec: &ListenerSpec) -> usize {
+    pub fn sasl_frame_bytes_max(&self, spec: &ListenerSpec) -> usize {
         let value = self.listener_value(&spec.name, "sasl.server.max.receive.size");
         value
             .and_then(|bytes| bytes.trim().parse().ok())
             .unwrap_or(0)
     }
 
-    fn login_timeout_us(&self) -> u64 {
+    pub fn login_timeout_us(&self) -> u64 {
         self.number::<u64>("millstream.login.timeout.ms") * 1000
     }
 
-    fn tls_records_per_key(&self) -> u64 {
+    pub fn tls_records_per_key(&self) -> u64 {
         self.number("millstream.ssl.key.update.records")
     }
 
     /// Sets where [`wake_security_reloader`](Self::wake_security_reloader) sends to.
-    fn set_security_reloader(&self, wake: SyncSender<()>) {
+    pub fn set_security_reloader(&self, wake: SyncSender<()>) {
         self.shared_security.reloader.get_or_init(|| wake);
     }
 
     /// Has changed dynamic settings applied to the listeners, off the shard.
-    fn wake_security_reloader(&self) {
+    pub fn wake_security_reloader(&self) {
         if let Some(reloader) = self.shared_security.reloader.get() {
             // A full channel means that a reload is already due.
             let _ = reloader.try_send(());
@@ -532,7 +531,7 @@ pub impl BrokerConfig {
     }
 
     /// One warning for each listener beyond loopback that lacks encryption or authentication.
-    fn exposure_warnings(&self) -> Vec<String> {
+    pub fn exposure_warnings(&self) -> Vec<String> {
         let opened = self
             .listeners
             .iter()
@@ -573,7 +572,7 @@ pub impl BrokerConfig {
     }
 
     /// The user name and password that the metrics listener demands.
-    fn metrics_login(&self) -> Option<(&str, &str)> {
+    pub fn metrics_login(&self) -> Option<(&str, &str)> {
         Some((
             self.value("millstream.metrics.username")?.trim(),
             self.value(METRICS_PASSWORD)?.trim(),

@@ -3,7 +3,6 @@
 use super::broker::BrokerConfig;
 use super::load::{ConfigError, Settings};
 use super::property::{list_elements, without_last_comma};
-use easy_ext::ext;
 
 const ACTIVE_SHARDS_MIN: &str = "millstream.shard.active.min";
 
@@ -62,15 +61,15 @@ impl ShardCpus {
     }
 }
 
-#[ext(BrokerConfigExt)]
-pub impl BrokerConfig {
+#[doc(hidden)]
+impl BrokerConfig {
     /// Whether partitions move between shards by their load.
-    fn balances_shards(&self) -> bool {
+    pub fn balances_shards(&self) -> bool {
         self.value("millstream.shard.balancing.enable") == Some("true")
     }
 
     /// The fewest active shards, which may be more than there are. All are active if no partition may move.
-    fn active_shards_min(&self) -> u16 {
+    pub fn active_shards_min(&self) -> u16 {
         match self.balances_shards() {
             true => self.number(ACTIVE_SHARDS_MIN),
             false => u16::MAX,
@@ -78,7 +77,7 @@ pub impl BrokerConfig {
     }
 
     /// The same with all shards active, unless their least number is set.
-    fn with_all_shards_by_default(&self) -> BrokerConfig {
+    pub fn with_all_shards_by_default(&self) -> BrokerConfig {
         let mut config = self.clone();
         let all = config.shards.to_string();
         config.set.entry(ACTIVE_SHARDS_MIN.into()).or_insert(all);
@@ -86,7 +85,7 @@ pub impl BrokerConfig {
     }
 
     /// How long the load has to be light before the number of active shards is halved.
-    fn shard_gather_ms(&self) -> u64 {
+    pub fn shard_gather_ms(&self) -> u64 {
         self.number("millstream.shard.gather.ms")
     }
 }

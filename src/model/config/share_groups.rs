@@ -1,9 +1,7 @@
 //! The settings of share groups (KIP-932), their dead-letter queues (KIP-1191) and their redelivery pauses.
 
 use super::BrokerConfig;
-use crate::prelude::*;
 use crate::sorted::SortedMap;
-use easy_ext::ext;
 
 /// Where a share partition without a start offset begins: `share.auto.offset.reset`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -41,10 +39,10 @@ impl ShareDelivery {
     }
 }
 
-#[ext(BrokerConfigExt)]
-pub impl BrokerConfig {
+#[doc(hidden)]
+impl BrokerConfig {
     /// The effective settings of a group whose own are `own`. They are parsed from text, so callers keep the result.
-    fn share_delivery(&self, own: Option<&SortedMap<String, String>>) -> ShareDelivery {
+    pub fn share_delivery(&self, own: Option<&SortedMap<String, String>>) -> ShareDelivery {
         let text = |name| self.group_setting::<String>(own, name);
         let dead_letter_topic = text("errors.deadletterqueue.topic.name");
         ShareDelivery {
@@ -63,26 +61,26 @@ pub impl BrokerConfig {
     }
 
     /// Kafka's default does not apply: an assignment is too cheap to delay.
-    fn share_assignment_interval_ms(&self) -> i32 {
+    pub fn share_assignment_interval_ms(&self) -> i32 {
         let set = self.explicit("group.share.assignment.interval.ms");
         set.and_then(|ms| ms.parse().ok()).unwrap_or(0)
     }
 
-    fn share_group_size_max(&self) -> i32 {
+    pub fn share_group_size_max(&self) -> i32 {
         self.number("group.share.max.size")
     }
 
-    fn share_sessions_max(&self) -> usize {
+    pub fn share_sessions_max(&self) -> usize {
         self.number("group.share.max.share.sessions")
     }
 
     /// How the name of a dead-letter topic must begin.
-    fn dead_letter_prefix(&self) -> &str {
+    pub fn dead_letter_prefix(&self) -> &str {
         self.value("errors.deadletterqueue.topic.name.prefix")
             .unwrap_or_default()
     }
 
-    fn creates_dead_letter_topics(&self) -> bool {
+    pub fn creates_dead_letter_topics(&self) -> bool {
         self.value("errors.deadletterqueue.auto.create.topics.enable") == Some("true")
     }
 }

@@ -1,7 +1,6 @@
 //! The settings of the share coordinator and its log.
 
 use super::BrokerConfig;
-use easy_ext::ext;
 
 /// See the module.
 #[derive(Clone, Copy, Debug)]
@@ -17,9 +16,9 @@ pub struct ShareStateSettings {
     pub log_segment_bytes: i32,
 }
 
-#[ext(BrokerConfigExt)]
-pub impl BrokerConfig {
-    fn share_state(&self) -> ShareStateSettings {
+#[doc(hidden)]
+impl BrokerConfig {
+    pub fn share_state(&self) -> ShareStateSettings {
         ShareStateSettings {
             updates_per_snapshot: self
                 .number("share.coordinator.snapshot.update.records.per.snapshot"),

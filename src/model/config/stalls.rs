@@ -1,12 +1,11 @@
 //! The setting of the stall accounting.
 
 use super::BrokerConfig;
-use easy_ext::ext;
 
-#[ext(BrokerConfigExt)]
-pub impl BrokerConfig {
+#[doc(hidden)]
+impl BrokerConfig {
     /// The shortest stall that is recorded, unless none is.
-    fn stall_threshold_us(&self) -> Option<u64> {
+    pub fn stall_threshold_us(&self) -> Option<u64> {
         let ms: u64 = self.number("millstream.stall.threshold.ms");
         (ms > 0).then_some(ms * 1000)
     }

@@ -5,7 +5,6 @@ use super::property::list_elements;
 use super::topic::effective_value;
 use super::{BrokerConfig, IGNORE_UNSUPPORTED, broker_property, topic_property};
 use crate::sorted::SortedMap;
-use easy_ext::ext;
 use millstream_remote::{RemoteConfig, RemoteStorage};
 use std::panic::AssertUnwindSafe;
 use std::str::FromStr;
@@ -229,29 +228,29 @@ impl BrokerConfig {
     }
 }
 
-#[ext(BrokerConfigExt)]
-pub impl BrokerConfig {
+#[doc(hidden)]
+impl BrokerConfig {
     /// Whether this node is a broker with a remote tier.
-    fn has_tiered_storage(&self) -> bool {
+    pub fn has_tiered_storage(&self) -> bool {
         self.remote_config().is_some()
     }
 
     /// Why this broker has no store although tiered storage is enabled, unless the operator has accepted that.
-    fn store_fault(&self) -> Option<&ConfigError> {
+    pub fn store_fault(&self) -> Option<&ConfigError> {
         self.remote_tier.as_ref().err()
     }
 
-    fn remote_config(&self) -> Option<&RemoteConfig> {
+    pub fn remote_config(&self) -> Option<&RemoteConfig> {
         Some(&self.tier().filter(|it| it.is_served)?.config)
     }
 
-    fn remote_storage(&self) -> Option<&RemoteStorage> {
+    pub fn remote_storage(&self) -> Option<&RemoteStorage> {
         self.remote_config()?;
         self.named_remote_storage()
     }
 
     /// The store that the properties name, even if they are a dedicated controller's.
-    fn named_remote_storage(&self) -> Option<&RemoteStorage> {
+    pub fn named_remote_storage(&self) -> Option<&RemoteStorage> {
         let RemoteTier {
             config, storage, ..
         } = self.tier()?;
@@ -260,7 +259,7 @@ pub impl BrokerConfig {
 
     /// Has the broker use `store` instead of the configured one. It must not have started.
     #[cfg(feature = "mutations")]
-    fn use_object_store(&self, store: Arc<dyn millstream_remote::ObjectStore>) {
+    pub fn use_object_store(&self, store: Arc<dyn millstream_remote::ObjectStore>) {
         if let Some(tier) = self.tier() {
             tier.storage
                 .get_or_init(|| RemoteStorage::new(&tier.config, store));
@@ -268,12 +267,12 @@ pub impl BrokerConfig {
     }
 
     /// Only for a broker with a remote tier.
-    fn remote_metadata_topic(&self) -> &MetadataTopic {
+    pub fn remote_metadata_topic(&self) -> &MetadataTopic {
         &self.tier().expect("tiered storage is on").metadata_topic
     }
 
     /// Parses the settings at every call.
-    fn tiering(&self) -> TieringSettings {
+    pub fn tiering(&self) -> TieringSettings {
         let jitter = self.value("remote.log.manager.task.retry.jitter");
         let window_us = |count: &str, seconds: &str| {
             (self.number::<u64>(count) * self.number::<u64>(seconds)).saturating_mul(1_000_000)
@@ -309,11 +308,11 @@ pub impl BrokerConfig {
         }
     }
 
-    fn remote_fetch_wait_ms_max(&self) -> u64 {
+    pub fn remote_fetch_wait_ms_max(&self) -> u64 {
         self.number("remote.fetch.max.wait.ms")
     }
 
-    fn remote_cache_bytes(&self) -> u64 {
+    pub fn remote_cache_bytes(&self) -> u64 {
         self.number("millstream.remote.cache.bytes")
     }
 }

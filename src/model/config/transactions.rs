@@ -1,7 +1,6 @@
 //! The settings of the transaction coordinator and its log.
 
 use super::BrokerConfig;
-use easy_ext::ext;
 
 /// See the module.
 #[derive(Clone, Copy, Debug)]
@@ -15,9 +14,9 @@ pub struct TransactionSettings {
     pub log_segment_bytes: i32,
 }
 
-#[ext(BrokerConfigExt)]
-pub impl BrokerConfig {
-    fn transactions(&self) -> TransactionSettings {
+#[doc(hidden)]
+impl BrokerConfig {
+    pub fn transactions(&self) -> TransactionSettings {
         TransactionSettings {
             id_expiration_ms: self.number("transactional.id.expiration.ms"),
             timeout_check_ms: self
@@ -32,17 +31,17 @@ pub impl BrokerConfig {
     }
 
     /// The pause before a leader retries adding a partition to a transaction.
-    fn verification_backoff_ms(&self) -> u64 {
+    pub fn verification_backoff_ms(&self) -> u64 {
         self.number("add.partitions.to.txn.retry.backoff.ms")
     }
 
     /// For how long a leader retries adding a partition to a transaction.
-    fn verification_retry_ms_max(&self) -> u64 {
+    pub fn verification_retry_ms_max(&self) -> u64 {
         self.number("add.partitions.to.txn.retry.backoff.max.ms")
     }
 
     /// Whether a leader asks the coordinator before an older client's first batch of a transaction (KIP-890).
-    fn verifies_transactions(&self) -> bool {
+    pub fn verifies_transactions(&self) -> bool {
         self.value("transaction.partition.verification.enable") != Some("false")
     }
 }

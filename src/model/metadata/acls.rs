@@ -3,7 +3,6 @@
 use super::image::{Acl, Image};
 use crate::sorted::SortedMap;
 use crate::types::Uuid;
-use easy_ext::ext;
 use std::cmp::Ordering;
 use std::ops::{Bound, Deref};
 use std::sync::Arc;
@@ -127,10 +126,10 @@ impl AclIndex {
     }
 }
 
-#[ext(AclIndexExt)]
-pub impl AclIndex {
+#[doc(hidden)]
+impl AclIndex {
     /// The ACLs whose pattern matches a resource, the most specific pattern first.
-    fn matching(&self, resource_type: i8, name: &str) -> impl Iterator<Item = &Acl> {
+    pub fn matching(&self, resource_type: i8, name: &str) -> impl Iterator<Item = &Acl> {
         self.with_pattern(resource_type, Acl::LITERAL, name)
             .chain(self.with_prefix_of(resource_type, name))
             .chain(self.with_wildcard(resource_type))
@@ -145,10 +144,10 @@ impl Deref for AclIndex {
     }
 }
 
-#[ext(ImageExt)]
-pub impl Image {
+#[doc(hidden)]
+impl Image {
     /// The ACLs. While a `Weak` refers to the index, any change gives it another address.
-    fn acl_index(&self) -> &Arc<AclIndex> {
+    pub fn acl_index(&self) -> &Arc<AclIndex> {
         &self.acls
     }
 }

@@ -3,10 +3,8 @@
 
 use super::image::{Image, Partition, Resource};
 use super::records::config_record;
-use crate::prelude::*;
 use crate::types::{NodeId, PartitionId, Uuid};
 use crate::wire::MetadataRecord;
-use easy_ext::ext;
 
 /// `topic id:partition:from:to:goal`, separated by commas.
 const COPIES: &str = "millstream.balancer.state.copies";
@@ -52,10 +50,10 @@ impl ReplicaCopy {
     }
 }
 
-#[ext(ImageExt)]
-pub impl Image {
+#[doc(hidden)]
+impl Image {
     /// The recorded copies that have not been completed, cancelled or replaced by an operator.
-    fn balancer_copies(&self) -> impl Iterator<Item = ReplicaCopy> {
+    pub fn balancer_copies(&self) -> impl Iterator<Item = ReplicaCopy> {
         let list = self.config_value(&Resource::cluster(), COPIES).into_iter();
         let entries = list.flat_map(|list| list.split(',').take(BALANCER_COPIES_MAX));
         entries.filter_map(ReplicaCopy::parse).filter(|copy| {
@@ -65,11 +63,11 @@ pub impl Image {
     }
 
     /// The bytes per second that each broker may fetch for those copies; 0 while they are paused.
-    fn balancer_rate(&self) -> Option<u64> {
+    pub fn balancer_rate(&self) -> Option<u64> {
         self.config_value(&Resource::cluster(), RATE)?.parse().ok()
     }
 
-    fn has_balancer_state(&self) -> bool {
+    pub fn has_balancer_state(&self) -> bool {
         let settings = self.cluster_config();
         settings.contains_key(COPIES) || settings.contains_key(RATE)
     }

@@ -3,7 +3,6 @@
 
 use super::image::{Broker, Image, Resource};
 use crate::types::NodeId;
-use easy_ext::ext;
 
 impl Image {
     fn marked_brokers(&self, setting: &str) -> impl Iterator<Item = NodeId> {
@@ -13,20 +12,20 @@ impl Image {
     }
 }
 
-#[ext(ImageExt)]
-pub impl Image {
+#[doc(hidden)]
+impl Image {
     /// These lead a partition only if no other replica can.
-    fn brokers_in_maintenance(&self) -> impl Iterator<Item = NodeId> {
+    pub fn brokers_in_maintenance(&self) -> impl Iterator<Item = NodeId> {
         self.marked_brokers("millstream.maintenance.brokers")
     }
 
     /// The balancer drains these, even while it is disabled.
-    fn brokers_to_decommission(&self) -> impl Iterator<Item = NodeId> {
+    pub fn brokers_to_decommission(&self) -> impl Iterator<Item = NodeId> {
         self.marked_brokers("millstream.decommission.brokers")
     }
 
     /// Whether the controller may choose the broker for a new replica.
-    fn gets_new_replicas(&self, broker: &Broker) -> bool {
+    pub fn gets_new_replicas(&self, broker: &Broker) -> bool {
         broker.takes_partitions() && self.brokers_to_decommission().all(|id| id != broker.id)
     }
 }

@@ -7,7 +7,6 @@ use crate::wire::{
     DelegationTokenRecord, ErrorCode, MetadataRecord, RemoveDelegationTokenRecord,
     RemoveUserScramCredentialRecord,
 };
-use easy_ext::ext;
 
 /// metadata.version 3.5-IV2.
 const SCRAM_SINCE: i16 = 11;
@@ -93,10 +92,10 @@ impl DelegationToken {
     }
 }
 
-#[ext(DelegationTokenExt)]
-pub impl DelegationToken {
+#[doc(hidden)]
+impl DelegationToken {
     /// Whether it can neither be used nor renewed.
-    fn has_expired(&self, now: Timestamp) -> bool {
+    pub fn has_expired(&self, now: Timestamp) -> bool {
         self.expires.min(self.expires_max) < now.0
     }
 }

@@ -2,7 +2,6 @@
 //! that is passed over without a look at it.
 
 use super::image::{Image, Resource};
-use crate::prelude::*;
 use crate::sorted::SortedSet;
 use crate::types::TopicId;
 use crate::wire::RemoveTopicRecord;

@@ -10,7 +10,6 @@ use super::topic_index::{BrokerLoad, Topics};
 use super::versions::KRAFT_VERSION;
 use crate::sorted::{SortedMap, SortedSet};
 use crate::types::{LeaderEpoch, NodeId, Offset, PartitionId, PartitionIndex, TopicId, Uuid};
-use easy_ext::ext;
 use std::sync::{Arc, Weak};
 
 /// The name of the feature whose level is the version of the metadata records themselves.
@@ -104,21 +103,21 @@ pub struct Partition {
     pub last_known_elr: Vec<NodeId>,
 }
 
-#[ext(PartitionExt)]
-pub impl Partition {
+#[doc(hidden)]
+impl Partition {
     /// The log directory of a broker's replica.
-    fn directory_of(&self, node: NodeId) -> Option<Uuid> {
+    pub fn directory_of(&self, node: NodeId) -> Option<Uuid> {
         let position = self.replicas.iter().position(|id| *id == node)?;
         self.directories.get(position).copied()
     }
 
     /// Whether the replica has lost its log while the partition had no leader to copy it from.
-    fn has_lost_log(&self, node: NodeId) -> bool {
+    pub fn has_lost_log(&self, node: NodeId) -> bool {
         self.directory_of(node) == Some(NO_LOG_DIRECTORY)
     }
 
     /// Whether the replica may have committed records that the leader lacks, and no operator has given them up.
-    fn is_uncompared(&self, node: NodeId) -> bool {
+    pub fn is_uncompared(&self, node: NodeId) -> bool {
         self.directory_of(node) == Some(UNCOMPARED_DIRECTORY) && !self.isr.contains(&node)
     }
 }
@@ -219,10 +218,10 @@ impl Broker {
     }
 }
 
-#[ext(BrokerExt)]
-pub impl Broker {
+#[doc(hidden)]
+impl Broker {
     /// Whether a replica with this assignment may be elected. The controller's marks say nothing about a disk.
-    fn may_serve_from(&self, directory: Uuid) -> bool {
+    pub fn may_serve_from(&self, directory: Uuid) -> bool {
         self.has_online(directory) || [NO_LOG_DIRECTORY, UNCOMPARED_DIRECTORY].contains(&directory)
     }
 }
@@ -518,31 +517,31 @@ impl Image {
     }
 }
 
-#[ext(ImageExt)]
-pub impl Image {
+#[doc(hidden)]
+impl Image {
     /// [`Image::topic`] for a name from the wire. One that matches is valid UTF-8, so it needs no check.
     #[inline]
-    fn topic_by_bytes(&self, name: &[u8]) -> Option<&Arc<Topic>> {
+    pub fn topic_by_bytes(&self, name: &[u8]) -> Option<&Arc<Topic>> {
         let by_name = &self.topics.by_name;
         self.topic_by_id(*by_name.get_by(|other| other.as_bytes().cmp(name))?)
     }
 
-    fn is_stale(&self) -> bool {
+    pub fn is_stale(&self) -> bool {
         self.is_stale
     }
 
     /// Identifies the topics, which clones share until one of them changes a topic.
-    fn topics_identity(&self) -> Weak<dyn Send + Sync> {
+    pub fn topics_identity(&self) -> Weak<dyn Send + Sync> {
         Arc::<Topics>::downgrade(&self.topics)
     }
 
     /// The replicas that are assigned to a broker.
-    fn broker_load(&self, node: NodeId) -> BrokerLoad {
+    pub fn broker_load(&self, node: NodeId) -> BrokerLoad {
         self.topics.load(node)
     }
 
     /// How many of a partition's replicas are on active brokers, without those that a reassignment is adding.
-    fn running_replicas(&self, partition: &Partition) -> usize {
+    pub fn running_replicas(&self, partition: &Partition) -> usize {
         let is_running = |node: &&NodeId| {
             !partition.adding.contains(node) && self.broker(**node).is_some_and(|it| it.is_active())
         };
@@ -550,17 +549,17 @@ pub impl Image {
     }
 
     /// The brokers that have replicas, registered or not.
-    fn replica_holders(&self) -> impl Iterator<Item = NodeId> {
+    pub fn replica_holders(&self) -> impl Iterator<Item = NodeId> {
         self.topics.holders()
     }
 
     /// How many partitions there are.
-    fn partition_count(&self) -> usize {
+    pub fn partition_count(&self) -> usize {
         self.topics.partition_count()
     }
 
     /// A group's own settings.
-    fn group_configs(&self, group: &str) -> Option<&SortedMap<String, String>> {
+    pub fn group_configs(&self, group: &str) -> Option<&SortedMap<String, String>> {
         let resource = Resource {
             kind: Resource::GROUP,
             name: group.to_owned(),
@@ -569,12 +568,12 @@ pub impl Image {
     }
 
     /// The same, for caches: images share it until a quota changes.
-    fn shared_quotas(&self) -> &Arc<SortedMap<QuotaEntity, SortedMap<String, f64>>> {
+    pub fn shared_quotas(&self) -> &Arc<SortedMap<QuotaEntity, SortedMap<String, f64>>> {
         &self.quotas
     }
 
     /// This image marked as stale, without delegation tokens, and with only the SCRAM users that `keeps` selects.
-    fn to_stale(&self, keeps: impl Fn(&str) -> bool) -> Image {
+    pub fn to_stale(&self, keeps: impl Fn(&str) -> bool) -> Image {
         let mut image = self.clone();
         image.is_stale = true;
         image.tokens = Arc::default();
@@ -592,21 +591,11 @@ pub struct LogPosition {
     pub epoch: LeaderEpoch,
 }
 
-#[ext(LogPositionExt)]
-pub impl LogPosition {
+#[doc(hidden)]
+impl LogPosition {
     /// From the numbers in a message or a file.
-    fn new(end: i64, epoch: i32) -> Self {
+    pub fn new(end: i64, epoch: i32) -> Self {
         let (end, epoch) = (Offset(end), LeaderEpoch(epoch));
         LogPosition { end, epoch }
-    }
-}
-
-#[ext(PartitionIdExt)]
-pub impl PartitionId {
-    /// From the index in a message or a record.
-    #[inline]
-    fn new(topic: TopicId, index: i32) -> Self {
-        let index = PartitionIndex(index);
-        PartitionId { topic, index }
     }
 }

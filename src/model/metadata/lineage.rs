@@ -1,7 +1,6 @@
 //! Tells a change that records made from a difference that a snapshot brought.
 
 use super::image::Image;
-use easy_ext::ext;
 use std::sync::Arc;
 
 /// The identity of the empty image into which a snapshot or a whole log was replayed. Clones and further records
@@ -16,10 +15,10 @@ impl PartialEq for Lineage {
     }
 }
 
-#[ext(ImageExt)]
-pub impl Image {
+#[doc(hidden)]
+impl Image {
     /// Whether every difference between the two images is the effect of a record that this process has replayed.
-    fn shares_lineage_with(&self, other: &Image) -> bool {
+    pub fn shares_lineage_with(&self, other: &Image) -> bool {
         Arc::ptr_eq(&self.lineage.0, &other.lineage.0)
     }
 }

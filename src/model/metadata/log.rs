@@ -11,7 +11,6 @@ use super::snapshot::snapshot_records;
 use super::versions::record_version;
 use crate::batch::{self, Builder, Fault, HEADER_BYTES, Header};
 use crate::limits;
-use crate::prelude::*;
 use crate::types::{LeaderEpoch, NodeId, Offset, Timestamp, Uuid};
 use crate::wire::{
     ControlRecord, DecodeError, KRaftVersionRecord, LeaderChangeMessage, LeaderChangeVoter,

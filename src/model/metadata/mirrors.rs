@@ -9,7 +9,6 @@ use super::topics::Refusal;
 use crate::sorted::SortedMap;
 use crate::types::{LeaderEpoch, Offset, PartitionIndex, Timestamp, TopicId, Uuid};
 use crate::wire::{ErrorCode, MetadataRecord, ProducerIdsRecord};
-use easy_ext::ext;
 use millstream_client::internal::{
     MIRROR_PREFIX, MirrorDefinition, PRODUCER_ID_FLOOR, SCHEMA_ID_FLOOR, mirror_topic as key,
 };
@@ -102,31 +101,31 @@ pub fn is_mirror_setting(kind: i8, name: &str) -> bool {
     }
 }
 
-#[ext(ImageExt)]
-pub impl Image {
-    fn has_mirrors(&self) -> bool {
+#[doc(hidden)]
+impl Image {
+    pub fn has_mirrors(&self) -> bool {
         MirrorDefinition::names(self.cluster_config())
             .next()
             .is_some()
     }
 
-    fn mirror(&self, name: &str) -> Option<MirrorDefinition> {
+    pub fn mirror(&self, name: &str) -> Option<MirrorDefinition> {
         MirrorDefinition::read(self.cluster_config(), name)
     }
 
     /// The settings of a topic, if it is a mirror topic.
-    fn mirror_settings(&self, topic: &str) -> Option<&Arc<Settings>> {
+    pub fn mirror_settings(&self, topic: &str) -> Option<&Arc<Settings>> {
         let settings = self.config(&Resource::topic(topic));
         settings.filter(|settings| settings.contains_key(key::MIRROR))
     }
 
     /// The id below which brokers give none to a new producer.
-    fn producer_id_floor(&self) -> i64 {
+    pub fn producer_id_floor(&self) -> i64 {
         number(self.cluster_config(), PRODUCER_ID_FLOOR).unwrap_or(0)
     }
 
     /// The id below which the registry gives none to a new schema.
-    fn schema_id_floor(&self) -> i32 {
+    pub fn schema_id_floor(&self) -> i32 {
         number(self.cluster_config(), SCHEMA_ID_FLOOR).unwrap_or(0)
     }
 }

@@ -17,10 +17,8 @@ use super::image::{Image, LOG_REPORTS, NO_LEADER, Partition, Resource, Topic};
 use super::successors::Successors;
 use super::versions::{DIRECTORIES, ELR, LEADER_EPOCH_KEPT_ON_SHRINK, directory_of};
 use crate::mutation::{Mutation, planted};
-use crate::prelude::*;
 use crate::types::{NodeId, PartitionIndex, Uuid};
 use crate::wire::{MetadataRecord, PartitionChangeRecord};
-use easy_ext::ext;
 use millstream_formats::internal::ColdSort;
 
 /// Which replicas an election may choose.
@@ -367,19 +365,19 @@ impl<'a> PartitionChange<'a> {
     }
 }
 
-#[ext(PartitionChangeExt)]
-pub impl<'a> PartitionChange<'a> {
-    fn set_most_complete(&mut self, replica: Option<NodeId>) {
+#[doc(hidden)]
+impl<'a> PartitionChange<'a> {
+    pub fn set_most_complete(&mut self, replica: Option<NodeId>) {
         self.most_complete = replica;
     }
 
-    fn set_stand_in(&mut self, replica: Option<NodeId>) {
+    pub fn set_stand_in(&mut self, replica: Option<NodeId>) {
         self.stand_in = replica;
     }
 
     /// The same for one of many partitions that may need a successor. Only a replica that `is_fit` is chosen ahead of
     /// the replica order.
-    fn record_spread(
+    pub fn record_spread(
         self,
         successors: &mut Successors,
         is_fit: impl Fn(NodeId) -> bool,
@@ -398,7 +396,7 @@ pub impl<'a> PartitionChange<'a> {
     }
 
     /// `min.insync.replicas`, or all replicas if that is less. Adding replicas count, as they do on Kafka's leaders.
-    fn in_sync_min(&self) -> usize {
+    pub fn in_sync_min(&self) -> usize {
         let topic = Resource::topic(&self.topic.name);
         let name = "min.insync.replicas";
         let set = self.image.config_value(&topic, name);
@@ -408,7 +406,7 @@ pub impl<'a> PartitionChange<'a> {
     }
 
     /// Whether a replica's broker is active and its directory is online.
-    fn may_lead(&self, id: NodeId) -> bool {
+    pub fn may_lead(&self, id: NodeId) -> bool {
         let is_active = match self.event {
             Some(BrokerEvent::Leaves(gone) | BrokerEvent::StoppedUncleanly(gone)) if gone == id => {
                 return false;

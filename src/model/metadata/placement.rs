@@ -12,7 +12,6 @@
 use super::image::{Broker, Image};
 use super::successors::FEW_LEADERSHIPS;
 use super::topics::Refusal;
-use crate::prelude::*;
 use crate::sorted::SortedMap;
 use crate::types::NodeId;
 use crate::wire::ErrorCode;

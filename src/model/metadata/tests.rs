@@ -4,7 +4,6 @@ use super::records::{config_record, feature_record, topic_record};
 use super::versions::{KRAFT_VERSION, record_version};
 use super::*;
 use crate::batch;
-use crate::prelude::*;
 use crate::sorted::SortedMap;
 use crate::types::{
     LeaderEpoch, NodeId, Offset, PartitionId, PartitionIndex, ProducerId, Timestamp, Uuid,

@@ -10,7 +10,6 @@ use super::placement::place_replicas;
 use super::records::{config_record, topic_record};
 use super::topic_index::collision_key;
 use crate::limits;
-use crate::prelude::*;
 use crate::sorted::{SortedMap, SortedSet};
 use crate::types::{NodeId, PartitionIndex, TopicId, Uuid};
 use crate::wire::{ClearElrRecord, ErrorCode, MetadataRecord, PartitionRecord, RemoveTopicRecord};

@@ -141,7 +141,6 @@ const PART_SUFFIX: &str = ".part";
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::prelude::*;
 
     const RULES: SnapshotRules = SnapshotRules {
         bytes_between: 1000,

@@ -16,7 +16,6 @@ use super::tier::TierTicket;
 use crate::mutation::{Mutation, planted};
 use crate::sorted::{SortedMap, SortedSet};
 use crate::types::{LeaderEpoch, NodeId, Now, Offset, PartitionId};
-use easy_ext::ext;
 use std::collections::VecDeque;
 
 /// Milliseconds until a leader is asked again that has not heard of its election yet; they double each time.
@@ -691,21 +690,21 @@ impl Fetcher {
     }
 }
 
-#[ext(FetcherExt)]
-pub impl Fetcher {
+#[doc(hidden)]
+impl Fetcher {
     /// Whether the partition follows this leader.
-    fn follows(&self, id: PartitionId) -> bool {
+    pub fn follows(&self, id: PartitionId) -> bool {
         self.partitions.contains_key(&id)
     }
 
-    /// Whether a request is due, whose partitions [`FetcherExt::hand_over`] may take.
-    fn may_hand_over(&self, now: Now) -> bool {
+    /// Whether a request is due, whose partitions [`Fetcher::hand_over`] may take.
+    pub fn may_hand_over(&self, now: Now) -> bool {
         self.may_ask(now) && self.agenda.fetching > 0
     }
 
     /// Offers `join` the partitions that have all committed records. Those that it takes are pushed, and not fetched until
     /// [`Fetcher::appended`] or [`Fetcher::moved`].
-    fn hand_over(&mut self, join: &mut dyn FnMut(FetchPartition) -> bool) {
+    pub fn hand_over(&mut self, join: &mut dyn FnMut(FetchPartition) -> bool) {
         for (id, followed) in self.partitions.iter_mut() {
             if followed.phase == Phase::Fetching
                 && followed.is_accepted
@@ -720,7 +719,7 @@ pub impl Fetcher {
 
     /// [`Fetcher::append_failed`], which also returns the log's new marks: retention, which makes room for the next
     /// append, stops at the high watermark.
-    fn append_failed_with_marks(
+    pub fn append_failed_with_marks(
         &mut self,
         now: Now,
         id: PartitionId,
@@ -734,7 +733,7 @@ pub impl Fetcher {
     }
 
     /// Declines a [`Step::Cut`]. The logs are compared again after a pause.
-    fn decline_truncation(&mut self, now: Now, id: PartitionId) {
+    pub fn decline_truncation(&mut self, now: Now, id: PartitionId) {
         if let Some(followed) = self.partitions.get_mut(&id) {
             let phase = followed.wait(now, self.config.backoff_ms, &self.config);
             self.agenda.enter(id, followed, phase);
@@ -742,7 +741,7 @@ pub impl Fetcher {
     }
 
     /// Has the next request name the partition although it has not moved.
-    fn name_again(&mut self, id: PartitionId) {
+    pub fn name_again(&mut self, id: PartitionId) {
         if let Some(followed) = self.partitions.get_mut(&id) {
             self.agenda.name(id, followed);
         }
@@ -750,7 +749,7 @@ pub impl Fetcher {
 
     /// Gives up the records of the last response, to copy the leader's log from its start, then [`Fetcher::moved`].
     /// Returns the leader's offsets, or nothing if such a copy is already under way.
-    fn restart_copy(&mut self, id: PartitionId) -> Option<Marks> {
+    pub fn restart_copy(&mut self, id: PartitionId) -> Option<Marks> {
         let followed = self.partitions.get_mut(&id)?;
         let Marks {
             log_start,
@@ -771,7 +770,7 @@ pub impl Fetcher {
 
     /// Has a partition wait for a [`super::TierInquiry`]: after OFFSET_MOVED_TO_TIERED_STORAGE, or if `is_wanted` in the place
     /// of the first append to an empty log that lacks committed records. Two required inquiries have a backoff between them.
-    fn await_tier(
+    pub fn await_tier(
         &mut self,
         now: Now,
         id: PartitionId,
@@ -804,7 +803,7 @@ pub impl Fetcher {
     }
 
     /// Whether the partition still waits for that inquiry.
-    fn awaits_tier(&self, ticket: TierTicket) -> bool {
+    pub fn awaits_tier(&self, ticket: TierTicket) -> bool {
         self.partitions.get(&ticket.id).is_some_and(|it| {
             (it.leader_epoch, it.phase) == (ticket.leader_epoch, Phase::Waiting(ticket.until_us))
         })
@@ -812,7 +811,7 @@ pub impl Fetcher {
 
     /// Whether the log may restart with the result of that inquiry. The result of a required one may come late, as long as
     /// the log has not moved: a slow store might otherwise miss every inquiry.
-    fn may_restart_after_tier(&self, ticket: TierTicket) -> bool {
+    pub fn may_restart_after_tier(&self, ticket: TierTicket) -> bool {
         let is_stuck = self.partitions.get(&ticket.id).is_some_and(|it| {
             (it.leader_epoch, it.position.end) == (ticket.leader_epoch, ticket.own_end)
                 && matches!(it.phase, Phase::Fetching | Phase::Waiting(_))
@@ -821,7 +820,7 @@ pub impl Fetcher {
     }
 
     /// The partition fetches again, after a backoff if it cannot do without the remote tier.
-    fn give_up_tier(&mut self, now: Now, ticket: TierTicket) {
+    pub fn give_up_tier(&mut self, now: Now, ticket: TierTicket) {
         if self.awaits_tier(ticket)
             && let Some(followed) = self.partitions.get_mut(&ticket.id)
         {
@@ -835,7 +834,7 @@ pub impl Fetcher {
     }
 
     /// The log restarts after a remote segment, then [`Fetcher::moved`].
-    fn restart_after_tier(&mut self, id: PartitionId) {
+    pub fn restart_after_tier(&mut self, id: PartitionId) {
         if let Some(followed) = self.partitions.get_mut(&id) {
             followed.floor = Offset(0);
             self.agenda.enter(id, followed, Phase::Moving);
@@ -843,7 +842,7 @@ pub impl Fetcher {
     }
 
     /// The offsets that the partition's log should have taken over from the leader by now.
-    fn marks(&self, id: PartitionId) -> Option<Marks> {
+    pub fn marks(&self, id: PartitionId) -> Option<Marks> {
         let followed = self.partitions.get(&id)?;
         Some(Marks {
             high_watermark: followed.position.high_watermark,

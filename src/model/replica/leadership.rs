@@ -17,10 +17,8 @@ use super::errors;
 use super::membership::{ChangeAnswer, InSyncBroker, IsrChange, Progress, Reaction, reaction};
 use crate::metadata::{Broker, Image, Partition, UNCOMPARED_DIRECTORY};
 use crate::mutation::{Mutation, planted};
-use crate::prelude::*;
 use crate::sorted::SortedSet;
 use crate::types::{InSyncChanges, LeaderEpoch, NodeId, Now, Offset, Uuid};
-use easy_ext::ext;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -766,10 +764,10 @@ impl Leadership {
     }
 }
 
-#[ext(LeadershipExt)]
-pub impl Leadership {
+#[doc(hidden)]
+impl Leadership {
     /// How many followers have been asking for the records at that offset again since that time or longer.
-    fn followers_stuck_at(&self, offset: Offset, since_us: u64) -> usize {
+    pub fn followers_stuck_at(&self, offset: Offset, since_us: u64) -> usize {
         let followers = self.followers.as_deref().map_or(&[][..], |it| &it.all);
         followers
             .iter()
@@ -778,13 +776,13 @@ pub impl Leadership {
     }
 
     /// Whether the high watermark waits for a follower whose log ends at `offset`, and that the image's ISR lacks.
-    fn awaits_joiner_at(&self, offset: Offset) -> bool {
+    pub fn awaits_joiner_at(&self, offset: Offset) -> bool {
         let mut followers = self.followers.iter().flat_map(|it| &it.all);
         followers.any(|it| (it.awaited || it.joining || it.awaits_image) && it.end == offset)
     }
 
     /// The follower, whose fetch with this broker epoch was accepted, has the partition in a fetch session.
-    fn track_session(&mut self, (id, broker_epoch): (NodeId, i64), session: &LastFetch) {
+    pub fn track_session(&mut self, (id, broker_epoch): (NodeId, i64), session: &LastFetch) {
         let mut followers = self
             .followers
             .iter_mut()
@@ -801,7 +799,7 @@ pub impl Leadership {
     }
 
     /// Whether the follower is in the ISR, and registered with that broker epoch.
-    fn is_in_sync(&self, id: NodeId, broker_epoch: i64) -> bool {
+    pub fn is_in_sync(&self, id: NodeId, broker_epoch: i64) -> bool {
         let mut followers = self.followers.iter().flat_map(|it| &it.all);
         followers.any(|it| it.id == id && it.in_sync && it.registered == Some(broker_epoch))
     }
@@ -811,7 +809,7 @@ pub impl Leadership {
     /// With several frames in flight, no confirmation reaches the end that the log had at the previous one, which is how a
     /// fetch proves that it keeps up. So the lag counts from the time of the last milestone that the follower has reached.
     #[inline]
-    fn confirmed(&mut self, now: Now, position: FollowerFetch) -> Result<Offset, FetchRefusal> {
+    pub fn confirmed(&mut self, now: Now, position: FollowerFetch) -> Result<Offset, FetchRefusal> {
         let followers = self
             .followers
             .as_deref_mut()
@@ -829,19 +827,19 @@ pub impl Leadership {
     }
 
     /// Whether ISR changes wait for the outcome of a resignation.
-    fn is_resigning(&self) -> bool {
+    pub fn is_resigning(&self) -> bool {
         let checks = self.followers.as_ref().map_or(0, |it| it.silent_checks);
         (SILENT_CHECKS..RESIGNING_CHECKS_MAX).contains(&checks)
     }
 
     /// Whether no change of the ISR is open, and no resignation.
-    fn is_settled(&self) -> bool {
+    pub fn is_settled(&self) -> bool {
         let change = self.followers.as_ref().map(|it| &it.change);
         matches!(change, None | Some(Progress::Settled)) && !self.is_resigning()
     }
 
     /// The followers that have fetched since that time, in microseconds.
-    fn followers_heard_since(&self, since_us: u64) -> impl Iterator<Item = NodeId> {
+    pub fn followers_heard_since(&self, since_us: u64) -> impl Iterator<Item = NodeId> {
         let followers = self.followers.iter().flat_map(|it| &it.all);
         let heard = followers.filter(move |it| {
             let session_us = it.session.as_ref().map(|it| it.0.load(Ordering::Relaxed));
@@ -853,7 +851,7 @@ pub impl Leadership {
     /// The follower that the commit of `offset` has waited for last. That is the one furthest behind of those that still
     /// hold it up, or the one whose fetch is being handled. Otherwise the commit has stopped waiting for a follower that
     /// lacks the record: the one that was caught up most recently.
-    fn slowest_follower(&self, offset: Offset, now: Now) -> Option<NodeId> {
+    pub fn slowest_follower(&self, offset: Offset, now: Now) -> Option<NodeId> {
         let followers = || self.followers.iter().flat_map(|it| &it.all);
         let lacking = || followers().filter(|it| it.end <= offset);
         let holding = lacking().filter(|it| it.counts_for_commit());
@@ -870,7 +868,7 @@ pub impl Leadership {
     ///
     /// It takes two of them, because one follower's silence may be its own fault. A leader that may commit alone stays
     /// while it has uncommitted records: they would be lost, and shrinking the ISR commits them.
-    fn check_followers(&mut self, heard: &SortedSet<NodeId>) -> Option<IsrChange> {
+    pub fn check_followers(&mut self, heard: &SortedSet<NodeId>) -> Option<IsrChange> {
         let must_stay = self.min_insync() <= 1 && self.high_watermark < self.end;
         let followers = self.followers.as_deref_mut()?;
         let active = || followers.all.iter().filter(|it| it.active);
@@ -901,7 +899,7 @@ pub impl Leadership {
     }
 
     /// The same check for a leader that must not resign, whatever it has heard.
-    fn forget_silence(&mut self) {
+    pub fn forget_silence(&mut self) {
         if let Some(followers) = &mut self.followers {
             followers.silent_checks = 0;
         }
@@ -909,7 +907,7 @@ pub impl Leadership {
 
     /// The same check for single followers. One that has held records up for [`SILENT_CHECKS`] while another fetches
     /// counts as lagging at once, if the partition can spare it. Returns whether there is one.
-    fn expire_silent_followers(&mut self, heard: &SortedSet<NodeId>) -> bool {
+    pub fn expire_silent_followers(&mut self, heard: &SortedSet<NodeId>) -> bool {
         let min_insync = self.min_insync();
         let Some(followers) = self.followers.as_deref_mut() else {
             return false;

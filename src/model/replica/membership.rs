@@ -6,7 +6,6 @@
 
 use super::errors;
 use crate::types::{LeaderEpoch, NodeId};
-use easy_ext::ext;
 
 /// Microseconds until a change is asked for again after an error that may pass.
 const RETRY_US: u64 = 50_000;
@@ -33,10 +32,10 @@ pub struct IsrChange {
     pub recovering: bool,
 }
 
-#[ext(IsrChangeExt)]
-pub impl IsrChange {
+#[doc(hidden)]
+impl IsrChange {
     /// Whether the broker is to be in sync. A leader resigns by a change that leaves it out.
-    fn includes(&self, id: NodeId) -> bool {
+    pub fn includes(&self, id: NodeId) -> bool {
         self.isr.iter().any(|member| member.id == id)
     }
 }

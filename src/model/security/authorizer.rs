@@ -2,8 +2,6 @@
 
 use super::{Operation, Principal, Requester, ResourceType};
 use crate::metadata::{Acl, AclIndex};
-use crate::prelude::*;
-use easy_ext::ext;
 use ipnet::IpNet;
 use std::fmt;
 use std::net::{IpAddr, Ipv6Addr};
@@ -113,9 +111,9 @@ impl<'a> Authorizer<'a> {
     }
 }
 
-#[ext(AuthorizerExt)]
-pub impl<'a> Authorizer<'a> {
-    fn is_super_user(&self) -> bool {
+#[doc(hidden)]
+impl<'a> Authorizer<'a> {
+    pub fn is_super_user(&self) -> bool {
         self.super_users
             .iter()
             .any(|user| user == self.principal.as_str())
@@ -129,16 +127,16 @@ pub struct TopicFilter {
     pub(crate) allow_if_no_acl: bool,
 }
 
-#[ext(TopicFilterExt)]
-pub impl TopicFilter {
-    fn new(client: Requester, allow_if_no_acl: bool) -> Self {
+#[doc(hidden)]
+impl TopicFilter {
+    pub fn new(client: Requester, allow_if_no_acl: bool) -> Self {
         TopicFilter {
             client,
             allow_if_no_acl,
         }
     }
 
-    fn allows(&self, acls: &AclIndex, topic: &str) -> bool {
+    pub fn allows(&self, acls: &AclIndex, topic: &str) -> bool {
         let authorizer = Authorizer {
             acls,
             super_users: &[],

@@ -5,11 +5,9 @@ use super::{CLUSTER_NAME, Operation, ResourceType};
 use crate::cost;
 use crate::limits::METADATA_BATCH_RECORDS_MAX;
 use crate::metadata::{Acl, AclIndex, Decision, Image, Refusal, acl_record};
-use crate::prelude::*;
 use crate::sorted::{SortedMap, SortedSet};
 use crate::types::Uuid;
 use crate::wire::{ErrorCode, MetadataRecord, RemoveAccessControlEntryRecord};
-use easy_ext::ext;
 
 /// 4.4-IV1, the first metadata.version whose hosts may be address ranges.
 const CIDR_METADATA_VERSION: i16 = 32;
@@ -64,9 +62,9 @@ impl AclFilter {
     }
 }
 
-#[ext(AclFilterExt)]
-pub impl AclFilter {
-    fn new(
+#[doc(hidden)]
+impl AclFilter {
+    pub fn new(
         resource_type: i8,
         resource_name: Option<String>,
         pattern_type: i8,
@@ -86,7 +84,7 @@ pub impl AclFilter {
         }
     }
 
-    fn matches(&self, acl: &Acl) -> bool {
+    pub fn matches(&self, acl: &Acl) -> bool {
         let code = |wanted, actual| wanted == Self::ANY || wanted == actual;
         let text = |wanted: &Option<String>, actual: &str| {
             wanted.as_deref().is_none_or(|wanted| wanted == actual)

@@ -1,6 +1,5 @@
 //! The identity of a client.
 
-use easy_ext::ext;
 use std::fmt;
 use std::sync::Arc;
 
@@ -65,10 +64,10 @@ impl Principal {
     }
 }
 
-#[ext(PrincipalExt)]
-pub impl Principal {
+#[doc(hidden)]
+impl Principal {
     /// Its type and name, by which budgets tell principals apart.
-    fn as_owner(&self) -> &crate::cost::Owner {
+    pub fn as_owner(&self) -> &crate::cost::Owner {
         &self.text
     }
 }

@@ -2,7 +2,6 @@
 
 use super::{AUDIT, Principal};
 use crate::wire::{EncodeError, EnvelopeRequest, ErrorCode, Reader, Writer};
-use easy_ext::ext;
 use std::fmt;
 use std::net::IpAddr;
 
@@ -16,18 +15,18 @@ pub struct Requester {
     pub(crate) address: IpAddr,
 }
 
-#[ext(RequesterExt)]
-pub impl Requester {
-    fn new(principal: Principal, address: IpAddr) -> Self {
+#[doc(hidden)]
+impl Requester {
+    pub fn new(principal: Principal, address: IpAddr) -> Self {
         Requester { principal, address }
     }
 
-    fn into_parts(self) -> (Principal, IpAddr) {
+    pub fn into_parts(self) -> (Principal, IpAddr) {
         (self.principal, self.address)
     }
 
     /// Wraps a request, given with its header and without its size.
-    fn envelope<'a>(&self, request: &'a [u8]) -> Result<EnvelopeRequest<'a>, EncodeError> {
+    pub fn envelope<'a>(&self, request: &'a [u8]) -> Result<EnvelopeRequest<'a>, EncodeError> {
         let mut writer = Writer::new();
         writer.int16(PRINCIPAL_VERSION);
         writer.string(Some(self.principal.principal_type()), true)?;
@@ -45,7 +44,7 @@ pub impl Requester {
         })
     }
 
-    fn of_envelope(envelope: &EnvelopeRequest<'_>) -> Result<Requester, ErrorCode> {
+    pub fn of_envelope(envelope: &EnvelopeRequest<'_>) -> Result<Requester, ErrorCode> {
         let principal = envelope
             .request_principal
             .as_deref()
@@ -60,7 +59,7 @@ pub impl Requester {
     }
 
     /// Writes a change that this client made to the audit log.
-    fn audit(&self, change: impl fmt::Display) {
+    pub fn audit(&self, change: impl fmt::Display) {
         tracing::info!(target: AUDIT, "audit: {self} {change}");
     }
 }

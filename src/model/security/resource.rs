@@ -1,7 +1,6 @@
 //! Resource types and operations. `Debug` prints the names that `kafka-acls` takes.
 
 use crate::wire::ErrorCode;
-use easy_ext::ext;
 
 /// The name of the only resource of type [`ResourceType::Cluster`].
 pub const CLUSTER_NAME: &str = "kafka-cluster";
@@ -159,10 +158,10 @@ impl ResourceType {
     }
 }
 
-#[ext(ResourceTypeExt)]
-pub impl ResourceType {
+#[doc(hidden)]
+impl ResourceType {
     /// The error for a denied operation.
-    fn authorization_error(self) -> ErrorCode {
+    pub fn authorization_error(self) -> ErrorCode {
         match self {
             Self::Topic => ErrorCode::TOPIC_AUTHORIZATION_FAILED,
             Self::Group => ErrorCode::GROUP_AUTHORIZATION_FAILED,

@@ -33,7 +33,6 @@ use crate::log::Isolation;
 use crate::mail::{Answer, Ask, Elsewhere, ReadPart, ReadResult, ReplicaPart, Replicas, Seen};
 use crate::metadata::{Image, TOPIC_NAME_BYTES_MAX, Topic};
 use crate::net::Reply;
-use crate::prelude::*;
 use crate::quota::UsedUp;
 use crate::security::{Operation, ResourceType};
 use crate::sorted::SortedSet;

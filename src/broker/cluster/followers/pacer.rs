@@ -5,7 +5,6 @@
 //! producers wait behind each part.
 
 use crate::metadata::Image;
-use crate::prelude::*;
 use crate::replica::{FetchPlan, Fetcher};
 use crate::sorted::SortedMap;
 use crate::types::{NodeId, Now, PartitionId};

@@ -9,7 +9,6 @@ use crate::cluster::peers::{PeerContext, PeerId, Peers};
 use crate::io::Pieces;
 use crate::metadata::announced_acks::supports_early_failover;
 use crate::mutation::bug::Bug;
-use crate::prelude::*;
 use crate::replica::FetchPlan;
 use crate::shard::Shard;
 use crate::shard::push::{LeaderMessage, MalformedFrame};

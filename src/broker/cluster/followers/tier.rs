@@ -6,7 +6,6 @@ use super::{EARLIEST, Followers, offsets, partition_name};
 use crate::cluster::Question;
 use crate::cluster::peers::{PeerContext, PeerId, Peers};
 use crate::io::Pieces;
-use crate::prelude::*;
 use crate::replica::{TierInquiry, TierQuery, TierStep};
 use crate::shard::Shard;
 use crate::types::{LeaderEpoch, Offset, PartitionId};

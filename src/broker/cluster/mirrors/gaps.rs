@@ -7,7 +7,6 @@ use super::Context;
 use super::lane::LaneKey;
 use super::source::Source;
 use crate::mirror::Stop;
-use crate::prelude::*;
 use crate::types::{Offset, PartitionId, Timestamp};
 
 impl Source {

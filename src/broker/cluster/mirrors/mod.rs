@@ -23,7 +23,6 @@ use super::peers::{News, PeerContext, Peers};
 use crate::config::BrokerConfig;
 use crate::io::Outcome;
 use crate::job::{Job, JobOutput};
-use crate::prelude::*;
 use crate::shard::Shard;
 use crate::sorted::SortedMap;
 use crate::types::{LeaderEpoch, Now, PartitionId};

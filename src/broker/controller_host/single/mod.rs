@@ -31,7 +31,6 @@ use crate::job::JobOutput;
 use crate::limits;
 use crate::mail::{Answer, Outbox, QuorumState, ReplicaNews};
 use crate::metadata::{self, Refusal, Snapshots, State, VoterNode};
-use crate::prelude::*;
 use crate::shard_env::ShardEnv;
 use crate::sorted::SortedSet;
 use crate::store::exhaustion::is_for_want_of_room;

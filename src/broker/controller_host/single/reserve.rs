@@ -5,7 +5,6 @@
 //! while it is missing, because each ends the segment, which then loses its allocated space.
 
 use crate::metadata::Image;
-use crate::prelude::*;
 use crate::store::VoterWrite;
 use crate::types::Now;
 use std::path::{Path, PathBuf};

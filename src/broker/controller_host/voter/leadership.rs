@@ -18,7 +18,6 @@ use crate::mail::{Answer, Outbox, QuorumAnswer};
 use crate::metadata::{self, Refusal, versions};
 use crate::mutation::bug::Bug;
 use crate::mutation::{Mutation, planted};
-use crate::prelude::*;
 use crate::quorum::{Status, Voter, VoterChange};
 use crate::types::{LeaderEpoch, NodeId, Now, Offset, ReturnTo};
 use crate::wire::ErrorCode;

@@ -13,7 +13,6 @@ use crate::controller_host::single::{
 use crate::log::{self, FileKind};
 use crate::mail::{Answer, Outbox, QuorumAnswer, QuorumAsk, QuorumView, ReplicaNews};
 use crate::metadata::{self, Acl, Image, QuorumState, State};
-use crate::prelude::*;
 use crate::quorum::{
     DiskWrite, Event, JOURNAL_END_NAME, JOURNAL_NAME, JournalWrite, Reassembly, Seed, Voter,
 };

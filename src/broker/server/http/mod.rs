@@ -16,7 +16,6 @@ use super::watch::Shards;
 use super::{StartError, serve_with};
 use crate::config::{Address, BrokerConfig};
 use crate::monitoring::{Node, Protection, Watched};
-use crate::prelude::*;
 use crate::sys;
 use axum::Router;
 use connections::{Connections, GRACE_US, Registration, Stage};

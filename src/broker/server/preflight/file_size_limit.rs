@@ -3,7 +3,6 @@
 //! Partitions roll their segments within it (`shard_env::log_config`). Any other write beyond it fails with EFBIG.
 
 use crate::config::BrokerConfig;
-use crate::prelude::*;
 use crate::sys;
 
 /// Notes the limit in the configuration, and warns if it is below the size that the settings give a file.

@@ -8,7 +8,6 @@
 use super::Host;
 use crate::config::BrokerConfig;
 use crate::mail::{LeaderCall, LeaderResult, RaiseSchemaIdFloor};
-use crate::prelude::*;
 use crate::shard::RECOVERY_POINTS;
 use crate::store::checkpoints::{IfMissing, StoredCheckpoint};
 use crate::sys::{Files, monotonic_us};

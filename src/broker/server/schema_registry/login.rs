@@ -8,7 +8,6 @@ use super::calls::LoggedIn;
 use super::{Host, View};
 use crate::api::login::credentials_in;
 use crate::metadata::Image;
-use crate::prelude::*;
 use crate::security::{AUDIT, Authorizer, Operation, Principal, ResourceType, Rule};
 use crate::server::http::password::{Attempt, PasswordChecks};
 use crate::server::http::{CertifiedName, Peer, protect_connection, run_blocking};

@@ -32,7 +32,6 @@ use super::watch::Shards;
 use crate::config::{Address, BrokerConfig, ListenerSpec};
 use crate::metadata::{Image, check_topic_name};
 use crate::monitoring::Protection;
-use crate::prelude::*;
 use crate::sys;
 use crate::types::ShardId;
 use axum::Router;

@@ -6,7 +6,6 @@ use crate::controller::internal_topics::schemas_topic;
 use crate::log::Isolation;
 use crate::mail::{CreateTopic, FetchBatches, LeaderCall, LeaderResult, ListOffset, ProduceBatch};
 use crate::metadata::{Refusal, Topic};
-use crate::prelude::*;
 use crate::shard::{LOG_ENDS_ELSEWHERE, conditional_base_offset};
 use crate::shard_env::topic_config;
 use crate::sys::{clock, monotonic_us};

@@ -7,7 +7,6 @@
 //! leader is elected without one of them.
 
 use super::{CLIENT_ID, View};
-use crate::prelude::*;
 use crate::server::outbound::Outbound;
 use crate::shard_env::topic_config;
 use crate::sorted::SortedMap;

@@ -8,7 +8,6 @@ use crate::log::{Source, time_at};
 use crate::metadata::Image;
 use crate::metrics::TransactionReport;
 use crate::monitoring::Cluster;
-use crate::prelude::*;
 use crate::server::outbound::{Outbound, Reply, time_left};
 use crate::shard::address_of;
 use crate::sorted::SortedMap;

@@ -9,7 +9,6 @@ use crate::io::Disk;
 use crate::mail::{Outbox, TimePart};
 use crate::metrics::{FETCH_OF_FOLLOWER, ShardReport, TransactionReport};
 use crate::monitoring::{AskReports, LogDirRoom, Node, Watched};
-use crate::prelude::*;
 use crate::sorted::SortedSet;
 use crate::sys::{Files, Waker, clock, monotonic_us};
 use crate::types::{Now, Offset, PartitionId, ShardId, Timestamp};

@@ -9,7 +9,6 @@ use crate::cost::{self, UnreadResponse};
 use crate::mail::{Answer, Ask, Mail, Outbox, Produced};
 use crate::metrics::{Arrival, Meter, WaitFor};
 use crate::net::{Disconnect, Frame, Part, Reply, SlotId};
-use crate::prelude::*;
 use crate::types::{Desk, Few, Now, ReturnTo, ShardId};
 use crate::wire::ApiKey;
 use millstream_formats::internal::TraceStage;

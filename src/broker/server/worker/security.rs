@@ -6,7 +6,6 @@ use crate::io::{HandshakeStep, Outcome};
 use crate::job::JobOutput;
 use crate::mail::Outbox;
 use crate::metrics::WaitFor;
-use crate::prelude::*;
 use crate::security::Principal;
 use crate::types::Now;
 use millstream_auth::SecurityProtocol;

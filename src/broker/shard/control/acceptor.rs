@@ -8,7 +8,6 @@ use crate::io::{Operation, Socket, Token};
 use crate::mail::{ActiveShards, Mail, Outbox};
 use crate::metadata::Image;
 use crate::metrics::{Wait, WaitFor, Waits};
-use crate::prelude::*;
 use crate::sorted::SortedMap;
 use crate::types::{Now, ShardId};
 use rates::ConnectionRates;

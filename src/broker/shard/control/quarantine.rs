@@ -7,7 +7,6 @@ use crate::job::jobs;
 use crate::limits::{QUARANTINE_IDLE_SWEEP_US, QUARANTINE_SWEEP_PAUSE_US, QUARANTINE_SWEEP_US};
 use crate::mail::{Outbox, QuarantineEvent};
 use crate::metrics::QuarantineReport;
-use crate::prelude::*;
 use crate::shard_env::ShardEnv;
 use crate::store::journal::{Refetched, is_unplaced_entry};
 use crate::store::quarantine::{EntryName, Protections, SweepAll};

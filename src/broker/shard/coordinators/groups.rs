@@ -14,7 +14,6 @@ use crate::group::{
 };
 use crate::mail::{Answer, Outbox};
 use crate::metadata::{Image, OFFSETS_TOPIC_NAME};
-use crate::prelude::*;
 use crate::shard::data::Partitions;
 use crate::types::{
     Now, Offset, PartitionId, PartitionIndex, ProducerId, ReturnTo, Timestamp, TopicId,

@@ -6,7 +6,6 @@ use crate::config::{BrokerConfig, TopicConfig};
 use crate::group::{Context, Record};
 use crate::mail::{Answer, Outbox};
 use crate::metadata::Refusal;
-use crate::prelude::*;
 use crate::shard::data::{Activity, Partitions};
 use crate::share_state::{self, Call, Config, Coordinator, Pruning};
 use crate::types::{Now, Offset, PartitionId, PartitionIndex, ProducerId, ReturnTo, TopicId};

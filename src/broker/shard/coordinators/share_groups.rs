@@ -7,7 +7,6 @@ use super::runtime::{Coordinators, Replies, Step, active_coordinator};
 use crate::group::Coordinator;
 use crate::group::share::Action;
 use crate::mail::{Answer, LeaderCall, LeaderResult, Outbox, ShareStateChange};
-use crate::prelude::*;
 use crate::shard::data::Partitions;
 use crate::share_state::{DeleteState, InitializeState, ShareKey};
 use crate::sorted::SortedSet;

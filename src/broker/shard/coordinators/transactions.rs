@@ -9,7 +9,6 @@ use crate::group::{Context, Record};
 use crate::log::TxnMarker;
 use crate::mail::{Answer, Outbox};
 use crate::metadata::OFFSETS_TOPIC_NAME;
-use crate::prelude::*;
 use crate::shard::data::{LeaderChannel, Partition, Partitions};
 use crate::txn::{
     self, AddMode, AddPartitions, Call, Coordinator, ListFilter, Outcome, Producer, Reply,

@@ -5,7 +5,6 @@ use super::groups::{answer, step};
 use super::runtime::{Coordinators, Step, active_coordinator, runtime_of};
 use crate::group::{Call, Coordinator, TxnCommit};
 use crate::mail::Outbox;
-use crate::prelude::*;
 use crate::shard::data::{Partitions, Requester, Verification};
 use crate::txn::Producer;
 use crate::types::{Now, PartitionId, ReturnTo};

@@ -16,7 +16,6 @@ use crate::mail::{
     Answer, Ask, DeletePart, LeaderAsk, LeaderOutcome, LeaderReply, Mail, Outbox, ReplicaNews,
 };
 use crate::metadata::{Image, NO_LEADER, Refusal};
-use crate::prelude::*;
 use crate::shard_env::ShardEnv;
 use crate::sorted::SortedMap;
 use crate::types::{

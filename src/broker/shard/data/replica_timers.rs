@@ -3,7 +3,6 @@
 
 use super::slot_set::SlotSet;
 use crate::config::BrokerConfig;
-use crate::prelude::*;
 use crate::replica::SILENT_CHECKS;
 use crate::types::Now;
 

@@ -5,7 +5,6 @@ use crate::batch::Header;
 use crate::integrity::{GapVerdict, Patch};
 use crate::log::Corruption;
 use crate::mail::{ControlMessage, Outbox, QuarantineEvent};
-use crate::prelude::*;
 use crate::shard::data::{Activity, Partitions, REMOTE_TIER};
 use crate::store::file_check::FileChecks;
 use crate::store::gaps::{AddSegment, ForgetGap};

@@ -6,7 +6,6 @@
 use crate::job::jobs;
 use crate::log::{FileKind, OpenTransactions, file_name};
 use crate::mail::Outbox;
-use crate::prelude::*;
 use crate::shard::data::{Activity, Partitions, Readers};
 use crate::sorted::SortedMap;
 use crate::store::files;

@@ -12,7 +12,6 @@ use super::missing::tell_of_missing;
 use crate::io::File;
 use crate::mail::{Mail, Outbox};
 use crate::metadata::versions;
-use crate::prelude::*;
 use crate::shard::Shard;
 use crate::store::is_of_the_disk;
 use crate::types::{ShardId, Uuid};

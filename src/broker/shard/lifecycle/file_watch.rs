@@ -9,7 +9,6 @@
 use crate::io::{Inode, Inodes, Presence};
 use crate::job::jobs;
 use crate::mail::Outbox;
-use crate::prelude::*;
 use crate::shard::Shard;
 use crate::shard::data::{Activity, OpenJournalFile, Partition, Partitions};
 use crate::sorted::SortedMap;

@@ -16,7 +16,6 @@ use crate::metadata::{
     self, Image, MirrorRole, NO_LEADER, NO_LOG_DIRECTORY, Resource, Topic, UNASSIGNED_DIRECTORY,
 };
 use crate::mutation::{Mutation, planted};
-use crate::prelude::*;
 use crate::shard::Shard;
 use crate::shard::coordinators::configure_coordinator;
 use crate::shard::data::{Activity, Flushes, Leadership, Life, Partition};

@@ -9,7 +9,6 @@ use super::snapshots::SnapshotRestores;
 use crate::mail::{ClosedLog, Mail, Outbox, QuarantineEvent};
 use crate::metadata::Image;
 use crate::metrics::{LogReport, Unsynced};
-use crate::prelude::*;
 use crate::shard::Shard;
 use crate::shard_env::{log_config, topic_config};
 use crate::sorted::{SortedMap, SortedSet};

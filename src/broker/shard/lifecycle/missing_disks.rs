@@ -14,7 +14,6 @@ use crate::mail::ReplicaNews;
 use crate::metadata::{
     Image, LOST_DIRECTORY, NO_LOG_DIRECTORY, Partition, UNASSIGNED_DIRECTORY, UNCOMPARED_DIRECTORY,
 };
-use crate::prelude::*;
 use crate::shard::Shard;
 use crate::shard_env::{ShardEnv, emptiest};
 use crate::sorted::{SortedMap, SortedSet};

@@ -5,7 +5,6 @@ use crate::config::BrokerConfig;
 use crate::limits;
 use crate::mail::Outbox;
 use crate::metadata::{Image, Resource};
-use crate::prelude::*;
 use crate::shard::Shard;
 use crate::shard::control::Checkpoints;
 use crate::shard_env::topic_config;

@@ -2,7 +2,6 @@
 
 use crate::config::BrokerConfig;
 use crate::metadata::{Image, Resource};
-use crate::prelude::*;
 use crate::shard::Shard;
 use crate::shard::upkeep::delay_retention;
 use crate::sorted::SortedMap;

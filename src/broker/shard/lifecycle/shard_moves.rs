@@ -12,7 +12,6 @@ use crate::metadata::{
     NO_LEADER, OFFSETS_TOPIC_NAME, SHARE_STATE_TOPIC_NAME, TRANSACTIONS_TOPIC_NAME,
 };
 use crate::mutation::bug::Bug;
-use crate::prelude::*;
 use crate::shard::Shard;
 use crate::shard::data::{AcksGate, Activity, FirstSequences, Lap, Leadership, Partition, Turn};
 use crate::shard::integrity::ScrubProgress;

@@ -9,7 +9,6 @@ use super::Lifecycle;
 use super::missing::tell_of_missing;
 use crate::mail::{Ask, Mail, Outbox, ReplicaNews};
 use crate::metadata::{Image, LOST_DIRECTORY, STEP_ASIDE_DIRECTORY, versions};
-use crate::prelude::*;
 use crate::shard::data::WRITE_CHECK_US;
 use crate::shard_env::ShardEnv;
 use crate::types::{Desk, Now, PartitionId, ShardId};

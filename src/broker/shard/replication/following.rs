@@ -6,7 +6,6 @@ use crate::log::{Cut, Misplaced};
 use crate::mail::{Outbox, ReplicaNews};
 use crate::metrics::Replicated;
 use crate::mutation::bug::Bug;
-use crate::prelude::*;
 use crate::replica::{EpochEnd, Marks, Position};
 use crate::shard::data::{Leadership, Partitions};
 use crate::shard::integrity::Step;

@@ -11,7 +11,6 @@
 use super::stalls::{StallDetector, Writer};
 use crate::mail::{Outbox, ReplicaNews};
 use crate::metadata::{LOST_DIRECTORY, NO_LEADER, STEP_ASIDE_DIRECTORY, versions};
-use crate::prelude::*;
 use crate::shard::data::{AcksGate, Activity, Partitions, WRITE_CHECK_US};
 use crate::shard_env::ShardEnv;
 use crate::sorted::SortedMap;

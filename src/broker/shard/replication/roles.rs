@@ -12,7 +12,6 @@ use crate::config::Address;
 use crate::log::{Cut, ReplicaRole};
 use crate::mail::{Ask, Mail, Outbox, ReplicaNews};
 use crate::metadata::{self, Image, NO_LEADER};
-use crate::prelude::*;
 use crate::replica::{self, ChangeAnswer};
 use crate::shard::data::{AcksGate, Activity, Leadership, Turn};
 use crate::types::{Desk, LeaderEpoch, NodeId, Now, Offset, PartitionId, ShardId};

@@ -10,7 +10,6 @@
 use crate::mail::ReplicaNews;
 use crate::metadata::announced_acks::supports_early_failover;
 use crate::mutation::bug::Bug;
-use crate::prelude::*;
 use crate::shard::data::{Leadership, Partitions};
 use crate::sorted::SortedSet;
 use crate::types::Now;

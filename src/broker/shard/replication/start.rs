@@ -6,7 +6,6 @@ use crate::config::RetentionClock;
 use crate::log::{Cut, NoSource, ReplicaRole, StartCause};
 use crate::mail::{Outbox, ReplicaNews};
 use crate::metadata::NO_LEADER;
-use crate::prelude::*;
 use crate::replica::{StartFinding, StartInquiry, StartQuery};
 use crate::shard::data::Partitions;
 use crate::shard::upkeep::applied_retention_rules;

@@ -4,7 +4,6 @@ use super::{ReplicaView, Replicator};
 use crate::job::jobs;
 use crate::log::{Epochs, LogSeed, empty_snapshot, is_snapshot};
 use crate::mail::{Outbox, ReplicaNews};
-use crate::prelude::*;
 use crate::replica::{TierStart, TierTicket};
 use crate::shard::data::StoredLog;
 use crate::shard_env::ShardEnv;

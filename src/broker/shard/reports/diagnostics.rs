@@ -4,7 +4,6 @@ use crate::config::{BrokerConfig, hazards};
 use crate::controller::internal_topics::{replication_factors, shortfall};
 use crate::metadata::Image;
 use crate::metrics::{Growth, ShardDiagnostics};
-use crate::prelude::*;
 use crate::shard::Shard;
 use crate::shard::coordinators::group_coordinator;
 use crate::store::file_check::FileView;

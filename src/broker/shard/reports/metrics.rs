@@ -10,7 +10,6 @@ use crate::metrics::{
     PartitionTransactions, RemoteReadCounters, Report, Row, ShardReport, TransactionReport,
     Unsynced,
 };
-use crate::prelude::*;
 use crate::shard::Shard;
 use crate::shard::coordinators::{group_coordinator, transaction_coordinator};
 use crate::types::{Now, PartitionIndex, ShardId};

@@ -13,7 +13,6 @@ use crate::mail::{
 };
 use crate::metadata::{NewTopic, Refusal, Resource};
 use crate::mutation::bug::Bug;
-use crate::prelude::*;
 use crate::shard::data::Partitions;
 use crate::shard_env::{ShardEnv, required_ids, topic_config};
 use crate::share::{DeadLetter, Origin, encode_dead_letters};

@@ -28,7 +28,6 @@ use crate::mail::{
 };
 use crate::metadata::Refusal;
 use crate::metrics::{ShareCounters, ShareReport};
-use crate::prelude::*;
 use crate::shard::data::{Activity, Partitions, Readers, may_repair_from_remote};
 use crate::shard_env::ShardEnv;
 use crate::share::{Acknowledgement, Member, SharePartition};

@@ -12,7 +12,6 @@ use crate::mail::{
     CreateTopic, FetchBatches, ListOffset, MetadataWaiter, Outbox, ProduceBatch, TiersMail,
 };
 use crate::metadata::{NewTopic, Refusal};
-use crate::prelude::*;
 use crate::shard::data::Partitions;
 use crate::shard_env::{ShardEnv, topic_tiering};
 use crate::sorted::{SortedMap, SortedSet};

@@ -3,7 +3,6 @@
 //! Every delay is the longest that Kafka takes with the same configuration.
 
 use crate::config::{BrokerConfig, TopicConfig};
-use crate::prelude::*;
 use crate::shard::data::{Partition, RetentionLimits};
 use crate::types::Now;
 

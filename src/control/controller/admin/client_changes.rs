@@ -6,12 +6,10 @@ use crate::config::BrokerConfig;
 use crate::controller::Record;
 use crate::controller::active::{ActiveController, Then};
 use crate::metadata::{Image, QuotaOwner, Refusal};
-use crate::prelude::*;
 use crate::security::Requester;
 use crate::sorted::{SortedMap, SortedSet};
 use crate::types::{Now, ReturnTo};
 use crate::wire::ErrorCode;
-use easy_ext::ext;
 use std::sync::Arc;
 
 /// A change, with the client that requests it.
@@ -23,10 +21,10 @@ pub struct ClientChange {
     quota: Option<MutationQuota>,
 }
 
-#[ext(ClientChangeExt)]
-pub impl ClientChange {
+#[doc(hidden)]
+impl ClientChange {
     /// The change, its requester and the client id.
-    fn into_parts(self) -> (AdminAsk, Requester, Option<Arc<str>>) {
+    pub fn into_parts(self) -> (AdminAsk, Requester, Option<Arc<str>>) {
         (self.ask, self.requester, self.client_id)
     }
 }
@@ -40,13 +38,13 @@ pub struct ClientResult {
     changes: Vec<String>,
 }
 
-#[ext(ClientResultExt)]
-pub impl ClientResult {
-    fn throttle_time_ms(&self) -> i32 {
+#[doc(hidden)]
+impl ClientResult {
+    pub fn throttle_time_ms(&self) -> i32 {
         self.throttle_time_ms
     }
 
-    fn into_answer(self) -> AdminAnswer {
+    pub fn into_answer(self) -> AdminAnswer {
         self.answer
     }
 }
@@ -148,10 +146,10 @@ impl ActiveController {
     }
 }
 
-#[ext(AdminAskExt)]
-pub impl AdminAsk {
+#[doc(hidden)]
+impl AdminAsk {
     /// Attributes this change to a client, which has that `controller_mutation_rate`.
-    fn for_client(
+    pub fn for_client(
         self,
         requester: Requester,
         client_id: Option<Arc<str>>,
@@ -172,10 +170,10 @@ pub impl AdminAsk {
     }
 }
 
-#[ext(AdminAnswerExt)]
-pub impl AdminAnswer {
+#[doc(hidden)]
+impl AdminAnswer {
     /// Logs the changes behind this answer, which have committed.
-    fn audited(self) -> AdminAnswer {
+    pub fn audited(self) -> AdminAnswer {
         let AdminAnswer::ForClient(mut result) = self else {
             return self;
         };

@@ -5,7 +5,6 @@
 
 use super::throttle::{Latencies, Sample};
 use crate::metadata::Image;
-use crate::prelude::*;
 use crate::sorted::SortedMap;
 use crate::types::{NodeId, Now, PartitionId};
 use millstream_formats::internal::{ColdSort, LoadReport, ReplicaLoad};

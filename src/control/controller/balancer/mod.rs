@@ -26,7 +26,6 @@ pub use throttle::Latencies;
 use super::{Cluster, Draft, Record, Sessions};
 use crate::config::{BalancerConfig, BrokerConfig};
 use crate::metadata::{self, Image, ReplicaCopy, Resource};
-use crate::prelude::*;
 use crate::sorted::SortedMap;
 use crate::types::{NodeId, Now, PartitionId};
 use loads::Loads;

@@ -13,7 +13,6 @@ use crate::controller::{Cluster, Draft, Reassignment, Sessions};
 use crate::metadata::announced_acks::AnnouncedAcks;
 use crate::metadata::{BALANCER_COPIES_MAX, Election, NO_LEADER, PartitionChange, ReplicaCopy};
 use crate::mutation::bug::Bug;
-use crate::prelude::*;
 use crate::sorted::SortedMap;
 use crate::types::{NodeId, Now, PartitionId};
 

@@ -8,7 +8,6 @@ use crate::config::BalancerConfig;
 use crate::controller::reassign::is_moving;
 use crate::controller::support::is_tiered;
 use crate::metadata::{Image, NO_LEADER, Partition, PartitionChange, Topic};
-use crate::prelude::*;
 use crate::random::Random;
 use crate::sorted::{SortedMap, SortedSet};
 use crate::types::{NodeId, PartitionId, PartitionIndex};

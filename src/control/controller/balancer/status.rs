@@ -5,7 +5,6 @@ use super::planning::{NO_LEADER_REASON, Plan, PlannedMove};
 use super::survey::{Member, State};
 use crate::config::BalancerConfig;
 use crate::metadata::{Image, NO_LEADER, ReplicaCopy};
-use crate::prelude::*;
 use crate::types::{NodeId, Now};
 use millstream_client::internal::{BalancerStatus, BrokerBalance, PartitionMove};
 

@@ -5,7 +5,6 @@ use super::planner::Goal;
 use crate::controller::capacity::replicas_max;
 use crate::controller::support::lacks_store;
 use crate::metadata::Image;
-use crate::prelude::*;
 use crate::sorted::{SortedMap, SortedSet};
 use crate::types::{NodeId, Now};
 

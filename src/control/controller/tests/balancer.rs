@@ -5,7 +5,6 @@ use crate::config::BrokerConfig;
 use crate::controller::balancer::{Balancer, Latencies, LoadRequest};
 use crate::controller::brokers::by_directory;
 use crate::metadata::{PartitionChange, ReplicaCopy, config_record, place_replicas};
-use crate::prelude::*;
 use crate::types::PartitionId;
 use crate::wire::AssignReplicasToDirsRequest;
 use millstream_client::internal::BalancerStatus;

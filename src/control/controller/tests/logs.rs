@@ -4,7 +4,6 @@ use super::*;
 use crate::controller::log_election::{LogElections, Timeout};
 use crate::controller::{ElectionKind, partition_of};
 use crate::metadata::{BrokerEvent, LOG_REPORTS, STEP_ASIDE_DIRECTORY};
-use crate::prelude::*;
 use crate::types::PartitionId;
 use crate::wire::{AssignReplicasToDirsRequest, PartitionChangeRecord};
 use millstream_formats::internal::ReplicaLog;

@@ -1,7 +1,6 @@
 //! Assignors: what must hold for all, drawn from a seed, and how they share.
 
 use super::*;
-use crate::prelude::*;
 use crate::random::Random;
 use crate::types::{PartitionIndex, Uuid};
 

@@ -14,7 +14,6 @@ use crate::cost;
 use crate::group::config::GroupConfig;
 use crate::limits::{GROUP_REGEXES_MAX, REGEX_MATCHES_PER_TURN, REGEX_REFRESH_MS_MIN};
 use crate::metadata::Image;
-use crate::prelude::*;
 use crate::security::TopicFilter;
 use crate::sorted::{SortedMap, SortedSet};
 use crate::types::Timestamp;

@@ -13,7 +13,6 @@ use crate::metadata::Image;
 use crate::sorted::{SortedMap, SortedSet};
 use crate::types::{Offset, PartitionId, PartitionIndex, TopicId};
 use crate::wire::ErrorCode;
-use easy_ext::ext;
 use std::sync::Arc;
 
 /// The pause after a failed initialization, in microseconds. Each attempt writes to the log.
@@ -370,17 +369,17 @@ impl Coordinator {
     }
 }
 
-#[ext(CoordinatorExt)]
-pub impl Coordinator {
+#[doc(hidden)]
+impl Coordinator {
     /// The change that the last call has begun. The shard sends it once the call's records are committed, and reports
     /// the result to [`Coordinator::finish_state_change`] in any case.
-    fn take_state_change(&mut self) -> Option<StateChange> {
+    pub fn take_state_change(&mut self) -> Option<StateChange> {
         self.state_change.take()
     }
 
     /// Writes the result of a change. A topic succeeds as a whole, so that a retry gives all of its partitions the
     /// same start.
-    fn finish_state_change(
+    pub fn finish_state_change(
         &mut self,
         context: &Context<'_>,
         change: &StateChange,
@@ -392,7 +391,7 @@ pub impl Coordinator {
     }
 
     /// Ends a change whose result cannot be written, as a crash would.
-    fn abandon_state_change(&mut self, change: &StateChange) {
+    pub fn abandon_state_change(&mut self, change: &StateChange) {
         self.end_change(change);
     }
 }

@@ -6,7 +6,6 @@ use crate::group::coordinator::{Context, Step};
 use crate::group::offsets::Committed;
 use crate::group::{AnyRequest, Call, Delete, GroupConfig, Request};
 use crate::metadata::topic_record;
-use crate::prelude::*;
 use crate::types::{
     Desk, LeaderEpoch, Now, Offset, PartitionIndex, ProducerId, ReturnTo, ShardId, Timestamp,
     TopicId, Uuid,

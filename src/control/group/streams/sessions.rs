@@ -10,7 +10,6 @@ use crate::group::membership::{LEAVES_FOR_A_WHILE, Member};
 use crate::group::request::Refusal;
 use crate::group::timers::{GroupNumber, Timer};
 use crate::limits::REMOVAL_RETRY_MS;
-use crate::prelude::*;
 use crate::wire::ErrorCode;
 use millstream_client::diagnostics::RebalanceCause;
 use millstream_formats::internal::{

@@ -2,7 +2,6 @@
 
 use super::calls::{commit, commit_errors, committing};
 use super::*;
-use crate::prelude::*;
 
 const HOUR_MS: i64 = 60 * 60 * 1000;
 

@@ -2,7 +2,6 @@
 
 use super::calls::{commit, commit_errors, committing, fetching};
 use super::*;
-use crate::prelude::*;
 use crate::types::{LeaderEpoch, Offset, PartitionIndex, TopicId, Uuid};
 
 #[test]

@@ -1,7 +1,6 @@
 //! Tests of single voters, whose messages are passed by hand.
 
 use super::*;
-use crate::prelude::*;
 use crate::quorum::journal;
 use millstream_model::fixtures::at_us;
 

@@ -1,7 +1,6 @@
 //! Controller listeners, advertised addresses and the settings of single listeners.
 
 use super::*;
-use crate::prelude::*;
 
 const COMBINED: &str = "listeners=PLAINTEXT://:9092,C://:9093\ncontroller.listener.names=C\n";
 const CONTROLLER: &str =

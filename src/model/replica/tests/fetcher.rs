@@ -1,7 +1,6 @@
 //! A follower and its leader's answers, event by event.
 
 use super::{at_ms, partition_id};
-use crate::prelude::*;
 use crate::replica::*;
 use crate::types::{LeaderEpoch, NodeId, Offset, PartitionId};
 

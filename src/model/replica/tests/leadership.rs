@@ -2,7 +2,6 @@
 
 use super::{Registered, at_ms, broker, partition};
 use crate::metadata::{LOST_DIRECTORY, Partition};
-use crate::prelude::*;
 use crate::replica::*;
 use crate::types::{InSyncChanges, LeaderEpoch, NodeId, Offset, Uuid};
 

@@ -6,7 +6,6 @@ use super::departure::HOLD_US_MAX;
 use super::planner::{Planner, SAMPLE_US};
 use super::sweeps::Sweeps;
 use crate::mail::{ActiveShards, MoveReason, Outbox, ShardMove, ShardMoveMail, ShardSample};
-use crate::prelude::*;
 use crate::server::Worker;
 use crate::sorted::SortedMap;
 use crate::types::{Now, ShardId};

@@ -36,7 +36,6 @@ use crate::mail::{
     ActiveShards, DetachedPartition, MoveReason, Outbox, ShardMove, ShardMoveMail, ShardSample,
 };
 use crate::metrics::ShardMoveCounters;
-use crate::prelude::*;
 use crate::server::shared::pool_pieces;
 use crate::shard::shard_moves::set_active_shards;
 use crate::types::{Now, ShardId};

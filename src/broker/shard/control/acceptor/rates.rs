@@ -5,7 +5,6 @@
 
 use crate::config::BrokerConfig;
 use crate::metadata::Image;
-use crate::prelude::*;
 use crate::quota::{Least, Ledger, Window};
 use std::net::IpAddr;
 

@@ -20,7 +20,6 @@ use crate::log::TxnMarker;
 use crate::mail::{Answer, Outbox};
 use crate::metadata::OFFSETS_TOPIC_NAME;
 use crate::mutation::{Mutation, planted};
-use crate::prelude::*;
 use crate::shard::data::{AttachedCoordinator, LeaderChannel, Partition, Partitions};
 use crate::share_state::{self, Pruning};
 use crate::sorted::{SortedMap, SortedSet};

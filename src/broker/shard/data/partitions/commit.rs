@@ -6,7 +6,6 @@ use super::switch::SWITCH_CHECK_SLOT;
 use super::{Partitions, occupied};
 use crate::mail::{Outbox, Produced, ReplicaNews, WhyRefused};
 use crate::metrics::{Logs, WaitFor};
-use crate::prelude::*;
 use crate::shard::data::leadership::Leadership;
 use crate::shard::data::waiters::{Acks, PendingAck};
 use crate::store::note_caught_up;

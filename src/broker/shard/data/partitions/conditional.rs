@@ -10,7 +10,6 @@ use super::Partitions;
 use crate::batch::{Checked, Codec, Rules, check};
 use crate::io::Pieces;
 use crate::mail::{Produced, WhyRefused};
-use crate::prelude::*;
 use crate::shard::data::waiters::Acks;
 use crate::types::{Now, Offset};
 use crate::wire::ErrorCode;

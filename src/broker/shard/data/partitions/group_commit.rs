@@ -18,7 +18,6 @@ use crate::io::{Crc32c, DurableWrite, File, Presence};
 use crate::mail::Outbox;
 use crate::metrics::JournalCounters;
 use crate::mutation::bug::Bug;
-use crate::prelude::*;
 use crate::shard::data::Activity;
 use crate::shard::data::partition::Partition;
 use crate::shard_env::ShardEnv;

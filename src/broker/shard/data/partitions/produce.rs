@@ -13,7 +13,6 @@ use crate::log::{AppendOrigin, Refused, TxnMarker};
 use crate::mail::{ConnectionChecks, Outbox, ProduceAsk, ProducePart, Produced};
 use crate::metrics::WaitFor;
 use crate::mutation::{Mutation, planted};
-use crate::prelude::*;
 use crate::shard::data::Partition;
 use crate::shard::data::waiters::{Acks, Appended, PendingAck, Place};
 use crate::shard_env::ShardEnv;

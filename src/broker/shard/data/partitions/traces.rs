@@ -1,7 +1,6 @@
 //! Notes when the batches of traced requests are written, synced and committed on this shard.
 
 use crate::metrics::{Milestone, Milestones};
-use crate::prelude::*;
 use crate::shard::data::Partition;
 use crate::shard::data::leadership::Leadership;
 use crate::shard::data::responses::Responses;

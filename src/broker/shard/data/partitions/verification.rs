@@ -12,7 +12,6 @@ use super::{Partitions, occupied};
 use crate::batch::Header;
 use crate::log::TxnMarker;
 use crate::mail::{Outbox, ProduceAsk, ProducePart, Produced, WhyRefused, transactional_header};
-use crate::prelude::*;
 use crate::shard::data::Partition;
 use crate::shard::data::leader_channel::{LeaderChannel, Requester, Verification};
 use crate::shard::data::responses::Responses;

@@ -5,7 +5,6 @@ use super::fetch::{LookUp, To};
 use super::results::read_state;
 use crate::log::Isolation;
 use crate::mail::{Elsewhere, Outbox, ReadResult, ReplicaPart, SessionFeed};
-use crate::prelude::*;
 use crate::replica::{self, Comparison, FetchRefusal, FollowerFetch};
 use crate::shard::data::leadership::Leadership;
 use crate::shard::data::partitions::Partitions;

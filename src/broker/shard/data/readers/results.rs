@@ -2,7 +2,6 @@
 
 use crate::log::Isolation;
 use crate::mail::{LogOffsets, ReadResult};
-use crate::prelude::*;
 use crate::shard::data::leadership::Leadership;
 use crate::shard::data::partition::Partition;
 use crate::store::{Slice, Store, Want};

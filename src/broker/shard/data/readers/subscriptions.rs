@@ -21,7 +21,6 @@ use crate::mail::{
     LogOffsets, Outbox, PartitionChange, ReadPart, ReadResult, Replicas, SessionFeed, TailRecords,
 };
 use crate::mutation::{Mutation, planted};
-use crate::prelude::*;
 use crate::shard::data::leadership::Leadership;
 use crate::shard::data::partition::Partition;
 use crate::store::{Found, Store, Want};

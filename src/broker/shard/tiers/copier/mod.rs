@@ -20,7 +20,6 @@ use crate::config::{TieringSettings, TopicConfig, TopicTiering};
 use crate::mail::Outbox;
 use crate::metadata::Image;
 use crate::metrics::RemoteWriteCounters;
-use crate::prelude::*;
 use crate::shard::data::{Activity, Partition, Partitions};
 use crate::shard_env::ShardEnv;
 use crate::sorted::{SortedMap, SortedSet};

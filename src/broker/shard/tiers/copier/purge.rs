@@ -12,7 +12,6 @@ use crate::io::Disk;
 use crate::job::jobs;
 use crate::mail::Outbox;
 use crate::metadata::Image;
-use crate::prelude::*;
 use crate::shard::data::Partitions;
 use crate::shard::tiers::Tiers;
 use crate::shard_env::{ShardEnv, topic_tiering};

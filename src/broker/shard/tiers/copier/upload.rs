@@ -6,7 +6,6 @@ use crate::config::TopicTiering;
 use crate::job::jobs;
 use crate::log::{Corruption, FileKind, Flaw, Segment, Summary, file_name};
 use crate::mail::Outbox;
-use crate::prelude::*;
 use crate::shard::data::{Leadership, Partitions};
 use crate::shard::integrity::rewrite_indexes;
 use crate::shard::tiers::Tiers;

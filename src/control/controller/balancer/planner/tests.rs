@@ -1,7 +1,6 @@
 //! Each goal by example, and the invariants on random clusters.
 
 use super::*;
-use crate::prelude::*;
 use crate::random::Random;
 
 const GIB: u64 = 1 << 30;

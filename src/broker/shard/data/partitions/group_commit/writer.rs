@@ -12,7 +12,6 @@ use super::{Journals, OpenJournalFile, Partitions};
 use crate::io::{Crc32c, DurableWrite, File};
 use crate::mail::{Mail, Outbox};
 use crate::mutation::bug::Bug;
-use crate::prelude::*;
 use crate::shard_env::ShardEnv;
 use crate::store::journal::{
     Commit, FillJournal, JournalFile, JournalKind, OpenJournal, PageWriter,

@@ -8,7 +8,6 @@ use crate::io::{AppendedBytes, FileRange, Pieces, Residence};
 use crate::log::Isolation;
 use crate::mail::{Outbox, ReadPart, ReplicaPart, TopicOwners};
 use crate::mutation::bug::Bug;
-use crate::prelude::*;
 use crate::replica::{FollowerFetch, LastFetch};
 use crate::shard::data::partitions::{Partitions, occupied};
 use crate::shard::data::readers::check_follower;

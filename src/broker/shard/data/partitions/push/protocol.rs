@@ -2,7 +2,6 @@
 //! in their order, big-endian. The version of OpenPush is the version of this format.
 
 use crate::io::{FileRange, Pieces};
-use crate::prelude::*;
 use crate::types::{Few, LeaderEpoch, Offset, PartitionId, ShardId, Uuid};
 use bytes::BytesMut;
 

@@ -12,7 +12,6 @@ use crate::io::{Crc32c, Outcome, Presence, StagedFiles};
 use crate::job::JobOutput;
 use crate::mail::Outbox;
 use crate::metrics::{Logs, StagingCounters};
-use crate::prelude::*;
 use crate::shard::data::Partition;
 use crate::shard_env::ShardEnv;
 use crate::store::journal::JournalKind;

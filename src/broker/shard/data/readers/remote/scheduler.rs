@@ -7,7 +7,6 @@ use super::downloads::{LoadChunk, LoadIndex, StoredLog};
 use crate::config::BrokerConfig;
 use crate::log::ChunkPlan;
 use crate::mail::Outbox;
-use crate::prelude::*;
 use crate::shard::data::partitions::Partitions;
 use crate::shard::data::readers::Readers;
 use crate::sorted::SortedSet;

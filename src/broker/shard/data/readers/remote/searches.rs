@@ -5,7 +5,6 @@ use super::downloads::{SearchTime, StoredLog};
 use crate::job::jobs;
 use crate::log::{Epochs, Isolation, TimeTarget};
 use crate::mail::{OffsetPart, OffsetResult, Outbox};
-use crate::prelude::*;
 use crate::shard::data::partition::Partition;
 use crate::shard::data::partitions::Partitions;
 use crate::shard::data::readers::Readers;
