@@ -109,6 +109,7 @@ const IMPORTS: &[(&str, &[&str])] = &[
     ("server", &[ALL]),
     ("compat", &[ALL]),
     ("reexports", &[]),
+    ("logging", &[]),
     ("lib", &[ALL]),
 ];
 
@@ -270,6 +271,17 @@ fn log_statements_keep_their_released_targets() {
                 file.name
             )
         })
+    }));
+}
+
+#[test]
+fn broker_logs_with_its_own_macros() {
+    nothing(rooms().iter().filter_map(|file| {
+        let is_checked = file.name.starts_with("src/broker/") && file.room != "logging";
+        let mut named = paths_below("tracing", &file.code);
+        named.remove("level_filters");
+        (is_checked && !named.is_empty())
+            .then(|| format!("{}: use the macros of src/broker/logging.rs", file.name))
     }));
 }
 

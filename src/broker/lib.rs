@@ -108,6 +108,8 @@
 //! | stray | A partition's directory without a topic |
 //! | standing | How far a consumer group has come |
 
+#[macro_use]
+mod logging;
 // -- the packages below this one
 mod reexports;
 use millstream_control::quorum;

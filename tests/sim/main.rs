@@ -43,8 +43,6 @@
 //! **Not modelled.** Sectors written to the wrong place. A round takes no
 //! time, except in `scaling`: nothing else happens during it, so two shards never race for the memory that they share.
 
-#![cfg(feature = "mutations")]
-
 mod alone;
 mod broker;
 mod calls;

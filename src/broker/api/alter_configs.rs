@@ -215,7 +215,7 @@ fn check_dead_letter_topic(
     }
     let prefix = context.config.dead_letter_prefix();
     if !topic.starts_with(prefix) {
-        tracing::warn!(
+        warn!(
             "group {:?} cannot write dead letters to {topic:?}: the topic's name must begin with {prefix:?} ({NAME}.prefix)",
             resource.name
         );

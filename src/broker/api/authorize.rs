@@ -325,7 +325,7 @@ impl<'a> Context<'a> {
         let client = || self.requester();
         let name = &name[..name.floor_char_boundary(LOGGED_NAME_BYTES_MAX)];
         if rule.allows() {
-            tracing::debug!(target: AUDIT, "audit: {} was allowed {operation:?} on {resource_type:?} {name:?}: {rule}", client());
+            debug!(target: AUDIT, "audit: {} was allowed {operation:?} on {resource_type:?} {name:?}: {rule}", client());
             return;
         }
         let (window_end_us, denials) = &caller.denials;
@@ -337,10 +337,10 @@ impl<'a> Context<'a> {
         denials.store(count, Relaxed);
         if count <= DENIALS_LOGGED_MAX {
             let api = super::table::api_name(caller.api);
-            tracing::info!(target: AUDIT, "audit: {} was denied {operation:?} on {resource_type:?} {name:?} in {api}: {rule}", client());
+            info!(target: AUDIT, "audit: {} was denied {operation:?} on {resource_type:?} {name:?} in {api}: {rule}", client());
         } else if count == DENIALS_LOGGED_MAX + 1 {
             let seconds = (end_us - self.now.monotonic_us).div_ceil(1_000_000);
-            tracing::info!(target: AUDIT, "audit: {}: further denials on this connection are not logged for {seconds} s", client());
+            info!(target: AUDIT, "audit: {}: further denials on this connection are not logged for {seconds} s", client());
         }
     }
 

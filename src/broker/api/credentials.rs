@@ -41,7 +41,7 @@ pub(super) fn submit_token_change<T: Send + 'static>(
                 && refusal.code == ErrorCode::POLICY_VIOLATION
             {
                 let (caller, address) = (caller.as_str(), address.to_canonical());
-                tracing::info!(target: AUDIT, "audit: {caller:?} from {address} was refused a delegation token: {}", refusal.message);
+                info!(target: AUDIT, "audit: {caller:?} from {address} was refused a delegation token: {}", refusal.message);
             }
             respond(refusal.map_or(Ok(value), |refusal| Err(refusal.code)))
         }),

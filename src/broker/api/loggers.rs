@@ -98,7 +98,7 @@ pub(super) fn alter(
             None => format!("unset the log level of {logger}"),
         };
         context.audit_change(format_args!("{change}"));
-        tracing::warn!("a client {change}");
+        warn!("a client {change}");
     }
     installed.change(&changes);
     Ok(())

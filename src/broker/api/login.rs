@@ -422,7 +422,7 @@ fn establish(
             .min(NEVER_US - 1)
     });
     let address = context.session.peer.to_canonical();
-    tracing::debug!(target: AUDIT, "audit: {:?} from {address} authenticated with {mechanism}", principal.as_str());
+    debug!(target: AUDIT, "audit: {:?} from {address} authenticated with {mechanism}", principal.as_str());
     context.session.set_principal(principal);
     Ok(Round {
         token,
@@ -513,7 +513,7 @@ fn report_failure(context: &mut Context<'_>, cause: &str) {
     };
     *counter += 1;
     let address = context.session.peer.to_canonical();
-    tracing::info!(target: AUDIT, "audit: failed {stage} from {address}: {cause}");
+    info!(target: AUDIT, "audit: failed {stage} from {address}: {cause}");
 }
 
 /// The SCRAM users and delegation tokens of an image.

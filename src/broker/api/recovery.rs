@@ -30,7 +30,7 @@ pub(super) fn begin(
 ) -> Result<Progress, DecodeError> {
     let request: RecoveryStateRequest = head.decode(&frame)?;
     let (peer, controller) = (context.session.peer, request.controller_id);
-    tracing::debug!("sending the metadata to {peer} for the recovery of controller {controller}");
+    debug!("sending the metadata to {peer} for the recovery of controller {controller}");
     let response = RecoveryStateResponse {
         cluster_id: context.identity.cluster_id.to_string().into(),
         node_id: context.identity.node.0,

@@ -394,7 +394,7 @@ impl Head {
         if matches!(error.obstacle, Obstacle::TooLong(bytes) if bytes > bytes_max) {
             return format!("{}: {}", self.key.name(), cost::response_limit(bytes_max));
         }
-        tracing::error!("a response that cannot be written: {error}");
+        error!("a response that cannot be written: {error}");
         error.to_string()
     }
 

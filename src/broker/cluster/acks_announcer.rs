@@ -189,7 +189,7 @@ impl AcksAnnouncer {
                 if self.drain(now.monotonic_us, installed, out) {
                     self.shutdown = Some(Shutdown::Drained);
                 } else if is_over {
-                    tracing::warn!(
+                    warn!(
                         "stopping although followers may lack records that were acknowledged with acks=1, which are lost if another replica is elected"
                     );
                     self.shutdown = Some(Shutdown::Drained);

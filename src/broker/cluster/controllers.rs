@@ -372,7 +372,7 @@ impl Controllers {
         if !std::mem::replace(&mut self.has_reported_lost_logs, true) {
             for (topic, index, partition) in image.partitions() {
                 if may_become_candidate(partition, self.node) && shard.has_lost_log(topic, index) {
-                    tracing::warn!(
+                    warn!(
                         "the log of {}-{index} is in no log directory: asking the controller to elect another replica",
                         topic.name
                     );
@@ -608,9 +608,9 @@ impl Controllers {
         match membership.registered(now, response) {
             Ok(()) if membership.epoch() >= 0 => {
                 let epoch = membership.epoch();
-                tracing::info!("registered with the controller, broker epoch {epoch}");
+                info!("registered with the controller, broker epoch {epoch}");
             }
-            Ok(()) => tracing::warn!("broker registration rejected, retrying: {}", cause()),
+            Ok(()) => warn!("broker registration rejected, retrying: {}", cause()),
             Err(_) => {
                 self.failure = Some(format!("the controller refuses this broker: {}", cause()))
             }
@@ -627,13 +627,13 @@ impl Controllers {
         }
         let is_new = std::mem::replace(&mut self.heartbeat_error, error) != error;
         if is_new && error != ErrorCode::NONE {
-            tracing::warn!(
+            warn!(
                 "the controller refuses this broker's heartbeats: {}",
                 describe(error)
             );
         }
         if membership.beaten(now, response) && membership.phase() == Phase::Serving {
-            tracing::info!("this broker serves in its cluster");
+            info!("this broker serves in its cluster");
         }
         if error == ErrorCode::NONE {
             self.acks.on_heartbeat(now);

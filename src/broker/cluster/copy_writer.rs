@@ -141,16 +141,14 @@ impl CopyWriter {
         let was_failing = std::mem::replace(&mut self.is_failing, result.is_err());
         if let Err(error) = result {
             if !was_failing {
-                tracing::warn!(
-                    "cannot update the copy of the metadata log in {path}, retrying: {error}"
-                );
+                warn!("cannot update the copy of the metadata log in {path}, retrying: {error}");
             }
             self.segment = None;
             self.phase = Phase::Failed(update, now.monotonic_us + RETRY_US);
             return;
         }
         if was_failing {
-            tracing::info!("the copy of the metadata log in {path} is current again");
+            info!("the copy of the metadata log in {path} is current again");
         }
         if until_us.is_some() {
             self.released = update.end;

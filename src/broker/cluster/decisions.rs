@@ -405,7 +405,7 @@ impl Decisions {
 /// The response inside, if the controller accepted the Envelope.
 fn unwrap_envelope<'a>(envelope: &'a EnvelopeResponse<'_>) -> Option<&'a [u8]> {
     if envelope.error_code == ErrorCode::CLUSTER_AUTHORIZATION_FAILED {
-        tracing::warn!(
+        warn!(
             "failed to forward a request: this broker's principal lacks ClusterAction on the controller"
         );
     }

@@ -205,9 +205,7 @@ impl Followers {
             } => {
                 let Some(address) = address else {
                     // Its registration comes with a newer image, and another epoch.
-                    tracing::warn!(
-                        "broker {leader} leads, and does not say where brokers reach it"
-                    );
+                    warn!("broker {leader} leads, and does not say where brokers reach it");
                     return;
                 };
                 self.followed.insert(id, leader);
@@ -267,7 +265,7 @@ impl Followers {
                 if fetcher.begin_earlier(id) {
                     return cut(shard, id, Cut::All(first), context);
                 }
-                tracing::error!(?id, "the leader's batch at {first} overlaps the log here");
+                error!(?id, "the leader's batch at {first} overlaps the log here");
                 fetcher.append_failed(context.now, id, None);
             }
             ReplicaNews::Moved { id, position } => {
@@ -449,9 +447,7 @@ impl Followers {
             if (error == ErrorCode::NONE || is_followed()) && led.errors.record(now, id, error) {
                 let subject = id.map_or("records".into(), |id| partition_name(shard, id));
                 let (leader, code, cause) = (peers.address(peer), error.name(), error.message());
-                tracing::warn!(
-                    "failed to fetch {subject} from the leader at {leader}: {code}: {cause}"
-                );
+                warn!("failed to fetch {subject} from the leader at {leader}: {code}: {cause}");
             }
         }
         let epochs = |id, epoch| shard.replicas().epoch_end_here(id, epoch);
@@ -563,7 +559,7 @@ impl Followers {
                 .and_then(|fetcher| fetcher.restart_copy(id))
         {
             let (partition, start) = (partition_name(shard, id), leader.log_start);
-            tracing::warn!(
+            warn!(
                 "copying {partition} again from offset {start}: the replica lags by more than delete.retention.ms, \
                  and the leader has compacted records that it lacks"
             );
@@ -571,7 +567,7 @@ impl Followers {
                 .replicator()
                 .recopy(context.now, id, leader, context.out)
             {
-                tracing::warn!("failed to copy {partition} again: {}", error.name());
+                warn!("failed to copy {partition} again: {}", error.name());
             }
             return;
         }
@@ -596,7 +592,7 @@ impl Followers {
         if self.protected.insert(id) {
             let (partition, first, last) =
                 (partition_name(shard, id), offsets.start, offsets.end.0 - 1);
-            tracing::error!(
+            error!(
                 "keeping offsets {first} to {last} of {partition}, which are committed but missing from a leader that was \
                  elected without this replica: it stays out of sync until you ask for an unclean election of the partition \
                  or its topic has had unclean.leader.election.enable for unclean.leader.election.interval.ms; either moves \
@@ -653,7 +649,7 @@ fn warn_of_failed_truncation(
 ) {
     if let Err(error) = result {
         let partition = partition_name(shard, id);
-        tracing::warn!(
+        warn!(
             "failed to truncate {partition} to offset {offset}: {}",
             error.name()
         );

@@ -132,7 +132,7 @@ impl LeaderRequests {
                 context.out,
             ),
             Err(error) => {
-                tracing::error!("failed to decode a response from broker {node}: {error}");
+                error!("failed to decode a response from broker {node}: {error}");
                 fail(requests, shard, context);
             }
         }
@@ -331,7 +331,7 @@ fn verification_results(
         ErrorCode::NONE => ErrorCode::NETWORK_EXCEPTION,
         // The missing permission is this broker's, not the client's.
         ErrorCode::CLUSTER_AUTHORIZATION_FAILED => {
-            tracing::error!(
+            error!(
                 "failed to verify a transaction: this broker's principal lacks ClusterAction on the cluster"
             );
             ErrorCode::INVALID_TXN_STATE

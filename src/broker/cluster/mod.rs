@@ -814,7 +814,7 @@ impl Cluster {
             }
         };
         if let Err(error) = taken {
-            tracing::error!("another broker gives an answer that makes no sense: {error}");
+            error!("another broker gives an answer that makes no sense: {error}");
             followers.lost(peer, &[question], context.now);
             peers.call_again(peer, context);
         }

@@ -339,7 +339,7 @@ impl QuorumLink {
             }
             Heard::LedBy(leader) => self.follow(leader, peers, context),
             Heard::Refused(error) => {
-                tracing::debug!("the metadata log cannot be read now: {}", error.name());
+                debug!("the metadata log cannot be read now: {}", error.name());
                 self.retry(AGAIN_US, peers, context);
             }
         }
@@ -356,7 +356,7 @@ impl QuorumLink {
         }
         let address = peers.address(self.log).clone();
         if self.rejection.take().is_some() {
-            tracing::info!("accepting the controller at {address}: it has this broker's metadata");
+            info!("accepting the controller at {address}: it has this broker's metadata");
         }
         // The leader may have been reached by a configured address before it could name its own.
         self.turn_channels(&address, peers, context);
@@ -374,7 +374,7 @@ impl QuorumLink {
         let logged = self.rejection.as_ref();
         if logged.is_none_or(|(_, logged_us)| logged_us + REJECTED_LOG_US <= now.monotonic_us) {
             let message = format!("refusing the controller at {address}: {cause}");
-            tracing::error!("{message}");
+            error!("{message}");
             self.rejection = Some((message, now.monotonic_us));
         }
     }
@@ -439,7 +439,7 @@ impl QuorumLink {
         if self.logged_leader.as_ref() != Some(&leader) && self.rejection.is_none() {
             self.logged_leader = Some(leader.clone());
             let (node, epoch) = (leader.node, leader.epoch);
-            tracing::info!(
+            info!(
                 "controller {node} leads at {}, epoch {epoch}",
                 leader.address
             );

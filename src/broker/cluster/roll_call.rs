@@ -36,7 +36,7 @@ impl RollCall {
             self.silent_us += elapsed_us.min(session_ms * 1000 / 3);
             if self.silent_us >= session_ms * 1000 && !std::mem::replace(&mut self.is_blocked, true)
             {
-                tracing::error!(
+                error!(
                     "a shard is blocked, probably by a disk that hangs: asking the controller to fence this broker"
                 );
             }
@@ -61,7 +61,7 @@ impl RollCall {
         if self.missing == 0 {
             self.silent_us = 0;
             if std::mem::take(&mut self.is_blocked) {
-                tracing::info!("all shards run again");
+                info!("all shards run again");
             }
         }
     }

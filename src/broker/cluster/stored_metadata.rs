@@ -33,7 +33,7 @@ impl StoredMetadata {
         let replay = read_log(disk, &directory, committed_end).unwrap_or_else(|error| {
             if error.kind() != ErrorKind::NotFound {
                 let path = directory.display();
-                tracing::warn!(
+                warn!(
                     "cannot read the copy of the metadata log in {path}, fetching it again: {error}"
                 );
             }

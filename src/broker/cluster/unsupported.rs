@@ -48,7 +48,7 @@ impl FeatureGate {
         {
             if !self.warned.contains(&feature) {
                 self.warned.push(feature);
-                tracing::warn!("{cause}, but {harm}. {remedy}");
+                warn!("{cause}, but {harm}. {remedy}");
             }
         }
         Ok(())

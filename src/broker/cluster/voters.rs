@@ -176,7 +176,7 @@ impl Voters {
             }
             Err(why) => {
                 if contact.complaint.as_ref() != Some(&why) {
-                    tracing::error!(
+                    error!(
                         "the controller at {} cannot join this quorum: {why}",
                         contact.address
                     );

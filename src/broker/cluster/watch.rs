@@ -234,7 +234,7 @@ impl Watch {
                     peers.probe(address, evidence.probe_timeout_us(), context)
                 });
                 if peers.silent_calls(probe) >= PROBES {
-                    tracing::warn!(
+                    warn!(
                         "broker {id} is silent and accepts no connection, as when its machine is down or its disk hangs"
                     );
                     evidence.reported = Some(Loss::Unreachable);

@@ -96,7 +96,7 @@ impl ConnectionChecks {
         if until_us <= now_us && clients.next_warning_us.load(Relaxed) <= now_us {
             let next_us = now_us + WARNING_INTERVAL_US;
             clients.next_warning_us.store(next_us, Relaxed);
-            tracing::warn!(
+            warn!(
                 peer = %self.peer,
                 client = &*self.client_id,
                 "refused a compressed batch for {topic}: {fault}. All compressed batches of this client are now validated \

@@ -90,7 +90,7 @@ pub(super) fn prepare(
         .map(|(of, set)| (of.kind, &*of.name, &**set));
     let ignored = config::leftovers(configured).into_iter();
     for line in ignored.chain(metadata::leftover_quotas(image)) {
-        tracing::warn!("{line}");
+        warn!("{line}");
     }
     node.start(config, disk, Vec::new(), Some(metadata))
 }
@@ -283,7 +283,7 @@ pub(super) fn look_at_directories(
         if is_needed {
             return Err(at(path, &error));
         }
-        tracing::error!(
+        error!(
             "log directory {} is offline until the next start: {error}",
             path.display()
         );
@@ -347,7 +347,7 @@ pub(super) fn look_at_directories(
         let is_taken =
             |id: &mut Uuid| Some(*id) == home_id || directories.iter().any(|other| other.id == *id);
         if path != home && id.take_if(is_taken).is_some() {
-            tracing::warn!(
+            warn!(
                 "log directory {} gets a new directory.id: another log directory has the same",
                 path.display()
             );
@@ -439,7 +439,7 @@ pub(super) fn write_identities(
     {
         write(&directory.path, directory.id)?;
         if home.is_known && !directory.is_formatted {
-            tracing::warn!(
+            warn!(
                 "formatted {} as a new log directory: if its disk is not mounted, mount it and \
                  restart this node",
                 directory.path.display()
@@ -498,10 +498,10 @@ fn lock(disk: &dyn Disk, path: &Path, made: &mut Vec<PathBuf>) -> io::Result<()>
 
 fn log_replay(path: &Path, replayed: &Replayed) {
     if let Some(warning) = &replayed.warning {
-        tracing::warn!("{warning}");
+        warn!("{warning}");
     }
     if replayed.journals > 0 {
-        tracing::info!(
+        info!(
             segments = replayed.segments,
             bytes = replayed.bytes,
             invalid_blocks = replayed.invalid_blocks,
@@ -551,7 +551,7 @@ pub(super) fn take_markers(
 pub(super) fn put_back(disk: &dyn Disk, markers: &[(PathBuf, Vec<u8>)]) {
     for (path, text) in markers {
         if let Err(error) = files::replace(disk, path, text) {
-            tracing::warn!("{}: {error}", path.display());
+            warn!("{}: {error}", path.display());
         }
     }
 }

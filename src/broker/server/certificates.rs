@@ -66,10 +66,10 @@ impl ExpiryWarnings {
             }
             let ((listener, store), subject) = (&key, expiry.subject);
             match expiry.remaining_seconds {
-                ..0 => tracing::error!(
+                ..0 => error!(
                     "listener {listener}: {subject} in its {store} store has expired, so new connections fail"
                 ),
-                seconds => tracing::warn!(
+                seconds => warn!(
                     "listener {listener}: {subject} in its {store} store expires within {} h",
                     seconds.unsigned_abs().div_ceil(3600).max(1)
                 ),

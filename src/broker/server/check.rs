@@ -46,7 +46,7 @@ pub fn check_start(config: BrokerConfig) -> Result<(), StartError> {
             .transpose()?;
         return check_node(&Arc::new(config), is_fenced);
     }
-    tracing::info!("a broker is running on the log directories, so the ports are not checked");
+    info!("a broker is running on the log directories, so the ports are not checked");
     for listener in (config.listeners.iter_mut()).chain(&mut config.controller_listeners) {
         listener.port = 0;
     }
@@ -75,7 +75,7 @@ fn explain_fence(is_running: bool) {
             "after an unclean stop: a start and a clean stop, or `millstream log replay`, lift the fence"
         }
     };
-    tracing::info!("the log directories are fenced against other brokers {remedy}");
+    info!("the log directories are fenced against other brokers {remedy}");
 }
 
 fn check_node(config: &Arc<BrokerConfig>, awaits_replay: bool) -> Result<(), StartError> {
@@ -95,7 +95,7 @@ fn check_node(config: &Arc<BrokerConfig>, awaits_replay: bool) -> Result<(), Sta
     if awaits_replay {
         let (places, _) = list_places(disk, &node.directories)?;
         if places.values().any(|copies| copies.len() > 1) {
-            tracing::warn!(
+            warn!(
                 "this check compares the copies of a partition without replaying the journals, so the start may accept \
                  copies that it refuses, or refuse copies that it accepts"
             );

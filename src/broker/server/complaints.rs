@@ -35,7 +35,7 @@ impl Complaints {
             self.said = 0;
             let kept_back = std::mem::take(&mut self.kept_back);
             if kept_back > 0 {
-                tracing::warn!("{kept_back} more complaints about clients were not logged");
+                warn!("{kept_back} more complaints about clients were not logged");
             }
         }
         self.said += 1;

@@ -96,7 +96,7 @@ pub(super) fn find_cluster(config: &BrokerConfig) -> Result<Option<Seat>, StartE
         }
         if !std::mem::replace(&mut has_complained, true) {
             let seconds = config.replication.registration_timeout_ms / 1000;
-            tracing::warn!("waiting for a controller: {failures}; giving up after {seconds} s");
+            warn!("waiting for a controller: {failures}; giving up after {seconds} s");
         }
         std::thread::sleep(PAUSE);
     }

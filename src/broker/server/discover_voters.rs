@@ -139,7 +139,7 @@ fn agree(
         }
         if sys::monotonic_us() >= warn_us {
             warn_us = sys::monotonic_us() + WARN_AGAIN_US;
-            tracing::warn!(
+            warn!(
                 "waiting for the other controllers, because this node's directories are new: {}. Start them all, and check the \
                  quorum's addresses against their controller listeners",
                 failures.join("; ")

@@ -152,7 +152,7 @@ pub(super) fn find_duplicates(
     let mut conflicts = comparison.conflicts;
     if conflicts.is_empty() {
         for decision in comparison.decisions {
-            tracing::warn!("{decision}");
+            warn!("{decision}");
         }
         return Ok(comparison.duplicates);
     }

@@ -53,7 +53,7 @@ pub(super) fn run(
             if worker.is_ready() {
                 is_starting = false;
                 channels.has_started.store(true, Ordering::Relaxed);
-                tracing::info!(shards = channels.senders.len(), "the broker is ready");
+                info!(shards = channels.senders.len(), "the broker is ready");
                 notify::ready();
             } else {
                 wait.observe(|| worker.are_controllers_down(sys::clock()));

@@ -29,7 +29,7 @@ pub(super) fn check(config: &BrokerConfig) -> Result<(), StartError> {
         return Err(StartError(hazards.join(". ")));
     }
     for hazard in hazards {
-        tracing::warn!("{hazard}");
+        warn!("{hazard}");
     }
     if let Some((name, meant)) = misspelled_founding_setting(config)
         && !has_metadata_log(config)

@@ -49,7 +49,7 @@ pub fn format_storage(config: &BrokerConfig, format: &Format) -> Result<(), Star
         for directory in directories {
             write(directory, MetaProperties::NAME, meta.format().as_bytes())?;
         }
-        tracing::info!("formatted the log directories for cluster {id}, from {variable}");
+        info!("formatted the log directories for cluster {id}, from {variable}");
     }
     Ok(())
 }
@@ -114,7 +114,7 @@ fn check_cluster_id(
             "{mismatch}: correct or remove the variable, or mount another volume"
         )));
     }
-    tracing::warn!("{mismatch}, and keeps that id");
+    warn!("{mismatch}, and keeps that id");
     Ok(())
 }
 

@@ -113,7 +113,7 @@ impl HungWrites {
                 if let Err(error) =
                     sys::set_backlog(listener, if is_silent { 0 } else { self.backlog })
                 {
-                    tracing::warn!("failed to change the backlog of a listener: {error}");
+                    warn!("failed to change the backlog of a listener: {error}");
                 }
             }
         }
@@ -129,10 +129,10 @@ impl HungWrites {
         }
         let hung = checks.iter().position(|checks| *checks >= HUNG_CHECKS);
         match (self.is_hung.swap(hung.is_some(), Ordering::Relaxed), hung) {
-            (false, Some(shard)) => tracing::warn!(
+            (false, Some(shard)) => warn!(
                 "the log directory is stalled: a write blocks shard {shard}, so other brokers take over where they can"
             ),
-            (true, None) => tracing::info!("the log directory completes writes again"),
+            (true, None) => info!("the log directory completes writes again"),
             _ => {}
         }
     }

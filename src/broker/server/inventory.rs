@@ -73,7 +73,7 @@ pub(super) fn remember_partitions(
                 if may_be_in_use || !segment_bytes(disk, &path).is_ok_and(|bytes| bytes == 0) {
                     shard.note_quarantine_entry();
                 } else if let Err(error) = links::remove_log(disk, &path, &log_dirs) {
-                    tracing::warn!(
+                    warn!(
                         "failed to remove the deleted partition {}: {error}",
                         path.display()
                     );
@@ -110,7 +110,7 @@ pub(super) fn remember_partitions(
                 Ok(LogCondition::Wiped) => {
                     wiped.insert(id);
                 }
-                Ok(LogCondition::Short) => tracing::warn!(
+                Ok(LogCondition::Short) => warn!(
                     "{} ends below its recovery point {recovery_point}, so the last shutdown counts as unclean: \
                      records that no other replica has are lost",
                     path.display()
@@ -159,9 +159,9 @@ fn remove_alias(disk: &dyn Disk, link: &Path) {
     let shown = link.display();
     match disk.unlink(link) {
         Ok(()) => {
-            tracing::warn!("removed the link {shown}: another log directory has the same log")
+            warn!("removed the link {shown}: another log directory has the same log")
         }
-        Err(error) => tracing::warn!(
+        Err(error) => warn!(
             "ignoring the link {shown}, which leads to the log of another log directory and cannot be removed: {error}"
         ),
     }
@@ -172,7 +172,7 @@ fn keep_as_stray(disk: &dyn Disk, copy: &Path) -> Result<(), StartError> {
     let name = copy.file_name().unwrap_or_default().to_string_lossy();
     let stray = copy.with_file_name(format!("{}-stray", name.trim_end_matches("-future")));
     files::set_aside(disk, copy, &stray).map_err(|error| at(copy, &error))?;
-    tracing::warn!(
+    warn!(
         "{} is a copy of a partition that is in no log directory: renamed to {}",
         copy.display(),
         stray.display()

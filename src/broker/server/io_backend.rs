@@ -8,10 +8,10 @@ use crate::sys::BackendKind;
 pub(super) fn choose(config: &BrokerConfig) -> Result<BackendKind, StartError> {
     let requested = config.requested_io_backend();
     if requested == BackendKind::Epoll.name() {
-        tracing::info!("I/O back end: epoll, as millstream.io.backend says");
+        info!("I/O back end: epoll, as millstream.io.backend says");
     } else {
         let Err(error) = BackendKind::Uring.probe() else {
-            tracing::info!("I/O back end: io_uring");
+            info!("I/O back end: io_uring");
             return Ok(BackendKind::Uring);
         };
         if requested == BackendKind::Uring.name() {
@@ -19,7 +19,7 @@ pub(super) fn choose(config: &BrokerConfig) -> Result<BackendKind, StartError> {
                 "{error}; or set millstream.io.backend=auto to fall back to epoll"
             )));
         }
-        tracing::info!("I/O back end: epoll ({error})");
+        info!("I/O back end: epoll ({error})");
     }
     BackendKind::Epoll
         .probe()

@@ -31,7 +31,7 @@ pub(super) fn unrenewed_tickets(config: &BrokerConfig) -> Vec<UnrenewedTicket> {
 pub(super) fn review_keytabs(config: &BrokerConfig) {
     for (spec, acceptor) in acceptors(config) {
         if let Some(fault) = acceptor.review_keytab() {
-            tracing::error!("listener {} refuses Kerberos logins: {fault}", spec.name);
+            error!("listener {} refuses Kerberos logins: {fault}", spec.name);
         }
     }
 }
@@ -57,7 +57,7 @@ pub(super) fn warn_of_mistakes(config: &BrokerConfig, image: &Image) {
             && !host.is_empty()
             && !acceptor.serves(host)
         {
-            tracing::warn!(
+            warn!(
                 "listener {name} advertises {host}, but its Kerberos principal is not the service's at that host"
             );
         }
@@ -68,7 +68,7 @@ pub(super) fn warn_of_mistakes(config: &BrokerConfig, image: &Image) {
                 && !authorizer.super_users.contains(&principal)
                 && !acls.any(|acl| acl.principal == principal || acl.principal == "User:*")
             {
-                tracing::warn!(
+                warn!(
                     "nodes log in to listener {name} as {principal}, who has no ACL: add that to super.users"
                 );
             }
@@ -91,7 +91,7 @@ pub(super) fn check(config: &BrokerConfig) -> Result<(), StartError> {
         match verdict.unwrap_or_else(|_| Err(Error::timed_out())) {
             Ok(()) => {}
             Err(error) if error.is_outage() => {
-                tracing::warn!("the Kerberos keys of listener {name} are not verified: {error}");
+                warn!("the Kerberos keys of listener {name} are not verified: {error}");
                 break;
             }
             Err(error) => {

@@ -79,7 +79,7 @@ fn send(message: &[u8]) {
         return;
     };
     if let Err(error) = tell(&name, message) {
-        tracing::warn!("{SOCKET}={}: {error}", name.display());
+        warn!("{SOCKET}={}: {error}", name.display());
     }
 }
 

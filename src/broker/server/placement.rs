@@ -47,13 +47,13 @@ impl Placement {
         let mut pinned = ids(&cpus);
         claims.claim(&pinned);
         if pinned.is_empty() {
-            tracing::info!("the shards are not pinned: {reason}");
+            info!("the shards are not pinned: {reason}");
         } else {
-            tracing::info!("the shards are pinned to CPUs {}: {reason}", list(&pinned));
+            info!("the shards are pinned to CPUs {}: {reason}", list(&pinned));
         }
         pinned.retain(|cpu| machine.is_taken(*cpu));
         if !pinned.is_empty() {
-            tracing::warn!(
+            warn!(
                 "another broker is pinned to CPUs {} too: give each its own in shard.cpus, or set it to none",
                 list(&pinned)
             );

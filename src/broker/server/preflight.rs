@@ -88,7 +88,7 @@ fn find_controllers(
     let knows_voters = match owner {
         Owner::SingleController => {
             if are_several {
-                tracing::warn!(
+                warn!(
                     "{SERVERS}: {server} has several addresses, but this directory belongs to a single controller, which \
                      runs alone. To form a quorum, list each controller in that setting"
                 );
@@ -139,7 +139,7 @@ fn wait_for_addresses(
             }
             if addresses != last || sys::monotonic_us() >= warn_us {
                 warn_us = sys::monotonic_us() + WARN_AGAIN_US;
-                tracing::warn!("waiting for the other controllers: {why}");
+                warn!("waiting for the other controllers: {why}");
             }
         } else if addresses == last {
             return Ok(addresses);
@@ -196,7 +196,7 @@ fn check_bootstrap_server(config: &BrokerConfig) -> Result<(), StartError> {
     );
     // An existing cluster keeps running. With a name that does not resolve, controller.quorum.voters has made it alone.
     if addresses.is_empty() || has_metadata_log(config) {
-        tracing::warn!("{message}");
+        warn!("{message}");
         return Ok(());
     }
     Err(StartError(message))

@@ -36,7 +36,7 @@ impl Progress {
         std::thread::scope(|scope| {
             scope.spawn(move || {
                 while is_done.recv_timeout(INTERVAL) == Err(RecvTimeoutError::Timeout) {
-                    tracing::info!("starting: reading the metadata log and the log directories");
+                    info!("starting: reading the metadata log and the log directories");
                 }
             });
             let result = work();

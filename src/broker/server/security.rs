@@ -44,7 +44,7 @@ pub(super) fn load(config: &BrokerConfig) -> Result<(), StartError> {
         log_certificate("loaded", spec, tls);
     }
     for warning in config.exposure_warnings() {
-        tracing::warn!("{warning}");
+        warn!("{warning}");
     }
     warn_of_denied_listeners(config);
     Ok(())
@@ -76,7 +76,7 @@ fn warn_of_denied_listeners(config: &BrokerConfig) {
         return;
     }
     for (listener, _) in plaintext {
-        tracing::warn!(
+        warn!(
             "authorizer.class.name is set, so every client of listener {listener} is denied until an ACL allows \
              User:ANONYMOUS: use SASL, add such an ACL, or remove the setting (docs/security.md)"
         );
@@ -129,7 +129,7 @@ fn reconfigure(config: &BrokerConfig) {
     for (spec, tls) in tls_listeners(config) {
         match config.tls_settings(spec) {
             Ok(settings) => tls.reconfigure(settings),
-            Err(cause) => tracing::warn!("listener {} keeps its TLS settings: {cause}", spec.name),
+            Err(cause) => warn!("listener {} keeps its TLS settings: {cause}", spec.name),
         }
     }
 }
@@ -139,19 +139,19 @@ fn refresh(config: &BrokerConfig) {
         match tls.refresh() {
             Ok(true) => log_certificate("reloaded", spec, tls),
             Ok(false) => {}
-            Err(cause) => tracing::warn!("listener {} keeps its TLS stores: {cause}", spec.name),
+            Err(cause) => warn!("listener {} keeps its TLS stores: {cause}", spec.name),
         }
     }
 }
 
 fn log_certificate(verb: &str, spec: &ListenerSpec, tls: &ReloadableTls) {
     let certificate = tls.describe_certificate().unwrap_or_else(|| "none".into());
-    tracing::info!(
+    info!(
         "{verb} the TLS stores of listener {}; certificate: {certificate}",
         spec.name
     );
     for warning in millstream_auth::internal::all_warnings(tls) {
-        tracing::warn!("listener {}: {warning}", spec.name);
+        warn!("listener {}: {warning}", spec.name);
     }
 }
 

@@ -59,7 +59,7 @@ pub(super) fn serve_with(config: BrokerConfig, attach: &Attach<'_>) -> Result<()
         .map_while(|listener| sys::local_address(&listener.socket).ok())
         .collect();
     for address in &bound {
-        tracing::info!("listening on {address}");
+        info!("listening on {address}");
     }
     let sockets = listeners.iter().map(|listener| listener.socket.clone());
     let hung_writes = HungWrites::new(
@@ -70,11 +70,11 @@ pub(super) fn serve_with(config: BrokerConfig, attach: &Attach<'_>) -> Result<()
     );
     let absolute = |path: &Path| std::path::absolute(path).unwrap_or(path.to_owned());
     for directory in &config.log_dirs {
-        tracing::info!("the data is in {}", absolute(directory).display());
+        info!("the data is in {}", absolute(directory).display());
     }
     if !config.log_dirs.contains(&config.metadata_log_dir) {
         let directory = absolute(&config.metadata_log_dir);
-        tracing::info!("the metadata log is in {}", directory.display());
+        info!("the metadata log is in {}", directory.display());
     }
     let config = Arc::new(config);
     let files = Arc::new(Files);
@@ -236,7 +236,7 @@ fn run(
             .name("history".into())
             .spawn_scoped(scope, sample)
         {
-            tracing::warn!("failed to start the thread that keeps the history: {error}");
+            warn!("failed to start the thread that keeps the history: {error}");
         }
         // A single controller's node has no successor, and an explicit session timeout applies to blocked shards too.
         if config.controllers != config::Controllers::Own && config.detects_dead_machines() {
@@ -244,9 +244,7 @@ fn run(
             if let Err(error) =
                 watcher.spawn_scoped(scope, move || hung_writes.run(&stop_watching, takeover))
             {
-                tracing::warn!(
-                    "failed to start the thread that watches for hanging writes: {error}"
-                );
+                warn!("failed to start the thread that watches for hanging writes: {error}");
             }
         }
         let ends = threads.into_iter().map(|thread| thread.join());
@@ -343,11 +341,11 @@ fn kernel_config(config: &BrokerConfig, crowded: bool) -> KernelConfig {
 fn tell_residency() {
     match Residency::of_this_process() {
         Residency::Cachestat => {}
-        Residency::Mincore => tracing::info!(
+        Residency::Mincore => info!(
             "there is no cachestat here (Linux 6.5, or a seccomp profile that allows it): mincore tells which \
              records are in memory, for some 20 us of processor time per MiB fetched"
         ),
-        Residency::Unknown => tracing::warn!(
+        Residency::Unknown => warn!(
             "neither cachestat nor mincore tells which records are in memory: worker threads read what is \
              fetched, which costs processor time; allow cachestat in the seccomp profile"
         ),
@@ -356,11 +354,11 @@ fn tell_residency() {
 
 fn raise_descriptors() {
     match sys::rlimit::raise_descriptors() {
-        Ok(limit) => tracing::info!(
+        Ok(limit) => info!(
             "up to {} open files: connections, and segments in use",
             limit.now
         ),
-        Err(error) => tracing::warn!("the limit of open files stays as it is: {error}"),
+        Err(error) => warn!("the limit of open files stays as it is: {error}"),
     }
 }
 
@@ -375,7 +373,7 @@ pub(super) fn open_listeners(config: &BrokerConfig) -> Result<Vec<Listening>, St
             Ok(listening) => open.push(listening),
             Err(why) if !may_serve_alone(config) => return Err(why),
             Err(why) => {
-                tracing::warn!("other brokers cannot join this one: {why}");
+                warn!("other brokers cannot join this one: {why}");
                 // A listener's index selects its security, so none may move up.
                 break;
             }

@@ -67,12 +67,12 @@ impl StopHandler {
         let (shared, mut signals) = (handler.clone(), Signals::default());
         sys::signals::on_stop(move |signal| match signals.take(sys::monotonic_us()) {
             Demand::Stop => {
-                tracing::info!("{signal}: stopping");
+                info!("{signal}: stopping");
                 shared.stop();
             }
-            Demand::Nothing => tracing::info!("{signal} again, together with the first: stopping"),
+            Demand::Nothing => info!("{signal} again, together with the first: stopping"),
             Demand::EndAtOnce => {
-                tracing::warn!("{signal} again: ending without a clean stop");
+                warn!("{signal} again: ending without a clean stop");
                 sys::log_output::flush_and_exit(1);
             }
         })?;

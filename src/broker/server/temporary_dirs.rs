@@ -31,7 +31,7 @@ pub(super) fn check(config: &BrokerConfig) -> Result<(), StartError> {
                      /var/lib/millstream"
                 )));
             }
-            Some(Hazard::Cleaned(root)) => tracing::warn!(
+            Some(Hazard::Cleaned(root)) => warn!(
                 "{path} is in {root}, where a cleaner or a reboot may remove files: keep records that matter in another \
                  directory"
             ),

@@ -38,7 +38,7 @@ impl Threads {
         nodes.sort_unstable();
         let remote_threads = remote_threads.map(|it| it.map(|total| total.min(DISK_THREADS_MAX)));
         if let Some([reading, writing]) = remote_threads {
-            tracing::info!("up to {reading} threads read the remote tier, and {writing} write it");
+            info!("up to {reading} threads read the remote tier, and {writing} write it");
         }
         let mut pools = Vec::new();
         let mut threads = 0;
@@ -60,7 +60,7 @@ impl Threads {
                 .map_err(|error| StartError(format!("cannot start threads: {error}")))?;
             pools.push((shards[0], pool));
         }
-        tracing::info!(threads, "loading the logs");
+        info!(threads, "loading the logs");
         Ok(Threads {
             placement,
             backend,

@@ -525,7 +525,7 @@ impl Worker {
             self.history.laps.end(now, "the cluster's timers", || None);
         }
         if self.leave_until_us.is_some_and(|at| at <= now.monotonic_us) {
-            tracing::warn!("the controller does not let this broker go: it stops all the same");
+            warn!("the controller does not let this broker go: it stops all the same");
             self.stop(out);
         }
         if self.draining.is_some_and(|at| at <= now.monotonic_us) {

@@ -13,7 +13,7 @@ impl ShardEnv {
     /// The broker cannot go on.
     pub(crate) fn fail(&mut self, why: String) {
         if self.failure.is_none() {
-            tracing::error!("the broker stops: {why}");
+            error!("the broker stops: {why}");
             self.failure = Some(why);
         }
     }

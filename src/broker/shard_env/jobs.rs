@@ -245,7 +245,7 @@ impl ShardEnv {
     ) {
         self.submit(job, out, move |_: &mut ShardEnv, _, _, result, _| {
             if let Err(error) = result {
-                tracing::warn!("{consequence}: {error}");
+                warn!("{consequence}: {error}");
             }
         });
     }
@@ -259,9 +259,7 @@ impl ShardEnv {
                 if let Err(error) = result
                     && error.kind() != ErrorKind::NotFound
                 {
-                    tracing::warn!(
-                        "a deleted partition's files stay until the next start: {error}"
-                    );
+                    warn!("a deleted partition's files stay until the next start: {error}");
                 }
             },
         );

@@ -178,17 +178,17 @@ impl ShardEnv {
         let trusted = self.clock.read(now);
         match (was_ahead, self.clock.ahead_ms() / 1000) {
             _ if self.id != ShardId(0) => {}
-            (false, seconds @ 1..) => tracing::error!(
+            (false, seconds @ 1..) => error!(
                 "the clock is {seconds} s ahead of the time that has passed or of the other brokers, so retention does \
                  not follow it: correct it; if it is right, wait an hour or restart this broker"
             ),
-            (true, 0) => tracing::info!("retention follows the clock again"),
+            (true, 0) => info!("retention follows the clock again"),
             _ => {}
         }
         if let Some(behind_ms) = self.clock.newly_behind_ms(now)
             && self.id == ShardId(0)
         {
-            tracing::error!(
+            error!(
                 "the clock is {} s behind the time that has passed or the other brokers: correct it or, if it is \
                  right, restart this broker",
                 behind_ms / 1000

@@ -48,7 +48,7 @@ jobs! {
         unlink: Vec<PathBuf>
     ) in Bulk -> Result<()> {
         for error in Ledger::close_all(disk, &ledgers) {
-            tracing::error!("journals stay until the next start or `millstream log replay`: {error}");
+            error!("journals stay until the next start or `millstream log replay`: {error}");
         }
         for (path, content) in &checkpoints {
             files::replace(disk, path, content)?;
@@ -152,18 +152,18 @@ impl StoredCheckpoint {
         let path = self.path.display();
         let result = match (&self.file, &self.copy) {
             (file, Some(copy)) if file.as_ref() != Some(copy) => {
-                tracing::warn!(
+                warn!(
                     "{path} is damaged, outdated or missing: restoring it from its checksummed copy"
                 );
                 files::write_beside(disk, &self.path, ".part", copy)
             }
             (Some(file), None) if parse(file).is_some() => write_copy(disk, &self.path, file),
-            (Some(_), None) => return tracing::warn!("{path} is damaged and counts as empty"),
+            (Some(_), None) => return warn!("{path} is damaged and counts as empty"),
             (None, None) => files::unlink_if_there(disk, &copy_path(&self.path)),
             (_, Some(_)) => Ok(()),
         };
         if let Err(error) = result {
-            tracing::warn!("failed to repair {path}: {error}");
+            warn!("failed to repair {path}: {error}");
         }
     }
 }

@@ -322,11 +322,11 @@ impl Cleaning {
             Ok(Stepped::Done(cleaned)) => {
                 let directory = directory.display();
                 let (from, to) = pass.bytes();
-                tracing::debug!(%directory, %cleaned, "compacted {from} bytes to {to}");
+                debug!(%directory, %cleaned, "compacted {from} bytes to {to}");
                 if let Some((offset, fault)) = pass.unreadable()
                     && !self.has_unreadable_batch
                 {
-                    tracing::warn!(
+                    warn!(
                         %directory,
                         "the batch at offset {offset} is not compacted, and later tombstones are kept: {fault}"
                     );
@@ -357,11 +357,11 @@ impl Cleaning {
                 return AfterStep::DiskFailed(error);
             }
             CompactionFault::Io(error) => {
-                tracing::warn!(%directory, "compaction is put off: {error}");
+                warn!(%directory, "compaction is put off: {error}");
                 false
             }
             fault @ (CompactionFault::Segment { .. } | CompactionFault::TooLarge(_)) => {
-                tracing::error!(%directory, "it is not compacted until the next start: {fault}");
+                error!(%directory, "it is not compacted until the next start: {fault}");
                 if let CompactionFault::Segment { base, .. } = fault {
                     self.uncleanable_segment = Some(base);
                 }
@@ -384,7 +384,7 @@ impl Cleaning {
     pub(super) fn removed(&mut self, bars: bool, result: io::Result<()>, directory: &Path) {
         if let Err(error) = &result {
             let directory = directory.display();
-            tracing::error!(%directory, "it is not compacted until the next start: {error}");
+            error!(%directory, "it is not compacted until the next start: {error}");
             self.uncleanable_segment = None;
         }
         self.state = match bars || result.is_err() {

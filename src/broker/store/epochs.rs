@@ -51,7 +51,7 @@ impl Store {
     /// Replaces epochs that the remote tier has refuted.
     pub(crate) fn correct_epochs(&mut self, epochs: Epochs, out: &mut Operations) {
         let (directory, name) = (self.directory.display(), files::LEADER_EPOCHS);
-        tracing::warn!(%directory, "{name} contradicted the remote segments and was rebuilt from them");
+        warn!(%directory, "{name} contradicted the remote segments and was rebuilt from them");
         self.log.correct_epochs(epochs);
         self.repairs().forget_epoch_flaws();
         self.write_epochs(out);

@@ -213,7 +213,7 @@ impl<'a> FileChecks<'a> {
             }
             Err(error) => {
                 let directory = store.directory.display();
-                tracing::error!(%directory, "failed to look for removed files: {error}");
+                error!(%directory, "failed to look for removed files: {error}");
             }
         }
         if occasion == Occasion::Close && is_at_rest(store) {
@@ -255,9 +255,9 @@ fn apply(store: &mut Store, occasion: Occasion, outcome: Restoration, out: &mut 
         let path = FileView(store).path(*base);
         let path = path.display();
         if occasion == Occasion::Close {
-            tracing::error!("{path} was taken away, and the log is closed without it: {cause}");
+            error!("{path} was taken away, and the log is closed without it: {cause}");
         } else if is_new {
-            tracing::error!("{path} was taken away, and cannot be restored yet: {cause}");
+            error!("{path} was taken away, and cannot be restored yet: {cause}");
         }
     }
     let is_complete = outcome.unrestored.is_empty();

@@ -229,7 +229,7 @@ impl LogToLoad {
         match topic_id::probable_topic_of(disk, &self.directory)? {
             Some(stored) if log::is_near_topic_id(stored, self.topic) => {
                 let (directory, name) = (self.directory.display(), files::PARTITION_METADATA);
-                tracing::warn!(%directory, "{name} is damaged and is rewritten");
+                warn!(%directory, "{name} is damaged and is rewritten");
             }
             Some(_) => return Ok(Some(Reason::Unassigned)),
             None if planted(Mutation::AdoptedWithoutTopicId) => return Ok(None),
@@ -391,7 +391,7 @@ fn open_cut(
     drop(sources);
     drop(lazy_files);
     for found in &loaded.found {
-        tracing::warn!(directory = %directory.display(), "{found}");
+        warn!(directory = %directory.display(), "{found}");
     }
     corrections::write_restored_headers(disk, directory, &loaded.log)?;
     // Without checkpoints, recovery may have taken a gap left by compaction for a segment's lost end.
@@ -414,7 +414,7 @@ fn open_cut(
     }
     lost.note_gaps(&mut loaded.log, remembered.cleaned > Offset(0))?;
     if !apply(disk, directory, &loaded)? {
-        tracing::warn!(directory = %directory.display(), "the disk is full: the log is opened without some index files");
+        warn!(directory = %directory.display(), "the disk is full: the log is opened without some index files");
         loaded.log.note_unwritten_files();
     }
     let active = match active {
@@ -655,12 +655,12 @@ jobs! {
         // In place, which reuses the blocks of a damaged file.
         let written = files::write_in_place(disk, &path, &snapshot);
         if !written_or_removed(disk, written, &[path])? {
-            tracing::warn!(directory = %load.directory.display(), "the disk is full: {name} is restored only in memory");
+            warn!(directory = %load.directory.display(), "the disk is full: {name} is restored only in memory");
             let is_only_copy = !load.is_replicated;
             return load.open_with(disk, tier, is_only_copy, Some(&UnwrittenSnapshot { offset, content: snapshot }));
         }
         disk.sync_directory(&load.directory)?;
-        tracing::info!(directory = %load.directory.display(), "restored {name}");
+        info!(directory = %load.directory.display(), "restored {name}");
         load.open(disk, tier)
     }
 }

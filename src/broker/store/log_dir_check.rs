@@ -82,7 +82,7 @@ jobs! {
                 Ok(file) => {
                     // As at the start, the lock lasts as long as the process.
                     std::mem::forget(file);
-                    tracing::warn!("{} was removed, and is restored", lock.display());
+                    warn!("{} was removed, and is restored", lock.display());
                 }
                 Err(error) => unrestored.push((lock, error.to_string())),
             }
@@ -112,7 +112,7 @@ fn restore_identity(disk: &dyn Disk, directory: &Path, identity: &str) -> Result
         )),
         None => {
             fence::write_identity(disk, directory, identity)?;
-            tracing::warn!("{} was removed, and is restored", path.display());
+            warn!("{} was removed, and is restored", path.display());
             Ok(())
         }
     }

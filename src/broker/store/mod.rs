@@ -840,7 +840,7 @@ impl Store {
         self.log.end_completions();
         if self.health.set_failing(false) {
             let directory = self.directory.display();
-            tracing::info!(%directory, "appends work again");
+            info!(%directory, "appends work again");
         }
         if epochs_changed {
             self.write_epochs(out);
@@ -876,7 +876,7 @@ impl Store {
     fn appends_failed(&mut self, why: &str) -> Event {
         if self.health.set_failing(true) {
             let directory = self.directory.display();
-            tracing::error!(%directory, "failed to append to a partition: {why}");
+            error!(%directory, "failed to append to a partition: {why}");
         }
         self.queue.clear();
         self.log.abandon();
@@ -887,13 +887,13 @@ impl Store {
     fn put_off(&mut self, what: &str, error: &io::Error) {
         if self.durability.note_postponed() {
             let directory = self.directory.display();
-            tracing::warn!(%directory, "{what} is put off: {error}");
+            warn!(%directory, "{what} is put off: {error}");
         }
     }
 
     fn fail_for_good(&mut self, what: &str, error: &io::Error, disk: bool) -> Event {
         let why = format!("{what}: {error}");
-        tracing::error!(directory = %self.directory.display(), "partition is offline: {why}");
+        error!(directory = %self.directory.display(), "partition is offline: {why}");
         self.take_offline();
         Event::Offline { why, disk }
     }

@@ -241,7 +241,7 @@ impl Relocation {
             // The old one goes on, and the next start must not find two.
             match files::set_aside(disk, directory, &self.to) {
                 Err(error) if error.kind() != ErrorKind::NotFound => {
-                    tracing::error!(
+                    error!(
                         "failed to roll back the move to {}: {error}; delete that directory before the next start",
                         directory.display()
                     );

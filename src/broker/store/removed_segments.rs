@@ -272,9 +272,7 @@ impl ExpectedFiles {
         }
         files::set_aside(disk, renamed, &self.directory).ok()?;
         let (directory, renamed) = (self.directory.display(), renamed.display());
-        tracing::warn!(
-            "{directory} was renamed to {renamed} while it was in use, and is renamed back"
-        );
+        warn!("{directory} was renamed to {renamed} while it was in use, and is renamed back");
         Some(())
     }
 
@@ -295,7 +293,7 @@ impl ExpectedFiles {
             files::make_directory(disk, directory)
                 .map_err(|error| check_log_dir(disk, directory, error))?;
             files::sync_parent(disk, directory)?;
-            tracing::warn!("{} was removed, and is created again", directory.display());
+            warn!("{} was removed, and is created again", directory.display());
         }
         if let Some(topic) = self.topic.filter(|topic| found.topic != Some(*topic)) {
             letter_case::check(disk, directory)?;
@@ -310,7 +308,7 @@ impl ExpectedFiles {
                 self.keep_as_stray(disk, &path)?;
             }
             topic_id::restore(disk, directory, topic)?;
-            tracing::warn!("{} was removed or changed, and is restored", path.display());
+            warn!("{} was removed or changed, and is restored", path.display());
         }
         // The next load tells lost segments from deleted ones by it.
         if self.list.is_some() && !found.segments.is_empty() && !found.has(segment_list::FILE_NAME)
@@ -353,7 +351,7 @@ impl ExpectedFiles {
         disk.sync(&file)?;
         files::sync_names(disk, &self.directory)?;
         let (path, fate) = (path.display(), presence.participle());
-        tracing::warn!("{path} was {fate}, and is restored");
+        warn!("{path} was {fate}, and is restored");
         Ok(file)
     }
 
@@ -381,9 +379,7 @@ impl ExpectedFiles {
         disk.rename(path, &kept)?;
         files::sync_names(disk, &stray)?;
         let (path, kept) = (path.display(), kept.display());
-        tracing::warn!(
-            "{path} is not the file that this broker has written, and is moved to {kept}"
-        );
+        warn!("{path} is not the file that this broker has written, and is moved to {kept}");
         Ok(())
     }
 
@@ -402,7 +398,7 @@ impl ExpectedFiles {
             if !found.has(&log::file_name(*base, FileKind::Index))
                 && let Err(error) = files::note(disk, &index, &[])
             {
-                tracing::warn!("failed to record a loss in {}: {error}", index.display());
+                warn!("failed to record a loss in {}: {error}", index.display());
             }
         }
         let is_lost = |it: &&ExpectedSegment| lost.contains(&it.segment.base);

@@ -93,7 +93,7 @@ impl Store {
 jobs! {
     WriteList(disk, directory: PathBuf, list: Option<SegmentList>) in Bulk -> Result<()> {
         write(disk, &directory, list, true)
-            .inspect_err(|error| tracing::warn!(directory = %directory.display(), "failed to update {FILE_NAME}: {error}"))
+            .inspect_err(|error| warn!(directory = %directory.display(), "failed to update {FILE_NAME}: {error}"))
     }
 }
 
@@ -105,7 +105,7 @@ pub(crate) fn mark_outdated(disk: &dyn Disk, log_dir: &Path) {
         if let Some(mut list) = SegmentList::parse(&file) {
             list.is_outdated = true;
             if let Err(error) = files::note(disk, &path, &list.encode()) {
-                tracing::warn!("failed to update {}: {error}", path.display());
+                warn!("failed to update {}: {error}", path.display());
             }
         }
     }
@@ -132,7 +132,7 @@ pub(super) fn write(
     if let Some(list) = list {
         match overwrite(disk, &path, &list.encode()) {
             Ok(()) => return Ok(()),
-            Err(error) => tracing::debug!("failed to write {}: {error}", path.display()),
+            Err(error) => debug!("failed to write {}: {error}", path.display()),
         }
     }
     let removed = disk

@@ -138,7 +138,7 @@ fn adopt_log_starts(
     }
     for (path, written) in replaced {
         if let Err(error) = sync_or_remove(disk, &path, written) {
-            tracing::warn!("failed to update {}: {error}", path.display());
+            warn!("failed to update {}: {error}", path.display());
         }
     }
 }

@@ -49,7 +49,7 @@ impl StoredStart {
     pub(super) fn apply(self, directory: &Path, log: &mut Log) {
         log.agreed_start = AgreedStart::load(&self.file, self.checkpoint, log).map(Box::new);
         if log.agreed_start.is_none() {
-            tracing::warn!(directory = %directory.display(), "{AGREED_START} is damaged and is written again");
+            warn!(directory = %directory.display(), "{AGREED_START} is damaged and is written again");
         }
     }
 }

@@ -218,7 +218,7 @@ impl Store {
             }
             Err(error) => {
                 let directory = self.directory.display();
-                tracing::warn!(%directory, "old segments cannot be deleted yet: {error}");
+                warn!(%directory, "old segments cannot be deleted yet: {error}");
                 None
             }
         }

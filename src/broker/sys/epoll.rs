@@ -114,7 +114,7 @@ impl Epoll {
             // ENOMEM, or ENOSPC at fs.epoll.max_user_watches. Nothing would ever report this socket, so its connection
             // ends. A listener's acceptor gets the error.
             if let InFlight::Poll(_) = operation {
-                tracing::warn!("failed to watch a connection with epoll, so it is closed: {error}");
+                warn!("failed to watch a connection with epoll, so it is closed: {error}");
                 super::socket::shut_down(socket);
             }
             self.finished.push((operation, Err(error)));

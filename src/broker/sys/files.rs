@@ -379,7 +379,7 @@ fn reaper() -> Arc<Reaper> {
                     }
                 });
             if let Err(error) = started {
-                tracing::warn!("files close on the shards: {error}");
+                warn!("files close on the shards: {error}");
             }
             Arc::new(Reaper { closing })
         })
@@ -397,7 +397,7 @@ pub(super) fn close_descriptor(number: RawFd) {
             Some(libc::EINTR) => {}
             // EIO, ENOSPC, EDQUOT: a write-back failed earlier. A file system in user space (FUSE) and a filter
             // of system calls (seccomp) answer what they like. Durability does not depend on it: fdatasync tells.
-            _ => tracing::warn!("close of descriptor {number}: {error}"),
+            _ => warn!("close of descriptor {number}: {error}"),
         }
     }
 }

@@ -50,7 +50,7 @@ impl Pipes {
         // SAFETY: pipe2 writes two numbers.
         if unsafe { libc::pipe2(ends.as_mut_ptr(), libc::O_CLOEXEC | libc::O_NONBLOCK) } != 0 {
             // EMFILE, ENFILE: no descriptors. ENOMEM: no memory. The caller reads instead.
-            tracing::debug!("no pipe: {}", Error::last_os_error());
+            debug!("no pipe: {}", Error::last_os_error());
             return None;
         }
         // SAFETY: a plain call on a descriptor just opened. EPERM, EBUSY: it stays as it is.

@@ -43,7 +43,7 @@ pub(super) fn start_sampling() {
                 }
             });
         if let Err(error) = started {
-            tracing::warn!("dirty pages are not watched: {error}");
+            warn!("dirty pages are not watched: {error}");
         }
     });
 }

@@ -199,7 +199,7 @@ fn prepare(socket: &OwnedFd, buffers: Buffers) {
         results.push(setsockopt(socket, sockopt::ReceiveTimestamp, &true));
     }
     for error in results.into_iter().filter_map(|result| result.err()) {
-        tracing::debug!("option of a socket: {error}");
+        debug!("option of a socket: {error}");
     }
 }
 
@@ -402,6 +402,6 @@ pub(super) fn shut_down(socket: &Socket) {
         // The peer was faster.
         Err(nix::errno::Errno::ENOTCONN) => {}
         // A filter of system calls refuses it: the connection ends when its last holder drops it.
-        Err(errno) => tracing::warn!("shutdown of a socket: {errno}"),
+        Err(errno) => warn!("shutdown of a socket: {errno}"),
     }
 }

@@ -185,7 +185,7 @@ impl<W: Send + 'static> Threads<W> {
                 && let Err(error) = self.grow(false)
             {
                 // The system's limit of threads is reached. The existing ones do the work.
-                tracing::debug!("failed to start a thread: {error}");
+                debug!("failed to start a thread: {error}");
             }
             (self.perform)(work);
             self.idle.fetch_add(1, Relaxed);

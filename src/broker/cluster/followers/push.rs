@@ -263,7 +263,7 @@ impl Led {
         {
             let address = peers.address(self.peer).clone();
             if push.open_attempts == UNLOGGED_ATTEMPTS {
-                tracing::warn!(
+                warn!(
                     "cannot open a push link to the leader at {address}, so its records are fetched: check its log and its connection limits"
                 );
             }
@@ -419,7 +419,7 @@ impl Followers {
             Ok(Handled::Obsolete) => {}
             Err(MalformedFrame) => {
                 let leader = peers.address(peer);
-                tracing::error!("the leader at {leader} has pushed a malformed frame");
+                error!("the leader at {leader} has pushed a malformed frame");
             }
         }
         self.close_link(peer, shard, peers, context);

@@ -117,7 +117,7 @@ impl Followers {
                 Some(Ok(())) => {
                     fetcher.restart_after_tier(ticket.id);
                     let partition = partition_name(shard, ticket.id);
-                    tracing::info!("restarting {partition} after the records in the remote tier");
+                    info!("restarting {partition} after the records in the remote tier");
                 }
                 None | Some(Err(_)) => fetcher.give_up_tier(context.now, ticket),
             }

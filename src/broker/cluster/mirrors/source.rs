@@ -250,9 +250,7 @@ impl Source {
             .filter(|it| it.copy.stage != Stage::Stopped(stop))
         {
             let (name, topic, index) = (&self.name, &entry.topic, id.index);
-            tracing::error!(
-                "mirror {name} has stopped copying {topic}-{index}: {stop} (docs/mirroring.md)"
-            );
+            error!("mirror {name} has stopped copying {topic}-{index}: {stop} (docs/mirroring.md)");
             self.enter(id, Stage::Stopped(stop));
         }
     }
@@ -280,7 +278,7 @@ impl Source {
             .is_none_or(|at_us| at_us + WARNING_US <= now.monotonic_us)
         {
             self.warned_us = Some(now.monotonic_us);
-            tracing::warn!("mirror {} is delayed: {why}", self.name);
+            warn!("mirror {} is delayed: {why}", self.name);
         }
     }
 

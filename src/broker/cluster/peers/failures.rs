@@ -34,9 +34,9 @@ pub(super) fn log(image: &Image, now: Now, address: &Address, why: &str) {
         .unwrap_or_else(PoisonError::into_inner)
         .is_due(address, now.monotonic_us);
     if is_due {
-        tracing::warn!("no connection to {node} at {address}: {why}");
+        warn!("no connection to {node} at {address}: {why}");
     } else {
-        tracing::debug!("no connection to {node} at {address}: {why}");
+        debug!("no connection to {node} at {address}: {why}");
     }
 }
 

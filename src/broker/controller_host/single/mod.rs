@@ -432,7 +432,7 @@ impl Controller {
                 if self.current.is_none() || !self.reserve.take(now) {
                     return self.change_failed(env, now, &storage_failure(), out);
                 }
-                tracing::warn!(target: LOG_TARGET, "the metadata log continues in its reserve: free space on its disk");
+                warn!(target: LOG_TARGET, "the metadata log continues in its reserve: free space on its disk");
                 self.store.continue_in_reserve();
                 self.append_change(env, now, out);
             }
@@ -463,7 +463,7 @@ impl Controller {
         self.reserve.review_later(now);
         self.unclean_elections += current.unclean.len() as u64;
         for line in self.active.take_fenced().iter().chain(&current.unclean) {
-            tracing::warn!(target: LOG_TARGET, "{line}");
+            warn!(target: LOG_TARGET, "{line}");
         }
         match current.then {
             Then::Nothing => {}

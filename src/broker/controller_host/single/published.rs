@@ -268,7 +268,7 @@ impl Published {
             if state.image.broker(reader.id).is_some() || reported_for_us >= UNREGISTERED_GRACE_US {
                 return Err(lost_history(reader.id));
             } else if reported_for_us == 0 {
-                tracing::error!(target: LOG_TARGET, "{}", lost_history(reader.id));
+                error!(target: LOG_TARGET, "{}", lost_history(reader.id));
             }
             return Ok(());
         }

@@ -66,14 +66,14 @@ impl LastMetadataCheck {
         };
         if let Err(error) = restore() {
             let directory = directory.display();
-            tracing::error!(target: LOG_TARGET, "failed to check or restore the files of {directory}: {error}");
+            error!(target: LOG_TARGET, "failed to check or restore the files of {directory}: {error}");
         }
     }
 }
 
 fn warn_of_snapshot(directory: &Path) {
     let directory = directory.display();
-    tracing::warn!(target: LOG_TARGET, "files of {directory} were removed: a snapshot takes their place");
+    warn!(target: LOG_TARGET, "files of {directory} were removed: a snapshot takes their place");
 }
 
 impl Controller {

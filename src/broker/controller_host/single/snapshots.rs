@@ -77,7 +77,7 @@ impl Controller {
             Err(error) => {
                 self.write_errors += 1;
                 let name = metadata::snapshot_name(position);
-                tracing::warn!(target: LOG_TARGET, "{}: {error}", directory.join(name).display());
+                warn!(target: LOG_TARGET, "{}: {error}", directory.join(name).display());
                 return;
             }
         };

@@ -292,7 +292,7 @@ impl Leadership {
                 Held::Response(to, response) => out.answer(to, Answer::Admin(response.audited())),
                 Held::VoterChanged(to, result) => answer_voter_change(out, to, result),
                 Held::Fenced(line) | Held::UncleanElection(line) => {
-                    tracing::warn!(target: LOG_TARGET, "{line}")
+                    warn!(target: LOG_TARGET, "{line}")
                 }
             }
         }

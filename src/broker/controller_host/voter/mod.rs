@@ -391,7 +391,7 @@ impl VoterHost {
 
     fn resign(&mut self, out: &mut Outbox) {
         if let Some(leadership) = self.leadership.take() {
-            tracing::info!(
+            info!(
                 target: LOG_TARGET,
                 "no longer the active controller of epoch {}",
                 leadership.epoch
@@ -436,7 +436,7 @@ impl VoterHost {
                 let why = error.to_string();
                 match stage {
                     _ if self.phase == Phase::Closed => {
-                        return tracing::warn!(
+                        return warn!(
                             target: LOG_TARGET,
                             "failed to complete the metadata segment, so only a Millstream voter can start on this \
                              directory: {why}"

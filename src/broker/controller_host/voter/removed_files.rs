@@ -95,7 +95,7 @@ impl VoterHost {
             }
             if has_files.is_ok_and(|it| !it) {
                 let directory = directory.display();
-                tracing::warn!(target: LOG_TARGET, "files of {directory} were removed, and are written again");
+                warn!(target: LOG_TARGET, "files of {directory} were removed, and are written again");
                 host.voter.rewrite_files();
             }
             host.advance(env, now, out);

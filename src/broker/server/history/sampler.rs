@@ -222,7 +222,7 @@ impl Sampler {
         {
             self.may_log_us = now_us + LOG_PAUSE_US;
             let (what, file, client) = (&stall.what, &stall.file, &stall.client_id);
-            tracing::info!(
+            info!(
                 what,
                 file,
                 client,

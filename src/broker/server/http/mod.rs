@@ -170,7 +170,7 @@ impl Listener {
             Ok(bound) => return self.announce(bound),
             Err(error) => error,
         };
-        tracing::warn!(
+        warn!(
             "no metrics at {}: {error}; the broker serves without them and tries again \
              (millstream.metrics.listener says where; empty turns them off)",
             self.address
@@ -182,14 +182,14 @@ impl Listener {
             }
         };
         if let Err(error) = thread::Builder::new().name("http-bind".into()).spawn(retry) {
-            tracing::warn!("no metrics: {error}");
+            warn!("no metrics: {error}");
         }
     }
 
     fn announce(&self, mut bound: SocketAddr) {
         let uses_tls = self.server.protection.uses_tls();
         let scheme = if uses_tls { "https" } else { "http" };
-        tracing::info!("metrics at {scheme}://{bound}/metrics");
+        info!("metrics at {scheme}://{bound}/metrics");
         if bound.ip().is_unspecified() {
             bound.set_ip(Ipv4Addr::LOCALHOST.into());
         }

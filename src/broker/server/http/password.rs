@@ -143,7 +143,7 @@ pub async fn check_metrics_password(server: &Server, peer: IpAddr, headers: &Hea
     let is_right = server.accepts_password(headers);
     let check = async move {
         if !is_right {
-            tracing::info!(target: AUDIT, "audit: failed authentication from {peer}: metrics listener: wrong user name or password");
+            info!(target: AUDIT, "audit: failed authentication from {peer}: metrics listener: wrong user name or password");
         }
         is_right.then_some(())
     };

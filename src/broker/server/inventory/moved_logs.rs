@@ -71,7 +71,7 @@ impl MovedLogs {
                 write.run(disk)
             });
             if let Err(error) = written {
-                tracing::warn!(
+                warn!(
                     "failed to write the checkpoints of the partitions that were moved to {}, so a crash may bring their \
                      deleted records back: {error}",
                     directory.path.display()
@@ -134,7 +134,7 @@ impl MovedLogs {
                 self.duplicates.unclean.insert(path.to_owned());
             }
             let (path, from) = (path.display(), from.path.display());
-            tracing::info!("{path} was moved from {from}, and takes its checkpoints along");
+            info!("{path} was moved from {from}, and takes its checkpoints along");
         }
         for checkpoint in adopted {
             if let Some(offset) = entry(&directories[source], checkpoint, name) {

@@ -29,7 +29,7 @@ pub(super) fn apply(config: BrokerConfig) -> BrokerConfig {
     let effects = needs.into_iter().filter(|(applies, _)| *applies);
     let effects = Vec::from_iter(effects.map(|(_, effect)| effect));
     if !effects.is_empty() {
-        tracing::warn!(
+        warn!(
             "files are limited to {limit} bytes: {}. Raise the limit (ulimit -f, LimitFSIZE= of a systemd unit)",
             effects.join("; ")
         );

@@ -68,7 +68,7 @@ impl IdFloor {
             return self.retry_us.store(0, Relaxed);
         };
         if self.retry_us.swap(monotonic_us() + RETRY_US, Relaxed) == 0 {
-            tracing::warn!(
+            warn!(
                 "failed to record the next schema id in the cluster's metadata, retrying: {}",
                 refusal.message
             );

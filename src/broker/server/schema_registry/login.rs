@@ -175,7 +175,7 @@ impl Host {
         };
         let (user, _) = run_blocking(&pool, &self.logins.checks, check).await;
         let audit = |cause: &String| {
-            tracing::info!(target: AUDIT, "audit: failed authentication from {peer}: schema registry: {cause}");
+            info!(target: AUDIT, "audit: failed authentication from {peer}: schema registry: {cause}");
         };
         user.inspect_err(audit).ok()
     }

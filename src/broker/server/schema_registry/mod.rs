@@ -144,9 +144,7 @@ impl Host {
             if let Some((bound, runtime)) = &bound {
                 calls::start(&self, &routes, runtime);
                 let name = &self.security.name;
-                tracing::info!(
-                    "schema registry at {scheme}://{bound} with the security of listener {name}"
-                );
+                info!("schema registry at {scheme}://{bound} with the security of listener {name}");
             }
             Ok(())
         })

@@ -128,13 +128,11 @@ impl Leaders {
                     let outcome = Connection::open(&address, &listener, image, deadline_us)
                         .and_then(|mut connection| work(&mut connection, &items, &sender));
                     if let Err(error) = outcome {
-                        tracing::debug!(
-                            "lag query to broker {leader} at {address} failed: {error}"
-                        );
+                        debug!("lag query to broker {leader} at {address} failed: {error}");
                     }
                 });
             if let Err(error) = spawned {
-                tracing::warn!("cannot start the lag query to broker {leader}: {error}");
+                warn!("cannot start the lag query to broker {leader}: {error}");
             }
         }
         drop(sender);

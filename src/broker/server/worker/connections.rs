@@ -167,9 +167,9 @@ impl Worker {
                 self.shard.report_unreadable(file, error, out);
             }
             if why.is_ordinary() {
-                tracing::debug!(%peer, client, "connection ended: {why}");
+                debug!(%peer, client, "connection ended: {why}");
             } else if self.complaints.may_say(now) {
-                tracing::warn!(%peer, client, "connection ended: {why}");
+                warn!(%peer, client, "connection ended: {why}");
             }
         }
     }

@@ -121,7 +121,7 @@ impl Worker {
                         .voter_host()
                         .is_some_and(|host| host.voter().lacks_majority()) =>
             {
-                tracing::info!(
+                info!(
                     "stopping without a controlled shutdown: this node does not reach a majority of the metadata quorum"
                 );
                 self.stop(out);

@@ -50,7 +50,7 @@ impl Worker {
         if self.complaints.may_say(now) {
             let peer = live.connection.peer();
             if code == ErrorCode::INCONSISTENT_CLUSTER_ID {
-                tracing::error!(
+                error!(
                     %peer,
                     "{} refused: INCONSISTENT_CLUSTER_ID: the sender belongs to another cluster than {}. If this \
                      node was its controller and has lost its disk, stop it now, before clients write to it, and run \
@@ -61,7 +61,7 @@ impl Worker {
                 return;
             }
             let refusal = with_topic_name(refusal, self.shard.image());
-            tracing::warn!(
+            warn!(
                 %peer,
                 client = client.unwrap_or(""),
                 "{} refused: {}: {}{}",

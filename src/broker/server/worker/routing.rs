@@ -101,7 +101,7 @@ impl Worker {
                     if let Err((peer, why)) = self.shard.accepted(now, index as usize, result, out)
                         && self.complaints.may_say(now)
                     {
-                        tracing::warn!(%peer, "connection refused: {why}");
+                        warn!(%peer, "connection refused: {why}");
                     }
                 }
                 // The listener was shut down for the clean stop.

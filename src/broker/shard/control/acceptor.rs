@@ -265,7 +265,7 @@ impl Acceptor {
                 out.mail.push_back((to, mail));
             }
             Err(error) => {
-                tracing::warn!(
+                warn!(
                     "accepting pauses for {} ms: {error}",
                     ACCEPT_PAUSE_US / 1000
                 );

@@ -82,7 +82,7 @@ fn check_last(disk: &dyn Disk, check: CheckLogDir) -> Option<PathBuf> {
 }
 
 fn log_unrestored((path, cause): &(PathBuf, String)) {
-    tracing::error!(
+    error!(
         "{} was taken away, and cannot be restored: {cause}",
         path.display()
     );
@@ -166,12 +166,12 @@ impl ControlPlane {
                 watched.unrestored = unrestored;
                 for name in missing {
                     let path = watched.path.join(name);
-                    tracing::warn!("{} was removed, and is written again", path.display());
+                    warn!("{} was removed, and is written again", path.display());
                     self.checkpoints.rewrite(at, name);
                 }
             }
             // Whatever needs the directory reports a disk that has failed.
-            Err(error) => tracing::debug!("failed to check {}: {error}", watched.path.display()),
+            Err(error) => debug!("failed to check {}: {error}", watched.path.display()),
         }
         if has_metadata && !env.is_closing_logs() {
             self.check_metadata_files(env, now, out);

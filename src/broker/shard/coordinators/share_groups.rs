@@ -111,7 +111,7 @@ impl Coordinators {
             .find(|error| *error != ErrorCode::NONE);
         if let Some(error) = error {
             let (group, error) = (&change.group, error.name());
-            tracing::warn!(
+            warn!(
                 "failed to change the state of share group {group:?} at the share coordinator: {error}"
             );
         }

@@ -90,7 +90,7 @@ impl Coordinators {
             return;
         };
         if let Err(error) = result {
-            tracing::warn!(
+            warn!(
                 "a partition rejected the marker of transactional id {transactional_id:?}: {}",
                 error.name()
             );

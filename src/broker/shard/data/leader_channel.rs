@@ -233,7 +233,7 @@ impl LeaderChannel {
             _ => {
                 let backoff_us = request.count_failure(MARKER_BACKOFF_US_MAX);
                 if request.attempts.is_multiple_of(ATTEMPTS_PER_WARNING) {
-                    tracing::warn!(
+                    warn!(
                         "failed to write the transaction marker of producer {producer} to {}-{}, retrying: {}",
                         request.topic,
                         request.index,

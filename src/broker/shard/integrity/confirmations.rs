@@ -239,7 +239,7 @@ impl Confirmations {
             Ok(corruption) => corruption,
             Err(error) => {
                 let directory = store.directory().display();
-                tracing::error!(%directory, "failed to verify segment {base}: {error}");
+                error!(%directory, "failed to verify segment {base}: {error}");
                 if !pass.is_file_expired {
                     if error.kind() == ErrorKind::NotFound {
                         partitions.request_file_check(slot);

@@ -93,7 +93,7 @@ pub(super) fn review_gaps(
 }
 
 fn warn_of_missing(directory: &Path, topic: &str, id: PartitionId, offsets: Range<Offset>) {
-    tracing::warn!(
+    warn!(
         directory = %directory.display(),
         "offsets {} to {} of {topic}-{} are missing, and no other replica has sent them: consumers skip them. \
          Unless the topic was compacted once, a segment has been lost",
@@ -193,7 +193,7 @@ pub(super) fn repair(
         };
         if let Err(error) = result {
             // A write to a part of a bad page fails too, which says nothing of the rest of the disk.
-            tracing::error!("failed to repair {range}: {error}");
+            error!("failed to repair {range}: {error}");
             return;
         }
         let skipped_from = corruption.offsets.start.max(store.log().log_start());
@@ -213,9 +213,9 @@ pub(super) fn repair(
         store.segment_repaired(corruption.segment);
         partitions.want_repair(id);
         match source {
-            _ if is_restored => return tracing::info!("restored {range}"),
-            REMOTE_TIER => tracing::warn!("repaired {range} from tiered storage"),
-            _ => tracing::warn!("repaired {range} from broker {source}"),
+            _ if is_restored => return info!("restored {range}"),
+            REMOTE_TIER => warn!("repaired {range} from tiered storage"),
+            _ => warn!("repaired {range} from broker {source}"),
         }
         service.history.push(Repair {
             range,
@@ -299,16 +299,14 @@ fn splice(
         partitions.end(slot, Activity::Repair);
         QuarantineEvent::Admitted.send(out);
         if let Err(error) = result {
-            tracing::error!("failed to repair {range}: {error}");
+            error!("failed to repair {range}: {error}");
             return;
         }
         let partition = partitions.slot(slot);
         partition.repairs += 1;
         partition.store.repairs().request_reopen();
         partitions.want_repair(id);
-        tracing::warn!(
-            "repaired {range} from broker {source}, which has compacted them differently"
-        );
+        warn!("repaired {range} from broker {source}, which has compacted them differently");
         service.history.push(Repair {
             range,
             source: source.0,

@@ -132,7 +132,7 @@ impl Salvages {
         if matches!(phase, Phase::Fetching(_) | Phase::Done) && first < end {
             salvage.unlogged_from = end;
             let (topic, index, last) = (&partition.topic, partition.id.index, end.0 - 1);
-            tracing::warn!(
+            warn!(
                 "restored offsets {first} to {last} of {topic}-{index} from the quarantine and other replicas"
             );
         }
@@ -171,10 +171,9 @@ impl Salvages {
             salvage.rewind(is_elected);
             salvage.unlogged_from = end;
         } else if salvage.phase == Phase::Appending(end) {
-            tracing::error!(
+            error!(
                 "failed to restore {}-{} from offset {end}: the rest stays in quarantine",
-                partition.topic,
-                id.index
+                partition.topic, id.index
             );
             return self.enter(partition, Phase::Done);
         }
@@ -234,7 +233,7 @@ impl Salvages {
             Continuation::Batches(batches) => return self.append(partitions, slot, &batches),
             Continuation::AfterCorrupt(batches) => {
                 let next = Header::find(&batches).map_or(end, |it| it.base_offset);
-                tracing::error!(
+                error!(
                     "gave up offsets {end} to {} of {}-{}, which are corrupt, and which no replica has sent: consumers skip them",
                     next.plus(-1),
                     partition.topic,
@@ -341,10 +340,9 @@ impl Repairer<'_> {
                 && !partition.state.has_pending_role()
                 && !partition.leadership.leads()
             {
-                tracing::warn!(
+                warn!(
                     "restoring {}-{} from offset {end} out of the quarantine: the leader's copy is corrupt",
-                    partition.topic,
-                    id.index
+                    partition.topic, id.index
                 );
                 // The next fetch compares the logs again, and truncates what the leader does not have.
                 partition
@@ -395,10 +393,9 @@ impl Repairer<'_> {
         let (end, last_epoch) = (log.log_end(), log.last_fetched_epoch());
         // No batch can be appended in part, so the election must not wait for this log.
         if end == log.local_log_start() && first.is_some_and(|it| it.base_offset < end) {
-            tracing::warn!(
+            warn!(
                 "cannot restore {}-{} from offset {end}, which lies within a batch: the rest stays in quarantine",
-                partition.topic,
-                id.index
+                partition.topic, id.index
             );
             self.service.salvages.enter(partition, Phase::Done);
             let epoch = partition.epoch;

@@ -326,7 +326,7 @@ impl Scrubber {
                 if error.kind() != ErrorKind::NotFound || is_scrub {
                     self.errors += 1;
                     let directory = partition.store.directory().display();
-                    tracing::error!(%directory, "failed to verify segment {}: {error}", offsets.start);
+                    error!(%directory, "failed to verify segment {}: {error}", offsets.start);
                 }
                 if let Some(progress) = self.progress.get_mut(&id).filter(|_| is_scrub) {
                     (progress.next, progress.is_incomplete) = (Some(offsets.end), true);
@@ -401,9 +401,9 @@ pub(crate) fn rewrite_indexes(
             partition.repairs += u64::from(result.is_ok());
             let directory = partition.store.directory().display();
             match result {
-                Ok(()) => tracing::warn!(%directory, "rebuilt the corrupt {names}"),
+                Ok(()) => warn!(%directory, "rebuilt the corrupt {names}"),
                 Err(error) => {
-                    tracing::error!(%directory, "failed to rebuild the corrupt {names}: {error}")
+                    error!(%directory, "failed to rebuild the corrupt {names}: {error}")
                 }
             }
         },

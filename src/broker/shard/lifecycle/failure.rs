@@ -111,7 +111,7 @@ impl Shard {
             .0
             .display()
             .to_string();
-        tracing::error!("log directory {path} is offline until the next start: {why}");
+        error!("log directory {path} is offline until the next start: {why}");
         // Where other nodes are the controllers, the metadata log is with them.
         let has_metadata = self.partitions.env().config.is_controller()
             && self.partitions.env().placement.log_dirs[log_dir].0
@@ -150,7 +150,7 @@ impl Shard {
         store.resume_appends();
         if !is_written && !store.is_offline() {
             let why = "its checkpoints point beyond its end and cannot be written";
-            tracing::error!(directory = %store.directory().display(), "partition is offline: {why}");
+            error!(directory = %store.directory().display(), "partition is offline: {why}");
             store.take_offline();
             self.partition_failed(slot, why, false, out);
         }

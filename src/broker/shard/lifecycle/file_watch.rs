@@ -189,7 +189,7 @@ fn on_inspected(
             // Without a stamp the directory is listed again anyway.
             if stamp != DirectoryStamp::default() {
                 let directory = store.directory().display();
-                tracing::warn!(%directory, "an index of segment {base} is missing: a scrub or the next start rebuilds it");
+                warn!(%directory, "an index of segment {base} is missing: a scrub or the next start rebuilds it");
                 shard.integrity.scrubber.scrub_soon(id, base);
             }
             FileChecks::of(store).confirm(stamp);
@@ -255,7 +255,7 @@ fn check_journals(shard: &mut Shard, log_dir: usize, out: &mut Outbox) {
             Err(error) => error.kind() == ErrorKind::NotFound,
         };
         if is_ledger_lost && !std::mem::replace(&mut state.has_lost_ledger, true) {
-            tracing::error!(
+            error!(
                 "{} was removed or replaced: the journals' records are written to their segments, and the journals of \
                  this log directory are not used until the next start",
                 ledger.display()

@@ -548,11 +548,10 @@ impl Shard {
             && let Some((topic, assigned)) = assigned
             && was_only_on_another_disk(assigned, me, own_directories)
         {
-            tracing::warn!(
+            warn!(
                 "{}-{} restarts empty: its only replica was in a log directory that this broker no longer has, \
                  or could not be created",
-                topic.name,
-                id.index.0
+                topic.name, id.index.0
             );
         }
         self.coordinators
@@ -730,7 +729,7 @@ impl Shard {
             Ok(()) => QuarantineEvent::Admitted.send(out),
             // The next start finds it without a topic and sets it aside.
             Err(error) => {
-                tracing::error!("{}: a deleted partition stays: {error}", renamed.display());
+                error!("{}: a deleted partition stays: {error}", renamed.display());
             }
         }
         self.one_less(install, out);
@@ -795,7 +794,7 @@ fn report_lost_end(partition: &mut Partition, before: Remembered) {
     if lost.is_empty() {
         return;
     }
-    tracing::error!(
+    error!(
         directory = %partition.store.directory().display(),
         "offsets {} to {} of {}-{} are missing, and the partition has no other replica: its local log ends at offset {end}",
         lost.start,

@@ -250,7 +250,7 @@ impl Shard {
             LoadFault::Log(error) => error.to_string(),
         };
         let directory = partition.directory.display();
-        tracing::error!(%directory, "the partition cannot be opened and is tried again: {why}");
+        error!(%directory, "the partition cannot be opened and is tried again: {why}");
         let id = partition.id;
         self.keep_offline(now, partition, image, out);
         self.restore_snapshot(id, fault, out);
@@ -409,7 +409,7 @@ impl Shard {
                     (self.partitions.env()).tell_of_log_dir(partition.log_dir, &cause, out);
                 }
                 if why != partition.why {
-                    tracing::warn!(%directory, "the partition is still not there: {why}");
+                    warn!(%directory, "the partition is still not there: {why}");
                     partition.why = why;
                 }
                 let id = partition.id;
@@ -422,7 +422,7 @@ impl Shard {
         if let Some(&required) = self.lifecycle.missing.required_ends.get(&id)
             && end < required
         {
-            tracing::error!(
+            error!(
                 %directory,
                 "partition is offline until the next start: its log is corrupt, and ends at {end} instead of {required}"
             );
@@ -433,7 +433,7 @@ impl Shard {
         }
         self.lifecycle.missing.required_ends.remove(&id);
         self.lifecycle.missing.snapshots.forget(id);
-        tracing::info!(%directory, "the partition is there now");
+        info!(%directory, "the partition is there now");
         let image = self.partitions.env().newest_image.clone();
         self.take_in(now, partition, opened, &image, out);
         tell_of_missing(id, false, out);

@@ -112,7 +112,7 @@ pub(super) fn find_holds(shard: &mut Shard, image: &Image) {
         return;
     }
     for (directory, count) in counts {
-        tracing::error!(
+        error!(
             "log directory {directory} is missing, and no other broker is known to have the records of {count} of its \
              replicas, which stay offline. Mount its disk and restart this broker, or give the records up with \
              `millstream cluster log-dirs give-up --broker {} --accept-data-loss`",

@@ -68,7 +68,7 @@ fn log_timed_flushes(config: &BrokerConfig, image: &Image) {
         .filter(|partition| partition.replicas.contains(&config.node_id))
         .count();
     if count > 0 {
-        tracing::info!(
+        info!(
             "flush.ms or log.flush.interval.ms syncs {count} of this broker's partitions by time. Apache Kafka would \
              not, because log.flush.scheduler.interval.ms is not set"
         );
@@ -84,9 +84,7 @@ impl Opening {
         }
         if opened < expected && now.monotonic_us >= self.logged_us + PROGRESS_US {
             self.logged_us = now.monotonic_us;
-            tracing::info!(
-                "starting: {opened} of {expected} partition logs are open on shard {shard}"
-            );
+            info!("starting: {opened} of {expected} partition logs are open on shard {shard}");
         }
     }
 }
@@ -271,7 +269,7 @@ impl Shard {
         }
         self.partitions.env_mut().partitions_max = Some(self.lifecycle.opening.expected);
         if self.partitions.env().id == ShardId(0) {
-            tracing::error!(
+            error!(
                 "{} partitions and {files} open files: {} partitions stay offline. Raise the limit of \
                  open files (ulimit -n, LimitNOFILE= of a systemd unit) and start again",
                 replicas.len(),

@@ -83,7 +83,7 @@ impl Shard {
         let (id, source, shown) = (partition.id, partition.log_dir, directory.display());
         let has_moved = directory != partition.store.directory();
         if has_moved {
-            tracing::info!("a partition has moved to {shown}");
+            info!("a partition has moved to {shown}");
             partition.log_dir = log_dir;
         }
         // A failed source has taken the replica offline, and a retry brings it back from the destination.
@@ -96,10 +96,10 @@ impl Shard {
                 self.partitions.env().tell_of_log_dir(source, &why, out);
             }
             Err(error) if has_moved => {
-                tracing::warn!("failed to sync the removal of {}: {error}", left.display());
+                warn!("failed to sync the removal of {}: {error}", left.display());
             }
             Err(error) => {
-                tracing::error!("{shown}: the partition stays in its log directory: {error}");
+                error!("{shown}: the partition stays in its log directory: {error}");
             }
         }
         if has_moved {

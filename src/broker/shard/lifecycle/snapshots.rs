@@ -266,11 +266,10 @@ impl Shard {
             Err(why) => {
                 let topic = self.partitions.env().newest_image.topic_by_id(id.topic);
                 if let Some(topic) = topic.filter(|_| logged.as_ref() != Some(&why)) {
-                    tracing::error!(
+                    error!(
                         "failed to restore the producer snapshot of {}-{} from the remote tier, will retry: {why}. If \
                          another replica is in sync, reassigning the partition away from this broker and back helps too",
-                        topic.name,
-                        id.index
+                        topic.name, id.index
                     );
                 }
                 *restore = Restore::Failed(why);

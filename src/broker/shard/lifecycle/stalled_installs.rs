@@ -87,7 +87,7 @@ impl Lifecycle {
         let checks_max = if is_expected { REPEATED_CHECKS } else { CHECKS };
         self.install_watch.check(now, checks_max)?;
         if is_first {
-            tracing::warn!(
+            warn!(
                 "a log directory is stalled: shard {} applies metadata without waiting for logs to be created or removed",
                 env.id
             );

@@ -238,9 +238,7 @@ impl Shard {
     /// never served. A duplicate would pass that check at a later start, when it may be stale, so it stops the broker.
     fn quarantined(&mut self, next: AfterQuarantine, result: io::Result<()>, out: &mut Outbox) {
         if let Err(error) = result {
-            tracing::warn!(
-                "quarantining stray logs failed and is retried at the next start: {error}"
-            );
+            warn!("quarantining stray logs failed and is retried at the next start: {error}");
             if let AfterQuarantine::FirstImage(..) = next
                 && let Some((id, found)) = self.lifecycle.found.duplicates.first()
             {

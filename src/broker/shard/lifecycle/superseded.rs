@@ -33,7 +33,7 @@ impl Shard {
             out,
             |_: &mut ShardEnv, _, _, result: io::Result<()>, out| match result {
                 Err(error) if error.kind() != ErrorKind::NotFound => {
-                    tracing::warn!("an outdated log stays in quarantine until it expires: {error}");
+                    warn!("an outdated log stays in quarantine until it expires: {error}");
                 }
                 _ => QuarantineEvent::Admitted.send(out),
             },

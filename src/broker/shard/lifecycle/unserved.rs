@@ -22,7 +22,7 @@ impl Unserved {
     fn add(&mut self, id: PartitionId, topic: &Arc<str>) {
         let is_new = self.replicas.insert(id, topic.clone()).is_none();
         if is_new && self.last_logged.replace(id.topic) != Some(id.topic) {
-            tracing::error!(
+            error!(
                 "topic {topic} has remote.storage.enable=true, but tiered storage is off on this broker: its replicas \
                  here are offline. Set remote.log.storage.system.enable=true and the store's rsm.config.* properties, \
                  and restart the broker"

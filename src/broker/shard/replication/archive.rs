@@ -43,7 +43,7 @@ impl Replicator<'_> {
             {
                 let store = &mut self.partitions.slot(slot).store;
                 store.repairs().forget_lost_before(start);
-                tracing::warn!(
+                warn!(
                     "{topic}-{} ended at offset {log_end}, and continues after its remote segments at offset {start}; \
                      records that were not uploaded are lost",
                     id.index

@@ -138,7 +138,7 @@ impl Replicator<'_> {
                 let directory = before.directory().to_owned();
                 let swap = self.service.recopies.swaps.get(&partition.id);
                 if let Some(change) = describe(cut, swap, before.log(), opened.log.log_end()) {
-                    tracing::info!(directory = %directory.display(), "{change}");
+                    info!(directory = %directory.display(), "{change}");
                 }
                 let is_extended = matches!(swap, Some(Swap::Extend(_)));
                 self.install_store(slot, directory, opened, out);

@@ -123,7 +123,7 @@ impl Follower<'_> {
             }
             Err(fault) => {
                 let directory = partition.store.directory().display();
-                tracing::error!(%directory, "what the leader sent is not appended: {fault}");
+                error!(%directory, "what the leader sent is not appended: {fault}");
                 self.partitions.env_mut().fail_fetch(id);
             }
         }

@@ -265,11 +265,11 @@ fn log_changes(env: &ShardEnv, were_stalled: &[usize], stalled: &[usize]) {
     for (log_dir, (path, _)) in env.placement.log_dirs.iter().enumerate() {
         let (path, shard) = (path.display(), env.id);
         match (were_stalled.contains(&log_dir), stalled.contains(&log_dir)) {
-            (false, true) => tracing::warn!(
+            (false, true) => warn!(
                 "log directory {path} is stalled: no write of shard {shard} completes, so its replicas step aside where others are in sync"
             ),
             (true, false) => {
-                tracing::info!("log directory {path} completes the writes of shard {shard} again");
+                info!("log directory {path} completes the writes of shard {shard} again");
             }
             _ => {}
         }

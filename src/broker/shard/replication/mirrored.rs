@@ -214,7 +214,7 @@ impl Replicator<'_> {
             return false;
         }
         let (topic, index) = (&partition.topic, id.index);
-        tracing::warn!(
+        warn!(
             "truncating {topic}-{index} to offset {offset}, where it diverges from its mirror's source"
         );
         // It may have led in the epoch before, and a leader's log does not shrink.

@@ -83,7 +83,7 @@ impl Replicator<'_> {
         self.tiers.restores.postpone(now, id);
         let seed = match seed {
             Ok(seed) => seed,
-            Err(why) => return tracing::warn!("cannot restore {}-{}: {why}", tail.topic, id.index),
+            Err(why) => return warn!("cannot restore {}-{}: {why}", tail.topic, id.index),
         };
         let image = self.partitions.env().image.clone();
         if self.restart_log(id, seed, out).is_ok()

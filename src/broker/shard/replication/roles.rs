@@ -161,7 +161,7 @@ impl Replicator<'_> {
             && let Some(base) = log.doubted_batch()
         {
             let (id, directory) = (partition.id, partition.store.directory().display());
-            tracing::warn!(%directory, "the last batch has a leader epoch that cannot be, and is fetched again");
+            warn!(%directory, "the last batch has a leader epoch that cannot be, and is fetched again");
             let _ = self.truncate_log(id, Cut::From(base), out);
             return;
         }
@@ -172,7 +172,7 @@ impl Replicator<'_> {
                 .is_uncommitted_and_corrupt_at(offset)
         {
             let (id, topic) = (partition.id, &partition.topic);
-            tracing::error!(
+            error!(
                 "truncating {topic}-{} to offset {offset}: the next batch was corrupt before any follower had it",
                 id.index
             );

@@ -202,7 +202,7 @@ impl Replicator<'_> {
         {
             return;
         }
-        tracing::warn!(
+        warn!(
             "restoring offsets {log_start} to {} of {topic}-{}: this replica starts after them, but broker {source} has them \
              and nothing has deleted them",
             ticket.offsets.end.0 - 1,

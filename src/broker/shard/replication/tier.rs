@@ -159,9 +159,7 @@ impl Seeds {
             let latest = seeds.downloading.remove(&ticket.id);
             if let Err(error) = &seed {
                 let (topic, index, id) = (&segment.topic, ticket.id.index, segment.id);
-                tracing::warn!(
-                    "failed to restart {topic}-{index} from remote segment {id}: {error}"
-                );
+                warn!("failed to restart {topic}-{index} from remote segment {id}: {error}");
             }
             seeds.seed_fetched(env, latest.unwrap_or(ticket), seed.ok());
         });

@@ -135,7 +135,7 @@ fn space_measured(
         .enumerate()
         .map(|(log_dir, ((path, _), space))| {
             space
-                .inspect_err(|error| tracing::error!("{}: {error}", path.display()))
+                .inspect_err(|error| error!("{}: {error}", path.display()))
                 .ok()
                 .filter(|_| !env.failed_dirs.contains(&log_dir))
         });

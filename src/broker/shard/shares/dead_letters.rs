@@ -299,14 +299,14 @@ impl Entry {
         omission: Option<&str>,
     ) {
         if let Some(why) = omission {
-            tracing::warn!(
+            warn!(
                 "the dead letter for offset {} of {} has no key and value: {why}",
                 letters[0].offset,
                 self.name(partitions)
             );
         }
         if self.dead_letters.error.is_some() {
-            tracing::info!(
+            info!(
                 "the dead letters of {} are written again",
                 self.name(partitions)
             );
@@ -326,7 +326,7 @@ impl Entry {
         let error = format!("dead-letter topic {topic:?}: {why}");
         let failures = self.dead_letters.failures;
         if failures.is_multiple_of(ATTEMPTS_PER_WARNING) {
-            tracing::warn!(
+            warn!(
                 "failed to write the dead letters of {}, retrying: {error}",
                 self.name(partitions)
             );

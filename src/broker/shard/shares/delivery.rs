@@ -508,7 +508,7 @@ impl Entry {
     ) {
         let spans = spans.map_err(|error| {
             if self.delivery.failure.is_none() {
-                tracing::error!(
+                error!(
                     "failed to read {} at offset {}: {error}",
                     self.name(partitions),
                     read.from

@@ -162,7 +162,7 @@ impl Entry {
         state_epoch: i32,
         start_offset: Offset,
     ) {
-        tracing::warn!(
+        warn!(
             "the state of {} covers records that the log has lost: delivery starts again at offset {start_offset}",
             self.name(partitions)
         );
@@ -385,9 +385,9 @@ impl Entry {
                 | ErrorCode::FENCED_LEADER_EPOCH
                 | ErrorCode::FENCED_STATE_EPOCH
         ) {
-            tracing::debug!("failed to {operation} the state of {name}: {why}");
+            debug!("failed to {operation} the state of {name}: {why}");
         } else {
-            tracing::warn!("failed to {operation} the state of {name}, retrying: {why}");
+            warn!("failed to {operation} the state of {name}, retrying: {why}");
         }
     }
 }

@@ -166,7 +166,7 @@ impl Entry {
             && partitions.by_id(id).is_some_and(|it| it.repairs == repairs)
             && !is_damaged(partitions, id, offsets.clone());
         if !is_intact {
-            tracing::warn!(
+            warn!(
                 "offsets {} to {} of {} may have been delivered corrupt: those that are given up are delivered again",
                 offsets.start(),
                 offsets.end(),

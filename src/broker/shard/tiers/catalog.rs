@@ -323,13 +323,13 @@ impl Catalog {
             assigned.is_some_and(|(_, it)| it.leader == env.config.node_id)
         });
         if let Some((first, count)) = result.skipped {
-            tracing::error!(
+            error!(
                 "skipped unreadable records of {METADATA_TOPIC}-{index} in {count} places, and looking for their \
                  segments in the store; the first: {first}"
             );
         }
         if result.has_diverged {
-            tracing::error!(
+            error!(
                 "{METADATA_TOPIC}-{index} has lost committed records; writing those of {} segments again",
                 result.lost.len()
             );
@@ -362,7 +362,7 @@ impl Catalog {
             self.loaded_segments += segments;
             if self.loading.is_empty() {
                 let segments = std::mem::take(&mut self.loaded_segments);
-                tracing::info!("loaded the metadata of {segments} remote segments");
+                info!("loaded the metadata of {segments} remote segments");
             }
         }
     }
@@ -370,7 +370,7 @@ impl Catalog {
     fn warn(&mut self, now: Now, operation: &str, cause: &str) {
         if now.monotonic_us >= self.quiet_until_us {
             self.quiet_until_us = now.monotonic_us + WARNING_INTERVAL_US;
-            tracing::warn!("failed to {operation} {METADATA_TOPIC}, retrying: {cause}");
+            warn!("failed to {operation} {METADATA_TOPIC}, retrying: {cause}");
         }
     }
 }

@@ -63,7 +63,7 @@ fn after(now: Now, delay_ms: u64) -> u64 {
 /// One line for a topic, from the replicas of its first partition.
 fn announce(partition: &Partition, what: &str, delay_ms: u64) {
     if partition.id.index.0 == 0 {
-        tracing::info!(
+        info!(
             "{what} of topic {} starts in {delay_ms} ms, unless the change is undone",
             partition.topic
         );

@@ -225,7 +225,7 @@ impl Moves {
         out: &mut Outbox,
     ) {
         if let Err(error) = result {
-            tracing::error!(
+            error!(
                 "failed to remove the future log {}: {error}",
                 copy.display()
             );
@@ -496,7 +496,7 @@ impl Moves {
     ) {
         if let Some((_, partition)) = partitions.find(id) {
             let directory = partition.store.directory().display();
-            tracing::error!(%directory, "the partition stays in its log directory: {why}");
+            error!(%directory, "the partition stays in its log directory: {why}");
         }
         self.fail_move(partitions, id, ErrorCode::KAFKA_STORAGE_ERROR, out);
     }

@@ -418,7 +418,7 @@ where
             match (ledger.prepare(disk, directory, self.change), self.change) {
                 // A deletion may be what frees the disk. No log of this name opens while its streams are open.
                 (Err(error), LogChange::Delete | LogChange::Quarantine) => {
-                    tracing::warn!(
+                    warn!(
                         "cannot end the journal entries of {}: {error}",
                         directory.display()
                     );

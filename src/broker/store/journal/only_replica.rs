@@ -96,7 +96,7 @@ fn open_beside(
         &skipped,
         markers(disk, unplaced, skipped.start),
     )?;
-    tracing::warn!(
+    warn!(
         directory = %directory.display(),
         "offsets {} to {} are skipped, because a crash has taken some of their records and left the others unplaced. If a \
          segment was taken away, stop the broker and put it back before producers return",

@@ -559,7 +559,7 @@ impl Sink for Scan<'_, '_> {
             && position >= *intact_end
             && self.placement.catalog.is_some()
         {
-            tracing::warn!(
+            warn!(
                 target: "millstream::store::journal::staging::replay",
                 "the last {} staged bytes of {} are torn or corrupt",
                 bytes.len(),

@@ -173,7 +173,7 @@ impl<'a> Replay<'a> {
             replayed.journals += 1;
             replayed.invalid_blocks += scanned.invalid_blocks;
             if let Some(warning) = journal.warning(scanned.invalid_blocks) {
-                tracing::warn!(invalid_blocks = scanned.invalid_blocks, "{warning}");
+                warn!(invalid_blocks = scanned.invalid_blocks, "{warning}");
             }
             if let Some(error) = scanned.error {
                 self.block_users_of(journal, &error, &outcomes);
@@ -264,7 +264,7 @@ impl<'a> Replay<'a> {
     fn fail(&mut self, journal: &Journal, why: String) {
         let failures = &mut self.parent_of(&journal.path).replayed.failures;
         if failures.last() != Some(&why) {
-            tracing::error!("{why}");
+            error!("{why}");
             failures.push(why);
         }
     }

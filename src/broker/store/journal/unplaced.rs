@@ -94,7 +94,7 @@ pub(super) fn write_entry(
         Ok(())
     })?;
     files::write_all_at(disk, &file, position, &buffer)?;
-    tracing::warn!(
+    warn!(
         "{} journaled bytes from offset {} fit no log, and are kept in {}; see `millstream log quarantine`",
         kept.bytes,
         kept.offsets.start,
@@ -238,7 +238,7 @@ pub(super) fn adopt(
     if rest.as_ref().is_none_or(|it| it.path != entry) {
         files::remove_directory_with_files(disk, entry)?;
         files::sync_parent(disk, entry)?;
-        tracing::info!(
+        info!(
             "{} has {stored_bytes} bytes that were kept in {}",
             directory.display(),
             entry.display()
@@ -269,7 +269,7 @@ pub(super) fn adopt_all(
                     left.extend(adopted.rest);
                 }
                 Err(error) => {
-                    tracing::warn!(
+                    warn!(
                         "cannot compare {} with {}: {error}",
                         path.display(),
                         directory.display()

@@ -19,7 +19,7 @@ pub(super) fn write_restored_headers(disk: &dyn Disk, directory: &Path, log: &Lo
             restored.position,
             &restored.header.encode(),
         )?;
-        tracing::warn!(
+        warn!(
             directory = %directory.display(),
             "restored the corrupt batch header at byte {} of {name}",
             restored.position
@@ -49,7 +49,7 @@ pub(super) fn correct_flipped_bit(
         return Ok(false);
     };
     overwrite(disk, &path, correction.position, &[correction.byte])?;
-    tracing::warn!(
+    warn!(
         directory = %directory.display(),
         "corrected a flipped bit at byte {} of {name}",
         correction.position

@@ -409,7 +409,7 @@ impl<'a> LostSegments<'a> {
         } else {
             "the partition has no other replica"
         };
-        tracing::error!(
+        error!(
             directory = %self.directory.display(),
             "the segment with offsets {} to {} is lost, and {outcome}",
             offsets.start,

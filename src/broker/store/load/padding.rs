@@ -61,7 +61,7 @@ pub(super) fn trim(
         }
         let bytes = file.length() - padding.position;
         file.truncate(padding.position)?;
-        tracing::warn!(
+        warn!(
             directory = %directory.display(),
             "trimmed {bytes} bytes after the last batch of {}, which hold no records",
             log::file_name(base, FileKind::Log)

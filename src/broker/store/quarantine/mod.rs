@@ -46,7 +46,7 @@ pub(super) fn admit_all(disk: &dyn Disk, logs: &[(PathBuf, Reason)], now: Timest
             // The partition could never be created.
             Err(error) if error.kind() == ErrorKind::NotFound => {}
             Err(error) => {
-                tracing::error!("cannot quarantine {}: {error}", directory.display());
+                error!("cannot quarantine {}: {error}", directory.display());
                 result = Err(error);
             }
         }
@@ -70,7 +70,7 @@ fn admit(disk: &dyn Disk, directory: &Path, reason: Reason, now: Timestamp) -> R
                 let renamed = name::beside(directory, &format!(".{:032x}-stray", now.0));
                 disk.rename(directory, &renamed)?;
                 let (from, to) = (directory.display(), renamed.display());
-                tracing::warn!("{from} belongs to no topic: renamed to {to}");
+                warn!("{from} belongs to no topic: renamed to {to}");
                 return Ok(());
             }
         }
@@ -80,7 +80,7 @@ fn admit(disk: &dyn Disk, directory: &Path, reason: Reason, now: Timestamp) -> R
     })?;
     warn(directory, &entry, reason);
     if let Err(error) = remove_last_index(disk, &entry) {
-        tracing::warn!(
+        warn!(
             "cannot remove the last index of {}: {error}",
             entry.display()
         );
@@ -115,7 +115,7 @@ pub(super) fn save_corrupt(
         )
     });
     if let Err(error) = saved {
-        tracing::warn!(
+        warn!(
             "failed to quarantine the corrupt bytes of {}: {error}",
             directory.display()
         );
@@ -123,7 +123,7 @@ pub(super) fn save_corrupt(
 }
 
 fn warn(directory: &Path, entry: &Path, reason: Reason) {
-    tracing::warn!(
+    warn!(
         "quarantined records of {} in {}: {}; see `millstream log quarantine`",
         directory.display(),
         entry.display(),

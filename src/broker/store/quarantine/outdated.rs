@@ -134,7 +134,7 @@ jobs! {
     DeleteOutdated(disk, entry: PathBuf) in Bulk -> Result<()> {
         prepare_deletion(disk, &entry)?;
         links::remove_log(disk, &entry, &[])?;
-        tracing::info!("deleted {} from quarantine: its copy is in sync", entry.display());
+        info!("deleted {} from quarantine: its copy is in sync", entry.display());
         Ok(())
     }
 }
@@ -212,7 +212,7 @@ impl Job for SwapAndLoad {
             Swap::Extend(extension) => {
                 match extension.prepare(disk, directory) {
                     Ok(()) => load.remembered.log_start = extension.log_start,
-                    Err(error) => tracing::error!(
+                    Err(error) => error!(
                         "failed to move the start of {} back: {error}",
                         directory.display()
                     ),
@@ -225,7 +225,7 @@ impl Job for SwapAndLoad {
                     warn(directory, &outdated.entry, Reason::Outdated);
                     load.remembered = lowered;
                 }
-                Err(error) => tracing::warn!(
+                Err(error) => warn!(
                     "failed to set {} aside, truncating it instead: {error}",
                     directory.display()
                 ),
@@ -233,14 +233,14 @@ impl Job for SwapAndLoad {
             Swap::Restore(outdated) => {
                 load.cut = None;
                 if outdated.restore(disk, directory, load.now)? {
-                    tracing::warn!(
+                    warn!(
                         "restored {} from quarantine: the replica was elected before its copy was complete",
                         directory.display()
                     );
                     load.remembered = lowered;
                     load.remembered.recovery_point = outdated.end;
                 } else {
-                    tracing::warn!(
+                    warn!(
                         "{} has left the quarantine, so the replica leads with its current log",
                         outdated.entry.display()
                     );

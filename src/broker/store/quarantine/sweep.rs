@@ -244,7 +244,7 @@ impl Sweep {
         for (path, error) in failures {
             // An operator may purge an entry at any time.
             if error.kind() != ErrorKind::NotFound && !logged.contains(&path) {
-                tracing::warn!("cannot measure or delete {}: {error}", path.display());
+                warn!("cannot measure or delete {}: {error}", path.display());
             }
             self.failed.insert(path);
         }
@@ -277,7 +277,7 @@ impl Pass<'_> {
             self.rooms[entry.log_dir].freed += bytes;
         }
         let path = path.display();
-        tracing::warn!("deleted {path} ({bytes} bytes) from quarantine: {cause}");
+        warn!("deleted {path} ({bytes} bytes) from quarantine: {cause}");
         true
     }
 
@@ -309,7 +309,7 @@ impl Pass<'_> {
                     self.rooms[it.log_dir].freed += bytes;
                     if !is_due {
                         let path = it.path.display();
-                        tracing::warn!("removed {path} before its delay: the disk is full");
+                        warn!("removed {path} before its delay: the disk is full");
                     }
                 }
                 Err(error) => {

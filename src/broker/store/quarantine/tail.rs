@@ -80,7 +80,7 @@ jobs! {
                     // The entry has expired or was purged.
                     Err(error) if error.kind() == io::ErrorKind::NotFound => return false,
                     Err(error) => {
-                        tracing::error!("failed to read the records in {}: {error}", tail.entry.display());
+                        error!("failed to read the records in {}: {error}", tail.entry.display());
                         return false;
                     }
                 };

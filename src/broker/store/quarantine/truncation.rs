@@ -52,7 +52,7 @@ pub(in crate::store) fn save_truncated(
     });
     match saved {
         Err(error) if is_disk_full(&error) => {
-            tracing::error!(
+            error!(
                 "truncating {} below its high watermark without a complete copy in quarantine: {error}",
                 directory.display()
             );
@@ -60,9 +60,7 @@ pub(in crate::store) fn save_truncated(
         }
         saved => saved.inspect_err(|error| {
             let path = directory.display();
-            tracing::error!(
-                "failed to quarantine the records that truncating {path} would remove: {error}"
-            );
+            error!("failed to quarantine the records that truncating {path} would remove: {error}");
         }),
     }
 }

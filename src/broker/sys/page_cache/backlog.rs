@@ -120,7 +120,7 @@ impl Loader {
         let sink = match fs::File::options().write(true).open("/dev/null") {
             Ok(sink) => sink,
             Err(error) => {
-                tracing::warn!("backlog reads have no budget: failed to open /dev/null: {error}");
+                warn!("backlog reads have no budget: failed to open /dev/null: {error}");
                 return Ok(None);
             }
         };

@@ -63,8 +63,8 @@ impl Congestion {
                 let is_slow = shared.update(&mut device, &directory);
                 let directory = directory.display();
                 match (std::mem::replace(&mut was_slow, is_slow), is_slow) {
-                    (false, true) => tracing::info!(%directory, "the disk is congested, so busy partitions roll to spare segments"),
-                    (true, false) => tracing::info!(%directory, "the disk is no longer congested"),
+                    (false, true) => info!(%directory, "the disk is congested, so busy partitions roll to spare segments"),
+                    (true, false) => info!(%directory, "the disk is no longer congested"),
                     _ => {}
                 }
             }

@@ -32,8 +32,8 @@ impl ProgramLock {
         }
         let mib = total_bytes.div_ceil(1 << 20);
         match mappings.into_iter().try_for_each(lock) {
-            Ok(()) => tracing::debug!("locked {mib} MiB of code in memory"),
-            Err(error) => tracing::info!(
+            Ok(()) => debug!("locked {mib} MiB of code in memory"),
+            Err(error) => info!(
                 "failed to lock {mib} MiB of code in memory, so a shard may have to read it from the disk: \
                  {error}; raise `ulimit -l` or LimitMEMLOCK"
             ),

@@ -103,7 +103,7 @@ impl Segment {
             Some(libc::EINTR | libc::EAGAIN | libc::ENOMEM) => {}
             errno => {
                 let directory = self.log_dir.path.display();
-                tracing::error!(%directory, "failed to start the writeback of a segment: {error}");
+                error!(%directory, "failed to start the writeback of a segment: {error}");
                 *failure = errno;
             }
         }

@@ -118,7 +118,7 @@ impl Worker {
             installer.assigner.may_gather() && self.draining.is_none();
         if active != self.active_shards {
             let (before, after) = (self.active_shards.count(), active.count());
-            tracing::info!("the number of active shards changes from {before} to {after}");
+            info!("the number of active shards changes from {before} to {after}");
             self.shard_moves.counters.activations += 1;
             self.set_active_shards(active);
             for shard in (1..self.shards).map(ShardId) {

@@ -272,9 +272,7 @@ impl Worker {
             && let Some(topic) = self.shard.image().topic_by_id(first.topic)
         {
             let (topic, index) = (&topic.name, first.index);
-            tracing::info!(
-                "not moving {topic}-{index} from shard {source} to shard {target}: {why}"
-            );
+            info!("not moving {topic}-{index} from shard {source} to shard {target}: {why}");
         }
         self.shard_moves.counters.abandoned += 1;
         if departure.scope.is_none() {

@@ -194,10 +194,10 @@ impl Worker {
             let (topic, index) = (self.shard.attach(now, partition, out), id.index);
             match moved.reason {
                 MoveReason::Hot => {
-                    tracing::info!("moved {topic}-{index} from shard {source} to shard {target}");
+                    info!("moved {topic}-{index} from shard {source} to shard {target}");
                 }
                 MoveReason::Placement => {
-                    tracing::debug!("moved {topic}-{index} from shard {source} to shard {target}");
+                    debug!("moved {topic}-{index} from shard {source} to shard {target}");
                 }
             }
             self.shard_moves.counters.arrived += 1;

@@ -128,7 +128,7 @@ impl Checkpoints {
         }
         env.submit(job, out, |env: &mut ShardEnv, _, _, result, out| {
             if let Err(error) = result {
-                tracing::error!("the stop is not a clean one: {error}");
+                error!("the stop is not a clean one: {error}");
             }
             env.tell_all(|| Mail::Stop(StopStep::End), out);
         });
@@ -152,12 +152,12 @@ impl Checkpoints {
             self.is_due(due_us);
         }
         match &result {
-            Ok(()) if was_failing => tracing::info!("{path} is written again"),
+            Ok(()) if was_failing => info!("{path} is written again"),
             Err(error) if store::is_of_the_disk(error) => {
                 env.tell_of_log_dir(id.log_dir, &format!("writing {name}: {error}"), out);
             }
             Err(error) if !was_failing => {
-                tracing::warn!("failed to write {path}, will retry: {error}");
+                warn!("failed to write {path}, will retry: {error}");
             }
             Ok(()) | Err(_) => {}
         }

@@ -206,7 +206,7 @@ impl Coordinators {
             let taken = load.take(header, records, &mut *runtime.machine);
             if let Err(why) = taken {
                 let offset = header.base_offset.0;
-                tracing::error!(directory = %directory.display(), offset, "the coordinator skipped a batch: {why}");
+                error!(directory = %directory.display(), offset, "the coordinator skipped a batch: {why}");
             }
         }
         if batches.is_empty() {
@@ -229,7 +229,7 @@ impl Coordinators {
         load.failures = load.failures.saturating_add(1);
         if load.is_stalled() {
             let (directory, offset) = (directory.display(), load.next.0);
-            tracing::error!(%directory, offset, "failed to load the coordinator, retrying: {cause}");
+            error!(%directory, offset, "failed to load the coordinator, retrying: {cause}");
             // Every time, because another replica may have joined the ISR since.
             let id = partitions.slot(slot).id;
             partitions.env_mut().hand_over(id);
@@ -251,13 +251,13 @@ impl Coordinators {
         }
         let directory = partitions.slot(slot).store.directory().display();
         if load.skipped > 0 {
-            tracing::warn!(
+            warn!(
                 %directory,
                 records = load.skipped,
                 "the coordinator skipped damaged or unsupported records"
             );
         }
-        tracing::debug!(%directory, records = load.records, "loaded the coordinator");
+        debug!(%directory, records = load.records, "loaded the coordinator");
         self.run_any(partitions, now, slot, out, |coordinator, context| {
             coordinator.loaded(context)
         });
@@ -322,7 +322,7 @@ impl Load {
         self.records += 1;
         if let Err(fault) = taken {
             self.skipped += 1;
-            tracing::debug!("the coordinator skipped a record: {fault}");
+            debug!("the coordinator skipped a record: {fault}");
         }
     }
 }

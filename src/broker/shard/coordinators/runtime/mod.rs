@@ -633,7 +633,7 @@ fn append_coordinator_batch(
         .append_from_coordinator(&checked, pieces, partition.epoch, now);
     if let Err(rejected) = &appended {
         let (topic, index) = (&partition.topic, partition.id.index);
-        tracing::error!("failed to append coordinator records to {topic}-{index}: {rejected:?}");
+        error!("failed to append coordinator records to {topic}-{index}: {rejected:?}");
     }
     partitions.note_drive(slot);
     appended.ok().map(|admitted| admitted.last)

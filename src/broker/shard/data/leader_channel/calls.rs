@@ -371,7 +371,7 @@ fn on_state_log_created(
         if let Some(failure) = &failure
             && last.as_ref() != Some(failure)
         {
-            tracing::warn!("{failure}");
+            warn!("{failure}");
         }
         *last = failure;
     });

@@ -90,15 +90,15 @@ impl Partitions {
         let lost = match lost {
             Ok(lost) => lost,
             Err(error) => {
-                tracing::error!("failed to rewrite the corrupt segment {base} of {name}: {error}");
+                error!("failed to rewrite the corrupt segment {base} of {name}: {error}");
                 repairs.postpone_excision(now);
                 return;
             }
         };
         QuarantineEvent::Admitted.send(out);
-        tracing::warn!("rewrote segment {base} of {name} without its corruption");
+        warn!("rewrote segment {base} of {name} without its corruption");
         for offsets in lost {
-            tracing::error!(
+            error!(
                 "gave up offsets {} to {} of {name}, which no replica has intact: consumers skip them",
                 offsets.start,
                 offsets.end.plus(-1)

@@ -242,7 +242,7 @@ impl Journals {
             && presence != Presence::InPlace
         {
             let (path, fate) = (journal.path.display(), presence.participle());
-            tracing::error!("{path} was {fate}: the segments with records in it are synced");
+            error!("{path} was {fate}: the segments with records in it are synced");
         }
         self.is_due = true;
     }

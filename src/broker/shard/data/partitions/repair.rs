@@ -39,7 +39,7 @@ impl Partitions {
             } else {
                 "they cannot be committed, and the log is truncated before them".into()
             };
-            tracing::error!(
+            error!(
                 directory = %partition.store.directory().display(),
                 "offsets {first} to {} of {topic}-{index} are corrupt: {cause} at byte {} of segment {segment}. They are \
                  copied from another replica if one has them; if not, {otherwise}",

@@ -395,7 +395,7 @@ impl Readers {
                 if !partition.store.integrity().is_corrupt_at(&lookup.want) {
                     let directory = partition.store.directory().display();
                     let offset = lookup.want.offset.0;
-                    tracing::error!(%directory, offset, "there is no batch where one should be");
+                    error!(%directory, offset, "there is no batch where one should be");
                     self.suspect(partition.id, lookup.want.offset);
                 }
                 partition.traffic.fetches_failed += 1;
@@ -590,7 +590,7 @@ impl Readers {
         out: &mut Outbox,
     ) {
         let partition = partitions.slot(slot);
-        tracing::error!(directory = %partition.store.directory().display(), "reading: {why}");
+        error!(directory = %partition.store.directory().display(), "reading: {why}");
         partition.traffic.fetches_failed += 1;
         let failed = read_state(
             partition,

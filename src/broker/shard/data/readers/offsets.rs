@@ -193,7 +193,7 @@ impl Readers {
             }
             Err(error) => {
                 partitions.read_failed(lookup.query.part.partition, &error, out);
-                tracing::error!("look-up by time: {error}");
+                error!("look-up by time: {error}");
                 OffsetResult::refused(ErrorCode::KAFKA_STORAGE_ERROR)
             }
         };

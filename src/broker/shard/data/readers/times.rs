@@ -86,7 +86,7 @@ impl Readers {
         // The segment may have been deleted meanwhile. If the disk has failed, produces and fetches
         // report it.
         let time = read.unwrap_or_else(|error| {
-            tracing::debug!("the time of a record: {error}");
+            debug!("the time of a record: {error}");
             None
         });
         self.time_told(gather, index, time, out);

@@ -213,7 +213,7 @@ impl Copier {
         if survey.last_listed.is_some_and(|start| start >= unsealed) {
             return Verdict::Behind;
         }
-        tracing::warn!(
+        warn!(
             "{}-{} accepts records from offset {}, although its log could not be compared with the store",
             partition.topic,
             id.index,

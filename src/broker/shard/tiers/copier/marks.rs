@@ -182,11 +182,10 @@ impl Copier {
         if let Some(Condemned { first, last, .. }) = &condemned
             && marks.condemned.is_none()
         {
-            tracing::warn!(
+            warn!(
                 "the log start offset of {}-{} has passed the remote offsets {first} to {last}, although neither retention \
                  nor a user is known to have deleted them; `millstream tiers` shows how long their objects stay",
-                partition.topic,
-                id.index
+                partition.topic, id.index
             );
         }
         marks.condemned = condemned;
@@ -308,7 +307,7 @@ fn lower_log_start(
     out: &mut Outbox,
 ) {
     let (store, index) = (&mut partition.store, partition.id.index);
-    tracing::info!(
+    info!(
         "reclaimed the remote offsets {log_start} to {} of {}-{index}",
         store.log().log_start().plus(-1),
         partition.topic

@@ -454,7 +454,7 @@ impl Failures {
     /// Begins a pause. Only the first failure in a row is logged.
     fn note(&mut self, env: &mut ShardEnv, now: Now, settings: &TieringSettings, message: String) {
         if self.last.is_none() {
-            tracing::warn!("{message}; retrying");
+            warn!("{message}; retrying");
         }
         self.last = Some(message);
         let draw = env.random.draw() as f64 / u64::MAX as f64;

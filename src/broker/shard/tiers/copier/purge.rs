@@ -178,7 +178,7 @@ impl Copier {
                 out,
                 |tiers: &mut Tiers, _: &mut Partitions, now: Now, found: io::Result<Vec<_>>, _| {
                     let found = found.inspect_err(|error| {
-                        tracing::warn!("failed to look for deleted tiered topics: {error}")
+                        warn!("failed to look for deleted tiered topics: {error}")
                     });
                     for (id, topic, marker) in found.unwrap_or_default() {
                         let purge = tiers.copier.new_purge(now, id, Arc::from(topic), marker);
@@ -280,7 +280,7 @@ impl Copier {
         env.submit_in(log_dir, job, out, move |tiers: &mut Tiers, _, now: Now, result: io::Result<()>, _| {
             if let Err(error) = result {
                 let (topic, index) = (&purge.topic, id.index);
-                tracing::warn!("a restart would not resume deleting the remote segments of {topic}-{index}: {error}");
+                warn!("a restart would not resume deleting the remote segments of {topic}-{index}: {error}");
             }
             tiers.copier.defer_purge(purge, now.monotonic_us.saturating_add(delay_us));
         });

@@ -139,7 +139,7 @@ fn read_manifest(
             | ErrorKind::Local => return Err(error),
         },
     };
-    tracing::warn!("cannot add {} to {METADATA_TOPIC}: {why}", stored.name());
+    warn!("cannot add {} to {METADATA_TOPIC}: {why}", stored.name());
     Ok(None)
 }
 
@@ -208,7 +208,7 @@ impl Copier {
         } else if is_round {
             let hidden = rebuild::hidden(partition.store.log(), remote);
             if let (None, Some(Range { start, end })) = (&survey.hidden, &hidden) {
-                tracing::warn!(
+                warn!(
                     "the store keeps other records for offsets {start} to {} of {}-{} than the log has",
                     end.plus(-1),
                     partition.topic,
@@ -433,7 +433,7 @@ impl Copier {
         if let Some(task) = self.tasks.get_mut(&run.id) {
             let (survey, topic) = (&mut task.survey, &task.topic);
             if run.recorded > 0 {
-                tracing::warn!(
+                warn!(
                     "added {} remote segments of {topic}-{index} to {METADATA_TOPIC} from their manifests",
                     run.recorded
                 );

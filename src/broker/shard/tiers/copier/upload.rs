@@ -386,7 +386,7 @@ impl Copier {
                     .failures
                     .note(partitions.env_mut(), now, &settings, message);
             } else if std::mem::take(&mut uploads.failures).last.is_some() {
-                tracing::info!(
+                info!(
                     "copies of {topic}-{} to the remote tier work again",
                     id.index
                 );

@@ -40,12 +40,10 @@ pub(crate) fn remove_log(disk: &dyn Disk, path: &Path, log_dirs: &[PathBuf]) -> 
     if let Some(target) = target(path).filter(|target| target.is_dir()) {
         let (link, shown) = (path.display(), target.display());
         if is_in_use(disk, path, &target, log_dirs)? {
-            tracing::warn!(
-                "removing only the link {link}: its target {shown} is in use under another name"
-            );
+            warn!("removing only the link {link}: its target {shown} is in use under another name");
         } else {
             remove_log_files(disk, &target)?;
-            tracing::info!("removed the log's files from {shown}, the target of the link {link}");
+            info!("removed the log's files from {shown}, the target of the link {link}");
         }
     }
     files::remove_directory_with_files(disk, path)

@@ -290,7 +290,7 @@ impl Writer {
                     .take_if(|it| *it <= now.monotonic_us)
                     .is_some()
                 {
-                    tracing::info!("the journal in {} works again", self.directory.display());
+                    info!("the journal in {} works again", self.directory.display());
                 }
                 self.pacing.end(submitted.began, now.monotonic_us);
             }
@@ -396,7 +396,7 @@ impl Writer {
                 }
                 Err(error) => {
                     if writer.fill_retry_us == 0 {
-                        tracing::warn!(
+                        warn!(
                             "cannot extend the journal in {}: {error}",
                             writer.directory.display()
                         );
@@ -451,7 +451,7 @@ impl Writer {
     #[cold]
     fn suspend(&mut self, now: Now, error: &io::Error) {
         if self.retry_us.is_none() {
-            tracing::warn!(
+            warn!(
                 "cannot write the journal in {}, so segments are synced one by one: {error}",
                 self.directory.display()
             );

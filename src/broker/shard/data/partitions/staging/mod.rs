@@ -345,7 +345,7 @@ impl Staging {
                     Err(error) => {
                         if journal.retry_us == 0 {
                             let directory = journal.directory.display();
-                            tracing::warn!("small batches are not staged: {directory}: {error}");
+                            warn!("small batches are not staged: {directory}: {error}");
                         }
                         journal.retry_us = now.monotonic_us + RETRY_US;
                     }
@@ -369,7 +369,7 @@ impl Staging {
             journal.is_changing = false;
             if let Err(error) = result {
                 let directory = journal.directory.display();
-                tracing::warn!("{directory} stays until the next start: {error}");
+                warn!("{directory} stays until the next start: {error}");
             }
         };
         let has_streams = !context.env.is_stopping();
@@ -461,7 +461,7 @@ impl Staging {
         journal.retry_us = now.monotonic_us + RETRY_US;
         if !std::mem::replace(&mut journal.is_draining, true) {
             let directory = journal.directory.display();
-            tracing::warn!("small batches are no longer staged: {directory}: {error}");
+            warn!("small batches are no longer staged: {directory}: {error}");
         }
         if is_of_the_disk(error) {
             let why = format!("writing staged records: {error}");

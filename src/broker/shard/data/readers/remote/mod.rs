@@ -194,7 +194,7 @@ impl RemoteReads {
             let Some(located) = segments.locate(History::of(log), offset) else {
                 if segments.is_current_in(partition.epoch) && self.holes.insert(id) {
                     let (topic, index) = (&partition.topic, id.index);
-                    tracing::error!(
+                    error!(
                         "failed to read {topic}-{index}: no remote segment has offset {offset} in its leader epoch"
                     );
                 }

@@ -113,7 +113,7 @@ impl RemoteReads {
         );
         let (logged, pause_us) = &self.scheduler.logged;
         if self.cache.now_us >= *pause_us || is_damage && message != *logged {
-            tracing::error!("{message}");
+            error!("{message}");
             self.scheduler.logged = (message, self.cache.now_us + LOG_PAUSE_US);
         }
         if error.kind() == ErrorKind::Local {
