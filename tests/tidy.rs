@@ -187,7 +187,7 @@ const FILE_BYTES_MAX: usize = 48 * 1024;
 /// The packages whose modules are rooms.
 const ROOMS: [&str; 4] = ["src/broker", "src/control", "src/formats", "src/model"];
 
-/// The prefix of the released log targets in each folder whose module path is another.
+/// The prefix of the released log targets in each folder or file whose module path is another. The first match counts.
 const LOG_TARGETS: &[(&str, &str)] = &[
     (
         "src/broker/controller_host/single",
@@ -196,6 +196,30 @@ const LOG_TARGETS: &[(&str, &str)] = &[
     (
         "src/broker/controller_host/voter",
         "millstream::quorum::host",
+    ),
+    (
+        "src/broker/shard/data/excision",
+        "millstream::shard::data::partitions::excision",
+    ),
+    (
+        "src/broker/shard/data/fetch/read",
+        "millstream::shard::data::readers::fetch",
+    ),
+    (
+        "src/broker/shard/data/fetch",
+        "millstream::shard::data::readers",
+    ),
+    (
+        "src/broker/shard/data/journal/durable",
+        "millstream::shard::data::partitions::group_commit",
+    ),
+    (
+        "src/broker/shard/data/journal/staging",
+        "millstream::shard::data::partitions::staging",
+    ),
+    (
+        "src/broker/shard/data/repair",
+        "millstream::shard::data::partitions::repair",
     ),
     ("src/control", "millstream"),
     ("src/model", "millstream"),

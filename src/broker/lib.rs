@@ -71,7 +71,7 @@
 //! # Tiered storage
 //!
 //! A leader uploads closed segments and records them in `__remote_log_metadata` (`tiers`, run by `shard/tiers`). Reads
-//! below the local log start go through a cache of local files (`shard/data/readers/remote`). Only pools wait for the
+//! below the local log start go through a cache of local files (`shard/data/fetch/remote`). Only pools wait for the
 //! store, which is in the package `millstream-remote`.
 //!
 //! # Mirrors

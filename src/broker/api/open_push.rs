@@ -1,4 +1,4 @@
-//! OpenPush: turns a follower's connection into a push link (`shard/data/partitions/push`).
+//! OpenPush: turns a follower's connection into a push link (`shard/data/push`).
 
 use super::request::{Context, Head, Progress, partition_of};
 use crate::io::Pieces;

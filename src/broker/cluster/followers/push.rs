@@ -1,4 +1,4 @@
-//! A shard's push links to one leader (`shard/data/partitions/push`): whether the leader offers them, their connections,
+//! A shard's push links to one leader (`shard/data/push`): whether the leader offers them, their connections,
 //! and when a partition leaves the fetch session for one.
 //!
 //! A link reaches one shard of the leader. A partition tries the first link, and a refusal names the shard that owns it.

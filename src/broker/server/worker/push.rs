@@ -1,4 +1,4 @@
-//! Carries the frames of push links between their connections and the shard (`shard/data/partitions/push`).
+//! Carries the frames of push links between their connections and the shard (`shard/data/push`).
 
 use super::{Live, Worker};
 use crate::api::open_push;

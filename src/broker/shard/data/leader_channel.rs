@@ -10,7 +10,7 @@ mod calls;
 mod local;
 pub(super) mod selection;
 
-use super::partitions::READ_ONLY;
+use super::produce::READ_ONLY;
 use crate::log::TxnMarker;
 use crate::mail::{
     Answer, Ask, DeletePart, LeaderAsk, LeaderOutcome, LeaderReply, Mail, Outbox, ReplicaNews,

@@ -1,23 +1,37 @@
 //! The data path: a shard's partitions, appends and commits ([`Partitions`]), and reads ([`Readers`]). It calls no other
 //! part of the shard.
 
+mod activities;
 mod activity;
 mod cleanup_delays;
+mod excision;
+mod fetch;
+mod flush;
 mod gathers;
+mod journal;
 mod leader_channel;
 mod leadership;
 mod partition;
 mod partitions;
-mod readers;
+mod prefetch;
+mod produce;
+mod producer_expiry;
+pub(crate) mod push;
+mod repair;
 mod replica_timers;
 mod responses;
+mod roster;
 mod slot_set;
 mod state;
 mod waiters;
 mod work;
+mod writers;
 
 pub(crate) use activity::Activity;
 pub(crate) use cleanup_delays::RetentionLimits;
+pub(crate) use fetch::{LookUp, REMOTE_TIER, Readers, StoredLog, To, may_repair_from_remote};
+pub(crate) use flush::Flushes;
+pub(crate) use journal::{JOURNAL_SLOT, Journaled, Journals, Lap, OpenJournalFile, SharedJournal};
 pub(crate) use leader_channel::selection::select_records;
 pub(crate) use leader_channel::{LeaderChannel, RemoteQueues, Requester, Verification, Verified};
 pub(crate) use leader_channel::{
@@ -25,14 +39,10 @@ pub(crate) use leader_channel::{
 };
 pub(crate) use leadership::Leadership;
 pub(crate) use partition::{AttachedCoordinator, Partition};
-pub(crate) use partitions::push;
-pub(crate) use partitions::{
-    AcksGate, FirstSequences, Flushes, JOURNAL_SLOT, Journaled, Journals, Lap, OpenJournalFile,
-    Partitions, SharedJournal, WRITE_CHECK_US,
-};
-pub(crate) use partitions::{
-    IdLookup, LOG_ENDS_ELSEWHERE, RecordPart, RegisteredIds, SchemaId, conditional_base_offset,
+pub(crate) use partitions::Partitions;
+pub(crate) use produce::{
+    AcksGate, FirstSequences, IdLookup, LOG_ENDS_ELSEWHERE, RecordPart, RegisteredIds, SchemaId,
+    conditional_base_offset,
 };
 pub(crate) use state::{CutStep, Life, MoveStep, Turn};
-
-pub(crate) use readers::{LookUp, REMOTE_TIER, Readers, StoredLog, To, may_repair_from_remote};
+pub(crate) use writers::WRITE_CHECK_US;

@@ -2,10 +2,10 @@
 
 use super::activity::Activity;
 use super::cleanup_delays::{CleanupDelays, RetentionLimits};
+use super::fetch::Watcher;
 use super::leader_channel::LeaderChannel;
 use super::leadership::Leadership;
-use super::partitions::{Converting, LeaderAcks};
-use super::readers::Watcher;
+use super::produce::{Converting, LeaderAcks};
 use super::state::{CutStep, Life, PartitionState};
 use super::waiters::Waiters;
 use super::work::Work;

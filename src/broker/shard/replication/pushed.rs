@@ -1,4 +1,4 @@
-//! A follower takes the records and offsets that its leader pushes (`shard/data/partitions/push`).
+//! A follower takes the records and offsets that its leader pushes (`shard/data/push`).
 
 use super::following::follower_appended;
 use super::{Follower, ReplicaView};

@@ -21,7 +21,7 @@
 //! - It is written in laps. One is overwritten only after a checkpoint, which syncs the segments of its entries.
 //! - Whatever it cannot take is flushed directly, by a sync of its segment.
 //!
-//! `store/durability/journal.rs` is a partition's side of group commit, and `shard/data/partitions/group_commit.rs` the
+//! `store/durability/journal.rs` is a partition's side of group commit, and `shard/data/journal/durable` the
 //! shard's. The staging journal is a file of its own, so that topics without `flush.messages` wait for no device. Batches
 //! with `flush.messages=1` are staged without an entry in it, because nothing acknowledges them before their commit.
 

@@ -8,7 +8,7 @@
 //!   systems that do not keep that promise, a reserve as large as the journal is given up.
 //!
 //! `io/staged.rs` keeps the bytes in memory, `store/staging.rs` is a partition's side of this, and
-//! `shard/data/partitions/staging` the shard's.
+//! `shard/data/journal/staging` the shard's.
 
 pub(crate) use super::page::space_for;
 

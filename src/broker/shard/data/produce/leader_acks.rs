@@ -1,0 +1,166 @@
+//! `acks=1` on replicated partitions: a produce is answered before its commit only while its topic is announced
+//! (`cluster::acks_announcer`). Otherwise it is *held*: it waits for the announcement or for the high watermark, whichever
+//! comes first. `acks=0` has no answer, but announces its topic too.
+
+use crate::mail::{AcksMail, Outbox, Review};
+use crate::shard::data::Partition;
+use crate::shard::data::partitions::{Partitions, occupied};
+use crate::sorted::SortedSet;
+use crate::types::{Now, Offset, ShardId, TopicId};
+use std::sync::Arc;
+
+/// The state of one partition.
+pub(crate) struct LeaderAcks {
+    is_held: bool,
+    /// It has asked to step aside, so it is held whatever is announced.
+    is_stepping_aside: bool,
+    /// The end of the newest batch with `acks=1` since the last review, or of an earlier one that was not committed then.
+    appended_end: Option<Offset>,
+    /// While it is held: no record from here on has been acknowledged before its commit.
+    acknowledged_end: Offset,
+}
+
+impl LeaderAcks {
+    pub(crate) fn new() -> LeaderAcks {
+        LeaderAcks {
+            is_held: false,
+            is_stepping_aside: false,
+            appended_end: None,
+            acknowledged_end: Offset(0),
+        }
+    }
+
+    #[inline(always)]
+    pub(crate) fn is_held(&self) -> bool {
+        self.is_held
+    }
+
+    /// The offset before which `acks=1` is answered.
+    #[inline(always)]
+    pub(super) fn answered_end(&self, replica_end: Offset, high_watermark: Offset) -> Offset {
+        if self.is_held {
+            high_watermark
+        } else {
+            replica_end
+        }
+    }
+
+    /// Notes a batch with `acks=1`.
+    #[inline(always)]
+    pub(super) fn on_append(&mut self, last: Offset) {
+        self.appended_end = self.appended_end.max(Some(last.plus(1)));
+    }
+}
+
+impl Partition {
+    /// Whether an election could truncate records that this leader has acknowledged.
+    pub(crate) fn has_uncommitted_acks(&self) -> bool {
+        self.leadership.waits_for_others()
+            && self.store.log().high_watermark() < self.acknowledged_end()
+    }
+
+    fn acknowledged_end(&self) -> Offset {
+        let acks = &self.leader_acks;
+        let end = match acks.is_held {
+            true => acks.acknowledged_end,
+            false => acks.appended_end.unwrap_or(Offset(0)),
+        };
+        end.min(self.store.log().replica_end())
+    }
+}
+
+/// The topics of a shard.
+#[derive(Default)]
+pub(in crate::shard::data) struct AnnouncedTopics {
+    /// `None` on a shard without a controller, which holds nothing.
+    permitted: Option<Arc<SortedSet<TopicId>>>,
+    requested: SortedSet<TopicId>,
+}
+
+impl AnnouncedTopics {
+    fn permits(&self, topic: TopicId) -> bool {
+        (self.permitted.as_ref()).is_none_or(|topics| topics.contains(&topic))
+    }
+
+    /// Has the topic announced, unless that is done or under way.
+    #[cold]
+    pub(super) fn request(&mut self, topic: TopicId, shard: ShardId, out: &mut Outbox) {
+        if !self.permits(topic) && self.requested.insert(topic) {
+            let mail = AcksMail::Request(topic).sent_by(shard);
+            out.mail.push_back((ShardId(0), mail));
+        }
+    }
+}
+
+/// Holds and releases `acks=1` in the partitions of a shard.
+pub(crate) struct AcksGate<'a>(pub(crate) &'a mut Partitions);
+
+impl AcksGate<'_> {
+    pub(crate) fn on_mail(&mut self, now: Now, mail: AcksMail, out: &mut Outbox) {
+        match mail {
+            AcksMail::Permit(topics) => {
+                (self.0.announced.requested).retain(|topic| !topics.contains(topic));
+                self.permit(now, topics, out);
+            }
+            AcksMail::Review(kind) => {
+                let needed = self.review(kind);
+                let reviewed = AcksMail::Reviewed(needed.iter().copied().collect());
+                let mut permitted = needed;
+                permitted.retain(|topic| kind == Review::Idle && self.0.announced.permits(*topic));
+                self.permit(now, Arc::new(permitted), out);
+                out.mail
+                    .push_back((ShardId(0), reviewed.sent_by(self.0.env.id)));
+            }
+            // The worker routes them to the cluster; a shard that runs without one sends none.
+            AcksMail::Request(_) | AcksMail::Reviewed(_) => {}
+        }
+    }
+
+    /// The topics that the shard still needs.
+    fn review(&mut self, kind: Review) -> SortedSet<TopicId> {
+        let mut needed = SortedSet::new();
+        for partition in self.0.slots.iter_mut().flatten() {
+            let is_used = kind == Review::Idle && partition.leader_acks.appended_end.is_some();
+            if is_used || partition.has_uncommitted_acks() {
+                needed.insert(partition.id.topic);
+            }
+            let high_watermark = partition.store.log().high_watermark();
+            let leads = partition.leadership.waits_for_others();
+            (partition.leader_acks.appended_end).take_if(|end| !leads || *end <= high_watermark);
+        }
+        needed
+    }
+
+    fn permit(&mut self, now: Now, topics: Arc<SortedSet<TopicId>>, out: &mut Outbox) {
+        self.0.announced.permitted = Some(topics);
+        for slot in 0..self.0.slot_count() {
+            if self.0.get(slot).is_some() && self.update(slot, out) {
+                self.0.commit(now, slot, out);
+            }
+        }
+    }
+
+    /// Holds a partition's `acks=1` while its leader steps aside, or ends that.
+    pub(crate) fn hold(&mut self, now: Now, slot: u32, is_stepping_aside: bool, out: &mut Outbox) {
+        self.0.slot(slot).leader_acks.is_stepping_aside = is_stepping_aside;
+        if self.update(slot, out) {
+            self.0.commit(now, slot, out);
+        }
+    }
+
+    /// Applies the permissions to a partition whose role or shard may have changed. Returns whether held produces can be
+    /// answered by the next commit.
+    pub(crate) fn update(&mut self, slot: u32, out: &mut Outbox) -> bool {
+        let partition = occupied(&mut self.0.slots, slot);
+        let topic = partition.id.topic;
+        let is_held = partition.leadership.waits_for_others()
+            && (partition.leader_acks.is_stepping_aside || !self.0.announced.permits(topic));
+        partition.leader_acks.acknowledged_end = partition.acknowledged_end();
+        partition.leader_acks.is_held = is_held;
+        let is_awaited = partition.waiters.has_leader_acks();
+        if is_held && is_awaited {
+            self.0.announced.request(topic, self.0.env.id, out);
+        }
+        !is_held && is_awaited
+    }
+}
