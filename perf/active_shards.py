@@ -1,4 +1,3 @@
-#!/usr/bin/env python3
 """What activating shards costs on real processes, and what an idle broker with many shards has.
 
 step   Brokers with two shards go from a pause to saturation and back, with one replica and with three, buffered and
@@ -11,20 +10,17 @@ MILLSTREAM is the binary (default target/dist/millstream).
 """
 
 import argparse
-import re
 import statistics
 import subprocess
-import sys
 import tempfile
 import time
-import urllib.request
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 
-sys.path.insert(0, str(Path(__file__).resolve().parent.parent / "tests/cluster"))
-from nodes import MILLSTREAM, Cluster, Failed, free_ports, wait  # noqa: E402
+from tests.harness import MILLSTREAM, Cluster, Failed, free_ports, run_main, wait
+from tests.harness.metrics import BY_SHARD, samples
 
 PARTITIONS = 96
 # A durable produce mostly waits for the disk, so it takes more producers to keep a shard busy.
@@ -52,12 +48,7 @@ class Brokers:
 
     def samples(self, metric: str) -> list[float]:
         """Those of all brokers, without labels or by shard."""
-        pages = []
-        for address in self.metrics:
-            with urllib.request.urlopen(f"http://{address}/metrics") as response:
-                pages.append(response.read().decode())
-        pattern = rf"^{metric}(?:{{shard=[^}}]*}})? (\S+)$"
-        return [float(value) for value in re.findall(pattern, "".join(pages), re.MULTILINE)]
+        return [value for address in self.metrics for value in samples(address, metric, BY_SHARD)]
 
     def producer(self) -> list[str]:
         return [str(MILLSTREAM), "produce", "load", *PRODUCER_FLAGS, "-b", self.cluster.bootstrap]
@@ -163,7 +154,4 @@ def main() -> None:
 
 
 if __name__ == "__main__":
-    try:
-        main()
-    except Failed as failure:
-        sys.exit(str(failure))
+    run_main(main)

@@ -1,10 +1,8 @@
-#!/usr/bin/env python3
 """balance-figures: how long the balancer takes to fill a fourth broker, and what that does to the producers' p99.
 
 Each run starts a steady acks=all load, measures its p99 without copies, and enables the balancer: first with the
 throttle that follows the latency, then with each fixed rate. The load's own topic is excluded, so only the copies
-affect it, and no change of its leaders. The p99 is the clients', over the seconds of the fill. MILLSTREAM is that of
-nodes.py.
+affect it, and no change of its leaders. The p99 is the clients', over the seconds of the fill.
 """
 
 import argparse
@@ -20,7 +18,7 @@ from collections import Counter
 from pathlib import Path
 from typing import Any
 
-from nodes import MILLSTREAM, Cluster, Failed, wait
+from tests.harness import MILLSTREAM, Cluster, Failed, wait
 
 # The seconds of the load that are discarded, and those that give the baseline.
 WARMUP, BASELINE = 1, 5

@@ -22,7 +22,7 @@ from pathlib import Path
 from types import TracebackType
 from typing import Self
 
-from nodes import Failed
+from tests.harness import Failed
 
 # IORING_OP_WRITEV, WRITE_FIXED, WRITE and WRITEV_FIXED.
 RING_WRITES = " || ".join(f"opcode == {opcode}" for opcode in (2, 5, 23, 61))

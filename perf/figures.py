@@ -1,4 +1,3 @@
-#!/usr/bin/env python3
 """figures [load] [failover] [idle]: clusters of three Millstream brokers beside clusters of three of Apache Kafka's.
 
     load       throughput, processor time and latency of producers with acks=all, three replicas of each partition
@@ -28,13 +27,11 @@ from contextlib import ExitStack
 from pathlib import Path
 from typing import Any, NamedTuple
 
-import python
-from nodes import AS_SHIPPED, ROOT, Cluster, Failed, Node, processor_seconds, say, wait
+from confluent_kafka import KafkaError, Message, Producer
+from confluent_kafka.admin import AdminClient, NewTopic
 
-python.enter()
-
-from confluent_kafka import KafkaError, Message, Producer  # noqa: E402
-from confluent_kafka.admin import AdminClient, NewTopic  # noqa: E402
+from tests.harness import ROOT, Cluster, Failed, Node, processor_seconds, say, wait
+from tests.harness.nodes import AS_SHIPPED
 
 PERF = Path(os.environ.get("PERF", ROOT / "target/dist/perf")).resolve()
 MEASURES = ("load", "failover", "idle")

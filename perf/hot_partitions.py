@@ -1,22 +1,18 @@
-#!/usr/bin/env python3
 """How long two hot partitions on one shard take to be on two, and what the shards do before and after.
 
 One broker with two shards; one producer per partition writes records of 1 KiB in batches of 4 KiB as fast as it can.
 MILLSTREAM is the binary (default target/dist/millstream). It fails if nothing has moved within 30 s.
 """
 
-import re
 import subprocess
-import sys
 import tempfile
 import time
-import urllib.request
 from contextlib import ExitStack
 from pathlib import Path
 from typing import IO
 
-sys.path.insert(0, str(Path(__file__).resolve().parent.parent / "tests/cluster"))
-from nodes import MILLSTREAM, Cluster, Failed, free_ports, wait  # noqa: E402
+from tests.harness import MILLSTREAM, Cluster, Failed, free_ports, run_main, wait
+from tests.harness.metrics import BY_SHARD, samples
 
 SECONDS_MAX = 30
 SAMPLE_SECONDS = 2
@@ -26,16 +22,10 @@ SETTLE_SECONDS = 3
 HOT = ("0", "2")
 
 
-def samples(address: str, metric: str) -> list[float]:
-    with urllib.request.urlopen(f"http://{address}/metrics") as response:
-        page = response.read().decode()
-    return [float(value) for value in re.findall(rf"^{metric}(?:{{shard=[^}}]*}})? (\S+)$", page, re.MULTILINE)]
-
-
 def describe_load(address: str) -> str:
     def counters() -> list[float]:
-        records = samples(address, "kafka_server_brokertopicmetrics_messagesin_total")
-        return [time.monotonic(), *records, *samples(address, "millstream_shard_busy_seconds_total")]
+        records = samples(address, "kafka_server_brokertopicmetrics_messagesin_total", BY_SHARD)
+        return [time.monotonic(), *records, *samples(address, "millstream_shard_busy_seconds_total", BY_SHARD)]
 
     before = counters()
     time.sleep(SAMPLE_SECONDS)
@@ -82,7 +72,4 @@ def main() -> None:
 
 
 if __name__ == "__main__":
-    try:
-        main()
-    except Failed as failure:
-        sys.exit(str(failure))
+    run_main(main)

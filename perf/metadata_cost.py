@@ -1,4 +1,3 @@
-#!/usr/bin/env python3
 """Measures how the brokers' CPU time for metadata changes grows with the cluster: three brokers, RF 3.
 
     metadata-cost [--topics 300 3000] [--partitions 1000 10000]
@@ -10,16 +9,13 @@ linearly is the same per topic or partition at every size.
 import argparse
 import contextlib
 import json
-import socket
-import struct
 import tempfile
 import time
 from collections.abc import Iterator
 from pathlib import Path
 
-from nodes import Cluster, Failed, processor_seconds, wait
-
-CREATE_TOPICS = 19
+from tests.harness import Cluster, processor_seconds, wait
+from tests.harness.wire import Wire
 
 
 @contextlib.contextmanager
@@ -34,16 +30,9 @@ def running_cluster() -> Iterator[Cluster]:
 
 
 def create_topics(cluster: Cluster, count: int, partitions: int) -> None:
-    with socket.create_connection((cluster.brokers[0].host, cluster.brokers[0].port)) as connection:
-        responses = connection.makefile("rb")
+    with contextlib.closing(Wire(cluster.brokers[0].port, timeout=None)) as admin:
         for number in range(count):
-            name = f"topic.{number}".encode()
-            request = struct.pack(">hhihih", CREATE_TOPICS, 2, number, -1, 1, len(name)) + name
-            request += struct.pack(">ihiii?", partitions, 3, 0, 0, 60_000, False)
-            connection.sendall(struct.pack(">i", len(request)) + request)
-            response = responses.read(int.from_bytes(responses.read(4)))
-            if struct.unpack_from(">h", response, 14 + len(name)) != (0,):
-                raise Failed(f"failed to create a topic: {response!r}")
+            admin.create_topic(f"topic.{number}", partitions, replication_factor=3, timeout_ms=60_000)
     for broker in cluster.brokers:
         log_dir = broker.log_dirs[0]
         wait("the logs exist", lambda at=log_dir: len(list(at.glob("topic.*"))) == count * partitions, 300, 0.3)

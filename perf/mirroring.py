@@ -1,4 +1,3 @@
-#!/usr/bin/env python3
 """What a mirror costs, how far it lags, and what it carries over a long round trip.
 
 Source and copy are single Millstream brokers with one shard. `millstream bench` produces keyed, uncompressed records of
@@ -25,12 +24,13 @@ from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
-sys.path.insert(0, str(Path(__file__).resolve().parent.parent / "tests/cluster"))
-from long_links import long_link
-from network import Network, inside
-from nodes import (
-    AS_SHIPPED, CACHE, MILLSTREAM, START_SECONDS, Cluster, Failed, Node, java, processor_seconds, say, wait,
+from tests.harness import (
+    CACHE, MILLSTREAM, START_SECONDS, Cluster, Failed, Node, java, processor_seconds, run_main, say, wait,
 )
+from tests.harness.long_links import long_link
+from tests.harness.network import Network, inside
+from tests.harness.nodes import AS_SHIPPED
+from tests.harness.wire import FETCH, Wire, fetch_body, frame, string
 
 Options = argparse.Namespace
 
@@ -196,27 +196,22 @@ class Watcher:
     That leaves this process's own delays out, unless it is late with the next fetch."""
 
     def __init__(self, node: Node, partition: int) -> None:
-        self.socket = socket.create_connection((node.host, node.port))
-        self.socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        self.socket, self.partition = Wire(node.port, None, node.host).socket, partition
         self.socket.setsockopt(socket.SOL_SOCKET, SO_TIMESTAMPNS, 1)
-        self.topic = struct.pack(f">ih{len(TOPIC)}sii", 1, len(TOPIC), TOPIC.encode(), 1, partition)
         self.ends, self.times_ns = [0], [0]
         self.fetch()
 
     def fetch(self) -> None:
         """Fetch 4, for a single batch."""
-        header = struct.pack(">hhih", 1, 4, 0, 0)
-        limits = struct.pack(">iiiib", -1, 500, 1, 1, 0)  # replica, wait, least and most bytes, isolation
-        request = header + limits + self.topic + struct.pack(">qi", self.ends[-1], 1)
-        self.socket.sendall(struct.pack(">i", len(request)) + request)
+        self.socket.sendall(frame(FETCH, 4, 0, fetch_body(TOPIC, {self.partition: self.ends[-1]}, 1)))
 
     def receive(self) -> None:
         size, control, _, _ = self.socket.recvmsg(4, socket.CMSG_SPACE(16), socket.MSG_WAITALL)
         if not size:
             raise Failed("a broker has closed a consumer's connection")
         response = self.socket.recv(int.from_bytes(size), socket.MSG_WAITALL)
-        # They follow the correlation id, the throttle time and the partition's name.
-        error, end = struct.unpack_from(">hq", response, 8 + len(self.topic))
+        # They follow the correlation id, the throttle time, the topic and the partition's index.
+        error, end = struct.unpack_from(">hq", response, 20 + len(string(TOPIC)))
         if error:
             raise Failed(f"a fetch has failed with error {error}")
         if end > self.ends[-1]:
@@ -371,7 +366,4 @@ def main() -> None:
 
 
 if __name__ == "__main__":
-    try:
-        main()
-    except Failed as failure:
-        sys.exit(str(failure))
+    run_main(main)

@@ -1,4 +1,3 @@
-#!/usr/bin/env python3
 """The latency of one steady producer and consumer beside noisy neighbours, on Millstream and on a warmed Apache Kafka.
 
 The producer sends records of 1 KiB to one partition at a fixed rate, with acks=all. `records` is the time from when a
@@ -24,16 +23,14 @@ import time
 from collections import Counter
 from collections.abc import Callable, Collection
 from dataclasses import dataclass, field
-from pathlib import Path
 
-sys.path.extend(str(Path(__file__).resolve().parent.parent / "tests" / it) for it in ("cluster", "proofs"))
-from neighbourhood.client import FAILURES
-from neighbourhood.scenes import LEAKS_MAX, SCENES, SECONDS_MIN, warm
-from neighbourhood.server import serving
-from neighbourhood.stage import RECORDS, Measurement, Stage
-from nodes import MILLSTREAM, Failed, say
-from results import cell, print_table
-from yardsticks import KAFKA
+from tests.harness import MILLSTREAM, Failed, run_main, say
+from .neighbourhood.client import FAILURES
+from .neighbourhood.scenes import LEAKS_MAX, SCENES, SECONDS_MIN, warm
+from .neighbourhood.server import serving
+from .neighbourhood.stage import RECORDS, Measurement, Stage
+from .results import cell, print_table
+from .yardsticks import KAFKA
 
 OWN = "Millstream"
 # By their names in --brokers.
@@ -176,7 +173,4 @@ def main() -> int:
 
 
 if __name__ == "__main__":
-    try:
-        sys.exit(main())
-    except KeyboardInterrupt:
-        sys.exit("interrupted")
+    run_main(main)

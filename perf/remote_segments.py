@@ -1,4 +1,3 @@
-#!/usr/bin/env python3
 """A broker's startup time and memory with 0, 10,000 and 100,000 remote segments, or with the counts that are given.
 
 The segments are records in `__remote_log_metadata`, as Kafka writes them, with no objects behind them: a start reads
@@ -16,9 +15,8 @@ import tempfile
 import time
 from pathlib import Path
 
-sys.path.insert(0, str(Path(__file__).resolve().parent.parent / "tests/cluster"))
-from nodes import Cluster, Failed, Node, wait  # noqa: E402
-from page_cache import proc_bytes  # noqa: E402
+from tests.harness import Cluster, Node, run_main, wait
+from .page_cache import proc_bytes
 
 TOPIC = "archive"
 STARTS = 3
@@ -84,7 +82,4 @@ def main() -> None:
 
 
 if __name__ == "__main__":
-    try:
-        main()
-    except Failed as failure:
-        sys.exit(str(failure))
+    run_main(main)

@@ -1,4 +1,3 @@
-#!/usr/bin/env python3
 """The CPU time and memory of `log replay` on the full journals of 16 active shards, beside those of a baseline.
 
 One broker is loaded until its durable journal has wrapped at 1 GiB, and is killed. Each round replays a copy of its
@@ -10,18 +9,15 @@ fails unless both write the same segments. It needs 20 GiB of free space.
 import argparse
 import hashlib
 import os
-import re
 import resource
 import statistics
 import subprocess
-import sys
 import tempfile
-import urllib.request
 from contextlib import ExitStack
 from pathlib import Path
 
-sys.path.insert(0, str(Path(__file__).resolve().parent.parent / "tests/cluster"))
-from nodes import MILLSTREAM, Cluster, Failed, free_ports, wait  # noqa: E402
+from tests.harness import MILLSTREAM, Cluster, Failed, free_ports, run_main, wait
+from tests.harness.metrics import samples
 
 JOURNAL_BYTES = 1 << 30
 LIMIT_BYTES = 256 << 20
@@ -29,9 +25,7 @@ LOAD_SECONDS_MAX = 900
 
 
 def journaled_bytes(address: str) -> float:
-    with urllib.request.urlopen(f"http://{address}/metrics") as response:
-        page = response.read().decode()
-    return sum(map(float, re.findall(r"^millstream_journal_bytes_total\S* (\S+)$", page, re.MULTILINE)))
+    return sum(samples(address, "millstream_journal_bytes_total"))
 
 
 def crash(directory: Path, partitions: int, record_bytes: int) -> Path:
@@ -112,7 +106,4 @@ def main() -> None:
 
 
 if __name__ == "__main__":
-    try:
-        main()
-    except Failed as failure:
-        sys.exit(str(failure))
+    run_main(main)

@@ -1,4 +1,3 @@
-#!/usr/bin/env python3
 """What replication waits for and what it writes: three combined nodes of one shard, three replicas, acks=all.
 
     perf/replication new=target/dist/millstream old=PATH floor
@@ -20,7 +19,6 @@ import argparse
 import json
 import math
 import signal
-import sys
 import tempfile
 import time
 from collections import defaultdict
@@ -31,15 +29,14 @@ from dataclasses import dataclass
 from pathlib import Path
 from statistics import median
 
-sys.path.extend(str(Path(__file__).resolve().parent.parent / "tests" / it) for it in ("cluster", "proofs"))
-import broker as wire
-import counters
-import slow_disk
-from network import inside
-from nodes import KAFKA_PROTOCOLS, MILLSTREAM, Cluster, Failed, Node, free_ports, say, wait
-from results import print_table, summary
-from slow_links import slow_links
-from yardsticks import FLOOR, floor_cluster
+from tests.harness import MILLSTREAM, Cluster, Failed, Node, free_ports, run_main, say, slow_disk, wait, wire
+from tests.harness.network import inside
+from tests.harness.nodes import KAFKA_PROTOCOLS
+from tests.harness.records import batch_of
+from tests.harness.slow_links import slow_links
+from . import counters
+from .results import print_table, summary
+from .yardsticks import FLOOR, floor_cluster
 
 NODES, PARTITIONS, RECORD_BYTES = 3, 12, 1024
 # Of a sync, and of a round trip.
@@ -121,7 +118,7 @@ class Run:
 
 
 def batches_for(leader: Node) -> dict[int, bytes]:
-    return dict.fromkeys(range(leader.number - 1, PARTITIONS, NODES), wire.batch_of(RECORD_BYTES))
+    return dict.fromkeys(range(leader.number - 1, PARTITIONS, NODES), batch_of(RECORD_BYTES))
 
 
 def create_and_warm(nodes: list[Node], topic: str) -> None:
@@ -134,7 +131,7 @@ def create_and_warm(nodes: list[Node], topic: str) -> None:
         with closing(wire.Wire(node.port)) as client:
             try:
                 return bool(client.produce(topic, batches_for(node), acks=-1))
-            except wire.Failed:
+            except Failed:
                 return False
 
     wait(f"the leaders of '{topic}' serve", lambda: all(map(serves, nodes)))
@@ -175,7 +172,7 @@ def delayed_median(times: list[float]) -> float:
 
 
 def syncs(run: Run) -> Figures:
-    """a steady producer for each leader of a durable topic, on the disks of tests/cluster/slow_disk.py"""
+    """a steady producer for each leader of a durable topic, on the disks of tests/harness/slow_disk.py"""
     with run.on_slow_disks("durable") as nodes:
         return {SYNCS: delayed_median(latencies(nodes, "durable", run.options.seconds))}
 
@@ -337,9 +334,4 @@ def main() -> int:
 
 
 if __name__ == "__main__":
-    try:
-        sys.exit(main())
-    except KeyboardInterrupt:
-        sys.exit("interrupted")
-    except (Failed, wire.Failed) as error:
-        sys.exit(str(error))
+    run_main(main)

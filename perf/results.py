@@ -4,7 +4,7 @@ import math
 from dataclasses import dataclass
 from statistics import median
 
-from yardsticks import BASELINE
+from .yardsticks import BASELINE
 
 # As in `bench`.
 IDLE_SHARE_MIN = 0.15

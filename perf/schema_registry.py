@@ -1,4 +1,3 @@
-#!/usr/bin/env python3
 """The schema registry's startup and memory, and the CPU time of topics that require schema ids.
 
 - Startup: from the start of the process until the last of 100,000 Avro schemas is served, with `_schemas` in the page
@@ -12,17 +11,14 @@ MILLSTREAM is the binary (default target/dist/millstream).
 import argparse
 import json
 import statistics
-import sys
 import tempfile
 import time
 import urllib.request
 from collections.abc import Iterator
 from pathlib import Path
 
-sys.path.insert(0, str(Path(__file__).resolve().parent.parent / "tests/cluster"))
-from nodes import Cluster, Failed, Node, say, wait
-from page_cache import proc_bytes
-from ports import free_ports
+from tests.harness import Cluster, Node, free_ports, run_main, say, wait
+from .page_cache import proc_bytes
 
 LISTENER = "millstream.schema.registry.listener"
 SUBJECTS, VERSIONS = 20_000, 5
@@ -118,7 +114,4 @@ def main() -> None:
 
 
 if __name__ == "__main__":
-    try:
-        main()
-    except Failed as failure:
-        sys.exit(str(failure))
+    run_main(main)

@@ -1,4 +1,3 @@
-#!/usr/bin/env python3
 """Share groups beside a warm Apache Kafka, with 1 and 100 records per acknowledgement.
 
 One broker runs at a time, with `millstream bench` on the same machine. Four members of one group read four partitions.
@@ -16,14 +15,13 @@ import argparse
 import json
 import statistics
 import subprocess
-import sys
 import tempfile
 import time
 from pathlib import Path
 from typing import Any, NamedTuple
 
-sys.path.insert(0, str(Path(__file__).resolve().parent.parent / "tests/cluster"))
-from nodes import AS_SHIPPED, MILLSTREAM, Cluster, Failed, say
+from tests.harness import MILLSTREAM, Cluster, Failed, run_main, say
+from tests.harness.nodes import AS_SHIPPED
 
 RECORD_BYTES = 100
 # A batch is full when it has the size of its header and so many records with their framing.
@@ -123,7 +121,4 @@ def main() -> None:
 
 
 if __name__ == "__main__":
-    try:
-        main()
-    except Failed as failure:
-        sys.exit(str(failure))
+    run_main(main)

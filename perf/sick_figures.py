@@ -1,4 +1,3 @@
-#!/usr/bin/env python3
 """sick-figures [pauses] [saturation] [scrub]: what sick machines and the guards against them cost.
 
     pauses       the longest time without an acknowledgement on any partition, while the disk of one of three combined
@@ -9,33 +8,28 @@
 Topics have three replicas and min.insync.replicas=2, and producers use acks=all. Both kinds of nodes have their default
 timeouts. Rounds of a fault hit the active controller's node and another in turn, and end after 45 s at the latest.
 
-It needs root and what tests/clients/setup.sh python java xfs installs. MILLSTREAM and CACHE are those of nodes.py.
+It needs root and what tests/clients/setup.sh python java xfs installs.
 Nothing else should run on the machine.
 """
 
 import argparse
 import json
 import os
-import re
 import statistics
 import subprocess
 import sys
 import tempfile
 import time
-import urllib.request
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
 from typing import Any
 
-import network
-from nodes import AS_SHIPPED, Cluster, Failed, Node, say, wait
-from ports import free_ports
-
-network.inside()
-
-from history import Writer  # noqa: E402
-from workloads import IMPATIENT_PRODUCER, PATIENCE_SECONDS  # noqa: E402
+from tests.harness import Cluster, Failed, Node, free_ports, network, say, wait
+from tests.harness.history import Writer
+from tests.harness.metrics import samples
+from tests.harness.nodes import AS_SHIPPED
+from tests.harness.workloads import IMPATIENT_PRODUCER, PATIENCE_SECONDS
 
 MEASURES = "pauses", "saturation", "scrub"
 FAULTS = "freeze", "fill", "dark"
@@ -165,9 +159,8 @@ def scrub(options: argparse.Namespace) -> None:
                 cluster.wait_until_whole()
                 result = bench(cluster, "-r", "20k", "-p", "100", "--warmup", "2s", "-d", f"{options.seconds}s")
                 p99s.append(result["latency_us"]["produce"]["p99"])
-                with urllib.request.urlopen(f"http://{metrics}/metrics") as page:
-                    scrubbed = re.findall(r"^millstream_scrubbed_bytes_total\S* (\S+)", page.read().decode(), re.M)
-                say(f"interval {interval_ms}: p99 {p99s[-1]} us, {sum(map(float, scrubbed)) / 1e6:.0f} MB scrubbed")
+                scrubbed = sum(samples(metrics, "millstream_scrubbed_bytes_total"))
+                say(f"interval {interval_ms}: p99 {p99s[-1]} us, {scrubbed / 1e6:.0f} MB scrubbed")
         on, off = (f"{statistics.median(it):,.0f} us ({min(it):,}-{max(it):,})" for it in found.values())
         print(f"producers' p99: {on} with a scrub, {off} without")
 
@@ -196,4 +189,5 @@ def main() -> None:
 
 
 if __name__ == "__main__":
+    network.inside()
     main()

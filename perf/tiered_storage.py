@@ -1,4 +1,3 @@
-#!/usr/bin/env python3
 """Tiered storage beside Apache Kafka with Aiven's plugin, on a directory store, one system at a time.
 
 read    One broker. A topic is filled, uploaded, and read with the store evicted from the page cache. A producer of
@@ -13,7 +12,6 @@ MILLSTREAM is the binary (default target/dist/millstream). Kafka needs `tests/cl
 import argparse
 import json
 import os
-import sys
 import tempfile
 import time
 from collections.abc import Callable
@@ -21,9 +19,8 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
 
-sys.path.insert(0, str(Path(__file__).resolve().parent.parent / "tests/cluster"))
-import aiven  # noqa: E402
-from nodes import AS_SHIPPED, Cluster, Failed, Node, processor_seconds, wait  # noqa: E402
+from tests.harness import Cluster, Failed, Node, aiven, processor_seconds, run_main, wait
+from tests.harness.nodes import AS_SHIPPED
 
 MIB = 1 << 20
 PARTITIONS = 4
@@ -210,7 +207,4 @@ def main() -> None:
 
 
 if __name__ == "__main__":
-    try:
-        main()
-    except Failed as failure:
-        sys.exit(str(failure))
+    run_main(main)

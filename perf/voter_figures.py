@@ -1,4 +1,3 @@
-#!/usr/bin/env python3
 """voter-figures [MEASURE...]: three combined Millstream nodes beside three combined Kafka nodes.
 
     failover   from kill -9 of the active controller's node until every partition has acknowledged a new record
@@ -11,8 +10,8 @@ timeouts, and Apache Kafka the JVM options of its start script. The clusters run
 producers (franz-go for the failover, librdkafka for the restart) retry after 10 ms and refresh their metadata within
 250 ms, so that their own pauses hide little. tests/clients/setup.sh installs what is needed: java, python and go.
 
-A figure is the median of the rounds, with the lowest and the highest in brackets. MILLSTREAM and CACHE are those of
-nodes.py. Nothing else should run on the machine.
+A figure is the median of the rounds, with the lowest and the highest in brackets.
+Nothing else should run on the machine.
 """
 
 import argparse
@@ -20,7 +19,6 @@ import itertools
 import math
 import statistics
 import subprocess
-import sys
 import tempfile
 import time
 from collections import defaultdict
@@ -30,14 +28,12 @@ from contextlib import contextmanager
 from functools import partial
 from pathlib import Path
 
-import python
-from nodes import AS_SHIPPED, CACHE, Cluster, Failed, Node, say, wait
+from confluent_kafka import ElectionType
+from confluent_kafka.admin import AdminClient, NewTopic
 
-python.enter()
-
-from confluent_kafka import ElectionType  # noqa: E402
-from confluent_kafka.admin import AdminClient, NewTopic  # noqa: E402
-from history import Writer  # noqa: E402
+from tests.harness import CACHE, Cluster, Failed, Node, run_main, say, wait
+from tests.harness.history import Writer
+from tests.harness.nodes import AS_SHIPPED
 
 KINDS = {"millstream": "Millstream", "kafka": "Apache Kafka"}
 MEASURES = ("failover", "startup", "restart", "topics")
@@ -264,7 +260,4 @@ def main() -> None:
 
 
 if __name__ == "__main__":
-    try:
-        main()
-    except Failed as failed:
-        sys.exit(f"FAILED: {failed}")
+    run_main(main)

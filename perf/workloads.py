@@ -1,4 +1,3 @@
-#!/usr/bin/env python3
 """Application-like loads from `millstream bench`, on Millstream and on a warmed Apache Kafka in turn.
 
 Unless a row says otherwise: two idempotent producers with acks=all, linger 1 ms and keyed records of 1 KiB, and two
@@ -26,7 +25,6 @@ import re
 import shutil
 import signal
 import subprocess
-import sys
 import tempfile
 import time
 from collections.abc import Callable, Iterator
@@ -37,17 +35,15 @@ from pathlib import Path
 from statistics import median
 from threading import Event
 
-sys.path.insert(0, str(Path(__file__).resolve().parent.parent / "tests/cluster"))
-import counters  # noqa: E402
-from nodes import (  # noqa: E402
-    AS_SHIPPED, CACHE, KAFKA_PROTOCOLS, MILLSTREAM, Cluster, Failed, free_ports, java, processor_seconds, say,
-)
-from page_cache import Ballast, evict, read_cold, touch_memory  # noqa: E402
-from results import (  # noqa: E402
+from tests.harness import CACHE, MILLSTREAM, Cluster, Failed, free_ports, java, processor_seconds, run_main, say
+from tests.harness.nodes import AS_SHIPPED, KAFKA_PROTOCOLS
+from . import counters
+from .page_cache import Ballast, evict, read_cold, touch_memory
+from .results import (
     CALLS, COMMIT_P99, COMMITS, CPU, FIGURES, FIRST_P99, HIGHEST, P50, P99, PRODUCE_P99, RATE, TYPICAL_P99, WRITES,
     Results, Target, figure, print_table, saturated, summary, values,
 )
-from yardsticks import BASELINE, BASELINE_COMMIT, FLOOR, KAFKA, baseline_binary, floor_cluster  # noqa: E402
+from .yardsticks import BASELINE, BASELINE_COMMIT, FLOOR, KAFKA, baseline_binary, floor_cluster
 
 # By their names in --systems.
 SYSTEMS = {"millstream": "Millstream", "baseline": BASELINE, "floor": FLOOR, "kafka": KAFKA}
@@ -896,9 +892,4 @@ def main() -> int:
 
 
 if __name__ == "__main__":
-    try:
-        sys.exit(main())
-    except KeyboardInterrupt:
-        sys.exit("interrupted")
-    except Failed as error:
-        sys.exit(str(error))
+    run_main(main)

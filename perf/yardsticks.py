@@ -6,7 +6,7 @@ import sys
 import tempfile
 from pathlib import Path
 
-from nodes import CACHE, ROOT, Cluster, Failed, Node, say
+from tests.harness import CACHE, ROOT, Cluster, Failed, Node, say
 
 # Release 0.1.3.
 BASELINE_COMMIT = "af249828bebb6fcab3765c0947b16ad82f0e6d7e"

@@ -1,4 +1,3 @@
-#!/usr/bin/env python3
 """A release works as its users run it: outside the checkout, not as root, and with io_uring refused.
 
     tests/release                      packs $MILLSTREAM (default target/dist/millstream) and tests that release
@@ -23,7 +22,6 @@ import os
 import re
 import shutil
 import signal
-import struct
 import subprocess
 import sys
 import tempfile
@@ -35,15 +33,11 @@ from contextlib import contextmanager
 from dataclasses import dataclass, field
 from pathlib import Path
 
-sys.path.insert(0, str(Path(__file__).resolve().parent / "proofs"))
-from broker import BINARY, Failed, Missing, filter_calls, prove, require  # noqa: E402
+from tests.harness import CACHE, MILLSTREAM, ROOT, Failed, Missing, expect, prove, require
+from tests.harness.seccomp import refuse_io_uring
 
-ROOT = Path(__file__).resolve().parent.parent
-CACHE = Path(os.environ.get("CACHE", Path.home() / ".cache/millstream"))
 VERSION = tomllib.loads((ROOT / "Cargo.toml").read_text())["workspace"]["package"]["version"]
 MACHINE = os.uname().machine
-# io_uring's three system calls and cachestat, which have the same numbers on all architectures.
-REFUSED_CALLS = [425, 426, 427, 451]
 CODECS = ["none", "gzip", "snappy", "lz4", "zstd"]
 HEALTH_CHECKS = [
     "kafka-topics --bootstrap-server localhost:9092 --list",
@@ -60,11 +54,6 @@ ON_RHEL = re.compile(
     r"|rpmlib\((CompressedFileNames|FileDigests|PayloadFilesHavePrefix|PayloadIsXz)\)"
 )
 CLONE_NEWNS, CLONE_NEWNET = 0x20000, 0x40000000
-
-
-def expect(what, is_so):
-    if not is_so:
-        raise Failed(f"not so: {what}")
 
 
 def run(*command, **options):
@@ -84,16 +73,6 @@ def say(text):
 
 
 # -- running a broker
-
-
-def refuse_io_uring(error):
-    """A seccomp filter. Docker's default profile fails these calls with EPERM, and Podman's with ENOSYS."""
-    load_number, jump_if_equal, result, allow, fail = 0x20, 0x15, 0x06, 0x7FFF0000, 0x00050000
-    lines = [(load_number, 0, 0, 0)]
-    for call in REFUSED_CALLS:
-        lines += [(jump_if_equal, 0, 1, call), (result, 0, 0, fail | error)]
-    lines.append((result, 0, 0, allow))
-    return functools.partial(filter_calls, b"".join(struct.pack("=HBBI", *line) for line in lines))
 
 
 @dataclass
@@ -116,7 +95,7 @@ class Sandbox:
         return [*spaces, f"--root={self.root}", f"--wd={self.directory}", f"--setuid={uid}", f"--setgid={gid}", *words]
 
     def options(self):
-        return {"env": self.variables, "preexec_fn": refuse_io_uring(self.error)}
+        return {"env": self.variables, "preexec_fn": functools.partial(refuse_io_uring, self.error)}
 
     def run(self, *words, given=""):
         return run(*self.command(*words), input=given, timeout=60, **self.options())
@@ -417,13 +396,12 @@ def run_on_old_glibc(root, prefix, work):
 
 
 def pack(work):
-    binary = Path(BINARY).absolute()
-    script = [ROOT / "src/package/release", "--binary", binary, "--fast"]
+    script = [ROOT / "src/package/release", "--binary", MILLSTREAM, "--fast"]
     tools = {**os.environ, "PATH": os.pathsep.join([f"{CACHE}/cargo-deb/bin", f"{CACHE}/helm/bin", os.environ["PATH"]])}
     done = subprocess.run([*script, "--output", work / "release"], env=tools, capture_output=True, text=True)
     expect(f"the release is made\n{done.stderr}", done.returncode == 0)
     expect("it says that portability is unchecked", "portability check: NOT DONE" in done.stderr)
-    refused = [*script, "--tarball-binary", binary, "--output", work / "refused"]
+    refused = [*script, "--tarball-binary", MILLSTREAM, "--output", work / "refused"]
     done = subprocess.run(refused, env=tools, capture_output=True, text=True)
     reasons = re.search(r"needs more than glibc 2\.28: .*libssl.*GLIBC_2\.3", done.stderr)
     expect(f"an unportable binary is refused as portable\n{done.stderr}", done.returncode == 1 and reasons)
@@ -491,4 +469,5 @@ def proof():
         return test_release(options.release, Path(work))
 
 
-prove("release", proof)
+if __name__ == "__main__":
+    prove("release", proof)

@@ -3,11 +3,10 @@
 import random
 import ssl
 import struct
-import time
 from dataclasses import dataclass
 
-import broker as wire
-from nodes import Failed
+from tests.harness import Failed, wire
+from tests.harness.records import batch as record_batch, record, split_batches
 
 SASL_HANDSHAKE, SASL_AUTHENTICATE = 17, 36
 OUT_OF_ORDER_SEQUENCE_NUMBER, SASL_AUTHENTICATION_FAILED = 45, 58
@@ -15,7 +14,7 @@ USER, PASSWORD = "app", "current"
 # The default of request.timeout.ms.
 TIMEOUT_SECONDS = 30
 # What a failed request raises.
-FAILURES = OSError, Failed, wire.Failed
+FAILURES = OSError, Failed
 
 
 @dataclass(frozen=True)
@@ -48,7 +47,7 @@ class Client(wire.Wire):
         """Returns the error code."""
         self.ask(SASL_HANDSHAKE, 1, wire.string("PLAIN"))
         token = f"\0{USER}\0{password}".encode()
-        return struct.unpack_from(">h", self.ask(SASL_AUTHENTICATE, 1, struct.pack(">i", len(token)) + token))[0]
+        return struct.unpack_from(">h", self.ask(SASL_AUTHENTICATE, 1, wire.sized(token)))[0]
 
     def acknowledgement(self, topic: str) -> int:
         """Reads the response to a `produce_request`, and returns the base offset."""
@@ -78,17 +77,12 @@ def produce_request(topic: str, records: bytes, partition: int = 0) -> bytes:
 
 def batch(count: int, value_bytes: int, producer_id: int = -1, sequence: int = -1) -> bytes:
     """A batch of so many records with the same random value."""
-    rest = wire.varint(-1) + wire.varint(value_bytes) + random.randbytes(value_bytes) + wire.varint(0)
-    records = (b"\0\0" + wire.varint(delta) + rest for delta in range(count))
-    now_ms, epoch = int(time.time() * 1000), min(producer_id, 0)
-    checked = struct.pack(">hiqqqhii", 0, count - 1, now_ms, now_ms, producer_id, epoch, sequence, count)
-    checked += b"".join(wire.varint(len(record)) + record for record in records)
-    return struct.pack(">qiibI", 0, 9 + len(checked), -1, 2, wire.crc32c(checked)) + checked
+    value, producer = random.randbytes(value_bytes), (producer_id, min(producer_id, 0), sequence)
+    return record_batch([record(value, delta) for delta in range(count)], producer)
 
 
 def next_offset(records: memoryview, offset: int) -> int:
     """Where a consumer that has fetched these bytes from `offset` continues. The last batch may be incomplete."""
-    while len(records) >= 12 and len(records) >= (size := 12 + struct.unpack_from(">i", records, 8)[0]):
-        base_offset, last_delta = struct.unpack_from(">q15xi", records)
-        offset, records = base_offset + last_delta + 1, records[size:]
+    for base_offset, fetched in split_batches(records):
+        offset = base_offset + struct.unpack_from(">i", fetched, 23)[0] + 1
     return offset

@@ -18,10 +18,9 @@ from dataclasses import dataclass
 from functools import cache
 from pathlib import Path
 
-import broker as wire
-from nodes import Failed, wait
-from page_cache import touch_memory
-
+from perf.page_cache import touch_memory
+from tests.harness import Failed, wait, wire
+from tests.harness.records import batch_of
 from .client import (
     FAILURES, OUT_OF_ORDER_SEQUENCE_NUMBER, SASL_AUTHENTICATION_FAILED, TIMEOUT_SECONDS, Client, Listener, batch,
     produce_request,
@@ -80,7 +79,7 @@ def require(is_so: bool, evidence: str) -> str:
 
 @cache
 def large_batch(size: int = LARGE_BATCH_BYTES) -> bytes:
-    return wire.batch_of(size)
+    return batch_of(size)
 
 
 def unread_bytes(descriptor: int) -> int:

@@ -9,10 +9,9 @@ from contextlib import ExitStack, closing, contextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
 
-import broker as wire
-from nodes import AS_SHIPPED, KAFKA_PROTOCOLS, Cluster, Node, free_ports, wait
-from yardsticks import KAFKA
-
+from perf.yardsticks import KAFKA
+from tests.harness import Cluster, Failed, Node, free_ports, wait
+from tests.harness.nodes import AS_SHIPPED, KAFKA_PROTOCOLS
 from .client import PASSWORD, USER, Listener
 
 OPEN_FILES_MAX = 2048
@@ -58,7 +57,7 @@ class Server:
             admin.create_topic(name, partitions, [("segment.bytes", str(segment_bytes))])
 
             def is_served() -> bool:
-                with suppress(wire.Failed):
+                with suppress(Failed):
                     return bool(admin.fetch(name, dict.fromkeys(range(partitions), 0), 1, wait_ms=0))
                 return False
 

@@ -8,8 +8,7 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass, field
 
-from nodes import Failed, wait
-
+from tests.harness import Failed, wait
 from .client import Listener
 from .latency import Histogram, Window, sleep_until
 from .server import Server

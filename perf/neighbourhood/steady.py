@@ -17,8 +17,7 @@ from dataclasses import dataclass, field
 from functools import cache
 from multiprocessing.connection import Connection
 
-from nodes import Failed
-
+from tests.harness import Failed
 from .client import FAILURES, TIMEOUT_SECONDS, Client, Listener, batch, next_offset, produce_request
 from .latency import Histogram, Span, Window, sleep_until
 

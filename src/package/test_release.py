@@ -1,14 +1,11 @@
 """The release script packs a binary that it has built only after `tests/run --shipped` has passed on it."""
 
-import importlib.machinery
-import sys
 import tempfile
-import types
 import unittest
 from pathlib import Path
 from unittest import mock
 
-PACKAGE = Path(__file__).resolve().parents[2] / "src/package"
+import release as script
 
 
 class Packing(Exception):
@@ -18,9 +15,6 @@ class Packing(Exception):
 class ReleaseTest(unittest.TestCase):
     def test_shipped_tests_decide_whether_the_binary_is_packed(self):
         root = Path(self.enterContext(tempfile.TemporaryDirectory()))
-        script = types.ModuleType("release")
-        with mock.patch.object(sys, "path", [str(PACKAGE), *sys.path]), mock.patch.dict(sys.modules, release=script):
-            importlib.machinery.SourceFileLoader("release", str(PACKAGE / "release")).exec_module(script)
         script.ROOT, script.licences, script.rpm = root, mock.Mock(), mock.Mock()
         script.build_with_system_openssl = lambda _: Path("/built")
         release = mock.Mock(**{"debian_package.side_effect": Packing})

@@ -7,8 +7,9 @@ import socket
 from collections.abc import Iterable
 from pathlib import Path
 
-from nodes import KAFKA_PROTOCOLS, START_SECONDS, Cluster, Failed, Node, free_ports, wait
-from protocol import Connection, errors, record_batch
+from tests.harness import START_SECONDS, Cluster, Failed, Node, free_ports, wait
+from tests.harness.nodes import KAFKA_PROTOCOLS
+from tests.harness.protocol import Connection, errors, record_batch
 
 TYPES = {"Topic": 2, "Group": 3, "Cluster": 4, "TransactionalId": 5, "DelegationToken": 6, "User": 7}
 OPERATIONS = """Unknown Any All Read Write Create Delete Alter Describe ClusterAction DescribeConfigs AlterConfigs

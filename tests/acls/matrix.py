@@ -11,10 +11,11 @@ from collections import Counter
 from collections.abc import Callable, Iterable, Iterator
 from pathlib import Path
 
-from fixture import CLUSTER, DENIALS, OPERATIONS, TYPES, Fixture, acl, acl_filter, new_topic
-from nodes import CACHE, JAVA_LOG, QUICK, ROOT, Failed, say
-from probes import BATCH, NAMES, TOPIC, Probe, broker_probes, controller_probes, forwarded_probes
-from protocol import NO_ID, Connection, encode_request, errors
+from tests.harness import CACHE, ROOT, Failed, say
+from tests.harness.nodes import JAVA_LOG, QUICK
+from tests.harness.protocol import NO_ID, Connection, encode_request, errors
+from .fixture import CLUSTER, DENIALS, OPERATIONS, TYPES, Fixture, acl, acl_filter, new_topic
+from .probes import BATCH, NAMES, TOPIC, Probe, broker_probes, controller_probes, forwarded_probes
 
 APPLICABLE = {
     "Topic": "Read Write Create Delete Alter Describe DescribeConfigs AlterConfigs",

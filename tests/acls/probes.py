@@ -3,8 +3,8 @@
 from collections.abc import Iterator
 from typing import NamedTuple
 
-from fixture import Fixture, acl, acl_filter, new_topic
-from protocol import SCHEMAS, Codec, Connection, encode_request, record_batch, versions
+from tests.harness.protocol import SCHEMAS, Codec, Connection, encode_request, record_batch, versions
+from .fixture import Fixture, acl, acl_filter, new_topic
 
 TOPIC, GROUP, TXN, MISSING = "app-topic", "app-group", "app-txn", "app-missing"
 # Only `*` matches this topic, so most requests mix allowed and denied ones.

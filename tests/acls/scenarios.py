@@ -9,10 +9,11 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 from confluent_kafka import Consumer, KafkaError
-from fixture import CLUSTER, DENIALS, Fixture, acl, acl_filter, new_topic
-from nodes import Failed, wait
-from probes import BATCH, METADATA_TOPIC_ID, TOPIC, broker_probes, controller_probes, envelope
-from protocol import API_NAMES, NO_ID, Connection, decode_response, encode_request, errors, leaves
+
+from tests.harness import Failed, wait
+from tests.harness.protocol import API_NAMES, NO_ID, Connection, decode_response, encode_request, errors, leaves
+from .fixture import CLUSTER, DENIALS, Fixture, acl, acl_filter, new_topic
+from .probes import BATCH, METADATA_TOPIC_ID, TOPIC, broker_probes, controller_probes, envelope
 
 LOGIN_APIS = {"ApiVersions", "SaslHandshake", "SaslAuthenticate"}
 # Listings come back empty instead of failing.

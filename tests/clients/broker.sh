@@ -44,7 +44,7 @@ leave() {
 }
 
 # free_ports N: prints N ports that no other call, in this suite or another, is given.
-free_ports() { python3 "$ROOT/tests/cluster/ports.py" "$1"; }
+free_ports() { python3 "$ROOT/tests/harness/ports.py" "$1"; }
 
 # java_run [OPTION...] MAIN ARGUMENT...: one of Kafka's own programs or of java/, by its main class. JARS is another directory
 # of jars than Apache Kafka's, and JAVA_OPTS replaces the options for a quick start.

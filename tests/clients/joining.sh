@@ -19,7 +19,7 @@ for side in kafka tested; do
             Joining "$BROKER" $side "$members" $((members < 100 ? 5 : 3)) "${POLL_MS:-100}" >>"$WORK/joins" || fail "joining a group of $members, $side"
     done
     for groups in 20 1; do
-        figures=$(python3 "$HERE/python/idle_members.py" "$BROKER" "$BROKER_PID" $groups $((2000 / groups)) 20) || fail "idle members, $side"
+        figures=$("$ROOT/tests/launch" tests.clients.python.idle_members "$BROKER" "$BROKER_PID" $groups $((2000 / groups)) 20) || fail "idle members, $side"
         printf '%s\t%s\n' $side "$figures" >>"$WORK/idle"
     done
     broker_stop

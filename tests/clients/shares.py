@@ -1,10 +1,10 @@
 """Real clients as share consumers.
 
-    shares.py [--all] [CLIENT...]      scenarios on one broker of $KIND; --all adds expiry, renewal and 50 consumers
-    shares.py --kills N [CLIENT...]    N kills of brokers among three while all clients consume
+    shares [--all] [CLIENT...]      scenarios on one broker of $KIND; --all adds expiry, renewal and 50 consumers
+    shares --kills N [CLIENT...]    N kills of brokers among three while all clients consume
 
-A client is a program that hosts consumers (go/cmd/shareworker, java/ShareWorker.java, share_worker.py). Each line
-`NAME QUEUE` of its input starts one, in the group QUEUE on the topic QUEUE. A record's value lists what to do on each
+A client is a program that hosts consumers (go/cmd/shareworker, java/ShareWorker.java, python/share_worker.py). Each
+line `NAME QUEUE` of its input starts one, in the group and topic QUEUE. A record's value lists what to do on each
 delivery, and the last action repeats: accept, release, reject, work (accept after 5 ms), stall (accept after the lock
 has expired), renew (hold the record beyond its lock, then accept) or hang. The program reports, with the time in
 microseconds:
@@ -34,15 +34,13 @@ from pathlib import Path
 from confluent_kafka import Consumer, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, AlterConfigOpType, ConfigEntry, ConfigResource, NewTopic
 
-HERE = Path(__file__).resolve().parent
-sys.path.insert(0, str(HERE.parent.parent / "cluster"))
-from nodes import CACHE, Cluster, Failed, java, say, wait  # noqa: E402
+from tests.harness import CACHE, ROOT, Cluster, Failed, expect, expect_equal, java, say, wait
 
 CLIENTS = {
     "franz-go": [str(CACHE / "bin/shareworker")],
     # It acknowledges on another connection than it fetches on.
     "franz-go-1.21": [str(CACHE / "bin/shareworker-1.21")],
-    "librdkafka": [sys.executable, str(HERE / "share_worker.py")],
+    "librdkafka": [sys.executable, str(ROOT / "tests/clients/python/share_worker.py")],
     "java": java("ShareWorker"),
 }
 DELIVERY_LIMIT = 5
@@ -177,20 +175,16 @@ class Host:
         self.process.wait()
 
 
-def expect(what, found, expected):
-    if found != expected:
-        raise Failed(f"{what}: {found}, expected {expected}")
-
-
 def acknowledgements(cluster, host):
     queue = Queue(cluster, f"acknowledgements-{host.client}")
     queue.send(["accept", "release,accept", "reject", "release"])
     host.start(queue)
     wait("the rejected and the exhausted record are dead letters", lambda: len(queue.dead_letters()) == 2, pause=0.2)
-    expect("dead letters", queue.dead_letters(), {(0, 2): "reject", (0, 3): "release"})
+    expect_equal("dead letters", queue.dead_letters(), {(0, 2): "reject", (0, 3): "release"})
     wait("the released record is accepted", lambda: queue.is_answered(1, 2))
     wait("the last delivery is reported", lambda: DELIVERY_LIMIT in queue.counts(3))
-    expect("deliveries", [queue.counts(it) for it in range(4)], [[1], [1, 2], [1], [*range(1, DELIVERY_LIMIT + 1)]])
+    counts = [queue.counts(it) for it in range(4)]
+    expect_equal("deliveries", counts, [[1], [1, 2], [1], [*range(1, DELIVERY_LIMIT + 1)]])
     seconds = queue.deliveries[0, 0][0].received - min(queue.polling.values())
     say(f"{host.client}: the first record came {seconds * 1000:.0f} ms after the first poll")
 
@@ -228,7 +222,7 @@ def lock_expiry(cluster, host):
     queue, offset = with_two_consumers(cluster, host, "expiry", "stall,accept")
     wait("the record is delivered again and accepted", lambda: queue.is_answered(offset, 2))
     first, second = queue.deliveries[0, offset]
-    expect("the second delivery precedes the end of the first", second.received < first.finished, True)
+    expect_equal("the second delivery precedes the end of the first", second.received < first.finished, True)
 
 
 def renewal(cluster, host):
@@ -236,7 +230,7 @@ def renewal(cluster, host):
         return say("librdkafka cannot renew locks")
     queue, offset = with_two_consumers(cluster, host, "renewal", "renew,accept")
     wait("the record is accepted", lambda: queue.is_answered(offset, 1))
-    expect("deliveries", queue.counts(offset), [1])
+    expect_equal("deliveries", queue.counts(offset), [1])
 
 
 def fifty_consumers(cluster, host):
@@ -244,7 +238,7 @@ def fifty_consumers(cluster, host):
     with contextlib.closing(Host(cluster, host.client)) as crowd:
         crowd.start(queue, 50)
         await_all_members(queue, 50)
-    expect("records with several deliveries", [it for it in queue.scripts if len(queue.deliveries[it]) != 1], [])
+    expect_equal("records with several deliveries", [it for it in queue.scripts if len(queue.deliveries[it]) != 1], [])
     say(f"{host.client}: 50 consumers of one partition accepted {len(queue.scripts)} records once each")
 
 
@@ -279,7 +273,7 @@ def check_the_checker(queue):
     real = queue.deliveries[place]
     for received, text in (100.5, "held by two"), (103, "returned after"):
         queue.deliveries[place] = [Delivery("a", 1, 100, 101, 102), Delivery("b", 2, received)]
-        expect(f"the checker finds {text!r}", any(text in it for it in violations(queue, []) if "'b'" in it), True)
+        expect(f"the checker finds {text!r}", any(text in it for it in violations(queue, []) if "'b'" in it))
     queue.deliveries[place] = real
 
 
@@ -321,10 +315,10 @@ def kill_brokers(directory, clients, count):
 
         with contextlib.suppress(Failed):
             wait("all records are finished", lambda: not missing(), 90, 1)
-        expect("neither accepted nor dead letters", [(it, queue.deliveries[it]) for it in missing()[:10]], [])
-        expect("clients that ended", [host.client for host in hosts if host.process.poll() is not None], [])
+        expect_equal("neither accepted nor dead letters", [(it, queue.deliveries[it]) for it in missing()[:10]], [])
+        expect_equal("clients that ended", [host.client for host in hosts if host.process.poll() is not None], [])
         stack.close()
-        expect("violations", list(violations(queue, kills))[:10], [])
+        expect_equal("violations", list(violations(queue, kills))[:10], [])
         check_the_checker(queue)
         deliveries = sum(len(queue.deliveries[it]) for it in queue.scripts)
         letters = len(queue.dead_letters())

@@ -1,4 +1,3 @@
-#!/usr/bin/env python3
 """applications [--controllers N] [--brokers KIND,...]: Kafka Streams and Kafka Connect live through work on their cluster.
 
 Numbers come in all the time. Streams' word count reads them, with a repartition topic whose records it deletes and a compacted
@@ -6,14 +5,13 @@ changelog; a file sink of Connect reads them, too. Of four brokers one is killed
 again with every topic, the groups' own included, and then each is restarted. At the end every number is in the sink's file and
 is counted, and all replicas are in sync.
 
-It needs what tests/clients/setup.sh sets up for java, python and connect; MILLSTREAM and CACHE are those of nodes.py.
+It needs what tests/clients/setup.sh sets up for java, python and connect.
 """
 
 import argparse
 import json
 import shutil
 import subprocess
-import sys
 import tempfile
 import time
 import urllib.request
@@ -21,14 +19,10 @@ from collections.abc import Iterator
 from contextlib import ExitStack
 from pathlib import Path
 
-import python
-from nodes import CACHE, START_SECONDS, Cluster, Failed, free_ports, java, say, wait
+from confluent_kafka import Consumer
 
-python.enter()
-
-from confluent_kafka import Consumer  # noqa: E402
-
-from history import Writer  # noqa: E402
+from tests.harness import CACHE, START_SECONDS, Cluster, Failed, free_ports, java, run_main, say, wait
+from tests.harness.history import Writer
 
 INPUT, OUTPUT = "streams-plaintext-input", "streams-wordcount-output"
 PARTITIONS = 3
@@ -168,7 +162,4 @@ def main() -> None:
 
 
 if __name__ == "__main__":
-    try:
-        main()
-    except Failed as failed:
-        sys.exit(f"FAILED: {failed}")
+    run_main(main)

@@ -1,4 +1,3 @@
-#!/usr/bin/env python3
 """balance: day two without Java, under acks=all load.
 
 Three combined nodes grow to five, with a failover of the controller while it copies. One broker enters and leaves
@@ -16,7 +15,7 @@ from collections import Counter
 from pathlib import Path
 from typing import Any
 
-from nodes import MILLSTREAM, Cluster, Failed, Node, say, start_together, wait
+from tests.harness import MILLSTREAM, Cluster, Failed, Node, say, start_together, wait
 
 TOPIC, PARTITIONS, RECORD_BYTES = "orders", 60, 1000
 PRELOADED = 30_000

@@ -1,4 +1,3 @@
-#!/usr/bin/env python3
 """`millstream bench` as a user runs it. Arguments select tests, as for unittest: Inputs, Loads, Faults, Sweeps,
 Workers, Machines, ApacheKafka. Machines runs only if it is named, and needs root."""
 
@@ -16,9 +15,10 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
-from network import MARK, OWN_HOST, Network, inside
-from nodes import MILLSTREAM, Cluster, Node, free_ports, tool, wait
-from slow_links import slow_links
+from tests.harness import MILLSTREAM, Cluster, Node, free_ports, tool, wait
+from tests.harness.namespaces import MARK
+from tests.harness.network import OWN_HOST, Network, inside
+from tests.harness.slow_links import slow_links
 
 SHORT = "--warmup 0 -d 200ms -r 500"
 SIDES = "produced", "consumed"

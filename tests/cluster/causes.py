@@ -1,9 +1,8 @@
-#!/usr/bin/env python3
 """Plants one cause of latency at a time under a light load, and checks that the report of `bench` names it, but not
 if it is planted on a topic, shard or broker that the run does not use.
 Arguments select tests, as for unittest. REPORTS=folder keeps the reports.
 
-It needs root and what tests/clients/setup.sh python installs. MILLSTREAM and CACHE are those of nodes.py.
+It needs root and what tests/clients/setup.sh python installs.
 """
 
 import ctypes
@@ -19,30 +18,20 @@ import tempfile
 import time
 import unittest
 from collections.abc import Callable, Iterator
-from contextlib import AbstractContextManager, ExitStack, contextmanager, nullcontext, suppress
+from contextlib import AbstractContextManager, ExitStack, closing, contextmanager, nullcontext, suppress
 from pathlib import Path
 
-import network
-from nodes import MILLSTREAM, Cluster, wait
+from tests.harness import MILLSTREAM, Cluster, network, wait
+from tests.harness.wire import FETCH, METADATA, Wire, fetch_body, frame, string
 
 PLANT_SECONDS = 1.3
 # Its records are slow without a stall, and are in flight during any.
 LINGERING = "-r 100 -d 3s --linger 500ms --batch-size 1MiB"
 SETTINGS = {"num.shards": "1", "shard.spin.us": "0", "millstream.metrics.listener": "", "quota.window.num": "2"}
 PTRACE_DETACH, PTRACE_SEIZE, PTRACE_INTERRUPT, WAIT_ALL = 17, 0x4206, 0x4207, 0x40000000
-FETCH, METADATA = 1, 3
 CPUS = os.sched_getaffinity(0)
 
 Plant = Callable[[], AbstractContextManager]
-
-
-def string(text: str) -> bytes:
-    return struct.pack(">h", len(text)) + text.encode()
-
-
-def request(api: int, version: int, client_id: str, body: bytes) -> bytes:
-    frame = struct.pack(">hhi", api, version, 1) + string(client_id) + body
-    return struct.pack(">i", len(frame)) + frame
 
 
 def threads(pid: int) -> list[int]:
@@ -321,15 +310,15 @@ class Planted(Case):
     def test_costly_request(self) -> None:
         # A second lists at most 50 stalls, so each request must be costly on a fast processor too.
         names = [string(f"absent-{number}") for number in range(100_000)]
-        costly = request(METADATA, 4, "<costly>", struct.pack(">i", len(names)) + b"".join(names) + b"\0")
+        costly = frame(METADATA, 4, 1, struct.pack(">i", len(names)) + b"".join(names) + b"\0", "<costly>")
 
         def asking() -> AbstractContextManager:
             until = time.monotonic() + PLANT_SECONDS
             broker = self.cluster.brokers[1]
-            with socket.create_connection((broker.host, broker.port)) as client, client.makefile("rb") as responses:
+            with closing(Wire(broker.port, host=broker.host)) as client:
                 while time.monotonic() < until:
-                    client.sendall(costly)
-                    responses.read(int.from_bytes(responses.read(4)))
+                    client.send(costly)
+                    client.receive()
             return nullcontext()
 
         self.named_only_there("handler", asking)
@@ -339,14 +328,12 @@ class Planted(Case):
     def test_reader_that_does_not_read(self) -> None:
         self.cluster.millstream("topics", "create", "unread", "--replica-assignment", "1")
         self.bench(None, "--mode produce -t unread -s 100KiB -r 1000 -d 100ms")
-        limit = 50 << 20
-        body = struct.pack(">iiiibi", -1, 0, 1, limit, 0, 1) + string("unread") + struct.pack(">iiqi", 1, 0, 0, limit)
 
         def fetching() -> socket.socket:
             client, broker = socket.socket(), self.cluster.brokers[0]
             client.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 4096)
             client.connect((broker.host, broker.port))
-            client.sendall(request(FETCH, 4, "sleeper", body))
+            client.sendall(frame(FETCH, 4, 1, fetch_body("unread", {0: 0}, 50 << 20, wait_ms=0), "sleeper"))
             return client
 
         self.not_named("full_socket", fetching, "-t here -s 100")

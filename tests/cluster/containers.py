@@ -23,8 +23,8 @@ from contextlib import AbstractContextManager, contextmanager, suppress
 from pathlib import Path
 from typing import Any
 
-from network import Network, inside, run
-from nodes import CACHE, MILLSTREAM, ROOT, Failed, Node, say
+from tests.harness import CACHE, MILLSTREAM, ROOT, Failed, Node, expect, say
+from tests.harness.network import Network, inside, run
 
 PACKAGE = ROOT / "src/package"
 USER = 900
@@ -40,11 +40,6 @@ def documents(text: str) -> list[Any]:
     convert = "import json, sys, yaml; json.dump(list(yaml.safe_load_all(sys.stdin)), sys.stdout)"
     command = [str(CACHE / "venv-yaml/bin/python"), "-c", convert]
     return [it for it in json.loads(subprocess.check_output(command, input=text, text=True)) if it]
-
-
-def expect(what: str, is_so: object) -> None:
-    if not is_so:
-        raise Failed(f"not so: {what}")
 
 
 def entry_point() -> list[str]:

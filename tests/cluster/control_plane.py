@@ -14,9 +14,9 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
-from network import run
-from nodes import CACHE, Failed, wait
-from pods import UNVERIFIED
+from tests.harness import CACHE, Failed, wait
+from tests.harness.network import run
+from .pods import UNVERIFIED
 
 PROGRAMS = CACHE / "helm/bin"
 SERVER = ("127.0.0.1", 6443)

@@ -1,12 +1,10 @@
-#!/usr/bin/env python3
 """deployments [compose] [kubernetes]: runs src/package/compose.yaml and kubernetes.yaml without a container engine.
 
 Each container is a process of containers.py, with the image's entry point and the file's arguments, environment,
 configuration, host names and published ports. Its probes and hooks are run as they are written. Images, seccomp
 profiles and scheduling are not tested.
 
-It takes root; without it the status is 4. MILLSTREAM and CACHE are those of nodes.py. It needs
-`tests/clients/setup.sh python yaml busybox`.
+It takes root; without it the status is 4. It needs `tests/clients/setup.sh python yaml busybox`.
 """
 
 import json
@@ -16,25 +14,13 @@ from contextlib import nullcontext
 from pathlib import Path
 from typing import Any
 
-from containers import (
-    PACKAGE,
-    Container,
-    documents,
-    entry_point,
-    expect,
-    http_status,
-    millstream,
-    produce,
-    publish,
-    resolve,
-    run_suite,
-    supervised,
-    verify,
-    writable,
+from tests.harness import expect, stop_together, wait
+from tests.harness.network import Network
+from .containers import (
+    PACKAGE, Container, documents, entry_point, http_status, millstream, produce, publish, resolve, run_suite,
+    supervised, verify, writable,
 )
-from network import Network
-from nodes import stop_together, wait
-from pods import Pod
+from .pods import Pod
 
 NAMESPACE = "streaming"
 

@@ -1,4 +1,3 @@
-#!/usr/bin/env python3
 """Faults on real processes, under load: a controller and a broker of Apache Kafka beside two Millstream brokers.
 
     tests/cluster/faults                            10 rounds, one of each of the first kinds
@@ -42,7 +41,13 @@ from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
-from network import Disk, Network, abandoned_connections, inside, run
+from confluent_kafka import TopicPartition
+from confluent_kafka.admin import AdminClient, NewTopic, OffsetSpec, TopicMetadata
+
+from tests.harness import START_SECONDS, Cluster, Failed, Node, say, start_together, tool, wait
+from tests.harness.history import Committer, History, Reader, Writer, complain, prove
+from tests.harness.network import Disk, Network, abandoned_connections, inside, run
+from tests.harness.workloads import CHANGING, Changes, Transactions, prove as prove_workloads
 
 SESSION_SECONDS = 4
 PARTITIONS = 4
@@ -72,17 +77,6 @@ def arguments() -> argparse.Namespace:
     if "blackout" in parsed.only.split(","):
         parsed.set.insert(0, "log.flush.interval.messages=1")
     return parsed
-
-
-options = arguments()
-inside()
-
-from confluent_kafka import TopicPartition  # noqa: E402
-from confluent_kafka.admin import AdminClient, NewTopic, OffsetSpec, TopicMetadata  # noqa: E402
-
-from history import Committer, History, Reader, Writer, complain, prove  # noqa: E402
-from nodes import START_SECONDS, Cluster, Failed, Node, say, start_together, tool, wait  # noqa: E402
-from workloads import CHANGING, Changes, Transactions, prove as prove_workloads  # noqa: E402
 
 
 class Spared(Exception):
@@ -661,4 +655,7 @@ def main() -> int:
     return int(failed)
 
 
-sys.exit(main())
+if __name__ == "__main__":
+    options = arguments()
+    inside()
+    sys.exit(main())

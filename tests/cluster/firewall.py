@@ -1,4 +1,3 @@
-#!/usr/bin/env python3
 """firewall [CASE...]: three combined nodes under load, while a firewall on one of them blocks a port.
 
 A case is NODE/PORT/DIRECTION/ACTION, and may have wildcards. Without any, all 54 run.
@@ -13,7 +12,7 @@ A case is NODE/PORT/DIRECTION/ACTION, and may have wildcards. Without any, all 5
 No broker whose heartbeats can leave is fenced, and every partition acknowledges records again with acks=all while the
 rule holds. After its removal all replicas are in sync and hold what was acknowledged.
 
-It needs root and what tests/clients/setup.sh python nftables installs. MILLSTREAM and CACHE are those of nodes.py.
+It needs root and what tests/clients/setup.sh python nftables installs.
 """
 
 import argparse
@@ -26,13 +25,9 @@ import time
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
-import network
-from nodes import Cluster, Failed, Node, say, wait
-
-network.inside()
-
-from history import History, Reader, Writer  # noqa: E402
-from workloads import PATIENCE_SECONDS, settled  # noqa: E402
+from tests.harness import Cluster, Failed, Node, network, say, wait
+from tests.harness.history import History, Reader, Writer
+from tests.harness.workloads import PATIENCE_SECONDS, settled
 
 NODES = "leader", "follower1", "follower2"
 PORTS = "client", "controller", "all"
@@ -148,4 +143,5 @@ def main() -> None:
 
 
 if __name__ == "__main__":
+    network.inside()
     main()

@@ -1,4 +1,3 @@
-#!/usr/bin/env python3
 """group-migration directory|rolling [--keep]: open share and streams groups go to Apache Kafka and back.
 
 directory  One node's directory is served by Millstream, Kafka and Millstream.
@@ -14,26 +13,18 @@ MILLSTREAM is the binary (default target/dist/millstream); CACHE has Kafka and t
 
 import argparse
 import itertools
-import shutil
-import sys
-import tempfile
 import threading
 from base64 import urlsafe_b64encode
-from collections.abc import Callable, Iterator
-from contextlib import ExitStack, closing, contextmanager
+from collections.abc import Callable
+from contextlib import ExitStack, closing
 from pathlib import Path
 
-import python
-from nodes import Cluster, Failed, Node, say, wait
+from confluent_kafka import KafkaException, Producer, ShareConsumer
 
-python.enter()
-sys.path += [str(Path(__file__).resolve().parent.parent / folder) for folder in ("acls", "transactions")]
-
-from confluent_kafka import KafkaException, Producer, ShareConsumer  # noqa: E402
-
-from applications import Run, StreamsGroup  # noqa: E402
-from harness import TIMEOUT_SECONDS, expect, read  # noqa: E402
-from protocol import Connection, errors  # noqa: E402
+from tests.harness import Cluster, Failed, Node, expect_equal, run_main, say, wait, work_directory
+from tests.harness.protocol import Connection, errors
+from tests.transactions.applications import Run, StreamsGroup
+from tests.transactions.fixtures import TIMEOUT_SECONDS, read
 
 TOPIC, DEAD_LETTERS, PARTITIONS = "jobs", "dlq.jobs", 4
 # Each has another partition of __consumer_offsets.
@@ -62,11 +53,8 @@ SETTINGS = {
 }
 
 
-@contextmanager
-def connected(node: Node) -> Iterator[Connection]:
-    connection = Connection(node.port)
-    with connection.socket, connection.input:
-        yield connection
+def connected(node: Node) -> closing[Connection]:
+    return closing(Connection(node.port))
 
 
 def retry(what: str, call: Callable[[], dict]) -> dict:
@@ -75,7 +63,7 @@ def retry(what: str, call: Callable[[], dict]) -> dict:
 
     def succeeds() -> bool:
         last.update(call())
-        expect(f"{what}: the errors in {last}", errors(last) - RETRIABLE, set())
+        expect_equal(f"{what}: the errors in {last}", errors(last) - RETRIABLE, set())
         return not errors(last)
 
     wait(what, succeeds, TIMEOUT_SECONDS, 0.1)
@@ -176,10 +164,10 @@ class Member:
                 return len(acquired) >= len(counts)
 
             wait(f"the records of {what}", has_all, 25)
-            expect(f"the delivery counts of {what}", acquired, counts)
+            expect_equal(f"the delivery counts of {what}", acquired, counts)
             batches = [{"FirstOffset": offset, "LastOffset": offset, "AcknowledgeTypes": [verdict]}
                        for offset, verdict in sorted(verdicts.items())]
-            expect(f"acknowledging in {what}", errors(call("ShareAcknowledge", batches)), set())
+            expect_equal(f"acknowledging in {what}", errors(call("ShareAcknowledge", batches)), set())
 
     def wait_for_offsets(self, start: int, lag: int) -> None:
         request = {"Groups": [{"GroupId": self.group, "Topics": None}]}
@@ -249,7 +237,7 @@ class Queues:
         producer = Producer({"bootstrap.servers": self.cluster.bootstrap, "enable.idempotence": True, "log_level": 0})
         for partition, offset in itertools.product(range(PARTITIONS), range(first, first + 3)):
             producer.produce(TOPIC, f"{partition}@{offset}", partition=partition)
-        expect("records that are not produced", producer.flush(TIMEOUT_SECONDS), 0)
+        expect_equal("records that are not produced", producer.flush(TIMEOUT_SECONDS), 0)
         counts = {first: 1, first + 1: 1, first + 2: 1} | {0: self.stages}
         verdicts = {first: ACCEPT, first + 1: REJECT, first + 2: ACCEPT} | {0: ACCEPT if is_last else RELEASE}
         for member in self.members:
@@ -262,7 +250,7 @@ class Queues:
                 member.wait_for_offsets(0, 1)
         rejected = [f"{partition}@{3 * stage + 1}" for partition in range(PARTITIONS) for stage in range(self.stages)]
         wait("the dead letters", lambda: len(self.dead_letters()) >= len(rejected) * len(GROUPS), 60, 0.2)
-        expect("the dead letters", self.dead_letters(), sorted(rejected * len(GROUPS)))
+        expect_equal("the dead letters", self.dead_letters(), sorted(rejected * len(GROUPS)))
         # The coordinators of these differ, too.
         for group in "x", "y", "z":
             Member(self.brokers, f"{group}{self.stages}").reset_and_delete()
@@ -293,7 +281,7 @@ def migrate(work: Path, cluster: Cluster, moves: list[tuple[Node, str]]) -> Brok
             records = 3 * PARTITIONS * queues.stages
             wait("the share consumer has every record", lambda n=records: len(worker.seen) == n, TIMEOUT_SECONDS)
             streams.catch_up(f"in stage {stage}")
-            expect("the epoch and the members of the streams group", application.members(), members)
+            expect_equal("the epoch and the members of the streams group", application.members(), members)
             say(f"the groups are intact on {', '.join(map(str, cluster.brokers))}")
     return queues.brokers
 
@@ -318,7 +306,7 @@ def rolling(work: Path) -> None:
         cluster.start()
         pairs = migrate(work, cluster, [(node, kind) for kind in kinds for node in cluster.brokers]).pairs
         wanted = set(itertools.product({calls for calls, _, _ in pairs}, kinds, kinds))
-        expect("roles that have not met", wanted - pairs, set())
+        expect_equal("roles that have not met", wanted - pairs, set())
 
 
 def main() -> None:
@@ -326,18 +314,9 @@ def main() -> None:
     parser.add_argument("mode", choices=["directory", "rolling"])
     parser.add_argument("--keep", action="store_true", help="keep the directory")
     arguments = parser.parse_args()
-    work = Path(tempfile.mkdtemp(prefix="millstream-groups-"))
-    try:
+    with work_directory("groups", arguments.keep) as work:
         {"directory": directory, "rolling": rolling}[arguments.mode](work)
-    finally:
-        if arguments.keep:
-            say(f"kept: {work}")
-        else:
-            shutil.rmtree(work)
 
 
 if __name__ == "__main__":
-    try:
-        main()
-    except Failed as failed:
-        sys.exit(f"FAILED: {failed}")
+    run_main(main)

@@ -1,11 +1,9 @@
-#!/usr/bin/env python3
 """helm [values] [plain] [secured] [racks]: installs and upgrades the chart in src/package/helm with the real helm.
 
 Kubernetes' API server, controllers and scheduler are real, and enforce the restricted Pod Security Standard. The pods
 are real nodes, but machines.py stands in for the kubelet and the cluster's network, and containers.py for the engine.
 
-It takes root; without it the status is 4. MILLSTREAM and CACHE are those of nodes.py. It needs
-`tests/clients/setup.sh python yaml busybox helm`.
+It takes root; without it the status is 4. It needs `tests/clients/setup.sh python yaml busybox helm`.
 """
 
 import json
@@ -22,23 +20,12 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
 
-from containers import (
-    PACKAGE,
-    attempt,
-    documents,
-    expect,
-    http_status,
-    millstream,
-    produce,
-    run_suite,
-    supervised,
-    verify,
-)
-from control_plane import ControlPlane, path_of
-from machines import ADDRESSES, HOST_NAME, ZONE, Machines
-from network import Network, run
-from nodes import ROOT
-from pods import UNVERIFIED, Pod
+from tests.harness import ROOT, expect
+from tests.harness.network import Network, run
+from .containers import PACKAGE, attempt, documents, http_status, millstream, produce, run_suite, supervised, verify
+from .control_plane import ControlPlane, path_of
+from .machines import ADDRESSES, HOST_NAME, ZONE, Machines
+from .pods import UNVERIFIED, Pod
 
 CHART = str(PACKAGE / "helm/millstream")
 BASE = {"image": {"repository": "registry.example.org/millstream"}, "properties": {"num.shards": 1}}

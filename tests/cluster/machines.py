@@ -13,11 +13,11 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
-from containers import Address, expect, publish, resolve
-from control_plane import ControlPlane, path_of
-from network import Network, run
-from nodes import Failed, wait
-from pods import Pod
+from tests.harness import Failed, expect, wait
+from tests.harness.network import Network, run
+from .containers import Address, publish, resolve
+from .control_plane import ControlPlane, path_of
+from .pods import Pod
 
 ZONE = "topology.kubernetes.io/zone"
 # Zone a is the largest and two machines have none, so that an even spread over the zones is no accident.

@@ -1,4 +1,3 @@
-#!/usr/bin/env python3
 """migration [--controllers N] [--seconds N] [--empty] [--secured] [--keep]: a cluster changes its brokers while it is used.
 
 Three brokers of Apache Kafka become three of Millstream, one at a time and under the same node ids, and then brokers of Kafka
@@ -15,23 +14,17 @@ With --secured the cluster uses SASL_SSL and ACLs (secured.py); both kinds of br
 import argparse
 import json
 import shutil
-import sys
-import tempfile
 import threading
 import time
 from pathlib import Path
 from typing import Any
 
-import python
-from nodes import Cluster, Failed, Node, say, wait
+from confluent_kafka import Consumer, ElectionType, KafkaException, TopicPartition
+from confluent_kafka.admin import AdminClient, NewTopic
 
-python.enter()
-
-from confluent_kafka import Consumer, ElectionType, KafkaException, TopicPartition  # noqa: E402
-from confluent_kafka.admin import AdminClient, NewTopic  # noqa: E402
-
-from history import History, Reader, Writer, complain, entries  # noqa: E402
-from secured import Security  # noqa: E402
+from tests.harness import Cluster, Failed, Node, run_main, say, wait, work_directory
+from tests.harness.history import History, Reader, Writer, complain, entries
+from tests.harness.secured import Security
 
 TOPIC, PARTITIONS = "load", 6
 
@@ -238,20 +231,9 @@ def main() -> None:
     parser.add_argument("--secured", action="store_true", help="with TLS, SASL and ACLs")
     parser.add_argument("--keep", action="store_true", help="keep the directory of a run that fails")
     arguments = parser.parse_args()
-    work = Path(tempfile.mkdtemp(prefix="millstream-migration-"))
-    try:
+    with work_directory("migration", keep_on_failure=arguments.keep) as work:
         run(work, arguments)
-    except BaseException:
-        if arguments.keep:
-            say(f"kept: {work}")
-        else:
-            shutil.rmtree(work)
-        raise
-    shutil.rmtree(work)
 
 
 if __name__ == "__main__":
-    try:
-        main()
-    except Failed as failed:
-        sys.exit(f"FAILED: {failed}")
+    run_main(main)

@@ -1,4 +1,3 @@
-#!/usr/bin/env python3
 """mixed [--controllers N] [--brokers KIND,KIND,KIND] [SUITE...]: the suites of tests/clients against a cluster of Apache Kafka's and Millstream's brokers.
 
 Controllers of Apache Kafka, a Millstream broker that every suite is given, one of Kafka and another Millstream broker; three
@@ -6,26 +5,22 @@ replicas of everything, of which two have to be there. A suite is what tests/run
 how many there are. Then a consumer in each rack reads the replica there, whoever leads (KIP-392), and every replica of a
 partition holds the same bytes. The operator's commands work through each broker.
 
-Without names all suites run; with --brokers kafka,kafka,kafka they prove themselves. MILLSTREAM and CACHE are those of nodes.py.
+Without names all suites run; with --brokers kafka,kafka,kafka they prove themselves.
 """
 
 import argparse
 import json
 import os
 import subprocess
-import sys
 import tempfile
 import time
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
-import python
-from nodes import CACHE, MILLSTREAM, ROOT, Cluster, Failed, Node, say, wait
+from confluent_kafka import Consumer, Producer, TopicPartition
+from confluent_kafka.admin import AdminClient, NewTopic
 
-python.enter()
-
-from confluent_kafka import Consumer, Producer, TopicPartition  # noqa: E402
-from confluent_kafka.admin import AdminClient, NewTopic  # noqa: E402
+from tests.harness import CACHE, MILLSTREAM, ROOT, Cluster, Failed, Node, run_main, say, wait
 
 CLIENTS = ROOT / "tests/clients"
 
@@ -205,7 +200,4 @@ def main() -> None:
 
 
 if __name__ == "__main__":
-    try:
-        main()
-    except Failed as failed:
-        sys.exit(f"FAILED: {failed}")
+    run_main(main)

@@ -1,4 +1,3 @@
-#!/usr/bin/env python3
 """A full disk never stops the metadata: topics are deleted and their retention is lowered on full disks, also after
 restarts, with three voters and with a single controller. Changes that can wait are refused and leave the reserve alone.
 A controller that has used up its reserve retries a fence, and a log that is created late gets a leader from Apache
@@ -19,10 +18,11 @@ import signal
 import subprocess
 import sys
 import tempfile
-import urllib.request
 from pathlib import Path
 
-from nodes import MILLSTREAM, Cluster, free_ports, say, start_together, wait
+from tests.harness import MILLSTREAM, Cluster, free_ports, say, start_together, wait
+from tests.harness.metrics import samples
+from tests.harness.namespaces import unshare
 
 FILE_SYSTEMS = "tmpfs", "ext4", "xfs"
 # More than the last block of a segment has room for.
@@ -250,10 +250,8 @@ def full_while_running(work, kind):
 
 
 def write_errors(node):
-    with urllib.request.urlopen(f"http://{node.properties['millstream.metrics.listener']}/metrics") as page:
-        lines = page.read().decode().splitlines()
-    name = "kafka_controller_kafkacontroller_metadataerrorcount"
-    return next(int(line.split()[-1]) for line in lines if line.startswith(name))
+    [count] = samples(node.metrics_address, "kafka_controller_kafkacontroller_metadataerrorcount")
+    return count
 
 
 def full_controller(work, disk):
@@ -309,11 +307,9 @@ def late_log(work):
 
 
 def main():
-    if sys.argv[1:] != ["--inside"]:
-        if subprocess.run(["unshare", "--mount", "true"], check=False).returncode != 0:
-            print("a mount namespace needs root")
-            sys.exit(4)
-        os.execvp("unshare", ["unshare", "--mount", sys.executable, __file__, "--inside"])
+    if not unshare("--mount"):
+        print("a mount namespace needs root")
+        sys.exit(4)
     with tempfile.TemporaryDirectory(prefix="millstream-no-space-") as name:
         work = Path(name)
         full_disks(work / "quorum", FILE_SYSTEMS)
@@ -325,4 +321,5 @@ def main():
         late_log(work / "apache")
 
 
-main()
+if __name__ == "__main__":
+    main()

@@ -1,6 +1,5 @@
-#!/usr/bin/env python3
 """What `millstream bench` puts into a topic: real payloads, compressed batches and prebuilt ones.
-Arguments select tests, as for unittest. MILLSTREAM is that of nodes.py."""
+Arguments select tests, as for unittest."""
 
 import json
 import struct
@@ -10,7 +9,7 @@ import unittest
 from pathlib import Path
 from typing import Any, ClassVar
 
-from nodes import Cluster, free_ports
+from tests.harness import Cluster, free_ports
 
 SHORT = "--warmup 0 -d 200ms -r 500"
 LINES = ["{}", '{"id": 1, "name": "größer", "tags": ["a", "b"]}', '{"id": 2, "name": "longer than a stamp"}', "[3]"]

@@ -8,8 +8,9 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
-from containers import USER, Container, entry_point, expect, http_status, writable
-from network import Network
+from tests.harness import expect
+from tests.harness.network import Network
+from .containers import USER, Container, entry_point, http_status, writable
 
 # Like the kubelet's probes, it accepts any certificate.
 UNVERIFIED = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)

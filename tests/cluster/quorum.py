@@ -1,4 +1,3 @@
-#!/usr/bin/env python3
 """quorum: Millstream brokers keep their place while controllers of Apache Kafka come and go.
 
 Two brokers find three controllers by controller.quorum.bootstrap.servers.
@@ -6,17 +5,16 @@ Two brokers find three controllers by controller.quorum.bootstrap.servers.
   - All controllers are gone: the brokers serve on, and neither spin nor fill their logs.
   - They are back, and a broker that starts reads their snapshot, in many parts.
 
-It needs what tests/clients/setup.sh java sets up; MILLSTREAM and CACHE are those of nodes.py.
+It needs what tests/clients/setup.sh java sets up.
 """
 
 import json
 import signal
-import sys
 import tempfile
 import time
 from pathlib import Path
 
-from nodes import START_SECONDS, Cluster, Failed, processor_seconds, say, wait
+from tests.harness import START_SECONDS, Cluster, Failed, processor_seconds, run_main, say, wait
 
 # Longer than an election and broker.session.timeout.ms after it.
 SILENT_SECONDS = 20
@@ -94,7 +92,4 @@ def main() -> None:
 
 
 if __name__ == "__main__":
-    try:
-        main()
-    except Failed as failed:
-        sys.exit(f"FAILED: {failed}")
+    run_main(main)

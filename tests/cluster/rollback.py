@@ -1,4 +1,3 @@
-#!/usr/bin/env python3
 """No rollback after a crash loses an acknowledged record.
 
 A cell is CRASH/LAYOUT/OTHER. All brokers crash under load while some acknowledged records are only in their journals.
@@ -22,12 +21,12 @@ import sys
 import tempfile
 from pathlib import Path
 
-from network import Disk, inside, unmount_when_released
-from nodes import MILLSTREAM, RELEASES, START_SECONDS, Cluster, Failed, Node, say, start_together, stop_together, wait
+from confluent_kafka import KafkaError, Message, Producer
 
-inside()
-
-from confluent_kafka import KafkaError, Message, Producer  # noqa: E402
+from tests.harness import (
+    MILLSTREAM, RELEASES, START_SECONDS, Cluster, Failed, Node, say, start_together, stop_together, wait,
+)
+from tests.harness.network import Disk, inside, unmount_when_released
 
 # `unstaged` is a power cut with staging off, which leaves only the journal of flush.messages.
 CRASHES = ["kill", "power-cut", "unstaged"]
@@ -228,4 +227,5 @@ def main() -> int:
 
 
 if __name__ == "__main__":
+    inside()
     sys.exit(main())

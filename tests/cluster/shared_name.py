@@ -1,17 +1,14 @@
-#!/usr/bin/env python3
 """shared-name: controllers whose controller.quorum.bootstrap.servers is one DNS name, as of a headless service.
 
 Each node has a network of its own and binds all its addresses. The voters use TLS with a certificate for that name.
-It needs root and what tests/clients/setup.sh python nftables installs. MILLSTREAM and CACHE are those of nodes.py.
+It needs root and what tests/clients/setup.sh python nftables installs.
 """
 
 import os
-import sys
 import tempfile
 from pathlib import Path
 
-import network
-from nodes import Cluster, Failed, Node, say, start_together, stop_together, wait
+from tests.harness import Cluster, Failed, Node, network, run_main, say, start_together, stop_together, wait
 
 NAME = "controllers.test"
 
@@ -147,7 +144,4 @@ def main() -> None:
 
 
 if __name__ == "__main__":
-    try:
-        main()
-    except Failed as failed:
-        sys.exit(f"FAILED: {failed}")
+    run_main(main)

@@ -1,4 +1,3 @@
-#!/usr/bin/env python3
 """Three combined nodes with default timeouts under acks=all load, of which one falls sick in each round.
 
     freeze   its disk completes no write
@@ -11,7 +10,7 @@
 Every partition acknowledges records again while the fault lasts. Afterwards all replicas are in sync and equal, and
 hold what was acknowledged. The longest pause of each kind of fault is printed.
 
-It needs root and what tests/clients/setup.sh python xfs installs. MILLSTREAM and CACHE are those of nodes.py.
+It needs root and what tests/clients/setup.sh python xfs installs.
 """
 
 import argparse
@@ -24,13 +23,9 @@ import time
 from collections.abc import Callable
 from pathlib import Path
 
-import network
-from nodes import Cluster, Failed, Node, say, start_together, wait
-
-network.inside()
-
-from history import History, Reader, Writer  # noqa: E402
-from workloads import IMPATIENT_PRODUCER, PATIENCE_SECONDS, settled  # noqa: E402
+from tests.harness import Cluster, Failed, Node, network, say, start_together, wait
+from tests.harness.history import History, Reader, Writer
+from tests.harness.workloads import IMPATIENT_PRODUCER, PATIENCE_SECONDS, settled
 
 FAULTS = "freeze", "fill", "flip", "dark", "crash"
 PARTITIONS = 3
@@ -240,4 +235,5 @@ def main() -> None:
 
 
 if __name__ == "__main__":
+    network.inside()
     main()

@@ -1,20 +1,17 @@
-#!/usr/bin/env python3
 """throttle [--controllers N] [--megabytes N]: replicas that move under a throttle hold its rate, and others are much faster.
 
 A topic moves between brokers of Millstream and of Apache Kafka, in every direction in which Millstream has a part. Only the
 Millstream side is throttled, by kafka-configs, so that nobody else can have held the rate. Then kafka-reassign-partitions moves
-it under a throttle of its own and takes that back. It needs what tests/clients/setup.sh java sets up; MILLSTREAM and CACHE are
-those of nodes.py.
+it under a throttle of its own and takes that back. It needs what tests/clients/setup.sh java sets up.
 """
 
 import argparse
 import json
-import sys
 import tempfile
 import time
 from pathlib import Path
 
-from nodes import Cluster, Failed, say, tool, wait
+from tests.harness import Cluster, Failed, run_main, say, tool, wait
 
 TOOLS = "org.apache.kafka.tools"
 TOPIC = "heavy"
@@ -114,7 +111,4 @@ def main() -> None:
 
 
 if __name__ == "__main__":
-    try:
-        main()
-    except Failed as failed:
-        sys.exit(f"FAILED: {failed}")
+    run_main(main)

@@ -1,4 +1,3 @@
-#!/usr/bin/env python3
 """tiered-migration single|rolling [--compressed] [--keep]: tiered storage changes hands with Apache Kafka.
 
 Kafka with Aiven's plugin fills a store in a directory. Millstream takes over the log directories and the store with
@@ -16,18 +15,10 @@ MILLSTREAM is the binary (default target/dist/millstream); CACHE has Kafka, the 
 import argparse
 import json
 import shutil
-import sys
-import tempfile
 import time
 from pathlib import Path
 
-import aiven
-import python
-from nodes import Cluster, Failed, Node, say, wait
-
-python.enter()
-
-from confluent_kafka import (  # noqa: E402
+from confluent_kafka import (
     Consumer,
     ElectionType,
     KafkaError,
@@ -36,9 +27,10 @@ from confluent_kafka import (  # noqa: E402
     Producer,
     TopicPartition,
 )
-from confluent_kafka.admin import AdminClient, NewTopic  # noqa: E402
+from confluent_kafka.admin import AdminClient, NewTopic
 
-from history import Writer  # noqa: E402
+from tests.harness import Cluster, Failed, Node, aiven, run_main, say, wait, work_directory
+from tests.harness.history import Writer
 
 TOPIC, PARTITIONS = "tiered", 3
 SETTINGS = {
@@ -236,18 +228,9 @@ def main() -> None:
     parser.add_argument("--compressed", action="store_true", help="the plugin compresses what Kafka uploads")
     parser.add_argument("--keep", action="store_true", help="keep the directory")
     arguments = parser.parse_args()
-    work = Path(tempfile.mkdtemp(prefix="millstream-tiered-"))
-    try:
+    with work_directory("tiered", arguments.keep) as work:
         {"single": single, "rolling": rolling}[arguments.mode](work, arguments.compressed)
-    finally:
-        if arguments.keep:
-            say(f"kept: {work}")
-        else:
-            shutil.rmtree(work)
 
 
 if __name__ == "__main__":
-    try:
-        main()
-    except Failed as failed:
-        sys.exit(f"FAILED: {failed}")
+    run_main(main)

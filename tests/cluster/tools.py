@@ -1,22 +1,21 @@
-#!/usr/bin/env python3
 """tools [--controllers N]: Apache Kafka's tools against one cluster, told of its Kafka broker and of a Millstream broker.
 
 Each command of tool-commands.txt is run through either, and both must say the same.
 Then kafka-replica-verification compares all replicas, and a broker that was stopped is unregistered through either.
-It needs what tests/clients/setup.sh java sets up; MILLSTREAM and CACHE are those of nodes.py.
+It needs what tests/clients/setup.sh java sets up.
 """
 
 import argparse
 import os
 import re
-import shutil
 import subprocess
 import sys
 import tempfile
 import time
 from pathlib import Path
 
-from nodes import CACHE, JAVA_LOG, ROOT, Cluster, Failed, Node, java, say, tool, wait
+from tests.harness import CACHE, ROOT, Cluster, Failed, Node, java, run_main, say, tool, wait, work_directory
+from tests.harness.nodes import JAVA_LOG
 
 CLIENTS, HERE = ROOT / "tests/clients", ROOT / "tests/cluster"
 TOOLS = "org.apache.kafka.tools"
@@ -94,7 +93,6 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--controllers", type=int, default=3)
     arguments = parser.parse_args()
-    work = Path(tempfile.mkdtemp(prefix="millstream-compare-tools."))
     settings = {
         "default_replication_factor": "3",
         "offsets_topic_replication_factor": "3",
@@ -104,22 +102,14 @@ def main() -> None:
         "log_retention_check_interval_ms": "3600000",
         "millstream_metrics_listener": "",
     }
-    try:
+    with work_directory("compare-tools", os.environ.get("KEEP") == "1") as work:
         with Cluster(work, arguments.controllers, ["kafka", "millstream", "millstream"], **settings) as cluster:
             cluster.start()
             kafka, tested, third = cluster.brokers
             compare(work, {"kafka": kafka, "tested": tested})
             verify_replicas(cluster.brokers)
             unregister(third, [kafka, tested])
-    finally:
-        if os.environ.get("KEEP") == "1":
-            say(f"kept: {work}")
-        else:
-            shutil.rmtree(work)
 
 
 if __name__ == "__main__":
-    try:
-        main()
-    except Failed as failed:
-        sys.exit(f"FAILED: {failed}")
+    run_main(main)

@@ -1,24 +1,22 @@
-#!/usr/bin/env python3
 """Sends Apache Kafka and Millstream the same random transactional requests, valid or not, at each transaction.version.
 
 Their answers, the states of their coordinators and partitions, and their transaction logs, as kafka-dump-log decodes
 them, must be equal.
 The one request that is left out is a producer's own epoch bump during a transaction (see src/control/txn/mod.rs).
 
-It needs `tests/clients/setup.sh java`. MILLSTREAM and CACHE are those of nodes.py.
+It needs `tests/clients/setup.sh java`.
 """
 
 import argparse
 import random
 import re
-import socket
-import struct
 import tempfile
-import time
 from collections.abc import Callable
 from pathlib import Path
 
-from nodes import Cluster, Failed, Node, say, tool, wait
+from tests.harness import Cluster, Failed, Node, say, tool, wait
+from tests.harness.protocol import Connection, errors
+from tests.harness.records import TRANSACTIONAL, batch, record
 
 RETRIABLE = {14, 15, 16, 51}
 SETTINGS = {
@@ -29,97 +27,81 @@ SETTINGS = {
     "millstream_metrics_listener": "",
 }
 STEPS_PER_ID = 25
+FEATURE = "transaction.version"
 
-Answer = tuple[int | str, ...]
-
-
-def text(value: str) -> bytes:
-    return bytes([len(value) + 1]) + value.encode()
-
-
-def crc32c(data: bytes) -> int:
-    crc = 0xFFFFFFFF
-    for byte in data:
-        crc ^= byte
-        for _ in range(8):
-            crc = crc >> 1 ^ 0x82F63B78 * (crc & 1)
-    return crc ^ 0xFFFFFFFF
+Answer = tuple[object, ...]
+# A producer's id and epoch, by the names of their fields.
+Producer = dict[str, int]
 
 
-def batch(producer: bytes, sequence: int) -> bytes:
-    """A transactional batch of one record without key and value."""
-    now = int(time.time() * 1000)
-    checked = struct.pack(">hiqq", 0x10, 0, now, now) + producer + struct.pack(">ii", sequence, 1) + b"\x0c\0\0\0\1\1\0"
-    return struct.pack(">qiibI", 0, len(checked) + 9, -1, 2, crc32c(checked)) + checked
+class Client(Connection):
+    """Sends transactional requests about topic `t`."""
 
-
-class Client:
-    """Speaks the flexible versions of the transactional APIs, about topic `t`."""
-
-    def __init__(self, node: Node):
-        self.stream = socket.create_connection((node.host, node.port), timeout=60).makefile("rwb")
-
-    def call(self, key: int, version: int, body: bytes) -> bytes:
-        """The response after its header and throttle time."""
-        frame = struct.pack(">hhihx", key, version, 0, -1) + body + b"\0"
-        self.stream.write(struct.pack(">i", len(frame)) + frame)
-        self.stream.flush()
-        return self.stream.read(int.from_bytes(self.stream.read(4)))[9:]
+    def error(self, api: str, body: dict, version: int) -> Answer:
+        return (max(errors(self.call(api, body, version)), default=0),)
 
     def find(self, key_type: int) -> Answer:
-        return struct.unpack_from(">h", self.call(10, 3, text("any") + bytes([key_type])))
+        return self.error("FindCoordinator", {"Key": "any", "KeyType": key_type}, 3)
+
+    def level(self) -> int:
+        features = self.call("ApiVersions", {"ClientSoftwareName": "test", "ClientSoftwareVersion": "1"}, 4)
+        return next((it["MaxVersionLevel"] for it in features.get("FinalizedFeatures", []) if it["Name"] == FEATURE), 0)
 
     def set_level(self, level: int) -> None:
-        feature = text("transaction.version")
-        self.call(57, 2, struct.pack(">ib", 30000, 2) + feature + struct.pack(">hbxx", level, 2))
-        finalized = feature + struct.pack(">hh", level + 1, level + 1)
-        wait("the level is applied", lambda: finalized not in self.call(18, 4, text("test") + text("1")))
+        update = {"Feature": FEATURE, "MaxVersionLevel": level, "UpgradeType": 2}
+        self.call("UpdateFeatures", {"FeatureUpdates": [update]}, 2)
+        wait("the level is applied", lambda: self.level() == level)
 
-    def describe(self, name: str) -> tuple[str, int, int, int]:
-        """State, producer id, epoch and the size of the list of partitions."""
-        body = self.call(65, 0, b"\2" + text(name))[4 + len(name):]
-        state, rest = body[1:body[0]].decode(), body[body[0]:]
-        return state, *struct.unpack_from(">12xqh", rest), len(rest)
+    def describe(self, name: str) -> tuple[str, int, int, list[tuple[str, int]]]:
+        """State, producer id, epoch and partitions."""
+        [it] = self.call("DescribeTransactions", {"TransactionalIds": [name]}, 0)["TransactionStates"]
+        partitions = sorted((topic["Topic"], index) for topic in it["Topics"] for index in topic["Partitions"])
+        return it["TransactionState"], it["ProducerId"], it["ProducerEpoch"], partitions
 
     def stable_offset(self, group: str) -> Answer:
-        body = self.call(9, 7, text(group) + b"\2" + text("t") + struct.pack(">bixb", 2, 0, 1))
-        return int.from_bytes(body[-3:-1]), body[:-3].hex()
+        request = {"GroupId": group, "Topics": [{"Name": "t", "PartitionIndexes": [0]}], "RequireStable": True}
+        response = self.call("OffsetFetch", request, 7)
+        return response["ErrorCode"], response["Topics"]
 
     def producer_state(self, producer_id: int) -> tuple[int, ...]:
         """The epoch, last sequence and transaction's first offset that partition 0 has for a producer."""
-        body = self.call(61, 0, b"\2" + text("t") + struct.pack(">bix", 2, 0))
-        # The entries end three tag bytes before the end, after a header of less than one entry's size.
-        entries = struct.iter_unpack(">qii12xqx", body[(len(body) - 3) % 37:-3])
-        return next((entry[1:] for entry in entries if entry[0] == producer_id), ())
+        response = self.call("DescribeProducers", {"Topics": [{"Name": "t", "PartitionIndexes": [0]}]}, 0)
+        for it in response["Topics"][0]["Partitions"][0]["ActiveProducers"]:
+            if it["ProducerId"] == producer_id:
+                return it["ProducerEpoch"], it["LastSequence"], it["CurrentTxnStartOffset"]
+        return ()
 
-    def produce(self, name: str, producer: bytes, number: int, sequence: int) -> Answer:
+    def write(self, name: str, producer: Producer, number: int, sequence: int) -> Answer:
         """Writes to partition 0. Returns the error code and the offset."""
-        version, records = 12 if number % 2 else 10 + number // 2 % 2, batch(producer, sequence)
-        partitions = struct.pack(">bib", 2, 0, len(records) + 1) + records + b"\0"
-        body = text(name) + struct.pack(">hib", -1, 30000, 2) + text("t") + partitions + b"\0"
-        return struct.unpack_from(">4xhq", self.call(0, version, body))
+        records = batch([record(None)], (producer["ProducerId"], producer["ProducerEpoch"], sequence), TRANSACTIONAL)
+        data = [{"Name": "t", "PartitionData": [{"Records": records}]}]
+        request = {"TransactionalId": name, "Acks": -1, "TimeoutMs": 30_000, "TopicData": data}
+        response = self.call("Produce", request, 12 if number % 2 else 10 + number // 2 % 2)
+        [partition] = response["Responses"][0]["PartitionResponses"]
+        return partition["ErrorCode"], partition["BaseOffset"]
 
-    def act(self, action: str, name: str, producer: bytes, number: int) -> Answer:
+    def act(self, action: str, name: str, producer: Producer, number: int) -> Answer:
         """The error code, and the epoch if the response has one."""
-        head, version = text(name) + producer, 4 + number % 2
-        topics = b"\2" + text("t") + struct.pack(">bix", 2, number % 3)
-        if action in ("init", "bump"):
-            expected = producer if action == "bump" else struct.pack(">qh", -1, -1)
-            body = self.call(22, version - 1, text(name) + struct.pack(">i", 900000) + expected)
-            return struct.unpack_from(">h8xh", body)
+        head, version = {"TransactionalId": name, **producer}, 4 + number % 2
+        topics = {"Topics": [{"Name": "t", "Partitions": [number % 3]}]}
         if action == "add":
-            return struct.unpack(">hxxx", self.call(24, 3, head + topics)[-5:])
+            fields = {f"V3AndBelow{field}": value for field, value in (head | topics).items()}
+            return self.error("AddPartitionsToTxn", fields, 3)
         if action in ("verify", "add implicitly"):
-            body = self.call(24, version, b"\2" + head + bytes([action == "verify"]) + topics + b"\0")
-            return struct.unpack(">hxxxx", body[-6:])
+            transaction = head | topics | {"VerifyOnly": action == "verify"}
+            return self.error("AddPartitionsToTxn", {"Transactions": [transaction]}, version)
         if action == "add offsets":
-            return struct.unpack_from(">h", self.call(25, 4, head + text(name)))
+            return self.error("AddOffsetsToTxn", head | {"GroupId": name}, 4)
         if action == "commit offset":
-            offsets = b"\2" + text("t") + struct.pack(">biqixxx", 2, 0, number, -1)
-            body = text(name) + head + struct.pack(">ibx", -1, 1) + offsets
-            return struct.unpack(">hxxx", self.call(28, 5 if version == 5 else 3 + number // 2 % 2, body)[-5:])
-        body = self.call(26, version, head + bytes([action == "commit"]))
-        return struct.unpack_from(">h8xh" if version == 5 else ">h", body)
+            offsets = [{"Name": "t", "Partitions": [{"CommittedOffset": number, "CommittedMetadata": None}]}]
+            version = 5 if version == 5 else 3 + number // 2 % 2
+            return self.error("TxnOffsetCommit", head | {"GroupId": name, "Topics": offsets}, version)
+        if action in ("init", "bump"):
+            request = head if action == "bump" else {"TransactionalId": name}
+            response = self.call("InitProducerId", request | {"TransactionTimeoutMs": 900_000}, version - 1)
+        else:
+            response = self.call("EndTxn", head | {"Committed": action == "commit"}, version)
+        return response["ErrorCode"], response.get("ProducerEpoch")
 
 
 def retry(request: Callable[..., Answer], *arguments: object) -> Answer:
@@ -145,22 +127,22 @@ def exercise(client: Client, name: str, level: int) -> list[str]:
             continue
         number = draw.randrange(1000) * (1 if level == 2 else 2)
         wrong_id, sent_epoch = draw.random() < 0.05, max(0, epoch + draw.choice([0, 0, 0, 0, 0, -1, -1, -2, 1]))
-        producer = struct.pack(">qh", producer_id + wrong_id * 10**9, sent_epoch)
+        producer = {"ProducerId": producer_id + wrong_id * 10**9, "ProducerEpoch": sent_epoch}
         if action == "produce":
             expected = written[1] + 1 if written[:1] == (sent_epoch,) else 0
             sequence = max(0, expected + draw.choice([0, 0, 0, 0, -1, 1]))
-            answer = retry(client.produce, name, producer, number, sequence)
+            answer = retry(client.write, name, producer, number, sequence)
             # Kafka remembers the sequence of a batch that it has not written, and then rejects valid ones above it.
             if sent_epoch > epoch or sequence < expected:
                 actions = [action for action in actions if action != "produce"]
             action = f"produce {sequence=}"
         else:
             answer = retry(client.act, action, name, producer, number)
-        state, producer_id, epoch, size = retry(client.describe, name)
+        state, producer_id, epoch, partitions = retry(client.describe, name)
         offset = retry(client.stable_offset, name)
         written = client.producer_state(producer_id)
         lines.append(f"{name}: {action} {number} {sent_epoch=} {wrong_id=}: {answer}, "
-                     f"{state} {epoch} {size} {offset} {written}")
+                     f"{state} {epoch} {partitions} {offset} {written}")
     return lines
 
 
@@ -178,7 +160,7 @@ def transcript(kind: str, ids: int) -> list[str]:
     with tempfile.TemporaryDirectory() as work, Cluster(Path(work), 0, [kind], **SETTINGS) as cluster:
         cluster.start()
         cluster.millstream("topics", "create", "t", "--partitions", "2")
-        client, lines = Client(cluster.brokers[0]), []
+        client, lines = Client(cluster.brokers[0].port), []
         for key_type in (0, 1):
             retry(client.find, key_type)
         for level in (2, 1, 0):

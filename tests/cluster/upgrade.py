@@ -1,4 +1,3 @@
-#!/usr/bin/env python3
 """A rolling upgrade from an earlier release under load, and a rolling downgrade back to it.
 
 Each of three nodes is restarted with the other binary, in a cluster of three voters and in one with a single
@@ -8,27 +7,20 @@ every restart a topic is created, every acknowledged record must be on all repli
 every transaction must be atomic. A third producer writes with acks=1. As in Apache Kafka, it may lose records only
 where the leader changes. Its brokers announce its topic in the metadata log, which the earlier release has to read.
 
-It needs `tests/clients/setup.sh python previous-release`, or `older-releases`. MILLSTREAM and
-CACHE are those of nodes.py.
+It needs `tests/clients/setup.sh python previous-release`, or `older-releases`.
 """
 
 import argparse
 import itertools
-import shutil
-import sys
-import tempfile
 from collections.abc import Iterator
 from pathlib import Path
 
-import python
-from nodes import MILLSTREAM, RELEASES, Cluster, Failed, Node, say, wait
+from confluent_kafka import ElectionType, KafkaException
+from confluent_kafka.admin import AdminClient, AlterConfigOpType, ConfigEntry, ConfigResource
 
-python.enter()
-
-from confluent_kafka import ElectionType, KafkaException  # noqa: E402
-from confluent_kafka.admin import AdminClient, AlterConfigOpType, ConfigEntry, ConfigResource  # noqa: E402
-from history import Committer, History, Reader, Writer, complain  # noqa: E402
-from workloads import Transactions  # noqa: E402
+from tests.harness import MILLSTREAM, RELEASES, Cluster, Failed, Node, run_main, say, wait, work_directory
+from tests.harness.history import Committer, History, Reader, Writer, complain
+from tests.harness.workloads import Transactions
 
 TOPIC, PARTITIONS = "load", 6
 LEADER_ACKS_TOPIC = "leader-acks"
@@ -216,8 +208,7 @@ def main() -> None:
     parser.add_argument("--release", choices=RELEASES, default=list(RELEASES)[-1])
     options = parser.parse_args()
     previous = RELEASES[options.release]
-    work = Path(tempfile.mkdtemp(prefix="millstream-upgrade-"))
-    try:
+    with work_directory("upgrade", options.keep) as work:
         for name, voters in ("three voters", 3), ("single controller", 1):
             say(f"{name}:")
             with Cluster(work / str(voters), 0, ["millstream"] * 3, voters=voters, **SETTINGS) as cluster:
@@ -228,14 +219,7 @@ def main() -> None:
                 roll(cluster, previous)
                 for node in reversed(cluster.brokers):
                     node.stop()
-    except Failed as error:
-        sys.exit(f"FAILED: {error}")
-    finally:
-        if options.keep:
-            say(f"kept: {work}")
-        else:
-            shutil.rmtree(work)
 
 
 if __name__ == "__main__":
-    main()
+    run_main(main)

@@ -1,4 +1,3 @@
-#!/usr/bin/env python3
 """voters [SCENARIO...]: a metadata quorum of real processes through the events of its life, under load.
 
     tests/cluster/voters                          all scenarios
@@ -7,7 +6,7 @@
     tests/cluster/voters --list
 
 After each event, every acknowledged record, topic and setting must be there, and all replicas must be equal.
-MILLSTREAM and CACHE are those of nodes.py. --keep leaves the directory of a scenario that fails.
+--keep leaves the directory of a scenario that fails.
 """
 
 import argparse
@@ -27,14 +26,12 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
 
-import python
-from nodes import MILLSTREAM, Cluster, Failed, Node, say, start_together, stop_together, tool, wait, wait_until_released
-from ports import free_ports
-
-python.enter()
-
-from history import History, Reader, Writer  # noqa: E402
-from workloads import PATIENCE_SECONDS, Changes, settled  # noqa: E402
+from tests.harness import (
+    MILLSTREAM, Cluster, Failed, Node, expect_equal, free_ports, say, start_together, stop_together, tool, wait,
+)
+from tests.harness.history import History, Reader, Writer
+from tests.harness.nodes import wait_until_released
+from tests.harness.workloads import PATIENCE_SECONDS, Changes, settled
 
 PARTITIONS = 3
 # Several election timeouts: an election that is going to happen has happened by then.
@@ -57,11 +54,6 @@ SCENARIOS: dict[str, Scenario] = {}
 def scenario(function: Scenario) -> Scenario:
     SCENARIOS[function.__name__.replace("_", "-")] = function
     return function
-
-
-def expect(what: str, found: object, expected: object) -> None:
-    if found != expected:
-        raise Failed(f"{what}: {found!r}, expected {expected!r}")
 
 
 class Load:
@@ -153,7 +145,7 @@ def refusal(cluster: Cluster, *nodes: Node) -> list[str]:
     # Status 1 is "cannot tell", as during an election.
     while (done := cluster.run(*command)).returncode == 1 and time.monotonic() < until:
         time.sleep(0.1)
-    expect(f"the exit status of the check ({done.stdout}{done.stderr})", done.returncode, 3)
+    expect_equal(f"the exit status of the check ({done.stdout}{done.stderr})", done.returncode, 3)
     return [it["kind"] for it in json.loads(done.stdout)["reasons"]]
 
 
@@ -225,7 +217,7 @@ def rolling_restart(work: Path, kind: str) -> None:
             node.stop()
             load.progresses()
             other = next(it for it in cluster.brokers if it is not node)
-            expect("the reasons against a second node", refusal(cluster, other), ["quorum", "under_min_in_sync"])
+            expect_equal("the reasons against a second node", refusal(cluster, other), ["quorum", "under_min_in_sync"])
             node.start()
 
 
@@ -235,13 +227,13 @@ def five_voters(work: Path, kind: str) -> None:
     with serving(Cluster(work, 5, ["millstream"] * 3, controller_kind=kind, **SETTINGS)) as load:
         cluster = load.cluster
         cluster.wait_until_stoppable(cluster.voters[0])
-        expect("the reasons against three voters", refusal(cluster, *cluster.voters[:3]), ["quorum"])
+        expect_equal("the reasons against three voters", refusal(cluster, *cluster.voters[:3]), ["quorum"])
         for _ in range(2):
             leader = cluster.quorum()["leader"]
             next(it for it in cluster.voters if it.number == leader).kill()
             load.progresses()
         running = next(it for it in cluster.voters if it.process)
-        expect("the reasons against a third voter", refusal(cluster, running), ["quorum"])
+        expect_equal("the reasons against a third voter", refusal(cluster, running), ["quorum"])
 
 
 @scenario
@@ -280,10 +272,10 @@ def erased_disk(work: Path, kind: str) -> None:
         leader.start()
         load.verify()
         cluster.wait_until_stoppable(*cluster.voters)
-        expect("the voters", voter_ids(cluster), [1, 2, 3])
+        expect_equal("the voters", voter_ids(cluster), [1, 2, 3])
         for node in cluster.brokers:
             described = json.loads(cluster.millstream("cluster", "describe", "--json", "-b", node.address))
-            expect(f"the cluster id of {node}", described["cluster_id"], cluster_id)
+            expect_equal(f"the cluster id of {node}", described["cluster_id"], cluster_id)
 
 
 @scenario
@@ -306,7 +298,7 @@ def kafka_brokers(work: Path, kind: str) -> None:
             cluster.wait_until_stoppable(*cluster.voters)
         # A broker that had not found the new leader would be fenced when its session expires.
         time.sleep(10)
-        expect("the leader epochs", leader_epochs(), before)
+        expect_equal("the leader epochs", leader_epochs(), before)
 
         def describe(option: str, node: Node, view: str) -> list[str]:
             main = "org.apache.kafka.tools.MetadataQuorumCommand"
@@ -316,10 +308,10 @@ def kafka_brokers(work: Path, kind: str) -> None:
         follower = next(it for it in cluster.voters if it is not leader)
         for option, node in ("--bootstrap-server", cluster.brokers[0]), ("--bootstrap-controller", follower):
             status = dict(line.split(None, 1) for line in describe(option, node, "--status"))
-            expect("the leader", status["LeaderId:"].strip(), str(leader.number))
-            expect("the voters", sorted(it["id"] for it in json.loads(status["CurrentVoters:"])), [100, 101, 102])
+            expect_equal("the leader", status["LeaderId:"].strip(), str(leader.number))
+            expect_equal("the voters", sorted(it["id"] for it in json.loads(status["CurrentVoters:"])), [100, 101, 102])
         roles = sorted(it.split()[-1] for it in describe("--bootstrap-server", cluster.brokers[2], "--replication")[1:])
-        expect("the roles", roles, ["Follower"] * 2 + ["Leader"] + ["Observer"] * 3)
+        expect_equal("the roles", roles, ["Follower"] * 2 + ["Leader"] + ["Observer"] * 3)
 
 
 @scenario
@@ -335,7 +327,7 @@ def from_kafka(work: Path, kind: str) -> None:
             start_together(cluster.brokers)
             load.verify()
             exported = cluster.eventually("groups", "reset", "kept", "--topic", "load", "--to-current", "--export")
-            expect("the group's offsets", exported.split(), [f"load,{it},{number}" for it in range(PARTITIONS)])
+            expect_equal("the group's offsets", exported.split(), [f"load,{it},{number}" for it in range(PARTITIONS)])
             say(f"    {successor} serves")
 
 
@@ -381,9 +373,9 @@ def growth(work: Path, kind: str) -> None:
             start_together(nodes)
             for voter in voters[1:]:
                 cluster.eventually("cluster", "quorum", "add", voter)
-            expect("the voters", voter_ids(cluster), [1, 2, 3])
+            expect_equal("the voters", voter_ids(cluster), [1, 2, 3])
             again = json.loads(cluster.millstream("cluster", "quorum", "add", voters[1], "--json"))
-            expect("whether adding a voter twice changes anything", again["changed"], False)
+            expect_equal("whether adding a voter twice changes anything", again["changed"], False)
             cluster.eventually("cluster", "move", "-r", "3", "--execute")
             load.verify()
 
@@ -391,11 +383,11 @@ def growth(work: Path, kind: str) -> None:
             first.kill()
             load.progresses()
             refused = cluster.run("cluster", "quorum", "remove", "2")
-            expect(f"the exit status of removing a needed voter ({refused.stderr})", refused.returncode, 3)
+            expect_equal(f"the exit status of removing a needed voter ({refused.stderr})", refused.returncode, 3)
             said = cluster.millstream("cluster", "quorum", "remove", "1")
-            expect("the removal", said, "removed voter 1; the voters are 2,3\n")
+            expect_equal("the removal", said, "removed voter 1; the voters are 2,3\n")
             load.progresses()
-            expect("the voters", voter_ids(cluster), [2, 3])
+            expect_equal("the voters", voter_ids(cluster), [2, 3])
             first.start()
             cluster.eventually("cluster", "quorum", "add", voters[0])
 
@@ -403,7 +395,7 @@ def growth(work: Path, kind: str) -> None:
             cluster.wait_until_stoppable(leader)
             cluster.millstream("cluster", "quorum", "remove", str(leader.number))
             wait("another voter leads", lambda: cluster.quorum()["leader"] != leader.number)
-            expect("the voters", voter_ids(cluster), [it.number for it in nodes if it is not leader])
+            expect_equal("the voters", voter_ids(cluster), [it.number for it in nodes if it is not leader])
 
 
 class Trial:
@@ -436,7 +428,7 @@ class Trial:
 
     def millstream(self, *arguments: str, given: str = "") -> str:
         done = self.run(*arguments, given=given)
-        expect(f"the exit status of {' '.join(arguments)} ({done.stderr})", done.returncode, 0)
+        expect_equal(f"the exit status of {' '.join(arguments)} ({done.stderr})", done.returncode, 0)
         return done.stdout
 
     def first_record(self, topic: str) -> str:
@@ -444,12 +436,12 @@ class Trial:
         until = time.monotonic() + PATIENCE_SECONDS
         while (done := self.run("consume", topic, "--count", "1")).returncode != 0 and time.monotonic() < until:
             time.sleep(0.1)
-        expect(f"the exit status of consume ({done.stderr})", done.returncode, 0)
+        expect_equal(f"the exit status of consume ({done.stderr})", done.returncode, 0)
         return done.stdout
 
     def end(self, number: signal.Signals, status: int) -> None:
         self.process.send_signal(number)
-        expect(f"the exit status after {number.name}", self.process.wait(SHUTDOWN_SECONDS), status)
+        expect_equal(f"the exit status after {number.name}", self.process.wait(SHUTDOWN_SECONDS), status)
         wait("no node is left", lambda: not any(is_running(it["pid"]) for it in self.shown["nodes"]))
         # A process shows as ended while its other threads still hold its ports and the lock of its directory.
         for node in self.shown["nodes"]:
@@ -477,16 +469,16 @@ def dev(work: Path, _: str) -> None:
             return bool(quorum)
 
         wait("the quorum has a leader", has_leader)
-        expect("the voters", len(quorum["voters"]), 3)
+        expect_equal("the voters", len(quorum["voters"]), 3)
         for node in trial.shown["nodes"]:
-            expect("the console's status", urllib.request.urlopen(f"{node['console']}/metrics").status, 200)
-            expect("the subjects", json.load(urllib.request.urlopen(f"{node['schema_registry']}/subjects")), [])
+            expect_equal("the console's status", urllib.request.urlopen(f"{node['console']}/metrics").status, 200)
+            expect_equal("the subjects", json.load(urllib.request.urlopen(f"{node['schema_registry']}/subjects")), [])
         os.kill(trial.shown["nodes"][quorum["leader"] - 1]["pid"], signal.SIGKILL)
         ready = f"node {quorum['leader']} \\| .*the broker is ready"
         wait("the node is restarted", lambda: len(re.findall(ready, trial.log.read_text())) == 2)
-        expect("the record", trial.first_record("tried"), "hello\n")
+        expect_equal("the record", trial.first_record("tried"), "hello\n")
         trial.end(signal.SIGINT, 0)
-    expect("what is left", [it.name for it in work.iterdir()], ["log"])
+    expect_equal("what is left", [it.name for it in work.iterdir()], ["log"])
 
     kept = ("--dir", str(work / "kept"), "--port", "0")
     with Trial(work, *kept) as trial:
@@ -495,7 +487,7 @@ def dev(work: Path, _: str) -> None:
         trial.end(signal.SIGKILL, -signal.SIGKILL)
     with Trial(work, *kept) as trial:
         trial.wait_until_ready()
-        expect("the record", trial.first_record("tried"), "kept\n")
+        expect_equal("the record", trial.first_record("tried"), "kept\n")
         for arguments, why in [
             (kept, "failed to start"),
             ((*kept, "--nodes", "1"), "holds a cluster with --nodes 3"),
@@ -503,10 +495,10 @@ def dev(work: Path, _: str) -> None:
             (("--port", "0", "--override", "num.partitions=many"), "num.partitions"),
         ]:
             with Trial(work, *arguments, log_name="refusals") as refused:
-                expect(f"the exit status with {arguments}", refused.process.wait(60), 1)
-                expect(f"whether the error has '{why}'", why in refused.log.read_text().splitlines()[-1], True)
+                expect_equal(f"the exit status with {arguments}", refused.process.wait(60), 1)
+                expect_equal(f"whether the error has '{why}'", why in refused.log.read_text().splitlines()[-1], True)
         trial.end(signal.SIGHUP, 0)
-    expect("what is left", sorted(it.name for it in work.iterdir()), ["kept", "log", "refusals"])
+    expect_equal("what is left", sorted(it.name for it in work.iterdir()), ["kept", "log", "refusals"])
 
 
 @scenario
@@ -516,12 +508,12 @@ def dev_ports(work: Path, _: str) -> None:
         pass
     with Trial(work, "--nodes", "1", "--port", str(ports[0])) as first:
         first.wait_until_ready()
-        expect("the subjects", json.load(urllib.request.urlopen(f"http://127.0.0.1:{ports[3]}/subjects")), [])
+        expect_equal("the subjects", json.load(urllib.request.urlopen(f"http://127.0.0.1:{ports[3]}/subjects")), [])
         with Trial(work, "--nodes", "1", "--port", str(ports[3])) as second:
             second.wait_until_ready()
             for trial in first, second:
                 registry = trial.shown["nodes"][0]["schema_registry"]
-                expect("the subjects", json.load(urllib.request.urlopen(f"{registry}/subjects")), [])
+                expect_equal("the subjects", json.load(urllib.request.urlopen(f"{registry}/subjects")), [])
                 trial.end(signal.SIGINT, 0)
 
 

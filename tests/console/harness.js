@@ -58,7 +58,7 @@ export function equalSoon(actual, expected) {
 
 /** A port that no other call, in this suite or another, is given. */
 export async function freePort() {
-  const chooser = fileURLToPath(new URL("../cluster/ports.py", import.meta.url));
+  const chooser = fileURLToPath(new URL("../harness/ports.py", import.meta.url));
   const { stdout } = await promisify(execFile)("python3", [chooser, "1"]);
   return Number(stdout);
 }

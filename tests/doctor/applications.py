@@ -12,7 +12,8 @@ from threading import Event
 from typing import Any
 
 from confluent_kafka import Consumer, Producer, TopicPartition
-from nodes import wait
+
+from tests.harness import wait
 
 Settings = dict[str, Any]
 TIMEOUT_SECONDS = 60

@@ -9,8 +9,8 @@ import time
 from pathlib import Path
 from typing import Any
 
-from applications import Applications, applications
-from nodes import MILLSTREAM, Cluster, free_ports, say, wait
+from tests.harness import MILLSTREAM, Cluster, free_ports, say, wait
+from .applications import Applications, applications
 
 KIP_848 = {"group.protocol": "consumer"}
 SHORT_SESSION = {"session.timeout.ms": 3000, "heartbeat.interval.ms": 300}

@@ -1,4 +1,3 @@
-#!/usr/bin/env python3
 """run [FILE...]: starts the compose files in this folder, which are written for other images, with Millstream's.
 
 Each service becomes a process with its own network and root directory, the user, entry point and file of Millstream's
@@ -11,8 +10,7 @@ A file's `x-test` says what to expect:
     refused     other clients, each with a pattern of the `error` that it gets, and perhaps its own `bootstrap`
     mistakes    changes to the first service's variables, each with a pattern of the `error` with which it exits
 
-It takes root; without it the status is 4. MILLSTREAM and CACHE are those of tests/cluster/nodes.py;
-`tests/clients/setup.sh python yaml` installs what it needs.
+It takes root; without it the status is 4. `tests/clients/setup.sh python yaml` installs what it needs.
 """
 
 import json
@@ -26,10 +24,10 @@ import time
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
+from tests.harness import CACHE, MILLSTREAM, ROOT, Failed, expect, say, wait
+from tests.harness.network import Network, inside, run
+
 HERE = Path(__file__).resolve().parent
-sys.path.insert(0, str(HERE.parent / "cluster"))
-from network import Network, inside, run  # noqa: E402
-from nodes import CACHE, MILLSTREAM, ROOT, Failed, say, wait  # noqa: E402
 
 # On the suite's own tmpfs, which ends with it. Nothing here is ever deleted: the roots have the machine's /usr mounted.
 WORK = Path("/run/environment")
@@ -41,11 +39,6 @@ IMAGE_SETTINGS = "listeners=PLAINTEXT://:9092\nmillstream.metrics.listener=0.0.0
 SERVICE_VARIABLES = {"KAFKA_PORT": "tcp://10.96.0.7:9092", "KAFKA_SERVICE_HOST": "10.96.0.7"}
 PLAIN_MODULE = "org.apache.kafka.common.security.plain.PlainLoginModule"
 SCRAM_MODULE = "org.apache.kafka.common.security.scram.ScramLoginModule"
-
-
-def expect(what, is_so):
-    if not is_so:
-        raise Failed(f"not so: {what}")
 
 
 def write(path, text):

@@ -5,7 +5,7 @@
 
 from pathlib import Path
 
-from nodes import CACHE
+from .paths import CACHE
 
 
 def properties(store: Path, replicas: int = 1, is_compressed: bool = False) -> dict[str, str]:

@@ -12,13 +12,15 @@ import threading
 import time
 from collections.abc import Iterator
 from dataclasses import dataclass, field
-from pathlib import Path
 from typing import Any
 
 from confluent_kafka import Consumer, KafkaError, KafkaException, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient
 
-from nodes import MILLSTREAM, Failed, Node, say, wait
+from . import records
+from .checks import Failed, say, wait
+from .nodes import Node
+from .paths import MILLSTREAM
 
 
 # -- logs
@@ -518,22 +520,11 @@ def complain(wrong: list[str]) -> None:
 
 def made_up_log(values: list[str], epochs: list[int] | None = None, runs: list[int] | None = None) -> bytes:
     """A log with a batch for each value."""
-
-    def number(value: int) -> bytes:
-        value, out = value << 1 ^ value >> 63, b""
-        while value > 0x7F:
-            out, value = out + bytes([value & 0x7F | 0x80]), value >> 7
-        return out + bytes([value])
-
-    log = b""
     zeros = [0] * len(values)
-    for offset, (value, epoch, run) in enumerate(zip(values, epochs or zeros, runs or zeros)):
-        data = value.encode()
-        body = b"\0" + number(0) + number(0) + number(-1) + number(len(data)) + data + number(0)
-        record = number(len(body)) + body
-        header = struct.pack(">qiibIhiqqqhii", offset, 49 + len(record), epoch, 2, 0, 0, 0, 0, 0, 7, run, -1, 1)
-        log += header + record
-    return log
+    return b"".join(
+        records.batch([records.record(value.encode())], (7, run, -1), 0, 0, base_offset=offset, leader_epoch=epoch)
+        for offset, (value, epoch, run) in enumerate(zip(values, epochs or zeros, runs or zeros))
+    )
 
 
 def prove() -> None:

@@ -12,23 +12,21 @@ import sys
 import threading
 from pathlib import Path
 
-from nodes import CACHE, Node, say, wait
+from .checks import say, wait
+from .namespaces import unshare
+from .nodes import Node
 
-SPACES = ["unshare", "--net", "--mount", "--pid", "--fork", "--mount-proc", "--kill-child"]
-MARK = "MILLSTREAM_SUITE_INSIDE"
+SPACES = ["--net", "--mount", "--pid", "--fork", "--mount-proc", "--kill-child"]
 OWN_HOST = "10.77.0.254"
 # FIN_WAIT1, LAST_ACK and CLOSING in /proc/net/tcp.
 CLOSING_STATES = {"04", "09", "0B"}
 
 
 def inside() -> None:
-    """Begins the suite again in namespaces of its own, with the Python that has the clients."""
-    if MARK not in os.environ:
-        if os.geteuid() != 0:
-            say("only root can have a network and disks of its own")
-            sys.exit(4)
-        python = str(CACHE / "venv/bin/python")
-        os.execvpe(SPACES[0], [*SPACES, python, *sys.argv], {**os.environ, MARK: "1"})
+    """Restarts the suite in namespaces of its own."""
+    if os.geteuid() != 0 or not unshare(*SPACES):
+        say("only root can have a network and disks of its own")
+        sys.exit(4)
     run("mount", "-t", "tmpfs", "tmpfs", "/run")
     run("ip", "link", "set", "lo", "up")
 
@@ -147,6 +145,15 @@ EXT4_IOC_SHUTDOWN = 0x8004587D
 EXT4_GOING_FLAGS_NOLOGFLUSH = 2
 
 
+def shut_down(mount_point: Path) -> None:
+    """XFS has the same ioctl."""
+    directory = os.open(mount_point, os.O_RDONLY)
+    try:
+        fcntl.ioctl(directory, EXT4_IOC_SHUTDOWN, struct.pack("I", EXT4_GOING_FLAGS_NOLOGFLUSH))
+    finally:
+        os.close(directory)
+
+
 class Disk:
     """A log directory on a file system of its own."""
 
@@ -171,11 +178,7 @@ class Disk:
 
     def fail(self) -> None:
         """Nothing can be read or written any more."""
-        directory = os.open(self.path, os.O_RDONLY)
-        try:
-            fcntl.ioctl(directory, EXT4_IOC_SHUTDOWN, struct.pack("I", EXT4_GOING_FLAGS_NOLOGFLUSH))
-        finally:
-            os.close(directory)
+        shut_down(self.path)
 
     def remount(self) -> None:
         """After `fail`, the file system returns with what had reached its device."""

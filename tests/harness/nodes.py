@@ -1,11 +1,10 @@
-"""Clusters of Apache Kafka's controllers, of its brokers and of the broker under test, each a process of its own on loopback.
+"""Starts brokers and controllers, Apache Kafka's or Millstream's, each as a process of its own.
 
     cluster = Cluster(work, controllers=3, brokers=["kafka", "millstream", "millstream"])
     cluster.start()
     cluster.brokers[1].kill()
 
-MILLSTREAM is the binary (default target/dist/millstream), CACHE holds Kafka's jars (tests/clients/setup.sh fills it).
-Every process ends with the cluster.
+Every process ends with its cluster. `Broker` is a single Millstream node with default settings.
 """
 
 import errno
@@ -15,26 +14,21 @@ import re
 import signal
 import socket
 import subprocess
-import sys
+import tempfile
 import time
 import uuid
 from base64 import urlsafe_b64encode
-from pathlib import Path
 from collections.abc import Callable, Iterable
+from contextlib import suppress
+from pathlib import Path
 from types import TracebackType
 from typing import Any, Self
 
-from ports import free_ports
+from .checks import Failed, say, wait
+from .paths import CACHE, MILLSTREAM, ROOT
+from .ports import free_ports
 
-ROOT = Path(__file__).resolve().parent.parent.parent
-MILLSTREAM = Path(os.environ.get("MILLSTREAM", ROOT / "target/dist/millstream")).resolve()
-CACHE = Path(os.environ.get("CACHE", Path.home() / ".cache/millstream")).resolve()
 JAVA_LOG = ROOT / "tests/clients/java/log4j2.xml"
-# The binary of each version, the newest last.
-RELEASES = {
-    version: CACHE / "releases" / commit / "millstream"
-    for version, commit in map(str.split, Path(__file__).with_name("releases.txt").read_text().splitlines())
-}
 
 # A JVM on a busy machine.
 START_SECONDS = 180
@@ -47,17 +41,8 @@ AS_SHIPPED = """-server -Xms1g -Xmx1g -XX:+UseG1GC -XX:MaxGCPauseMillis=20 -XX:I
 KAFKA_PROTOCOLS = "CONTROLLER:PLAINTEXT,PLAINTEXT:PLAINTEXT"
 
 
-class Failed(Exception):
-    """The cluster does not do what is expected of it."""
-
-
-def say(text: str) -> None:
-    print(text, file=sys.stderr, flush=True)
-
-
-def java(
-    main: str, *arguments: str, options: list[str] = QUICK, jars: Path = CACHE / "jars", classes: Path = CACHE / "classes"
-) -> list[str]:
+def java(main: str, *arguments: str, options: list[str] = QUICK, jars: Path = CACHE / "jars",
+         classes: Path = CACHE / "classes") -> list[str]:
     """The command line of one of Kafka's programs, or of one of ours in `classes`."""
     archive = Path(f"{jars}.jsa")
     if QUICK[0] in options and archive.exists():
@@ -73,16 +58,6 @@ def tool(main: str, *arguments: str, seconds: float = 60, jars: Path = CACHE / "
     if done.returncode != 0:
         raise Failed(f"{main} {' '.join(arguments)}: {done.stdout}{done.stderr}")
     return done.stdout
-
-
-def wait(what: str, is_so: Callable[[], bool], seconds: float = 60, pause: float = 0.05) -> float:
-    """Waits until something is so; returns after how many seconds it was."""
-    began = time.monotonic()
-    while not is_so():
-        if time.monotonic() - began > seconds:
-            raise Failed(f"{what}: not within {seconds} s")
-        time.sleep(pause)
-    return time.monotonic() - began
 
 
 def wait_until_released(addresses: str) -> None:
@@ -129,6 +104,8 @@ class Node:
         self.kind, self.number, self.directory = kind, number, directory
         self.host, self.port = address
         self.before: list[str] = []
+        # Called in the child process before it executes the command.
+        self.prepare: Callable[[], None] | None = None
         self.binary = MILLSTREAM
         self.java_options, self.jars = QUICK, CACHE / "jars"
         self.properties = {"node.id": str(number), "log.dirs": str(directory / "data"), **properties}
@@ -142,6 +119,15 @@ class Node:
     @property
     def address(self) -> str:
         return f"{self.host}:{self.port}"
+
+    @property
+    def pid(self) -> int:
+        assert self.process is not None
+        return self.process.pid
+
+    @property
+    def metrics_address(self) -> str:
+        return re.findall(r"metrics at https?://(\S+)/metrics", self.log)[-1]
 
     @property
     def log_dirs(self) -> list[Path]:
@@ -183,13 +169,17 @@ class Node:
                 wait_until_released(self.properties.get(name, ""))
         self.has_run = True
         with (self.directory / "log").open("ab") as log:
-            self.process = subprocess.Popen(self.before + self.command(), stdout=log, stderr=log)
+            self.process = subprocess.Popen(self.before + self.command(), stdin=subprocess.DEVNULL, stdout=log,
+                                            stderr=log, preexec_fn=self.prepare)
         if wait_for_port:
             wait(f"{self} listens", self.is_listening, START_SECONDS)
 
-    def is_listening(self) -> bool:
+    def check_alive(self) -> None:
         if self.process is None or self.process.poll() is not None:
-            raise Failed(f"{self} ended while it started:\n{self.log[-3000:]}")
+            raise Failed(f"{self} ended with status {self.process and self.process.returncode}:\n{self.log[-3000:]}")
+
+    def is_listening(self) -> bool:
+        self.check_alive()
         with socket.socket() as tried:
             tried.settimeout(1)
             return tried.connect_ex((self.host, self.port)) == 0
@@ -218,6 +208,44 @@ class Node:
             self.process = None
 
 
+class Broker(Node):
+    """Runs during a `with` block, in a temporary directory and on a port that it chooses. Overrides are NAME=VALUE."""
+
+    def __init__(self, overrides: Iterable[str] = (), before: Iterable[str] = (),
+                 prepare: Callable[[], None] | None = None):
+        self.work = tempfile.TemporaryDirectory(prefix="millstream-broker-", ignore_cleanup_errors=True)
+        properties = {"listeners": "PLAINTEXT://127.0.0.1:0", "millstream.metrics.listener": ""}
+        properties.update(it.split("=", 1) for it in overrides)
+        super().__init__("millstream", 1, Path(self.work.name), ("127.0.0.1", 0), properties)
+        self.before, self.prepare = list(before), prepare
+
+    def command(self) -> list[str]:
+        overrides = (word for name, value in self.properties.items() for word in ("--override", f"{name}={value}"))
+        return [str(self.binary), "serve", *overrides]
+
+    def is_listening(self) -> bool:
+        """Reads the log, because a connection would count in the metrics and quotas under test."""
+        self.check_alive()
+        if "the broker is ready" in (log := self.log) and (listener := re.search(r"listening on \S+:(\d+)", log)):
+            self.port = int(listener[1])
+        return self.port != 0
+
+    def __enter__(self) -> Self:
+        try:
+            self.start()
+        except BaseException:
+            self.__exit__()
+            raise
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        with self.work:
+            if self.process is not None:
+                with suppress(Failed, subprocess.TimeoutExpired):
+                    self.stop(20)
+            self.kill()
+
+
 def processor_seconds(nodes: Iterable[Node]) -> float:
     """What these processes have used since they began."""
     # The clock of a process, as clock_getcpuclockid(3) makes it from the process's id.
@@ -244,8 +272,8 @@ class Cluster:
         count = controllers + len(brokers)
         hosts = hosts or ["127.0.0.1"] * count
         ports = free_ports(count + voters)
-        addresses = list(zip(hosts, ports))
-        combined = [] if controllers else [f"{host}:{port}" for host, port in zip(hosts, ports[count:])]
+        addresses = list(zip(hosts, ports, strict=False))
+        combined = [] if controllers else [f"{host}:{port}" for host, port in zip(hosts, ports[count:], strict=False)]
         common = {
             "controller.listener.names": "CONTROLLER",
             "listener.security.protocol.map": KAFKA_PROTOCOLS,
@@ -269,9 +297,9 @@ class Cluster:
         ]
         self.brokers = [
             self.broker(kind, 1 + at, directory / f"broker-{1 + at}", address, common)
-            for at, (kind, address) in enumerate(zip(brokers, addresses[controllers:]))
+            for at, (kind, address) in enumerate(zip(brokers, addresses[controllers:], strict=False))
         ]
-        for node, address in zip(self.brokers, combined):
+        for node, address in zip(self.brokers, combined, strict=False):
             node.properties["process.roles"] = "broker,controller"
             node.properties["listeners"] += f",CONTROLLER://{address}"
         self.voters = self.controllers or self.brokers[:voters]
@@ -296,7 +324,8 @@ class Cluster:
     def format(self, node: Node, release: str | None = None) -> None:
         node.command()
         path = str(node.directory / "server.properties")
-        arguments = ["format", "--ignore-formatted", "-t", self.id, "-c", path] + (["--release-version", release] if release else [])
+        arguments = ["format", "--ignore-formatted", "-t", self.id, "-c", path]
+        arguments += ["--release-version", release] if release else []
         tool("kafka.tools.StorageTool", *arguments, *self.format_arguments, jars=node.jars)
 
     def start(self) -> None:
@@ -318,7 +347,8 @@ class Cluster:
         """Runs the command line, which may fail."""
         first = next((it for it in self.brokers if it.process), self.brokers[0])
         environment = {**os.environ, "MILLSTREAM_BOOTSTRAP_SERVER": first.address}
-        return subprocess.run([str(MILLSTREAM), *arguments], input=given, env=environment, capture_output=True, text=True, timeout=300)
+        command = [str(MILLSTREAM), *arguments]
+        return subprocess.run(command, input=given, env=environment, capture_output=True, text=True, timeout=300)
 
     def eventually(self, *arguments: str, seconds: float = 90) -> str:
         """Repeats a command until it succeeds."""

@@ -1,4 +1,4 @@
-"""A client for any version of any request, driven by the message schemas in Apache Kafka's client jar.
+"""Extends the wire client to any version of any request, driven by the message schemas in Apache Kafka's client jar.
 
 Messages are dicts with the field names of the schemas. A missing field has its default, and one that the version lacks
 is ignored.
@@ -7,12 +7,16 @@ is ignored.
 import io
 import json
 import re
-import socket
 import struct
 import zipfile
+from collections.abc import Iterator
 from functools import cache
+from typing import Any
 
-from nodes import CACHE, Failed
+from .checks import Failed
+from .paths import CACHE
+from .records import NO_PRODUCER, TRANSACTIONAL, batch, record, unsigned_varint
+from .wire import Wire, header, sized
 
 NUMBERS = {"bool": "?", "int8": "b", "int16": "h", "uint16": "H", "int32": "i", "int64": "q", "float64": "d"}
 NO_ID = bytes(16)
@@ -37,10 +41,6 @@ def versions(text: str) -> range:
         return range(0)
     first, _, last = text.replace("+", "-32767").partition("-")
     return range(int(first), int(last or first) + 1)
-
-
-def varint(value: int) -> bytes:
-    return bytes([value]) if value < 128 else bytes([value & 127 | 128]) + varint(value >> 7)
 
 
 def read_varint(stream: io.BytesIO) -> int:
@@ -70,7 +70,7 @@ class Codec:
     def encode(self, message: dict) -> bytes:
         return self.write("", self.schema, message)
 
-    def write(self, kind: str, field: dict, value) -> bytes:
+    def write(self, kind: str, field: dict, value: Any) -> bytes:
         if kind in NUMBERS:
             return struct.pack(">" + NUMBERS[kind], value)
         if kind == "uuid":
@@ -78,7 +78,8 @@ class Codec:
         if kind in ("string", "bytes", "records") or kind.startswith("[]"):
             value = value.encode() if isinstance(value, str) else value
             length = -1 if value is None else len(value)
-            prefix = varint(length + 1) if self.flexible else struct.pack(">h" if kind == "string" else ">i", length)
+            width = ">h" if kind == "string" else ">i"
+            prefix = unsigned_varint(length + 1) if self.flexible else struct.pack(width, length)
             if kind.startswith("[]"):
                 return prefix + b"".join(self.write(kind[2:], field, item) for item in value or [])
             return prefix + (value or b"")
@@ -92,10 +93,10 @@ class Codec:
                 plain.append(self.write(each["type"], each, value.get(each["name"], default(each))))
             elif each["name"] in value:
                 data = self.write(each["type"], each, value[each["name"]])
-                tagged.append(varint(int(each["tag"])) + varint(len(data)) + data)
-        return b"".join([*plain, varint(len(tagged)), *tagged] if self.flexible else plain)
+                tagged.append(unsigned_varint(int(each["tag"])) + unsigned_varint(len(data)) + data)
+        return b"".join([*plain, unsigned_varint(len(tagged)), *tagged] if self.flexible else plain)
 
-    def read(self, kind: str, field: dict, stream: io.BytesIO):
+    def read(self, kind: str, field: dict, stream: io.BytesIO) -> Any:
         if kind in NUMBERS:
             return struct.unpack(">" + NUMBERS[kind], stream.read(struct.calcsize(NUMBERS[kind])))[0]
         if kind == "uuid":
@@ -119,7 +120,7 @@ class Codec:
         return value
 
 
-def default(field: dict):
+def default(field: dict) -> Any:
     kind, text = field["type"], str(field.get("default", ""))
     if text == "null":
         return None
@@ -130,8 +131,7 @@ def default(field: dict):
 
 def encode_request(api: str, version: int, body: dict) -> bytes:
     codec = Codec(f"{api}Request", version)
-    header = struct.pack(">hhih4s", codec.schema["apiKey"], version, 1, 4, b"acls")
-    return header + bytes(codec.flexible) + codec.encode(body)
+    return header(codec.schema["apiKey"], version, 1, "acls") + bytes(codec.flexible) + codec.encode(body)
 
 
 def decode_response(api: str, version: int, frame: bytes) -> dict:
@@ -141,22 +141,15 @@ def decode_response(api: str, version: int, frame: bytes) -> dict:
 
 def record_batch(transactional: bool = False) -> bytes:
     """One record with the value `secret`."""
-    producer = (999_999, 0, 0) if transactional else (-1, -1, -1)
-    checked = struct.pack(">hiqqqhii", 16 * transactional, 0, -1, -1, *producer, 1) + b"\x18\0\0\0\x01\x0csecret\0"
-    crc = 0xFFFFFFFF
-    for byte in checked:
-        crc ^= byte
-        for _ in range(8):
-            crc = crc >> 1 ^ 0x82F63B78 * (crc & 1)
-    return struct.pack(">qiibI", 0, len(checked) + 9, -1, 2, crc ^ 0xFFFFFFFF) + checked
+    producer, attributes = ((999_999, 0, 0), TRANSACTIONAL) if transactional else (NO_PRODUCER, 0)
+    return batch([record(b"secret")], producer, attributes, timestamp_ms=-1)
 
 
-class Connection:
-    """A connection to a port of `host`. A user logs in with PLAIN, and has the password `password`."""
+class Connection(Wire):
+    """Negotiates versions when it connects. A user logs in with PLAIN, and has the password `password`."""
 
     def __init__(self, port: int, user: str | None = None, host: str = "127.0.0.1"):
-        self.socket = socket.create_connection((host, port), 60)
-        self.input = self.socket.makefile("rb")
+        super().__init__(port, 60, host)
         listed = self.call("ApiVersions", {}, 0)["ApiKeys"]
         self.versions = {API_NAMES[api["ApiKey"]]: range(api["MinVersion"], api["MaxVersion"] + 1) for api in listed}
         if user:
@@ -167,8 +160,8 @@ class Connection:
     def exchange(self, frame: bytes) -> bytes | None:
         """The response, or None if the node closes the connection."""
         try:
-            self.socket.sendall(struct.pack(">i", len(frame)) + frame)
-            return self.input.read(int.from_bytes(self.input.read(4), "big")) or None
+            self.send(sized(frame))
+            return bytes(self.receive())
         except ConnectionError:
             return None
 
@@ -180,7 +173,7 @@ class Connection:
         return decode_response(api, version, response)
 
 
-def leaves(value, name: str = ""):
+def leaves(value: Any, name: str = "") -> Iterator[tuple[str, Any]]:
     """Every scalar of a message, with the name of its field."""
     if isinstance(value, dict):
         for key, item in value.items():

@@ -16,7 +16,9 @@ from confluent_kafka.admin import (
     ResourcePatternType,
     ResourceType,
 )
-from nodes import Cluster, Failed, wait
+
+from .checks import Failed, wait
+from .nodes import Cluster
 
 SCRAM = "SCRAM-SHA-512"
 SCRAM_LOGIN = 'org.apache.kafka.common.security.scram.ScramLoginModule required username="node" password="node-secret";'

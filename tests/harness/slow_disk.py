@@ -26,8 +26,9 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
-from network import run, unmount_when_released
-from nodes import Failed
+from .checks import Failed
+from .network import run, unmount_when_released
+from .paths import ROOT
 
 BLOCK_BYTES = 4096
 WRITE_BYTES_MAX = 1 << 20
@@ -57,8 +58,8 @@ def slow_disk(path: Path, megabytes: int) -> Iterator[Callable[[float], None]]:
             subprocess.run(["mount", "-ic", "-t", "fuse", "-o", options, "slow-disk", served], stdin=fuse, check=True)
             cleanup.callback(run, "umount", "--lazy", "--no-canonicalize", str(served))
             # As the last process of a namespace with the disk, a killed server would wait for itself to unmount it.
-            command = ["unshare", "--mount", sys.executable, __file__, image, str(data_start)]
-            server = cleanup.enter_context(subprocess.Popen(command, stdin=fuse, start_new_session=True))
+            command = ["unshare", "--mount", sys.executable, "-m", __name__, image, str(data_start)]
+            server = cleanup.enter_context(subprocess.Popen(command, stdin=fuse, cwd=ROOT, start_new_session=True))
             cleanup.callback(server.kill)
         device = subprocess.check_output(["losetup", "--find", "--show", "--direct-io=on", served], text=True).strip()
         try:

@@ -17,7 +17,9 @@ from typing import Any
 
 from confluent_kafka import Consumer, KafkaException, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, AlterConfigOpType, ConfigEntry, ConfigResource, NewTopic
-from nodes import Cluster, Failed, wait
+
+from .checks import Failed, wait
+from .nodes import Cluster
 
 PATIENCE_SECONDS = 90
 REQUEST_SECONDS = 10

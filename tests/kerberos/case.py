@@ -7,9 +7,9 @@ import unittest
 from pathlib import Path
 from typing import TypeVar
 
-from kdc import running_kdc
-from nodes import Cluster, Node, say, wait
-from session import SERVICE
+from tests.harness import Cluster, Node, say, wait
+from .kdc import running_kdc
+from .session import SERVICE
 
 KIND = os.environ.get("KIND", "millstream")
 millstream_only = unittest.skipUnless(KIND == "millstream", "Apache Kafka differs")

@@ -10,8 +10,9 @@ import uuid
 from pathlib import Path
 from typing import NamedTuple
 
-from kdc import run_tool
-from nodes import CACHE, QUICK, Failed, java
+from tests.harness import CACHE, Failed, java
+from tests.harness.nodes import QUICK
+from .kdc import run_tool
 
 # The outcomes. The login is refused, whereas the topic is denied.
 OK, REFUSED, DENIED = "ok", "refused", "denied"

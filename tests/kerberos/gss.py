@@ -3,7 +3,7 @@
 from ctypes import CDLL, Structure, byref, c_char_p, c_size_t, c_uint32, c_void_p, cast, string_at
 from pathlib import Path
 
-from nodes import Failed
+from tests.harness import Failed
 
 LIBRARY = CDLL("libgssapi_krb5.so.2")
 CONTINUE_NEEDED = 1

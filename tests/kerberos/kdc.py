@@ -10,7 +10,7 @@ from pathlib import Path
 from tempfile import mkdtemp
 from unittest.mock import patch
 
-from nodes import Failed, free_ports, wait
+from tests.harness import Failed, free_ports, wait
 
 REALM = "EXAMPLE.TEST"
 ENCRYPTION_TYPE = "aes256-cts-hmac-sha1-96"

@@ -14,12 +14,12 @@ import subprocess
 from contextlib import ExitStack
 from pathlib import Path
 
-from fixture import acl, exact_filter
-from kdc import Kdc, qualified, run_tool
-from nodes import START_SECONDS, Cluster, Failed, Node, free_ports, wait
-from protocol import Connection, errors
-from session import SERVICE, Session
-from slow_links import slow_links
+from tests.acls.fixture import acl, exact_filter
+from tests.harness import START_SECONDS, Cluster, Failed, Node, free_ports, wait
+from tests.harness.protocol import Connection, errors
+from tests.harness.slow_links import slow_links
+from .kdc import Kdc, qualified, run_tool
+from .session import SERVICE, Session
 
 MODULE = "com.sun.security.auth.module.Krb5LoginModule required"
 PLAIN_ACCOUNTS = 'org.apache.kafka.common.security.plain.PlainLoginModule required user_admin="password";'

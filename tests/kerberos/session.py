@@ -2,10 +2,10 @@
 
 from pathlib import Path
 
-from gss import Initiator
-from kdc import REALM
-from nodes import Failed
-from protocol import Connection, decode_response, encode_request, errors, record_batch
+from tests.harness import Failed
+from tests.harness.protocol import Connection, decode_response, encode_request, errors, record_batch
+from .gss import Initiator
+from .kdc import REALM
 
 SERVICE = f"kafka/localhost@{REALM}"
 NO_SECURITY_LAYER = b"\x01\0\0\0"

@@ -4,10 +4,10 @@ import os
 import shutil
 import subprocess
 
-from case import KerberosCase, millstream_only
-from kerberized import NO_FAILOVER, PROTOCOLS, KerberizedCluster, keytab_login, write_properties
-from nodes import MILLSTREAM, Node, start_together, stop_together, wait
-from session import SERVICE, Session
+from tests.harness import MILLSTREAM, Node, start_together, stop_together, wait
+from .case import KerberosCase, millstream_only
+from .kerberized import NO_FAILOVER, PROTOCOLS, KerberizedCluster, keytab_login, write_properties
+from .session import SERVICE, Session
 
 LOGINS = [f"listener.name.{name.lower()}.gssapi.sasl.jaas.config" for name in PROTOCOLS]
 RULES = "sasl.kerberos.principal.to.local.rules"

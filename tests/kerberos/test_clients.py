@@ -2,10 +2,10 @@
 
 from collections.abc import Callable
 
-from case import KIND, KerberosCase
-from clients import DENIED, OK, REAUTHENTICATE, REFUSED, ROUND_TRIP, Attempt, with_franz_go, with_java, with_kcat
-from kdc import REALM, qualified
-from kerberized import PROTOCOLS, KerberizedCluster
+from .case import KIND, KerberosCase
+from .clients import DENIED, OK, REAUTHENTICATE, REFUSED, ROUND_TRIP, Attempt, with_franz_go, with_java, with_kcat
+from .kdc import REALM, qualified
+from .kerberized import PROTOCOLS, KerberizedCluster
 
 RULES = [
     f"RULE:[2:$1@$0](kafka@{REALM})s/@.*//",

@@ -4,11 +4,11 @@ import json
 import os
 import subprocess
 
-from case import KIND, KerberosCase, millstream_only
-from kdc import qualified
-from kerberized import MODULE, NO_FAILOVER, PLAIN_ACCOUNTS, KerberizedCluster, keytab_login, write_properties
-from nodes import MILLSTREAM, wait
-from session import SERVICE, Session
+from tests.harness import MILLSTREAM, wait
+from .case import KIND, KerberosCase, millstream_only
+from .kdc import qualified
+from .kerberized import MODULE, NO_FAILOVER, PLAIN_ACCOUNTS, KerberizedCluster, keytab_login, write_properties
+from .session import SERVICE, Session
 
 
 class ThreeNodes(KerberosCase):

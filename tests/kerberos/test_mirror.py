@@ -3,11 +3,11 @@
 import subprocess
 import time
 
-from case import KerberosCase
-from clusters import MIRROR, await_copy, new_cluster, status
-from harness import read
-from kerberized import KerberizedCluster, keytab_login, write_properties
-from nodes import wait
+from tests.harness import wait
+from tests.mirroring.clusters import MIRROR, await_copy, new_cluster, status
+from tests.transactions.fixtures import read
+from .case import KerberosCase
+from .kerberized import KerberizedCluster, keytab_login, write_properties
 
 TOPIC = "orders"
 TICKET_SECONDS = 5

@@ -2,11 +2,11 @@
 
 import time
 
-from case import KIND, KerberosCase
-from history import History, Reader, Writer, entries
-from kerberized import ADMIN, KerberizedCluster
-from nodes import START_SECONDS, say, wait
-from session import SERVICE
+from tests.harness import START_SECONDS, say, wait
+from tests.harness.history import History, Reader, Writer, entries
+from .case import KIND, KerberosCase
+from .kerberized import ADMIN, KerberizedCluster
+from .session import SERVICE
 
 TOPIC = "orders"
 TICKET_SECONDS = 20

@@ -4,10 +4,10 @@ import time
 from collections.abc import Callable
 from contextlib import AbstractContextManager
 
-from case import KerberosCase, millstream_only
-from kerberized import NO_FAILOVER, KerberizedCluster
-from nodes import wait
-from session import REQUEST_TIMED_OUT, SERVICE, Session
+from tests.harness import wait
+from .case import KerberosCase, millstream_only
+from .kerberized import NO_FAILOVER, KerberizedCluster
+from .session import REQUEST_TIMED_OUT, SERVICE, Session
 
 TICKET_SECONDS = 3
 # MIT's library waits at least twice as long for a KDC that has accepted its connection.

@@ -3,11 +3,11 @@
 import subprocess
 from pathlib import Path
 
-from case import KerberosCase, millstream_only
-from kerberized import MODULE, PLAIN_ACCOUNTS, KerberizedCluster, keytab_login
-from nodes import Node, free_ports, wait
-from protocol import Connection
-from session import SERVICE
+from tests.harness import Node, free_ports, wait
+from tests.harness.protocol import Connection
+from .case import KerberosCase, millstream_only
+from .kerberized import MODULE, PLAIN_ACCOUNTS, KerberizedCluster, keytab_login
+from .session import SERVICE
 
 CLIENT_LOGIN = "listener.name.client.gssapi.sasl.jaas.config"
 

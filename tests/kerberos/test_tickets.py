@@ -6,13 +6,15 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import ClassVar
 
-import ticket_cache
-from case import KIND, KerberosCase
-from gss import Initiator
-from kdc import ENCRYPTION_TYPE, REALM, qualified
-from kerberized import SESSION_MS, KerberizedCluster
-from nodes import wait
-from session import NO_SECURITY_LAYER, SASL_AUTHENTICATION_FAILED, SERVICE, TOPIC_AUTHORIZATION_FAILED, Refused, Session
+from tests.harness import wait
+from . import ticket_cache
+from .case import KIND, KerberosCase
+from .gss import Initiator
+from .kdc import ENCRYPTION_TYPE, REALM, qualified
+from .kerberized import SESSION_MS, KerberizedCluster
+from .session import (
+    NO_SECURITY_LAYER, SASL_AUTHENTICATION_FAILED, SERVICE, TOPIC_AUTHORIZATION_FAILED, Refused, Session,
+)
 
 # The broker's realm trusts the first, and does not know the second.
 PARTNER, FOREIGN = "PARTNER.TEST", "FOREIGN.TEST"

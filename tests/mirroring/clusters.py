@@ -4,8 +4,8 @@ import json
 from pathlib import Path
 from typing import Any
 
-from harness import TIMEOUT_SECONDS, expect
-from nodes import CACHE, Cluster, Failed, wait
+from tests.harness import CACHE, Cluster, Failed, expect_equal, wait
+from tests.transactions.fixtures import TIMEOUT_SECONDS
 
 MIRROR = "site"
 # The jars of each release of Apache Kafka.
@@ -47,7 +47,7 @@ def await_copy(cluster: Cluster, partitions: int) -> None:
 
     def is_level() -> bool:
         last.update(status(cluster))
-        expect("stopped partitions", [it for it in last["partitions"] if it["state"] == "stopped"], [])
+        expect_equal("stopped partitions", [it for it in last["partitions"] if it["state"] == "stopped"], [])
         level = [it for it in last["partitions"] if it["state"] == "copying" and it["end"] == it["source_end"]]
         return len(level) == partitions
 
@@ -60,4 +60,4 @@ def await_copy(cluster: Cluster, partitions: int) -> None:
 def check_logs(*clusters: Cluster) -> None:
     for cluster in clusters:
         for node in cluster.brokers:
-            expect(f"a panic of {node}", "panicked" in node.log, False)
+            expect_equal(f"a panic of {node}", "panicked" in node.log, False)

@@ -9,11 +9,11 @@ import random
 from contextlib import ExitStack
 from pathlib import Path
 
-import bank
-from movers import EVENTS, LIBRARIES, PARTITIONS, Bank, Events, Group
-from clusters import MIRROR, await_copy, check_logs, new_cluster
-from harness import TIMEOUT_SECONDS, expect, read
-from nodes import Cluster, Node, say, start_together, stop_together, wait
+from tests.harness import Cluster, Node, expect_equal, say, start_together, stop_together, wait
+from tests.transactions import bank
+from tests.transactions.fixtures import TIMEOUT_SECONDS, read
+from .clusters import MIRROR, await_copy, check_logs, new_cluster
+from .movers import EVENTS, LIBRARIES, PARTITIONS, Bank, Events, Group
 
 
 def is_fenced(cluster: Cluster, node: Node) -> bool:
@@ -29,7 +29,7 @@ def check_in_kafka(cluster: Cluster, events: Events, ledger: Bank) -> None:
     start_together(cluster.brokers)
     cluster.wait_until_whole()
     events.produce(cluster, 100)
-    expect(
+    expect_equal(
         "the events", sorted(map(int, sum(read(cluster, EVENTS, PARTITIONS), []))), sorted(events.acknowledged.values())
     )
     ledger.start(cluster)
@@ -82,13 +82,14 @@ def run(work: Path, release: str, source_brokers: int, kills: int, open_in_kafka
         say(f"the source has {ledger.audit(source)} transfers")
         before = [group.handled.copy() for group in groups]
         await_copy(copy, PARTITIONS + bank.ACCOUNTS)
-        expect("a write to the copy", copy.run("produce", EVENTS, given="x\n").returncode, 1)
+        expect_equal("a write to the copy", copy.run("produce", EVENTS, given="x\n").returncode, 1)
         promoted = json.loads(copy.millstream("mirror", "promote", MIRROR, "--json", "--wait", "3m"))
-        expect("promoted topics and groups", (promoted["topics"], promoted["groups"]), (2, len(groups) + 4))
+        expect_equal("promoted topics and groups", (promoted["topics"], promoted["groups"]), (2, len(groups) + 4))
         for node in source.brokers:
             node.kill()
 
-        expect("the copied retention", "123456789" in copy.millstream("topics", "describe", EVENTS, "--json"), True)
+        described = copy.millstream("topics", "describe", EVENTS, "--json")
+        expect_equal("the copied retention", "123456789" in described, True)
         ledger.start(copy)
         events.produce(copy, 200)
         for group, handled in zip(groups, before, strict=True):
@@ -96,7 +97,7 @@ def run(work: Path, release: str, source_brokers: int, kills: int, open_in_kafka
             group.await_events(events)
             group.leave()
             repeated = {record for record, count in group.handled.items() if count > max(handled[record], 1)}
-            expect(f"records that {group.library} has read again", repeated, set())
+            expect_equal(f"records that {group.library} has read again", repeated, set())
         ledger.await_progress()
         ledger.stop()
         say(

@@ -9,10 +9,11 @@ from collections import Counter
 from collections.abc import Callable
 from concurrent.futures import Future, ThreadPoolExecutor
 
-import bank
 from confluent_kafka import Producer
-from harness import TIMEOUT_SECONDS, expect, read, txns
-from nodes import CACHE, ROOT, Cluster, java, wait
+
+from tests.harness import CACHE, ROOT, Cluster, expect_equal, java, wait
+from tests.transactions import bank
+from tests.transactions.fixtures import TIMEOUT_SECONDS, read, txns
 
 EVENTS, PARTITIONS = "events", 4
 LIBRARIES = ["java", "librdkafka", "franz-go"]
@@ -47,7 +48,7 @@ class Events:
         for number in itertools.islice(self.numbers, count):
             producer.produce(EVENTS, str(number), partition=number % PARTITIONS, on_delivery=delivered)
         producer.flush(TIMEOUT_SECONDS)
-        expect("errors, and new offsets", (errors, len(self.acknowledged) - before), ([], count))
+        expect_equal("errors, and new offsets", (errors, len(self.acknowledged) - before), ([], count))
 
 
 class Group:
@@ -95,18 +96,18 @@ class Group:
 
     def await_events(self, events: Events) -> None:
         def has_all() -> bool:
-            expect(f"the end of {self.library}", self.ended, [])
+            expect_equal(f"the end of {self.library}", self.ended, [])
             return len(self.handled) >= len(events.acknowledged)
 
         wait(f"{self.library} reads all events", has_all, TIMEOUT_SECONDS)
-        expect(
+        expect_equal(
             f"what only {self.library} or the producer has", self.handled.keys() ^ events.acknowledged.items(), set()
         )
 
     def leave(self) -> None:
         self.tell("leave m")
         wait(f"{self.library} leaves", lambda: bool(self.ended), TIMEOUT_SECONDS)
-        expect(f"the end of {self.library}", self.ended, ["left"])
+        expect_equal(f"the end of {self.library}", self.ended, ["left"])
         self.kill()
 
     def kill(self) -> None:
@@ -155,7 +156,7 @@ class Bank:
         for account, values in enumerate(read(cluster, bank.TOPIC, bank.ACCOUNTS)):
             for value in values:
                 auditor.check(account, value)
-        expect(
+        expect_equal(
             "transfers, total, in transit", (auditor.transfers, auditor.total, auditor.in_transit), (transfers, 0, {})
         )
         return transfers

@@ -1,4 +1,3 @@
-#!/usr/bin/env python3
 """Mirrors between real clusters, with real clients. tests/api/mirrors has the cases that need only two brokers.
 
 MILLSTREAM is the binary. KEEP=1 keeps the directory of a run that fails.
@@ -6,23 +5,10 @@ MILLSTREAM is the binary. KEEP=1 keeps the directory of a run that fails.
 
 import argparse
 import os
-import shutil
-import sys
-import tempfile
-from pathlib import Path
 
-TESTS = Path(__file__).resolve().parent.parent
-sys.path += [str(TESTS / "cluster"), str(TESTS / "transactions")]
-
-import python  # noqa: E402
-from nodes import Failed, say  # noqa: E402
-
-python.enter()
-
-import move  # noqa: E402
-import secured_source  # noqa: E402
-import sites  # noqa: E402
-from clusters import SOURCES  # noqa: E402
+from tests.harness import run_main, work_directory
+from . import move, secured_source, sites
+from .clusters import SOURCES
 
 
 def parse_arguments() -> dict:
@@ -46,18 +32,9 @@ def parse_arguments() -> dict:
 
 def main() -> None:
     arguments = parse_arguments()
-    work = Path(tempfile.mkdtemp(prefix="millstream-mirroring-"))
-    keep = False
-    try:
+    with work_directory("mirroring", keep_on_failure=os.environ.get("KEEP") == "1") as work:
         arguments.pop("run")(work, **arguments)
-    except Failed as failure:
-        keep = os.environ.get("KEEP") == "1"
-        sys.exit(f"FAILED: {failure}")
-    finally:
-        if keep:
-            say(f"kept: {work}")
-        else:
-            shutil.rmtree(work)
 
 
-main()
+if __name__ == "__main__":
+    run_main(main)

@@ -2,7 +2,6 @@
 
 from pathlib import Path
 
-from clusters import MIRROR, await_copy, check_logs, new_cluster
 from confluent_kafka import Consumer, TopicPartition
 from confluent_kafka.admin import (
     AclBinding,
@@ -12,9 +11,11 @@ from confluent_kafka.admin import (
     ResourcePatternType,
     ResourceType,
 )
-from harness import committed_offset, expect, read
-from nodes import wait
-from secured import Security
+
+from tests.harness import expect_equal, wait
+from tests.harness.secured import Security
+from tests.transactions.fixtures import committed_offset, read
+from .clusters import MIRROR, await_copy, check_logs, new_cluster
 
 TOPIC = "orders"
 
@@ -58,7 +59,7 @@ def run(work: Path, release: str) -> None:
         wrong = work / "wrong.properties"
         wrong.write_text(security.command_config("app").read_text().replace("app-secret", "wrong"))
         refused = copy.run(*create, str(wrong))
-        expect(f"a wrong password: {refused.stderr}", refused.returncode, 1)
+        expect_equal(f"a wrong password: {refused.stderr}", refused.returncode, 1)
         copy.millstream(*create, str(security.command_config("app")))
         await_copy(copy, 2)
         wait("the offset follows", lambda: committed_offset(copy, "billing", TOPIC) == 2)
@@ -71,6 +72,6 @@ def run(work: Path, release: str) -> None:
         ]
         copy.millstream("mirror", "promote", MIRROR, "--wait", "2m")
         for text in shown + [node.log for node in copy.brokers]:
-            expect("the password is shown", "app-secret" in text, False)
-        expect("the topic without rights", "private" in copy.millstream("topics", "list"), False)
+            expect_equal("the password is shown", "app-secret" in text, False)
+        expect_equal("the topic without rights", "private" in copy.millstream("topics", "list"), False)
         check_logs(source, copy)

@@ -10,10 +10,10 @@ from collections import Counter
 from contextlib import suppress
 from pathlib import Path
 
-from clusters import MIRROR, await_copy, check_logs, new_cluster, status
-from driver import Driver
-from harness import TIMEOUT_SECONDS, expect, read
-from nodes import Cluster, Failed, say, start_together, wait
+from tests.harness import Cluster, Failed, expect_equal, say, start_together, wait
+from tests.transactions.driver import Driver
+from tests.transactions.fixtures import TIMEOUT_SECONDS, read
+from .clusters import MIRROR, await_copy, check_logs, new_cluster, status
 
 TOPIC, PARTITIONS = "orders", 4
 
@@ -70,7 +70,7 @@ def run(work: Path) -> None:
         for index, values in enumerate(read(second, TOPIC, PARTITIONS)):
             # Each transaction is a record and its marker.
             unnamed = [name for at, name in enumerate(values) if name in partial and (index, 2 * at + 1) not in named]
-            expect(f"half visible in partition {index}, and not in {report}", unnamed, [])
+            expect_equal(f"half visible in partition {index}, and not in {report}", unnamed, [])
         new = Transactions(second, "new-")
         with new.driver:
             for _ in range(5):
@@ -81,10 +81,10 @@ def run(work: Path) -> None:
         first.millstream("mirror", "create", MIRROR, "--source", second.bootstrap, "--topics", TOPIC, "--failback")
         await_copy(first, PARTITIONS)
         first.millstream("mirror", "promote", MIRROR, "--wait", "2m")
-        expect("the first site's records", read(first, TOPIC, PARTITIONS), read(second, TOPIC, PARTITIONS))
+        expect_equal("the first site's records", read(first, TOPIC, PARTITIONS), read(second, TOPIC, PARTITIONS))
         kept = visible(first) + visible(first, f"{TOPIC}.diverged")
         lost = [name for name in old.committed + new.committed if kept[name] < PARTITIONS]
-        expect("committed transactions that are in neither topic", lost, [])
+        expect_equal("committed transactions that are in neither topic", lost, [])
         last = Transactions(first, "last-")
         with last.driver:
             last.commit_one()

@@ -1,4 +1,3 @@
-#!/usr/bin/env python3
 """With log.append.mode=uring, no thread of the broker writes to a .log file by a system call of its own.
 
 A topic grows under produce, several segments long, while strace watches every call that could write. The
@@ -8,12 +7,13 @@ the broker's disk threads write staged records to their segments.
     tests/proofs/append_uring [MiB]
 """
 
-import os
 import re
 import sys
 
-sys.path.insert(0, os.path.dirname(os.path.abspath(__file__)))
-from broker import Broker, Failed, Strace, Wire, batch_of, prove
+from tests.harness import Broker, Failed, prove
+from tests.harness.records import batch_of
+from tests.harness.strace import traced
+from tests.harness.wire import Wire
 
 WRITES = "write,pwrite64,writev,pwritev,pwritev2,sendfile,splice,copy_file_range,vmsplice,tee"
 PARTITIONS = 4
@@ -36,22 +36,22 @@ def run(mode, mebibytes):
         wire.create_topic("grow", PARTITIONS)
         small, large = batch_of(1000), batch_of(256 << 10)
         sent = 0
-        before = broker.log_bytes("grow")
-        with Strace(broker.pid, WRITES) as strace:
+        before = sum(segment_sizes(broker))
+        with traced(broker.pid, WRITES) as calls:
             while sent < mebibytes << 20:
                 for batch in (small, large):
                     wire.produce("grow", dict.fromkeys(range(PARTITIONS), batch))
                     sent += PARTITIONS * len(batch)
         wire.close()
-        grown = broker.log_bytes("grow") - before
+        sizes = segment_sizes(broker)
+        grown = sum(sizes) - before
         if grown != sent:
             raise Failed(f"{mode}: {sent} bytes were acknowledged, the files grew by {grown}")
-        segments = sum(
-            name.endswith(".log")
-            for partition in range(PARTITIONS)
-            for name in os.listdir(os.path.join(broker.data, f"grow-{partition}"))
-        )
-        return grown, segments, [call for call in map(on_log, strace.calls()) if call]
+        return grown, len(sizes), [call for call in map(on_log, calls) if call]
+
+
+def segment_sizes(broker):
+    return [path.stat().st_size for path in broker.log_dirs[0].glob("grow-*/*.log")]
 
 
 def on_log(call):
@@ -62,4 +62,5 @@ def on_log(call):
     return f"{name}({arguments}) = {result}" if re.search(r"\.log>", target) else None
 
 
-prove("append_uring", proof)
+if __name__ == "__main__":
+    prove("append_uring", proof)

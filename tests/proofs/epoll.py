@@ -1,16 +1,14 @@
-#!/usr/bin/env python3
 """A broker in a container: io_uring is forbidden, there is no cachestat(2), and a control group limits its memory."""
 
 import json
 import os
-import re
 import subprocess
 import unittest
-import urllib.request
 from contextlib import contextmanager
 from pathlib import Path
 
-from broker import BINARY, ROOT, Broker, Failed
+from tests.harness import MILLSTREAM, ROOT, Broker, Failed
+from tests.harness.metrics import samples, scrape
 
 FILTER = f"{ROOT}/tests/without-io-uring"
 METRICS = "millstream.metrics.listener=127.0.0.1:0"
@@ -21,17 +19,11 @@ def run(*command, text=""):
 
 
 def client(broker, command, text=""):
-    return run(BINARY, *command.split(), "-b", f"127.0.0.1:{broker.port}", text=text)
-
-
-def metrics(broker):
-    address = re.search(r"http://127\.0\.0\.1:\d+/metrics", broker.said()).group(0)
-    with urllib.request.urlopen(address, timeout=30) as page:
-        return page.read().decode()
+    return run(MILLSTREAM, *command.split(), "-b", broker.address, text=text)
 
 
 def tuned_backend(*prefix):
-    checks = json.loads(run(*prefix, BINARY, "tune", "--json"))["checks"]
+    checks = json.loads(run(*prefix, MILLSTREAM, "tune", "--json"))["checks"]
     return next(check["now"] for check in checks if check["check"] == "millstream.io.backend")
 
 
@@ -56,17 +48,17 @@ def memory_group(limit):
 
 class Startup(unittest.TestCase):
     def check(self, broker, backend):
-        self.assertIn(f"I/O back end: {backend}", broker.said())
+        self.assertIn(f"I/O back end: {backend}", broker.log)
         client(broker, "produce first", "hello\n")
         self.assertEqual(client(broker, "consume first --exit"), "hello\n")
-        self.assertIn(f'millstream_io_backend_info{{backend="{backend}"}} 1', metrics(broker))
+        self.assertIn(f'millstream_io_backend_info{{backend="{backend}"}} 1', scrape(broker.metrics_address))
 
     def test_forbidden_io_uring_falls_back_to_epoll(self):
         for error in "EPERM", "ENOSYS":
             prefix = [FILTER, "--errno", error]
             with self.subTest(error), Broker([METRICS], prefix) as broker:
                 self.check(broker, "epoll")
-                self.assertIn("seccomp", broker.said())
+                self.assertIn("seccomp", broker.log)
                 self.assertEqual(tuned_backend(*prefix), "epoll")
 
     def test_io_uring_is_the_default(self):
@@ -92,8 +84,7 @@ class Startup(unittest.TestCase):
             flags = "--mode consume --backlog 400MiB -p 8 -s 10KiB --key-distribution none --duration 120s"
             report = json.loads(client(broker, f"bench --json {flags}"))
             self.assertGreater(report["consumed"]["records"], 40_000)
-            read = re.findall(r"^millstream_read_bytes_total\{.*\} (\S+)$", metrics(broker), re.M)
-            self.assertGreater(sum(map(float, read)), 0)
+            self.assertGreater(sum(samples(broker.metrics_address, "millstream_read_bytes_total")), 0)
             broker.check_alive()
 
 

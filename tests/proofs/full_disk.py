@@ -1,4 +1,3 @@
-#!/usr/bin/env python3
 """A disk that is full fails what it has no room for, and no more; with room everything goes on by itself.
 
 A broker has its metadata and one log directory on a small disk of the proof's own, and a second log directory
@@ -18,23 +17,26 @@ import os
 import shutil
 import struct
 import subprocess
-import sys
 import tempfile
 import time
 
-sys.path.insert(0, os.path.dirname(os.path.abspath(__file__)))
-from broker import BINARY, Broker, Failed, METADATA, Missing, PRODUCE, Wire, batch_of, prove, string
+from tests.harness import MILLSTREAM, Broker, Failed, Missing, prove, require
+from tests.harness.namespaces import unshare
+from tests.harness.records import batch_of, split_batches
+from tests.harness.wire import INCREMENTAL_ALTER_CONFIGS, METADATA, PRODUCE, Wire, produce_body, string
 
-DELETE_RECORDS, INCREMENTAL_ALTER_CONFIGS = 21, 44
+DELETE_RECORDS = 21
 STORAGE_ERROR = 56
 TOPIC = 2  # of the resources that have settings
 DISK_BYTES = 48 << 20
 # Enough for each shard to have some in both directories.
 PARTITIONS = 8
-INSIDE = "MILLSTREAM_PROOF_NAMESPACE"
 
 
 def proof():
+    require("unshare")
+    if not unshare("--mount"):
+        raise Missing("mounting a small disk needs root")
     with tempfile.TemporaryDirectory(prefix="millstream-full-disk-") as directory:
         small, kind = mount(directory)
         try:
@@ -81,11 +83,10 @@ def replay_on_a_full_disk(small):
         while not acknowledged or len(acknowledged) * len(batch) - os.path.getsize(segment) < 3 * len(batch):
             acknowledged[disk.wire.produce("durable", {0: batch})[0]] = batch
             if len(acknowledged) > 2000:
-                raise Failed(f"nothing is staged: {broker.said()[-2000:]}")
-        broker.process.kill()
-        broker.process.wait()
+                raise Failed(f"nothing is staged: {broker.log[-2000:]}")
+        broker.kill()
     disk.fill()
-    replay = subprocess.run([BINARY, "log", "replay", data], capture_output=True, text=True, check=False)
+    replay = subprocess.run([MILLSTREAM, "log", "replay", data], capture_output=True, text=True, check=False)
     if replay.returncode != 0:
         raise Failed(f"the replay fails on a full disk: {replay.stderr}")
     disk.give_room()
@@ -111,16 +112,14 @@ def run(small, large, kind):
         try:
             refused, settings = disk.fill_in_every_way()
         except ConnectionError as error:
-            raise Failed(f"{error}: {broker.said()[-3000:]}") from error
+            raise Failed(f"{error}: {broker.log[-3000:]}") from error
         disk.check_all()
         acknowledged = sum(map(len, disk.acknowledged.values()))
         broker.check_alive()
-        broker.process.terminate()
-        if broker.process.wait(20) != 0:
-            raise Failed(f"the stop after all that is not a clean one: {broker.said()[-2000:]}")
+        broker.stop(20)
         for directory in data:
             if not os.path.exists(os.path.join(directory, ".kafka_cleanshutdown")):
-                raise Failed(f"{directory} is not marked as stopped cleanly: {broker.said()[-2000:]}")
+                raise Failed(f"{directory} is not marked as stopped cleanly: {broker.log[-2000:]}")
     with Broker(overrides) as broker:
         disk.wire = Wire(broker.port)
         disk.check_all()
@@ -180,8 +179,7 @@ class Disk:
         self.number += 1
         # Each key once: compaction takes none of them.
         batch = batch_of(size, self.number, str(self.number).encode())
-        body = struct.pack(">hhii", -1, acks, 30_000, 1) + string(topic) + struct.pack(">iii", 1, partition, len(batch))
-        answer = self.wire.ask(PRODUCE, 8, body + batch)
+        answer = self.wire.ask(PRODUCE, 8, produce_body(topic, {partition: batch}, acks))
         at = 4 + 2 + len(topic) + 4
         _, error, base, _, _, faults = struct.unpack_from(">ihqqqi", answer, at)
         at += 34
@@ -200,7 +198,7 @@ class Disk:
         while self.produce(topic, partition, size) is not None:
             self.broker.check_alive()
             if time.monotonic() > deadline:
-                raise Failed(f"{topic}-{partition} takes nothing though there is room: {self.broker.said()[-3000:]}")
+                raise Failed(f"{topic}-{partition} takes nothing though there is room: {self.broker.log[-3000:]}")
             time.sleep(0.05)
 
     def fill(self, but=0):
@@ -260,7 +258,7 @@ class Disk:
             if self.produce("rolls", here, 9_000) is None:
                 raise Failed("a full disk takes 9,000 bytes")
             self.check("rolls", here)
-        self.wait_for("sealing a segment is put off", self.broker.said)
+        self.wait_for("sealing a segment is put off", lambda: self.broker.log)
         self.others_go_on(there)
         self.give_room()
         for here in all_here:
@@ -273,7 +271,7 @@ class Disk:
             self.must_go_on("compacts", here, 30_000)
             time.sleep(0.35)
         self.fill()
-        self.wait_for("compaction is put off", self.broker.said)
+        self.wait_for("compaction is put off", lambda: self.broker.log)
         self.others_go_on(there)
         self.give_room()
         self.must_go_on("compacts", here)
@@ -297,7 +295,7 @@ class Disk:
         while text not in (source() or ""):
             self.broker.check_alive()
             if time.monotonic() > deadline:
-                raise Failed(f"{text!r} does not come: {self.broker.said()[-3000:]}")
+                raise Failed(f"{text!r} does not come: {self.broker.log[-3000:]}")
             time.sleep(0.02)
 
     def metadata(self):
@@ -355,23 +353,13 @@ class Disk:
             records = self.wire.fetch(topic, {partition: offset}, 4 << 20)[partition]
             if len(records) == 0:
                 raise Failed(f"{topic}-{partition} ends at {offset}, and {max(expected)} was acknowledged")
-            at = 0
-            while at + 12 <= len(records):
-                base, length = struct.unpack_from(">qi", records, at)
-                if at + 12 + length > len(records):
-                    break
-                found[base] = bytes(records[at : at + 12 + length])
-                offset, at = base + 1, at + 12 + length
+            for base, batch in split_batches(records):
+                found[base], offset = batch, base + 1
         for base, batch in expected.items():
             # Base offset and leader epoch lie outside the CRC and are the broker's.
             if found.get(base, b"")[16:] != batch[16:]:
                 raise Failed(f"{topic}-{partition} at {base}: not what was acknowledged")
 
 
-if INSIDE not in os.environ:
-    if os.geteuid() != 0 or shutil.which("unshare") is None:
-        print("SKIPPED full_disk: mounting a small disk needs root and unshare(1)")
-        sys.exit(3)
-    os.environ[INSIDE] = "1"
-    os.execvp("unshare", ["unshare", "--mount", "--propagation", "private", sys.executable, *sys.argv])
-prove("full_disk", proof)
+if __name__ == "__main__":
+    prove("full_disk", proof)

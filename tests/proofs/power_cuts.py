@@ -1,4 +1,3 @@
-#!/usr/bin/env python3
 """With flush.messages=1, no acknowledged record is lost when a real file system loses its power under load.
 
 The log directory is on a loop device. A cut shuts its file system down without flushing data or its log, so the next
@@ -13,11 +12,8 @@ It needs root, and runs in a mount namespace of its own.
     tests/proofs/power_cuts [CUTS] [ext4|xfs]
 """
 
-import fcntl
 import json
-import os
 import random
-import struct
 import subprocess
 import sys
 import tempfile
@@ -25,17 +21,18 @@ import time
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
-from broker import BINARY, Broker, Failed, Missing, Wire, batch_of, prove, require
+from tests.harness import MILLSTREAM, Broker, Failed, Missing, prove, require
+from tests.harness.namespaces import unshare
+from tests.harness.network import shut_down, unmount_when_released
+from tests.harness.records import batch_of, split_batches
+from tests.harness.wire import Wire
 
 TOPIC = "durable"
 PARTITIONS = 24
 STAGED_TOPIC, STAGED_PARTITIONS = "staged", 8
 PRODUCERS = 4
-# FS_IOC_SHUTDOWN and its flag NOLOGFLUSH, which ext4 and XFS share.
-SHUTDOWN, NO_LOG_FLUSH = 0x8004587D, 2
 # The broker sets a batch's offset and leader epoch, which lie before this byte.
 UNCHANGED_FROM = 16
-INSIDE = "MILLSTREAM_PROOF_NAMESPACE"
 
 
 class Machine:
@@ -81,27 +78,19 @@ class Machine:
                 while len(self.acknowledged) < target:
                     for producer in producers:
                         if producer.done():
-                            raise Failed(f"before the cut: {producer.exception()}: {broker.said()[-2000:]}")
+                            raise Failed(f"before the cut: {producer.exception()}: {broker.log[-2000:]}")
                     time.sleep(0.002)
                 if random.random() < 0.5:
                     # Stands for the kernel's writeback, without which no staging journal reaches the disk.
                     run("sync", "--file-system", self.mount_point)
-                descriptor = os.open(self.mount_point, os.O_RDONLY)
-                fcntl.ioctl(descriptor, SHUTDOWN, struct.pack("I", NO_LOG_FLUSH))
-                os.close(descriptor)
+                shut_down(self.mount_point)
             finally:
-                broker.process.kill()
-                broker.process.wait()
-        # The kernel releases the files of an io_uring after its process has ended.
-        deadline = time.monotonic() + 30
-        while subprocess.run(["umount", self.mount_point], capture_output=True, check=False).returncode:
-            if time.monotonic() > deadline:
-                raise Failed("the disk stays busy")
-            time.sleep(0.02)
+                broker.kill()
+        unmount_when_released(self.mount_point)
         self.mount()
         segments = [max(it.glob("*.log"), default=None) for it in self.data.glob(f"{STAGED_TOPIC}-*")]
         if segments := [it for it in segments if it]:
-            command = [BINARY, "log", "verify", "--shallow", "--json", *segments]
+            command = [MILLSTREAM, "log", "verify", "--shallow", "--json", *segments]
             report = subprocess.run(command, capture_output=True, check=False).stdout
             self.cuts_with_staged_records += json.loads(report)["staged_bytes"] > 0
 
@@ -116,10 +105,10 @@ class Machine:
         for partition, known in enumerate(self.staged):
             served, name = read(broker, STAGED_TOPIC, partition), f"{STAGED_TOPIC}-{partition}"
             if list(served) != list(range(len(served))) or len(served) < self.staged_ends[partition]:
-                raise Failed(f"{name} has a gap, or ends before {self.staged_ends[partition]}: {broker.said()[-3000:]}")
+                raise Failed(f"{name} has a gap, or ends before {self.staged_ends[partition]}: {broker.log[-3000:]}")
             for offset, batch in served.items():
                 if batch not in sent or batch != known.get(offset, batch):
-                    raise Failed(f"{name} has another batch at offset {offset}: {broker.said()[-3000:]}")
+                    raise Failed(f"{name} has another batch at offset {offset}: {broker.log[-3000:]}")
             self.staged[partition], self.staged_ends[partition] = served, len(served)
 
     def journals(self) -> list[Path]:
@@ -130,10 +119,8 @@ def read(broker: Broker, topic: str, partition: int) -> dict[int, bytes]:
     """The unchanged part of each batch, by offset."""
     wire, served, offset = Wire(broker.port), {}, -1
     while records := wire.fetch(topic, {partition: offset + 1}, 8 << 20, wait_ms=0)[partition]:
-        while records:
-            offset, length = struct.unpack_from(">qi", records)
-            served[offset] = bytes(records[UNCHANGED_FROM : 12 + length])
-            records = records[12 + length :]
+        for offset, batch in split_batches(records):
+            served[offset] = bytes(batch[UNCHANGED_FROM:])
     wire.close()
     return served
 
@@ -155,12 +142,12 @@ def cut_repeatedly(machine: Machine, cuts: int) -> str:
         if cut > cuts + 20:
             raise Failed("no cut leaves staged records")
         if cut % 3 == 0:
-            run(BINARY, "log", "replay", machine.data)
+            run(MILLSTREAM, "log", "replay", machine.data)
             if machine.journals() or any(machine.data.glob("millstream.staging.*")):
                 raise Failed("`log replay` has left a journal")
         with machine.start(1 + cut % 4) as broker:
             if lost := machine.lost(broker):
-                raise Failed(f"cut {cut} has lost {len(lost)} batches, first {lost[0]}: {broker.said()[-3000:]}")
+                raise Failed(f"cut {cut} has lost {len(lost)} batches, first {lost[0]}: {broker.log[-3000:]}")
             machine.check_staged_topic(broker)
             verified = len(machine.acknowledged)
             machine.cut_power_under_load(broker)
@@ -179,10 +166,8 @@ def cut_repeatedly(machine: Machine, cuts: int) -> str:
 def proof(cuts: str = "50", file_system: str = "ext4") -> str:
     require("unshare")
     require(f"mkfs.{file_system}")
-    if INSIDE not in os.environ:
-        if subprocess.run(["unshare", "--mount", "true"], capture_output=True, check=False).returncode:
-            raise Missing("a mount namespace needs root")
-        os.execvpe("unshare", ["unshare", "--mount", sys.executable, *sys.argv], {**os.environ, INSIDE: "1"})
+    if not unshare("--mount"):
+        raise Missing("a mount namespace needs root")
     with tempfile.TemporaryDirectory(prefix="millstream-power-cuts-") as directory:
         machine = Machine(Path(directory))
         machine.mount_point.mkdir()

@@ -1,4 +1,3 @@
-#!/usr/bin/env python3
 """A broker whose system calls are filtered, as in many a container, serves old records without waiting for them.
 
 Three filters (seccomp) in turn: one that does not know cachestat(2), which kernels before 6.5 lack; one that
@@ -11,17 +10,15 @@ that they are, and have left the reading to its workers: where nothing tells wha
 
 import errno
 import os
-import re
-import struct
 import subprocess
 import sys
-import urllib.request
 
-sys.path.insert(0, os.path.dirname(os.path.abspath(__file__)))
-from broker import Broker, Failed, Missing, Wire, batch_of, prove
+from tests.harness import Broker, Failed, Missing, prove
+from tests.harness.metrics import samples
+from tests.harness.records import batch_of
+from tests.harness.seccomp import CACHESTAT, refuse
+from tests.harness.wire import Wire
 
-# x86-64 and aarch64 number them alike from 424 on; the others differ.
-CACHESTAT = 451
 CALLS = {"x86_64": {"mincore": 27, "close": 3}, "aarch64": {"mincore": 232, "close": 57}}
 BATCH_BYTES = 256 << 10
 
@@ -42,9 +39,10 @@ def proof():
 
 
 def run(mebibytes, words, refusals, share_min):
-    with Broker(["num.shards=1", "millstream.metrics.listener=127.0.0.1:0"], filter_=program(refusals)) as broker:
-        if words not in broker.said():
-            raise Failed(f"the start does not say {words!r}: {broker.said()}")
+    overrides = ["num.shards=1", "millstream.metrics.listener=127.0.0.1:0"]
+    with Broker(overrides, prepare=lambda: refuse(refusals)) as broker:
+        if words not in broker.log:
+            raise Failed(f"the start does not say {words!r}: {broker.log}")
         wire = Wire(broker.port)
         wire.create_topic("old", 1)
         batches = [batch_of(BATCH_BYTES, seed) for seed in range(4)]
@@ -67,8 +65,7 @@ def run(mebibytes, words, refusals, share_min):
             other.close()
         broker.check_alive()
         wire.close()
-    if broker.process.returncode != 0:
-        raise Failed(f"it does not stop cleanly: {broker.process.returncode}")
+        broker.stop()
     if share < share_min:
         raise Failed(f"{words}: workers have read {share:.1%} of the records, the shards waited for the others")
     return share
@@ -76,10 +73,11 @@ def run(mebibytes, words, refusals, share_min):
 
 def forget(broker):
     """Drops the records from the page cache."""
-    kind = subprocess.run(["stat", "-f", "-c", "%T", broker.data], capture_output=True, text=True, check=True).stdout
+    data = broker.log_dirs[0]
+    kind = subprocess.run(["stat", "-f", "-c", "%T", data], capture_output=True, text=True, check=True).stdout
     if kind.strip() == "tmpfs":
-        raise Missing(f"{broker.data} is in memory: nothing there is ever on a disk only")
-    path = os.path.join(broker.data, "old-0", "0" * 20 + ".log")
+        raise Missing(f"{data} is in memory: nothing there is ever on a disk only")
+    path = os.path.join(data, "old-0", "0" * 20 + ".log")
     file = os.open(path, os.O_RDONLY)
     os.fsync(file)
     os.posix_fadvise(file, 0, 0, os.POSIX_FADV_DONTNEED)
@@ -88,30 +86,8 @@ def forget(broker):
 
 def by_workers(broker):
     """Bytes that were read to be sent, or went through a pipe: workers do both."""
-    address = re.search(r"http://127\.0\.0\.1:\d+/metrics", broker.said()).group(0)
-    with urllib.request.urlopen(address, timeout=10) as page:
-        text = page.read().decode()
-    return sum(float(it) for it in re.findall(r"^millstream_(?:read|spliced)_bytes_total\{.*\} (\S+)$", text, re.M))
+    return sum(samples(broker.metrics_address, "millstream_(?:read|spliced)_bytes_total"))
 
 
-# -- seccomp(2)
-
-LOAD, EQUAL, AT_LEAST, RETURN = 0x20, 0x15, 0x35, 0x06
-ALLOW, ERROR = 0x7FFF0000, 0x00050000
-NUMBER, FIRST_ARGUMENT = 0, 16
-
-
-def program(refusals):
-    """A filter: each of (call, from which first argument on or None, errno) fails, everything else goes through."""
-    lines = []
-    for call, first, error in refusals:
-        rest = [(RETURN, 0, 0, ERROR | error)]
-        if first is not None:
-            rest = [(LOAD, 0, 0, FIRST_ARGUMENT), (AT_LEAST, 0, len(rest), first), *rest]
-        # A jump that is not taken goes on, one that is skips what is left of this call.
-        lines += [(LOAD, 0, 0, NUMBER), (EQUAL, 0, len(rest), call), *rest]
-    lines.append((RETURN, 0, 0, ALLOW))
-    return b"".join(struct.pack("=HBBI", *line) for line in lines)
-
-
-prove("refused_calls", proof)
+if __name__ == "__main__":
+    prove("refused_calls", proof)

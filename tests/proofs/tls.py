@@ -1,4 +1,3 @@
-#!/usr/bin/env python3
 """tls [unittest's arguments]: TLS listeners of real brokers: refusals, key updates, reloads, quotas and metrics.
 
 `tls --latency` measures a producer's latency with and without a flood of half handshakes instead, and fails if
@@ -23,15 +22,14 @@ import sys
 import tempfile
 import time
 import unittest
-import urllib.request
 from pathlib import Path
 
-from broker import BINARY, FETCH, Broker, Failed, Wire, batch_of, fetch_body, fetched, frame, string
+from tests.harness import MILLSTREAM, Broker, Cluster, Failed, free_ports, wait
+from tests.harness.metrics import samples
+from tests.harness.records import batch_of
+from tests.harness.wire import API_VERSIONS, FETCH, INCREMENTAL_ALTER_CONFIGS, Wire, fetch_body, fetched, frame, string
 
-sys.path.append(str(Path(__file__).resolve().parent.parent / "cluster"))
-from nodes import Cluster, free_ports, wait
-
-API_VERSIONS, INCREMENTAL_ALTER_CONFIGS, ALTER_CLIENT_QUOTAS = 18, 44, 49
+ALTER_CLIENT_QUOTAS = 49
 KEY_UPDATE = 24
 EC_KEY = "-newkey ec -pkeyopt ec_paramgen_curve:P-256"
 AUTHORIZER = "org.apache.kafka.metadata.authorizer.StandardAuthorizer"
@@ -89,7 +87,7 @@ def ping(wire):
 
 
 def wait_for_log(broker, text):
-    wait(f"the log has '{text}'", lambda: text in broker.said(), 30)
+    wait(f"the log has '{text}'", lambda: text in broker.log, 30)
 
 
 def client_hello():
@@ -123,7 +121,7 @@ def alter_broker(wire, name, value):
 def run_cli(port, properties, *arguments, given=""):
     path = KEYS / "client.properties"
     path.write_text("\n".join(["security.protocol=SSL", f"ssl.truststore.location={KEYS}/ca.crt", *properties]))
-    command = [BINARY, *arguments, "--bootstrap-server", f"127.0.0.1:{port}", "--command-config", str(path)]
+    command = [MILLSTREAM, *arguments, "--bootstrap-server", f"127.0.0.1:{port}", "--command-config", str(path)]
     return subprocess.run(command, input=given, capture_output=True, text=True, timeout=120, check=False)
 
 
@@ -142,8 +140,7 @@ class Records(unittest.TestCase):
                     records = fetched(topic, wire.answer())
                     self.assertTrue(all(records[at][16:] == batch[16:] for at, batch in enumerate(batches)))
                 wire.close()
-            broker.process.terminate()
-            self.assertEqual(broker.process.wait(30), 0)
+            broker.stop(30)
 
     def test_bytes_may_arrive_one_by_one_but_not_altered(self):
         with tls_broker() as broker:
@@ -232,7 +229,7 @@ class Refusals(unittest.TestCase):
         for overrides in (), mistakes:
             with tls_broker("ssl.client.auth=required", *overrides) as broker:
                 for warning in "its certificate has expired", "every authority that the system trusts":
-                    self.assertEqual(warning in broker.said(), bool(overrides), warning)
+                    self.assertEqual(warning in broker.log, bool(overrides), warning)
 
     def test_downgrades(self):
         for enabled, offered in ("TLSv1.2,TLSv1.1", ssl.TLSVersion.TLSv1_1), ("TLSv1.3", ssl.TLSVersion.TLSv1_2):
@@ -316,7 +313,7 @@ class Reloads(unittest.TestCase):
             wait("the new certificate is served", lambda: serves(broker, "renewed"))
             described = run_cli(broker.port, [], "configs", "describe", "broker", "1").stdout
             self.assertIn("listener.name.ssl.ssl.key.password", described)
-            self.assertNotIn("key-secret", described + broker.said())
+            self.assertNotIn("key-secret", described + broker.log)
         path.unlink()
         with tls_broker(*overrides) as broker:
             self.assertTrue(serves(broker, "renewed"))
@@ -419,8 +416,7 @@ class ConnectionRates(unittest.TestCase):
 
 
 def pushed_replicas(node):
-    with urllib.request.urlopen(re.search(r"metrics at (\S+)", node.log)[1], timeout=30) as page:
-        return sum(map(int, re.findall(r"^millstream_pushed_replicas\S* (\d+)", page.read().decode(), re.M)))
+    return sum(samples(node.metrics_address, "millstream_pushed_replicas"))
 
 
 class Replication(unittest.TestCase):

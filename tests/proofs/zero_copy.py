@@ -1,4 +1,3 @@
-#!/usr/bin/env python3
 """Record bytes of 16 KiB and more leave the broker without passing through user space.
 
 What a client received over TCP, as its kernel counts it, less what sendfile and splice put into sockets,
@@ -8,16 +7,16 @@ byte received is compared with what was produced.
     tests/proofs/zero_copy [partitions]
 """
 
-import os
 import sys
 
-sys.path.insert(0, os.path.dirname(os.path.abspath(__file__)))
-from broker import Broker, Failed, Strace, Wire, batch_of, prove
+from tests.harness import Broker, Failed, prove
+from tests.harness.records import batch_of
+from tests.harness.strace import traced
+from tests.harness.wire import API_VERSIONS, Wire
 
 OVERHEAD_BYTES_MAX = 300
 SIZES = [16 << 10, 64 << 10, 256 << 10, 1 << 20]
 BATCHES = 4
-API_VERSIONS = 18
 
 
 def proof():
@@ -41,7 +40,7 @@ def measure(broker, wire, partitions, size):
         wire.produce(topic, batches)
     # One batch of each partition at a time, then all of each at once.
     rounds = [(offset, 1) for offset in range(BATCHES)] + [(0, BATCHES)]
-    with Strace(broker.pid, "sendfile,splice") as strace:
+    with traced(broker.pid, "sendfile,splice") as calls:
         before = wire.bytes_received()
         responses = 0
         for offset, count in rounds:
@@ -53,7 +52,7 @@ def measure(broker, wire, partitions, size):
         received = wire.bytes_received() - before
         # The shard responds only after strace has seen its last sendfile return.
         wire.ask(API_VERSIONS, 0, b"")
-    by_kernel = sum(max(result, 0) for name, arguments, result in strace.calls() if to_socket(name, arguments))
+    by_kernel = sum(max(result, 0) for name, arguments, result in calls if to_socket(name, arguments))
     moved = sum(size * count * partitions for _, count in rounds)
     if by_kernel > moved:
         raise Failed(f"sendfile sent {by_kernel} bytes of {moved}")
@@ -84,4 +83,5 @@ def check(records, batch, offset, count, where):
             raise Failed(f"{where} at {offset + at}: not what was produced")
 
 
-prove("zero_copy", proof)
+if __name__ == "__main__":
+    prove("zero_copy", proof)

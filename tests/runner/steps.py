@@ -21,6 +21,7 @@ BROKER = "broker"
 # All Rust tests enable the simulation's planted bugs, so the libraries are compiled once.
 TEST_BUILD = "--profile test --locked --workspace --exclude perf --features mutations"
 RUST_TESTS = "python3 tests/runner/rust_tests.py"
+UNITTEST = "python3 -m unittest discover -s"
 TOOLCHAINS = """lint python kcat java debian go node kafka-versions prometheus connect java-versions go-oldest
     python-older python-oldest valgrind spring flink aiven yaml""".split()
 TOOLCHAINS += ["javascript", "chromium", "nftables", "xfs", "busybox", "helm", "minio", "oci", "schemas", "avro"]
@@ -73,7 +74,7 @@ def source_checks(level: Level) -> Iterator[Step]:
     yield Step("lint/python", "tests/lint/run python", needs=("setup/lint",), nice=URGENT)
     yield Step("lint/shell", "tests/lint/run shell", needs=("setup/lint",), nice=URGENT)
     yield Step("lint/javascript", "tests/lint/run javascript", needs=("setup/javascript",), nice=URGENT)
-    yield Step("runner", "python3 -m unittest discover -s tests/runner", share=LIGHT)
+    yield Step("runner", f"{UNITTEST} tests/runner && {UNITTEST} src/package", share=LIGHT)
     yield rust("unit", "lib", share=BUSY)
     # From CI on, `request-costs` runs these tests with more requests and a tighter limit.
     yield rust("api", "api" if level == DEFAULT else "api --skip request_costs", share=BUSY)
@@ -98,7 +99,7 @@ def source_checks(level: Level) -> Iterator[Step]:
     yield Step("clippy", clippy, nice=IDLE, writes="debug")
     yield Step("public-api/compare", "tests/public_api/check", CI, nice=IDLE, writes="debug")
     yield Step("public-api/program", "tests/released_program/against-release", FULL, nice=IDLE)
-    yield Step("public-api/checker", "python3 -m unittest discover -s tests/public_api", nice=IDLE)
+    yield Step("public-api/checker", f"{UNITTEST} tests/public_api", nice=IDLE)
     # These take cargo's lock on its packages, for which the builds would wait.
     for name in "policy", "advisories":
         yield Step(f"deny/{name}", f"tests/lint/deny {name}", CI, ("setup/cargo-deny",), nice=URGENT)
@@ -167,7 +168,7 @@ def groups(run_level: Level) -> Iterator[Step]:
         # Members have short session timeouts, so at most three of these run at once.
         for name in names.split():
             yield suite(f"groups/{name}", level, HEAVY, toolchains, f"tests/clients/groups.sh {name}")
-    shares = '"$CACHE/venv/bin/python" tests/clients/python/shares.py'
+    shares = "tests/clients/shares"
     yield suite("groups/shares", DEFAULT, HEAVY, "go python", f"{shares} franz-go franz-go-1.21 librdkafka")
     yield suite("groups/shares-all", FULL, WHOLE, "go java python", f"{shares} --all")
     kills = 50 if run_level == FULL else 3
@@ -313,7 +314,7 @@ def systems(level: Level, against_kafka: bool) -> Iterator[Step]:
     yield suite("cluster/differential", FULL, WHOLE, "java python nftables", f"{differential}/run")
     yield suite("cluster/differential-short", CI, LIGHT, "java python nftables",
                 f"{differential}/run --short --broker millstream --jobs 2")
-    yield Step("cluster/differential-verdict", f"python3 -m unittest discover -s {differential}", CI)
+    yield Step("cluster/differential-verdict", f"{UNITTEST} {differential}", CI)
     yield suite("cluster/sick", CI, HEAVY, "python xfs", f"tests/cluster/sick --rounds {size(5, 100)}")
     rounds = size("2 --only freeze", 100)
     yield suite("cluster/sick-ext4", CI, HEAVY, "python", f"tests/cluster/sick --file-system ext4 --rounds {rounds}")
@@ -357,7 +358,7 @@ def measurements(level: Level) -> Iterator[Step]:
     test = "cargo test --locked -p perf"
     yield Step("build/perf-tests", f"{test} --no-run", ON_DEMAND, nice=IDLE, writes="debug")
     yield Step("perf/unit", test, FULL, ("build/perf-tests",), WHOLE, reads="debug")
-    figures = "tests/cluster/figures load failover --clusters own --rounds 1 --seconds 1 --warm 1"
+    figures = "perf/figures load failover --clusters own --rounds 1 --seconds 1 --warm 1"
     yield suite("perf/cluster", FULL, WHOLE, "python", figures, "build/perf")
     workloads = "perf/workloads --seconds 1 --rounds 1 --warm 1 --rewarm 1 --idle 100"
     yield suite("perf/workloads", FULL, WHOLE, "java go", workloads)

@@ -6,7 +6,7 @@ import unittest
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
-CHOOSER = Path(__file__).resolve().parent.parent / "cluster/ports.py"
+CHOOSER = Path(__file__).resolve().parent.parent / "harness/ports.py"
 
 
 def choose(count: int) -> list[str]:

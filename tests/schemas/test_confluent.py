@@ -9,7 +9,6 @@ import json
 import os
 import pathlib
 import subprocess
-import sys
 import unittest
 import urllib.request
 import uuid
@@ -25,7 +24,7 @@ from confluent_kafka.schema_registry.avro import AvroDeserializer, AvroSerialize
 from confluent_kafka.schema_registry.json_schema import JSONDeserializer, JSONSerializer
 from confluent_kafka.schema_registry.protobuf import ProtobufDeserializer, ProtobufSerializer
 from confluent_kafka.serialization import DoubleSerializer, IntegerSerializer, MessageField, SerializationContext
-from google.protobuf import json_format
+from google.protobuf import descriptor_pb2, json_format, message_factory
 from grpc_tools import protoc
 
 BROKER, REGISTRY, CONSOLE = (os.environ[name] for name in ("BROKER", "REGISTRY", "CONSOLE"))
@@ -153,10 +152,10 @@ def compile_protos():
     for name, text in [("money", MONEY_PROTO), ("invoice", INVOICE_PROTO)]:
         (WORK / f"{name}.proto").write_text(text)
     well_known = pathlib.Path(protoc.__file__).parent / "_proto"
-    arguments = [f"-I{WORK}", f"-I{well_known}", f"--python_out={WORK}", "money.proto", "invoice.proto"]
-    assert protoc.main(["protoc", *arguments]) == 0
-    sys.path.append(str(WORK))
-    return __import__("invoice_pb2")
+    descriptors = WORK / "descriptors"
+    arguments = [f"-I{WORK}", f"-I{well_known}", "--include_imports", f"--descriptor_set_out={descriptors}"]
+    assert protoc.main(["protoc", *arguments, "invoice.proto"]) == 0
+    return message_factory.GetMessages(descriptor_pb2.FileDescriptorSet.FromString(descriptors.read_bytes()).file)
 
 
 class Confluent(unittest.TestCase):
@@ -198,9 +197,9 @@ class Confluent(unittest.TestCase):
     def test_protobuf_with_references_and_message_indexes(self):
         protos = compile_protos()
         for topic, kind, shown in [
-            ("first", protos.First, {"name": ""}),
-            ("invoices", protos.Invoice, INVOICE),
-            ("lines", protos.Invoice.Line, LINE),
+            ("first", protos["shop.First"], {"name": ""}),
+            ("invoices", protos["shop.Invoice"], INVOICE),
+            ("lines", protos["shop.Invoice"].Line, LINE),
         ]:
             written = json_format.ParseDict(shown, kind())
             serializer = ProtobufSerializer(kind, registry, BY_TOPIC)

@@ -10,8 +10,9 @@ from contextlib import closing
 from pathlib import Path
 
 from confluent_kafka import Producer, TopicPartition
-from harness import KIND, TIMEOUT_SECONDS, consumer, expect, java_program, read, replace, start_cluster, txns
-from nodes import CACHE, Cluster, free_ports, java, say, wait
+
+from tests.harness import CACHE, Cluster, expect_equal, free_ports, java, say, wait
+from .fixtures import KIND, TIMEOUT_SECONDS, consumer, java_program, read, replace, start_cluster, txns
 
 PARTITIONS = 2
 
@@ -85,7 +86,7 @@ class StreamsGroup(Streams):
         for kind in "kafka", "millstream":
             replace(node, kind)
             test.catch_up(f"after the move to {kind}")
-            expect(f"the epoch and the members on {kind}", self.members(), before)
+            expect_equal(f"the epoch and the members on {kind}", self.members(), before)
         return super().finish(test)
 
 
@@ -186,7 +187,7 @@ class Run:
         """Keeps feeding numbers and reading the output."""
 
         def step() -> bool:
-            expect("the application's exit status", self.process.poll(), None)
+            expect_equal("the application's exit status", self.process.poll(), None)
             self.application.feed(self.fed)
             self.fed += 1
             self.poll()
@@ -198,7 +199,7 @@ class Run:
         for message in self.reader.consume(1000, 0.05):
             if message.error() is None:
                 number = int(message.value())
-                expect(f"a duplicate of {number}", number in self.seen, False)
+                expect_equal(f"a duplicate of {number}", number in self.seen, False)
                 self.seen.add(number)
         return len(self.seen)
 
@@ -242,5 +243,5 @@ def run(work: Path, name: str) -> None:
         committed, written = (sum(read(cluster, "output", PARTITIONS, isolation), [])
                               for isolation in ("read_committed", "read_uncommitted"))
         numbers = sorted(number for number in map(int, committed) if number < count)
-        expect("the committed output", numbers, list(range(count)))
+        expect_equal("the committed output", numbers, list(range(count)))
         say(f"{name}: {count} records, each exactly once; {len(written) - len(committed)} uncommitted ones are hidden")

@@ -18,9 +18,10 @@ from pathlib import Path
 
 from confluent_kafka import ElectionType, KafkaException, TopicPartition
 from confluent_kafka.admin import AdminClient
-from driver import ClientError, Driver
-from harness import KIND, TIMEOUT_SECONDS, committed_offset, consumer, crash, expect, read, replace, start_cluster, txns
-from nodes import Cluster, Failed, say, wait
+
+from tests.harness import Cluster, Failed, expect_equal, say, wait
+from .driver import ClientError, Driver
+from .fixtures import KIND, TIMEOUT_SECONDS, committed_offset, consumer, crash, read, replace, start_cluster, txns
 
 TOPIC, ACCOUNTS = "ledger", 6
 # franz-go uses transaction version 2, librdkafka the older protocol.
@@ -81,7 +82,7 @@ class Worker:
         position = committed_offset(self.cluster, self.name, TOPIC)
         if position == self.position + 1 and self.position in self.commits:
             self.position = position
-        expect(f"the offset of {self.name}", position, self.position)
+        expect_equal(f"the offset of {self.name}", position, self.position)
         self.commits.pop(position, None)
 
     def attempt(self, client: Driver) -> bool:
@@ -119,15 +120,15 @@ class Auditor:
 
     def check(self, account: int, value: str) -> None:
         worker, position, attempt, amount = map(int, value.split(":"))
-        expect(f"the committed attempt of {value}", attempt, self.workers[worker].commits.get(position))
+        expect_equal(f"the committed attempt of {value}", attempt, self.workers[worker].commits.get(position))
         expected = next(self.expected[worker, account])
-        expect(f"the next record of worker {worker} in account {account}", (position, amount), expected)
+        expect_equal(f"the next record of worker {worker} in account {account}", (position, amount), expected)
         self.total += amount
         if self.in_transit.pop((worker, position, attempt), None) is None:
             self.in_transit[worker, position, attempt] = amount
         else:
             self.transfers += 1
-        expect("the total", self.total, sum(self.in_transit.values()))
+        expect_equal("the total", self.total, sum(self.in_transit.values()))
 
     def follow(self, cluster: Cluster, stop: threading.Event) -> None:
         with closing(consumer(cluster)) as reader:
@@ -205,13 +206,13 @@ def run(work: Path, topology: str, kills: int) -> None:
             stop_workers.set()
             stop_auditor.set()
         auditing.result()
-        expect("open transactions", txns(cluster, "describe", "--all-topics"), [])
+        expect_equal("open transactions", txns(cluster, "describe", "--all-topics"), [])
         rereader = Auditor(workers)
         for account, values in enumerate(read(cluster, TOPIC, ACCOUNTS)):
             for value in values:
                 rereader.check(account, value)
         for reader in auditor, rereader:
-            expect("transfers, total, in transit", (reader.transfers, reader.total, reader.in_transit),
+            expect_equal("transfers, total, in transit", (reader.transfers, reader.total, reader.in_transit),
                    (transfers, 0, {}))
         events = dict(sum((worker.events for worker in workers), Counter()))
         say(f"bank ({topology}): {transfers} transfers, each exactly once, through {kills} broker kills; {events}")

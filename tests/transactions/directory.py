@@ -8,9 +8,9 @@ import re
 import struct
 from pathlib import Path
 
-from driver import Driver
-from harness import TIMEOUT_SECONDS, committed_offset, expect, read, start_cluster, txns
-from nodes import Cluster, Failed, Node, say, tool, wait
+from tests.harness import Cluster, Failed, Node, expect_equal, say, tool, wait
+from .driver import Driver
+from .fixtures import TIMEOUT_SECONDS, committed_offset, read, start_cluster, txns
 
 TOOLS = "org.apache.kafka.tools."
 STATE_PARTITION = "__transaction_state-0"
@@ -75,14 +75,14 @@ def hand_over(cluster: Cluster, clients: list[Driver], successor: str) -> None:
     node.start()
     cluster.wait_until_whole()
     wait("the prepared transaction commits", lambda: read(cluster, prepared, 2) == [["value"]] * 2)
-    expect("records before the commit", read(cluster, topic, 2), [["committed"]] * 2)
+    expect_equal("records before the commit", read(cluster, topic, 2), [["committed"]] * 2)
     rows = txns(cluster, "describe", "--topic", f"{topic},{hanging}")
-    expect("open transactions", [(row["transactional_id"], row["state"], row["start_offset"]) for row in rows],
+    expect_equal("open transactions", [(row["transactional_id"], row["state"], row["start_offset"]) for row in rows],
            [(client.library, "Ongoing", 4) for client in clients] + [(hanging, "Hanging", 0)] * 2)
     check_tools(cluster, topic, hanging)
     for partition, client in enumerate(clients):
         client(f"send p {topic} {partition} continued", "commit p")
-        expect("the committed offset", committed_offset(cluster, client.library, topic), 7)
+        expect_equal("the committed offset", committed_offset(cluster, client.library, topic), 7)
     wait("the open transactions commit", lambda: read(cluster, topic, 2) == [["committed", "open", "continued"]] * 2)
     say(f"{successor} has taken over open, prepared, finished and hanging transactions")
 
@@ -97,8 +97,8 @@ def check_tools(cluster: Cluster, topic: str, hanging: str) -> None:
     ]:
         expect_match(f"kafka-transactions {arguments}", kafka_transactions(cluster, arguments), pattern)
     cluster.millstream("txns", "abort", "--topic", hanging, "--partition", "1", "--start-offset", "0")
-    expect("hanging transactions", txns(cluster, "describe", "--topic", hanging), [])
-    expect("their records", read(cluster, hanging, 2), [[], []])
+    expect_equal("hanging transactions", txns(cluster, "describe", "--topic", hanging), [])
+    expect_equal("their records", read(cluster, hanging, 2), [[], []])
 
 
 def run(work: Path) -> None:

@@ -13,8 +13,8 @@ import select
 import subprocess
 import sys
 
-from harness import HERE, TIMEOUT_SECONDS, java_program
-from nodes import CACHE, Cluster, Failed
+from tests.harness import CACHE, Cluster, Failed
+from .fixtures import HERE, TIMEOUT_SECONDS, java_program
 
 LIBRARIES = ["java", "librdkafka", "franz-go", "sarama", "kafka-go", "aiokafka", "kafkajs", "spring"]
 

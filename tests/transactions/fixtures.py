@@ -11,17 +11,14 @@ from pathlib import Path
 from typing import Any
 
 from confluent_kafka import Consumer, KafkaError, KafkaException, TopicPartition
-from nodes import CACHE, QUICK, Cluster, Failed, Node, java, wait
+
+from tests.harness import CACHE, Cluster, Node, expect_equal, java, wait
+from tests.harness.nodes import QUICK
 
 HERE = Path(__file__).resolve().parent
 KIND = os.environ.get("KIND", "millstream")
 # The longest wait for a client or a JVM on a busy machine.
 TIMEOUT_SECONDS = 180
-
-
-def expect(what: str, actual: object, expected: object) -> None:
-    if actual != expected:
-        raise Failed(f"{what}: expected {str(expected)[:500]}, got {str(actual)[:500]}")
 
 
 @contextmanager
@@ -44,12 +41,12 @@ def start_cluster(work: Path, brokers: list[str], controllers: int = 0, **overri
         cluster.wait_until_whole()
         yield cluster
         for node in cluster.brokers:
-            expect(f"a panic of {node}", "panicked" in node.log, False)
+            expect_equal(f"a panic of {node}", "panicked" in node.log, False)
 
 
 def crash(node: Node) -> None:
     """Kills a broker with SIGKILL and starts it again."""
-    expect(f"the exit status of {node}", node.process.poll(), None)
+    expect_equal(f"the exit status of {node}", node.process.poll(), None)
     node.kill()
     node.start()
 

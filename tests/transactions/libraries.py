@@ -3,9 +3,9 @@
 import re
 from pathlib import Path
 
-from driver import Driver
-from harness import KIND, committed_offset, crash, expect, read, start_cluster, txns
-from nodes import Cluster, Failed, say, tool, wait
+from tests.harness import Cluster, Failed, expect_equal, say, tool, wait
+from .driver import Driver
+from .fixtures import KIND, committed_offset, crash, read, start_cluster, txns
 
 LONG_MS, SHORT_MS = 300_000, 8000
 
@@ -29,7 +29,7 @@ def check(cluster: Cluster, library: str) -> None:
         return [f"begin {name}", *sends, f"offsets {name} {group} {topic} {offset}"]
 
     def expect_offset(when: str, offset: int, isolation: str = "read_committed") -> None:
-        expect(f"{library}: the offset {when}", committed_offset(cluster, group, topic, isolation), offset)
+        expect_equal(f"{library}: the offset {when}", committed_offset(cluster, group, topic, isolation), offset)
 
     def expect_fenced(error: str) -> None:
         if not re.search("fenced|epoch|code = 90|INVALID_TXN_STATE|InvalidTxnState", error, re.IGNORECASE):
@@ -37,7 +37,7 @@ def check(cluster: Cluster, library: str) -> None:
 
     with Driver(library, cluster) as client:
         client(f"init first {library} {LONG_MS}", *write("first", "committed", 1))
-        expect(f"{library}: records of an open transaction", read(cluster, topic, 2), [[], []])
+        expect_equal(f"{library}: records of an open transaction", read(cluster, topic, 2), [[], []])
         expect_offset("of an open transaction", 0, "read_uncommitted")
         client("commit first", *write("first", "aborted", 2), "abort first")
         expect_offset("after a commit and an abort", 1)
@@ -63,6 +63,6 @@ def check(cluster: Cluster, library: str) -> None:
         client(*write("third", "end", 7), "commit third")
         for partition in range(2):
             values = client(f"read {topic} {partition}")
-            expect(f"{library}: committed records", values, ["committed", "successor", "survivor"])
+            expect_equal(f"{library}: committed records", values, ["committed", "successor", "survivor"])
     written = "committed aborted fenced successor expired crashed survivor end".split()
-    expect(f"{library}: all records", read(cluster, topic, 1, "read_uncommitted"), [written])
+    expect_equal(f"{library}: all records", read(cluster, topic, 1, "read_uncommitted"), [written])

@@ -1,4 +1,3 @@
-#!/usr/bin/env python3
 """Transactions with real clients, applications and Apache Kafka.
 
 MILLSTREAM is the binary. KIND=kafka runs `libraries`, `application` and `bank one` against Apache Kafka, to check the
@@ -7,23 +6,10 @@ tests themselves. KEEP=1 keeps the directory of a run that fails.
 
 import argparse
 import os
-import shutil
-import sys
-import tempfile
-from pathlib import Path
 
-sys.path.append(str(Path(__file__).resolve().parent.parent / "cluster"))
-
-import python
-from nodes import Failed, say
-
-python.enter()
-
-import applications  # noqa: E402
-import bank  # noqa: E402
-import directory  # noqa: E402
-import libraries  # noqa: E402
-from driver import LIBRARIES  # noqa: E402
+from tests.harness import Failed, run_main, say, work_directory
+from . import applications, bank, directory, libraries
+from .driver import LIBRARIES
 
 
 def parse_arguments() -> dict:
@@ -48,18 +34,14 @@ def parse_arguments() -> dict:
 
 def main() -> None:
     arguments = parse_arguments()
-    work = Path(tempfile.mkdtemp(prefix="millstream-transactions-"))
-    keep = False
-    try:
-        arguments.pop("run")(work, **arguments)
-    except Failed as failure:
-        for log in work.glob("*.log"):
-            say(f"--- the end of {log}\n{log.read_text(errors='replace')[-2000:]}")
-        keep = os.environ.get("KEEP") == "1"
-        sys.exit(f"FAILED: {failure}")
-    finally:
-        if not keep:
-            shutil.rmtree(work)
+    with work_directory("transactions", keep_on_failure=os.environ.get("KEEP") == "1") as work:
+        try:
+            arguments.pop("run")(work, **arguments)
+        except Failed:
+            for log in work.glob("*.log"):
+                say(f"--- the end of {log}\n{log.read_text(errors='replace')[-2000:]}")
+            raise
 
 
-main()
+if __name__ == "__main__":
+    run_main(main)

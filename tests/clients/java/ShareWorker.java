@@ -13,7 +13,7 @@ import org.apache.kafka.clients.consumer.KafkaShareConsumer;
 import org.apache.kafka.common.KafkaException;
 import org.apache.kafka.common.serialization.StringDeserializer;
 
-/** Hosts Java share consumers. python/shares.py drives it and describes its input and output. */
+/** Hosts Java share consumers. tests/clients/shares.py drives it and describes its input and output. */
 public final class ShareWorker {
     /** The driver sets locks of one second where records are renewed or stall. */
     private static final long OUTLAST_MS = 2500;

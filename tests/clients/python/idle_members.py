@@ -1,6 +1,6 @@
 """What settled consumer groups (KIP-848) cost a broker: many members that do nothing but send heartbeats.
 
-    idle_members.py HOST:PORT PID GROUPS MEMBERS SECONDS
+    tests/launch tests.clients.python.idle_members HOST:PORT PID GROUPS MEMBERS SECONDS
 
 Each member has a connection of its own, and sends its next heartbeat when the last answer says. Once nothing has changed
 for a while, the broker's processor time over SECONDS is taken. Prints, separated by tabs: GROUPS, MEMBERS of each,
@@ -15,8 +15,8 @@ import sys
 import time
 import uuid
 
-sys.path.insert(0, os.path.join(os.path.dirname(os.path.abspath(__file__)), "../../proofs"))
-from broker import Failed, Wire, string  # noqa: E402
+from tests.harness import Failed
+from tests.harness.wire import Wire, frame, string
 
 FIND_COORDINATOR, CONSUMER_GROUP_HEARTBEAT = 10, 68
 # The epoch of a member that leaves.
@@ -54,9 +54,10 @@ class Members:
             if self.leave:
                 epoch = LEAVES
             body = compact(group) + compact(id_) + struct.pack(">i", epoch) + b"\0\0" + news + b"\0"
-            header = struct.pack(">hhi", CONSUMER_GROUP_HEARTBEAT, 1, 0) + string("idle") + b"\0"
+            # The header ends with its tagged fields.
+            request = frame(CONSUMER_GROUP_HEARTBEAT, 1, 0, b"\0" + body, "idle")
             due = time.monotonic()
-            writer.write(struct.pack(">i", len(header) + len(body)) + header + body)
+            writer.write(request)
             answer = await reader.readexactly(struct.unpack(">i", await reader.readexactly(4))[0])
             self.beats += 1
             # Behind the correlation id and its tags: throttle time, error, message, member.

@@ -5,10 +5,10 @@ import signal
 from collections.abc import Iterable, Iterator
 from contextlib import ExitStack, contextmanager
 
-from long_links import long_link
-from network import OWN_HOST, run
-from nodes import Node
-from play import Fault, Play
+from tests.harness import Node
+from tests.harness.long_links import long_link
+from tests.harness.network import OWN_HOST, run
+from .play import Fault, Play
 
 # A limited link drops what does not fit into its queue.
 QUEUE_BYTES = 256 << 10

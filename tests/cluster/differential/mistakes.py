@@ -1,31 +1,19 @@
 """Scenes in which an operator makes a mistake and undoes it within seconds, or a producer has a bug."""
 
-import gzip
-import struct
 import time
 from functools import partial
 from typing import Any
 
-from crc32c import crc32c
-
-from disturbances import MIN_ISR_1, SLOW_BYTES_PER_SECOND
-from faults import cut, limited, paused
-from nodes import wait
-from play import PATIENCE_SECONDS, Backlog, Play, Scene
-from protocol import Connection, varint
-from stage import (
-    POLL_SECONDS,
-    alter_settings,
-    delete_topic,
-    metadata,
-    partitions,
-    reassign,
-    replace_settings,
-)
+from tests.harness import wait
+from tests.harness.protocol import Connection
+from tests.harness.records import GZIP, batch, record
+from .disturbances import MIN_ISR_1, SLOW_BYTES_PER_SECOND
+from .faults import cut, limited, paused
+from .play import PATIENCE_SECONDS, Backlog, Play, Scene
+from .stage import POLL_SECONDS, alter_settings, delete_topic, metadata, partitions, reassign, replace_settings
 
 UNDO_SECONDS = 2
 HOUR_MS = str(3600 * 1000)
-GZIP = 1
 
 
 def set_and_undo(play: Play, setting: str, value: str | None, is_default: bool = False) -> None:
@@ -105,21 +93,12 @@ def topic_recreated(play: Play) -> None:
     play.steady.begin()
 
 
-def compressed_batch(offset_deltas: range) -> bytes:
-    """The header is right for that many records, whatever their offset deltas are."""
-    # Record fields are zigzag varints: no key, and a value of one byte.
-    records = [b"\0\0" + varint(delta << 1) + b"\x01\x02x\0" for delta in offset_deltas]
-    now_ms = int(time.time() * 1000)
-    checked = struct.pack(">hiqqqhii", GZIP, len(records) - 1, now_ms, now_ms, -1, -1, -1, len(records))
-    checked += gzip.compress(b"".join(varint(len(it) << 1) + it for it in records))
-    return struct.pack(">qiibI", 0, len(checked) + 9, -1, 2, crc32c(checked)) + checked
-
-
 def wrong_offsets(play: Play) -> None:
     """Another producer does not reset its offset delta between batches. Only the correct records are counted."""
     connection = Connection(play.leader.port, host=play.leader.host)
     for deltas in range(100), range(100, 200):
-        data = [{"Name": play.topic, "PartitionData": [{"Index": 0, "Records": compressed_batch(deltas)}]}]
+        records = batch([record(b"x", delta) for delta in deltas], attributes=GZIP)
+        data = [{"Name": play.topic, "PartitionData": [{"Index": 0, "Records": records}]}]
         connection.call("Produce", {"Acks": -1, "TimeoutMs": 30_000, "TopicData": data}, version=9)
     play.write("all", 200)
     # A consumer that keeps up fetches batch by batch, and continues after the last offset that it has seen.

@@ -7,11 +7,11 @@ from contextlib import AbstractContextManager, ExitStack
 from dataclasses import dataclass, field
 from typing import Any
 
-from history import Reader
-from nodes import Failed, say, wait
-from producer import TimedProducer, label_of
-from stage import Settings, Stage, create_topic, delete_topic
-from verdict import Result
+from tests.harness import Failed, say, wait
+from tests.harness.history import Reader
+from .producer import TimedProducer, label_of
+from .stage import Settings, Stage, create_topic, delete_topic
+from .verdict import Result
 
 PATIENCE_SECONDS = 60
 # Producers run for so long before a scene, and again after it, when late elections and deletions take effect.

@@ -5,7 +5,7 @@ from typing import Any
 
 from confluent_kafka import KafkaError, KafkaException
 
-from history import Writer
+from tests.harness.history import Writer
 
 RECORDS_PER_SECOND = 50
 SETTINGS = {

@@ -1,4 +1,3 @@
-#!/usr/bin/env python3
 """run [SCENE...]: plays the same disturbances and mistakes on Apache Kafka and on Millstream, and compares the damage.
 
 A scene has its own topic on three combined nodes, and a producer that writes throughout. It yields the acknowledged
@@ -12,7 +11,7 @@ Without Kafka's results it must lose nothing, and every producer must resume. Sc
     tests/cluster/differential/run --broker kafka --save kafka.json
     tests/cluster/differential/run --compare kafka.json 'outage/*' undo/retention-ms
 
-It needs root and what tests/clients/setup.sh java python nftables installs. MILLSTREAM and CACHE are those of nodes.py.
+It needs root and what tests/clients/setup.sh java python nftables installs.
 """
 
 import argparse
@@ -28,20 +27,11 @@ from collections.abc import Iterator
 from fnmatch import fnmatch
 from pathlib import Path
 
-TESTS = Path(__file__).resolve().parents[2]
-sys.path += [str(TESTS / "cluster"), str(TESTS / "acls")]
-
-import network  # noqa: E402
-
-network.inside()
-
-import disturbances  # noqa: E402
-import mistakes  # noqa: E402
-import verdict  # noqa: E402
-from nodes import Failed, say  # noqa: E402
-from play import Scene, play_scene  # noqa: E402
-from stage import Stage  # noqa: E402
-from verdict import KAFKA, MILLSTREAM, Result  # noqa: E402
+from tests.harness import Failed, network, say
+from . import disturbances, mistakes, verdict
+from .play import Scene, play_scene
+from .stage import Stage
+from .verdict import KAFKA, MILLSTREAM, Result
 
 SCENES = [*disturbances.scenes(), *mistakes.scenes()]
 # Scenes that cost little CPU time, and whose faults end many seconds before any timeout.
@@ -141,4 +131,5 @@ def main() -> int:
 
 
 if __name__ == "__main__":
+    network.inside()
     sys.exit(main())

@@ -3,10 +3,10 @@
 from pathlib import Path
 from typing import Any
 
-from network import Network
-from nodes import START_SECONDS, Cluster, Failed, Node, wait
-from protocol import Connection, errors
-from verdict import KAFKA, MILLSTREAM
+from tests.harness import START_SECONDS, Cluster, Failed, Node, wait
+from tests.harness.network import Network
+from tests.harness.protocol import Connection, errors
+from .verdict import KAFKA, MILLSTREAM
 
 Message = dict[str, Any]
 # A value of None deletes the setting.

@@ -4,7 +4,7 @@ import tempfile
 import unittest
 from pathlib import Path
 
-from verdict import KAFKA, MILLSTREAM, Result, load, save, table, violations
+from tests.cluster.differential.verdict import KAFKA, MILLSTREAM, Result, load, save, table, violations
 
 
 def result(lost: int = 0, wait_seconds: float | None = 0.1) -> Result:

@@ -8,10 +8,11 @@ from collections.abc import Iterable, Iterator
 from contextlib import suppress
 
 from crc32c import crc32c
-from history import entries
-from nodes import Node
-from scenario import TOPICS, Record
-from store import Store
+
+from tests.harness import Node
+from tests.harness.history import entries
+from .scenario import TOPICS, Record
+from .store import Store
 
 HEADER_BYTES, MAGIC_POSITION, ATTRIBUTES_POSITION = 61, 16, 21
 CONTROL = 0x20

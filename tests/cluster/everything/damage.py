@@ -8,11 +8,11 @@ from contextlib import contextmanager
 from pathlib import Path
 from random import Random
 
-import copies
-from deployment import Ended
-from nodes import Failed, Node, say
-from rounds import Run, metadata_directories
-from scenario import CLUSTER_METADATA, REMOTE_METADATA, SOLE, TOPICS
+from tests.harness import Failed, Node, say
+from . import copies
+from .deployment import Ended
+from .rounds import Run, metadata_directories
+from .scenario import CLUSTER_METADATA, REMOTE_METADATA, SOLE, TOPICS
 
 # The first pattern that matches a path within its log directory decides the kind.
 FILE_KINDS = {

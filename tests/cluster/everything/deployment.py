@@ -9,11 +9,12 @@ from pathlib import Path
 
 from confluent_kafka import KafkaException
 from confluent_kafka.admin import AdminClient, PartitionMetadata
-from load import eager_settings
-from nodes import MILLSTREAM, Cluster, Failed, Node, say, wait
-from scenario import GROUP_SETTINGS, NODE_SETTINGS, SHARE_GROUP, SMALL_SEGMENTS, SOLE, TOPICS
-from store import Store
-from workloads import PATIENCE_SECONDS, REQUEST_SECONDS
+
+from tests.harness import MILLSTREAM, Cluster, Failed, Node, say, wait
+from tests.harness.workloads import PATIENCE_SECONDS, REQUEST_SECONDS
+from .load import eager_settings
+from .scenario import GROUP_SETTINGS, NODE_SETTINGS, SHARE_GROUP, SMALL_SEGMENTS, SOLE, TOPICS
+from .store import Store
 
 MAINTENANCE = "millstream.maintenance.brokers"
 

@@ -11,9 +11,10 @@ from subprocess import PIPE
 from typing import Any
 
 from confluent_kafka import Consumer, KafkaError, KafkaException, Message, Producer
-from nodes import MILLSTREAM, Cluster
-from scenario import ARCHIVE, KEYS, MIRROR, PLAIN, SHARE_GROUP, SOLE, Record
-from workloads import LEDGER, Outcome, Transactor, Workload, client_settings
+
+from tests.harness import MILLSTREAM, Cluster
+from tests.harness.workloads import LEDGER, Outcome, Transactor, Workload, client_settings
+from .scenario import ARCHIVE, KEYS, MIRROR, PLAIN, SHARE_GROUP, SOLE, Record
 
 INTERVAL_SECONDS = 0.4
 BATCH_RECORDS = 3

@@ -11,14 +11,15 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, contextmanager
 from itertools import groupby
 
-import copies
 from confluent_kafka import Consumer, TopicPartition
-from deployment import Deployment
-from load import CONSUMER_GROUP, Load, eager_settings, key_of
-from nodes import Failed, Node, say
-from reader import Reader
-from scenario import KEYS, SOLE, TOPICS, Record
-from workloads import LEDGER, PATIENCE_SECONDS, Outcome, settled
+
+from tests.harness import Failed, Node, say
+from tests.harness.workloads import LEDGER, PATIENCE_SECONDS, Outcome, settled
+from . import copies
+from .deployment import Deployment
+from .load import CONSUMER_GROUP, Load, eager_settings, key_of
+from .reader import Reader
+from .scenario import KEYS, SOLE, TOPICS, Record
 
 
 def describe(records: Iterable[Record]) -> str:

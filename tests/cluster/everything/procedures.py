@@ -7,10 +7,10 @@ import shutil
 from collections.abc import Callable
 from random import Random
 
-import copies
-from nodes import Node, say
-from rounds import SEGMENT_RECORDS, Run, metadata_directories
-from scenario import ARCHIVE, CLUSTER_METADATA, KEYS, MIRROR, PLAIN, SOLE, TIERED
+from tests.harness import Node, say
+from . import copies
+from .rounds import SEGMENT_RECORDS, Run, metadata_directories
+from .scenario import ARCHIVE, CLUSTER_METADATA, KEYS, MIRROR, PLAIN, SOLE, TIERED
 
 
 def rebuild(run: Run, node: Node, random: Random) -> Node:

@@ -8,11 +8,11 @@ import struct
 from io import BytesIO
 from typing import Any
 
-import copies
-from history import varint
-from nodes import Node
-from scenario import Record
-from workloads import REQUEST_SECONDS
+from tests.harness import Node
+from tests.harness.history import varint
+from tests.harness.workloads import REQUEST_SECONDS
+from . import copies
+from .scenario import Record
 
 FETCH, FETCH_VERSION, READ_COMMITTED = 1, 5, 1
 OFFSET_OUT_OF_RANGE = 1

@@ -4,12 +4,12 @@ import shutil
 from collections.abc import Iterable
 from pathlib import Path
 
-from deployment import Deployment
-from load import Load
-from nodes import Node, say
-from oracle import Oracle
-from scenario import CLUSTER_METADATA, INTERNAL_TOPICS, TOPICS
-from workloads import LEDGER
+from tests.harness import Node, say
+from tests.harness.workloads import LEDGER
+from .deployment import Deployment
+from .load import Load
+from .oracle import Oracle
+from .scenario import CLUSTER_METADATA, INTERNAL_TOPICS, TOPICS
 
 # More than a segment holds.
 SEGMENT_RECORDS = 36

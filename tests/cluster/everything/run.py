@@ -1,4 +1,3 @@
-#!/usr/bin/env python3
 """run [--rounds N] [--seed N] [--first N] [--kinds KIND,...] [--keep]: incidents in a cluster with every feature on.
 
 Three combined nodes with the journal, the balancer, two log directories and two shards tier to MinIO, under a light
@@ -17,7 +16,6 @@ import faulthandler
 import os
 import shutil
 import signal
-import sys
 import tempfile
 import time
 import traceback
@@ -25,18 +23,12 @@ from contextlib import closing
 from pathlib import Path
 from random import Random
 
-sys.path.append(str(Path(__file__).resolve().parent.parent))
-
-import python  # noqa: E402
-
-python.enter()
-
-from damage import FILE_KINDS, damage  # noqa: E402
-from deployment import Deployment  # noqa: E402
-from load import Load  # noqa: E402
-from nodes import Failed, say  # noqa: E402
-from procedures import PROCEDURES  # noqa: E402
-from rounds import Run  # noqa: E402
+from tests.harness import Failed, say
+from .damage import FILE_KINDS, damage
+from .deployment import Deployment
+from .load import Load
+from .procedures import PROCEDURES
+from .rounds import Run
 
 KINDS = [*FILE_KINDS, *PROCEDURES]
 # Every round reads all records again, so a new cluster bounds the cost.

@@ -2,7 +2,7 @@
 
 from typing import NamedTuple
 
-from workloads import LEDGER
+from tests.harness.workloads import LEDGER
 
 # Tiered. Its segments leave the disks soon after their upload.
 ARCHIVE = "archive"

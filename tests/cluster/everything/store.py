@@ -10,8 +10,8 @@ from pathlib import Path
 from urllib.parse import quote, urlencode
 from xml.etree import ElementTree
 
-from nodes import CACHE, START_SECONDS, Failed, wait, wait_until_released
-from ports import free_ports
+from tests.harness import CACHE, START_SECONDS, Failed, free_ports, wait
+from tests.harness.nodes import wait_until_released
 
 BUCKET, REGION = "segments", "us-east-1"
 ACCESS_KEY, SECRET = "THE-ACCESS-KEY", "THE-SECRET-KEY"

@@ -21,8 +21,8 @@ from confluent_kafka.schema_registry.json_schema import JSONDeserializer, JSONSe
 from confluent_kafka.schema_registry.protobuf import ProtobufDeserializer, ProtobufSerializer
 from confluent_kafka.serialization import MessageField, SerializationContext
 from google.protobuf import descriptor_pb2, descriptor_pool, json_format, message_factory
-from nodes import Cluster, say, wait
-from ports import free_ports
+
+from tests.harness import Cluster, free_ports, say, wait
 
 PATIENCE_SECONDS = 120
 # The versions that each writer registers before the kill, without the node, and with it again.

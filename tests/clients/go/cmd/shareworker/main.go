@@ -1,4 +1,4 @@
-// Command shareworker hosts franz-go share consumers. python/shares.py drives it and describes its input and output.
+// Command shareworker hosts franz-go share consumers. tests/clients/shares.py drives it and describes its input and output.
 package main
 
 import (

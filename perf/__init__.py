@@ -1,0 +1,1 @@
+"""The measurements. tests/launch runs those in Python as modules."""

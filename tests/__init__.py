@@ -1,0 +1,1 @@
+"""The test suites. `launch` runs those in Python as modules, and `harness` has what they share."""
