@@ -99,7 +99,7 @@ impl Continuation {
 
 impl Pending {
     /// Waits for one answer, and passes it to `resume`.
-    pub(super) fn boxed(
+    pub(crate) fn boxed(
         resume: impl FnOnce(&mut Context<'_>, Answer) -> Progress + Send + 'static,
     ) -> Pending {
         Pending::Boxed(Continuation(Resume::OnAnswer(Box::new(resume))))
@@ -114,7 +114,7 @@ impl Pending {
     }
 
     /// Calls `resume` at that time, in microseconds on the monotonic clock.
-    pub(super) fn at(
+    pub(crate) fn at(
         due_us: u64,
         resume: impl FnOnce(&mut Context<'_>) -> Progress + Send + 'static,
     ) -> Pending {

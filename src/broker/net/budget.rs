@@ -182,7 +182,7 @@ impl Budget {
 
     /// Takes `bytes` for connection `who`, or puts it in line.
     #[inline]
-    pub(super) fn reserve(&mut self, who: u64, bytes: usize) -> Option<Reservation> {
+    pub(crate) fn reserve(&mut self, who: u64, bytes: usize) -> Option<Reservation> {
         if self.waiting.is_empty() && bytes + self.headroom <= self.free {
             self.free -= bytes;
             return Some(Reservation::own(bytes));

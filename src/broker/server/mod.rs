@@ -37,6 +37,7 @@ mod post;
 mod preflight;
 mod progress;
 mod recent_metadata;
+mod requests;
 pub(crate) mod round;
 pub(crate) mod schema_registry;
 mod security;

@@ -8,9 +8,10 @@
 use super::complaints::Complaints;
 use super::load_estimate::LoadEstimate;
 use super::post::Post;
+use super::requests::{RequestId, RequestTable};
 use super::shared::{Shared, pool_pieces};
 use super::utilization::Utilization;
-use crate::api::pending::{self, Pending};
+use crate::api::pending;
 use crate::api::share_sessions::ShareSessions;
 use crate::api::{Fetch, Identity, MetadataCache, Produce, Session, Spares};
 use crate::cluster::{Cluster, Joining, StoredMetadata};
@@ -21,14 +22,13 @@ use crate::job::JobOutput;
 use crate::limits;
 use crate::mail::{ActiveShards, FaultyClients, Outbox};
 use crate::metadata::Image;
-use crate::metrics::{Arrival, Requests};
-use crate::net::{Budget, Connection, Disconnect, Frame, Pool, Reservation, SlotId};
+use crate::metrics::Requests;
+use crate::net::{Budget, Connection, Disconnect, Frame, Pool};
 use crate::shard::Shard;
 use crate::sorted::{SortedMap, SortedSet};
-use crate::types::{Now, PartitionId, Places, Prefetch, ShardId, Timestamp};
+use crate::types::{Now, PartitionId, Prefetch, ShardId, Timestamp};
 use crossbeam_channel::Sender;
 use smallvec::SmallVec;
-use std::collections::VecDeque;
 use std::fmt;
 use std::sync::Arc;
 
@@ -110,19 +110,21 @@ mod connections;
 mod console;
 mod diagnostics;
 mod history;
-mod large_requests;
 mod lifecycle;
 mod migration;
 mod mirrors;
 mod push;
 mod refusals;
 mod requests;
+mod response_memory;
 mod routing;
 mod schema_registry;
 mod security;
 mod shard_moves;
 mod traces;
 
+pub(super) use connections::ConnectionId;
+use connections::ConnectionTable;
 pub(super) use history::{Figures, Lap, Totals};
 pub(super) use schema_registry::RegistryFigures;
 
@@ -141,7 +143,7 @@ pub struct Worker {
     joining: Option<Box<(Joining, Option<StoredMetadata>)>>,
     /// Until when controllers may take their time to let the broker stop, microseconds.
     leave_until_us: Option<u64>,
-    connections: Places<Live>,
+    connections: ConnectionTable,
     pool: Pool,
     budget: Budget,
     client_memory: ClientMemory,
@@ -162,23 +164,17 @@ pub struct Worker {
     spare_produces: Spares<Produce>,
     /// When the events of this round were there.
     came_us: u64,
-    /// Requests that wait, by their tickets: a request has one from its beginning to its end.
-    pending: Places<Request>,
-    /// By ticket: requests whose connection ended while shards hold pieces of their frames.
-    orphans: SortedMap<u64, Lent>,
+    requests: RequestTable,
     /// By ticket: where the console waits for times.
     times_asked: SortedMap<u64, Sender<Times>>,
     /// The next of `times_asked`, and of what `shard_moves` numbers.
     next_ticket: u64,
-    deadlines: SortedSet<(u64, u64)>,
-    timers: SortedSet<(u64, u64)>,
+    /// When each connection wants its next timeout, in microseconds.
+    timers: SortedSet<(u64, ConnectionId)>,
+    /// Requests that have been received, and have not begun.
     frames: Vec<Frame>,
-    large_requests: large_requests::LargeRequests,
     /// Connections with answers that have not been given to the socket.
-    answered: Vec<u64>,
-    /// The tickets of fetches that have records now. They resume after all events at hand, so that one response carries
-    /// the records of all partitions that were appended to together.
-    woken: VecDeque<u64>,
+    answered: Vec<ConnectionId>,
     post: Post,
     shard_moves: shard_moves::ShardMoves,
     /// The stop has begun, here on shard 0.
@@ -191,8 +187,8 @@ pub struct Worker {
 struct Live {
     connection: Connection,
     session: Session,
-    /// Requests that wait; few, and most often the first of them ends.
-    tickets: SmallVec<[u64; 4]>,
+    /// Its suspended requests, oldest first. They are few, and the first usually resumes next.
+    suspended: SmallVec<[RequestId; 4]>,
     timer: Option<u64>,
     /// It is in `answered`.
     is_answered: bool,
@@ -200,22 +196,6 @@ struct Live {
     migrates_to: Option<ShardId>,
     /// The active shards among which its shard was chosen.
     placed_among: ActiveShards,
-}
-
-/// A request that waits for answers.
-struct Request {
-    connection: u64,
-    slot: SlotId,
-    arrival: Arrival,
-    pending: Pending,
-    lent: Option<Lent>,
-}
-
-/// The bytes of a request whose pieces other shards hold.
-struct Lent {
-    reservation: Reservation,
-    /// Answers that are missing.
-    answers: usize,
 }
 
 impl Worker {
@@ -266,7 +246,7 @@ impl Worker {
                 .with_throttles(shared.mirror_throttles),
             joining: None,
             leave_until_us: None,
-            connections: Places::default(),
+            connections: ConnectionTable::default(),
             pool: Pool::new(pool_pieces(&config, active_shards.budget_shares(id))),
             budget: shared
                 .requests
@@ -287,16 +267,12 @@ impl Worker {
             spare_fetches: Spares::default(),
             spare_produces: Spares::default(),
             came_us: 0,
-            pending: Places::default(),
-            orphans: SortedMap::new(),
+            requests: RequestTable::default(),
             times_asked: SortedMap::new(),
             next_ticket: 0,
-            deadlines: SortedSet::new(),
             timers: SortedSet::new(),
             frames: Vec::new(),
-            large_requests: Default::default(),
             answered: Vec::new(),
-            woken: VecDeque::new(),
             post: Post::new(shards),
             shard_moves: Default::default(),
             stop_asked: false,
@@ -339,14 +315,13 @@ impl Worker {
 
     /// When it wants [`Event::Timeout`](crate::server::Event::Timeout), microseconds on the monotonic clock.
     pub fn poll_timeout(&self) -> Option<u64> {
-        let first = |set: &SortedSet<(u64, u64)>| set.first().map(|(at, _)| *at);
         [
-            first(&self.deadlines),
-            first(&self.timers),
+            self.requests.next_deadline_us(),
+            self.timers.first().map(|(at, _)| *at),
             self.cluster.poll_timeout(),
             (self.budget.awaits_loan() || self.cluster.awaits_loan()).then_some(self.loan_poll_us),
             self.leave_until_us,
-            self.large_requests.stalled_us,
+            self.requests.large().stalled_us(),
             self.shard_moves.due_us,
             self.draining.filter(|at| *at != DRAIN_IS_OVER),
             self.shard.poll_timeout(),
@@ -422,7 +397,7 @@ impl Worker {
     /// Sends the answers that events have brought, those of one connection together.
     #[inline(always)]
     pub(crate) fn flush_answers(&mut self, now: Now, out: &mut Outbox) {
-        if self.has_push_output() || !(self.answered.is_empty() && self.woken.is_empty()) {
+        if self.has_push_output() || !self.answered.is_empty() || self.requests.has_woken() {
             self.flush_output(now, out);
         }
     }
@@ -434,12 +409,12 @@ impl Worker {
             if self.has_push_output() {
                 self.flush_pushes(now, out);
             }
-            if self.answered.is_empty() && self.woken.is_empty() {
+            if self.answered.is_empty() && !self.requests.has_woken() {
                 return;
             }
-            while let Some(ticket) = self.woken.pop_front() {
+            while let Some(id) = self.requests.pop_woken() {
                 self.keep_routed(out);
-                self.resume(now, ticket, pending::Event::Moved, out);
+                self.resume_request(now, id, pending::Event::Moved, out);
                 self.settle(now, out);
             }
             self.keep_routed(out);
@@ -503,10 +478,13 @@ impl Worker {
         {
             self.handle_shard_move_timeout(now, out);
         }
-        while let Some((_, ticket)) = pop_due(&mut self.deadlines, now) {
-            self.resume(now, ticket, pending::Event::Timeout, out);
+        while let Some(id) = self.requests.pop_expired(now) {
+            self.resume_request(now, id, pending::Event::Timeout, out);
         }
-        while let Some((_, id)) = pop_due(&mut self.timers, now) {
+        while let Some(&(due_us, id)) = self.timers.first()
+            && due_us <= now.monotonic_us
+        {
+            self.timers.pop_first();
             if let Some(live) = self.connections.get_mut(id) {
                 live.timer = None;
             }
@@ -514,7 +492,7 @@ impl Worker {
                 connection.handle_timeout(context)
             });
         }
-        self.refuse_stalled_requests(now, out);
+        self.reject_stalled_frames(now, out);
         self.loan_poll_us = now.monotonic_us + LOAN_POLL_US;
         self.budget.release_unused_loan();
         let due_us = self.cluster.poll_timeout();
@@ -530,7 +508,7 @@ impl Worker {
         }
         if self.draining.is_some_and(|at| at <= now.monotonic_us) {
             self.draining = Some(DRAIN_IS_OVER);
-            for id in numbers(&self.connections) {
+            for id in self.connections.ids() {
                 self.with_connection(now, id, out, |connection, context| {
                     connection.close(Disconnect::Drained, context);
                 });
@@ -574,11 +552,11 @@ impl Worker {
                 // What comes meanwhile stands behind them.
                 let mut frames = std::mem::take(&mut self.frames);
                 for frame in frames.drain(..) {
-                    self.begin(now, frame, out);
+                    self.begin_request(now, frame, out);
                 }
                 frames.append(&mut self.frames);
                 self.frames = frames;
-            } else if let Some(id) = self.budget.next_admitted() {
+            } else if let Some(id) = self.budget.next_admitted().map(ConnectionId) {
                 self.with_connection(now, id, out, |connection, context| {
                     connection.handle_admitted(context);
                 });
@@ -599,17 +577,5 @@ impl Worker {
             }
         }
         self.post.hand_over(out);
-    }
-}
-
-/// The numbers of what is there, in an order that is the same each time.
-fn numbers<T>(places: &Places<T>) -> Vec<u64> {
-    places.iter().map(|(number, _)| number).collect()
-}
-
-fn pop_due(set: &mut SortedSet<(u64, u64)>, now: Now) -> Option<(u64, u64)> {
-    match set.first() {
-        Some((at, _)) if *at <= now.monotonic_us => set.pop_first(),
-        _ => None,
     }
 }

@@ -7,9 +7,51 @@ use crate::config::FetchColdMode;
 use crate::io::Socket;
 use crate::mail::{Ask, Mail, Outbox, QuorumAsk};
 use crate::net::{ColdMode, Connection, ConnectionContext, ConnectionSettings, Disconnect};
-use crate::types::{Desk, Now, ShardId};
+use crate::server::requests::RequestId;
+use crate::types::{Desk, Now, Places, ShardId};
 use smallvec::SmallVec;
 use std::net::SocketAddr;
+
+/// Identifies a connection on its shard. `net` and the tokens of its operations carry the bare number.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(in crate::server) struct ConnectionId(pub(in crate::server) u64);
+
+/// The connections of a shard. The id of one that has closed or migrated finds nothing.
+#[derive(Default)]
+pub(super) struct ConnectionTable(Places<Live>);
+
+impl ConnectionTable {
+    /// Allocates an id for [`ConnectionTable::put`], because a connection must know its own.
+    pub(super) fn allocate(&mut self) -> ConnectionId {
+        ConnectionId(self.0.open())
+    }
+
+    pub(super) fn put(&mut self, id: ConnectionId, live: Live) {
+        self.0.put(id.0, live);
+    }
+
+    #[inline(always)]
+    pub(super) fn get_mut(&mut self, id: ConnectionId) -> Option<&mut Live> {
+        self.0.get_mut(id.0)
+    }
+
+    pub(super) fn remove(&mut self, id: ConnectionId) -> Option<Live> {
+        self.0.remove(id.0)
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    pub(super) fn iter(&self) -> impl Iterator<Item = &Live> {
+        self.0.iter().map(|(_, live)| live)
+    }
+
+    /// In a deterministic order.
+    pub(super) fn ids(&self) -> Vec<ConnectionId> {
+        self.0.iter().map(|(id, _)| ConnectionId(id)).collect()
+    }
+}
 
 impl Worker {
     pub(super) fn welcome(
@@ -20,7 +62,7 @@ impl Worker {
         listener: usize,
         out: &mut Outbox,
     ) {
-        let id = self.connections.open();
+        let id = self.connections.allocate();
         let settings = ConnectionSettings {
             request_bytes_max: self.config.socket_request_bytes_max as usize,
             idle_us: self
@@ -40,11 +82,11 @@ impl Worker {
         session.client_memory = self.client_memory.clone();
         session.faulty_clients = Some(self.faulty_clients.clone());
         session.share_sessions = self.share_sessions.clone();
-        let connection = Connection::new(id, socket, peer, settings, now);
+        let connection = Connection::new(id.0, socket, peer, settings, now);
         let mut live = Live {
             connection,
             session,
-            tickets: SmallVec::new(),
+            suspended: SmallVec::new(),
             timer: None,
             is_answered: false,
             migrates_to: None,
@@ -69,7 +111,7 @@ impl Worker {
     pub(super) fn with_connection(
         &mut self,
         now: Now,
-        id: u64,
+        id: ConnectionId,
         out: &mut Outbox,
         act: impl FnOnce(&mut Connection, &mut ConnectionContext<'_, crate::job::BoxedJob>),
     ) {
@@ -113,7 +155,7 @@ impl Worker {
         }
     }
 
-    fn finish(&mut self, now: Now, id: u64, out: &mut Outbox) {
+    fn finish(&mut self, now: Now, id: ConnectionId, out: &mut Outbox) {
         let mut live = self.connections.remove(id).expect("it has just been used");
         self.metrics.counters.connections_closed += 1;
         let turnover = self.metrics.turnover.entry(live.session.listener);
@@ -122,32 +164,21 @@ impl Worker {
         if let Some(timer) = live.timer {
             self.timers.remove(&(timer, id));
         }
-        self.large_requests.connection_closed(id);
+        self.requests.large_mut().connection_closed(id);
         if let Some(link) = live.session.push.as_ref().and_then(|push| push.link) {
             self.shard.replicator().into_pusher().close(link);
         }
-        for ticket in std::mem::take(&mut live.tickets) {
-            let request = self
-                .pending
-                .remove(ticket)
-                .expect("its requests are pending");
-            if let Some(deadline) = request.pending.deadline_us() {
-                self.deadlines.remove(&(deadline, ticket));
-                // Any other request has left copies with the shards that it asked, until they answer.
-                self.large_requests.end(ticket, &mut self.frames);
-            }
-            if let Some(lent) = request.lent {
-                self.orphans.insert(ticket, lent);
-            }
+        for request in std::mem::take(&mut live.suspended) {
+            let handler = self.requests.abandon(request, &mut self.frames);
             let mut asks = Asks::default();
-            let mut context = context_of!(self, now, live, asks);
-            request.pending.abandon(&mut context);
-            self.send_asks(now, ticket, &mut asks, out);
+            handler.abandon(&mut context_of!(self, now, live, asks));
+            self.send_asks(now, request, &mut asks, out);
         }
         if live.session.share_connection.is_some() {
             let mut asks = Asks::default();
             share_sessions::close_all(&mut context_of!(self, now, live, asks));
-            self.send_asks(now, 0, &mut asks, out);
+            // These asks get no answer, so the id is not used.
+            self.send_asks(now, RequestId(0), &mut asks, out);
         }
         let peer = live.connection.peer();
         let left = Mail::LeftListener {

@@ -22,10 +22,10 @@ impl Worker {
         Throughput {
             Gauge kafka_network_requestchannel_requestqueuesize
                 "Requests that wait for memory before their handler begins."
-                => (worker.metrics.memory_wait_count() + worker.large_requests.deferred_count()) as u64;
+                => (worker.metrics.memory_wait_count() + worker.requests.large().deferred_count()) as u64;
             Gauge kafka_network_requestchannel_responsequeuesize
                 "Responses that are ready and not completely sent."
-                => worker.connections.iter().map(|(_, live)| live.connection.responses_waiting() as u64).sum::<u64>();
+                => worker.connections.iter().map(|live| live.connection.responses_waiting() as u64).sum::<u64>();
             Counter kafka_server_fetchsessioncache_incrementalfetchsessionevictions_total
                 "Fetch sessions that were closed because they had outgrown a limit." => worker.metrics.fetch_session_evictions;
         }
@@ -174,7 +174,7 @@ impl Worker {
             let counts = self.metrics.turnover.get(&listener);
             counts.copied().unwrap_or_default()
         });
-        let software = self.connections.iter().map(|(_, live)| {
+        let software = self.connections.iter().map(|live| {
             let session = &live.session;
             (session.listener, session.activity.software.as_deref())
         });
@@ -207,13 +207,12 @@ impl Worker {
         let (bytes_out, bytes_out_gone) = self.metrics.bytes_out_by_topic(name);
         let mut connections = vec![0; self.identity.advertised.len()];
         let mut fetch_sessions = 0;
-        for (_, live) in self.connections.iter() {
+        for live in self.connections.iter() {
             connections[live.session.listener] += 1;
             fetch_sessions += u64::from(live.session.fetch_session.is_some());
         }
         let waiting = |is: fn(&Pending) -> bool| {
-            let pending = self.pending.iter();
-            pending.filter(|(_, request)| is(&request.pending)).count() as u64
+            self.requests.iter().filter(|it| is(&it.handler)).count() as u64
         };
         let mut rows = self.metrics.rows();
         rows.extend(self.shard.stages());

@@ -3,11 +3,12 @@
 use super::{Live, Worker};
 use crate::api::pending::Pending;
 use crate::metrics::{
-    Arrival, ClientKey, ClientTable, Excess, FETCH_OF_FOLLOWER, Origin, OversizedLog, Requests,
+    ClientKey, ClientTable, Excess, FETCH_OF_FOLLOWER, Origin, OversizedLog, Requests,
     ShardDiagnostics, Snapshot,
 };
-use crate::net::{Disconnect, SlotId};
+use crate::net::Disconnect;
 use crate::security::host_address;
+use crate::server::requests::Request;
 use crate::types::{Now, PartitionId};
 use crate::wire::ApiKey;
 use millstream_client::diagnostics::{
@@ -77,17 +78,11 @@ impl Worker {
     /// Offers a request to the slow log. `pending` is its state, unless it was answered at once.
     #[cold]
     #[inline(never)]
-    pub(super) fn record_slow(
-        &mut self,
-        now: Now,
-        (id, slot): (u64, SlotId),
-        arrival: Arrival,
-        pending: Option<&Pending>,
-    ) {
-        let Some(live) = self.connections.get_mut(id) else {
+    pub(super) fn record_slow(&mut self, now: Now, request: Request, pending: Option<&Pending>) {
+        let Some(live) = self.connections.get_mut(request.connection) else {
             return;
         };
-        let meter = live.connection.meter(slot);
+        let meter = live.connection.meter(request.slot);
         let image = self.shard.image();
         let origin = || {
             live.origin(match pending {
@@ -97,9 +92,8 @@ impl Worker {
                 _ => None,
             })
         };
-        self.metrics
-            .slow
-            .record(now, (id, slot.0), (meter, arrival), origin);
+        let key = (request.connection.0, request.slot.0);
+        (self.metrics.slow).record(now, key, (meter, request.arrival), origin);
     }
 
     pub(super) fn diagnose(
@@ -212,7 +206,7 @@ impl Worker {
 
     fn add_clients(&mut self, now: Now, document: &mut Diagnostics) {
         let open = self.connections.iter();
-        let open = open.map(|(_, live)| (live.client_key(), live.session.activity.usage));
+        let open = open.map(|live| (live.client_key(), live.session.activity.usage));
         let clients = self.diagnostics.clients.with_open(now, open);
         document.clients_truncated = clients.is_truncated;
         for (key, usage) in clients.usages {

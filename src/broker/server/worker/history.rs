@@ -1,6 +1,6 @@
 //! A worker's part of the broker's history: its figures by the second, and which of its handlers have been slow.
 
-use super::Worker;
+use super::{ConnectionId, Worker};
 use crate::job::JobOutput;
 use crate::limits::API_KEYS;
 use crate::metrics::{HistoryLog, Seen, Snapshot, Wait, WaitFor};
@@ -138,7 +138,7 @@ impl Worker {
 
     /// Ends the lap of a request's handler.
     #[inline(never)]
-    pub(super) fn end_request_lap(&mut self, now: Now, connection: u64, key: ApiKey) {
+    pub(super) fn end_request_lap(&mut self, now: Now, connection: ConnectionId, key: ApiKey) {
         let what = match usize::try_from(key.0) {
             Ok(0..API_KEYS) => key.name(),
             _ => "a request of Millstream's own",
@@ -187,7 +187,8 @@ impl Worker {
         requests.record_open_waits(now_us);
         let mut client_id = |wait: &Wait| match wait.what {
             WaitFor::Quota(id) | WaitFor::FullSocket(id) => {
-                Some(clip(self.connections.get_mut(id)?.session.client_id.as_deref()?).to_owned())
+                let live = self.connections.get_mut(ConnectionId(id))?;
+                Some(clip(live.session.client_id.as_deref()?).to_owned())
             }
             WaitFor::LocalCommit
             | WaitFor::Replication(_)

@@ -1,6 +1,6 @@
 //! Start-up, cluster membership and controlled shutdown.
 
-use super::{Worker, numbers};
+use super::Worker;
 use crate::api::pending;
 use crate::cluster::peers::PeerContext;
 use crate::cluster::{Cluster, Phase};
@@ -176,10 +176,10 @@ impl Worker {
         self.shard.close_voter(now, out);
         self.cluster.begin_drain(now);
         // Long polls are answered with what there is.
-        for ticket in numbers(&self.pending) {
-            self.resume(now, ticket, pending::Event::Timeout, out);
+        for id in Vec::from_iter(self.requests.iter().map(|it| it.request.id)) {
+            self.resume_request(now, id, pending::Event::Timeout, out);
         }
-        for id in numbers(&self.connections) {
+        for id in self.connections.ids() {
             self.with_connection(now, id, out, |connection, context| {
                 connection.drain(Disconnect::Drained, context);
             });

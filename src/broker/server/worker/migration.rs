@@ -4,7 +4,7 @@
 //! The connection stops admitting requests, finishes those in flight, and travels with its session when no operation on
 //! its socket is outstanding. The order of its requests is therefore kept, and the client notices nothing.
 
-use super::{Live, Worker};
+use super::{ConnectionId, Live, Worker};
 use crate::mail::{Mail, Outbox};
 use crate::net::Disconnect;
 use crate::types::{Now, Offset, ShardId};
@@ -21,7 +21,7 @@ impl Worker {
     /// Chooses a shard for a connection that has had its first response since the active shards changed. Busy connections
     /// come first, so the new shards get equal numbers of them.
     #[cold]
-    pub(super) fn deal_connection(&mut self, id: u64) {
+    pub(super) fn deal_connection(&mut self, id: ConnectionId) {
         let (own, active) = (self.shard.id(), self.active_shards);
         let Some(live) = self.connections.get_mut(id) else {
             return;
@@ -48,7 +48,7 @@ impl Worker {
 
     /// Ends a connection's window, and begins its migration if another shard suits it better.
     #[cold]
-    pub(super) fn review_affinity(&mut self, now: Now, id: u64) {
+    pub(super) fn review_affinity(&mut self, now: Now, id: ConnectionId) {
         let Some(live) = self
             .connections
             .get_mut(id)
@@ -71,13 +71,13 @@ impl Worker {
 
     /// Sends a quiescent connection to its target.
     #[cold]
-    pub(super) fn emigrate(&mut self, id: u64, target: ShardId, out: &mut Outbox) {
+    pub(super) fn emigrate(&mut self, id: ConnectionId, target: ShardId, out: &mut Outbox) {
         let mut live = self
             .connections
             .remove(id)
             .expect("the caller has just used it");
         debug_assert!(
-            live.tickets.is_empty(),
+            live.suspended.is_empty(),
             "a quiescent connection has no request"
         );
         if let Some(timer) = live.timer.take() {
@@ -106,8 +106,8 @@ impl Worker {
             return out.mail.push_back((from, Mail::Migrate(migrant)));
         }
         let mut live = migrant.live;
-        let id = self.connections.open();
-        live.connection.resume_as(id);
+        let id = self.connections.allocate();
+        live.connection.resume_as(id.0);
         live.migrates_to = None;
         live.is_answered = false;
         if !self.active_shards.contains(self.shard.id()) {

@@ -1,6 +1,6 @@
 //! Carries the frames of push links between their connections and the shard (`shard/data/push`).
 
-use super::{Live, Worker};
+use super::{ConnectionId, Live, Worker};
 use crate::api::open_push;
 use crate::api::request::Asks;
 use crate::mail::Outbox;
@@ -32,7 +32,7 @@ impl Worker {
     /// Handles a follower's frame.
     #[inline(never)]
     pub(super) fn on_push_frame(&mut self, now: Now, frame: Frame, out: &mut Outbox) {
-        let id = frame.connection;
+        let id = ConnectionId(frame.connection);
         let Some(live) = self.connections.get_mut(id) else {
             return;
         };
@@ -41,7 +41,13 @@ impl Worker {
             let push = live.session.push.as_mut().expect("it is a push link");
             let mut pusher = self.shard.replicator().into_pusher();
             let link = *push.link.get_or_insert_with(|| {
-                pusher.open(now, id, push.follower, push.window_bytes, push.heartbeat_ms)
+                pusher.open(
+                    now,
+                    id.0,
+                    push.follower,
+                    push.window_bytes,
+                    push.heartbeat_ms,
+                )
             });
             if pusher.on_frame(now, link, frame.pieces, out).is_ok() {
                 return;
@@ -78,6 +84,7 @@ impl Worker {
         while for_followers
             && let Some((id, output)) = self.shard.replicator().into_pusher().next_output(now, out)
         {
+            let id = ConnectionId(id);
             self.with_connection(now, id, out, |connection, context| match output {
                 LinkOutput::Send {
                     frame,

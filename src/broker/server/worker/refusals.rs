@@ -1,13 +1,13 @@
 //! Counts and logs rejected requests.
 
-use super::Worker;
+use super::{ConnectionId, Worker};
 use crate::metadata::Image;
 use crate::types::{Now, Uuid};
 use crate::wire::{ApiKey, ErrorCode, Refusal};
 
 impl Worker {
     /// A request was refused: counted, and said once in the broker's log.
-    pub(super) fn refused(&mut self, now: Now, connection: u64, refusal: &Refusal) {
+    pub(super) fn refused(&mut self, now: Now, connection: ConnectionId, refusal: &Refusal) {
         let Some(live) = self.connections.get_mut(connection) else {
             return;
         };

@@ -1,6 +1,6 @@
 //! Delivers each completion and message to the part of the shard that handles it.
 
-use super::Worker;
+use super::{ConnectionId, Worker};
 use crate::api::pending;
 use crate::cluster::Proposal;
 use crate::controller::admin::AdminAsk;
@@ -9,6 +9,7 @@ use crate::job::JobOutput;
 use crate::mail::{
     Answer, Ask, BalancerAsk, InspectAsk, Inspected, Mail, Outbox, QuorumAsk, StopStep,
 };
+use crate::server::requests::RequestId;
 use crate::types::{Desk, Now, ReturnTo, ShardId};
 use crate::wire::ApiKey;
 
@@ -72,7 +73,7 @@ impl Worker {
                     answer: Answer::Produce(parts),
                 } => {
                     self.post.give_credit_back(from);
-                    self.handle_produced(now, ticket, parts, out);
+                    self.on_produce_results(now, RequestId(ticket), parts, out);
                 }
                 mail => self.handle_mail(now, from, mail, out),
             }
@@ -109,10 +110,10 @@ impl Worker {
                 outcome => unreachable!("a listener does not end with {outcome:?}"),
             },
             Token::Connection(id) if matches!(completion.outcome, Outcome::Done(_)) => {
-                self.handshake_stepped(now, id, completion.outcome, out);
+                self.handshake_stepped(now, ConnectionId(id), completion.outcome, out);
             }
             Token::Connection(id) => {
-                self.with_connection(now, id, out, |connection, context| {
+                self.with_connection(now, ConnectionId(id), out, |connection, context| {
                     connection.handle(completion.outcome, context);
                 });
             }
@@ -169,12 +170,12 @@ impl Worker {
                 desk: Desk::Requests,
                 ticket,
                 answer: Answer::Produce(parts),
-            } if self.shards > 1 => self.handle_produced(now, ticket, parts, out),
+            } if self.shards > 1 => self.on_produce_results(now, RequestId(ticket), parts, out),
             Mail::Answer {
                 desk: Desk::Requests,
                 ticket,
                 answer,
-            } => self.resume(now, ticket, pending::Event::Answer(answer), out),
+            } => self.resume_request(now, RequestId(ticket), pending::Event::Answer(answer), out),
             Mail::Answer {
                 desk: Desk::Console,
                 ticket,
@@ -201,7 +202,7 @@ impl Worker {
                 cluster.set_offline(partition, is_missing, shard, context);
             }),
 
-            Mail::Moved { ticket } => self.woken.push_back(ticket),
+            Mail::Moved { ticket } => self.requests.wake(RequestId(ticket)),
             mail @ (Mail::Watch { .. } | Mail::Unwatch { .. } | Mail::Trace(_) | Mail::Journal) => {
                 self.shard.on_mail(now, mail, out)
             }

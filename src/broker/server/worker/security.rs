@@ -1,6 +1,6 @@
 //! Secures accepted connections as their listener demands.
 
-use super::{Live, Worker};
+use super::{ConnectionId, Live, Worker};
 use crate::config::BrokerConfig;
 use crate::io::{HandshakeStep, Outcome};
 use crate::job::JobOutput;
@@ -48,7 +48,7 @@ impl Worker {
     pub(super) fn handshake_stepped(
         &mut self,
         now: Now,
-        id: u64,
+        id: ConnectionId,
         outcome: Outcome<JobOutput>,
         out: &mut Outbox,
     ) {

@@ -1,18 +1,19 @@
 //! Follows the Produce and Fetch requests of connections that have asked for traces.
 
-use super::Worker;
+use super::{ConnectionId, Worker};
 use crate::api::pending::Pending;
 use crate::api::request::{Asks, Progress};
 use crate::mail::{Ask, Mail};
-use crate::net::{Phase, SlotId, Tracing};
-use crate::types::{Now, ReturnTo};
+use crate::net::{Phase, Tracing};
+use crate::server::requests::Request;
+use crate::types::Now;
 use crate::wire::ApiKey;
 use millstream_formats::internal::TraceStage;
 
 impl Worker {
     /// The traces of a connection, if it has asked for them.
     #[inline(never)]
-    pub(super) fn tracing(&mut self, id: u64) -> Option<&mut Tracing> {
+    pub(super) fn tracing(&mut self, id: ConnectionId) -> Option<&mut Tracing> {
         let live = self.connections.get_mut(id)?;
         (live.session.wants_traces).then(|| live.connection.tracing())
     }
@@ -23,8 +24,9 @@ impl Worker {
     pub(super) fn begin_trace(
         &mut self,
         now: Now,
-        (ticket, id, slot): (u64, u64, SlotId),
-        (api, came_us): (Option<(ApiKey, i16)>, u64),
+        request: Request,
+        api: Option<(ApiKey, i16)>,
+        came_us: u64,
         progress: &Progress,
         asks: &Asks,
     ) {
@@ -33,13 +35,13 @@ impl Worker {
             Some((ApiKey::FETCH, 12..)) => Phase::LookingUp,
             _ => return,
         };
-        let from = ReturnTo::request(self.shard.id(), ticket);
+        let from = request.id.reply_target(self.shard.id());
         // The time of an event does not include the handlers that have run before it in the same round.
         let began_us = now.monotonic_us.max(self.history.laps.ended_us());
-        if let Some(tracing) = self.tracing(id) {
-            tracing.begin(slot, from, came_us..began_us, phase);
+        if let Some(tracing) = self.tracing(request.connection) {
+            tracing.begin(request.slot, from, came_us..began_us, phase);
         }
-        self.continue_trace(now, (id, slot), progress, asks);
+        self.continue_trace(now, request, progress, asks);
     }
 
     /// Notes what a request waits for next, and tells the shards that it is about to ask.
@@ -48,11 +50,11 @@ impl Worker {
     pub(super) fn continue_trace(
         &mut self,
         now: Now,
-        (id, slot): (u64, SlotId),
+        request: Request,
         progress: &Progress,
         asks: &Asks,
     ) {
-        let Some(live) = self.connections.get_mut(id) else {
+        let Some(live) = self.connections.get_mut(request.connection) else {
             return;
         };
         let tracing = live.connection.tracing();
@@ -62,9 +64,9 @@ impl Worker {
                 (false, true) => Phase::Waiting(TraceStage::RemoteRead),
                 (false, false) => Phase::Waiting(TraceStage::LongPoll),
             };
-            tracing.enter(slot, phase, now.monotonic_us);
+            tracing.enter(request.slot, phase, now.monotonic_us);
         }
-        let Some(milestones) = tracing.milestones(slot) else {
+        let Some(milestones) = tracing.milestones(request.slot) else {
             return;
         };
         for (to, ask) in &asks.asks {
