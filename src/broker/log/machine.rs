@@ -250,22 +250,6 @@ pub struct Sealed {
     pub snapshot: Option<(Offset, Vec<u8>)>,
 }
 
-impl super::ExpiryCursor {
-    /// Returns whether it has reached the end of the log's producers, and so is at the start again.
-    pub(crate) fn expire_in(&mut self, log: &mut Log, now: Timestamp) -> bool {
-        let expiration_ms = log.config.producer_expiration_ms;
-        log.producers.expire(now, expiration_ms, self).1
-    }
-}
-
-impl super::DeferredSnapshot {
-    /// Takes the snapshot of a roll to `new_base` if it is large. [`Log::roll`] then encodes none.
-    pub(crate) fn before_roll(log: &mut Log, new_base: Offset) -> Option<Self> {
-        log.producers.reach(new_base);
-        log.producers.take_large_snapshot()
-    }
-}
-
 impl Log {
     /// A log without records, its first segment at `base`.
     pub fn empty(config: impl Into<Arc<LogConfig>>, base: Offset, created: Timestamp) -> Log {
@@ -992,6 +976,23 @@ impl Log {
         let mut cursor = super::ExpiryCursor::START;
         let expiration_ms = self.config.producer_expiration_ms;
         self.producers.expire(now, expiration_ms, &mut cursor).0
+    }
+
+    /// A bounded step of [`Log::expire_producers`]. Returns whether the cursor has reached the last producer, and so is at
+    /// the start again.
+    pub(crate) fn expire_producers_from(
+        &mut self,
+        cursor: &mut super::ExpiryCursor,
+        now: Timestamp,
+    ) -> bool {
+        let expiration_ms = self.config.producer_expiration_ms;
+        self.producers.expire(now, expiration_ms, cursor).1
+    }
+
+    /// Takes the producer snapshot of a roll to `new_base` if it is large. [`Log::roll`] then encodes none.
+    pub(crate) fn defer_snapshot(&mut self, new_base: Offset) -> Option<super::DeferredSnapshot> {
+        self.producers.reach(new_base);
+        self.producers.take_large_snapshot()
     }
 
     /// Where `offset` lies, or a position before it.

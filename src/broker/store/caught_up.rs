@@ -10,7 +10,6 @@ use super::{Background, Store, files, jobs};
 use crate::batch::crc32c;
 use crate::io::Disk;
 use crate::job::Operations;
-use crate::log::Log;
 use crate::types::{Now, Offset, Timestamp};
 use std::path::Path;
 
@@ -20,35 +19,38 @@ pub(super) const FILE_NAME: &str = "millstream.caught-up";
 const RENEWALS: i64 = 8;
 const RENEWAL_MS_MIN: i64 = 60_000;
 
-/// The high watermark has just advanced, and the log has all records before the leader's.
-#[inline(never)]
-pub(crate) fn note_caught_up(
-    store: &mut Store,
-    delete_retention_ms: i64,
-    now: Now,
-    out: &mut Operations,
-) {
-    let renewal_ms = (delete_retention_ms / RENEWALS).max(RENEWAL_MS_MIN);
-    if was_caught_up_within(&store.log, renewal_ms, now)
-        || store.is_shut()
-        || store.in_flight.has(|it| matches!(it, Background::CaughtUp))
-    {
-        return;
+impl Store {
+    /// The high watermark has just advanced, and the log has all records before the leader's.
+    #[inline(never)]
+    pub(crate) fn note_caught_up(
+        &mut self,
+        delete_retention_ms: i64,
+        now: Now,
+        out: &mut Operations,
+    ) {
+        let renewal_ms = (delete_retention_ms / RENEWALS).max(RENEWAL_MS_MIN);
+        if self.was_caught_up_within(renewal_ms, now)
+            || self.is_shut()
+            || self.in_flight.has(|it| matches!(it, Background::CaughtUp))
+        {
+            return;
+        }
+        let high_watermark = self.log.high_watermark();
+        self.log.caught_up = Some((now.wall, high_watermark));
+        let job = jobs::Note {
+            path: self.directory.join(FILE_NAME),
+            content: encode(now.wall, high_watermark).into_bytes(),
+        };
+        self.in_flight.submit(Background::CaughtUp, job, out);
     }
-    let high_watermark = store.log.high_watermark();
-    store.log.caught_up = Some((now.wall, high_watermark));
-    let job = jobs::Note {
-        path: store.directory.join(FILE_NAME),
-        content: encode(now.wall, high_watermark).into_bytes(),
-    };
-    store.in_flight.submit(Background::CaughtUp, job, out);
-}
 
-/// Whether the log still has the records with which it was caught up less than `ms` ago.
-pub(super) fn was_caught_up_within(log: &Log, ms: i64, now: Now) -> bool {
-    log.caught_up.is_some_and(|(time, high_watermark)| {
-        (0..ms).contains(&now.wall.0.saturating_sub(time.0)) && high_watermark <= log.log_end()
-    })
+    /// Whether the log still has the records with which it was caught up less than `ms` ago.
+    pub(super) fn was_caught_up_within(&self, ms: i64, now: Now) -> bool {
+        self.log.caught_up.is_some_and(|(time, high_watermark)| {
+            (0..ms).contains(&now.wall.0.saturating_sub(time.0))
+                && high_watermark <= self.log.log_end()
+        })
+    }
 }
 
 /// A file that is damaged or cannot be read counts as missing.

@@ -9,7 +9,7 @@ use super::compaction::{Compaction, CompactionFault, CompactionMeans, SegmentSwa
 use super::{Background, Event, Store, is_of_the_disk, jobs};
 use crate::io::{Disk, File};
 use crate::job::{Job, Operations, Pool};
-use crate::log::{CompactionRules, Replacement, TimeLookup, plan_on_shard};
+use crate::log::{CompactionRules, Replacement, TimeLookup};
 use crate::types::{Now, Offset};
 use bytes::Bytes;
 use std::io;
@@ -116,7 +116,7 @@ impl Store {
         (now, clock_ahead_ms): (Now, u64),
         out: &mut Operations,
     ) {
-        let mut plan = plan_on_shard(&mut self.log, rules, now.wall);
+        let mut plan = self.log.plan_compaction_on_shard(rules, now.wall);
         plan.clock_ahead_ms = clock_ahead_ms;
         let pass = Compaction::new(self.directory.clone(), plan, means);
         let job = self.cleaning.step(Box::new(pass));

@@ -8,8 +8,6 @@ use crate::job::Operations;
 use crate::log::Log;
 use std::io;
 
-pub(crate) struct Commits<'a>(pub(super) &'a mut Store);
-
 /// The pages of a commit that flushes are joining.
 pub(crate) struct OpenCommit {
     pub(crate) pages: PageWriter<AlignedBuffer>,
@@ -26,12 +24,12 @@ pub(crate) enum NotJoined {
     Needs(u64),
 }
 
-impl Commits<'_> {
-    /// Adds the queued flush to a commit. The store is not quiet until [`Commits::end_oldest`].
+impl Store {
+    /// Adds the queued flush to a commit. The store is not quiet until [`Store::end_oldest_commit`].
     #[inline]
-    pub(crate) fn join(self, commit: &mut OpenCommit) -> Result<(), NotJoined> {
-        let (log, store) = (self.0.log_state(), self.0);
-        let (marker, bytes) = store
+    pub(crate) fn join_commit(&mut self, commit: &mut OpenCommit) -> Result<(), NotJoined> {
+        let log = self.log_state();
+        let (marker, bytes) = self
             .durability
             .next_commit(&log)
             .ok_or(NotJoined::Ineligible)?;
@@ -41,7 +39,7 @@ impl Commits<'_> {
             return Err(NotJoined::Needs(space_for(entry_bytes)));
         }
         commit.entry_bytes = entry_bytes;
-        let label = Link::of(&mut store.journal).label(marker);
+        let label = Link::of(&mut self.journal).label(marker);
         let mut position = (log.size - bytes.len() as u64) as u32;
         // A batch's CRC omits its offset and epoch, which the page's checksum covers at the start of an entry.
         for batch in split_batches(bytes) {
@@ -50,19 +48,23 @@ impl Commits<'_> {
                 .push_contiguous(&label, log.segment, position, batch);
             position += batch.len() as u32;
         }
-        store.durability.join_commit(&log);
+        self.durability.join_commit(&log);
         Ok(())
     }
 
     /// The journal does not take the queued flush.
-    pub(crate) fn bypass(self, out: &mut Operations) {
-        self.0.run_syncs(out, Durability::bypass_journal);
+    pub(crate) fn bypass_journal(&mut self, out: &mut Operations) {
+        self.run_syncs(out, Durability::bypass_journal);
     }
 
     /// Takes the result of the oldest commit in flight.
     #[inline]
-    pub(crate) fn end_oldest(self, result: io::Result<()>, out: &mut Operations) -> Option<Event> {
-        self.0.sync_ended(Step::Commit, result, out)
+    pub(crate) fn end_oldest_commit(
+        &mut self,
+        result: io::Result<()>,
+        out: &mut Operations,
+    ) -> Option<Event> {
+        self.sync_ended(Step::Commit, result, out)
     }
 }
 

@@ -45,7 +45,7 @@ pub(crate) mod epochs;
 mod excision;
 pub(crate) mod exhaustion;
 mod fetched;
-pub(crate) mod file_check;
+mod file_check;
 pub mod files;
 pub(crate) mod full_disk;
 pub(crate) mod gaps;
@@ -59,7 +59,7 @@ pub(crate) mod letter_case;
 mod load;
 pub(crate) mod log_dir_check;
 mod metadata_copy;
-pub(crate) mod preallocation;
+mod preallocation;
 pub mod quarantine;
 mod read;
 mod relocation;
@@ -80,7 +80,6 @@ pub(crate) mod upload;
 mod voter_files;
 
 pub(crate) use append::AwaitedWrite;
-pub(crate) use caught_up::note_caught_up;
 pub use cleaning::{Compacted, HeldSegment};
 pub(crate) use commits::{NotJoined, OpenCommit};
 pub use compaction::{
@@ -120,7 +119,7 @@ use bytes::{Bytes, BytesMut};
 use cleaning::Cleaning;
 use closed_files::ClosedFiles;
 use durability::Durability;
-use file_check::{FileCheckState, FileChecks};
+use file_check::FileCheckState;
 use health::Health;
 use in_flight::{Background, InFlight};
 use preallocation::Preallocation;
@@ -273,13 +272,6 @@ pub struct Store {
     journal: Option<Box<journal::Link>>,
 }
 
-impl log::ExpiryCursor {
-    /// [`log::ExpiryCursor::expire_in`] for a store's log.
-    pub(crate) fn expire_in_store(&mut self, store: &mut Store, now: Now) -> bool {
-        self.expire_in(&mut store.log, now.wall)
-    }
-}
-
 impl Store {
     /// Takes over a loaded log, durable up to `recovery_point`, and the open file of its active
     /// segment.
@@ -341,6 +333,15 @@ impl Store {
     /// Forgets producers not heard of for `producer.id.expiration.ms`.
     pub fn expire_producers(&mut self, now: Now) {
         self.log.expire_producers(now.wall);
+    }
+
+    /// See [`Log::expire_producers_from`].
+    pub(crate) fn expire_producers_from(
+        &mut self,
+        cursor: &mut log::ExpiryCursor,
+        now: Now,
+    ) -> bool {
+        self.log.expire_producers_from(cursor, now.wall)
     }
 
     /// Has the next batch begin a segment.
@@ -504,7 +505,7 @@ impl Store {
             }
             (Background::Restoring(occasion), Outcome::Done(output)) => {
                 let result = output.of::<removed_segments::RestoreFiles>();
-                FileChecks::of(self).end(occasion, result, out)
+                self.end_file_check(occasion, result, out)
             }
             // After a failure, the next process verifies the segments instead.
             (Background::AbortChecksums, Outcome::Done(_)) => None,
@@ -557,12 +558,12 @@ impl Store {
     /// `false` if there is nothing to do.
     pub(crate) fn begin_close(&mut self, out: &mut Operations) -> bool {
         assert!(self.is_quiet(), "a store closes when nothing is in flight");
-        FileChecks::of(self).begin_last(out) || self.seal_to_close(out)
+        self.begin_last_file_check(out) || self.seal_to_close(out)
     }
 
     /// `false` if nothing was appended since the start, and all of it is durable, its producer snapshot too.
     fn seal_to_close(&mut self, out: &mut Operations) -> bool {
-        abort_checksums::write(self, out);
+        self.write_abort_checksums(out);
         let is_durable =
             !self.touched && self.log.flushed() == self.log.log_end() && !self.log.wants_snapshot();
         if is_durable && !self.durability.epochs().is_stale() || self.is_offline() {
@@ -656,12 +657,12 @@ impl Store {
     /// Seals the active segment and begins the next one at the log's end. The lane is free.
     fn roll(&mut self, base: Offset, now: Now, out: &mut Operations) {
         self.staging.rolled();
-        let snapshot = crate::log::DeferredSnapshot::before_roll(&mut self.log, base);
+        let snapshot = self.log.defer_snapshot(base);
         let sealed = self.log.roll(base, now.wall);
         // First the file that appends wait for, then the sync that nothing waits for.
         self.open_next(base, out);
         self.seal(sealed, snapshot, base, out);
-        abort_checksums::write(self, out);
+        self.write_abort_checksums(out);
     }
 
     /// Makes the file of the segment that the log has rolled to. If a substitute is renamed first, the opening that follows
@@ -847,7 +848,7 @@ impl Store {
         }
         self.durability.appended(&self.log, bytes);
         if self.preallocation.appended(bytes) {
-            preallocation::review(self, out);
+            self.review_preallocation(out);
         }
         self.flush_if_awaited(out);
     }

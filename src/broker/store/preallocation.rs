@@ -109,7 +109,7 @@ impl Preallocation {
         }
     }
 
-    /// Counts an append, and returns whether a [`review`] is due.
+    /// Counts an append, and returns whether [`Store::review_preallocation`] is due.
     #[inline]
     pub(super) fn appended(&mut self, bytes: u64) -> bool {
         self.until_review = self.until_review.saturating_sub(bytes);
@@ -242,50 +242,52 @@ impl Spares {
     }
 }
 
-/// Begins what the appends since the last review call for.
-#[inline(never)]
-pub(super) fn review(store: &mut Store, out: &mut Operations) {
-    let is_extending = |it: &Background| matches!(it, Background::Reserving { then: None });
-    if store.in_flight.has(is_extending) {
-        return;
+impl Store {
+    /// Begins what the appends since the last review call for.
+    #[inline(never)]
+    pub(super) fn review_preallocation(&mut self, out: &mut Operations) {
+        let is_extending = |it: &Background| matches!(it, Background::Reserving { then: None });
+        if self.in_flight.has(is_extending) {
+            return;
+        }
+        let (segment, file) = (self.log.active_segment(), self.active.file());
+        let progress = Progress {
+            size: segment.size,
+            size_max: self.log.config().segment_bytes,
+            time: segment.modified,
+        };
+        match self.preallocation.plan(progress, file.volume()) {
+            Some(Action::Extend(length)) => {
+                let file = file.clone();
+                let what = Background::Reserving { then: None };
+                (self.in_flight).submit(what, jobs::Allocate { file, length }, out);
+            }
+            Some(Action::Spare(bytes)) => {
+                let directory = self.directory.clone();
+                let job = AllocateSpare { directory, bytes };
+                self.in_flight.submit(Background::Spare, job, out);
+            }
+            Some(Action::Roll) if !self.queue.iter().any(|it| it.staged.roll_first) => {
+                self.log.end_segment();
+            }
+            _ => {}
+        }
     }
-    let (segment, file) = (store.log.active_segment(), store.active.file());
-    let progress = Progress {
-        size: segment.size,
-        size_max: store.log.config().segment_bytes,
-        time: segment.modified,
-    };
-    match store.preallocation.plan(progress, file.volume()) {
-        Some(Action::Extend(length)) => {
-            let file = file.clone();
-            let what = Background::Reserving { then: None };
-            (store.in_flight).submit(what, jobs::Allocate { file, length }, out);
-        }
-        Some(Action::Spare(bytes)) => {
-            let directory = store.directory.clone();
-            let job = AllocateSpare { directory, bytes };
-            store.in_flight.submit(Background::Spare, job, out);
-        }
-        Some(Action::Roll) if !store.queue.iter().any(|it| it.staged.roll_first) => {
-            store.log.end_segment();
-        }
-        _ => {}
-    }
-}
 
-/// Gives back what spares have allocated, if the log has slowed down or the disk is filling up.
-pub(crate) fn release_unneeded(store: &mut Store, now: Now, out: &mut Operations) {
-    if store.is_shut() {
-        return;
-    }
-    let size = store.log.active_segment().size;
-    let (removes_spare, rolls) = store.preallocation.plan_release(size, now.wall);
-    if removes_spare {
-        let directory = store.directory.clone();
-        (store.in_flight).submit(Background::Spare, RemoveSpare { directory }, out);
-    }
-    if rolls {
-        store.roll_soon(now, out);
+    /// Gives back what spares have allocated, if the log has slowed down or the disk is filling up.
+    pub(crate) fn release_unneeded_spares(&mut self, now: Now, out: &mut Operations) {
+        if self.is_shut() {
+            return;
+        }
+        let size = self.log.active_segment().size;
+        let (removes_spare, rolls) = self.preallocation.plan_release(size, now.wall);
+        if removes_spare {
+            let directory = self.directory.clone();
+            (self.in_flight).submit(Background::Spare, RemoveSpare { directory }, out);
+        }
+        if rolls {
+            self.roll_soon(now, out);
+        }
     }
 }
 

@@ -1,7 +1,6 @@
 //! What replication needs of a store besides appends: a log start that survives a crash, a leader epoch for an empty
 //! log, and tombstones that reach every replica.
 
-use super::caught_up::was_caught_up_within;
 use super::load::UNKNOWN_HIGH_WATERMARK;
 use super::{Lane, Remembered, Store};
 use crate::batch::{HEADER_BYTES, Header};
@@ -180,7 +179,7 @@ impl Store {
         delete_retention_ms: i64,
         now: Now,
     ) -> bool {
-        !was_caught_up_within(&self.log, delete_retention_ms, now)
+        !self.was_caught_up_within(delete_retention_ms, now)
             && self.is_older_than(delete_retention_ms, now)
             && skips_offsets(records, self.log.next_offset())
     }

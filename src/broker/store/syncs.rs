@@ -1,6 +1,5 @@
 //! Runs the seals, flushes and journal steps that [`Durability`] decides on.
 
-use super::commits::Commits;
 use super::durability::{Durability, LogState, Step, SyncJob};
 use super::journal::{Guarded, Link, LogChange};
 use super::{Background, Event, Store, Unsynced, is_of_the_disk, jobs};
@@ -80,11 +79,6 @@ impl Store {
         wants_commit
     }
 
-    #[inline]
-    pub(crate) fn commits(&mut self) -> Commits<'_> {
-        Commits(self)
-    }
-
     /// Syncs what is durable only in the journal.
     pub(crate) fn begin_checkpoint(&mut self, out: &mut Operations) {
         self.run_syncs(out, Durability::begin_checkpoint);
@@ -152,13 +146,13 @@ impl Store {
                     let (job, snapshot) = (seal.job(), seal.snapshot.clone());
                     let step = Background::Syncing(Step::Seal(seal));
                     match snapshot {
-                        None => submit_seal(self, step, job, out),
+                        None => self.submit_seal(step, job, out),
                         Some(snapshot) => {
                             let job = jobs::SealWithSnapshot {
                                 seal: job,
                                 snapshot,
                             };
-                            submit_seal(self, step, job, out);
+                            self.submit_seal(step, job, out);
                         }
                     }
                 }
@@ -185,6 +179,24 @@ impl Store {
         }
     }
 
+    /// Submits either kind of seal, behind the journal's guard if it needs one.
+    fn submit_seal<J>(&mut self, step: Background, job: J, out: &mut Operations)
+    where
+        J: Job<Output = io::Result<()>>,
+    {
+        let change = LogChange::Seal;
+        match &self.journal {
+            Some(link) if link.ledger.guards(&self.directory, change) => {
+                let logs = vec![(link.ledger.clone(), self.directory.clone())];
+                self.in_flight
+                    .submit(step, Guarded { logs, change, job }, out);
+            }
+            _ => {
+                self.in_flight.submit(step, job, out);
+            }
+        }
+    }
+
     #[inline]
     pub(super) fn log_state(&self) -> LogState {
         let active = self.log.active_segment();
@@ -198,25 +210,6 @@ impl Store {
             awaits_flush: self.log.wants_flush().is_some()
                 || self.log.replica_end() < self.log.log_end(),
             health: self.health,
-        }
-    }
-}
-
-/// Submits either kind of seal, behind the journal's guard if it needs one.
-fn submit_seal<J>(store: &mut Store, step: Background, job: J, out: &mut Operations)
-where
-    J: Job<Output = io::Result<()>>,
-{
-    let change = LogChange::Seal;
-    match &store.journal {
-        Some(link) if link.ledger.guards(&store.directory, change) => {
-            let logs = vec![(link.ledger.clone(), store.directory.clone())];
-            store
-                .in_flight
-                .submit(step, Guarded { logs, change, job }, out);
-        }
-        _ => {
-            store.in_flight.submit(step, job, out);
         }
     }
 }

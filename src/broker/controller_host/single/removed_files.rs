@@ -10,7 +10,7 @@ use crate::log::{self, FileKind};
 use crate::mail::Outbox;
 use crate::metadata::{self, State};
 use crate::shard_env::ShardEnv;
-use crate::store::file_check::{FileChecks, FileView};
+use crate::store::Store;
 use crate::store::files;
 use crate::store::removed_segments::ExpectedFiles;
 use crate::types::{Now, Offset};
@@ -81,7 +81,7 @@ impl Controller {
     pub(crate) fn check_files(&mut self, env: &mut ShardEnv, now: Now, out: &mut Outbox) {
         if !self.failed && !self.is_closing {
             self.file_check_steps = STEPS_MAX;
-            FileChecks::of(&mut self.store).suspect();
+            self.store.suspect_files();
             self.continue_file_check(env, now, out);
         }
     }
@@ -92,7 +92,7 @@ impl Controller {
             return;
         }
         if self.store.integrity().has_pending_file_check() {
-            let has_begun = FileChecks::of(&mut self.store).begin(now, &mut out.operations);
+            let has_begun = self.store.begin_file_check(now, &mut out.operations);
             self.file_check_steps -= u8::from(has_begun);
             return;
         }
@@ -126,13 +126,13 @@ impl Controller {
     /// `None` if the metadata log has failed.
     pub(crate) fn last_file_check(&self) -> Option<LastMetadataCheck> {
         (!self.failed).then(|| LastMetadataCheck {
-            expected: FileView::of(&self.store).expected_at_close(),
+            expected: self.store.expected_files_at_close(),
             replayable: self.replayable(),
             state: self.active.state.clone(),
         })
     }
 
-    pub(crate) fn files(&self) -> FileView<'_> {
-        FileView::of(&self.store)
+    pub(crate) fn store(&self) -> &Store {
+        &self.store
     }
 }

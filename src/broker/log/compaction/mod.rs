@@ -41,7 +41,6 @@ mod transactions;
 
 pub use cleaner::{Cleaner, Fate};
 pub use offset_map::OffsetMap;
-pub(crate) use plan::plan_on_shard;
 pub use plan::{CompactionPlan, CompactionRules, CompactionSource};
 pub use reading::{Stretch, TakeBatch, Unreadable, each_batch};
 pub use rewriting::{Replacement, Rewriting};

@@ -135,17 +135,17 @@ struct Parts {
     oldest: Option<Timestamp>,
 }
 
-/// [`Log::plan_compaction`] in a time that does not grow with the log's producers.
-pub(crate) fn plan_on_shard(
-    log: &mut Log,
-    rules: &CompactionRules,
-    now: Timestamp,
-) -> CompactionPlan {
-    log.producers.prepare_last_records();
-    log.plan_compaction(rules, now)
-}
-
 impl Log {
+    /// [`Log::plan_compaction`] in a time that does not grow with the log's producers.
+    pub(crate) fn plan_compaction_on_shard(
+        &mut self,
+        rules: &CompactionRules,
+        now: Timestamp,
+    ) -> CompactionPlan {
+        self.producers.prepare_last_records();
+        self.plan_compaction(rules, now)
+    }
+
     /// The share of dirty bytes among those that may be compacted, if it is time to compact.
     pub fn compaction_due(&self, rules: &CompactionRules, now: Timestamp) -> Option<f64> {
         let parts = self.parts(rules, now);

@@ -282,7 +282,7 @@ fn expiry_examines_no_more_producers_than_a_step_allows() {
     let mut cursor = crate::log::ExpiryCursor::START;
     let steps = [NOW, expired, expired, expired].map(|now| {
         cursor.allow(3);
-        let is_complete = cursor.expire_in(&mut store.log, now);
+        let is_complete = store.log.expire_producers_from(&mut cursor, now);
         (is_complete, store.log.producers())
     });
     assert_eq!(steps, [(false, 7), (false, 4), (true, 3), (true, 0)]);

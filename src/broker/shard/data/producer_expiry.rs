@@ -28,7 +28,7 @@ impl Partitions {
         cursor.allow(STEP_PRODUCERS_MAX);
         for (slot, partition) in self.slots.iter_mut().enumerate().skip(first) {
             if let Some(partition) = partition
-                && !cursor.expire_in_store(&mut partition.store, now)
+                && !partition.store.expire_producers_from(&mut cursor, now)
             {
                 expiry.resume = Some((slot, cursor));
                 expiry.due_us = now.monotonic_us + STEP_PAUSE_US;

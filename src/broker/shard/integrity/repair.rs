@@ -6,7 +6,6 @@ use crate::integrity::{GapVerdict, Patch};
 use crate::log::Corruption;
 use crate::mail::{ControlMessage, Outbox, QuarantineEvent};
 use crate::shard::data::{Activity, Partitions, REMOTE_TIER};
-use crate::store::file_check::FileChecks;
 use crate::store::gaps::{AddSegment, ForgetGap};
 use crate::store::integrity::Overwrite;
 use crate::store::splice::Splice;
@@ -56,7 +55,7 @@ pub(super) fn review_gaps(
     let (slot, partition) = partitions
         .find(id)
         .filter(|(_, it)| !is_stopping && it.may_begin(Activity::Repair))?;
-    if FileChecks::of(&mut partition.store).begin(now, &mut out.operations) {
+    if partition.store.begin_file_check(now, &mut out.operations) {
         return None;
     }
     let tiered_in = partition.is_tiered().then_some(partition.epoch);

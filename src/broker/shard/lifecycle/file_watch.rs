@@ -12,7 +12,6 @@ use crate::mail::Outbox;
 use crate::shard::Shard;
 use crate::shard::data::{Activity, OpenJournalFile, Partition, Partitions};
 use crate::sorted::SortedMap;
-use crate::store::file_check::{FileChecks, FileView};
 use crate::store::journal::JournalKind;
 use crate::store::removed_segments::{DirectoryStamp, InspectLogs, Inspection, StatDirectories};
 use crate::types::{Now, PartitionId, ShardId};
@@ -93,7 +92,7 @@ pub(crate) fn check_files(shard: &mut Shard, now: Now, out: &mut Outbox) {
     }
     let mut batches: SortedMap<usize, (Vec<PartitionId>, StatDirectories)> = SortedMap::new();
     for partition in slots.filter_map(|slot| shard.partitions.get(slot)) {
-        let Some(inodes) = FileView::of(&partition.store).inodes() else {
+        let Some(inodes) = partition.store.inodes() else {
             continue;
         };
         let (ids, job) = batches.entry(partition.log_dir).or_insert_with(|| {
@@ -142,12 +141,11 @@ fn inspect_changed(
     let (mut stamps, mut logs) = (Vec::new(), Vec::new());
     for (id, inode) in inodes {
         if let Some((_, partition)) = checkable(&mut shard.partitions, id)
-            && let files = FileView::of(&partition.store)
-            && inode.map(DirectoryStamp::new) != Some(files.stamp())
+            && inode.map(DirectoryStamp::new) != Some(partition.store.directory_stamp())
         {
             let settled = inode.filter(|it| it.changed_ns < settled_ns);
             stamps.push((id, settled.map(DirectoryStamp::new).unwrap_or_default()));
-            logs.push(files.expected());
+            logs.push(partition.store.expected_files());
         }
     }
     if logs.is_empty() || !admit_job(shard, log_dir) {
@@ -182,7 +180,7 @@ fn on_inspected(
     };
     let store = &mut partition.store;
     match inspection {
-        Inspection::Complete => FileChecks::of(store).confirm(stamp),
+        Inspection::Complete => store.confirm_files(stamp),
         // Retention or compaction may have removed the segment meanwhile.
         Inspection::LacksIndex(base) if store.log().segments().all(|it| it.base != base) => {}
         Inspection::LacksIndex(base) => {
@@ -192,10 +190,10 @@ fn on_inspected(
                 warn!(%directory, "an index of segment {base} is missing: a scrub or the next start rebuilds it");
                 shard.integrity.scrubber.scrub_soon(id, base);
             }
-            FileChecks::of(store).confirm(stamp);
+            store.confirm_files(stamp);
         }
         Inspection::LacksActiveSegment | Inspection::LacksOtherFile => {
-            FileChecks::of(store).suspect();
+            store.suspect_files();
             shard.partitions.want_repair(id);
             // The check waits for a pass of the cleaner, which may take long.
             if inspection == Inspection::LacksActiveSegment {

@@ -6,7 +6,6 @@ use crate::metadata::Image;
 use crate::metrics::{Growth, ShardDiagnostics};
 use crate::shard::Shard;
 use crate::shard::coordinators::group_coordinator;
-use crate::store::file_check::FileView;
 use crate::types::{Now, ShardId};
 use millstream_client::diagnostics::{PartitionLoad, Sections, TopicTraffic};
 use millstream_client::internal::{
@@ -125,14 +124,16 @@ impl Shard {
 /// The files that were taken away, and are not restored.
 fn removed_files(shard: &Shard) -> impl Iterator<Item = RemovedFile> {
     let partitions = shard.partitions.listed();
-    let logs = partitions.map(|(_, it)| (Some(&it.topic), FileView::of(&it.store)));
-    let metadata = shard.control.controller.iter().map(|it| (None, it.files()));
-    let segments = metadata.chain(logs).flat_map(|(topic, files)| {
-        files.unrestored().map(move |(path, cause)| RemovedFile {
-            topic: topic.map(ToString::to_string),
-            path: path.display().to_string(),
-            cause: cause.to_owned(),
-        })
+    let logs = partitions.map(|(_, it)| (Some(&it.topic), &it.store));
+    let metadata = shard.control.controller.iter().map(|it| (None, it.store()));
+    let segments = metadata.chain(logs).flat_map(|(topic, store)| {
+        store
+            .unrestored_segments()
+            .map(move |(path, cause)| RemovedFile {
+                topic: topic.map(ToString::to_string),
+                path: path.display().to_string(),
+                cause: cause.to_owned(),
+            })
     });
     shard.control.log_dirs.unrestored().chain(segments)
 }

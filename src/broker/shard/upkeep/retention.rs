@@ -28,7 +28,6 @@ use crate::shard::data::{Activity, Partition, Partitions};
 use crate::shard::integrity::Confirmations;
 use crate::sorted::{SortedMap, SortedSet};
 use crate::store::jobs::UnlinkDeleted;
-use crate::store::preallocation::release_unneeded;
 use crate::tiers::{History, copy, expiry};
 use crate::types::{Now, Offset};
 use std::path::PathBuf;
@@ -195,7 +194,9 @@ impl Retention {
             if let Some(partition) = partitions.get_mut(slot) {
                 partition.store.retry_epochs(&mut out.operations);
                 if partition.may_begin(Activity::Retention) {
-                    release_unneeded(&mut partition.store, now, &mut out.operations);
+                    partition
+                        .store
+                        .release_unneeded_spares(now, &mut out.operations);
                 }
             }
         }

@@ -8,7 +8,6 @@ use crate::metrics::{Logs, WaitFor};
 use crate::shard::data::leadership::Leadership;
 use crate::shard::data::partitions::{Partitions, occupied};
 use crate::shard::data::waiters::{Acks, PendingAck};
-use crate::store::note_caught_up;
 use crate::types::{Now, Offset};
 use crate::wire::ErrorCode;
 
@@ -42,7 +41,9 @@ impl Partitions {
                 && !matches!(partition.leadership, Leadership::Following { high_watermark } if high_watermark > committed)
             {
                 let retention_ms = partition.config.delete_retention_ms;
-                note_caught_up(&mut partition.store, retention_ms, now, &mut out.operations);
+                partition
+                    .store
+                    .note_caught_up(retention_ms, now, &mut out.operations);
             }
         }
         if let Some(coordinator) = &mut partition.groups {

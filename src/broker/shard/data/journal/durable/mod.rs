@@ -107,7 +107,7 @@ impl EndedCommit {
             Err(error) => Err(std::mem::replace(error, error.kind().into())),
         };
         let store = &mut occupied(&mut partitions.slots, slot).store;
-        let event = store.commits().end_oldest(result, &mut out.operations);
+        let event = store.end_oldest_commit(result, &mut out.operations);
         if self.result.is_err() {
             partitions.follow_up(now, slot, out);
         }
@@ -370,7 +370,7 @@ impl Journal {
             && let Some(store) = queued_store(context.slots, self.log_dir, slot)
         {
             self.counters.overflows += 1;
-            store.commits().bypass(&mut context.out.operations);
+            store.bypass_journal(&mut context.out.operations);
         }
     }
 
@@ -388,9 +388,9 @@ impl Journal {
             let Some(store) = queued_store(context.slots, self.log_dir, slot) else {
                 continue;
             };
-            match store.commits().join(&mut open.commit) {
+            match store.join_commit(&mut open.commit) {
                 Ok(()) => slots.push(slot),
-                Err(NotJoined::Ineligible) => store.commits().bypass(&mut context.out.operations),
+                Err(NotJoined::Ineligible) => store.bypass_journal(&mut context.out.operations),
                 Err(NotJoined::Needs(bytes)) => {
                     self.queue.push_front(slot);
                     needed = Some(bytes);
