@@ -44,6 +44,7 @@ timers! { |shard, now, out|
         staging.handle_timeout(context, now, out);
     };
     "produce timeouts": shard.partitions.acks_due_us() => shard.partitions.give_late_acks_up(now, out);
+    "log directory switches": shard.partitions.switches.poll_timeout() => shard.partitions.check_switches(now, out);
     "topic deletions": shard.upkeep.deletions.poll_timeout() =>
         shard.upkeep.deletions.answer_deletions(&mut shard.partitions, now, out);
     "the quarantine": shard.control.sweeper.poll_timeout() =>

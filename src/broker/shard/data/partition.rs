@@ -5,7 +5,7 @@ use super::cleanup_delays::{CleanupDelays, RetentionLimits};
 use super::fetch::Watcher;
 use super::leader_channel::LeaderChannel;
 use super::leadership::Leadership;
-use super::produce::{Converting, LeaderAcks};
+use super::produce::{AppendQueue, LeaderAcks};
 use super::state::{CutStep, Life, PartitionState};
 use super::waiters::Waiters;
 use super::work::Work;
@@ -21,7 +21,6 @@ use crate::types::{LeaderEpoch, Offset, PartitionId};
 use crate::wire::ErrorCode;
 use millstream_client::internal::EPOCH_HEADROOM_MIN;
 use std::any::Any;
-use std::collections::VecDeque;
 use std::sync::Arc;
 
 /// One partition on its owner.
@@ -46,8 +45,8 @@ pub(crate) struct Partition {
     pub(super) waiters: Waiters,
     /// When the first of them has waited for followers too long, as `Partitions::late_acks` has it.
     pub(super) acks_due_us: Option<u64>,
-    /// Batches on their way to the store, in order, while one of them is being converted.
-    pub(super) converting: VecDeque<Converting>,
+    /// Batches that cannot go to the store yet.
+    pub(super) append_queue: AppendQueue,
     /// Which compressed batches are looked into for their records' times.
     pub(super) times: TimeSampling,
     /// Long polls to be woken when there is more.
@@ -72,7 +71,7 @@ pub(crate) struct Partition {
 impl Partition {
     /// Whether nothing of it is queued or in flight.
     pub(crate) fn is_quiet(&self) -> bool {
-        self.store.is_quiet() && self.converting.is_empty() && !self.state.has_file_job()
+        self.store.is_quiet() && self.append_queue.is_empty() && !self.state.has_file_job()
     }
 
     /// Whether it has to be added to those that are driven at the end of the round, which it then counts on.
@@ -181,7 +180,7 @@ impl Partition {
             state: PartitionState::new(),
             waiters: Waiters::default(),
             acks_due_us: None,
-            converting: VecDeque::new(),
+            append_queue: AppendQueue::default(),
             times: TimeSampling::default(),
             watchers: Vec::new(),
             flush_due_us: None,
@@ -200,7 +199,7 @@ impl Partition {
         self.required_ids
     }
 
-    /// Applies the rules of its topic that `take` only follows for a diverted batch.
+    /// Applies the rules of its topic that `Partitions::accept` only follows for a diverted batch.
     pub(crate) fn set_batch_rules(
         &mut self,
         required_ids: RequiredIds,
@@ -252,9 +251,9 @@ impl Partition {
             .is_some_and(|tiering| tiering.is_enabled)
     }
 
-    /// Whether batches wait for a conversion, a hold or a move between directories.
+    /// Whether its append queue has a batch or a pause.
     pub(crate) fn has_queued_batches(&self) -> bool {
-        !self.converting.is_empty()
+        !self.append_queue.is_empty()
     }
 
     /// Whether produces wait for their batches.
@@ -264,7 +263,7 @@ impl Partition {
 
     /// Whether nothing is on its way into its log.
     pub(crate) fn is_at_rest(&self) -> bool {
-        self.store.log().staged() == 0 && self.converting.is_empty()
+        self.store.log().staged() == 0 && self.append_queue.is_empty()
     }
 
     pub(crate) fn cut_log(&self, at: Offset) -> CutLog {

@@ -50,14 +50,14 @@ pub(crate) struct Partitions {
     pub(crate) flushes: Flushes,
     pub(crate) journals: Journals,
     pub(crate) staging: Staging,
-    /// Partitions by when a produce has waited for followers too long, and the next check of `switches`.
+    /// Partitions by when a produce has waited for followers too long.
     pub(super) late_acks: SortedSet<(u64, u32)>,
     pub(super) producer_expiry: ProducerExpiry,
     pub(super) responses: Responses,
     pub(crate) traces: Traces,
     pub(crate) verifications: Verifications,
     pub(crate) schema_ids: SchemaIds,
-    pub(super) switches: Switches,
+    pub(crate) switches: Switches,
     pub(super) leader_channel: LeaderChannel,
     pub(super) watches: Watches,
     pub(super) subscriptions: Subscriptions,
@@ -95,7 +95,7 @@ impl Partitions {
             traces: Traces::default(),
             verifications: Verifications::default(),
             schema_ids: SchemaIds::default(),
-            switches: Switches::new(),
+            switches: Switches::default(),
             leader_channel: LeaderChannel::default(),
             watches: Watches::default(),
             subscriptions: Subscriptions::default(),
@@ -196,7 +196,8 @@ impl Partitions {
         self.roster.remove(topic)
     }
 
-    pub(crate) fn remove(&mut self, slot: u32) -> Partition {
+    pub(crate) fn remove(&mut self, slot: u32, out: &mut Outbox) -> Partition {
+        self.cancel_switch(slot, out);
         let partition = self.slots[slot as usize].take().expect("a slot in use");
         self.pushed.forget(partition.id);
         self.metrics.forget(partition.traffic);
@@ -205,7 +206,10 @@ impl Partitions {
     }
 
     /// Takes all partitions out, at the end of a shutdown.
-    pub(crate) fn drain(&mut self) -> impl Iterator<Item = Partition> + use<> {
+    pub(crate) fn drain(&mut self, out: &mut Outbox) -> impl Iterator<Item = Partition> + use<> {
+        for slot in 0..self.slot_count() {
+            self.cancel_switch(slot, out);
+        }
         self.roster.clear();
         for partition in self.slots.iter().flatten() {
             self.pushed.forget(partition.id);

@@ -19,7 +19,7 @@ impl Partitions {
     }
 
     pub(crate) fn add_corruption(&mut self, slot: u32, corruption: Corruption) {
-        let has_schemas = super::produce::takes_conditions(self, slot);
+        let has_schemas = self.takes_conditions(slot);
         let partition = self.slot(slot);
         let (id, topic) = (partition.id, &partition.topic);
         let Corruption {

@@ -739,7 +739,7 @@ impl Shard {
     pub(super) fn vacate(&mut self, slot: u32, out: &mut Outbox) -> Partition {
         self.replicator().send_clients_away(slot, out);
         self.upkeep.cleaner.forget_store(&mut self.partitions, slot);
-        let partition = self.partitions.remove(slot);
+        let partition = self.partitions.remove(slot, out);
         self.readers.forget(slot);
         self.upkeep.moves.forget_store(partition.id);
         self.integrity.forget(&mut self.partitions, partition.id);

@@ -146,7 +146,7 @@ impl Shard {
                 .env_mut()
                 .note_directory(id, Some(log_dir), &image);
         }
-        self.partitions.end_switch(now, id, out);
+        self.partitions.end_switch(now, slot, out);
     }
 }
 

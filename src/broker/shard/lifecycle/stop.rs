@@ -151,7 +151,7 @@ impl Lifecycle {
         if staging.close(context, out) {
             return;
         }
-        let logs = partitions.drain().map(|partition| {
+        let logs = partitions.drain(out).map(|partition| {
             let first_segment = partition.store.implied_log_start();
             ClosedLog {
                 log_dir: partition.log_dir,

@@ -1,8 +1,7 @@
-//! How far a partition is committed, and what goes on then: the answers to producers, the groups' replies, long
-//! polls. Code that moves a log or hears of a follower calls [`Partitions::commit`], the one place where the partition's
-//! leadership is asked.
+//! Advances a partition's high watermark, and releases what waits for it: the responses to producers, the replies of
+//! coordinators, and fetches. Code that extends a log or hears from a follower calls [`Partitions::commit`], the only
+//! place that derives the high watermark from the partition's leadership.
 
-use super::switch::SWITCH_CHECK_SLOT;
 use crate::mail::{Outbox, Produced, ReplicaNews, WhyRefused};
 use crate::metrics::{Logs, WaitFor};
 use crate::shard::data::leadership::Leadership;
@@ -11,12 +10,12 @@ use crate::shard::data::waiters::{Acks, PendingAck};
 use crate::types::{Now, Offset};
 use crate::wire::ErrorCode;
 
-/// So much later those are looked at again that wait for this broker's own disk, microseconds.
-const LOOK_AGAIN_US: u64 = 100_000;
+/// How soon an expired produce is checked again while it still waits for this broker's own disk.
+const RECHECK_US: u64 = 100_000;
 
 impl Partitions {
-    /// The log has gone on, or a replica that counts: what is committed now is told to the log, and what has waited
-    /// for it goes on.
+    /// Updates the high watermark after the log or a replica has advanced, and releases the produces and fetches that
+    /// have waited for it.
     pub(crate) fn commit(&mut self, now: Now, slot: u32, out: &mut Outbox) {
         self.commit_inline(now, slot, out);
     }
@@ -55,7 +54,7 @@ impl Partitions {
         }
         if self.traces.is_active() {
             self.traces
-                .on_commit(now, self.env.id, (slot, partition), &mut self.responses);
+                .on_commit(now, self.env.id, slot, partition, &mut self.responses);
         }
         let high_watermark = partition.store.log().high_watermark();
         partition.waiters.release(
@@ -95,14 +94,14 @@ impl Partitions {
         }
     }
 
-    /// Has a produce wait that its partition has queued.
+    /// Has the response for an appended batch wait for [`Partitions::commit`], or for its request's timeout.
     #[inline(always)]
     pub(super) fn await_commit(&mut self, slot: u32, ack: PendingAck, out: &mut Outbox) {
         let is_leaving = self.env.is_leaving;
         let partition = occupied(&mut self.slots, slot);
         let awaits_followers = ack.acks != Acks::Leader || partition.leader_acks.is_held();
         if is_leaving && awaits_followers && partition.leadership.waits_for_others() {
-            return self.responses.add(ack.place, elsewhere(), out);
+            return self.responses.add(ack.place, not_leader(), out);
         }
         if ack.acks == Acks::Leader {
             partition.leader_acks.on_append(ack.last);
@@ -118,8 +117,8 @@ impl Partitions {
         }
     }
 
-    /// Followers do not come any more: producers that wait for them send their records to the next leader, which may
-    /// have them.
+    /// The broker stops, so followers fetch no more. The producers that wait for them retry at the next leader, which may
+    /// have their records.
     pub(crate) fn give_shared_acks_up(&mut self, out: &mut Outbox) {
         for slot in 0..self.slots.len() as u32 {
             let Some(partition) = &mut self.slots[slot as usize] else {
@@ -128,7 +127,7 @@ impl Partitions {
             if partition.leadership.waits_for_others() {
                 let is_held = partition.leader_acks.is_held();
                 for ack in partition.waiters.take_uncommitted(is_held) {
-                    self.responses.add(ack.place, elsewhere(), out);
+                    self.responses.add(ack.place, not_leader(), out);
                 }
             }
         }
@@ -141,10 +140,6 @@ impl Partitions {
             && due_us <= now.monotonic_us
         {
             self.late_acks.pop_first();
-            if slot == SWITCH_CHECK_SLOT {
-                self.check_switches(now, out);
-                continue;
-            }
             // The partition may be gone, and another one in its slot.
             let partition = self.slots.get_mut(slot as usize).and_then(Option::as_mut);
             let Some(partition) = partition.filter(|it| it.acks_due_us == Some(due_us)) else {
@@ -163,7 +158,7 @@ impl Partitions {
                 );
             }
             let next = partition.waiters.due_us();
-            let next = next.map(|next| next.max(now.monotonic_us + LOOK_AGAIN_US));
+            let next = next.map(|next| next.max(now.monotonic_us + RECHECK_US));
             self.set_acks_due(slot, next);
             for ack in late {
                 let produced = ack.appended.result(ErrorCode::REQUEST_TIMED_OUT);
@@ -189,20 +184,20 @@ impl Partitions {
     /// Has all producers that wait for a partition look for its leader.
     pub(crate) fn send_producers_away(&mut self, slot: u32, out: &mut Outbox) {
         for ack in self.slot(slot).waiters.take() {
-            self.responses.add(ack.place, elsewhere(), out);
+            self.responses.add(ack.place, not_leader(), out);
         }
     }
 
-    /// The same for those whose batches are not in the log.
+    /// Has the producers whose batches are not yet written look for the partition's leader.
     pub(crate) fn send_unwritten_away(&mut self, slot: u32, out: &mut Outbox) {
         let partition = self.slot(slot);
         for ack in partition.waiters.take_from(partition.store.log().log_end()) {
-            self.responses.add(ack.place, elsewhere(), out);
+            self.responses.add(ack.place, not_leader(), out);
         }
     }
 
-    /// Answers those that wait for a batch that is not in the log, for that reason. What is in it waits on for other
-    /// replicas, unless its log is not to be had any more.
+    /// Fails the produces whose batches are not written. Written batches keep waiting for the other replicas, unless the
+    /// log is offline.
     pub(crate) fn fail_appends(&mut self, slot: u32, why: &str, out: &mut Outbox) {
         let partition = self.slot(slot);
         let log_end = match partition.store.is_offline() {
@@ -219,7 +214,7 @@ impl Partitions {
         }
     }
 
-    /// Has the controller asked for another in-sync set, if the leadership wants one.
+    /// Sends AlterPartition to the controller if the leader wants another ISR.
     pub(crate) fn want_change(&mut self, now: Now, slot: u32) {
         let partition = self.slot(slot);
         let id = partition.id;
@@ -254,7 +249,7 @@ fn record_wait(
     metrics.waits.record(what, since_us, now.monotonic_us);
 }
 
-/// The answer that has a producer look for the leader and send again.
-fn elsewhere() -> Produced {
+/// The response that has a producer look for the leader and retry.
+fn not_leader() -> Produced {
     Produced::refused(ErrorCode::NOT_LEADER_OR_FOLLOWER)
 }

@@ -37,13 +37,13 @@ pub(super) fn expected_end(records: &Pieces) -> Option<Offset> {
     (end <= END_MAX).then_some(Offset(end))
 }
 
-/// Whether the partition is one of the registry's topic.
-pub(in crate::shard::data) fn takes_conditions(partitions: &mut Partitions, slot: u32) -> bool {
-    let (partition, env) = partitions.slot_with_env(slot);
-    *partition.topic == *env.config.registry_topic()
-}
-
 impl Partitions {
+    /// Whether the partition is one of the registry's topic.
+    pub(in crate::shard::data) fn takes_conditions(&mut self, slot: u32) -> bool {
+        let (partition, env) = self.slot_with_env(slot);
+        *partition.topic == *env.config.registry_topic()
+    }
+
     /// Returns the batch without its condition if that holds. The caller must append it at once.
     pub(super) fn check_condition(
         &mut self,
@@ -75,7 +75,7 @@ impl Partitions {
             return Err(refused(ErrorCode::INVALID_RECORD, message.into()));
         }
         let partition = self.slot(slot);
-        if !partition.converting.is_empty() {
+        if !partition.append_queue.is_empty() {
             let message = "other batches wait to be appended";
             return Err(refused(ErrorCode::LEADER_NOT_AVAILABLE, message.into()));
         }

@@ -44,7 +44,8 @@ impl LateStarts {
     pub(super) fn admit(
         &mut self,
         now: Now,
-        (id, leader_epoch): (PartitionId, LeaderEpoch),
+        id: PartitionId,
+        leader_epoch: LeaderEpoch,
         log: &Log,
         header: &Header,
     ) -> Result<(), Produced> {

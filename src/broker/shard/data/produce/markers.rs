@@ -1,7 +1,8 @@
 //! Appends transaction markers to the partitions that this shard leads. A marker is acknowledged like a produce
 //! with acks=all.
 
-use super::{Converting, READ_ONLY};
+use super::READ_ONLY;
+use super::queue::PauseReason;
 use crate::batch::{Checked, Header, TimestampType};
 use crate::config;
 use crate::io::Pieces;
@@ -67,9 +68,8 @@ impl Partitions {
         // No connection keeps the logs open for the markers of a local coordinator.
         if partition.state.has_pending_role()
             || partition
-                .converting
-                .front()
-                .is_some_and(Converting::is_hold)
+                .append_queue
+                .is_paused_by(PauseReason::RemoteTierCheck)
             || partition
                 .groups
                 .as_ref()

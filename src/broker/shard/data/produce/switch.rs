@@ -2,280 +2,266 @@
 //!
 //! The leader does not change, so they wait instead of failing: a producer with `acks=0` would never learn of the error.
 //!
-//! 1. New batches queue behind a barrier until the earlier ones are written, because a closed store drops what it has queued.
-//! 2. The store is closed. The batches behind the barrier and all later ones are held here.
+//! 1. The append queue is paused until the earlier batches are written, because a closed store drops what it has queued.
+//! 2. The store is closed. The batches behind the pause and all later ones are parked in the append queue.
 //! 3. They take the usual path in their order of arrival when the switch has ended or has taken too long. A log that is
-//!    still closed then refuses them.
+//!    still closed then rejects them.
 
-use super::Converting;
-use super::Sender;
-use super::verification::Batch;
+use super::queue::{AppendQueue, Parked, PauseReason, ReadyBatch, Unvalidated};
+use super::{Recipient, RequestContext};
 use crate::mail::{Outbox, ProducePart, Produced};
+use crate::shard::data::Life;
 use crate::shard::data::partitions::{Partitions, occupied};
-use crate::shard::data::responses::Responses;
-use crate::shard::data::waiters::{Acks, Place};
-use crate::shard::data::{Life, Partition};
 use crate::sorted::SortedMap;
-use crate::types::{LeaderEpoch, Now, PartitionId};
+use crate::types::{LeaderEpoch, Now};
 use crate::wire::ErrorCode;
 
 /// Well below the request timeout of clients.
-const HOLD_US_MAX: u64 = 10_000_000;
-/// For all partitions of a shard. Held batches also count towards the broker's memory for requests.
-const HELD_BYTES_MAX: usize = 32 << 20;
+const PARKED_US_MAX: u64 = 10_000_000;
+/// For all partitions of a shard. Parked batches also count towards the broker's memory for requests.
+const PARKED_BYTES_MAX: usize = 32 << 20;
 /// What a batch counts besides its bytes.
 const OVERHEAD_BYTES: usize = 512;
 /// How often a switch is checked for an end other than success.
 const CHECK_US: u64 = 100_000;
-/// Stands for that check among the deadlines of produces.
-pub(super) const SWITCH_CHECK_SLOT: u32 = u32::MAX;
 
-pub(in crate::shard::data) enum Unchecked {
-    Plain((Place, Acks), ProducePart, Sender),
-    Transactional(Batch),
+/// The limits on the time and the memory of a shard's parked batches.
+#[derive(Default)]
+pub(crate) struct Switches {
+    running: SortedMap<u32, Switch>,
+    check_us: Option<u64>,
 }
 
-impl Unchecked {
-    fn place(&self) -> Place {
-        match self {
-            Unchecked::Plain((place, _), ..) => *place,
-            Unchecked::Transactional(batch) => batch.place,
-        }
-    }
-}
-
-/// The switches of a shard. `T` is a batch.
-pub(in crate::shard::data) struct Switches<T = Unchecked> {
-    all: SortedMap<PartitionId, Switch<T>>,
-}
-
-struct Switch<T> {
+struct Switch {
     epoch: LeaderEpoch,
     until_us: u64,
-    /// These had been accepted when the store was closed, so they precede the others.
-    checked: Vec<Converting>,
-    unchecked: Vec<T>,
-    bytes: usize,
-    /// A batch was refused, and no later one may take its place.
+    parked_bytes: usize,
+    /// A batch was rejected, and no later one may take its place.
     is_full: bool,
 }
 
-impl<T> Switches<T> {
-    pub(in crate::shard::data) fn new() -> Switches<T> {
-        Switches {
-            all: SortedMap::new(),
-        }
+impl Switches {
+    #[inline]
+    pub(crate) fn poll_timeout(&self) -> Option<u64> {
+        self.check_us
     }
 
-    fn begin(&mut self, id: PartitionId, epoch: LeaderEpoch, now_us: u64) {
-        self.all.entry(id).or_insert(Switch {
+    fn begin(&mut self, slot: u32, epoch: LeaderEpoch, now_us: u64) {
+        self.running.entry(slot).or_insert(Switch {
             epoch,
-            until_us: now_us + HOLD_US_MAX,
-            checked: Vec::new(),
-            unchecked: Vec::new(),
-            bytes: 0,
+            until_us: now_us + PARKED_US_MAX,
+            parked_bytes: 0,
             is_full: false,
         });
+        self.check_us.get_or_insert(next_check_us(now_us));
     }
 
-    /// The queue for a batch of that size, if it may wait.
-    fn reserve(&mut self, id: PartitionId, bytes: usize) -> Option<&mut Vec<T>> {
-        let held: usize = self.all.values().map(|it| it.bytes).sum();
-        let (switch, bytes) = (self.all.get_mut(&id)?, bytes + OVERHEAD_BYTES);
-        switch.is_full |= held + bytes > HELD_BYTES_MAX;
-        if switch.is_full {
-            return None;
-        }
-        switch.bytes += bytes;
-        Some(&mut switch.unchecked)
+    /// Counts a new batch of that size, if it may be parked.
+    fn reserve(&mut self, slot: u32, bytes: usize) -> bool {
+        let parked: usize = self.running.values().map(|it| it.parked_bytes).sum();
+        let Some(switch) = self.running.get_mut(&slot) else {
+            return false;
+        };
+        switch.is_full |= parked + bytes + OVERHEAD_BYTES > PARKED_BYTES_MAX;
+        !switch.is_full && self.charge(slot, bytes)
+    }
+
+    /// Counts a batch regardless of the limit. Returns whether the partition has a switch.
+    fn charge(&mut self, slot: u32, bytes: usize) -> bool {
+        let switch = self.running.get_mut(&slot);
+        switch
+            .map(|it| it.parked_bytes += bytes + OVERHEAD_BYTES)
+            .is_some()
     }
 
     /// The switches whose batches must not wait any longer.
-    fn due(&self, now_us: u64, is_running: impl Fn(PartitionId) -> bool) -> Vec<PartitionId> {
-        let due = (self.all.iter()).filter(|(id, it)| it.until_us <= now_us || !is_running(**id));
-        due.map(|(id, _)| *id).collect()
+    fn due(&self, now_us: u64, is_moving: impl Fn(u32) -> bool) -> Vec<u32> {
+        let due =
+            (self.running.iter()).filter(|(slot, it)| it.until_us <= now_us || !is_moving(**slot));
+        due.map(|(slot, _)| *slot).collect()
     }
 }
 
-impl Switches {
-    /// Shuts the store if all batches before the barrier are written. Returns whether it has.
-    fn shut_if_written(
-        &mut self,
-        partition: &mut Partition,
-        responses: &mut Responses,
-        out: &mut Outbox,
-    ) -> bool {
-        let is_written = partition.store.log().staged() == 0 || partition.store.is_shut();
-        if !is_written || !(partition.converting.front()).is_some_and(Converting::is_barrier) {
-            return false;
-        }
-        partition.store.shut();
-        partition.converting.pop_front();
-        while let Some(batch) = partition.converting.pop_front_if(|it| it.is_ready()) {
-            self.hold_checked(partition, responses, batch, out);
-        }
-        true
-    }
-
-    /// Takes a queued batch that has found the store shut.
-    #[cold]
-    pub(super) fn hold_checked(
-        &mut self,
-        partition: &Partition,
-        responses: &mut Responses,
-        batch: Converting,
-        out: &mut Outbox,
-    ) {
-        let (id, error) = (partition.id, partition.check_open().err());
-        match self.all.get_mut(&id) {
-            Some(switch) => {
-                switch.bytes += batch.bytes() + OVERHEAD_BYTES;
-                switch.checked.push(batch);
-            }
-            None => {
-                let error = error.unwrap_or(ErrorCode::NOT_LEADER_OR_FOLLOWER);
-                responses.add(batch.place(), Produced::refused(error), out);
-            }
-        }
-    }
-
-    /// The entry for the next check among the deadlines of produces.
-    fn next_check(&self, now: Now) -> Option<(u64, u32)> {
-        // Rounded, so that switches share their checks.
-        let due_us = (now.monotonic_us + 1).next_multiple_of(CHECK_US);
-        (!self.all.is_empty()).then_some((due_us, SWITCH_CHECK_SLOT))
-    }
-}
-
-/// The queue for a record set that was refused with that error, if a switch is the cause and there is room.
-pub(super) fn switch_queue<'a>(
-    partitions: &'a mut Partitions,
-    part: &ProducePart,
-    error: ErrorCode,
-) -> Option<&'a mut Vec<Unchecked>> {
-    let id = part.partition;
-    if error != ErrorCode::NOT_LEADER_OR_FOLLOWER || !partitions.by_id(id)?.store.is_shut() {
-        return None;
-    }
-    partitions.switches.reserve(id, part.records.len())
+/// The time is rounded, so that switches share their checks.
+fn next_check_us(now_us: u64) -> u64 {
+    (now_us + 1).next_multiple_of(CHECK_US)
 }
 
 impl Partitions {
     /// Has a leader's new batches wait until [`Partitions::end_switch`]. [`Partitions::shut_for_switch`] comes next.
     pub(crate) fn begin_switch(&mut self, now: Now, slot: u32) {
-        let partition = self.slot(slot);
-        partition.converting.push_back(Converting::barrier());
-        let (id, epoch) = (partition.id, partition.epoch);
-        self.switches.begin(id, epoch, now.monotonic_us);
-        self.late_acks.extend(self.switches.next_check(now));
+        let partition = occupied(&mut self.slots, slot);
+        partition.append_queue.pause(PauseReason::DirectorySwitch);
+        self.switches.begin(slot, partition.epoch, now.monotonic_us);
     }
 
-    /// See [`Switches::shut_if_written`].
+    /// Shuts the store if all batches before the pause are written. Returns whether it has.
     #[cold]
     pub(crate) fn shut_for_switch(&mut self, slot: u32, out: &mut Outbox) -> bool {
-        let partition = occupied(&mut self.slots, slot);
-        self.switches
-            .shut_if_written(partition, &mut self.responses, out)
+        let partition = self.slot(slot);
+        let is_written = partition.store.log().staged() == 0 || partition.store.is_shut();
+        if !is_written || !partition.append_queue.resume(PauseReason::DirectorySwitch) {
+            return false;
+        }
+        partition.store.shut();
+        while let Some(ready) = self.slot(slot).append_queue.pop_ready() {
+            self.park_or_reject(slot, ready, out);
+        }
+        true
     }
 
-    /// Answers a record set that was not taken, unless it can wait for a switch.
+    /// Parks a queued batch that has found the store shut, if a switch is the cause.
+    #[cold]
+    pub(super) fn park_or_reject(&mut self, slot: u32, ready: ReadyBatch, out: &mut Outbox) {
+        let partition = occupied(&mut self.slots, slot);
+        let bytes = ready.result.as_ref().map_or(0, |it| it.pieces.len());
+        if self.switches.charge(slot, bytes) {
+            return partition.append_queue.park(ready);
+        }
+        let error = partition.check_open().err();
+        let rejection = Produced::refused(error.unwrap_or(ErrorCode::NOT_LEADER_OR_FOLLOWER));
+        self.responses
+            .add(ready.batch.recipient().place, rejection, out);
+    }
+
+    /// Responds for a record set that was not accepted, unless it can wait for a switch.
     #[cold]
     #[inline(never)]
-    pub(super) fn refuse_or_hold(
+    pub(super) fn reject_or_park(
         &mut self,
-        client: (Place, Acks),
+        recipient: Recipient,
         part: &mut ProducePart,
-        sender: &Sender,
-        refused: Produced,
+        request: &RequestContext,
+        rejection: Produced,
         out: &mut Outbox,
     ) {
-        match switch_queue(self, part, refused.error) {
+        match self.reserve_parking(part, rejection.error) {
             Some(queue) => {
                 let records = std::mem::take(&mut part.records);
                 let part = ProducePart { records, ..*part };
-                queue.push(Unchecked::Plain(client, part, sender.clone()));
+                queue.park_unvalidated(Unvalidated::Plain(recipient, part, request.clone()));
             }
             None => {
                 self.verifications.late_starts.on_refused(part);
-                self.responses.add(client.0, refused, out);
+                self.responses.add(recipient.place, rejection, out);
             }
         }
     }
 
-    /// Appends or refuses the batches that are held for a partition.
-    pub(crate) fn end_switch(&mut self, now: Now, id: PartitionId, out: &mut Outbox) {
-        let Some(switch) = self.switches.all.remove(&id) else {
+    /// The queue that parks a record set with that error, if a switch is the cause and the memory limit allows it.
+    pub(super) fn reserve_parking(
+        &mut self,
+        part: &ProducePart,
+        error: ErrorCode,
+    ) -> Option<&mut AppendQueue> {
+        let slot = self.slot_of(part.partition)?;
+        let may_park = error == ErrorCode::NOT_LEADER_OR_FOLLOWER
+            && self.get(slot)?.store.is_shut()
+            && self.switches.reserve(slot, part.records.len());
+        may_park.then(|| &mut self.slot(slot).append_queue)
+    }
+
+    /// Appends or rejects the parked batches of a partition, if it has a switch.
+    pub(crate) fn end_switch(&mut self, now: Now, slot: u32, out: &mut Outbox) {
+        let Some(switch) = self.switches.running.remove(&slot) else {
             return;
         };
         // As for a new batch, the role that accepted them must not have changed.
-        let slot = self.leading(id).ok().and_then(|(slot, it)| {
-            (it.epoch == switch.epoch && !it.state.has_pending_role()).then_some(slot)
+        let id = self.slot(slot).id;
+        let has_same_role = self.leading(id).is_ok_and(|(listed, it)| {
+            listed == slot && it.epoch == switch.epoch && !it.state.has_pending_role()
         });
-        if let Some(slot) = slot {
-            self.slot(slot).converting.extend(switch.checked);
+        let queue = &mut self.slot(slot).append_queue;
+        let unvalidated = if has_same_role {
+            let unvalidated = queue.unpark();
             self.append_ready(now, slot, out);
-        } else if !switch.checked.is_empty() {
-            // A new role could accept the later batches, which would overtake these.
-            let later = switch.unchecked.iter().map(Unchecked::place);
-            for place in switch.checked.iter().map(Converting::place).chain(later) {
-                let refused = Produced::refused(ErrorCode::NOT_LEADER_OR_FOLLOWER);
-                self.responses.add(place, refused, out);
+            unvalidated
+        } else {
+            let parked = queue.take_parked();
+            if !parked.validated.is_empty() {
+                // A new role could accept the later batches, which would overtake these.
+                return self.reject_parked(parked, out);
             }
-            return;
-        }
-        for batch in switch.unchecked {
+            parked.unvalidated
+        };
+        for batch in unvalidated {
             match batch {
-                Unchecked::Plain(client, part, sender) => {
-                    self.produce_part(now, client, part, &sender, out);
+                Unvalidated::Plain(recipient, part, request) => {
+                    self.produce_part(now, recipient, part, &request, out);
                 }
-                Unchecked::Transactional(batch) => self.append_or_hold(now, batch, out),
+                Unvalidated::Transactional(batch) => self.verify_and_produce(now, batch, out),
             }
         }
     }
 
+    /// Rejects the parked batches of a partition that is about to leave its slot.
+    pub(in crate::shard::data) fn cancel_switch(&mut self, slot: u32, out: &mut Outbox) {
+        if self.switches.running.remove(&slot).is_none() {
+            return;
+        }
+        let parked = self.slot(slot).append_queue.take_parked();
+        if parked.validated.is_empty() {
+            for batch in &parked.unvalidated {
+                if let Unvalidated::Plain(_, part, _) = batch {
+                    self.verifications.late_starts.on_refused(part);
+                }
+            }
+        }
+        self.reject_parked(parked, out);
+    }
+
+    fn reject_parked(&mut self, parked: Parked, out: &mut Outbox) {
+        let validated = parked.validated.iter().map(|it| it.batch.recipient());
+        for recipient in validated.chain(parked.unvalidated.iter().map(Unvalidated::recipient)) {
+            let rejection = Produced::refused(ErrorCode::NOT_LEADER_OR_FOLLOWER);
+            self.responses.add(recipient.place, rejection, out);
+        }
+    }
+
+    /// Ends the switches that have failed or taken too long.
     #[cold]
-    pub(super) fn check_switches(&mut self, now: Now, out: &mut Outbox) {
-        let is_running = |id| {
-            let partition = self.by_id(id).filter(|_| !self.env.is_leaving);
+    pub(crate) fn check_switches(&mut self, now: Now, out: &mut Outbox) {
+        let is_moving = |slot| {
+            let partition = self.get(slot).filter(|_| !self.env.is_leaving);
             partition.is_some_and(|it| {
                 matches!(it.state.life(), Life::Moving(_)) && !it.store.is_offline()
             })
         };
-        for id in self.switches.due(now.monotonic_us, is_running) {
-            self.end_switch(now, id, out);
+        for slot in self.switches.due(now.monotonic_us, is_moving) {
+            self.end_switch(now, slot, out);
         }
-        self.late_acks.extend(self.switches.next_check(now));
+        let has_switches = !self.switches.running.is_empty();
+        self.switches.check_us = has_switches.then(|| next_check_us(now.monotonic_us));
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use millstream_model::fixtures::test_partition;
 
-    fn two_switches() -> (Switches<()>, [PartitionId; 2]) {
-        let mut switches = Switches::new();
-        let ids = [0, 1].map(|index| test_partition(1, index));
-        switches.begin(ids[0], LeaderEpoch(0), 0);
-        switches.begin(ids[1], LeaderEpoch(0), 1000);
-        (switches, ids)
+    fn two_switches() -> (Switches, [u32; 2]) {
+        let mut switches = Switches::default();
+        let slots = [0, 1];
+        switches.begin(slots[0], LeaderEpoch(0), 0);
+        switches.begin(slots[1], LeaderEpoch(0), 1000);
+        (switches, slots)
     }
 
     #[test]
     fn switches_share_one_memory_limit_and_no_batch_overtakes_a_refused_one() {
         let (mut switches, [first, second]) = two_switches();
-        assert!(switches.reserve(first, HELD_BYTES_MAX / 2).is_some());
-        assert!(switches.reserve(second, HELD_BYTES_MAX / 2).is_none());
-        assert!(switches.reserve(second, 1).is_none());
-        let empty = std::iter::from_fn(|| switches.reserve(first, 0).map(drop));
-        assert_eq!(empty.count(), HELD_BYTES_MAX / 2 / OVERHEAD_BYTES - 1);
+        assert!(switches.reserve(first, PARKED_BYTES_MAX / 2));
+        assert!(!switches.reserve(second, PARKED_BYTES_MAX / 2));
+        assert!(!switches.reserve(second, 1));
+        let empty = std::iter::from_fn(|| switches.reserve(first, 0).then_some(()));
+        assert_eq!(empty.count(), PARKED_BYTES_MAX / 2 / OVERHEAD_BYTES - 1);
     }
 
     #[test]
     fn batches_wait_until_their_switch_ends_or_its_time_is_up() {
         let (switches, [first, second]) = two_switches();
-        assert_eq!(switches.due(HOLD_US_MAX - 1, |_| true), []);
-        assert_eq!(switches.due(HOLD_US_MAX, |_| true), [first]);
-        assert_eq!(switches.due(0, |id| id == first), [second]);
+        assert!(switches.due(PARKED_US_MAX - 1, |_| true).is_empty());
+        assert_eq!(switches.due(PARKED_US_MAX, |_| true), [first]);
+        assert_eq!(switches.due(0, |slot| slot == first), [second]);
     }
 }

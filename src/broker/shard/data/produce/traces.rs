@@ -55,7 +55,8 @@ impl Traces {
         &mut self,
         now: Now,
         shard: ShardId,
-        (slot, partition): (u32, &Partition),
+        slot: u32,
+        partition: &Partition,
         responses: &mut Responses,
     ) {
         let (log, slot, now_us) = (partition.store.log(), slot as usize, now.monotonic_us);

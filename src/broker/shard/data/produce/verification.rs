@@ -5,9 +5,9 @@
 //! - A producer's later batches wait behind the held one. Other producers do not wait.
 //! - A confirmation is void once the transaction's marker is staged or the leader epoch changes.
 
-use super::Sender;
 use super::late_starts::LateStarts;
-use super::switch::{Unchecked, switch_queue};
+use super::queue::Unvalidated;
+use super::{Recipient, RequestContext};
 use crate::batch::Header;
 use crate::log::TxnMarker;
 use crate::mail::{Outbox, ProduceAsk, ProducePart, Produced, WhyRefused, transactional_header};
@@ -45,8 +45,8 @@ struct Held {
     ticket: u64,
     leader_epoch: LeaderEpoch,
     /// The batch that is being verified.
-    first: Batch,
-    later: Vec<Batch>,
+    first: TransactionalBatch,
+    later: Vec<TransactionalBatch>,
 }
 
 #[derive(Clone, Copy)]
@@ -59,26 +59,25 @@ struct FirstSequence {
 /// The first sequences of a partition that moves between shards.
 pub(crate) struct FirstSequences(Vec<(Key, FirstSequence)>, LateStarts);
 
-pub(in crate::shard::data) struct Batch {
+pub(super) struct TransactionalBatch {
     transactional_id: Arc<str>,
     /// Not validated yet: as in Kafka, verification comes first.
     header: Header,
     part: ProducePart,
-    sender: Sender,
-    pub(super) place: Place,
-    acks: Acks,
+    request: RequestContext,
+    pub(super) recipient: Recipient,
 }
 
-impl Batch {
+impl TransactionalBatch {
     fn key(&self) -> Key {
         (self.part.partition, self.header.producer_id)
     }
 
     fn adds_partition(&self) -> bool {
-        self.sender.version >= IMPLICIT_ADD_FROM
+        self.request.version >= IMPLICIT_ADD_FROM
     }
 
-    /// Whether it has to wait for its coordinator. Fails if it would have to, and cannot succeed.
+    /// Whether the batch has to wait for its coordinator. Fails if it would have to, and cannot succeed.
     fn needs_verification(&self, partition: &Partition, env: &ShardEnv) -> Result<bool, ErrorCode> {
         let (id, epoch) = (self.header.producer_id, self.header.producer_epoch);
         let log = partition.store.log();
@@ -96,7 +95,7 @@ impl Batch {
     }
 
     fn reject(&self, responses: &mut Responses, error: ErrorCode, out: &mut Outbox) {
-        responses.add(self.place, Produced::refused(error), out);
+        responses.add(self.recipient.place, Produced::refused(error), out);
     }
 }
 
@@ -115,7 +114,7 @@ impl Verifications {
     }
 
     /// Records the batch of a producer without state, and returns the sequence that the producer has to start at.
-    fn first_sequence(&mut self, now: Now, batch: &Batch) -> i32 {
+    fn first_sequence(&mut self, now: Now, batch: &TransactionalBatch) -> i32 {
         if batch.adds_partition() {
             // Each transaction has its own epoch.
             return 0;
@@ -145,7 +144,7 @@ impl Verifications {
         env: &mut ShardEnv,
         leaders: &mut LeaderChannel,
         now: Now,
-        batch: Batch,
+        batch: TransactionalBatch,
     ) {
         let key @ (id, producer_id) = batch.key();
         let is_known = partition.store.log().producer_epoch(producer_id).is_some();
@@ -189,17 +188,14 @@ impl Verifications {
         partition: &Partition,
         now: Now,
         leader_epoch: LeaderEpoch,
-        batch: &Batch,
+        batch: &TransactionalBatch,
     ) -> Result<(), ErrorCode> {
         let producer_id = batch.header.producer_id;
         if partition.epoch != leader_epoch {
             return Err(ErrorCode::NOT_LEADER_OR_FOLLOWER);
         }
         let is_known = partition.store.log().producer_epoch(producer_id).is_some()
-            || partition
-                .converting
-                .iter()
-                .any(|batch| batch.is_of(producer_id));
+            || partition.append_queue.has_transactional_batch(producer_id);
         let sequence = batch.header.base_sequence;
         if !is_known && sequence > 0 && sequence > self.first_sequence(now, batch) {
             return Err(ErrorCode::OUT_OF_ORDER_SEQUENCE_NUMBER);
@@ -233,6 +229,7 @@ impl Verifications {
 }
 
 impl Partitions {
+    /// Handles this shard's part of a Produce request with a transactional id.
     pub(crate) fn produce_transactional(
         &mut self,
         now: Now,
@@ -243,7 +240,7 @@ impl Partitions {
     ) {
         let gather = self.responses.open_produce(from, ask.parts.len());
         let acks = Acks::new(ask.acks, ask.timeout_ms, now);
-        let sender = Sender {
+        let request = RequestContext {
             version: ask.version,
             checks: ask.checks,
         };
@@ -252,24 +249,30 @@ impl Partitions {
                 gather,
                 index: part.index,
             };
+            let recipient = Recipient { place, acks };
             match transactional_header(&part.records, 0, part.records.len()) {
                 Some(header) => {
-                    let batch = Batch {
+                    let batch = TransactionalBatch {
                         transactional_id: transactional_id.clone(),
                         header,
                         part,
-                        sender: sender.clone(),
-                        place,
-                        acks,
+                        request: request.clone(),
+                        recipient,
                     };
-                    self.append_or_hold(now, batch, out);
+                    self.verify_and_produce(now, batch, out);
                 }
-                None => self.produce_part(now, (place, acks), part, &sender, out),
+                None => self.produce_part(now, recipient, part, &request, out),
             }
         }
     }
 
-    pub(super) fn append_or_hold(&mut self, now: Now, batch: Batch, out: &mut Outbox) {
+    /// Produces a transactional batch, once its coordinator has confirmed the transaction if that is necessary.
+    pub(super) fn verify_and_produce(
+        &mut self,
+        now: Now,
+        batch: TransactionalBatch,
+        out: &mut Outbox,
+    ) {
         if let Some(held) = self.verifications.held.get_mut(&batch.key()) {
             return held.later.push(batch);
         }
@@ -278,10 +281,9 @@ impl Partitions {
             Err(error) => return self.reject_or_await_switch(batch, error, out),
         };
         let (env, leaders) = (&mut self.env, &mut self.leader_channel);
-        let client = (batch.place, batch.acks);
         match batch.needs_verification(partition, env) {
             Ok(true) => self.verifications.hold(partition, env, leaders, now, batch),
-            Ok(false) => self.produce_part(now, client, batch.part, &batch.sender, out),
+            Ok(false) => self.produce_part(now, batch.recipient, batch.part, &batch.request, out),
             Err(error) => batch.reject(&mut self.responses, error, out),
         }
     }
@@ -304,8 +306,11 @@ impl Partitions {
         let batch = held.first;
         if error != ErrorCode::NONE {
             self.verifications.failures += 1;
-            self.responses
-                .add(batch.place, verification_failure(error, &batch), out);
+            self.responses.add(
+                batch.recipient.place,
+                verification_failure(error, &batch),
+                out,
+            );
         } else {
             let slot = self.leading(key.0).map(|(slot, _)| slot);
             let checked = slot.and_then(|slot| {
@@ -313,14 +318,13 @@ impl Partitions {
                 self.verifications
                     .check_verified(partition, now, held.leader_epoch, &batch)
             });
-            let client = (batch.place, batch.acks);
             match checked {
-                Ok(()) => self.produce_part(now, client, batch.part, &batch.sender, out),
+                Ok(()) => self.produce_part(now, batch.recipient, batch.part, &batch.request, out),
                 Err(error) => self.reject_or_await_switch(batch, error, out),
             }
         }
         for batch in held.later {
-            self.append_or_hold(now, batch, out);
+            self.verify_and_produce(now, batch, out);
         }
     }
 
@@ -333,12 +337,10 @@ impl Partitions {
         out: &mut Outbox,
     ) {
         let partition = self.slot(slot);
-        for batch in &mut partition.converting {
-            batch.on_marker(marker);
-        }
+        partition.append_queue.on_marker(marker);
         let key = (partition.id, marker.producer_id);
         self.verifications.first_sequences.remove(&key);
-        let is_ended = |batch: &Batch| marker.may_end(batch.header.producer_epoch);
+        let is_ended = |batch: &TransactionalBatch| marker.may_end(batch.header.producer_epoch);
         let Some(held) = self
             .verifications
             .take_held(key, |held| is_ended(&held.first))
@@ -355,7 +357,7 @@ impl Partitions {
                     out,
                 );
             } else {
-                self.append_or_hold(now, batch, out);
+                self.verify_and_produce(now, batch, out);
             }
         }
     }
@@ -371,9 +373,14 @@ impl Partitions {
 
     /// A batch that waits for a switch of log directories is verified afterwards.
     #[cold]
-    fn reject_or_await_switch(&mut self, batch: Batch, error: ErrorCode, out: &mut Outbox) {
-        match switch_queue(self, &batch.part, error) {
-            Some(queue) => queue.push(Unchecked::Transactional(batch)),
+    fn reject_or_await_switch(
+        &mut self,
+        batch: TransactionalBatch,
+        error: ErrorCode,
+        out: &mut Outbox,
+    ) {
+        match self.reserve_parking(&batch.part, error) {
+            Some(queue) => queue.park_unvalidated(Unvalidated::Transactional(batch)),
             None => batch.reject(&mut self.responses, error, out),
         }
     }
@@ -389,10 +396,10 @@ pub(super) fn error_after(marker: &TxnMarker, epoch: ProducerEpoch) -> ErrorCode
 }
 
 /// Translates a coordinator's error into one that producers handle in a produce response.
-fn verification_failure(cause: ErrorCode, batch: &Batch) -> Produced {
+fn verification_failure(cause: ErrorCode, batch: &TransactionalBatch) -> Produced {
     let error = match cause {
         ErrorCode::PRODUCER_FENCED => ErrorCode::INVALID_PRODUCER_EPOCH,
-        ErrorCode::TRANSACTION_ABORTABLE if batch.sender.version < ABORTABLE_FROM => {
+        ErrorCode::TRANSACTION_ABORTABLE if batch.request.version < ABORTABLE_FROM => {
             ErrorCode::INVALID_TXN_STATE
         }
         ErrorCode::CONCURRENT_TRANSACTIONS if batch.adds_partition() => cause,

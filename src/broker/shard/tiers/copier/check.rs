@@ -73,7 +73,7 @@ impl Copier {
             };
             self.checks.by_partition.insert(id, check);
         }
-        partitions.slot(slot).hold_appends();
+        partitions.pause_appends(slot);
         self.checks.due_us = Some(now.monotonic_us);
         self.note_deadline(now.monotonic_us);
     }
@@ -140,12 +140,12 @@ impl Copier {
             || partition.store.is_offline()
             || partitions.env().is_stopping()
         {
-            partitions.refuse_held_appends(now, slot, out);
+            partitions.cancel_appends(now, slot, out);
             return false;
         }
         // The next epoch begins when the log is at rest, and holds the appends again.
         if partition.state.has_pending_role() {
-            partitions.refuse_held_appends(now, slot, out);
+            partitions.cancel_appends(now, slot, out);
             return true;
         }
         let verdict = if !partition.is_tiered() {
@@ -160,13 +160,13 @@ impl Copier {
         match verdict {
             Verdict::Pending => true,
             Verdict::Release => {
-                partitions.release_appends(now, slot, out);
+                partitions.resume_appends(now, slot, out);
                 false
             }
             Verdict::Behind => {
                 let is_closed = self.close_gate(partitions, now, slot);
                 if is_closed {
-                    partitions.refuse_held_appends(now, slot, out);
+                    partitions.cancel_appends(now, slot, out);
                 }
                 !is_closed
             }

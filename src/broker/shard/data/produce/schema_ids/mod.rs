@@ -1,14 +1,15 @@
 //! Topics whose records must have a registered schema id.
 //!
 //! A shard caches the ids of such a topic's subjects, and never waits for the registry. A batch with an unknown id keeps
-//! its place in its partition's queue while the registry's thread catches up with `_schemas`. It is refused for good only
+//! its place in its partition's append queue while the registry's thread catches up with `_schemas`. It is refused for good only
 //! by a lookup that began after the batch had arrived, and so has seen every id that its producer can have been given.
 
 mod scan;
 
 pub(crate) use scan::{RecordPart, SchemaId};
 
-use super::submit_conversion;
+use super::queue::{QueuedBatch, Records, ValidationId};
+use super::validation::{STAYS_QUEUED, submit_validation};
 use crate::batch::{self, Checked, Codec, Fault, HEADER_BYTES};
 use crate::config::RequiredIds;
 use crate::io::Pieces;
@@ -16,8 +17,6 @@ use crate::job::jobs;
 use crate::mail::{Outbox, Produced, WhyRefused};
 use crate::shard::data::Partition;
 use crate::shard::data::partitions::{Partitions, Slots, occupied};
-use crate::shard::data::waiters::{Acks, Place};
-use crate::shard_env::ShardEnv;
 use crate::sorted::{SortedMap, SortedSet};
 use crate::store::Conversion;
 use crate::types::{Now, ShardId, TopicId};
@@ -62,8 +61,8 @@ struct TopicIds {
     updated_us: Option<u64>,
     is_looking_up: bool,
     /// The batches that had arrived when the lookup in flight was sent, and those that have come since.
-    earlier: Vec<Held>,
-    later: Vec<Held>,
+    earlier: Vec<Waiter>,
+    later: Vec<Waiter>,
 }
 
 impl TopicIds {
@@ -77,12 +76,10 @@ impl TopicIds {
     }
 }
 
-/// A batch that has its turn in its partition's queue.
-struct Held {
+/// A batch in an append queue that waits for a lookup.
+struct Waiter {
     slot: u32,
-    number: u64,
-    checked: Checked,
-    pieces: Pieces,
+    id: ValidationId,
     used: UsedIds,
 }
 
@@ -112,85 +109,113 @@ fn used_ids_of(records: &[u8], count: i32, required: RequiredIds) -> Result<Used
 }
 
 impl Partitions {
-    /// Takes a batch that needs a job.
-    pub(super) fn inflate_and_check_ids(
+    /// Queues a batch that is compressed or has to be, and has a job validate it and find its ids.
+    pub(super) fn scan_in_job(
         &mut self,
         now: Now,
         slot: u32,
-        client: (Place, Acks),
+        batch: QueuedBatch,
         conversion: Conversion,
         out: &mut Outbox,
     ) {
-        let number = occupied(&mut self.slots, slot).reserve_turn(
-            &mut self.env,
-            client,
-            &conversion.checked,
-        );
+        let id = self.begin_validation(slot, batch);
+        let (partition, env) = self.slot_with_env(slot);
+        let (topic, required) = (partition.id.topic, partition.required_ids());
         let job = ConvertAndScan {
             conversion,
-            required: self.slot(slot).required_ids(),
+            required,
         };
-        let topic = self.slot(slot).id.topic;
-        submit_conversion(
-            &mut self.env,
-            now,
-            (topic, slot),
-            job,
-            out,
-            move |partitions, now, result, out| {
-                partitions.on_scanned(now, slot, number, result, out);
-            },
-        );
+        let then = move |partitions: &mut Partitions, now, result, out: &mut Outbox| {
+            partitions.on_scanned(now, slot, id, result, out);
+        };
+        submit_validation(env, now, topic, slot, job, out, then);
     }
 
     fn on_scanned(
         &mut self,
         now: Now,
         slot: u32,
-        number: u64,
+        id: ValidationId,
         result: Result<Scanned, Fault>,
         out: &mut Outbox,
     ) {
-        let (checked, pieces, used) = match result {
-            Ok(scanned) => scanned,
-            Err(fault) => return self.converted(now, slot, number, Err(fault), out),
+        let (records, used) = match result {
+            Ok((checked, pieces, used)) => (Records { checked, pieces }, used),
+            Err(fault) => return self.complete_validation(now, slot, id, Err(fault), out),
         };
-        let partition = occupied(&mut self.slots, slot);
-        let verdict = used
-            .map_err(|error| reject_scanned(partition, error))
-            .and_then(|used| Ok((self.schema_ids.knows_ids(partition, now, &used)?, used)));
-        match verdict {
-            Ok((true, _)) => self.converted(now, slot, number, Ok((checked, pieces)), out),
-            Ok((false, used)) => self.schema_ids.hold_for_lookup(
-                partition,
-                Held {
-                    slot,
-                    number,
-                    checked,
-                    pieces,
-                    used,
-                },
-            ),
-            Err(refused) => self.refuse_turn(now, slot, number, refused, out),
+        match self.check_used_ids(now, slot, used) {
+            Ok(None) => self.complete_validation(now, slot, id, Ok(records), out),
+            Ok(Some(used)) => self.await_schema_ids(slot, id, records, used),
+            Err(rejection) => self.fail_validation(now, slot, id, rejection, out),
         }
+    }
+
+    /// Scans an uncompressed batch. Returns its ids if the batch has to wait for a lookup.
+    pub(super) fn ids_to_look_up(
+        &mut self,
+        now: Now,
+        slot: u32,
+        checked: &Checked,
+        pieces: &Pieces,
+    ) -> Result<Option<UsedIds>, Produced> {
+        debug_assert!(checked.header.codec() == Some(Codec::None));
+        let (count, required) = (checked.header.record_count, self.slot(slot).required_ids());
+        let used = used_ids(pieces.chunks(), HEADER_BYTES, count, required);
+        self.check_used_ids(now, slot, used)
+    }
+
+    /// Returns the ids of a scan, unless the cache has them all.
+    #[inline(always)]
+    fn check_used_ids(
+        &mut self,
+        now: Now,
+        slot: u32,
+        used: Result<UsedIds, ScanError>,
+    ) -> Result<Option<UsedIds>, Produced> {
+        let partition = occupied(&mut self.slots, slot);
+        let used = used.map_err(|error| reject_scanned(partition, error))?;
+        let is_known = self.schema_ids.knows_ids(partition, now, &used)?;
+        Ok((!is_known).then_some(used))
+    }
+
+    /// Has a batch in validation wait for the next lookup of its topic's ids.
+    pub(super) fn await_schema_ids(
+        &mut self,
+        slot: u32,
+        id: ValidationId,
+        records: Records,
+        used: UsedIds,
+    ) {
+        let partition = occupied(&mut self.slots, slot);
+        let is_queued = partition.append_queue.await_schema_ids(id, records);
+        assert!(is_queued, "{STAYS_QUEUED}");
+        let topic = self
+            .schema_ids
+            .topics
+            .entry(partition.id.topic)
+            .or_default();
+        topic.later.push(Waiter { slot, id, used });
+        self.schema_ids.look_up_ids(partition);
     }
 
     /// Takes the response to a lookup, and decides the batches that waited for it.
     pub(crate) fn on_registered_ids(
         &mut self,
         now: Now,
-        id: TopicId,
-        RegisteredIds { ids, failure }: RegisteredIds,
+        topic: TopicId,
+        response: RegisteredIds,
         out: &mut Outbox,
     ) {
-        let decided = self
-            .schema_ids
-            .on_lookup(&mut self.slots, now, id, ids, failure.is_none());
-        for (unknown, held) in decided {
-            let (slot, number) = (held.slot, held.number);
+        let RegisteredIds { ids, failure } = response;
+        let decided =
+            self.schema_ids
+                .on_lookup(&mut self.slots, now, topic, ids, failure.is_none());
+        for (unknown, Waiter { slot, id, .. }) in decided {
+            let records = self.slot(slot).append_queue.resume_validation(id);
+            let records = records.expect(STAYS_QUEUED);
             let refused = unknown.map(|((part, id), index)| match &failure {
                 Some(cause) => {
-                    let (id, header) = (self.slot(slot).id, &held.checked.header);
+                    let (id, header) = (self.slot(slot).id, &records.checked.header);
                     if header.has_producer() {
                         self.verifications.note_first(now, id, header);
                     }
@@ -205,8 +230,8 @@ impl Partitions {
                 }
             });
             match refused {
-                Some(refused) => self.refuse_turn(now, slot, number, refused, out),
-                None => self.converted(now, slot, number, Ok((held.checked, held.pieces)), out),
+                Some(refused) => self.fail_validation(now, slot, id, refused, out),
+                None => self.complete_validation(now, slot, id, Ok(records), out),
             }
             self.wake(slot);
         }
@@ -217,34 +242,6 @@ impl Partitions {
 impl SchemaIds {
     pub(crate) fn look_up_ids_with(&mut self, shard: ShardId, send: SendLookup) {
         self.send = Some((shard, send));
-    }
-
-    /// Returns whether an uncompressed batch may go on. If not, it has been taken to wait for a lookup.
-    pub(super) fn check_ids_or_hold(
-        &mut self,
-        (slot, partition): (u32, &mut Partition),
-        env: &mut ShardEnv,
-        now: Now,
-        client: (Place, Acks),
-        checked: &Checked,
-        pieces: &mut Pieces,
-    ) -> Result<bool, Produced> {
-        debug_assert!(checked.header.codec() == Some(Codec::None));
-        let (count, required) = (checked.header.record_count, partition.required_ids());
-        let used = used_ids(pieces.chunks(), HEADER_BYTES, count, required)
-            .map_err(|error| reject_scanned(partition, error))?;
-        if self.knows_ids(partition, now, &used)? {
-            return Ok(true);
-        }
-        let held = Held {
-            slot,
-            number: partition.reserve_turn(env, client, checked),
-            checked: *checked,
-            pieces: std::mem::take(pieces),
-            used,
-        };
-        self.hold_for_lookup(partition, held);
-        Ok(false)
     }
 
     /// Whether the cache has all these ids. Fails if it has not, and nobody answers lookups.
@@ -273,12 +270,6 @@ impl SchemaIds {
         Ok(true)
     }
 
-    fn hold_for_lookup(&mut self, partition: &Partition, held: Held) {
-        let topic = self.topics.entry(partition.id.topic).or_default();
-        topic.later.push(held);
-        self.look_up_ids(partition);
-    }
-
     /// Sends a lookup for the topic of that partition, unless one is in flight.
     fn look_up_ids(&mut self, partition: &Partition) {
         let topic = self.topics.entry(partition.id.topic).or_default();
@@ -303,7 +294,7 @@ impl SchemaIds {
         id: TopicId,
         ids: SortedSet<(RecordPart, SchemaId)>,
         is_complete: bool,
-    ) -> Vec<(Option<UnknownId>, Held)> {
+    ) -> Vec<(Option<UnknownId>, Waiter)> {
         let topic = self.topics.entry(id).or_default();
         match is_complete {
             true => topic.ids = ids,
@@ -312,16 +303,16 @@ impl SchemaIds {
         }
         (topic.updated_us, topic.is_looking_up) = (Some(now.monotonic_us), false);
         let mut decided = Vec::new();
-        for held in std::mem::take(&mut topic.earlier) {
-            decided.push((topic.first_unknown(&held.used), held));
+        for waiter in std::mem::take(&mut topic.earlier) {
+            decided.push((topic.first_unknown(&waiter.used), waiter));
         }
-        for held in std::mem::take(&mut topic.later) {
-            match topic.first_unknown(&held.used) {
-                None => decided.push((None, held)),
-                Some(_) => topic.later.push(held),
+        for waiter in std::mem::take(&mut topic.later) {
+            match topic.first_unknown(&waiter.used) {
+                None => decided.push((None, waiter)),
+                Some(_) => topic.later.push(waiter),
             }
         }
-        if let Some(slot) = topic.later.first().map(|held| held.slot) {
+        if let Some(slot) = topic.later.first().map(|waiter| waiter.slot) {
             self.look_up_ids(occupied(slots, slot));
         }
         decided
