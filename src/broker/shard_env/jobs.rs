@@ -1,14 +1,13 @@
 //! Jobs with their continuations.
 
 use super::ShardEnv;
-use crate::io::Operation;
-use crate::io::Token;
-use crate::job::{self, Job, JobOutput};
+use crate::io::{Operation, Token};
+use crate::job::{BoxedJob, Job, JobOutput};
 use crate::mail::{Answer, Outbox};
 use crate::store::jobs::Remove;
 use crate::store::journal::{Guarded, LoadBesideUnplaced, LogChange};
 use crate::store::{LoadFault, LoadOnlyCopy, LoadTiered, LogToLoad, OpenedLog};
-use crate::types::{Now, PartitionId, PartitionIndex, ReturnTo, TopicId};
+use crate::types::{Now, PartitionId, ReturnTo, TopicId};
 use millstream_auth::internal::kerberos;
 use std::any::Any;
 use std::hash::Hash;
@@ -33,24 +32,30 @@ pub(crate) trait Service: 'static {
 pub(crate) type Continuation =
     Box<dyn FnOnce(&mut dyn Any, Now, JobOutput, &mut Outbox) + Send + Sync>;
 
-/// Has the job that was just submitted run on the threads of that log directory.
-fn assign_last_job(log_dir: usize, out: &mut Outbox) {
-    if let Some((_, Operation::Task(job))) = out.operations.last_mut() {
-        job.set_log_dir(log_dir.try_into().ok());
-    }
+/// A job whose continuation is registered, and whose queue can still be chosen.
+#[must_use]
+struct PreparedJob {
+    ticket: u64,
+    job: BoxedJob,
 }
 
-/// Has the job that was just submitted wait for its owner's turn.
-fn set_last_owner(owner: impl Hash, out: &mut Outbox) {
-    if let Some((_, Operation::Task(job))) = out.operations.last_mut() {
-        job.set_owner(owner);
+impl PreparedJob {
+    /// Has it run on the threads of that log directory, if one is given.
+    fn in_log_dir(mut self, log_dir: Option<usize>) -> PreparedJob {
+        self.job
+            .set_log_dir(log_dir.and_then(|it| it.try_into().ok()));
+        self
     }
-}
 
-fn partition_of(load: &LogToLoad) -> Option<PartitionId> {
-    let (_, index) = load.directory.to_str()?.rsplit_once('-')?;
-    let (topic, index) = (load.topic, PartitionIndex(index.parse().ok()?));
-    Some(PartitionId { topic, index })
+    /// Has it wait for its owner's turn.
+    fn for_owner(mut self, owner: impl Hash) -> PreparedJob {
+        self.job.set_owner(owner);
+        self
+    }
+
+    fn submit(self, out: &mut Outbox) {
+        (out.operations).push((Token::Ticket(self.ticket), Operation::Task(self.job)));
+    }
 }
 
 impl ShardEnv {
@@ -62,6 +67,14 @@ impl ShardEnv {
         out: &mut Outbox,
         then: impl FnOnce(&mut S, &mut S::Context, Now, J::Output, &mut Outbox) + Send + Sync + 'static,
     ) {
+        self.prepare(job, then).submit(out);
+    }
+
+    fn prepare<J: Job, S: Service>(
+        &mut self,
+        job: J,
+        then: impl FnOnce(&mut S, &mut S::Context, Now, J::Output, &mut Outbox) + Send + Sync + 'static,
+    ) -> PreparedJob {
         let ticket = self.next_ticket();
         let continuation: Continuation = Box::new(move |shard, now, output, out| {
             S::resume(shard, now, out, |service, context, out| {
@@ -73,8 +86,8 @@ impl ShardEnv {
         } else {
             self.continuations.insert(ticket, continuation);
         }
-        out.operations
-            .push((Token::Ticket(ticket), job::operation(job)));
+        let job = BoxedJob::new(job);
+        PreparedJob { ticket, job }
     }
 
     /// [`ShardEnv::submit`] for a job that waits for the disk of that log directory.
@@ -85,8 +98,9 @@ impl ShardEnv {
         out: &mut Outbox,
         then: impl FnOnce(&mut S, &mut S::Context, Now, J::Output, &mut Outbox) + Send + Sync + 'static,
     ) {
-        self.submit(job, out, then);
-        assign_last_job(log_dir, out);
+        self.prepare(job, then)
+            .in_log_dir(Some(log_dir))
+            .submit(out);
     }
 
     /// [`ShardEnv::submit`] for a job whose topic takes turns with the others.
@@ -97,8 +111,7 @@ impl ShardEnv {
         out: &mut Outbox,
         then: impl FnOnce(&mut S, &mut S::Context, Now, J::Output, &mut Outbox) + Send + Sync + 'static,
     ) {
-        self.submit(job, out, then);
-        set_last_owner(topic, out);
+        self.prepare(job, then).for_owner(topic).submit(out);
     }
 
     /// [`ShardEnv::submit_in`] for a job that reads a topic for a client. Clients decide how many there are, so topics
@@ -110,8 +123,8 @@ impl ShardEnv {
         out: &mut Outbox,
         then: impl FnOnce(&mut S, &mut S::Context, Now, J::Output, &mut Outbox) + Send + Sync + 'static,
     ) {
-        self.submit_in(log_dir, job, out, then);
-        set_last_owner(topic, out);
+        let job = self.prepare(job, then);
+        job.in_log_dir(Some(log_dir)).for_owner(topic).submit(out);
     }
 
     /// [`ShardEnv::submit`] for a job that opens or removes the logs in these directories, which the journals have to know.
@@ -132,24 +145,23 @@ impl ShardEnv {
                 .find(|it| it.guards(directory, change))?;
             Some((ledger.clone(), directory.clone()))
         }));
-        if logs.is_empty() {
-            self.submit(job, out, then);
-        } else {
-            self.submit(Guarded { logs, change, job }, out, then);
-        }
         // After the start, a hanging disk must not take the threads that the logs of other directories need.
-        if let [directory] = directories
-            && self.image_offset.0 >= 0
-            && let Some(log_dir) = (self.placement.log_dirs.iter())
-                .position(|(path, _)| directory.parent() == Some(path))
-        {
-            assign_last_job(log_dir, out);
-        }
+        let log_dir = match directories {
+            [directory] if self.image_offset.0 >= 0 => (self.placement.log_dirs.iter())
+                .position(|(path, _)| directory.parent() == Some(path)),
+            _ => None,
+        };
+        let job = match logs.is_empty() {
+            true => self.prepare(job, then),
+            false => self.prepare(Guarded { logs, change, job }, then),
+        };
+        job.in_log_dir(log_dir).submit(out);
     }
 
     /// Submits the job that loads a local or a tiered log.
     pub(crate) fn open_log<S: Service>(
         &mut self,
+        id: PartitionId,
         load: LogToLoad,
         is_tiered: bool,
         out: &mut Outbox,
@@ -159,14 +171,9 @@ impl ShardEnv {
         + 'static,
     ) {
         let directories = [load.directory.clone()];
-        let id = partition_of(&load).filter(|_| load.cut.is_none());
-        let only_copy = id.filter(|id| !load.is_replicated || self.has_only_copy(*id));
-        let has_unplaced = |id: &PartitionId| {
-            self.ledgers
-                .iter()
-                .any(|it| it.may_have_unplaced(*id, &load.directory))
-        };
-        if let Some(id) = only_copy.filter(has_unplaced) {
+        let is_only_copy = load.cut.is_none() && (!load.is_replicated || self.has_only_copy(id));
+        if is_only_copy && (self.ledgers.iter()).any(|it| it.may_have_unplaced(id, &load.directory))
+        {
             let ledgers = self.ledgers.clone();
             let job = LoadBesideUnplaced {
                 load,
@@ -175,7 +182,7 @@ impl ShardEnv {
                 ledgers,
             };
             self.submit_change(LogChange::Open, &directories, job, out, then);
-        } else if load.is_replicated && only_copy.is_some() {
+        } else if load.is_replicated && is_only_copy {
             self.submit_change(
                 LogChange::Open,
                 &directories,
@@ -212,12 +219,8 @@ impl ShardEnv {
             if !self.failed_dirs.contains(&log_dir)
                 && let Some(job) = self.ledgers[log_dir].request_fence()
             {
-                self.submit_cleanup(
-                    job,
-                    "a log directory is not fenced against other brokers",
-                    out,
-                );
-                assign_last_job(log_dir, out);
+                let consequence = "a log directory is not fenced against other brokers";
+                self.submit_in(log_dir, job, out, warn_of_failure(consequence));
             }
         }
     }
@@ -230,10 +233,10 @@ impl ShardEnv {
         out: &mut Outbox,
     ) {
         let client = Some(step.client());
-        self.submit(step, out, move |_: &mut ShardEnv, _, _, result, out| {
+        let job = self.prepare(step, move |_: &mut ShardEnv, _, _, result, out| {
             out.answer(from, Answer::Kerberos(Box::new(result)));
         });
-        set_last_owner(client, out);
+        job.for_owner(client).submit(out);
     }
 
     /// Runs a job whose failure only deserves a warning, which begins with `consequence`.
@@ -243,11 +246,7 @@ impl ShardEnv {
         consequence: &'static str,
         out: &mut Outbox,
     ) {
-        self.submit(job, out, move |_: &mut ShardEnv, _, _, result, _| {
-            if let Err(error) = result {
-                warn!("{consequence}: {error}");
-            }
-        });
+        self.submit(job, out, warn_of_failure(consequence));
     }
 
     /// Removes a directory that has the name of a deleted partition.
@@ -292,5 +291,16 @@ impl ShardEnv {
 
     pub(crate) fn has_jobs(&self) -> bool {
         !self.continuations.is_empty()
+    }
+}
+
+/// The continuation of a job whose failure only deserves a warning.
+fn warn_of_failure(
+    consequence: &'static str,
+) -> impl FnOnce(&mut ShardEnv, &mut (), Now, std::io::Result<()>, &mut Outbox) {
+    move |_, _, _, result, _| {
+        if let Err(error) = result {
+            warn!("{consequence}: {error}");
+        }
     }
 }

@@ -352,6 +352,7 @@ impl Shard {
         let Some((offset, snapshot)) = self.lifecycle.missing.snapshots.take(next.id) else {
             let env = self.partitions.env_mut();
             return env.open_log(
+                next.id,
                 load,
                 is_tiered,
                 out,

@@ -138,7 +138,7 @@ impl Shard {
     }
 
     fn submit_load(&mut self, creation: Creation, load: LogToLoad, out: &mut Outbox) {
-        let log_dir = creation.partition.log_dir;
+        let (id, log_dir) = (creation.partition.id, creation.partition.log_dir);
         *self.lifecycle.opening.loading.entry(log_dir).or_default() += 1;
         let is_tiered = self.may_have_remote_records(&creation.partition.topic);
         let then = move |shard: &mut Shard,
@@ -151,7 +151,7 @@ impl Shard {
         };
         self.partitions
             .env_mut()
-            .open_log(load, is_tiered, out, then);
+            .open_log(id, load, is_tiered, out, then);
     }
 
     /// Whether a topic is tiered, or was until `remote.log.delete.on.disable` ended that. This does not depend on the

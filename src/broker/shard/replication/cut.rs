@@ -264,7 +264,7 @@ impl Replicator<'_> {
                 let job = SwapAndLoad { swap, load };
                 env.submit_change(LogChange::Open, &directories, job, out, then);
             }
-            None => env.open_log(load, is_tiered, out, then),
+            None => env.open_log(id, load, is_tiered, out, then),
         }
     }
 }
