@@ -474,16 +474,26 @@ pub fn read_batches(disk: &dyn Disk, range: &FileRange) -> Result<Vec<(Header, V
 /// The bytes of a range, as far as the file reaches.
 pub(crate) fn read_range(disk: &dyn Disk, range: &FileRange) -> Result<Vec<u8>> {
     let mut bytes = vec![0; range.length as usize];
+    let count = read_into(disk, &range.file, range.position, &mut bytes)?.len();
+    bytes.truncate(count);
+    Ok(bytes)
+}
+
+/// Fills the buffer from that position, as far as the file reaches.
+pub(super) fn read_into<'a>(
+    disk: &dyn Disk,
+    file: &File,
+    position: u64,
+    buffer: &'a mut [u8],
+) -> Result<&'a [u8]> {
     let mut count = 0;
-    while count < bytes.len() {
-        let position = range.position + count as u64;
-        match disk.read_at(&range.file, position, &mut bytes[count..])? {
+    while count < buffer.len() {
+        match disk.read_at(file, position + count as u64, &mut buffer[count..])? {
             0 => break,
             more => count += more,
         }
     }
-    bytes.truncate(count);
-    Ok(bytes)
+    Ok(&buffer[..count])
 }
 
 /// Checks and inflates the whole batches at the start of `bytes`, until their records exceed `bytes_max`. A damaged batch

@@ -231,9 +231,7 @@ fn check_journals(shard: &mut Shard, log_dir: usize, out: &mut Outbox) {
         return;
     }
     let env = shard.partitions.env_mut();
-    // The ledger is named like a durable journal, with a suffix in place of the shard.
-    let name = env.ledgers[log_dir].journal_name(JournalKind::Durable, env.id);
-    let ledger = (env.placement.log_dirs[log_dir].0.join(name)).with_extension("ledger");
+    let ledger = env.ledgers[log_dir].path();
     let job = FindJournals {
         journals,
         ledger: ledger.clone(),

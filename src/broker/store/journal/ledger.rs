@@ -131,6 +131,11 @@ impl Ledger {
         self.run.journal_name(kind, shard)
     }
 
+    /// The ledger's file, which exists once a stream has begun.
+    pub(crate) fn path(&self) -> PathBuf {
+        self.log_dir.join(self.run.ledger_name())
+    }
+
     /// The topic and journal of batches that fit no log and could not be quarantined.
     pub(crate) fn unsaved(&self) -> Vec<(String, PathBuf)> {
         self.lock().pending.unsaved.clone()
@@ -288,10 +293,7 @@ impl Ledger {
     fn add_slots(&self, disk: &dyn Disk, file: Option<File>, slots: &Range<usize>) -> Result<()> {
         let file = match file {
             Some(file) => file,
-            None => disk.open(
-                &self.log_dir.join(self.run.ledger_name()),
-                OpenMode::CreateNew,
-            )?,
+            None => disk.open(&self.path(), OpenMode::CreateNew)?,
         };
         self.lock().file = Some(file.clone());
         let unused = Slot::UNUSED.encode().repeat(slots.len());

@@ -151,8 +151,7 @@ fn skip(
         );
         return Err(Error::new(ErrorKind::InvalidData, why));
     }
-    let epochs = opened.log.epochs().entries();
-    let leader_epoch = epochs.last().map_or(LeaderEpoch(0), |it| it.epoch);
+    let leader_epoch = opened.log.epochs().latest().unwrap_or(LeaderEpoch(0));
     let (mut bytes, mut next) = (Vec::new(), offsets.start);
     for (offset, mut marker) in markers {
         let header = Header::find(&marker).expect("it was scanned");

@@ -10,6 +10,7 @@ use super::page;
 use crate::batch::{HEADER_BYTES, Header};
 use crate::io::{Disk, File, OpenMode};
 use crate::mutation::bug::Bug;
+use crate::store::files;
 use crate::types::Offset;
 use millstream_formats::internal::ColdSort;
 use std::io::{Error, ErrorKind, Result};
@@ -59,37 +60,21 @@ fn read_pages(disk: &dyn Disk, file: &File, scanner: &mut Scanner<'_>) -> Result
     let length = disk.info(file)?.length;
     let (mut buffer, mut result) = (vec![0; CHUNK_BYTES], Ok(()));
     for start in (0..length.max(1)).step_by(CHUNK_BYTES) {
-        match fill(disk, file, start, &mut buffer) {
+        match files::read_into(disk, file, start, &mut buffer) {
             Ok(bytes) => bytes.chunks(BLOCK_BYTES).for_each(|it| scanner.page(it)),
             Err(error) => {
                 result = result.and(Err(error));
                 for position in (start..length.min(start + CHUNK_BYTES as u64)).step_by(BLOCK_BYTES)
                 {
                     scanner.page(
-                        fill(disk, file, position, &mut buffer[..BLOCK_BYTES]).unwrap_or_default(),
+                        files::read_into(disk, file, position, &mut buffer[..BLOCK_BYTES])
+                            .unwrap_or_default(),
                     );
                 }
             }
         }
     }
     result
-}
-
-/// Reads as much as the file has at that position.
-pub(super) fn fill<'a>(
-    disk: &dyn Disk,
-    file: &File,
-    position: u64,
-    buffer: &'a mut [u8],
-) -> Result<&'a [u8]> {
-    let mut count = 0;
-    while count < buffer.len() {
-        match disk.read_at(file, position + count as u64, &mut buffer[count..])? {
-            0 => break,
-            more => count += more,
-        }
-    }
-    Ok(&buffer[..count])
 }
 
 /// The bytes of adjacent entries.

@@ -7,7 +7,6 @@
 //! span    the previous span's address or -1: i64, position: u32, length: u32, bytes
 //! ```
 
-use super::scan::fill;
 use super::window::Span;
 use crate::batch;
 use crate::io::{Disk, File, OpenMode};
@@ -128,7 +127,7 @@ impl<'a> Spool<'a> {
         let bytes = match &self.file {
             Some((file, _)) if address < self.file_bytes => {
                 buffer.resize(length.min(SPAN_BYTES_MAX) as usize, 0);
-                fill(self.disk, file, address, buffer)?
+                files::read_into(self.disk, file, address, buffer)?
             }
             _ => self
                 .memory

@@ -6,7 +6,6 @@
 use super::by_offset::{Place, StoredLog};
 use super::ledger::name_of;
 use super::names::UNPLACED_SUFFIX;
-use super::scan::fill;
 use super::spool::intact_bytes;
 use super::window::{SPAN_BYTES, Span};
 use crate::batch::{self, Crc, Header};
@@ -147,7 +146,7 @@ pub(super) fn read_entry(
     let (length, mut position) = (disk.info(&file)?.length, 0);
     let mut buffer = vec![0; length.min(4 * SPAN_BYTES as u64) as usize];
     while position < length {
-        let bytes = fill(disk, &file, position, &mut buffer)?;
+        let bytes = files::read_into(disk, &file, position, &mut buffer)?;
         let bytes = Some(&bytes[..intact_bytes(bytes)])
             .filter(|it| !it.is_empty())
             .ok_or_else(damaged)?;
