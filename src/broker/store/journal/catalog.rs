@@ -3,12 +3,12 @@
 //! An earlier release's entry names only a number. Its partition is the one with the marker `NUMBER.txnindex.deleted`.
 
 use super::block::Label;
-use super::fence;
 use super::ledger::name_of;
 use super::listing::{Journal, Listing, at};
 use super::names::{self, JournalKind, RunId};
 use super::slots::{SLOT_BYTES, Slot, StreamId, StreamState};
-use crate::io::{Disk, OpenMode};
+use super::{fence, parallel};
+use crate::io::{Disk, Entry, OpenMode};
 use crate::log::{self, FileKind, Stage};
 use crate::sorted::{SortedMap, SortedSet};
 use crate::store::quarantine::{DeletedName, EntryName, segment_bytes};
@@ -22,6 +22,8 @@ use std::sync::Arc;
 const MARKER_MIN: i64 = 1 << 60;
 /// How many partitions a warning names.
 const NAMES_MAX: usize = 10;
+/// Fewer partitions are not worth a thread that reads their topic ids.
+const PARTITIONS_PER_THREAD_MIN: usize = 64;
 
 /// A stream that is not known to have ended.
 #[derive(Clone, Debug)]
@@ -90,6 +92,7 @@ impl Catalog {
         disk: &dyn Disk,
         listing: &Listing,
         with_markers: bool,
+        threads: usize,
     ) -> Result<()> {
         let log_dir = &listing.log_dir;
         let mut ledgers = SortedMap::new();
@@ -103,15 +106,23 @@ impl Catalog {
             ledgers,
             is_fenced: !fence::is_lifted(disk, log_dir)?,
         });
-        for name in &listing.subdirectories {
+        let partitions = Vec::from_iter(listing.subdirectories.iter().filter_map(|name| {
             let deleted = DeletedName::parse(name).map(|it| it.partition);
-            let Some(index) = deleted.or_else(|| partition_index(name)) else {
-                continue;
-            };
+            let index = deleted.or_else(|| partition_index(name))?;
+            Some((name, index, deleted.is_some()))
+        }));
+        let threads = threads.min(partitions.len() / PARTITIONS_PER_THREAD_MIN);
+        let contents = parallel::map(&partitions, threads, |(name, _, is_deleted)| {
             let directory = log_dir.join(name);
             let topic = probable_topic_of(disk, &directory).unwrap_or_default();
+            let files = (with_markers && !is_deleted).then(|| disk.list(&directory));
+            (directory, topic, files)
+        });
+        for ((name, index, is_deleted), (directory, topic, files)) in
+            partitions.into_iter().zip(contents)
+        {
             let id = topic.map(|topic| PartitionId { topic, index });
-            if deleted.is_some() {
+            if is_deleted {
                 if let Some(id) = id {
                     self.deleted.entry(id).or_default().push(directory);
                 }
@@ -123,8 +134,10 @@ impl Catalog {
                     .or_default()
                     .push(directory.clone());
             }
-            if with_markers && let Err(error) = self.list_files(disk, &directory) {
-                self.unlisted.push((directory.clone(), error));
+            match files {
+                Some(Ok(files)) => self.add_files(&directory, &files),
+                Some(Err(error)) => self.unlisted.push((directory.clone(), error)),
+                None => {}
             }
             self.by_name
                 .entry(name.clone())
@@ -134,8 +147,8 @@ impl Catalog {
         Ok(())
     }
 
-    fn list_files(&mut self, disk: &dyn Disk, directory: &Path) -> Result<()> {
-        for file in disk.list(directory)? {
+    fn add_files(&mut self, directory: &Path, files: &[Entry]) {
+        for file in files {
             let directories = match log::parse_file_name(&file.name) {
                 Some((Offset(id @ MARKER_MIN..), FileKind::TxnIndex, Stage::Deleted)) => {
                     self.by_marker.entry(StreamId(id as u64)).or_default()
@@ -147,7 +160,6 @@ impl Catalog {
             };
             directories.push(directory.to_owned());
         }
-        Ok(())
     }
 
     /// Opening a log would remove its marker too, but with a sync of its directory.

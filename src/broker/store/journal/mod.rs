@@ -37,6 +37,7 @@ mod marker;
 mod names;
 mod only_replica;
 mod page;
+mod parallel;
 mod pending;
 mod place;
 mod read;

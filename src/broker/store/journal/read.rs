@@ -55,11 +55,8 @@ pub fn read_journals(disk: &dyn Disk, log_dir: &Path) -> Result<Journaled> {
         return Ok(journaled);
     }
     let mut catalog = Catalog::default();
-    catalog.add(
-        disk,
-        &listing,
-        listing.journals.iter().any(|it| it.run.is_none()),
-    )?;
+    let with_markers = listing.journals.iter().any(|it| it.run.is_none());
+    catalog.add(disk, &listing, with_markers, 1)?;
     let mut segments = SortedMap::new();
     for journal in &listing.journals {
         let mut reader = Reader {

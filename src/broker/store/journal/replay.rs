@@ -9,18 +9,16 @@ use super::pending::{Pending, PendingLog, StoredSlot, write_slots};
 use super::place::{Outcome, Placement};
 use super::slots::{Slot, StreamId, StreamState};
 use super::unplaced::{self, Unplaced};
-use super::{by_offset, fence, staging};
+use super::{by_offset, fence, parallel, staging};
 use crate::io::Disk;
 use crate::sorted::SortedMap;
 use crate::types::PartitionId;
 use std::io::{Error, Result};
 use std::path::{Path, PathBuf};
-use std::thread;
 
 /// How many segments a replay syncs at once on a real disk, where concurrent syncs share the file system's commits.
+/// As many threads read the topic ids of the partitions.
 pub const REPLAY_SYNC_THREADS: usize = 32;
-/// The stack of each of those threads, in bytes. A limit on the process's memory counts all of it.
-const SYNC_STACK_BYTES: usize = 128 * 1024;
 
 /// What a replay has done with the journals of one log directory.
 #[derive(Clone, Default, PartialEq, Eq, Debug)]
@@ -62,16 +60,16 @@ pub(crate) fn replay(
     log_dirs: &[PathBuf],
     sync_threads: usize,
 ) -> Vec<Result<(Replayed, Pending)>> {
-    let mut replay = Replay::new(disk, log_dirs);
-    replay.place_journals(sync_threads);
+    let mut replay = Replay::new(disk, log_dirs, sync_threads);
+    replay.place_journals();
     replay.place_entries();
     replay.finish()
 }
 
 /// The replay at a shutdown. It leaves the quarantine entries to the next start, because the logs are closed.
 pub(super) fn replay_at_shutdown(disk: &dyn Disk, log_dirs: &[PathBuf]) -> Vec<Error> {
-    let mut replay = Replay::new(disk, log_dirs);
-    replay.place_journals(1);
+    let mut replay = Replay::new(disk, log_dirs, 1);
+    replay.place_journals();
     replay
         .finish()
         .into_iter()
@@ -96,6 +94,7 @@ struct SlotUser {
 
 struct Replay<'a> {
     disk: &'a dyn Disk,
+    threads: usize,
     log_dirs: Vec<Result<LogDir>>,
     catalog: Catalog,
     /// A log directory that has failed keeps its journals.
@@ -105,7 +104,7 @@ struct Replay<'a> {
 }
 
 impl<'a> Replay<'a> {
-    fn new(disk: &'a dyn Disk, paths: &[PathBuf]) -> Replay<'a> {
+    fn new(disk: &'a dyn Disk, paths: &[PathBuf], threads: usize) -> Replay<'a> {
         let listings = Vec::from_iter(paths.iter().map(|it| Listing::read(disk, it)));
         let mut journals = listings
             .iter()
@@ -123,7 +122,7 @@ impl<'a> Replay<'a> {
             let (listing, mut replayed) = (listing?, Replayed::default());
             if has_work {
                 let added = prepare(disk, &listing)
-                    .and_then(|()| catalog.add(disk, &listing, with_markers));
+                    .and_then(|()| catalog.add(disk, &listing, with_markers, threads));
                 added.inspect_err(|_| has_unusable_journals |= !listing.journals.is_empty())?;
                 replayed.warning = catalog.missing_journal_warning(disk, &listing);
             }
@@ -136,6 +135,7 @@ impl<'a> Replay<'a> {
         });
         Replay {
             disk,
+            threads,
             log_dirs: log_dirs.collect(),
             catalog,
             has_unusable_journals,
@@ -154,7 +154,7 @@ impl<'a> Replay<'a> {
         found.expect("it is in a usable log directory")
     }
 
-    fn place_journals(&mut self, sync_threads: usize) {
+    fn place_journals(&mut self) {
         let paths = Vec::from_iter(self.usable().map(|it| it.log_dir.clone()));
         let journals = Vec::from_iter(self.usable().flat_map(|it| it.journals.iter().cloned()));
         let (scans, outcomes) =
@@ -179,7 +179,7 @@ impl<'a> Replay<'a> {
                 self.block_users_of(journal, &error, &outcomes);
             }
         }
-        self.sync(outcomes, sync_threads);
+        self.sync(outcomes);
     }
 
     fn note_slot_user(&mut self, outcome: &Outcome) {
@@ -270,7 +270,7 @@ impl<'a> Replay<'a> {
     }
 
     /// Makes the placed and the quarantined batches durable, and notes the others.
-    fn sync(&mut self, outcomes: Vec<Outcome>, threads: usize) {
+    fn sync(&mut self, outcomes: Vec<Outcome>) {
         // With whether the names on the way to it need a sync too. Both journals may have the same batches.
         let mut due: SortedMap<PathBuf, bool> = SortedMap::new();
         for outcome in &outcomes {
@@ -281,8 +281,10 @@ impl<'a> Replay<'a> {
                 due.insert(segment.clone(), true);
             }
         }
-        let due = Vec::from_iter(due);
-        let results = sync_all(self.disk, &due, threads);
+        let (due, disk) = (Vec::from_iter(due), self.disk);
+        let results = parallel::map(&due, self.threads, |(segment, with_names)| {
+            unplaced::sync(disk, segment, *with_names)
+        });
         // With whether it was counted.
         let mut results: SortedMap<PathBuf, (Result<()>, bool)> = due
             .into_iter()
@@ -531,36 +533,4 @@ fn prepare(disk: &dyn Disk, listing: &Listing) -> Result<()> {
         by_offset::require_recovery(disk, &listing.log_dir)?;
     }
     Ok(())
-}
-
-/// Returns a result for each segment. With one thread, the calls to the disk are in a fixed order.
-fn sync_all(disk: &dyn Disk, segments: &[(PathBuf, bool)], threads: usize) -> Vec<Result<()>> {
-    let sync = |share: &[(PathBuf, bool)]| {
-        Vec::from_iter(
-            share
-                .iter()
-                .map(|(segment, with_names)| unplaced::sync(disk, segment, *with_names)),
-        )
-    };
-    if threads.min(segments.len()) <= 1 {
-        return sync(segments);
-    }
-    thread::scope(|scope| {
-        let spawned = segments
-            .chunks(segments.len().div_ceil(threads))
-            .map(|share| {
-                let builder = thread::Builder::new()
-                    .name("replay".into())
-                    .stack_size(SYNC_STACK_BYTES);
-                (share, builder.spawn_scoped(scope, move || sync(share)))
-            });
-        let results =
-            Vec::from_iter(spawned)
-                .into_iter()
-                .flat_map(|(share, spawned)| match spawned {
-                    Ok(thread) => thread.join().expect("a sync does not panic"),
-                    Err(_) => sync(share),
-                });
-        results.collect()
-    })
 }
