@@ -53,7 +53,7 @@ impl Store {
             return None;
         }
         let is_flush =
-            |it: &Background| matches!(it, Background::Syncing(Step::Flush | Step::Marker));
+            |it: &Background| matches!(it, Background::Syncing(Step::Flush | Step::Stream));
         let in_flight = self.in_flight.find(is_flush);
         let number = in_flight
             .into_iter()

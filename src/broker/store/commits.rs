@@ -29,7 +29,7 @@ impl Store {
     #[inline]
     pub(crate) fn join_commit(&mut self, commit: &mut OpenCommit) -> Result<(), NotJoined> {
         let log = self.log_state();
-        let (marker, bytes) = self
+        let (stream, bytes) = self
             .durability
             .next_commit(&log)
             .ok_or(NotJoined::Ineligible)?;
@@ -39,7 +39,7 @@ impl Store {
             return Err(NotJoined::Needs(space_for(entry_bytes)));
         }
         commit.entry_bytes = entry_bytes;
-        let label = Link::of(&mut self.journal).label(marker);
+        let label = Link::of(&mut self.journal).label(stream);
         let mut position = (log.size - bytes.len() as u64) as u32;
         // A batch's CRC omits its offset and epoch, which the page's checksum covers at the start of an entry.
         for batch in split_batches(bytes) {

@@ -294,14 +294,14 @@ impl Store {
         match file {
             // The file was created for an empty segment.
             Some(_) if active.base != base || active.size > 0 => Some(base),
-            Some(file) if self.is_at_rest() && !self.durability.has_marker(base) => {
+            Some(file) if self.is_at_rest() && !self.durability.has_stream(base) => {
                 self.active.replace(file);
                 self.preallocation.truncated();
                 None
             }
             Some(_) => {
                 self.end_staging(out);
-                self.retire_marker(base, out);
+                self.retire_stream(base, out);
                 Some(base)
             }
             None => Some(base),

@@ -30,8 +30,8 @@ pub(super) enum Background {
         range: Range<u64>,
     },
     Epochs,
-    /// The active segment gets its marker for staging.
-    MarkingStaged,
+    /// The active segment gets its stream or more space for staging.
+    PreparingStaging,
     /// That agreed start is being written.
     AgreedStart(Offset),
     /// The list of closed segments is written.

@@ -239,8 +239,8 @@ enum Lane {
     /// Nothing is written until the log's checkpoints are lowered to its end.
     Suspended,
     SyncingTopicId,
-    /// The same together with the journal marker.
-    MarkingEmptyLog,
+    /// The same together with the beginning of the journal stream.
+    BeginningStream,
 }
 
 /// One partition's files and log.
@@ -489,8 +489,8 @@ impl Store {
                     .map_err(|error| self.health.note_read_error(&error));
                 Some(Event::Headers { operation, bytes })
             }
-            (Background::MarkingStaged, Outcome::Done(output)) => {
-                self.marked_for_staging(output.of::<journal::staging::MarkStaged>())
+            (Background::PreparingStaging, Outcome::Done(output)) => {
+                self.staging_prepared(output.of::<journal::staging::MarkStaged>())
             }
             (Background::Deleting { count }, Outcome::Done(output)) => {
                 self.deleted(count, output.of::<jobs::DeleteSegments>())
@@ -772,8 +772,8 @@ impl Store {
             (Lane::SyncingTopicId, Outcome::Done(output)) => {
                 self.topic_id_synced(output.of::<jobs::SyncTopicId>())
             }
-            (Lane::MarkingEmptyLog, Outcome::Done(output)) => {
-                self.sync_ended(durability::Step::Marker, output.of::<jobs::Flush>(), out)
+            (Lane::BeginningStream, Outcome::Done(output)) => {
+                self.sync_ended(durability::Step::Stream, output.of::<jobs::Flush>(), out)
             }
             (Lane::Cutting, Outcome::Done(output)) => match output.of::<jobs::Truncate>() {
                 Ok(()) => {

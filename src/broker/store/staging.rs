@@ -25,7 +25,7 @@ const APPEND_BYTES_MAX: usize = 16 * 1024;
 const BACKLOG_BYTES_MAX: usize = 512 * 1024;
 /// After a longer pause, in microseconds, the size of a run says nothing about the next one.
 const STEADY_US: u64 = 1_000_000;
-/// A segment allocates so many times what it has got since it was marked, up to so many bytes.
+/// A segment allocates so many times what it has got since its stream began, up to so many bytes.
 const AHEAD_FACTOR: u64 = 8;
 const AHEAD_BYTES_MAX: u64 = 1024 * 1024;
 
@@ -50,8 +50,8 @@ struct StagedSegment {
     is_closing: bool,
     /// A write of the journal has failed, and may have left entries for batches that were never appended.
     has_failed_entries: bool,
-    /// The segment's size when it was marked, and the length for which its file has blocks.
-    marked_at: u64,
+    /// The segment's size when its stream began, and the length for which its file has blocks.
+    size_at_begin: u64,
     allocated: u64,
     /// As of the last append: its time, the bytes of its run, and all bytes in memory.
     appended_us: u64,
@@ -63,7 +63,7 @@ struct StagedSegment {
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Phase {
-    Marking,
+    Beginning,
     Staging,
     /// Nothing is appended until the stream has ended.
     Ending,
@@ -148,8 +148,8 @@ impl Staging {
     }
 }
 
-fn is_marking(job: &Background) -> bool {
-    matches!(job, Background::MarkingStaged)
+fn is_preparing(job: &Background) -> bool {
+    matches!(job, Background::PreparingStaging)
 }
 
 #[inline(always)]
@@ -230,7 +230,7 @@ impl Store {
         Some(space_for(chunks, bytes))
     }
 
-    /// Has the active segment marked for the journal in that directory, or more space allocated if it is marked.
+    /// Begins the active segment's stream in the journal in that directory, or allocates more space if it has one.
     pub(crate) fn begin_staging(
         &mut self,
         journal: &Arc<Path>,
@@ -242,7 +242,7 @@ impl Store {
             let name = log::file_name(active.base, FileKind::Log);
             let link = Link::of(&mut self.journal);
             self.staging.segment = Some(Box::new(StagedSegment {
-                phase: Phase::Marking,
+                phase: Phase::Beginning,
                 label: link
                     .ledger
                     .assign(JournalKind::Staging, link.partition, &self.directory),
@@ -250,7 +250,7 @@ impl Store {
                 journal: journal.clone(),
                 is_closing: false,
                 has_failed_entries: false,
-                marked_at: active.size,
+                size_at_begin: active.size,
                 allocated: 0,
                 appended_us: 0,
                 run_bytes: 0,
@@ -261,29 +261,30 @@ impl Store {
         let Some(segment) = &self.staging.segment else {
             return;
         };
-        if matches!(segment.phase, Phase::Marking | Phase::Staging)
-            && !self.in_flight.has(is_marking)
+        if matches!(segment.phase, Phase::Beginning | Phase::Staging)
+            && !self.in_flight.has(is_preparing)
         {
             let ledger = &Link::of(&mut self.journal).ledger;
-            let ahead = AHEAD_FACTOR * (active.size - segment.marked_at);
+            let ahead = AHEAD_FACTOR * (active.size - segment.size_at_begin);
             let job = MarkStaged {
                 partition: self.directory.clone(),
                 segment: self.active.file().clone(),
                 size: active.size,
                 ahead: ahead.clamp(AHEAD_BYTES_MIN, AHEAD_BYTES_MAX),
-                begin: (segment.phase == Phase::Marking).then(|| (ledger.clone(), segment.label)),
+                begin: (segment.phase == Phase::Beginning).then(|| (ledger.clone(), segment.label)),
             };
-            self.in_flight.submit(Background::MarkingStaged, job, out);
+            self.in_flight
+                .submit(Background::PreparingStaging, job, out);
         }
     }
 
     /// After a failure that is not the disk's, the next small append tries again.
-    pub(super) fn marked_for_staging(&mut self, result: io::Result<u64>) -> Option<Event> {
+    pub(super) fn staging_prepared(&mut self, result: io::Result<u64>) -> Option<Event> {
         match result {
             Ok(allocated) => {
                 let segment = self.staging.segment.as_mut()?;
                 segment.allocated = allocated;
-                if segment.phase == Phase::Marking {
+                if segment.phase == Phase::Beginning {
                     segment.phase = Phase::Staging;
                 }
                 None
@@ -402,7 +403,7 @@ impl Store {
             return;
         }
         segment.phase = Phase::Ending;
-        if matches!(self.lane, Lane::Idle) && !self.in_flight.has(is_marking) {
+        if matches!(self.lane, Lane::Idle) && !self.in_flight.has(is_preparing) {
             let job = Unstage {
                 directory: segment.journal.clone(),
                 segment: self.active.file().clone(),

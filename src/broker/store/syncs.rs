@@ -84,10 +84,10 @@ impl Store {
         self.run_syncs(out, Durability::begin_checkpoint);
     }
 
-    /// Begins to void the journal entries of a segment. Returns whether it has a marker.
-    pub(crate) fn retire_marker(&mut self, segment: Offset, out: &mut Operations) -> bool {
+    /// Begins to void the journal entries of a segment. Returns whether it has a stream.
+    pub(crate) fn retire_stream(&mut self, segment: Offset, out: &mut Operations) -> bool {
         self.run_syncs(out, |durability, log| {
-            durability.retire_marker(segment, log)
+            durability.retire_stream(segment, log)
         })
     }
 
@@ -167,13 +167,13 @@ impl Store {
                     };
                     in_flight.submit(Background::Syncing(Step::Flush), job, out);
                 }
-                SyncJob::CreateMarker { id, with_names } => {
-                    let job = Link::of(&mut self.journal).create_marker(id, directory, with_names);
-                    in_flight.submit(Background::Syncing(Step::Marker), job, out);
+                SyncJob::BeginStream { id, with_names } => {
+                    let job = Link::of(&mut self.journal).begin_stream(id, directory, with_names);
+                    in_flight.submit(Background::Syncing(Step::Stream), job, out);
                 }
-                SyncJob::SyncMarked { file, remove } => {
-                    let job = Link::of(&mut self.journal).sync_segment(file, directory, remove);
-                    in_flight.submit(Background::Syncing(Step::Marker), job, out);
+                SyncJob::SyncJournaled { file, end } => {
+                    let job = Link::of(&mut self.journal).sync_segment(file, directory, end);
+                    in_flight.submit(Background::Syncing(Step::Stream), job, out);
                 }
             }
         }

@@ -17,16 +17,18 @@ use std::path::Path;
 
 impl Store {
     /// Occupies the lane until the topic id is durable. With `flush.messages` and the `random` of a shard that has a
-    /// journal, the same job creates the segment's marker.
+    /// journal, the same job begins the segment's stream.
     #[cold]
     pub(super) fn sync_topic_id(&mut self, random: Option<&mut Random>, out: &mut Operations) {
         let (log, active) = (self.log_state(), self.active.file());
         if self.log.config().flush_messages != i64::MAX
             && let Some(random) = random
-            && let Some(marker) = self.durability.mark_empty_log(&log, active, random)
+            && let Some(stream) = self
+                .durability
+                .prepare_stream_of_empty_log(&log, active, random)
         {
-            let job = Link::of(&mut self.journal).create_marker(marker, &self.directory, true);
-            self.lane = Lane::MarkingEmptyLog;
+            let job = Link::of(&mut self.journal).begin_stream(stream, &self.directory, true);
+            self.lane = Lane::BeginningStream;
             return self.in_flight.submit_lane(job::operation(job), out);
         }
         self.lane = Lane::SyncingTopicId;

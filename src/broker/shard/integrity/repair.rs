@@ -182,7 +182,7 @@ pub(super) fn repair(
         let partition = partitions.slot(slot);
         let store = &mut partition.store;
         // A replay would bring the old bytes back.
-        store.retire_marker(corruption.segment, &mut out.operations);
+        store.retire_stream(corruption.segment, &mut out.operations);
         QuarantineEvent::Admitted.send(out);
         let range = OffsetRange {
             topic: partition.topic.to_string(),

@@ -1,8 +1,8 @@
 //! The flushes that `flush.messages` demands of a store on a shard: through the journal where possible, else directly.
 //!
-//! A new segment goes through the journal from its first byte: the creation of its marker makes its name durable. The first
-//! flush of any other is direct. Syncs of a marked segment never overlap, and its seal waits for them: the kernel reports a
-//! failed writeback to only one sync, and the other would prove nothing.
+//! A new segment goes through the journal from its first byte: the beginning of its stream makes its name durable. The first
+//! flush of any other is direct. Syncs of a segment with a stream never overlap, and its seal waits for them: the kernel
+//! reports a failed writeback to only one sync, and the other would prove nothing.
 //!
 //! A commit continues where the last one or the last direct flush ended. It may begin while commits are in flight, which end
 //! in order, but not during a direct flush.
@@ -11,7 +11,7 @@ use super::retained::Retained;
 use super::{Durability, Flush, LogState, SyncFailure, SyncJob};
 use crate::io::File;
 use crate::random::Random;
-use crate::store::journal::MarkerId;
+use crate::store::journal::StreamKey;
 use crate::types::Offset;
 use std::collections::VecDeque;
 use std::io;
@@ -24,7 +24,7 @@ pub(super) const UNAWAITED_BYTES_MAX: u64 = 32 * 1024;
 
 #[derive(Clone, Default, Debug)]
 pub(super) struct JournalState {
-    marker: Option<Marker>,
+    stream: Option<Stream>,
     /// The segment and its size when the last flush began.
     covered: Option<(Offset, u64)>,
     retained: Retained,
@@ -42,15 +42,15 @@ struct Commit {
     end: Option<Offset>,
 }
 
-/// A segment that has a marker, or may have one.
+/// A segment's stream in the durable journal, from the first attempt to begin it.
 #[derive(Clone, Debug)]
-struct Marker {
-    id: MarkerId,
+struct Stream {
+    id: StreamKey,
     segment: Offset,
     file: File,
-    job: Option<MarkerJob>,
+    job: Option<StreamJob>,
     is_durable: bool,
-    /// The segment gets no more entries, and the marker is to be removed.
+    /// The segment gets no more entries, and the stream is to end.
     is_retired: bool,
     /// Positions in the segment: the end of its entries, of what a checkpoint waits for, of the latest sync, and of the
     /// latest sync that has succeeded.
@@ -61,13 +61,13 @@ struct Marker {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum MarkerJob {
+enum StreamJob {
     /// With `names_segment`, all names on the way to the segment are durable after it.
-    Create {
+    Begin {
         names_segment: bool,
     },
     Checkpoint,
-    Remove,
+    End,
 }
 
 impl JournalState {
@@ -126,7 +126,7 @@ impl Durability {
         if log.health.is_offline() {
             return false;
         }
-        self.sync_marked_segment(log);
+        self.sync_journaled_segment(log);
         if self.is_queued_for_commit() || !self.is_flush_due(log) {
             return false;
         }
@@ -138,31 +138,31 @@ impl Durability {
             .is_none_or(|bytes| bytes <= JOURNALED_BYTES_MAX);
         let mut random = random.filter(|_| is_small);
         if let Some(random) = &mut random
-            && self.awaits_first_marker(log, active, random)
+            && self.awaits_first_stream(log, active, random)
         {
             return false;
         }
         if self.flush_directly(log)
             && let Some(random) = random
-            && let Some(id) = self.mark_active_segment(log, active, random, false)
+            && let Some(id) = self.prepare_stream(log, active, random, false)
         {
             let with_names = false;
-            self.due.push_back(SyncJob::CreateMarker { id, with_names });
+            self.due.push_back(SyncJob::BeginStream { id, with_names });
         }
         false
     }
 
-    /// Marks the segment of a log that [owes its topic id](Durability::owes_topic_id), unless it has a marker. The
-    /// caller creates the marker with all names, which syncs the topic id too and ends as [`super::Step::Marker`].
-    pub(in crate::store) fn mark_empty_log(
+    /// Prepares the stream of a log that [owes its topic id](Durability::owes_topic_id), unless it has one. The
+    /// caller begins it with all names, which syncs the topic id too and ends as [`super::Step::Stream`].
+    pub(in crate::store) fn prepare_stream_of_empty_log(
         &mut self,
         log: &LogState,
         active: &File,
         random: &mut Random,
-    ) -> Option<MarkerId> {
-        match self.marker() {
+    ) -> Option<StreamKey> {
+        match self.stream() {
             Some(_) => None,
-            None => self.mark_active_segment(log, active, random, true),
+            None => self.prepare_stream(log, active, random, true),
         }
     }
 
@@ -192,21 +192,22 @@ impl Durability {
             .is_some_and(|it| !it.commits.is_empty())
     }
 
-    /// The marker and the batches of the next flush, if the journal may take it. They end the active segment.
+    /// The stream and the batches of the next flush, if the journal may take it. They end the active segment.
     #[inline]
-    pub(in crate::store) fn next_commit(&self, log: &LogState) -> Option<(MarkerId, &[u8])> {
-        let marker = self.marker()?;
-        let is_marked = marker.segment == log.segment && marker.is_durable && !marker.is_retired;
+    pub(in crate::store) fn next_commit(&self, log: &LogState) -> Option<(StreamKey, &[u8])> {
+        let stream = self.stream()?;
+        let has_stream = stream.segment == log.segment && stream.is_durable && !stream.is_retired;
         let has_durable_start = self.named == Some(log.segment)
             && self.inherited.is_empty()
             && self.flush != Flush::Postponed;
         let bytes = self
             .uncovered_bytes(log)
             .filter(|bytes| (1..=JOURNALED_BYTES_MAX).contains(bytes));
-        let bytes = bytes.filter(|_| is_marked && has_durable_start && !log.health.is_offline())?;
+        let bytes =
+            bytes.filter(|_| has_stream && has_durable_start && !log.health.is_offline())?;
         let retained = &self.journal.as_ref()?.retained;
         Some((
-            marker.id,
+            stream.id,
             retained.get(log.segment, log.size - bytes..log.size)?,
         ))
     }
@@ -221,8 +222,8 @@ impl Durability {
             end: Some(log.end),
         });
         state.cover(log);
-        let marker = state.marker.as_mut().expect("the segment is marked");
-        marker.journaled = log.size;
+        let stream = state.stream.as_mut().expect("the segment has a stream");
+        stream.journaled = log.size;
     }
 
     /// The journal does not take the queued flush.
@@ -237,31 +238,31 @@ impl Durability {
 
     /// Syncs what is durable only in the journal.
     pub(in crate::store) fn begin_checkpoint(&mut self, log: &LogState) {
-        if let Some(marker) = self.marker_mut() {
-            marker.wanted = marker.journaled;
-            self.sync_marked_segment(log);
+        if let Some(stream) = self.stream_mut() {
+            stream.wanted = stream.journaled;
+            self.sync_journaled_segment(log);
         }
     }
 
     /// Whether any of its bytes may be durable only in the journal.
     pub(crate) fn depends_on_journal(&self) -> bool {
-        self.marker()
-            .is_some_and(|marker| marker.synced < marker.journaled)
+        self.stream()
+            .is_some_and(|stream| stream.synced < stream.journaled)
     }
 
     /// Whether a checkpoint's sync has yet to succeed. For a store that is offline it never does.
     pub(crate) fn owes_checkpoint(&self) -> bool {
-        self.marker()
-            .is_some_and(|marker| marker.synced < marker.wanted)
+        self.stream()
+            .is_some_and(|stream| stream.synced < stream.wanted)
     }
 
-    /// Begins to void the journal entries of a segment. Returns whether it has a marker.
-    pub(in crate::store) fn retire_marker(&mut self, segment: Offset, log: &LogState) -> bool {
-        let Some(marker) = self.marker_mut().filter(|marker| marker.segment == segment) else {
+    /// Begins to void the journal entries of a segment. Returns whether it has a stream.
+    pub(in crate::store) fn retire_stream(&mut self, segment: Offset, log: &LogState) -> bool {
+        let Some(stream) = self.stream_mut().filter(|stream| stream.segment == segment) else {
             return false;
         };
-        marker.is_retired = true;
-        self.sync_marked_segment(log);
+        stream.is_retired = true;
+        self.sync_journaled_segment(log);
         true
     }
 
@@ -276,20 +277,20 @@ impl Durability {
     /// A flush or a checkpoint has failed before its sync.
     pub(super) fn postpone_sync(&mut self) {
         self.flush = Flush::Postponed;
-        if let Some(marker) = self.marker_mut() {
-            marker.syncing = marker.synced;
+        if let Some(stream) = self.stream_mut() {
+            stream.syncing = stream.synced;
         }
     }
 
-    pub(in crate::store) fn has_marker(&self, segment: Offset) -> bool {
-        self.marker()
-            .is_some_and(|marker| marker.segment == segment)
+    pub(in crate::store) fn has_stream(&self, segment: Offset) -> bool {
+        self.stream()
+            .is_some_and(|stream| stream.segment == segment)
     }
 
-    pub(super) fn is_syncing_marked_segment(&self) -> bool {
+    pub(super) fn is_syncing_journaled_segment(&self) -> bool {
         matches!(
-            self.marker().and_then(|marker| marker.job),
-            Some(MarkerJob::Checkpoint | MarkerJob::Remove)
+            self.stream().and_then(|stream| stream.job),
+            Some(StreamJob::Checkpoint | StreamJob::End)
         )
     }
 
@@ -317,32 +318,32 @@ impl Durability {
         }
     }
 
-    pub(super) fn marker_job_ended(
+    pub(super) fn stream_job_ended(
         &mut self,
         result: io::Result<()>,
         log: &LogState,
     ) -> Result<(), SyncFailure> {
-        let marker = self.marker_mut().expect("a marker outlives its jobs");
-        let job = marker.job.take().expect("a marker's job is in flight");
+        let stream = self.stream_mut().expect("a stream outlives its jobs");
+        let job = stream.job.take().expect("a stream's job is in flight");
         if log.health.is_offline() {
             return Ok(());
         }
         let result = result.map_err(|error| SyncFailure::new("a flush", error));
         match (job, result) {
-            (MarkerJob::Create { names_segment }, Ok(())) => {
-                marker.is_durable = true;
+            (StreamJob::Begin { names_segment }, Ok(())) => {
+                stream.is_durable = true;
                 if names_segment {
-                    (self.named, self.owes_topic_id) = (Some(marker.segment), false);
+                    (self.named, self.owes_topic_id) = (Some(stream.segment), false);
                 }
             }
-            (MarkerJob::Checkpoint, Ok(())) => {}
-            (MarkerJob::Remove, Ok(())) => {
-                self.journal_mut().marker = None;
+            (StreamJob::Checkpoint, Ok(())) => {}
+            (StreamJob::End, Ok(())) => {
+                self.journal_mut().stream = None;
                 self.retry_seals(log);
             }
             // The next direct flush tries again.
-            (MarkerJob::Create { .. }, Err(failure)) if !failure.is_fatal => {}
-            (MarkerJob::Checkpoint, Err(failure)) if !failure.is_fatal => {
+            (StreamJob::Begin { .. }, Err(failure)) if !failure.is_fatal => {}
+            (StreamJob::Checkpoint, Err(failure)) if !failure.is_fatal => {
                 self.postpone_sync();
                 return Err(failure);
             }
@@ -376,22 +377,22 @@ impl Durability {
         (segment == log.segment).then_some(size)
     }
 
-    /// Has a new segment marked for its first flush. Returns whether that flush waits for the marker.
-    fn awaits_first_marker(&mut self, log: &LogState, active: &File, random: &mut Random) -> bool {
+    /// Begins the stream of a new segment for its first flush. Returns whether that flush waits for the stream.
+    fn awaits_first_stream(&mut self, log: &LogState, active: &File, random: &mut Random) -> bool {
         if self.covered_bytes(log).is_some() || self.uncovered_bytes(log).is_none() {
             return false;
         }
-        if self.marker().is_none()
-            && let Some(id) = self.mark_active_segment(log, active, random, true)
+        if self.stream().is_none()
+            && let Some(id) = self.prepare_stream(log, active, random, true)
         {
             let with_names = self.named.is_none();
-            self.due.push_back(SyncJob::CreateMarker { id, with_names });
+            self.due.push_back(SyncJob::BeginStream { id, with_names });
         }
-        let naming = MarkerJob::Create {
+        let naming = StreamJob::Begin {
             names_segment: true,
         };
-        self.marker()
-            .is_some_and(|marker| marker.segment == log.segment && marker.job == Some(naming))
+        self.stream()
+            .is_some_and(|stream| stream.segment == log.segment && stream.job == Some(naming))
     }
 
     /// Returns whether the flush has begun.
@@ -400,28 +401,28 @@ impl Durability {
             return false;
         }
         self.journal_mut().cover(log);
-        if let Some(marker) = self
-            .marker_mut()
-            .filter(|marker| marker.segment == log.segment)
+        if let Some(stream) = self
+            .stream_mut()
+            .filter(|stream| stream.segment == log.segment)
         {
-            marker.syncing = marker.journaled;
+            stream.syncing = stream.journaled;
         }
         true
     }
 
-    /// Returns the marker if the caller has to create it.
-    fn mark_active_segment(
+    /// Returns the stream if the caller has to begin it.
+    fn prepare_stream(
         &mut self,
         log: &LogState,
         active: &File,
         random: &mut Random,
         names_segment: bool,
-    ) -> Option<MarkerId> {
+    ) -> Option<StreamKey> {
         if log.health.is_shut() || self.may_be_sealed(log.segment) {
             return None;
         }
-        let marker = self.journal_mut().marker.get_or_insert_with(|| Marker {
-            id: MarkerId::draw(random),
+        let stream = self.journal_mut().stream.get_or_insert_with(|| Stream {
+            id: StreamKey::draw(random),
             segment: log.segment,
             file: active.clone(),
             job: None,
@@ -432,36 +433,36 @@ impl Durability {
             syncing: 0,
             synced: 0,
         });
-        let is_due = marker.job.is_none() && !marker.is_durable && !marker.is_retired;
+        let is_due = stream.job.is_none() && !stream.is_durable && !stream.is_retired;
         is_due.then(|| {
-            marker.job = Some(MarkerJob::Create { names_segment });
-            marker.id
+            stream.job = Some(StreamJob::Begin { names_segment });
+            stream.id
         })
     }
 
-    /// Notes the end of the marked segment's last sync, and begins the next if a checkpoint or the marker's removal
+    /// Notes the end of the journaled segment's last sync, and begins the next if a checkpoint or the end of the stream
     /// needs one.
-    pub(super) fn sync_marked_segment(&mut self, log: &LogState) {
+    pub(super) fn sync_journaled_segment(&mut self, log: &LogState) {
         if self.is_flushing() || log.health.is_offline() {
             return;
         }
         let is_postponed = self.flush == Flush::Postponed;
-        let Some(marker) = self.marker_mut().filter(|marker| marker.job.is_none()) else {
+        let Some(stream) = self.stream_mut().filter(|stream| stream.job.is_none()) else {
             return;
         };
         // A failure would have taken the store offline, or reset `syncing`.
-        marker.synced = marker.syncing;
-        let (job, remove) = if marker.is_retired {
-            (MarkerJob::Remove, Some(marker.id))
-        } else if marker.synced < marker.wanted && !is_postponed {
-            (MarkerJob::Checkpoint, None)
+        stream.synced = stream.syncing;
+        let (job, end) = if stream.is_retired {
+            (StreamJob::End, Some(stream.id))
+        } else if stream.synced < stream.wanted && !is_postponed {
+            (StreamJob::Checkpoint, None)
         } else {
             return;
         };
-        marker.job = Some(job);
-        marker.syncing = marker.journaled;
-        let file = marker.file.clone();
-        self.due.push_back(SyncJob::SyncMarked { file, remove });
+        stream.job = Some(job);
+        stream.syncing = stream.journaled;
+        let file = stream.file.clone();
+        self.due.push_back(SyncJob::SyncJournaled { file, end });
     }
 
     #[inline]
@@ -469,11 +470,11 @@ impl Durability {
         self.journal.get_or_insert_default()
     }
 
-    fn marker(&self) -> Option<&Marker> {
-        self.journal.as_ref()?.marker.as_ref()
+    fn stream(&self) -> Option<&Stream> {
+        self.journal.as_ref()?.stream.as_ref()
     }
 
-    fn marker_mut(&mut self) -> Option<&mut Marker> {
-        self.journal.as_mut()?.marker.as_mut()
+    fn stream_mut(&mut self) -> Option<&mut Stream> {
+        self.journal.as_mut()?.stream.as_mut()
     }
 }

@@ -7,7 +7,7 @@
 //! - They may end in any order. The log is durable up to the last end that precedes every seal yet to succeed.
 //! - One flush is in flight at a time, and any number of commits. Each covers what was complete when it began.
 //! - Bytes of an earlier process are written again by the first sync that succeeds, and a segment's name is synced with
-//!   its first flush or its journal marker.
+//!   its first flush or the beginning of its journal stream.
 //! - A failure of the disk is final. After any other, a seal, flush or checkpoint waits for [`Durability::flush`]. Each may
 //!   lack the space for staged bytes.
 //! - Nothing that ends after the store has gone offline counts.
@@ -22,7 +22,7 @@ pub(super) use epochs::EpochWrite;
 pub(super) use retained::split_batches;
 
 use super::health::Health;
-use super::journal::MarkerId;
+use super::journal::StreamKey;
 use super::unsynced::{Stretches, Unsynced};
 use super::{Seal, is_of_the_disk};
 use crate::io::File;
@@ -49,7 +49,7 @@ pub(crate) struct Durability {
     flush: Flush,
     /// The ends of the seals that the store holds: in flight, or about to be.
     sealing: Vec<Offset>,
-    /// Seals that have failed, or wait for the removal of a journal marker.
+    /// Seals that have failed, or wait for the end of a journal stream.
     parked: Vec<PendingSeal>,
     /// The ends of syncs that have succeeded while an earlier seal has not.
     synced_ends: Vec<Offset>,
@@ -90,13 +90,10 @@ pub(super) enum SyncJob {
         rewrite: Range<u64>,
         with_names: bool,
     },
-    /// Also syncs the partition's topic id and name, if asked to. Ends as [`Step::Marker`].
-    CreateMarker { id: MarkerId, with_names: bool },
-    /// Syncs the marked segment, then removes the marker if it is given. Ends as [`Step::Marker`].
-    SyncMarked {
-        file: File,
-        remove: Option<MarkerId>,
-    },
+    /// Also syncs the partition's topic id and name, if asked to. Ends as [`Step::Stream`].
+    BeginStream { id: StreamKey, with_names: bool },
+    /// Syncs the journaled segment, then ends its stream if it is given. Ends as [`Step::Stream`].
+    SyncJournaled { file: File, end: Option<StreamKey> },
 }
 
 /// A sync in flight.
@@ -104,7 +101,7 @@ pub(super) enum SyncJob {
 pub(super) enum Step {
     Seal(PendingSeal),
     Flush,
-    Marker,
+    Stream,
     /// The oldest that [`Durability::join_commit`] has begun.
     Commit,
 }
@@ -196,7 +193,7 @@ impl Durability {
         let synced_end = match step {
             Step::Seal(seal) => self.seal_ended(seal, result, log),
             Step::Flush => self.flush_ended(result, log),
-            Step::Marker => self.marker_job_ended(result, log).map(|()| None),
+            Step::Stream => self.stream_job_ended(result, log).map(|()| None),
             Step::Commit => self.commit_ended(result, log),
         }?;
         Ok(synced_end.and_then(|end| self.advance(end, log)))
@@ -225,7 +222,7 @@ impl Durability {
     pub(super) fn flush(&mut self, log: &LogState) {
         self.retry_seals(log);
         self.flush_active_segment(log);
-        self.sync_marked_segment(log);
+        self.sync_journaled_segment(log);
     }
 
     /// Whether a sync was postponed since the log last became more durable.
@@ -241,7 +238,7 @@ impl Durability {
 
     /// Returns whether a flush has begun.
     fn flush_active_segment(&mut self, log: &LogState) -> bool {
-        if self.is_syncing_marked_segment() || self.is_flushing() {
+        if self.is_syncing_journaled_segment() || self.is_flushing() {
             return false;
         }
         self.flush = Flush::Idle;
@@ -314,7 +311,7 @@ impl Durability {
     }
 
     pub(super) fn start_seal(&mut self, seal: PendingSeal, log: &LogState) {
-        if self.retire_marker(seal.job.sealed.base, log) {
+        if self.retire_stream(seal.job.sealed.base, log) {
             self.release(&seal);
             self.parked.push(seal);
         } else {
@@ -372,7 +369,7 @@ impl Durability {
 
     /// Whether a sync still needs the files of the segment with these offsets.
     pub(super) fn pins_segment(&self, offsets: Range<Offset>) -> bool {
-        self.sealing.contains(&offsets.end) || self.has_marker(offsets.start)
+        self.sealing.contains(&offsets.end) || self.has_stream(offsets.start)
     }
 
     /// The segment with this end is out of the log, so its failed seal need not be repeated.

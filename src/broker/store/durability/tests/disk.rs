@@ -2,10 +2,10 @@
 //!
 //! A job has no effect until it has succeeded. A sync covers the bytes that its file had when it began, and those of an
 //! earlier process only if it has written them again. A segment whose name, or whose directory's, was never synced is lost. A journal entry is
-//! replayed only while its marker exists.
+//! replayed only while its stream is open.
 
 use super::RECORD_BYTES;
-use crate::store::journal::MarkerId;
+use crate::store::journal::StreamKey;
 use crate::types::Offset;
 use std::ops::Range;
 
@@ -13,7 +13,7 @@ use std::ops::Range;
 pub(super) struct Disk {
     is_directory_named: bool,
     segments: Vec<Segment>,
-    markers: Vec<(MarkerId, Offset)>,
+    streams: Vec<(StreamKey, Offset)>,
     /// The journal, oldest entry first.
     entries: Vec<Entry>,
 }
@@ -31,7 +31,7 @@ struct Segment {
 
 #[derive(Clone, Debug)]
 struct Entry {
-    marker: MarkerId,
+    stream: StreamKey,
     segment: Offset,
     bytes: Range<u64>,
     is_in_old_half: bool,
@@ -56,15 +56,15 @@ pub(super) enum Write {
     },
     Checkpoint {
         sync: FileSync,
-        remove: Option<MarkerId>,
+        end: Option<StreamKey>,
     },
-    Marker {
-        marker: MarkerId,
+    Stream {
+        stream: StreamKey,
         segment: Offset,
         with_names: bool,
     },
     Entry {
-        marker: MarkerId,
+        stream: StreamKey,
         segment: Offset,
         bytes: Range<u64>,
     },
@@ -76,7 +76,7 @@ impl Write {
             Write::Seal { sync } | Write::Flush { sync, .. } | Write::Checkpoint { sync, .. } => {
                 Some(sync.segment)
             }
-            Write::Marker { .. } | Write::Entry { .. } => None,
+            Write::Stream { .. } | Write::Entry { .. } => None,
         }
     }
 }
@@ -91,7 +91,7 @@ impl Disk {
         Disk {
             is_directory_named: false,
             segments: vec![segment],
-            markers: Vec::new(),
+            streams: Vec::new(),
             entries: Vec::new(),
         }
     }
@@ -120,20 +120,23 @@ impl Disk {
         let Some(segment) = write.synced_segment() else {
             return;
         };
-        let is_marked = self.markers.iter().any(|(_, marked)| *marked == segment);
-        let is_being_marked = in_flight
+        let has_stream = self
+            .streams
             .iter()
-            .any(|it| matches!(it, Write::Marker { segment: marked, .. } if *marked == segment));
+            .any(|(_, journaled)| *journaled == segment);
+        let is_beginning_stream = in_flight.iter().any(
+            |it| matches!(it, Write::Stream { segment: journaled, .. } if *journaled == segment),
+        );
         assert!(
-            !(matches!(write, Write::Seal { .. }) && (is_marked || is_being_marked)),
-            "a marked segment is sealed"
+            !(matches!(write, Write::Seal { .. }) && (has_stream || is_beginning_stream)),
+            "a segment with a stream is sealed"
         );
         let is_syncing = in_flight
             .iter()
             .any(|it| it.synced_segment() == Some(segment));
         assert!(
-            !(is_marked && is_syncing),
-            "syncs of a marked segment overlap"
+            !(has_stream && is_syncing),
+            "syncs of a segment with a stream overlap"
         );
     }
 
@@ -145,7 +148,7 @@ impl Disk {
                     with_names: true,
                     ..
                 }
-                | Write::Marker {
+                | Write::Stream {
                     with_names: true,
                     ..
                 }
@@ -156,22 +159,22 @@ impl Disk {
                 (segment.is_named, segment.has_indexes) = (true, true);
             }
             Write::Flush { sync, with_names } => self.sync(sync).is_named |= with_names,
-            Write::Checkpoint { sync, remove } => {
+            Write::Checkpoint { sync, end } => {
                 self.sync(sync);
-                self.markers.retain(|(marker, _)| Some(*marker) != remove);
+                self.streams.retain(|(stream, _)| Some(*stream) != end);
             }
-            Write::Marker {
-                marker, segment, ..
+            Write::Stream {
+                stream, segment, ..
             } => {
                 self.segment(segment).is_named = true;
-                self.markers.push((marker, segment));
+                self.streams.push((stream, segment));
             }
             Write::Entry {
-                marker,
+                stream,
                 segment,
                 bytes,
             } => self.entries.push(Entry {
-                marker,
+                stream,
                 segment,
                 bytes,
                 is_in_old_half: false,
@@ -226,7 +229,7 @@ impl Disk {
             return 0;
         }
         let replayed = self.entries.iter().filter(|entry| {
-            entry.segment == segment.base && self.markers.contains(&(entry.marker, entry.segment))
+            entry.segment == segment.base && self.streams.contains(&(entry.stream, entry.segment))
         });
         replayed.fold(segment.synced, |bytes, entry| {
             match entry.bytes.start <= bytes {

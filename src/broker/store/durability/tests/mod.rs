@@ -44,10 +44,10 @@ enum Ending {
 enum Kind {
     Seal(i64),
     Flush,
-    CreateMarker,
+    BeginStream,
     Commit,
     Checkpoint,
-    RemoveMarker,
+    EndStream,
 }
 
 #[derive(Clone, Debug)]
@@ -109,11 +109,11 @@ impl World {
         }
     }
 
-    /// Has one durable record in a marked segment, so that the next flush goes through the journal.
-    fn marked() -> World {
+    /// Has one durable record in a segment with a stream, so that the next flush goes through the journal.
+    fn journaled() -> World {
         let mut world = World::new(Mode::Journaled, 0);
         world.append(1);
-        world.succeed(Kind::CreateMarker);
+        world.succeed(Kind::BeginStream);
         world.bypass_journal();
         world.succeed(Kind::Flush);
         world
@@ -196,11 +196,11 @@ impl World {
 
     /// The shard's journal takes the queued flush if it may.
     fn commit(&mut self) {
-        let Some((marker, bytes)) = self.durability.next_commit(&self.log) else {
+        let Some((stream, bytes)) = self.durability.next_commit(&self.log) else {
             return self.bypass_journal();
         };
         let write = Write::Entry {
-            marker,
+            stream,
             segment: self.log.segment,
             bytes: self.log.size - bytes.len() as u64..self.log.size,
         };
@@ -221,8 +221,8 @@ impl World {
     }
 
     /// A repair is about to change the active segment.
-    fn retire_marker(&mut self) {
-        self.durability.retire_marker(self.log.segment, &self.log);
+    fn retire_stream(&mut self) {
+        self.durability.retire_stream(self.log.segment, &self.log);
         self.start_jobs();
     }
 
@@ -305,19 +305,19 @@ impl World {
                     let sync = self.disk.begin_sync(self.log.segment, rewrite);
                     (Kind::Flush, Step::Flush, Write::Flush { sync, with_names })
                 }
-                SyncJob::CreateMarker { id, with_names } => {
-                    assert!(!self.log.is_rolling, "a marker of a segment without a file");
-                    let write = Write::Marker {
-                        marker: id,
+                SyncJob::BeginStream { id, with_names } => {
+                    assert!(!self.log.is_rolling, "a stream of a segment without a file");
+                    let write = Write::Stream {
+                        stream: id,
                         segment: self.log.segment,
                         with_names,
                     };
-                    (Kind::CreateMarker, Step::Marker, write)
+                    (Kind::BeginStream, Step::Stream, write)
                 }
-                SyncJob::SyncMarked { file, remove } => {
+                SyncJob::SyncJournaled { file, end } => {
                     let sync = self.disk.begin_sync(Offset(file.number().into()), 0..0);
-                    let kind = remove.map_or(Kind::Checkpoint, |_| Kind::RemoveMarker);
-                    (kind, Step::Marker, Write::Checkpoint { sync, remove })
+                    let kind = end.map_or(Kind::Checkpoint, |_| Kind::EndStream);
+                    (kind, Step::Stream, Write::Checkpoint { sync, end })
                 }
             };
             self.begin(kind, step, write);

@@ -107,7 +107,7 @@ fn apply(event: Event, world: &mut World, budget: &mut Budget) {
         }
         Event::Repair => {
             budget.repairs -= 1;
-            world.retire_marker();
+            world.retire_stream();
         }
         Event::End(kind, ending) => {
             budget.failures -= u8::from(ending != Ending::Success);
@@ -192,14 +192,14 @@ fn seals_and_awaited_flushes_in_any_order() {
 }
 
 #[test]
-fn first_flushes_markers_and_commits_in_any_order() {
+fn first_flushes_streams_and_commits_in_any_order() {
     let budget = Budget {
         appends: 3,
         rolls: 1,
         failures: 1,
         ..Budget::default()
     };
-    let expected = [Kind::CreateMarker, Kind::Commit, Kind::RemoveMarker];
+    let expected = [Kind::BeginStream, Kind::Commit, Kind::EndStream];
     for inherited in [0, 1] {
         check_all_orders(World::new(Mode::Journaled, inherited), budget, &expected);
     }
@@ -216,7 +216,7 @@ fn commits_checkpoints_flushes_and_a_seal_in_any_order() {
         ..Budget::default()
     };
     let expected = [Kind::Commit, Kind::Checkpoint, Kind::Flush, Kind::Seal(0)];
-    check_all_orders(World::marked(), budget, &expected);
+    check_all_orders(World::journaled(), budget, &expected);
 }
 
 #[test]
@@ -228,6 +228,6 @@ fn commits_checkpoints_and_a_repair_in_any_order() {
         failures: 1,
         ..Budget::default()
     };
-    let expected = [Kind::Checkpoint, Kind::RemoveMarker, Kind::CreateMarker];
-    check_all_orders(World::marked(), budget, &expected);
+    let expected = [Kind::Checkpoint, Kind::EndStream, Kind::BeginStream];
+    check_all_orders(World::journaled(), budget, &expected);
 }

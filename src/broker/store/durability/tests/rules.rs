@@ -2,7 +2,7 @@
 
 use super::super::journal::{JOURNALED_BYTES_MAX, UNAWAITED_BYTES_MAX};
 use super::Ending::{DiskError, NoSpace};
-use super::Kind::{Checkpoint, Commit, CreateMarker, Flush, RemoveMarker, Seal};
+use super::Kind::{BeginStream, Checkpoint, Commit, EndStream, Flush, Seal};
 use super::{
     Durability, EpochCheckpoint, EpochWrite, Mode, Offset, RECORD_BYTES, SyncJob, World, empty_log,
 };
@@ -20,7 +20,7 @@ fn two_seals_in_flight() -> World {
 
 /// The second record is durable only in the journal.
 fn journaled() -> World {
-    let mut world = World::marked();
+    let mut world = World::journaled();
     world.append(1);
     world.commit();
     world.succeed(Commit);
@@ -167,17 +167,17 @@ fn postponed_sync_is_reported_once_until_the_log_advances() {
 fn new_segments_go_through_the_journal_from_their_first_byte() {
     let mut world = World::new(Mode::Journaled, 0);
     world.append(1);
-    assert_eq!(world.kinds(), [CreateMarker]);
-    world.succeed(CreateMarker);
+    assert_eq!(world.kinds(), [BeginStream]);
+    world.succeed(BeginStream);
     world.commit();
     world.succeed(Commit);
     assert_eq!((world.durable_end(), world.kinds()), (1, vec![]));
 
     world.roll();
     world.append(1);
-    world.succeed(RemoveMarker);
-    assert_eq!(world.kinds(), [Seal(0), CreateMarker]);
-    world.succeed(CreateMarker);
+    world.succeed(EndStream);
+    assert_eq!(world.kinds(), [Seal(0), BeginStream]);
+    world.succeed(BeginStream);
     world.commit();
     world.succeed(Commit);
     world.succeed(Seal(0));
@@ -185,24 +185,24 @@ fn new_segments_go_through_the_journal_from_their_first_byte() {
 }
 
 #[test]
-fn first_flush_is_direct_without_space_for_a_marker() {
+fn first_flush_is_direct_without_space_for_a_stream() {
     let mut world = World::new(Mode::Journaled, 0);
     world.append(1);
-    world.end(CreateMarker, NoSpace);
-    assert_eq!(world.kinds(), [Flush, CreateMarker]);
+    world.end(BeginStream, NoSpace);
+    assert_eq!(world.kinds(), [Flush, BeginStream]);
 }
 
 #[test]
-fn flushes_of_a_loaded_segment_are_direct_until_the_marker_is_durable() {
+fn flushes_of_a_loaded_segment_are_direct_until_the_stream_is_durable() {
     let mut world = World::new(Mode::Journaled, 1);
     world.append(1);
-    assert_eq!(world.kinds(), [Flush, CreateMarker]);
+    assert_eq!(world.kinds(), [Flush, BeginStream]);
     world.succeed(Flush);
-    world.end(CreateMarker, NoSpace);
+    world.end(BeginStream, NoSpace);
     world.append(1);
-    assert_eq!(world.kinds(), [Flush, CreateMarker]);
+    assert_eq!(world.kinds(), [Flush, BeginStream]);
     world.succeed(Flush);
-    world.succeed(CreateMarker);
+    world.succeed(BeginStream);
     world.append(1);
     world.commit();
     assert_eq!(world.kinds(), [Commit]);
@@ -220,7 +220,7 @@ fn shut_store_marks_no_segment() {
 
 #[test]
 fn commit_takes_what_was_appended_while_it_was_queued() {
-    let mut world = World::marked();
+    let mut world = World::journaled();
     world.append(1);
     world.append(2);
     assert_eq!(
@@ -239,7 +239,7 @@ fn commit_takes_what_was_appended_while_it_was_queued() {
 fn large_flush_bypasses_the_journal() {
     let records = JOURNALED_BYTES_MAX / RECORD_BYTES;
     for (records, kind) in [(records, Commit), (records + 1, Flush)] {
-        let mut world = World::marked();
+        let mut world = World::journaled();
         world.append(1);
         world.append(records - 1);
         world.commit();
@@ -249,7 +249,7 @@ fn large_flush_bypasses_the_journal() {
 
 #[test]
 fn failed_commit_is_followed_by_a_direct_flush() {
-    let mut world = World::marked();
+    let mut world = World::journaled();
     world.append(1);
     world.commit();
     world.end(Commit, NoSpace);
@@ -258,7 +258,7 @@ fn failed_commit_is_followed_by_a_direct_flush() {
 
 #[test]
 fn commits_overlap_and_none_counts_after_a_failed_one() {
-    let mut world = World::marked();
+    let mut world = World::journaled();
     for _ in 0..3 {
         world.append(1);
         world.commit();
@@ -275,7 +275,7 @@ fn commits_overlap_and_none_counts_after_a_failed_one() {
 #[test]
 fn few_bytes_are_retained_before_a_flush_is_awaited() {
     let (mut durability, end) = (
-        World::marked().durability,
+        World::journaled().durability,
         RECORD_BYTES + UNAWAITED_BYTES_MAX,
     );
     assert!(
@@ -350,11 +350,11 @@ fn failed_checkpoint_is_fatal_and_stays_owed() {
 }
 
 #[test]
-fn seal_waits_for_the_checkpoint_and_the_removal_of_the_marker() {
+fn seal_waits_for_the_checkpoint_and_the_end_of_the_stream() {
     let mut world = journaled();
     world.checkpoint();
     world.roll();
-    for kind in [Checkpoint, RemoveMarker, Seal(0)] {
+    for kind in [Checkpoint, EndStream, Seal(0)] {
         assert_eq!(world.kinds(), [kind]);
         assert!(world.durability.pins_segment(Offset(0)..Offset(2)));
         world.succeed(kind);

@@ -1,4 +1,4 @@
-//! Begins and ends a segment's stream in the durable journal. A segment with an open stream is *marked*.
+//! Begins and ends a segment's stream in the durable journal.
 
 use super::block::Label;
 use super::ledger::Ledger;
@@ -13,13 +13,13 @@ use std::io::{ErrorKind, Result};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// Tells the markers of a store apart, in memory.
+/// Tells the streams of a store apart in memory, before the ledger gives them their labels.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub(in crate::store) struct MarkerId(u64);
+pub(in crate::store) struct StreamKey(u64);
 
-impl MarkerId {
-    pub(in crate::store) fn draw(random: &mut Random) -> MarkerId {
-        MarkerId(random.draw())
+impl StreamKey {
+    pub(in crate::store) fn draw(random: &mut Random) -> StreamKey {
+        StreamKey(random.draw())
     }
 }
 
@@ -27,8 +27,8 @@ impl MarkerId {
 pub(in crate::store) struct Link {
     pub(in crate::store) ledger: Arc<Ledger>,
     pub(in crate::store) partition: PartitionId,
-    /// The latest marker, and its stream.
-    marker: Option<(MarkerId, Label)>,
+    /// The latest stream.
+    stream: Option<(StreamKey, Label)>,
 }
 
 impl Link {
@@ -37,7 +37,7 @@ impl Link {
         Link {
             ledger,
             partition,
-            marker: None,
+            stream: None,
         }
     }
 
@@ -47,21 +47,21 @@ impl Link {
     }
 
     #[inline]
-    pub(in crate::store) fn label(&self, id: MarkerId) -> Label {
-        self.marker
+    pub(in crate::store) fn label(&self, id: StreamKey) -> Label {
+        self.stream
             .filter(|it| it.0 == id)
-            .expect("the marker was created")
+            .expect("the stream has begun")
             .1
     }
 
-    pub(in crate::store) fn create_marker(
+    pub(in crate::store) fn begin_stream(
         &mut self,
-        id: MarkerId,
+        id: StreamKey,
         directory: &Path,
         with_names: bool,
     ) -> CreateMarker {
-        if self.marker.is_none_or(|it| it.0 != id) {
-            self.marker = Some((
+        if self.stream.is_none_or(|it| it.0 != id) {
+            self.stream = Some((
                 id,
                 self.ledger
                     .assign(JournalKind::Durable, self.partition, directory),
@@ -79,16 +79,16 @@ impl Link {
         &self,
         file: File,
         directory: &Path,
-        remove: Option<MarkerId>,
+        end: Option<StreamKey>,
     ) -> SyncSegment {
-        let end = remove.map(|id| (self.ledger.clone(), directory.to_owned(), self.label(id)));
+        let end = end.map(|id| (self.ledger.clone(), directory.to_owned(), self.label(id)));
         SyncSegment { file, end }
     }
 }
 
 jobs! {
     /// Begins a stream, and makes it and the names of its partition's segments durable. `with_names` adds the partition's
-    /// topic id and the name of its directory.
+    /// topic id and the name of its directory. DescribeHistory reports the job under this name.
     CreateMarker(disk, ledger: Arc<Ledger>, directory: PathBuf, label: Label, with_names: bool) in Disk -> Result<()> {
         let begun = ledger.begin(disk, &directory, label);
         if Bug::JournalMarkerNotSynced.is_planted() {
