@@ -178,9 +178,6 @@ pub(super) fn begin_for_controllers(
     (api, progress)
 }
 
-/// The API, its version, the correlation id, and the length of the client id.
-const HEADER_FIXED_BYTES: usize = 10;
-
 /// Reads a request's header, and notes what the client calls itself and whether it asks for traces.
 pub(super) fn head(context: &mut Context<'_>, frame: &Pieces) -> Result<Head, DecodeError> {
     let mut reader = Reader::new(frame.chunks());
@@ -188,7 +185,7 @@ pub(super) fn head(context: &mut Context<'_>, frame: &Pieces) -> Result<Head, De
     if context.session.client_id.as_deref() != header.client_id.as_deref() {
         context.session.client_id = header.client_id.as_deref().map(Arc::from);
     }
-    let tags_at = HEADER_FIXED_BYTES + header.client_id.as_deref().map_or(0, str::len);
+    let tags_at = header.tagged_fields_position();
     if reader.position() == tags_at + TRACE_REQUEST.len() {
         let tags = (tags_at..reader.position()).map(|at| frame.byte_at(at));
         context.session.wants_traces |= tags.eq(TRACE_REQUEST);

@@ -57,6 +57,14 @@ impl<'a> RequestHeader<'a> {
         read().map_err(of)
     }
 
+    /// Where the tagged fields begin in a header that has them: after the API, its version, the correlation id, the
+    /// length of the client id, and the client id.
+    #[doc(hidden)]
+    #[inline]
+    pub fn tagged_fields_position(&self) -> usize {
+        2 + 2 + 4 + 2 + self.client_id.as_deref().map_or(0, str::len)
+    }
+
     /// Writes the header.
     ///
     /// # Errors
