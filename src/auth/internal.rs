@@ -10,6 +10,7 @@ use crate::sasl::{
 use crate::tls::{ReloadableTls, TlsConnector, TlsSettings, TlsUse};
 use crate::{ClientSecurity, Lookup};
 use std::sync::Arc;
+use std::sync::{Mutex, MutexGuard, PoisonError};
 
 pub use crate::sasl::client::Preparation;
 pub use crate::sasl::delegation::{TokenHmac, TokenHmacs};
@@ -117,4 +118,11 @@ pub fn unusable_renewal(tls: &ReloadableTls) -> Option<String> {
 
 pub fn all_warnings(tls: &ReloadableTls) -> Vec<String> {
     tls.all_warnings()
+}
+
+/// Locks a mutex, also after a thread has panicked while holding it. It is here because every package that needs it depends
+/// on this one.
+#[inline]
+pub fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

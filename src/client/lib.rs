@@ -75,6 +75,7 @@ pub mod internal {
     };
     pub use crate::share_consumer::{Delivery, ShareConfig, ShareConsumer, ShareListener, Verdict};
     pub use millstream_auth::internal::client_security;
+    pub use millstream_auth::internal::lock;
 
     /// Parsers for the files of `/proc`.
     pub mod procfs {

@@ -6,7 +6,6 @@
 use crate::api::Failure;
 use crate::kafka::Client;
 use crate::limits::BROKER_TIMEOUT;
-use crate::lock;
 use crate::settings::{Gate, ListenerTls, Settings};
 use crate::viewer::Viewer;
 use axum::http::StatusCode;
@@ -15,6 +14,7 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use millstream::config::Address;
 use millstream::console::Node;
 use millstream::security::AUDIT;
+use millstream_auth::internal::lock;
 use millstream_auth::sasl::{ClientConfig, random_bytes};
 use millstream_auth::{BasicAuth, ClientSecurity};
 use millstream_client::clock::{SECOND_NS, now_ns};

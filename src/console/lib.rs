@@ -29,7 +29,7 @@ use millstream::internal::schema_registry::Host;
 use millstream::server::StartError;
 use millstream::server::http::{Extension, Server, serve_extended};
 use settings::Settings;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 /// Runs a broker with its console and its schema registry until SIGTERM or SIGINT has stopped it cleanly.
 ///
@@ -66,8 +66,4 @@ pub mod internal {
         }
         millstream::internal::check_start(config)
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

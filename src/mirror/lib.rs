@@ -60,14 +60,8 @@ pub use service::start;
 pub use status::{MirrorStatus, Report, Statuses, broker_status, statuses};
 pub use transactions::{Doubt, Ending, MARGIN_MS, Place};
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
-
 /// An error is one line for an operator.
 pub type Result<T> = std::result::Result<T, String>;
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
 
 /// `topic-partition`.
 fn label((topic, index): &millstream_client::internal::Part) -> String {

@@ -10,8 +10,10 @@ use crate::reconcile::cutover::{Checks, Obstacle};
 use crate::service::{Follower, JobHandle};
 use crate::status::MirrorStatus;
 use crate::verify::Verifier;
-use crate::{Result, cutover, lock};
-use millstream_client::internal::{CopyState, MirrorHost, MirrorState, MirrorTopic, mirror_topic};
+use crate::{Result, cutover};
+use millstream_client::internal::{
+    CopyState, MirrorHost, MirrorState, MirrorTopic, lock, mirror_topic,
+};
 use std::sync::Mutex;
 use std::thread::sleep;
 use std::time::Duration;

@@ -17,11 +17,11 @@ use crate::schema_ids::IdFloor;
 use crate::share_groups::ShareGroups;
 use crate::timer::{Timer, now_ms};
 use crate::topics::Topics;
-use crate::{Result, label, lock, promote, schema_ids, verify};
+use crate::{Result, label, promote, schema_ids, verify};
 use millstream_client::clock::{now_ns, thread_time, wall_ms};
 use millstream_client::internal::{
     ConfigChange, MirrorCall, MirrorDefinition, MirrorHost, MirrorMetrics, MirrorReply,
-    MirrorService, MirrorState, MirrorView, SecretProperties, To, mirror_key, mirror_topic,
+    MirrorService, MirrorState, MirrorView, SecretProperties, To, lock, mirror_key, mirror_topic,
     resource,
 };
 use millstream_formats::batch::crc32c;

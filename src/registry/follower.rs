@@ -14,11 +14,11 @@ use crate::limits::{
 use crate::memory::Budgets;
 use crate::record::{self, Change, Parsed};
 use crate::state::State;
-use millstream_client::internal::Deadline;
+use millstream_client::internal::{Deadline, lock};
 use std::collections::VecDeque;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::ops::Range;
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Condvar, Mutex, PoisonError, Weak};
 use std::thread;
 use std::time::Duration;
 
@@ -114,10 +114,6 @@ pub enum Outcome {
     Lost,
     /// Compaction has removed the evidence.
     Unknown,
-}
-
-pub fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 fn hash(key: &[u8], value: &Option<Vec<u8>>) -> u64 {

@@ -2,7 +2,6 @@
 
 use crate::api::{self, Call};
 use crate::failure::{Code, Failure, Result};
-use crate::follower::lock;
 use crate::host::Caller;
 use crate::limits::{
     ID_THREADS, OTHER_THREADS, QUEUE_MAX, REQUEST_BYTES_MAX, SMALL_RESPONSE_BYTES, URI_BYTES_MAX,
@@ -13,6 +12,7 @@ use axum::body::{Body, Bytes, HttpBody};
 use axum::extract::{Request, State};
 use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
 use axum::response::Response;
+use millstream_client::internal::lock;
 use serde_json::json;
 use std::future::poll_fn;
 use std::pin::Pin;

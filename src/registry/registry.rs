@@ -3,12 +3,12 @@
 use crate::config::Compatibility;
 use crate::decide::{Context, Plan};
 use crate::failure::{Code, Failure, Result};
-use crate::follower::{Follower, Outcome, Position, Snapshot, Ticket, lock};
+use crate::follower::{Follower, Outcome, Position, Snapshot, Ticket};
 use crate::host::{AppendError, Caller, NewRecord, SchemasTopic, TopicError};
 use crate::limits::{BACKOFF_MAX, BATCH_BYTES_MAX, OUTAGES_PER_TIMEOUT, RECORD_OVERHEAD_BYTES};
 use crate::memory::{Allowance, Budgets};
 use crate::state::State;
-use millstream_client::internal::Deadline;
+use millstream_client::internal::{Deadline, lock};
 use millstream_schemas::SchemaId;
 use std::sync::{Arc, Mutex};
 use std::thread;

@@ -7,8 +7,9 @@ use super::settings::{JaasFile, Settings};
 use super::{
     ConfigError, Mechanism, ScramCredential, ScramMechanism, constant_time_eq, random_bytes,
 };
+use crate::internal::lock;
 use std::fmt;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 /// A mechanism and the credentials for it. Clones share them.
@@ -237,8 +238,7 @@ impl ClientConfig {
             }
             Credentials::OAuthBearer(source) => (source.initial_response(), State::Outcome),
             Credentials::KerberosToken(token)
-                if let Some((token, exchange)) =
-                    token.lock().unwrap_or_else(PoisonError::into_inner).take() =>
+                if let Some((token, exchange)) = lock(&token).take() =>
             {
                 (token, State::KerberosOffer(exchange))
             }
@@ -290,7 +290,7 @@ impl Login {
     }
 
     fn salted_password(&self, scram: ScramMechanism, salt: &[u8], iterations: i32) -> Vec<u8> {
-        let mut cached = self.salted.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut cached = lock(&self.salted);
         cached.take_if(|cached| cached.salt != salt || cached.iterations != iterations);
         let salted = cached.get_or_insert_with(|| Salted {
             salt: salt.to_vec(),

@@ -1,11 +1,12 @@
 //! The secrets of delegation tokens (KIP-48), which follow from their ids and `delegation.token.secret.key`.
 
 use super::{ScramCredential, ScramMechanism, constant_time_eq};
+use crate::internal::lock;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use std::collections::HashMap;
 use std::fmt;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 
 /// The key that signs delegation tokens. All nodes of a cluster must have the same.
 pub struct TokenKey(Vec<u8>);
@@ -56,8 +57,7 @@ impl TokenHmacs {
     /// One HMAC for each of these ids, which are in ascending order. Only those that the last call lacked are computed,
     /// and no lock is held meanwhile. The key must be the same in every call.
     pub fn of(&self, key: &TokenKey, ids: &[&str]) -> Arc<[Arc<TokenHmac>]> {
-        let lock = || self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let previous = lock().clone();
+        let previous = lock(&self.0).clone();
         if ids.iter().eq(previous.iter().map(|known| &known.id)) {
             return previous;
         }
@@ -75,7 +75,7 @@ impl TokenHmacs {
                 })
             })
             .collect();
-        *lock() = current.clone();
+        *lock(&self.0) = current.clone();
         current
     }
 }
@@ -107,15 +107,14 @@ impl TokenCredentials {
 
     /// The salt must be the same in every call for one token.
     pub(super) fn get(&self, token_id: &str, salt: &[u8]) -> ScramCredential {
-        let lock = || self.cache.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(credential) = lock().get(token_id) {
+        if let Some(credential) = lock(&self.cache).get(token_id) {
             return credential.clone();
         }
         let iterations = *ScramMechanism::ITERATIONS.start();
         let password = BASE64.encode(self.key.hmac(token_id));
         let salted = self.mechanism.salted_password(&password, salt, iterations);
         let credential = self.mechanism.credential(&salted, salt, iterations);
-        let mut cache = lock();
+        let mut cache = lock(&self.cache);
         if cache.len() >= Self::ENTRIES_MAX {
             cache.clear();
         }

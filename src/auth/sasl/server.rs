@@ -9,8 +9,9 @@ use super::settings::Settings;
 use super::{
     ClientConfig, ConfigError, Mechanism, ScramCredential, ScramMechanism, TokenKey, random_bytes,
 };
+use crate::internal::lock;
 use std::fmt;
-use std::sync::{Arc, LazyLock, Mutex, PoisonError};
+use std::sync::{Arc, LazyLock, Mutex};
 
 /// The credentials in the cluster's metadata.
 pub trait CredentialStore {
@@ -155,7 +156,7 @@ impl ServerConfig {
     /// Makes this configuration and its clones start their exchanges as `next` does.
     pub(crate) fn replace(&self, next: &ServerConfig) {
         let mechanisms = next.current();
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = mechanisms;
+        *lock(&self.0) = mechanisms;
     }
 
     fn load_with(
@@ -239,10 +240,7 @@ impl ServerConfig {
     }
 
     fn current(&self) -> Arc<Mechanisms> {
-        self.0
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .clone()
+        lock(&self.0).clone()
     }
 
     fn validator(&self) -> Option<Arc<Validator>> {

@@ -9,9 +9,10 @@ use super::expiry::{Expiries, Validity};
 use super::session::{KeyUpdates, TlsSession};
 use super::settings::{ClientAuth, TlsSettings};
 use super::{certificate, distinguished_name, store, verify};
+use crate::internal::lock;
 use openssl::asn1::Asn1Time;
 use openssl::x509::{GeneralName, X509, X509ExtendedKeyUsage};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 
 /// So many refreshes pass before rejected stores are tried again.
 const SKIPPED_REFRESHES: u8 = 4;
@@ -287,7 +288,7 @@ impl ReloadableTls {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.state)
     }
 }
 

@@ -11,12 +11,12 @@ use millstream_client::admin::Admin;
 use millstream_client::clock::{SECOND_NS, now_ns};
 use millstream_client::diagnostics::clip;
 use millstream_client::internal::{
-    History, HistoryEvent, Second, Stall, StallCause, To, client_of,
+    History, HistoryEvent, Second, Stall, StallCause, To, client_of, lock,
 };
 use nix::time::ClockId;
 use std::ops::Range;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
@@ -64,7 +64,7 @@ struct SharedHistory(Arc<Mutex<BrokerHistory>>);
 
 impl SharedHistory {
     fn lock(&self) -> MutexGuard<'_, BrokerHistory> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.0)
     }
 }
 

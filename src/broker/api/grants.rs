@@ -7,8 +7,9 @@ use crate::metadata::AclIndex;
 use crate::security::Operation;
 use crate::sorted::SortedSet;
 use crate::types::TopicId;
+use millstream_auth::internal::lock;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Mutex, MutexGuard, Weak};
 
 /// Operations on topics that are known to be allowed.
 #[derive(Debug, Default)]
@@ -95,7 +96,7 @@ impl Grants {
     }
 
     fn known(&self) -> MutexGuard<'_, Known> {
-        self.known.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.known)
     }
 }
 

@@ -17,8 +17,9 @@ use crate::share::Member;
 use crate::sorted::{SortedMap, SortedSet};
 use crate::types::{Few, PartitionId};
 use crate::wire::ErrorCode;
+use millstream_auth::internal::lock;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 
 pub(super) const INITIAL_EPOCH: i32 = 0;
 pub(super) const FINAL_EPOCH: i32 = -1;
@@ -72,7 +73,7 @@ pub(super) struct State {
 
 impl ShareSessions {
     fn table(&self) -> MutexGuard<'_, Table> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.0)
     }
 }
 
@@ -111,7 +112,7 @@ impl Table {
 
 impl ShareSession {
     pub(super) fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.state)
     }
 }
 

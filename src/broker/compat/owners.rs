@@ -4,7 +4,8 @@
 use super::messages::Change;
 use crate::mail::{self, Owners};
 use crate::metadata::Image;
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use millstream_auth::internal::lock;
+use std::sync::{Arc, Mutex, Weak};
 
 static OWNERS: Mutex<Vec<Kept>> = Mutex::new(Vec::new());
 
@@ -16,7 +17,7 @@ struct Kept {
 
 /// The owners that came with this image, or with the one that it is a clone of; none if the program has built it.
 pub(super) fn of(image: &Arc<Image>) -> Owners {
-    let all = OWNERS.lock().unwrap_or_else(PoisonError::into_inner);
+    let all = lock(&OWNERS);
     let topics = image.topics_identity();
     let same = all
         .iter()
@@ -26,7 +27,7 @@ pub(super) fn of(image: &Arc<Image>) -> Owners {
 }
 
 fn keep(image: &Arc<Image>, owners: &Owners) {
-    let mut all = OWNERS.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut all = lock(&OWNERS);
     let topics = image.topics_identity();
     all.retain(|it| match it.image.strong_count() {
         0 => it.topics.strong_count() > 0 && !it.topics.ptr_eq(&topics),

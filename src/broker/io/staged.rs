@@ -8,9 +8,10 @@
 
 use super::{Disk, File, FileIdentity, Pieces, write_all_at};
 use bytes::Bytes;
+use millstream_auth::internal::lock;
 use std::collections::VecDeque;
 use std::io::{ErrorKind, Result};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard};
 
 pub(crate) struct StagedBytes {
     /// The handle through which the bytes are written, unless they are only to be read.
@@ -167,7 +168,7 @@ impl StagedBytes {
 
     #[inline]
     fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.state)
     }
 }
 

@@ -4,11 +4,12 @@ use super::staged::{Residence, StagedBytes};
 use super::{Disk, Entry, File, FileInfo, OpenMode, Space};
 use crate::mutation::bug::Bug;
 use crate::sorted::SortedMap;
+use millstream_auth::internal::lock;
 use std::fmt;
 use std::io::Result;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 
 /// The segments of a shard that may have staged bytes.
 #[derive(Default)]
@@ -44,7 +45,7 @@ impl StagedFiles {
     }
 
     fn lock(&self) -> MutexGuard<'_, SortedMap<PathBuf, Arc<StagedBytes>>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.0)
     }
 }
 

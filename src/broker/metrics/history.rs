@@ -2,11 +2,12 @@
 
 use crate::sorted::SortedMap;
 use crate::types::ShardId;
+use millstream_auth::internal::lock;
 use millstream_client::internal::{History, Second, StallCause};
 use millstream_formats::internal::ColdSort;
 use std::cmp::Reverse;
 use std::collections::VecDeque;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard};
 
 const SECONDS_MAX: usize = 3_600;
 /// With more stalls than this, the oldest seconds keep only their longest ones.
@@ -113,7 +114,7 @@ impl HistoryLog {
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.state)
     }
 }
 

@@ -4,11 +4,12 @@
 
 use crate::io::{Disk, Entry, File, FileInfo, OpenMode, Space};
 use crate::sys::Files;
+use millstream_auth::internal::lock;
 use nix::fcntl::{FcntlArg, fcntl};
 use nix::unistd::{AccessFlags, access};
 use std::io::{ErrorKind, Result};
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard};
 
 #[derive(Default)]
 pub(super) struct DryRun {
@@ -24,7 +25,7 @@ struct Pretended {
 
 impl DryRun {
     fn pretended(&self) -> MutexGuard<'_, Pretended> {
-        (self.pretended.lock()).unwrap_or_else(PoisonError::into_inner)
+        lock(&self.pretended)
     }
 
     fn is_pretended(&self, directory: &Path) -> bool {

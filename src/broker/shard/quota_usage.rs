@@ -4,8 +4,9 @@ use crate::mail::Resource;
 use crate::metadata::QuotaOwner;
 use crate::metrics::{QuotaKind, QuotaSource, QuotaUsage};
 use crate::quota::Ledger;
+use millstream_auth::internal::lock;
 use millstream_formats::internal::ColdSort;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 
 /// The most owners that are reported for one kind of quota.
 const OWNERS_MAX: usize = 100;
@@ -24,7 +25,7 @@ impl QuotaSource for ClientLedger {
             QuotaKind::Fetch => (Resource::Fetched, f64::MAX),
             QuotaKind::Request => (Resource::Time, self.sample_ms as f64),
         };
-        let ledger = self.ledger.lock().unwrap_or_else(PoisonError::into_inner);
+        let ledger = lock(&self.ledger);
         let active = ledger.usage(now_ms, |key| key.0 == resource);
         let mut owners = Vec::from_iter(active.map(|((_, owner), rate, throttle_ms)| QuotaUsage {
             user: owner.user.clone(),

@@ -2,7 +2,8 @@
 
 use super::socket;
 use crate::io::{Socket, SocketIdentity, Token};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use millstream_auth::internal::lock;
+use std::sync::{Arc, Mutex, MutexGuard};
 
 /// Keeps no socket open. Clones share the list.
 #[derive(Clone, Default)]
@@ -34,6 +35,6 @@ impl AcceptedSockets {
     }
 
     fn lock(&self) -> MutexGuard<'_, Vec<(Token, SocketIdentity)>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.0)
     }
 }

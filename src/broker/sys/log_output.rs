@@ -4,6 +4,7 @@
 //! queue, which a thread drains. Nothing tells whether a write to a file or terminal will block, so their lines always join
 //! the queue. An exit and a panic wait for the queue; a fatal signal does not.
 
+use millstream_auth::internal::lock;
 use std::io::{self, Write};
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd};
 use std::os::unix::fs::FileTypeExt;
@@ -211,7 +212,7 @@ impl LogOutput {
     }
 
     fn queue(&self) -> MutexGuard<'_, Queue> {
-        self.queue.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.queue)
     }
 }
 

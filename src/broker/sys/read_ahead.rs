@@ -14,13 +14,14 @@ use crate::io::Socket;
 use bytes::BytesMut;
 use io_uring::types::Fd;
 use io_uring::{cqueue, opcode, squeue};
+use millstream_auth::internal::lock;
 use std::cell::UnsafeCell;
 use std::io::{Error, Result};
 use std::ops::Range;
 use std::ptr::null_mut;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU8};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 
 /// One for each bit of [`Memory::released`].
 pub(super) const BUFFERS: u16 = 32;
@@ -218,7 +219,7 @@ impl Inbox {
     }
 
     fn lock(&self) -> MutexGuard<'_, Option<Result<Lease>>> {
-        self.received.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.received)
     }
 }
 

@@ -5,9 +5,10 @@
 use super::fair_queue::FairQueue;
 use super::topology::restrict_to;
 use crossbeam_channel::{Receiver, RecvTimeoutError, Sender, bounded, unbounded};
+use millstream_auth::internal::lock;
 use std::io::Result;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 /// A thread ends after so long without work, unless it is the last idle one.
@@ -61,10 +62,6 @@ impl<W> Clone for Queue<W> {
             fair: self.fair.clone(),
         }
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// The owner's handle.

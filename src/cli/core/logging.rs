@@ -5,10 +5,11 @@
 
 use millstream::internal::{LogKind, LogLevels, LogOutput, ROOT_LOGGER, install_log_levels};
 use millstream::security::AUDIT;
+use millstream_auth::internal::lock;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, IsTerminal, Write};
 use std::os::fd::AsFd;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 use tracing::Metadata;
 use tracing::level_filters::LevelFilter;
@@ -188,7 +189,7 @@ struct Reloadable {
 
 impl Reloadable {
     fn lock(&self) -> MutexGuard<'_, Levels> {
-        self.levels.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.levels)
     }
 }
 

@@ -5,8 +5,8 @@ use crate::history::{History, Rate, Throughput};
 use crate::kafka::successes;
 use crate::kafka::topics::partition_json;
 use crate::limits::PAGE_ROWS;
-use crate::lock;
 use millstream::wire::QuorumReplica;
+use millstream_auth::internal::lock;
 use millstream_client::clock::wall_ms;
 use millstream_client::diagnostics::{Diagnostics, Sections};
 use millstream_client::internal::{

@@ -1,8 +1,8 @@
 //! `millstream doctor` with the viewer's credentials. It takes seconds, so it runs on its own thread while the page polls.
 
 use super::{Context, Failure, Output, Result, parse};
-use crate::lock;
 use axum::http::StatusCode;
+use millstream_auth::internal::lock;
 use millstream_client::clock::wall_ms;
 use millstream_doctor::internal::{self, Report};
 use millstream_doctor::{Check, Options};

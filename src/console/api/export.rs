@@ -5,9 +5,9 @@
 use super::records::{Formats, RangeText, bounds, clamp};
 use super::{Context, Failure, Output, Result, parse};
 use crate::kafka::scan::{Field, Record, Scan};
-use crate::lock;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use millstream_auth::internal::lock;
 use millstream_schemas::Side;
 use serde::Deserialize;
 use serde_json::{Value, json};

@@ -2,7 +2,7 @@
 
 use super::{Context, Output, Paging, Result, exact, finish, parse};
 use crate::kafka::topics::{PerPartition, Place, partition_json};
-use crate::lock;
+use millstream_auth::internal::lock;
 use millstream_client::clock::wall_ms;
 use millstream_client::internal::{Snapshot, TopicState};
 use serde::Deserialize;

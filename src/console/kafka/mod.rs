@@ -7,11 +7,11 @@ pub mod share_groups;
 pub mod topics;
 
 use crate::limits::CHANGE_TIMEOUT;
-use crate::lock;
 use crate::settings::ListenerTls;
 use millstream::sorted::SortedMap;
 use millstream::types::NodeId;
 use millstream::wire::ErrorCode;
+use millstream_auth::internal::lock;
 use millstream_client::admin::Admin;
 use millstream_client::blocking::Connection;
 use millstream_client::clock::{SECOND_NS, now_ns};

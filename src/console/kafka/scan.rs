@@ -6,9 +6,9 @@
 
 use super::records::{self, Decoding, fetch};
 use super::{View, check, is_denial};
-use crate::lock;
 use millstream::batch::{self, Header};
 use millstream::sorted::SortedMap;
+use millstream_auth::internal::lock;
 use millstream_client::clock::{MILLISECOND_NS, now_ns};
 use millstream_client::internal::{Fetched, Wanted};
 use millstream_client::{Error, Result};

@@ -8,10 +8,10 @@ use super::dynamic::listener_property;
 use super::security::{Credentials, ListenerRole, ListenerSpec, is_security_property};
 use crate::sorted::SortedMap;
 use millstream_auth::SecurityProtocol;
-use millstream_auth::internal::{self as auth, TokenHmac};
+use millstream_auth::internal::{self as auth, TokenHmac, lock};
 use millstream_auth::sasl::{ClientConfig, Mechanism, ScramCredential, ServerConfig, TokenKey};
 use millstream_auth::tls::TlsUse;
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 use std::{fmt, mem};
 
 const LOG_TARGET: &str = "millstream::config::sasl";
@@ -190,8 +190,7 @@ impl BrokerConfig {
 
     /// Records that the logins are loaded from this configuration. Returns whether their settings have changed.
     pub(super) fn note_login_settings(&self) -> bool {
-        let noted = self.shared_security.login_settings.lock();
-        let mut noted = noted.unwrap_or_else(PoisonError::into_inner);
+        let mut noted = lock(&self.shared_security.login_settings);
         mem::replace(&mut *noted, self.login_settings()) != *noted
     }
 

@@ -10,12 +10,13 @@ use super::load::{ConfigError, Note, Settings};
 use super::providers;
 use super::quorum::Controllers;
 use super::sasl::{InitialUsers, LoginSettings};
+use millstream_auth::internal::lock;
 use millstream_auth::tls::{ReloadableTls, TlsConnector, TlsSettings, TlsUse};
 use millstream_auth::{ClientSecurity, SecurityProtocol, sasl};
 use std::borrow::Cow;
 use std::net::IpAddr;
 use std::sync::mpsc::SyncSender;
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock};
 
 const LOG_TARGET: &str = "millstream::config::security";
 
@@ -63,15 +64,11 @@ pub struct Credentials {
 impl Credentials {
     /// This node's own login.
     pub fn sasl_client(&self) -> Option<sasl::ClientConfig> {
-        let client = self.sasl_client.lock();
-        client.unwrap_or_else(PoisonError::into_inner).clone()
+        lock(&self.sasl_client).clone()
     }
 
     pub(super) fn set_sasl_client(&self, client: Option<sasl::ClientConfig>) {
-        *self
-            .sasl_client
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner) = client;
+        *lock(&self.sasl_client) = client;
     }
 }
 

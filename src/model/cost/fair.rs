@@ -4,7 +4,8 @@
 //! another 25 %. A principal may draw on it only while it holds at most half of what the others have not taken.
 
 use crate::sorted::SortedMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use millstream_auth::internal::lock;
+use std::sync::{Arc, Mutex, MutexGuard};
 
 /// A principal, as ACLs write it.
 pub type Owner = Arc<str>;
@@ -76,7 +77,7 @@ impl FairBudget {
     }
 
     fn ledger(&self) -> MutexGuard<'_, Ledger> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.0)
     }
 }
 

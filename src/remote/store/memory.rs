@@ -3,10 +3,11 @@
 use super::{ObjectInfo, ObjectStore, Page, read_source};
 use crate::{Error, ErrorKind, Result};
 use bytes::Bytes;
+use millstream_client::internal::lock;
 use std::collections::BTreeMap;
 use std::io::{Read, Write};
 use std::ops::{Bound, Range};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard};
 
 /// Small, so that a segment's objects span pages.
 const PAGE_OBJECTS: usize = 7;
@@ -17,7 +18,7 @@ pub struct MemoryStore(Mutex<BTreeMap<String, Bytes>>);
 
 impl MemoryStore {
     fn objects(&self) -> MutexGuard<'_, BTreeMap<String, Bytes>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.0)
     }
 }
 

@@ -25,6 +25,7 @@ use errors::Failure;
 use futures_util::StreamExt;
 use futures_util::future::{Either, select};
 use millstream_client::clock::{nanoseconds, now_ns};
+use millstream_client::internal::lock;
 use object_store::aws::{AmazonS3, AmazonS3Builder};
 use object_store::list::{PaginatedListOptions, PaginatedListStore};
 use object_store::multipart::MultipartStore;
@@ -37,7 +38,7 @@ use std::fmt;
 use std::io::{Read, Write};
 use std::ops::Range;
 use std::pin::pin;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::runtime::Runtime;
 
@@ -308,11 +309,7 @@ impl S3Store {
         key: &str,
         work: impl FnOnce(&Session) -> Attempt<T>,
     ) -> Result<T> {
-        let idle = || {
-            self.sessions[purpose as usize]
-                .lock()
-                .unwrap_or_else(PoisonError::into_inner)
-        };
+        let idle = || lock(&self.sessions[purpose as usize]);
         let context = |kind, why: &str| {
             Error::new(
                 kind,

@@ -18,7 +18,7 @@ use crate::schema::{ROOT_NAME, Schema, Source, check_size};
 use http::Http;
 use millstream_client::Error;
 use millstream_client::clock::now_ns;
-use millstream_client::internal::{Deadline, Fetched, RestRequest, RestResponse};
+use millstream_client::internal::{Deadline, Fetched, RestRequest, RestResponse, lock};
 use millstream_formats::internal::ColdSort;
 use millstream_formats::types::TopicId;
 use serde::Deserialize;
@@ -26,7 +26,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::ops::Range;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 use topic::Topic;
 
@@ -109,7 +109,7 @@ impl Registry {
     }
 
     fn lock(&self) -> MutexGuard<'_, Backend> {
-        self.backend.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.backend)
     }
 }
 

@@ -1,10 +1,11 @@
 //! The broker's side: verifies tickets with the keytab as it is at each login, and maps principals to users.
 
+use super::NO_SECURITY_LAYER;
 use super::error::Error;
 use super::identity::{Identity, Location};
 use super::names::NameRules;
 use super::sys::{self, Accepted, Context};
-use super::{NO_SECURITY_LAYER, lock};
+use crate::internal::lock;
 use crate::sasl::Authenticated;
 use crate::sasl::settings::Settings;
 use std::collections::BTreeMap;

@@ -2,11 +2,12 @@
 //!
 //! Both end after the initiator is dropped. Nothing joins them, so a KDC that hangs does not delay a shutdown.
 
+use super::NO_SECURITY_LAYER;
 use super::error::Error;
 use super::identity::Identity;
 use super::sys::Context;
 use super::tickets::{RenewalFailure, Renewer, Schedule, Token, Wallet};
-use super::{NO_SECURITY_LAYER, lock};
+use crate::internal::lock;
 use crate::sasl::settings::Settings;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, TrySendError, sync_channel};
 use std::sync::{Arc, Condvar, Mutex, PoisonError, Weak};

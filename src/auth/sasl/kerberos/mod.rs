@@ -26,14 +26,8 @@ pub(super) use initiator::{FirstToken, Initiator, InitiatorExchange, PendingToke
 pub use sys::adopt_java_config;
 pub use tickets::RenewalFailure;
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
-
 /// The mechanism's registered name.
 pub const NAME: &str = "GSSAPI";
 
 /// The bit of the security layer "none", in the first of the four bytes of an offer or a choice.
 const NO_SECURITY_LAYER: u8 = 1;
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}

@@ -5,8 +5,8 @@
 
 use super::error::Error;
 use super::identity::Identity;
-use super::lock;
 use super::sys::{self, Context, TicketCache};
+use crate::internal::lock;
 use crate::sasl::settings::Settings;
 use crate::sasl::{ConfigError, random_bytes};
 use std::collections::BTreeMap;

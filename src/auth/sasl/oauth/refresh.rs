@@ -1,10 +1,11 @@
 //! A value from an identity provider that a background thread keeps current, so that no login waits for I/O.
 
 use super::endpoint::FetchError;
+use crate::internal::lock;
 use crate::sasl::ConfigError;
 use crate::sasl::settings::Settings;
 use std::sync::mpsc::{RecvTimeoutError, SyncSender, sync_channel};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::thread;
 use std::time::Duration;
 
@@ -63,7 +64,7 @@ impl<T: Send + Sync + 'static> Refreshed<T> {
                 };
                 match fetch() {
                     Ok((value, next)) => {
-                        *shared.lock().unwrap_or_else(PoisonError::into_inner) = Arc::new(value);
+                        *lock(&shared) = Arc::new(value);
                         (interval, backoff) = (next, backoff_min);
                     }
                     Err(error) => {
@@ -90,7 +91,7 @@ impl<T: Send + Sync + 'static> Refreshed<T> {
     }
 
     pub(super) fn get(&self) -> Arc<T> {
-        Arc::clone(&self.value.lock().unwrap_or_else(PoisonError::into_inner))
+        Arc::clone(&lock(&self.value))
     }
 
     /// Requests an early refresh without waiting for it.

@@ -26,10 +26,11 @@ use crate::job::{Job, JobOutput};
 use crate::shard::Shard;
 use crate::sorted::SortedMap;
 use crate::types::{LeaderEpoch, Now, PartitionId};
+use millstream_auth::internal::lock;
 use millstream_client::internal::MirroredPartition;
 use source::{LoadSecurity, Source};
 use std::sync::atomic::AtomicU64;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 
 /// The shortest and the longest time between two checks of the sources, in microseconds.
 const CHECK_US: (u64, u64) = (20_000, 1_000_000);
@@ -51,7 +52,7 @@ pub(crate) struct Throttles(Arc<Mutex<SortedMap<Arc<str>, Arc<AtomicU64>>>>);
 
 impl Throttles {
     fn of(&self, mirror: &Arc<str>) -> Arc<AtomicU64> {
-        let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut all = lock(&self.0);
         all.retain(|_, throttle| Arc::strong_count(throttle) > 1);
         all.entry(mirror.clone()).or_default().clone()
     }

@@ -3,7 +3,8 @@
 use crate::config::Address;
 use crate::metadata::{Endpoint, Image};
 use crate::types::Now;
-use std::sync::{Mutex, PoisonError};
+use millstream_auth::internal::lock;
+use std::sync::Mutex;
 
 /// How long further failures of an address are logged only at the debug level, in microseconds.
 const QUIET_US: u64 = 10_000_000;
@@ -29,10 +30,7 @@ impl Warned {
 #[cold]
 pub(super) fn log(image: &Image, now: Now, address: &Address, why: &str) {
     let node = node_at(image, address);
-    let is_due = WARNED
-        .lock()
-        .unwrap_or_else(PoisonError::into_inner)
-        .is_due(address, now.monotonic_us);
+    let is_due = lock(&WARNED).is_due(address, now.monotonic_us);
     if is_due {
         warn!("no connection to {node} at {address}: {why}");
     } else {

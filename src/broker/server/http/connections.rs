@@ -8,10 +8,11 @@
 use crate::io::Disk;
 use crate::sys::{Files, monotonic_us};
 use axum::http::Extensions;
+use millstream_auth::internal::lock;
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv6Addr};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Mutex, MutexGuard, Weak};
 use std::time::Duration;
 use tokio::task::JoinHandle;
 use tokio::time::sleep;
@@ -108,7 +109,7 @@ impl Connections {
     }
 
     fn table(&self) -> MutexGuard<'_, Table<JoinHandle<()>>> {
-        self.table.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.table)
     }
 }
 

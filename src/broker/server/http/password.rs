@@ -12,10 +12,11 @@ use super::{Server, acquire};
 use crate::security::AUDIT;
 use crate::sys::monotonic_us;
 use axum::http::{HeaderMap, header};
+use millstream_auth::internal::lock;
 use std::collections::{BTreeMap, VecDeque};
 use std::hash::{BuildHasher, RandomState};
 use std::net::IpAddr;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::sync::Semaphore;
 use tokio::time::sleep;
@@ -115,10 +116,6 @@ impl Network {
         let queue = find(&self.accounts, account).unwrap_or_else(|| Arc::new(Semaphore::new(1)));
         remember(&mut self.accounts, (account, queue), ACCOUNTS_MAX);
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 fn find<T: Clone>(list: &VecDeque<(u64, T)>, key: u64) -> Option<T> {

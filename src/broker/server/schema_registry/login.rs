@@ -18,9 +18,10 @@ use axum::http::request::Parts;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use millstream_auth::BasicAuth;
+use millstream_auth::internal::lock;
 use millstream_auth::sasl::{ClientConfig, ClientStep, Mechanism, ServerConfig, ServerStep};
 use std::net::IpAddr;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use tokio::runtime::Handle;
 use tokio::sync::Semaphore;
 
@@ -226,7 +227,7 @@ impl Logins {
     }
 
     fn cached(&self) -> MutexGuard<'_, SortedMap<String, CachedLogin>> {
-        self.cached.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.cached)
     }
 }
 

@@ -10,8 +10,9 @@ use crate::shard::{IdLookup, RecordPart, RegisteredIds, SchemaId};
 use crate::sorted::SortedSet;
 use crate::types::ShardId;
 use crossbeam_channel::{Receiver, Sender, bounded, unbounded};
+use millstream_auth::internal::lock;
 use std::io;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::thread;
 use std::time::Duration;
 
@@ -85,7 +86,7 @@ impl Lookups {
     }
 
     fn failure(&self) -> MutexGuard<'_, Failure> {
-        self.failure.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.failure)
     }
 
     /// Answers each request with the outcome of a read that began after it was sent.

@@ -13,9 +13,10 @@ use crate::types::{LeaderEpoch, Offset, PartitionId, PartitionIndex, ShardId, To
 use crate::wire::ErrorCode;
 use bytes::Bytes;
 use crossbeam_channel::bounded;
+use millstream_auth::internal::lock;
 use millstream_client::internal::mirror_topic;
 use std::ops::Range;
-use std::sync::{Mutex, PoisonError};
+use std::sync::Mutex;
 use std::thread::sleep;
 use std::time::Duration;
 
@@ -68,7 +69,7 @@ impl FirstCorruption {
             return false;
         };
         let (leader, now_us) = ((topic.id, partition.leader_epoch), monotonic_us());
-        let mut first = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut first = lock(&self.0);
         first.take_if(|(earlier, _)| *earlier != leader);
         let patience_us = match partition.replicas.len() {
             1 => VERIFY_US,

@@ -16,9 +16,10 @@ use crate::wire::{
     DescribeTopicPartitionsCursor, DescribeTopicPartitionsRequest, DescribeTopicPartitionsResponse,
     MetadataRequest, MetadataResponse, MetadataTopic,
 };
+use millstream_auth::internal::lock;
 use millstream_formats::internal::ColdSort;
 use std::io;
-use std::sync::{Mutex, PoisonError};
+use std::sync::Mutex;
 
 /// The first version with leader epochs.
 const METADATA_VERSION: i16 = 7;
@@ -58,7 +59,7 @@ impl Witness {
                 })
         };
 
-        let mut confirmed = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut confirmed = lock(&self.0);
         let mut kept = std::mem::take(&mut *confirmed);
         // A broker without a connection may hang, so it is asked after the others.
         candidates.cold_sort_by_key(|id| (!may_lead(id), !kept.contains_key(id)));

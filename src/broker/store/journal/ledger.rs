@@ -19,11 +19,12 @@ use crate::mutation::bug::Bug;
 use crate::sorted::SortedMap;
 use crate::store::files;
 use crate::types::{PartitionId, ShardId};
+use millstream_auth::internal::lock;
 use std::fmt;
 use std::io::{Error, ErrorKind, Result};
 use std::ops::Range;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 
 /// The file begins with so many slots, and doubles.
 const SLOTS_MIN: usize = 64;
@@ -366,7 +367,7 @@ impl Ledger {
     }
 
     fn lock(&self) -> MutexGuard<'_, Streams> {
-        self.streams.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.streams)
     }
 }
 

@@ -5,12 +5,13 @@
 //! performed as usual. So a failed load is not reported here: the read meets the error itself.
 
 use super::eviction::{Extents, Kind, Memory};
-use super::{PageCacheConfig, Segment, Spawner, Stopped, lock};
+use super::{PageCacheConfig, Segment, Spawner, Stopped};
 use crate::io::{Disk, File, FileIdentity};
 use crate::limits::SENDFILE_BYTES_MIN;
 use crate::sys::kernel::page_bytes;
 use crate::sys::{Files, Residency, Waker, monotonic_us, socket};
 use crossbeam_channel::{Receiver, Sender, select_biased, unbounded};
+use millstream_auth::internal::lock;
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 use std::fs;

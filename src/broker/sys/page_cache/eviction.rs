@@ -5,10 +5,11 @@
 //! short, a queue still grows to its share, at the expense of whatever Linux finds oldest.
 
 use super::program::ProgramLock;
-use super::{Segment, lock, release};
+use super::{Segment, release};
 use crate::io::{File, FileIdentity};
 use crate::sys::memory::{CacheRoom, CacheRoomProbe};
 use crate::sys::monotonic_us;
+use millstream_auth::internal::lock;
 use std::collections::VecDeque;
 use std::ops::Range;
 use std::sync::atomic::Ordering::Relaxed;

@@ -33,10 +33,11 @@ use crate::io::{File, OpenMode};
 use congestion::Congestion;
 use crossbeam_channel::{Receiver, RecvTimeoutError, Sender, bounded, select_biased};
 use eviction::{Memory, SlowestReader};
+use millstream_auth::internal::lock;
 use std::io::Result;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 /// The settings. Sizes and rates are per log directory.
@@ -219,8 +220,4 @@ fn release(descriptor: i32, range: Range<u64>) {
             libc::POSIX_FADV_DONTNEED,
         )
     };
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -7,10 +7,11 @@
 use super::congestion::Congestion;
 use super::eviction::{Extents, Kind, Memory};
 use super::tail::Tail;
-use super::{PageCacheConfig, Segment, Spawner, lock};
+use super::{PageCacheConfig, Segment, Spawner};
 use crate::io::{File, FileIdentity, PAGE_BYTES_MAX};
 use crate::sys::files::bytes_ahead;
 use crossbeam_channel::{Sender, unbounded};
+use millstream_auth::internal::lock;
 use std::io::{Error, Result};
 use std::ops::Range;
 use std::sync::Arc;

@@ -9,13 +9,14 @@ use super::options::address;
 use crate::failure::{Failure, warn};
 use millstream::config::Outside;
 use millstream::internal::ClientFile;
+use millstream_auth::internal::lock;
 use millstream_client::ClientSecurity;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::fs::File;
 use std::io::Read;
 use std::path::Path;
-use std::sync::{Arc, Mutex, MutexGuard, Once, OnceLock, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, Once, OnceLock};
 
 /// The environment variables and files that config providers read.
 pub const OUTSIDE: Outside = Outside {
@@ -190,10 +191,7 @@ impl CommandConfig {
     }
 
     fn applied(&self) -> MutexGuard<'_, BTreeSet<String>> {
-        self.0
-            .applied
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
+        lock(&self.0.applied)
     }
 
     /// The bootstrap servers; none only if no key seems meant to name any.

@@ -19,9 +19,10 @@ use crate::store::journal::{
 };
 use crate::store::{OpenCommit, is_of_the_disk};
 use crate::types::{Few, Now, ShardId};
+use millstream_auth::internal::lock;
 use std::io;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, TryLockError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, TryLockError};
 
 const LOG_TARGET: &str = "millstream::shard::data::partitions::group_commit::writer";
 
@@ -39,7 +40,7 @@ pub(crate) struct SharedJournal(Arc<Mutex<Writer>>);
 
 impl SharedJournal {
     pub(super) fn lock(&self) -> MutexGuard<'_, Writer> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.0)
     }
 
     /// `None` while another shard has the lock, which may be copying a whole commit.
