@@ -443,20 +443,21 @@ impl Cluster {
     /// When [`Cluster::handle_timeout`] is next due, microseconds.
     pub fn poll_timeout(&self) -> Option<u64> {
         let controllers = self.controllers.as_ref();
-        let controllers = controllers.and_then(|it| it.poll_timeout());
-        let followers = self.followers.poll_timeout(&self.peers);
-        let peers = self.peers.poll_timeout().into_iter();
-        peers
-            .chain(controllers)
-            .chain(followers)
-            .chain(self.stalls.poll_timeout(&self.followers, &self.peers))
-            .chain(self.voters.poll_timeout())
-            .chain(self.watch.poll_timeout())
-            .chain(self.repairs.poll_timeout())
-            .chain(self.starts.poll_timeout())
-            .chain(self.replacement.poll_timeout())
-            .chain(self.mirrors.as_ref().and_then(|it| it.poll_timeout()))
-            .min()
+        let deadlines = [
+            self.peers.poll_timeout(),
+            controllers.and_then(|it| it.poll_timeout()),
+            self.followers.poll_timeout(&self.peers),
+            self.stalls.poll_timeout(&self.followers, &self.peers),
+            self.voters.poll_timeout(),
+            self.watch.poll_timeout(),
+            self.repairs.poll_timeout(),
+            self.starts.poll_timeout(),
+            self.replacement.poll_timeout(),
+            self.mirrors.as_ref().and_then(|it| it.poll_timeout()),
+        ];
+        // Every round asks, and a minimum of plain integers needs no branches.
+        let deadlines = deadlines.map(|due_us| due_us.unwrap_or(u64::MAX));
+        (deadlines.into_iter().min()).filter(|due_us| *due_us != u64::MAX)
     }
 
     /// Does what has become due.

@@ -326,8 +326,8 @@ impl Worker {
             self.draining.filter(|at| *at != DRAIN_IS_OVER),
             self.shard.poll_timeout(),
         ]
+        .map(|due_us| due_us.unwrap_or(u64::MAX))
         .into_iter()
-        .flatten()
         .min()
     }
 
