@@ -107,7 +107,7 @@ def pauses(links: network.Network, name: str, options: argparse.Namespace) -> No
         stack.callback(setattr, writer, "is_over", True)
         writer.begin()
         time.sleep(options.warm if kind == "kafka" else 1)
-        for fault in FAULTS:
+        for fault in options.faults:
             found = []
             for number in range(options.rounds):
                 wait("each node leads", lambda: len({it["leader"] for it in partitions(cluster, "load")}) == 3, 120)
@@ -169,6 +169,7 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("what", nargs="*", choices=[*MEASURES, []], help="[default: all]")
     parser.add_argument("--clusters", nargs="+", choices=CLUSTERS, default=list(CLUSTERS))
+    parser.add_argument("--faults", nargs="+", choices=FAULTS, default=FAULTS)
     parser.add_argument("--rounds", type=int, default=2, help="of each fault")
     parser.add_argument("--scrub-rounds", type=int, default=7)
     parser.add_argument("--seconds", type=int, default=20, help="of a round of scrub; saturation takes six")
