@@ -123,7 +123,7 @@ impl Round {
         let began = host.now();
         let mut round = Round {
             staged_files: worker.engine().enable_staging(),
-            disks: crate::shard::disk_activities(worker.engine()),
+            disks: worker.engine().disk_activities(),
             worker,
             now: began,
             times_us: (0, 0),

@@ -462,10 +462,10 @@ impl Worker {
         #[inline(never)]
         fn complete(worker: &mut Worker, now: Now, out: &mut Outbox) {
             worker.keep_routed(out);
-            crate::shard::complete_unjournaled(&mut worker.shard, now, out);
+            worker.shard.complete_unjournaled(now, out);
             worker.settle(now, out);
         }
-        if crate::shard::has_unjournaled(&self.shard) {
+        if self.shard.has_unjournaled() {
             complete(self, now, out);
         }
     }

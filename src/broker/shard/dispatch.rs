@@ -10,7 +10,7 @@ use crate::mail::{
 use crate::metrics::Milestones;
 use crate::shard::coordinators::list_transactions;
 use crate::shard::data::{
-    AcksGate, JOURNAL_SLOT, Journaled, LeaderRequest, RemoteQueues, Requester, Verified,
+    JOURNAL_SLOT, Journaled, LeaderRequest, RemoteQueues, Requester, Verified,
 };
 use crate::shard::replication::{Symptom, follower_appended, follower_failed};
 use crate::shard::upkeep::recovery_point_moved;
@@ -173,7 +173,7 @@ impl Shard {
                 .partitions
                 .env_mut()
                 .submit_kerberos_step(from, step, out),
-            Ask::Acks(mail) => AcksGate(&mut self.partitions).on_mail(now, mail, out),
+            Ask::Acks(mail) => self.partitions.on_acks_mail(now, mail, out),
             Ask::NoteFullDisk { log_dir, shortage } => {
                 self.upkeep.retention.on_disk_full(now, log_dir, shortage)
             }
@@ -220,10 +220,10 @@ impl Shard {
                 }
             }
             Mail::Unwatch { from } => self.partitions.unwatch(from),
-            Mail::Trace(milestones) => trace(self, now, milestones),
+            Mail::Trace(milestones) => self.trace(now, milestones),
             Mail::Journal => {
                 self.partitions.journals.wake();
-                end_commits(self, now, out);
+                self.end_commits(now, out);
             }
             Mail::Answer {
                 answer: Answer::ShareStateChange(change),
@@ -365,7 +365,7 @@ impl Shard {
     ) {
         let (staging, context) = &mut self.partitions.staging_with_context();
         if let Some(journaled) = staging.on_appended(context, now, log_dir, outcome, out) {
-            complete_staged(self, now, journaled, out);
+            self.complete_staged(now, journaled, out);
         }
     }
 
@@ -517,84 +517,78 @@ impl Shard {
                     .cleaner
                     .compaction_ended(&mut self.partitions, now, slot, cleaned, out);
             }
-            store::Event::Durable { to } => return on_durable(self, now, slot, to, out),
+            store::Event::Durable { to } => return self.on_durable(now, slot, to, out),
         }
         self.settle(now, slot, out);
     }
-}
 
-/// [`Shard::handle_ask`] for a produce.
-#[inline(always)]
-pub(crate) fn produce(
-    shard: &mut Shard,
-    now: Now,
-    from: ReturnTo,
-    ask: ProduceAsk,
-    out: &mut Outbox,
-) {
-    shard.partitions.produce(now, from, ask, out);
-}
-
-/// Has the shard note its progress with a traced request, whose ask follows.
-pub(crate) fn trace(shard: &mut Shard, now: Now, milestones: Arc<Milestones>) {
-    let id = shard.id();
-    shard.partitions.traces.insert(now, id, milestones);
-}
-
-/// Whether [`complete_unjournaled`] has to follow the start of appends.
-#[inline]
-pub(crate) fn has_unjournaled(shard: &Shard) -> bool {
-    shard.partitions.staging.has_unjournaled()
-}
-
-/// Completes the staged appends that wait for no write.
-pub(crate) fn complete_unjournaled(shard: &mut Shard, now: Now, out: &mut Outbox) {
-    while let Some(journaled) = shard.partitions.staging.pop_unjournaled(now) {
-        complete_staged(shard, now, journaled, out);
+    /// [`Shard::handle_ask`] for a produce.
+    #[inline(always)]
+    pub(crate) fn produce(&mut self, now: Now, from: ReturnTo, ask: ProduceAsk, out: &mut Outbox) {
+        self.partitions.produce(now, from, ask, out);
     }
-}
 
-#[inline(never)]
-fn complete_staged(shard: &mut Shard, now: Now, journaled: Journaled, out: &mut Outbox) {
-    for &slot in journaled.slots() {
-        if shard.partitions.on_journaled(now, &journaled, slot, out) {
-            shard.on_appended(now, slot, out);
-        } else {
-            shard.settle(now, slot, out);
+    /// Has the shard note its progress with a traced request, whose ask follows.
+    pub(crate) fn trace(&mut self, now: Now, milestones: Arc<Milestones>) {
+        let id = self.id();
+        self.partitions.traces.insert(now, id, milestones);
+    }
+
+    /// Whether [`Shard::complete_unjournaled`] has to follow the start of appends.
+    #[inline]
+    pub(crate) fn has_unjournaled(&self) -> bool {
+        self.partitions.staging.has_unjournaled()
+    }
+
+    /// Completes the staged appends that wait for no write.
+    pub(crate) fn complete_unjournaled(&mut self, now: Now, out: &mut Outbox) {
+        while let Some(journaled) = self.partitions.staging.pop_unjournaled(now) {
+            self.complete_staged(now, journaled, out);
         }
     }
-    let (staging, context) = &mut shard.partitions.staging_with_context();
-    staging.end_write(context, now, journaled, out);
-}
 
-/// Completes the flushes of the commits that have ended.
-pub(super) fn end_commits(shard: &mut Shard, now: Now, out: &mut Outbox) {
-    while let Some(mut commit) = shard.partitions.journals.pop_ended() {
-        while let Some((slot, event)) = commit.end_flush(&mut shard.partitions, now, out) {
-            match event {
-                Some(store::Event::Durable { to }) => on_durable(shard, now, slot, to, out),
-                Some(event) => shard.handle_store_event(now, slot, event, out),
-                None => shard.settle(now, slot, out),
+    #[inline(never)]
+    fn complete_staged(&mut self, now: Now, journaled: Journaled, out: &mut Outbox) {
+        for &slot in journaled.slots() {
+            if self.partitions.on_journaled(now, &journaled, slot, out) {
+                self.on_appended(now, slot, out);
+            } else {
+                self.settle(now, slot, out);
+            }
+        }
+        let (staging, context) = &mut self.partitions.staging_with_context();
+        staging.end_write(context, now, journaled, out);
+    }
+
+    /// Completes the flushes of the commits that have ended.
+    pub(super) fn end_commits(&mut self, now: Now, out: &mut Outbox) {
+        while let Some(mut commit) = self.partitions.journals.pop_ended() {
+            while let Some((slot, event)) = commit.end_flush(&mut self.partitions, now, out) {
+                match event {
+                    Some(store::Event::Durable { to }) => self.on_durable(now, slot, to, out),
+                    Some(event) => self.handle_store_event(now, slot, event, out),
+                    None => self.settle(now, slot, out),
+                }
             }
         }
     }
-}
 
-/// Includes [`Shard::settle`], like [`Shard::on_appended`].
-#[inline]
-fn on_durable(shard: &mut Shard, now: Now, slot: u32, to: Offset, out: &mut Outbox) {
-    recovery_point_moved(&mut shard.partitions, now, slot, to, out);
-    let partition = shard.partitions.slot(slot);
-    if partition.is_tiered() {
-        shard.tiers.copier.on_durable(partition, now);
-    }
-    shard.partitions.commit(now, slot, out);
-    let partition = shard.partitions.slot(slot);
-    let is_steady = partition.state.is_serving() && !partition.state.has_pending_role();
-    if partition.state.is_serving() && !partition.leadership.leads() {
-        follower_appended(&mut shard.partitions, slot);
-    }
-    if !is_steady || shard.partitions.env().is_stopping() {
-        shard.settle(now, slot, out);
+    /// Includes [`Shard::settle`], like [`Shard::on_appended`].
+    #[inline]
+    fn on_durable(&mut self, now: Now, slot: u32, to: Offset, out: &mut Outbox) {
+        recovery_point_moved(&mut self.partitions, now, slot, to, out);
+        let partition = self.partitions.slot(slot);
+        if partition.is_tiered() {
+            self.tiers.copier.on_durable(partition, now);
+        }
+        self.partitions.commit(now, slot, out);
+        let partition = self.partitions.slot(slot);
+        let is_steady = partition.state.is_serving() && !partition.state.has_pending_role();
+        if partition.state.is_serving() && !partition.leadership.leads() {
+            follower_appended(&mut self.partitions, slot);
+        }
+        if !is_steady || self.partitions.env().is_stopping() {
+            self.settle(now, slot, out);
+        }
     }
 }

@@ -50,13 +50,11 @@ pub(crate) use data::{
 pub(crate) use data::{
     LeaderRequest, PRODUCE_TIMEOUT_MS, Payload, RequestKind, offset_outcome, outcome_of,
 };
-pub(crate) use dispatch::{complete_unjournaled, has_unjournaled, produce, trace};
 pub use lifecycle::{FoundDirectory, FoundPartition, MissingPartition, effective};
 pub(crate) use lifecycle::{LogCounts, shard_moves};
 pub(crate) use replication::StartTicket;
 pub use replication::address_of;
 pub(crate) use shared_limits::SharedLimits;
-pub(crate) use shared_limits::disk_activities;
 
 pub use crate::compat::shard::*;
 

@@ -39,7 +39,7 @@ services! { |shard, now, out, then|
     Partitions, () => then(&mut shard.partitions, &mut (), out);
     Journals, () => {
         then(&mut shard.partitions.journals, &mut (), out);
-        super::dispatch::end_commits(shard, now, out);
+        shard.end_commits(now, out);
     };
     Readers, Partitions => then(&mut shard.readers, &mut shard.partitions, out);
     Coordinators, Partitions => then(&mut shard.coordinators, &mut shard.partitions, out);

@@ -47,9 +47,9 @@ impl Shard {
         self.upkeep.cleaner = Cleaner::new(limits.cleaner);
         self.tiers.copier.pacer = TransferPacer::new(limits.copy_quota);
     }
-}
 
-/// By log directory.
-pub(crate) fn disk_activities(shard: &Shard) -> Vec<Arc<DiskActivity>> {
-    shard.partitions.env().disks.clone()
+    /// By log directory.
+    pub(crate) fn disk_activities(&self) -> Vec<Arc<DiskActivity>> {
+        self.partitions.env().disks.clone()
+    }
 }

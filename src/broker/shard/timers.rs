@@ -2,7 +2,6 @@
 
 use super::Shard;
 use crate::mail::Outbox;
-use crate::shard::lifecycle::check_files;
 use crate::shard::replication::look_after_followers;
 use crate::shard::shares::Shares;
 use crate::shard::upkeep::{report_recovery_points, tell_high_watermarks};
@@ -87,7 +86,7 @@ timers! { |shard, now, out|
         shard.upkeep.retention.retain(&mut shard.partitions, &mut shard.integrity.confirmations, now, out);
     "the scrubber": shard.integrity.scrubber.poll_timeout(&shard.readers) =>
         shard.integrity.scrubber.handle_timeout(&mut shard.partitions, &mut shard.readers, now, out);
-    "file checks": shard.lifecycle.file_watch.poll_timeout() => check_files(shard, now, out);
+    "file checks": shard.lifecycle.file_watch.poll_timeout() => shard.check_files(now, out);
     "stalled installs": shard.lifecycle.install_watch.poll_timeout() =>
         if let Some(install) = shard.lifecycle.check_install(shard.partitions.env_mut(), now, out) {
             shard.in_force(install, out);

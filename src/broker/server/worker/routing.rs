@@ -65,7 +65,7 @@ impl Worker {
                     let Ask::Produce(ask) = self.assert_routed(from, Ask::Produce(ask)) else {
                         unreachable!("the ask comes back unchanged");
                     };
-                    crate::shard::produce(&mut self.shard, now, from, ask, out);
+                    self.shard.produce(now, from, ask, out);
                 }
                 Mail::Answer {
                     desk: Desk::Requests,

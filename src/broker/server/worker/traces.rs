@@ -74,7 +74,7 @@ impl Worker {
             match ask {
                 Ask::Charge(_) => {}
                 Ask::Produce(_) | Ask::TransactionalProduce(..) if is_local => {
-                    crate::shard::trace(&mut self.shard, now, milestones.clone());
+                    self.shard.trace(now, milestones.clone());
                 }
                 _ if is_local => {}
                 _ => self.post.route(*to, Mail::Trace(milestones.clone())),

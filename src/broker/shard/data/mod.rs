@@ -29,7 +29,7 @@ mod writers;
 
 pub(crate) use activity::Activity;
 pub(crate) use cleanup_delays::RetentionLimits;
-pub(crate) use fetch::{LookUp, REMOTE_TIER, Readers, StoredLog, To, may_repair_from_remote};
+pub(crate) use fetch::{LookUp, REMOTE_TIER, Readers, StoredLog, To};
 pub(crate) use flush::Flushes;
 pub(crate) use journal::{JOURNAL_SLOT, Journaled, Journals, Lap, OpenJournalFile, SharedJournal};
 pub(crate) use leader_channel::selection::select_records;
@@ -41,7 +41,7 @@ pub(crate) use leadership::Leadership;
 pub(crate) use partition::{AttachedCoordinator, Partition};
 pub(crate) use partitions::Partitions;
 pub(crate) use produce::{
-    AcksGate, FirstSequences, IdLookup, LOG_ENDS_ELSEWHERE, RecordPart, RegisteredIds, SchemaId,
+    FirstSequences, IdLookup, LOG_ENDS_ELSEWHERE, RecordPart, RegisteredIds, SchemaId,
     conditional_base_offset,
 };
 pub(crate) use state::{CutStep, Life, MoveStep, Turn};

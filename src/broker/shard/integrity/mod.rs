@@ -15,7 +15,7 @@ pub(crate) use scrubber::{Progress as ScrubProgress, Scrubber, rewrite_indexes};
 use crate::io::Pieces;
 use crate::log::Corruption;
 use crate::mail::Outbox;
-use crate::shard::data::{Partitions, REMOTE_TIER, Readers, may_repair_from_remote};
+use crate::shard::data::{Partitions, REMOTE_TIER, Readers};
 use crate::types::{LeaderEpoch, NodeId, Now, Offset, PartitionId};
 use bytes::Bytes;
 
@@ -119,7 +119,9 @@ impl Repairer<'_> {
 
     /// The placeholder node id of the remote tier, if the partition can be repaired from there.
     pub(crate) fn remote_source(&self, id: PartitionId) -> Option<NodeId> {
-        may_repair_from_remote(self.partitions, id).then_some(REMOTE_TIER)
+        self.partitions
+            .may_repair_from_remote(id)
+            .then_some(REMOTE_TIER)
     }
 
     /// Ends the inquiries into a log's gaps that all `sources` have answered.

@@ -7,7 +7,6 @@
 //! quarantined.
 
 use super::missing::MissingPartition;
-use super::missing_disks::{find_holds, review_holds};
 use super::stalled_installs::{report_stall, step_aside};
 use super::strays::{AfterQuarantine, Inventory};
 use crate::config::TopicConfig;
@@ -185,10 +184,10 @@ impl Shard {
         self.partitions.env_mut().newest_owners = change.owners.clone();
         self.partitions.env_mut().postponed = change.postponed.clone();
         if self.partitions.env().image_offset.0 < 0 {
-            find_holds(self, &change.image);
+            self.find_holds(&change.image);
         }
         let has_other_settings = self.take_settings(now, &change.image);
-        review_holds(self, &change.image);
+        self.review_holds(&change.image);
         if self.partitions.env().image_offset.0 < 0 {
             self.plan_opening(now, &change.image);
         }

@@ -88,67 +88,69 @@ fn is_given_up(config: &BrokerConfig, directory: Uuid) -> bool {
     ids.is_some_and(|ids| ids.split(',').any(|it| it == "*" || it == id))
 }
 
-/// Finds the replicas to hold in the first image. It runs before that image's dynamic settings apply, like the report of lost
-/// logs, so that each lost log is either reported or held.
-pub(super) fn find_holds(shard: &mut Shard, image: &Image) {
-    let (env, found) = (shard.partitions.env(), &shard.lifecycle.found);
-    let holds = &mut shard.lifecycle.missing.holds;
-    let mut counts: SortedMap<Uuid, usize> = SortedMap::new();
-    for (topic, index, partition) in image.partitions() {
-        if let Some(directory) = awaited_directory(env, partition)
-            && found.find(topic, index, env.config.node_id).is_none()
-        {
-            let hold = Hold {
-                directory,
-                reported_epoch: None,
-            };
-            let topic = topic.id;
-            holds.replicas.insert(PartitionId { topic, index }, hold);
-            *counts.entry(directory).or_default() += 1;
+impl Shard {
+    /// Finds the replicas to hold in the first image. It runs before that image's dynamic settings apply, like the report of lost
+    /// logs, so that each lost log is either reported or held.
+    pub(super) fn find_holds(&mut self, image: &Image) {
+        let (env, found) = (self.partitions.env(), &self.lifecycle.found);
+        let holds = &mut self.lifecycle.missing.holds;
+        let mut counts: SortedMap<Uuid, usize> = SortedMap::new();
+        for (topic, index, partition) in image.partitions() {
+            if let Some(directory) = awaited_directory(env, partition)
+                && found.find(topic, index, env.config.node_id).is_none()
+            {
+                let hold = Hold {
+                    directory,
+                    reported_epoch: None,
+                };
+                let topic = topic.id;
+                holds.replicas.insert(PartitionId { topic, index }, hold);
+                *counts.entry(directory).or_default() += 1;
+            }
         }
-    }
-    holds.formatted = found.formatted.clone();
-    if env.id != ShardId(0) {
-        return;
-    }
-    for (directory, count) in counts {
-        error!(
-            "log directory {directory} is missing, and no other broker is known to have the records of {count} of its \
+        holds.formatted = found.formatted.clone();
+        if env.id != ShardId(0) {
+            return;
+        }
+        for (directory, count) in counts {
+            error!(
+                "log directory {directory} is missing, and no other broker is known to have the records of {count} of its \
              replicas, which stay offline. Mount its disk and restart this broker, or give the records up with \
              `millstream cluster log-dirs give-up --broker {} --accept-data-loss`",
-            env.config.node_id
-        );
+                env.config.node_id
+            );
+        }
     }
-}
 
-/// Ends the holds that an image and its settings make unnecessary.
-pub(super) fn review_holds(shard: &mut Shard, image: &Image) {
-    let (env, missing) = (shard.partitions.env_mut(), &mut shard.lifecycle.missing);
-    let (node, before) = (env.config.node_id, missing.holds.replicas.len());
-    missing.holds.replicas.retain(|id, hold| {
-        let found = image.partition(id.topic, id.index);
-        let Some((_, partition)) =
-            found.filter(|(_, it)| it.directory_of(node) == Some(hold.directory))
-        else {
-            return false;
-        };
-        if is_relied_on(partition, node) && !is_given_up(&env.config, hold.directory) {
-            return true;
+    /// Ends the holds that an image and its settings make unnecessary.
+    pub(super) fn review_holds(&mut self, image: &Image) {
+        let (env, missing) = (self.partitions.env_mut(), &mut self.lifecycle.missing);
+        let (node, before) = (env.config.node_id, missing.holds.replicas.len());
+        missing.holds.replicas.retain(|id, hold| {
+            let found = image.partition(id.topic, id.index);
+            let Some((_, partition)) =
+                found.filter(|(_, it)| it.directory_of(node) == Some(hold.directory))
+            else {
+                return false;
+            };
+            if is_relied_on(partition, node) && !is_given_up(&env.config, hold.directory) {
+                return true;
+            }
+            let must_withdraw = may_become_candidate(partition, node);
+            let epoch = Some(partition.partition_epoch);
+            if must_withdraw
+                && env.owner(*id) == env.id
+                && std::mem::replace(&mut hold.reported_epoch, epoch) != epoch
+            {
+                env.replica_news.push(ReplicaNews::Lies {
+                    id: *id,
+                    directory: NO_LOG_DIRECTORY,
+                });
+            }
+            must_withdraw
+        });
+        if missing.holds.replicas.len() < before {
+            missing.retry_now();
         }
-        let must_withdraw = may_become_candidate(partition, node);
-        let epoch = Some(partition.partition_epoch);
-        if must_withdraw
-            && env.owner(*id) == env.id
-            && std::mem::replace(&mut hold.reported_epoch, epoch) != epoch
-        {
-            env.replica_news.push(ReplicaNews::Lies {
-                id: *id,
-                directory: NO_LOG_DIRECTORY,
-            });
-        }
-        must_withdraw
-    });
-    if missing.holds.replicas.len() < before {
-        missing.retry_now();
     }
 }

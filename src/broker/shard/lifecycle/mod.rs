@@ -17,7 +17,6 @@ mod strays;
 mod superseded;
 mod unserved;
 
-pub(super) use file_watch::check_files;
 pub use install::FoundPartition;
 pub(crate) use install::Install;
 pub use missing::MissingPartition;

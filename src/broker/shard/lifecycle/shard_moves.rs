@@ -13,7 +13,7 @@ use crate::metadata::{
 };
 use crate::mutation::bug::Bug;
 use crate::shard::Shard;
-use crate::shard::data::{AcksGate, Activity, FirstSequences, Lap, Leadership, Partition, Turn};
+use crate::shard::data::{Activity, FirstSequences, Lap, Leadership, Partition, Turn};
 use crate::shard::integrity::ScrubProgress;
 use crate::shard::replication::address_of;
 use crate::store::quarantine::OutdatedLog;
@@ -42,45 +42,6 @@ pub(crate) fn is_pinned_topic(name: &str) -> bool {
         SHARE_STATE_TOPIC_NAME,
     ]
     .contains(&name)
-}
-
-/// The leaders that wait for any of these replicas before they acknowledge a produce.
-pub(crate) fn waiting_leaders(shard: &Shard, ids: &[PartitionId]) -> Vec<(NodeId, Address)> {
-    let env = shard.partitions.env();
-    let (image, node) = (&env.newest_image, env.config.node_id);
-    let mut leaders: Vec<(NodeId, Address)> = Vec::new();
-    for (_, assigned) in ids
-        .iter()
-        .filter_map(|id| image.partition(id.topic, id.index))
-    {
-        if assigned.leader != node
-            && assigned.isr.contains(&node)
-            && leaders.iter().all(|(known, _)| *known != assigned.leader)
-            && let Some(address) =
-                address_of(image, assigned.leader, &env.config.inter_broker_listener)
-        {
-            leaders.push((assigned.leader, address));
-        }
-    }
-    leaders
-}
-
-/// Whether the partition's appends may wait for followers, whose fetches then have to pass while its produces are held.
-pub(crate) fn waits_for_followers(shard: &Shard, id: PartitionId) -> bool {
-    let partition = shard.partitions.by_id(id);
-    partition.is_some_and(|it| it.leadership.waits_for_others())
-}
-
-/// Lets a partition that stays be staged again.
-pub(crate) fn resume_staging(shard: &mut Shard, id: PartitionId) {
-    if let Some((_, partition)) = shard.partitions.find(id) {
-        partition.store.resume_staging();
-    }
-}
-
-/// Changes the shard's view of the active shards.
-pub(crate) fn set_active_shards(shard: &mut Shard, active: crate::mail::ActiveShards) {
-    shard.partitions.env_mut().active_shards = active;
 }
 
 /// What a partition that is to leave still has in flight, from the most to the least.
@@ -271,7 +232,7 @@ impl Shard {
             self.partition_failed(slot, "its log directory has failed", false, out);
         } else {
             self.resume_fetching(now, id, out);
-            AcksGate(&mut self.partitions).update(slot, out);
+            self.partitions.update_leader_acks(slot, out);
             // This enters it into the timers of replicated partitions.
             self.partitions.commit(now, slot, out);
             self.replicator().want_start_review(id);
@@ -286,5 +247,44 @@ impl Shard {
         env.owners.set(&moved.partitions, moved.target);
         // No image is installed during a move, so the two tables are equal.
         env.newest_owners = env.owners.clone();
+    }
+
+    /// The leaders that wait for any of these replicas before they acknowledge a produce.
+    pub(crate) fn waiting_leaders(&self, ids: &[PartitionId]) -> Vec<(NodeId, Address)> {
+        let env = self.partitions.env();
+        let (image, node) = (&env.newest_image, env.config.node_id);
+        let mut leaders: Vec<(NodeId, Address)> = Vec::new();
+        for (_, assigned) in ids
+            .iter()
+            .filter_map(|id| image.partition(id.topic, id.index))
+        {
+            if assigned.leader != node
+                && assigned.isr.contains(&node)
+                && leaders.iter().all(|(known, _)| *known != assigned.leader)
+                && let Some(address) =
+                    address_of(image, assigned.leader, &env.config.inter_broker_listener)
+            {
+                leaders.push((assigned.leader, address));
+            }
+        }
+        leaders
+    }
+
+    /// Whether the partition's appends may wait for followers, whose fetches then have to pass while its produces are held.
+    pub(crate) fn waits_for_followers(&self, id: PartitionId) -> bool {
+        let partition = self.partitions.by_id(id);
+        partition.is_some_and(|it| it.leadership.waits_for_others())
+    }
+
+    /// Lets a partition that stays be staged again.
+    pub(crate) fn resume_staging(&mut self, id: PartitionId) {
+        if let Some((_, partition)) = self.partitions.find(id) {
+            partition.store.resume_staging();
+        }
+    }
+
+    /// Changes the shard's view of the active shards.
+    pub(crate) fn set_active_shards(&mut self, active: crate::mail::ActiveShards) {
+        self.partitions.env_mut().active_shards = active;
     }
 }

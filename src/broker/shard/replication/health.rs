@@ -11,7 +11,7 @@
 use super::stalls::{StallDetector, Writer};
 use crate::mail::{Outbox, ReplicaNews};
 use crate::metadata::{LOST_DIRECTORY, NO_LEADER, STEP_ASIDE_DIRECTORY, versions};
-use crate::shard::data::{AcksGate, Activity, Partitions, WRITE_CHECK_US};
+use crate::shard::data::{Activity, Partitions, WRITE_CHECK_US};
 use crate::shard_env::ShardEnv;
 use crate::sorted::SortedMap;
 use crate::types::{Now, PartitionId};
@@ -180,7 +180,7 @@ impl Health {
                 if now_us < until_us && partitions.slot(slot).leadership.leads() {
                     return true;
                 }
-                AcksGate(partitions).hold(now, slot, false, out);
+                partitions.hold_leader_acks(now, slot, false, out);
             }
             self.recovered.insert(*id, (sickness.pause_us, now_us));
             partitions.release(*id, Activity::Sickness);
@@ -255,7 +255,7 @@ impl Sickness {
         }
         if partition.leadership.waits_for_others() && self.hold_until_us.is_none() {
             self.hold_until_us = Some(now.monotonic_us + replication.session_timeout_ms * 1000);
-            AcksGate(partitions).hold(now, slot, true, out);
+            partitions.hold_leader_acks(now, slot, true, out);
         }
         true
     }

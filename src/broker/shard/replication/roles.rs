@@ -13,7 +13,7 @@ use crate::log::{Cut, ReplicaRole};
 use crate::mail::{Ask, Mail, Outbox, ReplicaNews};
 use crate::metadata::{self, Image, NO_LEADER};
 use crate::replica::{self, ChangeAnswer};
-use crate::shard::data::{AcksGate, Activity, Leadership, Turn};
+use crate::shard::data::{Activity, Leadership, Turn};
 use crate::types::{Desk, LeaderEpoch, NodeId, Now, Offset, PartitionId, ShardId};
 use millstream_formats::internal::ReplicaLog;
 
@@ -240,7 +240,7 @@ impl Replicator<'_> {
                 self.partitions.metrics_mut().elections += 1;
                 set_role(self.partitions, slot, role, out);
                 self.coordinators.coordinate(self.partitions, slot);
-                AcksGate(self.partitions).update(slot, out);
+                self.partitions.update_leader_acks(slot, out);
                 self.partitions.commit(now, slot, out);
             }
         }

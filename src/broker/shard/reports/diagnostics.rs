@@ -28,7 +28,7 @@ impl Shard {
             ignored_settings,
             short_internal_topics,
             unplaced: unplaced.take(PARTITIONS_MAX).collect(),
-            removed: removed_files(self).take(PARTITIONS_MAX).collect(),
+            removed: self.removed_files().take(PARTITIONS_MAX).collect(),
             offline: self.offline_replicas().take(PARTITIONS_MAX).collect(),
             doubted_starts: self.awaited_starts().take(PARTITIONS_MAX).collect(),
             quorum: self.voter_host().and_then(|host| host.voter().health(now)),
@@ -119,23 +119,23 @@ impl Shard {
         }
         count
     }
-}
 
-/// The files that were taken away, and are not restored.
-fn removed_files(shard: &Shard) -> impl Iterator<Item = RemovedFile> {
-    let partitions = shard.partitions.listed();
-    let logs = partitions.map(|(_, it)| (Some(&it.topic), &it.store));
-    let metadata = shard.control.controller.iter().map(|it| (None, it.store()));
-    let segments = metadata.chain(logs).flat_map(|(topic, store)| {
-        store
-            .unrestored_segments()
-            .map(move |(path, cause)| RemovedFile {
-                topic: topic.map(ToString::to_string),
-                path: path.display().to_string(),
-                cause: cause.to_owned(),
-            })
-    });
-    shard.control.log_dirs.unrestored().chain(segments)
+    /// The files that were taken away, and are not restored.
+    fn removed_files(&self) -> impl Iterator<Item = RemovedFile> {
+        let partitions = self.partitions.listed();
+        let logs = partitions.map(|(_, it)| (Some(&it.topic), &it.store));
+        let metadata = self.control.controller.iter().map(|it| (None, it.store()));
+        let segments = metadata.chain(logs).flat_map(|(topic, store)| {
+            store
+                .unrestored_segments()
+                .map(move |(path, cause)| RemovedFile {
+                    topic: topic.map(ToString::to_string),
+                    path: path.display().to_string(),
+                    cause: cause.to_owned(),
+                })
+        });
+        self.control.log_dirs.unrestored().chain(segments)
+    }
 }
 
 /// The internal topics that have fewer replicas than configured, although enough brokers are registered.

@@ -97,23 +97,23 @@ impl Shard {
         /// Downloads, on a broker with tiered storage
         TieredStorage {
             Counter millstream_remote_fetch_requests_total
-                "Downloads from tiered storage." => remote_reads(shard)?.fetch_requests;
+                "Downloads from tiered storage." => shard.remote_reads()?.fetch_requests;
             Counter millstream_remote_fetch_bytes_total
-                "Bytes of records downloaded into the cache." => remote_reads(shard)?.fetch_bytes;
+                "Bytes of records downloaded into the cache." => shard.remote_reads()?.fetch_bytes;
             Counter millstream_remote_fetch_errors_total
-                "Downloads from tiered storage that have failed or were damaged." => remote_reads(shard)?.fetch_errors;
+                "Downloads from tiered storage that have failed or were damaged." => shard.remote_reads()?.fetch_errors;
         }
         /// The cache of downloads. A miss is a chunk that a reader needed before read-ahead had asked for it
         TieredStorage {
             Counter millstream_remote_cache_hits_total
-                "Reads served from the cache of tiered storage." => remote_reads(shard)?.cache_hits;
+                "Reads served from the cache of tiered storage." => shard.remote_reads()?.cache_hits;
             Counter millstream_remote_cache_misses_total
                 "Chunks that a reader needed before read-ahead had asked for them."
-                => remote_reads(shard)?.cache_misses;
+                => shard.remote_reads()?.cache_misses;
             Gauge millstream_remote_cache_bytes
-                "Bytes of records in the cache of tiered storage." => remote_reads(shard)?.cache_bytes;
+                "Bytes of records in the cache of tiered storage." => shard.remote_reads()?.cache_bytes;
             Gauge millstream_remote_index_cache_segments
-                "Remote segments whose indexes are in memory." => remote_reads(shard)?.cached_indexes;
+                "Remote segments whose indexes are in memory." => shard.remote_reads()?.cached_indexes;
         }
     };
 
@@ -361,9 +361,9 @@ impl Shard {
         }
         page
     }
-}
 
-fn remote_reads(shard: &Shard) -> Option<RemoteReadCounters> {
-    let has_tiers = shard.config().has_tiered_storage();
-    has_tiers.then(|| shard.readers.remote_counters())
+    fn remote_reads(&self) -> Option<RemoteReadCounters> {
+        let has_tiers = self.config().has_tiered_storage();
+        has_tiers.then(|| self.readers.remote_counters())
+    }
 }

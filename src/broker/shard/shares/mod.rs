@@ -28,7 +28,7 @@ use crate::mail::{
 };
 use crate::metadata::Refusal;
 use crate::metrics::{ShareCounters, ShareReport};
-use crate::shard::data::{Activity, Partitions, Readers, may_repair_from_remote};
+use crate::shard::data::{Activity, Partitions, Readers};
 use crate::shard_env::ShardEnv;
 use crate::share::{Acknowledgement, Member, SharePartition};
 use crate::share_state::ShareKey;
@@ -674,7 +674,7 @@ fn is_damaged(partitions: &Partitions, id: PartitionId, offsets: RangeInclusive<
 /// Whether another replica, running or not, or the remote tier may have what is damaged here.
 fn may_be_repaired(partitions: &Partitions, id: PartitionId) -> bool {
     let assigned = partitions.env().image.partition(id.topic, id.index);
-    assigned.is_some_and(|(_, it)| it.replicas.len() > 1) || may_repair_from_remote(partitions, id)
+    assigned.is_some_and(|(_, it)| it.replicas.len() > 1) || partitions.may_repair_from_remote(id)
 }
 
 /// Unlike in Kafka, a dead-letter topic needs no `share.version` 2: ignoring it at level 1 would silently drop records.

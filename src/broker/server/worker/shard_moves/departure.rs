@@ -5,7 +5,7 @@ use crate::config::Address;
 use crate::mail::{Fence, HoldScope, MoveReason, Outbox, ShardMove, ShardMoveMail};
 use crate::mutation::bug::Bug;
 use crate::server::Worker;
-use crate::shard::shard_moves::{InFlight, resume_staging, waiting_leaders, waits_for_followers};
+use crate::shard::shard_moves::InFlight;
 use crate::types::{NodeId, Now, PartitionId};
 use std::sync::Arc;
 
@@ -47,7 +47,7 @@ impl Worker {
     ) {
         let mut leaving = planned.partitions.to_vec();
         leaving.retain(|id| self.shard.may_leave(*id));
-        let leaders = waiting_leaders(&self.shard, &leaving);
+        let leaders = self.shard.waiting_leaders(&leaving);
         let departure = Departure {
             planned,
             leaving,
@@ -132,7 +132,7 @@ impl Worker {
                 let mut scope = HoldScope::All;
                 for id in &departure.leaving {
                     self.shard.suspend_fetching(*id);
-                    if waits_for_followers(&self.shard, *id) {
+                    if self.shard.waits_for_followers(*id) {
                         scope = HoldScope::Produces;
                     }
                 }
@@ -223,7 +223,7 @@ impl Worker {
             if may_leave(self, *id) {
                 return true;
             }
-            resume_staging(&mut self.shard, *id);
+            self.shard.resume_staging(*id);
             if departure.scope.is_some() {
                 self.shard.resume_fetching(now, *id, out);
             }

@@ -37,7 +37,6 @@ use crate::mail::{
 };
 use crate::metrics::ShardMoveCounters;
 use crate::server::shared::pool_pieces;
-use crate::shard::shard_moves::set_active_shards;
 use crate::types::{Now, ShardId};
 use activation::{OVERLOAD_MEASUREMENTS, OVERLOAD_MIN};
 use coordinator::Coordinator;
@@ -211,7 +210,7 @@ impl Worker {
     fn set_active_shards(&mut self, active: ActiveShards) {
         let own = self.shard.id();
         (self.active_shards, self.dealt, self.shard_moves.overloads) = (active, 0, 0);
-        set_active_shards(&mut self.shard, active);
+        self.shard.set_active_shards(active);
         if !active.contains(own) {
             self.pool.keep_at_most(0);
         }

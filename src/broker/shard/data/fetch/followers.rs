@@ -63,11 +63,11 @@ impl Readers {
             isolation: Isolation::Replica,
         };
         let mut lookup = LookUp::new(to, want);
-        match hear_follower(partitions, fetcher, part, out) {
+        match partitions.hear_follower(fetcher, part, out) {
             Ok((slot, is_repeated)) => {
                 if is_repeated {
-                    resign_if_unreplicable(partitions, fetcher.now, slot, want.offset);
-                    give_up_if_last_copy(partitions, fetcher.now, slot, want.offset, out);
+                    partitions.resign_if_unreplicable(fetcher.now, slot, want.offset);
+                    partitions.give_up_if_last_copy(fetcher.now, slot, want.offset, out);
                 }
                 lookup.is_repeated = is_repeated;
                 self.begin_look_up(partitions, slot, lookup, out);
@@ -81,166 +81,169 @@ impl Readers {
     }
 }
 
-/// Checks and records a follower's position without a read. Returns the partition's slot if a fetch would succeed.
-pub(crate) fn check_follower(
-    partitions: &mut Partitions,
-    now: Now,
-    follower: (NodeId, i64),
-    part: &ReplicaPart,
-    out: &mut Outbox,
-) -> Option<u32> {
-    let fetcher = Fetcher {
-        now,
-        follower,
-        renewed: None,
-    };
-    let (slot, _) = hear_follower(partitions, &fetcher, part, out).ok()?;
-    Some(slot)
-}
-
-/// Compares a follower's position with the log here, and notes it. Returns the slot, and whether the fetch is a repeat.
-fn hear_follower(
-    partitions: &mut Partitions,
-    fetcher: &Fetcher<'_>,
-    part: &ReplicaPart,
-    out: &mut Outbox,
-) -> Result<(u32, bool), Box<ReadResult>> {
-    let (now, (follower, broker_epoch)) = (fetcher.now, fetcher.follower);
-    let refused = |error| Box::new(ReadResult::refused(error));
-    let ReplicaPart {
-        part,
-        last_epoch,
-        log_start,
-    } = *part;
-    let slot = partitions
-        .check_leader(part.partition, part.epoch)
-        .map_err(refused)?;
-    let partition = partitions.slot(slot);
-    if partition.state.has_pending_role() {
-        // It does not lead in its epoch yet.
-        return Err(refused(ErrorCode::UNKNOWN_LEADER_EPOCH));
-    }
-    let log = partition.store.log();
-    if part.offset < log.log_start()
-        && partition
-            .store
-            .agreed_start()
-            .holds_follower(follower, log_start..part.offset)
-    {
-        return Err(refused(ErrorCode::OFFSET_NOT_AVAILABLE));
-    }
-    match replica::compare(last_epoch, part.offset, partition.epoch_end(last_epoch)) {
-        Comparison::Agree => {}
-        // Truncating cannot help a follower that ends before the log start offset.
-        Comparison::Diverging(_) if part.offset < log.log_start() => {
-            return Err(refused(ErrorCode::OFFSET_OUT_OF_RANGE));
-        }
-        Comparison::Diverging(known) => {
-            return Err(Box::new(ReadResult {
-                elsewhere: Some(Box::new(Elsewhere::Diverging(known.epoch, known.end))),
-                ..read_state(partition, Isolation::Replica, ErrorCode::NONE)
-            }));
-        }
-        Comparison::OutOfRange => {
-            return Err(refused(ErrorCode::OFFSET_OUT_OF_RANGE));
-        }
-    }
-    // A position outside the log proves nothing of what the follower has.
-    if !(log.local_log_start()..=log.log_end()).contains(&part.offset) {
-        if log.is_remote_only(part.offset) {
-            let moved = ErrorCode::OFFSET_MOVED_TO_TIERED_STORAGE;
-            return Err(Box::new(read_state(partition, Isolation::Replica, moved)));
-        }
-        return Err(refused(ErrorCode::OFFSET_OUT_OF_RANGE));
-    }
-    let Leadership::Leading(leadership) = &mut partition.leadership else {
-        return Err(refused(no_replica(part.epoch)));
-    };
-    let fetched = leadership.fetched(
-        now,
-        FollowerFetch {
+impl Partitions {
+    /// Checks and records a follower's position without a read. Returns the partition's slot if a fetch would succeed.
+    pub(crate) fn check_follower(
+        &mut self,
+        now: Now,
+        follower: (NodeId, i64),
+        part: &ReplicaPart,
+        out: &mut Outbox,
+    ) -> Option<u32> {
+        let fetcher = Fetcher {
+            now,
             follower,
-            broker_epoch,
-            offset: part.offset,
+            renewed: None,
+        };
+        let (slot, _) = self.hear_follower(&fetcher, part, out).ok()?;
+        Some(slot)
+    }
+
+    /// Compares a follower's position with the log here, and notes it. Returns the slot, and whether the fetch is a repeat.
+    fn hear_follower(
+        &mut self,
+        fetcher: &Fetcher<'_>,
+        part: &ReplicaPart,
+        out: &mut Outbox,
+    ) -> Result<(u32, bool), Box<ReadResult>> {
+        let (now, (follower, broker_epoch)) = (fetcher.now, fetcher.follower);
+        let refused = |error| Box::new(ReadResult::refused(error));
+        let ReplicaPart {
+            part,
+            last_epoch,
             log_start,
-        },
-    );
-    match fetched {
-        Ok(_) => {}
-        Err(FetchRefusal::NotReplica) => {
-            return Err(refused(no_replica(part.epoch)));
+        } = *part;
+        let slot = self
+            .check_leader(part.partition, part.epoch)
+            .map_err(refused)?;
+        let partition = self.slot(slot);
+        if partition.state.has_pending_role() {
+            // It does not lead in its epoch yet.
+            return Err(refused(ErrorCode::UNKNOWN_LEADER_EPOCH));
         }
-        Err(refusal) => return Err(refused(ErrorCode(refusal.code()))),
+        let log = partition.store.log();
+        if part.offset < log.log_start()
+            && partition
+                .store
+                .agreed_start()
+                .holds_follower(follower, log_start..part.offset)
+        {
+            return Err(refused(ErrorCode::OFFSET_NOT_AVAILABLE));
+        }
+        match replica::compare(last_epoch, part.offset, partition.epoch_end(last_epoch)) {
+            Comparison::Agree => {}
+            // Truncating cannot help a follower that ends before the log start offset.
+            Comparison::Diverging(_) if part.offset < log.log_start() => {
+                return Err(refused(ErrorCode::OFFSET_OUT_OF_RANGE));
+            }
+            Comparison::Diverging(known) => {
+                return Err(Box::new(ReadResult {
+                    elsewhere: Some(Box::new(Elsewhere::Diverging(known.epoch, known.end))),
+                    ..read_state(partition, Isolation::Replica, ErrorCode::NONE)
+                }));
+            }
+            Comparison::OutOfRange => {
+                return Err(refused(ErrorCode::OFFSET_OUT_OF_RANGE));
+            }
+        }
+        // A position outside the log proves nothing of what the follower has.
+        if !(log.local_log_start()..=log.log_end()).contains(&part.offset) {
+            if log.is_remote_only(part.offset) {
+                let moved = ErrorCode::OFFSET_MOVED_TO_TIERED_STORAGE;
+                return Err(Box::new(read_state(partition, Isolation::Replica, moved)));
+            }
+            return Err(refused(ErrorCode::OFFSET_OUT_OF_RANGE));
+        }
+        let Leadership::Leading(leadership) = &mut partition.leadership else {
+            return Err(refused(no_replica(part.epoch)));
+        };
+        let fetched = leadership.fetched(
+            now,
+            FollowerFetch {
+                follower,
+                broker_epoch,
+                offset: part.offset,
+                log_start,
+            },
+        );
+        match fetched {
+            Ok(_) => {}
+            Err(FetchRefusal::NotReplica) => {
+                return Err(refused(no_replica(part.epoch)));
+            }
+            Err(refusal) => return Err(refused(ErrorCode(refusal.code()))),
+        }
+        let is_repeated = leadership.followers_stuck_at(part.offset, now.monotonic_us) > 0;
+        // Whichever of the two is outdated, the follower then reports its position with a fetch.
+        self.push_links.end_for(slot, |id, _| id == follower);
+        if let Some(feed) = fetcher.renewed {
+            self.pause_subscription(slot, feed);
+        }
+        self.commit(now, slot, out);
+        self.want_change(now, slot);
+        Ok((slot, is_repeated))
     }
-    let is_repeated = leadership.followers_stuck_at(part.offset, now.monotonic_us) > 0;
-    // Whichever of the two is outdated, the follower then reports its position with a fetch.
-    partitions.push_links.end_for(slot, |id, _| id == follower);
-    if let Some(feed) = fetcher.renewed {
-        partitions.pause_subscription(slot, feed);
-    }
-    partitions.commit(now, slot, out);
-    partitions.want_change(now, slot);
-    Ok((slot, is_repeated))
-}
 
-/// A corrupt batch that no follower has would keep the partition from committing for ever. A leader cannot truncate its log
-/// within its epoch, so it resigns: to a replica that has every committed record or, once no follower can repair the batch,
-/// to be elected again without it.
-#[cold]
-fn resign_if_unreplicable(partitions: &mut Partitions, now: Now, slot: u32, offset: Offset) {
-    let (partition, env) = partitions.slot_with_env(slot);
-    let (id, image) = (partition.id, env.image.clone());
-    let (Leadership::Leading(leadership), Some((_, assigned))) =
-        (&partition.leadership, image.partition(id.topic, id.index))
-    else {
-        return;
-    };
-    let stuck = leadership.followers_stuck_at(offset, now.monotonic_us.saturating_sub(REPAIR_US));
-    if stuck == 0
-        || !partition
-            .store
+    /// A corrupt batch that no follower has would keep the partition from committing for ever. A leader cannot truncate its log
+    /// within its epoch, so it resigns: to a replica that has every committed record or, once no follower can repair the batch,
+    /// to be elected again without it.
+    #[cold]
+    fn resign_if_unreplicable(&mut self, now: Now, slot: u32, offset: Offset) {
+        let (partition, env) = self.slot_with_env(slot);
+        let (id, image) = (partition.id, env.image.clone());
+        let (Leadership::Leading(leadership), Some((_, assigned))) =
+            (&partition.leadership, image.partition(id.topic, id.index))
+        else {
+            return;
+        };
+        let stuck =
+            leadership.followers_stuck_at(offset, now.monotonic_us.saturating_sub(REPAIR_US));
+        if stuck == 0
+            || !partition
+                .store
+                .integrity()
+                .is_uncommitted_and_corrupt_at(offset)
+        {
+            return;
+        }
+        let mut candidates = assigned
+            .isr
+            .iter()
+            .chain(&assigned.elr)
+            .filter(|node| **node != env.config.node_id);
+        if stuck + 1 == assigned.replicas.len() {
+            partition.state.abandon_tail(partition.epoch, offset);
+        } else if !candidates
+            .any(|node| image.broker(*node).is_some_and(|broker| broker.is_active()))
+        {
+            return;
+        }
+        env.note_directory(id, None, &image);
+    }
+
+    /// A committed batch that is corrupt here, and before which every follower's log ends, would keep them out of sync for ever.
+    #[cold]
+    fn give_up_if_last_copy(&mut self, now: Now, slot: u32, offset: Offset, out: &mut Outbox) {
+        let (partition, env) = self.slot_with_env(slot);
+        let (id, store) = (partition.id, &partition.store);
+        let (Leadership::Leading(leadership), Some((_, assigned))) = (
+            &partition.leadership,
+            env.image.partition(id.topic, id.index),
+        ) else {
+            return;
+        };
+        let stuck =
+            leadership.followers_stuck_at(offset, now.monotonic_us.saturating_sub(REPAIR_US));
+        let is_corrupt = store
             .integrity()
-            .is_uncommitted_and_corrupt_at(offset)
-    {
-        return;
-    }
-    let mut candidates = assigned
-        .isr
-        .iter()
-        .chain(&assigned.elr)
-        .filter(|node| **node != env.config.node_id);
-    if stuck + 1 == assigned.replicas.len() {
-        partition.state.abandon_tail(partition.epoch, offset);
-    } else if !candidates.any(|node| image.broker(*node).is_some_and(|broker| broker.is_active())) {
-        return;
-    }
-    env.note_directory(id, None, &image);
-}
-
-/// A committed batch that is corrupt here, and before which every follower's log ends, would keep them out of sync for ever.
-#[cold]
-fn give_up_if_last_copy(
-    partitions: &mut Partitions,
-    now: Now,
-    slot: u32,
-    offset: Offset,
-    out: &mut Outbox,
-) {
-    let (partition, env) = partitions.slot_with_env(slot);
-    let (id, store) = (partition.id, &partition.store);
-    let (Leadership::Leading(leadership), Some((_, assigned))) = (
-        &partition.leadership,
-        env.image.partition(id.topic, id.index),
-    ) else {
-        return;
-    };
-    let stuck = leadership.followers_stuck_at(offset, now.monotonic_us.saturating_sub(REPAIR_US));
-    let is_corrupt = store
-        .integrity()
-        .obstacles(Isolation::Replica)
-        .any(|it| it.offsets.contains(&offset));
-    if is_corrupt && stuck + 1 == assigned.replicas.len() && offset < store.log().high_watermark() {
-        partitions.give_up_corrupt(now, slot, offset, out);
+            .obstacles(Isolation::Replica)
+            .any(|it| it.offsets.contains(&offset));
+        if is_corrupt
+            && stuck + 1 == assigned.replicas.len()
+            && offset < store.log().high_watermark()
+        {
+            self.give_up_corrupt(now, slot, offset, out);
+        }
     }
 }
 

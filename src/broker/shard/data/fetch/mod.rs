@@ -13,9 +13,8 @@ mod unconfirmed;
 mod wake;
 mod watches;
 
-pub(super) use followers::check_follower;
 pub(crate) use read::{LookUp, To};
-pub(crate) use remote::{REMOTE_TIER, StoredLog, may_repair_from_remote};
+pub(crate) use remote::{REMOTE_TIER, StoredLog};
 pub(super) use subscriptions::Subscriptions;
 pub(super) use watches::{Watch, Watcher, Watches, wake};
 

@@ -172,7 +172,7 @@ impl Readers {
         (isolation, replicas): (Isolation, &Replicas),
         out: &mut Outbox,
     ) -> Option<u32> {
-        let slot = check_served(partitions, part, replicas);
+        let slot = partitions.check_served(part, replicas);
         if let Ok(slot) = slot
             && let partition = partitions.slot(slot)
             && partition.leadership.leads()
@@ -216,7 +216,7 @@ impl Readers {
         replicas: &Replicas,
         out: &mut Outbox,
     ) -> Option<u32> {
-        let slot = check_served(partitions, part, replicas);
+        let slot = partitions.check_served(part, replicas);
         self.read_checked_part(partitions, to, part, slot, (isolation, replicas), out)
     }
 
@@ -243,7 +243,7 @@ impl Readers {
             Err(error) => self.read_done(partitions, &lookup, ReadResult::refused(error), out),
             Ok(slot) => {
                 partitions.slot(slot).traffic.fetches += 1;
-                match nearer_replica(partitions, slot, replicas, part.offset) {
+                match partitions.nearer_replica(slot, replicas, part.offset) {
                     None => self.begin_look_up(partitions, slot, lookup, out),
                     Some(nearer) => {
                         let state = read_state(partitions.slot(slot), isolation, ErrorCode::NONE);
@@ -676,40 +676,33 @@ impl Readers {
     }
 }
 
-/// The partition's slot, if this replica may answer the fetch.
-#[inline(always)]
-fn check_served(
-    partitions: &mut Partitions,
-    part: &ReadPart,
-    replicas: &Replicas,
-) -> Result<u32, ErrorCode> {
-    match replicas {
-        Replicas::Leader => partitions.check_leader(part.partition, part.epoch),
-        Replicas::Any | Replicas::InRack(_) => partitions.check_replica(part.partition, part.epoch),
+impl Partitions {
+    /// The partition's slot, if this replica may answer the fetch.
+    #[inline(always)]
+    fn check_served(&mut self, part: &ReadPart, replicas: &Replicas) -> Result<u32, ErrorCode> {
+        match replicas {
+            Replicas::Leader => self.check_leader(part.partition, part.epoch),
+            Replicas::Any | Replicas::InRack(_) => self.check_replica(part.partition, part.epoch),
+        }
+    }
+
+    /// Where a consumer is to read instead, if it tells its rack to the leader and a replica is nearer to it.
+    #[inline]
+    fn nearer_replica(&self, slot: u32, replicas: &Replicas, offset: Offset) -> Option<NodeId> {
+        let Replicas::InRack(rack) = replicas else {
+            return None;
+        };
+        let partition = self.get(slot)?;
+        match &partition.leadership {
+            Leadership::Leading(leadership) => {
+                leadership.read_from(rack, offset, &*self.env().image)
+            }
+            Leadership::Alone | Leadership::Following { .. } => None,
+        }
     }
 }
 
 /// Whether what is looked for was deleted meanwhile, perhaps with its segment.
 fn is_deleted(partition: &Partition, lookup: &LookUp) -> bool {
     lookup.want.offset < partition.store.log().local_log_start()
-}
-
-/// Where a consumer is to read instead, if it tells its rack to the leader and a replica is nearer to it.
-#[inline]
-fn nearer_replica(
-    partitions: &Partitions,
-    slot: u32,
-    replicas: &Replicas,
-    offset: Offset,
-) -> Option<NodeId> {
-    let Replicas::InRack(rack) = replicas else {
-        return None;
-    };
-    let partition = partitions.get(slot)?;
-    match &partition.leadership {
-        Leadership::Leading(leadership) => {
-            leadership.read_from(rack, offset, &*partitions.env().image)
-        }
-        Leadership::Alone | Leadership::Following { .. } => None,
-    }
 }

@@ -92,24 +92,22 @@ impl AnnouncedTopics {
     }
 }
 
-/// Holds and releases `acks=1` in the partitions of a shard.
-pub(crate) struct AcksGate<'a>(pub(crate) &'a mut Partitions);
-
-impl AcksGate<'_> {
-    pub(crate) fn on_mail(&mut self, now: Now, mail: AcksMail, out: &mut Outbox) {
+impl Partitions {
+    /// Handles a message of the announcer.
+    pub(crate) fn on_acks_mail(&mut self, now: Now, mail: AcksMail, out: &mut Outbox) {
         match mail {
             AcksMail::Permit(topics) => {
-                (self.0.announced.requested).retain(|topic| !topics.contains(topic));
-                self.permit(now, topics, out);
+                (self.announced.requested).retain(|topic| !topics.contains(topic));
+                self.permit_leader_acks(now, topics, out);
             }
             AcksMail::Review(kind) => {
-                let needed = self.review(kind);
+                let needed = self.review_announced_topics(kind);
                 let reviewed = AcksMail::Reviewed(needed.iter().copied().collect());
                 let mut permitted = needed;
-                permitted.retain(|topic| kind == Review::Idle && self.0.announced.permits(*topic));
-                self.permit(now, Arc::new(permitted), out);
+                permitted.retain(|topic| kind == Review::Idle && self.announced.permits(*topic));
+                self.permit_leader_acks(now, Arc::new(permitted), out);
                 out.mail
-                    .push_back((ShardId(0), reviewed.sent_by(self.0.env.id)));
+                    .push_back((ShardId(0), reviewed.sent_by(self.env.id)));
             }
             // The worker routes them to the cluster; a shard that runs without one sends none.
             AcksMail::Request(_) | AcksMail::Reviewed(_) => {}
@@ -117,9 +115,9 @@ impl AcksGate<'_> {
     }
 
     /// The topics that the shard still needs.
-    fn review(&mut self, kind: Review) -> SortedSet<TopicId> {
+    fn review_announced_topics(&mut self, kind: Review) -> SortedSet<TopicId> {
         let mut needed = SortedSet::new();
-        for partition in self.0.slots.iter_mut().flatten() {
+        for partition in self.slots.iter_mut().flatten() {
             let is_used = kind == Review::Idle && partition.leader_acks.appended_end.is_some();
             if is_used || partition.has_uncommitted_acks() {
                 needed.insert(partition.id.topic);
@@ -131,35 +129,41 @@ impl AcksGate<'_> {
         needed
     }
 
-    fn permit(&mut self, now: Now, topics: Arc<SortedSet<TopicId>>, out: &mut Outbox) {
-        self.0.announced.permitted = Some(topics);
-        for slot in 0..self.0.slot_count() {
-            if self.0.get(slot).is_some() && self.update(slot, out) {
-                self.0.commit(now, slot, out);
+    fn permit_leader_acks(&mut self, now: Now, topics: Arc<SortedSet<TopicId>>, out: &mut Outbox) {
+        self.announced.permitted = Some(topics);
+        for slot in 0..self.slot_count() {
+            if self.get(slot).is_some() && self.update_leader_acks(slot, out) {
+                self.commit(now, slot, out);
             }
         }
     }
 
     /// Holds a partition's `acks=1` while its leader steps aside, or ends that.
-    pub(crate) fn hold(&mut self, now: Now, slot: u32, is_stepping_aside: bool, out: &mut Outbox) {
-        self.0.slot(slot).leader_acks.is_stepping_aside = is_stepping_aside;
-        if self.update(slot, out) {
-            self.0.commit(now, slot, out);
+    pub(crate) fn hold_leader_acks(
+        &mut self,
+        now: Now,
+        slot: u32,
+        is_stepping_aside: bool,
+        out: &mut Outbox,
+    ) {
+        self.slot(slot).leader_acks.is_stepping_aside = is_stepping_aside;
+        if self.update_leader_acks(slot, out) {
+            self.commit(now, slot, out);
         }
     }
 
     /// Applies the permissions to a partition whose role or shard may have changed. Returns whether held produces can be
     /// answered by the next commit.
-    pub(crate) fn update(&mut self, slot: u32, out: &mut Outbox) -> bool {
-        let partition = occupied(&mut self.0.slots, slot);
+    pub(crate) fn update_leader_acks(&mut self, slot: u32, out: &mut Outbox) -> bool {
+        let partition = occupied(&mut self.slots, slot);
         let topic = partition.id.topic;
         let is_held = partition.leadership.waits_for_others()
-            && (partition.leader_acks.is_stepping_aside || !self.0.announced.permits(topic));
+            && (partition.leader_acks.is_stepping_aside || !self.announced.permits(topic));
         partition.leader_acks.acknowledged_end = partition.acknowledged_end();
         partition.leader_acks.is_held = is_held;
         let is_awaited = partition.waiters.has_leader_acks();
         if is_held && is_awaited {
-            self.0.announced.request(topic, self.0.env.id, out);
+            self.announced.request(topic, self.env.id, out);
         }
         !is_held && is_awaited
     }

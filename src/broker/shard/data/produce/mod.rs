@@ -39,7 +39,6 @@ mod validation;
 mod verification;
 
 pub(crate) use conditional::{LOG_ENDS_ELSEWHERE, conditional_base_offset};
-pub(crate) use leader_acks::AcksGate;
 pub(super) use leader_acks::{AnnouncedTopics, LeaderAcks};
 pub(super) use queue::AppendQueue;
 pub(crate) use rejections::READ_ONLY;

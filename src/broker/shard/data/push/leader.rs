@@ -9,7 +9,6 @@ use crate::log::Isolation;
 use crate::mail::{Outbox, ReadPart, ReplicaPart, TopicOwners};
 use crate::mutation::bug::Bug;
 use crate::replica::{FollowerFetch, LastFetch};
-use crate::shard::data::fetch::check_follower;
 use crate::shard::data::partitions::{Partitions, occupied};
 use crate::shard::data::{Leadership, Partition};
 use crate::shard_env::ShardEnv;
@@ -477,7 +476,9 @@ impl Pusher<'_> {
             last_epoch: join.last_epoch,
             log_start: join.log_start,
         };
-        let slot = check_follower(self.0, now, (follower, join.broker_epoch), &part, out)?;
+        let slot = self
+            .0
+            .check_follower(now, (follower, join.broker_epoch), &part, out)?;
         // If the join was delayed on a link that the follower has given up, its fetch session reports its position again.
         self.0.invalidate_subscriptions(slot, out);
         Some(slot)

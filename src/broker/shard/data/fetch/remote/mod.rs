@@ -17,7 +17,7 @@ mod scheduler;
 mod searches;
 
 pub(crate) use downloads::StoredLog;
-pub(crate) use repair::{REMOTE_TIER, may_repair_from_remote};
+pub(crate) use repair::REMOTE_TIER;
 pub(super) use searches::{OffsetQuery, RemoteProgress, last_tiered, latest_time_of};
 
 use super::Readers;

@@ -12,18 +12,20 @@ use bytes::Bytes;
 /// Stands for the remote tier among the brokers that a repair may come from.
 pub(crate) const REMOTE_TIER: NodeId = NodeId(-1);
 
-/// Whether the remote tier has a corrupt range of the partition, or may turn out to when its metadata is loaded.
-pub(crate) fn may_repair_from_remote(partitions: &Partitions, id: PartitionId) -> bool {
-    let Some(partition) = partitions.by_id(id).filter(|it| it.is_tiered()) else {
-        return false;
-    };
-    let log = partition.store.log();
-    partitions.env().remote_segments(id).is_none_or(|segments| {
-        partition.store.integrity().corruptions().any(|corruption| {
-            let offset = corruption.offsets.start.max(log.log_start());
-            segments.locate(History::of(log), offset).is_some()
+impl Partitions {
+    /// Whether the remote tier has a corrupt range of the partition, or may turn out to when its metadata is loaded.
+    pub(crate) fn may_repair_from_remote(&self, id: PartitionId) -> bool {
+        let Some(partition) = self.by_id(id).filter(|it| it.is_tiered()) else {
+            return false;
+        };
+        let log = partition.store.log();
+        self.env().remote_segments(id).is_none_or(|segments| {
+            partition.store.integrity().corruptions().any(|corruption| {
+                let offset = corruption.offsets.start.max(log.log_start());
+                segments.locate(History::of(log), offset).is_some()
+            })
         })
-    })
+    }
 }
 
 impl Readers {
