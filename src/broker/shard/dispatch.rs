@@ -10,7 +10,7 @@ use crate::mail::{
 use crate::metrics::Milestones;
 use crate::shard::coordinators::list_transactions;
 use crate::shard::data::{
-    JOURNAL_SLOT, Journaled, LeaderRequest, RemoteQueues, Requester, Verified,
+    JOURNAL_SLOT, Journaled, LeaderRequest, PartitionSlot, RemoteQueues, Requester, Verified,
 };
 use crate::shard::replication::{Symptom, follower_appended, follower_failed};
 use crate::shard::upkeep::recovery_point_moved;
@@ -327,6 +327,7 @@ impl Shard {
                 self.on_journal_appended(now, operation as usize, outcome, out);
             }
             (Token::Partition { slot, operation }, outcome) => {
+                let slot = PartitionSlot(slot);
                 match self
                     .partitions
                     .on_completion(now, slot, operation, outcome, out)
@@ -371,7 +372,7 @@ impl Shard {
 
     /// Includes [`Shard::settle`], which has nothing to do for most partitions.
     #[inline(always)]
-    fn on_appended(&mut self, now: Now, slot: u32, out: &mut Outbox) {
+    fn on_appended(&mut self, now: Now, slot: PartitionSlot, out: &mut Outbox) {
         self.partitions.commit_inline(now, slot, out);
         let partition = self.partitions.slot(slot);
         let is_steady = partition.state.is_serving() && !partition.state.has_pending_role();
@@ -385,7 +386,7 @@ impl Shard {
 
     /// An operation of a partition has completed: a new role, a truncation, a move or a stop may be waiting for it.
     #[inline]
-    pub(super) fn settle(&mut self, now: Now, slot: u32, out: &mut Outbox) {
+    pub(super) fn settle(&mut self, now: Now, slot: PartitionSlot, out: &mut Outbox) {
         // Checked here, so that most completions build no replicator.
         if self.partitions.slot(slot).state.has_pending_role() {
             self.replicator().take_turn_if_due(now, slot, out);
@@ -413,7 +414,7 @@ impl Shard {
                     .free_deleted_segments(&self.partitions, now, log_dir)
             }
             CheckpointMail::Lowered { slot, is_written } => {
-                self.checkpoints_corrected(slot, is_written, out);
+                self.checkpoints_corrected(PartitionSlot(slot), is_written, out);
             }
         }
     }
@@ -461,7 +462,13 @@ impl Shard {
         }
     }
 
-    fn handle_store_event(&mut self, now: Now, slot: u32, event: store::Event, out: &mut Outbox) {
+    fn handle_store_event(
+        &mut self,
+        now: Now,
+        slot: PartitionSlot,
+        event: store::Event,
+        out: &mut Outbox,
+    ) {
         match event {
             store::Event::Appended { .. } => return self.on_appended(now, slot, out),
             store::Event::AppendsFailed { why } => {
@@ -575,7 +582,7 @@ impl Shard {
 
     /// Includes [`Shard::settle`], like [`Shard::on_appended`].
     #[inline]
-    fn on_durable(&mut self, now: Now, slot: u32, to: Offset, out: &mut Outbox) {
+    fn on_durable(&mut self, now: Now, slot: PartitionSlot, to: Offset, out: &mut Outbox) {
         recovery_point_moved(&mut self.partitions, now, slot, to, out);
         let partition = self.partitions.slot(slot);
         if partition.is_tiered() {

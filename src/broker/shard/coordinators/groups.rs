@@ -14,7 +14,7 @@ use crate::group::{
 };
 use crate::mail::{Answer, Outbox};
 use crate::metadata::{Image, OFFSETS_TOPIC_NAME};
-use crate::shard::data::Partitions;
+use crate::shard::data::{PartitionSlot, Partitions};
 use crate::types::{
     Now, Offset, PartitionId, PartitionIndex, ProducerId, ReturnTo, Timestamp, TopicId,
 };
@@ -38,7 +38,7 @@ impl Coordinators {
         &mut self,
         partitions: &mut Partitions,
         now: Now,
-        slot: u32,
+        slot: PartitionSlot,
         out: &mut Outbox,
         decide: impl FnOnce(&mut Coordinator, &mut Context<'_>) -> Step,
     ) {
@@ -128,7 +128,7 @@ impl Coordinators {
             return;
         };
         let hosted = partitions.of_topic(topic.id, PartitionIndex(0));
-        let slots: Vec<u32> = hosted.map(|(_, slot)| slot).collect();
+        let slots: Vec<PartitionSlot> = hosted.map(|(_, slot)| slot).collect();
         for slot in slots {
             if group_coordinator(partitions, slot).is_some() {
                 self.run_group(partitions, now, slot, out, |coordinator, context| {
@@ -157,7 +157,10 @@ impl Coordinators {
 }
 
 /// The slot's group coordinator, if it has one that is loaded.
-pub(crate) fn group_coordinator(partitions: &Partitions, slot: u32) -> Option<&Coordinator> {
+pub(crate) fn group_coordinator(
+    partitions: &Partitions,
+    slot: PartitionSlot,
+) -> Option<&Coordinator> {
     let partition = partitions.get(slot)?;
     partition.runtime()?.machine().ok()
 }

@@ -6,7 +6,7 @@ use crate::config::{BrokerConfig, TopicConfig};
 use crate::group::{Context, Record};
 use crate::mail::{Answer, Outbox};
 use crate::metadata::Refusal;
-use crate::shard::data::{Activity, Partitions};
+use crate::shard::data::{Activity, PartitionSlot, Partitions};
 use crate::share_state::{self, Call, Config, Coordinator, Pruning};
 use crate::types::{Now, Offset, PartitionId, PartitionIndex, ProducerId, ReturnTo, TopicId};
 use crate::wire::ErrorCode;
@@ -55,7 +55,7 @@ impl Coordinators {
             .filter(|id| image.topic_by_id(**id).is_none());
         let deleted: Vec<TopicId> = deleted.copied().collect();
         let hosted = partitions.of_topic(topic.id, PartitionIndex(0));
-        let slots: Vec<u32> = hosted.map(|(_, slot)| slot).collect();
+        let slots: Vec<PartitionSlot> = hosted.map(|(_, slot)| slot).collect();
         for slot in slots {
             let runtime = partitions.slot(slot).runtime_mut();
             if let Some(machine) = runtime.and_then(|runtime| runtime.machine_mut::<Machine>()) {
@@ -68,7 +68,12 @@ impl Coordinators {
 
 /// Deletes the start of a share coordinator's log, if neither a failover nor a power cut can take back the snapshots that
 /// replace it. The sync serves the next attempt.
-pub(super) fn prune(partitions: &mut Partitions, slot: u32, pruning: Pruning, out: &mut Outbox) {
+pub(super) fn prune(
+    partitions: &mut Partitions,
+    slot: PartitionSlot,
+    pruning: Pruning,
+    out: &mut Outbox,
+) {
     let partition = partitions.slot(slot);
     let log = partition.store.log();
     if pruning.start <= log.log_start() || partition.state.is_running(Activity::Reopen) {

@@ -9,7 +9,7 @@ use crate::group::{Context, Record};
 use crate::log::TxnMarker;
 use crate::mail::{Answer, Outbox};
 use crate::metadata::OFFSETS_TOPIC_NAME;
-use crate::shard::data::{LeaderChannel, Partition, Partitions};
+use crate::shard::data::{LeaderChannel, Partition, PartitionSlot, Partitions};
 use crate::txn::{
     self, AddMode, AddPartitions, Call, Coordinator, ListFilter, Outcome, Producer, Reply,
     TopicPartition,
@@ -20,7 +20,7 @@ use std::sync::Arc;
 
 /// A transaction that completes when its markers are written.
 pub(super) struct Prepared {
-    slot: u32,
+    slot: PartitionSlot,
     transactional_id: Arc<str>,
     producer: Producer,
 }
@@ -115,7 +115,7 @@ impl Coordinators {
     pub(super) fn track_markers(
         &mut self,
         partitions: &mut Partitions,
-        slot: u32,
+        slot: PartitionSlot,
         markers: txn::Markers,
     ) -> MarkerWrite {
         let (ticket, producer) = (partitions.env_mut().next_ticket(), markers.producer);
@@ -143,7 +143,7 @@ impl Coordinators {
     }
 
     /// Leaves the slot's prepared transactions to their next coordinator.
-    pub(crate) fn cancel_markers(&mut self, partitions: &mut Partitions, slot: u32) {
+    pub(crate) fn cancel_markers(&mut self, partitions: &mut Partitions, slot: PartitionSlot) {
         self.prepared.retain(|ticket, prepared| {
             if prepared.slot == slot {
                 partitions.leader_channel_mut().cancel_markers(*ticket);

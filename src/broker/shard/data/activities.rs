@@ -1,6 +1,6 @@
 //! Ends a partition's activities, wakes their waiters, and keeps the claims that services have on partitions.
 
-use super::partitions::Partitions;
+use super::partitions::{PartitionSlot, Partitions};
 use crate::shard::data::activity::{Activity, Kind};
 use crate::shard::data::state::PartitionState;
 use crate::sorted::SortedMap;
@@ -37,7 +37,7 @@ impl Claims {
 
 impl Partitions {
     /// Ends a file job or a task. Whatever closes the log waits for a file job, and is woken.
-    pub(crate) fn end(&mut self, slot: u32, activity: Activity) {
+    pub(crate) fn end(&mut self, slot: PartitionSlot, activity: Activity) {
         self.slot(slot).state.end(activity);
         if activity.kind() == Kind::FileJob {
             self.wake(slot);
@@ -45,13 +45,13 @@ impl Partitions {
     }
 
     /// Has the shard resume the partition's pending work, once the running continuation has returned.
-    pub(super) fn wake(&mut self, slot: u32) {
+    pub(super) fn wake(&mut self, slot: PartitionSlot) {
         self.woken.push(slot);
     }
 
     /// The next woken partition that still has its slot.
     #[inline]
-    pub(crate) fn pop_woken(&mut self) -> Option<u32> {
+    pub(crate) fn pop_woken(&mut self) -> Option<PartitionSlot> {
         loop {
             let slot = self.woken.pop()?;
             if self.get(slot).is_some() {

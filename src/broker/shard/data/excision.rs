@@ -2,7 +2,7 @@
 //!
 //! Until then they stay, and consumers are told of them. Afterwards they are a gap, as after the loss of a segment.
 
-use super::partitions::Partitions;
+use super::partitions::{PartitionSlot, Partitions};
 use crate::integrity::RemoteSearch;
 use crate::mail::{Outbox, QuarantineEvent};
 use crate::shard::data::Activity;
@@ -21,7 +21,7 @@ impl Partitions {
     pub(crate) fn give_up_corrupt(
         &mut self,
         now: Now,
-        slot: u32,
+        slot: PartitionSlot,
         from: Offset,
         out: &mut Outbox,
     ) -> bool {
@@ -79,7 +79,7 @@ impl Partitions {
     fn excised(
         &mut self,
         now: Now,
-        slot: u32,
+        slot: PartitionSlot,
         base: Offset,
         lost: io::Result<Vec<Range<Offset>>>,
         out: &mut Outbox,

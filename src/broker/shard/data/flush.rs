@@ -7,7 +7,7 @@
 //!
 //! What a store could not sync for want of room is tried again here, too.
 
-use super::partitions::Partitions;
+use super::partitions::{PartitionSlot, Partitions};
 use crate::config::TopicConfig;
 use crate::mail::Outbox;
 use crate::shard::data::slot_set::SlotSet;
@@ -21,7 +21,7 @@ const SYNC_AGAIN_MS: i64 = 1_000;
 #[derive(Default)]
 pub(crate) struct Flushes {
     /// Partitions by when they are flushed.
-    pub(super) due: SortedSet<(u64, u32)>,
+    pub(super) due: SortedSet<(u64, PartitionSlot)>,
     /// Partitions whose recovery point shard 0 has yet to learn, and when it does.
     unreported: SlotSet,
     report_us: Option<u64>,
@@ -29,7 +29,7 @@ pub(crate) struct Flushes {
 
 impl Flushes {
     #[inline]
-    pub(crate) fn report_by(&mut self, slot: u32, due_us: u64) {
+    pub(crate) fn report_by(&mut self, slot: PartitionSlot, due_us: u64) {
         self.unreported.insert(slot);
         self.report_us.get_or_insert(due_us);
     }
@@ -38,13 +38,13 @@ impl Flushes {
         self.report_us
     }
 
-    pub(crate) fn take_unreported(&mut self) -> Vec<u32> {
+    pub(crate) fn take_unreported(&mut self) -> Vec<PartitionSlot> {
         self.report_us = None;
         self.unreported.take()
     }
 
     /// Sees to it that a partition is flushed in time, if it has something to flush.
-    pub(super) fn schedule(&mut self, slot: u32, partition: &mut Partition, now: Now) {
+    pub(super) fn schedule(&mut self, slot: PartitionSlot, partition: &mut Partition, now: Now) {
         let owes_sync = partition.store.owes_sync();
         let flush_ms = match owes_sync {
             true => partition.config.flush_ms.min(SYNC_AGAIN_MS),
@@ -66,7 +66,11 @@ impl Flushes {
     }
 
     /// Applies a stricter `flush.messages` or `flush.ms` to the records that a partition already has.
-    pub(crate) fn on_configured(partitions: &mut Partitions, slot: u32, before: &TopicConfig) {
+    pub(crate) fn on_configured(
+        partitions: &mut Partitions,
+        slot: PartitionSlot,
+        before: &TopicConfig,
+    ) {
         let partition = partitions.slot(slot);
         let (log, config) = (partition.store.log(), &partition.config);
         let is_stricter = config.flush_ms < before.flush_ms
@@ -89,7 +93,7 @@ impl Partitions {
         {
             self.flushes.due.pop_first();
             // The partition may be gone, and another one in its slot; after a stop all are.
-            if let Some(Some(partition)) = self.slots.get_mut(slot as usize)
+            if let Some(Some(partition)) = self.slots.get_mut(slot.index())
                 && partition.flush_due_us == Some(due_us)
             {
                 partition.flush_due_us = None;

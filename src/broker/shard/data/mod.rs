@@ -39,7 +39,7 @@ pub(crate) use leader_channel::{
 };
 pub(crate) use leadership::Leadership;
 pub(crate) use partition::{AttachedCoordinator, Partition};
-pub(crate) use partitions::Partitions;
+pub(crate) use partitions::{PartitionSlot, Partitions};
 pub(crate) use produce::{
     FirstSequences, IdLookup, LOG_ENDS_ELSEWHERE, RecordPart, RegisteredIds, SchemaId,
     conditional_base_offset,

@@ -26,24 +26,35 @@ use crate::wire::ErrorCode;
 use std::io;
 use std::sync::Arc;
 
+/// A partition's index in its shard's table. It means nothing on another shard, and is reused once the partition has left.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Debug)]
+pub(crate) struct PartitionSlot(pub(crate) u32);
+
+impl PartitionSlot {
+    #[inline(always)]
+    pub(crate) fn index(self) -> usize {
+        self.0 as usize
+    }
+}
+
 pub(super) type Slots = [Option<Partition>];
 
 /// [`Partitions::slot`] for a caller that borrows other fields too.
 #[inline(always)]
-pub(super) fn occupied(slots: &mut Slots, slot: u32) -> &mut Partition {
-    slots[slot as usize].as_mut().expect("a slot in use")
+pub(super) fn occupied(slots: &mut Slots, slot: PartitionSlot) -> &mut Partition {
+    slots[slot.index()].as_mut().expect("a slot in use")
 }
 
 pub(crate) struct Partitions {
     pub(super) env: ShardEnv,
     pub(super) roster: Roster,
     pub(super) slots: Vec<Option<Partition>>,
-    free_slots: Vec<u32>,
+    free_slots: Vec<PartitionSlot>,
     pub(super) claims: Claims,
     /// Partitions for which a job has ended in the running continuation.
-    pub(super) woken: Vec<u32>,
+    pub(super) woken: Vec<PartitionSlot>,
     /// Partitions whose store has something to begin at the end of the round.
-    pub(super) to_drive: Vec<u32>,
+    pub(super) to_drive: Vec<PartitionSlot>,
     pub(crate) writers: Writers,
     /// Bytes that were given to stores since that was last begun.
     pub(super) gathered_bytes: u64,
@@ -51,7 +62,7 @@ pub(crate) struct Partitions {
     pub(crate) journals: Journals,
     pub(crate) staging: Staging,
     /// Partitions by when a produce has waited for followers too long.
-    pub(super) late_acks: SortedSet<(u64, u32)>,
+    pub(super) late_acks: SortedSet<(u64, PartitionSlot)>,
     pub(super) producer_expiry: ProducerExpiry,
     pub(super) responses: Responses,
     pub(crate) traces: Traces,
@@ -155,15 +166,18 @@ impl Partitions {
     }
 
     /// Puts a partition into a free slot, which `build` is told.
-    pub(crate) fn insert(&mut self, build: impl FnOnce(u32) -> Partition) -> u32 {
+    pub(crate) fn insert(
+        &mut self,
+        build: impl FnOnce(PartitionSlot) -> Partition,
+    ) -> PartitionSlot {
         let slot = self.free_slots.pop().unwrap_or_else(|| {
             self.slots.push(None);
-            self.slots.len() as u32 - 1
+            PartitionSlot(self.slots.len() as u32 - 1)
         });
         let mut partition = build(slot);
         self.claims.apply(partition.id, &mut partition.state);
         self.roster.insert(partition.id, slot);
-        self.slots[slot as usize] = Some(partition);
+        self.slots[slot.index()] = Some(partition);
         slot
     }
 
@@ -172,11 +186,11 @@ impl Partitions {
         &mut self,
         mut partition: Partition,
         first_sequences: FirstSequences,
-    ) -> u32 {
+    ) -> PartitionSlot {
         (partition.is_to_drive, partition.acks_due_us) = (false, None);
         let flush_due_us = partition.flush_due_us;
         let slot = self.insert(|slot| {
-            partition.store.set_slot(slot);
+            partition.store.set_slot(slot.0);
             partition
         });
         if let Some(due_us) = flush_due_us {
@@ -192,13 +206,13 @@ impl Partitions {
     }
 
     /// The same for all partitions of a topic. Returns their slots.
-    pub(crate) fn unlist_topic(&mut self, topic: TopicId) -> Vec<u32> {
+    pub(crate) fn unlist_topic(&mut self, topic: TopicId) -> Vec<PartitionSlot> {
         self.roster.remove(topic)
     }
 
-    pub(crate) fn remove(&mut self, slot: u32, out: &mut Outbox) -> Partition {
+    pub(crate) fn remove(&mut self, slot: PartitionSlot, out: &mut Outbox) -> Partition {
         self.cancel_switch(slot, out);
-        let partition = self.slots[slot as usize].take().expect("a slot in use");
+        let partition = self.slots[slot.index()].take().expect("a slot in use");
         self.pushed.forget(partition.id);
         self.metrics.forget(partition.traffic);
         self.free_slots.push(slot);
@@ -207,7 +221,7 @@ impl Partitions {
 
     /// Takes all partitions out, at the end of a shutdown.
     pub(crate) fn drain(&mut self, out: &mut Outbox) -> impl Iterator<Item = Partition> + use<> {
-        for slot in 0..self.slot_count() {
+        for slot in self.all_slots() {
             self.cancel_switch(slot, out);
         }
         self.roster.clear();
@@ -227,15 +241,20 @@ impl Partitions {
         self.slots.len() as u32
     }
 
-    pub(crate) fn get(&self, slot: u32) -> Option<&Partition> {
-        self.slots.get(slot as usize)?.as_ref()
+    /// Every slot, vacant ones included.
+    pub(crate) fn all_slots(&self) -> impl Iterator<Item = PartitionSlot> + use<> {
+        (0..self.slot_count()).map(PartitionSlot)
     }
 
-    pub(crate) fn get_mut(&mut self, slot: u32) -> Option<&mut Partition> {
-        self.slots.get_mut(slot as usize)?.as_mut()
+    pub(crate) fn get(&self, slot: PartitionSlot) -> Option<&Partition> {
+        self.slots.get(slot.index())?.as_ref()
     }
 
-    pub(crate) fn slot_of(&self, id: PartitionId) -> Option<u32> {
+    pub(crate) fn get_mut(&mut self, slot: PartitionSlot) -> Option<&mut Partition> {
+        self.slots.get_mut(slot.index())?.as_mut()
+    }
+
+    pub(crate) fn slot_of(&self, id: PartitionId) -> Option<PartitionSlot> {
         self.roster.get(id)
     }
 
@@ -244,14 +263,14 @@ impl Partitions {
     }
 
     /// Every partition that has a slot, in the order of the slots.
-    pub(crate) fn iter(&self) -> impl Iterator<Item = (u32, &Partition)> {
-        (0..)
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (PartitionSlot, &Partition)> {
+        self.all_slots()
             .zip(&self.slots)
             .filter_map(|(slot, partition)| Some((slot, partition.as_ref()?)))
     }
 
     /// The partitions that requests find, in the order of their ids.
-    pub(crate) fn listed(&self) -> impl Iterator<Item = (u32, &Partition)> {
+    pub(crate) fn listed(&self) -> impl Iterator<Item = (PartitionSlot, &Partition)> {
         self.roster
             .slots()
             .filter_map(|slot| Some((slot, self.get(slot)?)))
@@ -262,7 +281,7 @@ impl Partitions {
         &self,
         topic: TopicId,
         first: PartitionIndex,
-    ) -> impl Iterator<Item = (PartitionIndex, u32)> {
+    ) -> impl Iterator<Item = (PartitionIndex, PartitionSlot)> {
         self.roster.of_topic(topic, first)
     }
 
@@ -285,7 +304,7 @@ impl Partitions {
         let should_stage = staging.should_stage(env, now, self.to_drive.len());
         for &slot in &self.to_drive {
             // It may have been closed meanwhile.
-            if let Some(Some(partition)) = self.slots.get_mut(slot as usize) {
+            if let Some(Some(partition)) = self.slots.get_mut(slot.index()) {
                 partition.is_to_drive = false;
                 if !(should_stage && staging.stage(env, now, slot, partition, prefetch, out)) {
                     let random = self.journals.is_on().then_some(&mut env.random);
@@ -313,18 +332,21 @@ impl Partitions {
         work.collect()
     }
 
-    pub(crate) fn note_drive(&mut self, slot: u32) {
+    pub(crate) fn note_drive(&mut self, slot: PartitionSlot) {
         if self.slot(slot).claim_drive() {
             self.to_drive.push(slot);
         }
     }
 
-    pub(crate) fn find(&mut self, id: PartitionId) -> Option<(u32, &mut Partition)> {
+    pub(crate) fn find(&mut self, id: PartitionId) -> Option<(PartitionSlot, &mut Partition)> {
         self.find_inline(id)
     }
 
     #[inline(always)]
-    pub(super) fn find_inline(&mut self, id: PartitionId) -> Option<(u32, &mut Partition)> {
+    pub(super) fn find_inline(
+        &mut self,
+        id: PartitionId,
+    ) -> Option<(PartitionSlot, &mut Partition)> {
         let slot = self.roster.get(id)?;
         let (prefetch, is_cold) = (self.prefetch, self.exceed_cache());
         let partition = self.slot(slot);
@@ -336,7 +358,10 @@ impl Partitions {
     }
 
     /// The partition, if this shard has it and its log is there: its storage may have failed, or it may be cut.
-    pub(crate) fn serving(&mut self, id: PartitionId) -> Result<(u32, &mut Partition), ErrorCode> {
+    pub(crate) fn serving(
+        &mut self,
+        id: PartitionId,
+    ) -> Result<(PartitionSlot, &mut Partition), ErrorCode> {
         let (slot, partition) = self
             .find_inline(id)
             .ok_or(ErrorCode::NOT_LEADER_OR_FOLLOWER)?;
@@ -345,7 +370,10 @@ impl Partitions {
     }
 
     /// The partition, if this broker leads it.
-    pub(crate) fn leading(&mut self, id: PartitionId) -> Result<(u32, &mut Partition), ErrorCode> {
+    pub(crate) fn leading(
+        &mut self,
+        id: PartitionId,
+    ) -> Result<(PartitionSlot, &mut Partition), ErrorCode> {
         let (slot, partition) = self.serving(id)?;
         match partition.leadership.leads() {
             true => Ok((slot, partition)),
@@ -353,7 +381,7 @@ impl Partitions {
         }
     }
 
-    pub(crate) fn slot(&mut self, slot: u32) -> &mut Partition {
+    pub(crate) fn slot(&mut self, slot: PartitionSlot) -> &mut Partition {
         occupied(&mut self.slots, slot)
     }
 
@@ -362,7 +390,7 @@ impl Partitions {
         &mut self,
         id: PartitionId,
         epoch: LeaderEpoch,
-    ) -> Result<u32, ErrorCode> {
+    ) -> Result<PartitionSlot, ErrorCode> {
         // As in Kafka the epoch comes first: a follower with outdated metadata may be the leader already.
         let (slot, partition) = self.serving(id)?;
         partition.check_epoch(epoch)?;
@@ -377,13 +405,13 @@ impl Partitions {
         &mut self,
         id: PartitionId,
         epoch: LeaderEpoch,
-    ) -> Result<u32, ErrorCode> {
+    ) -> Result<PartitionSlot, ErrorCode> {
         let (slot, partition) = self.serving(id)?;
         partition.check_epoch(epoch)?;
         Ok(slot)
     }
 
-    pub(crate) fn slot_with_env(&mut self, slot: u32) -> (&mut Partition, &mut ShardEnv) {
+    pub(crate) fn slot_with_env(&mut self, slot: PartitionSlot) -> (&mut Partition, &mut ShardEnv) {
         (occupied(&mut self.slots, slot), &mut self.env)
     }
 
@@ -400,7 +428,7 @@ impl Partitions {
     }
 
     /// A store has taken that many bytes.
-    pub(crate) fn note_staged(&mut self, slot: u32, bytes: u64) {
+    pub(crate) fn note_staged(&mut self, slot: PartitionSlot, bytes: u64) {
         self.note_drive(slot);
         self.gathered_bytes += bytes;
     }
@@ -410,12 +438,12 @@ impl Partitions {
     pub(crate) fn on_completion(
         &mut self,
         now: Now,
-        slot: u32,
+        slot: PartitionSlot,
         operation: u32,
         outcome: Outcome<JobOutput>,
         out: &mut Outbox,
     ) -> Option<Event> {
-        let partition = self.slots[slot as usize]
+        let partition = self.slots[slot.index()]
             .as_mut()
             .expect("slots outlive operations");
         if let Outcome::Appended {
@@ -444,7 +472,7 @@ impl Partitions {
     }
 
     /// Begins what a completion has made due.
-    pub(super) fn follow_up(&mut self, now: Now, slot: u32, out: &mut Outbox) {
+    pub(super) fn follow_up(&mut self, now: Now, slot: PartitionSlot, out: &mut Outbox) {
         let partition = occupied(&mut self.slots, slot);
         if partition.store.durability().has_awaited_flushes() {
             self.journals

@@ -1,7 +1,7 @@
 //! Of many partitions few are in the processor's cache, and an append follows a dozen pointers, each a miss that waits
 //! for the one before. A request's partitions are therefore prefetched together, one level of pointers at a time.
 
-use super::partitions::Partitions;
+use super::partitions::{PartitionSlot, Partitions};
 use crate::shard::data::partition::Partition;
 use crate::types::PartitionId;
 use smallvec::SmallVec;
@@ -26,11 +26,11 @@ impl Partitions {
     }
 
     #[inline(never)]
-    fn prefetch_slots(&self, slots: impl Iterator<Item = u32>) {
+    fn prefetch_slots(&self, slots: impl Iterator<Item = PartitionSlot>) {
         let prefetch = self.prefetch;
-        let slots: SmallVec<[u32; PREFETCHED_MAX]> = slots.take(PREFETCHED_MAX).collect();
+        let slots: SmallVec<[PartitionSlot; PREFETCHED_MAX]> = slots.take(PREFETCHED_MAX).collect();
         for slot in &slots {
-            let partition = &raw const self.slots[*slot as usize];
+            let partition = &raw const self.slots[slot.index()];
             prefetch(partition.cast(), size_of::<Partition>());
         }
         for slot in slots {

@@ -1,6 +1,6 @@
 //! Records the corrupt and missing ranges that reads, uploads and scrubs find. `shard/integrity` repairs them.
 
-use super::partitions::Partitions;
+use super::partitions::{PartitionSlot, Partitions};
 use crate::integrity::FileCheck;
 use crate::log::Corruption;
 use crate::mail::ReplicaNews;
@@ -18,7 +18,7 @@ impl Partitions {
         self.env.replica_news.push(ReplicaNews::LeaderRequests);
     }
 
-    pub(crate) fn add_corruption(&mut self, slot: u32, corruption: Corruption) {
+    pub(crate) fn add_corruption(&mut self, slot: PartitionSlot, corruption: Corruption) {
         let has_schemas = self.takes_conditions(slot);
         let partition = self.slot(slot);
         let (id, topic) = (partition.id, &partition.topic);
@@ -54,7 +54,7 @@ impl Partitions {
     }
 
     /// A segment file could not be opened, and may have been removed.
-    pub(crate) fn request_file_check(&mut self, slot: u32) {
+    pub(crate) fn request_file_check(&mut self, slot: PartitionSlot) {
         let partition = self.slot(slot);
         let (id, store) = (partition.id, &mut partition.store);
         let integrity = store.integrity();
@@ -65,7 +65,7 @@ impl Partitions {
     }
 
     /// A closed segment ends before the next begins.
-    pub(crate) fn add_gap(&mut self, slot: u32, gap: Corruption) {
+    pub(crate) fn add_gap(&mut self, slot: PartitionSlot, gap: Corruption) {
         let partition = self.slot(slot);
         let (id, store) = (partition.id, &mut partition.store);
         if !store.integrity().suspects_gap_behind(gap.segment)

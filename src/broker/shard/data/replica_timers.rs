@@ -4,6 +4,7 @@
 use super::slot_set::SlotSet;
 use crate::config::BrokerConfig;
 use crate::replica::SILENT_CHECKS;
+use crate::shard::data::PartitionSlot;
 use crate::types::Now;
 
 /// How often followers that may have fallen behind are looked for at least, in microseconds.
@@ -28,7 +29,13 @@ pub(crate) struct ReplicaTimers {
 
 impl ReplicaTimers {
     /// The high watermark of a replicated partition may have moved.
-    pub(crate) fn on_commit(&mut self, now: Now, slot: u32, is_led: bool, config: &BrokerConfig) {
+    pub(crate) fn on_commit(
+        &mut self,
+        now: Now,
+        slot: PartitionSlot,
+        is_led: bool,
+        config: &BrokerConfig,
+    ) {
         self.uncheckpointed.insert(slot);
         if self.high_watermarks_due_us.is_none() {
             let interval_ms = config.high_watermark_checkpoint_ms.unsigned_abs();
@@ -41,7 +48,7 @@ impl ReplicaTimers {
     }
 
     /// Includes a led partition in the next ISR check, which is made by `due_us` at the latest.
-    pub(crate) fn schedule_isr_check(&mut self, now: Now, slot: u32, due_us: u64) {
+    pub(crate) fn schedule_isr_check(&mut self, now: Now, slot: PartitionSlot, due_us: u64) {
         self.isr_checks.insert(slot);
         self.silence_checked_us.get_or_insert(now.monotonic_us);
         let due_us = due_us.min(now.monotonic_us + FOLLOWERS_LOOK_US);
@@ -56,7 +63,7 @@ impl ReplicaTimers {
     }
 
     /// Begins an ISR check, and returns the partitions that it visits.
-    pub(crate) fn take_isr_checks(&mut self, config: &BrokerConfig) -> Vec<u32> {
+    pub(crate) fn take_isr_checks(&mut self, config: &BrokerConfig) -> Vec<PartitionSlot> {
         self.followers_due_us = self.silence_due_us(config);
         self.isr_checks.take()
     }
@@ -90,7 +97,7 @@ impl ReplicaTimers {
         self.high_watermarks_due_us
     }
 
-    pub(crate) fn take_uncheckpointed(&mut self) -> Vec<u32> {
+    pub(crate) fn take_uncheckpointed(&mut self) -> Vec<PartitionSlot> {
         self.high_watermarks_due_us = None;
         self.uncheckpointed.take()
     }

@@ -1,6 +1,7 @@
 //! Where a shard keeps which partition. Every part of every request looks one up, so a look-up among many
 //! partitions touches a few lines of memory and not the path through a tree of all ids.
 
+use crate::shard::data::PartitionSlot;
 use crate::sorted::SortedMap;
 use crate::types::{PartitionId, PartitionIndex, TopicId};
 use std::sync::atomic::AtomicUsize;
@@ -9,7 +10,7 @@ use std::sync::atomic::Ordering::Relaxed;
 /// The index of no list.
 const NO_LIST: usize = usize::MAX;
 /// In a table: the partition has to be searched for.
-const NO_SLOT: u32 = u32::MAX;
+const NO_SLOT: PartitionSlot = PartitionSlot(u32::MAX);
 /// The length that a table may have before its first partition, and what each adds to that.
 const TABLE_BASE: usize = 128;
 const TABLE_PER_PARTITION: usize = 128;
@@ -17,9 +18,9 @@ const TABLE_PER_PARTITION: usize = 128;
 /// The slots of a shard's partitions, in the order of the partitions.
 pub(super) struct Roster {
     /// Each topic's, in the order of their indexes.
-    lists: Vec<Vec<(PartitionIndex, u32)>>,
+    lists: Vec<Vec<(PartitionIndex, PartitionSlot)>>,
     /// For each list: the slots by partition index, except for indexes that would make it too sparse.
-    tables: Vec<Vec<u32>>,
+    tables: Vec<Vec<PartitionSlot>>,
     free_lists: Vec<usize>,
     topics: SortedMap<TopicId, usize>,
     /// The topic of each list that is in use.
@@ -53,7 +54,7 @@ impl Roster {
 
     /// The partition's slot.
     #[inline]
-    pub(crate) fn get(&self, id: PartitionId) -> Option<u32> {
+    pub(crate) fn get(&self, id: PartitionId) -> Option<PartitionSlot> {
         let recent = self.recent.load(Relaxed);
         if self.owners.get(recent) == Some(&id.topic)
             && let Some(slot) = self.in_place(recent, id.index)
@@ -64,7 +65,7 @@ impl Roster {
     }
 
     #[inline(never)]
-    fn find(&self, id: PartitionId) -> Option<u32> {
+    fn find(&self, id: PartitionId) -> Option<PartitionSlot> {
         let list = self.list_of(id.topic)?;
         self.in_place(list, id.index).or_else(|| {
             let of_topic = &self.lists[list];
@@ -74,13 +75,13 @@ impl Roster {
 
     /// The slot of a partition that is in its table.
     #[inline]
-    fn in_place(&self, list: usize, index: PartitionIndex) -> Option<u32> {
+    fn in_place(&self, list: usize, index: PartitionIndex) -> Option<PartitionSlot> {
         let slot = *self.tables.get(list)?.get(index.0 as usize)?;
         (slot != NO_SLOT).then_some(slot)
     }
 
     /// Takes in a partition, in the place of what may have been there.
-    pub(crate) fn insert(&mut self, id: PartitionId, slot: u32) {
+    pub(crate) fn insert(&mut self, id: PartitionId, slot: PartitionSlot) {
         let list = *self.topics.entry(id.topic).or_insert_with(|| {
             self.free_lists.pop().unwrap_or_else(|| {
                 self.lists.push(Vec::new());
@@ -125,7 +126,7 @@ impl Roster {
     }
 
     /// Strikes off a topic; returns the slots of its partitions.
-    pub(crate) fn remove(&mut self, topic: TopicId) -> Vec<u32> {
+    pub(crate) fn remove(&mut self, topic: TopicId) -> Vec<PartitionSlot> {
         let Some(list) = self.topics.remove(&topic) else {
             return Vec::new();
         };
@@ -143,7 +144,7 @@ impl Roster {
     }
 
     /// All slots.
-    pub(super) fn slots(&self) -> impl Iterator<Item = u32> {
+    pub(super) fn slots(&self) -> impl Iterator<Item = PartitionSlot> {
         self.topics
             .values()
             .flat_map(|list| &self.lists[*list])
@@ -155,7 +156,7 @@ impl Roster {
         &self,
         topic: TopicId,
         first: PartitionIndex,
-    ) -> impl Iterator<Item = (PartitionIndex, u32)> {
+    ) -> impl Iterator<Item = (PartitionIndex, PartitionSlot)> {
         let all = self
             .list_of(topic)
             .map_or(&[][..], |list| &self.lists[list]);
@@ -164,7 +165,10 @@ impl Roster {
     }
 }
 
-fn search(of_topic: &[(PartitionIndex, u32)], index: PartitionIndex) -> Result<usize, usize> {
+fn search(
+    of_topic: &[(PartitionIndex, PartitionSlot)],
+    index: PartitionIndex,
+) -> Result<usize, usize> {
     of_topic.binary_search_by_key(&index, |(index, _)| *index)
 }
 
@@ -185,12 +189,12 @@ mod tests {
             .chain(gaps.map(|index| test_partition(2, index)))
             .collect();
         for (slot, id) in ids.iter().enumerate().rev() {
-            roster.insert(*id, slot as u32);
+            roster.insert(*id, PartitionSlot(slot as u32));
         }
         for (slot, id) in ids.iter().enumerate() {
-            assert_eq!(roster.get(*id), Some(slot as u32), "{id:?}");
+            assert_eq!(roster.get(*id), Some(PartitionSlot(slot as u32)), "{id:?}");
         }
-        assert!(roster.slots().eq(0..ids.len() as u32));
+        assert!(roster.slots().eq((0..ids.len() as u32).map(PartitionSlot)));
         for absent in [
             test_partition(1, 0),
             test_partition(1, 402),
@@ -208,19 +212,19 @@ mod tests {
     fn a_topic_is_walked_from_a_partition_on_and_goes_as_a_whole() {
         let mut roster = Roster::new();
         for (slot, index) in [7, 3, 5].into_iter().enumerate() {
-            roster.insert(test_partition(1, index), slot as u32);
+            roster.insert(test_partition(1, index), PartitionSlot(slot as u32));
         }
-        roster.insert(test_partition(2, 0), 9);
+        roster.insert(test_partition(2, 0), PartitionSlot(9));
         let walk = |roster: &Roster, first| -> Vec<_> {
             let from_there = roster.of_topic(Uuid([1; 16]), PartitionIndex(first));
-            from_there.map(|(index, slot)| (index.0, slot)).collect()
+            from_there.map(|(index, slot)| (index.0, slot.0)).collect()
         };
         assert_eq!(walk(&roster, 0), [(3, 1), (5, 2), (7, 0)]);
         assert_eq!(walk(&roster, 4), [(5, 2), (7, 0)]);
         assert_eq!(walk(&roster, 8), []);
-        assert_eq!(roster.remove(Uuid([1; 16])), [1, 2, 0]);
+        assert_eq!(roster.remove(Uuid([1; 16])), [1, 2, 0].map(PartitionSlot));
         assert_eq!(walk(&roster, 0), []);
-        assert_eq!(roster.get(test_partition(2, 0)), Some(9));
+        assert_eq!(roster.get(test_partition(2, 0)), Some(PartitionSlot(9)));
         assert!(roster.remove(Uuid([1; 16])).is_empty());
     }
 }

@@ -1,5 +1,6 @@
 //! The partitions that have written lately, for the check of pending writes and for the samples of their work.
 
+use crate::shard::data::PartitionSlot;
 use crate::shard::data::slot_set::SlotSet;
 use crate::types::Now;
 
@@ -22,13 +23,13 @@ impl Writers {
 
     /// Has the next check of pending writes include that slot.
     #[inline]
-    pub(crate) fn insert(&mut self, now: Now, slot: u32) {
+    pub(crate) fn insert(&mut self, now: Now, slot: PartitionSlot) {
         self.slots.insert(slot);
         self.check_us
             .get_or_insert(now.monotonic_us + WRITE_CHECK_US);
     }
 
-    pub(crate) fn take(&mut self) -> Vec<u32> {
+    pub(crate) fn take(&mut self) -> Vec<PartitionSlot> {
         self.check_us = None;
         let writers = self.slots.take();
         writers.iter().for_each(|slot| self.unsampled.insert(*slot));

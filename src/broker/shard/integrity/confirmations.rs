@@ -6,7 +6,7 @@
 use super::rewrite_indexes;
 use crate::log::RetentionRules;
 use crate::mail::Outbox;
-use crate::shard::data::{Activity, Partition, Partitions, Readers};
+use crate::shard::data::{Activity, Partition, PartitionSlot, Partitions, Readers};
 use crate::sorted::SortedSet;
 use crate::store::integrity::{Verification, Verified, VerifyStep};
 use crate::types::{Now, Offset, PartitionId, Timestamp};
@@ -131,7 +131,7 @@ impl Confirmations {
         readers: &mut Readers,
         now: Now,
         out: &mut Outbox,
-    ) -> Vec<(Waiter, u32)> {
+    ) -> Vec<(Waiter, PartitionSlot)> {
         if std::mem::take(&mut self.has_overdue_reads) {
             readers.refuse_unconfirmed_reads(partitions, out);
         }

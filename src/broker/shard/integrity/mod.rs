@@ -15,7 +15,7 @@ pub(crate) use scrubber::{Progress as ScrubProgress, Scrubber, rewrite_indexes};
 use crate::io::Pieces;
 use crate::log::Corruption;
 use crate::mail::Outbox;
-use crate::shard::data::{Partitions, REMOTE_TIER, Readers};
+use crate::shard::data::{PartitionSlot, Partitions, REMOTE_TIER, Readers};
 use crate::types::{LeaderEpoch, NodeId, Now, Offset, PartitionId};
 use bytes::Bytes;
 
@@ -31,11 +31,17 @@ pub(crate) struct IntegrityService {
 #[must_use]
 pub(crate) enum Step {
     /// Tell the controller where the log ends in that leader epoch.
-    Report { slot: u32, epoch: LeaderEpoch },
+    Report {
+        slot: PartitionSlot,
+        epoch: LeaderEpoch,
+    },
     /// Append these batches as a follower does, and then take up the pending role.
-    Append { slot: u32, batches: Pieces },
+    Append {
+        slot: PartitionSlot,
+        batches: Pieces,
+    },
     /// Take up the pending role.
-    TakeRole { slot: u32 },
+    TakeRole { slot: PartitionSlot },
     /// Have the copier begin the search of the remote tier that the log has requested.
     SearchRemote { id: PartitionId },
     /// Open the log again, which ends at `end`, so that it takes in its new segments.
@@ -44,7 +50,7 @@ pub(crate) enum Step {
 
 impl IntegrityService {
     /// Begins to repair what opening a log has found.
-    pub(crate) fn on_log_opened(&mut self, partitions: &mut Partitions, slot: u32) {
+    pub(crate) fn on_log_opened(&mut self, partitions: &mut Partitions, slot: PartitionSlot) {
         let partition = partitions.slot(slot);
         let (id, Some(damage)) = (partition.id, partition.store.take_damage()) else {
             return;

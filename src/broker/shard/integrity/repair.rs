@@ -5,7 +5,7 @@ use crate::batch::Header;
 use crate::integrity::{GapVerdict, Patch};
 use crate::log::Corruption;
 use crate::mail::{ControlMessage, Outbox, QuarantineEvent};
-use crate::shard::data::{Activity, Partitions, REMOTE_TIER};
+use crate::shard::data::{Activity, PartitionSlot, Partitions, REMOTE_TIER};
 use crate::store::gaps::{AddSegment, ForgetGap};
 use crate::store::integrity::Overwrite;
 use crate::store::splice::Splice;
@@ -102,7 +102,7 @@ fn warn_of_missing(directory: &Path, topic: &str, id: PartitionId, offsets: Rang
     );
 }
 
-fn forget_gap(partitions: &mut Partitions, slot: u32, gap: Corruption, out: &mut Outbox) {
+fn forget_gap(partitions: &mut Partitions, slot: PartitionSlot, gap: Corruption, out: &mut Outbox) {
     let (partition, env) = partitions.slot_with_env(slot);
     partition.state.begin(Activity::Repair);
     let (id, directory) = (partition.id, partition.store.directory().to_owned());
@@ -245,7 +245,7 @@ pub(super) fn repair(
 fn splice(
     partitions: &mut Partitions,
     now: Now,
-    (slot, corruption): (u32, Corruption),
+    (slot, corruption): (PartitionSlot, Corruption),
     source: NodeId,
     records: Bytes,
     out: &mut Outbox,

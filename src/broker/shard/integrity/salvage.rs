@@ -15,7 +15,7 @@ use crate::io::Pieces;
 use crate::log::Continuation;
 use crate::mail::{Outbox, ReplicaNews};
 use crate::mutation::bug::Bug;
-use crate::shard::data::{Activity, Partition, Partitions, Turn};
+use crate::shard::data::{Activity, Partition, PartitionSlot, Partitions, Turn};
 use crate::sorted::SortedMap;
 use crate::store::quarantine::{QuarantinedTail, ReadTails};
 use crate::types::{LeaderEpoch, NodeId, Now, Offset, PartitionId};
@@ -157,7 +157,7 @@ impl Salvages {
         &mut self,
         partitions: &mut Partitions,
         now: Now,
-        slot: u32,
+        slot: PartitionSlot,
         out: &mut Outbox,
     ) {
         let (partition, env) = partitions.slot_with_env(slot);
@@ -260,7 +260,12 @@ impl Salvages {
         })
     }
 
-    fn append(&mut self, partitions: &mut Partitions, slot: u32, batches: &[u8]) -> Option<Step> {
+    fn append(
+        &mut self,
+        partitions: &mut Partitions,
+        slot: PartitionSlot,
+        batches: &[u8],
+    ) -> Option<Step> {
         let (partition, env) = partitions.slot_with_env(slot);
         if !is_elected(partition) {
             partition.state.set_pending_role(Turn::Report);

@@ -6,7 +6,7 @@
 use crate::job::jobs;
 use crate::log::{FileKind, OpenTransactions, file_name};
 use crate::mail::Outbox;
-use crate::shard::data::{Activity, Partitions, Readers};
+use crate::shard::data::{Activity, PartitionSlot, Partitions, Readers};
 use crate::sorted::SortedMap;
 use crate::store::files;
 use crate::store::integrity::{RewriteIndexes, Verification, Verified, VerifyStep};
@@ -46,7 +46,7 @@ pub(crate) struct Scrubber {
     /// The partition and the end of the last scrubbed segment, and the transactions that are open there.
     open_transactions: Option<((PartitionId, Offset), OpenTransactions)>,
     /// The slot that is being scrubbed, or at which the search continues.
-    slot: u32,
+    slot: PartitionSlot,
     /// When that is due, in microseconds.
     search_us: u64,
     has_started: bool,
@@ -150,9 +150,9 @@ impl Scrubber {
         };
         let has_started = std::mem::replace(&mut self.has_started, true);
         for _ in 0..SLOTS_PER_TURN {
-            if !has_started || self.slot >= partitions.slot_count() {
+            if !has_started || self.slot.0 >= partitions.slot_count() {
                 (self.slot, self.search_us) = (
-                    0,
+                    PartitionSlot(0),
                     now.monotonic_us + interval_ms.clamp(100, SEARCH_MS) * 1000,
                 );
                 return;
@@ -160,7 +160,7 @@ impl Scrubber {
             if self.visit(partitions, now, interval_ms, out) {
                 return;
             }
-            self.slot += 1;
+            self.slot.0 += 1;
         }
         self.search_us = now.monotonic_us + 1000;
     }
@@ -369,7 +369,7 @@ impl Scrubber {
 
 pub(crate) fn rewrite_indexes(
     partitions: &mut Partitions,
-    slot: u32,
+    slot: PartitionSlot,
     segment: Offset,
     indexes: Vec<(FileKind, Vec<u8>)>,
     out: &mut Outbox,

@@ -13,6 +13,7 @@ use crate::io::File;
 use crate::mail::{Mail, Outbox};
 use crate::metadata::versions;
 use crate::shard::Shard;
+use crate::shard::data::PartitionSlot;
 use crate::store::is_of_the_disk;
 use crate::types::{ShardId, Uuid};
 use std::io;
@@ -41,7 +42,13 @@ impl Shard {
     }
 
     /// A partition's storage has failed. Where the disk is at fault, all shards learn of it.
-    pub(crate) fn partition_failed(&mut self, slot: u32, why: &str, disk: bool, out: &mut Outbox) {
+    pub(crate) fn partition_failed(
+        &mut self,
+        slot: PartitionSlot,
+        why: &str,
+        disk: bool,
+        out: &mut Outbox,
+    ) {
         let log_dir = self.partitions.slot(slot).log_dir;
         self.out_of_service(slot, why, disk, out);
         self.upkeep
@@ -54,7 +61,7 @@ impl Shard {
 
     /// A partition's store is offline: requests that wait for it end, another replica is to lead, and the leader that it
     /// follows is not asked for more.
-    fn out_of_service(&mut self, slot: u32, why: &str, disk: bool, out: &mut Outbox) {
+    fn out_of_service(&mut self, slot: PartitionSlot, why: &str, disk: bool, out: &mut Outbox) {
         let (partition, env) = self.partitions.slot_with_env(slot);
         let (id, node) = (partition.id, env.config.node_id);
         tell_of_missing(id, true, out);
@@ -91,7 +98,7 @@ impl Shard {
         if !self.partitions.env_mut().failed_dirs.insert(log_dir) {
             return;
         }
-        for slot in 0..self.partitions.slot_count() {
+        for slot in self.partitions.all_slots() {
             let Some(partition) = self.partitions.get_mut(slot) else {
                 continue;
             };
@@ -139,13 +146,18 @@ impl Shard {
     }
 
     /// Answers those that wait for records that are not in the log, for that reason.
-    pub(crate) fn appends_failed(&mut self, slot: u32, why: &str, out: &mut Outbox) {
+    pub(crate) fn appends_failed(&mut self, slot: PartitionSlot, why: &str, out: &mut Outbox) {
         self.partitions.fail_appends(slot, why, out);
         self.coordinators
             .group_appends_failed(&mut self.partitions, slot, out);
     }
 
-    pub(crate) fn checkpoints_corrected(&mut self, slot: u32, is_written: bool, out: &mut Outbox) {
+    pub(crate) fn checkpoints_corrected(
+        &mut self,
+        slot: PartitionSlot,
+        is_written: bool,
+        out: &mut Outbox,
+    ) {
         let store = &mut self.partitions.slot(slot).store;
         store.resume_appends();
         if !is_written && !store.is_offline() {

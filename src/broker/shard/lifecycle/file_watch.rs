@@ -10,7 +10,7 @@ use crate::io::{Inode, Inodes, Presence};
 use crate::job::jobs;
 use crate::mail::Outbox;
 use crate::shard::Shard;
-use crate::shard::data::{Activity, OpenJournalFile, Partition, Partitions};
+use crate::shard::data::{Activity, OpenJournalFile, Partition, PartitionSlot, Partitions};
 use crate::sorted::SortedMap;
 use crate::store::journal::JournalKind;
 use crate::store::removed_segments::{DirectoryStamp, InspectLogs, Inspection, StatDirectories};
@@ -92,7 +92,7 @@ impl Shard {
             }
         }
         let mut batches: SortedMap<usize, (Vec<PartitionId>, StatDirectories)> = SortedMap::new();
-        for partition in slots.filter_map(|slot| self.partitions.get(slot)) {
+        for partition in slots.filter_map(|slot| self.partitions.get(PartitionSlot(slot))) {
             let Some(inodes) = partition.store.inodes() else {
                 continue;
             };
@@ -222,14 +222,8 @@ impl Shard {
             ledger: ledger.clone(),
             inodes,
         };
-        let then = move |shard: &mut Shard,
-                         _: &mut (),
-                         now,
-                         (journals, inode): (
-            Vec<(OpenJournalFile, Presence)>,
-            io::Result<Inode>,
-        ),
-                         out: &mut Outbox| {
+        let then = move |shard: &mut Shard, _: &mut (), now, found: Found, out: &mut Outbox| {
+            let (journals, inode) = found;
             if !shard.end_file_check(log_dir) {
                 return;
             }
@@ -274,15 +268,21 @@ impl Shard {
 }
 
 /// The partition, if its files should be what its log says.
-fn checkable(partitions: &mut Partitions, id: PartitionId) -> Option<(u32, &mut Partition)> {
+fn checkable(
+    partitions: &mut Partitions,
+    id: PartitionId,
+) -> Option<(PartitionSlot, &mut Partition)> {
     let found = partitions.find(id);
     found.filter(|(_, it)| it.state.is_serving() && it.may_begin(Activity::Scrub))
 }
 
+/// What has become of each journal, and the inode of their ledger.
+type Found = (Vec<(OpenJournalFile, Presence)>, io::Result<Inode>);
+
 jobs! {
-    /// Returns what has become of each journal, and the inode of their ledger.
+    /// Looks for the files of a log directory's journals.
     FindJournals(disk, journals: Vec<OpenJournalFile>, ledger: PathBuf, inodes: &'static Inodes)
-        in Bulk -> (Vec<(OpenJournalFile, Presence)>, io::Result<Inode>)
+        in Bulk -> Found
     {
         let found = journals.into_iter().map(|journal| {
             let presence = Presence::of(disk, &journal.file, &journal.path);

@@ -17,7 +17,7 @@ use crate::metadata::{
 use crate::mutation::{Mutation, planted};
 use crate::shard::Shard;
 use crate::shard::coordinators::configure_coordinator;
-use crate::shard::data::{Activity, Flushes, Leadership, Life, Partition};
+use crate::shard::data::{Activity, Flushes, Leadership, Life, Partition, PartitionSlot};
 use crate::shard::replication::meet_brokers;
 use crate::shard::upkeep::{correct_checkpoints, delay_compaction, delay_retention};
 use crate::shard_env::{log_config, required_ids, topic_config, topic_tiering};
@@ -93,7 +93,7 @@ impl Shard {
         let ledger = self.partitions.env().ledgers[found.log_dir].clone();
         let known = self.partitions.env().known_log_dir(found.log_dir);
         let slot = self.partitions.insert(|slot| {
-            let mut store = Store::new(slot, found.directory, log, active, recovery_point);
+            let mut store = Store::new(slot.0, found.directory, log, active, recovery_point);
             store.set_log_dir(found.log_dir, known, ledger, found.id);
             store.configure(log_config);
             Partition::new(
@@ -118,7 +118,7 @@ impl Shard {
     }
 
     /// Puts its topic's settings into force for a partition.
-    pub(crate) fn configure(&mut self, now: Now, slot: u32, config: &Arc<TopicConfig>) {
+    pub(crate) fn configure(&mut self, now: Now, slot: PartitionSlot, config: &Arc<TopicConfig>) {
         let id = self.partitions.slot(slot).id;
         let log_config = log_config(&self.partitions.env().config, config, id);
         let log_config = self.lifecycle.log_configs.share(log_config);
@@ -137,7 +137,7 @@ impl Shard {
         configure_coordinator(&mut self.partitions, slot);
     }
 
-    fn configure_batch_rules(&mut self, slot: u32) {
+    fn configure_batch_rules(&mut self, slot: PartitionSlot) {
         let (partition, env) = self.partitions.slot_with_env(slot);
         let required = required_ids(&env.config, &env.newest_image, &partition.topic);
         let settings = env.newest_image.mirror_settings(&partition.topic);
@@ -149,7 +149,7 @@ impl Shard {
         partition.set_batch_rules(required, mirror, takes_conditions);
     }
 
-    fn configure_tiering(&mut self, slot: u32) {
+    fn configure_tiering(&mut self, slot: PartitionSlot) {
         let (partition, env) = self.partitions.slot_with_env(slot);
         let tiering = topic_tiering(&env.config, &env.newest_image, &partition.topic);
         if partition.tiering.as_deref() != tiering.as_ref() {
@@ -631,7 +631,7 @@ impl Shard {
         1
     }
 
-    fn retire(&mut self, install: u64, slot: u32, out: &mut Outbox) {
+    fn retire(&mut self, install: u64, slot: PartitionSlot, out: &mut Outbox) {
         let partition = self.partitions.slot(slot);
         partition.state.enter(Life::Dying { install });
         let id = partition.id;
@@ -644,7 +644,7 @@ impl Shard {
     }
 
     /// Sets the directory of a dying partition aside once nothing of it is in flight.
-    pub(super) fn bury_when_quiet(&mut self, slot: u32, out: &mut Outbox) {
+    pub(super) fn bury_when_quiet(&mut self, slot: PartitionSlot, out: &mut Outbox) {
         let partition = self.partitions.slot(slot);
         let Life::Dying { install } = partition.state.life() else {
             return;
@@ -735,7 +735,7 @@ impl Shard {
     }
 
     /// Takes a partition out of its slot. No client is left waiting for it.
-    pub(super) fn vacate(&mut self, slot: u32, out: &mut Outbox) -> Partition {
+    pub(super) fn vacate(&mut self, slot: PartitionSlot, out: &mut Outbox) -> Partition {
         self.replicator().send_clients_away(slot, out);
         self.upkeep.cleaner.forget_store(&mut self.partitions, slot);
         let partition = self.partitions.remove(slot, out);

@@ -3,7 +3,7 @@
 use super::install::is_candidate;
 use crate::mail::Outbox;
 use crate::shard::Shard;
-use crate::shard::data::{Activity, Life, MoveStep, Partitions};
+use crate::shard::data::{Activity, Life, MoveStep, PartitionSlot, Partitions};
 use crate::shard::replication::follower_failed;
 use crate::shard::upkeep::durable;
 use crate::store::{Placed, is_of_the_disk};
@@ -20,7 +20,7 @@ impl Shard {
     }
 
     /// Closes the log. A leader first writes the batches that it has accepted, and holds later ones. Readers come again.
-    pub(crate) fn close_to_move(&mut self, now: Now, slot: u32, out: &mut Outbox) {
+    pub(crate) fn close_to_move(&mut self, now: Now, slot: PartitionSlot, out: &mut Outbox) {
         let partition = self.partitions.slot(slot);
         partition
             .state
@@ -38,7 +38,11 @@ impl Shard {
 
     /// Closes a leader's log that has waited for its last batches. Returns whether the partition has become quiet.
     #[cold]
-    pub(super) fn shut_to_move_if_written(&mut self, slot: u32, out: &mut Outbox) -> bool {
+    pub(super) fn shut_to_move_if_written(
+        &mut self,
+        slot: PartitionSlot,
+        out: &mut Outbox,
+    ) -> bool {
         if !self.partitions.shut_for_switch(slot, out) {
             return false;
         }
@@ -46,7 +50,7 @@ impl Shard {
         self.partitions.slot(slot).is_quiet()
     }
 
-    fn on_shut_to_move(&mut self, slot: u32, out: &mut Outbox) {
+    fn on_shut_to_move(&mut self, slot: PartitionSlot, out: &mut Outbox) {
         if self.partitions.slot(slot).store.log().staged() == 0 {
             follower_failed(&mut self.partitions, slot);
         }
@@ -54,7 +58,7 @@ impl Shard {
     }
 
     /// Nothing of the partition is in flight.
-    pub(crate) fn go_on_placing(&mut self, slot: u32, step: MoveStep, out: &mut Outbox) {
+    pub(crate) fn go_on_placing(&mut self, slot: PartitionSlot, step: MoveStep, out: &mut Outbox) {
         if let Some((job, log_dir)) =
             self.upkeep
                 .moves
@@ -71,7 +75,14 @@ impl Shard {
     }
 
     /// The log lies in its new place; or it does not, and goes on where it was.
-    fn placed(&mut self, now: Now, slot: u32, log_dir: usize, placed: Placed, out: &mut Outbox) {
+    fn placed(
+        &mut self,
+        now: Now,
+        slot: PartitionSlot,
+        log_dir: usize,
+        placed: Placed,
+        out: &mut Outbox,
+    ) {
         let Placed {
             moved,
             opened,
@@ -151,7 +162,7 @@ impl Shard {
 }
 
 /// Where a replica's log must end after it was reopened. One outside the ISR and the ELR just fetches what it has lost.
-fn required_end(partitions: &mut Partitions, slot: u32) -> Offset {
+fn required_end(partitions: &mut Partitions, slot: PartitionSlot) -> Offset {
     let partition = partitions.slot(slot);
     let (id, end) = (partition.id, partition.store.log().log_end());
     let assigned = partitions.env().newest_image.partition(id.topic, id.index);

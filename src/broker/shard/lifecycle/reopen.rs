@@ -3,7 +3,7 @@
 use super::missing::MissingPartition;
 use crate::mail::Outbox;
 use crate::shard::Shard;
-use crate::shard::data::Life;
+use crate::shard::data::{Life, PartitionSlot};
 use crate::shard::replication::{Step, follower_moved};
 use crate::store::{LoadFault, Remembered};
 use crate::types::Now;
@@ -19,7 +19,7 @@ impl Shard {
         }
     }
 
-    pub(crate) fn serve_again(&mut self, now: Now, slot: u32, out: &mut Outbox) {
+    pub(crate) fn serve_again(&mut self, now: Now, slot: PartitionSlot, out: &mut Outbox) {
         let partition = self.partitions.slot(slot);
         partition.state.enter(Life::Serving);
         let topic = partition.topic.clone();
@@ -40,7 +40,7 @@ impl Shard {
     pub(crate) fn lose_store(
         &mut self,
         now: Now,
-        slot: u32,
+        slot: PartitionSlot,
         (directory, remembered): (PathBuf, Remembered),
         fault: &LoadFault,
         out: &mut Outbox,

@@ -76,7 +76,7 @@ impl Shard {
             config.retention_clock != self.partitions.env().config.retention_clock;
         self.partitions.env_mut().config = config;
         let mut by_topic = SortedMap::new();
-        for slot in 0..self.partitions.slot_count() {
+        for slot in self.partitions.all_slots() {
             let Some(partition) = self.partitions.get(slot) else {
                 continue;
             };

@@ -4,12 +4,12 @@
 use super::Lifecycle;
 use crate::mail::{ClosedLog, Mail, Outbox, StopStep};
 use crate::shard::Shard;
-use crate::shard::data::{Activity, Life, Partitions};
+use crate::shard::data::{Activity, Life, PartitionSlot, Partitions};
 use crate::shard::replication::Shutdown;
 use crate::shard_env::Stopping;
 use crate::types::{Now, Offset, ShardId};
 
-fn close_when_quiet(partitions: &mut Partitions, slot: u32, out: &mut Outbox) {
+fn close_when_quiet(partitions: &mut Partitions, slot: PartitionSlot, out: &mut Outbox) {
     let partition = partitions.slot(slot);
     partition.store.close_staging(&mut out.operations);
     if !partition.is_quiet() || !partition.may_begin(Activity::Shutdown) {
@@ -29,9 +29,11 @@ fn has_closed_all(partitions: &mut Partitions) -> bool {
     let open = (open_slot..partitions.slot_count())
         .chain(0..open_slot)
         .find(|slot| {
-            partitions.get(*slot).is_some_and(|partition| {
-                partition.state.life() != Life::Closed || !partition.is_quiet()
-            })
+            partitions
+                .get(PartitionSlot(*slot))
+                .is_some_and(|partition| {
+                    partition.state.life() != Life::Closed || !partition.is_quiet()
+                })
         });
     partitions.env_mut().stopping = Stopping::Closing {
         open_slot: open.unwrap_or(0),
@@ -75,7 +77,8 @@ impl Shard {
             StopStep::Close => {
                 self.partitions.env_mut().drop_detached();
                 self.partitions.env_mut().stopping = Stopping::Closing { open_slot: 0 };
-                let slots: Vec<u32> = self.partitions.listed().map(|(slot, _)| slot).collect();
+                let slots: Vec<PartitionSlot> =
+                    self.partitions.listed().map(|(slot, _)| slot).collect();
                 for slot in slots {
                     self.upkeep
                         .cleaner
@@ -94,7 +97,7 @@ impl Shard {
     }
 
     /// Goes on with what waited for this partition to have nothing in flight.
-    pub(crate) fn slot_is_quiet(&mut self, slot: u32, out: &mut Outbox) {
+    pub(crate) fn slot_is_quiet(&mut self, slot: PartitionSlot, out: &mut Outbox) {
         let stopping = matches!(self.partitions.env().stopping, Stopping::Closing { .. });
         let partition = self.partitions.slot(slot);
         if partition.store.is_staging() && (stopping || !partition.state.is_serving()) {
@@ -135,7 +138,7 @@ impl Shard {
 }
 
 impl Shutdown for Lifecycle {
-    fn close_log(&mut self, partitions: &mut Partitions, slot: u32, out: &mut Outbox) {
+    fn close_log(&mut self, partitions: &mut Partitions, slot: PartitionSlot, out: &mut Outbox) {
         close_when_quiet(partitions, slot, out);
         self.report_closed(partitions, out);
     }

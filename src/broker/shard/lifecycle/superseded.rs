@@ -3,6 +3,7 @@
 use crate::mail::{Outbox, QuarantineEvent};
 use crate::metadata;
 use crate::shard::Shard;
+use crate::shard::data::PartitionSlot;
 use crate::shard_env::ShardEnv;
 use std::io::{self, ErrorKind};
 
@@ -10,7 +11,7 @@ impl Shard {
     /// Called when the metadata of an open replica has changed, before it takes its new role.
     pub(super) fn delete_superseded_log(
         &mut self,
-        slot: u32,
+        slot: PartitionSlot,
         assigned: &metadata::Partition,
         out: &mut Outbox,
     ) {

@@ -6,6 +6,7 @@
 use crate::controller::cannot_serve;
 use crate::mail::Outbox;
 use crate::shard::Shard;
+use crate::shard::data::PartitionSlot;
 use crate::sorted::SortedMap;
 use crate::types::{PartitionId, TopicId};
 use std::sync::Arc;
@@ -55,7 +56,7 @@ impl Shard {
     }
 
     /// Applies the newest image to a replica whose log is open.
-    pub(super) fn review_open_replica(&mut self, slot: u32, out: &mut Outbox) {
+    pub(super) fn review_open_replica(&mut self, slot: PartitionSlot, out: &mut Outbox) {
         let (partition, env) = self.partitions.slot_with_env(slot);
         if partition.store.is_offline()
             || !cannot_serve(&env.config, &env.newest_image, &partition.topic)

@@ -2,13 +2,14 @@
 
 use super::Replicator;
 use crate::mail::Outbox;
+use crate::shard::data::PartitionSlot;
 use crate::shard::tiers::Resume;
 use crate::types::Now;
 
 impl Replicator<'_> {
     /// Whether the partition's pending role has to wait. [`Replicator::resume_after_archives`] ends that. If not, its
     /// appends may have to.
-    pub(super) fn waits_for_archive(&mut self, now: Now, slot: u32) -> bool {
+    pub(super) fn waits_for_archive(&mut self, now: Now, slot: PartitionSlot) -> bool {
         let (partition, env) = self.partitions.slot_with_env(slot);
         let (id, waits) = (
             partition.id,

@@ -11,7 +11,7 @@
 use super::{FinishedJob, ReplicationService, Replicator, Step};
 use crate::log::{Cut, Log, LogSeed};
 use crate::mail::{CheckpointMail, ControlMessage, Outbox, QuarantineEvent};
-use crate::shard::data::{Activity, CutStep, Leadership, Life};
+use crate::shard::data::{Activity, CutStep, Leadership, Life, PartitionSlot};
 use crate::shard::upkeep::checkpoint_log_start;
 use crate::shard_env::Stopping;
 use crate::store::journal::LogChange;
@@ -71,7 +71,7 @@ impl Replicator<'_> {
     }
 
     /// Continues a truncation if the partition has nothing in flight. A shutdown abandons it.
-    fn advance_truncation(&mut self, slot: u32, out: &mut Outbox) {
+    fn advance_truncation(&mut self, slot: PartitionSlot, out: &mut Outbox) {
         let (partition, env) = self.partitions.slot_with_env(slot);
         let Life::Cutting(step) = partition.state.life() else {
             return;
@@ -119,7 +119,7 @@ impl Replicator<'_> {
     /// The log is there again, shorter; or it is not, and is tried again like one that the start has not opened.
     pub(super) fn reopened(
         &mut self,
-        slot: u32,
+        slot: PartitionSlot,
         cut: Cut,
         loaded: Result<OpenedLog, LoadFault>,
         out: &mut Outbox,
@@ -169,7 +169,7 @@ impl Replicator<'_> {
     /// Gives a partition the store of its reopened log, and ends the swap that the reopening has made.
     pub(crate) fn install_store(
         &mut self,
-        slot: u32,
+        slot: PartitionSlot,
         directory: PathBuf,
         opened: OpenedLog,
         out: &mut Outbox,
@@ -186,7 +186,7 @@ impl Replicator<'_> {
             Some(Swap::Restore(outdated)) => outdated.high_watermark(),
             _ => before.log().high_watermark(),
         });
-        let mut store = Store::new(slot, directory, log, opened.active, opened.recovery_point);
+        let mut store = Store::new(slot.0, directory, log, opened.active, opened.recovery_point);
         let ledger = env.ledgers[partition.log_dir].clone();
         let known = env.known_log_dir(partition.log_dir);
         store.set_log_dir(partition.log_dir, known, ledger, id);
@@ -200,7 +200,7 @@ impl Replicator<'_> {
     }
 
     /// Keeps a truncated log shut until no checkpoint lies beyond its end. On a full disk the write is retried.
-    fn lower_high_watermark_checkpoint(&mut self, slot: u32, out: &mut Outbox) {
+    fn lower_high_watermark_checkpoint(&mut self, slot: PartitionSlot, out: &mut Outbox) {
         let from = self.partitions.env().id;
         let partition = self.partitions.slot(slot);
         partition.state.enter(Life::Cutting(CutStep::Truncated));
@@ -211,7 +211,7 @@ impl Replicator<'_> {
     }
 
     /// Nothing of the partition is in flight.
-    pub(crate) fn go_on_cutting(&mut self, slot: u32, step: CutStep, out: &mut Outbox) {
+    pub(crate) fn go_on_cutting(&mut self, slot: PartitionSlot, step: CutStep, out: &mut Outbox) {
         let partition = self.partitions.slot(slot);
         if partition.store.is_offline() {
             partition.state.enter(Life::Serving);
@@ -237,7 +237,13 @@ impl Replicator<'_> {
         }
     }
 
-    fn reopen_truncated(&mut self, now: Timestamp, slot: u32, cut: Cut, out: &mut Outbox) {
+    fn reopen_truncated(
+        &mut self,
+        now: Timestamp,
+        slot: PartitionSlot,
+        cut: Cut,
+        out: &mut Outbox,
+    ) {
         let partition = self.partitions.slot(slot);
         let id = partition.id;
         partition.state.begin(Activity::Reopen);

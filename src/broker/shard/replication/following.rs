@@ -7,7 +7,7 @@ use crate::mail::{Outbox, ReplicaNews};
 use crate::metrics::Replicated;
 use crate::mutation::bug::Bug;
 use crate::replica::{EpochEnd, Marks, Position};
-use crate::shard::data::{Leadership, Partitions};
+use crate::shard::data::{Leadership, PartitionSlot, Partitions};
 use crate::shard::integrity::Step;
 use crate::shard::upkeep::checkpoint_log_start;
 use crate::store::{FetchFault, Origin};
@@ -17,7 +17,7 @@ use std::ops::Range;
 /// A follower's log has gone on. Its leader is asked for more when nothing is on its way into it, nor onto the
 /// disk where `flush.messages` demands that: the next fetch confirms these records. A pushed replica confirms each
 /// advance of its end offset instead, after that sync.
-pub(crate) fn follower_appended(partitions: &mut Partitions, slot: u32) {
+pub(crate) fn follower_appended(partitions: &mut Partitions, slot: PartitionSlot) {
     let log = partitions.slot(slot).store.log();
     let confirmed = match Bug::PushConfirmedBeforeSync.is_planted() {
         true => log.log_end(),
@@ -51,7 +51,7 @@ pub(crate) fn follower_appended(partitions: &mut Partitions, slot: u32) {
 }
 
 /// What was fetched is not in the log.
-pub(crate) fn follower_failed(partitions: &mut Partitions, slot: u32) {
+pub(crate) fn follower_failed(partitions: &mut Partitions, slot: PartitionSlot) {
     // Earlier pushed records may still wait for their sync, so the replica cannot fetch from its log end yet.
     if partitions.pushed.get(slot).is_some() {
         return Follower { partitions }.return_to_fetch(slot);
@@ -64,7 +64,7 @@ pub(crate) fn follower_failed(partitions: &mut Partitions, slot: u32) {
 }
 
 /// A log that was cut is there again.
-pub(crate) fn follower_moved(partitions: &mut Partitions, slot: u32) {
+pub(crate) fn follower_moved(partitions: &mut Partitions, slot: PartitionSlot) {
     let partition = partitions.slot(slot);
     let position = position(partition.store.log());
     let id = partition.id;

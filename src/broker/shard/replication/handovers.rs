@@ -1,7 +1,7 @@
 //! A leader that cannot append, and that its ISR cannot spare (`health`), still lets another in-sync replica lead: that
 //! one can serve `acks=1`. It waits until its followers have what it has acknowledged, because their disks may be full too.
 
-use crate::shard::data::Partitions;
+use crate::shard::data::{PartitionSlot, Partitions};
 use crate::sorted::SortedMap;
 use crate::types::{LeaderEpoch, Now, Offset, PartitionId};
 
@@ -24,7 +24,12 @@ struct Handover {
 }
 
 impl Handovers {
-    pub(crate) fn cannot_append(&mut self, partitions: &mut Partitions, now: Now, slot: u32) {
+    pub(crate) fn cannot_append(
+        &mut self,
+        partitions: &mut Partitions,
+        now: Now,
+        slot: PartitionSlot,
+    ) {
         let (partition, env) = partitions.slot_with_env(slot);
         let high_watermark = partition.store.log().high_watermark();
         if partition.leadership.leads()

@@ -11,7 +11,7 @@
 use super::stalls::{StallDetector, Writer};
 use crate::mail::{Outbox, ReplicaNews};
 use crate::metadata::{LOST_DIRECTORY, NO_LEADER, STEP_ASIDE_DIRECTORY, versions};
-use crate::shard::data::{Activity, Partitions, WRITE_CHECK_US};
+use crate::shard::data::{Activity, PartitionSlot, Partitions, WRITE_CHECK_US};
 use crate::shard_env::ShardEnv;
 use crate::sorted::SortedMap;
 use crate::types::{Now, PartitionId};
@@ -82,7 +82,7 @@ impl Health {
         partitions: &mut Partitions,
         now: Now,
         out: &mut Outbox,
-    ) -> Vec<u32> {
+    ) -> Vec<PartitionSlot> {
         let mut writers = Vec::new();
         for slot in partitions.writers.take() {
             let Some(partition) = partitions.get(slot) else {
@@ -126,7 +126,7 @@ impl Health {
         &mut self,
         partitions: &mut Partitions,
         now: Now,
-        slot: u32,
+        slot: PartitionSlot,
         symptom: Symptom,
         out: &mut Outbox,
     ) {
@@ -236,7 +236,7 @@ impl Sickness {
         &mut self,
         partitions: &mut Partitions,
         now: Now,
-        slot: u32,
+        slot: PartitionSlot,
         out: &mut Outbox,
     ) -> bool {
         let (partition, env) = partitions.slot_with_env(slot);

@@ -5,7 +5,7 @@ use crate::mail::Outbox;
 use crate::metadata::{self, Image};
 use crate::replica::LeadershipConfig;
 use crate::shard::data::push::Pusher;
-use crate::shard::data::{Leadership, Partitions};
+use crate::shard::data::{Leadership, PartitionSlot, Partitions};
 use crate::types::Now;
 
 /// The shortest time between two checks of a partition's followers, in microseconds.
@@ -15,7 +15,7 @@ const FOLLOWERS_PAUSE_US: u64 = 10_000;
 pub(super) fn take_followers(
     partitions: &mut Partitions,
     now: Now,
-    slot: u32,
+    slot: PartitionSlot,
     assigned: &metadata::Partition,
     image: &Image,
     out: &mut Outbox,
@@ -36,7 +36,10 @@ pub(super) fn take_followers(
     }
 }
 
-pub(super) fn leadership_config(partitions: &mut Partitions, slot: u32) -> LeadershipConfig {
+pub(super) fn leadership_config(
+    partitions: &mut Partitions,
+    slot: PartitionSlot,
+) -> LeadershipConfig {
     let min_insync = partitions.slot(slot).config.insync_replicas_min;
     LeadershipConfig {
         lag_ms_max: u32::try_from(partitions.env().config.replication.lag_ms_max)
@@ -48,7 +51,7 @@ pub(super) fn leadership_config(partitions: &mut Partitions, slot: u32) -> Leade
 /// Brokers or their settings have changed, though nothing was said of the partitions themselves. Where this broker
 /// leads, replicas may join the in-sync set now or not any more, and `min.insync.replicas` may be another.
 pub(crate) fn meet_brokers(partitions: &mut Partitions, now: Now, image: &Image, out: &mut Outbox) {
-    for slot in 0..partitions.slot_count() {
+    for slot in partitions.all_slots() {
         let Some(partition) = partitions.get(slot) else {
             continue;
         };

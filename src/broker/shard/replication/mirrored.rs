@@ -7,7 +7,7 @@ use crate::log::Cut;
 use crate::mail::{FetchBatches, FetchRecords, FetchedBatches, Outbox, RecordRead, Selection};
 use crate::metadata::MirrorRole;
 use crate::mirror::CopyLog;
-use crate::shard::data::{Partition, Turn, select_records};
+use crate::shard::data::{Partition, PartitionSlot, Turn, select_records};
 use crate::shard::upkeep::checkpoint_log_start;
 use crate::shard_env::ShardEnv;
 use crate::store::{FetchFault, Fetched, Origin};
@@ -198,7 +198,7 @@ impl Replicator<'_> {
 
     /// Truncates the records that the mirror service has found not to be the source's, before the replica leads. Returns
     /// whether the log is reopening. The source's records from that offset on have other epochs, so this happens once.
-    pub(super) fn cut_diverged_copy(&mut self, slot: u32, out: &mut Outbox) -> bool {
+    pub(super) fn cut_diverged_copy(&mut self, slot: PartitionSlot, out: &mut Outbox) -> bool {
         let partition = self.partitions.slot(slot);
         let cut = partition.mirror().and_then(|role| role.cut);
         let (Some((offset, first, last)), Some(Turn::Lead(_))) =

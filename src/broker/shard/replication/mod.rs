@@ -36,8 +36,8 @@ pub(crate) use tier::{FetchSeed, Seeds};
 use crate::log::{Cut, LogSeed};
 use crate::mail::Outbox;
 use crate::shard::coordinators::Coordinators;
-use crate::shard::data::Partitions;
 use crate::shard::data::push::Pusher;
+use crate::shard::data::{PartitionSlot, Partitions};
 use crate::shard::integrity::IntegrityService;
 use crate::shard::tiers::Tiers;
 use crate::shard::upkeep::Cleaner;
@@ -79,17 +79,17 @@ pub(crate) struct Replicator<'a> {
 /// Takes over the logs whose truncation a shutdown abandons.
 pub(super) trait Shutdown {
     /// Closes a log that has nothing in flight. After the last one, all partitions leave their slots.
-    fn close_log(&mut self, partitions: &mut Partitions, slot: u32, out: &mut Outbox);
+    fn close_log(&mut self, partitions: &mut Partitions, slot: PartitionSlot, out: &mut Outbox);
 }
 
 /// What `lifecycle` has to do at the end of a truncation.
 #[must_use]
 pub(crate) enum Step {
     /// Serve the partition again.
-    Serve { slot: u32 },
+    Serve { slot: PartitionSlot },
     /// Take the partition offline, and retry loading the log in that directory.
     Fail {
-        slot: u32,
+        slot: PartitionSlot,
         log: (PathBuf, Remembered),
         fault: LoadFault,
     },
@@ -98,7 +98,7 @@ pub(crate) enum Step {
 /// The result of a job that takes a [`Replicator`] to continue.
 pub(crate) enum FinishedJob {
     Reopen {
-        slot: u32,
+        slot: PartitionSlot,
         cut: Cut,
         loaded: Box<Result<OpenedLog, LoadFault>>,
     },

@@ -8,7 +8,7 @@ use crate::metrics::Replicated;
 use crate::mutation::bug::Bug;
 use crate::replica::{FetchPartition, Marks};
 use crate::shard::data::push::{Handle, PushedReplicas, Records, window_bytes};
-use crate::shard::data::{Leadership, Partition};
+use crate::shard::data::{Leadership, Partition, PartitionSlot};
 use crate::shard_env::ShardEnv;
 use crate::store::Origin;
 use crate::types::{LeaderEpoch, Now, Offset, PartitionId};
@@ -143,7 +143,7 @@ impl Follower<'_> {
 
     /// Returns the offset after the batches that the log has accepted.
     #[inline]
-    fn append_batches(&mut self, now: Now, slot: u32, records: Pieces) -> Option<Offset> {
+    fn append_batches(&mut self, now: Now, slot: PartitionSlot, records: Pieces) -> Option<Offset> {
         let crc = self.partitions.short_crc;
         let partition = self.partitions.slot(slot);
         let origin = (partition.mirror()).map_or(Origin::Cluster, |_| Origin::MirrorViaLeader);
@@ -184,7 +184,7 @@ impl Follower<'_> {
     }
 
     #[cold]
-    pub(super) fn return_to_fetch(&mut self, slot: u32) {
+    pub(super) fn return_to_fetch(&mut self, slot: PartitionSlot) {
         self.pushed().end(slot);
         follower_appended(self.partitions, slot);
     }

@@ -8,7 +8,7 @@ use crate::io::Pieces;
 use crate::log::Cut;
 use crate::mail::Outbox;
 use crate::replica::Marks;
-use crate::shard::data::Partition;
+use crate::shard::data::{Partition, PartitionSlot};
 use crate::sorted::SortedMap;
 use crate::store::quarantine::{OutdatedLog, Swap};
 use crate::types::{Now, Offset, PartitionId};
@@ -120,7 +120,7 @@ impl Replicator<'_> {
     }
 
     /// Begins to restore the outdated log if the copy is incomplete. Returns whether the partition is reopening.
-    pub(super) fn restore_outdated_log(&mut self, slot: u32, out: &mut Outbox) -> bool {
+    pub(super) fn restore_outdated_log(&mut self, slot: PartitionSlot, out: &mut Outbox) -> bool {
         let Some(outdated) = self.take_fallback(slot) else {
             return false;
         };
@@ -131,7 +131,7 @@ impl Replicator<'_> {
             .is_ok()
     }
 
-    fn take_fallback(&mut self, slot: u32) -> Option<OutdatedLog> {
+    fn take_fallback(&mut self, slot: PartitionSlot) -> Option<OutdatedLog> {
         let id = self.partitions.slot(slot).id;
         let outdated = self.service.recopies.outdated.remove(&id)?;
         let store = &self.partitions.slot(slot).store;

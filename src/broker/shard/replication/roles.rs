@@ -13,7 +13,7 @@ use crate::log::{Cut, ReplicaRole};
 use crate::mail::{Ask, Mail, Outbox, ReplicaNews};
 use crate::metadata::{self, Image, NO_LEADER};
 use crate::replica::{self, ChangeAnswer};
-use crate::shard::data::{Activity, Leadership, Turn};
+use crate::shard::data::{Activity, Leadership, PartitionSlot, Turn};
 use crate::types::{Desk, LeaderEpoch, NodeId, Now, Offset, PartitionId, ShardId};
 use millstream_formats::internal::ReplicaLog;
 
@@ -22,7 +22,7 @@ impl Replicator<'_> {
     pub(crate) fn take_role(
         &mut self,
         now: Now,
-        slot: u32,
+        slot: PartitionSlot,
         assigned: &metadata::Partition,
         image: &Image,
         out: &mut Outbox,
@@ -102,7 +102,7 @@ impl Replicator<'_> {
     /// The broker starts as its own controller: partitions that other brokers have, too, take their roles.
     pub(crate) fn assume_roles(&mut self, now: Now, out: &mut Outbox) {
         let image = self.partitions.env().image.clone();
-        for slot in 0..self.partitions.slot_count() {
+        for slot in self.partitions.all_slots() {
             let Some(partition) = self.partitions.get_mut(slot) else {
                 continue;
             };
@@ -118,7 +118,7 @@ impl Replicator<'_> {
 
     /// Another broker leads, or nobody: what waits for this one ends with an error that has clients look for the
     /// leader.
-    pub(super) fn step_down(&mut self, slot: u32, out: &mut Outbox) {
+    pub(super) fn step_down(&mut self, slot: PartitionSlot, out: &mut Outbox) {
         let partition = self.partitions.slot(slot);
         let high_watermark = partition.store.log().high_watermark();
         partition.leadership = Leadership::Following { high_watermark };
@@ -127,7 +127,7 @@ impl Replicator<'_> {
 
     /// Something that was on its way into a partition's log, or the log itself, has arrived: the role that waits for
     /// that may be taken up.
-    pub(crate) fn take_turn_if_due(&mut self, now: Now, slot: u32, out: &mut Outbox) {
+    pub(crate) fn take_turn_if_due(&mut self, now: Now, slot: PartitionSlot, out: &mut Outbox) {
         let partition = self.partitions.get(slot);
         if partition.is_some_and(|it| it.state.has_pending_role()) {
             let image = self.partitions.env().newest_image.clone();
@@ -136,7 +136,13 @@ impl Replicator<'_> {
     }
 
     /// Takes up the role that a partition waits for, if nothing is on its way into its log.
-    pub(super) fn take_turn(&mut self, now: Now, slot: u32, image: &Image, out: &mut Outbox) {
+    pub(super) fn take_turn(
+        &mut self,
+        now: Now,
+        slot: PartitionSlot,
+        image: &Image,
+        out: &mut Outbox,
+    ) {
         let config = leadership_config(self.partitions, slot);
         let me = self.partitions.env().config.node_id;
         let partition = self.partitions.slot(slot);
@@ -247,7 +253,7 @@ impl Replicator<'_> {
     }
 
     /// Restores what is left in the quarantine before a new leader reuses those offsets. Returns whether the role waits.
-    fn finish_salvage(&mut self, now: Now, slot: u32, out: &mut Outbox) -> bool {
+    fn finish_salvage(&mut self, now: Now, slot: PartitionSlot, out: &mut Outbox) -> bool {
         let (partition, salvages) = (self.partitions.slot(slot), &mut self.integrity.salvages);
         let id = partition.id;
         let has_uncompared = matches!(
@@ -271,7 +277,7 @@ impl Replicator<'_> {
     /// Tells the controller where a log ends in that leader epoch. `lost_end` is where its checkpoints say that it should.
     pub(crate) fn report_log(
         &mut self,
-        slot: u32,
+        slot: PartitionSlot,
         epoch: LeaderEpoch,
         lost_end: Option<Offset>,
         out: &mut Outbox,
@@ -335,7 +341,7 @@ impl Replicator<'_> {
     }
 
     /// The partition is not served here any more: producers, readers and groups that wait for it look for its leader.
-    pub(crate) fn send_clients_away(&mut self, slot: u32, out: &mut Outbox) {
+    pub(crate) fn send_clients_away(&mut self, slot: PartitionSlot, out: &mut Outbox) {
         self.partitions.send_producers_away(slot, out);
         self.partitions.wake_watchers(slot, out);
         self.coordinators.give_groups_up(self.partitions, slot, out);

@@ -4,6 +4,7 @@
 //! says nothing about it. Time is counted in checks, because a count does not grow while the process is paused.
 
 use crate::job::DiskActivity;
+use crate::shard::data::PartitionSlot;
 use crate::sorted::{SortedMap, SortedSet};
 use crate::store::AwaitedWrite;
 use std::sync::Arc;
@@ -16,7 +17,7 @@ const REPLICA_CHECKS: u32 = 25;
 
 /// A replica that has written since the last check, or was waiting then.
 pub(super) struct Writer {
-    pub(super) slot: u32,
+    pub(super) slot: PartitionSlot,
     pub(super) log_dir: usize,
     pub(super) awaited: Option<AwaitedWrite>,
 }
@@ -42,7 +43,7 @@ struct Directory {
 #[derive(Default)]
 pub(super) struct StallDetector {
     /// By slot.
-    pending: SortedMap<u32, PendingWrite>,
+    pending: SortedMap<PartitionSlot, PendingWrite>,
     directories: SortedMap<usize, Directory>,
 }
 
@@ -99,7 +100,7 @@ impl StallDetector {
         stalled.map(|(log_dir, _)| *log_dir).collect()
     }
 
-    pub(super) fn overdue_slots(&self) -> Vec<u32> {
+    pub(super) fn overdue_slots(&self) -> Vec<PartitionSlot> {
         let pending = self.pending.iter();
         let overdue = pending.filter(|(_, it)| it.checks >= REPLICA_CHECKS);
         overdue.map(|(slot, _)| *slot).collect()
@@ -110,7 +111,7 @@ impl StallDetector {
 mod tests {
     use super::*;
 
-    const SLOT: u32 = 7;
+    const SLOT: PartitionSlot = PartitionSlot(7);
 
     /// One replica awaits the last of `queued` jobs. `between` runs before every check but the first. Returns the first
     /// checks at which the directory is stalled and the replica is overdue.

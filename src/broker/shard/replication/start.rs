@@ -7,7 +7,7 @@ use crate::log::{Cut, NoSource, ReplicaRole, StartCause};
 use crate::mail::{Outbox, ReplicaNews};
 use crate::metadata::NO_LEADER;
 use crate::replica::{StartFinding, StartInquiry, StartQuery};
-use crate::shard::data::Partitions;
+use crate::shard::data::{PartitionSlot, Partitions};
 use crate::shard::upkeep::applied_retention_rules;
 use crate::store::Extension;
 use crate::store::quarantine::Swap;
@@ -222,7 +222,7 @@ impl Replicator<'_> {
 /// Begins a leader epoch for the partition's agreed start.
 pub(super) fn set_role(
     partitions: &mut Partitions,
-    slot: u32,
+    slot: PartitionSlot,
     role: ReplicaRole,
     out: &mut Outbox,
 ) {

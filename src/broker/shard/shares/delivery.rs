@@ -12,7 +12,7 @@ use super::{Entry, RETRY_US, ShareContext, Shares, answer, is_damaged, may_be_re
 use crate::log::Flaw;
 use crate::mail::{Delivery, Outbox, ReadResult, Seen, ShareFetch, ShareOutcome};
 use crate::metadata::Refusal;
-use crate::shard::data::{LookUp, Partitions, To};
+use crate::shard::data::{LookUp, PartitionSlot, Partitions, To};
 use crate::share::{Budget, Member};
 use crate::store::Want;
 use crate::store::integrity::{Verified, VerifyOffset};
@@ -341,7 +341,7 @@ impl Entry {
     fn read(
         &mut self,
         context: &mut ShareContext<'_>,
-        slot: u32,
+        slot: PartitionSlot,
         from: Offset,
         readable_to: Offset,
     ) {

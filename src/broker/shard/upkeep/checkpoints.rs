@@ -1,7 +1,7 @@
 //! What a partition's shard has written to the checkpoints, which shard 0 keeps.
 
 use crate::mail::{ControlMessage, CutLog, HighWatermark, Outbox};
-use crate::shard::data::{Activity, Partitions};
+use crate::shard::data::{Activity, PartitionSlot, Partitions};
 use crate::store::Remembered;
 use crate::types::{Now, Offset, PartitionId};
 
@@ -11,7 +11,7 @@ const REPORT_MS: u64 = 1_000;
 /// A log of this shard is durable up to there, which shard 0 writes down.
 pub(crate) fn durable(
     partitions: &mut Partitions,
-    slot: u32,
+    slot: PartitionSlot,
     recovery_point: Offset,
     out: &mut Outbox,
 ) {
@@ -33,7 +33,7 @@ pub(crate) fn durable(
 pub(crate) fn recovery_point_moved(
     partitions: &mut Partitions,
     now: Now,
-    slot: u32,
+    slot: PartitionSlot,
     recovery_point: Offset,
     out: &mut Outbox,
 ) {
@@ -64,7 +64,11 @@ pub(crate) fn report_recovery_points(partitions: &mut Partitions, out: &mut Outb
 }
 
 /// Makes the start of a log durable without waiting for the checkpoint's interval.
-pub(crate) fn checkpoint_log_start(partitions: &mut Partitions, slot: u32, out: &mut Outbox) {
+pub(crate) fn checkpoint_log_start(
+    partitions: &mut Partitions,
+    slot: PartitionSlot,
+    out: &mut Outbox,
+) {
     let from = partitions.env().id;
     let partition = partitions.slot(slot);
     let log_start = partition.store.log().log_start();
@@ -105,7 +109,11 @@ pub(crate) fn correct_checkpoints(
             partition: id,
             at: end,
         };
-        let request = ControlMessage::Lower { from, slot, log };
+        let request = ControlMessage::Lower {
+            from,
+            slot: slot.0,
+            log,
+        };
         out.send_control(request);
     }
 }

@@ -20,7 +20,7 @@ use crate::limits::{
 use crate::log::CompactionRules;
 use crate::mail::{ControlMessage, Outbox};
 use crate::mutation::{Mutation, planted};
-use crate::shard::data::{Activity, Leadership, Partition, Partitions};
+use crate::shard::data::{Activity, Leadership, Partition, PartitionSlot, Partitions};
 use crate::shard::integrity::Confirmations;
 use crate::shard_env::ShardEnv;
 use crate::store::CompactionMeans;
@@ -32,7 +32,7 @@ pub(crate) struct Cleaner {
     /// This shard's part of them, or its place in the queue.
     loan: Option<Loan>,
     /// The partition of the pass, and its slot.
-    of: Option<(PartitionId, u32)>,
+    of: Option<(PartitionId, PartitionSlot)>,
     due_us: u64,
     /// When its last step began.
     begun_us: u64,
@@ -213,7 +213,7 @@ impl Cleaner {
     pub(crate) fn compaction_stepped(
         &mut self,
         partitions: &mut Partitions,
-        slot: u32,
+        slot: PartitionSlot,
         bytes: u64,
         out: &mut Outbox,
     ) {
@@ -233,7 +233,7 @@ impl Cleaner {
         &mut self,
         partitions: &mut Partitions,
         now: Now,
-        slot: u32,
+        slot: PartitionSlot,
         cleaned: Option<Offset>,
         out: &mut Outbox,
     ) {
@@ -259,7 +259,7 @@ impl Cleaner {
     pub(crate) fn give_compaction_up(
         &mut self,
         partitions: &mut Partitions,
-        slot: u32,
+        slot: PartitionSlot,
         out: &mut Outbox,
     ) {
         let partition = partitions.slot(slot);
@@ -268,7 +268,7 @@ impl Cleaner {
     }
 
     /// Ends the pass if it is on this partition, whose store takes no further part in it.
-    pub(crate) fn forget_store(&mut self, partitions: &mut Partitions, slot: u32) {
+    pub(crate) fn forget_store(&mut self, partitions: &mut Partitions, slot: PartitionSlot) {
         let id = partitions.slot(slot).id;
         self.end_pass(partitions, id, 0);
     }

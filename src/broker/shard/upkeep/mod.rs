@@ -18,6 +18,7 @@ pub(crate) use compaction::{Cleaner, RESOURCE_UNITS};
 pub(crate) use moves::Moves;
 pub(crate) use retention::{applied_retention_rules, local_retention_rules, retention_rules};
 
+use crate::shard::data::PartitionSlot;
 use crate::shard::integrity::Waiter;
 use delete_records::Deletions;
 use preferred_dirs::PreferredDirs;
@@ -34,7 +35,7 @@ pub(super) struct Upkeep {
 
 impl Upkeep {
     /// Resumes the service that has waited for the indexes of the partition in that slot to be verified.
-    pub(super) fn on_confirmed(&mut self, waiter: Waiter, slot: u32) {
+    pub(super) fn on_confirmed(&mut self, waiter: Waiter, slot: PartitionSlot) {
         match waiter {
             Waiter::Retention => self.retention.look_again(slot),
             Waiter::Compaction => self.cleaner.end_backoff(),

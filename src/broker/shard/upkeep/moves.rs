@@ -12,7 +12,7 @@
 use super::compaction::Cleaner;
 use crate::mail::{Answer, ClosedLog, ControlMessage, LogSize, MovePart, Outbox};
 use crate::metadata::Partition as Assigned;
-use crate::shard::data::{Activity, Life, MoveStep, Partition, Partitions};
+use crate::shard::data::{Activity, Life, MoveStep, Partition, PartitionSlot, Partitions};
 use crate::sorted::{SortedMap, SortedSet};
 use crate::store::jobs::SetAside;
 use crate::store::quarantine::deleted_log_name;
@@ -299,7 +299,7 @@ impl Moves {
         partitions: &mut Partitions,
         now: Now,
         out: &mut Outbox,
-    ) -> Option<u32> {
+    ) -> Option<PartitionSlot> {
         self.due_us = None;
         if partitions.env().is_stopping() || self.all.is_empty() {
             return None;
@@ -370,7 +370,7 @@ impl Moves {
     fn copy_on(
         &mut self,
         partitions: &mut Partitions,
-        slot: u32,
+        slot: PartitionSlot,
         id: PartitionId,
         out: &mut Outbox,
     ) -> bool {
@@ -435,7 +435,7 @@ impl Moves {
     fn future_directory(
         &mut self,
         partitions: &mut Partitions,
-        slot: u32,
+        slot: PartitionSlot,
         id: PartitionId,
     ) -> PathBuf {
         let unique = u128::from_be_bytes(partitions.env_mut().random.bytes());
@@ -525,7 +525,7 @@ impl Moves {
     pub(crate) fn go_on_placing(
         &mut self,
         partitions: &mut Partitions,
-        slot: u32,
+        slot: PartitionSlot,
         step: MoveStep,
         out: &mut Outbox,
     ) -> Option<(TakePlace, usize)> {
@@ -680,7 +680,7 @@ fn move_bytes_per_second(partitions: &Partitions) -> f64 {
 
 /// The checkpoints of the new log directory are to know the replica before it lies there: what they say of one that
 /// lay there long ago may be wrong.
-fn tell_of_place(partitions: &mut Partitions, slot: u32, to: usize, out: &mut Outbox) {
+fn tell_of_place(partitions: &mut Partitions, slot: PartitionSlot, to: usize, out: &mut Outbox) {
     let partition = partitions.slot(slot);
     let log = ClosedLog {
         log_dir: to,

@@ -24,7 +24,7 @@ use crate::limits::{
 };
 use crate::log::{AgeClock, RetentionRules};
 use crate::mail::{Outbox, Shortage};
-use crate::shard::data::{Activity, Partition, Partitions};
+use crate::shard::data::{Activity, Partition, PartitionSlot, Partitions};
 use crate::shard::integrity::Confirmations;
 use crate::sorted::{SortedMap, SortedSet};
 use crate::store::jobs::UnlinkDeleted;
@@ -49,10 +49,10 @@ pub(crate) struct Retention {
     /// The slot with which the round goes on.
     next_slot: u32,
     /// Slots of partitions to look at again, and when.
-    again: SortedSet<u32>,
+    again: SortedSet<PartitionSlot>,
     again_us: u64,
     /// When the superseded limits of the partition in a slot end.
-    delayed: SortedSet<(u64, u32)>,
+    delayed: SortedSet<(u64, PartitionSlot)>,
     pub(crate) full_disks: FullDisks,
     /// Segments whose files are to be unlinked, by when that is and a number.
     deleted: SortedMap<(u64, u64), (PathBuf, Vec<Offset>)>,
@@ -99,7 +99,7 @@ impl Retention {
     }
 
     /// The partition in this slot does not wait for the next round.
-    pub(crate) fn look_again(&mut self, slot: u32) {
+    pub(crate) fn look_again(&mut self, slot: PartitionSlot) {
         self.again.insert(slot);
     }
 
@@ -189,7 +189,7 @@ impl Retention {
             false => (end, now.monotonic_us + RETENTION_TURN_PAUSE_US),
         };
         self.due_us = Some(due_us);
-        for slot in first..end {
+        for slot in (first..end).map(PartitionSlot) {
             self.trim(partitions, confirmations, slot, now, out);
             if let Some(partition) = partitions.get_mut(slot) {
                 partition.store.retry_epochs(&mut out.operations);
@@ -206,7 +206,7 @@ impl Retention {
         &mut self,
         partitions: &mut Partitions,
         confirmations: &mut Confirmations,
-        slot: u32,
+        slot: PartitionSlot,
         now: Now,
         out: &mut Outbox,
     ) {
@@ -272,7 +272,7 @@ impl Retention {
     }
 
     /// Ends the superseded limits of a partition whose time is over or whose disk is full.
-    fn review_delays(&mut self, partitions: &mut Partitions, slot: u32, now: Now) {
+    fn review_delays(&mut self, partitions: &mut Partitions, slot: PartitionSlot, now: Now) {
         let (partition, env) = partitions.slot_with_env(slot);
         let Some(next_us) = partition.cleanup_delays.expire(now.monotonic_us) else {
             return;
@@ -290,7 +290,7 @@ impl Retention {
         &mut self,
         partitions: &mut Partitions,
         now: Now,
-        slot: u32,
+        slot: PartitionSlot,
         segments: Vec<Offset>,
         out: &mut Outbox,
     ) {

@@ -12,7 +12,7 @@ use crate::batch::{self, Header};
 use crate::limits::GROUP_LOAD_BYTES;
 use crate::log::Isolation;
 use crate::mail::{Outbox, ReadResult};
-use crate::shard::data::{LookUp, Partitions, Readers, To};
+use crate::shard::data::{LookUp, PartitionSlot, Partitions, Readers, To};
 use crate::store::Want;
 use crate::types::{Now, Offset, PartitionId};
 use crate::wire::{ControlRecord, ErrorCode, control_type};
@@ -53,7 +53,7 @@ impl Coordinators {
     }
 
     /// Starts a load, which takes its first step at the end of the round.
-    pub(super) fn start_load(&mut self, partitions: &mut Partitions, slot: u32) {
+    pub(super) fn start_load(&mut self, partitions: &mut Partitions, slot: PartitionSlot) {
         let partition = partitions.slot(slot);
         let next = partition.store.log().log_start();
         let id = partition.id;
@@ -67,7 +67,7 @@ impl Coordinators {
     }
 
     /// Ends the pause of the slot's load. Returns whether it has one.
-    pub(super) fn resume_load(&mut self, partitions: &mut Partitions, slot: u32) -> bool {
+    pub(super) fn resume_load(&mut self, partitions: &mut Partitions, slot: PartitionSlot) -> bool {
         let id = partitions.slot(slot).id;
         let Some(load) = &mut runtime_of(partitions, slot).loading else {
             return false;
@@ -219,7 +219,13 @@ impl Coordinators {
     }
 
     /// A read has failed: the load continues at the same offset after a backoff.
-    fn retry_load(&mut self, partitions: &mut Partitions, now: Now, slot: u32, cause: &str) {
+    fn retry_load(
+        &mut self,
+        partitions: &mut Partitions,
+        now: Now,
+        slot: PartitionSlot,
+        cause: &str,
+    ) {
         let directory = partitions.slot(slot).store.directory().to_owned();
         let Some(load) = &mut runtime_of(partitions, slot).loading else {
             return;
@@ -237,7 +243,13 @@ impl Coordinators {
         self.update_timer(partitions, slot);
     }
 
-    fn finish_load(&mut self, partitions: &mut Partitions, now: Now, slot: u32, out: &mut Outbox) {
+    fn finish_load(
+        &mut self,
+        partitions: &mut Partitions,
+        now: Now,
+        slot: PartitionSlot,
+        out: &mut Outbox,
+    ) {
         let load = runtime_of(partitions, slot)
             .loading
             .take()
@@ -281,7 +293,10 @@ fn read_on(
 }
 
 /// The partition's slot, if that load is still under way.
-fn loading_slot(partitions: &mut Partitions, (id, number): (PartitionId, u64)) -> Option<u32> {
+fn loading_slot(
+    partitions: &mut Partitions,
+    (id, number): (PartitionId, u64),
+) -> Option<PartitionSlot> {
     let (slot, partition) = partitions.serving(id).ok()?;
     let loading = partition.runtime()?.loading.as_ref()?;
     (loading.number == number).then_some(slot)

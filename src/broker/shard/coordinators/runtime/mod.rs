@@ -20,7 +20,9 @@ use crate::log::TxnMarker;
 use crate::mail::{Answer, Outbox};
 use crate::metadata::OFFSETS_TOPIC_NAME;
 use crate::mutation::{Mutation, planted};
-use crate::shard::data::{AttachedCoordinator, LeaderChannel, Partition, Partitions};
+use crate::shard::data::{
+    AttachedCoordinator, LeaderChannel, Partition, PartitionSlot, Partitions,
+};
 use crate::share_state::{self, Pruning};
 use crate::sorted::{SortedMap, SortedSet};
 use crate::txn::{self, Producer};
@@ -237,7 +239,7 @@ pub(crate) struct Coordinators {
     /// The loads that can take their next step.
     ready_loads: Vec<(PartitionId, u64)>,
     /// Slots by the time at which their coordinator is due.
-    group_timers: SortedSet<(u64, u32)>,
+    group_timers: SortedSet<(u64, PartitionSlot)>,
     /// How many clients send heartbeats to this shard's coordinators.
     members: usize,
     streams_budget: StreamsBudget,
@@ -251,7 +253,7 @@ pub(crate) struct Coordinators {
 
 impl Coordinators {
     /// Starts the partition's coordinator, if its topic has any and none is running.
-    pub(crate) fn coordinate(&mut self, partitions: &mut Partitions, slot: u32) {
+    pub(crate) fn coordinate(&mut self, partitions: &mut Partitions, slot: PartitionSlot) {
         let (partition, env) = partitions.slot_with_env(slot);
         let machine = match &*partition.topic {
             _ if partition.groups.is_some() => return,
@@ -270,7 +272,7 @@ impl Coordinators {
     pub(crate) fn on_new_leader_epoch(
         &mut self,
         partitions: &mut Partitions,
-        slot: u32,
+        slot: PartitionSlot,
         out: &mut Outbox,
     ) {
         let runtime = partitions.slot(slot).runtime();
@@ -284,7 +286,7 @@ impl Coordinators {
         &mut self,
         partitions: &mut Partitions,
         now: Now,
-        slot: u32,
+        slot: PartitionSlot,
         out: &mut Outbox,
         decide: impl FnOnce(&mut M, &mut Context<'_>) -> Step,
     ) {
@@ -303,7 +305,7 @@ impl Coordinators {
         &mut self,
         partitions: &mut Partitions,
         now: Now,
-        slot: u32,
+        slot: PartitionSlot,
         out: &mut Outbox,
         decide: impl FnOnce(&mut dyn StateMachine, &mut Context<'_>) -> Step,
     ) {
@@ -335,7 +337,7 @@ impl Coordinators {
         &mut self,
         partitions: &mut Partitions,
         now: Now,
-        slot: u32,
+        slot: PartitionSlot,
         step: Step,
         out: &mut Outbox,
     ) {
@@ -397,7 +399,7 @@ impl Coordinators {
     pub(crate) fn group_appends_failed(
         &mut self,
         partitions: &mut Partitions,
-        slot: u32,
+        slot: PartitionSlot,
         out: &mut Outbox,
     ) {
         if partitions.slot(slot).store.is_offline() {
@@ -412,7 +414,7 @@ impl Coordinators {
     pub(crate) fn give_groups_up(
         &mut self,
         partitions: &mut Partitions,
-        slot: u32,
+        slot: PartitionSlot,
         out: &mut Outbox,
     ) {
         if partitions.slot(slot).groups.is_some() {
@@ -425,7 +427,7 @@ impl Coordinators {
     /// the local disk leave as usual.
     pub(crate) fn give_all_groups_up(&mut self, partitions: &mut Partitions, out: &mut Outbox) {
         partitions.env_mut().is_leaving = true;
-        for slot in 0..partitions.slot_count() {
+        for slot in partitions.all_slots() {
             match partitions.get(slot) {
                 Some(partition) if partition.groups.is_none() => {}
                 Some(partition) if partition.leadership.waits_for_others() => {
@@ -438,7 +440,7 @@ impl Coordinators {
     }
 
     /// Fails all waiting callers and forgets the state.
-    fn unload(&mut self, partitions: &mut Partitions, slot: u32, out: &mut Outbox) {
+    fn unload(&mut self, partitions: &mut Partitions, slot: PartitionSlot, out: &mut Outbox) {
         let runtime = runtime_of(partitions, slot);
         runtime.uncommitted = None;
         while let Some(deferred) = runtime.replies.pop_front() {
@@ -447,7 +449,12 @@ impl Coordinators {
         self.unload_machine(partitions, slot, out);
     }
 
-    fn unload_machine(&mut self, partitions: &mut Partitions, slot: u32, out: &mut Outbox) {
+    fn unload_machine(
+        &mut self,
+        partitions: &mut Partitions,
+        slot: PartitionSlot,
+        out: &mut Outbox,
+    ) {
         let runtime = runtime_of(partitions, slot);
         runtime.markers.clear();
         runtime.guards.clear();
@@ -461,7 +468,7 @@ impl Coordinators {
     }
 
     /// Records when the slot's coordinator is due, and how many members it has.
-    pub(super) fn update_timer(&mut self, partitions: &mut Partitions, slot: u32) {
+    pub(super) fn update_timer(&mut self, partitions: &mut Partitions, slot: PartitionSlot) {
         let runtime = runtime_of(partitions, slot);
         let members = runtime.machine.members();
         self.members = self.members + members - std::mem::replace(&mut runtime.members, members);
@@ -533,7 +540,7 @@ pub(super) fn active_coordinator<M: StateMachine>(
     partitions: &mut Partitions,
     id: PartitionId,
     is_write: bool,
-) -> Result<(u32, &M), ErrorCode> {
+) -> Result<(PartitionSlot, &M), ErrorCode> {
     if partitions.env().is_leaving {
         return Err(ErrorCode::COORDINATOR_NOT_AVAILABLE);
     }
@@ -569,7 +576,7 @@ pub(super) fn all_coordinators<M: StateMachine>(
 }
 
 /// Passes the broker's and the topic's settings to the partition's coordinator, if it has one.
-pub(crate) fn configure_coordinator(partitions: &mut Partitions, slot: u32) {
+pub(crate) fn configure_coordinator(partitions: &mut Partitions, slot: PartitionSlot) {
     let (partition, env) = partitions.slot_with_env(slot);
     let topic = partition.config.clone();
     if let Some(runtime) = partition.runtime_mut() {
@@ -577,7 +584,7 @@ pub(crate) fn configure_coordinator(partitions: &mut Partitions, slot: u32) {
     }
 }
 
-pub(super) fn runtime_of(partitions: &mut Partitions, slot: u32) -> &mut Runtime {
+pub(super) fn runtime_of(partitions: &mut Partitions, slot: PartitionSlot) -> &mut Runtime {
     partitions
         .slot(slot)
         .runtime_mut()
@@ -585,7 +592,12 @@ pub(super) fn runtime_of(partitions: &mut Partitions, slot: u32) -> &mut Runtime
 }
 
 /// Returns the offset of the step's last record, unless the log refuses a batch.
-fn append_step(partitions: &mut Partitions, now: Now, slot: u32, step: &Step) -> Option<Offset> {
+fn append_step(
+    partitions: &mut Partitions,
+    now: Now,
+    slot: PartitionSlot,
+    step: &Step,
+) -> Option<Offset> {
     let partition = partitions.get(slot)?;
     let codec = partition.runtime()?.machine.codec(&partitions.env().config);
     let bytes_max = batch_bytes_max(&partition.config);
@@ -617,7 +629,7 @@ fn append_step(partitions: &mut Partitions, now: Now, slot: u32, step: &Step) ->
 fn append_coordinator_batch(
     partitions: &mut Partitions,
     now: Now,
-    slot: u32,
+    slot: PartitionSlot,
     batch: Builder,
 ) -> Option<Offset> {
     let pieces = Pieces::from(&batch.finish()[..]);

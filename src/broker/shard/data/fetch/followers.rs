@@ -7,7 +7,7 @@ use crate::log::Isolation;
 use crate::mail::{Elsewhere, Outbox, ReadResult, ReplicaPart, SessionFeed};
 use crate::replica::{self, Comparison, FetchRefusal, FollowerFetch};
 use crate::shard::data::leadership::Leadership;
-use crate::shard::data::partitions::Partitions;
+use crate::shard::data::partitions::{PartitionSlot, Partitions};
 use crate::store::Want;
 use crate::types::{Few, LeaderEpoch, NodeId, Now, Offset, ReturnTo};
 use crate::wire::ErrorCode;
@@ -56,7 +56,7 @@ impl Readers {
         fetcher: &Fetcher<'_>,
         part: &ReplicaPart,
         out: &mut Outbox,
-    ) -> Option<u32> {
+    ) -> Option<PartitionSlot> {
         let want = Want {
             offset: part.part.offset,
             bytes_max: part.part.bytes_max,
@@ -89,7 +89,7 @@ impl Partitions {
         follower: (NodeId, i64),
         part: &ReplicaPart,
         out: &mut Outbox,
-    ) -> Option<u32> {
+    ) -> Option<PartitionSlot> {
         let fetcher = Fetcher {
             now,
             follower,
@@ -105,7 +105,7 @@ impl Partitions {
         fetcher: &Fetcher<'_>,
         part: &ReplicaPart,
         out: &mut Outbox,
-    ) -> Result<(u32, bool), Box<ReadResult>> {
+    ) -> Result<(PartitionSlot, bool), Box<ReadResult>> {
         let (now, (follower, broker_epoch)) = (fetcher.now, fetcher.follower);
         let refused = |error| Box::new(ReadResult::refused(error));
         let ReplicaPart {
@@ -188,7 +188,7 @@ impl Partitions {
     /// within its epoch, so it resigns: to a replica that has every committed record or, once no follower can repair the batch,
     /// to be elected again without it.
     #[cold]
-    fn resign_if_unreplicable(&mut self, now: Now, slot: u32, offset: Offset) {
+    fn resign_if_unreplicable(&mut self, now: Now, slot: PartitionSlot, offset: Offset) {
         let (partition, env) = self.slot_with_env(slot);
         let (id, image) = (partition.id, env.image.clone());
         let (Leadership::Leading(leadership), Some((_, assigned))) =
@@ -223,7 +223,13 @@ impl Partitions {
 
     /// A committed batch that is corrupt here, and before which every follower's log ends, would keep them out of sync for ever.
     #[cold]
-    fn give_up_if_last_copy(&mut self, now: Now, slot: u32, offset: Offset, out: &mut Outbox) {
+    fn give_up_if_last_copy(
+        &mut self,
+        now: Now,
+        slot: PartitionSlot,
+        offset: Offset,
+        out: &mut Outbox,
+    ) {
         let (partition, env) = self.slot_with_env(slot);
         let (id, store) = (partition.id, &partition.store);
         let (Leadership::Leading(leadership), Some((_, assigned))) = (

@@ -19,7 +19,7 @@ pub(super) use subscriptions::Subscriptions;
 pub(super) use watches::{Watch, Watcher, Watches, wake};
 
 use super::gathers::Gathers;
-use super::partitions::Partitions;
+use super::partitions::{PartitionSlot, Partitions};
 use crate::integrity::Suspects;
 use crate::job::Job;
 use crate::mail::{OffsetResult, Outbox, ReadResult};
@@ -39,9 +39,9 @@ pub(crate) struct Readers {
     offsets: Gathers<OffsetResult>,
     times: Gathers<Option<Timestamp>>,
     /// Look-ups that wait for a segment to be opened, by slot and base offset.
-    awaiting_segment: SortedMap<(u32, Offset), Vec<LookUp>>,
+    awaiting_segment: SortedMap<(PartitionSlot, Offset), Vec<LookUp>>,
     /// Look-ups that wait for headers, by slot and the store's operation.
-    awaiting_headers: SortedMap<(u32, u32), (LookUp, Scan)>,
+    awaiting_headers: SortedMap<(PartitionSlot, u32), (LookUp, Scan)>,
     /// Look-ups that wait for transaction indexes to be verified.
     awaiting_aborts: SortedMap<PartitionId, Vec<LookUp>>,
     /// Their offsets, for `shard::integrity` to take.
@@ -114,7 +114,7 @@ impl Readers {
     }
 
     /// The slot is vacant. Its next partition must not continue the look-ups of this one.
-    pub(crate) fn forget(&mut self, slot: u32) {
+    pub(crate) fn forget(&mut self, slot: PartitionSlot) {
         self.awaiting_segment.retain(|(of, _), _| *of != slot);
         self.awaiting_headers.retain(|(of, _), _| *of != slot);
     }

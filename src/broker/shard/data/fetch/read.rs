@@ -16,7 +16,7 @@ use crate::mail::{
 use crate::replica::{Comparison, compare};
 use crate::shard::data::leadership::Leadership;
 use crate::shard::data::partition::Partition;
-use crate::shard::data::partitions::Partitions;
+use crate::shard::data::partitions::{PartitionSlot, Partitions};
 use crate::store::jobs::Sift;
 use crate::store::{Found, SCAN_BYTES, Scan, Slice, Want};
 use crate::types::{Few, NodeId, Now, Offset, PartitionId, ReturnTo};
@@ -171,7 +171,7 @@ impl Readers {
         }: &ReplicaPart,
         (isolation, replicas): (Isolation, &Replicas),
         out: &mut Outbox,
-    ) -> Option<u32> {
+    ) -> Option<PartitionSlot> {
         let slot = partitions.check_served(part, replicas);
         if let Ok(slot) = slot
             && let partition = partitions.slot(slot)
@@ -215,7 +215,7 @@ impl Readers {
         isolation: Isolation,
         replicas: &Replicas,
         out: &mut Outbox,
-    ) -> Option<u32> {
+    ) -> Option<PartitionSlot> {
         let slot = partitions.check_served(part, replicas);
         self.read_checked_part(partitions, to, part, slot, (isolation, replicas), out)
     }
@@ -226,10 +226,10 @@ impl Readers {
         partitions: &mut Partitions,
         to: To,
         part: &ReadPart,
-        slot: Result<u32, ErrorCode>,
+        slot: Result<PartitionSlot, ErrorCode>,
         (isolation, replicas): (Isolation, &Replicas),
         out: &mut Outbox,
-    ) -> Option<u32> {
+    ) -> Option<PartitionSlot> {
         let want = Want {
             offset: part.offset,
             bytes_max: part.bytes_max,
@@ -262,7 +262,7 @@ impl Readers {
     pub(super) fn begin_look_up(
         &mut self,
         partitions: &mut Partitions,
-        slot: u32,
+        slot: PartitionSlot,
         lookup: LookUp,
         out: &mut Outbox,
     ) {
@@ -288,7 +288,7 @@ impl Readers {
     pub(crate) fn look_up(
         &mut self,
         partitions: &mut Partitions,
-        slot: u32,
+        slot: PartitionSlot,
         lookup: LookUp,
         out: &mut Outbox,
     ) {
@@ -302,7 +302,7 @@ impl Readers {
     pub(super) fn go_on(
         &mut self,
         partitions: &mut Partitions,
-        slot: u32,
+        slot: PartitionSlot,
         mut lookup: LookUp,
         found: Found,
         out: &mut Outbox,
@@ -438,7 +438,7 @@ impl Readers {
         lookup: LookUp,
         slice: &Slice,
         out: &mut Outbox,
-    ) -> Option<(u32, LookUp)> {
+    ) -> Option<(PartitionSlot, LookUp)> {
         // A follower of an earlier epoch must not be sent a former leader's records and high watermark.
         let serving = if lookup.is_of_follower() && !lookup.is_of_repair() {
             partitions.leading(id)
@@ -505,7 +505,7 @@ impl Readers {
     pub(crate) fn headers_read(
         &mut self,
         partitions: &mut Partitions,
-        slot: u32,
+        slot: PartitionSlot,
         operation: u32,
         bytes: Result<BytesMut, String>,
         out: &mut Outbox,
@@ -562,7 +562,7 @@ impl Readers {
     pub(crate) fn segment_opened(
         &mut self,
         partitions: &mut Partitions,
-        slot: u32,
+        slot: PartitionSlot,
         base: Offset,
         failed: Option<String>,
         out: &mut Outbox,
@@ -586,7 +586,7 @@ impl Readers {
     pub(super) fn storage_failed(
         &mut self,
         partitions: &mut Partitions,
-        slot: u32,
+        slot: PartitionSlot,
         lookup: &LookUp,
         why: &str,
         out: &mut Outbox,
@@ -679,7 +679,11 @@ impl Readers {
 impl Partitions {
     /// The partition's slot, if this replica may answer the fetch.
     #[inline(always)]
-    fn check_served(&mut self, part: &ReadPart, replicas: &Replicas) -> Result<u32, ErrorCode> {
+    fn check_served(
+        &mut self,
+        part: &ReadPart,
+        replicas: &Replicas,
+    ) -> Result<PartitionSlot, ErrorCode> {
         match replicas {
             Replicas::Leader => self.check_leader(part.partition, part.epoch),
             Replicas::Any | Replicas::InRack(_) => self.check_replica(part.partition, part.epoch),
@@ -688,7 +692,12 @@ impl Partitions {
 
     /// Where a consumer is to read instead, if it tells its rack to the leader and a replica is nearer to it.
     #[inline]
-    fn nearer_replica(&self, slot: u32, replicas: &Replicas, offset: Offset) -> Option<NodeId> {
+    fn nearer_replica(
+        &self,
+        slot: PartitionSlot,
+        replicas: &Replicas,
+        offset: Offset,
+    ) -> Option<NodeId> {
         let Replicas::InRack(rack) = replicas else {
             return None;
         };

@@ -21,6 +21,7 @@ use crate::mail::{
     LogOffsets, Outbox, PartitionChange, ReadPart, ReadResult, Replicas, SessionFeed, TailRecords,
 };
 use crate::mutation::{Mutation, planted};
+use crate::shard::data::PartitionSlot;
 use crate::shard::data::leadership::Leadership;
 use crate::shard::data::partition::Partition;
 use crate::store::{Found, Store, Want};
@@ -60,12 +61,12 @@ pub(crate) struct Subscriptions(Vec<Vec<Subscription>>);
 impl Subscriptions {
     pub(crate) fn subscribe(
         &mut self,
-        slot: u32,
+        slot: PartitionSlot,
         partition: &mut Partition,
         feed: &Arc<SessionFeed>,
         (mut part, is_streaming): (ReadPart, bool),
     ) {
-        let slot = slot as usize;
+        let slot = slot.index();
         if let Some(follower) = feed.params.follower
             && let Leadership::Leading(leadership) = &mut partition.leadership
         {
@@ -112,8 +113,8 @@ impl Subscriptions {
 
     /// Holds back a session's changes until its next [`Subscriptions::subscribe`].
     #[inline]
-    pub(crate) fn pause(&mut self, slot: u32, feed: &Arc<SessionFeed>) {
-        if let Some(subscriptions) = self.0.get_mut(slot as usize)
+    pub(crate) fn pause(&mut self, slot: PartitionSlot, feed: &Arc<SessionFeed>) {
+        if let Some(subscriptions) = self.0.get_mut(slot.index())
             && let Some(own) = find(subscriptions, feed)
         {
             own.is_paused = true;
@@ -121,14 +122,14 @@ impl Subscriptions {
     }
 
     #[inline]
-    pub(crate) fn has_any(&self, slot: u32) -> bool {
+    pub(crate) fn has_any(&self, slot: PartitionSlot) -> bool {
         self.0
-            .get(slot as usize)
+            .get(slot.index())
             .is_some_and(|list| !list.is_empty())
     }
 
-    pub(crate) fn prefetch(&self, slot: u32, prefetch: Prefetch) {
-        if let Some(list) = self.0.get(slot as usize) {
+    pub(crate) fn prefetch(&self, slot: PartitionSlot, prefetch: Prefetch) {
+        if let Some(list) = self.0.get(slot.index()) {
             let first = &list[..list.len().min(PREFETCHED_MAX)];
             prefetch(first.as_ptr().cast(), size_of_val(first));
         }
@@ -136,8 +137,8 @@ impl Subscriptions {
 
     /// Gives a partition's subscriptions a copy of the append that a write has completed, before the store takes it.
     #[inline(never)]
-    pub(crate) fn share_append(&mut self, slot: u32, copy: &Arc<AppendedBytes>) {
-        for subscription in self.0.get_mut(slot as usize).into_iter().flatten() {
+    pub(crate) fn share_append(&mut self, slot: PartitionSlot, copy: &Arc<AppendedBytes>) {
+        for subscription in self.0.get_mut(slot.index()).into_iter().flatten() {
             subscription.appended = Some(copy.clone());
         }
     }
@@ -146,18 +147,18 @@ impl Subscriptions {
     #[inline(never)]
     pub(crate) fn publish_changes(
         &mut self,
-        slot: u32,
+        slot: PartitionSlot,
         partition: &mut Partition,
         out: &mut Outbox,
     ) {
-        self.0[slot as usize].retain_mut(|subscription| {
+        self.0[slot.index()].retain_mut(|subscription| {
             subscription.is_paused || subscription.publish(partition, out)
         });
     }
 
     /// Ends a partition's subscriptions, and has their sessions read it again.
-    pub(crate) fn invalidate(&mut self, slot: u32, out: &mut Outbox) {
-        let Some(subscriptions) = self.0.get_mut(slot as usize) else {
+    pub(crate) fn invalidate(&mut self, slot: PartitionSlot, out: &mut Outbox) {
+        let Some(subscriptions) = self.0.get_mut(slot.index()) else {
             return;
         };
         for Subscription { feed, part, .. } in std::mem::take(subscriptions) {

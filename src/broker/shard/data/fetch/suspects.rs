@@ -6,7 +6,7 @@ use super::results::read_slice;
 use crate::integrity::Suspect;
 use crate::log::IntactPrefix;
 use crate::mail::{Outbox, ReadResult};
-use crate::shard::data::partitions::Partitions;
+use crate::shard::data::partitions::{PartitionSlot, Partitions};
 use crate::store::Slice;
 use crate::store::integrity::{Verified, VerifyOffset, VerifySlice};
 use crate::types::{Offset, PartitionId};
@@ -24,7 +24,7 @@ impl Readers {
     pub(super) fn verify_slice(
         &mut self,
         partitions: &mut Partitions,
-        slot: u32,
+        slot: PartitionSlot,
         lookup: LookUp,
         slice: Slice,
         out: &mut Outbox,
@@ -145,7 +145,7 @@ impl Readers {
     pub(super) fn verify_gap(
         &mut self,
         partitions: &mut Partitions,
-        slot: u32,
+        slot: PartitionSlot,
         lookup: LookUp,
         segment: Offset,
         out: &mut Outbox,
@@ -183,7 +183,7 @@ impl Readers {
     pub(super) fn verification_failed(
         &mut self,
         partitions: &mut Partitions,
-        slot: u32,
+        slot: PartitionSlot,
         lookup: &LookUp,
         error: &io::Error,
         out: &mut Outbox,

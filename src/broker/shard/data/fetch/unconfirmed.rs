@@ -6,7 +6,7 @@
 use super::Readers;
 use super::read::LookUp;
 use crate::mail::{Outbox, ReadResult};
-use crate::shard::data::partitions::Partitions;
+use crate::shard::data::partitions::{PartitionSlot, Partitions};
 use crate::store::integrity::FindTransactions;
 use crate::store::{Found, Slice};
 use crate::types::{Offset, PartitionId};
@@ -19,7 +19,7 @@ impl Readers {
     pub(super) fn read_unconfirmed(
         &mut self,
         partitions: &mut Partitions,
-        slot: u32,
+        slot: PartitionSlot,
         lookup: LookUp,
         slice: Slice,
         out: &mut Outbox,

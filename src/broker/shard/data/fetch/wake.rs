@@ -4,7 +4,7 @@ use crate::log::Isolation;
 use crate::mail::{Outbox, ReadPart, ReadResult, Seen, SessionFeed};
 use crate::mutation::{Mutation, planted};
 use crate::shard::data::fetch::{Watch, wake};
-use crate::shard::data::partitions::{Partitions, occupied};
+use crate::shard::data::partitions::{PartitionSlot, Partitions, occupied};
 use crate::types::{Few, PartitionId, ReturnTo};
 use std::sync::Arc;
 
@@ -58,8 +58,13 @@ impl Partitions {
 
     /// Subscribes a fetch session to a partition, if that is served here. The flag makes it streaming.
     #[inline]
-    pub(crate) fn subscribe(&mut self, slot: u32, feed: &Arc<SessionFeed>, read: (ReadPart, bool)) {
-        if let Some(partition) = &mut self.slots[slot as usize]
+    pub(crate) fn subscribe(
+        &mut self,
+        slot: PartitionSlot,
+        feed: &Arc<SessionFeed>,
+        read: (ReadPart, bool),
+    ) {
+        if let Some(partition) = &mut self.slots[slot.index()]
             && !partition.store.is_shut()
         {
             self.subscriptions.subscribe(slot, partition, feed, read);
@@ -68,20 +73,20 @@ impl Partitions {
 
     /// Publishes nothing of a partition to a session that is about to read it and to subscribe again.
     #[inline]
-    pub(crate) fn pause_subscription(&mut self, slot: u32, feed: &Arc<SessionFeed>) {
+    pub(crate) fn pause_subscription(&mut self, slot: PartitionSlot, feed: &Arc<SessionFeed>) {
         self.subscriptions.pause(slot, feed);
     }
 
     /// Ends a partition's subscriptions, and has their sessions read it again.
-    pub(crate) fn invalidate_subscriptions(&mut self, slot: u32, out: &mut Outbox) {
+    pub(crate) fn invalidate_subscriptions(&mut self, slot: PartitionSlot, out: &mut Outbox) {
         self.subscriptions.invalidate(slot, out);
     }
 
     /// Wakes the long polls that have waited for what can be read now, and publishes the change to fetch sessions.
     #[inline(always)]
-    pub(crate) fn wake_readers(&mut self, slot: u32, out: &mut Outbox) {
+    pub(crate) fn wake_readers(&mut self, slot: PartitionSlot, out: &mut Outbox) {
         if self.subscriptions.has_any(slot) {
-            let partition = self.slots[slot as usize].as_mut().expect("a slot in use");
+            let partition = self.slots[slot.index()].as_mut().expect("a slot in use");
             self.subscriptions.publish_changes(slot, partition, out);
         }
         if self.push_links.has_any(slot) {
@@ -109,7 +114,7 @@ impl Partitions {
     }
 
     /// Wakes every long poll and fetch session on a partition that goes away or changes its leader epoch, and ends its pushes.
-    pub(crate) fn wake_watchers(&mut self, slot: u32, out: &mut Outbox) {
+    pub(crate) fn wake_watchers(&mut self, slot: PartitionSlot, out: &mut Outbox) {
         self.push_links.end_for(slot, |_, _| true);
         self.subscriptions.invalidate(slot, out);
         self.watches.wake_all(&mut self.slots, slot, out);

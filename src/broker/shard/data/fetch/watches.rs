@@ -2,6 +2,7 @@
 
 use crate::log::{Isolation, ReadEnd};
 use crate::mail::{Ask, Mail, Outbox, ShareAsk};
+use crate::shard::data::PartitionSlot;
 use crate::shard::data::partition::Partition;
 use crate::sorted::{SortedMap, SortedSet};
 use crate::types::{Desk, Few, PartitionId, ReturnTo};
@@ -17,7 +18,7 @@ pub(crate) struct Watches {
 /// A long poll: woken once, when its partitions here have `bytes` more, which is positive until then.
 pub(crate) struct Watch {
     bytes: i64,
-    slots: Few<u32>,
+    slots: Few<PartitionSlot>,
 }
 
 /// A long poll at one of its partitions.
@@ -29,7 +30,7 @@ pub(crate) struct Watcher {
 }
 
 impl Watch {
-    pub(crate) fn new(bytes: u64, slots: Few<u32>) -> Watch {
+    pub(crate) fn new(bytes: u64, slots: Few<PartitionSlot>) -> Watch {
         Watch {
             bytes: bytes as i64,
             slots,
@@ -47,7 +48,7 @@ impl Watches {
         follows_commits: bool,
     ) {
         for slot in &watch.slots {
-            let partition = slots[*slot as usize].as_mut().expect("a slot in use");
+            let partition = slots[slot.index()].as_mut().expect("a slot in use");
             let seen = partition.store.log().read_end(isolation);
             partition.watchers.push(Watcher {
                 from,
@@ -72,7 +73,7 @@ impl Watches {
             return;
         };
         for slot in watch.slots {
-            if let Some(Some(partition)) = slots.get_mut(slot as usize) {
+            if let Some(Some(partition)) = slots.get_mut(slot.index()) {
                 partition.watchers.retain(|watcher| watcher.from != from);
             }
         }
@@ -83,10 +84,10 @@ impl Watches {
     pub(crate) fn wake_satisfied(
         &mut self,
         slots: &mut [Option<Partition>],
-        slot: u32,
+        slot: PartitionSlot,
         out: &mut Outbox,
     ) {
-        let partition = slots[slot as usize].as_mut();
+        let partition = slots[slot.index()].as_mut();
         let partition = partition.expect("a slot in use");
         let log = partition.store.log();
         let mut satisfied = Vec::new();
@@ -114,10 +115,10 @@ impl Watches {
     pub(crate) fn wake_all(
         &mut self,
         slots: &mut [Option<Partition>],
-        slot: u32,
+        slot: PartitionSlot,
         out: &mut Outbox,
     ) {
-        let partition = slots[slot as usize].as_mut().expect("a slot in use");
+        let partition = slots[slot.index()].as_mut().expect("a slot in use");
         for watcher in std::mem::take(&mut partition.watchers) {
             // One that names the partition twice is woken once.
             if self.polls.contains_key(&watcher.from) {

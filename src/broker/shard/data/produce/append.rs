@@ -8,7 +8,7 @@ use crate::io::Pieces;
 use crate::log::{AppendOrigin, Refused};
 use crate::mail::{Outbox, Produced};
 use crate::mutation::{Mutation, planted};
-use crate::shard::data::partitions::{Partitions, occupied};
+use crate::shard::data::partitions::{PartitionSlot, Partitions, occupied};
 use crate::shard::data::waiters::{Acks, Appended, PendingAck};
 use crate::store::{Admitted, Rejected};
 use crate::types::{Now, Timestamp};
@@ -17,14 +17,14 @@ use crate::wire::ErrorCode;
 impl Partitions {
     /// Queues the new batches of a partition that is at rest, and rejects its markers, while its log is compared with the
     /// remote tier. The partition is not at rest until [`Partitions::resume_appends`] or [`Partitions::cancel_appends`].
-    pub(crate) fn pause_appends(&mut self, slot: u32) {
+    pub(crate) fn pause_appends(&mut self, slot: PartitionSlot) {
         let queue = &mut self.slot(slot).append_queue;
         debug_assert!(queue.is_empty(), "the partition is not at rest");
         queue.pause(PauseReason::RemoteTierCheck);
     }
 
     /// Ends [`Partitions::pause_appends`], and appends the queued batches.
-    pub(crate) fn resume_appends(&mut self, now: Now, slot: u32, out: &mut Outbox) {
+    pub(crate) fn resume_appends(&mut self, now: Now, slot: PartitionSlot, out: &mut Outbox) {
         let queue = &mut self.slot(slot).append_queue;
         if queue.resume(PauseReason::RemoteTierCheck) {
             self.append_ready(now, slot, out);
@@ -33,7 +33,7 @@ impl Partitions {
     }
 
     /// Ends [`Partitions::pause_appends`], and has the producers of the queued batches look for the leader.
-    pub(crate) fn cancel_appends(&mut self, now: Now, slot: u32, out: &mut Outbox) {
+    pub(crate) fn cancel_appends(&mut self, now: Now, slot: PartitionSlot, out: &mut Outbox) {
         let queue = &mut self.slot(slot).append_queue;
         if queue.is_paused_by(PauseReason::RemoteTierCheck) {
             queue.cancel_all(ErrorCode::NOT_LEADER_OR_FOLLOWER);
@@ -42,7 +42,7 @@ impl Partitions {
     }
 
     /// Appends or rejects the queued batches up to the first entry that blocks the queue.
-    pub(super) fn append_ready(&mut self, now: Now, slot: u32, out: &mut Outbox) {
+    pub(super) fn append_ready(&mut self, now: Now, slot: PartitionSlot, out: &mut Outbox) {
         while let Some(ready) = self.slot(slot).append_queue.pop_ready() {
             let partition = occupied(&mut self.slots, slot);
             let (recipient, cancellation) = (ready.batch.recipient(), ready.batch.cancellation());
@@ -80,7 +80,7 @@ impl Partitions {
     pub(super) fn append(
         &mut self,
         now: Now,
-        slot: u32,
+        slot: PartitionSlot,
         recipient: Recipient,
         checked: &Checked,
         pieces: &mut Pieces,

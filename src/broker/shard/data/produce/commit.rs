@@ -5,7 +5,7 @@
 use crate::mail::{Outbox, Produced, ReplicaNews, WhyRefused};
 use crate::metrics::{Logs, WaitFor};
 use crate::shard::data::leadership::Leadership;
-use crate::shard::data::partitions::{Partitions, occupied};
+use crate::shard::data::partitions::{PartitionSlot, Partitions, occupied};
 use crate::shard::data::waiters::{Acks, PendingAck};
 use crate::types::{Now, Offset};
 use crate::wire::ErrorCode;
@@ -16,14 +16,14 @@ const RECHECK_US: u64 = 100_000;
 impl Partitions {
     /// Updates the high watermark after the log or a replica has advanced, and releases the produces and fetches that
     /// have waited for it.
-    pub(crate) fn commit(&mut self, now: Now, slot: u32, out: &mut Outbox) {
+    pub(crate) fn commit(&mut self, now: Now, slot: PartitionSlot, out: &mut Outbox) {
         self.commit_inline(now, slot, out);
     }
 
     /// [`Partitions::commit`] for the completion of appends.
     #[inline(always)]
-    pub(crate) fn commit_inline(&mut self, now: Now, slot: u32, out: &mut Outbox) {
-        let partition = self.slots[slot as usize].as_mut().expect("a slot in use");
+    pub(crate) fn commit_inline(&mut self, now: Now, slot: PartitionSlot, out: &mut Outbox) {
+        let partition = self.slots[slot.index()].as_mut().expect("a slot in use");
         let replica_end = partition.store.log().replica_end();
         let committed = partition.leadership.high_watermark(now, replica_end);
         let before = partition.store.log().high_watermark();
@@ -96,7 +96,7 @@ impl Partitions {
 
     /// Has the response for an appended batch wait for [`Partitions::commit`], or for its request's timeout.
     #[inline(always)]
-    pub(super) fn await_commit(&mut self, slot: u32, ack: PendingAck, out: &mut Outbox) {
+    pub(super) fn await_commit(&mut self, slot: PartitionSlot, ack: PendingAck, out: &mut Outbox) {
         let is_leaving = self.env.is_leaving;
         let partition = occupied(&mut self.slots, slot);
         let awaits_followers = ack.acks != Acks::Leader || partition.leader_acks.is_held();
@@ -120,8 +120,8 @@ impl Partitions {
     /// The broker stops, so followers fetch no more. The producers that wait for them retry at the next leader, which may
     /// have their records.
     pub(crate) fn give_shared_acks_up(&mut self, out: &mut Outbox) {
-        for slot in 0..self.slots.len() as u32 {
-            let Some(partition) = &mut self.slots[slot as usize] else {
+        for slot in self.all_slots() {
+            let Some(partition) = &mut self.slots[slot.index()] else {
                 continue;
             };
             if partition.leadership.waits_for_others() {
@@ -141,7 +141,7 @@ impl Partitions {
         {
             self.late_acks.pop_first();
             // The partition may be gone, and another one in its slot.
-            let partition = self.slots.get_mut(slot as usize).and_then(Option::as_mut);
+            let partition = self.slots.get_mut(slot.index()).and_then(Option::as_mut);
             let Some(partition) = partition.filter(|it| it.acks_due_us == Some(due_us)) else {
                 continue;
             };
@@ -167,7 +167,7 @@ impl Partitions {
         }
     }
 
-    fn set_acks_due(&mut self, slot: u32, due_us: Option<u64>) {
+    fn set_acks_due(&mut self, slot: PartitionSlot, due_us: Option<u64>) {
         let before = std::mem::replace(&mut self.slot(slot).acks_due_us, due_us);
         if let Some(before) = before {
             self.late_acks.remove(&(before, slot));
@@ -182,14 +182,14 @@ impl Partitions {
     }
 
     /// Has all producers that wait for a partition look for its leader.
-    pub(crate) fn send_producers_away(&mut self, slot: u32, out: &mut Outbox) {
+    pub(crate) fn send_producers_away(&mut self, slot: PartitionSlot, out: &mut Outbox) {
         for ack in self.slot(slot).waiters.take() {
             self.responses.add(ack.place, not_leader(), out);
         }
     }
 
     /// Has the producers whose batches are not yet written look for the partition's leader.
-    pub(crate) fn send_unwritten_away(&mut self, slot: u32, out: &mut Outbox) {
+    pub(crate) fn send_unwritten_away(&mut self, slot: PartitionSlot, out: &mut Outbox) {
         let partition = self.slot(slot);
         for ack in partition.waiters.take_from(partition.store.log().log_end()) {
             self.responses.add(ack.place, not_leader(), out);
@@ -198,7 +198,7 @@ impl Partitions {
 
     /// Fails the produces whose batches are not written. Written batches keep waiting for the other replicas, unless the
     /// log is offline.
-    pub(crate) fn fail_appends(&mut self, slot: u32, why: &str, out: &mut Outbox) {
+    pub(crate) fn fail_appends(&mut self, slot: PartitionSlot, why: &str, out: &mut Outbox) {
         let partition = self.slot(slot);
         let log_end = match partition.store.is_offline() {
             true => Offset(0),
@@ -215,7 +215,7 @@ impl Partitions {
     }
 
     /// Sends AlterPartition to the controller if the leader wants another ISR.
-    pub(crate) fn want_change(&mut self, now: Now, slot: u32) {
+    pub(crate) fn want_change(&mut self, now: Now, slot: PartitionSlot) {
         let partition = self.slot(slot);
         let id = partition.id;
         // Followers of a log that has failed fall behind, and one of them is to lead.

@@ -9,7 +9,7 @@
 use crate::batch::{Checked, Codec, Rules, check};
 use crate::io::Pieces;
 use crate::mail::{Produced, WhyRefused};
-use crate::shard::data::partitions::Partitions;
+use crate::shard::data::partitions::{PartitionSlot, Partitions};
 use crate::shard::data::waiters::Acks;
 use crate::types::{Now, Offset};
 use crate::wire::ErrorCode;
@@ -39,7 +39,7 @@ pub(super) fn expected_end(records: &Pieces) -> Option<Offset> {
 
 impl Partitions {
     /// Whether the partition is one of the registry's topic.
-    pub(in crate::shard::data) fn takes_conditions(&mut self, slot: u32) -> bool {
+    pub(in crate::shard::data) fn takes_conditions(&mut self, slot: PartitionSlot) -> bool {
         let (partition, env) = self.slot_with_env(slot);
         *partition.topic == *env.config.registry_topic()
     }
@@ -48,7 +48,7 @@ impl Partitions {
     pub(super) fn check_condition(
         &mut self,
         now: Now,
-        slot: u32,
+        slot: PartitionSlot,
         acks: Acks,
         records: &Pieces,
         expected_end: Offset,

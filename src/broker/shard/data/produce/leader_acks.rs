@@ -4,7 +4,7 @@
 
 use crate::mail::{AcksMail, Outbox, Review};
 use crate::shard::data::Partition;
-use crate::shard::data::partitions::{Partitions, occupied};
+use crate::shard::data::partitions::{PartitionSlot, Partitions, occupied};
 use crate::sorted::SortedSet;
 use crate::types::{Now, Offset, ShardId, TopicId};
 use std::sync::Arc;
@@ -131,7 +131,7 @@ impl Partitions {
 
     fn permit_leader_acks(&mut self, now: Now, topics: Arc<SortedSet<TopicId>>, out: &mut Outbox) {
         self.announced.permitted = Some(topics);
-        for slot in 0..self.slot_count() {
+        for slot in self.all_slots() {
             if self.get(slot).is_some() && self.update_leader_acks(slot, out) {
                 self.commit(now, slot, out);
             }
@@ -142,7 +142,7 @@ impl Partitions {
     pub(crate) fn hold_leader_acks(
         &mut self,
         now: Now,
-        slot: u32,
+        slot: PartitionSlot,
         is_stepping_aside: bool,
         out: &mut Outbox,
     ) {
@@ -154,7 +154,7 @@ impl Partitions {
 
     /// Applies the permissions to a partition whose role or shard may have changed. Returns whether held produces can be
     /// answered by the next commit.
-    pub(crate) fn update_leader_acks(&mut self, slot: u32, out: &mut Outbox) -> bool {
+    pub(crate) fn update_leader_acks(&mut self, slot: PartitionSlot, out: &mut Outbox) -> bool {
         let partition = occupied(&mut self.slots, slot);
         let topic = partition.id.topic;
         let is_held = partition.leadership.waits_for_others()

@@ -8,7 +8,7 @@ use crate::config;
 use crate::io::Pieces;
 use crate::log::Fenced;
 use crate::mail::{MarkerPart, Outbox, Produced};
-use crate::shard::data::partitions::Partitions;
+use crate::shard::data::partitions::{PartitionSlot, Partitions};
 use crate::shard::data::waiters::{Acks, Appended, PendingAck, Place};
 use crate::store::Rejected;
 use crate::types::{Now, Offset, ReturnTo};
@@ -59,7 +59,7 @@ impl Partitions {
         now: Now,
         part: &MarkerPart,
         acks: Acks,
-    ) -> Result<(u32, Offset), ErrorCode> {
+    ) -> Result<(PartitionSlot, Offset), ErrorCode> {
         let (slot, partition) = self.leading(part.partition)?;
         if partition.is_copy() {
             return Err(READ_ONLY);

@@ -51,7 +51,7 @@ pub(super) use verification::Verifications;
 
 use crate::batch::{Checked, Codec, Look, TimestampType};
 use crate::mail::{ConnectionChecks, Outbox, ProduceAsk, ProducePart, Produced};
-use crate::shard::data::partitions::{Partitions, occupied};
+use crate::shard::data::partitions::{PartitionSlot, Partitions, occupied};
 use crate::shard::data::waiters::{Acks, Place};
 use crate::store::Conversion;
 use crate::types::{Now, ReturnTo};
@@ -265,7 +265,7 @@ impl Partitions {
     fn is_sample(
         &mut self,
         now: Now,
-        slot: u32,
+        slot: PartitionSlot,
         checked: &Checked,
         request: &RequestContext,
     ) -> bool {

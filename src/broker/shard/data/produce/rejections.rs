@@ -5,7 +5,7 @@ use crate::log::Refused;
 use crate::mail::{Produced, WhyRefused};
 use crate::metrics::Excess;
 use crate::shard::data::partition::Partition;
-use crate::shard::data::partitions::Partitions;
+use crate::shard::data::partitions::{PartitionSlot, Partitions};
 use crate::types::Now;
 use crate::wire::ErrorCode;
 
@@ -15,7 +15,7 @@ impl Partitions {
     pub(super) fn reject_batch(
         &mut self,
         now: Now,
-        slot: u32,
+        slot: PartitionSlot,
         fault: &Fault,
         bytes: usize,
     ) -> Produced {
@@ -48,7 +48,7 @@ impl Partitions {
     pub(super) fn record_rejected_append(
         &mut self,
         now: Now,
-        slot: u32,
+        slot: PartitionSlot,
         why: &Refused,
         bytes: u64,
     ) {
@@ -62,7 +62,7 @@ impl Partitions {
         }
     }
 
-    fn record_excess(&mut self, now: Now, slot: u32, excess: Excess) {
+    fn record_excess(&mut self, now: Now, slot: PartitionSlot, excess: Excess) {
         let topic = self.slot(slot).topic.clone();
         self.metrics
             .oversized

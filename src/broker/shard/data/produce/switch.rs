@@ -11,7 +11,7 @@ use super::queue::{AppendQueue, Parked, PauseReason, ReadyBatch, Unvalidated};
 use super::{Recipient, RequestContext};
 use crate::mail::{Outbox, ProducePart, Produced};
 use crate::shard::data::Life;
-use crate::shard::data::partitions::{Partitions, occupied};
+use crate::shard::data::partitions::{PartitionSlot, Partitions, occupied};
 use crate::sorted::SortedMap;
 use crate::types::{LeaderEpoch, Now};
 use crate::wire::ErrorCode;
@@ -28,7 +28,7 @@ const CHECK_US: u64 = 100_000;
 /// The limits on the time and the memory of a shard's parked batches.
 #[derive(Default)]
 pub(crate) struct Switches {
-    running: SortedMap<u32, Switch>,
+    running: SortedMap<PartitionSlot, Switch>,
     check_us: Option<u64>,
 }
 
@@ -46,7 +46,7 @@ impl Switches {
         self.check_us
     }
 
-    fn begin(&mut self, slot: u32, epoch: LeaderEpoch, now_us: u64) {
+    fn begin(&mut self, slot: PartitionSlot, epoch: LeaderEpoch, now_us: u64) {
         self.running.entry(slot).or_insert(Switch {
             epoch,
             until_us: now_us + PARKED_US_MAX,
@@ -57,7 +57,7 @@ impl Switches {
     }
 
     /// Counts a new batch of that size, if it may be parked.
-    fn reserve(&mut self, slot: u32, bytes: usize) -> bool {
+    fn reserve(&mut self, slot: PartitionSlot, bytes: usize) -> bool {
         let parked: usize = self.running.values().map(|it| it.parked_bytes).sum();
         let Some(switch) = self.running.get_mut(&slot) else {
             return false;
@@ -67,7 +67,7 @@ impl Switches {
     }
 
     /// Counts a batch regardless of the limit. Returns whether the partition has a switch.
-    fn charge(&mut self, slot: u32, bytes: usize) -> bool {
+    fn charge(&mut self, slot: PartitionSlot, bytes: usize) -> bool {
         let switch = self.running.get_mut(&slot);
         switch
             .map(|it| it.parked_bytes += bytes + OVERHEAD_BYTES)
@@ -75,7 +75,7 @@ impl Switches {
     }
 
     /// The switches whose batches must not wait any longer.
-    fn due(&self, now_us: u64, is_moving: impl Fn(u32) -> bool) -> Vec<u32> {
+    fn due(&self, now_us: u64, is_moving: impl Fn(PartitionSlot) -> bool) -> Vec<PartitionSlot> {
         let due =
             (self.running.iter()).filter(|(slot, it)| it.until_us <= now_us || !is_moving(**slot));
         due.map(|(slot, _)| *slot).collect()
@@ -89,7 +89,7 @@ fn next_check_us(now_us: u64) -> u64 {
 
 impl Partitions {
     /// Has a leader's new batches wait until [`Partitions::end_switch`]. [`Partitions::shut_for_switch`] comes next.
-    pub(crate) fn begin_switch(&mut self, now: Now, slot: u32) {
+    pub(crate) fn begin_switch(&mut self, now: Now, slot: PartitionSlot) {
         let partition = occupied(&mut self.slots, slot);
         partition.append_queue.pause(PauseReason::DirectorySwitch);
         self.switches.begin(slot, partition.epoch, now.monotonic_us);
@@ -97,7 +97,7 @@ impl Partitions {
 
     /// Shuts the store if all batches before the pause are written. Returns whether it has.
     #[cold]
-    pub(crate) fn shut_for_switch(&mut self, slot: u32, out: &mut Outbox) -> bool {
+    pub(crate) fn shut_for_switch(&mut self, slot: PartitionSlot, out: &mut Outbox) -> bool {
         let partition = self.slot(slot);
         let is_written = partition.store.log().staged() == 0 || partition.store.is_shut();
         if !is_written || !partition.append_queue.resume(PauseReason::DirectorySwitch) {
@@ -112,7 +112,12 @@ impl Partitions {
 
     /// Parks a queued batch that has found the store shut, if a switch is the cause.
     #[cold]
-    pub(super) fn park_or_reject(&mut self, slot: u32, ready: ReadyBatch, out: &mut Outbox) {
+    pub(super) fn park_or_reject(
+        &mut self,
+        slot: PartitionSlot,
+        ready: ReadyBatch,
+        out: &mut Outbox,
+    ) {
         let partition = occupied(&mut self.slots, slot);
         let bytes = ready.result.as_ref().map_or(0, |it| it.pieces.len());
         if self.switches.charge(slot, bytes) {
@@ -162,7 +167,7 @@ impl Partitions {
     }
 
     /// Appends or rejects the parked batches of a partition, if it has a switch.
-    pub(crate) fn end_switch(&mut self, now: Now, slot: u32, out: &mut Outbox) {
+    pub(crate) fn end_switch(&mut self, now: Now, slot: PartitionSlot, out: &mut Outbox) {
         let Some(switch) = self.switches.running.remove(&slot) else {
             return;
         };
@@ -195,7 +200,7 @@ impl Partitions {
     }
 
     /// Rejects the parked batches of a partition that is about to leave its slot.
-    pub(in crate::shard::data) fn cancel_switch(&mut self, slot: u32, out: &mut Outbox) {
+    pub(in crate::shard::data) fn cancel_switch(&mut self, slot: PartitionSlot, out: &mut Outbox) {
         if self.switches.running.remove(&slot).is_none() {
             return;
         }
@@ -239,9 +244,9 @@ impl Partitions {
 mod tests {
     use super::*;
 
-    fn two_switches() -> (Switches, [u32; 2]) {
+    fn two_switches() -> (Switches, [PartitionSlot; 2]) {
         let mut switches = Switches::default();
-        let slots = [0, 1];
+        let slots = [0, 1].map(PartitionSlot);
         switches.begin(slots[0], LeaderEpoch(0), 0);
         switches.begin(slots[1], LeaderEpoch(0), 1000);
         (switches, slots)

@@ -1,10 +1,10 @@
 //! Notes when the batches of traced requests are written, synced and committed on this shard.
 
 use crate::metrics::{Milestone, Milestones};
-use crate::shard::data::Partition;
 use crate::shard::data::leadership::Leadership;
 use crate::shard::data::responses::Responses;
 use crate::shard::data::waiters::Acks;
+use crate::shard::data::{Partition, PartitionSlot};
 use crate::sorted::SortedMap;
 use crate::types::{Now, Offset, ReturnTo, ShardId};
 use std::sync::Arc;
@@ -55,11 +55,11 @@ impl Traces {
         &mut self,
         now: Now,
         shard: ShardId,
-        slot: u32,
+        slot: PartitionSlot,
         partition: &Partition,
         responses: &mut Responses,
     ) {
-        let (log, slot, now_us) = (partition.store.log(), slot as usize, now.monotonic_us);
+        let (log, slot, now_us) = (partition.store.log(), slot.index(), now.monotonic_us);
         if self.ends.len() <= slot {
             self.ends.resize(slot + 1, (Offset(0), Offset(0)));
         }

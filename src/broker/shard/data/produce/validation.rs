@@ -12,7 +12,7 @@ use crate::job::Job;
 use crate::limits::INFLATED_BYTES_MAX;
 use crate::mail::{Outbox, Produced};
 use crate::metrics::WaitFor;
-use crate::shard::data::partitions::{Partitions, occupied};
+use crate::shard::data::partitions::{PartitionSlot, Partitions, occupied};
 use crate::shard_env::ShardEnv;
 use crate::store::Conversion;
 use crate::store::jobs::Inspect;
@@ -87,7 +87,11 @@ fn target(config: &TopicConfig) -> Option<Target> {
 
 impl Partitions {
     /// Queues a batch whose validation is not complete. Later batches wait for it.
-    pub(super) fn begin_validation(&mut self, slot: u32, batch: QueuedBatch) -> ValidationId {
+    pub(super) fn begin_validation(
+        &mut self,
+        slot: PartitionSlot,
+        batch: QueuedBatch,
+    ) -> ValidationId {
         let id = ValidationId(self.env.next_ticket());
         self.slot(slot).append_queue.push_validating(id, batch);
         id
@@ -97,7 +101,7 @@ impl Partitions {
     pub(super) fn validate_in_job(
         &mut self,
         now: Now,
-        slot: u32,
+        slot: PartitionSlot,
         batch: QueuedBatch,
         conversion: Conversion,
         out: &mut Outbox,
@@ -120,7 +124,7 @@ impl Partitions {
     }
 
     /// Inspects the compressed batches that were queued on the strength of their headers behind a faulty one.
-    fn inspect_skipped(&mut self, now: Now, slot: u32, rules: Rules, out: &mut Outbox) {
+    fn inspect_skipped(&mut self, now: Now, slot: PartitionSlot, rules: Rules, out: &mut Outbox) {
         let (partition, env) = self.slot_with_env(slot);
         let topic = partition.id.topic;
         partition
@@ -141,7 +145,7 @@ impl Partitions {
     pub(super) fn complete_validation(
         &mut self,
         now: Now,
-        slot: u32,
+        slot: PartitionSlot,
         id: ValidationId,
         result: Result<Records, Fault>,
         out: &mut Outbox,
@@ -186,7 +190,7 @@ impl Partitions {
     pub(super) fn fail_validation(
         &mut self,
         now: Now,
-        slot: u32,
+        slot: PartitionSlot,
         id: ValidationId,
         rejection: Produced,
         out: &mut Outbox,
@@ -204,7 +208,7 @@ type JobResult = Result<(Checked, Pieces), Fault>;
 
 /// The continuation of the job that validates a queued batch.
 fn after_job(
-    slot: u32,
+    slot: PartitionSlot,
     id: ValidationId,
     rules: Rules,
 ) -> impl FnOnce(&mut Partitions, Now, JobResult, &mut Outbox) + Send + Sync + 'static {
@@ -222,7 +226,7 @@ pub(super) fn submit_validation<J: Job>(
     env: &mut ShardEnv,
     now: Now,
     topic: TopicId,
-    slot: u32,
+    slot: PartitionSlot,
     job: J,
     out: &mut Outbox,
     then: impl FnOnce(&mut Partitions, Now, J::Output, &mut Outbox) + Send + Sync + 'static,

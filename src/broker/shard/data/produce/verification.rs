@@ -13,7 +13,7 @@ use crate::log::TxnMarker;
 use crate::mail::{Outbox, ProduceAsk, ProducePart, Produced, WhyRefused, transactional_header};
 use crate::shard::data::Partition;
 use crate::shard::data::leader_channel::{LeaderChannel, Requester, Verification};
-use crate::shard::data::partitions::{Partitions, occupied};
+use crate::shard::data::partitions::{PartitionSlot, Partitions, occupied};
 use crate::shard::data::responses::Responses;
 use crate::shard::data::waiters::{Acks, Place};
 use crate::shard_env::ShardEnv;
@@ -332,7 +332,7 @@ impl Partitions {
     pub(super) fn invalidate_verification(
         &mut self,
         now: Now,
-        slot: u32,
+        slot: PartitionSlot,
         marker: &TxnMarker,
         out: &mut Outbox,
     ) {

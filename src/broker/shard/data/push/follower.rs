@@ -3,6 +3,7 @@
 
 use super::protocol::{FollowerMessage, FrameWriter, Handle, Join};
 use crate::replica::FetchPartition;
+use crate::shard::data::PartitionSlot;
 use crate::sorted::{SortedMap, SortedSet};
 use crate::types::{LeaderEpoch, Offset, PartitionId};
 use bytes::Bytes;
@@ -12,11 +13,11 @@ use bytes::Bytes;
 pub(crate) struct PushedReplicas {
     /// By slot.
     replicas: Vec<Option<PushedReplica>>,
-    slots: SortedMap<PartitionId, u32>,
+    slots: SortedMap<PartitionId, PartitionSlot>,
     links: Links,
     serial: u32,
     /// Slots whose log start offset cannot be reported yet, and when they are checked next.
-    pub(crate) unreported_starts: SortedSet<u32>,
+    pub(crate) unreported_starts: SortedSet<PartitionSlot>,
     pub(crate) starts_due_us: Option<u64>,
     /// Pushes that have ended while their replica kept its leader.
     pub(crate) fallbacks: u64,
@@ -31,7 +32,7 @@ pub(crate) struct PushedReplica {
     is_active: bool,
     serial: u32,
     /// `None` until the leader has accepted the join.
-    leader_slot: Option<u32>,
+    leader_slot: Option<PartitionSlot>,
     /// The end offset and the log start offset that the leader knows.
     confirmed: Offset,
     reported_start: Offset,
@@ -106,12 +107,13 @@ impl PushedReplicas {
     }
 
     /// Closes a link, and returns the slots whose pushes have ended with it.
-    pub(crate) fn close(&mut self, link: u32) -> Vec<u32> {
-        let is_on_link = |slot: &u32| self.get(*slot).is_some_and(|it| it.link == Some(link));
-        let slots: Vec<u32> = self.slots.values().copied().filter(is_on_link).collect();
+    pub(crate) fn close(&mut self, link: u32) -> Vec<PartitionSlot> {
+        let is_on_link =
+            |slot: &PartitionSlot| self.get(*slot).is_some_and(|it| it.link == Some(link));
+        let slots: Vec<PartitionSlot> = self.slots.values().copied().filter(is_on_link).collect();
         for slot in &slots {
             self.end(*slot);
-            if let Some(replica) = &mut self.replicas[*slot as usize] {
+            if let Some(replica) = &mut self.replicas[slot.index()] {
                 replica.link = None;
             }
         }
@@ -129,13 +131,19 @@ impl PushedReplicas {
     }
 
     /// Asks the leader to push from the position that the next fetch would have had.
-    pub(crate) fn join(&mut self, link: u32, slot: u32, fetch: &FetchPartition, broker_epoch: i64) {
+    pub(crate) fn join(
+        &mut self,
+        link: u32,
+        slot: PartitionSlot,
+        fetch: &FetchPartition,
+        broker_epoch: i64,
+    ) {
         self.serial = self.serial.wrapping_add(1);
         let serial = self.serial;
-        if self.replicas.len() <= slot as usize {
-            self.replicas.resize_with(slot as usize + 1, || None);
+        if self.replicas.len() <= slot.index() {
+            self.replicas.resize_with(slot.index() + 1, || None);
         }
-        self.replicas[slot as usize] = Some(PushedReplica {
+        self.replicas[slot.index()] = Some(PushedReplica {
             id: fetch.id,
             leader_epoch: fetch.leader_epoch,
             link: Some(link),
@@ -161,7 +169,7 @@ impl PushedReplicas {
         self.links.send(link, message);
     }
 
-    pub(crate) fn on_joined(&mut self, link: u32, handle: Handle, slot: u32) {
+    pub(crate) fn on_joined(&mut self, link: u32, handle: Handle, slot: PartitionSlot) {
         match self.find(link, handle) {
             Some(replica) => replica.leader_slot = Some(slot),
             None => (self.links).send(link, FollowerMessage::Release(Handle { slot, ..handle })),
@@ -169,21 +177,21 @@ impl PushedReplicas {
     }
 
     #[inline]
-    pub(crate) fn get(&self, slot: u32) -> Option<&PushedReplica> {
-        self.replicas.get(slot as usize)?.as_ref()
+    pub(crate) fn get(&self, slot: PartitionSlot) -> Option<&PushedReplica> {
+        self.replicas.get(slot.index())?.as_ref()
     }
 
     /// The replica that a leader's message is for, unless that push has ended.
     #[inline]
     pub(crate) fn find(&mut self, link: u32, handle: Handle) -> Option<&mut PushedReplica> {
-        let replica = self.replicas.get_mut(handle.slot as usize)?.as_mut();
+        let replica = self.replicas.get_mut(handle.slot.index())?.as_mut();
         replica.filter(|it| it.is_active && (it.link, it.serial) == (Some(link), handle.serial))
     }
 
     /// Confirms the records before `end`. Returns whether the push continues.
     #[inline]
-    pub(crate) fn confirm(&mut self, slot: u32, end: Offset) -> bool {
-        let Some(Some(replica)) = self.replicas.get_mut(slot as usize) else {
+    pub(crate) fn confirm(&mut self, slot: PartitionSlot, end: Offset) -> bool {
+        let Some(Some(replica)) = self.replicas.get_mut(slot.index()) else {
             return false;
         };
         if end > replica.confirmed {
@@ -193,8 +201,8 @@ impl PushedReplicas {
         replica.is_active
     }
 
-    pub(crate) fn report_start(&mut self, slot: u32, log_start: Offset) {
-        if let Some(Some(replica)) = self.replicas.get_mut(slot as usize)
+    pub(crate) fn report_start(&mut self, slot: PartitionSlot, log_start: Offset) {
+        if let Some(Some(replica)) = self.replicas.get_mut(slot.index())
             && std::mem::replace(&mut replica.reported_start, log_start) != log_start
         {
             replica.report(&mut self.links);
@@ -202,8 +210,8 @@ impl PushedReplicas {
     }
 
     /// Ends a push. The replica stays known until [`PushedReplicas::forget`].
-    pub(crate) fn end(&mut self, slot: u32) {
-        if let Some(Some(replica)) = self.replicas.get_mut(slot as usize)
+    pub(crate) fn end(&mut self, slot: PartitionSlot) {
+        if let Some(Some(replica)) = self.replicas.get_mut(slot.index())
             && std::mem::take(&mut replica.is_active)
             && let Some((link, handle)) = replica.address()
         {
@@ -216,7 +224,7 @@ impl PushedReplicas {
     #[inline]
     pub(crate) fn forget(&mut self, id: PartitionId) {
         if let Some(slot) = self.slots.remove(&id)
-            && let Some(replica) = self.replicas[slot as usize].take()
+            && let Some(replica) = self.replicas[slot.index()].take()
         {
             if let Some((link, handle)) = replica.address() {
                 self.links.send(link, FollowerMessage::Release(handle));

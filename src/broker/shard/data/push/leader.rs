@@ -9,7 +9,7 @@ use crate::log::Isolation;
 use crate::mail::{Outbox, ReadPart, ReplicaPart, TopicOwners};
 use crate::mutation::bug::Bug;
 use crate::replica::{FollowerFetch, LastFetch};
-use crate::shard::data::partitions::{Partitions, occupied};
+use crate::shard::data::partitions::{PartitionSlot, Partitions, occupied};
 use crate::shard::data::{Leadership, Partition};
 use crate::shard_env::ShardEnv;
 use crate::sorted::SortedMap;
@@ -53,9 +53,9 @@ struct Link {
     /// When records were last sent or confirmed.
     progress_us: u64,
     /// Slots with unsent records, and some whose push has ended since.
-    ready: VecDeque<u32>,
+    ready: VecDeque<PartitionSlot>,
     /// Slots with an unsent high watermark or log start offset, and when a frame takes them along.
-    outdated: Vec<u32>,
+    outdated: Vec<PartitionSlot>,
     offsets_due_us: u64,
     heartbeat_interval_us: u64,
     heartbeat_due_us: u64,
@@ -105,8 +105,8 @@ fn open(links: &mut [Option<Link>], id: u32) -> &mut Link {
 }
 
 #[inline(always)]
-fn find(cursors: &mut [Vec<Cursor>], slot: u32, link: u32) -> Option<&mut Cursor> {
-    let mut cursors = cursors.get_mut(slot as usize)?.iter_mut();
+fn find(cursors: &mut [Vec<Cursor>], slot: PartitionSlot, link: u32) -> Option<&mut Cursor> {
+    let mut cursors = cursors.get_mut(slot.index())?.iter_mut();
     cursors.find(|cursor| cursor.link == link)
 }
 
@@ -133,7 +133,7 @@ impl Cursor {
 
     /// Queues the slot if it has unsent records and room for them. Returns whether it has done so.
     #[inline(always)]
-    fn enqueue(&mut self, slot: u32, store: &Store, link: &mut Link) -> bool {
+    fn enqueue(&mut self, slot: PartitionSlot, store: &Store, link: &mut Link) -> bool {
         let is_due = self.next < store.log().log_end()
             && !self.is_ready
             && self.unconfirmed_bytes <= link.window_bytes / PAUSE_DIVISOR;
@@ -230,8 +230,8 @@ fn is_throttled(partition: &Partition, env: &ShardEnv) -> bool {
 
 impl PushLinks {
     #[inline]
-    pub(crate) fn has_any(&self, slot: u32) -> bool {
-        (self.cursors.get(slot as usize)).is_some_and(|cursors| !cursors.is_empty())
+    pub(crate) fn has_any(&self, slot: PartitionSlot) -> bool {
+        (self.cursors.get(slot.index())).is_some_and(|cursors| !cursors.is_empty())
     }
 
     #[inline]
@@ -239,8 +239,8 @@ impl PushLinks {
         !self.due.is_empty()
     }
 
-    pub(crate) fn share_append(&mut self, slot: u32, copy: &Arc<AppendedBytes>) {
-        for cursor in self.cursors.get_mut(slot as usize).into_iter().flatten() {
+    pub(crate) fn share_append(&mut self, slot: PartitionSlot, copy: &Arc<AppendedBytes>) {
+        for cursor in self.cursors.get_mut(slot.index()).into_iter().flatten() {
             cursor.appended = Some(copy.clone());
         }
     }
@@ -248,8 +248,8 @@ impl PushLinks {
     /// An offset of a pushed partition may have moved. Followers that serve consumers need each high watermark at once, and
     /// DeleteRecords waits for the log start offset.
     #[inline(never)]
-    pub(crate) fn on_change(&mut self, slot: u32, store: &Store, follows_commits: bool) {
-        for cursor in &mut self.cursors[slot as usize] {
+    pub(crate) fn on_change(&mut self, slot: PartitionSlot, store: &Store, follows_commits: bool) {
+        for cursor in &mut self.cursors[slot.index()] {
             let link = open(&mut self.links, cursor.link);
             if cursor.enqueue(slot, store, link) {
                 link.wake(cursor.link, &mut self.due);
@@ -267,7 +267,11 @@ impl PushLinks {
 
     /// Returns a partition to Fetch for the followers, with their broker epochs, that `should_end` selects.
     #[inline]
-    pub(crate) fn end_for(&mut self, slot: u32, should_end: impl Fn(NodeId, i64) -> bool) {
+    pub(crate) fn end_for(
+        &mut self,
+        slot: PartitionSlot,
+        should_end: impl Fn(NodeId, i64) -> bool,
+    ) {
         if self.has_any(slot) {
             self.end(slot, &|cursor| {
                 should_end(cursor.follower, cursor.broker_epoch)
@@ -276,22 +280,22 @@ impl PushLinks {
     }
 
     /// Ends all pushes of a partition that moves, and tells the followers its new shard.
-    pub(crate) fn redirect(&mut self, slot: u32, owner: ShardId) {
+    pub(crate) fn redirect(&mut self, slot: PartitionSlot, owner: ShardId) {
         self.end_with(slot, Some(owner), &|_| true);
     }
 
-    fn end(&mut self, slot: u32, should_end: &dyn Fn(&Cursor) -> bool) {
+    fn end(&mut self, slot: PartitionSlot, should_end: &dyn Fn(&Cursor) -> bool) {
         self.end_with(slot, None, should_end);
     }
 
     #[cold]
     fn end_with(
         &mut self,
-        slot: u32,
+        slot: PartitionSlot,
         owner: Option<ShardId>,
         should_end: &dyn Fn(&Cursor) -> bool,
     ) {
-        let Some(cursors) = self.cursors.get_mut(slot as usize) else {
+        let Some(cursors) = self.cursors.get_mut(slot.index()) else {
             return;
         };
         for cursor in cursors.extract_if(.., |cursor| should_end(cursor)) {
@@ -432,11 +436,11 @@ impl Pusher<'_> {
         if let Leadership::Leading(leadership) = &mut partition.leadership {
             leadership.track_session((follower, join.broker_epoch), &link.last_frame);
         }
-        if push.cursors.len() <= slot as usize {
-            push.cursors.resize_with(slot as usize + 1, Vec::new);
+        if push.cursors.len() <= slot.index() {
+            push.cursors.resize_with(slot.index() + 1, Vec::new);
         }
-        push.cursors[slot as usize].reserve_exact(1);
-        push.cursors[slot as usize].push(Cursor {
+        push.cursors[slot.index()].reserve_exact(1);
+        push.cursors[slot.index()].push(Cursor {
             link: id,
             handle,
             follower,
@@ -454,7 +458,13 @@ impl Pusher<'_> {
     }
 
     /// Checks a join and records the follower's position, both as for a fetch. Returns the partition's slot.
-    fn admit(&mut self, now: Now, follower: NodeId, join: &Join, out: &mut Outbox) -> Option<u32> {
+    fn admit(
+        &mut self,
+        now: Now,
+        follower: NodeId,
+        join: &Join,
+        out: &mut Outbox,
+    ) -> Option<PartitionSlot> {
         let partition = self.0.by_id(join.id)?;
         let Leadership::Leading(leadership) = &partition.leadership else {
             return None;
@@ -608,7 +618,7 @@ impl Pusher<'_> {
     }
 
     /// Ends the pushes to followers that have left the ISR or registered again. Only a fetch lets them back in.
-    pub(crate) fn review_followers(&mut self, slot: u32) {
+    pub(crate) fn review_followers(&mut self, slot: PartitionSlot) {
         if let Leadership::Leading(leadership) = &occupied(&mut self.0.slots, slot).leadership {
             let has_left = |follower, epoch| !leadership.is_in_sync(follower, epoch);
             self.0.push_links.end_for(slot, has_left);

@@ -2,6 +2,7 @@
 //! in their order, big-endian. The version of OpenPush is the version of this format.
 
 use crate::io::{FileRange, Pieces};
+use crate::shard::data::PartitionSlot;
 use crate::types::{Few, LeaderEpoch, Offset, PartitionId, ShardId, Uuid};
 use bytes::BytesMut;
 
@@ -35,7 +36,7 @@ pub(crate) struct MalformedFrame;
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Handle {
     /// The partition's slot on that side.
-    pub(crate) slot: u32,
+    pub(crate) slot: PartitionSlot,
     /// The follower's number for the join.
     pub(crate) serial: u32,
 }
@@ -81,7 +82,7 @@ pub(crate) struct Records {
 pub(crate) enum LeaderMessage {
     Heartbeat,
     /// With the leader's slot.
-    Joined(Handle, u32),
+    Joined(Handle, PartitionSlot),
     Records(Handle, Records),
     /// Refuses a join or ends a push, and names the shard that owns the partition if that is another one.
     End(Handle, Option<ShardId>),
@@ -112,7 +113,7 @@ impl Fields {
     #[inline(always)]
     fn put_head(&mut self, kind: u8, handle: Handle) -> &mut Fields {
         self.put([kind])
-            .put(handle.slot.to_be_bytes())
+            .put(handle.slot.0.to_be_bytes())
             .put(handle.serial.to_be_bytes())
     }
 
@@ -138,7 +139,7 @@ impl Fields {
     #[inline(always)]
     fn handle(&mut self) -> Handle {
         Handle {
-            slot: u32::from_be_bytes(self.take()),
+            slot: PartitionSlot(u32::from_be_bytes(self.take())),
             serial: u32::from_be_bytes(self.take()),
         }
     }
@@ -223,7 +224,7 @@ impl LeaderMessage {
         match self {
             LeaderMessage::Heartbeat => fields.put([HEARTBEAT]),
             LeaderMessage::Joined(handle, slot) => {
-                fields.put_head(JOINED, handle).put(slot.to_be_bytes())
+                fields.put_head(JOINED, handle).put(slot.0.to_be_bytes())
             }
             LeaderMessage::Records(handle, records) => fields
                 .put_head(RECORDS, handle)
@@ -258,7 +259,10 @@ impl LeaderMessage {
                 LeaderMessage::Records(handle, records)
             }
             [HEARTBEAT] => LeaderMessage::Heartbeat,
-            [JOINED] => LeaderMessage::Joined(fields.handle(), u32::from_be_bytes(fields.take())),
+            [JOINED] => LeaderMessage::Joined(
+                fields.handle(),
+                PartitionSlot(u32::from_be_bytes(fields.take())),
+            ),
             [END] => {
                 let handle = fields.handle();
                 let owner = u16::try_from(i32::from_be_bytes(fields.take()));
@@ -334,7 +338,10 @@ mod tests {
     use super::*;
     use bytes::Buf;
 
-    const HANDLE: Handle = Handle { slot: 7, serial: 9 };
+    const HANDLE: Handle = Handle {
+        slot: PartitionSlot(7),
+        serial: 9,
+    };
 
     fn frames(mut writer: FrameWriter) -> Vec<BytesMut> {
         let mut bytes = writer.take().unwrap().bytes;
@@ -388,7 +395,7 @@ mod tests {
         };
         for (message, payload) in [
             (LeaderMessage::Heartbeat, 0),
-            (LeaderMessage::Joined(HANDLE, 3), 0),
+            (LeaderMessage::Joined(HANDLE, PartitionSlot(3)), 0),
             (LeaderMessage::Records(HANDLE, records), 100),
             (LeaderMessage::End(HANDLE, None), 0),
             (LeaderMessage::End(HANDLE, Some(ShardId(2))), 0),

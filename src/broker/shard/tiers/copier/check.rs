@@ -9,7 +9,7 @@ use super::Copier;
 use super::resume::needs_comparison;
 use super::survey::Occasion;
 use crate::mail::Outbox;
-use crate::shard::data::{Activity, Leadership, Partition, Partitions, Turn};
+use crate::shard::data::{Activity, Leadership, Partition, PartitionSlot, Partitions, Turn};
 use crate::shard_env::ShardEnv;
 use crate::sorted::SortedMap;
 use crate::tiers::rebuild;
@@ -35,7 +35,7 @@ pub(super) struct Checks {
 
 #[derive(Clone, Copy)]
 struct Check {
-    slot: u32,
+    slot: PartitionSlot,
     /// `None` until the image is in force, which may wait for the recovery of other logs.
     began_us: Option<u64>,
     is_slow: bool,
@@ -57,7 +57,12 @@ impl Checks {
 
 impl Copier {
     /// Holds the appends of a partition that is about to take its pending role, if its log needs a check.
-    pub(crate) fn begin_check(&mut self, partitions: &mut Partitions, now: Now, slot: u32) {
+    pub(crate) fn begin_check(
+        &mut self,
+        partitions: &mut Partitions,
+        now: Now,
+        slot: PartitionSlot,
+    ) {
         let (partition, env) = partitions.slot_with_env(slot);
         let (id, running) = (partition.id, self.checks.by_partition.get(&partition.id));
         let was_interrupted = running.is_some_and(|it| it.slot == slot)
@@ -178,7 +183,7 @@ impl Copier {
         &mut self,
         partitions: &mut Partitions,
         now: Now,
-        slot: u32,
+        slot: PartitionSlot,
         began_us: u64,
         out: &mut Outbox,
     ) -> Verdict {

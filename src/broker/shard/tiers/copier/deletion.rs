@@ -8,7 +8,7 @@ use super::{Copier, Failures, RETRY_US, in_state};
 use crate::config::TopicTiering;
 use crate::job::jobs;
 use crate::mail::Outbox;
-use crate::shard::data::{Leadership, Partition, Partitions};
+use crate::shard::data::{Leadership, Partition, PartitionSlot, Partitions};
 use crate::shard::tiers::Tiers;
 use crate::shard::upkeep::{applied_retention_rules, checkpoint_log_start};
 use crate::shard_env::ShardEnv;
@@ -58,7 +58,7 @@ impl Copier {
         &mut self,
         partitions: &mut Partitions,
         now: Now,
-        slot: u32,
+        slot: PartitionSlot,
         (remote, tiering): (&RemoteSegments, TopicTiering),
         out: &mut Outbox,
     ) {
@@ -255,7 +255,7 @@ pub(super) type Continuation =
 pub(super) fn apply_retention(
     partitions: &mut Partitions,
     now: Now,
-    (slot, remote): (u32, &RemoteSegments),
+    (slot, remote): (PartitionSlot, &RemoteSegments),
     is_index_complete: bool,
     out: &mut Outbox,
 ) {

@@ -7,7 +7,7 @@ use super::{Copier, Failures, deletion};
 use crate::job::jobs;
 use crate::log::AgreedStart;
 use crate::mail::{ControlMessage, Outbox};
-use crate::shard::data::{Partition, Partitions};
+use crate::shard::data::{Partition, PartitionSlot, Partitions};
 use crate::shard::tiers::Tiers;
 use crate::shard::upkeep::applied_retention_rules;
 use crate::shard_env::ShardEnv;
@@ -120,7 +120,7 @@ impl Copier {
         &mut self,
         partitions: &mut Partitions,
         now: Now,
-        slot: u32,
+        slot: PartitionSlot,
         out: &mut Outbox,
     ) {
         let partition = partitions.slot(slot);
@@ -147,7 +147,7 @@ impl Copier {
         &mut self,
         partitions: &mut Partitions,
         now: Now,
-        (slot, remote): (u32, &RemoteSegments),
+        (slot, remote): (PartitionSlot, &RemoteSegments),
         is_round: bool,
         out: &mut Outbox,
     ) {
@@ -204,7 +204,7 @@ impl Copier {
         &mut self,
         partitions: &mut Partitions,
         now: Now,
-        (slot, remote): (u32, &RemoteSegments),
+        (slot, remote): (PartitionSlot, &RemoteSegments),
         out: &mut Outbox,
     ) {
         let (partition, env) = partitions.slot_with_env(slot);
@@ -226,7 +226,7 @@ impl Copier {
         &mut self,
         partitions: &mut Partitions,
         now: Now,
-        slot: u32,
+        slot: PartitionSlot,
         (added, removed): (Option<DeletionMark>, Vec<DeletionMark>),
         out: &mut Outbox,
     ) {

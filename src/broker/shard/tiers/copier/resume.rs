@@ -14,7 +14,7 @@ use crate::mail::Outbox;
 use crate::metadata::restore::RESTORE_LEADER_EPOCH;
 use crate::metadata::{self, NO_LEADER, Resource};
 use crate::mutation::bug::Bug;
-use crate::shard::data::{Activity, Leadership, Partition, Partitions, Turn};
+use crate::shard::data::{Activity, Leadership, Partition, PartitionSlot, Partitions, Turn};
 use crate::shard::tiers::Tiers;
 use crate::shard_env::ShardEnv;
 use crate::tiers::{RemoteSegments, check_indexes, rebuild, tail_segment};
@@ -183,7 +183,7 @@ impl Copier {
         &mut self,
         partitions: &mut Partitions,
         now: Now,
-        (slot, remote): (u32, &RemoteSegments),
+        (slot, remote): (PartitionSlot, &RemoteSegments),
     ) -> bool {
         let partition = partitions.slot(slot);
         let (id, log) = (partition.id, partition.store.log());
@@ -203,7 +203,12 @@ impl Copier {
     }
 
     /// Has a leader without appends in its store wait again. Returns false if its leader epoch is about to end.
-    pub(super) fn close_gate(&mut self, partitions: &mut Partitions, now: Now, slot: u32) -> bool {
+    pub(super) fn close_gate(
+        &mut self,
+        partitions: &mut Partitions,
+        now: Now,
+        slot: PartitionSlot,
+    ) -> bool {
         let (partition, env) = partitions.slot_with_env(slot);
         let (id, epoch) = (partition.id, partition.epoch);
         let assigned = env.newest_image.partition(id.topic, id.index);
@@ -224,7 +229,7 @@ impl Copier {
         &mut self,
         partitions: &mut Partitions,
         now: Now,
-        slot: u32,
+        slot: PartitionSlot,
         out: &mut Outbox,
     ) {
         let (partition, env) = partitions.slot_with_env(slot);

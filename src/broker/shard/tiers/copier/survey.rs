@@ -10,7 +10,7 @@ use crate::integrity::RemoteSearch;
 use crate::job::jobs;
 use crate::mail::Outbox;
 use crate::mutation::bug::Bug;
-use crate::shard::data::{Leadership, Partition, Partitions};
+use crate::shard::data::{Leadership, Partition, PartitionSlot, Partitions};
 use crate::shard::tiers::{Tiers, is_being_restored};
 use crate::tiers::RemoteSegments;
 use crate::tiers::rebuild::{self, Fork, Surveyor};
@@ -190,7 +190,7 @@ impl Copier {
         &mut self,
         partitions: &mut Partitions,
         now: Now,
-        (slot, remote): (u32, &RemoteSegments),
+        (slot, remote): (PartitionSlot, &RemoteSegments),
         is_round: bool,
         out: &mut Outbox,
     ) {

@@ -6,7 +6,7 @@ use crate::config::TopicTiering;
 use crate::job::jobs;
 use crate::log::{Corruption, FileKind, Flaw, Segment, Summary, file_name};
 use crate::mail::Outbox;
-use crate::shard::data::{Leadership, Partitions};
+use crate::shard::data::{Leadership, PartitionSlot, Partitions};
 use crate::shard::integrity::rewrite_indexes;
 use crate::shard::tiers::Tiers;
 use crate::store::upload::{Defect, SegmentUpload};
@@ -99,7 +99,7 @@ impl Uploads {
 
 impl Attempt {
     /// The partition's slot, if this broker still leads with the log that the attempt has read, and needs the segment.
-    fn slot_if_wanted(&self, partitions: &mut Partitions) -> Option<u32> {
+    fn slot_if_wanted(&self, partitions: &mut Partitions) -> Option<PartitionSlot> {
         let (slot, partition) = partitions.leading(self.segment.partition).ok()?;
         let is_wanted = partition.is_tiered()
             && partition.store.generation() == self.generation
@@ -121,7 +121,7 @@ impl Copier {
         &mut self,
         partitions: &mut Partitions,
         now: Now,
-        slot: u32,
+        slot: PartitionSlot,
         (remote, tiering): (&RemoteSegments, TopicTiering),
         out: &mut Outbox,
     ) {
@@ -204,7 +204,7 @@ impl Copier {
         &mut self,
         partitions: &mut Partitions,
         now: Now,
-        slot: u32,
+        slot: PartitionSlot,
         (segment, end): (Segment, Offset),
         out: &mut Outbox,
     ) {

@@ -28,7 +28,7 @@ use crate::log::Isolation;
 use crate::mail::{Outbox, ReadResult};
 use crate::metrics::RemoteReadCounters;
 use crate::shard::data::partition::Partition;
-use crate::shard::data::partitions::Partitions;
+use crate::shard::data::partitions::{PartitionSlot, Partitions};
 use crate::sorted::{SortedMap, SortedSet};
 use crate::store::Want;
 use crate::tiers::{History, RemoteSegments};
@@ -104,7 +104,7 @@ impl Readers {
     pub(super) fn read_remote(
         &mut self,
         partitions: &mut Partitions,
-        slot: u32,
+        slot: PartitionSlot,
         mut lookup: LookUp,
         out: &mut Outbox,
     ) {

@@ -7,7 +7,7 @@ use crate::log::{Epochs, Isolation, TimeTarget};
 use crate::mail::{OffsetPart, OffsetResult, Outbox};
 use crate::shard::data::fetch::Readers;
 use crate::shard::data::partition::Partition;
-use crate::shard::data::partitions::Partitions;
+use crate::shard::data::partitions::{PartitionSlot, Partitions};
 use crate::shard_env::ShardEnv;
 use crate::sorted::{SortedMap, SortedSet};
 use crate::tiers::{History, RemoteSegments};
@@ -130,7 +130,7 @@ impl Readers {
     pub(crate) fn search_remote(
         &mut self,
         partitions: &mut Partitions,
-        slot: u32,
+        slot: PartitionSlot,
         query: OffsetQuery,
         target: TimeTarget,
         out: &mut Outbox,

@@ -4,6 +4,7 @@ use super::space::{ALL_DUE, Lap};
 use super::{Slots, store_in};
 use crate::mail::Outbox;
 use crate::mutation::bug::Bug;
+use crate::shard::data::PartitionSlot;
 use crate::shard::data::slot_set::SlotSet;
 use std::sync::Arc;
 
@@ -19,8 +20,8 @@ pub(super) struct Checkpoint {
     pub(super) journaled: SlotSet,
     partitions: usize,
     /// The slots whose sync has not begun, and has not ended.
-    to_sync: Vec<u32>,
-    syncing: Vec<u32>,
+    to_sync: Vec<PartitionSlot>,
+    syncing: Vec<PartitionSlot>,
 }
 
 impl Checkpoint {
@@ -35,7 +36,7 @@ impl Checkpoint {
     }
 
     #[inline]
-    pub(super) fn is_syncing(&self, slot: u32) -> bool {
+    pub(super) fn is_syncing(&self, slot: PartitionSlot) -> bool {
         self.syncing.contains(&slot)
     }
 

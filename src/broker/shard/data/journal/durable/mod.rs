@@ -19,7 +19,7 @@ use crate::metrics::JournalCounters;
 use crate::mutation::bug::Bug;
 use crate::shard::data::Activity;
 use crate::shard::data::partition::Partition;
-use crate::shard::data::partitions::{Partitions, Slots, occupied};
+use crate::shard::data::partitions::{PartitionSlot, Partitions, Slots, occupied};
 use crate::shard_env::ShardEnv;
 use crate::store::journal::JournalKind;
 use crate::store::{Event, NotJoined, Store};
@@ -51,7 +51,7 @@ pub(crate) struct Journals {
 struct Journal {
     log_dir: usize,
     /// Partitions that wait for a commit.
-    queue: VecDeque<u32>,
+    queue: VecDeque<PartitionSlot>,
     /// The oldest first.
     in_flight: VecDeque<PendingCommit>,
     /// While some are in flight in a shared journal, further flushes gather here until this time.
@@ -64,13 +64,13 @@ struct Journal {
 }
 
 struct PendingCommit {
-    slots: Vec<u32>,
+    slots: Vec<PartitionSlot>,
     result: CommitResult,
 }
 
 /// A commit whose write has ended, as have all earlier ones.
 pub(crate) struct EndedCommit {
-    slots: std::vec::IntoIter<u32>,
+    slots: std::vec::IntoIter<PartitionSlot>,
     result: io::Result<()>,
 }
 
@@ -99,7 +99,7 @@ impl EndedCommit {
         partitions: &mut Partitions,
         now: Now,
         out: &mut Outbox,
-    ) -> Option<(u32, Option<Event>)> {
+    ) -> Option<(PartitionSlot, Option<Event>)> {
         let slot = self.slots.next()?;
         let result = match &mut self.result {
             Ok(()) => Ok(()),
@@ -212,7 +212,7 @@ impl Journals {
     }
 
     /// Includes a partition that has arrived in the checkpoints of those laps.
-    pub(crate) fn adopt(&mut self, log_dir: usize, slot: u32, laps: Vec<Arc<Lap>>) {
+    pub(crate) fn adopt(&mut self, log_dir: usize, slot: PartitionSlot, laps: Vec<Arc<Lap>>) {
         if let Some((shared, journal)) = self.all.get_mut(log_dir).filter(|_| !laps.is_empty()) {
             shared.lock().add_debtor(self.shard);
             for lap in &laps {
@@ -266,7 +266,7 @@ impl Journals {
     pub(in crate::shard::data) fn advance_flushes(
         &mut self,
         env: &mut ShardEnv,
-        slot: u32,
+        slot: PartitionSlot,
         partition: &mut Partition,
         out: &mut Outbox,
     ) {
@@ -455,12 +455,12 @@ fn copy_error(error: &io::Error) -> io::Error {
         .map_or_else(described, io::Error::from_raw_os_error)
 }
 
-fn store_in(slots: &mut Slots, log_dir: usize, slot: u32) -> Option<&mut Store> {
-    let partition = slots.get_mut(slot as usize)?.as_mut()?;
+fn store_in(slots: &mut Slots, log_dir: usize, slot: PartitionSlot) -> Option<&mut Store> {
+    let partition = slots.get_mut(slot.index())?.as_mut()?;
     (partition.log_dir == log_dir && !partition.state.is_running(Activity::Reopen))
         .then_some(&mut partition.store)
 }
 
-fn queued_store(slots: &mut Slots, log_dir: usize, slot: u32) -> Option<&mut Store> {
+fn queued_store(slots: &mut Slots, log_dir: usize, slot: PartitionSlot) -> Option<&mut Store> {
     store_in(slots, log_dir, slot).filter(|store| store.durability().is_queued_for_commit())
 }

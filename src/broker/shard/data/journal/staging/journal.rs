@@ -7,6 +7,7 @@ use super::extents::Extents;
 use crate::io::{Crc32c, File, Operation, Pieces, Token};
 use crate::mail::Outbox;
 use crate::mutation::bug::Bug;
+use crate::shard::data::PartitionSlot;
 use crate::store::RunGrowth;
 use crate::store::journal::PageWriter;
 use crate::store::journal::staging::{PAGE_BYTES, StagingFile};
@@ -49,13 +50,13 @@ pub(super) struct Journal {
     pub(super) checked_us: u64,
     /// The next write, the partitions that wait for it, and the size that it may reach.
     pub(super) writer: PageWriter,
-    pub(super) waiting: Vec<u32>,
+    pub(super) waiting: Vec<PartitionSlot>,
     pub(super) room: usize,
     /// The partitions that have staged batches without an entry, and so wait for no write.
-    pub(super) unjournaled: Vec<u32>,
+    pub(super) unjournaled: Vec<PartitionSlot>,
     in_flight: Option<Write>,
     spare_pages: BytesMut,
-    spare_slots: Vec<u32>,
+    spare_slots: Vec<PartitionSlot>,
     /// The end of the last page that was written.
     head: u64,
     extents: Extents,
@@ -71,7 +72,7 @@ pub(super) struct Journal {
 /// A write of the journal. It ends at [`Journal::head`].
 pub(super) struct Write {
     pub(super) position: u64,
-    pub(super) slots: Vec<u32>,
+    pub(super) slots: Vec<PartitionSlot>,
     /// The position of the operation in flight, and what follows it elsewhere in the file.
     next: u64,
     wrapped: Pieces,
@@ -80,7 +81,7 @@ pub(super) struct Write {
 #[derive(Clone)]
 pub(super) struct Run {
     /// The slot that the partition had. Its store knows whether the file is still its own.
-    pub(super) slot: u32,
+    pub(super) slot: PartitionSlot,
     pub(super) file: File,
     /// The position of its first byte in the segment, and that of the write with its first entry.
     start: u64,
@@ -259,7 +260,7 @@ impl Journal {
     pub(super) fn note_growth(
         &mut self,
         position: u64,
-        slot: u32,
+        slot: PartitionSlot,
         file: impl Fn() -> File,
         growth: RunGrowth,
         now: Now,
@@ -357,7 +358,7 @@ mod tests {
             before: 0,
             after: 5,
         };
-        journal.note_growth(0, 0, || file.clone(), growth, at_us(0));
+        journal.note_growth(0, PartitionSlot(0), || file.clone(), growth, at_us(0));
         let mut state = |head: u64, now_us: u64| {
             (journal.head, journal.used_us) = (head * PAGE, now_us);
             journal.extents.locate(0, head * PAGE);

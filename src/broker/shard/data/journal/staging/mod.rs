@@ -13,7 +13,7 @@ use crate::job::JobOutput;
 use crate::mail::Outbox;
 use crate::metrics::{Logs, StagingCounters};
 use crate::shard::data::Partition;
-use crate::shard::data::partitions::{Partitions, Slots, occupied};
+use crate::shard::data::partitions::{PartitionSlot, Partitions, Slots, occupied};
 use crate::shard_env::ShardEnv;
 use crate::store::journal::JournalKind;
 use crate::store::journal::staging::{JOURNAL, OpenStaging, RemoveStaging, WriteOut};
@@ -26,7 +26,8 @@ use std::sync::Arc;
 
 const LOG_TARGET: &str = "millstream::shard::data::partitions::staging";
 
-/// The slot in the token of a journal's write, whose operation number is the log directory.
+/// Marks the token of a journal's write, whose operation number is the log directory. `Token` is released, so it cannot
+/// have a variant for that. No [`PartitionSlot`] has this value.
 pub(crate) const JOURNAL_SLOT: u32 = u32::MAX - 1;
 
 /// How often the runs of an open journal are looked at, in microseconds.
@@ -52,7 +53,7 @@ pub(crate) struct Staging {
 pub(crate) struct StagingContext<'a> {
     env: &'a mut ShardEnv,
     slots: &'a mut Slots,
-    woken: &'a mut Vec<u32>,
+    woken: &'a mut Vec<PartitionSlot>,
     metrics: &'a mut Logs,
     short_crc: Crc32c,
 }
@@ -65,7 +66,7 @@ pub(crate) struct Journaled {
 }
 
 impl Journaled {
-    pub(crate) fn slots(&self) -> &[u32] {
+    pub(crate) fn slots(&self) -> &[PartitionSlot] {
         &self.write.slots
     }
 }
@@ -124,7 +125,7 @@ impl Staging {
         &mut self,
         env: &mut ShardEnv,
         now: Now,
-        slot: u32,
+        slot: PartitionSlot,
         partition: &mut Partition,
         prefetch: Option<Prefetch>,
         out: &mut Outbox,
@@ -405,7 +406,7 @@ impl Staging {
         }
         let (mut segments, mut slots) = (Vec::new(), Vec::new());
         for run in journal.take_due(now) {
-            if let Some(Some(partition)) = context.slots.get_mut(run.slot as usize)
+            if let Some(Some(partition)) = context.slots.get_mut(run.slot.index())
                 && partition.store.begin_write_out(&run.file)
             {
                 slots.push(run.slot);
@@ -436,7 +437,7 @@ impl Staging {
         context: &mut StagingContext<'_>,
         now: Now,
         log_dir: usize,
-        slots: &[u32],
+        slots: &[PartitionSlot],
         result: io::Result<()>,
         out: &mut Outbox,
     ) {
@@ -500,10 +501,10 @@ impl Partitions {
         &mut self,
         now: Now,
         journaled: &Journaled,
-        slot: u32,
+        slot: PartitionSlot,
         out: &mut Outbox,
     ) -> bool {
-        let partition = self.slots[slot as usize].as_mut();
+        let partition = self.slots[slot.index()].as_mut();
         let partition = partition.expect("slots outlive operations");
         let store = &mut partition.store;
         let growth = store.on_journaled(journaled.is_written, now, &mut out.operations);

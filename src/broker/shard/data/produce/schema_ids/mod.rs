@@ -16,7 +16,7 @@ use crate::io::Pieces;
 use crate::job::jobs;
 use crate::mail::{Outbox, Produced, WhyRefused};
 use crate::shard::data::Partition;
-use crate::shard::data::partitions::{Partitions, Slots, occupied};
+use crate::shard::data::partitions::{PartitionSlot, Partitions, Slots, occupied};
 use crate::sorted::{SortedMap, SortedSet};
 use crate::store::Conversion;
 use crate::types::{Now, ShardId, TopicId};
@@ -78,7 +78,7 @@ impl TopicIds {
 
 /// A batch in an append queue that waits for a lookup.
 struct Waiter {
-    slot: u32,
+    slot: PartitionSlot,
     id: ValidationId,
     used: UsedIds,
 }
@@ -113,7 +113,7 @@ impl Partitions {
     pub(super) fn scan_in_job(
         &mut self,
         now: Now,
-        slot: u32,
+        slot: PartitionSlot,
         batch: QueuedBatch,
         conversion: Conversion,
         out: &mut Outbox,
@@ -134,7 +134,7 @@ impl Partitions {
     fn on_scanned(
         &mut self,
         now: Now,
-        slot: u32,
+        slot: PartitionSlot,
         id: ValidationId,
         result: Result<Scanned, Fault>,
         out: &mut Outbox,
@@ -154,7 +154,7 @@ impl Partitions {
     pub(super) fn ids_to_look_up(
         &mut self,
         now: Now,
-        slot: u32,
+        slot: PartitionSlot,
         checked: &Checked,
         pieces: &Pieces,
     ) -> Result<Option<UsedIds>, Produced> {
@@ -169,7 +169,7 @@ impl Partitions {
     fn check_used_ids(
         &mut self,
         now: Now,
-        slot: u32,
+        slot: PartitionSlot,
         used: Result<UsedIds, ScanError>,
     ) -> Result<Option<UsedIds>, Produced> {
         let partition = occupied(&mut self.slots, slot);
@@ -181,7 +181,7 @@ impl Partitions {
     /// Has a batch in validation wait for the next lookup of its topic's ids.
     pub(super) fn await_schema_ids(
         &mut self,
-        slot: u32,
+        slot: PartitionSlot,
         id: ValidationId,
         records: Records,
         used: UsedIds,
