@@ -9,8 +9,7 @@ use crate::sasl::{
 };
 use crate::tls::{ReloadableTls, TlsConnector, TlsSettings, TlsUse};
 use crate::{ClientSecurity, Lookup};
-use std::sync::Arc;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 pub use crate::sasl::client::Preparation;
 pub use crate::sasl::delegation::{TokenHmac, TokenHmacs};

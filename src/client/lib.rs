@@ -74,8 +74,7 @@ pub mod internal {
         handle_producer_response, poll_producer, producer_identity, record_header_bytes,
     };
     pub use crate::share_consumer::{Delivery, ShareConfig, ShareConsumer, ShareListener, Verdict};
-    pub use millstream_auth::internal::client_security;
-    pub use millstream_auth::internal::lock;
+    pub use millstream_auth::internal::{client_security, lock};
 
     /// Parsers for the files of `/proc`.
     pub mod procfs {

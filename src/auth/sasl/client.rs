@@ -238,7 +238,7 @@ impl ClientConfig {
             }
             Credentials::OAuthBearer(source) => (source.initial_response(), State::Outcome),
             Credentials::KerberosToken(token)
-                if let Some((token, exchange)) = lock(&token).take() =>
+                if let Some((token, exchange)) = lock(token).take() =>
             {
                 (token, State::KerberosOffer(exchange))
             }
