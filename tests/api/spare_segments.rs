@@ -2,6 +2,7 @@
 
 use crate::broker::{self, Broker, Directory, Topic};
 use crate::members::until;
+use crate::metrics::metric;
 use crate::records::large;
 use std::collections::BTreeSet;
 use std::fs::{self, Metadata};
@@ -117,10 +118,13 @@ fn filling_disk_takes_back_what_an_idle_partition_has_allocated() {
     };
     let topic = broker.topic("t", 1);
     let end = append_until_on_a_spare(&broker, &topic);
+    let spare_bytes = || metric(&broker, "millstream_spare_segment_bytes");
+    until(spare_bytes, |bytes| *bytes > SEGMENT_BYTES);
 
     fs::write(directory.path().join("full"), "").unwrap();
     let allocated_ahead = || files(&broker, &topic, "").iter().map(bytes_ahead).sum();
     until(allocated_ahead, |bytes: &u64| *bytes < 1 << 20);
     until(|| spares(&broker, &topic).len(), |count| *count == 0);
+    until(spare_bytes, |bytes| *bytes == 0);
     assert_eq!(broker.client().append(&topic, 0, large(100)), end);
 }

@@ -108,6 +108,7 @@ struct State {
     removes_next_directory: bool,
     /// The free bytes that it reports. The weather alone decides whether a write fails.
     usable: u64,
+    has_slow_allocations: bool,
     next_read_errno: Option<i32>,
     /// Count of errors that the broker was made to see.
     errors: u64,
@@ -163,6 +164,7 @@ impl SimDisk {
                 fuse: None,
                 removes_next_directory: false,
                 usable: 1 << 39,
+                has_slow_allocations: false,
                 next_read_errno: None,
                 errors: 0,
                 io_errors: 0,
@@ -211,6 +213,11 @@ impl SimDisk {
     /// From now on it reports so many free bytes.
     pub fn set_usable(&self, bytes: u64) {
         self.state().usable = bytes;
+    }
+
+    /// Files that are opened from now on report that allocations are slow.
+    pub fn slow_down_allocations(&self) {
+        self.state().has_slow_allocations = true;
     }
 
     /// Sets the clocks: faults come at moments, files note the calendar.
@@ -401,11 +408,15 @@ impl SimDisk {
         state.handles_made += 1;
         state.handles.insert(state.handles_made, inode);
         let file = File::new(state.handles_made, self.closed.clone());
-        match state.page_size {
+        let file = match state.page_size {
             PageSize::Kib4 => file,
             PageSize::Kib16 => with_page_bytes(file, |_| PageSize::Kib16 as u64),
             PageSize::Kib64 => with_page_bytes(file, |_| PageSize::Kib64 as u64),
+        };
+        if state.has_slow_allocations {
+            file.set_slow_volume(state.space());
         }
+        file
     }
 }
 
@@ -671,10 +682,7 @@ impl Disk for SimDisk {
     fn space(&self, _: &Path) -> Result<Space> {
         let mut state = self.state();
         state.tick()?;
-        Ok(Space {
-            total: 1 << 40,
-            usable: state.usable,
-        })
+        Ok(state.space())
     }
 }
 
@@ -734,6 +742,13 @@ impl State {
                 }
                 Ok(())
             }
+        }
+    }
+
+    fn space(&self) -> Space {
+        Space {
+            total: 1 << 40,
+            usable: self.usable,
         }
     }
 

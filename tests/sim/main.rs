@@ -77,6 +77,7 @@ mod scaling;
 mod scenario;
 mod several;
 mod shard_moves;
+mod spare_segments;
 mod staging;
 mod stepwise;
 mod tasks;

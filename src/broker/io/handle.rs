@@ -185,6 +185,16 @@ impl File {
         let _ = self.0.volume.set((volume, bytes_ahead));
     }
 
+    /// Puts a simulated file on a disk of that size whose allocations are slow, so that a busy log uses spare segments.
+    #[cfg(feature = "mutations")]
+    #[doc(hidden)]
+    pub fn set_slow_volume(&self, space: super::Space) {
+        let volume = Volume::default();
+        volume.set_space(space);
+        volume.set_allocation_slow(true);
+        self.set_volume(Arc::new(volume), 0);
+    }
+
     /// Prefetches what a clone and [`File::staged`] touch.
     pub(crate) fn prefetch(&self, prefetch: crate::types::Prefetch) {
         prefetch(Arc::as_ptr(&self.0).cast(), size_of_val(&*self.0));

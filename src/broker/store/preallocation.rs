@@ -274,6 +274,24 @@ impl Store {
         }
     }
 
+    /// The bytes that its spare and the rest of a former one have allocated, and that hold no records yet.
+    pub(crate) fn spare_bytes(&self) -> u64 {
+        let Preallocation {
+            allocated,
+            spares: Some(spares),
+            ..
+        } = &self.preallocation
+        else {
+            return 0;
+        };
+        let next = match &spares.next {
+            NextSegment::Ready(held) | NextSegment::Opening(held) => held.grant.bytes(),
+            NextSegment::Absent | NextSegment::Allocating(_) | NextSegment::Removing => 0,
+        };
+        let rest = allocated.saturating_sub(self.log.active_segment().size);
+        next + spares.active.as_ref().map_or(0, |_| rest)
+    }
+
     /// Gives back what spares have allocated, if the log has slowed down or the disk is filling up.
     pub(crate) fn release_unneeded_spares(&mut self, now: Now, out: &mut Operations) {
         if self.is_shut() {

@@ -79,6 +79,13 @@ impl Shard {
                 => [(shard.id(), shard.partitions.journals.counters().overflows)];
         }
 
+        /// Disk space that [spare segments](page-cache.md#preallocation) hold ahead of their records
+        Disk {
+            Gauge millstream_spare_segment_bytes
+                "Bytes allocated for spare segments that hold no records yet."
+                => shard.partitions.listed().map(|(_, it)| it.store.spare_bytes()).sum::<u64>();
+        }
+
         /// [Staged](durability.md#staging) appends, their writes, and the appends that found the journal full
         Disk {
             Counter millstream_staging_appends_total {shard}
