@@ -561,6 +561,44 @@ fn a_replica_that_is_removed_at_the_end_of_its_move_leaves_nothing_even_if_it_ca
     assert!(!exists(&disk, "/data/t-0") && !exists(&disk, "/second/t-0"));
 }
 
+/// Two produces that wait while the log is closed for the last step of its move.
+fn parked_produces() -> (Alone, [u64; 2]) {
+    let (_, mut alone) = two_directories();
+    begin_move(&mut alone, PARTITION, 1);
+    run_until(&mut alone, is_reopening);
+    let tickets = [alone.produce(1), alone.produce(1)];
+    alone.deliver();
+    assert!(!tickets.iter().any(|ticket| alone.is_answered(*ticket)));
+    (alone, tickets)
+}
+
+#[test]
+fn parked_batches_are_appended_in_order_after_a_move() {
+    let (mut alone, tickets) = parked_produces();
+    alone.settle();
+    let results = tickets.map(|ticket| alone.produced(ticket));
+    assert_eq!(results, [(ErrorCode::NONE, 2), (ErrorCode::NONE, 3)]);
+}
+
+#[test]
+fn parked_batches_are_rejected_if_their_replica_is_removed_or_fails_or_the_move_hangs() {
+    let endings: [fn(&mut Alone); 3] = [
+        |alone| alone.take_records(&[partition(&[2], &[2], 2, 1)]),
+        fail_second,
+        |alone| alone.out.operations.clear(),
+    ];
+    for ending in endings {
+        let (mut alone, tickets) = parked_produces();
+        ending(&mut alone);
+        alone.finish();
+        alone.now.monotonic_us += 1_000_000;
+        alone.settle();
+        for ticket in tickets {
+            assert_eq!(alone.produced(ticket).0, ErrorCode::NOT_LEADER_OR_FOLLOWER);
+        }
+    }
+}
+
 #[test]
 fn other_moves_go_on_after_a_replica_was_removed_at_the_end_of_its_move() {
     let (disk, mut alone) = two_directories();
