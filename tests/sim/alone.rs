@@ -73,6 +73,8 @@ pub struct Alone {
     pub load_errno: Option<i32>,
     /// The replicas that the shard reports as offline.
     pub offline: Vec<PartitionId>,
+    /// The sender of images. Only the installs of `Desk::Cluster` are watched for stalls.
+    pub installer: Desk,
 }
 
 impl Alone {
@@ -133,6 +135,7 @@ impl Alone {
             said_at_cut: Vec::new(),
             load_errno: None,
             offline: Vec::new(),
+            installer: Desk::Console,
         }
     }
 
@@ -151,7 +154,7 @@ impl Alone {
         let from = ReturnTo {
             shard: ShardId(0),
             desk: match ask {
-                Ask::Install(_) => Desk::Console,
+                Ask::Install(_) => self.installer,
                 _ => Desk::Requests,
             },
             ticket: self.tickets,

@@ -79,6 +79,7 @@ mod several;
 mod shard_moves;
 mod spare_segments;
 mod staging;
+mod stalled_installs;
 mod stepwise;
 mod tasks;
 mod toy;

@@ -7,7 +7,7 @@
 //! quarantined.
 
 use super::missing::MissingPartition;
-use super::stalled_installs::{report_stall, step_aside};
+use super::stalled_installs::report_stall;
 use super::strays::{AfterQuarantine, Inventory};
 use crate::config::TopicConfig;
 use crate::mail::{Answer, Change, Outbox, QuarantineEvent};
@@ -229,6 +229,7 @@ impl Shard {
             &change,
         ));
         self.lifecycle.found = Inventory::default();
+        (self.lifecycle).step_aside_without_logs(self.partitions.env_mut(), &change.image);
         if has_other_settings
             || !change
                 .image
@@ -310,7 +311,6 @@ impl Shard {
                 continue;
             }
             if self.partitions.env().postponed.contains(&id) {
-                step_aside(self.partitions.env_mut(), id, image);
                 continue;
             }
             if let Some(slot) = self.partitions.slot_of(id) {

@@ -102,12 +102,23 @@ impl Lifecycle {
         }
         Some(ticket)
     }
+
+    /// Has the replicas step aside that still have no log. The controller's refusal depends only on the metadata, so the
+    /// request is repeated with every image until it has taken effect.
+    pub(super) fn step_aside_without_logs(&self, env: &mut ShardEnv, image: &Image) {
+        let postponed = env.postponed.iter().copied();
+        let postponed = Vec::from_iter(postponed.filter(|id| env.owner(*id) == env.id));
+        for id in self.missing.stalled().chain(postponed) {
+            step_aside(env, id, image);
+        }
+    }
 }
 
 /// Asks the controller to do without a replica that has no log yet. It refuses if the partition cannot spare it.
-pub(super) fn step_aside(env: &mut ShardEnv, id: PartitionId, image: &Image) {
+fn step_aside(env: &mut ShardEnv, id: PartitionId, image: &Image) {
     if let Some((_, assigned)) = image.partition(id.topic, id.index)
         && assigned.replicas.len() > 1
+        && image.has_replica(id, env.config.node_id)
         && assigned.directory_of(env.config.node_id) != Some(LOST_DIRECTORY)
         && image.metadata_version() >= versions::DIRECTORIES
     {
