@@ -23,10 +23,16 @@ const BATCHES_WITHOUT_SPARE: i64 = 16;
 struct Partition<'a> {
     disk: &'a SimDisk,
     store: Store,
+    random: Random,
 }
 
 impl Partition<'_> {
-    fn open(disk: &SimDisk, flush_messages: i64, recovery_point: Offset) -> Partition<'_> {
+    fn open(
+        disk: &SimDisk,
+        flush_messages: i64,
+        recovery_point: Offset,
+        seed: u64,
+    ) -> Partition<'_> {
         let config = LogConfig {
             segment_bytes: 5 << 19,
             compact: false,
@@ -46,10 +52,16 @@ impl Partition<'_> {
         let OpenedLog { log, active, .. } =
             opened.unwrap_or_else(|fault| panic!("it does not open: {fault}"));
         let store = Store::new(0, directory.into(), log, active, recovery_point);
-        Partition { disk, store }
+        let random = Random::new(seed);
+        Partition {
+            disk,
+            store,
+            random,
+        }
     }
 
-    /// Appends a batch, and runs all operations that follow from it.
+    /// Appends a batch, and runs all operations that follow from it. Their order varies, because a seal that ends after the
+    /// rename of a spare would make that durable by chance.
     fn append(&mut self, batch: &[u8]) {
         let checked = Checked {
             header: Header::read(batch).expect("a batch"),
@@ -73,7 +85,7 @@ impl Partition<'_> {
                     operation: number, ..
                 },
                 operation,
-            ) = waiting.remove(0)
+            ) = waiting.remove(*self.random.pick(&[0, waiting.len() - 1]))
             else {
                 unreachable!("a store's tokens name its partition");
             };
@@ -97,7 +109,7 @@ fn crash_after(calls: u64, how: Crash, flush_messages: i64, batch: &[u8]) -> boo
     disk.slow_down_allocations();
     files::create_partition(disk, Path::new(DIRECTORY), Uuid([7; 16])).expect("calm weather");
     disk.sync_directory(Path::new("/")).expect("calm weather");
-    let mut partition = Partition::open(disk, flush_messages, Offset(0));
+    let mut partition = Partition::open(disk, flush_messages, Offset(0), calls);
     (0..BATCHES_WITHOUT_SPARE).for_each(|_| partition.append(batch));
     assert!(!partition.has_spare());
 
@@ -124,7 +136,7 @@ fn crash_after(calls: u64, how: Crash, flush_messages: i64, batch: &[u8]) -> boo
     drop(partition);
     disk.crash(how);
 
-    let mut partition = Partition::open(disk, flush_messages, recovery_point);
+    let mut partition = Partition::open(disk, flush_messages, recovery_point, calls);
     let (log, case) = (
         partition.store.log(),
         format!("{how:?} after {calls} calls"),
