@@ -171,17 +171,16 @@ fn busy(directory: &Directory) -> Broker {
     let request = produce_request(1, &topic, vec![(0, broken)]);
     let _: ProduceResponse<'_> = client.call(PRODUCE, &request);
     // The series of stalls begin with the first one.
-    let stall = || {
-        let mut client = broker.client();
-        client.append(&topic, 0, batch(&["before"]));
-        broker.pause();
-        client.send(PRODUCE, &request);
-        std::thread::sleep(Duration::from_millis(100));
-        broker.resume();
-        let served = Served::by(&broker);
-        served.0.contains_key("millstream_stall_seconds_total")
+    broker.pause();
+    client.send(PRODUCE, &request);
+    std::thread::sleep(Duration::from_millis(100));
+    broker.resume();
+    let has_stalls = || {
+        Served::by(&broker)
+            .0
+            .contains_key("millstream_stall_seconds_total")
     };
-    until(stall, |is_served| *is_served);
+    until(has_stalls, |is_served| *is_served);
     broker
 }
 

@@ -74,20 +74,16 @@ fn a_request_counts_from_its_arrival_at_a_stopped_broker() {
     let mut client = broker.client();
     client.append(&topic, 0, batch(&["before"]));
     let request = produce_request(1, &topic, vec![(0, batch(&["during"]))]);
-    // On a busy machine a stall is now and then shown shorter than it was, so the pause is repeated.
-    let pause = || {
-        broker.pause();
-        client.send(9, &request);
-        std::thread::sleep(Duration::from_micros(PAUSE_US));
-        broker.resume();
-        std::thread::sleep(Duration::from_micros(PAUSE_US));
-        Vec::from_iter(seconds(&broker).into_iter().flat_map(|it| it.stalls))
-    };
+    broker.pause();
+    client.send(9, &request);
+    std::thread::sleep(Duration::from_micros(PAUSE_US));
+    broker.resume();
     let is_whole_pause = |stall: &Stall| {
         let was_stopped = stall.parts.iter().any(|it| it.0 == StallCause::Stopped);
         was_stopped && stall.duration_us >= PAUSE_US && !stall.is_wait
     };
-    until(pause, |stalls| stalls.iter().any(is_whole_pause));
+    let stalls = || Vec::from_iter(seconds(&broker).into_iter().flat_map(|it| it.stalls));
+    until(stalls, |stalls| stalls.iter().any(is_whole_pause));
     let has_queued = |all: &Vec<Second>| {
         let mut stages = all.iter().flat_map(|it| &it.stages);
         stages.any(|it| it.stage == Stage::ProduceQueue && it.max_us >= PAUSE_US)

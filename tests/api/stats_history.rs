@@ -30,29 +30,24 @@ fn items(list: &Value) -> &[Value] {
     list.as_array().unwrap()
 }
 
-/// Stops the broker with a request waiting until it has a stall with that main cause, and returns the stall. On a loaded
-/// machine, another cause may get most of one pause.
+/// Stops the broker with a request waiting, and returns the stall.
 fn plant_stall(broker: &Broker) -> Value {
     let topic = broker.topic("paused", 1);
-    broker.client().append(&topic, 0, batch(&["before"]));
-    let attempt = || {
-        let mut client = broker.client();
-        client.append(&topic, 0, batch(&["before"]));
-        broker.pause();
-        client.send(
-            9,
-            &produce_request(1, &topic, vec![(0, batch(&["during"]))]),
-        );
-        std::thread::sleep(Duration::from_micros(PAUSE_US));
-        broker.resume();
-        let count = lines(broker, "stats --history").len();
-        let seconds = until(|| lines(broker, "stats --history"), |it| it.len() > count);
-        let mut stalls = seconds.iter().flat_map(|second| items(&second["stalls"]));
-        let is_planted =
-            |it: &&Value| it["cause"] == "stopped" && it["duration_us"].as_u64() >= Some(PAUSE_US);
-        stalls.find(is_planted).cloned()
+    let mut client = broker.client();
+    client.append(&topic, 0, batch(&["before"]));
+    let request = produce_request(1, &topic, vec![(0, batch(&["during"]))]);
+    broker.pause();
+    client.send(9, &request);
+    std::thread::sleep(Duration::from_micros(PAUSE_US));
+    broker.resume();
+    let stalls = || {
+        let seconds = lines(broker, "stats --history");
+        Vec::from_iter(seconds.iter().flat_map(|it| items(&it["stalls"])).cloned())
     };
-    until(attempt, Option::is_some).unwrap()
+    let is_planted =
+        |it: &Value| it["cause"] == "stopped" && it["duration_us"].as_u64() >= Some(PAUSE_US);
+    let stalls = until(stalls, |stalls| stalls.iter().any(is_planted));
+    stalls.into_iter().find(is_planted).unwrap()
 }
 
 #[test]

@@ -51,7 +51,7 @@ pub(super) struct Arrivals {
     /// By descriptor: the last poll that has reported it.
     reported: Vec<u32>,
     /// When the current poll and the one before it ended, in microseconds.
-    polled_us: u64,
+    pub(super) polled_us: u64,
     polled_before_us: u64,
     /// Whether they are far apart.
     pub(super) is_late: bool,
@@ -72,6 +72,13 @@ impl Arrivals {
     pub(super) fn end_poll(&mut self, now_us: u64) {
         self.polled_before_us = std::mem::replace(&mut self.polled_us, now_us);
         self.is_late = self.is_enabled && now_us - self.polled_before_us >= LATE_US;
+    }
+
+    /// Ends a poll whose wait last read the clock at `until_us`. Returns whether bytes may have waited noticeably since.
+    #[inline]
+    pub(super) fn end_wait(&mut self, until_us: u64, now_us: u64) -> bool {
+        self.end_poll(now_us);
+        self.is_late && now_us - until_us >= LATE_US
     }
 
     /// Sockets are reported within a round. The poll may not have watched them, so only later bytes count.

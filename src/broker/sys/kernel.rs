@@ -366,11 +366,17 @@ impl<T: Task> Kernel<T> {
             self.rounds_at_work = 0;
             let from_us = monotonic_us();
             let until_us = self.wait(from_us, deadline_us, more_work, completions);
-            self.arrivals.end_poll(until_us);
+            // The deadline may have passed before anything was submitted.
+            if until_us == from_us && may_sleep {
+                self.gather(completions);
+            }
+            // The wait gathers after its last look at the clock, and the thread may have lost the CPU in between.
+            let was_delayed = self.arrivals.end_wait(until_us, monotonic_us());
             self.crowd.waited(until_us - from_us);
             self.spin_misses.waited(until_us - from_us, self.spin_us);
-            if until_us == from_us && (may_sleep || self.arrivals.is_late) {
-                // The deadline may have passed before anything was submitted, or while the thread had lost the CPU.
+            // A late poll has to report all that has arrived, and a receive that was just submitted completes only in
+            // the next entry into the ring.
+            if was_delayed || (until_us == from_us && self.arrivals.is_late) {
                 self.gather(completions);
             }
         }
@@ -463,6 +469,11 @@ impl<T: Task> Kernel<T> {
 
     pub(crate) fn sleeps(&self) -> Sleeps {
         self.sleeps
+    }
+
+    /// When the last poll ended, in microseconds.
+    pub(crate) fn polled_us(&self) -> u64 {
+        self.arrivals.polled_us
     }
 
     /// The earliest known arrival of bytes that the last poll has reported, in microseconds.

@@ -139,14 +139,14 @@ impl Watch {
         kernel: &mut Kernel<BoxedJob>,
         deadline: Option<u64>,
     ) {
-        let (began_us, ended_us) = round.times_us();
+        let (_, ended_us) = round.times_us();
         if let Some(threshold_us) = self.probe.threshold_us {
             let mut due_us = std::mem::replace(&mut self.ended_us, ended_us);
             let mail_sent_us = std::mem::replace(&mut self.mail_sent_us, u64::MAX);
             if kernel.has_waited() {
                 let arrival_us = kernel.earliest_arrival_us().unwrap_or(u64::MAX);
                 let event_us = arrival_us.min(deadline.unwrap_or(u64::MAX));
-                due_us = due_us.max(began_us.min(mail_sent_us).min(event_us));
+                due_us = due_us.max(kernel.polled_us().min(mail_sent_us).min(event_us));
             }
             let is_stall = ended_us - due_us >= threshold_us;
             if is_stall
