@@ -17,6 +17,8 @@ const SURROGATES: std::ops::RangeInclusive<u32> = 0xd800..=0xdfff;
 pub fn compile(pattern: &str) -> Option<Regex> {
     let translated = translate(pattern)?;
     let mut builder = RegexBuilder::new(&translated);
+    // The optimizer changes what adjacent repetitions of the same atom match.
+    builder.optimize(false);
     builder.delegate_size_limit(PATTERN_BYTES_MAX).build().ok()
 }
 
