@@ -4,6 +4,7 @@ mod proxy_protocol;
 
 use crate::broker::{self, Broker, Directory, Topic};
 use crate::client::{Client, FETCH, PRODUCE, fetch_request, produce_request};
+use crate::members::until;
 use crate::records::{batch, large, values};
 use millstream::types::Uuid;
 use millstream::wire::{
@@ -192,16 +193,12 @@ fn the_bounds_of_connections_are_kept() {
     seventh.expect_end();
     // One leaves, one may come.
     clients.pop();
-    let deadline = Instant::now() + Duration::from_secs(10);
-    loop {
+    let connect = || {
         let mut next = broker.client();
         next.send(0, &ApiVersionsRequest::default());
-        if next.frame().is_some() {
-            break;
-        }
-        assert!(Instant::now() < deadline, "a place should be free");
-        sleep(Duration::from_millis(20));
-    }
+        next.frame().is_some()
+    };
+    until(connect, |is_served| *is_served);
     // A request that is too large.
     let mut talkative = clients.pop().expect("there are five");
     talkative.send_raw(ApiKey::METADATA, 12, &[0; 1000]);

@@ -2,6 +2,7 @@
 
 use crate::broker::{self, Broker, Directory, Topic};
 use crate::client::{Client, FETCH, PRODUCE, fetch_request, fetched, produce_request, versions};
+use crate::members::until;
 use crate::records::{batch, large, values};
 use millstream::wire::{
     ApiKey, DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsResponse,
@@ -9,8 +10,6 @@ use millstream::wire::{
     ListOffsetsPartition, ListOffsetsRequest, ListOffsetsResponse, ListOffsetsTopic,
 };
 use std::path::Path;
-use std::thread::sleep;
-use std::time::{Duration, Instant};
 
 const NEWEST: i16 = 2;
 const HIGH_WATERMARK: i64 = -1;
@@ -71,15 +70,10 @@ pub fn earliest(client: &mut Client, topic: &Topic) -> (i64, i32) {
 
 /// Waits until a checkpoint has that content.
 fn wait_for(path: &Path, content: &str) {
-    let deadline = Instant::now() + Duration::from_secs(20);
-    loop {
-        let now = std::fs::read_to_string(path).unwrap_or_default();
-        if now == content {
-            return;
-        }
-        assert!(Instant::now() < deadline, "{}: {now:?}", path.display());
-        sleep(Duration::from_millis(5));
-    }
+    until(
+        || std::fs::read_to_string(path).unwrap_or_default(),
+        |now| now == content,
+    );
 }
 
 #[test]
@@ -272,14 +266,8 @@ fn segments_before_the_start_go_and_a_fetch_under_way_is_sent_all_the_same() {
         names.sort();
         names
     };
-    let deadline = Instant::now() + Duration::from_secs(20);
-    while logs()
-        .iter()
-        .any(|name| name.starts_with("00000000000000000003"))
-    {
-        assert!(Instant::now() < deadline, "{:?}", logs());
-        sleep(Duration::from_millis(5));
-    }
+    let is_deleted = |name: &String| name.starts_with("00000000000000000003");
+    until(logs, |names| !names.iter().any(is_deleted));
     // The segment with the start stays, with what belongs to it, and the one that is written to.
     let stay = ["00000000000000000006", "00000000000000000009"];
     assert!(

@@ -2,6 +2,7 @@
 
 use crate::broker::{self, Broker, Directory};
 use crate::client::{FETCH, fetch_request, fetched, versions};
+use crate::members::until;
 use crate::records::{batch, values};
 use millstream::types::Uuid;
 use millstream::wire::{
@@ -276,10 +277,6 @@ fn the_files_of_a_deleted_topic_go_after_its_delay() {
             .filter(|name| name.to_string_lossy().starts_with("goes-"))
             .count()
     };
-    let deadline = Instant::now() + Duration::from_secs(20);
-    while left() > 0 {
-        assert!(Instant::now() < deadline, "{} directories are left", left());
-        sleep(Duration::from_millis(20));
-    }
+    until(left, |count| *count == 0);
     broker.stop();
 }

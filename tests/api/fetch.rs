@@ -1,14 +1,14 @@
 //! Fetch without sessions: which bytes, how many, and when. Sessions are in `fetch_sessions`.
 
-use crate::broker::{self, Topic, shard_of};
+use crate::broker::{self, Broker, Directory, Topic, shard_of};
 use crate::client::{Client, FETCH, fetch_request, fetch_topic, fetched, versions};
 use crate::delete_topics::delete;
+use crate::metrics::await_waiting_fetches;
 use crate::records::{batch, headers, large, values};
 use millstream::types::Uuid;
 use millstream::wire::{ApiKey, ErrorCode, FetchRequest, FetchResponse};
 use std::collections::BTreeSet;
 use std::io::Read;
-use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 /// A wait that no test should ever sit out.
@@ -328,12 +328,13 @@ fn min_bytes_0_is_answered_at_once() {
 
 /// Sends a fetch, lets it wait, runs `then` and returns what comes, which must be soon.
 fn woken(
+    broker: &Broker,
     client: &mut Client,
     request: &FetchRequest<'static>,
     then: impl FnOnce(),
 ) -> Vec<crate::client::Fetched> {
     client.send(FETCH, request);
-    sleep(Duration::from_millis(50));
+    await_waiting_fetches(broker, 1);
     let start = Instant::now();
     then();
     let (response, frame) = client.receive::<FetchResponse>(FETCH);
@@ -343,7 +344,8 @@ fn woken(
 
 #[test]
 fn a_waiting_fetch_wakes_on_data_from_any_shard_and_connection() {
-    let broker = broker::shared();
+    let directory = Directory::new();
+    let broker = Broker::start(&directory, &["num.shards=4"]);
     let topic = broker.topic("fetch-wake", 8);
     let shards: BTreeSet<u16> = (0..8).map(|index| shard_of(&topic, index, 4)).collect();
     assert_eq!(shards.len(), 4, "eight partitions lie on all shards");
@@ -358,7 +360,7 @@ fn a_waiting_fetch_wakes_on_data_from_any_shard_and_connection() {
             let mut request = fetch_request(&topic, &wanted);
             request.max_wait_ms = LONG_MS;
             let value = format!("{at}/{partition}");
-            let all = woken(consumer, &request, || {
+            let all = woken(&broker, consumer, &request, || {
                 producer.append(&topic, partition, batch(&[value.as_str()]));
             });
             for fetched in &all {
@@ -375,7 +377,8 @@ fn a_waiting_fetch_wakes_on_data_from_any_shard_and_connection() {
 
 #[test]
 fn a_single_record_wakes_many_waiting_fetches() {
-    let broker = broker::shared();
+    let directory = Directory::new();
+    let broker = Broker::start(&directory, &["num.shards=4"]);
     let topic = broker.topic("fetch-wake-many", 1);
     let mut consumers: Vec<Client> = (0..10).map(|_| broker.client()).collect();
     let mut request = fetch_request(&topic, &[(0, 0)]);
@@ -383,7 +386,7 @@ fn a_single_record_wakes_many_waiting_fetches() {
     for consumer in &mut consumers {
         consumer.send(FETCH, &request);
     }
-    sleep(Duration::from_millis(50));
+    await_waiting_fetches(&broker, 10);
     let start = Instant::now();
     broker.client().append(&topic, 0, batch(&["news"]));
     for consumer in &mut consumers {

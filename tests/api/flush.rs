@@ -3,10 +3,11 @@
 //! show.
 
 use crate::broker::{Broker, Directory, Topic};
+use crate::members::until;
 use crate::records::batch;
 use crate::settings::{TOPIC, set};
 use std::thread::sleep;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 /// A broker whose checkpoint follows at once.
 pub fn start(directory: &Directory) -> Broker {
@@ -24,12 +25,7 @@ pub fn recovery_point(directory: &Directory, topic: &Topic) -> i64 {
 }
 
 pub fn wait_for_recovery_point(directory: &Directory, topic: &Topic, wanted: i64) {
-    let deadline = Instant::now() + Duration::from_secs(20);
-    while recovery_point(directory, topic) != wanted {
-        let now = recovery_point(directory, topic);
-        assert!(Instant::now() < deadline, "{now} instead of {wanted}");
-        sleep(Duration::from_millis(5));
-    }
+    until(|| recovery_point(directory, topic), |now| *now == wanted);
 }
 
 #[test]

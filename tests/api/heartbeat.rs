@@ -2,7 +2,7 @@
 
 use crate::broker;
 use crate::client::versions;
-use crate::members::{Member, find, join_beside, share};
+use crate::members::{Member, find, join_beside, share, until};
 use millstream::wire::{
     ApiKey, DescribeGroupsRequest, DescribeGroupsResponse, ErrorCode, HeartbeatRequest,
     HeartbeatResponse,
@@ -47,14 +47,16 @@ fn a_session_lasts_as_long_as_heartbeats_come() {
         assert_eq!(member.heartbeat(), ErrorCode::NONE);
         sleep(Duration::from_millis(20));
     }
-    sleep(2 * SESSION);
-    assert_eq!(member.heartbeat(), ErrorCode::UNKNOWN_MEMBER_ID);
     let request = DescribeGroupsRequest {
         groups: vec![member.group.clone().into()],
         ..Default::default()
     };
-    let response: DescribeGroupsResponse = member.client.call(5, &request);
-    assert_eq!(&*response.groups[0].group_state, "Empty");
+    let state = || {
+        let response: DescribeGroupsResponse = member.client.call(5, &request);
+        response.groups[0].group_state.to_string()
+    };
+    until(state, |state| state == "Empty");
+    assert_eq!(member.heartbeat(), ErrorCode::UNKNOWN_MEMBER_ID);
 }
 
 #[test]

@@ -4,6 +4,7 @@
 use crate::broker::{Broker, Directory, command, ended};
 use crate::client::{Client, FETCH, PRODUCE, fetch_request, produce_request};
 use crate::members::until;
+use crate::metrics::await_waiting_fetches;
 use crate::records::{batch, headers, large, sequenced, values};
 use millstream::wire::{
     ErrorCode, FetchResponse, MetadataRequest, MetadataResponse, ProduceResponse,
@@ -74,7 +75,7 @@ fn a_stop_answers_long_polls_and_closes_idle_connections() {
     let mut request = fetch_request(&topic, &[(0, 0), (1, 0)]);
     request.max_wait_ms = 25_000;
     waiting.send(FETCH, &request);
-    std::thread::sleep(Duration::from_millis(100));
+    await_waiting_fetches(&broker, 1);
     let start = Instant::now();
     broker.terminate();
     idle.expect_end();
@@ -396,11 +397,10 @@ fn a_port_is_free_again_as_soon_as_the_broker_has_ended() {
     broker.stop();
 }
 
-/// A broker whose clean stop waits for the returned client, after two signals in a row as timeout(1) sends them.
-/// `None` if it took them for two requests.
-fn interrupted_twice(directory: &Directory, attempt: u32) -> Option<(Broker, Client)> {
+/// A broker whose clean stop waits for the returned client, after two signals in a row that count as one request.
+fn signalled_twice(directory: &Directory) -> (Broker, Client) {
     let broker = Broker::start(directory, &[]);
-    let topic = broker.topic(&format!("t{attempt}"), 1);
+    let topic = broker.topic("t", 1);
     let mut client = broker.client();
     // More than the buffers of the sockets take.
     for _ in 0..24 {
@@ -411,12 +411,16 @@ fn interrupted_twice(directory: &Directory, attempt: u32) -> Option<(Broker, Cli
     fetch.topics[0].partitions[0].partition_max_bytes = i32::MAX;
     client.send(FETCH, &fetch);
     client.stream.peek(&mut [0]).expect("an answer begins");
+    // Both are pending when it resumes, however slow this thread is. Two of one kind would merge.
+    broker.pause();
     broker.interrupt();
-    until(|| broker.said(), |log| log.contains("stopping"));
-    broker.interrupt();
-    until(|| broker.said(), |log| log.contains("SIGINT again"));
-    let is_one_request = broker.said().contains("again, together with the first");
-    is_one_request.then_some((broker, client))
+    broker.terminate();
+    broker.resume();
+    until(
+        || broker.said(),
+        |log| log.contains("again, together with the first"),
+    );
+    (broker, client)
 }
 
 #[test]
@@ -427,9 +431,7 @@ fn sigint_stops_as_sigterm_does_and_a_later_signal_ends_at_once() {
     assert!(broker.ended().success());
     assert!(directory.data().join(MARKER).exists(), "the stop was clean");
 
-    // A stall of this thread can separate the two signals.
-    let mut attempts = (0..5).filter_map(|attempt| interrupted_twice(&directory, attempt));
-    let (broker, _reader) = attempts.next().expect("two signals are one request");
+    let (broker, _reader) = signalled_twice(&directory);
     std::thread::sleep(Duration::from_millis(300));
     let began = Instant::now();
     broker.interrupt();

@@ -3,6 +3,7 @@
 
 use crate::broker::{Broker, Directory, Topic};
 use crate::client::{Client, FETCH, PRODUCE, fetch_request, fetched, produce_request};
+use crate::members::until;
 use crate::members::{HASTY, Member, all_loaded, subscription};
 use crate::records::{batch, batch_at, large, now_ms};
 use millstream::batch::Codec;
@@ -15,7 +16,6 @@ use millstream::wire::{
 use std::collections::BTreeMap;
 use std::io::{ErrorKind, Read, Write};
 use std::net::{TcpListener, TcpStream};
-use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 const PATIENCE: Duration = Duration::from_secs(30);
@@ -32,10 +32,25 @@ pub fn ask(port: u16, request: &[u8]) -> String {
 
 /// The sum of the samples whose names and labels begin with `prefix`.
 pub fn metric(broker: &Broker, prefix: &str) -> u64 {
+    let sum = sum_of_samples(broker, prefix);
+    sum.unwrap_or_else(|| panic!("{prefix} is missing")) as u64
+}
+
+/// Like [`metric`], but with fractions, and 0 until there is such a sample.
+pub fn sum(broker: &Broker, prefix: &str) -> f64 {
+    sum_of_samples(broker, prefix).unwrap_or(0.0)
+}
+
+fn sum_of_samples(broker: &Broker, prefix: &str) -> Option<f64> {
     let samples = Samples::of(broker).0.into_iter();
     let wanted = samples.filter(|(name, _)| name.starts_with(prefix));
-    let sum = wanted.map(|(_, value)| value as u64).reduce(|a, b| a + b);
-    sum.unwrap_or_else(|| panic!("{prefix} is missing"))
+    wanted.map(|(_, value)| value).reduce(|a, b| a + b)
+}
+
+/// Waits until exactly so many fetches wait for records.
+pub fn await_waiting_fetches(broker: &Broker, count: u64) {
+    let name = "kafka_server_delayedoperationpurgatory_purgatorysize{delayedOperation=\"Fetch\"";
+    until(|| metric(broker, name), |waiting| *waiting == count);
 }
 
 /// Every sample of a page, by its name and labels as they stand there.
@@ -214,11 +229,7 @@ fn connections_are_counted_by_software_and_per_second() {
     let rate = |name: &str| Samples::of(&broker).sum(&format!("{sockets}_connection_{name}_rate"));
     assert!(rate("creation") > 0.0);
     drop(clients);
-    let deadline = Instant::now() + PATIENCE;
-    while rate("close") == 0.0 {
-        assert!(Instant::now() < deadline, "no connection has closed");
-        sleep(Duration::from_millis(50));
-    }
+    until(|| rate("close"), |rate| *rate > 0.0);
 }
 
 #[test]
@@ -337,11 +348,7 @@ fn a_port_in_use_keeps_no_broker_from_serving_and_is_taken_when_it_is_free() {
     assert!(said.contains(&warning), "{said}");
     broker.topic("served", 1);
     drop(taken);
-    let deadline = Instant::now() + PATIENCE;
-    while !broker.said().contains("metrics at http://") {
-        assert!(Instant::now() < deadline, "{}", broker.said());
-        sleep(Duration::from_millis(50));
-    }
+    until(|| broker.said(), |log| log.contains("metrics at http://"));
     assert_eq!(broker.metrics_port(), port);
     Samples::of(&broker);
 }

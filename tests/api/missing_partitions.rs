@@ -4,8 +4,7 @@
 use crate::broker::{Broker, Directory};
 use crate::command_line::run_at;
 use crate::findings::await_finding;
-use std::thread::sleep;
-use std::time::{Duration, Instant};
+use crate::members::until;
 
 /// The leaders of a topic's partitions.
 fn leaders(broker: &Broker, topic: &str) -> Vec<i64> {
@@ -43,11 +42,7 @@ fn a_partition_that_cannot_be_made_is_offline_until_it_can() {
     assert_eq!(offline_partitions(&broker), 1);
     await_finding(&broker, "offline_replicas", "t-1: ");
     std::fs::remove_file(&obstacle).unwrap();
-    let deadline = Instant::now() + Duration::from_secs(20);
-    while leaders(&broker, "t") != [1, 1, 1] {
-        assert!(Instant::now() < deadline, "{}", broker.said());
-        sleep(Duration::from_millis(20));
-    }
+    until(|| leaders(&broker, "t"), |now| *now == [1, 1, 1]);
     let produced = ["produce", "t", "-p", "1"];
     run_at(&broker, &produced, b"there\n").ok();
     assert_eq!(offline_partitions(&broker), 0);

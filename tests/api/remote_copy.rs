@@ -9,7 +9,7 @@ use crate::command_line::run_at;
 use crate::create_acls::{AUTHORIZER, create, topic_acl};
 use crate::delete_records::{delete, earliest};
 use crate::members::until;
-use crate::metrics::ask;
+use crate::metrics::{metric, sum};
 use crate::records::{batch_at, builder, now_ms, seen, sequenced};
 use crate::sasl::{PASSWORD, PLAIN_MODULE};
 use crate::settings::{BROKER, SET, TOPIC, alter, set};
@@ -150,22 +150,12 @@ fn read_all(client: &mut Client, topic: &Topic, mut offsets: std::ops::Range<i64
 }
 
 /// The sum of the samples of `millstream_remote_<name>`.
-fn metric(broker: &Broker, name: &str) -> u64 {
-    let page = ask(
-        broker.metrics_port(),
-        b"GET /metrics HTTP/1.1\r\nHost: x\r\n\r\n",
-    );
-    let name = format!("millstream_remote_{name}");
-    let samples = page
-        .lines()
-        .filter(|line| line.split([' ', '{']).next() == Some(&name));
-    samples
-        .map(|line| line.rsplit_once(' ').unwrap().1.parse::<u64>().unwrap())
-        .sum()
-}
-
 fn await_metric(broker: &Broker, name: &str, wanted: impl Fn(u64) -> bool) {
-    until(|| (name, metric(broker, name)), |(_, value)| wanted(*value));
+    let name = format!("millstream_remote_{name}");
+    until(
+        || (&name, sum(broker, &name) as u64),
+        |(_, value)| wanted(*value),
+    );
 }
 
 /// Returns when uploads that were possible at the call have had the time to happen.
@@ -325,7 +315,7 @@ fn outage_deletes_no_local_segment_and_leaves_no_orphan() {
     fill(&mut broker.client(), &topic, 4);
     await_metric(&broker, "copy_errors_total", |errors| errors >= 3);
     await_metric(&broker, "failing_partitions", |count| count == 1);
-    assert_eq!(metric(&broker, "copy_lag_segments"), 3);
+    assert_eq!(metric(&broker, "millstream_remote_copy_lag_segments"), 3);
     assert_eq!(local(&broker, &topic), [0, 1, 2, 3]);
     assert_eq!(bytes_max(&broker), None, "the forecast has no bound");
 
@@ -710,11 +700,14 @@ fn disabled_copying_keeps_the_remote_tier_and_disabled_tiering_deletes_it() {
     // Replicas may rely on the copies of local records as soon as tiering is enabled again.
     remote.await_segments(&topic, 2..4);
     assert_eq!(earliest(&mut broker.client(), &topic).0, 2);
-    let uploads = metric(&broker, "copy_requests_total");
+    let uploads = metric(&broker, "millstream_remote_copy_requests_total");
     change(&[TIERED, NOTHING_LOCAL]);
     await_local_start(&broker, &topic, 4);
     read_all(&mut broker.client(), &topic, 2..5);
-    assert_eq!(metric(&broker, "copy_requests_total"), uploads);
+    assert_eq!(
+        metric(&broker, "millstream_remote_copy_requests_total"),
+        uploads
+    );
     broker.kill();
     let broker = remote.broker(&directory, &[]);
     until(

@@ -4,6 +4,7 @@ use crate::broker::{Broker, Directory, Topic};
 use crate::client::{Client, FETCH, Fetched, fetch_request, fetched};
 use crate::delete_records::delete;
 use crate::members::until;
+use crate::metrics::metric;
 use crate::records::{batch, builder, now_ms, seen, values};
 use crate::settings::{BROKER, TOPIC, set};
 use crate::write_txn_markers::{UNVERIFIED, aborted, marker, open_transaction, write};
@@ -127,10 +128,6 @@ pub fn consume(
     (end, ErrorCode::NONE)
 }
 
-fn metric(broker: &Broker, name: &str) -> u64 {
-    crate::metrics::metric(broker, &format!("millstream_remote_{name}"))
-}
-
 /// A broker whose topic has four remote segments and one local record.
 struct Tiered {
     broker: Broker,
@@ -235,9 +232,9 @@ fn every_remote_offset_is_served_from_a_bounded_cache_also_after_a_restart() {
     fill(&mut tiered.client, &tiered.topic, 0..end);
     wait_for_local_start(&mut tiered.client, &tiered.topic, end - 1);
     assert_eq!(tiered.consume(0..end), (end, ErrorCode::NONE));
-    assert!((1..=1 << 20).contains(&metric(&tiered.broker, "cache_bytes")));
+    assert!((1..=1 << 20).contains(&metric(&tiered.broker, "millstream_remote_cache_bytes")));
     // Of 48 chunks, read-ahead has asked for most before the reader.
-    assert!(metric(&tiered.broker, "cache_misses_total") < 24);
+    assert!(metric(&tiered.broker, "millstream_remote_cache_misses_total") < 24);
     for offset in (0..3 * SEGMENT).rev() {
         let mut request = fetch_request(&tiered.topic, &[(0, offset)]);
         request.topics[0].partitions[0].partition_max_bytes = 1;
@@ -292,8 +289,14 @@ fn readers_of_one_range_share_a_download() {
         let (response, frame) = client.receive::<FetchResponse>(FETCH);
         assert!(values(fetched(response, frame)[0].records)[0] == value(0));
     }
-    assert_eq!(metric(&tiered.broker, "cache_misses_total"), 1);
-    assert_eq!(metric(&tiered.broker, "cache_hits_total"), 8);
+    assert_eq!(
+        metric(&tiered.broker, "millstream_remote_cache_misses_total"),
+        1
+    );
+    assert_eq!(
+        metric(&tiered.broker, "millstream_remote_cache_hits_total"),
+        8
+    );
 }
 
 #[test]
@@ -379,7 +382,7 @@ fn an_outage_is_retriable() {
     assert_eq!(tiered.consume(0..END), (0, ErrorCode::KAFKA_STORAGE_ERROR));
     let listed = list(&mut tiered.client, &tiered.topic, 0);
     assert_eq!(listed.error_code, ErrorCode::KAFKA_STORAGE_ERROR);
-    assert!(metric(&tiered.broker, "fetch_errors_total") >= 2);
+    assert!(metric(&tiered.broker, "millstream_remote_fetch_errors_total") >= 2);
     until(
         || tiered.broker.said(),
         |log| log.contains("failed to read remote segment"),
@@ -525,7 +528,10 @@ fn remote_index_cache_drops_indexes_beyond_its_size() {
     // Without a chunk, nothing keeps the segment's index.
     fs::remove_file(tiered.object(0, ".log")).unwrap();
     assert_eq!(tiered.consume(0..1), (0, ErrorCode::KAFKA_STORAGE_ERROR));
-    assert_eq!(metric(&tiered.broker, "index_cache_segments"), 1);
+    assert_eq!(
+        metric(&tiered.broker, "millstream_remote_index_cache_segments"),
+        1
+    );
     set(
         &mut tiered.client,
         BROKER,
@@ -534,7 +540,7 @@ fn remote_index_cache_drops_indexes_beyond_its_size() {
         "1",
     );
     until(
-        || metric(&tiered.broker, "index_cache_segments"),
+        || metric(&tiered.broker, "millstream_remote_index_cache_segments"),
         |count| *count == 0,
     );
 }

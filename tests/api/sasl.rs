@@ -7,8 +7,7 @@ use base64::engine::general_purpose::STANDARD as BASE64;
 use millstream::wire::*;
 use millstream_auth::sasl::{ClientConfig, ScramMechanism};
 use millstream_client::handshake::{Established, Handshake, HandshakeError, Step};
-use std::io::{Read, Write};
-use std::net::TcpStream;
+use std::io::Write;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
@@ -89,22 +88,6 @@ impl Secured {
 
     pub fn expect_log(&self, text: &str) {
         wait_until(text, || self.broker.said().contains(text));
-    }
-
-    /// The sum of a metric over the shards.
-    pub fn metric(&self, name: &str) -> u64 {
-        let mut stream = TcpStream::connect(("127.0.0.1", self.broker.metrics_port())).unwrap();
-        stream
-            .write_all(b"GET /metrics HTTP/1.1\r\nHost: 127.0.0.1\r\nConnection: close\r\n\r\n")
-            .unwrap();
-        let mut page = String::new();
-        stream.read_to_string(&mut page).unwrap();
-        let samples = page
-            .lines()
-            .filter(|line| !line.starts_with('#') && line.contains(name));
-        samples
-            .map(|line| line.rsplit(' ').next().unwrap().parse::<u64>().unwrap())
-            .sum()
     }
 }
 

@@ -1,6 +1,7 @@
 //! SaslAuthenticate: failed logins, sessions that expire, and re-authentication (KIP-368).
 
 use crate::client::versions;
+use crate::metrics::metric;
 use crate::sasl::{PASSWORD, PLAIN_MODULE, Secured, TOKEN_KEY, drive, password, wait_until};
 use millstream::wire::{
     ApiKey, ApiVersionsRequest, ApiVersionsResponse, DescribeConfigsRequest,
@@ -11,6 +12,11 @@ use millstream_client::handshake::Handshake;
 use std::time::{Duration, Instant};
 
 const JAAS: &str = "listener.name.sasl_plaintext.plain.sasl.jaas.config";
+
+fn authentications(secured: &Secured, outcome: &str) -> u64 {
+    let name = format!("kafka_server_socket_server_metrics_{outcome}_total");
+    metric(&secured.broker, &name)
+}
 
 #[test]
 fn every_version_logs_in_and_later_ones_get_the_session_lifetime() {
@@ -25,7 +31,7 @@ fn every_version_logs_in_and_later_ones_get_the_session_lifetime() {
         );
         assert!(client.is_served());
     }
-    assert_eq!(secured.metric("_successful_authentication_total"), 3);
+    assert_eq!(authentications(&secured, "successful_authentication"), 3);
 }
 
 #[test]
@@ -51,7 +57,7 @@ fn wrong_password_is_delayed_logged_and_disconnected() {
         ));
     }
     assert!(!secured.broker.said().contains("my-guess"));
-    assert_eq!(secured.metric("_failed_authentication_total"), 2);
+    assert_eq!(authentications(&secured, "failed_authentication"), 2);
 }
 
 #[test]
@@ -99,8 +105,14 @@ fn expired_session_is_disconnected_unless_it_reauthenticates() {
     )
     .unwrap();
     assert!(idle.is_served());
-    assert_eq!(secured.metric("expiredconnectionskilledcount"), 1);
-    assert_eq!(secured.metric("_successful_reauthentication_total"), 1);
+    assert_eq!(
+        metric(
+            &secured.broker,
+            "kafka_network_socketserver_expiredconnectionskilledcount"
+        ),
+        1
+    );
+    assert_eq!(authentications(&secured, "successful_reauthentication"), 1);
 }
 
 #[test]
@@ -141,7 +153,7 @@ fn reauthentication_must_keep_principal_and_mechanism_and_be_completed() {
         ErrorCode::NONE
     );
     assert!(!unfinished.is_served());
-    assert_eq!(secured.metric("_failed_reauthentication_total"), 4);
+    assert_eq!(authentications(&secured, "failed_reauthentication"), 4);
 }
 
 #[test]

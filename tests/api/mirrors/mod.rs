@@ -171,12 +171,7 @@ impl Site {
     }
 
     fn metric(&self, name: &str) -> f64 {
-        let request = b"GET /metrics HTTP/1.1\r\nHost: x\r\n\r\n";
-        let page = crate::metrics::ask(self.broker().metrics_port(), request);
-        let samples = page.lines().filter(|line| line.starts_with(name));
-        samples
-            .map(|line| line.rsplit(' ').next().unwrap().parse::<f64>().unwrap())
-            .sum()
+        crate::metrics::sum(self.broker(), name)
     }
 }
 
