@@ -148,6 +148,7 @@ fn apply_keeps_io_uring_restricted_to_a_group() {
     }
 }
 
+#[machine::needs(python)]
 #[test]
 fn seccomp_filter_is_named_with_the_system_calls_to_allow() {
     let filter = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/without-io-uring");

@@ -61,14 +61,6 @@ impl Directory {
     pub fn data(&self) -> PathBuf {
         self.0.join("data")
     }
-
-    /// The type of its file system as stat(1) names it, which is `ext2/ext3` for ext4.
-    pub fn file_system(&self) -> String {
-        let mut stat = Command::new("stat");
-        let output = stat.args(["-f", "-c", "%T"]).arg(&self.0).output();
-        let name = output.expect("stat runs").stdout;
-        String::from_utf8_lossy(&name).trim().to_owned()
-    }
 }
 
 impl Drop for Directory {

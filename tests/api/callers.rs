@@ -86,6 +86,7 @@ impl Talk {
     }
 }
 
+#[machine::needs(io_uring)]
 #[test]
 fn a_caller_asks_a_broker() {
     let mut talk = Talk::with(broker::shared().port());
@@ -115,6 +116,7 @@ fn a_caller_asks_a_broker() {
     assert_eq!((number, metadata.brokers.len()), (2, 1));
 }
 
+#[machine::needs(io_uring)]
 #[test]
 fn a_caller_hears_that_nobody_listens() {
     let listener = TcpListener::bind("127.0.0.1:0").expect("a port");

@@ -130,12 +130,10 @@ fn a_cleanly_stopped_broker_gets_replicas_of_new_topics() {
     assert!(said.contains("replicas 3"), "{said}");
 }
 
+#[machine::needs(ipv6)]
 #[test]
 fn ipv6_address_is_printed_in_brackets() {
     let (directory, port) = (Directory::new(), free_port());
-    if std::net::TcpListener::bind(("::1", port)).is_err() {
-        return eprintln!("skipped: there is no IPv6 loopback address");
-    }
     let address = format!("[::1]:{port}");
     let listeners = format!("listeners=PLAINTEXT://{address}");
     let serve = command(&directory.data(), &[&listeners]);

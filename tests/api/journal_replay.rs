@@ -334,16 +334,13 @@ fn start_and_clean_shutdown_lift_the_fence() {
     assert!(!is_fenced(&directory));
 }
 
+#[machine::needs(disk)]
 #[test]
 fn staged_records_have_space_and_need_no_file_beside_their_segment() {
     let (directory, writer) = killed_with_staged_records();
     let segment = writer.directory.join(SEGMENT);
     let allocated = fs::metadata(&segment).unwrap().blocks() * 512;
-    // Segments are not preallocated there.
-    assert!(
-        allocated >= 64 << 10 || directory.file_system() == "tmpfs",
-        "{allocated}"
-    );
+    assert!(allocated >= 64 << 10, "{allocated}");
     for file in files_with(&writer.directory, "") {
         if file != segment {
             fs::remove_file(file).unwrap();

@@ -107,22 +107,23 @@ struct Volume {
 }
 
 impl Volume {
-    /// `None` without root, exfatprogs or exfat-fuse.
-    fn mount(directory: &Directory) -> Option<Volume> {
+    fn mount(directory: &Directory) -> Volume {
         let script = "truncate -s 400M image && mkfs.exfat image >&2 && mkdir data && losetup --find --show image";
         let mut shell = Command::new("sh");
-        let output = shell
-            .args(["-c", script])
-            .current_dir(directory.path())
-            .output();
-        let output = output.ok().filter(|it| it.status.success())?;
+        shell.args(["-c", script]).current_dir(directory.path());
+        let output = shell.output().unwrap();
+        assert!(output.status.success(), "{output:?}");
         let volume = Volume {
             point: directory.data(),
             device: String::from_utf8_lossy(&output.stdout).trim().to_owned(),
         };
         let mut mount = Command::new("mount.exfat-fuse");
-        let mounted = mount.arg(&volume.device).arg(&volume.point).output().ok()?;
-        mounted.status.success().then_some(volume)
+        let mounted = mount.arg(&volume.device).arg(&volume.point).output();
+        assert!(
+            mounted.as_ref().is_ok_and(|it| it.status.success()),
+            "{mounted:?}"
+        );
+        volume
     }
 }
 
@@ -141,15 +142,14 @@ fn served(broker: &Broker, topic: &Topic) -> Vec<String> {
 }
 
 #[test]
+#[ignore = "needs root and exFAT"]
 fn controller_refuses_the_second_name_only_where_its_file_system_ignores_case() {
     let directory = Directory::new();
     let broker = Broker::start(&directory, &[]);
     let _ = ["Orders", "orders"].map(|name| broker.topic(name, 1));
 
     let directory = Directory::new();
-    let Some(_volume) = Volume::mount(&directory) else {
-        return eprintln!("skipped: cannot mount exFAT");
-    };
+    let _volume = Volume::mount(&directory);
     let broker = Broker::start(&directory, &[]);
     let mut request = topic_request("Orders", &[1]);
     for name in ["ORDERS", "other"] {
@@ -165,11 +165,10 @@ fn controller_refuses_the_second_name_only_where_its_file_system_ignores_case() 
 }
 
 #[test]
+#[ignore = "needs root and exFAT"]
 fn second_replica_stays_offline_and_its_deletion_spares_the_first() {
     let directories = [(); 3].map(|()| Directory::new());
-    let Some(volume) = Volume::mount(&directories[1]) else {
-        return eprintln!("skipped: cannot mount exFAT");
-    };
+    let volume = Volume::mount(&directories[1]);
     let mut three = Three::start_on(directories, &[]);
     let first = three.topic_on("Orders", &[2]);
     three.client(2).append(&first, 0, batch(&["first"]));

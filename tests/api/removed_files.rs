@@ -527,6 +527,7 @@ fn removals_of_the_broker_itself_are_not_undone() {
     }
 }
 
+#[machine::needs(mount_namespace)]
 #[test]
 fn old_segment_does_not_refill_a_disk_that_is_short_of_space() {
     let directory = Directory::new();
@@ -537,9 +538,6 @@ fn old_segment_does_not_refill_a_disk_that_is_short_of_space() {
     confined
         .args(["-rm", "sh", "-c", script])
         .arg(directory.data());
-    if !crate::temporary_dirs::can_mount() {
-        return eprintln!("skipped: no mount namespace");
-    }
     confined.arg(serve.get_program()).args(serve.get_args());
     let broker = Broker::run(&directory, confined);
     let inside =

@@ -33,12 +33,7 @@ int statvfs(const char *path, struct statvfs *volume) {
 }
 "#;
 
-/// `None` if the file system allocates nothing ahead.
-fn start_on_slow_disk(directory: &Directory) -> Option<Broker> {
-    if !matches!(directory.file_system().as_str(), "ext2/ext3" | "xfs") {
-        eprintln!("skipped: the temporary directory is on neither ext4 nor XFS");
-        return None;
-    }
+fn start_on_slow_disk(directory: &Directory) -> Broker {
     let [source, library, full] = ["slow.c", "slow.so", "full"].map(|it| directory.path().join(it));
     fs::write(&source, SLOW_DISK).unwrap();
     let compiled = Command::new("cc")
@@ -53,7 +48,7 @@ fn start_on_slow_disk(directory: &Directory) -> Option<Broker> {
     ];
     let mut command = broker::command(&directory.data(), &settings);
     command.env("LD_PRELOAD", library);
-    Some(Broker::run(directory, command))
+    Broker::run(directory, command)
 }
 
 fn files(broker: &Broker, topic: &Topic, suffix: &str) -> Vec<Metadata> {
@@ -84,12 +79,11 @@ fn append_until_on_a_spare(broker: &Broker, topic: &Topic) -> i64 {
     end
 }
 
+#[machine::needs(disk)]
 #[test]
 fn records_in_a_spare_survive_a_crash_and_the_unused_space_is_freed() {
     let directory = Directory::new();
-    let Some(broker) = start_on_slow_disk(&directory) else {
-        return;
-    };
+    let broker = start_on_slow_disk(&directory);
     let topic = broker.topic("t", 1);
     let end = append_until_on_a_spare(&broker, &topic);
     broker.kill();
@@ -110,12 +104,11 @@ fn records_in_a_spare_survive_a_crash_and_the_unused_space_is_freed() {
     assert_eq!(stored, expected as u64);
 }
 
+#[machine::needs(disk)]
 #[test]
 fn filling_disk_takes_back_what_an_idle_partition_has_allocated() {
     let directory = Directory::new();
-    let Some(broker) = start_on_slow_disk(&directory) else {
-        return;
-    };
+    let broker = start_on_slow_disk(&directory);
     let topic = broker.topic("t", 1);
     let end = append_until_on_a_spare(&broker, &topic);
     let spare_bytes = || metric(&broker, "millstream_spare_segment_bytes");

@@ -8,12 +8,6 @@ use std::process::Command;
 
 const WARNING: &str = "where a cleaner or a reboot may remove files";
 
-pub fn can_mount() -> bool {
-    let mut unshare = Command::new("unshare");
-    unshare.args(["-rm", "mount", "-t", "tmpfs", "tmpfs", "/var/tmp"]);
-    unshare.output().is_ok_and(|output| output.status.success())
-}
-
 /// Runs `serve --check` on `/var/tmp/volume/data`, after these mounts in a namespace of its own.
 fn check_after(mounts: &str, source: &Path) -> Ran {
     let serve = command(Path::new("/var/tmp/volume/data"), &[]);
@@ -38,11 +32,9 @@ fn directory_in_tmp_gets_a_warning() {
     assert!(!Path::new(&data).exists());
 }
 
+#[machine::needs(mount_namespace)]
 #[test]
 fn private_tmp_is_refused_but_not_an_ordinary_one_or_a_volume_in_it() {
-    if !can_mount() {
-        return eprintln!("skipped: no mount namespace");
-    }
     let directory = Directory::new();
     let private = (directory.path()).join("systemd-private-0123-millstream.service-AbCdEf/tmp");
     fs::create_dir_all(private.join("volume")).unwrap();

@@ -165,6 +165,7 @@ fn a_request_that_waits_for_request_memory_says_so() {
     }
 }
 
+#[machine::needs(disk)]
 #[test]
 fn a_fetch_tells_its_long_poll_its_cold_reads_and_its_full_socket() {
     let directory = Directory::new();
@@ -194,9 +195,6 @@ fn a_fetch_tells_its_long_poll_its_cold_reads_and_its_full_socket() {
         "{trace:?}"
     );
 
-    if directory.file_system() == "tmpfs" {
-        return;
-    }
     let segment = broker.partition(&topic, 0).join("00000000000000000000.log");
     let mut read_cold = || {
         let evict = r#"sync "$0" && dd if="$0" iflag=nocache count=0 status=none"#;

@@ -35,6 +35,12 @@ setup_go_oldest() {
     (cd "$HERE/go" && go vet -modfile=oldest.mod -tags oldest ./kafkago03 ./sarama) || exit 1
 }
 
+setup_exfat() {
+    [[ -w /dev/fuse && -w /dev/loop-control ]] || { say "mounting exFAT takes root, FUSE and loop devices"; exit 3; }
+    need mkfs.exfat exfatprogs
+    need mount.exfat-fuse exfat-fuse
+}
+
 setup_kcat() { need kcat kcat; }
 
 # MIT's KDC and tools, and the Cyrus SASL plugin with which kcat logs in. Each test starts a KDC of its own, so the

@@ -59,11 +59,10 @@ fn every_target_has_its_file() {
 
 /// `FUZZ_INPUT` is a file that libFuzzer has left, of the target `FUZZ_TARGET`.
 #[test]
+#[ignore = "replays FUZZ_INPUT"]
 fn a_given_input_passes() {
-    if let Ok(path) = std::env::var("FUZZ_INPUT") {
-        let target = std::env::var("FUZZ_TARGET").expect("FUZZ_TARGET names the input's target");
-        harness::run(&target, &std::fs::read(path).expect("a readable input"));
-    }
+    let [target, path] = ["FUZZ_TARGET", "FUZZ_INPUT"].map(|name| std::env::var(name).expect(name));
+    harness::run(&target, &std::fs::read(path).expect("a readable input"));
 }
 
 /// What `tests/fuzz/run` begins with.

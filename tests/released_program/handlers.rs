@@ -146,6 +146,7 @@ fn bytes_of(part: &Part) -> Vec<u8> {
     }
 }
 
+#[machine::needs(io_uring)]
 #[test]
 fn handlers_create_a_topic_produce_and_long_poll() {
     let directory = Directory::new("handlers");

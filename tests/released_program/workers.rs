@@ -40,11 +40,13 @@ fn serve(name: &str, delivery: Delivery) {
     node.stop();
 }
 
+#[machine::needs(io_uring)]
 #[test]
 fn workers_serve_with_mail_from_the_outbox() {
     serve("outbox", Delivery::OneByOne);
 }
 
+#[machine::needs(io_uring)]
 #[test]
 fn workers_serve_with_batched_mail() {
     serve("batched", Delivery::Batched);

@@ -13,7 +13,7 @@ import signal
 import sys
 import tempfile
 import time
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from pathlib import Path
 
 from crates import CrateCache
@@ -33,6 +33,7 @@ SLOWEST_SHOWN = 12
 # suite, and how many such lines a step gets in the summary.
 FAILURE_LINE = re.compile(r"panicked at|^error|^\s*(FAILED|--- FAIL|(FAIL|ERROR|[\w.]+(Error|Exception|_test\.go)):)")
 FAILURE_LINES_SHOWN = 8
+RUST_TALLY = re.compile(r"^test result: \w+\. (\d+) passed; (\d+) failed; (\d+) ignored", re.MULTILINE)
 
 
 def argument_parser() -> argparse.ArgumentParser:
@@ -117,13 +118,29 @@ def execute(steps: list[Step], logs: Path, timeout_seconds: int) -> list[Result]
     return results
 
 
+def read_log(log: Path) -> str:
+    """A step that never started has no log."""
+    return log.read_text(errors="replace") if log.exists() else ""
+
+
 def failure_lines(log: Path) -> list[str]:
-    """The first lines of a step's log that name a failure. A step that never started has no log."""
-    lines = log.read_text(errors="replace").splitlines() if log.exists() else []
-    return [line[:200] for line in lines if FAILURE_LINE.search(line)][:FAILURE_LINES_SHOWN]
+    """The first lines of a step's log that name a failure."""
+    return [line[:200] for line in read_log(log).splitlines() if FAILURE_LINE.search(line)][:FAILURE_LINES_SHOWN]
 
 
-def summarize(results: list[Result], logs: Path, wall_seconds: float, idle: float = 0) -> int:
+def rust_tally(steps: Iterable[Step], logs: Path) -> str | None:
+    """The sums of the tests that plain `cargo test` has too, if any have run."""
+    texts = (read_log(log_of(logs, step.name)) for step in steps if step.in_cargo_test)
+    tallies = [map(int, tally) for text in texts for tally in RUST_TALLY.findall(text)]
+    if not tallies:
+        return None
+    passed, failed, ignored = map(sum, zip(*tallies, strict=True))
+    return f"Rust tests: {passed} passed, {failed} failed, {ignored} ignored"
+
+
+def summarize(
+    results: list[Result], logs: Path, wall_seconds: float, idle: float = 0, steps: Iterable[Step] = ()
+) -> int:
     """Prints the slowest steps, the failed tests and the tally, and returns the exit status."""
     total = Result("whole run", Outcome.PASSED, "", wall_seconds, sum(result.cpu_seconds for result in results))
     whole = f"{timing(total)} {idle:5.0f} s of idle processors"
@@ -138,6 +155,8 @@ def summarize(results: list[Result], logs: Path, wall_seconds: float, idle: floa
             print(f"{name}: {line}")
     if failed:
         print(f"failed: {','.join(failed)}")
+    if tally := rust_tally(steps, logs):
+        print(tally)
     print(f"{len(passed)} passed, {len(failed)} failed, {len(skipped)} skipped")
     return 1 if failed else 0
 
@@ -182,7 +201,7 @@ def main() -> int:
             crates.save(directory, with_workspace=os.environ.get("CARGO_INCREMENTAL") == "0")
     except OSError as error:
         print(f"failed to cache the compiled crates: {error}")
-    return summarize(results, logs, time.monotonic() - started, idle_seconds() - idle_before)
+    return summarize(results, logs, time.monotonic() - started, idle_seconds() - idle_before, steps)
 
 
 if __name__ == "__main__":

@@ -48,6 +48,8 @@ class Step:
     binary: str | None = None
     # `tests/run --shipped` repeats it on the `dist` build.
     shipped: bool = False
+    # Together, these steps run each test of plain `cargo test` once.
+    in_cargo_test: bool = False
 
     @property
     def section(self) -> str:

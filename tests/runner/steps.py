@@ -18,14 +18,14 @@ URGENT, AWAITED, LATE = 5, 12, 19
 
 # The dependency on the broker under test, which `plan` resolves.
 BROKER = "broker"
-# All Rust tests enable the simulation's planted bugs, so the libraries are compiled once.
-TEST_BUILD = "--profile test --locked --workspace --exclude perf --features mutations"
+# The packages and features of plain `cargo test`, so that both use the same builds.
+TEST_BUILD = "--profile test --locked"
 RUST_TESTS = "python3 tests/runner/rust_tests.py"
 UNITTEST = "python3 -m unittest discover -s"
 TOOLCHAINS = """lint python kcat java debian go node kafka-versions prometheus connect java-versions go-oldest
     python-older python-oldest valgrind spring flink aiven yaml""".split()
 TOOLCHAINS += ["javascript", "chromium", "nftables", "xfs", "busybox", "helm", "minio", "oci", "schemas", "avro"]
-TOOLCHAINS += ["arm64", "kerberos"]
+TOOLCHAINS += ["arm64", "kerberos", "exfat"]
 # The sections that also run against Apache Kafka.
 KAFKA_SECTIONS = "clients groups applications load crash compare compare-tools both-ways hostile kafka-go-suite".split()
 
@@ -55,7 +55,8 @@ def prerequisites(level: Level) -> Iterator[Step]:
     artifacts = shlex.quote(str(ARTIFACTS))
     tests += f" --message-format json-render-diagnostics >{artifacts}.$$ && mv {artifacts}.$$ {artifacts}"
     yield Step("build/tests", tests, ON_DEMAND, ("build/debug",), nice=AWAITED, writes="debug")
-    yield Step("build/instructions", f"{debug} --bin instructions", ON_DEMAND, nice=LATE, writes="debug")
+    instructions = f"{debug} --workspace --exclude perf --bin instructions"
+    yield Step("build/instructions", instructions, ON_DEMAND, nice=LATE, writes="debug")
     yield Step("build/perf", f"{dist} -p perf", ON_DEMAND, nice=IDLE, writes="dist")
     yield Step("build/arm64", "tests/proofs/arm64 build", ON_DEMAND, ("setup/arm64",), nice=IDLE, writes="arm64")
     for name in TOOLCHAINS:
@@ -68,7 +69,8 @@ def prerequisites(level: Level) -> Iterator[Step]:
 
 def source_checks(level: Level) -> Iterator[Step]:
     def rust(name: str, arguments: str, variables: str = "", needs: tuple[str, ...] = (), **options) -> Step:
-        return Step(name, f"{variables} {RUST_TESTS} {arguments}", needs=("build/tests", *needs), **options)
+        command, needs = f"{variables} {RUST_TESTS} {arguments}", ("build/tests", *needs)
+        return Step(name, command, needs=needs, in_cargo_test="--ignored" not in arguments, **options)
 
     yield Step("fmt", "cargo fmt --all --check", nice=URGENT)
     yield Step("lint/python", "tests/lint/run python", needs=("setup/lint",), nice=URGENT)
@@ -79,10 +81,13 @@ def source_checks(level: Level) -> Iterator[Step]:
     # From CI on, `request-costs` runs these tests with more requests and a tighter limit.
     yield rust("api", "api" if level == DEFAULT else "api --skip request_costs", share=BUSY)
     yield rust("minio", "api minio:: --ignored", needs=("setup/minio",), level=CI, share=HEAVY)
+    yield rust("exfat", "api letter_case:: --ignored", needs=("setup/exfat",), level=CI, share=LIGHT)
     # The limit of 50 ms is for an idle machine; beside other suites the same work takes several times the CPU time.
     costs = f"MILLSTREAM_COSTS_BINARY=$MILLSTREAM MILLSTREAM_COSTS_WAIT_MS={50 if level == FULL else 500}"
     yield rust("request-costs", "api request_costs --show-output --test-threads 1", costs, (BROKER,),
                level=CI, share=HEAVY, exclusive=level == FULL, shipped=True)
+    yield Step("doc-tests", f"cargo test {TEST_BUILD} --doc", needs=("build/tests",), nice=IDLE, writes="debug",
+               in_cargo_test=True)
     yield rust("benches", "bench", level=CI, nice=IDLE)
     tests = Path(__file__).resolve().parent.parent
     targets = {path.stem for path in tests.glob("*.rs")} | {path.parent.name for path in tests.glob("*/main.rs")}
@@ -342,8 +347,10 @@ def systems(level: Level, against_kafka: bool) -> Iterator[Step]:
 def epoll(level: Level) -> Iterator[Step]:
     """Suites again, under a seccomp filter that makes every broker fall back to epoll."""
     filtered = "tests/without-io-uring"
-    on_ring = "--skip _polls_sockets_itself_ --skip something_to_do_leaves_sockets"
-    yield Step("epoll/unit", f"{filtered} {RUST_TESTS} lib sys:: {on_ring}", needs=("build/tests",), share=HEAVY)
+    # These need io_uring or cachestat, which the machine had when they were compiled.
+    refused = "_polls_sockets_itself_ _leaves_sockets_to_the_ring probe_finds_read_multi sys::tests::page_cache::"
+    skips = " ".join(f"--skip {name}" for name in refused.split())
+    yield Step("epoll/unit", f"{filtered} {RUST_TESTS} lib sys:: {skips}", needs=("build/tests",), share=HEAVY)
     yield suite("epoll/startup", DEFAULT, HEAVY, "", "tests/proofs/epoll")
     yield suite("epoll/franz-go", DEFAULT, LIGHT, "go",
                 f"{filtered} tests/clients/with-broker.sh -- bash -c '{go_test('./franz')}'")

@@ -52,6 +52,15 @@ class RunnerTest(unittest.TestCase):
             summarize(results, self.directory, 1)
         self.assertEqual(output.getvalue().splitlines()[-3], "a/b: thread 'fetch::waits' panicked at fetch.rs:7")
 
+    def test_summary_adds_up_the_tests_that_cargo_test_has_too(self):
+        tally = "echo 'test result: ok. 5 passed; 0 failed; 2 ignored; 0 measured; 9 filtered out'"
+        steps = [Step("a", f"{tally}; {tally}", in_cargo_test=True), Step("b", tally, in_cargo_test=True)]
+        steps.append(Step("again", tally))
+        results = list(Scheduler(self.directory, False).run(steps))
+        with contextlib.redirect_stdout(io.StringIO()) as output:
+            summarize(results, self.directory, 1, steps=steps)
+        self.assertEqual(output.getvalue().splitlines()[-2], "Rust tests: 15 passed, 0 failed, 6 ignored")
+
     def test_shares_are_granted_in_order(self):
         half, whole, build = Step("half", "", share=CAPACITY // 2), Step("whole", "", share=CAPACITY), Step("build", "")
         self.assertEqual(startable([half, half, half], []), [half, half])

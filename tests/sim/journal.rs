@@ -32,7 +32,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 use tracing_subscriber::util::SubscriberInitExt;
 
-const SEEDS: u64 = 100;
+const SEEDS: u64 = 20;
 const PARTITIONS: usize = 4;
 const LOG_DIRS: [(&str, Uuid); 2] = [("/data", Uuid([1; 16])), ("/second", Uuid([2; 16]))];
 const IDENTITY: &str = "/data/meta.properties";

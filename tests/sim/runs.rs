@@ -1,7 +1,7 @@
 //! Seeds: what is run, how many of them, and what a failing one says.
 //!
-//! - `SIM_SEEDS=1000`: how many seeds the broker must pass, from 0 on (200 if unset).
-//! - `SIM_FRESH=100`: so many more, never seen before (20 if unset).
+//! - `SIM_SEEDS=1000`: how many seeds the broker must pass, from 0 on (20 if unset).
+//! - `SIM_FRESH=100`: so many more, never seen before (none if unset).
 //! - `SIM_SEED=7`: only this one, with everything that happens printed.
 //! - `SIM_MUTATION=LostWakeUp`: with that bug planted.
 
@@ -19,8 +19,7 @@ use std::rc::Rc;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-const SEEDS: u64 = 200;
-const FRESH: u64 = 20;
+const SEEDS: u64 = 20;
 /// Seeds within which each planted bug must be caught. The search ends at the first; some bugs show in one of 100.
 const MUTATION_SEEDS: u64 = 1_000;
 
@@ -168,7 +167,7 @@ fn the_broker_keeps_its_promises() {
         .finish()
         % 1_000_000_000;
     let count = number("SIM_SEEDS").unwrap_or(SEEDS);
-    let more = number("SIM_FRESH").unwrap_or(FRESH);
+    let more = number("SIM_FRESH").unwrap_or(0);
     println!("seeds {KEPT:?}, 0..{count} and {fresh}..{}", fresh + more);
     let total = Mutex::new((0u64, 0u64, 0u64, 0u64, 0u64, 0u64, 0u64));
     let failures = Mutex::new(Vec::new());

@@ -1,4 +1,4 @@
-//! What the room promises, on real sockets and files. Loopback and the temporary directory only.
+//! What the room promises, on real sockets and files. Loopback and scratch directories only.
 
 use super::*;
 use crate::io::{
@@ -29,10 +29,19 @@ pub(super) struct Directory(PathBuf);
 
 impl Directory {
     pub fn new() -> Directory {
+        Directory::below(std::env::temp_dir())
+    }
+
+    /// In the target directory, which `machine::needs(disk)` is about. The temporary directory is often in memory.
+    fn on_disk() -> Directory {
+        Directory::below(std::env::current_exe().unwrap().with_file_name(""))
+    }
+
+    fn below(parent: PathBuf) -> Directory {
         static NUMBER: AtomicU32 = AtomicU32::new(0);
         let number = NUMBER.fetch_add(1, Ordering::Relaxed);
         let name = format!("millstream-sys-{}-{number}", std::process::id());
-        let path = std::env::temp_dir().join(name);
+        let path = parent.join(name);
         std::fs::create_dir_all(&path).unwrap();
         Directory(path)
     }
@@ -227,11 +236,14 @@ fn file_of(directory: &Directory, bytes: &[u8]) -> File {
     file
 }
 
-/// Drops the file's pages; whether they are gone (not so on tmpfs).
-fn make_cold(file: &File, length: usize) -> bool {
+/// Drops the pages of a file in [`Directory::on_disk`].
+#[track_caller]
+fn make_cold(file: &File, length: usize) {
     // SAFETY: a plain call on an open descriptor.
     unsafe { libc::posix_fadvise(file.number(), 0, 0, libc::POSIX_FADV_DONTNEED) };
-    !Residency::of_this_process().is_resident(file.number(), 0, length as u64, 4096)
+    let is_resident =
+        Residency::of_this_process().is_resident(file.number(), 0, length as u64, 4096);
+    assert!(!is_resident, "the file system keeps the file in memory");
 }
 
 #[test]
@@ -393,24 +405,16 @@ fn a_shut_down_socket_completes_its_poll_and_a_shut_down_listener_its_accept() {
 }
 
 #[test]
-fn a_port_in_use_is_refused_and_both_families_listen() {
+fn a_port_in_use_is_refused() {
     let taken = listen("127.0.0.1:0".parse().unwrap(), 1).unwrap();
     let error = listen(local_address(&taken).unwrap(), 1).unwrap_err();
     assert_eq!(error.kind(), ErrorKind::AddrInUse);
+}
 
-    let v6: SocketAddr = "[::1]:0".parse().unwrap();
-    let listener = match listen(v6, 1) {
-        Ok(listener) => listener,
-        Err(error) => {
-            // A machine without IPv6 says one of these; anything else is a mistake.
-            let errno = error.raw_os_error();
-            assert!(matches!(
-                errno,
-                Some(libc::EAFNOSUPPORT | libc::EADDRNOTAVAIL)
-            ));
-            return;
-        }
-    };
+#[machine::needs(ipv6)]
+#[test]
+fn an_ipv6_listener_accepts_with_the_address_of_the_peer() {
+    let listener = listen("[::1]:0".parse().unwrap(), 1).unwrap();
     let peer = TcpStream::connect(local_address(&listener).unwrap()).unwrap();
     let Outcome::Accepted(Ok((_, from))) = Machine::new().run(Operation::Accept { listener })
     else {
@@ -419,12 +423,10 @@ fn a_port_in_use_is_refused_and_both_families_listen() {
     assert_eq!(from, peer.local_addr().unwrap());
 }
 
+#[machine::needs(ipv6)]
 #[test]
 fn one_socket_listens_at_every_address_of_both_families() {
-    // A machine without IPv6 has no such address.
-    let Ok(listener) = listen("[::]:0".parse().unwrap(), 2) else {
-        return;
-    };
+    let listener = listen("[::]:0".parse().unwrap(), 2).unwrap();
     let port = local_address(&listener).unwrap().port();
     for address in ["127.0.0.1", "::1"] {
         TcpStream::connect((address, port)).unwrap();
@@ -609,9 +611,10 @@ fn an_append_that_fails_says_so() {
     }
 }
 
+#[machine::needs(disk)]
 #[test]
 fn a_read_goes_behind_what_the_buffer_holds_hot_cold_and_half_cold() {
-    let directory = Directory::new();
+    let directory = Directory::on_disk();
     let bytes = pattern(1 << 20);
     let file = file_of(&directory, &bytes);
     let mut machine = Machine::new();
@@ -641,9 +644,10 @@ fn a_read_goes_behind_what_the_buffer_holds_hot_cold_and_half_cold() {
     }
 }
 
+#[machine::needs(disk)]
 #[test]
 fn sendfile_sends_what_is_resident_and_nothing_that_is_cold() {
-    let directory = Directory::new();
+    let directory = Directory::on_disk();
     let bytes = pattern(3 << 20);
     let file = file_of(&directory, &bytes);
     let mut machine = Machine::new();
@@ -664,9 +668,8 @@ fn sendfile_sends_what_is_resident_and_nothing_that_is_cold() {
             other => panic!("{other:?}"),
         }
     };
-    if make_cold(&file, bytes.len()) {
-        assert_eq!(send(&mut machine, 0).unwrap(), None);
-    }
+    make_cold(&file, bytes.len());
+    assert_eq!(send(&mut machine, 0).unwrap(), None);
     Files.read_at(&file, 0, &mut vec![0; bytes.len()]).unwrap();
     let mut sent = 0;
     while sent < bytes.len() {
@@ -685,9 +688,10 @@ fn sendfile_sends_what_is_resident_and_nothing_that_is_cold() {
     assert!(reader.join().unwrap() == bytes);
 }
 
+#[machine::needs(disk)]
 #[test]
 fn a_pipe_carries_what_is_cold_into_a_socket_and_is_used_again() {
-    let directory = Directory::new();
+    let directory = Directory::on_disk();
     let bytes = pattern((3 << 20) + 17);
     let file = file_of(&directory, &bytes);
     make_cold(&file, bytes.len());
@@ -768,14 +772,13 @@ fn pipes_are_bounded() {
     assert!(fill(&mut machine).is_some());
 }
 
+#[machine::needs(disk)]
 #[test]
 fn sendfile_sends_the_resident_beginning_of_a_range() {
-    let directory = Directory::new();
+    let directory = Directory::on_disk();
     let bytes = pattern(4 << 20);
     let file = file_of(&directory, &bytes);
-    if !make_cold(&file, bytes.len()) {
-        return;
-    }
+    make_cold(&file, bytes.len());
     // SAFETY: a plain call on an open descriptor. Random access: no readahead.
     unsafe { libc::posix_fadvise(file.number(), 0, 0, libc::POSIX_FADV_RANDOM) };
     Files.read_at(&file, 0, &mut vec![0; 256 * 1024]).unwrap();
@@ -919,6 +922,7 @@ fn readable(socket: &Socket) -> Operation<Work> {
     }
 }
 
+#[machine::needs(io_uring)]
 #[test]
 fn a_shard_that_spins_polls_sockets_itself_until_it_sleeps() {
     let mut machine = Machine::on(BackendKind::Uring, &KernelConfig::default());
@@ -949,6 +953,7 @@ fn a_shard_that_does_not_look_around_leaves_sockets_to_the_ring() {
     assert_eq!(machine.kernel.asked(), 0);
 }
 
+#[machine::needs(io_uring)]
 #[test]
 fn a_shard_that_always_has_something_to_do_leaves_sockets_to_the_ring() {
     let mut machine = Machine::on(BackendKind::Uring, &KernelConfig::default());

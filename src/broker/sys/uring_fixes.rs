@@ -65,13 +65,11 @@ mod tests {
         }
     }
 
+    #[machine::needs(io_uring)]
     #[test]
     fn probe_finds_read_multishot_on_kernels_that_have_it() {
         let version = procfs::kernel_version(&kernel_release().unwrap());
-        if let Ok(ring) = IoUring::new(2)
-            && version >= Some(READ_MULTISHOT_SINCE)
-        {
-            assert!(supports_read_multishot(&ring));
-        }
+        let is_found = supports_read_multishot(&IoUring::new(2).unwrap());
+        assert!(is_found || version < Some(READ_MULTISHOT_SINCE));
     }
 }

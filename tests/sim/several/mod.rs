@@ -113,7 +113,7 @@ const HEALED_US_MAX: u64 = 60_000_000;
 /// Virtual time within which every partition takes writes again, with default timeouts, while one machine is sick.
 const PAUSE_US_MAX: u64 = 8_000_000;
 
-const SEEDS: u64 = 23;
+const SEEDS: u64 = 4;
 
 /// What a run of [`COVERAGE_SEEDS`] clusters must have seen.
 const COVERAGE: &[&str] = &[

@@ -5,7 +5,7 @@ use crate::job::{BoxedJob, DiskActivity};
 use crate::log::tests::timeless_config;
 use crate::log::{Cut, Sealed};
 use crate::store::{LogToLoad, Remembered, Seal, jobs};
-use crate::sys::{Kernel, KernelConfig, TaskThreads, monotonic_us};
+use crate::sys::{BackendKind, Kernel, KernelConfig, TaskThreads, monotonic_us};
 use crate::types::{Offset, Timestamp, Uuid};
 use bytes::Bytes;
 use crossbeam_channel::{Receiver, unbounded};
@@ -169,6 +169,14 @@ fn disk_tasks() -> Vec<BoxedJob> {
     ]
 }
 
+/// On epoll where the machine has no io_uring.
+fn kernel(pools: &TaskThreads<BoxedJob>) -> Kernel<BoxedJob> {
+    let on = |backend| Kernel::with_backend(backend, &KernelConfig::default(), pools);
+    on(BackendKind::Uring)
+        .or_else(|_| on(BackendKind::Epoll))
+        .unwrap()
+}
+
 /// Submits `blocked`, then `others`, and expects all of those to complete. Each pool has one thread and takes its tasks
 /// in order, so a task that shares a pool with a blocked one never completes.
 fn assert_overtaken(stalled: Service, blocked: Vec<BoxedJob>, others: Vec<BoxedJob>) {
@@ -177,7 +185,7 @@ fn assert_overtaken(stalled: Service, blocked: Vec<BoxedJob>, others: Vec<BoxedJ
     let (release, released) = unbounded();
     let disk = Arc::new(StalledDisk { stalled, released });
     let pools = TaskThreads::<BoxedJob>::start(1, disk).unwrap();
-    let mut kernel = Kernel::new(KernelConfig::default(), &pools).unwrap();
+    let mut kernel = kernel(&pools);
     let expected = vec![OTHER; others.len()];
     for (token, tasks) in [(BLOCKED, blocked), (OTHER, others)] {
         for task in tasks {
@@ -216,7 +224,7 @@ fn a_stalled_log_directory_holds_up_no_task_of_another() {
     pools
         .add_log_dirs((2, 1), BoxedJob::log_dir, &[], &stalled)
         .unwrap();
-    let mut kernel = Kernel::new(KernelConfig::default(), &pools).unwrap();
+    let mut kernel = kernel(&pools);
     let mut submit = |log_dir, mut job: BoxedJob| {
         job.set_log_dir(log_dir);
         kernel.submit(
@@ -256,7 +264,7 @@ fn a_backlog_of_one_owner_delays_another_by_one_task() {
     let (release, released) = unbounded();
     let mut pools = TaskThreads::<BoxedJob>::start(1, Arc::new(crate::sys::Files)).unwrap();
     pools.share_fairly(BoxedJob::owner);
-    let mut kernel = Kernel::new(KernelConfig::default(), &pools).unwrap();
+    let mut kernel = kernel(&pools);
     for ticket in 0..=20 {
         let released = released.clone();
         let mut job = BoxedJob::new(Held { released });
@@ -279,7 +287,7 @@ fn writes_overtake_the_reads_of_many_topics_and_alone_count_in_the_queue() {
     let (release, released) = unbounded();
     let mut pools = TaskThreads::<BoxedJob>::start(1, Arc::new(crate::sys::Files)).unwrap();
     pools.share_fairly(BoxedJob::owner);
-    let mut kernel = Kernel::new(KernelConfig::default(), &pools).unwrap();
+    let mut kernel = kernel(&pools);
     let disks = [Arc::new(DiskActivity::default())];
     let reads = (0..READS).map(|topic| {
         let released = released.clone();

@@ -35,36 +35,40 @@ fn option(socket: &Socket, level: i32, name: i32) -> i32 {
 }
 
 #[test]
-fn what_is_asked_over_a_connection_begun_here_is_answered() {
-    for address in ["127.0.0.1:0", "[::1]:0"] {
-        let Ok(listener) = TcpListener::bind(address) else {
-            // A machine without IPv6.
-            assert!(address.starts_with('['));
-            continue;
-        };
-        let mut machine = Machine::with(KernelConfig {
-            receive_buffer_bytes: Some(50_000),
-            ..KernelConfig::default()
-        });
-        let socket = machine.connect(listener.local_addr().unwrap());
-        machine.wait(&socket, Interest::Writable);
-        let (_, nothing) = machine.receive(&socket, &[8]);
-        assert_eq!(nothing.unwrap_err().kind(), ErrorKind::WouldBlock);
-        assert_ne!(option(&socket, libc::IPPROTO_TCP, libc::TCP_NODELAY), 0);
-        // The kernel doubles it for what it needs itself.
-        let buffer = option(&socket, libc::SOL_SOCKET, libc::SO_RCVBUF);
-        assert_eq!(buffer, 100_000);
+fn outbound_connection_carries_a_request_and_its_response() {
+    exchange_with("127.0.0.1:0");
+}
 
-        assert_eq!(machine.send(&socket, b"who").unwrap(), 3);
-        let (mut peer, _) = listener.accept().unwrap();
-        let mut question = [0; 3];
-        peer.read_exact(&mut question).unwrap();
-        assert_eq!(&question, b"who");
-        peer.write_all(b"me").unwrap();
-        machine.wait(&socket, Interest::Readable);
-        let (buffers, result) = machine.receive(&socket, &[8]);
-        assert_eq!((&buffers[0][..], result.unwrap()), (&b"me"[..], 2));
-    }
+#[machine::needs(ipv6)]
+#[test]
+fn outbound_connection_works_over_ipv6() {
+    exchange_with("[::1]:0");
+}
+
+fn exchange_with(address: &str) {
+    let listener = TcpListener::bind(address).unwrap();
+    let mut machine = Machine::with(KernelConfig {
+        receive_buffer_bytes: Some(50_000),
+        ..KernelConfig::default()
+    });
+    let socket = machine.connect(listener.local_addr().unwrap());
+    machine.wait(&socket, Interest::Writable);
+    let (_, nothing) = machine.receive(&socket, &[8]);
+    assert_eq!(nothing.unwrap_err().kind(), ErrorKind::WouldBlock);
+    assert_ne!(option(&socket, libc::IPPROTO_TCP, libc::TCP_NODELAY), 0);
+    // The kernel doubles it for what it needs itself.
+    let buffer = option(&socket, libc::SOL_SOCKET, libc::SO_RCVBUF);
+    assert_eq!(buffer, 100_000);
+
+    assert_eq!(machine.send(&socket, b"who").unwrap(), 3);
+    let (mut peer, _) = listener.accept().unwrap();
+    let mut question = [0; 3];
+    peer.read_exact(&mut question).unwrap();
+    assert_eq!(&question, b"who");
+    peer.write_all(b"me").unwrap();
+    machine.wait(&socket, Interest::Readable);
+    let (buffers, result) = machine.receive(&socket, &[8]);
+    assert_eq!((&buffers[0][..], result.unwrap()), (&b"me"[..], 2));
 }
 
 #[test]

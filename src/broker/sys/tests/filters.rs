@@ -68,18 +68,18 @@ fn sent(file: &File, length: usize) -> Option<usize> {
     }
 }
 
+#[machine::needs(disk)]
 #[test]
 fn without_cachestat_what_is_cold_is_not_sent_and_what_is_hot_is() {
     for errno in [libc::ENOSYS, libc::EPERM, libc::EINVAL] {
         filtered(move || {
             refuse(CACHESTAT, None, errno);
             assert_eq!(Residency::of_this_process(), Residency::Mincore);
-            let directory = Directory::new();
+            let directory = Directory::on_disk();
             let bytes = pattern((1 << 20) + 17);
             let file = file_of(&directory, &bytes);
-            if make_cold(&file, bytes.len()) {
-                assert_eq!(sent(&file, bytes.len()), None);
-            }
+            make_cold(&file, bytes.len());
+            assert_eq!(sent(&file, bytes.len()), None);
             Files.read_at(&file, 0, &mut vec![0; bytes.len()]).unwrap();
             assert!(sent(&file, bytes.len()).is_some_and(|count| count > 0));
         });

@@ -22,21 +22,17 @@ struct Fixture {
 }
 
 impl Fixture {
-    /// `None` where the cache cannot be observed: without cachestat, or on tmpfs and overlayfs.
-    fn new(config: PageCacheConfig) -> Option<Fixture> {
-        let directory = Directory::new();
+    fn new(config: PageCacheConfig) -> Fixture {
+        let directory = Directory::on_disk();
         let probe = file_of(&directory, &pattern(MIB as usize));
-        if cached(&probe, 0..MIB) < MIB || !make_cold(&probe, MIB as usize) {
-            eprintln!("skipped: the page cache of the temporary directory cannot be observed");
-            return None;
-        }
+        assert_eq!(cached(&probe, 0..MIB), MIB, "cachestat shows no pages");
         let cache =
             PageCache::start(config, &[directory.path("")], &directory.path("exempt")).unwrap();
-        Some(Fixture {
+        Fixture {
             machine: Machine::new(),
             cache: Some(cache),
             directory,
-        })
+        }
     }
 
     fn open(&self, name: &str) -> File {
@@ -64,7 +60,7 @@ impl Fixture {
         std::fs::write(self.directory.path("9.log"), &bytes).unwrap();
         let file = self.open("9.log");
         Files.sync(&file).unwrap();
-        assert!(make_cold(&file, bytes.len()));
+        make_cold(&file, bytes.len());
         // SAFETY: a plain call on an open descriptor. It turns off the read-ahead of Linux.
         unsafe { libc::posix_fadvise(file.number(), 0, 0, libc::POSIX_FADV_RANDOM) };
         (file, bytes)
@@ -118,11 +114,10 @@ fn eventually(holds: impl Fn() -> bool) {
     }
 }
 
+#[machine::needs(disk, cachestat)]
 #[test]
 fn only_segments_in_log_directories_are_managed() {
-    let Some(mut fixture) = Fixture::new(PACED) else {
-        return;
-    };
+    let mut fixture = Fixture::new(PACED);
     Files
         .create_directory(&fixture.directory.path("exempt"))
         .unwrap();
@@ -143,12 +138,11 @@ fn only_segments_in_log_directories_are_managed() {
     assert!(Segment::of(&fixture.open("0.log")).is_none());
 }
 
+#[machine::needs(disk, cachestat)]
 #[test]
 fn writeback_follows_the_append_point_and_keeps_the_pages() {
     for append_mode in [AppendMode::Inline, AppendMode::Uring] {
-        let Some(mut fixture) = Fixture::new(PACED) else {
-            return;
-        };
+        let mut fixture = Fixture::new(PACED);
         fixture.machine = Machine::with(KernelConfig {
             append_mode,
             ..KernelConfig::default()
@@ -166,13 +160,12 @@ const SYNC_FILE_RANGE: libc::c_long = 84;
 #[cfg(not(target_arch = "aarch64"))]
 const SYNC_FILE_RANGE: libc::c_long = libc::SYS_sync_file_range;
 
+#[machine::needs(disk, cachestat)]
 #[test]
 fn failure_to_start_writeback_fails_every_later_sync() {
     filtered(|| {
         refuse(SYNC_FILE_RANGE, None, libc::EIO);
-        let Some(mut fixture) = Fixture::new(PACED) else {
-            return;
-        };
+        let mut fixture = Fixture::new(PACED);
         let file = fixture.open("0.log");
         fixture.append(&file, 0..MIB);
         eventually(|| Files.sync(&file).is_err());
@@ -188,11 +181,10 @@ fn failure_to_start_writeback_fails_every_later_sync() {
     });
 }
 
+#[machine::needs(disk, cachestat)]
 #[test]
 fn hanging_writeback_holds_up_neither_the_shard_nor_the_stop() {
-    let Some(mut fixture) = Fixture::new(PACED) else {
-        return;
-    };
+    let mut fixture = Fixture::new(PACED);
     let file = fixture.open("0.log");
     // The directory's thread is stuck behind this call.
     assert!(Segment::of(&file).unwrap().start_writeback(|| {
@@ -203,14 +195,13 @@ fn hanging_writeback_holds_up_neither_the_shard_nor_the_stop() {
     }));
 }
 
+#[machine::needs(disk, cachestat)]
 #[test]
 fn old_tail_is_released_up_to_a_lagging_reader() {
-    let Some(mut fixture) = Fixture::new(PageCacheConfig {
+    let mut fixture = Fixture::new(PageCacheConfig {
         tail_bytes: Some(8 * MIB),
         ..PACED
-    }) else {
-        return;
-    };
+    });
     let (lagged, other) = (fixture.open("0.log"), fixture.open("1.log"));
     fixture.append_synced(&lagged, 0..6 * MIB);
     for start in (0..12).map(|count| count * MIB) {
@@ -222,6 +213,7 @@ fn old_tail_is_released_up_to_a_lagging_reader() {
     assert_eq!(cached(&other, 8 * MIB..12 * MIB), 4 * MIB);
 }
 
+#[machine::needs(disk, cachestat)]
 #[test]
 fn backlog_stays_within_its_cache_and_leaves_the_tail() {
     for patience in [Patience::Cold, Patience::Hot] {
@@ -230,9 +222,7 @@ fn backlog_stays_within_its_cache_and_leaves_the_tail() {
             backlog_bytes: Some(6 * MIB),
             ..PACED
         };
-        let Some(mut fixture) = Fixture::new(config) else {
-            return;
-        };
+        let mut fixture = Fixture::new(config);
         let tail = fixture.open("0.log");
         fixture.append_synced(&tail, 0..3 * MIB);
         fixture.drain(&tail, &vec![7; 3 * MIB as usize], patience);
@@ -243,11 +233,10 @@ fn backlog_stays_within_its_cache_and_leaves_the_tail() {
     }
 }
 
+#[machine::needs(disk, cachestat)]
 #[test]
 fn miss_reads_ahead_and_the_following_records_go_by_sendfile() {
-    let Some(mut fixture) = Fixture::new(PACED) else {
-        return;
-    };
+    let mut fixture = Fixture::new(PACED);
     let (file, bytes) = fixture.cold_segment(8 * MIB);
     let range = |position| file_range(&file, position, MIB);
     let filled = fixture.machine.run(Operation::Fill { range: range(0) });
@@ -270,11 +259,10 @@ fn miss_reads_ahead_and_the_following_records_go_by_sendfile() {
     eventually(|| cached(&file, 0..8 * MIB) == 4 * MIB);
 }
 
+#[machine::needs(disk, cachestat)]
 #[test]
 fn job_that_reads_for_a_fetch_gets_read_ahead() {
-    let Some(mut fixture) = Fixture::new(PACED) else {
-        return;
-    };
+    let mut fixture = Fixture::new(PACED);
     let (file, _) = fixture.cold_segment(4 * MIB);
     fixture.machine.read(&file, 0, 61, Patience::Hot);
     Files
@@ -283,15 +271,14 @@ fn job_that_reads_for_a_fetch_gets_read_ahead() {
     eventually(|| cached(&file, 0..4 * MIB) == 3 * MIB);
 }
 
+#[machine::needs(disk, cachestat)]
 #[test]
 fn backlog_is_loaded_no_faster_than_its_rate() {
     let config = PageCacheConfig {
         backlog_bytes_per_second: Some(20 * MIB),
         ..PACED
     };
-    let Some(mut fixture) = Fixture::new(config) else {
-        return;
-    };
+    let mut fixture = Fixture::new(config);
     let (file, bytes) = fixture.cold_segment(8 * MIB);
     let began = Instant::now();
     fixture.drain(&file, &bytes, Patience::Cold);
@@ -299,32 +286,30 @@ fn backlog_is_loaded_no_faster_than_its_rate() {
     assert!(began.elapsed() >= Duration::from_millis(300));
 }
 
+#[machine::needs(disk, cachestat)]
 #[test]
 fn rate_also_holds_for_a_tail_that_linux_has_reclaimed() {
     let config = PageCacheConfig {
         backlog_bytes_per_second: Some(40 * MIB),
         ..PACED
     };
-    let Some(mut fixture) = Fixture::new(config) else {
-        return;
-    };
+    let mut fixture = Fixture::new(config);
     let (file, bytes) = (fixture.open("0.log"), vec![7; 48 * MIB as usize]);
     fixture.append_synced(&file, 0..48 * MIB);
     for _ in 0..2 {
-        assert!(make_cold(&file, bytes.len()));
+        make_cold(&file, bytes.len());
         let began = Instant::now();
         fixture.drain(&file, &bytes[..16 * MIB as usize], Patience::Hot);
         assert!(began.elapsed() >= Duration::from_millis(300));
     }
 }
 
+#[machine::needs(disk, cachestat)]
 #[test]
 fn read_completes_if_its_load_fails_or_lies_beyond_the_end() {
     filtered(|| {
         refuse(libc::SYS_sendfile, None, libc::EIO);
-        let Some(mut fixture) = Fixture::new(PACED) else {
-            return;
-        };
+        let mut fixture = Fixture::new(PACED);
         let (file, bytes) = fixture.cold_segment(2 * MIB);
         fixture.drain(&file, &bytes, Patience::Cold);
         assert!(
@@ -336,11 +321,10 @@ fn read_completes_if_its_load_fails_or_lies_beyond_the_end() {
     });
 }
 
+#[machine::needs(disk, cachestat)]
 #[test]
 fn unlinked_segment_is_freed_in_the_background_and_stays_readable() {
-    let Some(mut fixture) = Fixture::new(PACED) else {
-        return;
-    };
+    let mut fixture = Fixture::new(PACED);
     let (file, path) = (
         fixture.open("0.log.deleted"),
         fixture.directory.path("0.log.deleted"),
@@ -363,11 +347,10 @@ fn unlinked_segment_is_freed_in_the_background_and_stays_readable() {
     });
 }
 
+#[machine::needs(disk, cachestat)]
 #[test]
 fn the_directory_of_a_growing_segment_is_used() {
-    let Some(mut fixture) = Fixture::new(PACED) else {
-        return;
-    };
+    let mut fixture = Fixture::new(PACED);
     let file = fixture.open("0.log");
     let directory = std::fs::File::open(fixture.directory.path("")).unwrap();
     let long_ago = std::time::UNIX_EPOCH;

@@ -48,7 +48,8 @@ use std::rc::Rc;
 use std::sync::Mutex;
 use tracing_subscriber::util::SubscriberInitExt;
 
-const SEEDS: u64 = 20;
+const SEEDS: u64 = 4;
+const COVERAGE_SEEDS: u64 = 20;
 const MUTATION_SEEDS: u64 = 300;
 const TIERED_SEEDS: u64 = 2;
 /// A seed that has caught that bug. Beginning there only saves time.
@@ -60,7 +61,7 @@ const MUTATIONS: [Mutation; 4] = [
     Mutation::OffsetsVisibleEarly,
 ];
 
-/// What a run of [`SEEDS`] must have seen.
+/// What a run of [`COVERAGE_SEEDS`] must have seen.
 const COVERAGE: [&str; 10] = [
     "aborted batches skipped",
     "aborts",
@@ -280,7 +281,7 @@ fn transactions_are_atomic() {
     };
     for kind in COVERAGE {
         assert!(
-            count < SEEDS || total.0.contains_key(kind),
+            count < COVERAGE_SEEDS || total.0.contains_key(kind),
             "no {kind} in {count} seeds"
         );
     }
