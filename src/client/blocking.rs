@@ -41,6 +41,22 @@ impl Reply {
     }
 }
 
+/// Why a connection could not be opened.
+pub(crate) struct OpenError {
+    pub(crate) error: Error,
+    /// The broker has accepted the connection, but the client has no Kerberos ticket for it.
+    pub(crate) lacks_ticket: bool,
+}
+
+impl From<Error> for OpenError {
+    fn from(error: Error) -> OpenError {
+        OpenError {
+            error,
+            lacks_ticket: false,
+        }
+    }
+}
+
 /// An authenticated connection to a broker.
 pub struct Connection {
     stream: TcpStream,
@@ -51,7 +67,7 @@ pub struct Connection {
 impl Connection {
     /// Connects to `host:port` and completes the handshake.
     pub fn open(config: &Config, address: &str) -> Result<Connection> {
-        Connection::open_within(config, address, config.timeout)
+        Connection::open_within(config, address, config.timeout).map_err(|failure| failure.error)
     }
 
     /// Like [`Connection::open`], with `timeout` for connecting and for the handshake.
@@ -59,9 +75,9 @@ impl Connection {
         config: &Config,
         address: &str,
         timeout: Duration,
-    ) -> Result<Connection> {
+    ) -> std::result::Result<Connection, OpenError> {
         let stream = connect(address, timeout.min(CONNECT_TIMEOUT))?;
-        let core = crate::Connection::new(config, address)?;
+        let core = crate::Connection::unstarted(config, address)?;
         stream
             .set_nodelay(true)
             .and_then(|()| stream.set_write_timeout(Some(config.timeout)))
@@ -71,8 +87,14 @@ impl Connection {
             core,
             timeout: config.timeout,
         };
-        connection.complete_handshake(timeout)?;
-        Ok(connection)
+        let started = connection.core.advance_tls_handshake();
+        match started.and_then(|()| connection.complete_handshake(timeout)) {
+            Ok(()) => Ok(connection),
+            Err(error) => Err(OpenError {
+                error,
+                lacks_ticket: connection.core.lacks_ticket,
+            }),
+        }
     }
 
     /// The API versions that the broker supports.

@@ -27,8 +27,6 @@ pub const NEWEST: i16 = i16::MAX;
 const HANDSHAKE_FRAME_BYTES_MAX: usize = 1 << 20;
 /// How long a login waits for the KDC.
 const TICKET_TIMEOUT: Duration = Duration::from_secs(10);
-/// In the error of a login that has failed before any token was sent.
-const NO_TICKET: &str = "no Kerberos ticket";
 /// Smaller record batches are cheaper to copy than to write as a slice of their own.
 const SHARED_BYTES_MIN: usize = 4096;
 /// In a request frame with its size.
@@ -111,6 +109,8 @@ pub struct Connection {
     polled_ns: u64,
     /// The next flexible Produce or Fetch asks the broker for traces.
     pub(crate) asks_for_traces: bool,
+    /// The last login has failed for want of a Kerberos ticket. [`Error`] is released, so it has no variant for that.
+    pub(crate) lacks_ticket: bool,
     in_flight: VecDeque<InFlight>,
     incoming: Incoming,
     outgoing: Outgoing,
@@ -119,6 +119,13 @@ pub struct Connection {
 impl Connection {
     /// Starts the handshake with the broker at `host:port`.
     pub fn new(config: &Config, address: &str) -> Result<Connection> {
+        let mut connection = Connection::unstarted(config, address)?;
+        connection.advance_tls_handshake()?;
+        Ok(connection)
+    }
+
+    /// [`Connection::advance_tls_handshake`] starts it.
+    pub(crate) fn unstarted(config: &Config, address: &str) -> Result<Connection> {
         let mut connection = Connection {
             config: config.clone(),
             address: address.to_owned(),
@@ -130,6 +137,7 @@ impl Connection {
             responses: 0,
             polled_ns: 0,
             asks_for_traces: false,
+            lacks_ticket: false,
             in_flight: VecDeque::new(),
             incoming: Incoming::default(),
             outgoing: Outgoing::default(),
@@ -142,7 +150,6 @@ impl Connection {
                 plaintext: Vec::new(),
             });
         }
-        connection.advance_tls_handshake()?;
         Ok(connection)
     }
 
@@ -433,7 +440,7 @@ impl Connection {
         Ok(Some(frame))
     }
 
-    fn advance_tls_handshake(&mut self) -> Result<()> {
+    pub(crate) fn advance_tls_handshake(&mut self) -> Result<()> {
         if let Some(tls) = &mut self.tls {
             let is_done = tls
                 .session
@@ -449,14 +456,15 @@ impl Connection {
     }
 
     /// The credentials of the next login. With Kerberos it waits for the KDC if no ticket for this broker is cached.
-    fn prepare_login(&self) -> Result<Option<ClientConfig>> {
+    fn prepare_login(&mut self) -> Result<Option<ClientConfig>> {
         let sasl = self.config.security.sasl.as_ref();
         let Some(preparation) = sasl.and_then(|sasl| prepare(sasl, host_of(&self.address))) else {
             return Ok(sasl.cloned());
         };
         let prepared = preparation.finish(self.config.timeout.min(TICKET_TIMEOUT));
+        self.lacks_ticket = prepared.is_err();
         prepared.map(Some).map_err(|error| {
-            let message = format!("{}: {NO_TICKET}: {error}", self.address);
+            let message = format!("{}: no Kerberos ticket: {error}", self.address);
             if error.is_outage() {
                 Error::Network(message)
             } else {
@@ -538,9 +546,4 @@ impl Incoming {
         }
         &mut self.bytes[self.filled.end..]
     }
-}
-
-/// Whether a login has failed for want of a Kerberos ticket. [`Error`] is released, so it has no variant for that.
-pub fn lacks_ticket(error: &Error) -> bool {
-    matches!(error, Error::Network(message) | Error::Handshake(message) if message.contains(NO_TICKET))
 }

@@ -60,7 +60,6 @@ pub mod internal {
     use crate::reactor::{Event, Reactor};
 
     pub use crate::admin_client::*;
-    pub use crate::connection::lacks_ticket;
     pub use crate::consumer::extension::{FetchListener, handle_consumer_response};
     pub use crate::fetcher::{Corruption, FetchPosition, FetchedTopic, Fetcher, RecordSink};
     pub use crate::membership::{

@@ -59,7 +59,7 @@ pub trait Settings: Send + Sync + RefUnwindSafe {
     /// The error for a request that cannot be routed.
     fn explain(&self, unreachable: Unreachable) -> Error {
         match unreachable {
-            Unreachable::Cluster(errors) => {
+            Unreachable::Cluster(errors) | Unreachable::NoTicket(errors) => {
                 let errors: Vec<String> = errors.iter().map(Error::to_string).collect();
                 Error::Network(format!("no broker answers: {}", errors.join(", ")))
             }
@@ -89,6 +89,8 @@ impl Settings for (Config, Vec<String>) {
 pub enum Unreachable {
     /// No address accepts a connection; with the error of each.
     Cluster(Vec<Error>),
+    /// Every address accepts a connection, but the KDC is down; with the error of each.
+    NoTicket(Vec<Error>),
     /// The metadata does not have this broker, only those others.
     Unknown(NodeId, Vec<NodeId>),
     /// This broker is registered, but fenced.
@@ -317,7 +319,7 @@ impl AdminClient {
             return Connection::open(&config, address).map_err(failed);
         }
         let probe = Deadline::after(PROBE_TIMEOUT);
-        match Connection::open_within(&config, address, PROBE_TIMEOUT) {
+        match Connection::open_within(&config, address, PROBE_TIMEOUT).map_err(|it| it.error) {
             Err(error) if error.is_retriable() && probe.left().is_none() => {}
             opened => return opened.map_err(failed),
         }
@@ -360,7 +362,7 @@ impl AdminClient {
             let first = self.failures % addresses.len().max(1);
             addresses.rotate_left(first);
         }
-        let mut errors = Vec::new();
+        let mut failures = Vec::new();
         let (mut untried, timeout) = (addresses.len(), self.timeout());
         while let Some(address) = addresses.pop_front() {
             untried = untried.saturating_sub(1);
@@ -373,14 +375,19 @@ impl AdminClient {
                     return Ok(address);
                 }
                 // It may only be slow, so it gets the full time if all others fail.
-                Err(error) if error.is_retriable() && is_probe && deadline.left().is_none() => {
+                Err(it) if it.error.is_retriable() && is_probe && deadline.left().is_none() => {
                     addresses.push_back(address);
                 }
-                Err(error) if error.is_retriable() => errors.push(error),
-                Err(error) => return Err(error),
+                Err(it) if it.error.is_retriable() => failures.push(it),
+                Err(it) => return Err(it.error),
             }
         }
-        Err(self.settings.explain(Unreachable::Cluster(errors)))
+        let lacks_tickets = !failures.is_empty() && failures.iter().all(|it| it.lacks_ticket);
+        let errors = failures.into_iter().map(|it| it.error).collect();
+        Err(self.settings.explain(match lacks_tickets {
+            true => Unreachable::NoTicket(errors),
+            false => Unreachable::Cluster(errors),
+        }))
     }
 
     fn connect(&mut self, address: &str) -> Result<()> {

@@ -46,9 +46,9 @@
 //!         partitions: vec![FetchPartitionResponse {
 //!             records: Records::Hole(4096), // sent from a file
 //!             ..Default::default()
-//!         }],
+//!         }].into(),
 //!         ..Default::default()
-//!     }],
+//!     }].into(),
 //!     ..Default::default()
 //! };
 //! let frame = encode_response(11, 7, &response)?;

@@ -2,9 +2,15 @@
 
 use super::Connect;
 use crate::failure::Failure;
-use millstream_client::internal::{Outcome, Settings, Unreachable, lacks_ticket};
+use millstream_client::internal::{Outcome, Settings, Unreachable};
 use millstream_client::{Config, Error};
 use std::time::Duration;
+
+fn causes(errors: Vec<Error>) -> String {
+    let mut causes = Vec::from_iter(errors.into_iter().map(|it| Failure::from(it).to_string()));
+    causes.dedup();
+    causes.join(", ")
+}
 
 impl Settings for Connect {
     fn bootstrap(&self) -> Result<Vec<String>, Error> {
@@ -22,19 +28,13 @@ impl Settings for Connect {
     fn explain(&self, unreachable: Unreachable) -> Error {
         verbatim(match unreachable {
             Unreachable::Cluster(errors) => {
-                let has_no_ticket = !errors.is_empty() && errors.iter().all(lacks_ticket);
-                let failures = errors.into_iter().map(|it| Failure::from(it).to_string());
-                let mut failures: Vec<String> = failures.collect();
-                failures.dedup();
-                let causes = failures.join(", ");
-                // No broker was asked, and the cause has its own remedy.
-                if has_no_ticket {
-                    return verbatim(Failure::connection(causes));
-                }
+                let causes = causes(errors);
                 Failure::connection(format!("no broker answers: {causes}")).advise(
                     "start one (`millstream serve`) or name one with --bootstrap-server host:port",
                 )
             }
+            // No broker was asked, and the cause has its own remedy.
+            Unreachable::NoTicket(errors) => Failure::connection(causes(errors)),
             Unreachable::Unknown(node, known) => {
                 let known: Vec<String> = known.iter().map(ToString::to_string).collect();
                 Failure::new(format!("there is no broker {node}"))
