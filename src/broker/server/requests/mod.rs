@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!                  suspend                 abandon
-//! begin ─> running ───────> suspended ─────────────────> orphaned, if it has lent its frame
+//! begin ─> running ───────> suspended ─────────────────> orphaned, while its frame is lent
 //!             │    <───────            (connection closed)    │ on_late_event, with the last answer
 //!             │     resume                                    v
 //!             └─> finish                               frame released
@@ -14,7 +14,7 @@
 //!   in the table may be in use again.
 //! - A deadline is registered exactly while its request is suspended. The state of a running request is with the caller.
 //! - A [`LentFrame`] stays charged to the request budget until its request finishes. If the request is abandoned, it stays
-//!   charged until its last outstanding answer arrives.
+//!   charged until no answer is outstanding.
 
 mod large;
 
@@ -170,15 +170,22 @@ impl RequestTable {
     }
 
     /// Ends a suspended request whose connection has closed, and returns its handler for clean-up.
-    pub(super) fn abandon(&mut self, id: RequestId, frames: &mut Vec<Frame>) -> Pending {
+    pub(super) fn abandon(
+        &mut self,
+        id: RequestId,
+        budget: &mut Budget,
+        frames: &mut Vec<Frame>,
+    ) -> Pending {
         let Suspended { handler, lent, .. } = self.resume(id).expect("the request is suspended");
         self.suspended.close(id.0);
         // A request without a deadline has left copies with the shards that it asked, until they answer.
         if handler.deadline_us().is_some() {
             self.large.end(id, frames);
         }
-        if let Some(lent) = lent {
-            self.orphans.insert(id, lent);
+        match lent {
+            Some(lent) if lent.outstanding_answers == 0 => budget.release(lent.reservation),
+            Some(lent) => drop(self.orphans.insert(id, lent)),
+            None => {}
         }
         handler
     }

@@ -41,7 +41,7 @@ fn deadline_is_registered_only_while_its_request_is_suspended() {
     let [resumed, abandoned, last, first] =
         [10, 20, 40, 30].map(|us| suspend(table, Some(us), None));
     let running = table.resume(resumed).unwrap();
-    table.abandon(abandoned, &mut Vec::new());
+    table.abandon(abandoned, &mut Budget::new(BUDGET_BYTES), &mut Vec::new());
     assert_eq!(table.next_deadline_us(), Some(30));
     assert_eq!(table.pop_expired(at(29)), None);
     table.suspend(running.request, running.handler, None);
@@ -55,7 +55,7 @@ fn id_of_an_ended_request_does_not_resume_the_next_one_in_its_slot() {
     let finished = table.begin();
     table.finish(finished, None, budget, &mut Vec::new());
     let abandoned = suspend(table, None, None);
-    table.abandon(abandoned, &mut Vec::new());
+    table.abandon(abandoned, budget, &mut Vec::new());
     let current = suspend(table, None, None);
     assert!(table.resume(finished).is_none() && table.resume(abandoned).is_none());
     assert_eq!(table.resume(current).unwrap().request.id, current);
@@ -75,11 +75,19 @@ fn lent_frame_is_charged_until_its_request_finishes() {
 fn lent_frame_of_an_abandoned_request_is_charged_until_its_last_answer() {
     let (table, budget) = (&mut RequestTable::default(), &mut Budget::new(BUDGET_BYTES));
     let id = suspend(table, None, lend(budget, 2));
-    table.abandon(id, &mut Vec::new());
+    table.abandon(id, budget, &mut Vec::new());
     for event in [ANSWER, Event::Moved, Event::Timeout, ANSWER] {
         assert!(budget.free() < BUDGET_BYTES);
         table.on_late_event(id, &event, budget, &mut Vec::new());
     }
+    assert_eq!(budget.free(), BUDGET_BYTES);
+}
+
+#[test]
+fn lent_frame_of_a_request_that_awaits_only_its_deadline_is_released_with_its_connection() {
+    let (table, budget) = (&mut RequestTable::default(), &mut Budget::new(BUDGET_BYTES));
+    let id = suspend(table, Some(10), lend(budget, 0));
+    table.abandon(id, budget, &mut Vec::new());
     assert_eq!(budget.free(), BUDGET_BYTES);
 }
 
@@ -97,7 +105,7 @@ fn abandoned_large_request_defers_frames_while_other_shards_hold_its_copies() {
         let large = table.large_mut();
         large.wait(id, WAITING_REQUEST_BYTES, &Owner::from("User:eve"));
         large.defer(at(0), frame);
-        table.abandon(id, frames);
+        table.abandon(id, &mut Budget::new(BUDGET_BYTES), frames);
         assert_eq!(frames.len(), frames_at_close);
         table.on_late_event(id, &ANSWER, &mut Budget::new(BUDGET_BYTES), frames);
         assert_eq!((frames.len(), table.large().stalled_us()), (1, None));

@@ -169,7 +169,9 @@ impl Worker {
             self.shard.replicator().into_pusher().close(link);
         }
         for request in std::mem::take(&mut live.suspended) {
-            let handler = self.requests.abandon(request, &mut self.frames);
+            let handler = self
+                .requests
+                .abandon(request, &mut self.budget, &mut self.frames);
             let mut asks = Asks::default();
             handler.abandon(&mut context_of!(self, now, live, asks));
             self.send_asks(now, request, &mut asks, out);
