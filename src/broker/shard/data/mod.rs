@@ -1,5 +1,12 @@
 //! The data path: a shard's partitions, appends and commits ([`Partitions`]), and reads ([`Readers`]). It calls no other
 //! part of the shard.
+//!
+//! | Folder | Holds |
+//! |---|---|
+//! | [`produce`] | Validation, the append queue, appends and commits |
+//! | [`fetch`] | Reads, long polls and fetch sessions |
+//! | [`journal`] | The shard's side of the staging journal and of the durable journal |
+//! | [`push`] | Push replication: leader, follower and protocol |
 
 mod activities;
 mod activity;

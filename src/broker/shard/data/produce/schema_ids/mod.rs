@@ -213,18 +213,18 @@ impl Partitions {
         for (unknown, Waiter { slot, id, .. }) in decided {
             let records = self.slot(slot).append_queue.resume_validation(id);
             let records = records.expect(STAYS_QUEUED);
-            let refused = unknown.map(|((part, id), index)| match &failure {
+            let refused = unknown.map(|((part, schema_id), index)| match &failure {
                 Some(cause) => {
-                    let (id, header) = (self.slot(slot).id, &records.checked.header);
+                    let (partition, header) = (self.slot(slot).id, &records.checked.header);
                     if header.has_producer() {
-                        self.verifications.note_first(now, id, header);
+                        self.verifications.note_first(now, partition, header);
                     }
                     unavailable(cause)
                 }
                 None => {
                     let (name, subject) = (part.name(), part.subject(&self.slot(slot).topic));
                     let why = format!(
-                        "the {name} has schema id {id}, which is not registered under subject {subject}"
+                        "the {name} has schema id {schema_id}, which is not registered under subject {subject}"
                     );
                     reject_record(self.slot(slot), Some(index), why)
                 }
