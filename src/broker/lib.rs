@@ -8,22 +8,61 @@
 //!
 //! # Shards
 //!
-//! One pinned thread per core runs a *shard*: its own connections, partitions and io_uring. A connection's shard asks
-//! the partition's owner by a message (`mail`), and messages leave in batches. Shards share no partition state. They
-//! share memory budgets, quota ledgers, the immutable metadata image, and the feed by which owners tell a fetch session
-//! what has changed.
+//! One pinned thread per core runs a *shard*: its own connections, partitions and io_uring. A connection's shard sends
+//! a message (`mail`) to the shard that owns a partition, and messages leave in batches. A light load is cheaper without
+//! those messages, so only as many shards are *active* as the load needs. Partitions and connections move when that
+//! number changes, and the other shards sleep.
+//!
+//! Shards share no partition state. This is what they do share:
+//!
+//! | Shared | How | Where |
+//! |---|---|---|
+//! | The metadata image | Immutable, behind an `Arc` | [`metadata::Image`] |
+//! | Memory budgets, quota ledgers, utilization, faulty producers | No shard waits for another | `server/shared.rs` |
+//! | Each log directory's durable journal | A mutex, held while a commit is copied | `shard/data/journal/durable/writer.rs` |
+//! | Share sessions, and the throttles of mirrors | A mutex, held for a lookup | `server/shared.rs` |
+//! | The changes of a fetch session's partitions | A mutex, held for a few instructions | `mail/feed.rs` |
+//! | A segment's staged bytes, with the shards and jobs that read them | A mutex, held for a copy | `io/staged.rs` |
+//!
+//! # A record's path
 //!
 //! ```text
-//! produce   socket -> net: frame -> wire: envelope; record sets stay ranges -> api/produce -> (mail to the owner)
-//!           -> shard/data: checks -> log: sequence, offsets -> store: one vectored append in flight
-//!           -> completion -> commit -> reply slot -> socket
+//! produce   socket -> net: frame -> api/produce: the batches stay in the receive buffers -> mail to the owner
+//!           -> shard/data/produce: validation, append queue -> store: offsets, one write in flight
+//!           -> completion -> shard/data/push: to the followers, which confirm -> commit: high watermark
+//!           -> mail to the connection's shard -> response -> socket
 //!
-//! fetch     socket -> net -> wire -> api/fetch -> (mail) -> shard/data -> log: offset -> segment, position
-//!           -> reply = [header bytes, file range, bytes, file range ...] -> sendfile
+//! fetch     socket -> net: frame -> api/fetch -> mail to the owner -> shard/data/fetch -> log: segment and position
+//!           -> response = [header bytes, file range, bytes, file range ...] -> sendfile
 //! ```
 //!
-//! `server/round.rs` is the event loop, `server/worker.rs` joins a shard's connections to its partitions, and
-//! [`shard`] lists the parts that own the partitions.
+//! Read these files in this order:
+//!
+//! | File | Shows |
+//! |---|---|
+//! | `server/round.rs` | One round of the event loop |
+//! | `server/worker/requests.rs` | A request, from its frame to its response |
+//! | `api/produce/mod.rs` | A handler, which splits a request by shard |
+//! | `shard/data/produce/mod.rs` | Validation, and where a batch can wait. `queue.rs` and `append.rs` continue it |
+//! | `store/append.rs`, `store/mod.rs` | Offsets, and the order of a partition's writes |
+//! | `shard/data/produce/commit.rs` | The high watermark, and the responses that it releases |
+//! | `shard/data/fetch/read.rs` | Finding a fetch's bytes |
+//! | `net/sender.rs` | Sending them |
+//!
+//! [`shard`] lists the other parts that own partitions. The path has these shortcuts. Each has a plain way beside it, so a
+//! first reading can skip them:
+//!
+//! | Mechanism | Applies | Turned off by | Where |
+//! |---|---|---|---|
+//! | Staging journal: one write for the small appends of a round | When it saves 500 writes a second | `millstream.staging.bytes=0` | `shard/data/journal/staging`, `store/journal/staging` |
+//! | Durable journal: one sync for many partitions | With `flush.messages` | `millstream.journal.bytes=0` | `shard/data/journal/durable`, `store/journal` |
+//! | Push: the leader sends without waiting for a fetch | To followers in the ISR | `millstream.replica.push.enable=false` | `shard/data/push`, `cluster/followers/push.rs` |
+//! | Inline appends instead of the ring | Where the ring would need a worker thread, while the disk keeps up | `log.append.mode=uring` | `sys/append.rs` |
+//! | Paced writeback and eviction; spare segments | Always; while the disk is congested | `millstream.writeback.bytes=0` | `sys/page_cache`, `store/preallocation.rs` |
+//! | Active shards, and moves of hot partitions | By the shards' utilization | `millstream.shard.balancing.enable=false` | `server/worker/shard_moves` |
+//! | Connection migration | When another shard owns most of a connection's bytes | Nothing | `server/worker/migration.rs` |
+//! | Subscriptions: only changed partitions are read | In a fetch session; other fetches are long polls | A client without sessions | `shard/data/fetch/subscriptions.rs`, `watches.rs` |
+//! | Single-partition codecs | To a request for one partition | Nothing | `api/produce/single_partition.rs` |
 //!
 //! # The kernel as plain data
 //!
@@ -41,16 +80,19 @@
 //! on shard 0. A broker follows the log of either, or of Apache Kafka's controllers ([`cluster`]), replays it into a new
 //! [`metadata::Image`], and installs that on every shard, which opens, configures and deletes logs accordingly.
 //!
-//! # Staging
+//! # The journals
 //!
-//! Under load, the small appends of a round share one write to a journal, and stay in memory until a job writes them to
-//! their segments (`store/journal/staging`). Jobs and connections see them as the end of the segment's file.
+//! Both journals hold batches that their segments may still lack, in one format, and a start replays them into the
+//! segments (`store/journal`). The *staging* journal is not synced, and belongs to one shard. Its batches also stay in
+//! memory until a job writes them to their segments, and jobs and connections see them as the end of the segment's file.
+//! The *durable* journal is synced instead of the segments, and belongs to a log directory.
 //!
 //! # Replication
 //!
 //! The image names each partition's leader and epoch. Followers fetch over their shard's own connections
-//! (`cluster/followers.rs`) and truncate by leader epochs. The leader derives the high watermark from their fetches
-//! ([`replica::Leadership`]) and asks the controller to change the ISR. `shard/replication` applies both roles.
+//! (`cluster/followers.rs`) and truncate by leader epochs. Once a follower is in the ISR, its leader pushes each append
+//! instead, and anything unusual returns the partition to Fetch. The leader derives the high watermark from fetches and
+//! confirmations ([`replica::Leadership`]) and asks the controller to change the ISR. `shard/replication` applies both roles.
 //!
 //! A leader answers `acks=1` before the commit only for topics that it has announced in the metadata log
 //! (`cluster/acks_announcer.rs`). The controller takes other partitions from a silent broker before its session ends.
@@ -94,7 +136,8 @@
 //! # The released API
 //!
 //! The package `millstream` exports a fixed list of items, which never grow. Where the engine needed more it has private
-//! successors, and `compat` converts at the public entry points. New items are `pub(crate)`.
+//! successors, and `compat` converts at the public entry points. New items are `pub(crate)`, or `#[doc(hidden)]`
+//! where another package of the workspace needs them.
 //!
 //! # Words of its own
 //!
@@ -104,7 +147,8 @@
 //! | mail | Messages between shards. An *ask* is a request; its *ticket* says where the answer goes |
 //! | piece | A buffer of 64 KiB that received bytes stay in |
 //! | lane | The operations of a partition's files that have to run in order |
-//! | slot | A partition's index on its shard |
+//! | slot | A partition's index on its shard (`PartitionSlot`), or a response's place in its connection's order (`SlotId`) |
+//! | worker | A shard together with its connections |
 //! | stray | A partition's directory without a topic |
 //! | standing | How far a consumer group has come |
 
