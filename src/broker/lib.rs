@@ -20,6 +20,7 @@
 //! | The metadata image | Immutable, behind an `Arc` | [`metadata::Image`] |
 //! | Memory budgets, quota ledgers, utilization, faulty producers | No shard waits for another | `server/shared.rs` |
 //! | Each log directory's durable journal | A mutex, held while a commit is copied | `shard/data/journal/durable/writer.rs` |
+//! | The journals' ledger of streams | A mutex | `store/journal/ledger.rs` |
 //! | Share sessions, and the throttles of mirrors | A mutex, held for a lookup | `server/shared.rs` |
 //! | The changes of a fetch session's partitions | A mutex, held for a few instructions | `mail/feed.rs` |
 //! | A segment's staged bytes, with the shards and jobs that read them | A mutex, held for a copy | `io/staged.rs` |
@@ -28,8 +29,8 @@
 //!
 //! ```text
 //! produce   socket -> net: frame -> api/produce: the batches stay in the receive buffers -> mail to the owner
-//!           -> shard/data/produce: validation, append queue -> store: offsets, one write in flight
-//!           -> completion -> shard/data/push: to the followers, which confirm -> commit: high watermark
+//!           -> shard/data/produce: validation, rarely a queue -> store: offsets, one write in flight
+//!           -> completion -> commit, which starts the push -> the followers confirm -> commit: high watermark
 //!           -> mail to the connection's shard -> response -> socket
 //!
 //! fetch     socket -> net: frame -> api/fetch -> mail to the owner -> shard/data/fetch -> log: segment and position
@@ -40,12 +41,16 @@
 //!
 //! | File | Shows |
 //! |---|---|
-//! | `server/round.rs` | One round of the event loop |
+//! | `server/round.rs`, `server/worker.rs` | One round of the event loop, and what an event sets off |
+//! | `net/connection.rs` | How bytes become frames, and when a connection is not read |
 //! | `server/worker/requests.rs` | A request, from its frame to its response |
 //! | `api/produce/mod.rs` | A handler, which splits a request by shard |
+//! | `server/post.rs`, `server/worker/routing.rs` | The way to the owner and back |
+//! | `shard/dispatch.rs` | Which part of the owner gets a message or a completed write |
 //! | `shard/data/produce/mod.rs` | Validation, and where a batch can wait. `queue.rs` and `append.rs` continue it |
 //! | `store/append.rs`, `store/mod.rs` | Offsets, and the order of a partition's writes |
 //! | `shard/data/produce/commit.rs` | The high watermark, and the responses that it releases |
+//! | `shard/data/push/mod.rs` | How followers get the batch |
 //! | `shard/data/fetch/read.rs` | Finding a fetch's bytes |
 //! | `net/sender.rs` | Sending them |
 //!
@@ -62,7 +67,7 @@
 //! | Active shards, and moves of hot partitions | By the shards' utilization | `millstream.shard.balancing.enable=false` | `server/worker/shard_moves` |
 //! | Connection migration | When another shard owns most of a connection's bytes | Nothing | `server/worker/migration.rs` |
 //! | Subscriptions: only changed partitions are read | In a fetch session; other fetches are long polls | A client without sessions | `shard/data/fetch/subscriptions.rs`, `watches.rs` |
-//! | Single-partition codecs | To a request for one partition | Nothing | `api/produce/single_partition.rs` |
+//! | Single-partition handlers, which are tried first | To a request for one partition, without quotas or a transaction | Nothing | `api/produce/single_partition.rs` |
 //!
 //! # The kernel as plain data
 //!
@@ -143,12 +148,20 @@
 //!
 //! | Word | Means |
 //! |---|---|
-//! | room | A top-level module |
-//! | mail | Messages between shards. An *ask* is a request; its *ticket* says where the answer goes |
-//! | piece | A buffer of 64 KiB that received bytes stay in |
-//! | lane | The operations of a partition's files that have to run in order |
-//! | slot | A partition's index on its shard (`PartitionSlot`), or a response's place in its connection's order (`SlotId`) |
 //! | worker | A shard together with its connections |
+//! | mail | Messages between shards. An *ask* is a request; its *desk* and *ticket* say where the answer goes |
+//! | batch | A record batch; in `server`, also the messages that go to one shard together |
+//! | piece | A buffer of 64 KiB that received bytes stay in |
+//! | slot | A partition's index on its shard (`PartitionSlot`), or a response's place in its connection's order (`SlotId`) |
+//! | lane | The operations of a partition's files that have to run in order |
+//! | drive | To start the next operation of a lane |
+//! | at rest | Nothing is on its way into a partition's log |
+//! | settle | To do what has waited for an event, such as a change of role after the last write |
+//! | replica end | How far a replica counts: its log end or, with `flush.messages`, what is durable |
+//! | commit | An advance of the high watermark; in the journals, one durable write |
+//! | staged | In the staging journal; in a log's producer state, given offsets but not yet written |
+//! | fence | Besides Kafka's meaning, a message that follows all earlier requests of a shard, and an entry of a log directory that keeps other brokers from opening it |
+//! | room | Free space; in `tests/tidy.rs`, a top-level module |
 //! | stray | A partition's directory without a topic |
 //! | standing | How far a consumer group has come |
 

@@ -8,7 +8,7 @@
 //! starved by small ones. A frame larger than the whole budget takes all of it, that is, it is
 //! admitted alone.
 //!
-//! A produce with acks=all holds its bytes until followers have fetched, so their requests must not wait for it. They
+//! A produce with acks=all holds its bytes until followers have its batches, so their requests must not wait for it. They
 //! go to the front of the line and may use the headroom, which other requests leave free.
 //!
 //! Frames that arrive slowly can hold the whole budget for a long time. A small reserve therefore admits the frames that

@@ -5,8 +5,8 @@
 //!
 //! A connection may have many produces in flight, so they are paid for with credit ([`limits::MAIL_CREDIT`] per
 //! shard, given back by their answers). What cannot be paid waits here, in order. All other mail passes: a connection
-//! has one such request at a time, and produces with acks=all hold their credit until the fetches of followers have
-//! come through. Only the fence of a moving partition waits behind them.
+//! has one such request at a time, and produces with acks=all hold their credit until followers, whose messages must
+//! come through, have their batches. Only the fence of a moving partition waits behind them.
 
 use crate::limits;
 use crate::mail::{Ask, Mail, Outbox};

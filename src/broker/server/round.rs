@@ -11,7 +11,7 @@ use crate::store::journal::Commit;
 use crate::types::{Now, ShardId};
 use std::sync::Arc;
 
-/// A shard's clock, kernel and inbox. No method blocks.
+/// A shard's clock, kernel and inbox. No method blocks, except for an inline append (`sys/append.rs`).
 pub trait Host {
     /// Reads both clocks.
     fn now(&self) -> Now;

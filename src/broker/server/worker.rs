@@ -440,7 +440,7 @@ impl Worker {
         self.complete_unjournaled(now, out);
     }
 
-    /// Whether [`Worker::drive`] would find something to do.
+    /// Whether `Worker::start_appends` would find something to do.
     pub fn wants_drive(&self) -> bool {
         self.shard.wants_drive()
     }

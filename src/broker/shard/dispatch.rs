@@ -278,7 +278,7 @@ impl Shard {
         self.partitions.drive(now, out);
     }
 
-    /// Whether [`Shard::drive`] would find something to do.
+    /// Whether `Shard::start_appends` would find something to do.
     pub fn wants_drive(&self) -> bool {
         self.partitions.wants_drive()
     }

@@ -18,7 +18,7 @@ pub(crate) enum AwaitedWrite {
 }
 
 impl Store {
-    /// Accepts one checked batch: gives it offsets, stamps them in, queues it for [`Store::drive`].
+    /// Accepts one checked batch: gives it offsets, stamps them in, queues it for `Store::start_appends`.
     pub fn append(
         &mut self,
         checked: &Checked,

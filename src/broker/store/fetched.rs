@@ -68,7 +68,7 @@ impl fmt::Display for FetchFault {
 
 impl Store {
     /// Takes a record set of the leader, whose epoch that is: whole batches with offsets, epochs and times as they
-    /// are, for [`Store::drive`]. A batch at the end that is not whole is left out, and so are batches of a newer
+    /// are, for `Store::start_appends`. A batch at the end that is not whole is left out, and so are batches of a newer
     /// epoch, which another leader has written.
     ///
     /// # Errors

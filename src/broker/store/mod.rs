@@ -399,7 +399,7 @@ impl Store {
         self.health.is_shut()
     }
 
-    /// Whether [`Store::drive`] would find something to do.
+    /// Whether `Store::start_appends` would find something to do.
     pub fn wants_drive(&self) -> bool {
         matches!(self.lane, Lane::Idle) && !self.queue.is_empty()
     }
@@ -413,7 +413,7 @@ impl Store {
             && self.staging.is_quiet()
     }
 
-    /// Takes a completion of this partition. [`Store::drive`] comes next.
+    /// Takes a completion of this partition. `Store::start_appends` comes next.
     pub(crate) fn on_completion(
         &mut self,
         operation: u32,

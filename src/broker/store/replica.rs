@@ -156,7 +156,7 @@ impl Store {
         self.lane = Lane::Suspended;
     }
 
-    /// Ends [`Store::suspend_appends`]. [`Store::drive`] comes next.
+    /// Ends [`Store::suspend_appends`]. `Store::start_appends` comes next.
     pub(crate) fn resume_appends(&mut self) {
         assert!(matches!(self.lane, Lane::Suspended));
         self.lane = Lane::Idle;

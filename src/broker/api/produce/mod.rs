@@ -1,5 +1,7 @@
 //! Produce: record sets go to the shards that own their partitions; the answer leaves when all of
 //! them are done. Internal topics are the broker's to write to.
+//!
+//! A plain request for one partition takes the shorter handler in `single_partition.rs` instead.
 
 mod codec;
 pub(crate) mod single_partition;

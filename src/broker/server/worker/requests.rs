@@ -6,7 +6,7 @@
 //! 2. [`Worker::send_asks`] delivers those, and [`Worker::suspend`] stores the state in the
 //!    [request table](crate::server::requests).
 //! 3. [`Worker::resume_request`] runs the handler again for each answer, for new records, and at its deadline. A produce
-//!    gets its answers when its batches are committed, as its `acks` demand.
+//!    resumes only with the last shard's answer. The partitions' owners answer as its `acks` demand, and enforce its timeout.
 //! 4. [`Worker::respond`] puts the response into the connection's slot for it. [`Worker::flush_answers`] then sends the
 //!    responses that are ready, in the order of their requests.
 //!
@@ -40,7 +40,8 @@ impl Worker {
             return self.on_push_frame(now, frame, out);
         }
 
-        // A large request waits for memory. Other nodes' requests to the controller are limited where they come from.
+        // A large request waits for memory, unless `large.rs` exempts its API.
+        // Other nodes' requests to the controller are limited where they come from.
         let mut large_bytes = None;
         if frame.pieces.len() >= cost::LARGE_REQUEST_BYTES
             && live.session.listener < self.config.listeners.len()

@@ -1,6 +1,9 @@
 //! Advances a partition's high watermark, and releases what waits for it: the responses to producers, the replies of
 //! coordinators, and fetches. Code that extends a log or hears from a follower calls [`Partitions::commit`], the only
 //! place that derives the high watermark from the partition's leadership.
+//!
+//! A replicated batch passes here at least twice. Its completed write wakes the log's readers (`fetch/wake.rs`), which
+//! queues its push. Each follower's confirmation, or its next fetch, may then advance the high watermark.
 
 use crate::mail::{Outbox, Produced, ReplicaNews, WhyRefused};
 use crate::metrics::{Logs, WaitFor};

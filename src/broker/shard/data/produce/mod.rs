@@ -5,21 +5,26 @@
 //!                          \-> AppendQueue -> append_ready -^
 //! ```
 //!
-//! Most batches take the upper path, and reach the store in the call that brings them. Before its append a batch can wait
-//! in three places:
+//! Most batches take the upper path, and reach the store in the call that brings them. Once its request is read
+//! (`net/connection.rs` and `net/budget.rs` say when), a batch can wait in these places before its append. The first two
+//! are on the shard of its connection.
 //!
 //! | Where | Why | Who waits behind it |
 //! |---|---|---|
 //! | `server/worker/shard_moves` | The partition moves to another shard | The partition's batches |
+//! | `server/post.rs` | Too many produces to the partition's shard are unanswered | All later produces to that shard |
 //! | [`verification`] | The batch opens a transaction, which its coordinator must confirm | Its producer's batches |
 //! | The [`queue`] | A job decompresses or converts the batch ([`validation`]) | The partition's batches |
 //! | | The registry is asked for a schema id ([`schema_ids`]) | |
 //! | | A new leader compares its log with the remote tier ([`append`]) | |
 //! | | The log switches to another log directory ([`switch`]) | |
 //!
-//! [`append`] gives the batch its offsets. The store writes it at the end of the round, and the response waits among the
-//! partition's `Waiters` until [`commit`] releases it: with `acks=all` when the high watermark has passed the batch, and
-//! with `acks=1` when the leader has written it, unless [`leader_acks`] holds it back.
+//! [`append`] gives the batch its offsets. The store begins its write at the end of the round, or earlier if much has
+//! gathered, once the partition's previous write or roll has ended. `Shard::on_appended` takes the completion.
+//!
+//! The response waits among the partition's `Waiters` until [`commit`] releases it. With `acks=all`, that is when the high
+//! watermark has passed the batch. With `acks=1`, it is when the leader has written the batch, and synced it if
+//! `flush.messages` demands that, unless [`leader_acks`] holds it back.
 //!
 //! Transaction [`markers`] bypass the queue, and cancel the waiting batches of their transaction. A [`conditional`] append
 //! is rejected unless the queue is empty.
