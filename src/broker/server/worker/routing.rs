@@ -26,7 +26,7 @@ impl Worker {
         }
     }
 
-    /// Whether `Worker::take_batches` would find any.
+    /// Whether [`Worker::take_batches`] would find any.
     #[inline(always)]
     pub(crate) fn has_batches(&self, out: &Outbox) -> bool {
         self.post.has_batches() || !out.mail.is_empty()
@@ -39,7 +39,7 @@ impl Worker {
         self.post.flush(&mut self.metrics.shard_traffic, send);
     }
 
-    /// Counts traffic that left without `Worker::take_batches`.
+    /// Counts traffic that left without [`Worker::take_batches`].
     pub(crate) fn count_traffic(&mut self, messages: usize, batches: u64) {
         self.metrics.shard_traffic.messages += messages as u64;
         self.metrics.shard_traffic.batches += batches;
