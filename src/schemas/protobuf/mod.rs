@@ -5,6 +5,8 @@ mod read;
 mod reduce;
 mod write;
 
+pub(crate) use reduce::{camel_case, qualify};
+
 use crate::json::{Budget, Mismatch};
 use crate::schema::Source;
 use base64::Engine;
@@ -210,7 +212,7 @@ impl Compiler {
     /// The parser of text sets `map_entry` only in the messages that it makes up.
     fn add_implied(&mut self, scope: &str, messages: &[DescriptorProto]) {
         for message in messages {
-            let name = reduce::join(scope, message.name());
+            let name = reduce::qualify(scope, message.name());
             self.add_implied(&name, &message.nested_type);
             if message.options.as_ref().is_some_and(|it| it.map_entry()) {
                 self.implied.insert(name);

@@ -21,7 +21,8 @@ pub fn declared_name(name: &str) -> &str {
     name.split(SUFFIX).next().unwrap_or(name)
 }
 
-pub fn join(scope: &str, name: &str) -> String {
+/// The full name of something in a scope, without a leading dot.
+pub fn qualify(scope: &str, name: &str) -> String {
     match scope {
         "" => name.to_owned(),
         _ => format!("{scope}.{name}"),
@@ -217,7 +218,7 @@ impl Reducer {
         scope: &Scope,
         spellings: &mut Spellings,
     ) -> Result<FieldDescriptorProto, String> {
-        let is_new = !self.names.contains(&join(&scope.name, field.name()));
+        let is_new = !self.names.contains(&qualify(&scope.name, field.name()));
         self.enter(field.name(), scope)?;
         if field.type_name().len().max(field.json_name().len()) > NAME_BYTES_MAX {
             return Err(format!("a name is longer than {NAME_BYTES_MAX} bytes"));
@@ -261,7 +262,7 @@ impl Reducer {
         Ok(EnumDescriptorProto {
             name: it.name.clone(),
             value: each(&it.value, |value| {
-                let is_new = !self.names.contains(&join(&scope.name, value.name()));
+                let is_new = !self.names.contains(&qualify(&scope.name, value.name()));
                 self.enter(value.name(), scope)?;
                 Ok(EnumValueDescriptorProto {
                     name: Some(self.distinct(value.name(), is_new)),
@@ -299,7 +300,7 @@ impl Reducer {
         {
             Err(format!("{name:?} is not a name"))
         } else {
-            let name = join(&scope.name, name);
+            let name = qualify(&scope.name, name);
             self.names.insert(name.clone());
             Ok(Scope { name, depth })
         }

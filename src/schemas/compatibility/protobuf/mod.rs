@@ -20,6 +20,7 @@ mod text;
 use super::limits::{Counter, Strictness};
 use super::{Dependency, in_reference};
 use crate::limits::{ELEMENTS_MAX, TOKENS_MAX};
+use crate::protobuf::{camel_case, qualify};
 use base64::Engine;
 use base64::engine::general_purpose::{STANDARD, STANDARD_NO_PAD};
 use symbols::Symbols;
@@ -299,29 +300,9 @@ impl Setting {
     }
 }
 
-/// A field's default name in JSON.
-fn camel_case(field: &str) -> String {
-    let mut words = field.split('_');
-    let mut name = words.next().unwrap_or_default().to_owned();
-    for word in words {
-        let mut letters = word.chars();
-        name.extend(letters.next().map(|it| it.to_ascii_uppercase()));
-        name.extend(letters);
-    }
-    name
-}
-
 /// The name of the message that `protoc` declares for a map field.
 fn entry_name(field: &str) -> String {
     camel_case(&format!("_{field}_entry"))
-}
-
-/// The full name of something in a scope, without a leading dot.
-fn qualify(scope: &str, name: &str) -> String {
-    match scope {
-        "" => name.to_owned(),
-        _ => format!("{scope}.{name}"),
-    }
 }
 
 fn is_identifier(name: &str) -> bool {
