@@ -898,9 +898,7 @@ impl Loading<'_> {
         read.indexes.add_offset(files.base, entry);
         Ok(())
     }
-}
 
-impl Loading<'_> {
     /// The producers at `target`: from the newest good snapshot at or below it and above the log's
     /// start, then batch by batch.
     fn producers_at(&mut self, target: Offset, log_start: Offset) -> Result<Producers, LoadError> {

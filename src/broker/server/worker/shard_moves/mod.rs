@@ -280,12 +280,6 @@ impl Worker {
         self.active_shards.count()
     }
 
-    /// The longest time for which a request of this shard has waited for a move, in microseconds.
-    #[cfg(feature = "mutations")]
-    pub fn longest_move_wait_us(&self) -> u64 {
-        self.shard_moves.counters.longest_wait_us
-    }
-
     /// How many partitions this shard has taken over from others.
     #[cfg(feature = "mutations")]
     pub fn partitions_arrived(&self) -> u64 {
