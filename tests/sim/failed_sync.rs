@@ -1,7 +1,7 @@
 //! A sync that has failed and the process after it: what it read from the page cache and served is durable
 //! once that process says so, though the kernel takes those pages for written.
 
-use crate::compaction::Slow;
+use crate::compaction::{self, Slow};
 use crate::disk::{Crash, SimDisk};
 use crate::random::Random;
 use crate::weather::{DiskWeather, Weather};
@@ -19,16 +19,9 @@ const BATCHES: i64 = 40;
 fn open(disk: &SimDisk) -> OpenedLog {
     let config = LogConfig {
         segment_bytes: 1 << 20,
-        segment_ms: i64::MAX,
-        segment_jitter_ms: 0,
-        jitter_seed: 0,
         index_interval_bytes: 500,
-        index_bytes_max: 1 << 20,
         compact: false,
-        producer_expiration_ms: i64::MAX,
-        flush_messages: i64::MAX,
-        recent_batches: 4,
-        index_cache_bytes: 1 << 20,
+        ..compaction::config()
     };
     let (directory, zero) = (Path::new(DIRECTORY), Offset(0));
     let opened = open_partition(disk, directory, config, zero, zero, false, NOW);

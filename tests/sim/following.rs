@@ -2,6 +2,7 @@
 //! that is interrupted at any call of the disk is done by the next one, and what comes in the place of what went is
 //! all that is ever found there.
 
+use crate::compaction;
 use crate::disk::{Crash, SimDisk};
 use crate::random::Random;
 use bytes::BytesMut;
@@ -24,17 +25,8 @@ const BATCHES: i64 = 20;
 
 fn config() -> LogConfig {
     LogConfig {
-        segment_bytes: 700,
-        segment_ms: i64::MAX,
-        segment_jitter_ms: 0,
-        jitter_seed: 0,
-        index_interval_bytes: 100,
-        index_bytes_max: 1 << 20,
         compact: false,
-        producer_expiration_ms: i64::MAX,
-        flush_messages: i64::MAX,
-        recent_batches: 4,
-        index_cache_bytes: 1 << 20,
+        ..compaction::config()
     }
 }
 

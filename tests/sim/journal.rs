@@ -13,7 +13,7 @@ use crate::alone::Alone;
 use crate::broker::boot;
 use crate::disk::{Crash, PageSize, SimDisk};
 use crate::random::Random;
-use crate::runs::{Failure, attempt, catch_all, number, on_all_cores, report};
+use crate::runs::{FAILURES_MAX, Failure, attempt, catch_all, collect_failures, number, report};
 use crate::scenario::{Plan, play};
 use crate::trace::Detail;
 use crate::weather::{DiskWeather, Weather};
@@ -29,7 +29,7 @@ use millstream::wire::{
 };
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use tracing_subscriber::util::SubscriberInitExt;
 
 const SEEDS: u64 = 20;
@@ -426,21 +426,9 @@ pub fn seed_count() -> u64 {
 /// Runs so many seeds, or `SIM_SEED`, and lists those that fail.
 pub fn run_seeds(count: u64, run: impl Fn(u64, Detail) -> Result<(), Box<Failure>> + Sync) {
     let (first, count) = number("SIM_SEED").map_or((0, count), |seed| (seed, 1));
-    let failures = Mutex::new(Vec::new());
-    on_all_cores(
-        count,
-        |index| run(first + index, Detail::Count),
-        |result| {
-            let mut failures = failures.lock().unwrap();
-            failures.extend(
-                result
-                    .err()
-                    .inspect(|it| println!("seed {}: {}", it.seed, it.said)),
-            );
-            failures.len() < 20
-        },
-    );
-    report(&failures.into_inner().unwrap(), |seed| {
+    let play = |index| run(first + index, Detail::Count);
+    let failures = collect_failures(count, FAILURES_MAX, play, drop);
+    report(&failures, |seed| {
         let log = tracing_subscriber::fmt().without_time().with_ansi(false);
         let _guard = log.with_test_writer().set_default();
         run(seed, Detail::Text)

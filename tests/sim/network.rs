@@ -376,12 +376,15 @@ impl Network {
         Some((*self.filters.iter().find(applies)?, *link))
     }
 
+    fn connection_mut(&mut self, link: Link) -> &mut Connection {
+        self.connections
+            .get_mut(&link)
+            .expect("never removed early")
+    }
+
     /// The sender gets a reset, and the listener's end hears nothing more until it sends something itself.
     fn reject(&mut self, link: Link, what: &Happening, now_us: u64) {
-        let connection = self
-            .connections
-            .get_mut(&link)
-            .expect("never removed early");
+        let connection = self.connection_mut(link);
         connection.to_broker.broken = true;
         if matches!(what, Happening::Knock(_)) {
             connection.broker = End::Gone;
@@ -573,10 +576,7 @@ impl Network {
             Happening::Answer(link, accepted) => self.answer(link, accepted),
             Happening::Data(link, side, bytes) => self.data(link, side, bytes, now_us),
             Happening::Fin(link, side) => {
-                let connection = self
-                    .connections
-                    .get_mut(&link)
-                    .expect("never removed early");
+                let connection = self.connection_mut(link);
                 if connection.pipe(side).broken {
                     return;
                 }
@@ -585,10 +585,7 @@ impl Network {
             }
             Happening::Reset(link, side, ending) => self.reset_arrives(link, side, ending),
             Happening::Room(link, side, count) => {
-                let connection = self
-                    .connections
-                    .get_mut(&link)
-                    .expect("never removed early");
+                let connection = self.connection_mut(link);
                 connection.pipe(side).used -= count;
                 let writer = side.other();
                 match connection.actor(writer) {
@@ -603,10 +600,7 @@ impl Network {
 
     /// The caller hears whether anything listens there.
     fn answer(&mut self, link: Link, accepted: bool) {
-        let connection = self
-            .connections
-            .get_mut(&link)
-            .expect("never removed early");
+        let connection = self.connection_mut(link);
         let caller = connection.called.other();
         let actor = connection.actor(caller);
         let end = connection.end_mut(caller);
@@ -681,18 +675,15 @@ impl Network {
     }
 
     fn data(&mut self, link: Link, side: Side, bytes: Vec<u8>, now_us: u64) {
-        let connection = self
-            .connections
-            .get_mut(&link)
-            .expect("never removed early");
-        if connection.pipe(side).broken {
+        if self.connection_mut(link).pipe(side).broken {
             return;
         }
         if self.random.one_in(self.weather.reset_one_in) {
-            connection.pipe(side).broken = true;
+            self.connection_mut(link).pipe(side).broken = true;
             self.cut(link, now_us);
             return;
         }
+        let connection = self.connection_mut(link);
         match connection.end(side) {
             End::Waiting | End::Calling(_) | End::Open(_) => {
                 connection.pipe(side).arrived.extend(bytes);
@@ -732,10 +723,7 @@ impl Network {
 
     fn reset_arrives(&mut self, link: Link, side: Side, ending: Ending) {
         let lose_unread = self.random.one_in(2);
-        let connection = self
-            .connections
-            .get_mut(&link)
-            .expect("never removed early");
+        let connection = self.connection_mut(link);
         let Some(actor) = connection.actor(side) else {
             let end = connection.end_mut(side);
             match *end {
@@ -757,10 +745,7 @@ impl Network {
     }
 
     fn client_may_read(&mut self, link: Link, now_us: u64) {
-        let connection = self
-            .connections
-            .get_mut(&link)
-            .expect("never removed early");
+        let connection = self.connection_mut(link);
         if connection.client_reads_at.is_none() {
             let wait = if connection.slow {
                 self.random.between(1_000, 60_000)
@@ -777,10 +762,7 @@ impl Network {
     fn client_reads(&mut self, link: Link, now_us: u64) {
         let short = self.random.one_in(self.weather.short_receive_one_in);
         let some = self.random.between(1, 4_000) as usize;
-        let connection = self
-            .connections
-            .get_mut(&link)
-            .expect("never removed early");
+        let connection = self.connection_mut(link);
         connection.client_reads_at = None;
         let Some(actor) = connection.actor(Side::Client) else {
             unreachable!("only actors read at times of their own");
@@ -922,10 +904,7 @@ impl Network {
         let short = self.random.one_in(self.weather.short_receive_one_in);
         let chance = self.random.next();
         let (link, side) = self.place(socket);
-        let connection = self
-            .connections
-            .get_mut(&link)
-            .expect("never removed early");
+        let connection = self.connection_mut(link);
         let end = connection.end(side);
         let pipe = connection.pipe(side);
         match end {
@@ -1010,10 +989,7 @@ impl Network {
     }
 
     fn flush(&mut self, link: Link, to: Side, now_us: u64) {
-        let connection = self
-            .connections
-            .get_mut(&link)
-            .expect("never removed early");
+        let connection = self.connection_mut(link);
         let mut bytes = std::mem::take(&mut connection.pipe(to).corked);
         while !bytes.is_empty() {
             let rest = bytes.split_off(bytes.len().min(SEGMENT_BYTES));
@@ -1044,10 +1020,7 @@ impl Network {
 
     fn fin(&mut self, link: Link, to: Side, now_us: u64) {
         self.flush(link, to, now_us);
-        let connection = self
-            .connections
-            .get_mut(&link)
-            .expect("never removed early");
+        let connection = self.connection_mut(link);
         let pipe = connection.pipe(to);
         if !pipe.fin_sent {
             pipe.fin_sent = true;
@@ -1071,10 +1044,7 @@ impl Network {
     }
 
     fn close(&mut self, link: Link, side: Side, now_us: u64) {
-        let connection = self
-            .connections
-            .get_mut(&link)
-            .expect("never removed early");
+        let connection = self.connection_mut(link);
         let was = std::mem::replace(connection.end_mut(side), End::Gone);
         let unread = !connection.pipe(side).arrived.is_empty();
         let other = side.other();

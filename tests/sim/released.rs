@@ -68,6 +68,7 @@ fn the_broker_keeps_its_promises_without_batches() {
         Some(seed) => (seed..seed + 1, Detail::Aloud),
         None => (0..SEEDS, Detail::Count),
     };
-    let failures: Vec<_> = seeds.filter_map(|seed| run(seed, detail).err()).collect();
+    let failed = seeds.filter_map(|seed| run(seed, detail).err());
+    let failures: Vec<_> = failed.map(|failure| *failure).collect();
     report(&failures, |seed| run(seed, Detail::Text));
 }

@@ -15,13 +15,18 @@ use millstream::mutation::Mutation;
 use std::cell::RefCell;
 use std::fmt::Debug;
 use std::hash::{BuildHasher, Hasher};
+use std::ops::AddAssign;
 use std::rc::Rc;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
+use tracing_subscriber::util::SubscriberInitExt;
 
 const SEEDS: u64 = 20;
 /// Seeds within which each planted bug must be caught. The search ends at the first; some bugs show in one of 100.
 const MUTATION_SEEDS: u64 = 1_000;
+
+/// Failures after which a search of many seeds gives up.
+pub const FAILURES_MAX: usize = 20;
 
 /// Seeds that have found something, run every time.
 const KEPT: [u64; 2] = [
@@ -151,6 +156,56 @@ pub fn on_all_cores<T>(
     });
 }
 
+/// Does `count` runs on all cores, or fewer once `failures_max` have failed. Hands the result of each run that passes to
+/// `passed`, and prints and returns the failures.
+pub fn collect_failures<T>(
+    count: u64,
+    failures_max: usize,
+    run: impl Fn(u64) -> Result<T, Box<Failure>> + Sync,
+    passed: impl FnMut(T) + Send,
+) -> Vec<Failure> {
+    let results = Mutex::new((passed, Vec::new()));
+    on_all_cores(count, run, |result| {
+        let (passed, failures) = &mut *results.lock().expect("nobody panics with it");
+        match result {
+            Ok(outcome) => passed(outcome),
+            Err(failure) => {
+                println!("seed {}: {}", failure.seed, failure.said);
+                failures.push(*failure);
+            }
+        }
+        failures.len() < failures_max
+    });
+    let (_, failures) = results.into_inner().expect("all threads ended");
+    failures
+}
+
+/// Runs one seed, and prints its trace, the brokers' log and its result.
+pub fn run_aloud<T: Debug>(seed: u64, run: impl Fn(u64, Detail) -> Result<T, Box<Failure>>) {
+    let log = tracing_subscriber::fmt().without_time().with_ansi(false);
+    let _guard = log.with_writer(std::io::stderr).set_default();
+    let outcome = run(seed, Detail::Aloud).unwrap_or_else(|failure| panic!("{failure}"));
+    println!("{outcome:?}");
+}
+
+/// Runs so many seeds from `SIM_FIRST` on, and returns what they have seen. With `SIM_SEED`, prints the trace of that one.
+pub fn explore<T: AddAssign + Debug + Default + Send>(
+    count: u64,
+    run: impl Fn(u64, Detail) -> Result<T, Box<Failure>> + Sync,
+) -> Option<T> {
+    if let Some(seed) = number("SIM_SEED") {
+        run_aloud(seed, run);
+        return None;
+    }
+    let first = number("SIM_FIRST").unwrap_or(0);
+    let mut total = T::default();
+    let play = |index| run(first + index, Detail::Count);
+    let failures = collect_failures(count, usize::MAX, play, |seen| total += seen);
+    println!("seeds {first}..{}: {total:?}", first + count);
+    report(&failures, |seed| run(seed, Detail::Text));
+    Some(total)
+}
+
 #[test]
 fn the_broker_keeps_its_promises() {
     if let Some(seed) = number("SIM_SEED") {
@@ -169,38 +224,25 @@ fn the_broker_keeps_its_promises() {
     let count = number("SIM_SEEDS").unwrap_or(SEEDS);
     let more = number("SIM_FRESH").unwrap_or(0);
     println!("seeds {KEPT:?}, 0..{count} and {fresh}..{}", fresh + more);
-    let total = Mutex::new((0u64, 0u64, 0u64, 0u64, 0u64, 0u64, 0u64));
-    let failures = Mutex::new(Vec::new());
+    let mut total = (0u64, 0u64, 0u64, 0u64, 0u64, 0u64, 0u64);
     let new = fresh..fresh + more;
     let seeds: Vec<u64> = KEPT.into_iter().chain(0..count).chain(new).collect();
     let count = seeds.len() as u64;
     let play = |at| run(seeds[at as usize], mutation, Detail::Count);
-    on_all_cores(count, play, |result| match result {
-        Ok(summary) => {
-            let mut total = total.lock().expect("nobody panics with it");
-            total.0 += summary.events;
-            total.1 += summary.counts.acknowledged;
-            total.2 += summary.counts.read;
-            total.3 += summary.counts.lost;
-            total.4 += summary.counts.woken;
-            total.5 += summary.counts.committed;
-            total.6 += summary.counts.compacted;
-            true
-        }
-        Err(failure) => {
-            let mut failures = failures.lock().expect("nobody panics with it");
-            println!("seed {}: {}", failure.seed, failure.said);
-            failures.push(failure);
-            failures.len() < 20
-        }
+    let failures = collect_failures(count, FAILURES_MAX, play, |summary| {
+        total.0 += summary.events;
+        total.1 += summary.counts.acknowledged;
+        total.2 += summary.counts.read;
+        total.3 += summary.counts.lost;
+        total.4 += summary.counts.woken;
+        total.5 += summary.counts.committed;
+        total.6 += summary.counts.compacted;
     });
-    let (events, acknowledged, read, lost, woken, committed, compacted) =
-        *total.lock().expect("all threads ended");
+    let (events, acknowledged, read, lost, woken, committed, compacted) = total;
     println!(
         "{events} events, {acknowledged} records acknowledged, {read} read, {lost} lost with the \
          power, {woken} long polls woken, {committed} offsets committed, {compacted} logs of them compacted"
     );
-    let failures = failures.into_inner().expect("all threads ended");
     report(&failures, |seed| run(seed, mutation, Detail::Text));
     let tested = acknowledged > 0 && woken > 0 && committed > 0 && compacted > 0;
     assert!(tested, "nothing was tested");
@@ -290,7 +332,7 @@ fn a_stale_length_is_caught_only_with_interleaved_tasks() {
 }
 
 /// Panics if there are any. The first one is played `again`, for what happened last.
-pub fn report<T>(failures: &[Box<Failure>], again: impl FnOnce(u64) -> Result<T, Box<Failure>>) {
+pub fn report<T>(failures: &[Failure], again: impl FnOnce(u64) -> Result<T, Box<Failure>>) {
     let Some(first) = failures.first() else {
         return;
     };

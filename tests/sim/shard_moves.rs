@@ -7,13 +7,12 @@
 
 use crate::broker::boot;
 use crate::random::Random;
-use crate::runs::{Failure, attempt, catch_all, number, on_all_cores, report};
+use crate::runs::{FAILURES_MAX, Failure, attempt, catch_all, collect_failures, number, report};
 use crate::scenario::{Plan, play};
 use crate::several;
 use crate::trace::Detail;
 use millstream::internal::{Bug, Command, Round};
 use std::cell::{Cell, RefCell};
-use std::sync::Mutex;
 
 const SEEDS: u64 = 32;
 /// The shortest and the longest time between two attempts, in microseconds.
@@ -98,23 +97,9 @@ fn run_seeds(one_in: u64, run: impl Fn(u64, Detail) -> Result<u64, Box<Failure>>
         number("SIM_FIRST").unwrap_or(0),
         number("SIM_MOVES").unwrap_or(SEEDS) / one_in,
     );
-    let results = Mutex::new((0, Vec::new()));
-    on_all_cores(
-        seeds,
-        |index| run(first + index, Detail::Count),
-        |result| {
-            let (moves, failures) = &mut *results.lock().expect("nobody panics with it");
-            match result {
-                Ok(more) => *moves += more,
-                Err(failure) => {
-                    println!("seed {}: {}", failure.seed, failure.said);
-                    failures.push(failure);
-                }
-            }
-            failures.len() < 20
-        },
-    );
-    let (moves, failures) = results.into_inner().expect("all threads ended");
+    let mut moves = 0;
+    let play = |index| run(first + index, Detail::Count);
+    let failures = collect_failures(seeds, FAILURES_MAX, play, |more| moves += more);
     println!("{moves} moves in {seeds} seeds");
     report(&failures, |seed| run(seed, Detail::Text));
     assert!(moves >= 5 * seeds, "hardly any partition has moved");

@@ -9,12 +9,9 @@
 use super::plan::{Plan, Theme};
 use super::replicas::{describe, partitions};
 use crate::random::Random;
-use crate::runs::{number, on_all_cores, report};
-use crate::trace::Detail;
+use crate::runs::{explore, number};
 use millstream::metadata::{Image, Partition, Resource};
 use millstream::types::{NodeId, PartitionIndex};
-use std::sync::Mutex;
-use tracing_subscriber::util::SubscriberInitExt;
 
 pub const DECOMMISSION: &str = "millstream.decommission.brokers";
 const SEEDS: u64 = 6;
@@ -127,31 +124,10 @@ fn the_balancer_keeps_the_promises() {
     };
     if let Some(seed) = number("SIM_SEED") {
         println!("{:?}", Plan::with_balancer(seed));
-        let brokers_log = tracing_subscriber::fmt().without_time().with_ansi(false);
-        let _guard = brokers_log.with_writer(std::io::stderr).set_default();
-        let summary = run(seed, Detail::Aloud).unwrap_or_else(|failure| panic!("{failure}"));
-        return println!("{summary:?}");
     }
     let count = number("SIM_BALANCERS").unwrap_or(SEEDS);
-    let first = number("SIM_FIRST").unwrap_or(0);
-    let results = Mutex::new((super::Summary::default(), Vec::new()));
-    on_all_cores(
-        count,
-        |index| run(first + index, Detail::Count),
-        |result| {
-            let (total, failures) = &mut *results.lock().expect("nobody panics with it");
-            match result {
-                Ok(summary) => total.add(&summary),
-                Err(failure) => {
-                    println!("seed {}: {}", failure.seed, failure.said);
-                    failures.push(failure);
-                }
-            }
-            true
-        },
-    );
-    let (total, failures) = results.into_inner().expect("all threads ended");
-    println!("balancers {first}..{}: {total:?}", first + count);
-    report(&failures, |seed| run(seed, Detail::Text));
+    let Some(total) = explore(count, run) else {
+        return;
+    };
     assert!(count < SEEDS || total.counts.0.contains_key("balancer moves"));
 }

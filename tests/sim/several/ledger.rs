@@ -9,6 +9,7 @@ use crate::history::RecordId;
 use millstream::metadata::{Image, Resource};
 use millstream::types::{PartitionIndex, TopicId};
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::AddAssign;
 
 /// A topic's id and a partition's index.
 pub type PartitionKey = (TopicId, i32);
@@ -37,10 +38,18 @@ impl Counts {
         }
     }
 
-    /// Adds the events of another count.
-    pub fn add_all(&mut self, other: &Counts) {
-        for (kind, count) in &other.0 {
-            self.add(kind, *count);
+    /// Panics unless the runs of that many seeds have seen each kind of event.
+    pub fn assert_covers(&self, kinds: &[&str], seeds: u64) {
+        for kind in kinds {
+            assert!(self.0.contains_key(kind), "no {kind} in {seeds} seeds");
+        }
+    }
+}
+
+impl AddAssign for Counts {
+    fn add_assign(&mut self, other: Counts) {
+        for (kind, count) in other.0 {
+            self.add(kind, count);
         }
     }
 }

@@ -89,14 +89,12 @@ mod stored;
 mod tiers;
 mod transactions;
 
-use crate::runs::{Failure, attempt, number, on_all_cores, report};
+use crate::runs::{Failure, attempt, collect_failures, number, report, run_aloud};
 use crate::trace::Detail;
 use millstream::internal::Bug;
 use plan::{Plan, Theme};
 use play::{Summary, play};
-use std::sync::Mutex;
 use std::time::Instant;
-use tracing_subscriber::util::SubscriberInitExt;
 
 /// The topic that is produced to.
 const TOPIC: &str = "t";
@@ -185,49 +183,23 @@ fn a_cluster_keeps_its_promises() {
     let run = |seed, detail| run(&Plan::draw(seed), bug, detail);
     if let Some(seed) = number("SIM_SEED") {
         println!("{:?}", Plan::draw(seed));
-        let brokers_log = tracing_subscriber::fmt().without_time().with_ansi(false);
-        let _guard = brokers_log.with_writer(std::io::stderr).set_default();
-        match run(seed, Detail::Aloud) {
-            Ok(summary) => println!("{summary:?}"),
-            Err(failure) => panic!("{failure}"),
-        }
-        return;
+        return run_aloud(seed, run);
     }
     let count = number("SIM_CLUSTERS").unwrap_or(SEEDS);
     let first = number("SIM_FIRST").unwrap_or(0);
     let step = number("SIM_STEP").unwrap_or(1);
-    let total = Mutex::new(Summary::default());
-    let failures = Mutex::new(Vec::new());
+    let mut total = Summary::default();
     let started = Instant::now();
-    on_all_cores(
-        count,
-        |index| run(first + index * step, Detail::Count),
-        |result| match result {
-            Ok(summary) => {
-                total.lock().expect("nobody panics with it").add(&summary);
-                true
-            }
-            Err(failure) => {
-                println!("seed {}: {}", failure.seed, failure.said);
-                let mut failures = failures.lock().expect("nobody panics with it");
-                failures.push(failure);
-                true
-            }
-        },
-    );
-    let total = total.into_inner().expect("all threads ended");
+    let play = |index| run(first + index * step, Detail::Count);
+    let failures = collect_failures(count, usize::MAX, play, |summary| total += summary);
     println!("clusters {first}..{}: {total:?}", first + count * step);
     println!(
         "{:.0?} per cluster",
         started.elapsed() / count.max(1) as u32
     );
-    let failures = failures.into_inner().expect("all threads ended");
     report(&failures, |seed| run(seed, Detail::Text));
-    for kind in COVERAGE {
-        assert!(
-            count < COVERAGE_SEEDS || step > 1 || total.counts.0.contains_key(kind),
-            "no {kind} in {count} clusters"
-        );
+    if count >= COVERAGE_SEEDS && step <= 1 {
+        total.counts.assert_covers(COVERAGE, count);
     }
 }
 

@@ -23,18 +23,16 @@ use super::plan::{Plan, Theme};
 use super::producer::Producer;
 use super::{HEALED_US_MAX, TOPIC};
 use crate::random::Random;
-use crate::runs::{
-    Failure, attempt, catch_all, mutation_of_the_environment, number, on_all_cores, report,
-};
+use crate::runs::{Failure, attempt, catch_all, explore, mutation_of_the_environment, number};
 use crate::trace::{Detail, Trace};
 use millstream::internal::Bug;
 use std::cell::RefCell;
 use std::rc::Rc;
-use std::sync::Mutex;
-use tracing_subscriber::util::SubscriberInitExt;
 
 const SEEDS: u64 = 3;
 const COVERAGE_SEEDS: u64 = 12;
+/// What a run of [`COVERAGE_SEEDS`] must have seen.
+const COVERAGE: [&str; 3] = ["acks=1 records", "slow links", "elections of the topic"];
 /// Kafka's session of 9 s, less its heartbeat interval and a moment to reconnect.
 const OUTAGE_US_MAX: u64 = 6_500_000;
 const POLL_US: u64 = 100_000;
@@ -248,38 +246,13 @@ fn short_outages_and_slow_links_lose_no_acknowledged_record() {
     let bug = mutation_of_the_environment(&BUGS.map(|(bug, _)| bug));
     if let Some(seed) = number("SIM_SEED") {
         println!("{:?}", Scene::draw(seed).plan);
-        let brokers_log = tracing_subscriber::fmt().without_time().with_ansi(false);
-        let _guard = brokers_log.with_writer(std::io::stderr).set_default();
-        return drop(run(seed, bug, Detail::Aloud).unwrap_or_else(|failure| panic!("{failure}")));
     }
-    let (first, count) = (
-        number("SIM_FIRST").unwrap_or(0),
-        number("SIM_OUTAGES").unwrap_or(SEEDS),
-    );
-    let results = Mutex::new((Counts::default(), Vec::new()));
-    on_all_cores(
-        count,
-        |index| run(first + index, bug, Detail::Count),
-        |result| {
-            let (total, failures) = &mut *results.lock().expect("nobody panics with it");
-            match result {
-                Ok(counts) => total.add_all(&counts),
-                Err(failure) => {
-                    println!("seed {}: {}", failure.seed, failure.said);
-                    failures.push(failure);
-                }
-            }
-            failures.len() < 20
-        },
-    );
-    let (total, failures) = results.into_inner().expect("all threads ended");
-    println!("outages {first}..{}: {total:?}", first + count);
-    report(&failures, |seed| run(seed, bug, Detail::Text));
-    for kind in ["acks=1 records", "slow links", "elections of the topic"] {
-        assert!(
-            count < COVERAGE_SEEDS || total.0.contains_key(kind),
-            "no {kind}"
-        );
+    let count = number("SIM_OUTAGES").unwrap_or(SEEDS);
+    let Some(total) = explore(count, |seed, detail| run(seed, bug, detail)) else {
+        return;
+    };
+    if count >= COVERAGE_SEEDS {
+        total.assert_covers(&COVERAGE, count);
     }
 }
 

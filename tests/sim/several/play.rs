@@ -20,6 +20,7 @@ use crate::trace::Trace;
 use crate::world::Actor;
 use millstream::types::Offset;
 use std::cell::RefCell;
+use std::ops::AddAssign;
 use std::rc::Rc;
 
 /// The interval between two checks whether the cluster has healed.
@@ -52,14 +53,13 @@ pub struct Summary {
     pub counts: Counts,
 }
 
-impl Summary {
-    /// The sum of both.
-    pub fn add(&mut self, other: &Summary) {
+impl AddAssign for Summary {
+    fn add_assign(&mut self, other: Summary) {
         self.hash ^= other.hash;
         self.events += other.events;
         self.healed_ms = self.healed_ms.max(other.healed_ms);
         self.pause_ms = self.pause_ms.max(other.pause_ms);
-        self.counts.add_all(&other.counts);
+        self.counts += other.counts;
     }
 }
 
@@ -105,7 +105,7 @@ pub fn play(plan: &Plan, trace: &Rc<RefCell<Trace>>) -> Summary {
     }
     let mut counts = run.ledger.take().counts;
     if let Some(quorum) = quorum {
-        counts.add_all(&quorum.borrow().counts);
+        counts += quorum.borrow().counts.clone();
     }
     Summary {
         hash: trace.borrow().hash(),

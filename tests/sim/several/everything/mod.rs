@@ -39,8 +39,7 @@ mod scenario;
 mod writer;
 
 use super::ledger::Counts;
-use crate::runs::{Failure, attempt, number};
-use crate::several::transactions::explore;
+use crate::runs::{Failure, attempt, explore, number};
 use crate::shard_moves::with_moves;
 use crate::staging::run_staged;
 use crate::trace::Detail;
@@ -165,11 +164,8 @@ fn everything_that_is_intact_is_served() {
     let Some(total) = explore(count, |seed, detail| run(seed, &kinds, bug, detail)) else {
         return;
     };
-    for kind in COVERAGE {
-        assert!(
-            count < SEEDS || total.0.contains_key(kind),
-            "no {kind} in {count} seeds"
-        );
+    if count >= SEEDS {
+        total.assert_covers(&COVERAGE, count);
     }
 }
 

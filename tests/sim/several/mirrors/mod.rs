@@ -37,8 +37,7 @@ mod wan;
 pub use exceptions::{is_empty_copy, may_await_cut, new_cut};
 
 use super::ledger::Counts;
-use super::transactions::explore;
-use crate::runs::{Failure, attempt, catch_all, mutation_of_the_environment, number};
+use crate::runs::{Failure, attempt, catch_all, explore, mutation_of_the_environment, number};
 use crate::trace::Detail;
 use millstream::internal::Bug;
 use scenario::Scenario;
@@ -93,11 +92,8 @@ fn a_mirror_equals_its_source() {
     let Some(total) = explore(count, |seed, detail| run(seed, bug, detail)) else {
         return;
     };
-    for kind in COVERAGE {
-        assert!(
-            count < COVERAGE_SEEDS || total.0.contains_key(kind),
-            "no {kind} in {count} seeds"
-        );
+    if count >= COVERAGE_SEEDS {
+        total.assert_covers(&COVERAGE, count);
     }
 }
 

@@ -385,7 +385,7 @@ impl<'a> Run<'a> {
         }
         self.compare_topics();
         for site in &self.sites {
-            counts.add_all(&site.ledger.borrow().counts);
+            counts += site.ledger.borrow().counts.clone();
         }
         counts
     }

@@ -24,15 +24,12 @@ mod bucket;
 pub use archive::Archive;
 pub use bucket::{Bucket, StoreWeather};
 
+use super::SCRATCH;
 use super::faults::{Contents, Fault};
 use super::plan::{Plan, Settings, Theme};
 use super::quorum::mistakes::Mistake;
-use super::{SCRATCH, Summary};
 use crate::random::Random;
-use crate::runs::{attempt, number, on_all_cores, report};
-use crate::trace::Detail;
-use std::sync::Mutex;
-use tracing_subscriber::util::SubscriberInitExt;
+use crate::runs::{attempt, explore, number};
 
 /// Seeds take turns at these.
 const THEMES: [Theme; 8] = [
@@ -171,39 +168,13 @@ fn tiered_storage_keeps_the_promises() {
     };
     if let Some(seed) = number("SIM_SEED") {
         println!("{:?}", Plan::with_tiers(seed));
-        let brokers_log = tracing_subscriber::fmt().without_time().with_ansi(false);
-        let _guard = brokers_log.with_writer(std::io::stderr).set_default();
-        let summary = run(seed, Detail::Aloud).unwrap_or_else(|failure| panic!("{failure}"));
-        return println!("{summary:?}");
     }
-    let (first, count) = (
-        number("SIM_FIRST").unwrap_or(0),
-        number("SIM_TIERS").unwrap_or(SEEDS),
-    );
-    let results = Mutex::new((Summary::default(), Vec::new()));
-    on_all_cores(
-        count,
-        |index| run(first + index, Detail::Count),
-        |result| {
-            let (total, failures) = &mut *results.lock().expect("nobody panics with it");
-            match result {
-                Ok(summary) => total.add(&summary),
-                Err(failure) => {
-                    println!("seed {}: {}", failure.seed, failure.said);
-                    failures.push(failure);
-                }
-            }
-            true
-        },
-    );
-    let (total, failures) = results.into_inner().expect("all threads ended");
-    println!("tiered clusters {first}..{}: {total:?}", first + count);
-    report(&failures, |seed| run(seed, Detail::Text));
+    let count = number("SIM_TIERS").unwrap_or(SEEDS);
+    let Some(total) = explore(count, run) else {
+        return;
+    };
     assert!(count < SEEDS || total.counts.0.contains_key("objects read"));
-    for kind in COVERAGE {
-        assert!(
-            count < COVERAGE_SEEDS || total.counts.0.contains_key(kind),
-            "no {kind} in {count} seeds"
-        );
+    if count >= COVERAGE_SEEDS {
+        total.counts.assert_covers(&COVERAGE, count);
     }
 }

@@ -31,9 +31,7 @@ use super::plan::{Plan, Theme};
 use super::{HEALED_US_MAX, TOPIC};
 use crate::disk::Crash;
 use crate::random::Random;
-use crate::runs::{
-    Failure, attempt, catch_all, mutation_of_the_environment, number, on_all_cores, report,
-};
+use crate::runs::{Failure, attempt, catch_all, explore, mutation_of_the_environment, number};
 use crate::trace::{Detail, Trace};
 use client::{Client, Script};
 use history::History;
@@ -45,8 +43,6 @@ use readers::{OffsetReader, RecordReader};
 use setup::Setup;
 use std::cell::RefCell;
 use std::rc::Rc;
-use std::sync::Mutex;
-use tracing_subscriber::util::SubscriberInitExt;
 
 const SEEDS: u64 = 4;
 const COVERAGE_SEEDS: u64 = 20;
@@ -236,41 +232,6 @@ fn run(seed: u64, mutation: Option<Mutation>, detail: Detail) -> Result<Counts, 
     )
 }
 
-/// Runs so many seeds from `SIM_FIRST` on, and returns what they have seen. With `SIM_SEED`, prints the trace of that one.
-pub fn explore(
-    count: u64,
-    run: impl Fn(u64, Detail) -> Result<Counts, Box<Failure>> + Sync,
-) -> Option<Counts> {
-    if let Some(seed) = number("SIM_SEED") {
-        let log = tracing_subscriber::fmt().without_time().with_ansi(false);
-        let _guard = log.with_writer(std::io::stderr).set_default();
-        let counts = run(seed, Detail::Aloud).unwrap_or_else(|failure| panic!("{failure}"));
-        println!("{counts:?}");
-        return None;
-    }
-    let first = number("SIM_FIRST").unwrap_or(0);
-    let results = Mutex::new((Counts::default(), Vec::new()));
-    on_all_cores(
-        count,
-        |index| run(first + index, Detail::Count),
-        |result| {
-            let (total, failures) = &mut *results.lock().expect("nobody panics with it");
-            match result {
-                Ok(counts) => total.add_all(&counts),
-                Err(failure) => {
-                    println!("seed {}: {}", failure.seed, failure.said);
-                    failures.push(failure);
-                }
-            }
-            true
-        },
-    );
-    let (total, failures) = results.into_inner().expect("all threads ended");
-    println!("seeds {first}..{}: {total:?}", first + count);
-    report(&failures, |seed| run(seed, Detail::Text));
-    Some(total)
-}
-
 /// `SIM_TRANSACTIONS=5000` runs so many seeds.
 #[test]
 fn transactions_are_atomic() {
@@ -279,11 +240,8 @@ fn transactions_are_atomic() {
     let Some(total) = explore(count, |seed, detail| run(seed, mutation, detail)) else {
         return;
     };
-    for kind in COVERAGE {
-        assert!(
-            count < COVERAGE_SEEDS || total.0.contains_key(kind),
-            "no {kind} in {count} seeds"
-        );
+    if count >= COVERAGE_SEEDS {
+        total.assert_covers(&COVERAGE, count);
     }
 }
 

@@ -22,9 +22,8 @@ mod model;
 mod oracle;
 mod service;
 
-use crate::runs::{Failure, attempt, catch_all, mutation_of_the_environment, number};
+use crate::runs::{Failure, attempt, catch_all, explore, mutation_of_the_environment, number};
 use crate::several::ledger::Counts;
-use crate::several::transactions::explore;
 use crate::trace::Detail;
 use millstream_mirror::reconcile::bug::Bug;
 
@@ -78,11 +77,8 @@ fn no_cutover_skips_or_deletes() {
     let Some(total) = explore(count, |seed, detail| run(seed, bug, detail)) else {
         return;
     };
-    for kind in COVERAGE {
-        assert!(
-            count < SEEDS || total.0.contains_key(kind),
-            "no {kind} in {count} seeds"
-        );
+    if count >= SEEDS {
+        total.assert_covers(&COVERAGE, count);
     }
 }
 

@@ -20,9 +20,9 @@ mod member;
 
 use super::client::{Client, Script};
 use super::history::History;
-use super::{POLL_US, draw_plan, explore, scripts, unsettled};
+use super::{POLL_US, draw_plan, scripts, unsettled};
 use crate::random::Random;
-use crate::runs::{Failure, attempt, catch_all, mutation_of_the_environment, number};
+use crate::runs::{Failure, attempt, catch_all, explore, mutation_of_the_environment, number};
 use crate::several::HEALED_US_MAX;
 use crate::several::fleet::Fleet;
 use crate::several::ledger::{Counts, Phase};
@@ -190,11 +190,8 @@ fn share_groups_lose_nothing() {
     let Some(total) = explore(count, |seed, detail| run(seed, bug, detail)) else {
         return;
     };
-    for kind in COVERAGE {
-        assert!(
-            count < COVERAGE_SEEDS || total.0.contains_key(kind),
-            "no {kind} in {count} seeds"
-        );
+    if count >= COVERAGE_SEEDS {
+        total.assert_covers(&COVERAGE, count);
     }
 }
 
