@@ -4,11 +4,12 @@
 use crate::broker::{self, Broker, Directory, Topic, shard_of};
 use crate::client::{Client, FETCH, PRODUCE, fetch_request, fetched, produce_request, versions};
 use crate::describe_client_quotas::{NAME, found};
+use crate::metadata;
 use crate::records::large;
 use millstream::wire::{
     AlterClientQuotasRequest, AlterClientQuotasResponse, AlterQuota, AlterQuotaEntry, ApiKey,
-    DescribeClusterRequest, DescribeClusterResponse, ErrorCode, FetchResponse, MetadataRequest,
-    MetadataResponse, ProduceResponse, QuotaEntityPart,
+    DescribeClusterRequest, DescribeClusterResponse, ErrorCode, FetchResponse, MetadataResponse,
+    ProduceResponse, QuotaEntityPart,
 };
 use std::time::{Duration, Instant};
 
@@ -374,10 +375,7 @@ fn request_percentage_counts_every_kind_of_request_and_says_so_in_each_answer() 
     let began = Instant::now();
     let mut told_ms = 0;
     for _ in 0..8 {
-        let request = MetadataRequest {
-            topics: None,
-            ..Default::default()
-        };
+        let request = metadata::all_topics();
         let metadata: MetadataResponse = client.call(12, &request);
         assert_eq!(metadata.topics.len(), 1, "the answer is the whole one");
         let cluster: DescribeClusterResponse = client.call(0, &DescribeClusterRequest::default());

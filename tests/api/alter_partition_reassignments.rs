@@ -9,7 +9,7 @@ use millstream::wire::{
 
 const NEWEST: i16 = 1;
 
-fn request(
+pub fn request(
     topic: &str,
     partition_index: i32,
     replicas: Option<&[i32]>,

@@ -18,7 +18,13 @@ use std::time::{Duration, SystemTime};
 
 const NEWEST: i16 = 2;
 
-fn alter(client: &mut Client, version: i16, path: &str, topic: &str, partition: i32) -> ErrorCode {
+pub fn alter(
+    client: &mut Client,
+    version: i16,
+    path: &str,
+    topic: &str,
+    partition: i32,
+) -> ErrorCode {
     let request = AlterReplicaLogDirsRequest {
         dirs: vec![AlterReplicaLogDir {
             path: path.to_string().into(),

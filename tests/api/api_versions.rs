@@ -7,7 +7,7 @@ use millstream::wire::{
     ApiKey, ApiVersionsRequest, ApiVersionsResponse, ErrorCode, MetadataRequest, MetadataResponse,
 };
 
-fn request(version: i16) -> ApiVersionsRequest<'static> {
+pub fn request(version: i16) -> ApiVersionsRequest<'static> {
     let named = |name: &'static str| if version >= 3 { name.into() } else { "".into() };
     ApiVersionsRequest {
         client_software_name: named("tests"),

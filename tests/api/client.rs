@@ -1,10 +1,12 @@
 //! A client that blocks, and sends exactly what a test tells it to.
 
 use crate::broker::Topic;
+use crate::delete_topics;
 use millstream::wire::{
-    ApiKey, Body, ErrorCode, FetchPartition, FetchPartitionResponse, FetchRequest, FetchResponse,
-    FetchTopic, ProducePartition, ProducePartitionResponse, ProduceRequest, ProduceResponse,
-    ProduceTopic, Reader, Records, decode_response_header, encode_request,
+    ApiKey, Body, DeleteTopicsRequest, DeleteTopicsResponse, ErrorCode, FetchPartition,
+    FetchPartitionResponse, FetchRequest, FetchResponse, FetchTopic, ProducePartition,
+    ProducePartitionResponse, ProduceRequest, ProduceResponse, ProduceTopic, Reader, Records,
+    decode_response_header, encode_request,
 };
 use std::io::{Read, Write};
 use std::net::TcpStream;
@@ -217,6 +219,16 @@ impl Client {
         let (response, frame) = self.receive::<FetchResponse>(version);
         assert_eq!(response.error_code, ErrorCode::NONE);
         fetched(response, frame)
+    }
+
+    /// Deletes a topic, which must succeed.
+    pub fn delete_topic(&mut self, name: &str) {
+        let request = DeleteTopicsRequest {
+            timeout_ms: 30_000,
+            ..delete_topics::by_name(6, &[name])
+        };
+        let response: DeleteTopicsResponse = self.call(6, &request);
+        assert_eq!(response.responses[0].error_code, ErrorCode::NONE, "{name}");
     }
 }
 

@@ -6,6 +6,7 @@ use crate::lifecycle::failure;
 use crate::members::{
     COMMIT, all_loaded, commit, commit_request, find, nowhere, offsets, the_error, until,
 };
+use crate::metadata;
 use crate::records::large;
 use crate::settings::{BROKER, SET, alter, set};
 use crate::three::{Three, partition, topic_on};
@@ -76,14 +77,7 @@ impl Growing {
 
 /// A topic's partitions; asking creates the topic.
 fn partitions(client: &mut Client, version: i16, name: &str) -> Vec<MetadataPartitionResponse> {
-    let request = MetadataRequest {
-        topics: Some(vec![MetadataTopic {
-            name: Some(name.into()),
-            ..Default::default()
-        }]),
-        allow_auto_topic_creation: true,
-        ..Default::default()
-    };
+    let request = metadata::by_name(&[name], true);
     let fetch = || {
         client.call::<MetadataResponse>(version, &request).topics[0]
             .partitions

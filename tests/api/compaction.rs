@@ -3,15 +3,13 @@
 
 use crate::broker::{Broker, Directory, Topic};
 use crate::client::Client;
+use crate::list_offsets;
 use crate::members::{HASTY, all_loaded, commit_request, find, offsets, the_error, until};
 use crate::metrics::ask;
 use crate::records::{builder, now_ms};
 use millstream::batch::{self, Codec, HEADER_BYTES, Header};
 use millstream::types::Timestamp;
-use millstream::wire::{
-    ErrorCode, ListOffsetsPartition, ListOffsetsRequest, ListOffsetsResponse, ListOffsetsTopic,
-    OffsetCommitResponse,
-};
+use millstream::wire::{ErrorCode, ListOffsetsResponse, OffsetCommitResponse};
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::Path;
@@ -149,19 +147,7 @@ fn records(whole: &[u8], header: &Header) -> Vec<(String, Known)> {
 
 /// The first offset whose record is of that time or later.
 fn at_time(client: &mut Client, topic: &Topic, time: i64) -> i64 {
-    let request = ListOffsetsRequest {
-        replica_id: -1,
-        topics: vec![ListOffsetsTopic {
-            name: topic.name.clone().into(),
-            partitions: vec![ListOffsetsPartition {
-                partition_index: 0,
-                current_leader_epoch: -1,
-                timestamp: time,
-                ..Default::default()
-            }],
-        }],
-        ..Default::default()
-    };
+    let request = list_offsets::request(topic, &[(0, time)]);
     let response: ListOffsetsResponse = client.call(7, &request);
     let found = &response.topics[0].partitions[0];
     assert_eq!(found.error_code, ErrorCode::NONE);

@@ -1,12 +1,13 @@
 //! What a client causes is explained in the broker's log: once, with its name and address.
 
 use crate::broker::{Broker, Directory};
+use crate::describe_configs;
 use crate::members::until;
 use crate::records::batch;
 use crate::three::Three;
 use millstream::wire::{
-    DescribeConfigsRequest, DescribeConfigsResource, DescribeConfigsResponse, ErrorCode,
-    ListOffsetsPartition, ListOffsetsRequest, ListOffsetsResponse, ListOffsetsTopic,
+    DescribeConfigsResponse, ErrorCode, ListOffsetsPartition, ListOffsetsRequest,
+    ListOffsetsResponse, ListOffsetsTopic,
 };
 
 fn lines_with(broker: &Broker, what: &str) -> Vec<String> {
@@ -65,14 +66,7 @@ fn a_refusal_names_what_it_is_about_and_why() {
     assert_eq!(said.len(), 1, "{}", broker.said());
     assert!(said[0].contains("\"nowhere\""), "{said:?}");
 
-    let request = DescribeConfigsRequest {
-        resources: vec![DescribeConfigsResource {
-            resource_type: 4,
-            resource_name: "x".into(),
-            configuration_keys: None,
-        }],
-        ..Default::default()
-    };
+    let request = describe_configs::request(4, "x", None);
     let response: DescribeConfigsResponse = client.call(4, &request);
     let why = response.results[0].error_message.clone().expect("a reason");
     let said = lines_with(&broker, "DescribeConfigs refused: INVALID_REQUEST");

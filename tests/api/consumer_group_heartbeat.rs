@@ -5,14 +5,12 @@ use crate::broker::{self, Broker, Directory, Topic};
 use crate::client::{Client, versions};
 use crate::consumers::{Consumer, Owned, all_of, settle};
 use crate::members::{HASTY, Member, all_loaded, offsets, subscription};
+use crate::settings::{GROUP, SET, alter};
 use millstream::wire::{
     ApiKey, ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse,
     ConsumerProtocolAssignment, ConsumerProtocolTopic, CreatePartitionsRequest,
-    CreatePartitionsResponse, CreatePartitionsTopic, DeleteTopic, DeleteTopicsRequest,
-    DeleteTopicsResponse, ErrorCode, HeartbeatRequest, HeartbeatResponse,
-    IncrementalAlterConfigsProperty, IncrementalAlterConfigsRequest,
-    IncrementalAlterConfigsResource, IncrementalAlterConfigsResponse, JoinGroupResponse,
-    ListGroupsRequest, ListGroupsResponse,
+    CreatePartitionsResponse, CreatePartitionsTopic, ErrorCode, HeartbeatRequest,
+    HeartbeatResponse, JoinGroupResponse, ListGroupsRequest, ListGroupsResponse,
 };
 use std::time::{Duration, Instant};
 
@@ -30,38 +28,14 @@ fn grow(client: &mut Client, topic: &Topic, count: i32) {
     assert_eq!(response.results[0].error_code, ErrorCode::NONE);
 }
 
-fn delete(client: &mut Client, topic: &Topic) {
-    let request = DeleteTopicsRequest {
-        topics: vec![DeleteTopic {
-            name: Some(topic.name.clone().into()),
-            ..Default::default()
-        }],
-        timeout_ms: 30_000,
-        ..Default::default()
-    };
-    let response: DeleteTopicsResponse = client.call(6, &request);
-    assert_eq!(response.responses[0].error_code, ErrorCode::NONE);
-}
-
 /// Gives a group settings of its own.
 fn set(client: &mut Client, group: &str, settings: &[(&str, &str)]) {
-    let settings = settings
+    let changes: Vec<_> = settings
         .iter()
-        .map(|(name, value)| IncrementalAlterConfigsProperty {
-            name: name.to_string().into(),
-            config_operation: 0,
-            value: Some(value.to_string().into()),
-        });
-    let request = IncrementalAlterConfigsRequest {
-        resources: vec![IncrementalAlterConfigsResource {
-            resource_type: 32,
-            resource_name: group.to_string().into(),
-            configs: settings.collect(),
-        }],
-        validate_only: false,
-    };
-    let response: IncrementalAlterConfigsResponse = client.call(1, &request);
-    assert_eq!(response.responses[0].error_code, ErrorCode::NONE);
+        .map(|(name, value)| (*name, SET, Some(*value)))
+        .collect();
+    let (error, _) = alter(client, 1, GROUP, group, &changes);
+    assert_eq!(error, ErrorCode::NONE);
 }
 
 #[test]
@@ -188,7 +162,7 @@ fn partitions_and_topics_that_come_are_given_out_and_those_that_go_are_given_up(
     assert_eq!((a.owned.len(), b.owned.len()), (2, 2));
     let second = broker.topic("consumer-topics-2", 2);
     settle(&mut [&mut a, &mut b], &all_of(&[(&topic, 4), (&second, 2)]));
-    delete(&mut client, &topic);
+    client.delete_topic(&topic.name);
     settle(&mut [&mut a, &mut b], &all_of(&[(&second, 2)]));
     // Another of the same name is another topic.
     let again = broker.topic("consumer-topics-1", 1);

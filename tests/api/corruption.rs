@@ -14,6 +14,7 @@ use crate::broker::{Broker, Directory, Topic};
 use crate::changed_disks::wait_for_isr;
 use crate::client::{Fetched, fetch_request};
 use crate::command_line::run_at;
+use crate::disks::flip;
 use crate::findings::{apply, await_cleared, await_finding};
 use crate::members::until;
 use crate::records::{batch, builder, now_ms};
@@ -23,7 +24,6 @@ use millstream::batch::{Header, scan};
 use millstream::types::{ProducerEpoch, ProducerId, Timestamp};
 use millstream::wire::ErrorCode;
 use std::fs::{self, OpenOptions};
-use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
 const SEGMENT_BYTES: &str = "log.segment.bytes=1048576";
@@ -41,17 +41,6 @@ fn fill(broker: &Broker, topic: &Topic) -> u64 {
 
 fn first_segment(broker: &Broker, topic: &Topic) -> PathBuf {
     broker.partition(topic, 0).join("00000000000000000000.log")
-}
-
-fn flip(path: &Path, position: u64, mask: u8) {
-    let file = OpenOptions::new()
-        .read(true)
-        .write(true)
-        .open(path)
-        .unwrap();
-    let mut byte = [0];
-    file.read_exact_at(&mut byte, position).unwrap();
-    file.write_all_at(&[byte[0] ^ mask], position).unwrap();
 }
 
 #[test]

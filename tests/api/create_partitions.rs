@@ -2,12 +2,12 @@
 
 use crate::broker::{self, Topic};
 use crate::client::{Client, versions};
+use crate::metadata;
 use crate::records::batch;
 use crate::transactor::Transactor;
 use millstream::wire::{
     ApiKey, CreatePartitionsAssignment, CreatePartitionsRequest, CreatePartitionsResponse,
-    CreatePartitionsResult, CreatePartitionsTopic, ErrorCode, MetadataRequest, MetadataResponse,
-    MetadataTopic,
+    CreatePartitionsResult, CreatePartitionsTopic, ErrorCode, MetadataResponse,
 };
 
 const NEWEST: i16 = 3;
@@ -46,13 +46,7 @@ fn grow(
 }
 
 fn partitions_of(client: &mut Client, topic: &Topic) -> usize {
-    let request = MetadataRequest {
-        topics: Some(vec![MetadataTopic {
-            name: Some(topic.name.clone().into()),
-            ..Default::default()
-        }]),
-        ..Default::default()
-    };
+    let request = metadata::by_name(&[&topic.name], true);
     let response: MetadataResponse = client.call(13, &request);
     response.topics[0].partitions.len()
 }

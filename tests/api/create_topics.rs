@@ -2,12 +2,12 @@
 
 use crate::broker;
 use crate::client::{Client, versions};
+use crate::metadata;
 use crate::records::batch;
 use millstream::types::Uuid;
 use millstream::wire::{
     ApiKey, CreateTopic, CreateTopicAssignment, CreateTopicConfig, CreateTopicResult,
-    CreateTopicsRequest, CreateTopicsResponse, ErrorCode, MetadataRequest, MetadataResponse,
-    MetadataTopic,
+    CreateTopicsRequest, CreateTopicsResponse, ErrorCode, MetadataResponse,
 };
 
 const NEWEST: i16 = 7;
@@ -60,14 +60,7 @@ fn create(
 }
 
 fn partitions_of(client: &mut Client, name: &str) -> Option<usize> {
-    let request = MetadataRequest {
-        topics: Some(vec![MetadataTopic {
-            name: Some(name.to_string().into()),
-            ..Default::default()
-        }]),
-        allow_auto_topic_creation: false,
-        ..Default::default()
-    };
+    let request = metadata::by_name(&[name], false);
     let response: MetadataResponse = client.call(13, &request);
     let topic = &response.topics[0];
     (topic.error_code == ErrorCode::NONE).then_some(topic.partitions.len())

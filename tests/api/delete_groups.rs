@@ -2,11 +2,9 @@
 
 use crate::broker::{self, Broker, Directory};
 use crate::client::{Client, versions};
-use crate::members::{Member, all_loaded, commit, find, offsets};
-use millstream::wire::{
-    ApiKey, DeleteGroupsRequest, DeleteGroupsResponse, DescribeGroupsRequest,
-    DescribeGroupsResponse, ErrorCode,
-};
+use crate::describe_groups::{client_of, describe};
+use crate::members::{Member, all_loaded, commit, offsets};
+use millstream::wire::{ApiKey, DeleteGroupsRequest, DeleteGroupsResponse, ErrorCode};
 
 fn delete(client: &mut Client, version: i16, groups: &[&str]) -> Vec<(String, ErrorCode)> {
     let request = DeleteGroupsRequest {
@@ -17,12 +15,6 @@ fn delete(client: &mut Client, version: i16, groups: &[&str]) -> Vec<(String, Er
     results
         .map(|it| (it.group_id.to_string(), it.error_code))
         .collect()
-}
-
-fn client_of(broker: &Broker) -> Client {
-    let mut client = broker.client();
-    assert_eq!(find(&mut client, "any"), ErrorCode::NONE);
-    client
 }
 
 #[test]
@@ -55,12 +47,7 @@ fn every_version_deletes_what_has_no_members() {
         assert_eq!(results, expected, "each once, in the order of the request");
         for group in ["delete-groups-a", "delete-groups-b"] {
             assert_eq!(offsets(&mut client, group, &topic, &[0, 1]), [-1, -1]);
-            let request = DescribeGroupsRequest {
-                groups: vec![group.into()],
-                ..Default::default()
-            };
-            let response: DescribeGroupsResponse = client.call(6, &request);
-            let error = response.groups[0].error_code;
+            let error = describe(&mut client, 6, group).error_code;
             assert_eq!(error, ErrorCode::GROUP_ID_NOT_FOUND);
         }
         assert_eq!(

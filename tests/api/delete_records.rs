@@ -2,12 +2,12 @@
 
 use crate::broker::{self, Broker, Directory, Topic};
 use crate::client::{Client, FETCH, PRODUCE, fetch_request, fetched, produce_request, versions};
+use crate::list_offsets;
 use crate::members::until;
 use crate::records::{batch, large, values};
 use millstream::wire::{
     ApiKey, DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsResponse,
-    DeleteRecordsTopic, DeleteTopicsRequest, DeleteTopicsResponse, ErrorCode, FetchResponse,
-    ListOffsetsPartition, ListOffsetsRequest, ListOffsetsResponse, ListOffsetsTopic,
+    DeleteRecordsTopic, ErrorCode, FetchResponse, ListOffsetsResponse,
 };
 use std::path::Path;
 
@@ -51,17 +51,7 @@ pub fn delete(client: &mut Client, topic: &Topic, offset: i64) -> (ErrorCode, i6
 }
 
 pub fn earliest(client: &mut Client, topic: &Topic) -> (i64, i32) {
-    let request = ListOffsetsRequest {
-        replica_id: -1,
-        topics: vec![ListOffsetsTopic {
-            name: topic.name.clone().into(),
-            partitions: vec![ListOffsetsPartition {
-                timestamp: -2,
-                ..Default::default()
-            }],
-        }],
-        ..Default::default()
-    };
+    let request = list_offsets::request(topic, &[(0, -2)]);
     let response: ListOffsetsResponse = client.call(11, &request);
     let it = &response.topics[0].partitions[0];
     assert_eq!(it.error_code, ErrorCode::NONE);
@@ -201,13 +191,7 @@ fn a_topic_made_again_does_not_begin_where_the_deleted_one_did() {
     assert_eq!(delete(&mut client, &topic, 3), (ErrorCode::NONE, 3));
     let checkpoint = directory.data().join("log-start-offset-checkpoint");
     wait_for(&checkpoint, "0\n1\nt 0 3\n");
-    let request = DeleteTopicsRequest {
-        topic_names: vec!["t".into()],
-        timeout_ms: 30_000,
-        ..Default::default()
-    };
-    let response: DeleteTopicsResponse = client.call(5, &request);
-    assert_eq!(response.responses[0].error_code, ErrorCode::NONE);
+    client.delete_topic("t");
     // Before the deletion was answered, not some time later.
     let text = std::fs::read_to_string(&checkpoint).unwrap();
     assert_eq!(text, "0\n0\n");

@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 
 const NEWEST: i16 = 6;
 
-fn by_name(version: i16, names: &[&str]) -> DeleteTopicsRequest<'static> {
+pub fn by_name(version: i16, names: &[&str]) -> DeleteTopicsRequest<'static> {
     let owned = names.iter().map(|name| name.to_string());
     match version {
         6.. => DeleteTopicsRequest {
@@ -46,9 +46,7 @@ fn by_id(ids: &[Uuid]) -> DeleteTopicsRequest<'static> {
 
 /// Deletes a topic of the shared broker.
 pub fn delete(name: &str) {
-    let mut client = broker::shared().client();
-    let response: DeleteTopicsResponse = client.call(NEWEST, &by_name(NEWEST, &[name]));
-    assert_eq!(response.responses[0].error_code, ErrorCode::NONE, "{name}");
+    broker::shared().client().delete_topic(name);
 }
 
 #[test]

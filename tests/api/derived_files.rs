@@ -3,10 +3,11 @@
 use crate::broker::{Broker, Directory, Topic};
 use crate::client::Client;
 use crate::delete_records::{delete, earliest};
+use crate::disks::flip;
 use crate::findings::await_finding;
 use crate::members::until;
 use crate::records::{batch, values};
-use crate::remote_reads::{SEGMENT, TIERED, fill, flip, settings, value};
+use crate::remote_reads::{SEGMENT, TIERED, fill, settings, value};
 use crate::write_txn_markers::{aborted, marker, open_transaction, read_committed, write};
 use millstream::wire::ErrorCode;
 use std::fs;
@@ -121,7 +122,7 @@ fn snapshot_and_epochs_of_remote_records_are_restored_from_the_store() {
         |exists| !exists,
     );
     broker.kill();
-    flip(&log.join(format!("{:020}.snapshot", SEGMENT + 1)), 20);
+    flip(&log.join(format!("{:020}.snapshot", SEGMENT + 1)), 20, 2);
     let epochs = log.join("leader-epoch-checkpoint");
     let text = fs::read_to_string(&epochs).unwrap();
     assert!(text.ends_with(" 10\n"), "{text}");

@@ -17,7 +17,7 @@ const OF_TOPIC: i8 = 1;
 const OF_FILE: i8 = 4;
 const DEFAULT: i8 = 5;
 
-fn request(kind: i8, name: &str, keys: Option<&[&str]>) -> DescribeConfigsRequest<'static> {
+pub fn request(kind: i8, name: &str, keys: Option<&[&str]>) -> DescribeConfigsRequest<'static> {
     DescribeConfigsRequest {
         resources: vec![DescribeConfigsResource {
             resource_type: kind,

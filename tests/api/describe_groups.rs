@@ -7,7 +7,7 @@ use millstream::wire::{
     ApiKey, DescribeGroupsRequest, DescribeGroupsResponse, DescribedGroup, ErrorCode,
 };
 
-fn describe(client: &mut Client, version: i16, group: &str) -> DescribedGroup<'static> {
+pub fn describe(client: &mut Client, version: i16, group: &str) -> DescribedGroup<'static> {
     let request = DescribeGroupsRequest {
         groups: vec![group.to_owned().into()],
         ..Default::default()
@@ -19,7 +19,7 @@ fn describe(client: &mut Client, version: i16, group: &str) -> DescribedGroup<'s
     described
 }
 
-fn client_of(broker: &Broker) -> Client {
+pub fn client_of(broker: &Broker) -> Client {
     let mut client = broker.client();
     assert_eq!(find(&mut client, "any"), ErrorCode::NONE);
     client

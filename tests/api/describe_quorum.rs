@@ -11,7 +11,7 @@ use millstream::wire::{
 
 const NEWEST: i16 = 2;
 
-fn request(topic: &str, partition_index: i32) -> DescribeQuorumRequest<'static> {
+pub fn request(topic: &str, partition_index: i32) -> DescribeQuorumRequest<'static> {
     DescribeQuorumRequest {
         topics: vec![DescribeQuorumTopic {
             topic_name: topic.to_string().into(),

@@ -2,11 +2,11 @@
 
 use crate::broker::{self, Broker, Directory};
 use crate::client::{Client, versions};
+use crate::describe_configs;
 use crate::members::{FIND, find};
 use millstream::wire::{
-    ApiKey, DescribeConfigsRequest, DescribeConfigsResource, DescribeConfigsResponse, ErrorCode,
-    FindCoordinatorRequest, FindCoordinatorResponse, FindCoordinatorResult, MetadataRequest,
-    MetadataResponse, MetadataTopic,
+    ApiKey, DescribeConfigsResponse, ErrorCode, FindCoordinatorRequest, FindCoordinatorResponse,
+    FindCoordinatorResult, MetadataRequest, MetadataResponse, MetadataTopic,
 };
 
 const OFFSETS: &str = "__consumer_offsets";
@@ -124,14 +124,7 @@ fn the_first_who_asks_makes_the_topic_of_groups() {
             .all(|it| it.replica_nodes.len() == 1)
     );
 
-    let request = DescribeConfigsRequest {
-        resources: vec![DescribeConfigsResource {
-            resource_type: 2,
-            resource_name: OFFSETS.into(),
-            configuration_keys: None,
-        }],
-        ..Default::default()
-    };
+    let request = describe_configs::request(2, OFFSETS, None);
     let response: DescribeConfigsResponse = client.call(4, &request);
     let configs = &response.results[0].configs;
     const OF_TOPIC: i8 = 1;

@@ -1,5 +1,6 @@
 //! Replica fetches between real brokers: divergence, deletions, tombstones, identity and latency.
 
+use crate::alter_replica_log_dirs;
 use crate::broker::{Broker, Directory, Topic, free_port};
 use crate::client::{Client, fetch_request};
 use crate::compaction::log_bytes;
@@ -136,17 +137,9 @@ fn a_follower_deletes_records_while_it_changes_its_log_directory() {
     for _ in 0..4 {
         let end = leader.append(&topic, 0, batch(&["a"])) + 1;
         let target = log_dirs.iter().find(|dir| !has_log(dir)).unwrap();
-        let request = AlterReplicaLogDirsRequest {
-            dirs: vec![AlterReplicaLogDir {
-                path: target.display().to_string().into(),
-                topics: vec![AlterReplicaLogDirTopic {
-                    name: "t".into(),
-                    partitions: vec![0],
-                }],
-            }],
-        };
-        let moved: AlterReplicaLogDirsResponse = follower.call(2, &request);
-        assert_eq!(moved.results[0].partitions[0].error_code, ErrorCode::NONE);
+        let moved =
+            alter_replica_log_dirs::alter(&mut follower, 2, target.to_str().unwrap(), "t", 0);
+        assert_eq!(moved, ErrorCode::NONE);
         let mut fetch = || follower.fetch(&topic, 0, end).response;
         // The log is closed only briefly, so this polls without pauses.
         until(

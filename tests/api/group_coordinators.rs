@@ -3,13 +3,14 @@
 
 use crate::broker::{Broker, Directory, Topic};
 use crate::client::{Client, produce_request};
+use crate::describe_groups::describe;
 use crate::members::{HASTY, Member, all_loaded, commit, find, join_beside, offsets, share};
+use crate::metadata;
 use crate::records::batch;
 use millstream::wire::{
-    DeleteTopic, DeleteTopicsRequest, DeleteTopicsResponse, DescribeGroupsRequest,
-    DescribeGroupsResponse, ErrorCode, HeartbeatRequest, HeartbeatResponse, JoinGroupRequest,
-    JoinGroupResponse, ListGroupsRequest, ListGroupsResponse, MetadataRequest, MetadataResponse,
-    MetadataTopic, OffsetDeleteRequest, OffsetDeleteResponse, ProduceResponse,
+    DescribeGroupsRequest, DescribeGroupsResponse, ErrorCode, HeartbeatRequest, HeartbeatResponse,
+    JoinGroupRequest, JoinGroupResponse, ListGroupsRequest, ListGroupsResponse, MetadataResponse,
+    OffsetDeleteRequest, OffsetDeleteResponse, ProduceResponse,
 };
 
 const OFFSETS: &str = "__consumer_offsets";
@@ -99,24 +100,12 @@ fn nobody_coordinates_before_somebody_has_looked_for_a_coordinator() {
     };
     let response: OffsetDeleteResponse = client.call(0, &delete);
     assert_eq!(response.error_code, not_here);
-    let describe = DescribeGroupsRequest {
-        groups: vec!["g".into()],
-        ..Default::default()
-    };
-    let response: DescribeGroupsResponse = client.call(6, &describe);
-    assert_eq!(response.groups[0].error_code, not_here);
+    assert_eq!(describe(&mut client, 6, "g").error_code, not_here);
     broker.stop();
 }
 
 fn told(client: &mut Client, create: bool) -> (ErrorCode, bool, usize) {
-    let request = MetadataRequest {
-        topics: Some(vec![MetadataTopic {
-            name: Some(OFFSETS.into()),
-            ..Default::default()
-        }]),
-        allow_auto_topic_creation: create,
-        ..Default::default()
-    };
+    let request = metadata::by_name(&[OFFSETS], create);
     let response: MetadataResponse = client.call(12, &request);
     let topic = &response.topics[0];
     (topic.error_code, topic.is_internal, topic.partitions.len())
@@ -157,13 +146,7 @@ fn nobody_but_the_broker_writes_to_the_topic_of_groups() {
     let mut client = broker.client();
     assert_eq!(find(&mut client, "g"), ErrorCode::NONE);
     let other = broker.topic("t", 1);
-    let request = MetadataRequest {
-        topics: Some(vec![MetadataTopic {
-            name: Some(OFFSETS.into()),
-            ..Default::default()
-        }]),
-        ..Default::default()
-    };
+    let request = metadata::by_name(&[OFFSETS], true);
     let response: MetadataResponse = client.call(12, &request);
     let topic = Topic {
         name: OFFSETS.into(),
@@ -230,16 +213,7 @@ fn the_topic_of_groups_takes_them_along_when_it_is_deleted() {
     waiting.heartbeat_until_news();
     let mut client = broker.client();
     commit(&mut client, "kept", &topic, &[(0, 1)]);
-    let request = DeleteTopicsRequest {
-        topics: vec![DeleteTopic {
-            name: Some(OFFSETS.into()),
-            ..Default::default()
-        }],
-        timeout_ms: 30_000,
-        ..Default::default()
-    };
-    let response: DeleteTopicsResponse = client.call(6, &request);
-    assert_eq!(response.responses[0].error_code, ErrorCode::NONE);
+    client.delete_topic(OFFSETS);
     // A member that waits is told to look for a coordinator, which knows nothing.
     let (response, _) = other.client.receive::<JoinGroupResponse>(9);
     assert_eq!(response.error_code, ErrorCode::NOT_COORDINATOR);

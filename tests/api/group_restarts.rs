@@ -2,14 +2,14 @@
 
 use crate::broker::{Broker, Directory, Topic};
 use crate::client::Client;
+use crate::describe_groups::describe;
 use crate::members::{
     HASTY, Member, all_loaded, commit, commit_request, fetch, fetch_request, find, join_beside,
     offsets, the_error, told, until,
 };
 use millstream::wire::{
-    DeleteGroupsRequest, DeleteGroupsResponse, DeleteTopic, DeleteTopicsRequest,
-    DeleteTopicsResponse, DescribeGroupsRequest, DescribeGroupsResponse, ErrorCode,
-    JoinGroupResponse, OffsetCommitPartition, OffsetCommitResponse, OffsetFetchResponse,
+    DeleteGroupsRequest, DeleteGroupsResponse, ErrorCode, JoinGroupResponse, OffsetCommitPartition,
+    OffsetCommitResponse, OffsetFetchResponse,
 };
 use std::time::{Duration, Instant};
 
@@ -26,12 +26,7 @@ fn reconnect(member: Member, broker: &Broker) -> Member {
 }
 
 fn state(client: &mut Client, group: &str) -> String {
-    let request = DescribeGroupsRequest {
-        groups: vec![group.to_owned().into()],
-        ..Default::default()
-    };
-    let response: DescribeGroupsResponse = client.call(6, &request);
-    response.groups[0].group_state.to_string()
+    describe(client, 6, group).group_state.to_string()
 }
 
 #[test]
@@ -139,16 +134,7 @@ fn deleted_groups_and_offsets_stay_deleted() {
     };
     let response: DeleteGroupsResponse = client.call(2, &request);
     assert_eq!(response.results[0].error_code, ErrorCode::NONE);
-    let request = DeleteTopicsRequest {
-        topics: vec![DeleteTopic {
-            name: Some("gone".into()),
-            ..Default::default()
-        }],
-        timeout_ms: 30_000,
-        ..Default::default()
-    };
-    let response: DeleteTopicsResponse = client.call(6, &request);
-    assert_eq!(response.responses[0].error_code, ErrorCode::NONE);
+    client.delete_topic("gone");
     until(
         || offsets(&mut client, "kept", &gone, &[0]),
         |offsets| offsets[..] == [-1],

@@ -5,6 +5,7 @@ mod placement;
 
 use crate::broker::{BINARY, Broker, Directory, Topic};
 use crate::command_line::Ran;
+use crate::disks::{Call, HookedDisk};
 use crate::findings::await_finding;
 use crate::journal::{append_until_journaled, files_with, replay};
 use crate::members::until;
@@ -12,8 +13,7 @@ use crate::records::{batch, values};
 use crate::staging::{killed_with_staged_records, log};
 use millstream::batch::crc32c;
 use millstream::internal::{REPLAY_SYNC_THREADS, replay_journals};
-use millstream::io::{Disk, Entry, File, FileInfo, OpenMode, Space};
-use millstream::sys::Files;
+use millstream::io::Disk;
 use millstream::wire::ErrorCode;
 use serde_json::Value;
 use std::fs;
@@ -107,39 +107,11 @@ fn obstruct(path: &Path) -> impl FnOnce() {
 }
 
 /// The real file system, on which a function runs before each sync of a file.
-struct HookedDisk<F>(F);
-
-macro_rules! forward {
-    ($($name:ident($($argument:ident: $type:ty),*) -> $result:ty;)*) => {$(
-        fn $name(&self, $($argument: $type),*) -> io::Result<$result> {
-            Files.$name($($argument),*)
-        }
-    )*};
-}
-
-impl<F: Fn() -> io::Result<()> + Send + Sync> Disk for HookedDisk<F> {
-    forward! {
-        open(path: &Path, mode: OpenMode) -> File;
-        read_at(file: &File, position: u64, into: &mut [u8]) -> usize;
-        write_at(file: &File, position: u64, bytes: &[u8]) -> usize;
-        info(file: &File) -> FileInfo;
-        truncate(file: &File, length: u64) -> ();
-        allocate(file: &File, length: u64) -> ();
-        set_modified(file: &File, modified_ms: i64) -> ();
-        sync_directory(path: &Path) -> ();
-        rename(from: &Path, to: &Path) -> ();
-        unlink(path: &Path) -> ();
-        create_directory(path: &Path) -> ();
-        remove_directory(path: &Path) -> ();
-        list(path: &Path) -> Vec<Entry>;
-        lock(path: &Path) -> File;
-        space(path: &Path) -> Space;
-    }
-
-    fn sync(&self, file: &File) -> io::Result<()> {
-        self.0()?;
-        Files.sync(file)
-    }
+fn before_each_sync(hook: impl Fn() -> io::Result<()> + Send + Sync) -> impl Disk {
+    HookedDisk::new(move |call| match call {
+        Call::Sync => hook(),
+        _ => Ok(()),
+    })
 }
 
 #[test]
@@ -147,7 +119,7 @@ fn replay_syncs_segments_on_several_threads_at_once() {
     let (directory, [a, b]) = crashed();
     // The first sync returns only after another thread has begun the second.
     let syncs = AtomicUsize::new(0);
-    let disk = HookedDisk(|| {
+    let disk = before_each_sync(|| {
         syncs.fetch_add(1, Ordering::Relaxed);
         until(|| syncs.load(Ordering::Relaxed), |begun| *begun >= 2);
         Ok(())
@@ -169,7 +141,7 @@ fn unplaced_records_leave_their_log_again_if_it_cannot_be_synced() {
     fs::rename(partition, &elsewhere).unwrap();
     replay(&directory.data(), &[]).ok();
     fs::rename(&elsewhere, partition).unwrap();
-    let disk = HookedDisk(|| Err(io::Error::from_raw_os_error(libc::EIO)));
+    let disk = before_each_sync(|| Err(io::Error::from_raw_os_error(libc::EIO)));
     replay_journals(&disk, &[directory.data()], 1)
         .remove(0)
         .unwrap();

@@ -1,13 +1,13 @@
 //! Topics whose names differ only in case, on a file system that ignores it.
 
 use crate::broker::{Broker, Directory, Topic};
+use crate::disks::LOG_CONFIG;
 use crate::findings::await_finding;
 use crate::members::until;
 use crate::records::{batch, values};
 use crate::three::{Three, topic_request};
 use crate::tiers_command::run;
 use millstream::io::{Disk, Entry, File, FileInfo, OpenMode, Space};
-use millstream::log::LogConfig;
 use millstream::store::{LogToLoad, Remembered};
 use millstream::sys::{Files, clock};
 use millstream::types::Uuid;
@@ -16,20 +16,6 @@ use std::fs;
 use std::io::Result;
 use std::path::{Path, PathBuf};
 use std::process::Command;
-
-const CONFIG: LogConfig = LogConfig {
-    segment_bytes: 1 << 20,
-    segment_ms: i64::MAX,
-    segment_jitter_ms: 0,
-    jitter_seed: 0,
-    index_interval_bytes: 4096,
-    index_bytes_max: 1 << 20,
-    compact: false,
-    producer_expiration_ms: i64::MAX,
-    flush_messages: i64::MAX,
-    recent_batches: 4,
-    index_cache_bytes: 1 << 20,
-};
 
 /// The real file system, on which a name leads to an entry in any case.
 struct CaseInsensitiveDisk;
@@ -80,7 +66,7 @@ fn log_does_not_open_in_the_directory_of_a_name_in_another_case() {
         let load = LogToLoad {
             directory: directory.path().join(name),
             topic: Uuid([id; 16]),
-            config: CONFIG,
+            config: LOG_CONFIG,
             remembered: Remembered::default(),
             is_replicated: false,
             cut: None,

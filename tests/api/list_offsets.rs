@@ -11,7 +11,7 @@ use millstream::wire::{
 
 const NEWEST: i16 = 11;
 
-fn request(topic: &Topic, partitions: &[(i32, i64)]) -> ListOffsetsRequest<'static> {
+pub fn request(topic: &Topic, partitions: &[(i32, i64)]) -> ListOffsetsRequest<'static> {
     ListOffsetsRequest {
         replica_id: -1,
         topics: vec![ListOffsetsTopic {

@@ -69,6 +69,7 @@ mod describe_share_group_offsets;
 mod describe_topic_partitions;
 mod describe_transactions;
 mod describe_user_scram_credentials;
+mod disks;
 mod dynamic_settings;
 mod elect_leaders;
 mod end_txn;

@@ -1,17 +1,13 @@
 //! Where leaders are: after restarts, in maintenance, and by `cluster elect`.
 
 use crate::broker::Broker;
-use crate::command_line::{Ran, run_at};
 use crate::members::until;
 use crate::three::Three;
+use crate::tiers_command::run;
 use crate::voters::Voters;
 use serde_json::{Value, json};
 
 const LEADERS_STAY: &str = "auto.leader.rebalance.enable=false";
-
-fn run(broker: &Broker, command: &str) -> Ran {
-    run_at(broker, &Vec::from_iter(command.split(' ')), b"")
-}
 
 fn document(broker: &Broker, command: &str) -> Value {
     let ran = run(broker, &format!("{command} --json"));

@@ -9,7 +9,8 @@ use millstream::wire::{
 
 const NEWEST: i16 = 13;
 
-fn by_name(names: &[&str], create: bool) -> MetadataRequest<'static> {
+/// Asks for these topics, and with `create` has those created that are missing.
+pub fn by_name(names: &[&str], create: bool) -> MetadataRequest<'static> {
     let topics = names.iter().map(|name| MetadataTopic {
         name: Some(name.to_string().into()),
         ..Default::default()
@@ -21,7 +22,14 @@ fn by_name(names: &[&str], create: bool) -> MetadataRequest<'static> {
     }
 }
 
-fn one(
+pub fn all_topics() -> MetadataRequest<'static> {
+    MetadataRequest {
+        topics: None,
+        ..Default::default()
+    }
+}
+
+pub fn one(
     client: &mut Client,
     version: i16,
     name: &str,

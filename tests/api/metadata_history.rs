@@ -2,15 +2,17 @@
 
 use crate::broker::{Broker, Directory, Topic, command, free_port, wait_until_closed};
 use crate::client::Client;
+use crate::describe_configs;
+use crate::disks::copy;
 use crate::members::until;
 use crate::records::batch;
 use crate::three::{partition, topic_on};
+use crate::voters::quorum_request;
 use millstream::metadata::{self, QuorumState, State};
 use millstream::types::Uuid;
 use millstream::wire::*;
 use std::fs;
 use std::path::PathBuf;
-use std::process::Command;
 
 const ADVICE: &str = "millstream cluster recover";
 
@@ -92,12 +94,7 @@ impl Nodes {
     fn back_up(&self, controller: Broker) -> (Directory, Broker) {
         controller.kill();
         let backup = Directory::new();
-        let copied = Command::new("cp")
-            .arg("-a")
-            .arg(self.controller_disk.data())
-            .arg(backup.path())
-            .status();
-        assert!(copied.expect("cp runs").success());
+        copy(&self.controller_disk.data(), backup.path());
         (backup, self.controller())
     }
 
@@ -180,14 +177,7 @@ fn a_controller_of_another_cluster_changes_nothing_and_gets_no_requests() {
     );
     assert_keeps_its_record(&broker, &topic);
 
-    let request = MetadataRequest {
-        topics: Some(vec![MetadataTopic {
-            name: Some("misplaced".into()),
-            ..Default::default()
-        }]),
-        allow_auto_topic_creation: true,
-        ..Default::default()
-    };
+    let request = crate::metadata::by_name(&["misplaced"], true);
     let _: MetadataResponse = broker.client().call(12, &request);
     let misplaced = Topic {
         name: "misplaced".into(),
@@ -364,12 +354,7 @@ fn a_healthy_controller_refuses_nothing_and_describes_observers_and_configs() {
         controller.said()
     );
     let mut client = Client::connect(nodes.port);
-    let request = DescribeQuorumRequest {
-        topics: vec![DescribeQuorumTopic {
-            topic_name: metadata::METADATA_TOPIC_NAME.into(),
-            partitions: vec![DescribeQuorumPartition::default()],
-        }],
-    };
+    let request = quorum_request();
     let response: DescribeQuorumResponse = client.call(2, &request);
     let [observer] = &response.topics[0].partitions[0].observers[..] else {
         panic!("{response:?}")
@@ -378,14 +363,7 @@ fn a_healthy_controller_refuses_nothing_and_describes_observers_and_configs() {
     assert_ne!(observer.replica_directory_id, Uuid::ZERO);
     assert!(observer.last_caught_up_timestamp > 0);
 
-    let request = DescribeConfigsRequest {
-        resources: vec![DescribeConfigsResource {
-            resource_type: metadata::Resource::BROKER,
-            resource_name: "1".into(),
-            configuration_keys: Some(vec!["node.id".into()]),
-        }],
-        ..Default::default()
-    };
+    let request = describe_configs::request(metadata::Resource::BROKER, "1", Some(&["node.id"]));
     let response: DescribeConfigsResponse = client.call(4, &request);
     assert_eq!(response.results[0].configs[0].value.as_deref(), Some("1"));
 }

@@ -3,15 +3,14 @@
 
 use crate::broker::{Broker, Directory, Topic};
 use crate::client::{Client, FETCH, PRODUCE, fetch_request, fetched, produce_request};
+use crate::delete_records;
 use crate::members::until;
 use crate::members::{HASTY, Member, all_loaded, subscription};
 use crate::records::{batch, batch_at, large, now_ms};
 use millstream::batch::Codec;
 use millstream::wire::{
     ApiVersionsRequest, ApiVersionsResponse, ConsumerProtocolAssignment, ConsumerProtocolTopic,
-    DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsResponse, DeleteRecordsTopic,
-    DeleteTopic, DeleteTopicsRequest, DeleteTopicsResponse, ErrorCode, FetchResponse,
-    ProduceResponse,
+    DeleteRecordsResponse, ErrorCode, FetchResponse, ProduceResponse,
 };
 use std::collections::BTreeMap;
 use std::io::{ErrorKind, Read, Write};
@@ -285,16 +284,7 @@ fn what_a_deleted_topic_had_stays_in_the_sums_and_not_under_its_name() {
     client.append(&topic, 0, batch(&["a"]));
     client.append(&topic, 1, batch(&["b"]));
     let sent = fetch_all(&mut client, &topic, &[(0, 0), (1, 0)]);
-    let request = DeleteTopicsRequest {
-        topics: vec![DeleteTopic {
-            name: Some("short-lived".into()),
-            ..Default::default()
-        }],
-        timeout_ms: 30_000,
-        ..Default::default()
-    };
-    let response: DeleteTopicsResponse<'_> = client.call(6, &request);
-    assert_eq!(response.responses[0].error_code, ErrorCode::NONE);
+    client.delete_topic("short-lived");
     // Twice, because the first page could have been the one that forgets.
     for _ in 0..2 {
         let samples = Samples::of(&broker);
@@ -466,16 +456,7 @@ fn groups_are_behind_by_records_and_by_time() {
     // What it has consumed is not behind any more; records that are deleted have no time.
     assert_eq!(member.commit(&topic, &[(0, 3), (2, 0)]), ErrorCode::NONE);
     client.append(&topic, 2, batch(&["a", "b"]));
-    let delete = DeleteRecordsRequest {
-        topics: vec![DeleteRecordsTopic {
-            name: "read".into(),
-            partitions: vec![DeleteRecordsPartition {
-                partition_index: 2,
-                offset: 1,
-            }],
-        }],
-        timeout_ms: 30_000,
-    };
+    let delete = delete_records::request("read", &[(2, 1)]);
     let _: DeleteRecordsResponse<'_> = client.call(2, &delete);
     let samples = Samples::of(&broker);
     let figure =

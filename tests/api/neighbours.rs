@@ -6,10 +6,7 @@ use crate::members::until;
 use crate::metrics::metric;
 use crate::records::{batch, large, sequenced};
 use crate::tiers_command::run;
-use millstream::wire::{
-    DeleteTopic, DeleteTopicsRequest, DeleteTopicsResponse, ErrorCode, ProduceResponse,
-    encode_request,
-};
+use millstream::wire::{ErrorCode, ProduceResponse, encode_request};
 use std::io::{self, BufRead, BufReader, Write};
 use std::net::TcpStream;
 use std::process::Child;
@@ -146,16 +143,7 @@ fn broker_starts_and_serves_while_nobody_reads_its_log() {
     until(|| TcpStream::connect(("127.0.0.1", port)).is_ok(), |it| *it);
     let mut client = Client::connect(port);
     crate::three::topic_on(&mut client, "t", &[1]);
-    let request = DeleteTopicsRequest {
-        topics: vec![DeleteTopic {
-            name: Some("t".into()),
-            ..Default::default()
-        }],
-        timeout_ms: 30_000,
-        ..Default::default()
-    };
-    let response: DeleteTopicsResponse<'_> = client.call(6, &request);
-    assert_eq!(response.responses[0].error_code, ErrorCode::NONE);
+    client.delete_topic("t");
 
     let (sender, receiver) = mpsc::channel();
     thread::spawn(move || {

@@ -1,8 +1,9 @@
 //! OffsetDelete: offsets of topics that nobody reads go, others stay.
 
-use crate::broker::{self, Broker, Topic};
+use crate::broker::{self, Topic};
 use crate::client::Client;
-use crate::members::{Member, commit, find, nowhere, offsets, subscription};
+use crate::describe_groups::client_of;
+use crate::members::{Member, commit, nowhere, offsets, subscription};
 use millstream::wire::{
     ErrorCode, OffsetDeletePartition, OffsetDeleteRequest, OffsetDeleteResponse, OffsetDeleteTopic,
 };
@@ -35,12 +36,6 @@ fn delete(client: &mut Client, group: &str, topics: &[(&Topic, &[i32])]) -> Dele
         partitions.collect()
     });
     Ok(topics.collect())
-}
-
-fn client_of(broker: &Broker) -> Client {
-    let mut client = broker.client();
-    assert_eq!(find(&mut client, "any"), ErrorCode::NONE);
-    client
 }
 
 #[test]

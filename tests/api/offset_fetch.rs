@@ -8,8 +8,7 @@ use crate::members::{
 };
 use millstream::types::Uuid;
 use millstream::wire::{
-    ApiKey, DeleteTopic, DeleteTopicsRequest, DeleteTopicsResponse, ErrorCode,
-    OffsetCommitResponse, OffsetFetchRequest, OffsetFetchResponse,
+    ApiKey, ErrorCode, OffsetCommitResponse, OffsetFetchRequest, OffsetFetchResponse,
 };
 
 /// The version in which topics go by id.
@@ -190,16 +189,7 @@ fn what_was_committed_for_a_topic_goes_with_it() {
         commit(&mut client, group, &topic, &[(0, 1), (2, 3)]);
         commit(&mut client, group, &other, &[(0, 5)]);
     }
-    let request = DeleteTopicsRequest {
-        topics: vec![DeleteTopic {
-            name: Some(topic.name.clone().into()),
-            ..Default::default()
-        }],
-        timeout_ms: 30_000,
-        ..Default::default()
-    };
-    let response: DeleteTopicsResponse = client.call(6, &request);
-    assert_eq!(response.responses[0].error_code, ErrorCode::NONE);
+    client.delete_topic(&topic.name);
     for group in ["fetch-deleted-a", "fetch-deleted-b"] {
         let gone = || offsets(&mut client, group, &topic, &[0, 1, 2]);
         until(gone, |offsets| offsets[..] == [-1, -1, -1]);

@@ -12,7 +12,7 @@ use millstream::wire::{
 
 const NEWEST: i16 = 4;
 
-fn ask(
+pub fn epoch_end(
     client: &mut Client,
     version: i16,
     topic: &str,
@@ -43,7 +43,7 @@ fn every_version_tells_the_end_of_the_current_epoch() {
     let mut client = broker.client();
     client.append(&topic, 0, batch(&["a", "b", "c"]));
     for version in versions(ApiKey::OFFSET_FOR_LEADER_EPOCH) {
-        let it = ask(&mut client, version, &topic.name, (0, 0, 0));
+        let it = epoch_end(&mut client, version, &topic.name, (0, 0, 0));
         assert_eq!(it.error_code, ErrorCode::NONE, "version {version}");
         assert_eq!((it.leader_epoch, it.end_offset), (0, 3));
     }
@@ -55,7 +55,7 @@ fn a_partition_that_is_not_there_is_unknown() {
     let topic = broker.topic("epochs-none", 1);
     let mut client = broker.client();
     for (name, partition) in [("epochs-nowhere", 0), (&*topic.name, 1), (&*topic.name, -1)] {
-        let it = ask(&mut client, NEWEST, name, (partition, -1, 0));
+        let it = epoch_end(&mut client, NEWEST, name, (partition, -1, 0));
         assert_eq!(it.error_code, ErrorCode::UNKNOWN_TOPIC_OR_PARTITION);
         assert_eq!((it.leader_epoch, it.end_offset), (-1, -1));
     }
@@ -72,7 +72,7 @@ fn a_follower_checks_the_leader_epoch_before_it_denies_being_the_leader() {
         (0, ErrorCode::NOT_LEADER_OR_FOLLOWER),
         (1, ErrorCode::UNKNOWN_LEADER_EPOCH),
     ] {
-        let end = ask(&mut follower, NEWEST, "t", (0, current_leader_epoch, 0));
+        let end = epoch_end(&mut follower, NEWEST, "t", (0, current_leader_epoch, 0));
         assert_eq!(end.error_code, expected, "{current_leader_epoch}");
         let request = ListOffsetsRequest {
             replica_id: -1,

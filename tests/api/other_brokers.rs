@@ -8,6 +8,7 @@ use crate::metrics::ask;
 use crate::records::{batch, large};
 use crate::settings::{BROKER, DELETE, TOPIC, alter, set};
 use crate::three::{self, reassign};
+use crate::voters::quorum_request;
 use millstream::metadata::versions;
 use millstream::types::Uuid;
 use millstream::wire::*;
@@ -170,15 +171,7 @@ fn a_broker_joins_leads_and_leaves_in_order() {
     let made = guest.partition(&topic);
     assert_eq!((made.leader_id, made.isr_nodes), (GUEST, vec![GUEST, 1]));
 
-    let quorum: DescribeQuorumResponse = guest.client.call(
-        2,
-        &DescribeQuorumRequest {
-            topics: vec![DescribeQuorumTopic {
-                topic_name: "__cluster_metadata".into(),
-                partitions: vec![DescribeQuorumPartition::default()],
-            }],
-        },
-    );
+    let quorum: DescribeQuorumResponse = guest.client.call(2, &quorum_request());
     let observers = &quorum.topics[0].partitions[0].observers;
     assert_eq!(observers.len(), 1);
     assert_eq!(observers[0].replica_id, GUEST);

@@ -9,6 +9,7 @@
 use crate::broker::{Broker, Directory, Topic};
 use crate::command_line::run_at;
 use crate::members::until;
+use crate::metadata;
 use crate::records::sequenced;
 use crate::released::{AGELESS, still_says, unpack};
 use crate::three::{Three, partition};
@@ -68,10 +69,7 @@ fn released_cluster_becomes_a_quorum_of_three() {
     voters.settings.push(LEADERS_STAY.into());
     voters.start(&[1, 2, 3]);
     voters.wait_for_voters(&[1, 2, 3]);
-    let request = MetadataRequest {
-        topics: None,
-        ..Default::default()
-    };
+    let request = metadata::all_topics();
     let is_replicated = |response: &MetadataResponse<'_>| {
         let mut partitions = response.topics.iter().flat_map(|topic| &topic.partitions);
         partitions.all(|partition| partition.isr_nodes.len() == partition.replica_nodes.len())
@@ -121,10 +119,7 @@ pub fn take_nodes(unpacked: &Directory) -> ([Directory; 3], Value) {
 }
 
 fn metadata(three: &Three, id: usize) -> MetadataResponse<'static> {
-    let request = MetadataRequest {
-        topics: None,
-        ..Default::default()
-    };
+    let request = metadata::all_topics();
     three.client(id).call(12, &request)
 }
 

@@ -9,6 +9,7 @@ use crate::broker::{BINARY, Topic, free_port};
 use crate::client::Client;
 use crate::command_line::{Ran, run_at};
 use crate::members::{self, until};
+use crate::metadata;
 use crate::released::AGELESS;
 use crate::released_cluster::{assert_serves, unpack_nodes};
 use crate::sasl::{drive, password};
@@ -77,10 +78,7 @@ impl Released {
     }
 
     fn metadata(&self, id: usize) -> MetadataResponse<'static> {
-        let request = MetadataRequest {
-            topics: None,
-            ..Default::default()
-        };
+        let request = metadata::all_topics();
         self.voters.client(id).call(12, &request)
     }
 

@@ -3,11 +3,13 @@
 mod manifests;
 mod recovery;
 
+use crate::alter_replica_log_dirs;
 use crate::broker::{Broker, Directory, Topic, free_port};
 use crate::client::Client;
 use crate::command_line::run_at;
 use crate::create_acls::{AUTHORIZER, create, topic_acl};
 use crate::delete_records::{delete, earliest};
+use crate::disks::flip;
 use crate::members::until;
 use crate::metrics::{metric, sum};
 use crate::records::{batch_at, builder, now_ms, seen, sequenced};
@@ -255,16 +257,7 @@ fn move_to_another_log_directory_keeps_the_remote_tier() {
         (directory.data(), other)
     };
     until(|| offsets(&from.join("t-0"), ".log"), |bases| *bases == [3]);
-    let request = AlterReplicaLogDirsRequest {
-        dirs: vec![AlterReplicaLogDir {
-            path: to.display().to_string().into(),
-            topics: vec![AlterReplicaLogDirTopic {
-                name: "t".into(),
-                partitions: vec![0],
-            }],
-        }],
-    };
-    let _: AlterReplicaLogDirsResponse = client.call(2, &request);
+    alter_replica_log_dirs::alter(&mut client, 2, to.to_str().unwrap(), "t", 0);
     until(|| from.join("t-0").exists(), |exists| !exists);
     read_all(&mut client, &topic, 1..4);
 
@@ -451,7 +444,7 @@ fn an_only_replica_uploads_what_is_intact_in_a_corrupt_segment() {
         fill(&mut client, &topic, 10);
         let path = broker.partition(&topic, 0).join("00000000000000000003.log");
         for position in cases[case].0 {
-            crate::remote_reads::flip(&path, *position);
+            flip(&path, *position, 2);
         }
         set(&mut client, TOPIC, &name, TIERED.0, "true");
         topic
@@ -531,7 +524,7 @@ fn a_corrupt_marker_holds_uploads_back() {
     assert_eq!(transactor.end(5, false), ErrorCode::NONE);
     until(|| fs::metadata(&path).unwrap().len(), |size| *size > marker);
     fill(&mut client, &topic, 4);
-    crate::remote_reads::flip(&path, marker + 70);
+    flip(&path, marker + 70, 2);
     set(&mut client, TOPIC, "t", TIERED.0, "true");
     let remedy = format!("`truncate -s {marker} '{}'`", path.display());
     let said = until(|| broker.said(), |said| said.contains(&remedy));

@@ -3,6 +3,8 @@
 use crate::broker::{Broker, Directory, Topic};
 use crate::client::{Client, FETCH, Fetched, fetch_request, fetched};
 use crate::delete_records::delete;
+use crate::disks::flip;
+use crate::list_offsets;
 use crate::members::until;
 use crate::metrics::metric;
 use crate::records::{batch, builder, now_ms, seen, values};
@@ -12,8 +14,7 @@ use millstream::types::Timestamp;
 use millstream::wire::*;
 use std::fs;
 use std::ops::Range;
-use std::os::unix::fs::FileExt;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::Command;
 
 /// Records of one segment, each in a batch of its own. With a cache of 1 MiB that is four chunks.
@@ -71,14 +72,7 @@ pub fn list_within(
     let request = ListOffsetsRequest {
         replica_id,
         timeout_ms,
-        topics: vec![ListOffsetsTopic {
-            name: topic.name.clone().into(),
-            partitions: vec![ListOffsetsPartition {
-                timestamp,
-                ..Default::default()
-            }],
-        }],
-        ..Default::default()
+        ..list_offsets::request(topic, &[(0, timestamp)])
     };
     let mut response: ListOffsetsResponse = client.call(11, &request);
     response.topics[0].partitions.remove(0)
@@ -213,12 +207,6 @@ impl Drop for Hanging {
         fs::rename(restored, &self.0).unwrap();
         drop(pipe);
     }
-}
-
-pub fn flip(path: &Path, position: u64) {
-    let byte = fs::read(path).unwrap()[position as usize];
-    let file = fs::File::options().write(true).open(path).unwrap();
-    file.write_all_at(&[byte ^ 2], position).unwrap();
 }
 
 pub fn batch_bytes() -> u64 {
@@ -396,8 +384,8 @@ fn damaged_objects_give_errors_and_no_wrong_record() {
     let mut tiered = Tiered::new(&[]);
     let size = batch_bytes();
     // A record; a base offset, which no CRC covers; the end of an object; a manifest.
-    flip(&tiered.object(0, ".log"), 3 * size + 500);
-    flip(&tiered.object(SEGMENT, ".log"), 3 * size + 7);
+    flip(&tiered.object(0, ".log"), 3 * size + 500, 2);
+    flip(&tiered.object(SEGMENT, ".log"), 3 * size + 7, 2);
     let log = fs::File::options()
         .write(true)
         .open(tiered.object(2 * SEGMENT, ".log"));
@@ -565,7 +553,7 @@ fn the_scrubber_repairs_the_only_replica_from_the_store() {
         .partition(&tiered.topic, 0)
         .join("00000000000000000000.log");
     let intact = fs::read(&path).unwrap();
-    flip(&path, 7 * batch_bytes() + 500);
+    flip(&path, 7 * batch_bytes() + 500, 2);
     until(
         || tiered.broker.said(),
         |log| log.contains("repaired offsets 7 to 7 of t-0 from tiered storage"),

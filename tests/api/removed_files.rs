@@ -2,6 +2,7 @@
 
 use crate::broker::{Broker, Directory, Topic, command};
 use crate::client::Client;
+use crate::disks::copy;
 use crate::findings::{await_cleared, await_finding, await_health};
 use crate::journal::{append_until_journaled, files_with};
 use crate::members::until;
@@ -420,8 +421,7 @@ fn tree(directory: &Path) -> Vec<(PathBuf, Option<Vec<u8>>)> {
 
 fn back_up(data: &Path) -> PathBuf {
     let backup = data.with_file_name("backup");
-    let copied = Command::new("cp").arg("-a").args([data, &backup]).status();
-    assert!(copied.unwrap().success());
+    copy(data, &backup);
     backup
 }
 

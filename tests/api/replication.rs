@@ -6,6 +6,7 @@ use crate::delete_records::{self, delete, earliest};
 use crate::members::{
     COMMIT, Member, all_loaded, commit_request, find, nowhere, offsets, the_error, until,
 };
+use crate::metadata;
 use crate::records::{batch, values};
 use crate::settings::{BROKER, TOPIC, set};
 use crate::three::{Three, reassign};
@@ -221,14 +222,7 @@ fn without_a_controller_an_unknown_topic_holds_no_connection_up() {
     let mut client = three.client(2);
     client.append(&topic, 0, batch(&["a"]));
     three.take(1).kill();
-    let request = MetadataRequest {
-        topics: Some(vec![MetadataTopic {
-            name: Some("unknown".into()),
-            ..Default::default()
-        }]),
-        allow_auto_topic_creation: true,
-        ..Default::default()
-    };
+    let request = metadata::by_name(&["unknown"], true);
     let began = Instant::now();
     for _ in 0..2 {
         let response: MetadataResponse = client.call(12, &request);

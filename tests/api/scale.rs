@@ -2,20 +2,15 @@
 
 use crate::broker::{Broker, Directory};
 use crate::client::{Client, FETCH, fetch_request, fetch_topic, fetched};
+use crate::metadata;
 use crate::records::{batch, values};
-use millstream::wire::{
-    ApiKey, DeleteTopic, DeleteTopicsRequest, DeleteTopicsResponse, ErrorCode, FetchResponse,
-    MetadataRequest, MetadataResponse,
-};
+use millstream::wire::{ApiKey, ErrorCode, FetchResponse, MetadataResponse};
 
 const TOPICS: usize = 10;
 const PARTITIONS: i32 = 1000;
 
 fn all_topics(client: &mut Client, version: i16) -> Vec<(String, usize)> {
-    let request = MetadataRequest {
-        topics: None,
-        ..Default::default()
-    };
+    let request = metadata::all_topics();
     let response: MetadataResponse = client.call(version, &request);
     let topics = response.topics.iter();
     topics
@@ -92,15 +87,7 @@ fn what_is_told_of_all_topics_is_never_older_than_the_answer_to_a_change() {
                 assert_eq!(all_topics(client, version), told);
             }
         }
-        let request = DeleteTopicsRequest {
-            topics: vec![DeleteTopic {
-                name: Some(topic.name.clone().into()),
-                topic_id: millstream::types::Uuid::ZERO,
-            }],
-            ..Default::default()
-        };
-        let response: DeleteTopicsResponse = changer.call(6, &request);
-        assert_eq!(response.responses[0].error_code, ErrorCode::NONE);
+        changer.delete_topic(&topic.name);
         for client in &mut clients {
             assert_eq!(all_topics(client, 12), []);
         }

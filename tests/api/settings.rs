@@ -2,10 +2,11 @@
 
 use crate::broker::{Broker, Directory};
 use crate::client::Client;
+use crate::describe_configs;
 use millstream::wire::{
-    DescribeConfigsRequest, DescribeConfigsResource, DescribeConfigsResponse, ErrorCode,
-    IncrementalAlterConfigsProperty, IncrementalAlterConfigsRequest,
-    IncrementalAlterConfigsResource, IncrementalAlterConfigsResponse,
+    DescribeConfigsResponse, ErrorCode, IncrementalAlterConfigsProperty,
+    IncrementalAlterConfigsRequest, IncrementalAlterConfigsResource,
+    IncrementalAlterConfigsResponse,
 };
 
 pub const TOPIC: i8 = 2;
@@ -74,14 +75,7 @@ pub fn described(
     name: &str,
     key: &str,
 ) -> Option<(Option<String>, i8)> {
-    let request = DescribeConfigsRequest {
-        resources: vec![DescribeConfigsResource {
-            resource_type: kind,
-            resource_name: name.to_string().into(),
-            configuration_keys: Some(vec![key.to_string().into()]),
-        }],
-        ..Default::default()
-    };
+    let request = describe_configs::request(kind, name, Some(&[key]));
     let response: DescribeConfigsResponse = client.call(4, &request);
     let it = response.results[0].configs.first()?;
     assert_eq!(it.name, key);

@@ -2,15 +2,12 @@
 
 use crate::broker::{BINARY, Broker, Directory};
 use crate::command_line::{Ran, Running, run_at};
+use crate::tiers_command::run;
 use serde_json::Value;
 use std::fs::File;
 use std::process::Command;
 
 const CONSUME: &str = "consume jobs --share-group workers";
-
-fn run(broker: &Broker, command: &str) -> Ran {
-    run_at(broker, &Vec::from_iter(command.split(' ')), b"")
-}
 
 /// A broker with the records a to e in one batch of `jobs`.
 fn start(directory: &Directory) -> Broker {

@@ -1,6 +1,7 @@
 //! Share groups on logs that are damaged or truncated: no record that a replica still has is given up.
 
 use crate::broker::{Broker, Directory, Topic};
+use crate::disks::flip;
 use crate::members::until;
 use crate::records::batch;
 use crate::share_sessions::{
@@ -14,17 +15,10 @@ use millstream_formats::internal::{
     ShareOffsetsRequestTopic,
 };
 use std::fs::{self, File};
-use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
 fn segment(broker: &Broker, topic: &Topic, base: i64) -> PathBuf {
     broker.partition(topic, 0).join(format!("{base:020}.log"))
-}
-
-fn flip(path: &Path, position: usize) {
-    let byte = fs::read(path).unwrap()[position] ^ 1;
-    let file = File::options().write(true).open(path).unwrap();
-    file.write_all_at(&[byte], position as u64).unwrap();
 }
 
 fn keep_first_batch(path: &Path) {
@@ -70,7 +64,7 @@ fn corrupt_batches_are_repaired_before_their_first_delivery() {
     (0..9).for_each(|_| _ = three.client(2).append(&topic, 0, batch(&["a"; 3])));
     // A value, base offset 9 to 8, and base offset 18 to 19.
     for position in [2 * size - 2, 3 * size + 7, 6 * size + 7] {
-        flip(&segment(three.broker(2), &topic, 0), position);
+        flip(&segment(three.broker(2), &topic, 0), position as u64, 1);
     }
     let mut member = ShareMember::new(three.broker(2), &topic, 1, "m");
     for first in (0..27).step_by(3) {
@@ -107,7 +101,7 @@ fn records_are_given_up_only_if_their_delivery_was_intact() {
         }
         let expected = (vec![(offset, offset, attempt)], vec![offset]);
         assert_eq!(take_eventually(&mut member, 1), expected);
-        flip(&path, offset as usize * size + position);
+        flip(&path, (offset as usize * size + position) as u64, 1);
         let is_intact = || three.log(2, &topic) == three.log(3, &topic);
         if is_repaired {
             initialize(three.broker(2), "other", &topic, 0, 1, offset);
@@ -133,7 +127,11 @@ fn a_corrupt_batch_without_a_copy_stops_the_queue_until_it_is_reset() {
     let broker = start(&directory, &[]);
     let topic = queue(&broker, "q", 1, &[]);
     (0..3).for_each(|_| _ = broker.client().append(&topic, 0, batch(&["a"])));
-    flip(&segment(&broker, &topic, 0), 2 * batch(&["a"]).len() - 2);
+    flip(
+        &segment(&broker, &topic, 0),
+        2 * batch(&["a"]).len() as u64 - 2,
+        1,
+    );
     let mut member = ShareMember::new(&broker, &topic, 1, "m");
     assert_eq!(member.take(3), [(0, 0, 1)]);
     member.acknowledge(&[(0, 0, &[ACCEPT])]);

@@ -3,6 +3,7 @@
 use crate::broker::{Broker, Directory, Topic};
 use crate::client::Client;
 use crate::members::{FIND, until};
+use crate::metadata;
 use crate::transactor::is_final;
 use millstream::batch::{HEADER_BYTES, records, scan};
 use millstream::types::Uuid;
@@ -209,14 +210,7 @@ impl SharePartition {
 }
 
 pub fn state_topic(client: &mut Client) -> (Topic, MetadataTopicResponse<'static>) {
-    let request = MetadataRequest {
-        topics: Some(vec![MetadataTopic {
-            name: Some(STATE_TOPIC.into()),
-            ..Default::default()
-        }]),
-        allow_auto_topic_creation: false,
-        ..Default::default()
-    };
+    let request = metadata::by_name(&[STATE_TOPIC], false);
     let mut response: MetadataResponse = client.call(12, &request);
     let described = response.topics.remove(0);
     let topic = Topic {

@@ -3,9 +3,11 @@
 //! A broker writes staged records to their segments after a pause of 200 ms, which a busy machine may cause at any time.
 //! So a test repeats its step until the segment has lacked the records throughout.
 
+use crate::alter_replica_log_dirs;
 use crate::broker::{BINARY, Broker, Directory, Topic};
 use crate::client::{Client, PRODUCE, produce_request};
 use crate::command_line::{Ran, run_at};
+use crate::disks;
 use crate::journal::{files_with, open_streams};
 use crate::members::until;
 use crate::metrics::ask;
@@ -14,11 +16,7 @@ use crate::share_sessions::{self, ShareMember};
 use crate::three::Three;
 use crate::{delete_records, list_offsets};
 use millstream::batch::Codec;
-use millstream::wire::{
-    AlterReplicaLogDir, AlterReplicaLogDirTopic, AlterReplicaLogDirsRequest,
-    AlterReplicaLogDirsResponse, DeleteTopicsRequest, DeleteTopicsResponse, ErrorCode,
-    ProduceResponse,
-};
+use millstream::wire::{ErrorCode, ProduceResponse};
 use serde_json::Value;
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -300,9 +298,7 @@ fn quarantine_export_includes_staged_records() {
 fn copy_of_a_killed_brokers_directory_has_every_record() {
     let (directory, mut writer) = killed_with_staged_records();
     let copy = Directory::new();
-    let mut cp = Command::new("cp");
-    cp.arg("-a").arg(directory.data()).arg(copy.data());
-    assert!(cp.status().unwrap().success());
+    disks::copy(&directory.data(), &copy.data());
     let said = log(&["verify"], &copy.data().join("t-0")).ok();
     let records = format!("records {},", writer.end());
     assert!(said.contains(&records), "{said}");
@@ -494,12 +490,7 @@ fn recreated_topic_gets_no_staged_record_of_the_deleted_one() {
     let mut deleted = Writer::new(&broker, broker.topic("t", 1));
     deleted.stage();
     (0..50).for_each(|_| deleted.append());
-    let request = DeleteTopicsRequest {
-        topic_names: vec!["t".into()],
-        ..Default::default()
-    };
-    let response: DeleteTopicsResponse = deleted.client.call(5, &request);
-    assert_eq!(response.responses[0].error_code, ErrorCode::NONE);
+    deleted.client.delete_topic("t");
     let mut writer = Writer::new(&broker, broker.topic("t", 1));
     writer.assert_survives_kill(broker, || start(&directory), 0);
     let segment = fs::read(writer.directory.join(SEGMENT)).unwrap();
@@ -522,21 +513,10 @@ fn staged_records_move_to_another_log_directory() {
     let partitions = log_dirs.each_ref().map(|it| it.join("t-0"));
     let from = usize::from(partitions[1].exists());
     writer.directory.clone_from(&partitions[from]);
-    let request = AlterReplicaLogDirsRequest {
-        dirs: vec![AlterReplicaLogDir {
-            path: log_dirs[1 - from].display().to_string().into(),
-            topics: vec![AlterReplicaLogDirTopic {
-                name: "t".into(),
-                partitions: vec![0],
-            }],
-        }],
-    };
+    let target = log_dirs[1 - from].to_str().unwrap();
     writer.stage();
-    let response: AlterReplicaLogDirsResponse = writer.client.call(2, &request);
-    assert_eq!(
-        response.results[0].partitions[0].error_code,
-        ErrorCode::NONE
-    );
+    let moved = alter_replica_log_dirs::alter(&mut writer.client, 2, target, "t", 0);
+    assert_eq!(moved, ErrorCode::NONE);
     writer.directory.clone_from(&partitions[1 - from]);
     until(|| writer.directory.exists(), |has_moved| *has_moved);
     writer.assert_served_from(0);

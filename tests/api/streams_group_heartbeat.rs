@@ -5,9 +5,11 @@ use crate::client::versions;
 use crate::command_line::run_at;
 use crate::consumers::Consumer;
 use crate::members::{Member, commit, commit_request, fetch_request, offsets, the_error, until};
+use crate::metadata;
 use crate::settings::{BROKER, GROUP, TOPIC, set, value};
 use crate::streams_members::*;
 use crate::transactor::Transactor;
+use crate::update_features;
 use millstream::wire::*;
 use millstream_formats::internal::*;
 
@@ -24,10 +26,7 @@ fn detail(response: &StreamsGroupHeartbeatResponse) -> &str {
 }
 
 fn partition_count(broker: &Broker, topic: &str) -> usize {
-    let request = MetadataRequest {
-        topics: None,
-        ..Default::default()
-    };
+    let request = metadata::all_topics();
     let response: MetadataResponse = broker.client().call(12, &request);
     let mut topics = response.topics.iter();
     let found = topics.find(|it| it.name.as_deref() == Some(topic));
@@ -714,15 +713,7 @@ fn feature_level_and_protocol_list_turn_streams_groups_off() {
         let protocols = ["group.coordinator.rebalance.protocols=classic,consumer"];
         let broker = start(&directory, if by_feature { &[] } else { &protocols });
         if by_feature {
-            let request = UpdateFeaturesRequest {
-                feature_updates: vec![FeatureUpdate {
-                    feature: "streams.version".into(),
-                    max_version_level: 0,
-                    upgrade_type: 2,
-                    ..Default::default()
-                }],
-                ..Default::default()
-            };
+            let request = update_features::update("streams.version", 0, 2);
             let response: UpdateFeaturesResponse = broker.client().call(2, &request);
             assert_eq!(response.error_code, OK);
         }

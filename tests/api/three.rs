@@ -1,9 +1,11 @@
 //! A cluster of three real brokers, the first of which is their controller, and requests about replicas.
 
+use crate::alter_partition_reassignments;
 use crate::broker::{Broker, Directory, Topic, free_port, wait_until_closed};
 use crate::client::Client;
 use crate::command_line::{Ran, run_at};
 use crate::members::until;
+use crate::metadata;
 use millstream::wire::*;
 
 /// Brokers 1 to 3, in racks of their own and with two shards each. Silence is allowed for an hour: the controller fences
@@ -182,30 +184,14 @@ pub fn topic_on(client: &mut Client, name: &str, replicas: &[i32]) -> Topic {
 
 /// The first partition of a topic, if that broker knows it.
 pub fn partition(client: &mut Client, topic: &Topic) -> Option<MetadataPartitionResponse> {
-    let request = MetadataRequest {
-        topics: Some(vec![MetadataTopic {
-            name: Some(topic.name.clone().into()),
-            ..Default::default()
-        }]),
-        allow_auto_topic_creation: false,
-        ..Default::default()
-    };
+    let request = metadata::by_name(&[&topic.name], false);
     let response: MetadataResponse = client.call(12, &request);
     response.topics[0].partitions.first().cloned()
 }
 
 /// Moves the first partition of a topic, or calls its move off.
 pub fn reassign(client: &mut Client, topic: &Topic, replicas: Option<&[i32]>) -> ErrorCode {
-    let request = AlterPartitionReassignmentsRequest {
-        topics: vec![ReassignableTopic {
-            name: topic.name.clone().into(),
-            partitions: vec![ReassignablePartition {
-                partition_index: 0,
-                replicas: replicas.map(<[i32]>::to_vec),
-            }],
-        }],
-        ..Default::default()
-    };
+    let request = alter_partition_reassignments::request(&topic.name, 0, replicas);
     let response: AlterPartitionReassignmentsResponse<'_> = client.call(0, &request);
     response.responses[0].partitions[0].error_code
 }

@@ -3,7 +3,9 @@
 use crate::broker::{self, Broker, Directory, Topic};
 use crate::client::Client;
 use crate::command_line::run_at;
+use crate::list_offsets;
 use crate::members::until;
+use crate::metadata;
 use crate::metadata_log::tree;
 use crate::records::{batch, builder, large, now_ms, values};
 use crate::settings::{BROKER, DELETE, SET, TOPIC, alter, described, set, value};
@@ -50,19 +52,7 @@ fn refusal(directory: &Directory, settings: &[&str]) -> String {
 }
 
 fn last_tiered_offset(client: &mut Client, topic: &Topic) -> i64 {
-    let partition = ListOffsetsPartition {
-        timestamp: LATEST_TIERED,
-        ..Default::default()
-    };
-    let topics = vec![ListOffsetsTopic {
-        name: topic.name.clone().into(),
-        partitions: vec![partition],
-    }];
-    let request = ListOffsetsRequest {
-        replica_id: -1,
-        topics,
-        ..Default::default()
-    };
+    let request = list_offsets::request(topic, &[(0, LATEST_TIERED)]);
     client.call::<ListOffsetsResponse>(9, &request).topics[0].partitions[0].offset
 }
 
@@ -77,10 +67,7 @@ fn upload(client: &mut Client, topic: &Topic) {
 }
 
 fn metadata_topic(client: &mut Client) -> (Topic, MetadataPartitionResponse) {
-    let request = MetadataRequest {
-        topics: None,
-        ..Default::default()
-    };
+    let request = metadata::all_topics();
     let find = || {
         let topics = client.call::<MetadataResponse>(12, &request).topics;
         topics

@@ -4,6 +4,7 @@ use crate::broker::{Broker, Directory, Topic};
 use crate::client::{FETCH, fetch_request};
 use crate::command_line::{Ran, run_at};
 use crate::members::until;
+use crate::metadata;
 use crate::records::{batch, sequenced};
 use crate::settings::{TOPIC, set};
 use crate::three::{Three, partition};
@@ -143,10 +144,7 @@ fn consume(broker: &Broker, arguments: &str) -> String {
 }
 
 fn existing(broker: &Broker, name: &str) -> Topic {
-    let request = millstream::wire::MetadataRequest {
-        topics: None,
-        ..Default::default()
-    };
+    let request = metadata::all_topics();
     let response: millstream::wire::MetadataResponse = broker.client().call(12, &request);
     let topic = response
         .topics

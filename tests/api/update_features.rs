@@ -11,7 +11,7 @@ const NEWEST: i16 = 2;
 const UP: i8 = 1;
 const SAFE_DOWN: i8 = 2;
 
-fn update(feature: &str, level: i16, upgrade_type: i8) -> UpdateFeaturesRequest<'static> {
+pub fn update(feature: &str, level: i16, upgrade_type: i8) -> UpdateFeaturesRequest<'static> {
     UpdateFeaturesRequest {
         feature_updates: vec![FeatureUpdate {
             feature: feature.to_string().into(),

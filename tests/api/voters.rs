@@ -6,11 +6,13 @@ use crate::alter_client_quotas::set;
 use crate::broker::{Broker, Directory, Topic, command, free_port, wait_until_closed};
 use crate::client::Client;
 use crate::create_acls::topic_acl;
+use crate::describe_quorum;
+use crate::disks::copy;
 use crate::findings::{await_finding, await_health};
 use crate::members::until;
 use crate::metrics::ask;
 use crate::records::{batch, values};
-use crate::recover::nodes::{copy, from_directory, recover};
+use crate::recover::nodes::{from_directory, recover};
 use crate::sasl::{drive, password, upsertion};
 use crate::three::{partition, topic_request};
 use crate::tiers_command::run;
@@ -220,10 +222,7 @@ impl Voters {
             matches!(error, ErrorCode::NONE | ErrorCode::TOPIC_ALREADY_EXISTS),
             "{response:?}"
         );
-        let request = MetadataRequest {
-            topics: None,
-            ..Default::default()
-        };
+        let request = crate::metadata::all_topics();
         let find = || {
             let response: MetadataResponse<'_> = self.client(asked).call(12, &request);
             let mut topics = response.topics.into_iter();
@@ -275,13 +274,8 @@ impl Voters {
     }
 }
 
-fn quorum_request() -> DescribeQuorumRequest<'static> {
-    DescribeQuorumRequest {
-        topics: vec![DescribeQuorumTopic {
-            topic_name: "__cluster_metadata".into(),
-            partitions: vec![DescribeQuorumPartition::default()],
-        }],
-    }
+pub fn quorum_request() -> DescribeQuorumRequest<'static> {
+    describe_quorum::request("__cluster_metadata", 0)
 }
 
 /// The other two of three.

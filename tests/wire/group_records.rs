@@ -2,6 +2,7 @@
 
 use crate::allocation::bytes_allocated_by;
 use crate::generate::{self, Random};
+use crate::records::unhex;
 use crate::subjects::{GROUP_RECORDS, SHARE_RECORDS, STREAMS_RECORDS, SUBJECTS, Subject};
 use millstream::types::Uuid;
 use millstream::wire::*;
@@ -468,10 +469,4 @@ fn known<'a>(key: &'a [u8], value: Option<&'a [u8]>) -> GroupRecord<'a> {
         Ok(GroupLogRecord::Known(record)) => record,
         other => panic!("{other:?} of {key:02x?} {value:02x?}"),
     }
-}
-
-fn unhex(text: &str) -> Vec<u8> {
-    (0..text.len() / 2)
-        .map(|at| u8::from_str_radix(&text[2 * at..2 * at + 2], 16).unwrap())
-        .collect()
 }

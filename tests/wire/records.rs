@@ -253,7 +253,7 @@ fn records_that_kafka_wrote_are_read_and_written_again_byte_for_byte() {
     );
 }
 
-fn unhex(text: &str) -> Vec<u8> {
+pub fn unhex(text: &str) -> Vec<u8> {
     (0..text.len() / 2)
         .map(|at| u8::from_str_radix(&text[2 * at..2 * at + 2], 16).unwrap())
         .collect()

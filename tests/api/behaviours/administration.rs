@@ -2,12 +2,13 @@
 
 use crate::broker::{self, Broker, Directory};
 use crate::client::{Client, versions};
+use crate::metadata::{all_topics, by_name, one};
 use crate::settings::{APPEND, BROKER, SET, SUBTRACT, TOPIC, alter, value};
 use millstream::wire::{
     ApiKey, CreatePartitionsRequest, CreatePartitionsResponse, CreatePartitionsTopic, CreateTopic,
     CreateTopicsRequest, CreateTopicsResponse, DescribeClusterRequest, DescribeClusterResponse,
     DescribeConfigsRequest, DescribeConfigsResource, DescribeConfigsResponse, ErrorCode,
-    MetadataRequest, MetadataResponse, MetadataTopic, MetadataTopicResponse,
+    MetadataRequest, MetadataResponse,
 };
 use std::collections::BTreeSet;
 
@@ -43,31 +44,6 @@ fn behaviour_24_controller_id_is_the_id_of_a_live_broker() {
     }
 }
 
-fn by_name(names: &[&str], create: bool) -> MetadataRequest<'static> {
-    let topics = names.iter().map(|name| MetadataTopic {
-        name: Some(name.to_string().into()),
-        ..Default::default()
-    });
-    MetadataRequest {
-        topics: Some(topics.collect()),
-        allow_auto_topic_creation: create,
-        ..Default::default()
-    }
-}
-
-fn one(
-    client: &mut Client,
-    version: i16,
-    name: &str,
-    create: bool,
-) -> MetadataTopicResponse<'static> {
-    let mut response: MetadataResponse = client.call(version, &by_name(&[name], create));
-    assert_eq!(response.topics.len(), 1);
-    let topic = response.topics.remove(0);
-    assert_eq!(topic.name.as_deref(), Some(name));
-    topic
-}
-
 #[test]
 fn behaviour_25_a_null_topic_list_asks_for_all_and_an_empty_one_for_none_but_in_v0_for_all() {
     let broker = broker::shared();
@@ -79,10 +55,7 @@ fn behaviour_25_a_null_topic_list_asks_for_all_and_an_empty_one_for_none_but_in_
             .map(|name| name.expect("a name").into_owned())
             .collect()
     };
-    let all = MetadataRequest {
-        topics: None,
-        ..Default::default()
-    };
+    let all = all_topics();
     let none = MetadataRequest {
         topics: Some(Vec::new()),
         ..Default::default()

@@ -3,14 +3,15 @@
 use super::left_behind::{self, plain, time_of};
 use crate::broker::{self, Broker, Directory, Topic};
 use crate::client::{Client, FETCH, PRODUCE, fetch_request, produce_request, versions};
+use crate::list_offsets;
+use crate::metadata;
+use crate::offset_for_leader_epoch::epoch_end;
 use crate::records::{batch, batch_at, now_ms, placed};
 use millstream::batch::Codec;
 use millstream::types::Uuid;
 use millstream::wire::{
-    ApiKey, EpochEndOffset, ErrorCode, FetchResponse, ListOffsetsPartition,
-    ListOffsetsPartitionResponse, ListOffsetsRequest, ListOffsetsResponse, ListOffsetsTopic,
-    MetadataRequest, MetadataResponse, MetadataTopic, OffsetForLeaderEpochRequest,
-    OffsetForLeaderEpochResponse, OffsetForLeaderPartition, OffsetForLeaderTopic, ProduceResponse,
+    ApiKey, ErrorCode, FetchResponse, ListOffsetsPartitionResponse, ListOffsetsRequest,
+    ListOffsetsResponse, MetadataResponse, ProduceResponse,
 };
 
 const NEWEST: i16 = 11;
@@ -24,16 +25,8 @@ pub fn list(
     timestamp: i64,
 ) -> ListOffsetsPartitionResponse {
     let request = ListOffsetsRequest {
-        replica_id: -1,
         isolation_level,
-        topics: vec![ListOffsetsTopic {
-            name: topic.name.clone().into(),
-            partitions: vec![ListOffsetsPartition {
-                timestamp,
-                ..Default::default()
-            }],
-        }],
-        ..Default::default()
+        ..list_offsets::request(topic, &[(0, timestamp)])
     };
     let mut response: ListOffsetsResponse = client.call(version, &request);
     response.topics[0].partitions.remove(0)
@@ -131,13 +124,7 @@ fn behaviour_21_an_unknown_leader_epoch_is_minus_1_and_never_0() {
         }
     }
     for version in versions(ApiKey::METADATA) {
-        let request = MetadataRequest {
-            topics: Some(vec![MetadataTopic {
-                name: Some(topic.name.clone().into()),
-                ..Default::default()
-            }]),
-            ..Default::default()
-        };
+        let request = metadata::by_name(&[&topic.name], true);
         let response: MetadataResponse = client.call(version, &request);
         let epoch = response.topics[0].partitions[0].leader_epoch;
         // Until version 7 there is no room for it. This is the second start, so it is not 0.
@@ -148,27 +135,6 @@ fn behaviour_21_an_unknown_leader_epoch_is_minus_1_and_never_0() {
     assert!(header.leader_epoch.0 > 0, "what was written now has one");
     assert_eq!((PRODUCE, FETCH), (13, 18), "all versions were looked at");
     broker.stop();
-}
-
-fn epoch_end(
-    client: &mut Client,
-    version: i16,
-    topic: &str,
-    (partition, current, epoch): (i32, i32, i32),
-) -> EpochEndOffset {
-    let request = OffsetForLeaderEpochRequest {
-        replica_id: -1,
-        topics: vec![OffsetForLeaderTopic {
-            topic: topic.to_string().into(),
-            partitions: vec![OffsetForLeaderPartition {
-                partition,
-                current_leader_epoch: current,
-                leader_epoch: epoch,
-            }],
-        }],
-    };
-    let mut response: OffsetForLeaderEpochResponse = client.call(version, &request);
-    response.topics[0].partitions.remove(0)
 }
 
 /// A broker that does not lead the partition, or does not have it, knows nothing of its epochs; with

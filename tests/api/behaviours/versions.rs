@@ -1,23 +1,13 @@
 //! Behaviours 1 to 4: what a client learns of versions before it knows anything else.
 
+use crate::api_versions::request;
 use crate::broker::{self, Broker, Directory};
 use crate::client::{Client, versions};
 use crate::records::{batch, batch_in, values};
+use crate::update_features;
 use millstream::api::APIS;
 use millstream::batch::Codec;
-use millstream::wire::{
-    ApiKey, ApiVersionsRequest, ApiVersionsResponse, ErrorCode, FeatureUpdate,
-    UpdateFeaturesRequest, UpdateFeaturesResponse,
-};
-
-fn request(version: i16) -> ApiVersionsRequest<'static> {
-    let named = |name: &'static str| if version >= 3 { name.into() } else { "".into() };
-    ApiVersionsRequest {
-        client_software_name: named("tests"),
-        client_software_version: named("1.0"),
-        ..Default::default()
-    }
-}
+use millstream::wire::{ApiKey, ApiVersionsResponse, ErrorCode, UpdateFeaturesResponse};
 
 /// The versions of Produce that are advertised.
 fn produce(response: &ApiVersionsResponse<'_>) -> (i16, i16) {
@@ -104,15 +94,7 @@ fn behaviour_04_produce_v12_is_advertised_only_with_finalized_transaction_versio
     const FEATURE: &str = "transaction.version";
     assert_eq!(level_and_last_produce(&mut client, FEATURE), (2, 13));
     for (level, upgrade_type, last) in [(1, 2, 11), (0, 2, 11), (2, 1, 13)] {
-        let update = UpdateFeaturesRequest {
-            feature_updates: vec![FeatureUpdate {
-                feature: FEATURE.into(),
-                max_version_level: level,
-                upgrade_type,
-                ..Default::default()
-            }],
-            ..Default::default()
-        };
+        let update = update_features::update(FEATURE, level, upgrade_type);
         let response: UpdateFeaturesResponse = client.call(2, &update);
         assert_eq!(response.error_code, ErrorCode::NONE);
         // A client that connects now. Version 0 tells no features, but the same versions.

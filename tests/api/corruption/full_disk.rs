@@ -3,67 +3,24 @@
 use super::transactions::fill_with_transactions;
 use super::{SEGMENT_BYTES, segments};
 use crate::broker::{Broker, Directory};
+use crate::disks::{Call, HookedDisk, LOG_CONFIG};
 use crate::members::until;
 use crate::write_txn_markers::{UNVERIFIED, aborted, read_committed};
-use millstream::io::{Disk, Entry, File, FileInfo, OpenMode, Space};
-use millstream::log::LogConfig;
+use millstream::io::Disk;
 use millstream::store::open_partition;
 use millstream::sys::{Files, clock};
 use millstream::types::Offset;
 use std::fs;
-use std::io::{ErrorKind, Result};
-use std::path::Path;
-
-const CONFIG: LogConfig = LogConfig {
-    segment_bytes: 1 << 20,
-    segment_ms: i64::MAX,
-    segment_jitter_ms: 0,
-    jitter_seed: 0,
-    index_interval_bytes: 4096,
-    index_bytes_max: 1 << 20,
-    compact: false,
-    producer_expiration_ms: i64::MAX,
-    flush_messages: i64::MAX,
-    recent_batches: 4,
-    index_cache_bytes: 1 << 20,
-};
+use std::io::ErrorKind;
 
 /// The real file system, on which no file gets another block.
-struct FullDisk;
-
-macro_rules! forward {
-    ($($name:ident($($argument:ident: $type:ty),*) -> $result:ty;)*) => {$(
-        fn $name(&self, $($argument: $type),*) -> Result<$result> {
-            Files.$name($($argument),*)
+fn full_disk() -> impl Disk {
+    HookedDisk::new(|call| match call {
+        Call::Write { file, end } if end > Files.info(file)?.length.next_multiple_of(4096) => {
+            Err(ErrorKind::StorageFull.into())
         }
-    )*};
-}
-
-impl Disk for FullDisk {
-    forward! {
-        open(path: &Path, mode: OpenMode) -> File;
-        read_at(file: &File, position: u64, into: &mut [u8]) -> usize;
-        info(file: &File) -> FileInfo;
-        truncate(file: &File, length: u64) -> ();
-        allocate(file: &File, length: u64) -> ();
-        set_modified(file: &File, modified_ms: i64) -> ();
-        sync(file: &File) -> ();
-        sync_directory(path: &Path) -> ();
-        rename(from: &Path, to: &Path) -> ();
-        unlink(path: &Path) -> ();
-        create_directory(path: &Path) -> ();
-        remove_directory(path: &Path) -> ();
-        list(path: &Path) -> Vec<Entry>;
-        space(path: &Path) -> Space;
-        lock(path: &Path) -> File;
-    }
-
-    fn write_at(&self, file: &File, position: u64, bytes: &[u8]) -> Result<usize> {
-        if position + bytes.len() as u64 > Files.info(file)?.length.next_multiple_of(4096) {
-            return Err(ErrorKind::StorageFull.into());
-        }
-        Files.write_at(file, position, bytes)
-    }
+        _ => Ok(()),
+    })
 }
 
 #[test]
@@ -81,9 +38,9 @@ fn a_full_disk_erases_no_abort_whose_marker_is_lost() {
         lost.iter().for_each(|path| fs::remove_file(path).unwrap());
         let (partition, zero) = (lost[0].parent().unwrap(), Offset(0));
         let opened = open_partition(
-            &FullDisk,
+            &full_disk(),
             partition,
-            CONFIG,
+            LOG_CONFIG,
             zero,
             zero,
             false,

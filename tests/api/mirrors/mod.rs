@@ -12,9 +12,10 @@ use crate::broker::{Broker, Directory, Topic, free_port, wait_until_closed};
 use crate::client::Client;
 use crate::command_line::{Ran, run_at};
 use crate::members::{all_loaded, find, offsets, until};
+use crate::metadata;
 use crate::records::{batch, builder, now_ms};
 use millstream::types::Timestamp;
-use millstream::wire::{ErrorCode, MetadataRequest, MetadataResponse};
+use millstream::wire::{ErrorCode, MetadataResponse};
 use serde_json::Value;
 use std::process::Command;
 
@@ -102,10 +103,7 @@ impl Site {
 
     /// Waits for the topic, which has an id of its own in each cluster.
     fn topic(&self, name: &str) -> Topic {
-        let request = MetadataRequest {
-            topics: None,
-            ..Default::default()
-        };
+        let request = metadata::all_topics();
         let find = || {
             let response: MetadataResponse = self.client().call(12, &request);
             let mut topics = response.topics.iter();

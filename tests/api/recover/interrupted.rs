@@ -1,13 +1,13 @@
 //! A recovery that dies after any number of disk operations is completed by running the command again.
 
-use super::nodes::{Nodes, copy, files, from_directory, recover};
+use super::nodes::{Nodes, files, from_directory, recover};
 use crate::broker::{Broker, Directory};
+use crate::disks::{HookedDisk, copy};
 use millstream::config::{self, Machine, Outside};
-use millstream::io::{Disk, Entry, File, FileInfo, OpenMode, Space};
+use millstream::io::Disk;
 use millstream::recover::{Options, plan, read_directory};
 use millstream::sys::{Files, clock};
-use std::io::{Error, Result};
-use std::path::Path;
+use std::io::Error;
 use std::sync::atomic::{AtomicI64, Ordering};
 
 const MACHINE: Machine = Machine {
@@ -17,42 +17,14 @@ const MACHINE: Machine = Machine {
 };
 
 /// The real file system, until that many operations have been performed.
-struct DyingDisk(AtomicI64);
-
-macro_rules! forward {
-    ($($name:ident($($argument:ident: $type:ty),*) -> $result:ty;)*) => {$(
-        fn $name(&self, $($argument: $type),*) -> Result<$result> {
-            if self.0.fetch_sub(1, Ordering::Relaxed) <= 0 {
-                return Err(Error::other("the process has died"));
-            }
-            Files.$name($($argument),*)
+fn dying_disk(operations: i64) -> impl Disk {
+    let remaining = AtomicI64::new(operations);
+    HookedDisk::new(move |_| {
+        if remaining.fetch_sub(1, Ordering::Relaxed) <= 0 {
+            return Err(Error::other("the process has died"));
         }
-    )*};
-}
-
-impl Disk for DyingDisk {
-    forward! {
-        open(path: &Path, mode: OpenMode) -> File;
-        read_at(file: &File, position: u64, into: &mut [u8]) -> usize;
-        write_at(file: &File, position: u64, bytes: &[u8]) -> usize;
-        info(file: &File) -> FileInfo;
-        truncate(file: &File, length: u64) -> ();
-        allocate(file: &File, length: u64) -> ();
-        set_modified(file: &File, modified_ms: i64) -> ();
-        sync(file: &File) -> ();
-        sync_directory(path: &Path) -> ();
-        rename(from: &Path, to: &Path) -> ();
-        unlink(path: &Path) -> ();
-        create_directory(path: &Path) -> ();
-        remove_directory(path: &Path) -> ();
-        list(path: &Path) -> Vec<Entry>;
-        space(path: &Path) -> Space;
-    }
-
-    /// A real lock would live on in a child process that another test is just starting.
-    fn lock(&self, path: &Path) -> Result<File> {
-        self.open(path, OpenMode::Create)
-    }
+        Ok(())
+    })
 }
 
 #[test]
@@ -80,8 +52,8 @@ fn an_interrupted_recovery_can_be_repeated() {
             seed: 1,
             force: false,
         };
-        let planned = plan(&config, &DyingDisk(i64::MAX.into()), &sources, options).unwrap();
-        let is_complete = planned.execute(&DyingDisk(operations.into())).is_ok();
+        let planned = plan(&config, &dying_disk(i64::MAX), &sources, options).unwrap();
+        let is_complete = planned.execute(&dying_disk(operations)).is_ok();
 
         let again = recover(&data, &nodes.settings(1), &[&two, &three, "--execute"]);
         assert!(

@@ -8,6 +8,7 @@ mod outdated;
 use crate::broker::{Broker, Directory, Topic, command, free_port};
 use crate::client::{Client, PRODUCE, produce_request};
 use crate::command_line::run_at;
+use crate::disks::copy;
 use crate::members::{all_loaded, commit, find, offsets, until};
 use crate::records::{batch, batch_at, values};
 use crate::three::partition;
@@ -15,7 +16,7 @@ use load::{Writer, assert_commits, assert_records};
 use millstream::batch::Codec;
 use millstream::metadata::DIRECTORY;
 use millstream::wire::{InitProducerIdRequest, InitProducerIdResponse, ProduceResponse};
-use nodes::{Nodes, copy, files, from_directory, recover};
+use nodes::{Nodes, files, from_directory, recover};
 use serde_json::{Value, json};
 use std::fs::remove_dir_all;
 

@@ -140,17 +140,6 @@ pub fn from_directory(path: &Path) -> String {
     format!("--directory={}", path.display())
 }
 
-pub fn copy(from: &Path, to: &Path) {
-    assert!(
-        Command::new("cp")
-            .arg("-a")
-            .args([from, to])
-            .status()
-            .unwrap()
-            .success()
-    );
-}
-
 /// Every file below a directory, with its content.
 pub fn files(directory: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
     let mut all = BTreeMap::new();

@@ -1,9 +1,10 @@
 //! Metadata and copies that are older than the logs beside them.
 
-use super::nodes::{Nodes, copy, from_directory, recover};
+use super::nodes::{Nodes, from_directory, recover};
 use super::{append, assert_says, assert_values, producer_id};
 use crate::broker::{Broker, Directory, command};
 use crate::command_line::run_at;
+use crate::disks::copy;
 use crate::members::until;
 use crate::records::batch;
 use crate::three::{partition, topic_on};

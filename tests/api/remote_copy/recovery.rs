@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::command_line::Ran;
+use crate::disks::{copy, flip};
 use crate::journal::files_with;
 use crate::tiers_command::run;
 use crate::write_txn_markers::{
@@ -56,7 +57,7 @@ fn lost_or_corrupt_metadata_is_rebuilt_from_the_manifests() {
     remote.await_segments(&topic, 1..5);
     let metadata = directory.data().join(format!("{METADATA_TOPIC}-0"));
     let file = metadata.join(FIRST_SEGMENT);
-    let flip = || crate::remote_reads::flip(&file, 100);
+    let flip = || flip(&file, 100, 2);
     // Recovery truncates the topic, a clean start meets the corrupt batch, and the topic is gone.
     type Fault<'a> = (fn(Broker), &'a dyn Fn());
     let faults: [Fault<'_>; 3] = [
@@ -110,7 +111,7 @@ fn corrupt_batch_that_blocks_a_new_follower_is_taken_from_an_unrecorded_upload()
     [3, 2, 1].into_iter().for_each(|id| three.take(id).stop());
     let file = fs::File::options().write(true).open(metadata).unwrap();
     file.set_len(finished).unwrap();
-    crate::remote_reads::flip(&log.join(FIRST_SEGMENT), 370 + 200);
+    flip(&log.join(FIRST_SEGMENT), 370 + 200, 2);
 
     (1..=3).for_each(|id| three.start_broker(id));
     three.move_to(&topic, &[2, 3]);
@@ -300,9 +301,7 @@ fn first_append(broker: &Broker, topic: &Topic) -> i64 {
 /// Runs `change`, and puts the directory back as it was before.
 fn with_backup(path: &Path, change: impl FnOnce()) {
     let backup = Directory::new();
-    let mut copy = Command::new("cp");
-    let copied = copy.arg("-a").arg(path).arg(backup.data()).status();
-    assert!(copied.unwrap().success());
+    copy(path, &backup.data());
     change();
     fs::remove_dir_all(path).unwrap();
     fs::rename(backup.data(), path).unwrap();

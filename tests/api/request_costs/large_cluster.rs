@@ -44,10 +44,7 @@ fn all_partitions_configurations_groups_and_offsets_fit_into_one_response_each()
         );
     }
 
-    let all = MetadataRequest {
-        topics: None,
-        ..Default::default()
-    };
+    let all = crate::metadata::all_topics();
     let metadata: MetadataResponse = client.call(12, &all);
     assert_eq!(
         metadata
