@@ -4,8 +4,8 @@ use super::faults::{Fault, Symptom};
 use super::plan::{Plan, Theme};
 use super::{durable, run, stalled_installs};
 use crate::runs::{catch_all, mutation_of_the_environment};
-use millstream::internal::Bug::{self, Released};
-use millstream::mutation::Mutation;
+use millstream::internal::Bug;
+use millstream::mutation::Mutation::{self, *};
 
 /// Seeds of its theme within which a planted bug must be caught. The search ends at the first.
 const SEEDS_MAX: u64 = 5_000;
@@ -34,100 +34,33 @@ const fn search(bug: Bug, theme: Theme, first: u64) -> Search {
     }
 }
 
+/// A search for a bug that the released [`Mutation`] names.
+const fn released(mutation: Mutation, theme: Theme, first: u64) -> Search {
+    search(Bug::Released(mutation), theme, first)
+}
+
 const REPLICATION: &[Search] = &[
-    search(
-        Released(Mutation::CommittedBeforeFollowers),
-        Theme::Machines,
-        92,
-    ),
-    search(
-        Released(Mutation::TruncatedToHighWatermark),
-        Theme::Machines,
-        1058,
-    ),
-    search(Released(Mutation::InSyncWithoutEpochs), Theme::Machines, 92),
-    search(
-        Released(Mutation::OldLeaderAcknowledges),
-        Theme::Machines,
-        61410,
-    )
-    .among(commits_alone_soon),
-    search(Released(Mutation::EligibleTakenBlindly), Theme::Disks, 93),
-    search(
-        Released(Mutation::FetchedPastDivergence),
-        Theme::Machines,
-        736,
-    ),
-    search(
-        Released(Mutation::SessionNotNotified),
-        Theme::Machines,
-        3887,
-    ),
-    search(
-        Released(Mutation::SessionNotInvalidated),
-        Theme::Machines,
-        92,
-    ),
-    search(
-        Released(Mutation::AnyControllerObeyed),
-        Theme::LostMetadata,
-        48,
-    ),
-    search(
-        Released(Mutation::AnyControllerObeyed),
-        Theme::RestoredMetadata,
-        49,
-    ),
-    search(
-        Released(Mutation::FollowersWaitForBudget),
-        Theme::Budget,
-        32,
-    ),
-    search(
-        Released(Mutation::EmptiedLogNamesNoEpoch),
-        Theme::UncleanElections,
-        604,
-    ),
-    search(
-        Released(Mutation::CompactedGapKept),
-        Theme::Compaction,
-        15717,
-    )
-    .among(loses_power_at_rolls),
-    search(Released(Mutation::TombstoneMissed), Theme::Compaction, 399),
-    search(
-        Released(Mutation::AdoptedWithoutTopicId),
-        Theme::Topics,
-        1755,
-    ),
-    search(Released(Mutation::LostLogElected), Theme::Disks, 93),
-    search(
-        Released(Mutation::OwnShutdownAssumedClean),
-        Theme::Disks,
-        8971,
-    )
-    .among(has_single_controller),
-    search(
-        Released(Mutation::BrokerEpochFromImage),
-        Theme::Duplicates,
-        1200,
-    ),
-    search(
-        Released(Mutation::CancelDropsEligibleReplica),
-        Theme::Reassignments,
-        48788,
-    ),
-    search(
-        Released(Mutation::ElectedWithoutCandidates),
-        Theme::Reassignments,
-        419,
-    ),
-    search(
-        Released(Mutation::ShrunkBeforeImage),
-        Theme::StaleMetadata,
-        41479,
-    )
-    .among(has_single_controller),
+    released(CommittedBeforeFollowers, Theme::Machines, 92),
+    released(TruncatedToHighWatermark, Theme::Machines, 1058),
+    released(InSyncWithoutEpochs, Theme::Machines, 92),
+    released(OldLeaderAcknowledges, Theme::Machines, 61410).among(commits_alone_soon),
+    released(EligibleTakenBlindly, Theme::Disks, 93),
+    released(FetchedPastDivergence, Theme::Machines, 736),
+    released(SessionNotNotified, Theme::Machines, 3887),
+    released(SessionNotInvalidated, Theme::Machines, 92),
+    released(AnyControllerObeyed, Theme::LostMetadata, 48),
+    released(AnyControllerObeyed, Theme::RestoredMetadata, 49),
+    released(FollowersWaitForBudget, Theme::Budget, 32),
+    released(EmptiedLogNamesNoEpoch, Theme::UncleanElections, 604),
+    released(CompactedGapKept, Theme::Compaction, 15717).among(loses_power_at_rolls),
+    released(TombstoneMissed, Theme::Compaction, 399),
+    released(AdoptedWithoutTopicId, Theme::Topics, 1755),
+    released(LostLogElected, Theme::Disks, 93),
+    released(OwnShutdownAssumedClean, Theme::Disks, 8971).among(has_single_controller),
+    released(BrokerEpochFromImage, Theme::Duplicates, 1200),
+    released(CancelDropsEligibleReplica, Theme::Reassignments, 48788),
+    released(ElectedWithoutCandidates, Theme::Reassignments, 419),
+    released(ShrunkBeforeImage, Theme::StaleMetadata, 41479).among(has_single_controller),
 ];
 
 const PUSH: &[Search] = &[
@@ -158,32 +91,12 @@ const HEALTH: &[Search] = &[
 ];
 
 const QUORUM: &[Search] = &[
-    search(Released(Mutation::VoteNotSynced), Theme::Elections, 244).with_harm("two leaders"),
-    search(
-        Released(Mutation::AppendAcknowledgedBeforeSync),
-        Theme::Commits,
-        176,
-    )
-    .with_harm("history"),
-    search(
-        Released(Mutation::EmptyVoterVotes),
-        Theme::ErasedVoters,
-        477,
-    )
-    .with_harm("history"),
-    search(
-        Released(Mutation::QuorumFoundedByMajority),
-        Theme::Founding,
-        292,
-    )
-    .with_harm("second quorum"),
-    search(Released(Mutation::ResponseBeforeCommit), Theme::Voters, 59).with_harm("acknowledged"),
-    search(
-        Released(Mutation::DeposedControllerResponds),
-        Theme::Voters,
-        59,
-    )
-    .with_harm("acknowledged"),
+    released(VoteNotSynced, Theme::Elections, 244).with_harm("two leaders"),
+    released(AppendAcknowledgedBeforeSync, Theme::Commits, 176).with_harm("history"),
+    released(EmptyVoterVotes, Theme::ErasedVoters, 477).with_harm("history"),
+    released(QuorumFoundedByMajority, Theme::Founding, 292).with_harm("second quorum"),
+    released(ResponseBeforeCommit, Theme::Voters, 59).with_harm("acknowledged"),
+    released(DeposedControllerResponds, Theme::Voters, 59).with_harm("acknowledged"),
     search(Bug::DamagedFrameTruncated, Theme::ErasedVoters, 454).with_harm("history"),
 ];
 
@@ -329,11 +242,8 @@ fn each_planted_bug_of_the_quorum_does_harm() {
 
 #[test]
 fn the_audit_of_the_journals_finds_a_missing_sync() {
-    for mutation in [
-        Mutation::VoteNotSynced,
-        Mutation::AppendAcknowledgedBeforeSync,
-    ] {
-        search(Released(mutation), Theme::Elections, 0)
+    for mutation in [VoteNotSynced, AppendAcknowledgedBeforeSync] {
+        released(mutation, Theme::Elections, 0)
             .with_harm("not durable")
             .catch(true);
     }
