@@ -387,6 +387,18 @@ fn told_if_it_fails<T>(seed: u64, run: impl Fn(u64) -> T + std::panic::RefUnwind
     })
 }
 
+/// Runs a model with 60 seeds. Each kind of event that `events` counts must occur more than 20 times in all.
+fn run_model<T, const N: usize>(run: fn(u64) -> T, events: fn(T) -> [usize; N]) {
+    let mut totals = [0; N];
+    for seed in 1..=60 {
+        let counts = events(told_if_it_fails(seed, run));
+        for (total, count) in totals.iter_mut().zip(counts) {
+            *total += count;
+        }
+    }
+    assert!(totals.iter().all(|total| *total > 20), "{totals:?}");
+}
+
 // -- calls to the group "g"
 
 fn protocol(name: &str, metadata: &[u8]) -> Protocol {

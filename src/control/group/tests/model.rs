@@ -500,34 +500,15 @@ fn run(seed: u64) -> Counts {
 
 #[test]
 fn whatever_members_do_what_must_hold_holds() {
-    let mut total = Counts::default();
-    for seed in 1..=60 {
-        let counts = told_if_it_fails(seed, run);
-        total.assignments += counts.assignments;
-        total.beats += counts.beats;
-        total.commits += counts.commits;
-        total.fenced += counts.fenced;
-        total.rebalances += counts.rebalances;
-        total.failed_appends += counts.failed_appends;
-        total.deleted += counts.deleted;
-    }
-    let Counts {
-        assignments,
-        beats,
-        commits,
-        fenced,
-        rebalances,
-        failed_appends,
-        deleted,
-    } = total;
-    let each = [
-        assignments,
-        beats,
-        commits,
-        fenced,
-        rebalances,
-        failed_appends,
-        deleted,
-    ];
-    assert!(each.iter().all(|count| *count > 20), "{each:?}");
+    run_model(run, |counts| {
+        [
+            counts.assignments,
+            counts.beats,
+            counts.commits,
+            counts.fenced,
+            counts.rebalances,
+            counts.failed_appends,
+            counts.deleted,
+        ]
+    });
 }

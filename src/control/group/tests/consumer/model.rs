@@ -431,34 +431,15 @@ fn run(seed: u64) -> Counts {
 
 #[test]
 fn whatever_members_do_what_must_hold_holds() {
-    let mut total = Counts::default();
-    for seed in 1..=60 {
-        let counts = told_if_it_fails(seed, run);
-        total.assignments += counts.assignments;
-        total.revocations += counts.revocations;
-        total.fenced += counts.fenced;
-        total.failed_appends += counts.failed_appends;
-        total.lost += counts.lost;
-        total.replaced += counts.replaced;
-        total.topics += counts.topics;
-    }
-    let Counts {
-        assignments,
-        revocations,
-        fenced,
-        failed_appends,
-        lost,
-        replaced,
-        topics,
-    } = total;
-    let each = [
-        assignments,
-        revocations,
-        fenced,
-        failed_appends,
-        lost,
-        replaced,
-        topics,
-    ];
-    assert!(each.iter().all(|count| *count > 20), "{each:?}");
+    run_model(run, |counts| {
+        [
+            counts.assignments,
+            counts.revocations,
+            counts.fenced,
+            counts.failed_appends,
+            counts.lost,
+            counts.replaced,
+            counts.topics,
+        ]
+    });
 }
