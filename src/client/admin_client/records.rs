@@ -45,8 +45,6 @@ pub struct Produced {
     pub partition: i32,
     /// Negative if it is unknown.
     pub base_offset: i64,
-    /// Why the first invalid record was rejected.
-    pub record_error: Option<String>,
 }
 
 impl AdminClient {
@@ -134,11 +132,9 @@ impl AdminClient {
         let reply = self.receive(sent)?;
         let topics = reply.body::<ProduceResponse>()?.responses.into_iter();
         let results = topics.flat_map(|it| it.partition_responses).map(|it| {
-            let invalid = it.record_errors.into_iter().next();
             let produced = Produced {
                 partition: it.index,
                 base_offset: it.base_offset,
-                record_error: invalid.and_then(|it| Some(it.batch_index_error_message?.into())),
             };
             Outcome::new(it.error_code, it.error_message, produced)
         });
