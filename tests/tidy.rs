@@ -221,8 +221,6 @@ const LOG_TARGETS: &[(&str, &str)] = &[
         "src/broker/shard/data/repair",
         "millstream::shard::data::partitions::repair",
     ),
-    ("src/control", "millstream"),
-    ("src/model", "millstream"),
 ];
 
 /// What names a clock. Time is handed in as an argument; only `sys` and the simulation make it.
@@ -299,13 +297,12 @@ fn log_statements_keep_their_released_targets() {
 }
 
 #[test]
-fn broker_logs_with_its_own_macros() {
+fn rooms_log_with_the_macros_of_the_model() {
     nothing(rooms().iter().filter_map(|file| {
-        let is_checked = file.name.starts_with("src/broker/") && file.room != "logging";
         let mut named = paths_below("tracing", &file.code);
         named.remove("level_filters");
-        (is_checked && !named.is_empty())
-            .then(|| format!("{}: use the macros of src/broker/logging.rs", file.name))
+        (file.room != "logging" && !named.is_empty())
+            .then(|| format!("{}: use the macros of src/model/logging.rs", file.name))
     }));
 }
 

@@ -166,7 +166,8 @@
 //! | standing | How far a consumer group has come |
 
 #[macro_use]
-mod logging;
+extern crate millstream_model;
+
 // -- the packages below this one
 mod reexports;
 use millstream_control::quorum;

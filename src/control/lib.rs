@@ -5,6 +5,9 @@
 
 #![allow(missing_docs)]
 
+#[macro_use]
+extern crate millstream_model;
+
 pub mod controller;
 pub mod group;
 pub mod quorum;

@@ -24,8 +24,6 @@ use millstream_client::internal::BalancerStatus;
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-const LOG_TARGET: &str = "millstream::controller::active";
-
 pub struct ActiveController {
     pub rules: controller::Rules,
     pub sessions: Sessions,
@@ -304,8 +302,7 @@ impl ActiveController {
                 if !decision.records.is_empty()
                     && (updates.iter()).any(|it| it.name == KRAFT_VERSION && it.level > level)
                 {
-                    tracing::warn!(
-                        target: LOG_TARGET,
+                    warn!(
                         "features are upgraded, except that kraft.version stays {level}: this release does not change it"
                     );
                 }

@@ -19,8 +19,6 @@ use crate::wire::{
     BrokerRegistrationResponse, ErrorCode, InSyncReplica,
 };
 
-const LOG_TARGET: &str = "millstream::controller::brokers";
-
 /// What a broker asks of its controller.
 #[derive(Clone, Debug)]
 pub enum BrokerAsk {
@@ -267,16 +265,14 @@ fn settle<T>(
         Ok(outcome) => (decision.records, answer(outcome)),
         Err(refusal) if let BrokerAsk::Register(request) = ask => {
             let id = request.broker.id;
-            tracing::warn!(
-                target: LOG_TARGET,
+            warn!(
                 "refused the registration of broker {id}: {:?}",
                 refusal.message
             );
             (Vec::new(), ask.refuse(refusal.code))
         }
         Err(refusal) => {
-            tracing::debug!(
-                target: LOG_TARGET,
+            debug!(
                 "a broker is refused: {}: {}",
                 refusal.code.name(),
                 refusal.message

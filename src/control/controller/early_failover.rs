@@ -15,8 +15,6 @@ use crate::metadata::{BrokerEvent, PartitionChange, Successors};
 use crate::mutation::bug::Bug;
 use crate::types::NodeId;
 
-const LOG_TARGET: &str = "millstream::controller::early_failover";
-
 /// What a controller's node has seen of a broker before its session has ended.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Loss {
@@ -64,8 +62,7 @@ impl Cluster<'_> {
             sessions.process_ended(id, epoch);
             return Vec::new();
         }
-        tracing::warn!(
-            target: LOG_TARGET,
+        warn!(
             "broker {id} is unresponsive and leaves the ISR of {} partitions. It keeps the others until its session \
              ends: {with_acks} for which it may serve acks=1, and {with_small_isr} with too few other in-sync replicas",
             records.len()

@@ -6,8 +6,6 @@
 use crate::sorted::SortedMap;
 use crate::types::{NodeId, Now};
 
-const LOG_TARGET: &str = "millstream::controller::flapping";
-
 /// The hold after a second failure, and the longest one, in microseconds.
 const HOLD_US: (u64, u64) = (20_000_000, 300_000_000);
 /// Failures are forgotten when the broker has worked for this long after its hold, in microseconds.
@@ -44,8 +42,7 @@ impl Flapping {
         };
         failures.until_us = Some(now.monotonic_us + failures.hold_us);
         if failures.hold_us > 0 {
-            tracing::warn!(
-                target: LOG_TARGET,
+            warn!(
                 "broker {id} has failed repeatedly, so its partitions return to it in {} s, after a clean restart, \
                  or with `millstream cluster elect`",
                 failures.hold_us / 1_000_000

@@ -19,8 +19,6 @@ use crate::sorted::SortedMap;
 use crate::types::{NodeId, Now, PartitionId, PartitionIndex};
 use millstream_formats::internal::ReplicaLog;
 
-const LOG_TARGET: &str = "millstream::controller::log_election";
-
 /// How often the reports of partitions that have a leader again are dropped, in microseconds.
 const PRUNE_US: u64 = 10_000_000;
 
@@ -347,8 +345,7 @@ impl LogElections {
             let awaited: Vec<NodeId> = waits.iter().map(|(node, _)| *node).collect();
             if awaited != reports.awaited {
                 let brokers: Vec<i32> = awaited.iter().map(|node| node.0).collect();
-                tracing::info!(
-                    target: LOG_TARGET,
+                info!(
                     "{name}-{index} has no clean candidate: waiting for the logs of brokers {brokers:?}"
                 );
                 reports.awaited = awaited;
@@ -357,8 +354,7 @@ impl LogElections {
                 && !timeout.accepts_loss
                 && !std::mem::replace(&mut reports.has_warned, true)
             {
-                tracing::warn!(
-                    target: LOG_TARGET,
+                warn!(
                     "{name}-{index} stays offline, because every available log lacks committed records. Start its other \
                      replicas, or give the records up with `millstream cluster elect --unclean --topic {name} --partition \
                      {index} --accept-data-loss`"
@@ -368,8 +364,7 @@ impl LogElections {
         }
 
         let ends = ends.join(", ");
-        tracing::info!(
-            target: LOG_TARGET,
+        info!(
             "electing broker {leader} for {name}-{index}, because its log is the most complete: {ends}"
         );
         let mut passed_over: Vec<NodeId> = partition
@@ -382,8 +377,7 @@ impl LogElections {
             *node != leader && image.broker(*node).is_some() && !partition.has_lost_log(*node)
         });
         for node in &passed_over {
-            tracing::warn!(
-                target: LOG_TARGET,
+            warn!(
                 "{name}-{index} goes on without the log of broker {node}, which keeps any committed records that it alone has"
             );
         }

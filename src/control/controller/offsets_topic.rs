@@ -10,8 +10,6 @@ use crate::metadata::{Decision, Image, NO_LEADER};
 use crate::sorted::SortedMap;
 use crate::types::NodeId;
 
-const LOG_TARGET: &str = "millstream::controller::offsets_topic";
-
 impl Cluster<'_> {
     /// Adds the reassignments to the decision on a heartbeat, if that unfences its broker.
     pub(crate) fn grow_internal_topic<T>(
@@ -35,15 +33,13 @@ impl Cluster<'_> {
             let records = draft.cluster(self.rules).reassign(&plan, true).records;
             // The broker joins even if the replicas do not fit.
             if let Err(refusal) = self.check_capacity(&records) {
-                tracing::warn!(
-                    target: LOG_TARGET,
+                warn!(
                     "cannot grow {name} to {factor} replicas: {}",
                     refusal.message
                 );
                 return draft.decide(heartbeat.outcome);
             }
-            tracing::info!(
-                target: LOG_TARGET,
+            info!(
                 "growing {} partitions of {name} to {factor} replicas: broker {broker} has joined",
                 plan.len()
             );

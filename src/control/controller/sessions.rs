@@ -5,8 +5,6 @@ use crate::metadata::Image;
 use crate::sorted::SortedMap;
 use crate::types::{NodeId, Now, Offset, Uuid};
 
-const LOG_TARGET: &str = "millstream::controller::sessions";
-
 /// How often the controller looks within `broker.session.timeout.ms`.
 const LOOKS_IN_A_SESSION: u64 = 8;
 
@@ -253,8 +251,7 @@ impl Sessions {
         if let Some(session) = self.brokers.get_mut(&id)
             && let (last, 0) = session.skipped_rounds
         {
-            tracing::warn!(
-                target: LOG_TARGET,
+            warn!(
                 "broker {id} sends heartbeats, but its followers do not reach it, so they lead in its place: check the \
                  network to its inter-broker listener"
             );

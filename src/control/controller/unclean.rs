@@ -9,8 +9,6 @@ use crate::metadata::{Election, NO_LEADER, PartitionChange, Resource, Topic};
 use crate::sorted::SortedMap;
 use crate::types::Now;
 
-const LOG_TARGET: &str = "millstream::controller::unclean";
-
 /// The most partitions that a warning names.
 const LOGGED_MAX: usize = 10;
 
@@ -136,8 +134,7 @@ impl UncleanElections {
             0 => String::new(),
             count => format!(" and {count} more"),
         };
-        tracing::warn!(
-            target: LOG_TARGET,
+        warn!(
             "{UNCLEAN_ELECTION} lets {}{others} give up committed records within {} s, or sooner if a replica's broker \
              starts or stops: turn it off to keep them, or run `millstream cluster elect --unclean` to go ahead now",
             names.join(", "),

@@ -24,8 +24,6 @@ use bytes::Bytes;
 use raft::eraftpb::{Entry, EntryType, HardState, Message, MessageType};
 use raft::{INVALID_ID, RawNode, SnapshotStatus, StateRole};
 
-const LOG_TARGET: &str = "millstream::quorum::voter";
-
 /// Ticks in an election timeout. The leader sends a heartbeat at each.
 const ELECTION_TICKS: usize = 10;
 /// The pause between the campaigns of two voters once the leader's process has ended, in microseconds.
@@ -668,8 +666,7 @@ impl Voter {
                 > (STALL_TIMEOUTS * self.election_timeout_us()).max(self.fetch_timeout_us())
                 && !self.node.raft.prs().is_singleton();
             if is_stalled || self.writer.is_failing() {
-                tracing::warn!(
-                    target: LOG_TARGET,
+                warn!(
                     "resigning as the active controller: writes to the metadata log do not complete"
                 );
                 let term = self.node.raft.term;
@@ -679,8 +676,7 @@ impl Voter {
                 && self.is_outpaced()
                 && self.transfer_leadership(now)
             {
-                tracing::warn!(
-                    target: LOG_TARGET,
+                warn!(
                     "handing the active controller's role over: the other voters have written what this one's disk has not"
                 );
             }
@@ -799,8 +795,7 @@ impl Voter {
                 return self.failure = Some(format!("failed to found the metadata quorum: {why}"));
             }
         };
-        tracing::info!(
-            target: LOG_TARGET,
+        info!(
             "founding the metadata quorum at offset {}, epoch {term}: {}",
             own.log.end,
             describe(&members)
@@ -874,7 +869,7 @@ impl Voter {
         if self.writer.is_writing() {
             return;
         }
-        tracing::warn!(target: LOG_TARGET, "{why}: joining the quorum again");
+        warn!("{why}: joining the quorum again");
         self.found.voters = self.voters().map(|voter| voter.node).collect();
         let log = MemoryLog::new(
             Applied {
@@ -904,8 +899,7 @@ impl Voter {
                         "failed to install the leader's metadata snapshot: {refused}"
                     ));
                 }
-                tracing::info!(
-                    target: LOG_TARGET,
+                info!(
                     "installing the leader's metadata snapshot at offset {}",
                     checkpoint.state.position.end
                 );
@@ -983,7 +977,7 @@ impl Voter {
                 self.node.raft.become_follower(term, INVALID_ID);
             }
             let changes = members::conf_changes(self.members(), &members);
-            tracing::info!(target: LOG_TARGET, "the metadata quorum now has {}", describe(&members));
+            info!("the metadata quorum now has {}", describe(&members));
             // The commit index is synced, or a restart would bring back voters whose disks are lost.
             self.writer.stage(&[]);
             // A change may make Raft send a snapshot, which has to list the new member.
@@ -1063,11 +1057,9 @@ impl Voter {
         self.read_index = ReadIndex::default();
         self.draw_election_timeout();
         if let Some(leader) = self.leader() {
-            tracing::info!(
-                target: LOG_TARGET,
+            info!(
                 "node {} leads the metadata quorum in epoch {}",
-                leader.node,
-                role.0
+                leader.node, role.0
             );
             self.warning = None;
         }
@@ -1079,7 +1071,7 @@ impl Voter {
         match &mut self.warning {
             Some((_, due_us)) if now_us < *due_us => {}
             Some((last, due_us)) if *last == message && now_us < *due_us + WARN_AFTER_US => {
-                tracing::warn!(target: LOG_TARGET, "{message}");
+                warn!("{message}");
                 *due_us = now_us + WARN_AGAIN_US;
             }
             _ => self.warning = Some((message, now_us + WARN_AFTER_US)),
@@ -1150,7 +1142,7 @@ impl Voter {
 
     pub fn on_written(&mut self) {
         if self.writer.is_failing() {
-            tracing::info!(target: LOG_TARGET, "the metadata log can be written again");
+            info!("the metadata log can be written again");
         }
         let released = self.writer.on_written();
         self.release(released);
@@ -1176,7 +1168,7 @@ impl Voter {
     /// The write has failed for lack of space. The voter takes no part in the quorum until a retry succeeds.
     pub fn on_write_failed(&mut self, now: Now, why: &str) {
         if !self.writer.is_failing() {
-            tracing::error!(target: LOG_TARGET, "failed to write the metadata log, retrying: {why}");
+            error!("failed to write the metadata log, retrying: {why}");
         }
         self.writer.on_failed(now);
     }

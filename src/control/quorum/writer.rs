@@ -13,8 +13,6 @@ use crate::types::{Now, Uuid};
 use bytes::Bytes;
 use raft::eraftpb::{Entry, HardState, Message};
 
-const LOG_TARGET: &str = "millstream::quorum::writer";
-
 /// The pause before a write is retried on a full disk, in microseconds.
 const RETRY_US: u64 = 500_000;
 /// The pause before a deferred checkpoint or export is retried, in microseconds.
@@ -375,7 +373,7 @@ impl Writer {
         let done = self.finish();
         let has_exported = done.write.segment.is_some() || done.write.quorum_state.is_some();
         if has_exported && self.export_retry_us.take().is_some() {
-            tracing::info!(target: LOG_TARGET, "the metadata segment is up to date again");
+            info!("the metadata segment is up to date again");
         }
         done.released
     }
@@ -393,10 +391,7 @@ impl Writer {
         }
         let retry_us = now.monotonic_us + DEFER_US;
         if self.export_retry_us.replace(retry_us).is_none() {
-            tracing::warn!(
-                target: LOG_TARGET,
-                "the metadata segment lags behind the journal until there is room: {why}"
-            );
+            warn!("the metadata segment lags behind the journal until there is room: {why}");
         }
         done.released
     }
@@ -415,7 +410,7 @@ impl Writer {
         }
         let retry_us = now.monotonic_us + DEFER_US;
         if self.checkpoint_retry_us.replace(retry_us).is_none() {
-            tracing::warn!(target: LOG_TARGET, "the metadata snapshot is deferred until there is room: {why}");
+            warn!("the metadata snapshot is deferred until there is room: {why}");
         }
         if before.need == Need::Nothing {
             return done.released;
@@ -436,7 +431,7 @@ impl Writer {
             self.durable_term = Some(done.term);
         }
         if done.write.snapshot.is_some() && self.checkpoint_retry_us.take().is_some() {
-            tracing::info!(target: LOG_TARGET, "the deferred metadata snapshot is written");
+            info!("the deferred metadata snapshot is written");
         }
         done
     }

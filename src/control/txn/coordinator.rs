@@ -10,8 +10,6 @@ use crate::wire::ErrorCode;
 use std::ops::Bound;
 use std::sync::Arc;
 
-const LOG_TARGET: &str = "millstream::txn::coordinator";
-
 /// How long after a decision calls are held for its markers. Held calls delay others on their connection, so a
 /// transaction with an unreachable partition must not hold every retry.
 pub(super) const HOLD_US: u64 = 250_000;
@@ -341,8 +339,7 @@ impl Coordinator {
     ) {
         let state = next.state.name();
         if let Err(error) = self.write(context, id, next, step) {
-            tracing::error!(
-                target: LOG_TARGET,
+            error!(
                 "failed to write state {state} of transactional id {id:?}: {}",
                 error.name()
             );
@@ -428,8 +425,7 @@ impl Coordinator {
         );
         for id in overdue {
             let next = self.transactions[&id].fence(context.cluster_version, now.wall);
-            tracing::info!(
-                target: LOG_TARGET,
+            info!(
                 "aborting the transaction of {id:?}: its timeout of {} ms has passed",
                 next.timeout_ms
             );

@@ -14,8 +14,6 @@ use millstream_auth::tls::TlsUse;
 use std::sync::Arc;
 use std::{fmt, mem};
 
-const LOG_TARGET: &str = "millstream::config::sasl";
-
 const JAAS: &str = "sasl.jaas.config";
 
 /// Credentials by the mechanism's number and the user, as in the metadata.
@@ -228,10 +226,10 @@ impl BrokerConfig {
                         auth::replace(running, next);
                     }
                     running.set_sasl_client(client);
-                    tracing::info!(target: LOG_TARGET, "reloaded the SASL settings of listener {}", spec.name);
+                    info!("reloaded the SASL settings of listener {}", spec.name);
                 }
                 Err(cause) => {
-                    tracing::warn!(target: LOG_TARGET, "listener {} keeps its SASL settings: {cause}", spec.name);
+                    warn!("listener {} keeps its SASL settings: {cause}", spec.name);
                 }
             }
         }
@@ -239,7 +237,7 @@ impl BrokerConfig {
             let is_used =
                 |mechanism| name.ends_with(&format!(".{mechanism}.{JAAS}").to_lowercase());
             if !mechanism_names().any(is_used) {
-                tracing::warn!(target: LOG_TARGET, "{name:?} has no effect: set listener.name.NAME.MECHANISM.{JAAS}");
+                warn!("{name:?} has no effect: set listener.name.NAME.MECHANISM.{JAAS}");
             }
         }
     }

@@ -18,8 +18,6 @@ use std::net::IpAddr;
 use std::sync::mpsc::SyncSender;
 use std::sync::{Arc, Mutex, OnceLock};
 
-const LOG_TARGET: &str = "millstream::config::security";
-
 /// The name under which the metrics listener has its `listener.name.*` settings.
 const METRICS: &str = "METRICS";
 const METRICS_PASSWORD: &str = "millstream.metrics.password";
@@ -356,8 +354,7 @@ impl BrokerConfig {
             match self.load_credentials(spec) {
                 Ok(credentials) => drop(spec.credentials.set(credentials)),
                 Err(cause) if can_serve_alone && spec.role == ListenerRole::Controller => {
-                    tracing::warn!(
-                        target: LOG_TARGET,
+                    warn!(
                         "listener {} refuses all connections, so no broker can join: {cause}",
                         spec.name
                     );

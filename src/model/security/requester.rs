@@ -60,7 +60,7 @@ impl Requester {
 
     /// Writes a change that this client made to the audit log.
     pub fn audit(&self, change: impl fmt::Display) {
-        tracing::info!(target: AUDIT, "audit: {self} {change}");
+        info!(target: AUDIT, "audit: {self} {change}");
     }
 }
 

@@ -16,8 +16,6 @@ use crate::mutation::bug::Bug;
 use crate::sorted::SortedMap;
 use crate::types::{NodeId, Now, PartitionId};
 
-const LOG_TARGET: &str = "millstream::controller::balancer::moves";
-
 /// How long a copy waits for a target that is away, in ms: long enough for a restart.
 const TARGET_TIMEOUT_MS: u64 = 30_000;
 /// A copy is cancelled when its target's disk exceeds the limit by this share.
@@ -80,7 +78,7 @@ impl Turn<'_> {
             match self.reason_to_cancel(&copy, now, absences, loads).or(stall) {
                 Some(reason) if self.cancel(&copy) => {
                     let (name, to, why) = (self.name(copy.partition), copy.to, reason.text());
-                    tracing::info!(target: LOG_TARGET, "the balancer cancels the copy of {name} to broker {to}: {why}");
+                    info!("the balancer cancels the copy of {name} to broker {to}: {why}");
                     failing.extend((reason == CancelReason::ReplicaOffline).then_some(to));
                 }
                 _ => self.copies.push(copy),
@@ -189,7 +187,7 @@ impl Turn<'_> {
             return false;
         }
         let (name, goal) = (self.name(planned.partition), planned.goal.name());
-        tracing::info!(target: LOG_TARGET, "the balancer moves {name} from broker {from} to broker {to} ({goal})");
+        info!("the balancer moves {name} from broker {from} to broker {to} ({goal})");
         self.copies.push(ReplicaCopy {
             partition: planned.partition,
             from,

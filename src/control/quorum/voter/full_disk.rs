@@ -4,20 +4,17 @@ use super::Voter;
 use crate::types::{NodeId, Now};
 use millstream_formats::internal::ColdSort;
 
-const LOG_TARGET: &str = "millstream::quorum::voter::full_disk";
-
 /// The pause between a full leader's attempts to hand over, in election timeouts. No change is accepted during one.
 const HANDOVER_TIMEOUTS: u64 = 10;
 
 impl Voter {
     pub fn set_disk_full(&mut self, is_full: bool) {
         match (std::mem::replace(&mut self.is_disk_full, is_full), is_full) {
-            (false, true) => tracing::warn!(
-                target: LOG_TARGET,
+            (false, true) => warn!(
                 "the metadata disk is full, so this controller writes into its reserve: delete a topic, lower a \
                  topic's retention or add disk space"
             ),
-            (true, false) => tracing::info!(target: LOG_TARGET, "the metadata disk has room again"),
+            (true, false) => info!("the metadata disk has room again"),
             _ => {}
         }
     }
@@ -66,8 +63,7 @@ impl Voter {
             .map(|voter| (voter.id, voter.node))
             .find(|(id, _)| has_whole_log(*id));
         if let Some((id, node)) = successor.filter(|_| majority_has_room) {
-            tracing::warn!(
-                target: LOG_TARGET,
+            warn!(
                 "handing the active controller's role over to node {node}: the metadata disk is full here"
             );
             self.handover_us = now.monotonic_us + HANDOVER_TIMEOUTS * self.election_timeout_us();
