@@ -24,7 +24,20 @@ impl ClientSecurity {
         ClientSecurity::load(lookup, JaasFile::Read, Kerberos::Refused)
     }
 
-    pub(crate) fn load(
+    /// [`ClientSecurity::from_properties`], with GSSAPI.
+    #[doc(hidden)]
+    pub fn with_kerberos(lookup: Lookup<'_>) -> Result<ClientSecurity, String> {
+        ClientSecurity::load(lookup, JaasFile::Read, Kerberos::Allowed)
+    }
+
+    /// The security of a connection to another cluster. It has only the credentials that these properties name, and never
+    /// those of this process.
+    #[doc(hidden)]
+    pub fn for_other_cluster(lookup: Lookup<'_>) -> Result<ClientSecurity, String> {
+        ClientSecurity::load(lookup, JaasFile::Ignored, Kerberos::Allowed)
+    }
+
+    fn load(
         lookup: Lookup<'_>,
         jaas_file: JaasFile,
         kerberos: Kerberos,

@@ -4,7 +4,7 @@ use crate::Properties;
 use crate::units::join_distinct;
 use crate::workload::may_be_secret;
 use millstream_client::admin::Admin;
-use millstream_client::internal::{ConfigDetails, ConfigProperty, To, client_of, resource};
+use millstream_client::internal::{ConfigDetails, ConfigProperty, To, resource};
 use millstream_formats::internal::ColdCollect;
 use millstream_formats::types::NodeId;
 use serde::{Deserialize, Serialize};
@@ -36,7 +36,9 @@ pub(crate) struct BrokerSettings {
 pub(crate) fn describe(admin: &mut Admin, node: i32) -> Option<Vec<ConfigProperty>> {
     let (to, details) = (To::Node(NodeId(node)), ConfigDetails::default());
     let described =
-        client_of(admin).describe_configs(to, resource::BROKER, &[node.to_string()], None, details);
+        admin
+            .client()
+            .describe_configs(to, resource::BROKER, &[node.to_string()], None, details);
     Some(described.ok()?.pop()?.1.value).filter(|properties| !properties.is_empty())
 }
 

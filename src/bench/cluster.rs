@@ -7,7 +7,7 @@ use crate::workload::Plan;
 use crate::{Properties, Result, interrupt, progress, storage};
 use millstream_client::admin::{Admin, NewTopic, OffsetSpec, creation_steps};
 use millstream_client::clock::{nanoseconds, now_ns};
-use millstream_client::internal::{ConfigChange, ConfigProperty, To, client_of, resource};
+use millstream_client::internal::{ConfigChange, ConfigProperty, To, resource};
 use millstream_client::{Error, Metadata};
 use millstream_formats::types::NodeId;
 use millstream_formats::wire::ErrorCode;
@@ -204,7 +204,9 @@ impl Cluster {
                     .parse::<SocketAddr>()
                     .is_ok_and(|address| address.ip().is_loopback());
             if (is_loopback || !broker_pids.is_empty())
-                && let Ok(described) = client_of(&mut self.admin)
+                && let Ok(described) = self
+                    .admin
+                    .client()
                     .describe_log_dirs(To::Node(NodeId(node)), Some(&Default::default()))
             {
                 log_dirs.extend(described.value.into_iter().map(|it| PathBuf::from(it.path)));
@@ -417,8 +419,9 @@ fn alter_share_group(
         ("share.auto.offset.reset", reset),
         ("share.isolation.level", isolation),
     ];
-    let altered =
-        client_of(admin).alter_configs(To::Any, resource::GROUP, group, &changes, false)?;
+    let altered = admin
+        .client()
+        .alter_configs(To::Any, resource::GROUP, group, &changes, false)?;
     altered.check(&format!("configure share group {group}"))
 }
 
@@ -428,7 +431,8 @@ fn io_backend(admin: &mut Admin, node: i32, properties: &[ConfigProperty]) -> Op
     properties
         .iter()
         .find(|property| &*property.name == "millstream.io.backend")?;
-    client_of(admin)
+    admin
+        .client()
         .extended_diagnostics(To::Node(NodeId(node)))
         .ok()?
         .io_backend

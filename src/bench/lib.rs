@@ -72,8 +72,6 @@ type ReportApplied<'a> = &'a dyn Fn(&[String]);
 /// What the command line and `perf` need beyond the released API. It is unstable: any release may change it.
 #[doc(hidden)]
 pub mod internal {
-    use super::{Environment, Options, ReportApplied, Result, StageProbe};
-
     pub use super::generator::requests;
     pub use super::report::HistogramLog;
     pub use super::report::chart::{Axis, Chart, Scale, Series, svg_document};
@@ -81,16 +79,6 @@ pub mod internal {
     pub use super::sample::{Latencies, Metric};
     pub use super::settings::{acks, codec, key_value};
     pub use super::units::{bytes, count, micros, parse_duration, parse_size, seconds, short};
-
-    /// Like [`Options::run`], but leaves the warning about unused properties to the caller.
-    pub fn run(
-        options: Options,
-        environment: &Environment,
-        probe: &mut dyn StageProbe,
-        report_applied: ReportApplied<'_>,
-    ) -> Result<()> {
-        options.run_with(environment, probe, Some(report_applied))
-    }
 }
 
 /// What the command line provides.
@@ -204,7 +192,9 @@ impl Options {
         self.run_with(environment, probe, None)
     }
 
-    fn run_with(
+    /// Like [`Options::run`], but `report_applied`, if given, takes over the warning about unused properties.
+    #[doc(hidden)]
+    pub fn run_with(
         self,
         environment: &Environment,
         probe: &mut dyn StageProbe,

@@ -150,7 +150,7 @@ impl Plan {
                 .map_or("millstream-bench", String::as_str)
                 .to_owned(),
             timeout: environment.timeout,
-            security: millstream_client::internal::client_security(&|name| {
+            security: ClientSecurity::with_kerberos(&|name| {
                 applied.borrow_mut().push(name.to_owned());
                 properties.get(name).cloned()
             })?,

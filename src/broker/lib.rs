@@ -215,8 +215,6 @@ pub mod console {
 /// What the other packages of the workspace need beyond the released API. It may change in any release.
 #[doc(hidden)]
 pub mod internal {
-    use crate::io::File;
-
     pub use crate::api::loggers::{LogLevels, ROOT_LOGGER, install_log_levels};
     pub use crate::job::BoxedJob as Task;
     pub use crate::log::offline::{
@@ -244,6 +242,7 @@ pub mod internal {
     pub use millstream_model::config::client_file::ClientFile;
     pub use millstream_model::config::environment::{Environment, FileView};
     pub use millstream_model::config::shard_cpus::listed_cpus;
+    pub use millstream_model::config::unknown_own_property;
     pub use millstream_model::metadata::restore::RESTORE_LEADER_EPOCH;
     pub use millstream_model::mutation::bug::Bug;
 
@@ -252,20 +251,6 @@ pub mod internal {
         pub use crate::server::schema_registry::{
             AppendFailure, Batches, Catalog, Denial, Host, User,
         };
-    }
-
-    /// Gives a file that a simulated disk has just opened the page size that `page_bytes` returns.
-    pub fn with_page_bytes(file: File, page_bytes: fn(&File) -> u64) -> File {
-        file.with_page_bytes(page_bytes)
-    }
-
-    /// Has a broker that is yet to start use `store` instead of the one that its configuration names.
-    #[cfg(feature = "mutations")]
-    pub fn use_object_store(
-        config: &crate::config::BrokerConfig,
-        store: std::sync::Arc<dyn millstream_remote::ObjectStore>,
-    ) {
-        config.use_object_store(store);
     }
 
     /// The mirrored partitions that a worker's shard leads.
@@ -277,48 +262,9 @@ pub mod internal {
         worker.mirrored_partitions(now)
     }
 
-    /// The remote storage that a broker's configuration names, if it enables tiered storage.
-    pub fn remote_storage(
-        config: &crate::config::BrokerConfig,
-    ) -> Option<millstream_remote::RemoteStorage> {
-        config.remote_storage().cloned()
-    }
-
-    /// Why a broker's configuration names no store although it enables tiered storage.
-    pub fn store_fault(config: &crate::config::BrokerConfig) -> Option<String> {
-        config.store_fault().map(ToString::to_string)
-    }
-
     /// Why this process cannot use io_uring, if so.
     pub fn probe_io_uring() -> Result<(), String> {
         let probed = crate::sys::BackendKind::Uring.probe();
         probed.map_err(|error| error.to_string())
-    }
-
-    /// The warning for a broker property that begins with `millstream.` and is unknown.
-    pub fn unknown_own_property(name: &str) -> Option<String> {
-        crate::config::unknown_own_property(name)
-    }
-
-    /// `millstream.io.backend`.
-    pub fn requested_io_backend(config: &crate::config::BrokerConfig) -> &str {
-        config.requested_io_backend()
-    }
-
-    /// A TLS client for the current stores of a loaded listener, which presents no certificate.
-    pub fn anonymous_connector(
-        listener: &crate::config::ListenerSpec,
-    ) -> Result<millstream_auth::tls::TlsConnector, String> {
-        let tls = listener.tls().ok_or("the listener has no TLS stores")?;
-        millstream_auth::internal::anonymous_connector(tls)
-    }
-
-    /// The SASL mechanisms that a loaded listener currently accepts.
-    pub fn enabled_mechanisms(
-        listener: &crate::config::ListenerSpec,
-    ) -> Vec<millstream_auth::sasl::Mechanism> {
-        let credentials = listener.credentials().ok();
-        let server = credentials.and_then(|credentials| credentials.sasl_server.as_ref());
-        server.map_or_else(Vec::new, |server| server.mechanisms().collect())
     }
 }

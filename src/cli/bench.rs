@@ -67,7 +67,8 @@ impl Bench {
             connect,
             brokers: Vec::new(),
         };
-        millstream_bench::internal::run(self.options, &environment, &mut probe, &report_applied)
+        self.options
+            .run_with(&environment, &mut probe, Some(&report_applied))
             .map_err(|error| Failure::new(error.to_string()))
     }
 }

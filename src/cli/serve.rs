@@ -5,7 +5,7 @@ use super::failure::Failure;
 use super::{daemon, environment, key_value, logging, machine};
 use clap::Args;
 use millstream::config::{self, BrokerConfig, Note};
-use millstream::internal::{check_storage, format_storage, store_fault};
+use millstream::internal::{check_storage, format_storage};
 use millstream::server::StartError;
 use std::ffi::OsString;
 use std::io::{Write, stdout};
@@ -137,7 +137,10 @@ pub(super) fn configuration(
     } else {
         load(file, overrides)?
     };
-    store_fault(&config).map_or(Ok(config), Err)
+    match config.store_fault() {
+        Some(fault) => Err(fault.to_string()),
+        None => Ok(config),
+    }
 }
 
 fn load(

@@ -57,6 +57,12 @@ impl Admin {
         Admin { client }
     }
 
+    /// The client behind it, which has every administrative call.
+    #[doc(hidden)]
+    pub fn client(&mut self) -> &mut AdminClient {
+        &mut self.client
+    }
+
     /// A client that sends every request to one address, whatever the cluster advertises.
     pub fn pinned(config: Config, address: String) -> Admin {
         let client = AdminClient::pinned(config, address);

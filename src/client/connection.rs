@@ -7,7 +7,6 @@ use crate::clock::nanoseconds;
 use crate::handshake::{ApiVersions, Handshake, HandshakeError, Step};
 use crate::{ClientSecurity, Error, NEVER, Outgoing, Result};
 use bytes::Bytes;
-use millstream_auth::internal::prepare;
 use millstream_auth::sasl::ClientConfig;
 use millstream_auth::tls::{TlsError, TlsSession};
 use millstream_formats::batch::HEADER_BYTES;
@@ -458,7 +457,7 @@ impl Connection {
     /// The credentials of the next login. With Kerberos it waits for the KDC if no ticket for this broker is cached.
     fn prepare_login(&mut self) -> Result<Option<ClientConfig>> {
         let sasl = self.config.security.sasl.as_ref();
-        let Some(preparation) = sasl.and_then(|sasl| prepare(sasl, host_of(&self.address))) else {
+        let Some(preparation) = sasl.and_then(|sasl| sasl.prepare(host_of(&self.address))) else {
             return Ok(sasl.cloned());
         };
         let prepared = preparation.finish(self.config.timeout.min(TICKET_TIMEOUT));

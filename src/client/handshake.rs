@@ -4,7 +4,7 @@
 //! response; no other request may be in flight meanwhile. After an error the connection must be closed.
 
 use bytes::Bytes;
-use millstream_auth::internal::{kerberos, mechanism_name, on_rejection};
+use millstream_auth::internal::kerberos;
 use millstream_auth::sasl::{ClientConfig, ClientExchange, ClientStep, Mechanism};
 use millstream_formats::wire::{
     ApiKey, ApiVersionsRequest, ApiVersionsResponse, Body, ErrorCode, Message,
@@ -238,7 +238,7 @@ impl Handshake {
     fn request_mechanism(&mut self, sasl: ClientConfig) -> Result<Bytes, HandshakeError> {
         self.authenticate_version()?;
         let request = SaslHandshakeRequest {
-            mechanism: mechanism_name(&sasl).into(),
+            mechanism: sasl.mechanism_name().into(),
         };
         self.encode(
             SASL_HANDSHAKE_VERSION,
@@ -260,7 +260,7 @@ impl Handshake {
             }
             ErrorCode::UNSUPPORTED_SASL_MECHANISM => {
                 let enabled: Vec<_> = response.mechanisms.into_iter().map(String::from).collect();
-                if mechanism_name(sasl) == kerberos::NAME {
+                if sasl.mechanism_name() == kerberos::NAME {
                     let cause = not_enabled(kerberos::NAME, &enabled);
                     return Err(HandshakeError::Authentication(cause));
                 }
@@ -297,7 +297,7 @@ impl Handshake {
     ) -> Result<Step, HandshakeError> {
         let response: SaslAuthenticateResponse = self.decode(frame)?;
         if !response.error_code.is_none() {
-            on_rejection(&exchange);
+            exchange.on_rejection();
             return Err(HandshakeError::Authentication(
                 match response.error_message {
                     Some(message) => message.replace(char::is_control, " "),

@@ -56,11 +56,8 @@ pub use routing::{NEVER, Peer, Retries, Transport};
 /// What the other packages of the workspace need. It is not stable.
 #[doc(hidden)]
 pub mod internal {
-    use crate::Peer;
-    use crate::reactor::{Event, Reactor};
-
     pub use crate::admin_client::*;
-    pub use crate::consumer::extension::{FetchListener, handle_consumer_response};
+    pub use crate::consumer::extension::FetchListener;
     pub use crate::fetcher::{Corruption, FetchPosition, FetchedTopic, Fetcher, RecordSink};
     pub use crate::membership::{
         Assignor, ClassicConfig, CoordinatorChannel, Membership, PartitionCounts, Rebalance,
@@ -69,32 +66,13 @@ pub mod internal {
     pub use crate::metadata::address;
     pub use crate::producer::blocking::{BlockingProducer, SendError, Written};
     pub use crate::producer::extension::{
-        AcknowledgedBatch, PrebuiltBatch, ProduceListener, append_prebuilt, append_with_headers,
-        handle_producer_response, poll_producer, producer_identity, record_header_bytes,
+        AcknowledgedBatch, PrebuiltBatch, ProduceListener, record_header_bytes,
     };
     pub use crate::share_consumer::{Delivery, ShareConfig, ShareConsumer, ShareListener, Verdict};
-    pub use millstream_auth::internal::{client_security, lock};
+    pub use millstream_auth::internal::lock;
 
     /// Parsers for the files of `/proc`.
     pub mod procfs {
         pub use crate::procfs::*;
-    }
-
-    /// Has a reactor's new connections ask Millstream brokers for a trace in each Produce and Fetch response.
-    pub fn ask_for_traces(reactor: &mut Reactor) {
-        reactor.ask_for_traces();
-    }
-
-    /// [`Reactor::dispatch`], and with a response also the time at which its request was sent.
-    pub fn dispatch_timed(
-        reactor: &mut Reactor,
-        handle: impl FnMut(usize, Peer, Event<'_>, Option<u64>),
-    ) {
-        reactor.dispatch_timed(handle);
-    }
-
-    /// The client behind an [`Admin`](crate::admin::Admin).
-    pub fn client_of(admin: &mut crate::admin::Admin) -> &mut AdminClient {
-        &mut admin.client
     }
 }

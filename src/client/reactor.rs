@@ -161,15 +161,14 @@ impl Reactor {
     }
 
     /// Has new connections ask Millstream brokers for a trace in each Produce and Fetch response.
-    pub(crate) fn ask_for_traces(&mut self) {
+    #[doc(hidden)]
+    pub fn ask_for_traces(&mut self) {
         self.asks_for_traces = true;
     }
 
     /// [`Reactor::dispatch`], and with a response also the time at which its request was sent.
-    pub(crate) fn dispatch_timed(
-        &mut self,
-        mut handle: impl FnMut(usize, Peer, Event<'_>, Option<u64>),
-    ) {
+    #[doc(hidden)]
+    pub fn dispatch_timed(&mut self, mut handle: impl FnMut(usize, Peer, Event<'_>, Option<u64>)) {
         let now_ns = now_ns();
         for event in &self.events {
             if let Some(slot) = self.slots.get_mut(event.token().0)

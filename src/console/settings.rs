@@ -56,7 +56,9 @@ pub struct ListenerTls {
 impl ListenerTls {
     /// It never presents the broker's certificate.
     pub fn connector(&self) -> Result<TlsConnector, String> {
-        millstream::internal::anonymous_connector(self.config.listener(self.index))
+        let tls = self.config.listener(self.index).tls();
+        tls.ok_or("the listener has no TLS stores")?
+            .anonymous_connector()
     }
 }
 
@@ -70,7 +72,9 @@ impl ListenerSasl {
     /// The enabled mechanisms that take a password, or why nobody can log in. The node must be running.
     pub fn mechanisms(&self) -> Result<Vec<Mechanism>, String> {
         let listener = self.config.listener(self.index);
-        let mut mechanisms = millstream::internal::enabled_mechanisms(listener);
+        let credentials = listener.credentials().ok();
+        let server = credentials.and_then(|credentials| credentials.sasl_server.as_ref());
+        let mut mechanisms = server.map_or_else(Vec::new, |server| server.mechanisms().collect());
         mechanisms.retain(|mechanism| *mechanism != Mechanism::OAuthBearer);
         if mechanisms.is_empty() {
             return Err(unusable(listener, "accepts no passwords"));

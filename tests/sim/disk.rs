@@ -10,7 +10,6 @@ mod sickness;
 
 use crate::random::Random;
 use crate::weather::DiskWeather;
-use millstream::internal::with_page_bytes;
 use millstream::io::{
     Closer, Disk, Entry, File, FileInfo, FileRange, OpenMode, Operation, Outcome, Pieces, Space,
     Task,
@@ -410,8 +409,8 @@ impl SimDisk {
         let file = File::new(state.handles_made, self.closed.clone());
         let file = match state.page_size {
             PageSize::Kib4 => file,
-            PageSize::Kib16 => with_page_bytes(file, |_| PageSize::Kib16 as u64),
-            PageSize::Kib64 => with_page_bytes(file, |_| PageSize::Kib64 as u64),
+            PageSize::Kib16 => file.with_page_bytes(|_| PageSize::Kib16 as u64),
+            PageSize::Kib64 => file.with_page_bytes(|_| PageSize::Kib64 as u64),
         };
         if state.has_slow_allocations {
             file.set_slow_volume(state.space());

@@ -107,7 +107,17 @@ impl ClientConfig {
         ClientConfig::for_node(listener, mechanism, lookup, Kerberos::Refused)
     }
 
-    pub(crate) fn for_node(
+    /// [`ClientConfig::for_broker`], with GSSAPI.
+    #[doc(hidden)]
+    pub fn for_broker_with_kerberos(
+        listener: &str,
+        mechanism: &str,
+        lookup: &dyn Fn(&str) -> Option<String>,
+    ) -> Result<ClientConfig, ConfigError> {
+        ClientConfig::for_node(listener, mechanism, lookup, Kerberos::Allowed)
+    }
+
+    fn for_node(
         listener: &str,
         mechanism: &str,
         lookup: &dyn Fn(&str) -> Option<String>,
@@ -178,7 +188,8 @@ impl ClientConfig {
     }
 
     /// Unlike [`ClientConfig::mechanism`], it can tell GSSAPI.
-    pub(crate) fn mechanism_name(&self) -> &'static str {
+    #[doc(hidden)]
+    pub fn mechanism_name(&self) -> &'static str {
         match self.0 {
             Credentials::Kerberos(_) | Credentials::KerberosToken(_) => kerberos::NAME,
             _ => self.mechanism().name(),
@@ -186,7 +197,8 @@ impl ClientConfig {
     }
 
     /// Begins what must precede a login to that host, without blocking. `None` if nothing must.
-    pub(crate) fn prepare(&self, host: &str) -> Option<Preparation> {
+    #[doc(hidden)]
+    pub fn prepare(&self, host: &str) -> Option<Preparation> {
         Some(Preparation(self.initiator()?.request_token(host)))
     }
 
@@ -199,17 +211,20 @@ impl ClientConfig {
     }
 
     /// Present while this login's Kerberos tickets cannot be renewed.
-    pub(crate) fn renewal_failure(&self) -> Option<kerberos::RenewalFailure> {
+    #[doc(hidden)]
+    pub fn renewal_failure(&self) -> Option<kerberos::RenewalFailure> {
         self.initiator()?.renewal_failure()
     }
 
     /// Logs in to the KDC, if this is a login from a keytab.
-    pub(crate) fn verify(&self) -> Result<(), kerberos::Error> {
+    #[doc(hidden)]
+    pub fn verify(&self) -> Result<(), kerberos::Error> {
         self.initiator().map_or(Ok(()), Initiator::verify)
     }
 
     /// The user and a credential with which a server accepts this login, if it is a SCRAM password.
-    pub(crate) fn scram_credential(&self) -> Option<(String, ScramMechanism, ScramCredential)> {
+    #[doc(hidden)]
+    pub fn scram_credential(&self) -> Option<(String, ScramMechanism, ScramCredential)> {
         match &self.0 {
             Credentials::Scram(scram, login) if !login.is_token => {
                 let (salt, iterations) =
@@ -366,7 +381,8 @@ impl ClientExchange {
     }
 
     /// The server has responded with an error.
-    pub(crate) fn on_rejection(&self) {
+    #[doc(hidden)]
+    pub fn on_rejection(&self) {
         if let State::KerberosOffer(exchange) = &self.0 {
             exchange.on_rejection();
         }

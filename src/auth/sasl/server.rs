@@ -138,7 +138,8 @@ impl ServerConfig {
     ///
     /// # Errors
     /// As [`ServerConfig::load`], or if OAUTHBEARER would be enabled or disabled.
-    pub(crate) fn successor(
+    #[doc(hidden)]
+    pub fn successor(
         &self,
         listener: &str,
         lookup: &dyn Fn(&str) -> Option<String>,
@@ -154,7 +155,8 @@ impl ServerConfig {
     }
 
     /// Makes this configuration and its clones start their exchanges as `next` does.
-    pub(crate) fn replace(&self, next: &ServerConfig) {
+    #[doc(hidden)]
+    pub fn replace(&self, next: &ServerConfig) {
         let mechanisms = next.current();
         *lock(&self.0) = mechanisms;
     }
@@ -197,18 +199,21 @@ impl ServerConfig {
     }
 
     /// The names of all enabled mechanisms.
-    pub(crate) fn mechanism_names(&self) -> Vec<&'static str> {
+    #[doc(hidden)]
+    pub fn mechanism_names(&self) -> Vec<&'static str> {
         self.current().names.clone()
     }
 
     /// Present if GSSAPI is enabled.
-    pub(crate) fn acceptor(&self) -> Option<Arc<Acceptor>> {
+    #[doc(hidden)]
+    pub fn acceptor(&self) -> Option<Arc<Acceptor>> {
         self.current().kerberos.clone()
     }
 
     /// Whether the client is known to be rejected: its mechanism is disabled, PLAIN lacks its account, or no rule maps
     /// its Kerberos principal.
-    pub(crate) fn rejects(&self, client: &ClientConfig) -> bool {
+    #[doc(hidden)]
+    pub fn rejects(&self, client: &ClientConfig) -> bool {
         if let (Some(_), Some(initiator)) = (self.acceptor(), client.initiator()) {
             return initiator.principal().is_some() && self.kerberos_user(client).is_none();
         }
@@ -222,7 +227,8 @@ impl ServerConfig {
     }
 
     /// The user as whom a client with GSSAPI and a known principal would log in.
-    pub(crate) fn kerberos_user(&self, client: &ClientConfig) -> Option<String> {
+    #[doc(hidden)]
+    pub fn kerberos_user(&self, client: &ClientConfig) -> Option<String> {
         self.acceptor()?.map(client.initiator()?.principal()?)
     }
 

@@ -92,7 +92,8 @@ impl ReloadableTls {
     }
 
     /// For a listener whose peers are other nodes, of which this node may have only one end.
-    pub(crate) fn between_nodes(settings: TlsSettings, usage: TlsUse) -> ReloadableTls {
+    #[doc(hidden)]
+    pub fn between_nodes(settings: TlsSettings, usage: TlsUse) -> ReloadableTls {
         ReloadableTls {
             is_between_nodes: true,
             ..ReloadableTls::new(settings, usage)
@@ -194,7 +195,8 @@ impl ReloadableTls {
     }
 
     /// What limits the key store and the trust store in use, at that time in seconds since the Unix epoch.
-    pub(crate) fn expiries(&self, now: i64) -> [Option<Validity>; 2] {
+    #[doc(hidden)]
+    pub fn expiries(&self, now: i64) -> [Option<Validity>; 2] {
         let Some(loaded) = self.loaded() else {
             return [None, None];
         };
@@ -203,7 +205,8 @@ impl ReloadableTls {
     }
 
     /// Why the configured stores were rejected, unless only their names differ, which a restart accepts.
-    pub(crate) fn unusable_renewal(&self) -> Option<String> {
+    #[doc(hidden)]
+    pub fn unusable_renewal(&self) -> Option<String> {
         self.state().unusable.clone()
     }
 
@@ -231,7 +234,8 @@ impl ReloadableTls {
     }
 
     /// The warnings that name certificates of the trust store, and then the others.
-    pub(crate) fn all_warnings(&self) -> Vec<String> {
+    #[doc(hidden)]
+    pub fn all_warnings(&self) -> Vec<String> {
         let named = self
             .loaded()
             .map(|loaded| loaded.trust_store_warnings.clone());
@@ -259,7 +263,8 @@ impl ReloadableTls {
     ///
     /// # Errors
     /// The stores are not loaded.
-    pub(crate) fn anonymous_connector(&self) -> Result<TlsConnector, String> {
+    #[doc(hidden)]
+    pub fn anonymous_connector(&self) -> Result<TlsConnector, String> {
         let loaded = self
             .loaded()
             .ok_or("the listener's stores are not loaded")?;

@@ -10,9 +10,7 @@ use millstream_client::Config;
 use millstream_client::admin::Admin;
 use millstream_client::clock::{SECOND_NS, now_ns};
 use millstream_client::diagnostics::clip;
-use millstream_client::internal::{
-    History, HistoryEvent, Second, Stall, StallCause, To, client_of, lock,
-};
+use millstream_client::internal::{History, HistoryEvent, Second, Stall, StallCause, To, lock};
 use nix::time::ClockId;
 use std::ops::Range;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
@@ -177,7 +175,7 @@ impl Poller {
     }
 
     fn request(&mut self, from: i64) -> Result<History> {
-        let client = client_of(&mut self.admin);
+        let client = self.admin.client();
         let history = match client.history(To::Any, from)? {
             // The connection may have been to a process that has restarted since.
             None => client.history(To::Any, from)?,

@@ -12,7 +12,6 @@ use crate::payload::Stamp;
 use crate::sample::{Metric, Sample, Volume};
 use millstream_client::internal::{
     AcknowledgedBatch, Delivery, FetchListener, ProduceListener, ShareListener,
-    handle_producer_response, poll_producer,
 };
 use millstream_client::reactor::Event;
 use millstream_client::{
@@ -75,8 +74,9 @@ impl Client {
                     producer: source.origin(),
                     now_ns,
                 };
-                let send_ns =
-                    poll_producer(&mut source.producer, now_ns, transport, &mut listener)?;
+                let send_ns = source
+                    .producer
+                    .poll_detailed(now_ns, transport, &mut listener)?;
                 Ok(source.end_turn(now_ns, send_ns))
             }
             Role::Consumer(consumer) => consumer.poll(now_ns, transport),
@@ -129,13 +129,9 @@ impl Client {
         match (&mut self.role, event) {
             (Role::Producer(source), Event::Response(response)) => {
                 listener.producer = source.origin();
-                handle_producer_response(
-                    &mut source.producer,
-                    now_ns,
-                    peer,
-                    response,
-                    &mut listener,
-                )
+                source
+                    .producer
+                    .handle_response_detailed(now_ns, peer, response, &mut listener)
             }
             (Role::Producer(source), Event::Disconnected(error)) => {
                 source.producer.handle_disconnect(peer, error)

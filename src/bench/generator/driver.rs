@@ -2,7 +2,6 @@
 
 use super::direct::Direct;
 use millstream_client::clock::now_ns;
-use millstream_client::internal::dispatch_timed;
 use millstream_client::reactor::{Event, Reactor};
 use millstream_client::{Metadata, Peer, Transport};
 use std::io;
@@ -46,7 +45,7 @@ impl Driver {
     /// With a cluster's response, `handle` also gets the time at which its request was sent.
     pub(super) fn dispatch(&mut self, mut handle: impl FnMut(usize, Peer, Event<'_>, Option<u64>)) {
         match self {
-            Driver::Cluster(reactor) => dispatch_timed(reactor, handle),
+            Driver::Cluster(reactor) => reactor.dispatch_timed(handle),
             Driver::Direct(direct) => {
                 direct.dispatch(|client, peer, event| handle(client, peer, event, None));
             }

@@ -32,7 +32,6 @@ use client::{Client, Recorder};
 use driver::Driver;
 use millstream_client::admin::Admin;
 use millstream_client::clock::{SECOND_NS, now_ns};
-use millstream_client::internal::ask_for_traces;
 use millstream_client::reactor::{Reactor, Waker};
 use millstream_client::{Config, NEVER, NEWEST, Retries};
 use paths::Paths;
@@ -205,7 +204,7 @@ impl Generator {
             let (mut reactor, waker) = Reactor::new(config.clone())?;
             reactor.handle_metadata(&cluster.metadata);
             if settings.traces {
-                ask_for_traces(&mut reactor);
+                reactor.ask_for_traces();
             }
             let recorder = Recorder {
                 run_id: cluster.run_id,

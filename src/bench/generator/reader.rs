@@ -1,9 +1,7 @@
 //! A consumer of the generator, with or without a share group.
 
 use millstream_client::consumer::Consumer;
-use millstream_client::internal::{
-    FetchListener, ShareConsumer, ShareListener, handle_consumer_response,
-};
+use millstream_client::internal::{FetchListener, ShareConsumer, ShareListener};
 use millstream_client::reactor::Event;
 use millstream_client::{Metadata, Peer, Result, Retries, Transport};
 
@@ -36,7 +34,7 @@ impl Reader {
     ) -> Result<()> {
         match (self, event) {
             (Reader::Plain(consumer), Event::Response(response)) => {
-                handle_consumer_response(consumer, now_ns, peer, response, listener)
+                consumer.handle_response_detailed(now_ns, peer, response, listener)
             }
             (Reader::Share(consumer), Event::Response(response)) => {
                 consumer.handle_response(now_ns, peer, response, listener)

@@ -10,7 +10,6 @@ use crate::schedule::Schedule;
 use crate::settings::{Rate, Settings, StampPlace};
 use millstream_client::NEVER;
 use millstream_client::clock::{self, SECOND_NS, nanoseconds, wall_ms};
-use millstream_client::internal::{append_prebuilt, append_with_headers, producer_identity};
 use millstream_client::partitioner::partition_for_key;
 use millstream_client::producer::{Producer, RECORD_OVERHEAD_BYTES, Record};
 use std::sync::Arc;
@@ -107,7 +106,7 @@ impl Source {
     }
 
     fn sender(&self) -> Sender {
-        let identity = producer_identity(&self.producer);
+        let identity = self.producer.identity();
         identity.map_or(Sender::numbered(self.id), |(id, epoch)| Sender {
             id,
             epoch,
@@ -229,7 +228,7 @@ impl Source {
             recipe.clock.to_coordinator(due_ns),
         );
         batch.created_ns = due_ns;
-        append_prebuilt(&mut self.producer, partition, batch);
+        self.producer.append_prebuilt(partition, batch);
         self.next_payload = self.next_payload.wrapping_add(1);
         self.appended += prebuilt.records_per_batch;
         self.remaining = self.remaining.saturating_sub(prebuilt.records_per_batch);
@@ -278,7 +277,8 @@ impl Source {
             key,
             value: &[prefix, &payload[prefix.len()..]],
         };
-        append_with_headers(&mut self.producer, partition, &record, header.as_slice());
+        self.producer
+            .append_with_headers(partition, &record, header.as_slice());
         self.appended += 1;
         self.remaining -= 1;
         size + OVERHEAD_BYTES

@@ -98,7 +98,7 @@ impl Server {
         report_applied: Option<ReportApplied<'_>>,
     ) -> Result<Server> {
         let (properties, applied) = (&environment.properties, RefCell::new(Vec::new()));
-        let security = millstream_client::internal::client_security(&|name| {
+        let security = ClientSecurity::with_kerberos(&|name| {
             applied.borrow_mut().push(name.to_owned());
             properties.get(name).cloned()
         })?;

@@ -20,7 +20,7 @@ use crate::security::{AUDIT, Principal};
 use crate::types::Now;
 use crate::wire::{ApiKey, ApiVersionsResponse, ErrorCode};
 use bytes::Bytes;
-use millstream_auth::internal::{acceptor, kerberos, mechanism_names};
+use millstream_auth::internal::kerberos;
 use millstream_auth::sasl::{
     Authenticated, CredentialStore, Rejection, ScramCredential, ScramMechanism, ServerConfig,
     ServerExchange, ServerStep, TokenOwner,
@@ -103,7 +103,7 @@ impl Login {
     pub(super) fn mechanisms(&self) -> impl Iterator<Item = &'static str> {
         self.sasl
             .iter()
-            .flat_map(|sasl| mechanism_names(&sasl.config))
+            .flat_map(|sasl| sasl.config.mechanism_names())
     }
 
     /// Starts an exchange.
@@ -127,7 +127,10 @@ impl Login {
             ));
         };
         let exchange = match name {
-            kerberos::NAME => acceptor(&sasl.config).map(|it| Exchange::Kerberos(it.start())),
+            kerberos::NAME => sasl
+                .config
+                .acceptor()
+                .map(|it| Exchange::Kerberos(it.start())),
             _ => sasl.config.start(name).map(Exchange::Inline),
         };
         let exchange = exchange.ok_or_else(|| {

@@ -129,7 +129,8 @@ const UNCACHED: u8 = u8::MAX;
 
 impl File {
     /// Has [`File::page_bytes`] call that function. The file has just been opened.
-    pub(crate) fn with_page_bytes(mut self, page_bytes: fn(&File) -> u64) -> File {
+    #[doc(hidden)]
+    pub fn with_page_bytes(mut self, page_bytes: fn(&File) -> u64) -> File {
         let shared = Arc::get_mut(&mut self.0).expect("a new file has one holder");
         shared.page_bytes = page_bytes;
         self

@@ -15,7 +15,7 @@ pub(super) fn expiries(config: &BrokerConfig, now: Timestamp) -> Vec<Certificate
     let (mut found, now) = (Vec::<CertificateExpiry>::new(), now.0 / 1000);
     for spec in config.listener_specs() {
         let Some(tls) = spec.tls() else { continue };
-        let stores = millstream_auth::internal::expiries(tls, now);
+        let stores = tls.expiries(now);
         for (store, validity) in ["key", "trust"].into_iter().zip(stores) {
             let Some(validity) = validity else { continue };
             let expiry = CertificateExpiry {
@@ -29,7 +29,7 @@ pub(super) fn expiries(config: &BrokerConfig, now: Timestamp) -> Vec<Certificate
                 not_before: validity.not_before,
                 not_after: validity.not_after,
                 remaining_seconds: validity.not_after - now,
-                unusable_renewal: millstream_auth::internal::unusable_renewal(tls),
+                unusable_renewal: tls.unusable_renewal(),
             };
             let mut known = found.iter_mut();
             match known.find(|it| it.listener == spec.name && it.store == store) {

@@ -11,7 +11,6 @@ use crate::metadata::{self, MetaProperties};
 use crate::store::files;
 use crate::sys::Files;
 use crate::wire::{MetadataRecord, UserScramCredentialRecord};
-use millstream_auth::internal::scram_credential;
 use millstream_auth::sasl::ClientConfig;
 use std::io::ErrorKind;
 use std::path::Path;
@@ -120,7 +119,7 @@ fn check_cluster_id(
 
 fn bootstrap_file(users: &[ClientConfig]) -> Vec<u8> {
     let mut records = metadata::bootstrap_features();
-    for (name, mechanism, credential) in users.iter().filter_map(scram_credential) {
+    for (name, mechanism, credential) in users.iter().filter_map(ClientConfig::scram_credential) {
         records.push(MetadataRecord::UserScramCredential(
             UserScramCredentialRecord {
                 name: name.into(),

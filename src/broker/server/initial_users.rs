@@ -11,7 +11,6 @@ use crate::io::Disk;
 use crate::metadata::{self, Image};
 use crate::store::files;
 use crate::wire::MetadataRecord;
-use millstream_auth::internal::scram_credential;
 use millstream_auth::sasl::{ClientConfig, Mechanism, ScramCredential, ScramMechanism};
 
 /// Sets the initial users of a voter whose newest metadata is `stored`.
@@ -42,7 +41,7 @@ pub(super) fn load(
         }
         users.formatted = formatted;
     }
-    if let Some((user, scram, credential)) = scram_credential(&login) {
+    if let Some((user, scram, credential)) = login.scram_credential() {
         users.own.insert((scram.id(), user), credential);
     }
     config.set_initial_users(users);

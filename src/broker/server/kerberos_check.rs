@@ -5,7 +5,6 @@ use super::StartError;
 use crate::config::{BrokerConfig, ListenerRole, ListenerSpec};
 use crate::metadata::Image;
 use millstream_auth::internal::kerberos::{Acceptor, Error};
-use millstream_auth::internal::{acceptor, kerberos_user, prepare, renewal_failure, verify};
 use millstream_auth::sasl::ClientConfig;
 use millstream_client::internal::UnrenewedTicket;
 use std::sync::{Arc, mpsc};
@@ -17,7 +16,7 @@ const KDC_TIMEOUT: Duration = Duration::from_secs(5);
 /// Open connections outlive a ticket, so nothing else shows a failed renewal until a node connects again.
 pub(super) fn unrenewed_tickets(config: &BrokerConfig) -> Vec<UnrenewedTicket> {
     let tickets = config.listener_specs().iter().filter_map(|spec| {
-        let failure = renewal_failure(&spec.credentials().ok()?.sasl_client()?)?;
+        let failure = spec.credentials().ok()?.sasl_client()?.renewal_failure()?;
         Some(UnrenewedTicket {
             listener: spec.name.clone(),
             cause: failure.cause.into(),
@@ -111,9 +110,9 @@ fn log_in(
     host: Option<String>,
 ) -> Result<(), Error> {
     server.as_deref().map_or(Ok(()), Acceptor::verify)?;
-    login.as_ref().map_or(Ok(()), verify)?;
+    login.as_ref().map_or(Ok(()), ClientConfig::verify)?;
     if let (Some(server), Some(login), Some(host)) = (server, login, host)
-        && let Some(preparation) = prepare(&login, &host)
+        && let Some(preparation) = login.prepare(&host)
     {
         let (token, _) = preparation.finish(KDC_TIMEOUT)?.start();
         server.verify_token(&token)?;
@@ -122,7 +121,7 @@ fn log_in(
 }
 
 fn acceptor_of(spec: &ListenerSpec) -> Option<Arc<Acceptor>> {
-    acceptor(spec.credentials().ok()?.sasl_server.as_ref()?)
+    spec.credentials().ok()?.sasl_server.as_ref()?.acceptor()
 }
 
 fn acceptors(config: &BrokerConfig) -> impl Iterator<Item = (&ListenerSpec, Arc<Acceptor>)> {
@@ -139,7 +138,7 @@ fn own_login(config: &BrokerConfig, spec: &ListenerSpec) -> Option<ClientConfig>
 
 fn own_user(config: &BrokerConfig, spec: &ListenerSpec) -> Option<String> {
     let server = spec.credentials().ok()?.sasl_server.as_ref()?;
-    kerberos_user(server, &own_login(config, spec)?)
+    server.kerberos_user(&own_login(config, spec)?)
 }
 
 /// The host name by which other nodes connect to the listener, if this node knows it.

@@ -11,7 +11,6 @@ use crate::shard::address_of;
 use crate::sys::monotonic_us;
 use crate::types::NodeId;
 use crate::wire::{Body, decode_response, encode_request};
-use millstream_auth::internal::prepare;
 use millstream_auth::sasl::ClientConfig;
 use millstream_auth::tls::TlsStream;
 use millstream_client::handshake::{Handshake, Step};
@@ -85,7 +84,7 @@ impl Outbound {
             deadline_us,
         };
         if let Some(sasl) = &credentials.sasl_client() {
-            let prepared = match prepare(sasl, &address.host) {
+            let prepared = match sasl.prepare(&address.host) {
                 Some(preparation) => {
                     let timeout = time_left(outbound.deadline_us.load(Ordering::Relaxed))?;
                     Some(preparation.finish(timeout).map_err(io::Error::other)?)

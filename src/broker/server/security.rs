@@ -150,7 +150,7 @@ fn log_certificate(verb: &str, spec: &ListenerSpec, tls: &ReloadableTls) {
         "{verb} the TLS stores of listener {}; certificate: {certificate}",
         spec.name
     );
-    for warning in millstream_auth::internal::all_warnings(tls) {
+    for warning in tls.all_warnings() {
         warn!("listener {}: {warning}", spec.name);
     }
 }

@@ -82,7 +82,7 @@ struct Store {
 impl Store {
     fn open(&self) -> Result<RemoteStorage, Failure> {
         let config = serve::configuration(self.file.as_deref(), &self.overrides, self.kafka_env)?;
-        millstream::internal::remote_storage(&config).ok_or_else(|| {
+        config.remote_storage().cloned().ok_or_else(|| {
             Failure::new("these properties have no remote storage").advise(
                 "name the server.properties of a broker with remote.log.storage.system.enable=true",
             )

@@ -3,7 +3,6 @@
 use super::finding::{Asked, Finding, Unknown};
 use super::machine::Machine;
 use super::parse::{number, status};
-use millstream::internal::requested_io_backend;
 use millstream_client::internal::procfs;
 
 /// The first Linux with everything that a shard's ring needs (`IORING_SETUP_DEFER_TASKRUN`).
@@ -37,7 +36,7 @@ pub(super) fn kernel_release(asked: &Asked) -> Result<Vec<Finding>, Unknown> {
 }
 
 pub(super) fn backend(asked: &Asked) -> Result<Vec<Finding>, Unknown> {
-    let requested = requested_io_backend(asked.config);
+    let requested = asked.config.requested_io_backend();
     let mut probed = asked.machine.probe_io_uring();
     // The probe tells only what this user may do.
     if let (Ok(1), Ok(group)) = (disabled(asked.machine), number(asked.machine, GROUP)) {
@@ -73,7 +72,7 @@ pub(super) fn sysctl(asked: &Asked) -> Result<Vec<Finding>, Unknown> {
     let now = disabled(asked.machine)?;
     let cause = match now {
         0 => return Ok(vec![Finding::ok(0, 0)]),
-        _ if requested_io_backend(asked.config) == "epoll" => {
+        _ if asked.config.requested_io_backend() == "epoll" => {
             return Ok(vec![Finding::ok(now, "any, with epoll")]);
         }
         1 => match number(asked.machine, GROUP) {

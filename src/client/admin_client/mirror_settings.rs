@@ -4,6 +4,7 @@
 //! [`mirror_topic`]. Leaders read both, the mirror service and the command line write them, and the controller guards
 //! their changes.
 
+use millstream_auth::ClientSecurity;
 use millstream_formats::sorted::SortedMap;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -139,7 +140,7 @@ pub struct MirrorDefinition {
 impl SecretProperties {
     /// Loads the stores and the login that they name. The broker's own credentials are never used.
     pub fn load(&self) -> Result<crate::ClientSecurity, String> {
-        millstream_auth::internal::foreign_security(&|name| self.0.get(name).cloned())
+        ClientSecurity::for_other_cluster(&|name| self.0.get(name).cloned())
     }
 
     fn is_empty(&self) -> bool {

@@ -13,19 +13,22 @@ pub trait FetchListener: Listener {
     fn reads_records(&self) -> bool;
 }
 
-/// [`Consumer::handle_response`] for a [`FetchListener`].
-pub fn handle_consumer_response<L: FetchListener>(
-    consumer: &mut Consumer,
-    now_ns: u64,
-    peer: Peer,
-    response: Response<'_>,
-    listener: &mut L,
-) -> Result<()> {
-    let sink = Sink {
-        reads_records: listener.reads_records(),
-        listener,
-        on_batch: L::batch,
-        retriable: None,
-    };
-    consumer.handle_response_with(now_ns, peer, response, sink)
+impl Consumer {
+    /// [`Consumer::handle_response`] for a [`FetchListener`].
+    #[doc(hidden)]
+    pub fn handle_response_detailed<L: FetchListener>(
+        &mut self,
+        now_ns: u64,
+        peer: Peer,
+        response: Response<'_>,
+        listener: &mut L,
+    ) -> Result<()> {
+        let sink = Sink {
+            reads_records: listener.reads_records(),
+            listener,
+            on_batch: L::batch,
+            retriable: None,
+        };
+        self.handle_response_with(now_ns, peer, response, sink)
+    }
 }

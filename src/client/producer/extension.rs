@@ -9,7 +9,7 @@ use millstream_formats::types::Offset;
 
 /// An encoded batch. The header is separate, so that many batches can share their records.
 pub struct PrebuiltBatch {
-    /// With idempotence, it has the values of [`producer_identity`], and [`Producer::appended`] modulo 2^31 as its
+    /// With idempotence, it has the values of [`Producer::identity`], and [`Producer::appended`] modulo 2^31 as its
     /// base sequence.
     pub header: [u8; HEADER_BYTES],
     /// The bytes after the header.
@@ -64,32 +64,6 @@ impl Outcomes for dyn ProduceListener + '_ {
     }
 }
 
-/// [`Producer::poll`] for a [`ProduceListener`].
-pub fn poll_producer(
-    producer: &mut Producer,
-    now_ns: u64,
-    transport: &mut dyn Transport,
-    listener: &mut dyn ProduceListener,
-) -> Result<u64> {
-    producer.poll_with(now_ns, transport, listener)
-}
-
-/// [`Producer::handle_response`] for a [`ProduceListener`].
-pub fn handle_producer_response(
-    producer: &mut Producer,
-    now_ns: u64,
-    peer: Peer,
-    response: Response<'_>,
-    listener: &mut dyn ProduceListener,
-) -> Result<()> {
-    producer.handle_response_with(now_ns, peer, response, listener)
-}
-
-/// The id and epoch of an idempotent producer that has them. They change only with transactions.
-pub fn producer_identity(producer: &Producer) -> Option<(i64, i16)> {
-    producer.transactions.producer.filter(|(id, _)| *id >= 0)
-}
-
 /// An upper bound on the bytes that headers add to a record.
 pub fn record_header_bytes(headers: &[RecordHeader<'_>]) -> usize {
     /// Two varints.
@@ -100,31 +74,64 @@ pub fn record_header_bytes(headers: &[RecordHeader<'_>]) -> usize {
         .sum()
 }
 
-/// [`Producer::append`] for a record with headers.
-pub fn append_with_headers(
-    producer: &mut Producer,
-    partition: usize,
-    record: &Record<'_>,
-    headers: &[RecordHeader<'_>],
-) {
-    debug_assert!(producer.may_append());
-    let size =
-        record.key.map_or(0, <[u8]>::len) + record.value_bytes() + record_header_bytes(headers);
-    if !producer.fits_open_batch(partition, size) {
-        producer.open_batch(partition);
+impl Producer {
+    /// [`Producer::poll`] for a [`ProduceListener`].
+    #[doc(hidden)]
+    pub fn poll_detailed(
+        &mut self,
+        now_ns: u64,
+        transport: &mut dyn Transport,
+        listener: &mut dyn ProduceListener,
+    ) -> Result<u64> {
+        self.poll_with(now_ns, transport, listener)
     }
-    let is_null = false;
-    producer.push(partition, record, Extras { is_null, headers });
-}
 
-/// Appends a whole batch, which does not linger. [`Producer::may_append`] must be true, and the producer must not be
-/// transactional.
-pub fn append_prebuilt(producer: &mut Producer, index: usize, prebuilt: PrebuiltBatch) {
-    debug_assert!(producer.may_append() && producer.config.transactional_id.is_none());
-    producer.open_batch(index);
-    let partition = &mut producer.partitions[index];
-    partition.appended += prebuilt.record_count as u64;
-    let batch = partition.batches.back_mut().expect("a batch is open");
-    batch.fill(prebuilt);
-    producer.buffered_bytes += batch.size;
+    /// [`Producer::handle_response`] for a [`ProduceListener`].
+    #[doc(hidden)]
+    pub fn handle_response_detailed(
+        &mut self,
+        now_ns: u64,
+        peer: Peer,
+        response: Response<'_>,
+        listener: &mut dyn ProduceListener,
+    ) -> Result<()> {
+        self.handle_response_with(now_ns, peer, response, listener)
+    }
+
+    /// The id and epoch of an idempotent producer that has them. They change only with transactions.
+    #[doc(hidden)]
+    pub fn identity(&self) -> Option<(i64, i16)> {
+        self.transactions.producer.filter(|(id, _)| *id >= 0)
+    }
+
+    /// [`Producer::append`] for a record with headers.
+    #[doc(hidden)]
+    pub fn append_with_headers(
+        &mut self,
+        partition: usize,
+        record: &Record<'_>,
+        headers: &[RecordHeader<'_>],
+    ) {
+        debug_assert!(self.may_append());
+        let size =
+            record.key.map_or(0, <[u8]>::len) + record.value_bytes() + record_header_bytes(headers);
+        if !self.fits_open_batch(partition, size) {
+            self.open_batch(partition);
+        }
+        let is_null = false;
+        self.push(partition, record, Extras { is_null, headers });
+    }
+
+    /// Appends a whole batch, which does not linger. [`Producer::may_append`] must be true, and the producer must not be
+    /// transactional.
+    #[doc(hidden)]
+    pub fn append_prebuilt(&mut self, index: usize, prebuilt: PrebuiltBatch) {
+        debug_assert!(self.may_append() && self.config.transactional_id.is_none());
+        self.open_batch(index);
+        let partition = &mut self.partitions[index];
+        partition.appended += prebuilt.record_count as u64;
+        let batch = partition.batches.back_mut().expect("a batch is open");
+        batch.fill(prebuilt);
+        self.buffered_bytes += batch.size;
+    }
 }

@@ -250,7 +250,7 @@ impl Producer {
 
     /// Appends a record. [`Producer::may_append`] must be true.
     pub fn append(&mut self, index: usize, record: &Record<'_>) {
-        extension::append_with_headers(self, index, record, &[]);
+        self.append_with_headers(index, record, &[]);
     }
 
     fn open_batch(&mut self, index: usize) {

@@ -13,7 +13,7 @@ use millstream_client::admin::Admin;
 use millstream_client::clock::{nanoseconds, now_ns, wall_ms};
 use millstream_client::diagnostics::{Diagnostics, Sections};
 use millstream_client::internal::{
-    AdminClient, Health, Outcome, QUORUM_TIMEOUT, Snapshot, Source, To, client_of,
+    AdminClient, Health, Outcome, QUORUM_TIMEOUT, Snapshot, Source, To,
 };
 use millstream_client::{Error, Result};
 use millstream_formats::types::NodeId;
@@ -147,7 +147,7 @@ impl Collector<'_> {
 
     /// Brokers forward the request to the active controller. A refusal says nothing about the quorum.
     fn describe_quorum(&mut self) {
-        let described = client_of(self.admin).describe_quorum_within(QUORUM_TIMEOUT);
+        let described = self.admin.client().describe_quorum_within(QUORUM_TIMEOUT);
         let failure = described
             .and_then(|it| it.check("describe the quorum"))
             .err();
@@ -170,7 +170,7 @@ impl Collector<'_> {
             _ => &mut *self.admin,
         };
         let to = node.map_or(To::Any, |node| To::Node(NodeId(node)));
-        (client_of(admin), to)
+        (admin.client(), to)
     }
 
     /// Connects to each broker, and to all but the local one at its advertised address.
@@ -411,7 +411,7 @@ impl Collector<'_> {
 
 impl Source for Collector<'_> {
     fn query_any<T>(&mut self, query: impl Fn(&mut AdminClient) -> Result<T>) -> Result<T> {
-        query(client_of(self.admin))
+        query(self.admin.client())
     }
 
     /// Lost brokers are left out, and so are the remaining requests of one that does not respond.

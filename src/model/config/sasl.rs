@@ -8,7 +8,7 @@ use super::dynamic::listener_property;
 use super::security::{Credentials, ListenerRole, ListenerSpec, is_security_property};
 use crate::sorted::SortedMap;
 use millstream_auth::SecurityProtocol;
-use millstream_auth::internal::{self as auth, TokenHmac, lock};
+use millstream_auth::internal::{TokenHmac, kerberos, lock};
 use millstream_auth::sasl::{ClientConfig, Mechanism, ScramCredential, ServerConfig, TokenKey};
 use millstream_auth::tls::TlsUse;
 use std::sync::Arc;
@@ -73,7 +73,7 @@ impl BrokerConfig {
         if spec.protocol.uses_sasl() && spec.usage != TlsUse::Client {
             logins.server = Some(
                 match running.and_then(|running| running.sasl_server.as_ref()) {
-                    Some(server) => auth::successor(server, &spec.name, &lookup)?,
+                    Some(server) => server.successor(&spec.name, &lookup)?,
                     None => ServerConfig::load(&spec.name, &lookup)?,
                 },
             );
@@ -92,11 +92,11 @@ impl BrokerConfig {
                     ));
                 }
                 Some(client) if is_oauth => client,
-                _ => auth::node_login(&spec.name, mechanism, &lookup)
+                _ => ClientConfig::for_broker_with_kerberos(&spec.name, mechanism, &lookup)
                     .map_err(|error| format!("{property}={mechanism}: {error}"))?,
             };
             if let Some(server) = &logins.server
-                && !auth::mechanism_names(server).contains(&auth::mechanism_name(&client))
+                && !server.mechanism_names().contains(&client.mechanism_name())
             {
                 return Err(format!(
                     "{property}={mechanism} must be included in sasl.enabled.mechanisms"
@@ -156,12 +156,12 @@ impl BrokerConfig {
         (server, client): (&ServerConfig, &ClientConfig),
         (next_server, next_client): (&ServerConfig, &ClientConfig),
     ) -> Option<String> {
-        if !auth::rejects(server, client) && auth::rejects(next_server, next_client) {
+        if !server.rejects(client) && next_server.rejects(next_client) {
             return Some("it would reject this node's own login".to_owned());
         }
-        let user = auth::kerberos_user(next_server, next_client)?;
+        let user = next_server.kerberos_user(next_client)?;
         let (principal, authorizer) = (format!("User:{user}"), self.authorizer.as_ref()?);
-        let is_unchanged = auth::kerberos_user(server, client) == Some(user);
+        let is_unchanged = server.kerberos_user(client) == Some(user);
         (!is_unchanged && !authorizer.super_users.contains(&principal)).then(|| {
             format!("this node would log in as {principal}: first add that to super.users")
         })
@@ -223,7 +223,7 @@ impl BrokerConfig {
             match self.load_logins(spec, Some(running)) {
                 Ok(Logins { server, client }) => {
                     if let (Some(running), Some(next)) = (&running.sasl_server, &server) {
-                        auth::replace(running, next);
+                        running.replace(next);
                     }
                     running.set_sasl_client(client);
                     info!("reloaded the SASL settings of listener {}", spec.name);
@@ -287,11 +287,11 @@ impl BrokerConfig {
 /// Every supported mechanism.
 pub(super) fn mechanism_names() -> impl Iterator<Item = &'static str> {
     let names = Mechanism::ALL.into_iter().map(Mechanism::name);
-    names.chain([auth::kerberos::NAME])
+    names.chain([kerberos::NAME])
 }
 
 fn uses_oauth(client: &ClientConfig) -> bool {
-    auth::mechanism_name(client) == Mechanism::OAuthBearer.name()
+    client.mechanism_name() == Mechanism::OAuthBearer.name()
 }
 
 /// The name without the prefixes of a listener and a mechanism.

@@ -380,9 +380,7 @@ impl BrokerConfig {
         if spec.protocol.uses_tls() {
             let settings = self.tls_settings(spec)?;
             let tls = match spec.role {
-                ListenerRole::Controller => {
-                    millstream_auth::internal::tls_between_nodes(settings, spec.usage)
-                }
+                ListenerRole::Controller => ReloadableTls::between_nodes(settings, spec.usage),
                 _ => ReloadableTls::new(settings, spec.usage),
             };
             credentials.tls.insert(tls).refresh()?;
@@ -475,10 +473,12 @@ impl BrokerConfig {
     pub fn own_client_security(&self) -> Result<ClientSecurity, String> {
         let spec = self.listener_with_role(ListenerRole::InterBroker);
         let spec = spec.ok_or("this node has no inter-broker listener")?;
-        let connector = |tls| match spec.usage == TlsUse::Server && !self.requires_certificate(spec)
-        {
-            true => millstream_auth::internal::anonymous_connector(tls),
-            false => TlsConnector::new(&self.tls_settings(spec)?),
+        let connector = |tls: &ReloadableTls| {
+            if spec.usage == TlsUse::Server && !self.requires_certificate(spec) {
+                tls.anonymous_connector()
+            } else {
+                TlsConnector::new(&self.tls_settings(spec)?)
+            }
         };
         let mut sasl = spec.credentials()?.sasl_client();
         if spec.protocol.uses_sasl() && sasl.is_none() {
@@ -486,7 +486,8 @@ impl BrokerConfig {
             let resolved = self.resolve_dynamic_secrets(spec)?;
             let lookup = |name: &str| resolved.value(name).map(str::to_owned);
             let mechanism = self.value(MECHANISM).unwrap_or_default();
-            let login = millstream_auth::internal::node_login(&spec.name, mechanism, &lookup);
+            let login =
+                sasl::ClientConfig::for_broker_with_kerberos(&spec.name, mechanism, &lookup);
             sasl = Some(login.map_err(|error| format!("{MECHANISM}={mechanism}: {error}"))?);
         }
         Ok(ClientSecurity {

@@ -244,6 +244,7 @@ impl BrokerConfig {
         Some(&self.tier().filter(|it| it.is_served)?.config)
     }
 
+    /// The remote storage that the configuration names, if it enables tiered storage.
     pub fn remote_storage(&self) -> Option<&RemoteStorage> {
         self.remote_config()?;
         self.named_remote_storage()

@@ -6,7 +6,7 @@ use crate::disk::{SimDisk, Tree};
 use crate::world::{Boot, World};
 use millstream::api::Endpoint;
 use millstream::config::{Address, BrokerConfig};
-use millstream::internal::{Round, use_object_store};
+use millstream::internal::Round;
 use millstream::io::Socket;
 use millstream::metadata::Image;
 use millstream::server::{self, Listening, Progress, Seat};
@@ -213,7 +213,7 @@ fn boot(plan: Plan, machine: usize, launcher: Rc<Launcher>) -> Boot<Round> {
             let config = Arc::new(config(&plan, machine, launch == Launch::Single));
             config.load_security()?;
             if let Some(bucket) = launcher.bucket.as_ref().filter(|_| !lacks_store) {
-                use_object_store(&config, bucket.clone());
+                config.use_object_store(bucket.clone());
             }
             let workers = if launch == Launch::Single {
                 let progress = Progress::default();

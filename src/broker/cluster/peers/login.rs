@@ -6,7 +6,7 @@
 //! With Kerberos, another thread makes the first token of each login, and the session polls for it.
 
 use bytes::Bytes;
-use millstream_auth::internal::{Preparation, kerberos, prepare};
+use millstream_auth::internal::{Preparation, kerberos};
 use millstream_auth::sasl::ClientConfig;
 use millstream_client::handshake::{ApiVersions, Handshake, HandshakeError, Step};
 use std::time::Duration;
@@ -48,7 +48,7 @@ impl Phase {
         versions: Option<ApiVersions>,
         now_us: u64,
     ) -> Result<(Phase, Option<Bytes>), HandshakeError> {
-        if let Some(preparation) = config.and_then(|config| prepare(config, host)) {
+        if let Some(preparation) = config.and_then(|config| config.prepare(host)) {
             let phase = Phase::Preparing {
                 preparation,
                 versions,

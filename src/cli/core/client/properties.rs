@@ -221,7 +221,7 @@ impl CommandConfig {
             Some(module) if name == JAAS => Some(module.clone()),
             _ => self.get(name),
         };
-        let load = || millstream_auth::internal::client_security(&get);
+        let load = || ClientSecurity::with_kerberos(&get);
         let security = self.0.security.get_or_init(load).clone();
         security
             .map_err(|error| Failure::new(format!("{}: {}", self.0.path, self.as_written(error))))

@@ -2,8 +2,7 @@
 
 use super::*;
 use crate::config::{BrokerConfig, Outside};
-use millstream_auth::internal::scram_credential;
-use millstream_auth::sasl::jaas;
+use millstream_auth::sasl::{ClientConfig, jaas};
 use std::os::unix::ffi::OsStringExt;
 
 const MACHINE: Machine = Machine {
@@ -124,7 +123,7 @@ impl Container {
 
     fn scram_users(&self) -> Vec<String> {
         let users = self.apply().unwrap().format.scram_users;
-        let users = users.iter().filter_map(scram_credential);
+        let users = users.iter().filter_map(ClientConfig::scram_credential);
         users
             .map(|(user, mechanism, _)| format!("{user}:{}", mechanism.id()))
             .collect()

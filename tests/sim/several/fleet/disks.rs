@@ -9,7 +9,6 @@ use crate::network::ACTORS;
 use crate::several::cluster::{self, CONTROLLER, Copies, LOG_DIRS, Launch, host};
 use crate::several::faults::{Contents, Fault, Swap};
 use crate::several::metadata_log::MetadataLog;
-use millstream::internal::use_object_store;
 use millstream::metadata::Image;
 use millstream::recover;
 use std::path::Path;
@@ -179,7 +178,7 @@ impl Fleet<'_> {
         };
         let config = cluster::config(self.plan, target, self.plan.voters == 0);
         if let Some(bucket) = &self.launcher.bucket {
-            use_object_store(&config, bucket.objects.clone());
+            config.use_object_store(bucket.objects.clone());
         }
         recover::plan(&config, &*controller.disk, sources, options)
             .and_then(|plan| plan.execute(&*controller.disk))
