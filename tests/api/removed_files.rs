@@ -559,3 +559,22 @@ fn old_segment_does_not_refill_a_disk_that_is_short_of_space() {
     await_cleared(&broker, "removed_files");
     assert!(old.exists());
 }
+
+#[test]
+fn lack_of_descriptors_is_not_reported_as_a_removed_file() {
+    let directory = Directory::new();
+    let mut serve = command(&directory.data(), &[OFTEN]);
+    serve.env("RUST_LOG", "info,millstream::shard::control=debug");
+    let broker = Broker::run(&directory, serve);
+    // Only checks that know the directory's identity restore the lock.
+    fs::remove_file(directory.data().join(".lock")).unwrap();
+    await_log(&broker, ".lock was removed, and is restored");
+    let mut limit = Command::new("prlimit");
+    limit.args(["--nofile=3:", "--pid", &broker.pid().to_string()]);
+    assert!(limit.status().unwrap().success());
+    let has_checked =
+        |said: &String| said.contains("failed to check") || said.contains("taken away");
+    let said = until(|| broker.said(), has_checked);
+    assert!(!said.contains("taken away"), "{said}");
+    broker.kill();
+}

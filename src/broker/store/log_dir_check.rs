@@ -1,6 +1,7 @@
 //! Finds out whether a log directory is still the one that the broker has started on, and restores its own files.
 
 use super::disk_errors::log_dir_gone;
+use super::exhaustion::is_for_want_of_room;
 use super::files;
 use super::journal::fence;
 use crate::io::{Disk, File, OpenMode, Presence};
@@ -74,7 +75,12 @@ jobs! {
             return read_identity(disk, &path).map(LogDirState::Identified);
         };
         let mut unrestored = Vec::new();
-        if let Err(error) = restore_identity(disk, &path, &identity) {
+        let found = match files::read_if_there(disk, &path.join(IDENTITY)) {
+            // Without a free descriptor, nothing is known of the file.
+            Err(error) if is_for_want_of_room(&error) => return Err(error),
+            found => found,
+        };
+        if let Err(error) = found.and_then(|found| restore_identity(disk, &path, found, &identity)) {
             unrestored.push((path.join(IDENTITY), error.to_string()));
         }
         if let Some(lock) = lock.map(|name| path.join(name)).filter(|it| is_missing(disk, it)) {
@@ -103,9 +109,14 @@ fn read_identity(disk: &dyn Disk, path: &Path) -> Result<String> {
     Ok(String::from_utf8_lossy(&content).into_owned())
 }
 
-fn restore_identity(disk: &dyn Disk, directory: &Path, identity: &str) -> Result<()> {
+fn restore_identity(
+    disk: &dyn Disk,
+    directory: &Path,
+    found: Option<Vec<u8>>,
+    identity: &str,
+) -> Result<()> {
     let path = directory.join(IDENTITY);
-    match files::read_if_there(disk, &path)? {
+    match found {
         Some(content) if ids(&String::from_utf8_lossy(&content)) == ids(identity) => Ok(()),
         Some(_) => Err(std::io::Error::other(
             "a file with other ids has its name; remove that",
