@@ -253,15 +253,6 @@ pub mod internal {
         };
     }
 
-    /// The mirrored partitions that a worker's shard leads.
-    #[cfg(feature = "mutations")]
-    pub fn mirrored_partitions(
-        worker: &crate::server::Worker,
-        now: crate::types::Now,
-    ) -> Vec<millstream_client::internal::MirroredPartition> {
-        worker.mirrored_partitions(now)
-    }
-
     /// Why this process cannot use io_uring, if so.
     pub fn probe_io_uring() -> Result<(), String> {
         let probed = crate::sys::BackendKind::Uring.probe();

@@ -226,6 +226,22 @@ pub mod bug {
         ResignedDespiteAcks,
         /// The preferred replica is elected without a handover from a leader that serves `acks=1`.
         HandoverSkipped,
+        /// Reopening a failback turns it into an ordinary mirror.
+        ReopenDropsFailback,
+        /// An ACL that both clusters have counts as created by the mirror.
+        SharedAclClaimed,
+        /// A mirror ignores a group with members here, whatever they consume.
+        ActiveGroupIgnored,
+        /// A mirror assumes that an offset it has copied once is still there.
+        CopiedOffsetTrusted,
+        /// A mirror does not read the source's groups while a snapshot waits.
+        PendingSnapshotReused,
+        /// A promotion compares only the ends of the logs.
+        LogStartsIgnored,
+        /// A mirror takes an offset of unknown origin for copied.
+        UnknownOffsetRewound,
+        /// A mirror never creates a topic whose settings the source refuses to describe.
+        RefusedSettingsAwaited,
     }
 
     #[cfg(feature = "mutations")]

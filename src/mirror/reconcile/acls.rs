@@ -2,10 +2,10 @@
 //! deletes only what its ledger lists. An ACL enters the ledger before it is created and leaves it after it is deleted,
 //! so an interruption does not keep a revoked permission alive.
 
-use super::bug::Bug;
 use super::ledger::{Changes, Ledger};
 use millstream_client::internal::AclBinding;
 use millstream_formats::internal::ColdCollect;
+use millstream_model::mutation::bug::Bug;
 use std::collections::BTreeSet;
 
 /// Kafka's resource types, pattern types and permission types.

@@ -1,11 +1,11 @@
 //! Whether a mirror may be promoted, and the changes of settings that complete or abandon a cutover.
 
-use super::bug::Bug;
 use super::ledger::{self, Changes};
 use super::offsets::{Conflict, Offsets, Plan};
 use super::{Bound, Clusters, Side, Snapshot};
 use crate::label;
 use millstream_client::internal::{MirrorDefinition, MirrorState, Part, mirror_key, mirror_topic};
+use millstream_model::mutation::bug::Bug;
 use std::collections::BTreeMap;
 use std::ops::Range;
 

@@ -1,11 +1,11 @@
 //! What a mirror has done that neither cluster shows, in the dynamic defaults `millstream.mirror.NAME.ledger.*`.
 //! Millstream 0.1.4 ignores them, and a mirror that it has stored begins with an empty ledger.
 
-use super::bug::Bug;
 use millstream_client::internal::{
     AclBinding, MirrorDefinition, MirrorTopic, mirror_key, mirror_topic,
 };
 use millstream_formats::batch::crc32c;
+use millstream_model::mutation::bug::Bug;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Settings by their whole names. One without a value is deleted.

@@ -10,7 +10,6 @@
 #![allow(missing_docs, reason = "public only for the simulation")]
 
 pub mod acls;
-pub mod bug;
 pub mod cutover;
 pub mod ledger;
 pub mod offsets;

@@ -9,12 +9,12 @@
 //! rewound in two cases: this coordinator has seen it at or behind the source's offset, or consumers have joined the
 //! group at the source but never here. Otherwise it is kept and reported.
 
-use super::bug::Bug;
 use super::{Bound, Clusters, LocalGroup, Members, Positions, Side, Snapshot};
 use crate::{Result, label};
 use millstream_client::internal::{CommittedOffset, Part};
 use millstream_formats::internal::ColdCollect;
 use millstream_formats::types::{LeaderEpoch, Offset};
+use millstream_model::mutation::bug::Bug;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 

@@ -1,8 +1,8 @@
 //! The settings and the replication factor of a mirror topic. A setting that is unknown deletes nothing.
 
-use super::bug::Bug;
 use super::ledger::Ledger;
 use millstream_client::internal::{InternalTopic, MirrorDefinition};
+use millstream_model::mutation::bug::Bug;
 use std::collections::BTreeMap;
 
 pub type Settings = BTreeMap<String, String>;

@@ -56,7 +56,8 @@ impl Worker {
     }
 
     /// The mirrored partitions that its shard leads.
-    pub(crate) fn mirrored_partitions(&self, now: Now) -> Vec<MirroredPartition> {
+    #[doc(hidden)]
+    pub fn mirrored_partitions(&self, now: Now) -> Vec<MirroredPartition> {
         self.cluster.mirrored_partitions(now, &self.shard)
     }
 

@@ -2,7 +2,7 @@
 
 use super::settings::{CUTS, MIRROR, value};
 use crate::world::World;
-use millstream::internal::{Round, mirrored_partitions};
+use millstream::internal::Round;
 use millstream::metadata::Image;
 use millstream::metrics::LogReport;
 
@@ -19,7 +19,7 @@ pub fn new_cut(before: &Image, after: &Image, (topic, index): (&str, i32)) -> Op
 pub fn may_await_cut(world: &World<Round>, machine: usize, image: &Image, log: &LogReport) -> bool {
     let machine = &world.machines[machine];
     let now = machine.now(world.now_us());
-    let mut served = (machine.nodes()).flat_map(|worker| mirrored_partitions(worker, now));
+    let mut served = (machine.nodes()).flat_map(|worker| worker.mirrored_partitions(now));
     value(image, &log.topic, CUTS).is_some()
         && !served.any(|it| *it.topic == *log.topic && it.partition == log.partition)
 }

@@ -5,7 +5,6 @@ use super::settings;
 use crate::several::ledger::PartitionKey;
 use crate::several::{SCRATCH, stored};
 use millstream::batch::{Header, scan};
-use millstream::internal::mirrored_partitions;
 use millstream::metrics::LogReport;
 use millstream::types::{PartitionIndex, TopicId};
 use std::collections::{BTreeMap, BTreeSet};
@@ -108,7 +107,7 @@ impl Run<'_> {
         for (index, machine) in world.machines.iter().enumerate() {
             let now = machine.now(world.now_us());
             for worker in machine.nodes() {
-                let partitions = mirrored_partitions(worker, now);
+                let partitions = worker.mirrored_partitions(now);
                 let logs = (!partitions.is_empty()).then(|| worker.log_reports(now));
                 statuses.extend(partitions.into_iter().filter_map(|it| {
                     let is_its =

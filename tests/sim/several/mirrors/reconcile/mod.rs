@@ -25,7 +25,7 @@ mod service;
 use crate::runs::{Failure, attempt, catch_all, explore, mutation_of_the_environment, number};
 use crate::several::ledger::Counts;
 use crate::trace::Detail;
-use millstream_mirror::reconcile::bug::Bug;
+use millstream::internal::Bug;
 
 const SEEDS: u64 = 1_000;
 
@@ -58,15 +58,12 @@ const PLANTED: [(Bug, &str); 8] = [
 ];
 
 fn run(seed: u64, bug: Option<Bug>, detail: Detail) -> Result<Counts, Box<Failure>> {
-    Bug::plant(bug);
-    let result = attempt(
+    attempt(
         seed,
-        None,
+        bug,
         (detail, "no_cutover_skips_or_deletes"),
         |trace| service::play(model::Model::new(seed, trace.clone())),
-    );
-    Bug::plant(None);
-    result
+    )
 }
 
 /// `SIM_CUTOVERS=100000` runs so many seeds.
