@@ -18,6 +18,17 @@ fn lines_with(broker: &Broker, what: &str) -> Vec<String> {
         .collect()
 }
 
+fn unknown_topic_request() -> ListOffsetsRequest<'static> {
+    ListOffsetsRequest {
+        replica_id: -1,
+        topics: vec![ListOffsetsTopic {
+            name: "nowhere".into(),
+            partitions: vec![ListOffsetsPartition::default()],
+        }],
+        ..Default::default()
+    }
+}
+
 #[test]
 fn a_refusal_is_said_once_with_client_and_address() {
     let directory = Directory::new();
@@ -51,15 +62,7 @@ fn a_refusal_names_what_it_is_about_and_why() {
     let directory = Directory::new();
     let broker = Broker::start(&directory, &[]);
     let mut client = broker.client_named("asks");
-    let request = ListOffsetsRequest {
-        replica_id: -1,
-        topics: vec![ListOffsetsTopic {
-            name: "nowhere".into(),
-            partitions: vec![ListOffsetsPartition::default()],
-        }],
-        ..Default::default()
-    };
-    let response: ListOffsetsResponse = client.call(5, &request);
+    let response: ListOffsetsResponse = client.call(5, &unknown_topic_request());
     let unknown = ErrorCode::UNKNOWN_TOPIC_OR_PARTITION;
     assert_eq!(response.topics[0].partitions[0].error_code, unknown);
     let said = lines_with(&broker, "ListOffsets refused: UNKNOWN_TOPIC_OR_PARTITION");
@@ -80,15 +83,7 @@ fn many_kinds_of_refusal_are_a_few_lines() {
     let broker = Broker::start(&directory, &["num.shards=1"]);
     for number in 0..50 {
         let mut client = broker.client_named(&format!("client {number}"));
-        let request = ListOffsetsRequest {
-            replica_id: -1,
-            topics: vec![ListOffsetsTopic {
-                name: "nowhere".into(),
-                partitions: vec![ListOffsetsPartition::default()],
-            }],
-            ..Default::default()
-        };
-        let _: ListOffsetsResponse = client.call(5, &request);
+        let _: ListOffsetsResponse = client.call(5, &unknown_topic_request());
     }
     let said = lines_with(&broker, "refused:").len();
     assert!((1..=20).contains(&said), "{said} lines:\n{}", broker.said());

@@ -22,12 +22,13 @@ use crate::three::{Three, partition, reassign};
 use crate::write_txn_markers::{aborted, marker, open_transaction, read_committed, write};
 use millstream::batch::{Header, scan};
 use millstream::types::{ProducerEpoch, ProducerId, Timestamp};
-use millstream::wire::ErrorCode;
+use millstream::wire::{ErrorCode, FetchRequest};
 use std::fs::{self, OpenOptions};
 use std::path::{Path, PathBuf};
 
 const SEGMENT_BYTES: &str = "log.segment.bytes=1048576";
 const UNVERIFIED: &str = "transaction.partition.verification.enable=false";
+const SCRUBBING: &str = "millstream.scrub.interval.ms=100";
 const BATCHES: usize = 150;
 
 /// Closes the first segment, and returns the size of each batch.
@@ -43,9 +44,35 @@ fn first_segment(broker: &Broker, topic: &Topic) -> PathBuf {
     broker.partition(topic, 0).join("00000000000000000000.log")
 }
 
+/// Appends "a", "b" and "c", each in its own batch.
+fn append_abc(broker: &Broker, topic: &Topic) {
+    for value in ["a", "b", "c"] {
+        broker.client().append(topic, 0, batch(&[value]));
+    }
+}
+
+/// Waits until the file has content, and returns it.
+fn await_written(path: &Path) -> Vec<u8> {
+    until(|| fs::read(path).unwrap_or_default(), |it| !it.is_empty())
+}
+
+/// The fetch with which another broker repairs its replica.
+fn repair_request(topic: &Topic, offset: i64) -> FetchRequest<'static> {
+    let mut request = fetch_request(topic, &[(0, offset)]);
+    request.replica_state.replica_id = -2;
+    request.replica_state.replica_epoch = 0;
+    request
+}
+
+/// The number of records that a consumer of topic `t` gets.
+fn consumed(three: &Three) -> usize {
+    let records = three.run("consume t --from 0 --exit", "").ok();
+    records.lines().count()
+}
+
 #[test]
 fn the_scrubber_repairs_each_replica_from_another_and_quarantines_the_bytes() {
-    let three = Three::start(&[SEGMENT_BYTES, "millstream.scrub.interval.ms=100"]);
+    let three = Three::start(&[SEGMENT_BYTES, SCRUBBING]);
     let topic = three.topic_on("t", &[2, 3]);
     let size = fill(three.broker(2), &topic);
     let intact = three.log(2, &topic);
@@ -100,9 +127,7 @@ fn a_new_replica_gets_every_record_although_the_leaders_offsets_are_corrupt() {
 fn a_new_replica_passes_corrupt_records_that_no_replica_has() {
     let three = Three::start(&[]);
     let topic = three.topic_on("t", &[2]);
-    for value in ["a", "b", "c"] {
-        three.client(2).append(&topic, 0, batch(&[value]));
-    }
+    append_abc(three.broker(2), &topic);
     let (intact, size) = (three.log(2, &topic), batch(&["a"]).len());
     flip(
         &first_segment(three.broker(2), &topic),
@@ -136,9 +161,7 @@ fn reopening_a_repaired_log_does_not_truncate_its_corrupt_active_segment() {
 fn an_only_replica_that_crashes_during_a_reassignment_keeps_its_log() {
     let mut three = Three::start(&[]);
     let topic = three.topic_on("t", &[2]);
-    for value in ["a", "b", "c"] {
-        three.client(2).append(&topic, 0, batch(&[value]));
-    }
+    append_abc(three.broker(2), &topic);
     let segment = first_segment(three.broker(2), &topic);
     three.take(3).stop();
     let error = reassign(&mut three.client(1), &topic, Some(&[2, 3]));
@@ -159,10 +182,7 @@ fn an_only_replica_that_crashes_during_a_reassignment_keeps_its_log() {
 #[test]
 fn without_an_intact_copy_only_the_corrupt_offsets_are_refused() {
     let directory = Directory::new();
-    let broker = Broker::start(
-        &directory,
-        &[SEGMENT_BYTES, "millstream.scrub.interval.ms=100"],
-    );
+    let broker = Broker::start(&directory, &[SEGMENT_BYTES, SCRUBBING]);
     let topic = broker.topic("t", 1);
     let size = fill(&broker, &topic);
     flip(&first_segment(&broker, &topic), 5 * size + 9, 1);
@@ -186,9 +206,7 @@ fn after_a_crash_an_only_replica_serves_the_records_after_a_corrupt_batch() {
     let directory = Directory::new();
     let broker = Broker::start(&directory, &[]);
     let topic = broker.topic("t", 1);
-    for value in ["a", "b", "c"] {
-        broker.client().append(&topic, 0, batch(&[value]));
-    }
+    append_abc(&broker, &topic);
     let segment = first_segment(&broker, &topic);
     broker.kill();
     for batches in [1, 2] {
@@ -214,9 +232,7 @@ fn an_only_replica_restores_a_flipped_base_offset_length_or_format() {
     let directory = Directory::new();
     let mut broker = Broker::start(&directory, &[]);
     let topic = broker.topic("t", 1);
-    for value in ["a", "b", "c"] {
-        broker.client().append(&topic, 0, batch(&[value]));
-    }
+    append_abc(&broker, &topic);
     let (segment, size) = (first_segment(&broker, &topic), batch(&["a"]).len() as u64);
     let intact = fs::read(&segment).unwrap();
     type Fault<'a> = (fn(Broker), &'a [(u64, u8)]);
@@ -249,10 +265,7 @@ fn after_a_crash_an_only_replica_keeps_the_segments_after_a_shortened_one() {
     let segment = first_segment(&broker, &topic);
     let closed = fs::metadata(&segment).unwrap().len() / size;
     let snapshot = segment.with_file_name(format!("{closed:020}.snapshot"));
-    until(
-        || fs::read(&snapshot).unwrap_or_default(),
-        |it| !it.is_empty(),
-    );
+    await_written(&snapshot);
     broker.kill();
     let file = OpenOptions::new().write(true).open(&segment).unwrap();
     file.set_len(5 * size + 100).unwrap();
@@ -264,17 +277,11 @@ fn after_a_crash_an_only_replica_keeps_the_segments_after_a_shortened_one() {
 #[test]
 fn the_scrubber_rebuilds_an_index_that_would_skip_records() {
     let directory = Directory::new();
-    let broker = Broker::start(
-        &directory,
-        &[SEGMENT_BYTES, "millstream.scrub.interval.ms=100"],
-    );
+    let broker = Broker::start(&directory, &[SEGMENT_BYTES, SCRUBBING]);
     let topic = broker.topic("t", 1);
     fill(&broker, &topic);
     let path = first_segment(&broker, &topic).with_extension("index");
-    let intact = until(
-        || fs::read(&path).unwrap_or_default(),
-        |index| !index.is_empty(),
-    );
+    let intact = await_written(&path);
     // The first entry is that of offset 1.
     flip(&path, 3, 1);
     until(|| fs::read(&path).unwrap(), |index| *index == intact);
@@ -297,17 +304,11 @@ fn a_consumer_is_not_sent_a_first_batch_whose_base_offset_has_grown() {
 #[test]
 fn the_scrubber_rebuilds_a_time_index_with_a_wrong_timestamp_or_offset() {
     let directory = Directory::new();
-    let broker = Broker::start(
-        &directory,
-        &[SEGMENT_BYTES, "millstream.scrub.interval.ms=100"],
-    );
+    let broker = Broker::start(&directory, &[SEGMENT_BYTES, SCRUBBING]);
     let topic = broker.topic("t", 1);
     fill(&broker, &topic);
     let path = first_segment(&broker, &topic).with_extension("timeindex");
-    let intact = until(
-        || fs::read(&path).unwrap_or_default(),
-        |index| !index.is_empty(),
-    );
+    let intact = await_written(&path);
     for position in [4, 10, intact.len() as u64 - 8] {
         flip(&path, position, 1);
         until(|| fs::read(&path).unwrap(), |index| *index == intact);
@@ -346,11 +347,7 @@ fn a_repair_is_sent_the_batches_without_records_that_consumers_are_spared() {
         || first(&client.fetch(&topic, 0, 0)),
         |first| *first == Some((1, 1)),
     );
-    let mut request = fetch_request(&topic, &[(0, 0)]);
-    (
-        request.replica_state.replica_id,
-        request.replica_state.replica_epoch,
-    ) = (-2, 0);
+    let request = repair_request(&topic, 0);
     assert_eq!(first(&client.fetch_all(17, &request)[0]), Some((0, 0)));
 }
 
@@ -374,14 +371,7 @@ fn segments(broker: &Broker, topic: &Topic) -> Vec<PathBuf> {
 #[test]
 fn a_lost_and_a_shortened_segment_are_copied_before_a_consumer_passes_them() {
     let three = with_lost_segments(0);
-    assert_eq!(
-        three
-            .run("consume t --from 0 --exit", "")
-            .ok()
-            .lines()
-            .count(),
-        3 * BATCHES
-    );
+    assert_eq!(consumed(&three), 3 * BATCHES);
     assert_eq!(
         three.broker(2).said().matches("repaired offsets").count(),
         2
@@ -440,14 +430,7 @@ fn consumers_pass_a_gap_that_all_replicas_have() {
     }
     three.start_broker(2);
     three.start_broker(3);
-    assert_eq!(
-        three
-            .run("consume t --from 0 --exit", "")
-            .ok()
-            .lines()
-            .count(),
-        3 * BATCHES - lost
-    );
+    assert_eq!(consumed(&three), 3 * BATCHES - lost);
     assert!(three.broker(2).said().contains("are missing"));
 }
 
@@ -501,23 +484,8 @@ fn an_emptied_segment_gets_new_indexes_with_its_records() {
     fs::write(&segment, "").unwrap();
     three.start_broker(2);
     three.start_broker(3);
-    assert_eq!(
-        three
-            .run("consume t --from 0 --exit", "")
-            .ok()
-            .lines()
-            .count(),
-        3 * BATCHES
-    );
+    assert_eq!(consumed(&three), 3 * BATCHES);
     assert!(fs::read(segment.with_extension("index")).unwrap() == index);
-}
-
-fn consumed(three: &Three) -> usize {
-    three
-        .run("consume t --from 0 --exit", "")
-        .ok()
-        .lines()
-        .count()
 }
 
 /// Restarts both replicas. Leader 2 comes back without these files of a segment, and serves before its follower does.
@@ -653,11 +621,7 @@ fn read_committed_does_not_wait_for_a_marker_that_no_replica_can_repair() {
 #[test]
 fn the_scrubber_rebuilds_a_lost_transaction_index() {
     let directory = Directory::new();
-    let settings = [
-        SEGMENT_BYTES,
-        UNVERIFIED,
-        "millstream.scrub.interval.ms=100",
-    ];
+    let settings = [SEGMENT_BYTES, UNVERIFIED, SCRUBBING];
     let broker = Broker::start(&directory, &settings);
     let topic = broker.topic("t", 1);
     let path = with_aborted_transaction(&broker, &topic).with_extension("txnindex");
@@ -800,11 +764,7 @@ fn neither_a_repair_nor_retention_passes_a_known_gap() {
         || first_segment(three.broker(2), intact).exists(),
         |exists| !exists,
     );
-    let mut request = fetch_request(topic, &[(0, 1)]);
-    (
-        request.replica_state.replica_id,
-        request.replica_state.replica_epoch,
-    ) = (-2, 0);
+    let request = repair_request(topic, 1);
     assert_eq!(
         three.client(2).fetch_all(17, &request)[0]
             .response

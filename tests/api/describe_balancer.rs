@@ -2,9 +2,8 @@
 
 use crate::broker::{Broker, Directory};
 use crate::command_line::run_at;
-use millstream::metadata::Acl;
-use millstream::security::{CLUSTER_NAME, Operation, ResourceType};
-use millstream::wire::{AclCreation, CreateAclsRequest, CreateAclsResponse};
+use crate::describe_diagnostics::deny_describe;
+use millstream::security::{CLUSTER_NAME, ResourceType};
 
 #[test]
 fn status_needs_describe_on_the_cluster_and_names_only_topics_that_the_caller_may_describe() {
@@ -16,18 +15,7 @@ fn status_needs_describe_on_the_cluster_and_names_only_topics_that_the_caller_ma
     let broker = Broker::start(&directory, &settings);
     broker.topic_with("secret-topic", 1, &[]);
     let run = |line: &str| run_at(&broker, &line.split(' ').collect::<Vec<_>>(), b"");
-    let deny = |resource_type: ResourceType, name: &'static str| {
-        let creations = vec![AclCreation {
-            resource_type: resource_type.code(),
-            resource_name: name.into(),
-            resource_pattern_type: Acl::LITERAL,
-            principal: "User:ANONYMOUS".into(),
-            host: Acl::WILDCARD.into(),
-            operation: Operation::Describe.code(),
-            permission_type: Acl::DENY,
-        }];
-        let _: CreateAclsResponse = broker.client().call(3, &CreateAclsRequest { creations });
-    };
+    let deny = |resource_type, name| deny_describe(&mut broker.client(), resource_type, name);
     run("configs alter broker default --set millstream.decommission.brokers=1").ok();
     let shown = run("cluster balance").ok();
     assert!(shown.contains("secret-topic"), "{shown}");

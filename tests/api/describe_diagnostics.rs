@@ -39,6 +39,20 @@ fn causes(broker: &Broker, group: &str) -> Vec<Cause> {
     rebalances.map(|rebalance| rebalance.cause).collect()
 }
 
+/// Denies the anonymous user the right to describe that resource.
+pub fn deny_describe(client: &mut Client, resource_type: ResourceType, name: &'static str) {
+    let creations = vec![AclCreation {
+        resource_type: resource_type.code(),
+        resource_name: name.into(),
+        resource_pattern_type: Acl::LITERAL,
+        principal: "User:ANONYMOUS".into(),
+        host: Acl::WILDCARD.into(),
+        operation: Operation::Describe.code(),
+        permission_type: Acl::DENY,
+    }];
+    let _: CreateAclsResponse = client.call(3, &CreateAclsRequest { creations });
+}
+
 #[test]
 fn sections_add_up_the_shards() {
     let directory = Directory::new();
@@ -172,16 +186,7 @@ fn acls_hide_topics_groups_and_the_whole_document() {
     ] {
         let text = format!("{:?}", describe(&mut client, ALL, None).unwrap());
         assert!(text.contains(name) || name == CLUSTER_NAME, "{text}");
-        let creations = vec![AclCreation {
-            resource_type: resource_type.code(),
-            resource_name: name.into(),
-            resource_pattern_type: Acl::LITERAL,
-            principal: "User:ANONYMOUS".into(),
-            host: Acl::WILDCARD.into(),
-            operation: Operation::Describe.code(),
-            permission_type: Acl::DENY,
-        }];
-        let _: CreateAclsResponse = client.call(3, &CreateAclsRequest { creations });
+        deny_describe(&mut client, resource_type, name);
         let text = format!("{:?}", describe(&mut client, ALL, None));
         assert!(!text.contains(name), "{text}");
     }

@@ -1,12 +1,12 @@
 //! DescribeHistory: the seconds, stalls and waits of a real broker, and its rights. `tests/cluster/causes` plants more causes.
 
 use crate::broker::{Broker, Directory};
-use crate::client::produce_request;
+use crate::client::{Client, produce_request};
+use crate::describe_diagnostics::deny_describe;
 use crate::members::until;
 use crate::records::batch;
-use millstream::metadata::Acl;
-use millstream::security::{CLUSTER_NAME, Operation, ResourceType};
-use millstream::wire::{AclCreation, CreateAclsRequest, CreateAclsResponse, ErrorCode};
+use millstream::security::{CLUSTER_NAME, ResourceType};
+use millstream::wire::ErrorCode;
 use millstream_client::internal::{History, HistoryEvent, Second, Stage, Stall, StallCause};
 use millstream_formats::internal::{DescribeHistoryRequest, DescribeHistoryResponse};
 use std::time::Duration;
@@ -30,6 +30,19 @@ fn seconds(broker: &Broker) -> Vec<Second> {
         all.seconds.extend(next.seconds);
     }
     all.seconds
+}
+
+/// Stops the broker for that long with a Produce request waiting, and returns its client.
+pub fn pause_with_request(broker: &Broker, pause_us: u64) -> Client {
+    let topic = broker.topic("paused", 1);
+    let mut client = broker.client();
+    client.append(&topic, 0, batch(&["before"]));
+    let request = produce_request(1, &topic, vec![(0, batch(&["during"]))]);
+    broker.pause();
+    client.send(9, &request);
+    std::thread::sleep(Duration::from_micros(pause_us));
+    broker.resume();
+    client
 }
 
 #[test]
@@ -70,14 +83,7 @@ fn seconds_add_up_the_shards() {
 fn a_request_counts_from_its_arrival_at_a_stopped_broker() {
     let directory = Directory::new();
     let broker = Broker::start(&directory, &["num.shards=1"]);
-    let topic = broker.topic("paused", 1);
-    let mut client = broker.client();
-    client.append(&topic, 0, batch(&["before"]));
-    let request = produce_request(1, &topic, vec![(0, batch(&["during"]))]);
-    broker.pause();
-    client.send(9, &request);
-    std::thread::sleep(Duration::from_micros(PAUSE_US));
-    broker.resume();
+    let _client = pause_with_request(&broker, PAUSE_US);
     let is_whole_pause = |stall: &Stall| {
         let was_stopped = stall.parts.iter().any(|it| it.0 == StallCause::Stopped);
         was_stopped && stall.duration_us >= PAUSE_US && !stall.is_wait
@@ -100,16 +106,7 @@ fn history_needs_describe_on_the_cluster() {
     ];
     let broker = Broker::start(&directory, &settings);
     assert_eq!(page(&broker, i64::MIN).unwrap().threshold_us, 2_000);
-    let creations = vec![AclCreation {
-        resource_type: ResourceType::Cluster.code(),
-        resource_name: CLUSTER_NAME.into(),
-        resource_pattern_type: Acl::LITERAL,
-        principal: "User:ANONYMOUS".into(),
-        host: Acl::WILDCARD.into(),
-        operation: Operation::Describe.code(),
-        permission_type: Acl::DENY,
-    }];
-    let _: CreateAclsResponse = broker.client().call(3, &CreateAclsRequest { creations });
+    deny_describe(&mut broker.client(), ResourceType::Cluster, CLUSTER_NAME);
     assert_eq!(
         page(&broker, 0),
         Err(ErrorCode::CLUSTER_AUTHORIZATION_FAILED)

@@ -22,16 +22,17 @@ fn wait_for_isr(three: &Three, leader: usize, topic: &Topic, size: usize) {
     until(isr_size, |found| *found == Some(size));
 }
 
+/// Topic `t` on the brokers 2 and 3.
+fn topic_with_unclean_elections(three: &Three) -> Topic {
+    let topic = three.topic_on("t", &[2, 3]);
+    let setting = "unclean.leader.election.enable";
+    set(&mut three.client(1), TOPIC, "t", setting, "true");
+    topic
+}
+
 fn emptied_replica_follows_unclean_leader(loses_epochs: bool) {
     let mut three = Three::start(&[]);
-    let topic = three.topic_on("t", &[2, 3]);
-    set(
-        &mut three.client(1),
-        TOPIC,
-        "t",
-        "unclean.leader.election.enable",
-        "true",
-    );
+    let topic = topic_with_unclean_elections(&three);
     three.client(2).append(&topic, 0, batch(&["a"]));
     three.take(3).stop();
     three.client(2).append(&topic, 0, batch(&["b", "c"]));
@@ -66,14 +67,7 @@ fn an_emptied_replica_without_its_epoch_file_detects_a_divergence() {
 #[test]
 fn deleted_records_stay_deleted_when_all_replicas_are_killed() {
     let mut three = Three::start(&[]);
-    let topic = three.topic_on("t", &[2, 3]);
-    set(
-        &mut three.client(1),
-        TOPIC,
-        "t",
-        "unclean.leader.election.enable",
-        "true",
-    );
+    let topic = topic_with_unclean_elections(&three);
     three.client(2).append(&topic, 0, batch(&["a", "b", "c"]));
     assert_eq!(
         delete(&mut three.client(2), &topic, 2),

@@ -34,6 +34,14 @@ struct Lost {
 }
 
 impl Lost {
+    fn read(topic: Topic, segment: PathBuf) -> Lost {
+        Lost {
+            content: fs::read(&segment).unwrap(),
+            topic,
+            segment,
+        }
+    }
+
     fn is_restored(&self) -> bool {
         fs::read(&self.segment).unwrap() == self.content
     }
@@ -47,12 +55,7 @@ fn crashed() -> (Directory, [Lost; 2]) {
         let topic = broker.topic(name, 1);
         append_until_journaled(&broker, &broker, &topic);
         let segment = broker.partition(&topic, 0).join(SEGMENT);
-        let content = fs::read(&segment).unwrap();
-        Lost {
-            topic,
-            segment,
-            content,
-        }
+        Lost::read(topic, segment)
     });
     broker.kill();
     for it in &lost {

@@ -16,15 +16,17 @@ use std::{fs, iter, thread};
 
 const PATIENCE: Duration = Duration::from_secs(60);
 
+/// A broker with one shard and that many bytes for requests of up to 1 MB.
+pub fn with_request_memory(directory: &Directory, bytes: usize) -> Broker {
+    let budget = format!("queued.max.request.bytes={bytes}");
+    let settings = ["num.shards=1", &budget, "socket.request.max.bytes=1000000"];
+    Broker::start(directory, &settings)
+}
+
 #[test]
 fn produce_passes_requests_that_hold_the_budget_while_they_arrive() {
     let directory = Directory::new();
-    let settings = [
-        "num.shards=1",
-        "queued.max.request.bytes=2000000",
-        "socket.request.max.bytes=1000000",
-    ];
-    let broker = Broker::start(&directory, &settings);
+    let broker = with_request_memory(&directory, 2_000_000);
     let topic = broker.topic("t", 1);
     let mut steady = broker.client();
     steady.append(&topic, 0, large(300_000));
@@ -60,12 +62,7 @@ fn produce_passes_requests_that_hold_the_budget_while_they_arrive() {
 #[test]
 fn requests_hold_only_the_memory_of_the_bytes_that_have_arrived() {
     let directory = Directory::new();
-    let settings = [
-        "num.shards=1",
-        "queued.max.request.bytes=4000000",
-        "socket.request.max.bytes=1000000",
-    ];
-    let broker = Broker::start(&directory, &settings);
+    let broker = with_request_memory(&directory, 4_000_000);
     let topic = broker.topic("t", 1);
     let request = produce_request(1, &topic, vec![(0, large(900_000))]);
     let frame = encode_request(PRODUCE, 1, Some("slow"), &request).unwrap();

@@ -300,6 +300,11 @@ fn a_plain_record_of_a_wrong_length_is_an_invalid_record() {
     }
 }
 
+fn assert_unknown_error_if_compacted(name: &str, set: Vec<u8>) {
+    let error = refused(name, 13, &[("cleanup.policy", "compact")], set).error_code;
+    assert_eq!(error, ErrorCode::UNKNOWN_SERVER_ERROR, "{name}");
+}
+
 #[test]
 fn what_does_not_inflate_is_an_unknown_error_where_records_are_looked_at() {
     for codec in [Codec::Gzip, Codec::Snappy, Codec::Lz4, Codec::Zstd] {
@@ -309,12 +314,7 @@ fn what_does_not_inflate_is_an_unknown_error_where_records_are_looked_at() {
             }
         });
         let name = format!("check-inflate-{}", codec.name());
-        let response = refused(&name, 13, &[("cleanup.policy", "compact")], set);
-        assert_eq!(
-            response.error_code,
-            ErrorCode::UNKNOWN_SERVER_ERROR,
-            "{codec:?}"
-        );
+        assert_unknown_error_if_compacted(&name, set);
     }
 }
 
@@ -325,12 +325,7 @@ fn compressed_offsets_out_of_order_are_an_unknown_error_where_records_are_looked
         let body = [0, 0, 2, 2, b'k', 2, b'v', 0];
         let set = with_body(codec, body.len() as i32, &body);
         let name = format!("check-deltas-{}", codec.name());
-        let response = refused(&name, 13, &[("cleanup.policy", "compact")], set);
-        assert_eq!(
-            response.error_code,
-            ErrorCode::UNKNOWN_SERVER_ERROR,
-            "{codec:?}"
-        );
+        assert_unknown_error_if_compacted(&name, set);
     }
 }
 

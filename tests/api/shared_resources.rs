@@ -5,6 +5,7 @@ use crate::certificates::{DAY, issue};
 use crate::client::{FETCH, PRODUCE, fetch_request, produce_request};
 use crate::members::until;
 use crate::metrics::{ask, metric};
+use crate::neighbours::with_request_memory;
 use crate::records::large;
 use crate::tiers_command::run;
 use millstream::wire::{ErrorCode, FetchResponse, encode_request};
@@ -67,12 +68,7 @@ fn wait_for_a_handshake_shows_in_the_history() {
 #[test]
 fn request_queue_size_counts_requests_that_wait_for_memory() {
     let directory = Directory::new();
-    let settings = [
-        "num.shards=1",
-        "queued.max.request.bytes=2000000",
-        "socket.request.max.bytes=1000000",
-    ];
-    let broker = Broker::start(&directory, &settings);
+    let broker = with_request_memory(&directory, 2_000_000);
     let topic = broker.topic("t", 1);
     let size = || metric(&broker, "kafka_network_requestchannel_requestqueuesize");
     assert_eq!(size(), 0);

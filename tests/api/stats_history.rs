@@ -1,9 +1,8 @@
 //! The brokers' last hour in `stats`, `doctor` and `debug bundle`, with a stall that has ended before they look.
 
 use crate::broker::{Broker, Directory};
-use crate::client::produce_request;
+use crate::describe_history::pause_with_request;
 use crate::members::until;
-use crate::records::batch;
 use crate::three::Three;
 use crate::tiers_command::run;
 use millstream::wire::{ApiKey, Body};
@@ -12,7 +11,6 @@ use serde_json::{Value, json};
 use std::io::{Read, Write};
 use std::net::{Shutdown, TcpListener, TcpStream};
 use std::process::Command;
-use std::time::Duration;
 
 const PAUSE_US: u64 = 300_000;
 
@@ -32,14 +30,7 @@ fn items(list: &Value) -> &[Value] {
 
 /// Stops the broker with a request waiting, and returns the stall.
 fn plant_stall(broker: &Broker) -> Value {
-    let topic = broker.topic("paused", 1);
-    let mut client = broker.client();
-    client.append(&topic, 0, batch(&["before"]));
-    let request = produce_request(1, &topic, vec![(0, batch(&["during"]))]);
-    broker.pause();
-    client.send(9, &request);
-    std::thread::sleep(Duration::from_micros(PAUSE_US));
-    broker.resume();
+    let _client = pause_with_request(broker, PAUSE_US);
     let stalls = || {
         let seconds = lines(broker, "stats --history");
         Vec::from_iter(seconds.iter().flat_map(|it| items(&it["stalls"])).cloned())

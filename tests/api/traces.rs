@@ -5,6 +5,7 @@ use crate::broker::{self, Broker, Directory, Topic, shard_of};
 use crate::client::{Client, FETCH, PRODUCE, fetch_request, fetched, produce_request};
 use crate::members::until;
 use crate::metrics::metric;
+use crate::neighbours::with_request_memory;
 use crate::records::{batch, large, values};
 use crate::tiers_command::run;
 use millstream::wire::{
@@ -132,12 +133,7 @@ fn a_throttle_time_is_in_the_trace_of_the_request_that_waits_for_it() {
 #[test]
 fn a_request_that_waits_for_request_memory_says_so() {
     let directory = Directory::new();
-    let settings = [
-        "num.shards=1",
-        "queued.max.request.bytes=2000000",
-        "socket.request.max.bytes=1000000",
-    ];
-    let broker = Broker::start(&directory, &settings);
+    let broker = with_request_memory(&directory, 2_000_000);
     let topic = broker.topic("t", 1);
     let request = produce_request(1, &topic, vec![(0, large(900_000))]);
     let frame = encode_request(PRODUCE, 1, Some("tests"), &request).unwrap();

@@ -29,6 +29,15 @@ impl Lost {
         headers(&self.content)[0].size()
     }
 
+    /// Creates a directory beside the partition's that holds only its topic id.
+    fn create_stray(&self, name: &str) -> PathBuf {
+        let stray = self.directory().with_file_name(name);
+        fs::create_dir(&stray).unwrap();
+        let file = "partition.metadata";
+        fs::copy(self.directory().join(file), stray.join(file)).unwrap();
+        stray
+    }
+
     fn is_served_by(&self, broker: &Broker) -> bool {
         let fetch = || broker.client().fetch(&self.topic, 0, 0);
         until(fetch, |it| it.response.error_code == ErrorCode::NONE).records == self.content
@@ -55,12 +64,7 @@ impl TwoDisks {
                 .iter()
                 .map(|it| it.join(format!("{name}-0")).join(SEGMENT));
             let segment = segments.find(|it| it.exists()).unwrap();
-            let content = fs::read(&segment).unwrap();
-            Lost {
-                topic,
-                segment,
-                content,
-            }
+            Lost::read(topic, segment)
         });
         broker.kill();
         lost.sort_by_key(|it| it.segment.clone());
@@ -332,13 +336,7 @@ fn only_replica_keeps_the_unplaced_marker_of_its_open_transaction() {
         [a.content.clone(), placed(aborted.finish(), end, epoch)].concat(),
     )
     .unwrap();
-    let entry = directory.data().join("a-0.1-unplaced-stray");
-    fs::create_dir(&entry).unwrap();
-    fs::copy(
-        a.directory().join("partition.metadata"),
-        entry.join("partition.metadata"),
-    )
-    .unwrap();
+    let entry = a.create_stray("a-0.1-unplaced-stray");
     fs::write(
         entry.join(format!("{:020}.log", end + 3)),
         placed(marker.finish(), end + 3, epoch),
@@ -412,13 +410,7 @@ fn neither_a_deleted_copy_nor_another_directorys_checkpoint_drops_records() {
 #[test]
 fn log_gets_the_records_that_a_quarantined_copy_has_too() {
     let (directory, [a, _]) = crashed();
-    let copy = directory.data().join("a-0.1-duplicate-stray");
-    fs::create_dir(&copy).unwrap();
-    fs::copy(
-        a.directory().join("partition.metadata"),
-        copy.join("partition.metadata"),
-    )
-    .unwrap();
+    let copy = a.create_stray("a-0.1-duplicate-stray");
     fs::write(copy.join(SEGMENT), &a.content[..a.batch_bytes()]).unwrap();
     remove_ledger(&directory.data());
     replay(&directory.data(), &[]).ok();
@@ -428,13 +420,7 @@ fn log_gets_the_records_that_a_quarantined_copy_has_too() {
 #[test]
 fn rest_of_an_interrupted_removal_of_unplaced_records_goes() {
     let (directory, [a, _]) = crashed();
-    let entry = directory.data().join("a-0.1-unplaced-stray");
-    fs::create_dir(&entry).unwrap();
-    fs::copy(
-        a.directory().join("partition.metadata"),
-        entry.join("partition.metadata"),
-    )
-    .unwrap();
+    let entry = a.create_stray("a-0.1-unplaced-stray");
     replay(&directory.data(), &[]).ok();
     assert!(!entry.exists());
 }

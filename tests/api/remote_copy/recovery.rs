@@ -416,32 +416,45 @@ fn offsets_that_a_restored_node_reuses_during_an_outage_keep_both_histories() {
     assert_eq!(Vec::from_iter(consumed.lines()), values);
 }
 
-#[test]
-fn snapshot_from_the_store_needs_no_free_space() {
-    let (remote, directory) = (Remote::new(), Directory::new());
-    let broker = remote.broker(&directory, &[UNVERIFIED]);
+/// Topic `t` with a transaction of producer 1, whose records are only in the store.
+fn archived_transaction(broker: &Broker) -> Topic {
     let topic = broker.topic_with("t", 1, &[TIERED, SMALL_SEGMENTS, NOTHING_LOCAL]);
     let mut client = broker.client();
     open_transaction(&mut client, &topic, (1, 0));
     fill(&mut client, &topic, 1);
     write(&mut client, &marker(&topic, (1, 0), false));
-    await_local_start(&broker, &topic, 2);
-    let log = broker.partition(&topic, 0);
-    broker.kill();
-    for offset in offsets(&log, ".snapshot") {
+    await_local_start(broker, &topic, 2);
+    topic
+}
+
+/// Waits until a `read_committed` fetch gets records, and expects it to list that transaction.
+fn assert_served_as_aborted(client: &mut Client, topic: &Topic) {
+    let fetch = || read_committed(client, topic, 0);
+    let fetched = until(fetch, |it| !it.records.is_empty());
+    assert_eq!(aborted(&fetched), [(1, 0)]);
+}
+
+fn remove_snapshots(log: &Path) {
+    for offset in offsets(log, ".snapshot") {
         fs::remove_file(log.join(format!("{offset:020}.snapshot"))).unwrap();
     }
+}
+
+#[test]
+fn snapshot_from_the_store_needs_no_free_space() {
+    let (remote, directory) = (Remote::new(), Directory::new());
+    let broker = remote.broker(&directory, &[UNVERIFIED]);
+    let topic = archived_transaction(&broker);
+    let log = broker.partition(&topic, 0);
+    broker.kill();
+    remove_snapshots(&log);
     let start = offsets(&log, ".log")[0];
     // Every write to it fails with ENOSPC.
     std::os::unix::fs::symlink("/dev/full", log.join(format!("{start:020}.snapshot"))).unwrap();
 
     let broker = remote.broker(&directory, &[]);
     let mut client = broker.client();
-    let fetched = until(
-        || read_committed(&mut client, &topic, 0),
-        |fetched| !fetched.records.is_empty(),
-    );
-    assert_eq!(aborted(&fetched), [(1, 0)]);
+    assert_served_as_aborted(&mut client, &topic);
     assert!(broker.said().contains("is restored only in memory"));
     fill(&mut client, &topic, 2);
     await_local_start(&broker, &topic, 4);
@@ -451,17 +464,10 @@ fn snapshot_from_the_store_needs_no_free_space() {
 fn unreadable_manifest_does_not_pass_for_a_log_without_transactions() {
     let (remote, directory) = (Remote::new(), Directory::new());
     let broker = remote.broker(&directory, &[UNVERIFIED]);
-    let topic = broker.topic_with("t", 1, &[TIERED, SMALL_SEGMENTS, NOTHING_LOCAL]);
-    let mut client = broker.client();
-    open_transaction(&mut client, &topic, (1, 0));
-    fill(&mut client, &topic, 1);
-    write(&mut client, &marker(&topic, (1, 0), false));
-    await_local_start(&broker, &topic, 2);
+    let topic = archived_transaction(&broker);
     let log = broker.partition(&topic, 0);
     broker.stop();
-    for offset in offsets(&log, ".snapshot") {
-        fs::remove_file(log.join(format!("{offset:020}.snapshot"))).unwrap();
-    }
+    remove_snapshots(&log);
     fs::remove_dir_all(directory.data().join(format!("{METADATA_TOPIC}-0"))).unwrap();
     let objects = fs::read_dir(remote.partition(&topic)).unwrap();
     let newest = objects
@@ -477,11 +483,7 @@ fn unreadable_manifest_does_not_pass_for_a_log_without_transactions() {
     let mut client = broker.client();
     assert!(read_committed(&mut client, &topic, 0).records.is_empty());
     fs::write(&newest, intact).unwrap();
-    let fetched = until(
-        || read_committed(&mut client, &topic, 0),
-        |fetched| !fetched.records.is_empty(),
-    );
-    assert_eq!(aborted(&fetched), [(1, 0)]);
+    assert_served_as_aborted(&mut client, &topic);
 }
 
 /// Runs `cluster recover` on a stopped single node that has lost these directories besides its metadata.
