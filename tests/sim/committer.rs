@@ -125,14 +125,10 @@ impl Committer {
         if !self.conversation.is_open() || self.conversation.unanswered() > 0 {
             return;
         }
-        let (ready, phase) = {
-            let history = self.history.borrow();
-            let known = history.topics.iter().all(|topic| topic.id.is_some());
-            (known && !history.topics.is_empty(), history.phase)
-        };
-        if !ready {
+        if !self.history.borrow().knows_topics() {
             return;
         }
+        let phase = self.history.borrow().phase;
         if !self.found {
             return self.find(stage);
         }
@@ -466,10 +462,7 @@ impl Known {
 
 impl Actor for Committer {
     fn told(&mut self, told: Told, stage: &mut Stage<'_>) {
-        let mut answers = Vec::new();
-        let news = self
-            .conversation
-            .told(told, stage, &self.history.borrow(), &mut answers);
+        let (news, answers) = self.conversation.told(told, stage, &self.history.borrow());
         for answer in answers {
             self.answered(&answer);
         }

@@ -25,7 +25,7 @@ const RULES: CompactionRules = CompactionRules {
     lag_ms_max: i64::MAX,
     delete_retention_ms: RETENTION_MS,
 };
-const MEANS: CompactionMeans = CompactionMeans {
+pub const MEANS: CompactionMeans = CompactionMeans {
     map_bytes_max: 1 << 16,
     map_load: 0.9,
     buffer_bytes: 64,

@@ -152,11 +152,7 @@ impl Consumer {
             return;
         }
         self.conversation.check_patience(stage);
-        let ready = {
-            let history = self.history.borrow();
-            let known = history.topics.iter().all(|topic| topic.id.is_some());
-            known && !history.topics.is_empty()
-        };
+        let ready = self.history.borrow().knows_topics();
         if ready && (!self.options.auditor || phase == Phase::Auditing) {
             self.conversation.open(stage);
             self.fetch(stage);
@@ -516,10 +512,7 @@ impl Consumer {
 impl Actor for Consumer {
     fn told(&mut self, told: Told, stage: &mut Stage<'_>) {
         let slow = self.conversation.is_slow(stage);
-        let mut answers = Vec::new();
-        let news = self
-            .conversation
-            .told(told, stage, &self.history.borrow(), &mut answers);
+        let (news, answers) = self.conversation.told(told, stage, &self.history.borrow());
         let mut empty = false;
         for answer in answers {
             empty = self.answered(&answer, slow, stage) == 0;

@@ -199,15 +199,15 @@ impl<T> Conversation<T> {
         correlation
     }
 
-    /// Takes what the network tells. The answers go to `answers`.
+    /// Takes what the network tells. Returns what became of the connection, and the answers that are complete.
     pub fn told(
         &mut self,
         told: Told,
         stage: &mut Stage<'_>,
         history: &History,
-        answers: &mut Vec<Answer<T>>,
-    ) -> News {
-        match told {
+    ) -> (News, Vec<Answer<T>>) {
+        let mut answers = Vec::new();
+        let news = match told {
             Told::Connected(link) if self.link == Some(link) => {
                 self.connected = true;
                 News::Connected
@@ -222,7 +222,7 @@ impl<T> Conversation<T> {
                 }
                 self.input.extend(bytes);
                 self.heard_us = stage.now_us;
-                self.cut_frames(stage, answers);
+                self.cut_frames(stage, &mut answers);
                 News::None
             }
             Told::Ended(link, ending) if self.link == Some(link) => {
@@ -239,7 +239,8 @@ impl<T> Conversation<T> {
             }
             // Of a connection given up earlier.
             _ => News::None,
-        }
+        };
+        (news, answers)
     }
 
     fn cut_frames(&mut self, stage: &Stage<'_>, answers: &mut Vec<Answer<T>>) {

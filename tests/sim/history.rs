@@ -177,6 +177,11 @@ impl History {
         }
     }
 
+    /// Whether the topics are created and their ids are known.
+    pub fn knows_topics(&self) -> bool {
+        !self.topics.is_empty() && self.topics.iter().all(|topic| topic.id.is_some())
+    }
+
     /// Whether what was asked then may fail.
     pub fn may_fail(&self, asked_us: u64) -> bool {
         self.disk_failed || asked_us <= self.failed_us

@@ -12,6 +12,7 @@
 //!
 //! `MONTHS_SEEDS` says how many seeds; `MONTHS_SEED` runs a single one.
 
+use crate::compaction::MEANS;
 use crate::disk::{Crash, SimDisk};
 use crate::random::Random;
 use crate::weather::{DiskWeather, Weather, Window};
@@ -22,9 +23,7 @@ use millstream::log::{
     self, AgeClock, CompactionRules, FileKind, LogConfig, RetentionRules, Stage,
 };
 use millstream::mutation::{Mutation, plant};
-use millstream::store::{
-    CompactionMeans, Event, OpenedLog, Store, Submissions, Task, open_partition,
-};
+use millstream::store::{Event, OpenedLog, Store, Submissions, Task, open_partition};
 use millstream::types::{LeaderEpoch, Now, Offset, Timestamp};
 use std::collections::BTreeMap;
 use std::mem::take;
@@ -41,13 +40,6 @@ const STEPS: u64 = 250;
 const SEEDS: u64 = 150;
 /// Seeds that have shown a fault.
 const KEPT: [u64; 3] = [2363, 3595, 3793];
-const MEANS: CompactionMeans = CompactionMeans {
-    map_bytes_max: 1 << 16,
-    map_load: 0.9,
-    buffer_bytes: 64,
-    step_bytes: 200,
-    seed: 3,
-};
 
 /// A record as a producer has sent it.
 #[derive(Clone, PartialEq, Debug)]

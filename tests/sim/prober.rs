@@ -88,11 +88,8 @@ impl Prober {
         if !self.conversation.is_open() || self.conversation.unanswered() > 0 {
             return;
         }
-        let (created, known) = {
-            let history = self.history.borrow();
-            let known = history.topics.iter().all(|topic| topic.id.is_some());
-            (!history.topics.is_empty(), known)
-        };
+        let created = !self.history.borrow().topics.is_empty();
+        let known = self.history.borrow().knows_topics();
         match (created, known) {
             (false, _) if self.creates => self.create(stage),
             (false, _) => {}
@@ -259,10 +256,7 @@ impl Prober {
 
 impl Actor for Prober {
     fn told(&mut self, told: Told, stage: &mut Stage<'_>) {
-        let mut answers = Vec::new();
-        let news = self
-            .conversation
-            .told(told, stage, &self.history.borrow(), &mut answers);
+        let (news, answers) = self.conversation.told(told, stage, &self.history.borrow());
         for answer in answers {
             self.answered(&answer);
         }

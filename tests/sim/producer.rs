@@ -161,14 +161,7 @@ impl Producer {
             return;
         }
         self.conversation.check_patience(stage);
-        if self
-            .history
-            .borrow()
-            .topics
-            .iter()
-            .all(|topic| topic.id.is_some())
-            && !self.history.borrow().topics.is_empty()
-        {
+        if self.history.borrow().knows_topics() {
             if !self.waits_to_reconnect {
                 self.conversation.open(stage);
             }
@@ -527,10 +520,7 @@ fn ids(producer: u32, batch: &Batch) -> impl Iterator<Item = RecordId> {
 
 impl Actor for Producer {
     fn told(&mut self, told: Told, stage: &mut Stage<'_>) {
-        let mut answers = Vec::new();
-        let news = self
-            .conversation
-            .told(told, stage, &self.history.borrow(), &mut answers);
+        let (news, answers) = self.conversation.told(told, stage, &self.history.borrow());
         for answer in answers {
             // One that fails ends the conversation; those behind it count as not received.
             if self.conversation.is_open() {

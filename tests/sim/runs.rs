@@ -378,6 +378,19 @@ pub fn catch_all<B: Copy + Debug + Sync, T>(
     );
 }
 
+/// Fails only if the run with the planted bug says `harm` and the run without it passes: a seed that fails without the
+/// bug proves nothing. An empty `harm` stands for any failure.
+pub fn blame<B, T>(
+    planted: Option<B>,
+    harm: &str,
+    run: impl Fn(Option<B>) -> Result<T, Box<Failure>>,
+) -> Result<(), Box<Failure>> {
+    match run(planted) {
+        Err(failure) if failure.said.contains(harm) && run(None).is_ok() => Err(failure),
+        _ => Ok(()),
+    }
+}
+
 #[test]
 fn a_seed_is_the_same_in_two_processes() {
     const CHILD: &str = "SIM_HASHES";

@@ -49,12 +49,8 @@ impl Actor for Founder {
     }
 
     fn told(&mut self, told: Told, stage: &mut Stage<'_>) {
-        let mut answers = Vec::new();
-        if self
-            .conversation
-            .told(told, stage, &History::new(), &mut answers)
-            == News::Connected
-        {
+        let (news, answers) = self.conversation.told(told, stage, &History::new());
+        if news == News::Connected {
             let flush = CreateTopicConfig {
                 name: "flush.messages".into(),
                 value: Some("1".into()),
@@ -144,10 +140,7 @@ impl Actor for Producer {
     }
 
     fn told(&mut self, told: Told, stage: &mut Stage<'_>) {
-        let mut answers = Vec::new();
-        let news = self
-            .conversation
-            .told(told, stage, &self.history, &mut answers);
+        let (news, answers) = self.conversation.told(told, stage, &self.history);
         assert_ne!(news, News::Over);
         for answer in answers {
             let response: ProduceResponse<'_> = answer.body();
@@ -194,10 +187,7 @@ impl Actor for Consumer {
     }
 
     fn told(&mut self, told: Told, stage: &mut Stage<'_>) {
-        let mut answers = Vec::new();
-        let news = self
-            .conversation
-            .told(told, stage, &self.history, &mut answers);
+        let (news, answers) = self.conversation.told(told, stage, &self.history);
         assert_ne!(news, News::Over);
         for answer in answers {
             let (response, mut load): (FetchResponse<'_>, _) =

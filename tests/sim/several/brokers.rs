@@ -195,8 +195,7 @@ impl<T> Brokers<T> {
             return Vec::new();
         };
         let node = *node;
-        let mut answers = Vec::new();
-        let news = conversation.told(told, stage, &self.excuses, &mut answers);
+        let (news, answers) = conversation.told(told, stage, &self.excuses);
         let mut heard = Vec::new();
         for answer in answers {
             match answer.asked.what {

@@ -23,7 +23,9 @@ use super::plan::{Plan, Theme};
 use super::producer::Producer;
 use super::{HEALED_US_MAX, TOPIC};
 use crate::random::Random;
-use crate::runs::{Failure, attempt, catch_all, explore, mutation_of_the_environment, number};
+use crate::runs::{
+    Failure, attempt, blame, catch_all, explore, mutation_of_the_environment, number,
+};
 use crate::trace::{Detail, Trace};
 use millstream::internal::Bug;
 use std::cell::RefCell;
@@ -265,15 +267,7 @@ fn each_planted_bug_of_early_failover_loses_records() {
             if scene.has_outages == (bug == Bug::TransferCountsAsSilence) {
                 return Ok(());
             }
-            match run(seed, planted, detail) {
-                // A seed that fails without the bug proves nothing.
-                Err(failure)
-                    if failure.said.contains("are lost") && run(seed, None, detail).is_ok() =>
-                {
-                    Err(failure)
-                }
-                _ => Ok(()),
-            }
+            blame(planted, "are lost", |bug| run(seed, bug, detail))
         });
     }
 }

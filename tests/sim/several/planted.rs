@@ -3,7 +3,7 @@
 use super::faults::{Fault, Symptom};
 use super::plan::{Plan, Theme};
 use super::{durable, run, stalled_installs};
-use crate::runs::{catch_all, mutation_of_the_environment};
+use crate::runs::{blame, catch_all, mutation_of_the_environment};
 use millstream::internal::Bug;
 use millstream::mutation::Mutation::{self, *};
 
@@ -161,15 +161,7 @@ impl Search {
             if !is_cheap(&plan) || !(self.is_promising)(&plan) {
                 return Ok(());
             }
-            match run(&plan, planted, detail) {
-                // A seed that fails without the bug proves nothing.
-                Err(failure)
-                    if failure.said.contains(self.harm) && run(&plan, None, detail).is_ok() =>
-                {
-                    Err(failure)
-                }
-                _ => Ok(()),
-            }
+            blame(planted, self.harm, |bug| run(&plan, bug, detail))
         });
     }
 }

@@ -37,7 +37,9 @@ mod wan;
 pub use exceptions::{is_empty_copy, may_await_cut, new_cut};
 
 use super::ledger::Counts;
-use crate::runs::{Failure, attempt, catch_all, explore, mutation_of_the_environment, number};
+use crate::runs::{
+    Failure, attempt, blame, catch_all, explore, mutation_of_the_environment, number,
+};
 use crate::trace::Detail;
 use millstream::internal::Bug;
 use scenario::Scenario;
@@ -105,13 +107,7 @@ fn each_planted_bug_of_mirrors_does_harm() {
         }
         catch_all(&[(bug, PLANTED_SEEDS_MAX)], |index, planted, detail| {
             let seed = first + index * step;
-            match run(seed, planted, detail) {
-                // A seed that fails without the bug proves nothing.
-                Err(failure) if failure.said.contains(harm) && run(seed, None, detail).is_ok() => {
-                    Err(failure)
-                }
-                _ => Ok(()),
-            }
+            blame(planted, harm, |bug| run(seed, bug, detail))
         });
     }
 }

@@ -113,9 +113,9 @@ impl<T> Connections<T> {
         else {
             return;
         };
-        let mut answers = Vec::new();
         let conversation = &mut self.all[index].conversation;
-        if conversation.told(told, stage, &self.excuses, &mut answers) == News::Over {
+        let (news, answers) = conversation.told(told, stage, &self.excuses);
+        if news == News::Over {
             self.preferred.take_if(|preferred| *preferred == index);
         }
         for answer in &answers {

@@ -142,9 +142,7 @@ struct NeedlessChange {
 
 impl Actor for NeedlessChange {
     fn told(&mut self, told: Told, stage: &mut Stage<'_>) {
-        let mut answers = Vec::new();
-        self.conversation
-            .told(told, stage, &History::new(), &mut answers);
+        let (_, answers) = self.conversation.told(told, stage, &History::new());
         for answer in &answers {
             let response: AlterClientQuotasResponse<'_> = answer.body();
             self.result.set(Some(response.entries[0].error_code));

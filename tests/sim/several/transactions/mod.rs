@@ -31,7 +31,9 @@ use super::plan::{Plan, Theme};
 use super::{HEALED_US_MAX, TOPIC};
 use crate::disk::Crash;
 use crate::random::Random;
-use crate::runs::{Failure, attempt, catch_all, explore, mutation_of_the_environment, number};
+use crate::runs::{
+    Failure, attempt, blame, catch_all, explore, mutation_of_the_environment, number,
+};
 use crate::trace::{Detail, Trace};
 use client::{Client, Script};
 use history::History;
@@ -249,13 +251,7 @@ fn transactions_are_atomic() {
 fn each_planted_bug_of_transactions_is_caught() {
     catch_all(
         &MUTATIONS.map(|mutation| (mutation, MUTATION_SEEDS)),
-        |seed, planted, detail| {
-            match run(seed, planted, detail) {
-                // A seed that fails without the bug proves nothing.
-                Err(failure) if run(seed, None, detail).is_ok() => Err(failure),
-                _ => Ok(()),
-            }
-        },
+        |seed, planted, detail| blame(planted, "", |bug| run(seed, bug, detail)),
     );
 }
 
@@ -282,9 +278,10 @@ fn tiered_transactions_are_isolated() {
 fn an_abort_that_is_missed_across_remote_segments_is_caught() {
     catch_all(
         &[(Bug::RemoteAbortMissed, MUTATION_SEEDS)],
-        |seed, planted, detail| match run_tiered(ABORT_MISSED_SEED + seed, planted, detail) {
-            Err(failure) if run_tiered(failure.seed, None, detail).is_ok() => Err(failure),
-            _ => Ok(()),
+        |seed, planted, detail| {
+            blame(planted, "", |bug| {
+                run_tiered(ABORT_MISSED_SEED + seed, bug, detail)
+            })
         },
     );
 }

@@ -22,7 +22,9 @@ use super::client::{Client, Script};
 use super::history::History;
 use super::{POLL_US, draw_plan, scripts, unsettled};
 use crate::random::Random;
-use crate::runs::{Failure, attempt, catch_all, explore, mutation_of_the_environment, number};
+use crate::runs::{
+    Failure, attempt, blame, catch_all, explore, mutation_of_the_environment, number,
+};
 use crate::several::HEALED_US_MAX;
 use crate::several::fleet::Fleet;
 use crate::several::ledger::{Counts, Phase};
@@ -202,10 +204,6 @@ fn each_planted_bug_of_share_groups_is_caught() {
     let count = if is_thorough { BUGS.len() } else { QUICK_BUGS };
     catch_all(
         &BUGS.map(|bug| (bug, BUG_SEEDS))[..count],
-        |seed, planted, detail| match run(seed, planted, detail) {
-            // A seed that fails without the bug proves nothing.
-            Err(failure) if run(seed, None, detail).is_ok() => Err(failure),
-            _ => Ok(()),
-        },
+        |seed, planted, detail| blame(planted, "", |bug| run(seed, bug, detail)),
     );
 }
