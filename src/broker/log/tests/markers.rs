@@ -236,21 +236,8 @@ fn recovery_does_not_rescan_a_segment_for_each_unreplicated_transaction() {
     }
     let log = Metered(Bytes(store.disk.log(0)), Cell::new(0));
     let files = Files {
-        segments: vec![SegmentFiles {
-            base: Offset(0),
-            log: &log,
-            modified: NOW,
-            index: None,
-            timeindex: None,
-            txnindex: None,
-        }],
-        snapshots: Vec::new(),
-        epochs: None,
-        recovery_point: Offset(0),
-        log_start: Offset(0),
-        clean: false,
         is_replicated: true,
-        cut: None,
+        ..only_segment(&log)
     };
     let loaded = load_replica(config(), files, Some(Offset(0)), Offset(0), NOW).unwrap();
     assert_eq!(loaded.log.open.len(), 500);

@@ -390,3 +390,24 @@ impl Disk {
             .expect("there")
     }
 }
+
+/// The files of an unreplicated log that was not closed cleanly and has nothing but one `.log`.
+fn only_segment(log: &dyn Source) -> Files<'_> {
+    Files {
+        segments: vec![SegmentFiles {
+            base: Offset(0),
+            log,
+            modified: NOW,
+            index: None,
+            timeindex: None,
+            txnindex: None,
+        }],
+        snapshots: Vec::new(),
+        epochs: None,
+        recovery_point: Offset(0),
+        log_start: Offset(0),
+        clean: false,
+        is_replicated: false,
+        cut: None,
+    }
+}

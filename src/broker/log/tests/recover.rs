@@ -208,24 +208,7 @@ fn a_segment_that_is_larger_than_any_is_not_opened() {
             panic!("its length says enough");
         }
     }
-    let files = Files {
-        is_replicated: false,
-        cut: None,
-        segments: vec![SegmentFiles {
-            base: Offset(0),
-            log: &Huge,
-            modified: NOW,
-            index: None,
-            timeindex: None,
-            txnindex: None,
-        }],
-        snapshots: Vec::new(),
-        epochs: None,
-        recovery_point: Offset(0),
-        log_start: Offset(0),
-        clean: false,
-    };
-    let error = load(config(), files, NOW).unwrap_err();
+    let error = load(config(), only_segment(&Huge), NOW).unwrap_err();
     assert_eq!(error.error.kind(), io::ErrorKind::FileTooLarge);
 }
 
@@ -530,15 +513,19 @@ fn a_gap_before_the_last_batch_stays_if_the_high_watermark_confirms_it() {
     assert_eq!(disk.load(config, 18, false).cut, None);
 }
 
-#[test]
-fn a_recovery_does_not_learn_an_epoch_that_its_neighbours_contradict() {
+fn three_batches_of_epoch_two() -> Disk {
     let mut store = Store::new(config());
     for _ in 0..3 {
         store
             .append_as(&batch(1, 10, NOW.0), LeaderEpoch(2))
             .unwrap();
     }
-    let mut disk = store.close();
+    store.close()
+}
+
+#[test]
+fn a_recovery_does_not_learn_an_epoch_that_its_neighbours_contradict() {
+    let mut disk = three_batches_of_epoch_two();
     disk.log(0)[batch(1, 10, NOW.0).len() + 15] ^= 2;
     assert_eq!(
         disk.load(config(), 0, false).log.epochs().text(),
@@ -548,13 +535,7 @@ fn a_recovery_does_not_learn_an_epoch_that_its_neighbours_contradict() {
 
 #[test]
 fn a_recovery_keeps_the_cached_epoch_of_a_first_batch_with_a_corrupt_one() {
-    let mut store = Store::new(config());
-    for _ in 0..3 {
-        store
-            .append_as(&batch(1, 10, NOW.0), LeaderEpoch(2))
-            .unwrap();
-    }
-    let mut disk = store.close();
+    let mut disk = three_batches_of_epoch_two();
     disk.log(0)[14] ^= 32;
     let log = disk.load(config(), 0, false).log;
     assert_eq!(log.epochs().text(), "0\n1\n2 0\n");

@@ -125,14 +125,14 @@ fn only_an_empty_group_is_deleted_and_its_offsets_go_with_it() {
 #[test]
 fn a_deleted_group_leaves_no_timer_behind() {
     let mut bench = Bench::new();
-    let required = join_requiring_id();
-    let ticket = bench.send(required.into());
-    let given = bench.joined(ticket).member;
+    let given = bench.join_now(join_requiring_id()).member;
     assert!(bench.coordinator.timers.next_us().is_some());
     assert_eq!(bench.delete_group("g"), ErrorCode::NONE);
     assert_eq!(bench.coordinator.timers.next_us(), None);
-    let ticket = bench.send(join(&given).into());
-    assert_eq!(bench.joined(ticket).error, ErrorCode::UNKNOWN_MEMBER_ID);
+    assert_eq!(
+        bench.join_now(join(&given)).error,
+        ErrorCode::UNKNOWN_MEMBER_ID
+    );
 }
 
 #[test]

@@ -47,8 +47,7 @@ fn a_name_too_long_for_the_log_is_refused() {
         group: "g".repeat(40_000),
         ..join("")
     };
-    let ticket = bench.send(long.into());
-    assert_eq!(bench.joined(ticket).error, ErrorCode::UNKNOWN_SERVER_ERROR);
+    assert_eq!(bench.join_now(long).error, ErrorCode::UNKNOWN_SERVER_ERROR);
     assert_eq!(bench.coordinator.list(&ListFilter::default()), []);
 }
 
@@ -79,8 +78,7 @@ fn a_restart_that_makes_the_group_larger_than_a_batch_is_refused_and_changes_not
     let joined = bench.joined(ticket);
     let members = bench.sync_all(&[joined]);
     let large = join_static("", "a").offering("range", &[0; 2000]);
-    let ticket = bench.send(large.into());
-    assert_eq!(bench.joined(ticket).error, ErrorCode::UNKNOWN_SERVER_ERROR);
+    assert_eq!(bench.join_now(large).error, ErrorCode::UNKNOWN_SERVER_ERROR);
     assert_eq!(bench.heartbeat(&members[0], 1), ErrorCode::NONE);
     assert_eq!(bench.state("g"), "Stable");
 }

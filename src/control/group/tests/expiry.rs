@@ -131,9 +131,7 @@ fn an_empty_group_without_offsets_is_gone_at_the_next_look() {
 fn a_group_somebody_is_about_to_join_is_not_gone() {
     let mut bench = bench();
     bench.pass_ms(595_000);
-    let required = join_requiring_id();
-    let ticket = bench.send(required.into());
-    let given = bench.joined(ticket).member;
+    let given = bench.join_now(join_requiring_id()).member;
     bench.pass_ms(8_000);
     let ticket = bench.send(join(&given).into());
     bench.pass_ms(3_000);

@@ -4,8 +4,7 @@ use super::*;
 use crate::limits::{NEW_MEMBER_JOIN_TIMEOUT_MS, PENDING_MEMBERS_MAX};
 
 fn error_of(bench: &mut Bench, join: Join) -> ErrorCode {
-    let ticket = bench.send(join.into());
-    bench.joined(ticket).error
+    bench.join_now(join).error
 }
 
 #[test]
@@ -73,9 +72,7 @@ fn without_a_delay_the_first_member_is_answered_when_time_is_looked_at() {
 #[test]
 fn a_member_id_is_the_client_id_or_the_instance_id_and_a_uuid() {
     let mut bench = Bench::new();
-    let required = join_requiring_id();
-    let ticket = bench.send(required.into());
-    let joined = bench.joined(ticket);
+    let joined = bench.join_now(join_requiring_id());
     assert_eq!(joined.error, ErrorCode::MEMBER_ID_REQUIRED);
     let uuid = joined
         .member
@@ -94,9 +91,7 @@ fn a_member_id_is_the_client_id_or_the_instance_id_and_a_uuid() {
 #[test]
 fn a_dynamic_member_is_given_an_id_and_joins_with_it() {
     let mut bench = Bench::new();
-    let required = join_requiring_id();
-    let ticket = bench.send(required.into());
-    let given = bench.joined(ticket);
+    let given = bench.join_now(join_requiring_id());
     assert_eq!(given.generation, -1);
     assert_eq!(bench.state("g"), "Empty");
     assert_eq!(bench.log.len(), 1, "the log knows the group");
@@ -112,9 +107,7 @@ fn a_dynamic_member_is_given_an_id_and_joins_with_it() {
 fn a_rebalance_waits_for_who_was_given_an_id() {
     let mut bench = Bench::new();
     let members = bench.stable_group(1);
-    let required = join_requiring_id();
-    let ticket = bench.send(required.into());
-    let given = bench.joined(ticket).member;
+    let given = bench.join_now(join_requiring_id()).member;
     // The leader joins: it alone would be enough.
     let leader = bench.send(join(&members[0]).into());
     assert!(bench.is_waiting(leader));
@@ -127,9 +120,7 @@ fn a_rebalance_waits_for_who_was_given_an_id() {
 fn an_id_that_is_not_used_is_taken_back_and_ends_the_wait_for_it() {
     let mut bench = Bench::new();
     let members = bench.stable_group(1);
-    let required = join_requiring_id();
-    let ticket = bench.send(required.into());
-    let given = bench.joined(ticket).member;
+    let given = bench.join_now(join_requiring_id()).member;
     let leader = bench.send(join(&members[0]).into());
     bench.pass_ms(SESSION_MS as u64 - 1);
     assert!(bench.is_waiting(leader));
@@ -261,8 +252,7 @@ fn a_join_of_the_leader_makes_a_stable_group_rebalance() {
 fn an_unchanged_join_of_a_follower_only_hears_of_the_generation() {
     let mut bench = Bench::new();
     let members = bench.stable_group(2);
-    let ticket = bench.send(join(&members[1]).into());
-    let joined = bench.joined(ticket);
+    let joined = bench.join_now(join(&members[1]));
     assert_eq!((joined.error, joined.generation), (ErrorCode::NONE, 1));
     assert_eq!(bench.state("g"), "Stable");
 
@@ -280,8 +270,7 @@ fn who_did_not_hear_that_it_joined_is_told_again_while_the_leader_assigns() {
     bench.pass_ms(GATHER_MS);
     let (first, second) = (bench.joined(first), bench.joined(second));
     for (known, members) in [(&first, 2), (&second, 0)] {
-        let ticket = bench.send(join(&known.member).into());
-        let again = bench.joined(ticket);
+        let again = bench.join_now(join(&known.member));
         assert_eq!(again.generation, 1);
         assert_eq!(again.members.len(), members);
     }
@@ -349,8 +338,7 @@ fn a_full_group_takes_no_more_members_and_keeps_those_it_has() {
         error_of(&mut bench, join("")),
         ErrorCode::GROUP_MAX_SIZE_REACHED
     );
-    let ticket = bench.send(join(&members[1]).into());
-    assert_eq!(bench.joined(ticket).error, ErrorCode::NONE);
+    assert_eq!(bench.join_now(join(&members[1])).error, ErrorCode::NONE);
 }
 
 #[test]
@@ -432,9 +420,7 @@ fn ids_given_out_are_bounded() {
 #[test]
 fn a_group_whose_first_members_all_leave_is_empty_when_the_delay_is_over() {
     let mut bench = Bench::new();
-    let required = join_requiring_id();
-    let ticket = bench.send(required.into());
-    let id = bench.joined(ticket).member;
+    let id = bench.join_now(join_requiring_id()).member;
     let ticket = bench.send(join(&id).into());
     bench.call(leave(&[(&id, None)]));
     assert_eq!(bench.joined(ticket).error, ErrorCode::UNKNOWN_MEMBER_ID);

@@ -90,9 +90,7 @@ fn each_of_several_is_told_how_it_went() {
 #[test]
 fn who_only_has_an_id_may_give_it_back() {
     let mut bench = Bench::new();
-    let required = join_requiring_id();
-    let ticket = bench.send(required.into());
-    let id = bench.joined(ticket).member;
+    let id = bench.join_now(join_requiring_id()).member;
     assert_eq!(left(bench.call(leave(&[(&id, None)]))), [ErrorCode::NONE]);
     let refused = ErrorCode::UNKNOWN_MEMBER_ID;
     assert_eq!(left(bench.call(leave(&[(&id, None)]))), [refused]);

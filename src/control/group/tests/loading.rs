@@ -38,11 +38,7 @@ fn a_stable_group_is_stable_again_and_its_members_have_a_session_to_be_heard_of(
 fn what_the_log_does_not_tell_of_a_rebalance_is_the_generation_before() {
     let mut bench = Bench::new();
     let members = bench.stable_group(2);
-    let tickets: Vec<Ticket> = members
-        .iter()
-        .map(|member| bench.send(join(member).into()))
-        .collect();
-    let joined: Vec<Joined> = tickets.iter().map(|at| bench.joined(*at)).collect();
+    let joined = bench.rejoin_all(&members);
     assert_eq!(joined[0].generation, 2);
     bench.reload();
     assert_eq!(

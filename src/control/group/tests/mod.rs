@@ -203,6 +203,19 @@ impl Bench {
         }
     }
 
+    /// Sends a join that is answered at once.
+    fn join_now(&mut self, join: Join) -> Joined {
+        let ticket = self.send(join.into());
+        self.joined(ticket)
+    }
+
+    /// Has all members join again, and returns their answers.
+    fn rejoin_all(&mut self, members: &[String]) -> Vec<Joined> {
+        let send = |member: &String| self.send(join(member).into());
+        let tickets: Vec<Ticket> = members.iter().map(send).collect();
+        tickets.iter().map(|at| self.joined(*at)).collect()
+    }
+
     fn synced(&mut self, ticket: Ticket) -> Synced {
         match self.reply(ticket) {
             Reply::Synced(synced) => synced,

@@ -98,8 +98,7 @@ fn a_static_member_that_was_taken_over_cannot_commit() {
     bench.pass_ms(3_000);
     let joined = bench.joined(ticket);
     let members = bench.sync_all(&[joined]);
-    let ticket = bench.send(join_static("", "a").into());
-    let new = bench.joined(ticket).member;
+    let new = bench.join_now(join_static("", "a")).member;
     let by = |member: &str, instance: &str| {
         Call::Commit(Commit {
             instance: Some(instance.to_string()),

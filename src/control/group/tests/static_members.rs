@@ -39,8 +39,7 @@ fn a_restarted_follower_gets_a_new_id_and_its_assignment_without_a_rebalance() {
     let mut bench = Bench::new();
     let members = stable(&mut bench);
     let written = bench.log.len();
-    let ticket = bench.send(join_static("", "b").into());
-    let joined = bench.joined(ticket);
+    let joined = bench.join_now(join_static("", "b"));
     assert_eq!((joined.error, joined.generation), (ErrorCode::NONE, 1));
     assert_ne!(*joined.member, *members[1]);
     assert_eq!(*joined.leader, *members[0]);
@@ -60,13 +59,11 @@ fn a_restarted_follower_gets_a_new_id_and_its_assignment_without_a_rebalance() {
 fn who_was_taken_over_is_fenced_in_every_call() {
     let mut bench = Bench::new();
     let [_, old] = stable(&mut bench);
-    let ticket = bench.send(join_static("", "b").into());
-    let new = bench.joined(ticket).member;
+    let new = bench.join_now(join_static("", "b")).member;
     let instance = Some("b".to_string());
     let fenced = ErrorCode::FENCED_INSTANCE_ID;
 
-    let ticket = bench.send(join_static(&old, "b").into());
-    assert_eq!(bench.joined(ticket).error, fenced);
+    assert_eq!(bench.join_now(join_static(&old, "b")).error, fenced);
     let Call::Sync(call) = sync(&old, 1, &[]) else {
         unreachable!()
     };
@@ -96,8 +93,10 @@ fn who_was_taken_over_is_fenced_in_every_call() {
 fn an_instance_nobody_has_is_unknown() {
     let mut bench = Bench::new();
     let [member, _] = stable(&mut bench);
-    let ticket = bench.send(join_static(&member, "c").into());
-    assert_eq!(bench.joined(ticket).error, ErrorCode::UNKNOWN_MEMBER_ID);
+    assert_eq!(
+        bench.join_now(join_static(&member, "c")).error,
+        ErrorCode::UNKNOWN_MEMBER_ID
+    );
 }
 
 #[test]
@@ -108,8 +107,7 @@ fn a_restarted_leader_that_may_skip_leads_and_need_not_assign() {
         supports_skipping_assignment: true,
         ..join_static("", "a")
     };
-    let ticket = bench.send(modern.into());
-    let joined = bench.joined(ticket);
+    let joined = bench.join_now(modern);
     assert_eq!(joined.leader, joined.member);
     assert!(joined.skip_assignment);
     assert_eq!(joined.members.len(), 2);
@@ -120,8 +118,7 @@ fn a_restarted_leader_that_may_skip_leads_and_need_not_assign() {
         supports_skipping_assignment: true,
         ..join_static("", "b")
     };
-    let ticket = bench.send(modern.into());
-    let follower = bench.joined(ticket);
+    let follower = bench.join_now(modern);
     assert!(!follower.skip_assignment && follower.members.is_empty());
     assert_eq!(follower.leader, joined.member);
 }
@@ -130,8 +127,7 @@ fn a_restarted_leader_that_may_skip_leads_and_need_not_assign() {
 fn a_restarted_leader_of_an_old_version_is_told_that_another_leads() {
     let mut bench = Bench::new();
     let members = stable(&mut bench);
-    let ticket = bench.send(join_static("", "a").into());
-    let joined = bench.joined(ticket);
+    let joined = bench.join_now(join_static("", "a"));
     assert_eq!(*joined.leader, *members[0], "the id that it had");
     assert!(joined.members.is_empty() && !joined.skip_assignment);
     // It leads nevertheless, and its next join begins a rebalance.

@@ -108,11 +108,7 @@ fn who_comes_while_the_leader_assigns_sends_the_waiting_syncs_back_to_join() {
 fn a_rebalance_takes_the_assignments_of_the_generation_before_with_it() {
     let mut bench = Bench::new();
     let members = bench.stable_group(2);
-    let tickets: Vec<Ticket> = members
-        .iter()
-        .map(|member| bench.send(join(member).into()))
-        .collect();
-    let joined: Vec<Joined> = tickets.iter().map(|at| bench.joined(*at)).collect();
+    let joined = bench.rejoin_all(&members);
     assert_eq!(joined[0].generation, 2);
     // The leader has nothing for anybody.
     let follower = bench.send(sync(&members[1], 2, &[]));
@@ -148,8 +144,7 @@ fn who_does_not_sync_in_time_is_removed_and_the_others_rejoin() {
         bench.heartbeat(&leader.member, 1),
         ErrorCode::UNKNOWN_MEMBER_ID
     );
-    let ticket = bench.send(join(&follower.member).into());
-    let joined = bench.joined(ticket);
+    let joined = bench.join_now(join(&follower.member));
     assert_eq!((joined.generation, joined.members.len()), (2, 1));
 }
 

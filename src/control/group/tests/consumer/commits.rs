@@ -161,8 +161,7 @@ fn offsets_that_nobody_reads_expire_after_their_commit_and_an_empty_group_goes_w
 fn a_member_that_speaks_the_classic_protocol_commits_by_its_generation() {
     let mut bench = Bench::new();
     bench.beats(joins("a", &["t"]));
-    let ticket = bench.send(join("").into());
-    let joined = bench.joined(ticket);
+    let joined = bench.join_now(join(""));
     let commit = |generation| Commit {
         knows_member_epochs: false,
         ..committing(&joined.member, generation, &[("t", 0, 5)])

@@ -320,8 +320,7 @@ fn no_changed_byte_of_a_record_makes_a_coordinator_fail() {
     bench.pass_ms(10);
     bench.beats(static_beat("a", 1));
     bench.beats(joins("b", &["t"]));
-    let ticket = bench.send(join("").into());
-    let classic = bench.joined(ticket).member.to_string();
+    let classic = bench.join_now(join("")).member.to_string();
     let told = bench.beats(static_beat("a", 2)).assignment;
     let log = bench.log.clone();
     let mut loaded = 0;

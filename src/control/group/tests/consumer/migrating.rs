@@ -79,8 +79,7 @@ fn classic_group(bench: &mut Bench, parts: &[&[i32]]) -> Vec<String> {
 }
 
 fn rejoin(bench: &mut Bench, member: &str, owned: &[i32]) -> Joined {
-    let ticket = bench.send(classic_join(member, owned).into());
-    let joined = bench.joined(ticket);
+    let joined = bench.join_now(classic_join(member, owned));
     assert_eq!(joined.error, ErrorCode::NONE);
     joined
 }
@@ -230,8 +229,7 @@ fn groups_change_only_the_way_that_they_may() {
 
     let mut bench = with(Migration::Disabled);
     bench.beats(joins("new", &["t"]));
-    let ticket = bench.send(classic_join("", &[]).into());
-    let joined = bench.joined(ticket);
+    let joined = bench.join_now(classic_join("", &[]));
     assert_eq!(joined.error, ErrorCode::INCONSISTENT_GROUP_PROTOCOL);
 }
 
@@ -277,15 +275,13 @@ fn a_classic_member_joins_a_consumer_group() {
         requires_member_id: true,
         ..classic_join("", &[])
     };
-    let ticket = bench.send(asks.clone().into());
-    let told = bench.joined(ticket);
+    let told = bench.join_now(asks.clone());
     assert_eq!(told.error, ErrorCode::MEMBER_ID_REQUIRED);
     let named = Join {
         member: told.member.to_string(),
         ..asks
     };
-    let ticket = bench.send(named.into());
-    let joined = bench.joined(ticket);
+    let joined = bench.join_now(named);
     assert_eq!((joined.error, joined.generation), (ErrorCode::NONE, 3));
     assert!(synced(&mut bench, &joined.member, 3).is_empty());
     // While nothing is free, there is nothing to join for.
@@ -311,8 +307,7 @@ fn a_protocol_that_a_member_names_twice_counts_once_when_the_group_is_a_classic_
     bench.beats(joins("new", &["t"]));
     let mut twice = classic_join("", &[]);
     twice.protocols.extend(twice.protocols.clone());
-    let ticket = bench.send(twice.into());
-    let joined = bench.joined(ticket);
+    let joined = bench.join_now(twice);
     assert_eq!(joined.error, ErrorCode::NONE);
     bench.beats(beat("new", -1));
     let roster = bench.classic("g").roster();
@@ -326,10 +321,7 @@ fn what_a_classic_member_must_say_it_must_say_to_a_consumer_group_too() {
     let mut bench = Bench::new();
     bench.beats(joins("a", &["t"]));
     let joined = rejoin(&mut bench, "b", &[]);
-    let error = |bench: &mut Bench, join: Join| {
-        let ticket = bench.send(join.into());
-        bench.joined(ticket).error
-    };
+    let error = |bench: &mut Bench, join: Join| bench.join_now(join).error;
     let inconsistent = ErrorCode::INCONSISTENT_GROUP_PROTOCOL;
     let other_type = Join {
         protocol_type: "connect".to_string(),
@@ -366,8 +358,7 @@ fn a_classic_member_that_does_not_sync_or_does_not_join_again_is_removed() {
         ..classic_join("b", &[])
     };
     bench.beats(joins("a", &["t"]));
-    let ticket = bench.send(patient.clone().into());
-    let generation = bench.joined(ticket).generation;
+    let generation = bench.join_now(patient.clone()).generation;
     let mut clients = [Client {
         epoch: 2,
         owned: bench.of("t", &[0, 1]),
@@ -382,8 +373,7 @@ fn a_classic_member_that_does_not_sync_or_does_not_join_again_is_removed() {
     assert_eq!(bench.consumer("g").members().len(), 1, "it did not sync");
 
     clients[0].beat(&mut bench);
-    let ticket = bench.send(patient.into());
-    let again = bench.joined(ticket);
+    let again = bench.join_now(patient);
     assert!(again.generation > generation);
     synced(&mut bench, "b", again.generation);
     bench.pass_ms(20_000);
@@ -420,8 +410,7 @@ fn a_static_member_changes_its_protocol_and_keeps_what_it_has() {
         ..joins("a", &["t"])
     };
     bench.beats(first.clone());
-    let ticket = bench.send(static_join("", &[0, 1]).into());
-    let joined = bench.joined(ticket);
+    let joined = bench.join_now(static_join("", &[0, 1]));
     assert_eq!(joined.error, ErrorCode::NONE);
     assert_eq!(bench.state("g"), "Stable");
     assert_eq!(bench.classic("g").generation(), joined.generation);
@@ -465,8 +454,7 @@ fn an_empty_consumer_group_becomes_a_classic_one_when_a_classic_member_joins() {
 fn refused_classic_join_to_a_consumer_group_has_no_member_id() {
     let mut bench = with(Migration::Disabled);
     bench.beats(joins("new", &["t"]));
-    let ticket = bench.send(classic_join("old", &[]).into());
-    let joined = bench.joined(ticket);
+    let joined = bench.join_now(classic_join("old", &[]));
     assert_eq!(
         (joined.error, &*joined.member),
         (ErrorCode::INCONSISTENT_GROUP_PROTOCOL, "")
