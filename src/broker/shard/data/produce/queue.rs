@@ -23,6 +23,8 @@ pub(in crate::shard::data) struct AppendQueue {
     parked: Option<Box<Parked>>,
 }
 
+// Nearly every entry is a batch, and a box would cost each an allocation.
+#[allow(clippy::large_enum_variant)]
 enum Entry {
     Batch(QueuedBatch, Stage),
     Paused(PauseReason),
