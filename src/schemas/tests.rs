@@ -641,9 +641,9 @@ fn a_record_that_lost_a_race_in_redpanda_does_not_count() {
         record("copied", 70, 2, "long"),
     ]);
     for id in [1, 2] {
-        catalog.schema(&Selector::Id(SchemaId::Number(id))).unwrap();
+        catalog.find(&Selector::Id(SchemaId::Number(id))).unwrap();
     }
-    (catalog.schema(&Selector::Subject("winner".into(), None))).unwrap();
+    (catalog.find(&Selector::Subject("winner".into(), None))).unwrap();
 }
 
 #[test]

@@ -224,14 +224,6 @@ impl<'a> Catalog<'a> {
         }
     }
 
-    /// Looks a schema up ahead of its use.
-    ///
-    /// # Errors
-    /// If it cannot be fetched or compiled.
-    pub fn schema(&mut self, selector: &Selector) -> Result<Arc<Schema>, LookupError> {
-        Ok(self.find(selector)?.schema.clone())
-    }
-
     /// The schema that a record names. Unknown ids stop the lookups for a while, but only for that side of that topic.
     pub(crate) fn named_by(
         &mut self,
