@@ -126,32 +126,19 @@ const SHARD_FOLDERS: &[(&str, &[&str])] = &[
         "replication",
         &["data", "coordinators", "integrity", "tiers", "upkeep"],
     ),
-    (
-        "lifecycle",
-        &[
-            "Shard",
-            "data",
-            "tiers",
-            "control",
-            "coordinators",
-            "integrity",
-            "upkeep",
-            "replication",
-        ],
-    ),
-    (
-        "reports",
-        &[
-            "Shard",
-            "data",
-            "tiers",
-            "control",
-            "coordinators",
-            "integrity",
-            "upkeep",
-            "replication",
-        ],
-    ),
+    ("lifecycle", COORDINATED),
+    ("reports", COORDINATED),
+];
+/// What the folders that coordinate the others may name.
+const COORDINATED: &[&str] = &[
+    "Shard",
+    "data",
+    "tiers",
+    "control",
+    "coordinators",
+    "integrity",
+    "upkeep",
+    "replication",
 ];
 
 /// The vocabulary that every room shares.

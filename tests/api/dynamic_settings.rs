@@ -478,33 +478,22 @@ struct Stage<'a> {
 }
 
 impl Stage<'_> {
-    /// The setting under the name that it has here: of a topic, or of a broker.
-    fn set(&mut self, (of_topic, of_broker): (&str, &str), value: &str) {
-        let key = if self.kind == TOPIC {
-            of_topic
-        } else {
-            of_broker
-        };
-        let name = if self.kind == TOPIC {
-            &self.topic.name
-        } else {
-            ""
-        };
-        set(&mut self.client, self.kind, name, key, value);
+    /// The resource's name, and the one of a topic's and a broker's key that applies to it.
+    fn target<'a>(&self, keys: (&'a str, &'a str)) -> (String, &'a str) {
+        match self.kind {
+            TOPIC => (self.topic.name.to_string(), keys.0),
+            _ => (String::new(), keys.1),
+        }
     }
 
-    fn unset(&mut self, (of_topic, of_broker): (&str, &str)) {
-        let key = if self.kind == TOPIC {
-            of_topic
-        } else {
-            of_broker
-        };
-        let name = if self.kind == TOPIC {
-            &self.topic.name
-        } else {
-            ""
-        };
-        unset(&mut self.client, self.kind, name, key);
+    fn set(&mut self, keys: (&str, &str), value: &str) {
+        let (name, key) = self.target(keys);
+        set(&mut self.client, self.kind, &name, key, value);
+    }
+
+    fn unset(&mut self, keys: (&str, &str)) {
+        let (name, key) = self.target(keys);
+        unset(&mut self.client, self.kind, &name, key);
     }
 
     fn fate(&mut self, records: Vec<u8>) -> ErrorCode {

@@ -7,6 +7,7 @@
 
 use crate::broker::boot;
 use crate::scenario::{Plan, Summary, play};
+use crate::several::ledger::Counts;
 use crate::trace::{Detail, Trace};
 use crate::weather::Concurrency;
 use crate::{Quiet, last_panic};
@@ -204,6 +205,18 @@ pub fn explore<T: AddAssign + Debug + Default + Send>(
     println!("seeds {first}..{}: {total:?}", first + count);
     report(&failures, |seed| run(seed, Detail::Text));
     Some(total)
+}
+
+/// [`explore`], which must see each of those kinds of events if it runs at least `coverage_seeds`.
+pub fn explore_covering(
+    count: u64,
+    coverage_seeds: u64,
+    kinds: &[&str],
+    run: impl Fn(u64, Detail) -> Result<Counts, Box<Failure>> + Sync,
+) {
+    if let Some(total) = explore(count, run).filter(|_| count >= coverage_seeds) {
+        total.assert_covers(kinds, count);
+    }
 }
 
 #[test]

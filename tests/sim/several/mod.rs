@@ -70,7 +70,7 @@ mod faults;
 mod fleet;
 mod founder;
 mod guard;
-mod ledger;
+pub mod ledger;
 mod member;
 mod metadata_log;
 mod mirrors;

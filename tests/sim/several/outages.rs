@@ -24,7 +24,7 @@ use super::producer::Producer;
 use super::{HEALED_US_MAX, TOPIC};
 use crate::random::Random;
 use crate::runs::{
-    Failure, attempt, blame, catch_all, explore, mutation_of_the_environment, number,
+    Failure, attempt, blame, catch_all, explore_covering, mutation_of_the_environment, number,
 };
 use crate::trace::{Detail, Trace};
 use millstream::internal::Bug;
@@ -250,12 +250,9 @@ fn short_outages_and_slow_links_lose_no_acknowledged_record() {
         println!("{:?}", Scene::draw(seed).plan);
     }
     let count = number("SIM_OUTAGES").unwrap_or(SEEDS);
-    let Some(total) = explore(count, |seed, detail| run(seed, bug, detail)) else {
-        return;
-    };
-    if count >= COVERAGE_SEEDS {
-        total.assert_covers(&COVERAGE, count);
-    }
+    explore_covering(count, COVERAGE_SEEDS, &COVERAGE, |seed, detail| {
+        run(seed, bug, detail)
+    });
 }
 
 #[test]

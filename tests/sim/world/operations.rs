@@ -39,33 +39,25 @@ impl<N: Node> World<N> {
         self.note(format_args!("{place} {token:?} {}", Show(&operation)));
         self.check_contract(place, &operation);
         let hangs = self.hangs(place.machine, &operation);
+        let awaited = match &operation {
+            Operation::Accept { listener } if !self.network.has_backlog(listener.number()) => {
+                Some(listener.number())
+            }
+            Operation::Poll { socket, .. } => Some(socket.number()),
+            _ => None,
+        };
+        if let Some(socket) = awaited {
+            let in_flight = InFlight {
+                place,
+                token,
+                operation,
+            };
+            self.wait_for(socket, in_flight);
+            return None;
+        }
         let disk = &self.weather.disk;
         let random = &mut self.random;
         let delay_us = match &operation {
-            Operation::Accept { listener } if !self.network.has_backlog(listener.number()) => {
-                let socket = listener.number();
-                self.wait_for(
-                    socket,
-                    InFlight {
-                        place,
-                        token,
-                        operation,
-                    },
-                );
-                return None;
-            }
-            Operation::Poll { socket, .. } => {
-                let socket = socket.number();
-                self.wait_for(
-                    socket,
-                    InFlight {
-                        place,
-                        token,
-                        operation,
-                    },
-                );
-                return None;
-            }
             // No pipe is to be had.
             Operation::Fill { .. } if random.one_in(8) => return Some(Outcome::Filled(Ok(None))),
             Operation::Append { .. }
@@ -83,6 +75,7 @@ impl<N: Node> World<N> {
                 Some(disk.task.draw(random) + self.machines[place.machine].task_delay_us)
             }
             Operation::Accept { .. }
+            | Operation::Poll { .. }
             | Operation::Connect { .. }
             | Operation::Receive { .. }
             | Operation::Send { .. }

@@ -39,7 +39,7 @@ mod scenario;
 mod writer;
 
 use super::ledger::Counts;
-use crate::runs::{Failure, attempt, explore, number};
+use crate::runs::{Failure, attempt, explore_covering, number};
 use crate::shard_moves::with_moves;
 use crate::staging::run_staged;
 use crate::trace::Detail;
@@ -161,12 +161,9 @@ fn staged_records_are_served_too() {
 fn everything_that_is_intact_is_served() {
     let (kinds, bug) = (kinds::enabled(), planted::chosen_bug());
     let count = number("SIM_EVERYTHING").unwrap_or(SEEDS);
-    let Some(total) = explore(count, |seed, detail| run(seed, &kinds, bug, detail)) else {
-        return;
-    };
-    if count >= SEEDS {
-        total.assert_covers(&COVERAGE, count);
-    }
+    explore_covering(count, SEEDS, &COVERAGE, |seed, detail| {
+        run(seed, &kinds, bug, detail)
+    });
 }
 
 #[test]

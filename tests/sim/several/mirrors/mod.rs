@@ -38,7 +38,7 @@ pub use exceptions::{is_empty_copy, may_await_cut, new_cut};
 
 use super::ledger::Counts;
 use crate::runs::{
-    Failure, attempt, blame, catch_all, explore, mutation_of_the_environment, number,
+    Failure, attempt, blame, catch_all, explore_covering, mutation_of_the_environment, number,
 };
 use crate::trace::Detail;
 use millstream::internal::Bug;
@@ -91,12 +91,9 @@ fn chosen_bug() -> Option<Bug> {
 #[test]
 fn a_mirror_equals_its_source() {
     let (bug, count) = (chosen_bug(), number("SIM_MIRRORS").unwrap_or(SEEDS));
-    let Some(total) = explore(count, |seed, detail| run(seed, bug, detail)) else {
-        return;
-    };
-    if count >= COVERAGE_SEEDS {
-        total.assert_covers(&COVERAGE, count);
-    }
+    explore_covering(count, COVERAGE_SEEDS, &COVERAGE, |seed, detail| {
+        run(seed, bug, detail)
+    });
 }
 
 #[test]

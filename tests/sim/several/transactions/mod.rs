@@ -32,7 +32,8 @@ use super::{HEALED_US_MAX, TOPIC};
 use crate::disk::Crash;
 use crate::random::Random;
 use crate::runs::{
-    Failure, attempt, blame, catch_all, explore, mutation_of_the_environment, number,
+    Failure, attempt, blame, catch_all, explore, explore_covering, mutation_of_the_environment,
+    number,
 };
 use crate::trace::{Detail, Trace};
 use client::{Client, Script};
@@ -239,12 +240,9 @@ fn run(seed: u64, mutation: Option<Mutation>, detail: Detail) -> Result<Counts, 
 fn transactions_are_atomic() {
     let mutation = mutation_of_the_environment(&MUTATIONS);
     let count = number("SIM_TRANSACTIONS").unwrap_or(SEEDS);
-    let Some(total) = explore(count, |seed, detail| run(seed, mutation, detail)) else {
-        return;
-    };
-    if count >= COVERAGE_SEEDS {
-        total.assert_covers(&COVERAGE, count);
-    }
+    explore_covering(count, COVERAGE_SEEDS, &COVERAGE, |seed, detail| {
+        run(seed, mutation, detail)
+    });
 }
 
 #[test]

@@ -54,16 +54,22 @@ func NewTopic(t testing.TB, partitions int32, config map[string]string) string {
 	return create(t, Topic(t), partitions, config)
 }
 
-// Recreate replaces a topic by an empty one with one partition.
-func Recreate(t testing.TB, name string) {
+// connect returns a client of the broker, a deadline for its requests, and the function that releases both.
+func connect(t testing.TB) (*kgo.Client, context.Context, func()) {
 	t.Helper()
 	client, err := kgo.NewClient(kgo.SeedBrokers(Broker(t)))
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer client.Close()
 	ctx, cancel := context.WithTimeout(context.Background(), 30*time.Second)
-	defer cancel()
+	return client, ctx, func() { cancel(); client.Close() }
+}
+
+// Recreate replaces a topic by an empty one with one partition.
+func Recreate(t testing.TB, name string) {
+	t.Helper()
+	client, ctx, done := connect(t)
+	defer done()
 	if _, err := kadm.NewClient(client).DeleteTopic(ctx, name); err != nil {
 		t.Fatal(err)
 	}
@@ -72,17 +78,12 @@ func Recreate(t testing.TB, name string) {
 
 func create(t testing.TB, name string, partitions int32, config map[string]string) string {
 	t.Helper()
-	client, err := kgo.NewClient(kgo.SeedBrokers(Broker(t)))
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer client.Close()
+	client, ctx, done := connect(t)
+	defer done()
 	admin, configs := kadm.NewClient(client), map[string]*string{}
 	for key, value := range config {
 		configs[key] = &value
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), 30*time.Second)
-	defer cancel()
 	if answer, err := admin.CreateTopic(ctx, partitions, int16(Brokers()), configs, name); err != nil || answer.Err != nil {
 		t.Fatal(err, answer.Err)
 	}
@@ -106,13 +107,8 @@ func create(t testing.TB, name string, partitions int32, config map[string]strin
 // old clients do not look at.
 func AwaitProducerIDs(t testing.TB) {
 	t.Helper()
-	client, err := kgo.NewClient(kgo.SeedBrokers(Broker(t)))
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer client.Close()
-	ctx, cancel := context.WithTimeout(context.Background(), 30*time.Second)
-	defer cancel()
+	client, ctx, done := connect(t)
+	defer done()
 	if id, _, err := client.ProducerID(ctx); err != nil || id < 0 {
 		t.Fatalf("producer id %d, %v", id, err)
 	}

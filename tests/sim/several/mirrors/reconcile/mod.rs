@@ -22,7 +22,9 @@ mod model;
 mod oracle;
 mod service;
 
-use crate::runs::{Failure, attempt, catch_all, explore, mutation_of_the_environment, number};
+use crate::runs::{
+    Failure, attempt, blame, catch_all, explore_covering, mutation_of_the_environment, number,
+};
 use crate::several::ledger::Counts;
 use crate::trace::Detail;
 use millstream::internal::Bug;
@@ -71,24 +73,16 @@ fn run(seed: u64, bug: Option<Bug>, detail: Detail) -> Result<Counts, Box<Failur
 fn no_cutover_skips_or_deletes() {
     let bug = mutation_of_the_environment(&PLANTED.map(|(bug, _)| bug));
     let count = number("SIM_CUTOVERS").unwrap_or(SEEDS);
-    let Some(total) = explore(count, |seed, detail| run(seed, bug, detail)) else {
-        return;
-    };
-    if count >= SEEDS {
-        total.assert_covers(&COVERAGE, count);
-    }
+    explore_covering(count, SEEDS, &COVERAGE, |seed, detail| {
+        run(seed, bug, detail)
+    });
 }
 
 #[test]
 fn each_planted_bug_of_cutovers_does_harm() {
     for (bug, harm) in PLANTED {
         catch_all(&[(bug, SEEDS)], |seed, planted, detail| {
-            match run(seed, planted, detail) {
-                Err(failure) if failure.said.contains(harm) && run(seed, None, detail).is_ok() => {
-                    Err(failure)
-                }
-                _ => Ok(()),
-            }
+            blame(planted, harm, |bug| run(seed, bug, detail))
         });
     }
 }

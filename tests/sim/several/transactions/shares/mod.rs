@@ -23,7 +23,7 @@ use super::history::History;
 use super::{POLL_US, draw_plan, scripts, unsettled};
 use crate::random::Random;
 use crate::runs::{
-    Failure, attempt, blame, catch_all, explore, mutation_of_the_environment, number,
+    Failure, attempt, blame, catch_all, explore_covering, mutation_of_the_environment, number,
 };
 use crate::several::HEALED_US_MAX;
 use crate::several::fleet::Fleet;
@@ -189,12 +189,9 @@ fn run(seed: u64, bug: Option<Bug>, detail: Detail) -> Result<Counts, Box<Failur
 fn share_groups_lose_nothing() {
     let bug = mutation_of_the_environment(&BUGS);
     let count = number("SIM_SHARES").unwrap_or(SEEDS);
-    let Some(total) = explore(count, |seed, detail| run(seed, bug, detail)) else {
-        return;
-    };
-    if count >= COVERAGE_SEEDS {
-        total.assert_covers(&COVERAGE, count);
-    }
+    explore_covering(count, COVERAGE_SEEDS, &COVERAGE, |seed, detail| {
+        run(seed, bug, detail)
+    });
 }
 
 /// With `SIM_SHARES` beyond the default it plants all of them.
