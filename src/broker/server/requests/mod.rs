@@ -125,11 +125,10 @@ impl RequestTable {
     /// caller's event belongs to [`RequestTable::on_late_event`].
     #[inline(always)]
     pub(super) fn resume(&mut self, id: RequestId) -> Option<Suspended> {
-        let suspended = self.suspended.take(id.0)?;
-        if let Some(deadline_us) = suspended.handler.deadline_us() {
+        if let Some(deadline_us) = self.suspended.get_mut(id.0)?.handler.deadline_us() {
             self.deadlines.remove(&(deadline_us, id));
         }
-        Some(suspended)
+        self.suspended.take(id.0)
     }
 
     /// Counts an answer for so many `partitions` if a suspended produce needs others too, and returns that produce. It

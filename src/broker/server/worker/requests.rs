@@ -138,7 +138,7 @@ impl Worker {
     /// Routes the messages that a handler has produced. Their answers return to the request `id`.
     pub(super) fn send_asks(&mut self, now: Now, id: RequestId, asks: &mut Asks, out: &mut Outbox) {
         let from = id.reply_target(self.shard.id());
-        for to in asks.unwatches.drain(..) {
+        for &to in &asks.unwatches {
             out.mail.push_back((to, Mail::Unwatch { from }));
         }
         if self.shard_moves.holds.is_holding() {
@@ -157,6 +157,9 @@ impl Worker {
             } else {
                 out.mail.push_back((to, Mail::Ask { from, ask }));
             }
+        }
+        if asks.watches.is_empty() {
+            return;
         }
         for watch in asks.watches.drain(..) {
             let WatchAsk {

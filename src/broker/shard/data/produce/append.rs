@@ -67,7 +67,7 @@ impl Partitions {
                         mut pieces,
                     }),
                 ) => {
-                    self.append(now, slot, recipient, &checked, &mut pieces, out);
+                    self.append(now, slot, &recipient, &checked, &mut pieces, out);
                     continue;
                 }
             };
@@ -81,12 +81,12 @@ impl Partitions {
         &mut self,
         now: Now,
         slot: PartitionSlot,
-        recipient: Recipient,
+        recipient: &Recipient,
         checked: &Checked,
         pieces: &mut Pieces,
         out: &mut Outbox,
     ) {
-        let Recipient { place, acks } = recipient;
+        let Recipient { place, acks } = *recipient;
         let partition = occupied(&mut self.slots, slot);
         if !partition.leadership.leads() {
             // The leader has stepped down while the batch was queued.

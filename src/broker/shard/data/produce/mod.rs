@@ -105,7 +105,7 @@ impl Partitions {
                 None => Place::Alone { to: from, index },
                 Some(gather) => Place::Gathered { gather, index },
             };
-            let recipient = Recipient { place, acks };
+            let recipient = &Recipient { place, acks };
             if let Err(rejection) =
                 self.accept::<false>(now, recipient, part, &request, &mut last_rules, out)
             {
@@ -125,9 +125,9 @@ impl Partitions {
         out: &mut Outbox,
     ) {
         if let Err(rejection) =
-            self.accept::<false>(now, recipient, &mut part, request, &mut None, out)
+            self.accept::<false>(now, &recipient, &mut part, request, &mut None, out)
         {
-            self.reject_or_park(recipient, &mut part, request, rejection, out);
+            self.reject_or_park(&recipient, &mut part, request, rejection, out);
         }
     }
 
@@ -137,7 +137,7 @@ impl Partitions {
     fn accept_diverted(
         &mut self,
         now: Now,
-        recipient: Recipient,
+        recipient: &Recipient,
         part: &mut ProducePart,
         request: &RequestContext,
         out: &mut Outbox,
@@ -151,7 +151,7 @@ impl Partitions {
     fn accept<const IS_DIVERTED: bool>(
         &mut self,
         now: Now,
-        recipient: Recipient,
+        recipient: &Recipient,
         part: &mut ProducePart,
         request: &RequestContext,
         last_rules: &mut Option<TopicRules>,
@@ -232,12 +232,13 @@ impl Partitions {
         };
         if IS_DIVERTED && self.slot(slot).required_ids().any() {
             if converts || checked.header.codec_id() != 0 {
-                let batch = QueuedBatch::new(recipient, checked, request);
+                let batch = QueuedBatch::new(*recipient, checked, request);
                 self.scan_in_job(now, slot, batch, conversion(std::mem::take(records)), out);
                 return Ok(());
             }
             if let Some(used) = self.ids_to_look_up(now, slot, checked, records)? {
-                let id = self.begin_validation(slot, QueuedBatch::new(recipient, checked, request));
+                let id =
+                    self.begin_validation(slot, QueuedBatch::new(*recipient, checked, request));
                 self.await_schema_ids(slot, id, Records::take(checked, records), used);
                 return Ok(());
             }
@@ -252,12 +253,12 @@ impl Partitions {
         }
 
         if converts || is_sample || checked.has_doubtful_times {
-            let batch = QueuedBatch::new(recipient, checked, request);
+            let batch = QueuedBatch::new(*recipient, checked, request);
             self.validate_in_job(now, slot, batch, conversion(std::mem::take(records)), out);
         } else if self.slot(slot).append_queue.is_empty() {
             self.append(now, slot, recipient, checked, records, out);
         } else {
-            let batch = QueuedBatch::new(recipient, checked, request);
+            let batch = QueuedBatch::new(*recipient, checked, request);
             let queue = &mut self.slot(slot).append_queue;
             queue.push_ready(batch, Records::take(checked, records));
         }

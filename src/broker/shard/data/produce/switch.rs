@@ -134,7 +134,7 @@ impl Partitions {
     #[inline(never)]
     pub(super) fn reject_or_park(
         &mut self,
-        recipient: Recipient,
+        recipient: &Recipient,
         part: &mut ProducePart,
         request: &RequestContext,
         rejection: Produced,
@@ -144,7 +144,7 @@ impl Partitions {
             Some(queue) => {
                 let records = std::mem::take(&mut part.records);
                 let part = ProducePart { records, ..*part };
-                queue.park_unvalidated(Unvalidated::Plain(recipient, part, request.clone()));
+                queue.park_unvalidated(Unvalidated::Plain(*recipient, part, request.clone()));
             }
             None => {
                 self.verifications.late_starts.on_refused(part);
