@@ -171,7 +171,7 @@ def main() -> int:
     if options.list:
         for step in sorted(steps, key=lambda step: step.name):
             first = ["default", "--ci", "--full", "when needed"][step.level]
-            print(f"{step.name:32}{first}{', --shipped' if step.shipped else ''}")
+            print(f"{step.name:36}{first}{', --shipped' if step.shipped else ''}")
         return 0
     names = options.only.split(",") if options.only else []
     try:
