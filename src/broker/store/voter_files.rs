@@ -100,7 +100,7 @@ impl Job for VoterWrite {
     }
 
     fn run(mut self, disk: &dyn Disk) -> Result<()> {
-        check_in_place(disk, self.log_dir.as_ref(), &self.directory)?;
+        self.checked_directory(disk)?;
         if self.checks_room {
             return reserve::check_room(disk, &self.directory, self.reserve_bytes);
         }
@@ -125,6 +125,11 @@ impl Job for VoterWrite {
 }
 
 impl VoterWrite {
+    /// Each step asks anew, because another directory may have taken the path during the previous step's sync.
+    fn checked_directory(&self, disk: &dyn Disk) -> Result<&Path> {
+        check_in_place(disk, self.log_dir.as_ref(), &self.directory).map(|()| &*self.directory)
+    }
+
     /// Writes the next journal under a temporary name, and all that has to be durable before it gets its own.
     fn write_checkpoint(
         &mut self,
@@ -132,19 +137,20 @@ impl VoterWrite {
         temporary: &Path,
         journal: &[u8],
     ) -> Result<()> {
-        let directory = &self.directory;
-        files::make_directory(disk, directory)?;
-        files::sync_parent(disk, directory)?;
+        files::make_directory(disk, &self.directory)?;
+        files::sync_parent(disk, &self.directory)?;
+        let directory = self.checked_directory(disk)?;
         files::write_whole(disk, temporary, journal)?;
         if self.requires_reserve {
             let (file, end) = (disk.open(temporary, OpenMode::Write)?, journal.len() as u64);
             reserve::allocate(disk, directory, &file, end, self.reserve_bytes)?;
         }
         if let Some((name, content)) = self.snapshot.take() {
-            files::write_beside(disk, &directory.join(name), ".part", &content.bytes())?;
+            let path = self.checked_directory(disk)?.join(name);
+            files::write_beside(disk, &path, ".part", &content.bytes())?;
         }
         let quorum_state = self.quorum_state.take_if(|_| self.is_quorum_state_early);
-        update(disk, directory, quorum_state)
+        update(disk, self.checked_directory(disk)?, quorum_state)
     }
 
     fn write_journal(&self, disk: &dyn Disk) -> Result<()> {
@@ -166,6 +172,7 @@ impl VoterWrite {
         } else {
             return Ok(());
         };
+        let directory = self.checked_directory(disk)?;
         if let Some(journal_end) = &self.journal_end {
             let _ = journal_end.run(disk, directory);
         }
@@ -173,14 +180,15 @@ impl VoterWrite {
         Ok(())
     }
 
-    fn export(self, disk: &dyn Disk) -> Result<()> {
-        let directory = &self.directory;
+    fn export(mut self, disk: &dyn Disk) -> Result<()> {
+        let quorum_state = self.quorum_state.take();
         if let Some(append) = &self.segment {
-            let (file, end) = append.run(disk, directory)?;
+            let (file, end) = append.run(disk, self.checked_directory(disk)?)?;
             // It lets a clean shutdown on a full disk complete the segment, and may fail.
             let _ = disk.allocate(&file, (end / SEGMENT_AHEAD_BYTES + 2) * SEGMENT_AHEAD_BYTES);
         }
-        if let Some(keep) = self.keep {
+        if let Some(keep) = &self.keep {
+            let directory = self.checked_directory(disk)?;
             for entry in disk.list(directory)? {
                 if !entry.is_directory && !keep.contains(&entry.name) {
                     disk.unlink(&directory.join(entry.name))?;
@@ -188,7 +196,7 @@ impl VoterWrite {
             }
             disk.sync_directory(directory)?;
         }
-        update(disk, directory, self.quorum_state)
+        update(disk, self.checked_directory(disk)?, quorum_state)
     }
 }
 
