@@ -5,15 +5,10 @@ use crate::api::request::Progress;
 use crate::cost::{Owner, WAITING_REQUEST_BYTES};
 use crate::io::Pieces;
 use crate::mail::Answer;
-use crate::types::Timestamp;
+use millstream_model::fixtures::at_us;
 
 const BUDGET_BYTES: usize = 1000;
 const ANSWER: Event = Event::Answer(Answer::Installed);
-
-fn at(monotonic_us: u64) -> Now {
-    let wall = Timestamp(0);
-    Now { monotonic_us, wall }
-}
 
 /// Begins and suspends a request, which waits for an answer unless it has a deadline.
 fn suspend(table: &mut RequestTable, due_us: Option<u64>, lent: Option<LentFrame>) -> RequestId {
@@ -21,7 +16,7 @@ fn suspend(table: &mut RequestTable, due_us: Option<u64>, lent: Option<LentFrame
         id: table.begin(),
         connection: ConnectionId(0),
         slot: SlotId(0),
-        arrival: Arrival::new(0, at(0)),
+        arrival: Arrival::new(0, at_us(0)),
     };
     let handler = match due_us {
         Some(due_us) => Pending::at(due_us, |_| Progress::NoReply),
@@ -43,9 +38,9 @@ fn deadline_is_registered_only_while_its_request_is_suspended() {
     let running = table.resume(resumed).unwrap();
     table.abandon(abandoned, &mut Budget::new(BUDGET_BYTES), &mut Vec::new());
     assert_eq!(table.next_deadline_us(), Some(30));
-    assert_eq!(table.pop_expired(at(29)), None);
+    assert_eq!(table.pop_expired(at_us(29)), None);
     table.suspend(running.request, running.handler, None);
-    let expired = Vec::from_iter(std::iter::from_fn(|| table.pop_expired(at(40))));
+    let expired = Vec::from_iter(std::iter::from_fn(|| table.pop_expired(at_us(40))));
     assert_eq!(expired, [resumed, first, last]);
 }
 
@@ -104,7 +99,7 @@ fn abandoned_large_request_defers_frames_while_other_shards_hold_its_copies() {
         };
         let large = table.large_mut();
         large.wait(id, WAITING_REQUEST_BYTES, &Owner::from("User:eve"));
-        large.defer(at(0), frame);
+        large.defer(at_us(0), frame);
         table.abandon(id, &mut Budget::new(BUDGET_BYTES), frames);
         assert_eq!(frames.len(), frames_at_close);
         table.on_late_event(id, &ANSWER, &mut Budget::new(BUDGET_BYTES), frames);

@@ -8,7 +8,7 @@ use crate::wire::{
     OffsetCommitKey,
 };
 
-fn replay(coordinator: &mut Coordinator, record: &GroupRecord<'_>) -> Result<(), Fault> {
+pub(super) fn replay(coordinator: &mut Coordinator, record: &GroupRecord<'_>) -> Result<(), Fault> {
     let (key, value) = record.encode().expect("a record");
     coordinator.replay(&key, value.as_deref(), Timestamp::NONE)
 }

@@ -5,6 +5,7 @@ use super::super::super::coordinator::Fault;
 use super::super::super::kind::{GroupEntry, encoded};
 use super::super::super::records::{self, Entry};
 use super::*;
+use crate::group::tests::loading::replay;
 use crate::wire::{
     ConsumerGroupCurrentMemberAssignmentValue, ConsumerGroupKey, ConsumerGroupMemberKey,
     ConsumerGroupMemberMetadataValue, ConsumerGroupMetadataValue, ConsumerGroupOwnedTopic,
@@ -128,11 +129,6 @@ fn current(
         partitions_pending_revocation: Vec::new(),
     };
     GroupRecord::ConsumerGroupCurrentMemberAssignment(key, Some(value))
-}
-
-fn replay(coordinator: &mut Coordinator, record: &GroupRecord<'_>) -> Result<(), Fault> {
-    let (key, value) = record.encode().expect("a record");
-    coordinator.replay(&key, value.as_deref(), Timestamp::NONE)
 }
 
 /// Kafka writes them since 4.3.
