@@ -128,7 +128,7 @@ pub(crate) struct FileIdentity(Weak<Shared>);
 const UNCACHED: u8 = u8::MAX;
 
 impl File {
-    /// Has [`File::page_bytes`] call that function. The file has just been opened.
+    /// Has `File::page_bytes` call that function. The file has just been opened.
     #[doc(hidden)]
     pub fn with_page_bytes(mut self, page_bytes: fn(&File) -> u64) -> File {
         let shared = Arc::get_mut(&mut self.0).expect("a new file has one holder");
