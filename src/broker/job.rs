@@ -103,6 +103,32 @@ pub(crate) struct DiskActivity {
     pub(crate) begun: AtomicU64,
     /// How often a shard has found that one of its writes had completed.
     pub(crate) progress: AtomicU64,
+    /// The number of its [`Stall`]s.
+    stalls: AtomicU64,
+}
+
+impl DiskActivity {
+    /// Whether any shard has found it stalled, and is still waiting for it.
+    pub(crate) fn is_stalled(&self) -> bool {
+        self.stalls.load(Relaxed) > 0
+    }
+}
+
+/// A disk counts as stalled until this is dropped.
+#[derive(Debug)]
+pub(crate) struct Stall(Arc<DiskActivity>);
+
+impl Stall {
+    pub(crate) fn of(disk: &Arc<DiskActivity>) -> Stall {
+        disk.stalls.fetch_add(1, Relaxed);
+        Stall(disk.clone())
+    }
+}
+
+impl Drop for Stall {
+    fn drop(&mut self) {
+        self.0.stalls.fetch_sub(1, Relaxed);
+    }
 }
 
 /// A job is in the queue until this is dropped.
@@ -189,7 +215,7 @@ impl BoxedJob {
     }
 
     /// The log directory whose disk the job may wait for.
-    pub(crate) fn log_dir(&self) -> Option<usize> {
+    pub fn log_dir(&self) -> Option<usize> {
         self.1
             .filter(|_| matches!(self.pool(), Pool::Disk | Pool::Bulk))
             .map(usize::from)

@@ -2,6 +2,8 @@
 
 use crate::broker::{self, Broker, Directory, Topic};
 use crate::client::{Client, versions};
+use crate::members::until;
+use crate::preload;
 use crate::records::large;
 use millstream::wire::{
     ApiKey, DescribableLogDirTopic, DescribeLogDirsRequest, DescribeLogDirsResponse,
@@ -127,4 +129,48 @@ fn each_log_directory_has_its_own_partitions() {
     all.sort();
     assert_eq!(all, (0..6).collect::<Vec<_>>());
     assert_eq!(topic.name, "t");
+}
+
+/// Each volume has 100 GiB, of which 50 are free, or 40 once the file `fuller` exists. That of the directory `second` does
+/// not answer while the file `hangs` exists.
+const HANGING_VOLUME: &str = r#"
+#include <string.h>
+#include <sys/statvfs.h>
+#include <unistd.h>
+int statvfs(const char *path, struct statvfs *volume) {
+    while (strstr(path, HOME "/second") && !access(HOME "/hangs", F_OK)) usleep(10000);
+    *volume = (struct statvfs){.f_bsize = 1 << 30, .f_frsize = 1 << 30, .f_blocks = 100};
+    volume->f_bfree = volume->f_bavail = access(HOME "/fuller", F_OK) ? 50 : 40;
+    return 0;
+}
+"#;
+
+#[test]
+fn a_directory_that_hangs_has_its_last_figures_and_the_others_current_ones() {
+    let directory = Directory::new();
+    let [second, hangs, fuller] = ["second", "hangs", "fuller"].map(|it| directory.path().join(it));
+    let log_dirs = format!(
+        "log.dirs={},{}",
+        directory.data().display(),
+        second.display()
+    );
+    let mut command = broker::command(&directory.data(), &[&log_dirs]);
+    command.env("LD_PRELOAD", preload::library(&directory, HANGING_VOLUME));
+    let broker = Broker::run(&directory, command);
+    let mut client = broker.client();
+    let mut free_gib = || {
+        let results = describe(&mut client, NEWEST, &request(None));
+        Vec::from_iter(results.iter().map(|it| it.usable_bytes >> 30))
+    };
+    until(&mut free_gib, |free| *free == [50, 50]);
+
+    for flag in [&hangs, &fuller] {
+        std::fs::write(flag, "").unwrap();
+    }
+    // More requests than a directory has threads.
+    for _ in 0..20 {
+        until(&mut free_gib, |free| *free == [40, 50]);
+    }
+    std::fs::remove_file(hangs).unwrap();
+    until(&mut free_gib, |free| *free == [40, 40]);
 }

@@ -3,18 +3,17 @@
 use crate::broker::{self, Broker, Directory, Topic};
 use crate::members::until;
 use crate::metrics::metric;
+use crate::preload;
 use crate::records::large;
 use std::collections::BTreeSet;
 use std::fs::{self, Metadata};
 use std::os::unix::fs::MetadataExt;
-use std::process::Command;
 
 const SEGMENT_BYTES: u64 = 48 << 20;
 const BATCH_BYTES: usize = 900_000;
 
-/// Every allocation of a partition takes 300 ms. The volume has 100 GiB; half is free, or 5 % once `FULL` exists.
+/// Every allocation of a partition takes 300 ms. The volume has 100 GiB; half is free, or 5 % once the file `full` exists.
 const SLOW_DISK: &str = r#"
-#define _GNU_SOURCE
 #include <stdio.h>
 #include <string.h>
 #include <sys/statvfs.h>
@@ -28,25 +27,15 @@ int fallocate(int fd, int mode, long at, long bytes) {
 }
 int statvfs(const char *path, struct statvfs *volume) {
     *volume = (struct statvfs){.f_bsize = 1 << 30, .f_frsize = 1 << 30, .f_blocks = 100};
-    volume->f_bfree = volume->f_bavail = access(FULL, F_OK) ? 50 : 5;
+    volume->f_bfree = volume->f_bavail = access(HOME "/full", F_OK) ? 50 : 5;
     return 0;
 }
 "#;
 
 fn start_on_slow_disk(directory: &Directory) -> Broker {
-    let [source, library, full] = ["slow.c", "slow.so", "full"].map(|it| directory.path().join(it));
-    fs::write(&source, SLOW_DISK).unwrap();
-    let compiled = Command::new("cc")
-        .args(["-shared", "-fPIC", &format!("-DFULL={full:?}"), "-o"])
-        .args([&library, &source])
-        .status();
-    assert!(compiled.unwrap().success());
-    let settings = [
-        &format!("log.segment.bytes={SEGMENT_BYTES}"),
-        "log.retention.check.interval.ms=100",
-        "log.initial.task.delay.ms=0",
-    ];
-    let mut command = broker::command(&directory.data(), &settings);
+    let library = preload::library(directory, SLOW_DISK);
+    let segment_bytes = format!("log.segment.bytes={SEGMENT_BYTES}");
+    let mut command = broker::command(&directory.data(), &[&segment_bytes]);
     command.env("LD_PRELOAD", library);
     Broker::run(directory, command)
 }

@@ -6,6 +6,7 @@
     dark     its link drops everything
     crash    all three are killed, and it loses the end of its logs
     topics   its disk completes no write while one topic is created and another is recreated (only with --only)
+    second   the second of its two disks completes no write, and the first must not be affected (only with --only)
 
 Every partition acknowledges records again while the fault lasts. Afterwards all replicas are in sync and equal, and
 hold what was acknowledged. The longest pause of each kind of fault is printed.
@@ -14,21 +15,27 @@ It needs root and what tests/clients/setup.sh python xfs installs.
 """
 
 import argparse
+import json
 import os
 import random
 import signal
 import sys
 import tempfile
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
-from tests.harness import Cluster, Failed, Node, network, say, start_together, wait
+from tests.harness import Cluster, Failed, Node, expect, network, say, start_together, wait
 from tests.harness.history import History, Reader, Writer
+from tests.harness.records import batch_of
+from tests.harness.wire import Wire
 from tests.harness.workloads import IMPATIENT_PRODUCER, PATIENCE_SECONDS, settled
 
 FAULTS = "freeze", "fill", "flip", "dark", "crash"
 PARTITIONS = 3
+# With so many on two disks, some of each share one of io_uring's 64 queues of writes.
+WIDE_PARTITIONS = 64
 SETTINGS = {
     "min.insync.replicas": "2",
     "shard.spin.us": "0",
@@ -43,12 +50,17 @@ ROUNDS_PER_PROCESS = 3
 
 
 class Suite:
-    def __init__(self, directory: Path, file_system: str, seed: int):
+    def __init__(self, directory: Path, file_system: str, seed: int, has_second_disks: bool):
         self.random = random.Random(seed)
         self.network = network.Network()
         hosts = [self.network.host() for _ in range(3)]
         self.cluster = Cluster(directory, 0, ["millstream"] * 3, hosts, voters=3, **SETTINGS)
         self.disks = {it.number: network.Disk(it.log_dirs[0], 400, file_system) for it in self.cluster.brokers}
+        self.second_disks = {}
+        for node in self.cluster.brokers if has_second_disks else []:
+            self.second_disks[node.number] = network.Disk(node.directory / "second", 400, file_system)
+            node.properties["log.dirs"] += f",{node.directory}/second"
+        self.all_disks = [*self.disks.values(), *self.second_disks.values()]
         self.sick_rounds = dict.fromkeys(self.disks, 0)
         for node in self.cluster.nodes:
             self.network.settle(node)
@@ -102,6 +114,46 @@ class Suite:
         cluster.wait_until_whole()
         cluster.eventually("topics", "delete", "topic-a", "topic-b", "--if-exists")
         wait("the logs are removed", lambda: not list(node.log_dirs[0].glob("topic-?-?")))
+
+    def second(self, node: Node) -> None:
+        disk, said, record = self.second_disks[node.number], len(node.log), batch_of(200)
+        blocked, client = Wire(node.port, host=node.host), Wire(node.port, host=node.host)
+
+        def create(topic: str, partitions: int) -> list[list[int]]:
+            """Returns the partitions in each log directory. No other broker can take them over."""
+            client.create_topic(topic, partitions, [("min.insync.replicas", "1")], [[node.number]] * partitions)
+            wait(f"{topic} has its logs", lambda: sum(map(len, stored(topic))) == partitions, PATIENCE_SECONDS)
+            wait(f"{topic} takes records", lambda: takes_records(topic, range(partitions)), PATIENCE_SECONDS)
+            return stored(topic)
+
+        def stored(topic: str) -> list[list[int]]:
+            return [[int(it.name.split("-")[1]) for it in path.glob(f"{topic}-*[0-9]")] for path in node.log_dirs]
+
+        def takes_records(topic: str, partitions: Iterable[int]) -> bool:
+            try:
+                return bool(client.produce(topic, dict.fromkeys(partitions, record)))
+            except Failed:
+                return False
+
+        def states() -> list[str]:
+            listed = self.cluster.millstream("cluster", "log-dirs", "--json", "--broker", str(node.number))
+            return [it["state"] for it in json.loads(listed)["log_dirs"]]
+
+        wide, fresh = f"wide{said}", f"fresh{said}"
+        healthy, frozen = create(wide, WIDE_PARTITIONS)
+        disk.freeze()
+        with ThreadPoolExecutor() as threads:
+            try:
+                waiting = threads.submit(blocked.produce, wide, dict.fromkeys(frozen, record))
+                wait("the stall is noticed", lambda: "second is stalled" in node.log[said:], PATIENCE_SECONDS)
+                client.produce(wide, dict.fromkeys(healthy, record))
+                expect("log-dirs calls only the frozen disk stalled", states() == ["ok", "stalled"])
+                expect("new replicas avoid the frozen disk", not create(fresh, 4)[1])
+                self.await_progress(100)
+            finally:
+                disk.thaw()
+        waiting.result()
+        self.cluster.eventually("topics", "delete", wide, fresh, "--if-exists")
 
     def fill(self, node: Node) -> None:
         disk = self.disks[node.number]
@@ -172,7 +224,7 @@ class Suite:
         writer.longest_pause = 0
         getattr(self, fault)(node)
         pause = writer.longest_pause
-        self.sick_rounds[node.number] += fault in ("freeze", "fill", "topics")
+        self.sick_rounds[node.number] += fault in ("freeze", "fill", "topics", "second")
         if self.sick_rounds[node.number] == ROUNDS_PER_PROCESS:
             self.sick_rounds[node.number] = 0
             node.stop()
@@ -200,8 +252,10 @@ def main() -> None:
     parser.add_argument("--shards", default="1", help="of each node")
     parser.add_argument("--seed", type=int, default=random.randrange(1 << 32))
     options = parser.parse_args()
-    if unknown := set(options.only) - {*FAULTS, "topics"}:
+    if unknown := set(options.only) - {*FAULTS, "topics", "second"}:
         parser.error(f"no such fault: {', '.join(unknown)}")
+    if "second" in options.only and set(options.only) != {"second"}:
+        parser.error("the other faults need nodes with one disk")
     SETTINGS["num.shards"] = options.shards
     if options.durable:
         SETTINGS["log.flush.interval.messages"] = "1"
@@ -209,7 +263,7 @@ def main() -> None:
     pauses = dict.fromkeys(options.only, 0.0)
     began = time.monotonic()
     with tempfile.TemporaryDirectory(prefix="millstream-sick-", ignore_cleanup_errors=True) as work:
-        suite = Suite(Path(work), options.file_system, options.seed)
+        suite = Suite(Path(work), options.file_system, options.seed, "second" in options.only)
         try:
             with suite.cluster:
                 suite.begin()
@@ -221,14 +275,14 @@ def main() -> None:
                     suite.writer.is_over = suite.reader.is_over = True
                     suite.network.heal()
                     # A process cannot be killed while it waits for a frozen disk.
-                    for disk in suite.disks.values():
+                    for disk in suite.all_disks:
                         disk.thaw()
                     suite.writer.thread.join(5)
                     suite.reader.thread.join(5)
         except Failed as error:
             sys.exit(f"FAILED: {error}")
         finally:
-            for disk in suite.disks.values():
+            for disk in suite.all_disks:
                 disk.unmount()
     longest = ", ".join(f"{fault} {pause:.1f} s" for fault, pause in pauses.items())
     say(f"{options.rounds} rounds in {time.monotonic() - began:.0f} s; the longest pauses: {longest}")

@@ -98,6 +98,7 @@ def source_checks(level: Level) -> Iterator[Step]:
     counts += f" SIM_JOURNALS={(100, 100, 5000)[level]} SIM_TIERS={(2, 4, 1000)[level]}"
     counts += f" SIM_SHARES={(3, 3, 1000)[level]} SIM_EVERYTHING={(3, 6, 3000)[level]}"
     counts += f" SIM_OUTAGES={(12, 60, 3000)[level]}"
+    counts += f" SIM_HANGS={(3, 12, 300)[level]}"
     counts += f" SIM_STAGED={(48, 48, 3000)[level]} SIM_MIRRORS={(6, 12, 1000)[level]}"
     yield rust("sim", "sim --nocapture", counts, nice=IDLE)
     clippy = "cargo clippy --locked --workspace --all-targets --features mutations -- -D warnings"
@@ -327,6 +328,8 @@ def systems(level: Level, against_kafka: bool) -> Iterator[Step]:
     yield suite("cluster/sick-durable", CI, HEAVY, "python xfs", f"tests/cluster/sick --durable --rounds {rounds}")
     yield suite("cluster/sick-topics", CI, HEAVY, "python xfs",
                 f"tests/cluster/sick --only topics --shards 2 --rounds {size(1, 20)}")
+    yield suite("cluster/sick-second", CI, HEAVY, "python xfs",
+                f"tests/cluster/sick --only second --rounds {size(1, 20)}")
     yield suite("cluster/balance", CI, HEAVY, "", "tests/cluster/balance")
     yield suite("cluster/everything", CI, HEAVY, "python minio",
                 f"tests/cluster/everything/run --rounds {size('4 --seed 1731', 100)}")

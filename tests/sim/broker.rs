@@ -47,6 +47,10 @@ impl Node for Round {
     fn as_worker(&self) -> Option<&Worker> {
         Some(self.worker())
     }
+
+    fn log_dir_of(task: &Task) -> Option<usize> {
+        task.log_dir()
+    }
 }
 
 impl Host for SimHost<'_, Round> {

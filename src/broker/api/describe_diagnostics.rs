@@ -294,6 +294,7 @@ fn forecast(
             .map(|(_, growth, rate)| (*growth, *rate))
             .unzip();
         let bytes_per_second: Option<f64> = rates.into_iter().sum();
+        let space = space.filter(Space::is_known);
         let free_bytes = space.as_ref().map(|space| space.usable);
         let seconds = free_bytes.and_then(|free| full_after(free, &growths));
         LogDirForecast {

@@ -99,11 +99,15 @@ impl DescribeLogDirs {
                         ..Default::default()
                     };
                 };
+                let bytes = |bytes: u64| match space.is_known() {
+                    true => i64::try_from(bytes).unwrap_or(i64::MAX),
+                    false => -1,
+                };
                 DescribeLogDirsResult {
                     log_dir,
                     topics: topics.into_iter().map(topic).collect(),
-                    total_bytes: i64::try_from(space.total).unwrap_or(i64::MAX),
-                    usable_bytes: i64::try_from(space.usable).unwrap_or(i64::MAX),
+                    total_bytes: bytes(space.total),
+                    usable_bytes: bytes(space.usable),
                     is_cordoned: context.image.metadata_version() >= CORDONED_DIRECTORIES
                         && context.config.cordoned_log_dirs.contains(&index),
                     ..Default::default()

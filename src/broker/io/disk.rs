@@ -47,6 +47,18 @@ pub struct Space {
     pub usable: u64,
 }
 
+impl Space {
+    /// That of a directory which has never been measured.
+    pub(crate) const UNKNOWN: Space = Space {
+        total: 0,
+        usable: 0,
+    };
+
+    pub(crate) fn is_known(&self) -> bool {
+        *self != Space::UNKNOWN
+    }
+}
+
 /// A file system. Calls block; reads and writes may be short. Nothing is durable before `sync` (the
 /// file's bytes and length) and `sync_directory` (names).
 pub trait Disk: Send + Sync {

@@ -20,9 +20,13 @@ pub trait Closer: Send + Sync {
     fn close(&self, number: i32);
 }
 
+const NO_LOG_DIR: u16 = u16::MAX;
+
 struct Handle {
     number: i32,
     note: AtomicU8,
+    /// See [`File::log_dir`]. An `Option` would make the handle larger.
+    log_dir: u16,
     closer: Arc<dyn Closer>,
 }
 
@@ -46,6 +50,7 @@ impl Handle {
         Handle {
             number,
             note: AtomicU8::new(0),
+            log_dir: NO_LOG_DIR,
             closer,
         }
     }
@@ -141,6 +146,21 @@ impl File {
         let shared = Arc::get_mut(&mut self.0).expect("a new file has one holder");
         shared.inodes = Some(inodes);
         self
+    }
+
+    /// Sets [`File::log_dir`]. The file has just been opened.
+    pub(crate) fn in_log_dir(mut self, log_dir: Option<usize>) -> File {
+        let shared = Arc::get_mut(&mut self.0).expect("a new file has one holder");
+        let log_dir = log_dir.and_then(|it| it.try_into().ok());
+        shared.handle.log_dir = log_dir.unwrap_or(NO_LOG_DIR);
+        self
+    }
+
+    /// The position of its directory in `log.dirs`, if the broker has several. The metadata log has none.
+    #[inline]
+    pub(crate) fn log_dir(&self) -> Option<usize> {
+        let log_dir = self.0.handle.log_dir;
+        (log_dir != NO_LOG_DIR).then_some(log_dir.into())
     }
 
     /// How jobs identify this file and its neighbours; `None` on a disk in memory.

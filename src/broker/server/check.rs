@@ -33,7 +33,7 @@ pub fn check_start(config: BrokerConfig) -> Result<(), StartError> {
     let (mut config, _) = check_surroundings(config, Lookups::Immediate)?;
     Placement::check(&config)?;
     super::kerberos_check::check(&config)?;
-    let is_running = (config.log_dirs.iter()).any(|directory| is_locked(&directory.join(LOCK)));
+    let is_running = is_running(&config);
     let is_fenced = is_fenced(&config);
     if is_fenced {
         explain_fence(is_running);
@@ -58,6 +58,11 @@ pub fn check_start(config: BrokerConfig) -> Result<(), StartError> {
         std::thread::sleep(ATTEMPT_PAUSE);
     }
     check_node(&config, false)
+}
+
+/// Whether a broker holds one of the log directories.
+pub(super) fn is_running(config: &BrokerConfig) -> bool {
+    (config.log_dirs.iter()).any(|directory| is_locked(&directory.join(LOCK)))
 }
 
 fn is_fenced(config: &BrokerConfig) -> bool {

@@ -4,13 +4,14 @@ use super::boot::StartError;
 use crate::config::BrokerConfig;
 use crate::sys::BackendKind;
 
-/// The back end that `millstream.io.backend` asks for. With `auto` it is epoll only if io_uring does not work.
-pub(super) fn choose(config: &BrokerConfig) -> Result<BackendKind, StartError> {
+/// The back end that `millstream.io.backend` asks for. With `auto` it is epoll only if io_uring does not work, or
+/// so many rings do not fit.
+pub(super) fn choose(config: &BrokerConfig, rings: usize) -> Result<BackendKind, StartError> {
     let requested = config.requested_io_backend();
     if requested == BackendKind::Epoll.name() {
         info!("I/O back end: epoll, as millstream.io.backend says");
     } else {
-        let Err(error) = BackendKind::Uring.probe() else {
+        let Err(error) = BackendKind::Uring.probe_for(rings) else {
             info!("I/O back end: io_uring");
             return Ok(BackendKind::Uring);
         };

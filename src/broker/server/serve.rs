@@ -34,9 +34,6 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
-/// The most disk workers of a shard with several log directories. Another one starts only when all others are busy.
-const RING_WORKERS_FOR_SEVERAL_DISKS: u32 = 4096;
-
 /// Gives the threads beside the shards their access to them.
 pub(super) type Attach<'a> = dyn Fn(Node, Shards) -> Result<(), StartError> + 'a;
 
@@ -106,7 +103,10 @@ pub(super) fn check_surroundings(
     config: BrokerConfig,
     lookups: Lookups,
 ) -> Result<(BrokerConfig, BackendKind), StartError> {
-    let backend = super::io_backend::choose(&config)?;
+    // The rings of a running broker count against the same limit, and it ends before the checked start.
+    let is_replacing = lookups == Lookups::Immediate && super::check::is_running(&config);
+    let rings = if is_replacing { 1 } else { config.shards };
+    let backend = super::io_backend::choose(&config, rings.into())?;
     super::temporary_dirs::check(&config)?;
     // Only a start needs to know, and finding out may create a file.
     let ignores_case = lookups == Lookups::Awaited && super::case_probe::ignores_case(&config);
@@ -316,12 +316,6 @@ pub fn chosen_buffer_bytes(bytes: Option<u32>) -> Option<u32> {
 
 fn kernel_config(config: &BrokerConfig, crowded: bool) -> KernelConfig {
     KernelConfig {
-        // Each file that waits for a disk which hangs holds a worker, and the other disks need some too.
-        workers: if config.log_dirs.len() > 1 {
-            RING_WORKERS_FOR_SEVERAL_DISKS
-        } else {
-            sys::KernelConfig::default().workers
-        },
         append_mode: match config.append_mode {
             // An inline write to a hanging disk would block a shard that also serves other disks.
             config::AppendMode::Auto if config.log_dirs.len() > 1 => sys::AppendMode::Uring,

@@ -11,6 +11,8 @@ use std::sync::Arc;
 /// Bounds of each pool whose threads wait for disks.
 const DISK_THREADS_MIN: usize = 4;
 const DISK_THREADS_MAX: usize = 256;
+/// Several log directories divide so many disk workers for each shard, and each has at least so many.
+const DISK_WORKERS: usize = 8;
 
 pub(super) struct Threads {
     pub(super) placement: Placement,
@@ -52,6 +54,8 @@ impl Threads {
                 .and_then(|mut pool| {
                     pool.share_fairly(BoxedJob::owner);
                     pool.add_log_dirs(own, BoxedJob::log_dir, &affinity, &disk)?;
+                    let (log_dirs, workers) = (own.0, disk_workers(shards.len(), own.0));
+                    pool.add_disk_workers(&config.log_dirs[..log_dirs], workers, &affinity)?;
                     if let Some(threads) = remote_threads {
                         pool.add_remote_pools(threads, BoxedJob::remote_pool, &affinity, &disk)?;
                     }
@@ -99,6 +103,13 @@ fn log_dir_pools(cpus: usize, log_dirs: usize) -> (usize, usize) {
         .div_ceil(log_dirs.max(1))
         .clamp(DISK_THREADS_MIN, DISK_THREADS_MAX);
     (if log_dirs > 1 { log_dirs } else { 0 }, threads)
+}
+
+/// The most threads that write to one of several log directories, and that read from it.
+fn disk_workers(cpus: usize, log_dirs: usize) -> usize {
+    (DISK_WORKERS * cpus)
+        .div_ceil(log_dirs.max(1))
+        .clamp(DISK_WORKERS, DISK_THREADS_MAX)
 }
 
 fn pool_sizes(cpus: usize, disks: usize, recovery_threads: usize) -> PoolSizes {

@@ -137,7 +137,7 @@ impl Shard {
                 let held_ms = self.quotas.charge_replicas(now, way, bytes, bound);
                 out.answer(from, Answer::Charged { held_ms });
             }
-            Ask::Inspect(ask) => self.inspect(from, ask, out),
+            Ask::Inspect(ask) => self.inspect(now, from, ask, out),
             Ask::MetadataLog(ask) => self.control.controller().read_metadata_log(
                 self.partitions.env_mut(),
                 now,

@@ -4,7 +4,7 @@ use super::Shard;
 use crate::controller_host::single::Controller;
 use crate::controller_host::voter::VoterHost;
 use crate::mail::Outbox;
-use crate::shard::control::{Checkpoints, ControlPlane, Sweeper};
+use crate::shard::control::{Checkpoints, ControlPlane, DiskSpace, Sweeper};
 use crate::shard::coordinators::Coordinators;
 use crate::shard::data::{Journals, Partitions, Readers};
 use crate::shard::integrity::{Confirmations, IntegrityService, Salvages, Scrubber};
@@ -67,6 +67,7 @@ services! { |shard, now, out, then|
     ControlPlane, ShardEnv => then(&mut shard.control, shard.partitions.env_mut(), out);
     Checkpoints, ShardEnv => then(&mut shard.control.checkpoints, shard.partitions.env_mut(), out);
     Sweeper, ShardEnv => then(&mut shard.control.sweeper, shard.partitions.env_mut(), out);
+    DiskSpace, ShardEnv => then(&mut shard.control.space, shard.partitions.env_mut(), out);
     Controller, ShardEnv => shard.control.with_controller(shard.partitions.env_mut(), out, then);
     VoterHost, ShardEnv => {
         let host = shard.control.voter.as_mut().expect("a voter stays on its shard");

@@ -84,6 +84,8 @@ timers! { |shard, now, out|
     "remote reads": shard.readers.remote_due_us() => shard.readers.drive_remote(&mut shard.partitions, now, out);
     "retention": shard.upkeep.retention.poll_timeout() =>
         shard.upkeep.retention.retain(&mut shard.partitions, &mut shard.integrity.confirmations, now, out);
+    "spare segments": shard.partitions.spare_holders.poll_timeout() => shard.partitions.release_unneeded_spares(now, out);
+    "disk space": shard.control.space.poll_timeout() => shard.control.space.end_round(shard.partitions.env_mut(), now, out);
     "the scrubber": shard.integrity.scrubber.poll_timeout(&shard.readers) =>
         shard.integrity.scrubber.handle_timeout(&mut shard.partitions, &mut shard.readers, now, out);
     "file checks": shard.lifecycle.file_watch.poll_timeout() => shard.check_files(now, out);

@@ -12,7 +12,7 @@ use millstream_auth::internal::kerberos;
 use std::any::Any;
 use std::hash::Hash;
 use std::io::ErrorKind;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 /// A part of a shard that continues when its jobs end. `shard/services.rs` lists them.
 pub(crate) trait Service: 'static {
@@ -61,6 +61,8 @@ impl PreparedJob {
 impl ShardEnv {
     /// Runs a job in its pool, and later `then` with its result on this shard. A shutdown waits for both, except in
     /// the pools of the remote tier, whose continuations are dropped when it closes the logs.
+    ///
+    /// All log directories share these pools, so a job that writes to one belongs in [`ShardEnv::submit_in`].
     pub(crate) fn submit<J: Job, S: Service>(
         &mut self,
         job: J,
@@ -101,6 +103,18 @@ impl ShardEnv {
         self.prepare(job, then)
             .in_log_dir(Some(log_dir))
             .submit(out);
+    }
+
+    /// [`ShardEnv::submit_in`] for the log directory that has `path`, if one has.
+    pub(crate) fn submit_at<J: Job, S: Service>(
+        &mut self,
+        path: &Path,
+        job: J,
+        out: &mut Outbox,
+        then: impl FnOnce(&mut S, &mut S::Context, Now, J::Output, &mut Outbox) + Send + Sync + 'static,
+    ) {
+        let log_dir = self.placement.log_dir_of(path);
+        self.prepare(job, then).in_log_dir(log_dir).submit(out);
     }
 
     /// [`ShardEnv::submit`] for a job whose topic takes turns with the others.
@@ -249,9 +263,21 @@ impl ShardEnv {
         self.submit(job, out, warn_of_failure(consequence));
     }
 
+    /// [`ShardEnv::submit_cleanup`] for a job that waits for the disk of `path`.
+    pub(crate) fn submit_cleanup_at(
+        &mut self,
+        path: &Path,
+        job: impl Job<Output = std::io::Result<()>>,
+        consequence: &'static str,
+        out: &mut Outbox,
+    ) {
+        self.submit_at(path, job, out, warn_of_failure(consequence));
+    }
+
     /// Removes a directory that has the name of a deleted partition.
     pub(crate) fn remove_directory(&mut self, directory: PathBuf, out: &mut Outbox) {
-        self.submit(
+        self.submit_at(
+            &directory.clone(),
             Remove { directory },
             out,
             |_: &mut ShardEnv, _, _, result, _| {

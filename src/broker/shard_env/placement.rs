@@ -3,7 +3,7 @@
 use crate::config::BrokerConfig;
 use crate::sorted::SortedSet;
 use crate::types::{PartitionIndex, Uuid};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 /// The log directories of this broker, in the order of `log.dirs`.
 #[derive(Clone, Debug)]
@@ -16,6 +16,13 @@ impl Placement {
     /// The index of a log directory by its id; nothing for the ids that name none.
     pub fn find(&self, id: Uuid) -> Option<usize> {
         self.log_dirs.iter().position(|(_, known)| *known == id)
+    }
+
+    /// The index of the innermost log directory that has `path`.
+    pub(crate) fn log_dir_of(&self, path: &Path) -> Option<usize> {
+        let containing =
+            (0..self.log_dirs.len()).filter(|at| path.starts_with(&self.log_dirs[*at].0));
+        containing.max_by_key(|at| self.log_dirs[*at].0.as_os_str().len())
     }
 
     /// `<log dir>/<topic>-<partition>`.

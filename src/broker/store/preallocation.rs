@@ -292,6 +292,12 @@ impl Store {
         next + spares.active.as_ref().map_or(0, |_| rest)
     }
 
+    /// Whether it has a grant of space. That begins before the job that allocates a spare ends.
+    pub(crate) fn holds_spares(&self) -> bool {
+        let spares = self.preallocation.spares.as_ref();
+        spares.is_some_and(|it| it.active.is_some() || !matches!(it.next, NextSegment::Absent))
+    }
+
     /// Gives back what spares have allocated, if the log has slowed down or the disk is filling up.
     pub(crate) fn release_unneeded_spares(&mut self, now: Now, out: &mut Operations) {
         if self.is_shut() {

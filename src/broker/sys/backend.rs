@@ -25,7 +25,17 @@ impl BackendKind {
 
     /// Whether this process can use it.
     pub(crate) fn probe(self) -> Result<(), KernelError> {
-        Backend::new(self, &KernelConfig::default()).map(drop)
+        self.probe_for(1)
+    }
+
+    /// Whether so many shards can use it at once.
+    pub(crate) fn probe_for(self, shards: usize) -> Result<(), KernelError> {
+        let config = KernelConfig::default();
+        let first = Backend::new(self, &config)?;
+        match first.is_uring() {
+            true => super::uring::probe_memory(&config, shards.saturating_sub(1)),
+            false => Ok(()),
+        }
     }
 }
 
@@ -48,7 +58,7 @@ impl Backend {
     pub(super) fn new(kind: BackendKind, config: &KernelConfig) -> Result<Backend, KernelError> {
         match kind {
             BackendKind::Uring => Uring::new(config).map(Backend::Uring),
-            BackendKind::Epoll => Epoll::new(config).map(Backend::Epoll),
+            BackendKind::Epoll => Epoll::new().map(Backend::Epoll),
         }
     }
 

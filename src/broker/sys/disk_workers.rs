@@ -1,31 +1,48 @@
-//! The threads that perform one shard's cold reads and slow appends under epoll, as io_uring's workers do for a ring.
+//! The threads that perform cold reads, slow appends and durable writes where io_uring's workers cannot.
 //!
-//! They are apart from the task pools, where an append would wait behind syncs. The pool grows while all its threads are
-//! busy, so operations on a disk that hangs do not hold up those on another. A shard that has never needed it has no
-//! thread in it.
+//! Under epoll there are no such workers, and each shard has a pool instead, which starts when it is first needed.
+//!
+//! Each of several log directories has two pools under either back end, which the shards share. io_uring cannot keep
+//! disks apart: its workers belong to the submitting thread, whatever the ring, and it hashes the inodes of writes into
+//! 64 queues that run one write at a time. A write that hangs thus blocks one in 64 of the files on all other disks.
+//!
+//! All these threads are apart from the task pools, where an append would wait behind syncs.
 
+use super::append::RingWrites;
 use super::files::Files;
 use super::inflight::{Finished, InFlight, fill_bytes};
 use super::kernel::KernelConfig;
 use super::retry::retry;
-use super::thread_pool::{ThreadPool, ThreadSpec};
+use super::thread_pool::{Queue, ThreadPool, ThreadSpec};
 use super::topology::process_cpus;
 use super::waker::Waker;
 use crate::io::Disk;
 use crossbeam_channel::{Receiver, Sender, unbounded};
 use std::io::Result;
+use std::path::Path;
 use std::ptr::null_mut;
 use std::time::{Duration, Instant};
 
-/// How long a pool that is dropped waits for its operations.
+/// How long a shard at its end waits for its operations.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(1);
 const STACK_BYTES: usize = 256 << 10;
 
-/// The shard's side of the pool.
+/// The pools of one log directory. Appends do not queue behind reads of a backlog. The threads end with the last clone.
+#[derive(Clone)]
+pub(super) struct LogDirWorkers {
+    writes: Queue<Work>,
+    reads: Queue<Work>,
+    ring_writes: RingWrites,
+}
+
+/// A shard's side of the pools.
 pub(super) struct DiskWorkers {
-    pool: Option<ThreadPool<Transferred>>,
+    of_log_dirs: Vec<LogDirWorkers>,
+    /// For the files of no such directory.
+    own: Option<Queue<Work>>,
     cpus: Vec<usize>,
     threads_max: usize,
+    is_uring: bool,
     waker: Waker,
     finished: Sender<(Transferred, Result<usize>)>,
     results: Receiver<(Transferred, Result<usize>)>,
@@ -39,12 +56,44 @@ struct Transferred(InFlight);
 // SAFETY: only the vectors of an append are not `Send`. They point into its pieces, which move with them.
 unsafe impl Send for Transferred {}
 
+/// An operation and the way back to its shard.
+struct Work {
+    operation: Transferred,
+    /// A filter of system calls that refuses io_uring may refuse pwritev2 too.
+    has_pwritev2: bool,
+    finished: Sender<(Transferred, Result<usize>)>,
+    waker: Waker,
+}
+
+impl LogDirWorkers {
+    pub(super) fn start(
+        (log_dir, path): (usize, &Path),
+        threads_max: usize,
+        cpus: &[usize],
+    ) -> Result<LogDirWorkers> {
+        let file_system = nix::sys::statfs::statfs(path);
+        Ok(LogDirWorkers {
+            writes: start_pool(format!("write-{log_dir}"), threads_max, cpus)?,
+            reads: start_pool(format!("read-{log_dir}"), threads_max, cpus)?,
+            ring_writes: file_system.map_or(RingWrites::Punted, |it| {
+                RingWrites::of_file_system(it.filesystem_type().0)
+            }),
+        })
+    }
+}
+
 impl DiskWorkers {
     /// `waker` is woken for each result.
-    pub(super) fn new(config: &KernelConfig, waker: Waker) -> DiskWorkers {
+    pub(super) fn new(
+        config: &KernelConfig,
+        of_log_dirs: Vec<LogDirWorkers>,
+        is_uring: bool,
+        waker: Waker,
+    ) -> DiskWorkers {
         let (finished, results) = unbounded();
         DiskWorkers {
-            pool: None,
+            of_log_dirs,
+            own: None,
             // A new thread inherits the CPU of the pinned shard.
             cpus: if config.worker_cores.is_empty() {
                 process_cpus()
@@ -52,6 +101,7 @@ impl DiskWorkers {
                 config.worker_cores.clone()
             },
             threads_max: config.workers as usize,
+            is_uring,
             waker,
             finished,
             results,
@@ -59,39 +109,56 @@ impl DiskWorkers {
         }
     }
 
-    #[cold]
-    fn start_pool(&self) -> Result<ThreadPool<Transferred>> {
-        let spec = ThreadSpec {
-            name: Box::new(|_| "disk-io".into()),
-            threads_max: self.threads_max,
-            cpus: self.cpus.clone(),
-            yields: false,
-            stack_bytes: Some(STACK_BYTES),
-        };
-        let (finished, waker) = (self.finished.clone(), self.waker.clone());
-        ThreadPool::start(spec, move |operation| finish(operation, &finished, &waker))
-    }
-
     pub(super) fn len(&self) -> usize {
         self.pending
     }
 
+    /// Whether an operation on a file waits in these threads, rather than in those of the ring.
+    #[inline]
+    pub(super) fn takes(&self, operation: &InFlight) -> bool {
+        !self.is_uring || operation.log_dir().is_some()
+    }
+
+    /// Whether an append that they take is first tried on the ring, where it fails instead of waiting.
+    pub(super) fn tries_ring_first(&self, append: &InFlight) -> bool {
+        let pools = self.pools_of(append);
+        self.is_uring && pools.is_some_and(|it| it.ring_writes == RingWrites::Inline)
+    }
+
+    fn pools_of(&self, operation: &InFlight) -> Option<&LogDirWorkers> {
+        self.of_log_dirs.get(operation.log_dir()?)
+    }
+
     pub(super) fn submit(&mut self, operation: InFlight) {
         self.pending += 1;
-        if self.pool.is_none() {
-            self.pool = self.start_pool().ok();
+        let is_read = matches!(operation, InFlight::Read { .. } | InFlight::Fill { .. });
+        if self.own.is_none() && self.pools_of(&operation).is_none() {
+            self.own = start_pool("disk-io".into(), self.threads_max, &self.cpus).ok();
         }
-        match &self.pool {
-            Some(pool) => pool.queue().send(Transferred(operation)),
+        let queue = match self.pools_of(&operation) {
+            Some(pools) if is_read => Some(&pools.reads),
+            Some(pools) => Some(&pools.writes),
+            None => self.own.as_ref(),
+        };
+        let work = Work {
+            operation: Transferred(operation),
+            has_pwritev2: self.is_uring,
+            finished: self.finished.clone(),
+            waker: self.waker.clone(),
+        };
+        match queue {
+            Some(queue) => queue.send(work),
             // The system's limit of threads is reached, and blocking the shard is better than failing the operation.
-            None => finish(Transferred(operation), &self.finished, &self.waker),
+            None => finish(work),
         }
     }
 
+    #[inline]
     pub(super) fn has_finished(&self) -> bool {
-        !self.results.is_empty()
+        self.pending > 0 && !self.results.is_empty()
     }
 
+    #[inline]
     pub(super) fn collect(&mut self, finished: &mut Vec<Finished>) {
         while self.pending > 0
             && let Ok((Transferred(operation), result)) = self.results.try_recv()
@@ -112,19 +179,27 @@ impl Drop for DiskWorkers {
     }
 }
 
-fn finish(
-    mut operation: Transferred,
-    finished: &Sender<(Transferred, Result<usize>)>,
-    waker: &Waker,
-) {
-    let result = perform(&mut operation.0);
-    if finished.send((operation, result)).is_ok() {
-        waker.wake();
+#[cold]
+fn start_pool(name: String, threads_max: usize, cpus: &[usize]) -> Result<Queue<Work>> {
+    let spec = ThreadSpec {
+        name: Box::new(move |_| name.clone()),
+        threads_max,
+        cpus: cpus.to_vec(),
+        yields: false,
+        stack_bytes: Some(STACK_BYTES),
+    };
+    Ok(ThreadPool::start(spec, finish)?.queue().clone())
+}
+
+fn finish(mut work: Work) {
+    let result = perform(&mut work.operation.0, work.has_pwritev2);
+    if work.finished.send((work.operation, result)).is_ok() {
+        work.waker.wake();
     }
 }
 
 /// Blocks in the operation's system call.
-fn perform(operation: &mut InFlight) -> Result<usize> {
+fn perform(operation: &mut InFlight, has_pwritev2: bool) -> Result<usize> {
     match operation {
         InFlight::Append {
             file,
@@ -136,7 +211,19 @@ fn perform(operation: &mut InFlight) -> Result<usize> {
             // SAFETY: the vectors point into the operation's pieces, which pwritev only reads.
             retry(|| unsafe { libc::pwritev(file.number(), vectors.as_ptr(), count, position) })
         }
-        // A filter of system calls that refuses io_uring may refuse pwritev2 too.
+        // One call lets the device write through its cache instead of flushing it.
+        InFlight::DurableWrite { write, already, .. } if has_pwritev2 => {
+            let rest = &write.buffer[*already..];
+            let vector = libc::iovec {
+                iov_base: rest.as_ptr().cast_mut().cast(),
+                iov_len: rest.len(),
+            };
+            let position = (write.position + *already as u64) as i64;
+            // SAFETY: the vector points into the operation's buffer, which pwritev2 only reads.
+            retry(|| unsafe {
+                libc::pwritev2(write.file.number(), &vector, 1, position, libc::RWF_DSYNC)
+            })
+        }
         InFlight::DurableWrite { write, already, .. } => {
             let position = write.position + *already as u64;
             let count = Files.write_at(&write.file, position, &write.buffer[*already..])?;
@@ -176,6 +263,6 @@ fn perform(operation: &mut InFlight) -> Result<usize> {
                 )
             })
         }
-        InFlight::Accept { .. } | InFlight::Poll(_) => unreachable!("epoll watches sockets"),
+        InFlight::Accept { .. } | InFlight::Poll(_) => unreachable!("the back end watches sockets"),
     }
 }

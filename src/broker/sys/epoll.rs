@@ -1,13 +1,11 @@
-//! The epoll back end, for systems on which io_uring is missing or forbidden. Files are left to [`DiskWorkers`].
+//! The epoll back end, for systems on which io_uring is missing or forbidden. Files are left to `disk_workers`.
 //!
 //! Registrations are level-triggered and outlast a wait, so a connection that receives and waits again needs no
 //! epoll_ctl(2). An interest is withdrawn when it is reported and nothing waits for it. Linux removes a socket's
 //! registration when it closes.
 
-use super::disk_workers::DiskWorkers;
 use super::error::KernelError;
 use super::inflight::{Finished, InFlight};
-use super::kernel::KernelConfig;
 use super::socket::borrowed;
 use super::waker::Waker;
 use crate::io::{Interest, Socket, SocketIdentity};
@@ -37,7 +35,6 @@ pub(super) struct Epoll {
     is_current: bool,
     /// Whether epoll_pwait2(2) works: Linux 5.11, and a seccomp profile that knows it.
     has_pwait2: bool,
-    workers: DiskWorkers,
     waker: Waker,
 }
 
@@ -51,7 +48,7 @@ struct Registration {
 }
 
 impl Epoll {
-    pub(super) fn new(config: &KernelConfig) -> std::result::Result<Epoll, KernelError> {
+    pub(super) fn new() -> std::result::Result<Epoll, KernelError> {
         let failed = |step| move |error: Error| KernelError::of_epoll(step, &error);
         let waker = Waker::new(-1).map_err(failed("make an eventfd"))?;
         let instance = epoll::create(CreateFlags::CLOEXEC).and_then(|instance| {
@@ -70,7 +67,6 @@ impl Epoll {
             finished: Vec::new(),
             is_current: false,
             has_pwait2: false,
-            workers: DiskWorkers::new(config, waker.clone()),
             waker,
         };
         epoll.has_pwait2 = epoll.pwait2(&timespec(0)).is_ok();
@@ -82,7 +78,7 @@ impl Epoll {
     }
 
     pub(super) fn len(&self) -> usize {
-        self.waiting + self.finished.len() + self.workers.len()
+        self.waiting + self.finished.len()
     }
 
     pub(super) fn start(&mut self, operation: InFlight) {
@@ -92,7 +88,7 @@ impl Epoll {
                 Interest::Readable => (&watched.socket, READABLE),
                 Interest::Writable => (&watched.socket, EventFlags::OUT),
             },
-            _ => return self.workers.submit(operation),
+            _ => unreachable!("disk workers perform the operations on files"),
         };
         let descriptor = socket.number() as usize;
         if self.registrations.len() <= descriptor {
@@ -130,11 +126,10 @@ impl Epoll {
             self.dispatch(count);
         }
         finished.append(&mut self.finished);
-        self.workers.collect(finished);
     }
 
     pub(super) fn sleep(&mut self, timeout_us: Option<u64>) {
-        if !self.finished.is_empty() || self.workers.has_finished() {
+        if !self.finished.is_empty() {
             return;
         }
         let count = match timeout_us.map(timespec) {

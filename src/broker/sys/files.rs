@@ -1,9 +1,9 @@
 //! The real file system as a [`Disk`].
 
 use super::page_cache::{self, Segment};
+use super::reaper;
 use super::retry::retry;
 use crate::io::{Closer, Disk, Entry, File, FileInfo, Inode, Inodes, OpenMode, Space};
-use crossbeam_channel::{Sender, bounded, unbounded};
 use millstream_formats::internal::ColdSort;
 use nix::fcntl::{FallocateFlags, FcntlArg, OFlag, fallocate, fcntl, open};
 use nix::sys::stat::{Mode, futimens};
@@ -14,9 +14,9 @@ use std::io::{Error, ErrorKind, Result};
 use std::net::{SocketAddr, ToSocketAddrs};
 use std::os::fd::{BorrowedFd, IntoRawFd, OwnedFd, RawFd};
 use std::path::Path;
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 
-/// The file system of this machine. A file closes on the thread `reaper`, because the last close of
+/// The file system of this machine. A file closes on a `reaper` thread, because the last close of
 /// an unlinked segment frees its pages for tens of milliseconds; a locked file closes, and so
 /// unlocks, at once.
 #[derive(Clone, Copy, Debug, Default)]
@@ -38,7 +38,9 @@ impl Disk for Files {
         // Even under `relatime`, each read that follows an append would write the inode. Only the file's owner may
         // set the flag, and it is no error to lack it.
         let _ = fcntl(&descriptor, FcntlArg::F_SETFL(OFlag::O_NOATIME));
-        let file = File::new(descriptor.into_raw_fd(), reaper())
+        let log_dir = page_cache::log_dir_of(path);
+        let file = File::new(descriptor.into_raw_fd(), reaper::of(log_dir))
+            .in_log_dir(log_dir)
             .with_page_bytes(page_bytes)
             .with_inodes(&INODES);
         Segment::attach(&file, path, mode);
@@ -288,15 +290,15 @@ fn open_descriptor(path: &Path, flags: OFlag) -> Result<OwnedFd> {
     })
 }
 
-/// How often a file is opened again after the reaper has closed all that it was given. Each time others may have
-/// handed it more, and taken the descriptors that it freed.
+/// How often a file is opened again after the reapers have closed all that they were given. Each time others may have
+/// handed them more, and taken the descriptors that they freed.
 const OPENED_AGAIN: usize = 8;
 
-/// Opens something within the limit of open files: those that are closed already, but for the reaper, do not count.
+/// Opens something within the limit of open files: those that are closed already, but for a reaper, do not count.
 fn within_limit<T>(mut open: impl FnMut() -> Result<T>) -> Result<T> {
     for _ in 0..OPENED_AGAIN {
         match open() {
-            Err(error) if error.raw_os_error() == Some(libc::EMFILE) => reaper().wait(),
+            Err(error) if error.raw_os_error() == Some(libc::EMFILE) => reaper::wait(),
             other => return other,
         }
     }
@@ -325,65 +327,6 @@ impl Closer for CloseAtOnce {
     fn close(&self, number: i32) {
         close_descriptor(number);
     }
-}
-
-/// Hands descriptors to the thread that closes them.
-struct Reaper {
-    closing: Sender<Closing>,
-}
-
-enum Closing {
-    Descriptor(RawFd),
-    /// The sender is dropped when everything before it is closed.
-    Barrier(Sender<()>),
-}
-
-impl Closer for Reaper {
-    fn close(&self, number: i32) {
-        if self.closing.send(Closing::Descriptor(number)).is_err() {
-            close_descriptor(number);
-        }
-    }
-}
-
-impl Reaper {
-    /// Returns when everything is closed that was handed over before.
-    fn wait(&self) {
-        let (done, over) = bounded(0);
-        if self.closing.send(Closing::Barrier(done)).is_ok() {
-            let _ = over.recv();
-        }
-    }
-}
-
-/// The process's reaper; its thread starts at the first use.
-fn reaper() -> Arc<Reaper> {
-    static REAPER: OnceLock<Arc<Reaper>> = OnceLock::new();
-    REAPER
-        .get_or_init(|| {
-            let (closing, queue) = unbounded();
-            // If the thread cannot start, the queue's end is dropped with the closure, and sending fails. Each
-            // file is then closed by the thread that drops its last handle.
-            let started = std::thread::Builder::new()
-                .name("reaper".into())
-                .spawn(move || {
-                    // It can start before the broker blocks these, and one that it received would kill the process.
-                    super::signals::stop_signals()
-                        .thread_block()
-                        .expect("the signals are valid");
-                    for closing in queue {
-                        match closing {
-                            Closing::Descriptor(number) => close_descriptor(number),
-                            Closing::Barrier(done) => drop(done),
-                        }
-                    }
-                });
-            if let Err(error) = started {
-                warn!("files close on the shards: {error}");
-            }
-            Arc::new(Reaper { closing })
-        })
-        .clone()
 }
 
 /// close(2) of a descriptor whose handle is gone.

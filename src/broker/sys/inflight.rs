@@ -45,6 +45,19 @@ pub(super) enum InFlight {
     },
 }
 
+impl InFlight {
+    /// The [`File::log_dir`] of its file.
+    #[inline]
+    pub(super) fn log_dir(&self) -> Option<usize> {
+        match self {
+            InFlight::Append { file, .. } | InFlight::Read { file, .. } => file.log_dir(),
+            InFlight::DurableWrite { write, .. } => write.file.log_dir(),
+            InFlight::Fill { range, .. } => range.file.log_dir(),
+            InFlight::Accept { .. } | InFlight::Poll(_) => None,
+        }
+    }
+}
+
 /// An operation with the bytes that it has moved, or its error.
 pub(super) type Finished = (InFlight, Result<usize>);
 

@@ -3,7 +3,8 @@
 //! What never waits is done by a direct call inside [`Kernel::submit`]; its completion lies in
 //! `ready` until the next [`Kernel::take_done`] or [`Kernel::poll`]. What may wait goes to the back end
 //! ([`super::uring`] or [`super::epoll`]), but for a few sockets while a shard with a ring spins
-//! ([`super::socket_poll`]). Consecutive sends and receives are performed together ([`super::transfers`]).
+//! ([`super::socket_poll`]), or to a thread ([`super::disk_workers`]). Consecutive sends and receives are performed
+//! together ([`super::transfers`]).
 
 use super::accepted::AcceptedSockets;
 use super::append::{AppendMode, Judge, RingWrites, Way};
@@ -12,6 +13,7 @@ use super::backend::{Backend, BackendKind};
 use super::clock::{monotonic_ns, monotonic_us};
 use super::contention::Contention;
 use super::crowd::Crowd;
+use super::disk_workers::DiskWorkers;
 use super::error::KernelError;
 use super::inflight::{Finished, InFlight, fill_bytes};
 use super::inline_writes::InlineWrites;
@@ -82,6 +84,7 @@ impl Default for KernelConfig {
 /// Performs one shard's operations. Made on the thread that uses it, and stays there.
 pub struct Kernel<T: Task> {
     backend: Backend,
+    workers: DiskWorkers,
     /// On their way from the back end to `ready`.
     finished: Vec<Finished>,
     /// Completions that wait for the next `poll`.
@@ -164,8 +167,15 @@ impl<T: Task> Kernel<T> {
         }
         let (results_sender, results) = unbounded();
         let (loaded_sender, loaded) = unbounded();
+        let waker = backend.waker().clone();
         Ok(Kernel {
-            waker: backend.waker().clone(),
+            workers: DiskWorkers::new(
+                config,
+                tasks.disk_workers(),
+                backend.is_uring(),
+                waker.clone(),
+            ),
+            waker,
             backend,
             finished: Vec::new(),
             ready: Vec::new(),
@@ -266,7 +276,7 @@ impl<T: Task> Kernel<T> {
                     let fill = InFlight::Fill { token, range, pipe };
                     match place {
                         Some(place) => self.awaiting_load.put(place, fill),
-                        None => self.backend.start(fill),
+                        None => self.wait_for_disk(fill),
                     }
                 }
                 None => self.done(token, Outcome::Filled(Ok(None))),
@@ -323,7 +333,7 @@ impl<T: Task> Kernel<T> {
         self.perform_transfers();
         self.durable_outcome = Some(outcome);
         direct::enable_for_writes(&write.file);
-        self.backend.start(InFlight::DurableWrite {
+        self.wait_for_disk(InFlight::DurableWrite {
             token,
             write,
             already: 0,
@@ -445,7 +455,7 @@ impl<T: Task> Kernel<T> {
         if self
             .backend
             .uring_mut()
-            .is_some_and(|ring| !ring.is_quiet())
+            .is_some_and(|ring| !ring.is_quiet() || self.workers.has_finished())
         {
             let before = completions.len();
             self.arrivals.continue_poll();
@@ -525,7 +535,7 @@ impl<T: Task> Kernel<T> {
     /// Operations whose completion has not been reaped yet, tasks not counted; the kernel's own
     /// included.
     pub fn in_flight(&self) -> usize {
-        self.backend.len() + self.socket_poll.len() + self.awaiting_load.len()
+        self.backend.len() + self.workers.len() + self.socket_poll.len() + self.awaiting_load.len()
     }
 
     /// Of those, sockets that are asked directly.
@@ -655,14 +665,28 @@ impl<T: Task> Kernel<T> {
                 return self.done(token, outcome);
             }
         }
-        self.backend.start(InFlight::Append {
+        let append = InFlight::Append {
             token,
             file,
             position,
             pieces,
             vectors,
             began_ns,
-        });
+        };
+        if self.workers.takes(&append) && !self.workers.tries_ring_first(&append) {
+            self.workers.submit(append);
+        } else {
+            self.backend.start(append);
+        }
+    }
+
+    /// Starts an operation on a file where it may wait.
+    fn wait_for_disk(&mut self, operation: InFlight) {
+        if self.workers.takes(&operation) {
+            self.workers.submit(operation);
+        } else {
+            self.backend.start(operation);
+        }
     }
 
     fn way_of(&self, file: &File, bytes: usize, now_us: u64) -> Way {
@@ -722,7 +746,7 @@ impl<T: Task> Kernel<T> {
         };
         match place {
             Some(place) => self.awaiting_load.put(place, read),
-            None => self.backend.start(read),
+            None => self.wait_for_disk(read),
         }
     }
 
@@ -757,7 +781,7 @@ impl<T: Task> Kernel<T> {
             && let Ok(place) = self.loaded.try_recv()
         {
             let operation = self.awaiting_load.remove(place).expect("it resumes once");
-            self.backend.start(operation);
+            self.wait_for_disk(operation);
         }
     }
 
@@ -765,13 +789,17 @@ impl<T: Task> Kernel<T> {
 
     /// Whether only the back end can have anything to collect.
     fn has_no_results(&self) -> bool {
-        self.results.is_empty() && self.ready.is_empty() && self.loaded.is_empty()
+        self.results.is_empty()
+            && self.ready.is_empty()
+            && self.loaded.is_empty()
+            && !self.workers.has_finished()
     }
 
     /// Collects all there is without waiting; whether that is anything.
     fn gather(&mut self, completions: &mut Vec<Completion<T::Outcome>>) -> bool {
         self.resume_loaded();
         self.backend.collect(&mut self.finished);
+        self.workers.collect(&mut self.finished);
         if !self.finished.is_empty() {
             let mut finished = std::mem::take(&mut self.finished);
             for (operation, result) in finished.drain(..) {
@@ -805,7 +833,7 @@ impl<T: Task> Kernel<T> {
                 self.arrivals.report(&watched.socket);
                 self.ready.push(watched.into_completion());
             }
-            _ if is_transient(&result) => self.backend.start(operation),
+            _ if is_transient(&result) => self.wait_for_disk(operation),
             InFlight::Append {
                 token,
                 file,
@@ -881,7 +909,7 @@ impl<T: Task> Kernel<T> {
         };
         match written {
             Ok(already) if already < write.buffer.len() => {
-                self.backend.start(InFlight::DurableWrite {
+                self.wait_for_disk(InFlight::DurableWrite {
                     token,
                     write,
                     already,
@@ -965,7 +993,7 @@ fn read_resident(
     Ok(count)
 }
 
-/// EINTR and EAGAIN of a worker: the same operation again.
+/// EINTR and EAGAIN of a worker, or an append that would have had to wait: the same operation again.
 fn is_transient(result: &Result<usize>) -> bool {
     let errno = result.as_ref().err().and_then(|error| error.raw_os_error());
     matches!(errno, Some(libc::EINTR | libc::EAGAIN))

@@ -14,6 +14,7 @@
 //! | `Task` | a named thread: [`TaskThreads`] | unlink, fsync and the like take tens of milliseconds |
 //!
 //! Where io_uring is missing or forbidden, `epoll` takes the ring's place for sockets, and `disk_workers` for files.
+//! With several log directories, `disk_workers` also performs whatever would wait for a disk on the ring.
 //!
 //! What is done by a direct call has its completion in [`Kernel::take_done`], or else at the next
 //! [`Kernel::poll`], which then does not sleep.
@@ -54,6 +55,7 @@ mod prefetch;
 mod pressure;
 mod random;
 mod read_ahead;
+mod reaper;
 mod released_buffers;
 mod residency;
 mod retry;

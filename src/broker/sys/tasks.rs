@@ -4,6 +4,7 @@
 //! bound of their own: a shard has one task in flight per thing it waits for. A pool has only the threads that its work
 //! has needed of late.
 
+use super::disk_workers::LogDirWorkers;
 use super::thread_pool::{Queue, ThreadPool, ThreadSpec};
 use super::waker::Waker;
 use crate::io::{Disk, Task, Token};
@@ -11,6 +12,7 @@ use crossbeam_channel::Sender;
 use std::io::Result;
 use std::marker::PhantomData;
 use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::path::PathBuf;
 use std::sync::Arc;
 
 /// The names of the threads that yield the processor to the shards.
@@ -25,6 +27,8 @@ pub struct TaskThreads<T: Task> {
     pools: Pools<T>,
     /// These are not joined: a store may hang.
     remote: Pools<T>,
+    /// By log directory. Nor are these joined.
+    disk_workers: Vec<LogDirWorkers>,
     /// Keeps this type from being `UnwindSafe`, as released.
     _threads: PhantomData<std::thread::JoinHandle<()>>,
 }
@@ -157,6 +161,7 @@ impl<T: Task> TaskThreads<T> {
             queues,
             pools,
             remote: Vec::new(),
+            disk_workers: Vec::new(),
             _threads: PhantomData,
         })
     }
@@ -187,6 +192,20 @@ impl<T: Task> TaskThreads<T> {
         Ok(())
     }
 
+    /// Gives each log directory its own workers for the kernels' reads and writes, up to so many for each of the two.
+    pub(crate) fn add_disk_workers(
+        &mut self,
+        log_dirs: &[PathBuf],
+        threads: usize,
+        cpus: &[usize],
+    ) -> Result<()> {
+        for (log_dir, path) in log_dirs.iter().enumerate() {
+            let workers = LogDirWorkers::start((log_dir, path), threads, cpus)?;
+            self.disk_workers.push(workers);
+        }
+        Ok(())
+    }
+
     /// Adds the pools for reads and for writes of the remote tier, with that many threads.
     pub(crate) fn add_remote_pools(
         &mut self,
@@ -207,6 +226,10 @@ impl<T: Task> TaskThreads<T> {
     /// second turn.
     pub(crate) fn share_fairly(&mut self, owner_of: fn(&T) -> Option<u32>) {
         self.queues.owner_of = owner_of;
+    }
+
+    pub(super) fn disk_workers(&self) -> Vec<LogDirWorkers> {
+        self.disk_workers.clone()
     }
 
     pub(super) fn queues(&self) -> Queues<T> {

@@ -17,6 +17,7 @@ use std::time::{Duration, Instant};
 
 mod arrivals;
 mod connecting;
+mod disk_workers;
 mod epoll;
 mod filters;
 mod page_cache;

@@ -22,11 +22,16 @@ use io_uring::{IoUring, cqueue, opcode, squeue};
 use rustix::event::PollFlags;
 use std::io::{Error, Result};
 use std::os::fd::AsRawFd;
+use std::time::Duration;
 
 /// The number of completions that nothing waits for, such as messages from other rings: the slab never gives it.
 const MESSAGE: u64 = u64::MAX;
 /// How long a kernel at its end waits for what is on the ring.
 const FAREWELL: Timespec = Timespec::new().sec(1);
+/// Linux releases the locked memory of a ring some time after it was closed, whether by a probe or by a process that
+/// has ended. A new ring waits so long for that memory, in microseconds.
+const RELEASE_US: u64 = 1_000_000;
+const RELEASE_POLL: Duration = Duration::from_millis(20);
 
 /// The bytes that each entry has moved, or its error.
 type Results<'a> = std::iter::Map<std::slice::Iter<'a, i32>, fn(&i32) -> Result<usize>>;
@@ -66,13 +71,7 @@ enum OnRing {
 impl Uring {
     /// Makes the ring, which only the calling thread may use.
     pub(super) fn new(config: &KernelConfig) -> std::result::Result<Uring, KernelError> {
-        let ring = IoUring::builder()
-            .setup_single_issuer()
-            .setup_defer_taskrun()
-            .setup_taskrun_flag()
-            .setup_submit_all()
-            .setup_cqsize(config.ring_entries * 8)
-            .build(config.ring_entries)
+        let ring = make_ring(config, monotonic_us() + RELEASE_US)
             .map_err(|error| KernelError::new("make an io_uring", error))?;
         ring.submitter()
             .register_iowq_max_workers(&mut [config.workers, config.workers])
@@ -240,6 +239,11 @@ impl Uring {
     fn complete(&mut self, completion: &cqueue::Entry) {
         let (number, result) = (completion.user_data(), completion.result());
         match self.in_flight.remove(number).expect("it completes once") {
+            // Whatever keeps it from writing at once, a disk worker repeats it and learns the real error.
+            OnRing::Operation(operation) if result < 0 && operation.log_dir().is_some() => {
+                self.finished
+                    .push((operation, count_or_error(-libc::EAGAIN)));
+            }
             OnRing::Operation(operation) => self.finished.push((operation, count_or_error(result))),
             OnRing::ReadAhead(watched) => {
                 let buffers = self.buffers.as_ref().expect("they made the entry");
@@ -329,6 +333,45 @@ impl Drop for Uring {
     }
 }
 
+/// Waits for memory until `deadline_us`.
+fn make_ring(config: &KernelConfig, deadline_us: u64) -> Result<IoUring> {
+    loop {
+        let made = IoUring::builder()
+            .setup_single_issuer()
+            .setup_defer_taskrun()
+            .setup_taskrun_flag()
+            .setup_submit_all()
+            .setup_cqsize(config.ring_entries * 8)
+            .build(config.ring_entries);
+        match made {
+            Err(error) if is_out_of_memory(&error) && monotonic_us() < deadline_us => {
+                std::thread::sleep(RELEASE_POLL);
+            }
+            made => return made,
+        }
+    }
+}
+
+fn is_out_of_memory(error: &Error) -> bool {
+    error.raw_os_error() == Some(libc::ENOMEM)
+}
+
+/// Fails if there is no memory for so many more rings. Some kernels count them against RLIMIT_MEMLOCK.
+pub(super) fn probe_memory(
+    config: &KernelConfig,
+    count: usize,
+) -> std::result::Result<(), KernelError> {
+    let deadline_us = monotonic_us() + RELEASE_US;
+    let rings: Result<Vec<IoUring>> = (0..count).map(|_| make_ring(config, deadline_us)).collect();
+    match rings {
+        Err(error) if is_out_of_memory(&error) => {
+            Err(KernelError::new("make an io_uring for each shard", error))
+        }
+        // The limit of open files has not been raised yet.
+        _ => Ok(()),
+    }
+}
+
 /// The entry points into the heap memory of `operation`, which does not move with it.
 fn entry_of(operation: &mut InFlight) -> squeue::Entry {
     match operation {
@@ -341,6 +384,8 @@ fn entry_of(operation: &mut InFlight) -> squeue::Entry {
             ..
         } => opcode::Writev::new(Fd(file.number()), vectors.as_ptr(), vectors.len() as u32)
             .offset(*position)
+            // In one of several log directories, it must not reach the ring's workers (`disk_workers`).
+            .rw_flags(file.log_dir().map_or(0, |_| libc::RWF_NOWAIT))
             .build(),
         // A worker submits it: the submitter of a direct write sleeps while the device's queue is full or suspended.
         InFlight::DurableWrite { write, already, .. } => {

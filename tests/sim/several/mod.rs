@@ -70,6 +70,7 @@ mod faults;
 mod fleet;
 mod founder;
 mod guard;
+mod hanging_disks;
 pub mod ledger;
 mod member;
 mod metadata_log;

@@ -54,6 +54,7 @@ pub struct Producer {
     /// It makes nothing until then.
     rests_until_us: u64,
     is_steady: bool,
+    only_partition: Option<i32>,
     identity: Option<i64>,
     lanes: BTreeMap<i32, Lane>,
     brokers: Brokers<What>,
@@ -134,6 +135,7 @@ impl Producer {
             timeout_ms: (100, 3_000),
             rests_until_us: 0,
             is_steady: false,
+            only_partition: None,
             identity: None,
             lanes: BTreeMap::new(),
             brokers: Brokers::new(&format!("producer-{client}"), plan, TOPIC),
@@ -178,6 +180,12 @@ impl Producer {
             lanes: BTreeMap::new(),
             ..Producer::burst(client, plan, random, ledger)
         }
+    }
+
+    /// One that writes to no other partition.
+    pub fn only_to(mut self, partition: i32) -> Producer {
+        self.only_partition = Some(partition);
+        self
     }
 
     /// One with these acks, which begins at that time and never rests.
@@ -255,7 +263,8 @@ impl Producer {
             self.rests_until_us = stage.now_us + rest_us;
         }
         let partitions = self.brokers.partitions();
-        let partition = stage.random.below(partitions as u64) as i32;
+        let any = stage.random.below(partitions as u64) as i32;
+        let partition = self.only_partition.unwrap_or(any);
         let lane = self.lanes.entry(partition).or_default();
         if lane.pending.len() < IN_FLIGHT_MAX as usize {
             lane.add_batch(stage.random);

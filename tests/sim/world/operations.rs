@@ -22,6 +22,7 @@ pub(super) struct InFlight<T: Task> {
 pub(super) struct Begun<T: Task> {
     pub(super) place: Place,
     token: Token,
+    log_dir: Option<usize>,
     task: Running<T>,
     calls: u64,
     /// The bound of its long waits, microseconds.
@@ -96,6 +97,12 @@ impl<N: Node> World<N> {
         });
         self.schedule(self.now_us + delay_us, Due::Perform(id));
         None
+    }
+
+    /// The tasks that wait for a disk which hangs, each with the log directory whose threads it occupies.
+    pub fn hanging_tasks(&self) -> impl Iterator<Item = (Token, Option<usize>)> {
+        let hanging = self.begun.values().filter(|it| it.task.is_hanging());
+        hanging.map(|it| (it.token, it.log_dir))
     }
 
     fn hangs(&self, machine: usize, operation: &Operation<N::Task>) -> bool {
@@ -317,6 +324,7 @@ impl<N: Node> World<N> {
         Begun {
             place,
             token,
+            log_dir: N::log_dir_of(&task),
             task: Running::new(task, self.machines[place.machine].disk.clone()),
             calls: 0,
             wait_us: self.weather.disk.task.draw(&mut self.random) / 2,

@@ -30,6 +30,10 @@ pub trait Node: Sized {
     fn is_stopped(&self) -> bool;
     /// The broker's shard, unless this is a test's own.
     fn as_worker(&self) -> Option<&millstream::server::Worker>;
+    /// The log directory whose threads run a task, if it has one.
+    fn log_dir_of(_task: &Self::Task) -> Option<usize> {
+        None
+    }
 }
 
 /// What a shard hears.

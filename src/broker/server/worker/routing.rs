@@ -266,7 +266,7 @@ impl Worker {
                     let load = self.shard.measure_load(produce_us, lists_replicas);
                     return BalancerAsk::Measured(load).send(ShardId(0), out);
                 }
-                BalancerAsk::MeasureDisks => return self.shard.measure_disks(out),
+                BalancerAsk::MeasureDisks => return self.shard.measure_disks(now, out),
                 BalancerAsk::Measured(_) | BalancerAsk::DisksMeasured(_) => {}
             }
         }

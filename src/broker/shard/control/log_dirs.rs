@@ -91,6 +91,7 @@ fn log_unrestored((path, cause): &(PathBuf, String)) {
 impl ControlPlane {
     /// Begins a check of each directory that has none running. That of the metadata log follows its directory's.
     pub(crate) fn check_files(&mut self, env: &mut ShardEnv, now: Now, out: &mut Outbox) {
+        self.space.measure(env, now, None, out);
         let log_dirs = env.placement.log_dirs.len();
         for (at, watched) in self.log_dirs.directories(env).iter_mut().enumerate() {
             let Some(known) = watched.known.clone() else {

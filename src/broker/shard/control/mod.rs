@@ -6,6 +6,7 @@ mod acceptor;
 mod checkpoints;
 mod log_dirs;
 mod quarantine;
+mod space;
 mod stop;
 
 pub(crate) use acceptor::{Acceptor, Descriptors};
@@ -13,6 +14,7 @@ pub use checkpoints::{
     CLEANED, Checkpoint, Checkpoints, HIGH_WATERMARKS, Known, LOG_STARTS, RECOVERY_POINTS,
 };
 pub(super) use quarantine::Sweeper;
+pub(super) use space::{DiskSpace, SpaceReader};
 pub use stop::LOCK;
 
 use crate::config::BrokerConfig;
@@ -37,6 +39,7 @@ pub(super) struct ControlPlane {
     pub(super) checkpoints: Checkpoints,
     pub(super) sweeper: Sweeper,
     pub(super) log_dirs: LogDirWatch,
+    pub(super) space: DiskSpace,
     stop_reports: StopReports,
 }
 
@@ -54,6 +57,7 @@ impl ControlPlane {
             checkpoints,
             sweeper: Sweeper::default(),
             log_dirs: LogDirWatch::default(),
+            space: DiskSpace::default(),
             stop_reports: StopReports::default(),
         }
     }

@@ -29,6 +29,7 @@ mod replica_timers;
 mod responses;
 mod roster;
 mod slot_set;
+mod spares;
 mod state;
 mod waiters;
 mod work;

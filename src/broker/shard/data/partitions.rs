@@ -12,6 +12,7 @@ use super::push::{PushLinks, PushedReplicas};
 use super::replica_timers::ReplicaTimers;
 use super::responses::Responses;
 use super::roster::Roster;
+use super::spares::SpareHolders;
 use super::writers::Writers;
 use crate::io::{Crc32c, File, Outcome};
 use crate::job::JobOutput;
@@ -56,6 +57,7 @@ pub(crate) struct Partitions {
     /// Partitions whose store has something to begin at the end of the round.
     pub(super) to_drive: Vec<PartitionSlot>,
     pub(crate) writers: Writers,
+    pub(crate) spare_holders: SpareHolders,
     /// Bytes that were given to stores since that was last begun.
     pub(super) gathered_bytes: u64,
     pub(crate) flushes: Flushes,
@@ -98,6 +100,7 @@ impl Partitions {
             woken: Vec::new(),
             to_drive: Vec::new(),
             writers: Writers::default(),
+            spare_holders: SpareHolders::default(),
             gathered_bytes: 0,
             flushes: Flushes::default(),
             late_acks: SortedSet::new(),
@@ -188,13 +191,16 @@ impl Partitions {
         first_sequences: FirstSequences,
     ) -> PartitionSlot {
         (partition.is_to_drive, partition.acks_due_us) = (false, None);
-        let flush_due_us = partition.flush_due_us;
+        let (flush_due_us, holds_spares) = (partition.flush_due_us, partition.store.holds_spares());
         let slot = self.insert(|slot| {
             partition.store.set_slot(slot.0);
             partition
         });
         if let Some(due_us) = flush_due_us {
             self.flushes.due.insert((due_us, slot));
+        }
+        if holds_spares {
+            self.spare_holders.insert(slot);
         }
         self.verifications.restore(first_sequences);
         slot
@@ -461,6 +467,8 @@ impl Partitions {
                 self.subscriptions.share_append(slot, &copy);
                 self.push_links.share_append(slot, &copy);
             }
+        } else if matches!(outcome, Outcome::Done(_)) && partition.store.holds_spares() {
+            self.spare_holders.insert(slot);
         }
         let event = partition
             .store

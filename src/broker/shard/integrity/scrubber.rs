@@ -265,13 +265,14 @@ impl Scrubber {
             progress.completed.map_or(-1, |at| at.0),
             progress.next.map_or(-1, |next| next.0),
         );
+        let path = store.directory().join(PROGRESS_FILE);
         let job = WriteProgress {
-            path: store.directory().join(PROGRESS_FILE),
+            path: path.clone(),
             text: format!("{completed_ms} {next}\n"),
         };
         partitions
             .env_mut()
-            .submit_cleanup(job, "the next start repeats a scrub", out);
+            .submit_cleanup_at(&path, job, "the next start repeats a scrub", out);
     }
 
     fn step(
@@ -391,7 +392,8 @@ pub(crate) fn rewrite_indexes(
         segment,
         indexes,
     };
-    env.submit(
+    env.submit_in(
+        partition.log_dir,
         job,
         out,
         move |partitions: &mut Partitions, _, _, result, _| {

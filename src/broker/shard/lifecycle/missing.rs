@@ -6,6 +6,7 @@
 
 use super::missing_disks::Holds;
 use super::snapshots::SnapshotRestores;
+use crate::job::Stall;
 use crate::mail::{ClosedLog, Mail, Outbox, QuarantineEvent};
 use crate::metadata::Image;
 use crate::metrics::{LogReport, Unsynced};
@@ -48,7 +49,7 @@ pub struct MissingPartition {
 /// A missing partition's load that is in flight.
 struct Load {
     log_dir: usize,
-    is_stalled: bool,
+    stall: Option<Stall>,
     /// The install that deletes the partition meanwhile.
     deleted_by: Option<u64>,
 }
@@ -104,17 +105,17 @@ impl Missing {
     }
 
     /// Adds a partition whose load is in flight, and ends with [`Shard::loaded`].
-    pub(super) fn await_load(&mut self, id: PartitionId, log_dir: usize, is_stalled: bool) {
+    pub(super) fn await_load(&mut self, id: PartitionId, log_dir: usize, stall: Option<Stall>) {
         let load = Load {
             log_dir,
-            is_stalled,
+            stall,
             deleted_by: None,
         };
         self.trying.insert(id, load);
     }
 
     pub(super) fn stalled(&self) -> impl Iterator<Item = PartitionId> {
-        let loads = self.trying.iter().filter(|(_, load)| load.is_stalled);
+        let loads = self.trying.iter().filter(|(_, load)| load.stall.is_some());
         loads.map(|(id, _)| *id)
     }
 
@@ -324,7 +325,7 @@ impl Shard {
         };
         self.lifecycle
             .missing
-            .await_load(next.id, next.log_dir, false);
+            .await_load(next.id, next.log_dir, None);
         let config = topic_config(
             &self.partitions.env().config,
             &self.partitions.env().newest_image,

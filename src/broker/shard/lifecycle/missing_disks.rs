@@ -50,6 +50,7 @@ impl Holds {
     }
 
     /// The log directory for a new replica. An only replica avoids a possible mount point, whose disk would hide it.
+    /// A stalled directory counts as more crowded than any other.
     pub(super) fn place(
         &self,
         env: &ShardEnv,
@@ -57,6 +58,13 @@ impl Holds {
         id: PartitionId,
         partition: &Partition,
     ) -> usize {
+        let crowds = &Vec::from_iter(crowds.iter().zip(&env.disks).map(|(crowd, disk)| {
+            if disk.is_stalled() {
+                usize::MAX / 2 + crowd
+            } else {
+                *crowd
+            }
+        }));
         if partition.replicas.len() == 1
             && !self.replicas.is_empty()
             && self.directory(id).is_none()

@@ -7,6 +7,7 @@
 
 use super::Lifecycle;
 use super::missing::tell_of_missing;
+use crate::job::Stall;
 use crate::mail::{Ask, Mail, Outbox, ReplicaNews};
 use crate::metadata::{Image, LOST_DIRECTORY, STEP_ASIDE_DIRECTORY, versions};
 use crate::shard::data::WRITE_CHECK_US;
@@ -96,7 +97,8 @@ impl Lifecycle {
         report_stall(env, false, out);
         let image = &install.change.image;
         for (id, log_dir) in std::mem::take(&mut install.loading) {
-            self.missing.await_load(id, log_dir, true);
+            self.missing
+                .await_load(id, log_dir, Some(Stall::of(&env.disks[log_dir])));
             tell_of_missing(id, true, out);
             step_aside(env, id, image);
         }

@@ -29,7 +29,8 @@ impl Shard {
             recopies.replace_outdated(partition.id, Some(outdated));
             return;
         }
-        env.submit(
+        env.submit_in(
+            partition.log_dir,
             outdated.into_deletion(),
             out,
             |_: &mut ShardEnv, _, _, result: io::Result<()>, out| match result {

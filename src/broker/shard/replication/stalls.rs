@@ -3,7 +3,7 @@
 //! A disk is judged as a whole: the writes of all shards show that it works, and a job that waits in a queue which moves
 //! says nothing about it. Time is counted in checks, because a count does not grow while the process is paused.
 
-use crate::job::DiskActivity;
+use crate::job::{DiskActivity, Stall};
 use crate::shard::data::PartitionSlot;
 use crate::sorted::{SortedMap, SortedSet};
 use crate::store::AwaitedWrite;
@@ -32,12 +32,14 @@ struct PendingWrite {
 }
 
 /// A log directory as of the last check.
-#[derive(Clone, Copy, Default)]
+#[derive(Default)]
 struct Directory {
     begun: u64,
     progress: u64,
     /// At how many checks in a row writes were pending and none had completed.
     stuck_checks: u32,
+    /// Tells the other shards.
+    stall: Option<Stall>,
 }
 
 #[derive(Default)]
@@ -83,20 +85,22 @@ impl StallDetector {
             let progress = disk.progress.fetch_add(own, Relaxed) + own;
             let directory = self.directories.entry(log_dir).or_default();
             let is_stuck = waiting.contains(&log_dir) && progress == directory.progress;
+            let stuck_checks = match is_stuck {
+                true => directory.stuck_checks.saturating_add(1),
+                false => 0,
+            };
             *directory = Directory {
                 begun: disk.begun.load(Relaxed),
                 progress,
-                stuck_checks: match is_stuck {
-                    true => directory.stuck_checks.saturating_add(1),
-                    false => 0,
-                },
+                stuck_checks,
+                stall: (stuck_checks >= DIRECTORY_CHECKS).then(|| Stall::of(disk)),
             };
         }
     }
 
     pub(super) fn stalled_directories(&self) -> Vec<usize> {
         let directories = self.directories.iter();
-        let stalled = directories.filter(|(_, it)| it.stuck_checks >= DIRECTORY_CHECKS);
+        let stalled = directories.filter(|(_, it)| it.stall.is_some());
         stalled.map(|(log_dir, _)| *log_dir).collect()
     }
 
@@ -157,6 +161,18 @@ mod tests {
     #[test]
     fn a_queue_that_does_not_move_is_a_stall() {
         assert_eq!(verdicts(1000, |_| {}), [Some(5), Some(25)]);
+    }
+
+    #[test]
+    fn all_shards_know_of_a_stall_until_its_write_completes() {
+        let (disks, mut detector) = ([Arc::<DiskActivity>::default()], StallDetector::default());
+        for _ in 0..DIRECTORY_CHECKS {
+            assert!(!disks[0].is_stalled());
+            detector.check(&[writer(Some(AwaitedWrite::Operation(1)))], &disks);
+        }
+        assert!(disks[0].is_stalled());
+        detector.check(&[writer(None)], &disks);
+        assert!(!disks[0].is_stalled());
     }
 
     #[test]

@@ -2,18 +2,15 @@
 //! produces. Shard 0 is also asked what room the log directories have.
 
 use crate::cost;
-use crate::io::Space;
 use crate::log::ProducerState;
 use crate::mail::{Answer, EpochEnd, EpochPart, InspectAsk, Inspected, LogSize, Outbox};
 use crate::shard::Shard;
+use crate::shard::control::SpaceReader;
 use crate::shard::coordinators::list_groups;
 use crate::shard::data::Partitions;
-use crate::shard_env::ShardEnv;
 use crate::sorted::SortedSet;
-use crate::store::jobs::MeasureSpace;
-use crate::types::{LeaderEpoch, Offset, PartitionId, ReturnTo};
+use crate::types::{LeaderEpoch, Now, Offset, PartitionId, ReturnTo};
 use crate::wire::{ErrorCode, RecoveryStateLog};
-use std::io;
 
 fn log_ends(partitions: &Partitions) -> Vec<RecoveryStateLog<'static>> {
     partitions
@@ -68,7 +65,7 @@ fn epoch_end(partitions: &mut Partitions, part: &EpochPart) -> EpochEnd {
 }
 
 impl Shard {
-    pub(crate) fn inspect(&mut self, from: ReturnTo, ask: InspectAsk, out: &mut Outbox) {
+    pub(crate) fn inspect(&mut self, now: Now, from: ReturnTo, ask: InspectAsk, out: &mut Outbox) {
         let answer = match ask {
             InspectAsk::Sizes => Inspected::Sizes(self.sizes()),
             InspectAsk::LogEnds => Inspected::LogEnds(log_ends(&self.partitions)),
@@ -77,15 +74,8 @@ impl Shard {
             }
             InspectAsk::Diagnostics(..) => unreachable!("the worker answers it"),
             InspectAsk::Space => {
-                let directories = self.partitions.env().placement.log_dirs.iter();
-                let directories = directories.map(|(path, _)| path.clone()).collect();
-                return self.partitions.env_mut().submit(
-                    MeasureSpace { directories },
-                    out,
-                    move |env: &mut ShardEnv, _, _, measured, out| {
-                        space_measured(env, from, measured, out)
-                    },
-                );
+                let (env, reader) = (self.partitions.env_mut(), SpaceReader::Request(from));
+                return self.control.space.measure(env, now, Some(reader), out);
             }
             InspectAsk::Times(parts) => {
                 return self.readers.times(&mut self.partitions, from, parts, out);
@@ -122,22 +112,4 @@ impl Shard {
             .chain(self.upkeep.moves.copies(&self.partitions))
             .collect()
     }
-}
-
-fn space_measured(
-    env: &ShardEnv,
-    from: ReturnTo,
-    measured: Vec<io::Result<Space>>,
-    out: &mut Outbox,
-) {
-    let directories = env.placement.log_dirs.iter().zip(measured);
-    let space = directories
-        .enumerate()
-        .map(|(log_dir, ((path, _), space))| {
-            space
-                .inspect_err(|error| error!("{}: {error}", path.display()))
-                .ok()
-                .filter(|_| !env.failed_dirs.contains(&log_dir))
-        });
-    out.answer(from, Answer::Inspected(Inspected::Space(space.collect())));
 }

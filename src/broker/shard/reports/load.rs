@@ -1,15 +1,12 @@
 //! A shard's part in the balancer: its measurements, and on shard 0 the active controller's status.
 
-use crate::io::Space;
-use crate::mail::{Answer, BalancerAsk, Outbox, ShardLoad};
+use crate::mail::{Answer, Outbox, ShardLoad};
 use crate::metadata::Refusal;
 use crate::metrics::Snapshot;
 use crate::shard::Shard;
-use crate::shard_env::ShardEnv;
-use crate::store::jobs::MeasureSpace;
-use crate::types::{Now, ReturnTo, ShardId};
+use crate::shard::control::SpaceReader;
+use crate::types::{Now, ReturnTo};
 use crate::wire::ErrorCode;
-use std::io;
 
 impl Shard {
     pub(crate) fn measure_load(&self, produce_us: Snapshot, lists_replicas: bool) -> ShardLoad {
@@ -22,30 +19,11 @@ impl Shard {
         }
     }
 
-    /// If all log directories are cordoned, they all count.
-    pub(crate) fn measure_disks(&mut self, out: &mut Outbox) {
-        let env = self.partitions.env_mut();
-        if env.is_stopping() {
-            return;
+    pub(crate) fn measure_disks(&mut self, now: Now, out: &mut Outbox) {
+        let (env, reader) = (self.partitions.env_mut(), SpaceReader::Balancer);
+        if !env.is_stopping() {
+            self.control.space.measure(env, now, Some(reader), out);
         }
-        let (all, cordoned) = (&env.placement.log_dirs, &env.config.cordoned_log_dirs);
-        let is_open = |index: &usize| !cordoned.contains(index) || cordoned.len() == all.len();
-        let directories = (0..all.len())
-            .filter(|index| is_open(index) && !env.failed_dirs.contains(index))
-            .map(|index| all[index].0.clone())
-            .collect();
-        env.submit(
-            MeasureSpace { directories },
-            out,
-            |_: &mut ShardEnv, _, _, measured: Vec<io::Result<Space>>, out| {
-                let each = || measured.iter().flatten();
-                let sum = Space {
-                    total: each().map(|space| space.total).sum(),
-                    usable: each().map(|space| space.usable).sum(),
-                };
-                BalancerAsk::DisksMeasured(sum).send(ShardId(0), out);
-            },
-        );
     }
 
     pub(crate) fn describe_balancer(

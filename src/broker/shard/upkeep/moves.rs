@@ -202,12 +202,15 @@ impl Moves {
             renamed: renamed.clone(),
         };
         self.begin_discarding(partitions, id);
-        let discarded = DiscardedCopy { id, copy, renamed };
-        partitions
-            .env_mut()
-            .submit(job, out, |moves: &mut Moves, partitions, _, result, out| {
+        let (path, discarded) = (copy.clone(), DiscardedCopy { id, copy, renamed });
+        partitions.env_mut().submit_at(
+            &path,
+            job,
+            out,
+            |moves: &mut Moves, partitions, _, result, out| {
                 moves.handle_discarded(partitions, discarded, result, out)
-            });
+            },
+        );
     }
 
     fn begin_discarding(&mut self, partitions: &mut Partitions, id: PartitionId) {

@@ -193,11 +193,6 @@ impl Retention {
             self.trim(partitions, confirmations, slot, now, out);
             if let Some(partition) = partitions.get_mut(slot) {
                 partition.store.retry_epochs(&mut out.operations);
-                if partition.may_begin(Activity::Retention) {
-                    partition
-                        .store
-                        .release_unneeded_spares(now, &mut out.operations);
-                }
             }
         }
     }
@@ -316,7 +311,8 @@ impl Retention {
             && first.key().0 <= now.monotonic_us
         {
             let (directory, segments) = first.remove();
-            partitions.env_mut().submit_cleanup(
+            partitions.env_mut().submit_cleanup_at(
+                &directory.clone(),
                 UnlinkDeleted {
                     directory,
                     segments,

@@ -81,6 +81,7 @@ impl PageCache {
             };
             log_dirs.push(Arc::new(LogDir {
                 path: path.clone(),
+                index: (paths.len() > 1).then_some(index),
                 exempt: exempt.to_owned(),
                 writeback: writeback::Pacer::start(&config, &memory, &threads)?,
                 congestion: (config.writeback_bytes > 0)
@@ -104,8 +105,15 @@ impl Drop for PageCache {
     }
 }
 
+/// The [`File::log_dir`] of the file at `path`.
+pub(super) fn log_dir_of(path: &Path) -> Option<usize> {
+    LogDir::of(path)?.index
+}
+
 struct LogDir {
     path: PathBuf,
+    /// Its position, if there are several.
+    index: Option<usize>,
     exempt: PathBuf,
     writeback: Option<writeback::Pacer>,
     congestion: Option<Arc<Congestion>>,
@@ -120,9 +128,16 @@ impl LogDir {
         if base.parse::<u64>().is_err() || suffixes.split('.').next() != Some("log") {
             return None;
         }
+        LogDir::of(path)
+    }
+
+    /// The innermost directory that has `path`.
+    fn of(path: &Path) -> Option<Arc<LogDir>> {
         let manages =
             |dir: &&Arc<LogDir>| path.starts_with(&dir.path) && !path.starts_with(&dir.exempt);
-        lock(&LOG_DIRS).iter().find(manages).cloned()
+        let log_dirs = lock(&LOG_DIRS);
+        let managing = log_dirs.iter().filter(manages);
+        managing.max_by_key(|it| it.path.as_os_str().len()).cloned()
     }
 }
 

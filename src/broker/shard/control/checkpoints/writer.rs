@@ -109,7 +109,7 @@ impl Checkpoints {
             content,
             is_lowering: self.is_awaited_by(id, Awaiting::is_lowering),
         };
-        env.submit(job, out, then);
+        env.submit_in(id.log_dir, job, out, then);
     }
 
     /// Ends a clean shutdown with this write, once those in flight have ended: they use the same temporary files.

@@ -65,7 +65,9 @@ impl Readers {
     ) {
         match result.range {
             Some(range) => {
-                partitions.env_mut().submit(
+                // A file names its log directory only if there are several.
+                partitions.env_mut().submit_in(
+                    range.file.log_dir().unwrap_or(0),
                     TellTime { range, offset },
                     out,
                     move |readers: &mut Readers, _, _, read, out| {
