@@ -1,5 +1,6 @@
 //! Connections: what one client does, or fails to do, is not another one's concern.
 
+mod limits;
 mod proxy_protocol;
 
 use crate::broker::{self, Broker, Directory, Topic};

@@ -52,7 +52,7 @@ impl Three {
         );
     }
 
-    fn spawn_broker(&mut self, id: usize, further: &[&str]) {
+    pub fn spawn_broker(&mut self, id: usize, further: &[&str]) {
         let port = self.controller_port;
         if id == 1 {
             wait_until_closed(port);

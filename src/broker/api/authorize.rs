@@ -27,7 +27,7 @@ static NO_ACLS: LazyLock<AclIndex> = LazyLock::new(AclIndex::default);
 
 /// The requests that a voter authorizes by its stored ACLs before it has caught up. The voters need their exchange to
 /// elect a leader, and the others are only told to ask that leader.
-fn is_between_nodes(api: ApiKey) -> bool {
+pub(super) fn is_between_nodes(api: ApiKey) -> bool {
     api == QuorumRequest::KEY
         || matches!(
             api,

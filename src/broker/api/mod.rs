@@ -84,6 +84,7 @@ mod offset_delete;
 mod offset_fetch;
 mod offset_for_leader_epoch;
 pub(crate) mod open_push;
+pub(crate) mod origin;
 pub(crate) mod pending;
 pub(crate) mod produce;
 pub(crate) mod quorum;

@@ -108,6 +108,20 @@ impl LeaderRequests {
         self.connections.get_mut(&key)
     }
 
+    /// Introduces a connection whose requests look like a client's.
+    pub(super) fn on_connected(
+        &mut self,
+        peer: PeerId,
+        peers: &mut Peers,
+        context: &mut PeerContext<'_>,
+    ) {
+        if let Some(((_, RequestKind::Produce | RequestKind::Read, _), _)) = self.find(peer)
+            && peers.is_connected(peer)
+        {
+            peers.introduce(peer, Question::Introduction, context);
+        }
+    }
+
     pub(super) fn on_response(
         &mut self,
         peer: PeerId,

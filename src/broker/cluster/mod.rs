@@ -129,6 +129,8 @@ enum Question {
     PushVersions,
     /// ApiVersions, which tells whether a leader answers on a new connection.
     StallProbe,
+    /// ApiVersions, which shows that the connection is a broker's.
+    Introduction,
     /// To turn the connection into a push link.
     OpenPush,
     /// Nothing: a leader has sent a frame on such a link.
@@ -672,6 +674,7 @@ impl Cluster {
                 News::Connected(peer) => {
                     self.watch.connected(peer, &self.peers);
                     self.followers.on_connected(peer, &mut self.peers, context);
+                    (self.leader_requests).on_connected(peer, &mut self.peers, context);
                     self.stalls.on_connected(peer, &mut self.peers, context);
                     self.repairs.connected(peer, &mut self.peers, context);
                     self.starts.ask_next(peer, shard, &mut self.peers, context);
@@ -793,6 +796,7 @@ impl Cluster {
             Question::PushVersions => {
                 return followers.on_push_versions(peer, &frame, shard, context);
             }
+            Question::Introduction => return,
             Question::StallProbe => return self.stalls.on_response(peer, context.now),
             Question::OpenPush => {
                 return followers.on_push_opened(peer, &frame, shard, peers, context);

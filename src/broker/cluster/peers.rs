@@ -22,11 +22,12 @@ use crate::net::{Budget, Caller, CallerContext, CallerSettings, Hangup, Heard, P
 use crate::sorted::SortedMap;
 use crate::store::jobs::Resolve;
 use crate::types::Now;
-use crate::wire::{Body, encode_request};
+use crate::wire::{ApiVersionsRequest, Body, encode_request};
 use bytes::{Buf, Bytes};
 use millstream_auth::ClientSecurity;
 use millstream_auth::tls::TlsSession;
 use millstream_client::handshake::ApiVersions;
+use millstream_formats::internal::REPLICA_SOFTWARE_NAME;
 use smallvec::smallvec;
 use std::collections::VecDeque;
 use std::io::ErrorKind;
@@ -37,6 +38,9 @@ use std::sync::Arc;
 const PAUSE_US_MIN: u64 = 50_000;
 /// The longest.
 const PAUSE_US_MAX: u64 = 1_000_000;
+
+/// The version of ApiVersions that [`Peers::introduce`] sends.
+pub(super) const INTRODUCTION_VERSION: i16 = 3;
 
 /// The tokens of [`Peers::foreign`] are above this one.
 pub(super) const FOREIGN_TOKENS: u64 = 1 << 48;
@@ -504,6 +508,21 @@ impl Peers {
     ) {
         let frame = self.frame(id, version, body);
         self.send(id, frame, question, context);
+    }
+
+    /// Sends ApiVersions as a replica. That exempts the connection from a Millstream broker's connection limits.
+    pub(super) fn introduce(
+        &mut self,
+        id: PeerId,
+        question: Question,
+        context: &mut PeerContext<'_>,
+    ) {
+        let request = ApiVersionsRequest {
+            client_software_name: REPLICA_SOFTWARE_NAME.into(),
+            client_software_version: env!("CARGO_PKG_VERSION").into(),
+            ..Default::default()
+        };
+        self.ask(id, INTRODUCTION_VERSION, &request, question, context);
     }
 
     /// The next request of a peer, to be sent at once.

@@ -135,6 +135,16 @@ pub(crate) enum Mail {
 // Every event moves mail: a larger one costs each request a tenth more instructions.
 const _: () = assert!(size_of::<Mail>() <= 128);
 
+/// Who has opened a connection.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Origin {
+    Client,
+    /// Another broker or controller, which cannot do without it.
+    Node,
+    /// A follower, which can fetch instead.
+    PushLink,
+}
+
 /// How far a lack of disk space reaches.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(crate) enum Shortage {
@@ -232,6 +242,12 @@ pub(crate) enum Ask {
     ForgetStrays(Arc<Change>),
     /// Take over a new image (from shard 0).
     Install(Arc<Change>),
+    /// A connection has turned out to be another node's, or such a one has ended (shard 0). It is not answered.
+    CountNodeConnection {
+        listener: usize,
+        address: IpAddr,
+        change: i32,
+    },
     /// Show that the shard runs (from shard 0).
     Ping,
     /// Report a replica that has no leader, or has lost committed records (shard 0). It is not answered.

@@ -331,6 +331,11 @@ impl Connection {
         self.held_until_us = self.held_until_us.max(Some(until_us));
     }
 
+    /// Sets after how much silence it is closed, in microseconds.
+    pub(crate) fn set_idle_us(&mut self, idle_us: Option<u64>) {
+        self.settings.idle_us = idle_us;
+    }
+
     /// Its next response counts against the broker's memory for large responses.
     pub(crate) fn watch_unread(&mut self, unread: UnreadResponse) {
         self.unread = Some(Box::new(unread));

@@ -106,6 +106,7 @@ macro_rules! context_of {
 }
 
 // Declared after the macro, which they use.
+mod admission;
 mod connections;
 mod console;
 mod diagnostics;
@@ -144,6 +145,7 @@ pub struct Worker {
     /// Until when controllers may take their time to let the broker stop, microseconds.
     leave_until_us: Option<u64>,
     connections: ConnectionTable,
+    candidates: admission::Candidates,
     pool: Pool,
     budget: Budget,
     client_memory: ClientMemory,
@@ -187,6 +189,7 @@ pub struct Worker {
 struct Live {
     connection: Connection,
     session: Session,
+    standing: admission::Standing,
     /// Its suspended requests, oldest first. They are few, and the first usually resumes next.
     suspended: SmallVec<[RequestId; 4]>,
     timer: Option<u64>,
@@ -247,6 +250,7 @@ impl Worker {
             joining: None,
             leave_until_us: None,
             connections: ConnectionTable::default(),
+            candidates: Default::default(),
             pool: Pool::new(pool_pieces(&config, active_shards.budget_shares(id))),
             budget: shared
                 .requests

@@ -177,6 +177,11 @@ impl Shard {
             Ask::NoteFullDisk { log_dir, shortage } => {
                 self.upkeep.retention.on_disk_full(now, log_dir, shortage)
             }
+            Ask::CountNodeConnection {
+                listener,
+                address,
+                change,
+            } => (self.control.acceptor).count_node_connection((listener, address), change),
             Ask::Ping => out.answer(from, Answer::Ping),
             Ask::NoteClusterTime(None) => self.partitions.env_mut().clock.await_cluster_time(now),
             Ask::NoteClusterTime(Some(time)) => {

@@ -5,14 +5,14 @@ use crate::controller::Loss;
 use crate::controller_host::single::Controller;
 use crate::controller_host::voter::VoterHost;
 use crate::io::Socket;
-use crate::mail::Outbox;
+use crate::mail::{Origin, Outbox};
 use crate::metadata::Image;
 use crate::quorum::Voter;
-use crate::shard::control::{Acceptor, Descriptors};
+use crate::shard::control::{Accepted, Acceptor, Descriptors};
 use crate::shard::lifecycle::open_replicas_max;
-use crate::types::{NodeId, Now, Offset};
+use crate::types::{NodeId, Now, Offset, ShardId};
 use std::io;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
 impl Shard {
@@ -25,23 +25,39 @@ impl Shard {
         self.control.acceptor.is_open()
     }
 
-    /// Handles a completed accept. Returns the peer and the reason if a connection limit refuses it.
+    /// Handles a completed accept.
     pub(crate) fn accepted(
         &mut self,
         now: Now,
         listener: usize,
         result: io::Result<(Socket, SocketAddr)>,
         out: &mut Outbox,
-    ) -> Result<(), (SocketAddr, String)> {
+    ) -> Accepted {
+        let env = self.partitions.env();
+        let limits = (&*env.config, env.active_shards, self.descriptors());
+        (self.control.acceptor).accepted(now, listener, result, limits, &env.image, out)
+    }
+
+    /// Admits a candidate by its listener and address, and names a shard for it. Returns the limit that refuses it.
+    pub(crate) fn admit(
+        &mut self,
+        now: Now,
+        source: (usize, IpAddr),
+        origin: Origin,
+    ) -> Result<ShardId, String> {
+        let env = self.partitions.env();
+        let limits = (&*env.config, env.active_shards, self.descriptors());
+        (self.control.acceptor).admit_candidate(now, source, origin, limits)
+    }
+
+    fn descriptors(&self) -> Descriptors {
         let env = self.partitions.env();
         let limit = self.open_files_max();
         let assigned = env.image.broker_load(env.config.node_id).replicas as usize;
-        let descriptors = Descriptors {
+        Descriptors {
             limit,
             replicas: assigned.min(open_replicas_max(limit, env.shards)),
-        };
-        let limits = (&*env.config, env.active_shards, descriptors);
-        (self.control.acceptor).accepted(now, listener, result, limits, &env.image, out)
+        }
     }
 
     /// What the metadata log has committed, where it is kept here; otherwise what this shard was given last.

@@ -40,6 +40,7 @@ mod tiers;
 mod timers;
 mod upkeep;
 
+pub(crate) use control::{Accepted, Candidate, serves_nodes};
 pub use control::{
     CLEANED, Checkpoint, Checkpoints, HIGH_WATERMARKS, Known, LOCK, LOG_STARTS, RECOVERY_POINTS,
 };

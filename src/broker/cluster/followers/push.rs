@@ -5,7 +5,7 @@
 
 use super::{Followers, Led, MOVING_US};
 use crate::cluster::Question;
-use crate::cluster::peers::{PeerContext, PeerId, Peers};
+use crate::cluster::peers::{INTRODUCTION_VERSION, PeerContext, PeerId, Peers};
 use crate::io::Pieces;
 use crate::metadata::announced_acks::supports_early_failover;
 use crate::mutation::bug::Bug;
@@ -14,10 +14,9 @@ use crate::shard::Shard;
 use crate::shard::push::{LeaderMessage, MalformedFrame};
 use crate::sorted::SortedMap;
 use crate::types::{Now, PartitionId, ShardId};
-use crate::wire::{ApiVersionsRequest, ApiVersionsResponse, Body, ErrorCode, decode_response};
-use millstream_formats::internal::{OpenPushRequest, OpenPushResponse, REPLICA_SOFTWARE_NAME};
+use crate::wire::{ApiVersionsResponse, Body, ErrorCode, decode_response};
+use millstream_formats::internal::{OpenPushRequest, OpenPushResponse};
 
-const API_VERSIONS: i16 = 3;
 const OPEN_PUSH: i16 = 0;
 
 /// Partitions on further shards of the leader are fetched.
@@ -196,7 +195,7 @@ impl Led {
         let now_us = context.now.monotonic_us;
         if self.push.versions_due_us <= now_us {
             self.push.versions_due_us = u64::MAX;
-            self.ask_versions(peers, context);
+            peers.introduce(self.peer, Question::PushVersions, context);
         }
         // Pending news are about the partitions as they were in the fetch session.
         if self.push.is_offered
@@ -207,16 +206,6 @@ impl Led {
             self.push.search_after_us = now_us + SEARCH_INTERVAL_US;
             self.join_links(broker_epoch, shard, peers, context);
         }
-    }
-
-    fn ask_versions(&self, peers: &mut Peers, context: &mut PeerContext<'_>) {
-        let request = ApiVersionsRequest {
-            client_software_name: REPLICA_SOFTWARE_NAME.into(),
-            client_software_version: env!("CARGO_PKG_VERSION").into(),
-            ..Default::default()
-        };
-        let question = Question::PushVersions;
-        peers.ask(self.peer, API_VERSIONS, &request, question, context);
     }
 
     #[cold]
@@ -297,7 +286,7 @@ impl Followers {
         for (leader, led) in &self.leaders {
             let registration = shard.image().broker(*leader);
             if led.peer == peer && registration.is_some_and(|it| supports_early_failover(it)) {
-                led.ask_versions(peers, context);
+                peers.introduce(peer, Question::PushVersions, context);
             } else if let Some(link) = led.push.links.iter().find(|link| link.peer == peer) {
                 shard.follower().pushed().send_heartbeat(link.id);
             }
@@ -315,7 +304,8 @@ impl Followers {
         let Some(led) = self.led_by(peer) else {
             return;
         };
-        let response = decode_response::<ApiVersionsResponse<'_>>(frame.chunks(), API_VERSIONS);
+        let response =
+            decode_response::<ApiVersionsResponse<'_>>(frame.chunks(), INTRODUCTION_VERSION);
         led.push.is_offered = response.is_ok_and(|(_, response)| {
             let mut apis = response.api_keys.iter();
             apis.any(|api| (api.api_key, api.min_version) == (OpenPushRequest::KEY.0, OPEN_PUSH))

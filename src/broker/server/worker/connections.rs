@@ -1,5 +1,6 @@
 //! Opens, drives and closes the client connections of a shard.
 
+use super::admission::{Standing, count_node_connection};
 use super::{Live, Worker};
 use crate::api::request::Asks;
 use crate::api::{Session, share_sessions};
@@ -8,6 +9,7 @@ use crate::io::Socket;
 use crate::mail::{Ask, Mail, Outbox, QuorumAsk};
 use crate::net::{ColdMode, Connection, ConnectionContext, ConnectionSettings, Disconnect};
 use crate::server::requests::RequestId;
+use crate::shard::serves_nodes;
 use crate::types::{Desk, Now, Places, ShardId};
 use smallvec::SmallVec;
 use std::net::SocketAddr;
@@ -62,13 +64,25 @@ impl Worker {
         listener: usize,
         out: &mut Outbox,
     ) {
+        let standing = match serves_nodes(listener, &self.config) {
+            true => Standing::Unidentified,
+            false => Standing::Client,
+        };
         let id = self.connections.allocate();
+        self.open_connection(now, id, (socket, peer, listener), standing, out);
+    }
+
+    pub(super) fn open_connection(
+        &mut self,
+        now: Now,
+        id: ConnectionId,
+        (socket, peer, listener): (Socket, SocketAddr, usize),
+        standing: Standing,
+        out: &mut Outbox,
+    ) {
         let settings = ConnectionSettings {
             request_bytes_max: self.config.socket_request_bytes_max as usize,
-            idle_us: self
-                .config
-                .connections_idle_ms_max
-                .map(|ms| ms.saturating_mul(1000)),
+            idle_us: self.idle_us(standing),
             cold_mode: match self.config.fetch_cold_mode {
                 FetchColdMode::Read => ColdMode::Read,
                 FetchColdMode::Splice => ColdMode::Splice,
@@ -86,6 +100,7 @@ impl Worker {
         let mut live = Live {
             connection,
             session,
+            standing,
             suspended: SmallVec::new(),
             timer: None,
             is_answered: false,
@@ -183,11 +198,16 @@ impl Worker {
             self.send_asks(now, RequestId(0), &mut asks, out);
         }
         let peer = live.connection.peer();
-        let left = Mail::LeftListener {
-            listener: live.session.listener,
-            address: peer.ip(),
-        };
-        out.mail.push_back((ShardId(0), left));
+        let (listener, address) = (live.session.listener, peer.ip());
+        if live.standing == Standing::Node {
+            count_node_connection(self.shard.id(), (listener, address), -1, out);
+        }
+        if live.standing == Standing::Candidate {
+            self.candidates.remove(id);
+        } else {
+            let left = Mail::LeftListener { listener, address };
+            out.mail.push_back((ShardId(0), left));
+        }
         if let Some(why) = live.connection.disconnect() {
             if let Some(mut pulse) = live.session.pulse.take().filter(|_| why.is_by_peer()) {
                 pulse.is_closed = true;

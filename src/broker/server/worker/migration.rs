@@ -4,6 +4,7 @@
 //! The connection stops admitting requests, finishes those in flight, and travels with its session when no operation on
 //! its socket is outstanding. The order of its requests is therefore kept, and the client notices nothing.
 
+use super::admission::Standing;
 use super::{ConnectionId, Live, Worker};
 use crate::mail::{Mail, Outbox};
 use crate::net::Disconnect;
@@ -27,8 +28,10 @@ impl Worker {
             return;
         };
         let before = std::mem::replace(&mut live.placed_among, active);
-        // The controller stays on shard 0.
-        if live.session.listener >= self.config.listeners.len() {
+        // The controller and the acceptor are on shard 0.
+        if live.session.listener >= self.config.listeners.len()
+            || live.standing == Standing::Candidate
+        {
             return;
         }
         let mut target = active.fold(own);

@@ -29,7 +29,7 @@ impl Worker {
     pub(super) fn begin_request(&mut self, now: Now, frame: Frame, out: &mut Outbox) {
         let (connection, slot) = (ConnectionId(frame.connection), frame.slot);
         let mut asks = Asks::default();
-        let Some(live) = self.connections.get_mut(connection) else {
+        let Some(mut live) = self.connections.get_mut(connection) else {
             return;
         };
         // Requests pipelined after a rejected one are dropped, as are those of a closed connection.
@@ -38,6 +38,12 @@ impl Worker {
         }
         if live.connection.is_stream() {
             return self.on_push_frame(now, frame, out);
+        }
+        if live.standing.is_pending() {
+            if !self.review_standing(now, &frame, out) {
+                return;
+            }
+            live = self.connections.get_mut(connection).expect("it is served");
         }
 
         // A large request waits for memory, unless `large.rs` exempts its API.

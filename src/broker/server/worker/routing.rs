@@ -10,6 +10,7 @@ use crate::mail::{
     Answer, Ask, BalancerAsk, InspectAsk, Inspected, Mail, Outbox, QuorumAsk, StopStep,
 };
 use crate::server::requests::RequestId;
+use crate::shard::Accepted;
 use crate::types::{Desk, Now, ReturnTo, ShardId};
 use crate::wire::ApiKey;
 
@@ -99,7 +100,16 @@ impl Worker {
         match completion.token {
             Token::Listener(index) => match completion.outcome {
                 Outcome::Accepted(result) => {
-                    if let Err((peer, why)) = self.shard.accepted(now, index as usize, result, out)
+                    let refusal = match self.shard.accepted(now, index as usize, result, out) {
+                        Accepted::Done => None,
+                        Accepted::Candidate(candidate) => {
+                            let peer = candidate.peer;
+                            let why = self.welcome_candidate(now, candidate, out).err();
+                            why.map(|why| (peer, why))
+                        }
+                        Accepted::Refused(peer, why) => Some((peer, why)),
+                    };
+                    if let Some((peer, why)) = refusal
                         && self.complaints.may_say(now)
                     {
                         warn!(%peer, "connection refused: {why}");

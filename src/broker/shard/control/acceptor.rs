@@ -1,11 +1,14 @@
 //! Accepts connections, enforces the connection limits, and assigns each connection its first shard. Part of the
 //! control plane.
+//!
+//! The limits count clients. Other nodes need connections in proportion to their shards and their traffic, so only the
+//! limit of open files refuses them, or a limit of zero. `server/worker/admission.rs` finds out which are theirs.
 
 mod rates;
 
 use crate::config::BrokerConfig;
 use crate::io::{Operation, Socket, Token};
-use crate::mail::{ActiveShards, Mail, Outbox};
+use crate::mail::{ActiveShards, Mail, Origin, Outbox};
 use crate::metadata::Image;
 use crate::metrics::{Wait, WaitFor, Waits};
 use crate::sorted::SortedMap;
@@ -22,6 +25,32 @@ const THROTTLED_MAX: usize = 256;
 
 /// An address with fewer connections is not the one that leaks them.
 const FEW_CONNECTIONS: u32 = 32;
+
+/// The most candidates that are open at once.
+const CANDIDATES_MAX: usize = 256;
+
+/// What has become of an accept.
+pub(crate) enum Accepted {
+    /// The connection is on its way to a shard, or there is none.
+    Done,
+    Candidate(Candidate),
+    /// It is closed, for that reason.
+    Refused(SocketAddr, String),
+}
+
+/// A connection for which clients have no room, but which may be another node's.
+pub(crate) struct Candidate {
+    pub(crate) socket: Socket,
+    pub(crate) peer: SocketAddr,
+    pub(crate) listener: usize,
+    /// The limit that it exceeds.
+    pub(crate) refusal: String,
+    /// How many may be open.
+    pub(crate) candidates_max: usize,
+}
+
+/// A listener and a peer's address.
+type Source = (usize, IpAddr);
 
 /// The broker's listeners.
 pub(crate) struct Acceptor {
@@ -50,7 +79,7 @@ struct Shortage {
     /// The time before this is recorded.
     since_us: u64,
     /// That client's listener and address.
-    client: (usize, IpAddr),
+    client: Source,
     /// It has room while fewer connections are open.
     connections_max: usize,
 }
@@ -60,8 +89,10 @@ struct ConnectionLimits {
     /// Briefly negative if the reports of two shards about one connection cross.
     per_shard: Vec<i64>,
     per_listener: Vec<u32>,
-    /// By listener and address.
-    per_address: SortedMap<(usize, IpAddr), u32>,
+    per_address: SortedMap<Source, u32>,
+    /// How many of those are other nodes'. They too may be negative briefly.
+    nodes_per_listener: Vec<i32>,
+    nodes_per_address: SortedMap<Source, i32>,
 }
 
 /// What the limit of open files leaves for connections.
@@ -76,14 +107,21 @@ impl Descriptors {
     /// How many connections may be open before one is refused. Half of a reserve stays for segments and for connections
     /// to other nodes. The cluster's listeners may use the other half, and administrators at other addresses a part of it.
     fn connections_max(self, role: Role, from_address: u32) -> usize {
-        let spare = self.limit.saturating_sub(self.replicas);
-        let reserve = (self.limit / 4).min(spare / 2);
-        spare
+        let reserve = self.reserve();
+        self.spare()
             - match role {
                 Role::Client if from_address >= FEW_CONNECTIONS => reserve,
                 Role::Client => reserve / 4 * 3,
                 Role::InterBroker | Role::Controller => reserve / 2,
             }
+    }
+
+    fn spare(self) -> usize {
+        self.limit.saturating_sub(self.replicas)
+    }
+
+    fn reserve(self) -> usize {
+        (self.limit / 4).min(self.spare() / 2)
     }
 }
 
@@ -110,6 +148,11 @@ impl Role {
     }
 }
 
+/// Whether other nodes connect to that listener.
+pub(crate) fn serves_nodes(listener: usize, config: &BrokerConfig) -> bool {
+    (config.listeners.get(listener)).is_none_or(|it| it.name == config.inter_broker_listener)
+}
+
 impl Acceptor {
     pub(crate) fn new(shards: u16) -> Acceptor {
         Acceptor {
@@ -119,11 +162,7 @@ impl Acceptor {
             rates: ConnectionRates::default(),
             paused: Vec::new(),
             pauses_us: Vec::new(),
-            limits: ConnectionLimits {
-                per_shard: vec![0; shards.into()],
-                per_listener: Vec::new(),
-                per_address: SortedMap::new(),
-            },
+            limits: ConnectionLimits::new(shards.into(), 0),
             shortage: None,
             waits: Waits::default(),
             first_open: usize::MAX,
@@ -134,7 +173,7 @@ impl Acceptor {
 
     /// Sets the listening sockets.
     pub(crate) fn listen(&mut self, listeners: Vec<Socket>) {
-        self.limits.per_listener = vec![0; listeners.len()];
+        self.limits = ConnectionLimits::new(self.limits.per_shard.len(), listeners.len());
         self.pauses_us = vec![0; listeners.len()];
         self.listeners = listeners.into_iter().map(Some).collect();
     }
@@ -225,10 +264,10 @@ impl Acceptor {
         (config, active, descriptors): (&BrokerConfig, ActiveShards, Descriptors),
         image: &Image,
         out: &mut Outbox,
-    ) -> Result<(), (SocketAddr, String)> {
+    ) -> Accepted {
         if self.is_closed {
             self.listeners[index] = None;
-            return Ok(());
+            return Accepted::Done;
         }
         match result {
             Ok((socket, peer)) => {
@@ -243,7 +282,8 @@ impl Acceptor {
                         self.update_timer();
                     }
                     self.accept(index, out);
-                    return Err((peer, "its address exceeds connection_creation_rate".into()));
+                    let why = "its address exceeds connection_creation_rate";
+                    return Accepted::Refused(peer, why.into());
                 }
                 match self
                     .rates
@@ -252,11 +292,27 @@ impl Acceptor {
                     Some(pause_ms) => self.pause(now, index, pause_ms * 1000),
                     None => self.accept(index, out),
                 }
-                // Dropping a refused socket closes it, which is what Kafka does.
-                let to = self
-                    .check_descriptors(now, (index, peer.ip()), role, descriptors)
-                    .and_then(|()| self.limits.enter(index, peer.ip(), config, active))
-                    .map_err(|why| (peer, why))?;
+                let source = (index, peer.ip());
+                let may_be_node = self.may_be_node(source, config, image, descriptors);
+                let mut checked = self.check_client(now, source, config, descriptors);
+                if may_be_node && role == Role::InterBroker {
+                    checked = checked.and_then(|()| self.check_push_link(descriptors));
+                }
+                if let Err(refusal) = checked {
+                    // Dropping a refused socket closes it, which is what Kafka does.
+                    return match may_be_node {
+                        true => Accepted::Candidate(Candidate {
+                            socket,
+                            peer,
+                            listener: index,
+                            refusal,
+                            candidates_max: (descriptors.reserve() / 8).clamp(1, CANDIDATES_MAX),
+                        }),
+                        false => Accepted::Refused(peer, refusal),
+                    };
+                }
+                let to = self.limits.lightest_shard(role, active);
+                self.limits.enter(source, to);
                 let mail = Mail::Connection {
                     socket,
                     peer,
@@ -272,18 +328,79 @@ impl Acceptor {
                 self.pause(now, index, ACCEPT_PAUSE_US);
             }
         }
-        Ok(())
+        Accepted::Done
+    }
+
+    /// Whether another node could be admitted from there.
+    fn may_be_node(
+        &self,
+        source: Source,
+        config: &BrokerConfig,
+        image: &Image,
+        descriptors: Descriptors,
+    ) -> bool {
+        let has_peers = Role::of(source.0, config) == Role::Controller
+            || image.brokers().any(|broker| broker.id != config.node_id);
+        serves_nodes(source.0, config)
+            && has_peers
+            && self.limits.open() < descriptors.connections_max(Role::InterBroker, 0)
+            // A limit of zero closes a listener, or leaves it to the addresses with an override.
+            && check_limits(source, Clients::default(), config).is_ok()
+    }
+
+    /// Counts a candidate on shard 0, and names the shard that it should migrate to.
+    pub(crate) fn admit_candidate(
+        &mut self,
+        now: Now,
+        source: Source,
+        origin: Origin,
+        (config, active, descriptors): (&BrokerConfig, ActiveShards, Descriptors),
+    ) -> Result<ShardId, String> {
+        match origin {
+            Origin::Client => self.check_client(now, source, config, descriptors)?,
+            Origin::PushLink => self.check_push_link(descriptors)?,
+            Origin::Node => {}
+        }
+        let target = (self.limits).lightest_shard(Role::of(source.0, config), active);
+        self.limits.enter(source, ShardId(0));
+        Ok(target)
+    }
+
+    pub(crate) fn count_node_connection(&mut self, source: Source, change: i32) {
+        self.limits.count_node(source, change);
+    }
+
+    fn check_client(
+        &mut self,
+        now: Now,
+        source: Source,
+        config: &BrokerConfig,
+        descriptors: Descriptors,
+    ) -> Result<(), String> {
+        self.check_descriptors(now, source, Role::of(source.0, config), descriptors)?;
+        check_limits(source, self.limits.clients(source, config), config)
+    }
+
+    /// A push link is optional, and so leaves the reserve of descriptors alone.
+    fn check_push_link(&self, descriptors: Descriptors) -> Result<(), String> {
+        if self.limits.open() < descriptors.connections_max(Role::Client, FEW_CONNECTIONS) {
+            return Ok(());
+        }
+        Err(format!(
+            "the rest of the limit of {} open files is reserved for what the cluster needs; raise LimitNOFILE= or `ulimit -n`",
+            descriptors.limit
+        ))
     }
 
     fn check_descriptors(
         &mut self,
         now: Now,
-        client: (usize, IpAddr),
+        client: Source,
         role: Role,
         descriptors: Descriptors,
     ) -> Result<(), String> {
         let open = self.limits.open();
-        let from_address = self.limits.per_address.get(&client).copied().unwrap_or(0);
+        let from_address = self.limits.clients_at(client);
         let connections_max = descriptors.connections_max(role, from_address);
         if open < connections_max {
             self.end_shortage_if(now, |it| it.client == client);
@@ -337,52 +454,97 @@ impl Acceptor {
     }
 }
 
+/// The connections of clients that count against a new one.
+#[derive(Clone, Copy, Default)]
+struct Clients {
+    of_broker: u32,
+    of_listener: u32,
+    of_address: u32,
+}
+
+fn check_limits(
+    (listener, address): Source,
+    clients: Clients,
+    config: &BrokerConfig,
+) -> Result<(), String> {
+    if Role::of(listener, config) == Role::Client && clients.of_broker >= config.connections_max {
+        return Err(format!("max.connections={} are in", config.connections_max));
+    }
+    if let Some((property, most)) = config.listener_connections_max(listener)
+        && clients.of_listener >= most
+    {
+        return Err(format!("{property}={most} is reached"));
+    }
+    let most = config
+        .connections_per_ip_overrides
+        .get(&address)
+        .copied()
+        .unwrap_or(config.connections_per_ip_max);
+    if clients.of_address >= most {
+        return Err(format!(
+            "max.connections.per.ip={most} are in from {address}"
+        ));
+    }
+    Ok(())
+}
+
 impl ConnectionLimits {
+    fn new(shards: usize, listeners: usize) -> ConnectionLimits {
+        ConnectionLimits {
+            per_shard: vec![0; shards],
+            per_listener: vec![0; listeners],
+            per_address: SortedMap::new(),
+            nodes_per_listener: vec![0; listeners],
+            nodes_per_address: SortedMap::new(),
+        }
+    }
+
     fn open(&self) -> usize {
         self.per_listener.iter().sum::<u32>() as usize
     }
 
-    /// Lets a connection in and names the active shard with the fewest.
-    fn enter(
-        &mut self,
-        listener: usize,
-        address: IpAddr,
-        config: &BrokerConfig,
-        active: ActiveShards,
-    ) -> Result<ShardId, String> {
-        let role = Role::of(listener, config);
-        let of_broker: u32 = self.per_listener.iter().take(config.listeners.len()).sum();
-        if role == Role::Client && of_broker >= config.connections_max {
-            return Err(format!("max.connections={} are in", config.connections_max));
+    fn clients_at(&self, source: Source) -> u32 {
+        let all = self.per_address.get(&source).copied().unwrap_or(0);
+        all.saturating_add_signed(-self.nodes_per_address.get(&source).copied().unwrap_or(0))
+    }
+
+    fn clients(&self, (listener, address): Source, config: &BrokerConfig) -> Clients {
+        let of_listener =
+            |it: usize| self.per_listener[it].saturating_add_signed(-self.nodes_per_listener[it]);
+        let (listeners, role) = (0..self.per_listener.len(), Role::of(listener, config));
+        let of_brokers = listeners.clone().take(config.listeners.len());
+        Clients {
+            of_broker: of_brokers.map(of_listener).sum(),
+            of_listener: of_listener(listener),
+            of_address: listeners
+                .filter(|other| Role::of(*other, config) == role)
+                .map(|other| self.clients_at((other, address)))
+                .sum(),
         }
-        if let Some((property, most)) = config.listener_connections_max(listener)
-            && self.per_listener[listener] >= most
-        {
-            return Err(format!("{property}={most} is reached"));
-        }
-        let from_here: u32 = (0..self.per_listener.len())
-            .filter(|other| Role::of(*other, config) == role)
-            .filter_map(|other| self.per_address.get(&(other, address)))
-            .sum();
-        let most = config
-            .connections_per_ip_overrides
-            .get(&address)
-            .copied()
-            .unwrap_or(config.connections_per_ip_max);
-        if from_here >= most {
-            return Err(format!(
-                "max.connections.per.ip={most} are in from {address}"
-            ));
-        }
-        self.per_listener[listener] += 1;
-        *self.per_address.entry((listener, address)).or_default() += 1;
+    }
+
+    /// The active shard with the fewest connections.
+    fn lightest_shard(&self, role: Role, active: ActiveShards) -> ShardId {
         // The controller runs on shard 0.
         let shards = active.ids().filter(|_| role != Role::Controller);
-        let shard = shards
+        shards
             .min_by_key(|shard| self.per_shard[usize::from(shard.0)])
-            .unwrap_or(ShardId(0));
+            .unwrap_or(ShardId(0))
+    }
+
+    fn enter(&mut self, source: Source, shard: ShardId) {
+        self.per_listener[source.0] += 1;
+        *self.per_address.entry(source).or_default() += 1;
         self.per_shard[usize::from(shard.0)] += 1;
-        Ok(shard)
+    }
+
+    fn count_node(&mut self, source: Source, change: i32) {
+        self.nodes_per_listener[source.0] += change;
+        let count = self.nodes_per_address.entry(source).or_default();
+        *count += change;
+        if *count == 0 {
+            self.nodes_per_address.remove(&source);
+        }
     }
 
     fn left(&mut self, shard: ShardId, listener: usize, address: IpAddr) {
@@ -468,55 +630,39 @@ mod tests {
                 (limit, "1"),
             ])
             .unwrap();
-            let mut limits = ConnectionLimits {
-                per_shard: vec![0],
-                per_listener: vec![0; 3],
-                per_address: SortedMap::new(),
-            };
+            let mut limits = ConnectionLimits::new(1, 3);
             let address = IpAddr::from([127, 0, 0, 1]);
-            let shard = limits
-                .enter(
-                    CLIENTS,
-                    address,
-                    &config,
-                    ActiveShards::new(config.shards, u16::MAX),
-                )
-                .unwrap();
-            let refusal = limits
-                .enter(
-                    CLIENTS,
-                    address,
-                    &config,
-                    ActiveShards::new(config.shards, u16::MAX),
-                )
-                .unwrap_err();
+            let enter = |limits: &mut ConnectionLimits, listener| {
+                let source = (listener, address);
+                check_limits(source, limits.clients(source, &config), &config)
+                    .map(|()| limits.enter(source, ShardId(0)))
+            };
+            enter(&mut limits, CLIENTS).unwrap();
+            let refusal = enter(&mut limits, CLIENTS).unwrap_err();
             assert!(refusal.starts_with(&format!("{limit}=1")), "{refusal}");
-            limits
-                .enter(
-                    BROKERS,
-                    address,
-                    &config,
-                    ActiveShards::new(config.shards, u16::MAX),
-                )
-                .expect(limit);
-            limits
-                .enter(
-                    CONTROLLER,
-                    address,
-                    &config,
-                    ActiveShards::new(config.shards, u16::MAX),
-                )
-                .expect(limit);
-            limits.left(shard, BROKERS, address);
-            limits.left(shard, CLIENTS, address);
-            limits
-                .enter(
-                    CLIENTS,
-                    address,
-                    &config,
-                    ActiveShards::new(config.shards, u16::MAX),
-                )
-                .expect(limit);
+            enter(&mut limits, BROKERS).expect(limit);
+            enter(&mut limits, CONTROLLER).expect(limit);
+            limits.count_node((BROKERS, address), 1);
+            limits.left(ShardId(0), CLIENTS, address);
+            enter(&mut limits, CLIENTS).expect(limit);
+            enter(&mut limits, BROKERS).expect(limit);
         }
+    }
+
+    #[test]
+    fn a_push_link_leaves_the_reserve_of_descriptors_to_fetches() {
+        let config = BrokerConfig::of(&[]).unwrap();
+        let descriptors = Descriptors {
+            limit: 400,
+            replicas: 0,
+        };
+        let limits = (&config, ActiveShards::new(1, 1), descriptors);
+        let mut acceptor = Acceptor::new(1);
+        acceptor.limits = ConnectionLimits::new(1, 1);
+        acceptor.limits.per_listener = vec![299];
+        let source = (0, IpAddr::from([127, 0, 0, 1]));
+        let admitted = [Origin::PushLink, Origin::PushLink, Origin::Node]
+            .map(|origin| (acceptor.admit_candidate(at_us(0), source, origin, limits)).is_ok());
+        assert_eq!(admitted, [true, false, true]);
     }
 }
