@@ -1,5 +1,6 @@
 //! Connections: what one client does, or fails to do, is not another one's concern.
 
+mod fetchers;
 mod limits;
 mod proxy_protocol;
 

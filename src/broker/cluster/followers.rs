@@ -1,13 +1,16 @@
-//! The partitions of one shard that other brokers lead: one connection and one fetch session for each leader.
+//! The partitions of one shard that other brokers lead. Each *fetcher* has one leader, one connection and one fetch session.
 //!
-//! A [`Fetcher`] decides what is asked and what follows from the answers; the shard has the logs. A leader is
-//! forgotten when nothing is followed there any more. Partitions that have caught up move to its links in [`push`].
+//! A [`Fetcher`] decides what is asked and what follows from the answers; the shard has the logs. A fetcher is
+//! removed when it has no partition any more. Partitions that have caught up move to its links in [`push`]. A leader has
+//! one fetcher, or as many as [`spread`] gives it.
 //!
 //! What comes of throttled partitions is counted on shard 0, for the whole broker (KIP-73). When the throttle has no
 //! room, those that are behind their leader are left out of fetches.
 
 mod pacer;
 mod push;
+mod scaling;
+mod spread;
 mod tier;
 
 use super::Question;
@@ -34,6 +37,8 @@ use crate::wire::{
 };
 use pacer::Pacer;
 use push::PushLinks;
+use spread::{Meter, Spread};
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 /// The versions in which leaders are asked: every broker of Apache Kafka 4 knows them.
@@ -52,15 +57,23 @@ const LOG_START_WAIT_MS: i32 = 50;
 const MOVING_WAIT_MS: i32 = 5;
 const MOVING_US: u64 = 1_000_000;
 
+/// A leader, and the fetch connection to it.
+type FetcherId = (NodeId, PeerId);
+
+/// The ids of a leader's fetchers, oldest first.
+fn of_leader(leader: NodeId) -> RangeInclusive<FetcherId> {
+    (leader, PeerId(0))..=(leader, PeerId(u64::MAX))
+}
+
 /// The leaders that a shard follows.
 pub(super) struct Followers {
     node: NodeId,
     cluster_id: Option<Arc<str>>,
     config: FetcherConfig,
     is_push_enabled: bool,
-    leaders: SortedMap<NodeId, Led>,
-    /// Which leader each partition follows.
-    followed: SortedMap<PartitionId, NodeId>,
+    fetchers: SortedMap<FetcherId, Led>,
+    followed: SortedMap<PartitionId, FetcherId>,
+    spread: Spread,
     /// The partitions whose refusal to truncate has been logged.
     protected: SortedSet<PartitionId>,
     /// Bytes of throttled partitions that have been counted.
@@ -71,9 +84,20 @@ pub(super) struct Followers {
     pacer: Pacer,
 }
 
-/// What is followed at one leader.
+/// Only an open fetcher is given partitions.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Stage {
+    /// It is a further one, and the leader has yet to answer on its connection.
+    Connecting,
+    Open,
+    Closing,
+}
+
+/// A fetcher with its connections.
 struct Led {
     peer: PeerId,
+    stage: Stage,
+    meter: Meter,
     fetcher: Fetcher,
     push: PushLinks,
     errors: FetchErrors,
@@ -91,6 +115,8 @@ impl Led {
     fn new(peer: PeerId, config: FetcherConfig) -> Led {
         Led {
             peer,
+            stage: Stage::Open,
+            meter: Meter::default(),
             fetcher: Fetcher::new(config),
             push: PushLinks::default(),
             errors: FetchErrors::default(),
@@ -111,6 +137,7 @@ impl Led {
         if now.monotonic_us < self.moving_until_us {
             plan.wait_ms_max = plan.wait_ms_max.min(MOVING_WAIT_MS);
         }
+        self.meter.asked_us = now.monotonic_us;
         self.wait_ends_us = now.monotonic_us + plan.wait_ms_max.max(0) as u64 * 1000;
         // No durable log start offset is below 0.
         for partition in plan
@@ -128,6 +155,13 @@ impl Led {
             }
         }
         Some(plan)
+    }
+
+    /// Shortens its fetches for a while. Returns whether a partition that arrived now would be fetched at once.
+    fn expect(&mut self, now_us: u64, peers: &Peers) -> bool {
+        self.moving_until_us = now_us + MOVING_US;
+        let is_waiting = self.wait_ends_us > now_us + MOVING_WAIT_MS as u64 * 1000;
+        peers.is_connected(self.peer) && !(is_waiting && peers.is_asked(self.peer))
     }
 
     /// These questions have no answer.
@@ -159,7 +193,8 @@ impl Followers {
                 bytes_max: config.fetch_bytes_max,
                 partition_bytes_max: config.fetch_partition_bytes_max,
             },
-            leaders: SortedMap::new(),
+            fetchers: SortedMap::new(),
+            spread: Spread::default(),
             followed: SortedMap::new(),
             protected: SortedSet::new(),
             counted: 0,
@@ -176,7 +211,7 @@ impl Followers {
 
     /// When [`Followers::drive`] has something to do without news, microseconds.
     pub(super) fn poll_timeout(&self, peers: &Peers) -> Option<u64> {
-        let due = self.leaders.values().filter_map(|led| {
+        let due = self.fetchers.values().filter_map(|led| {
             if led.fetcher.is_empty() {
                 return Some(led.moving_until_us);
             }
@@ -208,24 +243,28 @@ impl Followers {
                     warn!("broker {leader} leads, and does not say where brokers reach it");
                     return;
                 };
-                self.followed.insert(id, leader);
-                let new = || Led::new(peers.add(address.clone(), context), self.config);
-                let led = self.leaders.entry(leader).or_insert_with(new);
-                if *peers.address(led.peer) != address {
-                    led.push.close_all(shard, peers, context);
+                let known = self.followed.get(&id).filter(|it| it.0 == leader).copied();
+                let fetcher =
+                    known.unwrap_or_else(|| self.choose_fetcher(leader, &address, peers, context));
+                self.followed.insert(id, fetcher);
+                if *peers.address(fetcher.1) != address {
+                    for (_, led) in self.fetchers.iter_mut().filter(|(it, _)| it.0 == leader) {
+                        led.push.close_all(shard, peers, context);
+                        let unanswered = peers.turn(led.peer, &address, context);
+                        led.lost(&unanswered, context.now);
+                    }
                 }
                 if !Bug::DeposedLeaderPushes.is_planted() {
                     shard.follower().pushed().forget(id);
                 }
-                let unanswered = peers.turn(led.peer, &address, context);
-                led.lost(&unanswered, context.now);
+                let led = self.fetchers.get_mut(&fetcher).expect("it was chosen");
                 led.fetcher.follow(id, epoch, position);
             }
             ReplicaNews::Unfollow(id) => {
-                let Some(leader) = self.followed.remove(&id) else {
+                let Some(fetcher) = self.followed.remove(&id) else {
                     return;
                 };
-                let led = self.leaders.get_mut(&leader).expect("it is followed");
+                let led = self.fetchers.get_mut(&fetcher).expect("it is followed");
                 led.fetcher.unfollow(id);
                 led.errors.forget(id);
                 led.push.forget(id);
@@ -298,12 +337,14 @@ impl Followers {
         peers: &mut Peers,
         context: &mut PeerContext<'_>,
     ) -> bool {
-        let now_us = context.now.monotonic_us;
-        let new = || Led::new(peers.add(address.clone(), context), self.config);
-        let led = self.leaders.entry(leader).or_insert_with(new);
-        led.moving_until_us = now_us + MOVING_US;
-        let is_waiting = led.wait_ends_us > now_us + MOVING_WAIT_MS as u64 * 1000;
-        peers.is_connected(led.peer) && !(is_waiting && peers.is_asked(led.peer))
+        self.choose_fetcher(leader, address, peers, context);
+        let mut is_ready = true;
+        for (id, led) in self.fetchers.iter_mut() {
+            if id.0 == leader && led.stage == Stage::Open {
+                is_ready &= led.expect(context.now.monotonic_us, peers);
+            }
+        }
+        is_ready
     }
 
     pub(super) fn is_following(&self) -> bool {
@@ -311,8 +352,43 @@ impl Followers {
     }
 
     fn fetcher(&mut self, id: PartitionId) -> Option<&mut Fetcher> {
-        let leader = self.followed.get(&id)?;
-        self.leaders.get_mut(leader).map(|led| &mut led.fetcher)
+        let fetcher = self.followed.get(&id)?;
+        self.fetchers.get_mut(fetcher).map(|led| &mut led.fetcher)
+    }
+
+    /// The open fetcher of a leader that has the fewest partitions, or a new one.
+    fn choose_fetcher(
+        &mut self,
+        leader: NodeId,
+        address: &Address,
+        peers: &mut Peers,
+        context: &mut PeerContext<'_>,
+    ) -> FetcherId {
+        let all = self.fetchers.range(of_leader(leader));
+        let open = all.filter(|(_, led)| led.stage == Stage::Open);
+        if let Some((id, _)) = open.min_by_key(|(_, led)| led.fetcher.partition_count()) {
+            return *id;
+        }
+        let peer = peers.add(address.clone(), context);
+        self.fetchers
+            .insert((leader, peer), Led::new(peer, self.config));
+        (leader, peer)
+    }
+
+    /// Closes the connections of a fetcher without partitions.
+    fn remove_fetcher(
+        &mut self,
+        id: FetcherId,
+        shard: &mut Shard,
+        peers: &mut Peers,
+        context: &mut PeerContext<'_>,
+    ) {
+        let mut led = self.fetchers.remove(&id).expect("it is there");
+        led.push.close_all(shard, peers, context);
+        peers.remove(led.peer, context);
+        if let Some((_, other)) = self.fetchers.iter_mut().find(|(it, _)| it.0 == id.0) {
+            other.responses += led.responses;
+        }
     }
 
     /// Asks every leader that can be asked, and forgets those that nothing follows.
@@ -330,14 +406,13 @@ impl Followers {
         let used_up_until_us = self.used_up.until_us(now, bound);
         // A new replica fetches as soon as it has its role, before all shards have applied that image.
         self.pacer.follow(shard.newest_image(), self.node, now);
+        self.spread(shard, peers, context);
         let is_unused =
             |led: &Led| led.fetcher.is_empty() && led.moving_until_us <= now.monotonic_us;
-        while let Some((&leader, _)) = self.leaders.iter().find(|(_, led)| is_unused(led)) {
-            let mut led = self.leaders.remove(&leader).expect("just seen");
-            led.push.close_all(shard, peers, context);
-            peers.remove(led.peer, context);
+        while let Some((&id, _)) = self.fetchers.iter().find(|(_, led)| is_unused(led)) {
+            self.remove_fetcher(id, shard, peers, context);
         }
-        for led in self.leaders.values_mut() {
+        for led in self.fetchers.values_mut() {
             if self.counts_in_flight > 0
                 || !peers.is_connected(led.peer)
                 || peers.is_asked(led.peer)
@@ -395,12 +470,15 @@ impl Followers {
     }
 
     pub(super) fn leader_responses(&self) -> Vec<(NodeId, u64)> {
-        let leaders = self.leaders.iter();
-        leaders.map(|(id, led)| (*id, led.responses)).collect()
+        let mut responses = SortedMap::<NodeId, u64>::new();
+        for ((leader, _), led) in &self.fetchers {
+            *responses.entry(*leader).or_default() += led.responses;
+        }
+        responses.into_iter().collect()
     }
 
     fn led_by(&mut self, peer: PeerId) -> Option<&mut Led> {
-        self.leaders.values_mut().find(|led| led.peer == peer)
+        self.fetchers.values_mut().find(|led| led.peer == peer)
     }
 
     /// A connection is gone, and with it the answers to its questions.
@@ -419,11 +497,14 @@ impl Followers {
         peers: &mut Peers,
         context: &mut PeerContext<'_>,
     ) -> Result<(), DecodeError> {
-        let now = context.now;
+        let (now, bytes_max) = (context.now, self.config.bytes_max);
         let Some(led) = self.led_by(peer) else {
             return Ok(());
         };
         led.responses += 1;
+        if frame.len() > bytes_max as usize / 2 {
+            led.meter.full_fetches_us += now.monotonic_us.saturating_sub(led.meter.asked_us);
+        }
         let (error, session, answers, sets) = {
             let (_, response) = decode_response::<FetchResponse<'_>>(frame.chunks(), FETCH)?;
             let (answers, sets) = take_apart(&response, |topic| Some(topic.topic_id));
@@ -453,7 +534,7 @@ impl Followers {
         let epochs = |id, epoch| shard.replicas().epoch_end_here(id, epoch);
         let steps = led.fetcher.answered(now, error.0, session, answers, epochs);
         for id in corrupt {
-            if let Some(leader) = self.followed.get(&id) {
+            if let Some((leader, _)) = self.followed.get(&id) {
                 shard.repairer().salvage_for_leader(
                     id,
                     *leader,

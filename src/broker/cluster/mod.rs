@@ -722,7 +722,7 @@ impl Cluster {
                     self.followers.lost(peer, &questions, context.now);
                     self.stalls.on_disconnect(peer, &mut self.peers, context);
                     self.followers
-                        .close_link(peer, shard, &mut self.peers, context);
+                        .on_disconnect(peer, shard, &mut self.peers, context);
                     if let Some(controllers) = &mut self.controllers {
                         controllers.lost(peer, questions, &mut self.peers, context);
                     }
@@ -794,7 +794,7 @@ impl Cluster {
                     .on_response(peer, &question, &frame, shard, peers, context);
             }
             Question::PushVersions => {
-                return followers.on_push_versions(peer, &frame, shard, context);
+                return followers.on_push_versions(peer, &frame, shard, peers, context);
             }
             Question::Introduction => return,
             Question::StallProbe => return self.stalls.on_response(peer, context.now),

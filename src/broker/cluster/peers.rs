@@ -246,7 +246,7 @@ impl Peers {
         id
     }
 
-    /// Adds a further connection to a broker, whose failures are never logged.
+    /// Adds a further connection to a broker, whose failures are not logged.
     pub(super) fn add_unlogged(
         &mut self,
         address: Address,
@@ -261,6 +261,14 @@ impl Peers {
         self.peers.get_mut(&id).expect("just inserted").is_unlogged = true;
         self.call(id, context);
         id
+    }
+
+    /// From now on, the failures of such a connection are logged after all.
+    pub(super) fn log_failures_of(&mut self, id: PeerId) {
+        self.peers
+            .get_mut(&id)
+            .expect("a peer is there")
+            .is_unlogged = false;
     }
 
     /// Adds a controller.
@@ -472,6 +480,14 @@ impl Peers {
             return None;
         };
         Some((caller, self.callers.get(&caller)?.1.progress()?))
+    }
+
+    /// The bytes that its current connection has received, and its microseconds within frames.
+    pub(super) fn transferred(&self, id: PeerId) -> (u64, u64) {
+        let Some(Stage::Calling { caller, .. }) = self.peers.get(&id).map(|peer| peer.stage) else {
+            return (0, 0);
+        };
+        (self.callers.get(&caller)).map_or((0, 0), |(_, caller)| caller.transferred())
     }
 
     /// Gives up a connection that the network has forgotten, and the idle ones to the same broker, which are as likely to

@@ -19,6 +19,7 @@ use super::link::Link;
 use super::pool::Pool;
 use super::replies::{Part, Parts, Reply};
 use super::sender::ColdMode;
+use super::transfer_time::TransferTime;
 use crate::io::{Interest, Operation, Outcome, Pieces, Socket, Task, Token};
 use crate::limits::UNADMITTED_BYTES_MAX;
 use crate::metrics::{Meter, Requests};
@@ -106,6 +107,7 @@ pub struct Caller {
     /// From when on further bytes of the answer that is being read count as slow progress.
     progress_due_us: u64,
     has_slow_progress: bool,
+    transfer_time: TransferTime,
 }
 
 /// A request without an answer.
@@ -148,6 +150,7 @@ impl Caller {
             is_stream: false,
             progress_due_us: 0,
             has_slow_progress: false,
+            transfer_time: TransferTime::default(),
         }
     }
 
@@ -211,6 +214,12 @@ impl Caller {
         Some(link.bytes_received)
     }
 
+    /// The bytes received so far, and the microseconds in which a frame had arrived in part.
+    pub(crate) fn transferred(&self) -> (u64, u64) {
+        let bytes = self.link.as_ref().map_or(0, |link| link.bytes_received);
+        (bytes, self.transfer_time.total_us())
+    }
+
     /// When the attempt to connect began, in microseconds.
     pub(crate) fn started_us(&self) -> u64 {
         self.connect_by_us - self.settings.connect_us
@@ -250,7 +259,12 @@ impl Caller {
                 self.link().readable();
                 Ok(())
             }
-            Outcome::Received { buffers, result } => self.received(buffers, result, context),
+            Outcome::Received { buffers, result } => {
+                let result = self.received(buffers, result, context);
+                let is_within_frame = self.admitted.is_some();
+                (self.transfer_time).on_receive(context.now.monotonic_us, is_within_frame);
+                result
+            }
             Outcome::Sent(result) => {
                 let now_us = context.now.monotonic_us;
                 let sent = self.link().sent(result, context.metrics, now_us);
@@ -272,6 +286,7 @@ impl Caller {
         self.parked = false;
         // The peer was not read meanwhile, which is no fault of its.
         self.count_from(context.now);
+        self.transfer_time.skip();
         let result = self.cut_answers(context);
         self.go_on(result, context);
     }
@@ -379,7 +394,10 @@ impl Caller {
         let link = self.link();
         let result = link.received(result);
         if !is_over && link.uses_tls() {
-            link.feed_tls(buffers, context.pool);
+            for buffer in &buffers {
+                self.transfer_time.on_ciphertext(buffer);
+            }
+            self.link().feed_tls(buffers, context.pool);
             return self.received_ciphertext(result, context);
         }
         if !is_over {

@@ -55,6 +55,7 @@ mod pool;
 mod replies;
 mod sender;
 mod tls;
+mod transfer_time;
 
 pub use budget::{Budget, Reservation};
 pub use caller::{Caller, CallerContext, CallerSettings, Heard};

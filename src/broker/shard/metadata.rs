@@ -5,7 +5,7 @@ use crate::controller::Loss;
 use crate::controller_host::single::Controller;
 use crate::controller_host::voter::VoterHost;
 use crate::io::Socket;
-use crate::mail::{Origin, Outbox};
+use crate::mail::{ActiveShards, Origin, Outbox};
 use crate::metadata::Image;
 use crate::quorum::Voter;
 use crate::shard::control::{Accepted, Acceptor, Descriptors};
@@ -18,6 +18,11 @@ use std::sync::Arc;
 impl Shard {
     pub(crate) fn acceptor_mut(&mut self) -> &mut Acceptor {
         &mut self.control.acceptor
+    }
+
+    /// As shard 0 has last announced them.
+    pub(crate) fn active_shards(&self) -> ActiveShards {
+        self.partitions.env().active_shards
     }
 
     /// Whether the node has begun to accept connections.

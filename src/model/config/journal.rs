@@ -1,4 +1,4 @@
-//! The settings by which small batches share work: group commit, staging and pushing.
+//! The settings by which small batches share work: group commit, staging, pushing and connections between brokers.
 
 use super::BrokerConfig;
 
@@ -27,6 +27,11 @@ impl BrokerConfig {
 
     pub fn is_push_enabled(&self) -> bool {
         self.value("millstream.replica.push.enable") == Some("true")
+    }
+
+    /// `num.replica.fetchers`, which may change at any time.
+    pub fn replica_fetchers(&self) -> usize {
+        self.number("num.replica.fetchers")
     }
 
     /// The maximum size of a log directory's journal for each active shard; `None` if every flush syncs its segment.

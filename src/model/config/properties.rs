@@ -417,8 +417,8 @@ const MAIN: &[Property] = &[
         .doc("How often the controller checks for leader imbalance. Unless it is set, leaders also return within seconds of being in sync."),
     list("millstream.maintenance.brokers").default("").at_least(0).cluster_wide()
         .doc("Millstream: the ids of the brokers that lead a partition only if no other replica can. Only the dynamic default of the cluster counts."),
-    int("num.replica.fetchers").default("1").at_least(1).high().cluster_wide().not_needed("each shard fetches from each leader over one connection")
-        .doc("The number of Kafka's replica fetcher threads per leader."),
+    int("num.replica.fetchers").default("1").at_least(1).high().cluster_wide()
+        .doc("The fewest connections over which a follower replicates from one leader, if that many partitions have traffic. More open while one is the limit."),
     long("replica.lag.time.max.ms").default("30000").high()
         .doc("How long a follower may lag before it is removed from the ISR."),
     int("replica.fetch.max.bytes").default("1048576").at_least(0)

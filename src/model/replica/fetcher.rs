@@ -189,6 +189,11 @@ struct Followed {
     turn: u64,
 }
 
+/// A partition between two fetchers of its leader.
+#[doc(hidden)]
+#[derive(Debug)]
+pub struct Transferred(Followed);
+
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Phase {
     /// It is in each request.
@@ -338,11 +343,7 @@ impl Fetcher {
 
     /// The partition has another leader, or is gone.
     pub fn unfollow(&mut self, id: PartitionId) {
-        if let Some(mut followed) = self.partitions.remove(&id) {
-            self.lagging.remove(&id);
-            self.agenda.leave_phase(id, followed.phase);
-            self.agenda.forget(id, &mut followed);
-        }
+        self.take(id);
     }
 
     /// The partition's log has failed: it is left alone until it is followed anew.
@@ -695,6 +696,41 @@ impl Fetcher {
     /// Whether the partition follows this leader.
     pub fn follows(&self, id: PartitionId) -> bool {
         self.partitions.contains_key(&id)
+    }
+
+    pub fn partition_count(&self) -> usize {
+        self.partitions.len()
+    }
+
+    /// Its partitions, in order.
+    pub fn partitions(&self) -> impl Iterator<Item = PartitionId> {
+        self.partitions.keys().copied()
+    }
+
+    /// Whether the partition has been handed over, and is not back yet.
+    pub fn is_pushed(&self, id: PartitionId) -> bool {
+        (self.partitions.get(&id)).is_some_and(|it| it.phase == Phase::Pushed)
+    }
+
+    /// Removes a partition. For [`Fetcher::put`], the leader must have answered everything that it was asked about it.
+    pub fn take(&mut self, id: PartitionId) -> Option<Transferred> {
+        let mut followed = self.partitions.remove(&id)?;
+        self.lagging.remove(&id);
+        self.agenda.leave_phase(id, followed.phase);
+        self.agenda.forget(id, &mut followed);
+        Some(Transferred(followed))
+    }
+
+    /// Continues a partition where another fetcher of the same leader has left it. An append in progress holds up no other.
+    pub fn put(&mut self, id: PartitionId, Transferred(mut followed): Transferred) {
+        let phase = match std::mem::replace(&mut followed.phase, Phase::Aside) {
+            Phase::Appending => Phase::AppendingLate,
+            phase => phase,
+        };
+        (followed.queued, followed.is_accepted, followed.turn) = (false, false, 0);
+        self.agenda.enter(id, &mut followed, phase);
+        self.partitions.insert(id, followed);
+        self.lagging.insert(id);
     }
 
     /// Whether a request is due, whose partitions [`Fetcher::hand_over`] may take.

@@ -25,6 +25,7 @@ mod start;
 mod tier;
 
 pub use divergence::{Comparison, EpochEnd, compare};
+pub use fetcher::Transferred;
 pub use fetcher::{
     FetchPartition, FetchPlan, Fetcher, FetcherConfig, LeaderOffsets, Marks, PartitionAnswer,
     Position, Step,

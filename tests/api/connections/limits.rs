@@ -94,8 +94,7 @@ fn only_a_registered_broker_passes_a_limit_and_none_passes_zero() {
 
 #[test]
 fn a_principal_without_cluster_action_passes_no_limit() {
-    let settings = [AUTHORIZER, "allow.everyone.if.no.acl.found=true"];
-    let guest = Guest::join_at(3_600_000, 1, &settings);
+    let guest = Guest::join_at(3_600_000, 1, &AUTHORIZER);
     let mut client = guest.host.client();
     set(&mut client, BROKER, "1", "max.connections", "1");
     assert!(may_fetch_as(&guest.host, GUEST));

@@ -554,6 +554,11 @@ fn settings(plan: &Plan, random: &mut Random) -> Settings {
         let bytes = push.magnitude(1 << 10, 1 << 16);
         settings.push(("replica.fetch.response.max.bytes", bytes.to_string()));
     }
+    let connections = &mut Random::new(plan.seed).fork("connections");
+    if connections.one_in(3) {
+        let fetchers = connections.between(2, 6);
+        settings.push(("num.replica.fetchers", fetchers.to_string()));
+    }
     if plan.has_acls {
         let authorizer = "org.apache.kafka.metadata.authorizer.StandardAuthorizer";
         settings.extend([

@@ -1,9 +1,9 @@
-//! A shard's push links to one leader (`shard/data/push`): whether the leader offers them, their connections,
+//! A fetcher's push links (`shard/data/push`): whether the leader offers them, their connections,
 //! and when a partition leaves the fetch session for one.
 //!
 //! A link reaches one shard of the leader. A partition tries the first link, and a refusal names the shard that owns it.
 
-use super::{Followers, Led, MOVING_US};
+use super::{Followers, Led, MOVING_US, Stage};
 use crate::cluster::Question;
 use crate::cluster::peers::{INTRODUCTION_VERSION, PeerContext, PeerId, Peers};
 use crate::io::Pieces;
@@ -77,6 +77,10 @@ struct Attempts {
 impl PushLinks {
     pub(super) fn forget(&mut self, id: PartitionId) {
         self.attempts.remove(&id);
+    }
+
+    pub(super) fn connections(&self) -> impl Iterator<Item = PeerId> {
+        self.links.iter().map(|link| link.peer)
     }
 
     #[inline]
@@ -263,9 +267,9 @@ impl Led {
 }
 
 impl Followers {
-    /// The connection to each leader that is no push link, and when its last fetch stops waiting for records.
+    /// The connections that are no push links, and when the last fetch of each stops waiting for records.
     pub(in crate::cluster) fn fetch_connections(&self) -> impl Iterator<Item = (PeerId, u64)> {
-        self.leaders
+        self.fetchers
             .values()
             .map(|led| (led.peer, led.wait_ends_us))
     }
@@ -283,7 +287,7 @@ impl Followers {
         if Bug::TransferCountsAsSilence.is_planted() || !peers.is_connected(peer) {
             return;
         }
-        for (leader, led) in &self.leaders {
+        for ((leader, _), led) in &self.fetchers {
             let registration = shard.image().broker(*leader);
             if led.peer == peer && registration.is_some_and(|it| supports_early_failover(it)) {
                 peers.introduce(peer, Question::PushVersions, context);
@@ -299,11 +303,16 @@ impl Followers {
         peer: PeerId,
         frame: &Pieces,
         shard: &Shard,
+        peers: &mut Peers,
         context: &PeerContext<'_>,
     ) {
         let Some(led) = self.led_by(peer) else {
             return;
         };
+        if led.stage == Stage::Connecting {
+            led.stage = Stage::Open;
+            peers.log_failures_of(peer);
+        }
         let response =
             decode_response::<ApiVersionsResponse<'_>>(frame.chunks(), INTRODUCTION_VERSION);
         led.push.is_offered = response.is_ok_and(|(_, response)| {
@@ -319,7 +328,7 @@ impl Followers {
     }
 
     fn opening(&mut self, peer: PeerId) -> Option<(&mut PushLinks, PartitionId)> {
-        self.leaders.values_mut().find_map(|led| {
+        self.fetchers.values_mut().find_map(|led| {
             let (_, id) = led.push.opening.filter(|(opening, _)| *opening == peer)?;
             Some((&mut led.push, id))
         })
@@ -334,6 +343,10 @@ impl Followers {
     ) {
         if let Some(led) = self.led_by(peer) {
             led.push.forget_versions();
+            if led.stage == Stage::Connecting && peers.is_connected(peer) {
+                led.push.versions_due_us = u64::MAX;
+                peers.introduce(peer, Question::PushVersions, context);
+            }
         } else if let Some((_, id)) = self.opening(peer)
             && peers.is_connected(peer)
         {
@@ -391,7 +404,7 @@ impl Followers {
         peers: &mut Peers,
         context: &mut PeerContext<'_>,
     ) -> bool {
-        let found = self.leaders.values_mut().find_map(|led| {
+        let found = self.fetchers.values_mut().find_map(|led| {
             let index = led.push.links.iter().position(|link| link.peer == peer)?;
             Some((led, index))
         });
@@ -417,14 +430,14 @@ impl Followers {
     }
 
     /// Closes the link on that connection, if there is one.
-    pub(in crate::cluster) fn close_link(
+    pub(super) fn close_link(
         &mut self,
         peer: PeerId,
         shard: &mut Shard,
         peers: &mut Peers,
         context: &mut PeerContext<'_>,
     ) {
-        for led in self.leaders.values_mut() {
+        for led in self.fetchers.values_mut() {
             led.push.close(|it| it == peer, shard, peers, context);
         }
     }

@@ -12,11 +12,14 @@ const BYTE_NS: u64 = REQUEST_BYTE_COST_NS as u64;
 pub(crate) struct Work {
     /// The estimate at the last sample, less the work for fetched records since then.
     sampled_ns: u64,
+    /// All that a follower has appended.
+    pub(crate) fetched_bytes: u64,
 }
 
 impl Work {
     /// A follower has appended a record set.
     pub(crate) fn add_fetched(&mut self, bytes: u64) {
+        self.fetched_bytes += bytes;
         self.sampled_ns = self
             .sampled_ns
             .wrapping_sub(RECORD_SET_NS + bytes * BYTE_NS);

@@ -161,6 +161,16 @@ impl ReplicaView<'_> {
         partition.is_some_and(|it| it.config.fetched_throttled.contains(id.index))
     }
 
+    /// Bytes that the shard's followers have appended since the start.
+    pub(crate) fn bytes_fetched(&self) -> u64 {
+        self.partitions.metrics().all_replicated().bytes
+    }
+
+    /// The same for one of them.
+    pub(crate) fn bytes_fetched_of(&self, id: PartitionId) -> u64 {
+        (self.partitions.by_id(id)).map_or(0, |it| it.work.fetched_bytes)
+    }
+
     /// Bytes of throttled partitions that were fetched since the start.
     pub(crate) fn bytes_fetched_throttled(&self) -> u64 {
         self.partitions.metrics().all_replicated().bytes_throttled

@@ -176,6 +176,15 @@ impl Follower<'_> {
         Some(id)
     }
 
+    /// Returns a partition to Fetch, if it is pushed.
+    pub(crate) fn end_push(&mut self, id: PartitionId) {
+        if let Some(slot) = self.partitions.slot_of(id)
+            && self.pushed().get(slot).is_some()
+        {
+            self.return_to_fetch(slot);
+        }
+    }
+
     /// Returns all partitions of a link to Fetch.
     pub(crate) fn close_link(&mut self, link: u32) {
         for slot in self.pushed().close(link) {

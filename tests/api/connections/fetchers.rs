@@ -1,0 +1,192 @@
+//! The number of connections over which a follower replicates.
+
+use crate::broker::{Broker, Directory, Topic, free_port};
+use crate::client::{Client, PRODUCE, produce_request, produce_topic};
+use crate::members::until;
+use crate::metrics::metric;
+use crate::records::large;
+use crate::registration::Quorum;
+use crate::settings::{BROKER, set};
+use crate::three::{partition, topic_on};
+use millstream::wire::{ErrorCode, ProduceResponse};
+use std::io::{Read, Write};
+use std::net::{Shutdown, TcpListener, TcpStream};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst};
+use std::sync::{Arc, Mutex};
+use std::thread::{self, sleep};
+use std::time::Duration;
+
+const TOPICS: usize = 8;
+const RECORD_BYTES: usize = 20_000;
+
+/// Stands between a follower and its leader.
+#[derive(Default)]
+struct Network {
+    connections: Mutex<Vec<Arc<Carried>>>,
+    /// Each connection carries 400 KB/s.
+    is_slow: AtomicBool,
+    /// New connections are closed, as by a limit of an older leader.
+    is_full: AtomicBool,
+}
+
+struct Carried {
+    near: TcpStream,
+    /// From the leader.
+    bytes: AtomicUsize,
+}
+
+impl Network {
+    /// Returns the port that leads to `target`.
+    fn lead_to(self: &Arc<Network>, target: u16) -> u16 {
+        let (port, network) = (free_port(), self.clone());
+        let listener = TcpListener::bind(("127.0.0.1", port)).unwrap();
+        thread::spawn(move || {
+            for near in listener.incoming().map_while(Result::ok) {
+                if !network.is_full.load(SeqCst)
+                    && let Ok(far) = TcpStream::connect(("127.0.0.1", target))
+                {
+                    network.carry(near, far);
+                }
+            }
+        });
+        port
+    }
+
+    fn carry(self: &Arc<Network>, near: TcpStream, far: TcpStream) {
+        let carried = Arc::new(Carried {
+            near: near.try_clone().unwrap(),
+            bytes: AtomicUsize::new(0),
+        });
+        self.connections.lock().unwrap().push(carried.clone());
+        for (from, to, is_counted) in [(&near, &far, false), (&far, &near, true)] {
+            let (mut from, mut to) = (from.try_clone().unwrap(), to.try_clone().unwrap());
+            let (network, carried) = (self.clone(), carried.clone());
+            to.set_nodelay(true).unwrap();
+            thread::spawn(move || {
+                let mut bytes = [0; 4000];
+                while let Ok(count @ 1..) = from.read(&mut bytes) {
+                    carried
+                        .bytes
+                        .fetch_add(count * usize::from(is_counted), SeqCst);
+                    if to.write_all(&bytes[..count]).is_err() {
+                        break;
+                    }
+                    if network.is_slow.load(SeqCst) {
+                        sleep(Duration::from_micros(count as u64 * 5 / 2));
+                    }
+                }
+                let _ = (from.shutdown(Shutdown::Both), to.shutdown(Shutdown::Both));
+            });
+        }
+    }
+
+    /// The connections that have carried a record since the last call.
+    fn take_used(&self) -> Vec<Arc<Carried>> {
+        let connections = self.connections.lock().unwrap();
+        let is_used = |it: &&Arc<Carried>| it.bytes.swap(0, SeqCst) >= RECORD_BYTES;
+        connections.iter().filter(is_used).cloned().collect()
+    }
+}
+
+/// Broker 2 leads all topics, and broker 1 follows.
+struct Pair {
+    leader: Broker,
+    follower: Broker,
+    producer: Client,
+    topics: Vec<Topic>,
+    network: Arc<Network>,
+    _homes: [Directory; 2],
+}
+
+impl Pair {
+    fn start(settings: &[&str]) -> Pair {
+        let (quorum, homes) = (Quorum(free_port()), [(); 2].map(|()| Directory::new()));
+        let (network, port) = (Arc::new(Network::default()), free_port());
+        let common = ["broker.session.timeout.ms=3600000", "min.insync.replicas=2"];
+        let common = [&common, settings].concat();
+        let advertised = network.lead_to(port);
+        let own = [
+            format!("listeners=PLAINTEXT://127.0.0.1:{port}"),
+            format!("advertised.listeners=PLAINTEXT://127.0.0.1:{advertised}"),
+        ];
+        let follower = quorum.start(1, &homes[0], &common);
+        let leader = quorum.start(2, &homes[1], &[&common[..], &[&own[0], &own[1]]].concat());
+        let create = |n| topic_on(&mut follower.client(), &format!("t{n}"), &[2, 1]);
+        let (topics, mut producer) = (Vec::from_iter((0..TOPICS).map(create)), leader.client());
+        for topic in &topics {
+            until(
+                || producer.produce(topic, 0, large(100)).error_code,
+                |error| *error == ErrorCode::NONE,
+            );
+        }
+        Pair {
+            leader,
+            follower,
+            producer,
+            topics,
+            network,
+            _homes: homes,
+        }
+    }
+
+    /// Produces a record to each topic with `acks=all`, and returns the connections that have carried them.
+    fn replicate(&mut self) -> Vec<Arc<Carried>> {
+        self.network.take_used();
+        let mut request = produce_request(-1, &self.topics[0], Vec::new());
+        let record = |topic| produce_topic(topic, vec![(0, large(RECORD_BYTES))]);
+        request.topic_data = self.topics.iter().map(record).collect();
+        let response: ProduceResponse = self.producer.call(PRODUCE, &request);
+        for topic in &response.responses {
+            assert_eq!(topic.partition_responses[0].error_code, ErrorCode::NONE);
+        }
+        self.network.take_used()
+    }
+
+    fn await_connections(&mut self, is_wanted: impl Fn(usize) -> bool) {
+        until(|| self.replicate().len(), |count| is_wanted(*count));
+    }
+
+    /// The logs are equal, and the ISR has never changed.
+    fn assert_in_sync(&mut self) {
+        for topic in &self.topics {
+            let path = |it: &Broker| it.partition(topic, 0).join("00000000000000000000.log");
+            let log = |broker| std::fs::read(path(broker)).unwrap();
+            until(|| log(&self.leader) == log(&self.follower), |is| *is);
+            let state = partition(&mut self.producer, topic).unwrap();
+            assert_eq!((state.leader_id, state.isr_nodes.len()), (2, 2));
+        }
+        let shrinks = "kafka_server_replicamanager_isrshrinks_total";
+        assert_eq!(metric(&self.leader, shrinks), 0);
+    }
+}
+
+#[test]
+fn num_replica_fetchers_connections_carry_the_traffic_and_are_optional() {
+    for is_pushed in [true, false] {
+        let mut pair = Pair::start(&[&format!("millstream.replica.push.enable={is_pushed}")]);
+        pair.await_connections(|count| count == 1);
+        for fetchers in [2, 4] {
+            let (mut client, value) = (pair.follower.client(), fetchers.to_string());
+            set(&mut client, BROKER, "1", "num.replica.fetchers", &value);
+            pair.await_connections(|count| count >= fetchers);
+        }
+        if !is_pushed {
+            pair.network.is_full.store(true, SeqCst);
+            for lost in &pair.replicate()[1..] {
+                lost.near.shutdown(Shutdown::Both).unwrap();
+            }
+            pair.await_connections(|count| count == 1);
+        }
+        pair.assert_in_sync();
+    }
+}
+
+#[test]
+fn more_connections_open_while_one_is_the_limit() {
+    for is_pushed in [true, false] {
+        let mut pair = Pair::start(&[&format!("millstream.replica.push.enable={is_pushed}")]);
+        pair.network.is_slow.store(true, SeqCst);
+        pair.await_connections(|count| count >= 4);
+        pair.assert_in_sync();
+    }
+}
