@@ -201,6 +201,28 @@ fn the_command_line_says_what_becomes_of_old_records() {
 }
 
 #[test]
+fn closed_segments_leave_descriptors_for_rolls_reads_and_connections() {
+    const PARTITIONS: i32 = 8;
+    const SEGMENTS: i64 = 30;
+    let directory = Directory::new();
+    let broker = Broker::start_with_files(&directory, 200, &["num.shards=1"]);
+    let topic = broker.topic_with("t", PARTITIONS, &[SMALL_SEGMENTS]);
+    let value = |partition, offset| format!("{partition} {offset:500}");
+    let places = || (0..PARTITIONS).flat_map(|it| (0..SEGMENTS).map(move |offset| (it, offset)));
+    let mut client = broker.client();
+    for (partition, offset) in places() {
+        client.append(&topic, partition, batch(&[&value(partition, offset)]));
+    }
+    let mut client = broker.client();
+    for (partition, offset) in places() {
+        let fetched = client.fetch(&topic, partition, offset);
+        assert_eq!(values(fetched.records)[0], value(partition, offset));
+    }
+    assert!(!broker.said().contains("Too many open files"));
+    broker.stop();
+}
+
+#[test]
 fn a_partition_with_more_files_than_the_open_file_limit_is_loaded() {
     const SEGMENTS: i64 = 80;
     const FILES: u32 = 200;

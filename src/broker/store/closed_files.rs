@@ -1,5 +1,6 @@
 //! The open files of a log's closed segments.
 
+use super::{Background, Store};
 use crate::io::File;
 use crate::sorted::SortedMap;
 use crate::types::Offset;
@@ -13,6 +14,8 @@ pub(super) struct ClosedFiles {
     open: SortedMap<Offset, File>,
     /// Segments whose files were taken away, each with why it is not restored. Their descriptors stay open.
     unrestored: Box<[(Offset, String)]>,
+    /// The latest one, until the shard has counted it.
+    uncounted: Option<Offset>,
 }
 
 impl ClosedFiles {
@@ -36,6 +39,7 @@ impl ClosedFiles {
             self.open.remove(&oldest);
         }
         self.open.insert(base, file);
+        self.uncounted = Some(base);
     }
 
     pub(super) fn remove(&mut self, base: Offset) {
@@ -58,5 +62,34 @@ impl ClosedFiles {
 
     pub(super) fn set_unrestored(&mut self, segments: Vec<(Offset, String)>) {
         self.unrestored = segments.into();
+    }
+}
+
+impl Store {
+    /// The closed segment whose file the last job has opened, or left open after a roll.
+    pub(crate) fn take_opened_segment(&mut self) -> Option<Offset> {
+        self.closed.uncounted.take()
+    }
+
+    /// The closed segments whose files are open.
+    pub(crate) fn open_segments(&self) -> impl Iterator<Item = Offset> {
+        self.closed.open.keys().copied()
+    }
+
+    /// Closes the file of a closed segment, unless it is in use, or its name might lead to another file. Returns whether it
+    /// is closed now.
+    pub(crate) fn close_segment_file(&mut self, base: Offset) -> bool {
+        let Some(file) = self.closed.get(base) else {
+            return true;
+        };
+        let is_needed = file.is_shared()
+            || self.closed.unrestored().any(|(other, _)| other == base)
+            || self.in_flight.has(|it| matches!(it, Background::Swapping))
+            || self.cleaning.has_transit()
+            || self.integrity().awaits_reopen();
+        if !is_needed {
+            self.closed.open.remove(&base);
+        }
+        !is_needed
     }
 }

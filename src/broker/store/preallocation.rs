@@ -292,7 +292,7 @@ impl Store {
         next + spares.active.as_ref().map_or(0, |_| rest)
     }
 
-    /// Whether it has a grant of space. That begins before the job that allocates a spare ends.
+    /// Whether it has a spare, or the active segment is a former one.
     pub(crate) fn holds_spares(&self) -> bool {
         let spares = self.preallocation.spares.as_ref();
         spares.is_some_and(|it| it.active.is_some() || !matches!(it.next, NextSegment::Absent))

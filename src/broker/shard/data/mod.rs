@@ -18,6 +18,7 @@ mod gathers;
 mod journal;
 mod leader_channel;
 mod leadership;
+mod open_segments;
 mod partition;
 mod partitions;
 mod prefetch;

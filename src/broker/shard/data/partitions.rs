@@ -5,6 +5,7 @@ use super::fetch::{Subscriptions, Watches};
 use super::flush::Flushes;
 use super::journal::{Journals, Staging};
 use super::leader_channel::LeaderChannel;
+use super::open_segments::OpenSegments;
 use super::partition::Partition;
 use super::produce::{AnnouncedTopics, FirstSequences, SchemaIds, Switches, Traces, Verifications};
 use super::producer_expiry::ProducerExpiry;
@@ -58,6 +59,7 @@ pub(crate) struct Partitions {
     pub(super) to_drive: Vec<PartitionSlot>,
     pub(crate) writers: Writers,
     pub(crate) spare_holders: SpareHolders,
+    pub(crate) open_segments: OpenSegments,
     /// Bytes that were given to stores since that was last begun.
     pub(super) gathered_bytes: u64,
     pub(crate) flushes: Flushes,
@@ -101,6 +103,7 @@ impl Partitions {
             to_drive: Vec::new(),
             writers: Writers::default(),
             spare_holders: SpareHolders::default(),
+            open_segments: OpenSegments::default(),
             gathered_bytes: 0,
             flushes: Flushes::default(),
             late_acks: SortedSet::new(),
@@ -201,6 +204,9 @@ impl Partitions {
         }
         if holds_spares {
             self.spare_holders.insert(slot);
+        }
+        for base in Vec::from_iter(self.slot(slot).store.open_segments()) {
+            self.count_open_segment(slot, base);
         }
         self.verifications.restore(first_sequences);
         slot
@@ -467,16 +473,30 @@ impl Partitions {
                 self.subscriptions.share_append(slot, &copy);
                 self.push_links.share_append(slot, &copy);
             }
-        } else if matches!(outcome, Outcome::Done(_)) && partition.store.holds_spares() {
-            self.spare_holders.insert(slot);
         }
+        let is_of_job = matches!(outcome, Outcome::Done(_));
         let event = partition
             .store
             .on_completion(operation, outcome, &mut out.operations);
         if partition.needs_follow_up() {
             self.follow_up(now, slot, out);
         }
+        if is_of_job {
+            self.count_resources(slot);
+        }
         event
+    }
+
+    /// Takes note of the disk space and the descriptor that a job has left to its store.
+    #[inline(never)]
+    fn count_resources(&mut self, slot: PartitionSlot) {
+        let store = &mut occupied(&mut self.slots, slot).store;
+        if store.holds_spares() {
+            self.spare_holders.insert(slot);
+        }
+        if let Some(base) = store.take_opened_segment() {
+            self.count_open_segment(slot, base);
+        }
     }
 
     /// Begins what a completion has made due.
