@@ -181,6 +181,15 @@ groups:
           summary: "{{ $labels.consumergroup }} is {{ $value | humanizeDuration }} behind in {{ $labels.topic }}"
           description: Its consumers are too slow, or there are none. `millstream groups describe` shows the members and their partitions.
 
+      - alert: MillstreamGroupLagUnknown
+        expr: millstream_consumergroups_unread > 0
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} has too many committed offsets to report the lag of all groups"
+          description: MillstreamGroupBehind cannot fire for the others. Delete unused groups with `millstream groups delete`, or lower offsets.retention.minutes.
+
       - alert: MillstreamCertificateExpires
         expr: millstream_certificate_expiry_timestamp_seconds - time() < clamp_max((millstream_certificate_expiry_timestamp_seconds - millstream_certificate_start_timestamp_seconds) / 5, 30 * 86400)
         for: 5m

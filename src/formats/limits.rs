@@ -342,9 +342,9 @@ pub const GROUP_TURN_PAUSE_US: u64 = 1000;
 /// come: each is a few look-ups in ordered maps.
 pub const GROUP_STANDINGS_PER_PAGE: usize = 1000;
 
-/// Committed offsets that `/metrics` shows of a broker, each in up to six series; the groups behind them are
+/// Committed offsets that `/metrics` shows of a broker, each in up to six series; those with the least lag are
 /// left out, and a metric says so. More would outgrow what a scraper takes (Prometheus is usually given
-/// less), and so would the time in which they are gathered.
+/// less).
 pub const GROUP_OFFSETS_SHOWN_MAX: usize = 20_000;
 
 /// Records whose time is looked up for one page of metrics: those that groups are at and that were not

@@ -453,6 +453,21 @@ fn groups_are_behind_by_records_and_by_time() {
         "{owners:?}"
     );
 
+    // One group is read without the others, and with the same result.
+    let groups = |query: &str| {
+        let request = format!("GET /groups{query} HTTP/1.1\r\nHost: x\r\n\r\n");
+        let response = ask(broker.metrics_port(), request.as_bytes());
+        let (_, body) = response.split_once("\r\n\r\n").expect("a body");
+        let mut page: serde_json::Value = serde_json::from_str(body).expect("JSON");
+        page["groups"].take()
+    };
+    let one = groups("?group=re%61ders");
+    let partition = &one[0]["partitions"][0];
+    assert_eq!(one[0]["partitions"][1], groups("")[0]["partitions"][1]);
+    assert_eq!(partition["lag"], 2, "{one}");
+    assert!(partition["behind_ms"].as_i64() >= Some(3_000_000), "{one}");
+    assert_eq!(groups("?group=reader"), serde_json::json!([]));
+
     // What it has consumed is not behind any more; records that are deleted have no time.
     assert_eq!(member.commit(&topic, &[(0, 3), (2, 0)]), ErrorCode::NONE);
     client.append(&topic, 2, batch(&["a", "b"]));

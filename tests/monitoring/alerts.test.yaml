@@ -19,6 +19,7 @@ tests:
       # Ten days from the start: at the end that is more than a week.
       - {series: 'millstream_log_dir_full_timestamp_seconds{instance="a", log_dir="/data"}', values: 864000x180}
       - {series: 'kafka_consumergroup_lag_seconds{instance="a", consumergroup="g", topic="t", partition="0"}', values: 299x180}
+      - {series: 'millstream_consumergroups_unread{instance="a"}', values: 0x180}
       - {series: 'millstream_remote_failing_partitions{instance="a"}', values: 0x180}
       - {series: 'millstream_remote_fetch_errors_total{instance="b"}', values: 7x180}
       - {series: 'millstream_remote_copy_lag_segments{instance="a", topic="t"}', values: 50x180}
@@ -65,6 +66,7 @@ tests:
       - {series: 'millstream_log_dir_full_timestamp_seconds{instance="a", log_dir="/data"}', values: 97200x180}
       - {series: 'kafka_consumergroup_lag_seconds{instance="a", consumergroup="g", topic="t", partition="0"}', values: 420x180}
       - {series: 'kafka_consumergroup_lag_seconds{instance="a", consumergroup="g", topic="t", partition="1"}', values: 5x180}
+      - {series: 'millstream_consumergroups_unread{instance="a"}', values: 1x180}
       - {series: 'millstream_remote_failing_partitions{instance="a"}', values: 2x180}
       - {series: 'millstream_remote_fetch_errors_total{instance="b"}', values: 0+1x180}
       - {series: 'millstream_remote_copy_lag_segments{instance="a", topic="t"}', values: 50x180}
@@ -105,6 +107,7 @@ tests:
           - {labels: '{alertname="MillstreamMirrorBehind", alertstate="firing"}', value: 1}
           - {labels: '{alertname="MillstreamMirrorIncomplete", alertstate="firing"}', value: 1}
           - {labels: '{alertname="MillstreamGroupBehind", alertstate="firing"}', value: 1}
+          - {labels: '{alertname="MillstreamGroupLagUnknown", alertstate="firing"}', value: 1}
           - {labels: '{alertname="MillstreamCertificateExpires", alertstate="firing"}', value: 1}
           - {labels: '{alertname="MillstreamKerberosTicketUnrenewed", alertstate="firing"}', value: 1}
           - {labels: '{alertname="MillstreamLogLinesDropped", alertstate="firing"}', value: 1}

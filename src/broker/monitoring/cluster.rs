@@ -4,7 +4,7 @@
 use crate::metadata::Image;
 use crate::metrics::TransactionReport;
 use crate::sorted::SortedMap;
-use crate::types::{Offset, PartitionId, Timestamp};
+use crate::types::{Offset, PartitionId, ShardId, Timestamp};
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -15,6 +15,9 @@ pub(crate) trait Cluster: Send + Sync {
 
     /// This broker's transactions. `None` unless every shard responds, so that no counter goes back.
     fn transactions(&self) -> Option<TransactionReport>;
+
+    /// This broker's online replicas of these partitions.
+    fn local_logs(&self, partitions: &[PartitionId]) -> Vec<LocalLog>;
 
     /// The offsets of partitions from log start to high watermark, according to their leaders.
     fn offsets(
@@ -29,6 +32,15 @@ pub(crate) trait Cluster: Send + Sync {
         image: &Arc<Image>,
         records: &[(PartitionId, Offset)],
     ) -> Vec<((PartitionId, Offset), Timestamp)>;
+}
+
+/// A replica on this broker.
+pub(crate) struct LocalLog {
+    pub(crate) id: PartitionId,
+    pub(crate) shard: ShardId,
+    /// From the log start to the high watermark.
+    pub(crate) readable: Range<Offset>,
+    pub(crate) is_led: bool,
 }
 
 /// The cluster during one scrape.

@@ -6,31 +6,41 @@
 //! [`limits::GROUP_TIMES_PER_TURN`]), and records are read by the threads for such work, each once: what
 //! is told of a place stays true, so it is kept while a group is there.
 //!
-//! The number of offsets shown is bounded ([`limits::GROUP_OFFSETS_SHOWN_MAX`]): shard after shard, by the
-//! partition of `__consumer_offsets` and the group's id, so that those shown stay the same ones.
+//! Up to [`OFFSETS_READ_MAX`] offsets are read and summed. `selection` then chooses those that are shown by their lag.
 
-use super::{ClusterView, Said, Watched};
-use crate::group::{Standing, StandingOffset};
+mod selection;
+
+use super::{ClusterView, LocalLog, Said, Watched};
+use crate::group::{Bookmark, Standing, StandingOffset, Told};
 use crate::limits;
-use crate::metrics::LogReport;
+use crate::metadata::{OFFSETS_TOPIC_NAME, coordinator_in};
 use crate::sorted::{SortedMap, SortedSet};
-use crate::types::{Offset, PartitionId, ShardId, Timestamp};
+use crate::types::{Offset, PartitionId, PartitionIndex, ShardId, Timestamp};
 use millstream_formats::internal::ColdSort;
 use serde_json::{Value, json};
+use std::cmp::Reverse;
 use std::ops::Range;
 use std::sync::Arc;
+
+/// The offsets and groups that one scrape reads. Each takes about 150 bytes meanwhile.
+pub(super) const OFFSETS_READ_MAX: usize = 1_000_000;
 
 /// All groups of a broker.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub(super) struct Lags {
     /// By id.
     pub(super) groups: SortedMap<Arc<str>, GroupLag>,
+    /// The offsets that were read, and those of them whose lag is unknown.
+    pub(super) offsets: usize,
+    pub(super) unknown: usize,
     /// Whether there are more than are shown.
     pub(super) is_cut: bool,
-    /// Whether groups may be missing, because of the limit or of a silent shard.
+    /// Whether there are more than are read.
+    pub(super) has_unread: bool,
+    /// Whether groups may be missing, because of that or of a silent shard.
     pub(super) is_partial: bool,
     /// Groups of which offsets may be missing.
-    pub(super) partial_groups: SortedSet<Arc<str>>,
+    partial_groups: SortedSet<Arc<str>>,
 }
 
 /// One group.
@@ -42,8 +52,23 @@ pub(super) struct GroupLag {
     pub(super) state: &'static str,
     /// How many members it has.
     pub(super) members: usize,
-    /// By topic and partition.
+    /// Those that are shown, by topic and partition.
     pub(super) partitions: Vec<PartitionLag>,
+    /// Those that are shown, by name. Each is summed over all of its partitions.
+    pub(super) topics: Vec<TopicLag>,
+    /// Its lag in all topics; nothing if a part of it is unknown, or if it has no offsets.
+    pub(super) records: Option<i64>,
+    /// Whether more than that sum is shown.
+    is_shown: bool,
+}
+
+/// The sums of one group in one topic.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(super) struct TopicLag {
+    pub(super) topic: Arc<str>,
+    pub(super) offsets: i128,
+    /// Nothing if a term is unknown: the sum would look like a group that catches up.
+    pub(super) records: Option<i64>,
 }
 
 /// One partition that a group has committed an offset of.
@@ -70,14 +95,23 @@ impl PartitionLag {
     }
 }
 
+/// The offset of a record that a group is at.
+type Place = (PartitionId, Offset);
+
 /// When records were written that groups are at. Nothing for what could not be told: it is asked again.
 #[derive(Debug, Default)]
-pub(super) struct Times(SortedMap<(PartitionId, Offset), Timestamp>);
+pub(super) struct Times {
+    known: SortedMap<Place, Timestamp>,
+    /// For how many scrapes in a row a place has been wanted and not looked up.
+    waiting: SortedMap<Place, u32>,
+}
 
 /// A place in a log whose time is wanted.
 struct Wanted {
     /// The shard whose replica has the record; without one, it is fetched from the leader.
     shard: Option<ShardId>,
+    /// Whether a group has its largest lag there.
+    is_largest: bool,
     /// How many records lie behind it.
     records: i64,
 }
@@ -93,86 +127,153 @@ pub(super) fn gather(
         is_partial: said.iter().any(|said| !said.answers),
         ..Lags::default()
     };
-    let mut now = Timestamp::NONE;
+    let (mut now, mut room) = (Timestamp::NONE, OFFSETS_READ_MAX);
     for shard in said.iter().filter(|said| said.answers) {
-        let at = collect(watched, shard.report.core.shard, &mut lags);
-        now = now.max(at);
+        now = now.max(lags.read(watched, shard.report.core.shard, None, &mut room));
     }
-    let logs = Logs::of(said, view);
-    let offsets = logs.leader_offsets(&lags);
-    let mut wanted: SortedMap<(PartitionId, Offset), Wanted> = SortedMap::new();
-    for lag in lags.groups.values_mut().flat_map(|it| &mut it.partitions) {
-        let Some(id) = logs.id(&lag.at) else {
-            continue;
-        };
-        let Some(range) = offsets.get(&id) else {
-            continue;
-        };
-        lag.end = Some(range.end);
-        let Some(records) = lag.records() else {
-            continue;
-        };
-        if records == 0 {
-            lag.behind_ms = Some(0);
-        } else if range.contains(&lag.at.offset) {
-            let replica = logs
-                .find(&lag.at)
-                .filter(|(_, log)| readable(log).contains(&lag.at.offset));
-            let shard = replica.map(|(shard, _)| shard);
-            wanted.insert((id, lag.at.offset), Wanted { shard, records });
-        }
-    }
-    times.learn(watched, view, &wanted);
-    for lag in lags.groups.values_mut().flat_map(|it| &mut it.partitions) {
-        let place = logs.id(&lag.at).map(|id| (id, lag.at.offset));
-        if let Some(written) = place.and_then(|place| times.0.get(&place))
-            && lag.behind_ms.is_none()
-        {
-            lag.behind_ms = Some((now.0 - written.0).max(0));
-        }
-    }
+    lags.measure(watched, &Logs::of(said, view), times, now);
+    lags.sum_up();
+    lags.select(limits::GROUP_OFFSETS_SHOWN_MAX);
     lags
 }
 
-/// Adds a shard's groups, as far as they are shown. Returns when it told of them.
-fn collect(watched: &Watched, shard: ShardId, lags: &mut Lags) -> Timestamp {
-    let shown = |lags: &Lags| -> usize {
-        let groups = lags.groups.values();
-        groups.map(|group| 1 + group.partitions.len()).sum()
+/// One group, at a cost that depends on no other group or partition.
+pub(super) fn gather_one(watched: &Watched, view: &ClusterView<'_>, group: &str) -> Lags {
+    let mut lags = Lags::default();
+    let topic = view.image.topic(OFFSETS_TOPIC_NAME);
+    let coordinator = topic.and_then(|topic| coordinator_in(topic, group));
+    let Some(log) = view.cluster.local_logs(coordinator.as_slice()).pop() else {
+        return lags;
     };
-    let mut room = limits::GROUP_OFFSETS_SHOWN_MAX.saturating_sub(shown(lags));
-    let mut from = None;
-    let mut at = Timestamp::NONE;
-    let mut last_group = None;
-    // A shard that says nothing is not waited for again.
-    'pages: while let Some(page) = (watched.standings)(shard, from.take()) {
-        at = page.at;
-        for standing in page.standings {
-            if room == 0 {
-                lags.is_cut = true;
-                break 'pages;
-            }
-            room -= 1;
-            let is_whole = standing.offsets.len() <= room;
-            last_group = Some(standing.group.clone());
-            lags.add(standing, &mut room);
-            if !is_whole {
-                lags.is_cut = true;
-                break 'pages;
-            }
-        }
-        from = page.next;
-        if from.is_none() {
-            return at;
-        }
-    }
-    lags.is_partial = true;
-    lags.partial_groups.extend(last_group);
-    at
+    let mut room = limits::GROUP_OFFSETS_SHOWN_MAX;
+    let now = lags.read(watched, log.shard, Some((log.id.index, group)), &mut room);
+    let topics = lags.partitions().filter_map(|(_, lag)| {
+        let topic = view.image.topic(&lag.at.topic)?;
+        Some((PartitionId::new(topic.id, lag.at.partition.0), &*topic.name))
+    });
+    let names: SortedMap<PartitionId, &str> = topics.collect();
+    let ids: Vec<PartitionId> = names.keys().copied().collect();
+    let local = view.cluster.local_logs(&ids).into_iter();
+    let logs = Logs {
+        local: local
+            .map(|it| ((names[&it.id], it.id.index.0), it))
+            .collect(),
+        view: Some(view),
+    };
+    lags.measure(watched, &logs, &mut Times::default(), now);
+    lags
 }
 
 impl Lags {
-    fn add(&mut self, standing: Standing, room: &mut usize) {
+    /// Adds a shard's groups, or only one of a coordinator, as far as there is room. Returns when it told of them.
+    fn read(
+        &mut self,
+        watched: &Watched,
+        shard: ShardId,
+        only: Option<(PartitionIndex, &str)>,
+        room: &mut usize,
+    ) -> Timestamp {
+        let mut from = only.map(|(coordinator, group)| Bookmark {
+            coordinator,
+            told: Some(Told {
+                group: group.into(),
+                // Before its first offset.
+                offset: Some(("".into(), PartitionIndex(i32::MIN))),
+            }),
+        });
+        let mut at = Timestamp::NONE;
+        let mut last_group = None;
+        // A shard that says nothing is not waited for again.
+        'pages: while let Some(page) = (watched.standings)(shard, from.take()) {
+            at = page.at;
+            for standing in page.standings {
+                if only.is_some_and(|(_, group)| *standing.group != *group) {
+                    return at;
+                }
+                last_group = Some(standing.group.clone());
+                let Some(left) = room.checked_sub(1 + standing.offsets.len()) else {
+                    (self.is_cut, self.has_unread, *room) = (true, true, 0);
+                    break 'pages;
+                };
+                *room = left;
+                self.add(standing);
+            }
+            from = page.next;
+            if from.is_none() {
+                return at;
+            }
+        }
+        self.is_partial = true;
+        self.partial_groups.extend(last_group);
+        at
+    }
+
+    /// Finds out how far each offset is behind, in records and in time.
+    fn measure(&mut self, watched: &Watched, logs: &Logs<'_>, times: &mut Times, now: Timestamp) {
+        let offsets = logs.leader_offsets(self);
+        let mut wanted: SortedMap<Place, Wanted> = SortedMap::new();
+        for group in self.groups.values_mut() {
+            let mut largest: Option<(i64, Place)> = None;
+            for lag in &mut group.partitions {
+                let Some((id, range)) = logs.id(&lag.at).and_then(|id| offsets.get_key_value(&id))
+                else {
+                    continue;
+                };
+                lag.end = Some(range.end);
+                let Some(records) = lag.records() else {
+                    continue;
+                };
+                let place = (*id, lag.at.offset);
+                if records == 0 {
+                    lag.behind_ms = Some(0);
+                } else if range.contains(&place.1) {
+                    let replica = logs.find(&lag.at);
+                    let replica = replica.filter(|log| log.readable.contains(&place.1));
+                    wanted.entry(place).or_insert(Wanted {
+                        shard: replica.map(|log| log.shard),
+                        is_largest: false,
+                        records,
+                    });
+                    largest = largest.max(Some((records, place)));
+                }
+            }
+            if let Some(wanted) = largest.and_then(|(_, place)| wanted.get_mut(&place)) {
+                wanted.is_largest = true;
+            }
+        }
+        times.learn(watched, logs.view, &wanted);
+        let lags = self.groups.values_mut().flat_map(|it| &mut it.partitions);
+        for lag in lags.filter(|lag| lag.behind_ms.is_none()) {
+            let place = logs.id(&lag.at).map(|id| (id, lag.at.offset));
+            let written = place.and_then(|place| times.known.get(&place));
+            lag.behind_ms = written.map(|written| now.0.saturating_sub(written.0).max(0));
+        }
+    }
+
+    /// Sums over all offsets, before some are left out.
+    fn sum_up(&mut self) {
+        let add = |sum: Option<i64>, term: Option<i64>| Some(sum?.saturating_add(term?));
+        for (id, group) in &mut self.groups {
+            self.offsets += group.partitions.len();
+            let committed = group.partitions.iter().filter(|it| it.offset().is_some());
+            self.unknown += committed.filter(|it| it.end.is_none()).count();
+            if self.partial_groups.contains(id) {
+                continue;
+            }
+            for lags in group.partitions.chunk_by(|a, b| a.at.topic == b.at.topic) {
+                let committed = || lags.iter().filter(|it| it.offset().is_some());
+                group.topics.push(TopicLag {
+                    topic: lags[0].at.topic.clone(),
+                    offsets: committed().map(|it| i128::from(it.at.offset.0)).sum(),
+                    records: committed().try_fold(0, |sum, it| add(Some(sum), it.records())),
+                });
+            }
+            let records = group.topics.iter().map(|topic| topic.records);
+            group.records = records.reduce(add).flatten();
+        }
+    }
+
+    fn add(&mut self, standing: Standing) {
         let Standing {
             group,
             kind,
@@ -185,17 +286,31 @@ impl Lags {
             state,
             members,
             partitions: Vec::new(),
+            topics: Vec::new(),
+            records: None,
+            is_shown: true,
         });
         // It may have changed since the page before.
         (lag.kind, lag.state, lag.members) = (kind, state, members);
-        for at in offsets.into_iter().take(*room) {
-            *room -= 1;
-            lag.partitions.push(PartitionLag {
-                at,
-                end: None,
-                behind_ms: None,
-            });
+        for at in offsets {
+            // Two shards report a coordinator that has moved between them.
+            let last = lag
+                .partitions
+                .last()
+                .map(|it| (&it.at.topic, it.at.partition));
+            if last < Some((&at.topic, at.partition)) {
+                lag.partitions.push(PartitionLag {
+                    at,
+                    end: None,
+                    behind_ms: None,
+                });
+            }
         }
+    }
+
+    /// The groups of which more than their sum is shown.
+    pub(super) fn shown_groups(&self) -> impl Iterator<Item = (&Arc<str>, &GroupLag)> {
+        self.groups.iter().filter(|(_, group)| group.is_shown)
     }
 
     /// Every partition of every group, with the group's id.
@@ -208,7 +323,7 @@ impl Lags {
 
     /// For programs.
     pub(super) fn document(&self, watched: &Watched) -> Value {
-        let groups = self.groups.iter().map(|(id, group)| {
+        let groups = self.shown_groups().map(|(id, group)| {
             let partitions = group.partitions.iter().map(|lag| {
                 let owner = lag.at.owner.as_ref();
                 json!({
@@ -242,29 +357,40 @@ impl Lags {
 }
 
 impl Times {
-    /// Forgets what is wanted no more, and asks for what is not known: first where most lies behind it.
+    /// Forgets what is wanted no more, and asks for what is not known: first where most lies behind it, and
+    /// for every group before any second place. Half of the lookups are reserved for places at which a group has stayed
+    /// since an earlier scrape, so that a stopped consumer with a small lag is found among many busy ones.
     fn learn(
         &mut self,
         watched: &Watched,
         view: Option<&ClusterView<'_>>,
-        wanted: &SortedMap<(PartitionId, Offset), Wanted>,
+        wanted: &SortedMap<Place, Wanted>,
     ) {
-        self.0.retain(|place, _| wanted.contains_key(place));
+        self.known.retain(|place, _| wanted.contains_key(place));
         let mut unknown: Vec<_> = wanted
             .iter()
-            .filter(|(place, _)| !self.0.contains_key(place))
+            .filter(|(place, _)| !self.known.contains_key(place))
+            .map(|(place, wanted)| (place, wanted, self.waiting.get(place).map_or(0, |it| *it)))
             .collect();
-        unknown.cold_sort_by_key(|(_, wanted)| std::cmp::Reverse(wanted.records));
-        let mut by_shard: SortedMap<ShardId, Vec<(PartitionId, Offset)>> = SortedMap::new();
+        let limit = limits::GROUP_TIMES_PER_PAGE.min(unknown.len());
+        let by_lag = |wanted: &Wanted| Reverse((wanted.is_largest, wanted.records));
+        unknown.cold_sort_by_key(|(_, wanted, _)| by_lag(wanted));
+        unknown[limit / 2..].cold_sort_by_key(|(.., waited)| Reverse(*waited));
+        let deferred = unknown.drain(limit..);
+        let mut deferred: Vec<_> = deferred.map(|(at, _, waited)| (*at, waited + 1)).collect();
+        deferred.cold_sort();
+        self.waiting = deferred.into_iter().collect();
+        let mut by_shard: SortedMap<ShardId, Vec<Place>> = SortedMap::new();
         let mut remote = Vec::new();
-        for (place, wanted) in unknown.into_iter().take(limits::GROUP_TIMES_PER_PAGE) {
+        for (place, wanted, _) in unknown {
             match wanted.shard {
                 Some(shard) => by_shard.entry(shard).or_default().push(*place),
                 None => remote.push(*place),
             }
         }
         if let Some(view) = view {
-            self.0.extend(view.cluster.timestamps(&view.image, &remote));
+            self.known
+                .extend(view.cluster.timestamps(&view.image, &remote));
         }
         for (shard, places) in by_shard {
             for portion in places.chunks(limits::GROUP_TIMES_PER_TURN) {
@@ -273,7 +399,7 @@ impl Times {
                 };
                 let known = portion.iter().zip(told);
                 let known = known.filter_map(|(place, time)| Some((*place, time?)));
-                self.0.extend(known);
+                self.known.extend(known);
             }
         }
     }
@@ -282,7 +408,7 @@ impl Times {
 /// The logs that groups consume.
 struct Logs<'a> {
     /// This broker's online replicas, by topic and partition.
-    local: SortedMap<(&'a str, i32), (ShardId, &'a LogReport)>,
+    local: SortedMap<(&'a str, i32), LocalLog>,
     view: Option<&'a ClusterView<'a>>,
 }
 
@@ -291,7 +417,15 @@ impl<'a> Logs<'a> {
         let reports = said.iter().map(|said| &said.report.core);
         let logs = reports.flat_map(|report| {
             let logs = report.logs.iter().filter(|log| !log.is_offline);
-            logs.map(move |log| ((&*log.topic, log.partition), (report.shard, log)))
+            logs.map(move |log| {
+                let local = LocalLog {
+                    id: PartitionId::new(log.topic_id, log.partition),
+                    shard: report.shard,
+                    readable: log.log_start..log.high_watermark,
+                    is_led: log.is_led,
+                };
+                ((&*log.topic, log.partition), local)
+            })
         });
         Logs {
             local: logs.collect(),
@@ -299,13 +433,13 @@ impl<'a> Logs<'a> {
         }
     }
 
-    fn find(&self, at: &StandingOffset) -> Option<(ShardId, &'a LogReport)> {
-        self.local.get(&(&*at.topic, at.partition.0)).copied()
+    fn find<'s>(&'s self, at: &'s StandingOffset) -> Option<&'s LocalLog> {
+        self.local.get(&(&*at.topic, at.partition.0))
     }
 
     fn id(&self, at: &StandingOffset) -> Option<PartitionId> {
-        if let Some((_, log)) = self.find(at) {
-            return Some(partition_id(log));
+        if let Some(log) = self.find(at) {
+            return Some(log.id);
         }
         Some(PartitionId {
             topic: self.view?.image.topic(&at.topic)?.id,
@@ -316,28 +450,19 @@ impl<'a> Logs<'a> {
     /// The readable offsets of each consumed partition on its leader. A follower may be behind by any amount.
     fn leader_offsets(&self, lags: &Lags) -> SortedMap<PartitionId, Range<Offset>> {
         let mut offsets = SortedMap::new();
-        let mut remote = Vec::new();
+        let mut remote = SortedSet::new();
         for (_, lag) in lags.partitions() {
             match self.find(&lag.at) {
-                Some((_, log)) if log.is_led => {
-                    offsets.insert(partition_id(log), readable(log));
+                Some(log) if log.is_led => {
+                    offsets.insert(log.id, log.readable.clone());
                 }
                 _ => remote.extend(self.id(&lag.at)),
             }
         }
         if let Some(view) = self.view {
-            remote.cold_sort();
-            remote.dedup();
+            let remote: Vec<PartitionId> = remote.into_iter().collect();
             offsets.extend(view.cluster.offsets(&view.image, &remote));
         }
         offsets
     }
-}
-
-fn readable(log: &LogReport) -> Range<Offset> {
-    log.log_start..log.high_watermark
-}
-
-fn partition_id(log: &LogReport) -> PartitionId {
-    PartitionId::new(log.topic_id, log.partition)
 }

@@ -28,7 +28,7 @@ mod retention;
 pub mod stats;
 mod window;
 
-pub(crate) use cluster::Cluster;
+pub(crate) use cluster::{Cluster, LocalLog};
 pub use node::{Node, Page, Protection};
 pub use retention::LogDirRoom;
 
@@ -112,7 +112,8 @@ struct Memory {
 }
 
 impl Console {
-    fn answer(&self, path: &str) -> Option<Page> {
+    fn answer(&self, target: &str) -> Option<Page> {
+        let (path, query) = target.split_once('?').unwrap_or((target, ""));
         match path {
             "/metrics" => Some(Page {
                 kind: "text/plain; version=0.0.4; charset=utf-8",
@@ -126,13 +127,17 @@ impl Console {
                 })
             }
             "/groups" => {
-                let (said, _) = self.look();
+                let mut pairs = form_urlencoded::parse(query.as_bytes());
+                let group = pairs.find(|(name, _)| name == "group");
+                let lags = match (group, self.cluster_view()) {
+                    (Some((_, group)), Some(view)) => {
+                        groups::gather_one(&self.watched, &view, &group)
+                    }
+                    (_, view) => self.lags(&self.look().0, view.as_ref()),
+                };
                 Some(Page {
                     kind: "application/json",
-                    body: self
-                        .lags(&said, self.cluster_view().as_ref())
-                        .document(&self.watched)
-                        .to_string(),
+                    body: lags.document(&self.watched).to_string(),
                 })
             }
             "/retention" => {

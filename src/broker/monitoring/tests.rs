@@ -703,33 +703,91 @@ fn the_time_of_a_place_is_looked_up_once() {
     assert!(!text.contains(&format!("{seconds}\"1\"")), "{text}");
 }
 
-#[test]
-fn more_groups_than_are_shown_are_cut_off_and_that_is_said() {
-    let standings = |shard: ShardId, from: Option<Bookmark>| {
+/// A broker with the groups that `group` makes for each number below `count`, whose logs end at 1,000,000.
+fn watched_many(count: i32, group: impl Fn(i32) -> Standing + Send + Sync + 'static) -> Watched {
+    let standings = move |shard: ShardId, from: Option<Bookmark>| {
         let first = from.map_or(0, |from| from.coordinator.0);
-        let groups = (0..1000).map(|at| Standing {
-            group: format!("g-{}-{first}-{at}", shard.0).into(),
-            ..standing(0, 5)
-        });
-        let next = Bookmark {
-            coordinator: PartitionIndex(first + 1),
+        let end = if shard.0 == 0 { count } else { 0 };
+        let next = (first + 1000 < end).then_some(Bookmark {
+            coordinator: PartitionIndex(first + 1000),
             told: None,
-        };
-        Some(page_of(groups.collect(), Some(next)))
+        });
+        let groups = (first..end.min(first + 1000)).map(&group);
+        Some(page_of(groups.collect(), next))
     };
-    let text = page(
-        &console(Watched {
-            standings: Arc::new(standings),
-            ..watched()
-        }),
-        "/metrics",
-    );
-    let shown = |name: &str| text.lines().filter(|line| line.starts_with(name)).count();
-    assert!(has_line(&text, "millstream_consumergroups_cut 1"));
-    let offsets = shown("kafka_consumergroup_current_offset{");
-    let groups = shown("kafka_consumergroup_members{");
-    assert!(offsets + groups <= limits::GROUP_OFFSETS_SHOWN_MAX);
-    assert!(offsets + groups >= limits::GROUP_OFFSETS_SHOWN_MAX - 1);
+    let long = |shard| {
+        let mut report = report(shard);
+        report.logs[0].high_watermark = Offset(1_000_000);
+        Some(report)
+    };
+    Watched {
+        standings: Arc::new(standings),
+        ask: Arc::new(move || vec![long(0), long(1)]),
+        ..watched()
+    }
+}
+
+#[test]
+fn series_are_chosen_by_lag_and_every_group_has_its_sum() {
+    const LIMIT: usize = limits::GROUP_OFFSETS_SHOWN_MAX;
+    let watched = watched_many(LIMIT as i32 + 10, |at| Standing {
+        group: format!("g-{at:05}").into(),
+        ..standing(0, 1_000_000 - i64::from(at >= LIMIT as i32))
+    });
+    let text = page(&console(watched), "/metrics");
+    let lines = |name: &'static str| text.lines().filter(move |line| line.starts_with(name));
+    let behind = |name| lines(name).filter(|line| line.ends_with(" 1")).count();
+    for (name, count) in [
+        ("kafka_consumergroup_lag{", LIMIT),
+        ("kafka_consumergroup_lag_sum{", LIMIT),
+        ("millstream_consumergroup_lag_records{", LIMIT + 10),
+    ] {
+        assert_eq!((lines(name).count(), behind(name)), (count, 10), "{name}");
+    }
+    assert_eq!(lines("kafka_consumergroup_members{").count(), LIMIT);
+    for line in [
+        "millstream_consumergroups_cut 1",
+        "millstream_consumergroups_unread 0",
+        "kafka_server_group_coordinator_metrics_offset_count 20010",
+    ] {
+        assert!(has_line(&text, line), "{line}");
+    }
+}
+
+#[test]
+fn stopped_consumer_with_a_small_lag_is_shown_among_more_busy_ones_than_fit() {
+    const BUSY: i32 = limits::GROUP_OFFSETS_SHOWN_MAX as i32 + 10;
+    static SCRAPES: AtomicU64 = AtomicU64::new(0);
+    let mut watched = watched_many(BUSY + 1, |at| {
+        let moved = 100_000 * SCRAPES.load(Ordering::Relaxed) as i64;
+        let offset = if at == BUSY {
+            999_999
+        } else {
+            2 + moved + i64::from(at)
+        };
+        Standing {
+            group: format!("g-{at:05}").into(),
+            ..standing(0, offset)
+        }
+    });
+    watched.times = Arc::new(|_, places| {
+        let time = |offset: Offset| {
+            Timestamp(if offset.0 == 999_999 {
+                10_000
+            } else {
+                1_010_000
+            })
+        };
+        Some(places.iter().map(|place| Some(time(place.1))).collect())
+    });
+    let console = console(watched);
+    console.scrape();
+    SCRAPES.fetch_add(1, Ordering::Relaxed);
+    let lags = console.scrape().lags;
+    let stopped = lags
+        .partitions()
+        .filter(|(_, it)| it.behind_ms == Some(1_000_000));
+    assert_eq!(stopped.map(|(id, _)| id).collect::<Vec<_>>(), ["g-20010"]);
 }
 
 #[test]

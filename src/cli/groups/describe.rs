@@ -82,7 +82,7 @@ type Found = (Group, SortedMap<Part, Position>);
 
 fn show(connect: &Connect, chosen: &Chosen, view: View, verbose: bool) -> Result<(), Failure> {
     let mut client = Client::new(connect);
-    let mut watched = Watched::default();
+    let mut watched = Watched::new(chosen.all_groups);
     let mut found: Vec<Found> = Vec::new();
     let mut queues = Vec::new();
     let mut failures = Vec::new();

@@ -24,27 +24,45 @@ pub(super) struct Told {
 /// By group.
 type Page = SortedMap<String, SortedMap<Part, Told>>;
 
-/// The pages of the brokers, each asked for once.
-#[derive(Default)]
+/// The pages of the brokers.
 pub(super) struct Watched {
-    pages: SortedMap<NodeId, Page>,
+    /// Each broker's page of all groups, which is asked for once. Without them, it is asked for one group at a time.
+    pages: Option<SortedMap<NodeId, Page>>,
 }
 
 impl Watched {
+    pub(super) fn new(wants_all_groups: bool) -> Watched {
+        Watched {
+            pages: wants_all_groups.then(SortedMap::new),
+        }
+    }
+
     /// What its coordinator tells of a group.
     pub(super) fn of(&mut self, client: &mut Client, group: &Group) -> SortedMap<Part, Told> {
         let node = group.coordinator;
-        let page = self
-            .pages
-            .entry(node)
-            .or_insert_with(|| page(client, node).unwrap_or_default());
-        page.remove(&group.id).unwrap_or_default()
+        let told = match &mut self.pages {
+            Some(pages) => {
+                let all = || page(client, node, "/groups").unwrap_or_default();
+                pages.entry(node).or_insert_with(all).remove(&group.id)
+            }
+            None => {
+                // An older broker ignores the query.
+                let id: String = form_urlencoded::byte_serialize(group.id.as_bytes()).collect();
+                let page = page(client, node, &format!("/groups?group={id}"));
+                if page.is_none() {
+                    // A listener that does not answer is not waited for again.
+                    self.pages = Some(SortedMap::from([(node, Page::new())]));
+                }
+                page.and_then(|mut page| page.remove(&group.id))
+            }
+        };
+        told.unwrap_or_default()
     }
 }
 
-fn page(client: &mut Client, node: NodeId) -> Option<Page> {
+fn page(client: &mut Client, node: NodeId, path: &str) -> Option<Page> {
     let watched = stats::find(client, Some(node)).ok()?;
-    let document = watched.page("/groups", PATIENCE).ok()?;
+    let document = watched.page(path, PATIENCE).ok()?;
     read(&document)
 }
 

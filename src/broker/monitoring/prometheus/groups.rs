@@ -6,8 +6,7 @@
 use super::exposition::Text;
 use super::{Scrape, Table, seconds};
 use crate::metrics::table::metric_table;
-use crate::monitoring::groups::{Lags, PartitionLag};
-use crate::sorted::SortedMap;
+use crate::monitoring::groups::{Lags, PartitionLag, TopicLag};
 use crate::types::PartitionIndex;
 
 pub(super) const METRICS: Table = metric_table! { scrape: Scrape => Text;
@@ -30,22 +29,28 @@ pub(super) const METRICS: Table = metric_table! { scrape: Scrape => Text;
     /// Lag and committed offsets, summed over a topic
     ConsumerGroups {
         Gauge kafka_consumergroup_lag_sum {consumergroup, topic}
-            "Records behind them." => per_topic(&scrape.lags, lag);
+            "Records behind them." => per_topic(&scrape.lags, |it| Some(it.records? as f64));
         Gauge kafka_consumergroup_current_offset_sum {consumergroup, topic}
-            "The offsets that a group has committed for a topic, added up." => per_topic(&scrape.lags, offset);
+            "The offsets that a group has committed for a topic, added up." => per_topic(&scrape.lags, |it| Some(it.offsets as f64));
+    }
+    /// A group's lag in records, summed over all of its topics. Every group with offsets has it
+    ConsumerGroups {
+        Gauge millstream_consumergroup_lag_records {consumergroup}
+            "Records that a group has not consumed, in all topics."
+            => scrape.lags.groups.iter().map(|(id, group)| (id, group.records.map(|it| it as f64)));
     }
     /// Offsets whose leader did not answer within two seconds. The sums are absent meanwhile
     ConsumerGroups {
         Gauge millstream_consumergroup_lag_unknown
             "Committed offsets whose lag is unknown, because no leader reported the log's end."
-            => scrape.lags.partitions().filter(|(_, it)| it.offset().is_some() && it.end.is_none()).count();
+            => scrape.lags.unknown;
     }
     ConsumerGroups {
         Gauge kafka_consumergroup_members {consumergroup}
-            "Members of a group." => scrape.lags.groups.iter().map(|(id, group)| (id, group.members));
+            "Members of a group." => scrape.lags.shown_groups().map(|(id, group)| (id, group.members));
         Gauge millstream_consumergroup_state {consumergroup, state, r#type}
             "The state that a group is in, and its type."
-            => scrape.lags.groups.iter().map(|(id, group)| (id, group.state, group.kind, 1));
+            => scrape.lags.shown_groups().map(|(id, group)| (id, group.state, group.kind, 1));
         Gauge millstream_consumergroup_owner {consumergroup, topic, partition, consumer_id, client_id, host}
             "The member that consumes a partition."
             => scrape.lags.partitions().filter_map(|(id, PartitionLag { at, .. })| {
@@ -53,17 +58,22 @@ pub(super) const METRICS: Table = metric_table! { scrape: Scrape => Text;
                 Some((id, &at.topic, at.partition, &owner.member, &owner.client_id, &owner.client_host, 1))
             });
     }
-    /// 1 if the scrape omits groups because of its limit
+    /// 1 if the scrape omits the series with the least lag because of its limit
     ConsumerGroups {
         Gauge millstream_consumergroups_cut
-            "Whether groups are left out here, for there are more than are shown." => scrape.lags.is_cut;
+            "Whether the series with the least lag are left out, because there are too many." => scrape.lags.is_cut;
+    }
+    /// 1 if the broker has more offsets than a scrape reads, so that the lag of some groups is unknown
+    ConsumerGroups {
+        Gauge millstream_consumergroups_unread
+            "Whether some groups were not read at all, because there are too many offsets." => scrape.lags.has_unread;
     }
     /// The numbers of groups and of committed offsets
     ConsumerGroups {
         Gauge kafka_server_group_coordinator_metrics_group_count {protocol}
             "Groups, by their protocol." => by_protocol(complete(scrape)?);
         Gauge kafka_server_group_coordinator_metrics_offset_count
-            "Offsets that groups have committed." => complete(scrape)?.partitions().count();
+            "Offsets that groups have committed." => complete(scrape)?.offsets;
     }
     /// The groups of one protocol, in each state that lasts longer than a moment
     ConsumerGroups {
@@ -112,18 +122,14 @@ fn per_partition(
     partitions.map(move |(group, it)| (group, &*it.at.topic, it.at.partition, value(it)))
 }
 
-/// A sum with an unknown term is omitted: it would look like a group that catches up.
-fn per_topic(lags: &Lags, value: Reader) -> impl Iterator<Item = (&str, &str, Option<f64>)> {
-    let mut sums: SortedMap<(&str, &str), Option<f64>> = SortedMap::new();
-    for (group, lag) in lags.partitions() {
-        let sum = sums.entry((group, &lag.at.topic)).or_insert(Some(0.0));
-        if lag.offset().is_some() {
-            *sum = sum.zip(value(lag)).map(|(sum, term)| sum + term);
-        }
-    }
-    sums.into_iter()
-        .filter(|((group, _), _)| !lags.partial_groups.contains(*group))
-        .map(|((group, topic), sum)| (group, topic, sum))
+fn per_topic(
+    lags: &Lags,
+    value: fn(&TopicLag) -> Option<f64>,
+) -> impl Iterator<Item = (&str, &str, Option<f64>)> {
+    lags.groups.iter().flat_map(move |(id, group)| {
+        let topics = group.topics.iter();
+        topics.map(move |it| (&**id, &*it.topic, value(it)))
+    })
 }
 
 /// Groups are counted only if none is missing.

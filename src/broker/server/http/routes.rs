@@ -39,7 +39,8 @@ async fn ready(State(server): State<Arc<Server>>) -> Response {
 /// Responds with the node's page at the request's path.
 pub async fn page(State(server): State<Arc<Server>>, request: Request) -> Response {
     let (head, _) = request.into_parts();
-    let path = head.uri.path().to_owned();
+    let path = head.uri.path_and_query().map_or("", |it| it.as_str());
+    let path = path.to_owned();
     let peer = head.extensions.get::<Peer>();
     let peer = peer.map_or(Ipv4Addr::UNSPECIFIED.into(), |peer| peer.0);
     if !check_metrics_password(&server, peer, &head.headers).await {

@@ -4,15 +4,16 @@
 //! Each leader is queried on a thread of its own: a silent one delays neither a shard nor the other leaders' results.
 
 use crate::config::{Address, ListenerSpec};
+use crate::limits::GROUP_STANDINGS_PER_PAGE;
 use crate::log::{Source, time_at};
 use crate::metadata::Image;
 use crate::metrics::TransactionReport;
-use crate::monitoring::Cluster;
+use crate::monitoring::{Cluster, LocalLog};
 use crate::server::outbound::{Outbound, Reply, time_left};
 use crate::shard::address_of;
 use crate::sorted::SortedMap;
 use crate::sys::monotonic_us;
-use crate::types::{Few, NodeId, Offset, PartitionId, Timestamp};
+use crate::types::{Few, NodeId, Offset, PartitionId, ShardId, Timestamp};
 use crate::wire::{
     Body, FetchPartition, FetchRequest, FetchResponse, FetchTopic, ListOffsetsPartition,
     ListOffsetsRequest, ListOffsetsResponse, ListOffsetsTopic, Records,
@@ -41,6 +42,7 @@ pub(super) struct Leaders {
     pub(super) listener: Option<Arc<ListenerSpec>>,
     pub(super) image: Box<dyn Fn() -> Option<Arc<Image>> + Send + Sync>,
     pub(super) transactions: Box<dyn Fn() -> Option<TransactionReport> + Send + Sync>,
+    pub(super) shards: super::Shards,
 }
 
 impl Cluster for Leaders {
@@ -50,6 +52,40 @@ impl Cluster for Leaders {
 
     fn transactions(&self) -> Option<TransactionReport> {
         (self.transactions)()
+    }
+
+    fn local_logs(&self, partitions: &[PartitionId]) -> Vec<LocalLog> {
+        let mut logs = Vec::new();
+        for portion in partitions.chunks(GROUP_STANDINGS_PER_PAGE) {
+            let portion = portion.to_vec();
+            let by_owner = self.shards.query(ShardId(0), move |worker, _| {
+                let mut by_owner: SortedMap<ShardId, Vec<PartitionId>> = SortedMap::new();
+                for id in portion {
+                    by_owner.entry(worker.owner(id)).or_default().push(id);
+                }
+                by_owner
+            });
+            for (shard, ids) in by_owner.unwrap_or_default() {
+                let found = self.shards.query(shard, move |worker, _| {
+                    let logs = ids.into_iter().filter_map(|id| {
+                        let (readable, is_led) = worker.engine().readable_offsets(id)?;
+                        Some(LocalLog {
+                            id,
+                            shard,
+                            readable,
+                            is_led,
+                        })
+                    });
+                    logs.collect::<Vec<_>>()
+                });
+                // A shard that says nothing is not waited for again.
+                let Some(found) = found else {
+                    return logs;
+                };
+                logs.extend(found);
+            }
+        }
+        logs
     }
 
     fn offsets(

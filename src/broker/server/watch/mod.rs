@@ -118,6 +118,7 @@ pub(super) fn node(
                 Some(report)
             })
         },
+        shards: Shards::new(senders.clone(), wakers.clone(), has_started.clone()),
         image: Box::new(move || ask_one(&senders, &wakers, ShardId(0), Event::image)),
     };
     Node::new(watched).serving(config, Box::new(leaders), reports, listeners, has_started)

@@ -11,6 +11,7 @@ use crate::shard::data::Partitions;
 use crate::sorted::SortedSet;
 use crate::types::{LeaderEpoch, Now, Offset, PartitionId, ReturnTo};
 use crate::wire::{ErrorCode, RecoveryStateLog};
+use std::ops::Range;
 
 fn log_ends(partitions: &Partitions) -> Vec<RecoveryStateLog<'static>> {
     partitions
@@ -97,6 +98,14 @@ impl Shard {
             }
         };
         out.answer(from, Answer::Inspected(answer));
+    }
+
+    /// An online replica's offsets from the log start to the high watermark, and whether it leads.
+    pub(crate) fn readable_offsets(&mut self, id: PartitionId) -> Option<(Range<Offset>, bool)> {
+        let (_, partition) = self.partitions.find(id)?;
+        let log = partition.store.log();
+        let readable = log.log_start()..log.high_watermark();
+        (!partition.store.is_offline()).then(|| (readable, partition.leadership.leads()))
     }
 
     fn sizes(&self) -> Vec<LogSize> {
