@@ -3,7 +3,10 @@
 use crate::broker::{Broker, Directory};
 use crate::members::until;
 use crate::transactor::{Transactor, is_final};
-use millstream::wire::{ErrorCode, ListTransactionsRequest, ListTransactionsResponse};
+use millstream::wire::{
+    ErrorCode, InitProducerIdRequest, InitProducerIdResponse, ListTransactionsRequest,
+    ListTransactionsResponse,
+};
 
 #[test]
 fn filters_select_among_the_ids_of_all_shards() {
@@ -80,4 +83,29 @@ fn filters_select_among_the_ids_of_all_shards() {
         list(&pattern("(")).error_code,
         ErrorCode::INVALID_REGULAR_EXPRESSION
     );
+}
+
+#[test]
+fn ids_of_several_pages_are_listed_once_and_in_order() {
+    const IDS: usize = 3000;
+    let directory = Directory::new();
+    let settings = ["num.shards=2", "offsets.topic.num.partitions=1"];
+    let broker = Broker::start(&directory, &settings);
+    let names: Vec<String> = (0..IDS).map(|at| format!("id-{at:04}")).collect();
+    Transactor::new(&broker, &names[0]);
+    let mut client = broker.client();
+    for name in &names {
+        let request = InitProducerIdRequest {
+            transactional_id: Some(name.clone().into()),
+            transaction_timeout_ms: 60_000,
+            ..Default::default()
+        };
+        until(
+            || client.call(2, &request),
+            |response: &InitProducerIdResponse| response.error_code.is_none(),
+        );
+    }
+    let response: ListTransactionsResponse = client.call(2, &ListTransactionsRequest::default());
+    let listed = response.transaction_states.iter();
+    assert!(listed.map(|it| &*it.transactional_id).eq(&names));
 }

@@ -1,22 +1,21 @@
-//! ListGroups: asked of every shard, answered by group id.
+//! ListGroups: the groups of every coordinator that the caller may describe, sorted by id.
 
+use super::coordinator_pages::{Awaited, Pages};
+use super::listing;
 use super::pending::Pending;
 use super::request::{Context, Head, Progress};
 use crate::group::{self, ListFilter};
 use crate::io::Pieces;
-use crate::mail::{Ask, InspectAsk, Inspected};
+use crate::mail::{Page, PageFilter};
+use crate::metadata::OFFSETS_TOPIC_NAME;
 use crate::security::{Operation, ResourceType};
-use crate::types::ShardId;
 use crate::wire::{DecodeError, ErrorCode, ListGroupsRequest, ListGroupsResponse, ListedGroup};
-use millstream_formats::internal::ColdSort;
+use std::sync::Arc;
 
-/// A request that waits for every shard.
+/// A request that waits for the coordinators.
 pub struct ListGroups {
     head: Head,
-    groups: Vec<group::ListedGroup>,
-    /// Of the first shard that cannot tell.
-    error: ErrorCode,
-    missing: u16,
+    pages: Box<Pages<group::ListedGroup>>,
 }
 
 pub(super) fn begin(
@@ -26,53 +25,69 @@ pub(super) fn begin(
 ) -> Result<Progress, DecodeError> {
     let request: ListGroupsRequest<'_> = head.decode(&frame)?;
     let filter = ListFilter::of(&request.states_filter, &request.types_filter);
-    for shard in 0..context.shards {
-        let ask = Ask::Inspect(InspectAsk::Groups(filter.clone()));
-        context.asks.asks.push((ShardId(shard), ask));
+    let filter = PageFilter::Groups(Arc::new(filter));
+    let pages = Box::new(Pages::new(context, OFFSETS_TOPIC_NAME, filter));
+    Ok(ListGroups { head: *head, pages }.ask(context))
+}
+
+fn refusal(error_code: ErrorCode) -> ListGroupsResponse<'static> {
+    ListGroupsResponse {
+        error_code,
+        ..Default::default()
     }
-    Ok(Progress::Wait(Pending::ListGroups(ListGroups {
-        head: *head,
-        groups: Vec::new(),
-        error: ErrorCode::NONE,
-        missing: context.shards,
-    })))
 }
 
 impl ListGroups {
-    /// Takes the answer of one shard.
-    pub(super) fn answered(mut self, context: &Context<'_>, answer: Inspected) -> Progress {
-        let Inspected::Groups(groups) = answer else {
-            unreachable!("groups were asked for")
-        };
-        match groups {
-            Ok(groups) => self.groups.extend(groups),
-            Err(error) if self.error == ErrorCode::NONE => self.error = error,
-            Err(_) => {}
-        }
-        self.missing -= 1;
-        if self.missing > 0 {
-            return Progress::Wait(Pending::ListGroups(self));
-        }
-        if self.error != ErrorCode::NONE {
-            // A part of the groups would be taken for all of them.
-            self.groups.clear();
-        }
-        if !context.may_list_all_groups() {
-            self.groups.retain(|listed| {
-                context.may(Operation::Describe, ResourceType::Group, &listed.group)
-            });
-        }
-        self.groups.cold_sort_by(|a, b| a.group.cmp(&b.group));
-        let groups = self.groups.iter().map(|listed| ListedGroup {
-            group_id: listed.group.as_ref().into(),
-            protocol_type: listed.protocol_type.as_ref().into(),
-            group_state: listed.state.into(),
-            group_type: listed.kind.into(),
-        });
-        self.head.reply(&ListGroupsResponse {
-            error_code: self.error,
-            groups: groups.collect(),
-            ..Default::default()
+    fn ask(mut self, context: &mut Context<'_>) -> Progress {
+        self.pages.ask(context);
+        self.proceed(context)
+    }
+
+    pub(super) fn answered(
+        mut self,
+        context: &mut Context<'_>,
+        page: Page<group::ListedGroup>,
+    ) -> Progress {
+        self.pages.add(page);
+        self.proceed(context)
+    }
+
+    fn proceed(self, context: &mut Context<'_>) -> Progress {
+        Progress::Wait(match self.pages.awaited() {
+            Awaited::Page => Pending::ListGroups(self),
+            Awaited::Turn => Pending::next_turn(context.now, |context| self.ask(context)),
+            Awaited::Nothing => return self.respond(context),
         })
+    }
+
+    fn respond(self, context: &mut Context<'_>) -> Progress {
+        let head = self.head;
+        let mut groups = match self.pages.merge(|listed| &listed.group) {
+            Ok(groups) => groups,
+            Err(error) => return head.reply(&refusal(error)),
+        };
+        let may_list_all = context.may_list_all_groups();
+        listing::respond(
+            context,
+            &head,
+            ListGroupsResponse::default(),
+            groups.items(),
+            move |context, listing, _, _| {
+                let listed = groups.pop();
+                let id = &*listed.group;
+                if !may_list_all && !context.may(Operation::Describe, ResourceType::Group, id) {
+                    return;
+                }
+                match listing.check_room() {
+                    Ok(()) => listing.push(&ListedGroup {
+                        group_id: id.into(),
+                        protocol_type: listed.protocol_type.as_ref().into(),
+                        group_state: listed.state.into(),
+                        group_type: listed.kind.into(),
+                    }),
+                    Err(limit) => listing.fail(head.refuse(&refusal(limit.code), limit.message)),
+                }
+            },
+        )
     }
 }

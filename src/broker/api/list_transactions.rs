@@ -1,29 +1,29 @@
-//! ListTransactions: asks every shard, and lists the ids that the caller may describe, sorted.
+//! ListTransactions: asks every coordinator, and lists the ids that the caller may describe, sorted.
 
+use super::coordinator_pages::{Awaited, Pages};
 use super::id_pattern::IdPattern;
+use super::listing;
+use super::pending::Pending;
 use super::request::{Context, Head, Progress};
-use super::{listing, txn_calls};
 use crate::io::Pieces;
-use crate::mail::Ask;
+use crate::mail::{Answer, PageFilter};
 use crate::security::{Operation, ResourceType};
-use crate::txn::{ListFilter, Listed, Reply, State};
-use crate::types::{ProducerId, ShardId, Timestamp};
+use crate::txn::{ListFilter, Listed, State, TOPIC_NAME};
+use crate::types::{ProducerId, Timestamp};
 use crate::wire::{
     DecodeError, ErrorCode, ListTransactionsRequest, ListTransactionsResponse, ListedTransaction,
 };
-use millstream_formats::internal::ColdSort;
 use std::sync::Arc;
 
 /// Valid filters that match nothing: Kafka's coordinator passes through these states without storing them.
 const TRANSIENT_STATES: [&str; 2] = ["Dead", "PrepareEpochFence"];
 
-/// A request that waits for every shard.
+/// A request that waits for the coordinators.
 struct Gathering {
     head: Head,
     unknown_states: Vec<String>,
     pattern: Option<IdPattern>,
-    listed: Result<Vec<Listed>, ErrorCode>,
-    missing: u16,
+    pages: Pages<Listed>,
 }
 
 pub(super) fn begin(
@@ -49,12 +49,6 @@ pub(super) fn begin(
         (request.duration_filter >= 0)
             .then(|| Timestamp(context.now.wall.0.saturating_sub(request.duration_filter))),
     ));
-    for shard in 0..context.shards {
-        context
-            .asks
-            .asks
-            .push((ShardId(shard), Ask::ListTransactions(filter.clone())));
-    }
     let is_known = |name: &str| {
         TRANSIENT_STATES.contains(&name) || State::ALL.iter().any(|state| state.name() == name)
     };
@@ -66,10 +60,9 @@ pub(super) fn begin(
             .map(|name| name.to_string())
             .collect(),
         pattern,
-        listed: Ok(Vec::new()),
-        missing: context.shards,
+        pages: Pages::new(context, TOPIC_NAME, PageFilter::Transactions(filter)),
     };
-    Ok(gathering.wait())
+    Ok(gathering.ask(context))
 }
 
 fn refuse(head: &Head, error_code: ErrorCode) -> Progress {
@@ -80,32 +73,31 @@ fn refuse(head: &Head, error_code: ErrorCode) -> Progress {
 }
 
 impl Gathering {
-    fn wait(mut self) -> Progress {
-        txn_calls::wait(move |context, reply| {
-            let Reply::Listed(part) = reply else {
-                unreachable!("{reply:?} is not a listing")
-            };
-            match (&mut self.listed, part) {
-                (Ok(listed), Ok(part)) => listed.extend(part),
-                (_, Err(error)) => self.listed = Err(error),
-                (Err(_), Ok(_)) => {}
-            }
-            self.missing -= 1;
-            if self.missing > 0 {
-                self.wait()
-            } else {
-                self.respond(context)
-            }
+    fn ask(mut self, context: &mut Context<'_>) -> Progress {
+        self.pages.ask(context);
+        self.proceed(context)
+    }
+
+    fn proceed(mut self, context: &mut Context<'_>) -> Progress {
+        Progress::Wait(match self.pages.awaited() {
+            Awaited::Page => Pending::boxed(move |context, answer| {
+                let Answer::TransactionPage(page) = answer else {
+                    unreachable!("{answer:?} is not a listing")
+                };
+                self.pages.add(*page);
+                self.proceed(context)
+            }),
+            Awaited::Turn => Pending::next_turn(context.now, |context| self.ask(context)),
+            Awaited::Nothing => return self.respond(context),
         })
     }
 
     fn respond(self, context: &mut Context<'_>) -> Progress {
         let (head, mut pattern) = (self.head, self.pattern);
-        let mut listed = match self.listed {
+        let mut listed = match self.pages.merge(|entry| &entry.transactional_id) {
             Ok(listed) => listed,
             Err(error) => return refuse(&head, error),
         };
-        listed.cold_sort_by(|a, b| a.transactional_id.cmp(&b.transactional_id));
         let empty = ListTransactionsResponse {
             unknown_state_filters: self.unknown_states.into_iter().map(Into::into).collect(),
             ..Default::default()
@@ -114,8 +106,9 @@ impl Gathering {
             context,
             &head,
             empty,
-            listed,
-            move |context, listing, entry, _| {
+            listed.items(),
+            move |context, listing, _, _| {
+                let entry = listed.pop();
                 let id = &*entry.transactional_id;
                 if !context.may(Operation::Describe, ResourceType::TransactionalId, id) {
                     return;

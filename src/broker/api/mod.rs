@@ -23,6 +23,7 @@ mod call_mirrors;
 mod call_schema_registry;
 mod consumer_group_describe;
 mod consumer_group_heartbeat;
+mod coordinator_pages;
 mod create_acls;
 mod create_delegation_token;
 pub(crate) mod create_partitions;

@@ -65,7 +65,7 @@ pub enum Pending {
     FindCoordinator(find_coordinator::FindCoordinator),
     /// For the coordinators of groups.
     Groups(Box<group_calls::GroupCalls>),
-    /// For the groups of all shards.
+    /// For the groups of all coordinators.
     ListGroups(list_groups::ListGroups),
     /// For the delay after a failed login to end.
     FailedLogin(login::FailedLogin),
@@ -204,8 +204,8 @@ impl Pending {
             (Pending::Groups(it), Event::Answer(Answer::Group(reply))) => {
                 it.answered(context, *reply)
             }
-            (Pending::ListGroups(it), Event::Answer(Answer::Inspected(answer))) => {
-                it.answered(context, answer)
+            (Pending::ListGroups(it), Event::Answer(Answer::GroupPage(page))) => {
+                it.answered(context, *page)
             }
             (Pending::FailedLogin(login), Event::Timeout) => login.finish(),
             (Pending::Boxed(Continuation(Resume::OnAnswer(resume))), Event::Answer(answer)) => {

@@ -12,6 +12,7 @@ mod feed;
 mod inspect;
 mod inspection;
 mod leader_calls;
+mod listings;
 mod metadata_log;
 mod mirrors;
 mod news;
@@ -31,6 +32,7 @@ pub(crate) use feed::{FetchParams, LogOffsets, PartitionChange, SessionFeed, Tai
 pub use inspect::*;
 pub(crate) use inspection::{CODEC_BITS, ConnectionChecks, FaultyClients};
 pub(crate) use leader_calls::*;
+pub(crate) use listings::{Page, PageAsk, PageFilter};
 pub use metadata_log::*;
 pub(crate) use mirrors::{MirrorRequest, RecordRead};
 pub use news::*;
@@ -208,6 +210,11 @@ pub(crate) enum Ask {
         partition: PartitionId,
         call: Box<txn::Call>,
     },
+    /// Have a coordinator list some of its ids. Answered by [`Answer::GroupPage`] or [`Answer::TransactionPage`].
+    ListPage {
+        partition: PartitionId,
+        page: Box<PageAsk>,
+    },
     /// Ask a share coordinator. Each call has an index.
     ShareState {
         partition: PartitionId,
@@ -301,6 +308,10 @@ pub(crate) enum Answer {
     ShareStateChange(Box<ShareStateChange>),
     /// The transaction coordinator's reply.
     Transaction(Box<txn::Reply>),
+    /// Some groups of one coordinator.
+    GroupPage(Box<Page<crate::group::ListedGroup>>),
+    /// Some transactional ids of one coordinator.
+    TransactionPage(Box<Page<txn::Listed>>),
     /// By the calls' index.
     ShareState(Vec<(u32, share_state::Outcome)>),
     /// In the order of the calls.

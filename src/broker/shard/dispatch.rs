@@ -8,7 +8,7 @@ use crate::mail::{
     Answer, Ask, CheckpointMail, LeaderOutcome, Mail, Outbox, ProduceAsk, QuarantineEvent,
 };
 use crate::metrics::Milestones;
-use crate::shard::coordinators::list_transactions;
+use crate::shard::coordinators::{list_page, list_transactions};
 use crate::shard::data::{
     JOURNAL_SLOT, Journaled, LeaderRequest, PartitionSlot, RemoteQueues, Requester, Verified,
 };
@@ -105,6 +105,9 @@ impl Shard {
             }
             Ask::ListTransactions(filter) => {
                 out.answer(from, list_transactions(&self.partitions, &filter))
+            }
+            Ask::ListPage { partition, page } => {
+                out.answer(from, list_page(&mut self.partitions, partition, &page))
             }
             Ask::Group { partition, call } => {
                 self.coordinators.group_call(

@@ -7,6 +7,11 @@ use super::kind::{Group, Kind};
 use super::records;
 use crate::types::ReturnTo;
 use crate::wire::{ErrorCode, Str};
+use std::ops::Bound;
+use std::sync::Arc;
+
+/// A group's state follows from its members, of which this many take as long as listing another group.
+const MEMBERS_PER_STEP: usize = 32;
 
 /// Kafka's name of the state of a group that does not exist.
 const DEAD: &str = "Dead";
@@ -44,6 +49,38 @@ impl ListFilter {
     }
 }
 
+#[doc(hidden)]
+impl Coordinator {
+    /// ListGroups for about `limit` groups after an id, of which the filter may drop some. Also returns the last id
+    /// that it has looked at, unless no group is left.
+    pub fn list_page(
+        &self,
+        filter: &ListFilter,
+        after: Option<&str>,
+        limit: usize,
+    ) -> (Vec<ListedGroup>, Option<Arc<str>>) {
+        let asked_for = |asked: &[String], name: &str| {
+            debug_assert!(LISTED_NAMES.contains(&name), "{name}");
+            asked.is_empty() || asked.iter().any(|text| is_named(text, name))
+        };
+        let from = after.map_or(Bound::Unbounded, Bound::Excluded);
+        let mut rest = self.by_id.range::<str, _>((from, Bound::Unbounded));
+        let (mut page, mut steps) = (Vec::new(), 0);
+        while let Some((id, number)) = rest.next() {
+            let group = &self.groups[number];
+            let entry = listed(group);
+            if asked_for(&filter.states, entry.state) && asked_for(&filter.types, entry.kind) {
+                page.push(entry);
+            }
+            steps += 1 + group.kind.member_count() / MEMBERS_PER_STEP;
+            if steps >= limit {
+                return (page, rest.next().map(|_| id.clone()));
+            }
+        }
+        (page, None)
+    }
+}
+
 fn is_named(text: &str, name: &str) -> bool {
     text.trim().eq_ignore_ascii_case(name)
 }
@@ -72,24 +109,6 @@ impl Coordinator {
                 }
             }
         }
-    }
-
-    /// ListGroups.
-    pub(in crate::group) fn listed(&self, filter: &ListFilter) -> Vec<ListedGroup> {
-        let asked_for = |asked: &[String], name: &str| {
-            debug_assert!(LISTED_NAMES.contains(&name), "{name}");
-            asked.is_empty() || asked.iter().any(|text| is_named(text, name))
-        };
-        let groups = self
-            .by_id
-            .values()
-            .filter_map(|number| self.groups.get(number));
-        groups
-            .map(listed)
-            .filter(|group| {
-                asked_for(&filter.states, group.state) && asked_for(&filter.types, group.kind)
-            })
-            .collect()
     }
 
     /// DeleteGroups. A group with more offsets than a batch holds is deleted in several turns, and

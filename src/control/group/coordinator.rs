@@ -5,9 +5,11 @@ use super::classic::{Classic, NewMember, Waiting, distinct};
 use super::config::GroupConfig;
 use super::consumer::TopicHashes;
 use super::context::{Draft, GroupContext};
+use super::deleted_topics::DeletedTopics;
 use super::history::History;
 use super::kind::{Group, Kind};
 use super::maintenance::Maintenance;
+use super::offload::{LargeGroups, Offload};
 use super::offsets::Offsets;
 use super::records::{self, Entry};
 use super::share::{self, StateChange};
@@ -85,6 +87,9 @@ pub struct Coordinator {
     pub(in crate::group) timers: Timers,
     pub(in crate::group) numbers: Numbers,
     pub(in crate::group) maintenance: Maintenance,
+    pub(in crate::group) deleted_topics: DeletedTopics,
+    pub(in crate::group) large_groups: LargeGroups,
+    pub(in crate::group) offload: Offload,
     pub(in crate::group) history: History,
     pub(in crate::group) hashes: TopicHashes,
     pub(in crate::group) pending: PendingOffsets,
@@ -128,6 +133,9 @@ impl Coordinator {
             timers: Timers::default(),
             numbers: Numbers::default(),
             maintenance: Maintenance::default(),
+            deleted_topics: DeletedTopics::default(),
+            large_groups: LargeGroups::default(),
+            offload: Offload::default(),
             history: History::default(),
             hashes: TopicHashes::default(),
             pending: PendingOffsets::default(),
@@ -163,6 +171,7 @@ impl Coordinator {
     /// The group is gone, but for its offsets, if it has any.
     pub(in crate::group) fn end_group(&mut self, number: GroupNumber) {
         self.timers.cancel_group(number);
+        self.deleted_topics.share_groups.remove(&number);
         let group = self.group_mut(number);
         if group.offsets.is_empty() {
             let id = group.id.clone();
@@ -184,9 +193,8 @@ impl Coordinator {
                 // Whose group the log does not know only keeps offsets.
                 let number = self.find_or_make(&group);
                 let stamp = self.numbers.next();
-                let group = self.group_mut(number);
-                group.note_offset_record();
-                group.offsets.set(&topic, partition, committed, stamp);
+                self.group_mut(number).note_offset_record();
+                self.set_offset(number, &topic, partition, Some((committed, stamp)));
             }
             Entry::Offset {
                 group,
@@ -195,7 +203,7 @@ impl Coordinator {
                 committed: None,
             } => {
                 if let Some(number) = self.find(&group) {
-                    self.group_mut(number).offsets.remove(&topic, partition);
+                    self.set_offset(number, &topic, partition, None);
                 }
             }
             Entry::Group {
@@ -437,8 +445,13 @@ impl Coordinator {
 
     /// When `handle_timeout` wants to be called, in µs on the monotonic clock.
     pub fn poll_timeout(&self) -> Option<u64> {
-        let timers = self.timers.next_us().into_iter();
-        let next_us = timers.chain(self.maintenance.next_us()).min()?;
+        let due_us = [
+            self.timers.next_us(),
+            self.maintenance.next_us(),
+            self.deleted_topics.next_us(),
+            self.offload.next_us(),
+        ];
+        let next_us = due_us.into_iter().flatten().min()?;
         Some(next_us.max(self.rest_until_us))
     }
 
@@ -466,6 +479,7 @@ impl Coordinator {
                 break;
             }
         }
+        self.resume_assignment(now, &mut draft);
         if !draft.is_well_filled() {
             self.maintain(context, &mut draft);
         }
@@ -481,10 +495,8 @@ impl Coordinator {
     /// this step, in later ones.
     pub fn topics_deleted(&mut self, context: &mut Context<'_>, topics: &[String]) -> Step {
         let mut draft = Draft::new(&self.config);
-        self.hashes.change(None);
-        self.forget_share_topics(context.image, topics, &mut draft);
-        self.doom(topics);
-        self.forget_doomed(context.now, &mut draft);
+        self.note_deleted_topics(topics);
+        self.forget_deleted_topics(context, &mut draft);
         self.finish(draft)
     }
 
@@ -516,6 +528,7 @@ impl Coordinator {
             streams_session_ms: self.streams_session_ms,
             streams_budget: self.streams_budget.clone(),
             share_settings: self.share_settings,
+            large_groups: self.large_groups,
             ..Coordinator::new(self.config.clone())
         };
         replies
@@ -523,7 +536,7 @@ impl Coordinator {
 
     /// The groups, by id.
     pub fn list(&self, filter: &ListFilter) -> Vec<ListedGroup> {
-        self.listed(filter)
+        self.list_page(filter, None, usize::MAX).0
     }
 
     // -- for all verbs

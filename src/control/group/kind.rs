@@ -110,7 +110,12 @@ impl Coordinator {
     ) -> Result<(), Fault> {
         match entry {
             GroupEntry::Consumer(entry) => self.apply::<Consumer>(group, entry, is_loading),
-            GroupEntry::Share(entry) => self.apply::<Share>(group, entry, is_loading),
+            GroupEntry::Share(entry) => {
+                self.apply::<Share>(group, entry, is_loading)?;
+                let number = self.find(group);
+                self.deleted_topics.share_groups.extend(number);
+                Ok(())
+            }
             GroupEntry::Streams(entry) => self.apply::<Streams>(group, entry, is_loading),
         }
     }

@@ -12,11 +12,13 @@ use super::records;
 use super::timers::GroupNumber;
 use super::transactions::PendingOffsets;
 use crate::limits::{EXPIRY_GROUPS_PER_TURN, GROUP_TURN_PAUSE_US};
-use crate::types::{Now, PartitionIndex, ReturnTo, Timestamp};
+use crate::types::{Now, ReturnTo, Timestamp};
 use crate::wire::ErrorCode;
 use std::collections::VecDeque;
 use std::ops::Bound;
-use std::sync::Arc;
+
+/// Looking over this many offsets for expiry counts as looking over another group.
+const OFFSETS_PER_GROUP: usize = 100;
 
 /// What is to be done, and when.
 #[derive(Default, Debug)]
@@ -26,21 +28,10 @@ pub(in crate::group) struct Maintenance {
     next_expiry_us: Option<u64>,
     /// A look under way: the groups up to this one have been looked at.
     expiry_after: Option<GroupNumber>,
-    /// Offsets of deleted topics. One that was committed again since is another one.
-    doomed: VecDeque<Doomed>,
     /// Calls that are not done yet.
     deferred: VecDeque<(ReturnTo, Call)>,
-    /// When to go on with the last two.
+    /// When to go on with them.
     resume_us: u64,
-}
-
-#[derive(Debug)]
-struct Doomed {
-    group: GroupNumber,
-    topic: Arc<str>,
-    partition: PartitionIndex,
-    /// Offsets with a higher stamp were committed after the deletion.
-    stamp: u64,
 }
 
 impl Maintenance {
@@ -51,8 +42,7 @@ impl Maintenance {
 
     /// When there is something to do.
     pub(in crate::group) fn next_us(&self) -> Option<u64> {
-        let waits = !self.doomed.is_empty() || !self.deferred.is_empty();
-        let resume_us = waits.then_some(self.resume_us);
+        let resume_us = (!self.deferred.is_empty()).then_some(self.resume_us);
         resume_us.into_iter().chain(self.next_expiry_us).min()
     }
 
@@ -82,72 +72,19 @@ impl Coordinator {
     pub(in crate::group) fn maintain(&mut self, context: &mut Context<'_>, draft: &mut Draft) {
         let now = context.now;
         let is_due = |due_us: u64| due_us <= now.monotonic_us;
-        if is_due(self.maintenance.resume_us) {
-            if let Some((caller, call)) = self.maintenance.deferred.pop_front() {
-                self.maintenance.resume_us = now.monotonic_us + GROUP_TURN_PAUSE_US;
-                return self.dispatch(context, caller, call, draft);
-            }
-            if !self.maintenance.doomed.is_empty() {
-                return self.forget_doomed(now, draft);
-            }
+        if is_due(self.maintenance.resume_us)
+            && let Some((caller, call)) = self.maintenance.deferred.pop_front()
+        {
+            self.maintenance.resume_us = now.monotonic_us + GROUP_TURN_PAUSE_US;
+            return self.dispatch(context, caller, call, draft);
+        }
+        if self.forget_deleted_topics(context, draft) {
+            return;
         }
         if self.maintenance.next_expiry_us.is_some_and(is_due) {
             self.expire_offsets(now, draft);
         }
     }
-
-    // -- deleted topics
-
-    /// Notes what is committed for these topics.
-    pub(in crate::group) fn doom(&mut self, topics: &[String]) {
-        let stamp = self.numbers.next();
-        for (number, group) in &self.groups {
-            for topic in topics {
-                let pending = self.pending.of_group(&group.id).filter(|(name, index)| {
-                    name == topic && group.offsets.get(topic, *index).is_none()
-                });
-                let partitions = group
-                    .offsets
-                    .partitions(topic)
-                    .chain(pending.map(|(_, index)| index));
-                self.maintenance
-                    .doomed
-                    .extend(partitions.map(|partition| Doomed {
-                        group: *number,
-                        topic: topic.as_str().into(),
-                        partition,
-                        stamp,
-                    }));
-            }
-        }
-    }
-
-    /// Forgets as many of the noted offsets as a batch holds.
-    pub(in crate::group) fn forget_doomed(&mut self, now: Now, draft: &mut Draft) {
-        self.maintenance.resume_us = now.monotonic_us + GROUP_TURN_PAUSE_US;
-        while let Some(doomed) = self.maintenance.doomed.front() {
-            let group = self.groups.get(&doomed.group);
-            let group = group.filter(|group| {
-                let pending = self
-                    .pending
-                    .stamp(&group.id, &doomed.topic, doomed.partition);
-                let latest = pending.max(group.offsets.stamp(&doomed.topic, doomed.partition));
-                latest.is_some_and(|stamp| stamp < doomed.stamp)
-            });
-            if let Some(group) = group {
-                let record = records::no_offset(&group.id, &doomed.topic, doomed.partition);
-                // One that no batch holds stays: it cannot have been written with these settings.
-                if let Some(record) = record.filter(|record| draft.could_hold(record))
-                    && !draft.push(record)
-                {
-                    return;
-                }
-            }
-            self.maintenance.doomed.pop_front();
-        }
-    }
-
-    // -- expiry
 
     /// Looks at some groups for offsets that have expired; groups that then have nothing left are gone.
     fn expire_offsets(&mut self, now: Now, draft: &mut Draft) {
@@ -166,7 +103,7 @@ impl Coordinator {
                 self.maintenance.next_expiry_us = Some(now.monotonic_us + GROUP_TURN_PAUSE_US);
                 return;
             }
-            left -= 1;
+            left = left.saturating_sub(1 + group.offsets.len() / OFFSETS_PER_GROUP);
             self.maintenance.expiry_after = Some(*number);
         }
         self.maintenance.expiry_after = None;

@@ -6,13 +6,13 @@
 //! member epoch      the assignment epoch that a member has reached
 //! ```
 
-use super::pace::Times;
+use super::pace::{Times, Wait};
 use super::request::Refusal;
 use super::timers::{MemberNumber, Numbers};
 use crate::sorted::SortedMap;
 use crate::types::Timestamp;
 use crate::wire::ErrorCode;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 /// The epoch by which a member joins.
 pub(in crate::group) const JOINS: i32 = 0;
@@ -22,6 +22,9 @@ pub(in crate::group) const LEAVES: i32 = -1;
 pub(in crate::group) const LEAVES_FOR_A_WHILE: i32 = -2;
 /// The epoch of a new group, as in Kafka. The first subscription raises it.
 pub(in crate::group) const INITIAL_EPOCH: i32 = 1;
+
+/// The pause after an assignment that could not be written.
+const ASSIGNMENT_RETRY_MS: i64 = 10_000;
 
 /// The epoch of a group's target assignment.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -63,6 +66,10 @@ pub(in crate::group) struct Membership<P, C, A> {
     /// A member that joined after it was computed has no entry.
     pub(in crate::group) target: SortedMap<Arc<str>, A>,
     numbers: SortedMap<MemberNumber, Arc<str>>,
+    /// The token of the last assignment job, which lives until its result is written or dropped, and when it began.
+    job: Option<(Weak<()>, Timestamp)>,
+    /// When a job's result last could not be written.
+    failed: Option<Timestamp>,
 }
 
 impl<P: Default, C: Default, A> Membership<P, C, A> {
@@ -107,10 +114,7 @@ impl<P: Default, C: Default, A> Membership<P, C, A> {
     }
 
     pub(in crate::group) fn member(&self, id: &str) -> Result<&Member<P, C>, Refusal> {
-        self.members.get(id).ok_or_else(|| {
-            let why = format!("There is no member {id} in the group.");
-            Refusal::new(ErrorCode::UNKNOWN_MEMBER_ID, why)
-        })
+        (self.members.get(id)).ok_or_else(|| Refusal::unknown_member(id))
     }
 
     pub(in crate::group) fn id_of(&self, number: MemberNumber) -> Option<&Arc<str>> {
@@ -140,24 +144,50 @@ impl<P: Default, C: Default, A> Membership<P, C, A> {
         self.epoch > self.target_epoch.epoch
     }
 
-    /// After how many ms the next target may be computed (KIP-1263); 0: now. The first one need not wait, nor does one
-    /// for a group in which nothing is assigned.
-    pub(in crate::group) fn target_due_in_ms(
+    /// What the next target waits for (KIP-1263): a job that is running, or the interval since the last one. The first
+    /// one need not wait, nor does one for a group in which nothing is assigned.
+    pub(in crate::group) fn target_wait(
         &self,
         now: Timestamp,
         times: &Times,
+        is_large: bool,
         is_empty: impl Fn(&A) -> bool,
-    ) -> i64 {
-        let computed = self.target_epoch.computed;
-        let since_ms = now.0.saturating_sub(computed.0);
-        let is_first = computed.0 == 0 || self.target.values().all(is_empty);
-        // A clock that was set back does not hold up the group.
-        match is_first || since_ms < 0 {
-            true => 0,
-            false => i64::from(times.assignment_ms)
-                .saturating_sub(since_ms)
-                .max(0),
+    ) -> Wait {
+        if let Some((token, began)) = &self.job
+            && token.strong_count() > 0
+        {
+            return Wait::Since(now.0.saturating_sub(began.0).max(0));
         }
+        // A clock that was set back does not hold up the group.
+        let left_ms = |since: Timestamp, pause_ms: i64| match now.0.saturating_sub(since.0) {
+            ..0 => 0,
+            passed_ms => (pause_ms - passed_ms).max(0),
+        };
+        let computed = self.target_epoch.computed;
+        let interval_ms = match is_large {
+            _ if computed.0 == 0 || self.target.values().all(is_empty) => 0,
+            true => times.large_assignment_ms,
+            false => times.assignment_ms,
+        };
+        let retry_ms = self.failed.map(|it| left_ms(it, ASSIGNMENT_RETRY_MS));
+        Wait::For(left_ms(computed, interval_ms.into()).max(retry_ms.unwrap_or(0)))
+    }
+
+    /// Returns the token of the new job.
+    pub(in crate::group) fn begin_job(&mut self, now: Timestamp) -> Arc<()> {
+        let token = Arc::new(());
+        self.job = Some((Arc::downgrade(&token), now));
+        token
+    }
+
+    /// Whether the job with this token is the group's.
+    pub(in crate::group) fn awaits(&self, token: &Arc<()>) -> bool {
+        let own = self.job.as_ref();
+        own.is_some_and(|(own, _)| own.ptr_eq(&Arc::downgrade(token)))
+    }
+
+    pub(in crate::group) fn note_failed_assignment(&mut self, now: Timestamp) {
+        self.failed = Some(now);
     }
 }
 

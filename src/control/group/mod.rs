@@ -26,6 +26,7 @@
 //! | `share/` | share groups (KIP-932): members share partitions |
 //! | `streams/` | streams groups (KIP-1071): a topology, and the broker assigns its tasks |
 //! | `assign/` | who gets which partitions there |
+//! | `offload` | the assignments of large groups, which are computed off the shard |
 //! | `partitions` | sets of partitions |
 //! | `kind` | the types of groups, and what is asked of all of them |
 //! | `membership`, `pace` | members, epochs and heartbeat intervals where the broker assigns |
@@ -34,7 +35,8 @@
 //! | `admin` | describe, list, delete |
 //! | `standing` | everything committed, and who consumes it, for the console |
 //! | `history` | the last rebalances and their causes |
-//! | `maintenance` | expiry, deleted topics, what takes more than one batch |
+//! | `maintenance` | expiry, what takes more than one batch |
+//! | `deleted_topics` | removing what groups keep of them |
 //! | `records` | the log's format |
 //! | `context`, `timers` | what a group works with during one call |
 //!
@@ -48,8 +50,8 @@
 //! - A step never writes more than a batch holds. What cannot be split is refused, the rest goes on in
 //!   later turns.
 //! - At any time one generation of a group is valid, and generations only grow.
-//! - Nothing walks over all groups or members to find what is due: timers are ordered. Expiry and the
-//!   deletion of topics do walk, in turns of bounded length.
+//! - Nothing walks over all groups or members to find what is due: timers are ordered. Expiry and
+//!   listings do walk, in turns of bounded length.
 //!
 //! # Where it differs from Apache Kafka 4.4
 //!
@@ -68,7 +70,7 @@
 //! - Members of consumer groups are told shorter heartbeat intervals than the one that is set, as long as
 //!   their heartbeats cost little or they wait for partitions (`pace`).
 //! - An interval between two assignments is not waited for where nobody has anything, nor by a clock that
-//!   was set back.
+//!   was set back. Small groups are assigned within the heartbeat.
 //! - Consumer groups: topics that a regular expression stands for are not held against the ACLs of the
 //!   member that brought it. The number, length and size of expressions are bounded
 //!   ([`crate::limits::GROUP_REGEXES_MAX`] and its neighbours).
@@ -85,11 +87,13 @@ mod config;
 mod consumer;
 mod context;
 pub(crate) mod coordinator;
+mod deleted_topics;
 mod existing;
 pub(crate) mod history;
 mod kind;
 pub(crate) mod maintenance;
 mod membership;
+mod offload;
 mod offsets;
 mod pace;
 mod partitions;
@@ -107,6 +111,7 @@ pub use call::*;
 pub use config::{GroupConfig, Migration};
 pub use consumer::Pattern;
 pub use coordinator::{Context, Coordinator, Fault, Record, Step};
+pub use offload::{Assignment, AssignmentJob, LargeGroups};
 pub use partitions::Partitions;
 pub use request::{AnyRequest, AnyResult, Refusal, Request};
 pub use standing::{Bookmark, Owner, Standing, StandingOffset, StandingPage, Told};

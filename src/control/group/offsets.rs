@@ -40,6 +40,10 @@ impl Offsets {
         self.topics.is_empty()
     }
 
+    pub(in crate::group) fn len(&self) -> usize {
+        self.topics.values().map(SortedMap::len).sum()
+    }
+
     pub(in crate::group) fn get(&self, topic: &str, index: PartitionIndex) -> Option<&Committed> {
         Some(&self.topics.get(topic)?.get(&index)?.committed)
     }
@@ -49,33 +53,35 @@ impl Offsets {
         Some(self.topics.get(topic)?.get(&index)?.stamp)
     }
 
+    /// Returns whether it is the topic's first.
     pub(in crate::group) fn set(
         &mut self,
         topic: &str,
         index: PartitionIndex,
         committed: Committed,
         stamp: u64,
-    ) {
+    ) -> bool {
         let kept = Kept { committed, stamp };
         match self.topics.get_mut(topic) {
             Some(partitions) => {
                 partitions.insert(index, kept);
+                false
             }
             None => {
                 let partitions = SortedMap::from([(index, kept)]);
                 self.topics.insert(topic.into(), partitions);
+                true
             }
         }
     }
 
-    pub(in crate::group) fn remove(&mut self, topic: &str, index: PartitionIndex) {
+    /// Returns whether it was the topic's last.
+    pub(in crate::group) fn remove(&mut self, topic: &str, index: PartitionIndex) -> bool {
         let Some(partitions) = self.topics.get_mut(topic) else {
-            return;
+            return false;
         };
         partitions.remove(&index);
-        if partitions.is_empty() {
-            self.topics.remove(topic);
-        }
+        partitions.is_empty() && self.topics.remove(topic).is_some()
     }
 
     /// All topics with their offsets, by name and partition.

@@ -10,6 +10,7 @@
 //! few steps, each twice the one before.
 
 use super::config::GroupConfig;
+use super::offload::LargeGroups;
 use crate::limits::{
     HEARTBEAT_INTERVAL_MS_IDLE, HEARTBEAT_INTERVAL_MS_WAITING, HEARTBEATS_PER_SECOND_IDLE,
     HEARTBEATS_PER_SECOND_WAITING, HEARTBEATS_PER_SESSION_MIN,
@@ -25,6 +26,8 @@ pub(super) struct Times {
     pub(super) heartbeat_ms: i32,
     /// `*.assignment.interval.ms`.
     pub(super) assignment_ms: i32,
+    /// The same for a large group, for which Kafka's default applies.
+    pub(super) large_assignment_ms: i32,
 }
 
 impl Times {
@@ -42,15 +45,22 @@ impl Times {
             session_ms: set("session.timeout.ms", 1, self.session_ms),
             heartbeat_ms: set("heartbeat.interval.ms", 1, self.heartbeat_ms),
             assignment_ms: set("assignment.interval.ms", 0, self.assignment_ms),
+            large_assignment_ms: set("assignment.interval.ms", 0, self.large_assignment_ms),
         }
     }
 
     /// Those of a consumer group.
-    pub(super) fn of(group: &str, image: &Image, config: &GroupConfig) -> Times {
+    pub(super) fn of(
+        group: &str,
+        image: &Image,
+        config: &GroupConfig,
+        large: &LargeGroups,
+    ) -> Times {
         let defaults = Times {
             session_ms: config.consumer_session_timeout_ms,
             heartbeat_ms: config.consumer_heartbeat_interval_ms,
             assignment_ms: config.consumer_assignment_interval_ms,
+            large_assignment_ms: large.consumer_interval_ms,
         };
         defaults.of_group(group, image, "consumer")
     }
@@ -65,6 +75,11 @@ pub(super) enum Wait {
     For(i64),
     /// It may come at any moment, and has been waited for so many ms.
     Since(i64),
+}
+
+impl Wait {
+    /// It can be had now.
+    pub(super) const OVER: Wait = Wait::For(0);
 }
 
 /// After how many ms a member is to send its next heartbeat, where the shard hears of so many members.
@@ -110,6 +125,7 @@ mod tests {
         session_ms: 45_000,
         heartbeat_ms: 5_000,
         assignment_ms: 1_000,
+        large_assignment_ms: 1_000,
     };
     const WAITS: [Wait; 9] = [
         Wait::Nothing,
@@ -145,6 +161,7 @@ mod tests {
         session_ms: i32::MAX,
         heartbeat_ms: i32::MAX,
         assignment_ms: 1_000,
+        large_assignment_ms: 1_000,
     };
 
     #[test]

@@ -30,6 +30,11 @@ impl Refusal {
         Refusal::new(ErrorCode::UNKNOWN_SERVER_ERROR, why)
     }
 
+    pub(in crate::group) fn unknown_member(id: &str) -> Refusal {
+        let why = format!("There is no member {id} in the group.");
+        Refusal::new(ErrorCode::UNKNOWN_MEMBER_ID, why)
+    }
+
     /// The error message of a response.
     pub fn message(&self) -> Option<&str> {
         Some(self.message.as_str()).filter(|message| !message.is_empty())

@@ -49,6 +49,11 @@ impl PendingOffsets {
         pending.last().map(|offset| offset.stamp)
     }
 
+    /// The group, topic and partition of every pending offset.
+    pub(super) fn partitions(&self) -> impl Iterator<Item = &Key> {
+        self.by_partition.keys()
+    }
+
     /// The partitions for which a group has pending offsets.
     pub(super) fn of_group(&self, group: &str) -> impl Iterator<Item = (&str, PartitionIndex)> {
         let first: Key = (group.into(), String::new(), PartitionIndex(i32::MIN));
@@ -168,11 +173,8 @@ impl Coordinator {
             }
             self.record_undo(&group, &topic, partition);
             let number = self.find_or_make(&group);
-            let offsets = &mut self.group_mut(number).offsets;
-            match offset.committed {
-                Some(committed) => offsets.set(&topic, partition, committed, offset.stamp),
-                None => offsets.remove(&topic, partition),
-            }
+            let stamped = offset.committed.map(|it| (it, offset.stamp));
+            self.set_offset(number, &topic, partition, stamped);
         }
         self.unreplicated.finish_step();
     }

@@ -64,7 +64,7 @@ impl Unreplicated {
             match &undo.previous {
                 Some(previous) => offsets.set(&undo.topic, undo.partition, previous.clone(), 0),
                 None => offsets.remove(&undo.topic, undo.partition),
-            }
+            };
         }
         offsets
     }

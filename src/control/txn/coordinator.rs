@@ -230,26 +230,32 @@ impl Coordinator {
         ids.filter_map(|id| Some((id, self.transactions.get(id)?.describe())))
     }
 
-    /// The transactional ids that pass every filter.
-    pub fn list(&self, filter: &ListFilter) -> impl Iterator<Item = Listed> {
-        let matching = self.transactions.iter().filter(move |(_, transaction)| {
-            filter
-                .states
-                .as_ref()
-                .is_none_or(|states| states.contains(&transaction.state))
-                && filter
-                    .producer_ids
-                    .as_ref()
-                    .is_none_or(|ids| ids.contains(&transaction.producer.id))
-                && filter
-                    .started_before
-                    .is_none_or(|time| transaction.started < time)
-        });
-        matching.map(|(id, transaction)| Listed {
-            transactional_id: id.clone(),
-            producer_id: transaction.producer.id,
-            state: transaction.state,
-        })
+    /// Those of the next `limit` transactional ids after `after` that pass every filter. Also returns the last id that
+    /// it has looked at, unless none is left.
+    pub fn list_page(
+        &self,
+        filter: &ListFilter,
+        after: Option<&str>,
+        limit: usize,
+    ) -> (Vec<Listed>, Option<Arc<str>>) {
+        let from = after.map_or(Bound::Unbounded, Bound::Excluded);
+        let mut rest = self.transactions.range::<str, _>((from, Bound::Unbounded));
+        let (mut page, mut last) = (Vec::new(), None);
+        for (id, transaction) in rest.by_ref().take(limit) {
+            last = Some(id);
+            let (producer_id, state) = (transaction.producer.id, transaction.state);
+            if (filter.states.as_ref()).is_none_or(|states| states.contains(&state))
+                && (filter.producer_ids.as_ref()).is_none_or(|ids| ids.contains(&producer_id))
+                && (filter.started_before).is_none_or(|time| transaction.started < time)
+            {
+                page.push(Listed {
+                    transactional_id: id.clone(),
+                    producer_id,
+                    state,
+                });
+            }
+        }
+        (page, rest.next().and(last).cloned())
     }
 
     fn dispatch(&mut self, context: Context, caller: ReturnTo, call: Call, step: &mut Step) {

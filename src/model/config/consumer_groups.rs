@@ -13,7 +13,7 @@ pub struct ConsumerGroups {
     pub session_timeout_ms: i32,
     /// `group.consumer.heartbeat.interval.ms`.
     pub heartbeat_interval_ms: i32,
-    /// `group.consumer.assignment.interval.ms`; 0 unless it is set.
+    /// `group.consumer.assignment.interval.ms`; 0 unless it is set, though large groups then use Kafka's default.
     pub assignment_interval_ms: i32,
     /// `group.consumer.max.size`, at least 1.
     pub size_max: i32,
@@ -48,7 +48,7 @@ impl ConsumerGroups {
     }
 }
 
-/// `explicit` looks up a value that was set: Kafka's default does not apply.
+/// `explicit` looks up a value that was set: Kafka's default does not apply to small groups.
 pub(super) fn assignment_interval_ms<'a>(explicit: impl FnOnce(&str) -> Option<&'a str>) -> i32 {
     explicit("group.consumer.assignment.interval.ms")
         .and_then(|ms| ms.parse().ok())

@@ -60,7 +60,7 @@ impl BrokerConfig {
         }
     }
 
-    /// Kafka's default does not apply: an assignment is too cheap to delay.
+    /// The interval of small groups, whose assignment is too cheap to be delayed by default.
     pub fn share_assignment_interval_ms(&self) -> i32 {
         let set = self.explicit("group.share.assignment.interval.ms");
         set.and_then(|ms| ms.parse().ok()).unwrap_or(0)

@@ -6,7 +6,7 @@ const CLUSTER_MINIMUM: &str =
     "the cluster's min.insync.replicas applies if the topic is created with fewer replicas";
 const CONTROLLERS_VALUE: &str = "automatically created topics get the controller's value";
 const LESS_MEMORY: &str = "it shrinks on a host with little memory";
-const NO_DELAY: &str = "assignments are not delayed";
+const NO_DELAY: &str = "only the assignments of large groups are delayed";
 
 /// What happens only while the property is not set.
 pub(super) fn behaviour_if_unset(name: &str) -> Option<&'static str> {

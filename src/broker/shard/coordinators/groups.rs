@@ -1,16 +1,16 @@
 //! The group coordinator on the coordinator runtime: its calls, its settings, and changes of topics.
 
 use super::runtime::{
-    Coordinators, Replies, StateMachine, Step, active_coordinator, all_coordinators,
-    batch_bytes_max,
+    Coordinators, RECORDS_PER_ROUND, Replies, StateMachine, Step, active_coordinator,
+    all_coordinators, batch_bytes_max,
 };
 use super::share_groups::with_state_change;
 use super::txn_offsets::UnverifiedCommit;
 use crate::batch::Codec;
 use crate::config::{BrokerConfig, TopicConfig};
 use crate::group::{
-    self, AnyRequest, Assignor, Call, Context, Coordinator, GroupConfig, ListFilter, ListedGroup,
-    Migration, Reply, StreamsBudget,
+    self, AnyRequest, Assignor, Call, Context, Coordinator, GroupConfig, LargeGroups, ListFilter,
+    ListedGroup, Migration, Reply, StreamsBudget,
 };
 use crate::mail::{Answer, Outbox};
 use crate::metadata::{Image, OFFSETS_TOPIC_NAME};
@@ -33,7 +33,7 @@ pub(super) struct TopicNews {
 }
 
 impl Coordinators {
-    /// Lets the slot's group coordinator decide, and passes on the change of share state that it may have begun.
+    /// Lets the slot's group coordinator decide, and passes on the jobs and the change of share state that it has begun.
     pub(super) fn run_group(
         &mut self,
         partitions: &mut Partitions,
@@ -43,10 +43,15 @@ impl Coordinators {
         decide: impl FnOnce(&mut Coordinator, &mut Context<'_>) -> Step,
     ) {
         let (shard, id) = (partitions.env().id, partitions.slot(slot).id);
+        let mut jobs = Vec::new();
         self.run::<Coordinator>(partitions, now, slot, out, |coordinator, context| {
             let step = decide(coordinator, context);
+            jobs = coordinator.take_assignment_jobs();
             with_state_change(step, coordinator, shard, id)
         });
+        for job in jobs {
+            super::assignments::submit(partitions, id, job, out);
+        }
     }
 
     /// Answers a call to a group coordinator, now or later.
@@ -129,14 +134,21 @@ impl Coordinators {
         };
         let hosted = partitions.of_topic(topic.id, PartitionIndex(0));
         let slots: Vec<PartitionSlot> = hosted.map(|(_, slot)| slot).collect();
+        let mut records = 0;
         for slot in slots {
             if group_coordinator(partitions, slot).is_some() {
                 self.run_group(partitions, now, slot, out, |coordinator, context| {
                     coordinator.topics_changed(context, news.has_created);
-                    match news.gone.as_slice() {
-                        [] => Step::default(),
-                        gone => step(coordinator.topics_deleted(context, gone)),
+                    if news.gone.is_empty() {
+                        return Step::default();
                     }
+                    if records >= RECORDS_PER_ROUND {
+                        coordinator.note_deleted_topics(&news.gone);
+                        return Step::default();
+                    }
+                    let decided = coordinator.topics_deleted(context, &news.gone);
+                    records += decided.records.len();
+                    step(decided)
                 });
             }
         }
@@ -199,6 +211,10 @@ impl StateMachine for Coordinator {
             assignment_interval_ms: broker.share_assignment_interval_ms(),
             size_max: broker.share_group_size_max(),
         });
+        self.set_large_groups(LargeGroups::new(
+            broker.group_setting(None, "consumer.assignment.interval.ms"),
+            broker.group_setting(None, "share.assignment.interval.ms"),
+        ));
         self.set_streams_session_ms(broker.group_setting(None, "streams.session.timeout.ms"));
     }
 

@@ -172,12 +172,12 @@ fn knows_all(partitions: &Partitions, add: &AddPartitions) -> bool {
         })
 }
 
-/// This shard's part of ListTransactions.
+/// All of this shard's transactional ids at once, for the released `Ask::ListTransactions`.
 pub(crate) fn list_transactions(partitions: &Partitions, filter: &ListFilter) -> Answer {
     let listed = all_coordinators::<Coordinator>(partitions).map(|coordinators| {
         coordinators
             .into_iter()
-            .flat_map(|coordinator| coordinator.list(filter))
+            .flat_map(|coordinator| coordinator.list_page(filter, None, usize::MAX).0)
             .collect()
     });
     answer(Reply::Listed(listed))

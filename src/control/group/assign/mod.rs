@@ -79,6 +79,12 @@ pub(in crate::group) struct Subscriber<'a> {
     pub(in crate::group) held: Partitions,
 }
 
+/// Whether all members want the same topics.
+fn have_equal_subscriptions(members: &[Subscriber<'_>]) -> bool {
+    let mut pairs = members.windows(2).map(|it| (&it[0].topics, &it[1].topics));
+    pairs.all(|(a, b)| Arc::ptr_eq(a, b) || a == b)
+}
+
 /// The invariant.
 fn check(topics: &SortedMap<TopicId, i32>, members: &[Subscriber<'_>], assigned: &[Partitions]) {
     assert_eq!(members.len(), assigned.len());

@@ -364,3 +364,19 @@ fn a_hundred_members_share_ten_thousand_partitions_and_do_so_when_some_want_less
     world.assign(Assignor::Uniform);
     assert!(world.spread() <= 1, "{:?}", world.loads());
 }
+
+/// The general path would look at each of 200 million pairs of a member and a topic.
+#[test]
+fn equal_subscriptions_take_no_time_for_each_pair_of_a_member_and_a_topic() {
+    let topics: SortedMap<TopicId, i32> = (0..20_000).map(|at| (topic(at), 1)).collect();
+    let member = Subscriber {
+        id: "m",
+        instance: None,
+        topics: Arc::new(topics.keys().copied().collect()),
+        held: Partitions::new(),
+    };
+    let mut members = vec![member; 10_000];
+    members[0].held = Partitions::of(topics.keys().map(|id| (*id, vec![PartitionIndex(0)])));
+    let assigned = uniform::assign(&topics, &members);
+    assert!(assigned.iter().all(|partitions| partitions.len() == 2));
+}

@@ -9,15 +9,19 @@
 //!    there is: a chain that makes it smaller exists as long as it is not.
 //!
 //! If all want the same topics, chains have one link, and the loads differ by one at most. A member only
-//! loses partitions above the even share: no more moves than must.
+//! loses partitions above the even share: no more moves than must. That case has a path of its own, which takes
+//! time for each partition and each member, and none for each pair of a member and a topic.
 
-use super::Subscriber;
+use super::{Subscriber, have_equal_subscriptions};
 use crate::group::partitions::Partitions;
 use crate::limits::ASSIGN_STEPS_MAX;
 use crate::sorted::{SortedMap, SortedSet};
 use crate::types::{PartitionIndex, TopicId};
 use std::cmp::Reverse;
 use std::collections::{BinaryHeap, VecDeque};
+
+/// With equal subscriptions, the topics of which a member has most that are compared for each partition that it hands on.
+const CANDIDATES_MAX: usize = 16;
 
 /// Gives out all partitions that anybody wants.
 pub(super) fn assign(
@@ -26,8 +30,14 @@ pub(super) fn assign(
 ) -> Vec<Partitions> {
     let mut table = Table::new(topics, members);
     table.keep(members);
-    table.deal();
-    table.level(ASSIGN_STEPS_MAX);
+    if have_equal_subscriptions(members) {
+        table.deal_among_all(members);
+        table.level_among_all();
+    } else {
+        table.find_subscribers(members);
+        table.deal();
+        table.level(ASSIGN_STEPS_MAX);
+    }
     table.finish()
 }
 
@@ -42,14 +52,21 @@ impl Hand {
     fn len(&self) -> usize {
         self.kept.len() + self.new.len()
     }
+
+    /// The higher, the sooner a partition of the topic is handed on.
+    fn rank(&self, topic: usize) -> Rank {
+        (!self.new.is_empty(), self.len(), Reverse(topic))
+    }
 }
+
+type Rank = (bool, usize, Reverse<usize>);
 
 /// Members and topics by their numbers, in the order of `members` and of the ids.
 struct Table {
     ids: Vec<TopicId>,
     /// By topic: how many partitions it has.
     counts: Vec<i32>,
-    /// By topic: the members that want it.
+    /// By topic: the members that want it. Empty if all want the same.
     subscribers: Vec<Vec<usize>>,
     /// By topic: partitions without a member.
     free: Vec<Vec<PartitionIndex>>,
@@ -61,15 +78,11 @@ struct Table {
 
 impl Table {
     fn new(topics: &SortedMap<TopicId, i32>, members: &[Subscriber<'_>]) -> Table {
-        let subscribers = topics.keys().map(|topic| {
-            let wants = |at: &usize| members[*at].topics.contains(topic);
-            (0..members.len()).filter(wants).collect()
-        });
         Table {
             ids: topics.keys().copied().collect(),
             counts: topics.values().copied().collect(),
-            subscribers: subscribers.collect(),
-            free: vec![Vec::new(); topics.len()],
+            subscribers: Vec::new(),
+            free: Vec::new(),
             hands: vec![SortedMap::new(); members.len()],
             loads: vec![0; members.len()],
         }
@@ -77,20 +90,86 @@ impl Table {
 
     /// Everybody keeps what it had and still wants; the rest is free.
     fn keep(&mut self, members: &[Subscriber<'_>]) {
-        for topic in 0..self.ids.len() {
-            let mut left: SortedSet<PartitionIndex> =
-                (0..self.counts[topic]).map(PartitionIndex).collect();
-            for at in self.subscribers[topic].clone() {
-                let held = members[at].held.of_topic(self.ids[topic]).iter();
-                let kept: Vec<PartitionIndex> =
-                    held.copied().filter(|index| left.remove(index)).collect();
+        let counts = self
+            .counts
+            .iter()
+            .map(|it| usize::try_from(*it).unwrap_or(0));
+        let mut is_free: Vec<Vec<bool>> = counts.map(|count| vec![true; count]).collect();
+        for (at, member) in members.iter().enumerate() {
+            for (id, held) in member.held.topics() {
+                let topic = self.ids.binary_search(&id).ok();
+                let Some(topic) = topic.filter(|_| member.topics.contains(&id)) else {
+                    continue;
+                };
+                let take = |index: &PartitionIndex| {
+                    let index = usize::try_from(index.0).ok();
+                    let is_free = index.and_then(|index| is_free[topic].get_mut(index));
+                    is_free.is_some_and(std::mem::take)
+                };
+                let kept: Vec<PartitionIndex> = held.iter().copied().filter(take).collect();
                 if !kept.is_empty() {
                     self.loads[at] += kept.len();
                     self.hands[at].entry(topic).or_default().kept = kept;
                 }
             }
-            self.free[topic] = left.into_iter().collect();
         }
+        let free = is_free.into_iter().map(|is_free| {
+            let free = is_free.into_iter().zip(0..).filter(|(is_free, _)| *is_free);
+            free.map(|(_, index)| PartitionIndex(index)).collect()
+        });
+        self.free = free.collect();
+    }
+
+    /// [`Table::deal`] where all want the same topics.
+    fn deal_among_all(&mut self, members: &[Subscriber<'_>]) {
+        let mut least: BinaryHeap<_> = self.by_load().map(Reverse).collect();
+        for topic in 0..self.ids.len() {
+            let id = &self.ids[topic];
+            if !members.first().is_some_and(|it| it.topics.contains(id)) {
+                continue;
+            }
+            for index in std::mem::take(&mut self.free[topic]) {
+                let Reverse((_, at)) = least.pop().expect("there is a member");
+                self.hands[at].entry(topic).or_default().new.push(index);
+                self.loads[at] += 1;
+                least.push(Reverse((self.loads[at], at)));
+            }
+        }
+    }
+
+    /// [`Table::level`] where all want the same topics: the member with the most gives to the one with the fewest.
+    fn level_among_all(&mut self) {
+        let mut by_load: SortedSet<(usize, usize)> = self.by_load().collect();
+        // The topics of each member that has given. It never takes afterwards.
+        let mut ranks: SortedMap<usize, SortedSet<Rank>> = SortedMap::new();
+        while let (Some((most, from)), Some((least, to))) =
+            (by_load.pop_last(), by_load.pop_first())
+            && most >= least + 2
+        {
+            let ranks = ranks.entry(from).or_insert_with(|| {
+                let hands = self.hands[from].iter();
+                hands.map(|(topic, hand)| hand.rank(*topic)).collect()
+            });
+            let candidates = ranks.iter().rev().take(CANDIDATES_MAX);
+            let topic = self.best_to_hand_on(candidates.map(|(.., topic)| topic.0), from, to);
+            let topic = topic.expect("it has at least two partitions");
+            ranks.remove(&self.hands[from][&topic].rank(topic));
+            self.move_partition(topic, from, to);
+            let hand = &self.hands[from][&topic];
+            if hand.len() > 0 {
+                ranks.insert(hand.rank(topic));
+            }
+            (self.loads[from], self.loads[to]) = (most - 1, least + 1);
+            by_load.extend([(most - 1, from), (least + 1, to)]);
+        }
+    }
+
+    fn find_subscribers(&mut self, members: &[Subscriber<'_>]) {
+        let subscribers = self.ids.iter().map(|topic| {
+            let wants = |at: &usize| members[*at].topics.contains(topic);
+            (0..members.len()).filter(wants).collect()
+        });
+        self.subscribers = subscribers.collect();
     }
 
     /// Gives each free partition to the subscriber with the fewest.
@@ -217,11 +296,7 @@ impl Table {
     fn hand_on(&mut self, from: usize, chain: &[Link]) {
         for link in chain {
             let topic = self.topic_to_hand_on(link);
-            let hand = self.hands[link.giver].entry(topic).or_default();
-            let index = hand.new.pop().or_else(|| hand.kept.pop());
-            let index = index.expect("who hands on has one");
-            let hand = self.hands[link.to].entry(topic).or_default();
-            hand.new.push(index);
+            self.move_partition(topic, link.giver, link.to);
         }
         self.loads[from] -= 1;
         if let Some(last) = chain.last() {
@@ -229,19 +304,37 @@ impl Table {
         }
     }
 
+    fn move_partition(&mut self, topic: usize, from: usize, to: usize) {
+        let hand = self.hands[from].entry(topic).or_default();
+        let index = hand.new.pop().or_else(|| hand.kept.pop());
+        let index = index.expect("who hands on has one");
+        self.hands[to].entry(topic).or_default().new.push(index);
+    }
+
     /// Of which topic it is best that one goes: rather one of which a partition moves anyway; then that
     /// of which the giver has most more than the other.
     fn topic_to_hand_on(&self, link: &Link) -> usize {
-        let has = |at: usize, topic: usize| self.hands[at].get(&topic).map_or(0, Hand::len);
         let hands = self.hands[link.giver].iter();
         let common = hands.filter(|(topic, hand)| {
             hand.len() > 0 && self.subscribers[**topic].binary_search(&link.to).is_ok()
         });
-        let best = common.max_by_key(|(topic, hand)| {
-            let more = hand.len() as isize - has(link.to, **topic) as isize;
-            (!hand.new.is_empty(), more, Reverse(**topic))
-        });
-        best.map_or(link.topic, |(topic, _)| *topic)
+        let topics = common.map(|(topic, _)| *topic);
+        let best = self.best_to_hand_on(topics, link.giver, link.to);
+        best.unwrap_or(link.topic)
+    }
+
+    fn best_to_hand_on(
+        &self,
+        topics: impl Iterator<Item = usize>,
+        from: usize,
+        to: usize,
+    ) -> Option<usize> {
+        topics.max_by_key(|topic| {
+            let hand = &self.hands[from][topic];
+            let more =
+                hand.len() as isize - self.hands[to].get(topic).map_or(0, Hand::len) as isize;
+            (!hand.new.is_empty(), more, Reverse(*topic))
+        })
     }
 
     fn finish(self) -> Vec<Partitions> {

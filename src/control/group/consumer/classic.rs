@@ -6,15 +6,15 @@ use super::heartbeat::{Outcome, View};
 use super::member::{ClassicProfile, Current, Member, Profile, State};
 use super::plan::Plan;
 use super::regexes::Change;
+use super::wait::Timing;
 use super::{Consumer, Refusal};
 use crate::group::call::{Heartbeat, Join, Protocol, Sync};
 use crate::group::classic::CONSUMER;
 use crate::group::config::Migration;
-use crate::group::coordinator::Context;
-use crate::group::pace::Times;
+use crate::group::pace::Wait;
 use crate::group::partitions::Partitions;
 use crate::metadata::Image;
-use crate::types::{PartitionIndex, Timestamp};
+use crate::types::PartitionIndex;
 use crate::wire::{
     ConsumerProtocolAssignment, ConsumerProtocolSubscription, ConsumerProtocolTopic, ErrorCode,
 };
@@ -114,7 +114,7 @@ impl Consumer {
         let size_max = usize::try_from(view.config.size_max).unwrap_or(0);
         is_last_to_change &=
             view.config.migration.downgrades() && self.membership.members.len() <= size_max;
-        let (subscription, owned) = read_subscription(&join.protocols, view.image)?;
+        let (subscription, owned) = read_subscription(&join.protocols, view.timing.image)?;
         let profile = profile(&known.profile, join, &subscription);
         let protocol_name = profile
             .classic
@@ -144,8 +144,7 @@ impl Consumer {
     pub(super) fn sync_classic(
         &self,
         sync: &Sync,
-        context: &Context<'_>,
-        times: &Times,
+        timing: &Timing<'_>,
     ) -> Result<Bytes, ClassicError> {
         let (member, classic) =
             self.classic_speaker(&sync.member, sync.instance.as_deref(), sync.generation)?;
@@ -159,14 +158,14 @@ impl Consumer {
             ));
         }
         // One that is to give something up has joined already; it syncs to hear of it.
-        let is_behind = self.is_behind(&member.current, context.now.wall, times);
+        let is_behind = self.is_behind(&member.current, timing);
         if is_behind && member.current.state != State::Unrevoked {
             return Err(ClassicError::JoinAgain);
         }
         Ok(assignment(
             &member.current.assigned,
             classic.version(),
-            context.image,
+            timing.image,
         ))
     }
 
@@ -174,13 +173,12 @@ impl Consumer {
     pub(super) fn beat_classic(
         &self,
         heartbeat: &Heartbeat,
-        now: Timestamp,
-        times: &Times,
+        timing: &Timing<'_>,
     ) -> Result<(), ClassicError> {
         let instance = heartbeat.instance.as_deref();
         let (member, _) =
             self.classic_speaker(&heartbeat.member, instance, heartbeat.generation)?;
-        let is_behind = self.is_behind(&member.current, now, times);
+        let is_behind = self.is_behind(&member.current, timing);
         let joins_again = match member.current.state {
             State::Unrevoked => true,
             State::Unreleased => !self.waits_for_others(&heartbeat.member, &member.current),
@@ -194,9 +192,9 @@ impl Consumer {
 
     /// Whether a join would take the member further: to the target that there is, or to one that may be
     /// computed by now.
-    fn is_behind(&self, current: &Current, now: Timestamp, times: &Times) -> bool {
+    fn is_behind(&self, current: &Current, timing: &Timing<'_>) -> bool {
         current.epoch < self.membership.target_epoch.epoch
-            || (self.needs_target() && self.target_due_in_ms(now, times) == 0)
+            || Plan::of(self).target_wait(timing) == Wait::OVER
     }
 
     /// Whether nothing has become free of what the member has yet to get.

@@ -1,6 +1,7 @@
 //! ConsumerGroupDescribe.
 
 use super::Consumer;
+use super::plan::Plan;
 use crate::group::call::{ConsumerDescribed, ConsumerDescribedMember, DescribedTopic};
 use crate::group::config::GroupConfig;
 use crate::group::partitions::Partitions;
@@ -38,7 +39,7 @@ impl Consumer {
             state: self.state(),
             epoch: self.membership.epoch,
             assignment_epoch: self.membership.target_epoch.epoch,
-            assignor: self.assignor(config).name(),
+            assignor: Plan::of(self).assignor(config).name(),
             members: members.collect(),
         }
     }

@@ -6,42 +6,37 @@ use super::plan::Plan;
 use super::reconcile::Goal;
 use super::regexes::{Change, Lookup};
 use super::target::TopicHashes;
+use super::wait::Timing;
 use super::{Consumer, ConsumerEntry, Refusal, State};
 use crate::group::call::{ConsumerBeat, ConsumerHeartbeat};
 use crate::group::config::GroupConfig;
 use crate::group::coordinator::Context;
 use crate::group::membership::{JOINS, LEAVES_FOR_A_WHILE, check_member_epoch};
-use crate::group::pace::Times;
+use crate::group::pace::Wait;
 use crate::group::partitions::Partitions;
-use crate::metadata::Image;
-use crate::types::Timestamp;
+use crate::types::TopicId;
 use crate::wire::ErrorCode;
 use std::sync::Arc;
 
 /// What a heartbeat may look at besides its group.
 pub(super) struct View<'a> {
     pub(super) config: &'a GroupConfig,
-    /// The group's.
-    pub(super) times: Times,
-    pub(super) now: Timestamp,
-    pub(super) image: &'a Image,
+    pub(super) timing: Timing<'a>,
     /// The offset of the last metadata record in the image.
     pub(super) image_offset: i64,
     pub(super) hashes: &'a mut TopicHashes,
 }
 
 impl<'a> View<'a> {
-    pub(super) fn new<'c: 'a>(
-        context: &Context<'c>,
-        group: &str,
+    pub(super) fn new(
+        context: &Context<'_>,
+        timing: Timing<'a>,
         config: &'a GroupConfig,
         hashes: &'a mut TopicHashes,
     ) -> View<'a> {
         View {
             config,
-            times: Times::of(group, context.image, config),
-            now: context.now.wall,
-            image: context.image,
+            timing,
             image_offset: context.image_offset.0,
             hashes,
         }
@@ -89,16 +84,15 @@ impl Outcome {
 }
 
 impl Consumer {
-    /// A heartbeat of the member with this id to the group of the plan; `self` is the group as it is in
-    /// the log.
+    /// A heartbeat of the member with this id.
     pub(super) fn beat(
         &self,
-        mut plan: Plan<'_>,
         beat: &ConsumerHeartbeat,
         id: &Arc<str>,
         view: &mut View<'_>,
     ) -> Result<Outcome, Refusal> {
-        plan.group().check_room(id, view.config)?;
+        self.check_room(id, view.config)?;
+        let mut plan = Plan::of(self);
         let known = match beat.instance.as_deref() {
             None => plan.find_dynamic(beat, id)?,
             Some(instance) => plan.find_static(beat, id, instance)?,
@@ -108,14 +102,14 @@ impl Consumer {
         let votes_anew = profile.assignor != known.profile.assignor;
         let change = plan.subscribe(id, &known, profile)?;
         let is_outvoted =
-            votes_anew && self.assignor(view.config) != plan.group().assignor(view.config);
-        let lookup = self.plan_lookup(&plan, view.image_offset, view.hashes, view.now, view.config);
+            votes_anew && Plan::of(self).assignor(view.config) != plan.assignor(view.config);
+        let lookup = plan.next_lookup(view);
         let raise = change.names || change.regex == Change::Resolved || is_outvoted;
         let seen_topics = plan.look_at_topics(raise, view)?;
         plan.ensure_epoch();
         let changed = change.names || change.regex != Change::Nothing;
         let after = plan.lead(id, changed, owned, view)?;
-        let rebalance_timeout_ms = plan.group().member(id)?.profile.rebalance_timeout_ms;
+        let rebalance_timeout_ms = plan.member(id)?.profile.rebalance_timeout_ms;
         Ok(Outcome {
             entries: plan.finish(),
             before: known.current,
@@ -188,7 +182,7 @@ pub(super) struct Changed {
 impl Plan<'_> {
     /// The member of that id, one that joins if it is not there.
     pub(super) fn find_or_new(&self, id: &str) -> Known {
-        match self.group().membership.members.get(id) {
+        match self.find(id) {
             Some(member) => Known {
                 profile: member.profile.clone(),
                 current: member.current.clone(),
@@ -200,7 +194,7 @@ impl Plan<'_> {
 
     fn find_dynamic(&self, beat: &ConsumerHeartbeat, id: &str) -> Result<Known, Refusal> {
         if beat.epoch != JOINS {
-            self.group().member(id)?;
+            self.member(id)?;
         }
         let known = self.find_or_new(id);
         check_epoch(&known.current, beat)?;
@@ -214,11 +208,11 @@ impl Plan<'_> {
         instance: &str,
     ) -> Result<Known, Refusal> {
         if beat.epoch != JOINS {
-            let member = self.group().speaker(id, Some(instance))?;
+            let member = self.before.speaker(id, Some(instance))?;
             check_epoch(&member.current, beat)?;
             return Ok(self.find_or_new(id));
         }
-        let Some((holder, member)) = self.group().static_member(instance) else {
+        let Some((holder, member)) = self.before.static_member(instance) else {
             return Ok(self.find_or_new(id));
         };
         let is_away = member.current.epoch == LEAVES_FOR_A_WHILE;
@@ -233,13 +227,7 @@ impl Plan<'_> {
     /// Puts a member in the place of a static one: it has what that one had, in epoch 0.
     pub(super) fn replace(&mut self, holder: &Arc<str>, id: &Arc<str>) -> Known {
         let before = self.find_or_new(holder);
-        let target = self
-            .group()
-            .membership
-            .target
-            .get(holder)
-            .cloned()
-            .unwrap_or_default();
+        let target = self.target(holder).cloned().unwrap_or_default();
         let current = Current {
             epoch: 0,
             previous_epoch: 0,
@@ -288,21 +276,21 @@ impl Plan<'_> {
         view: &mut View<'_>,
     ) -> Result<Option<u64>, Refusal> {
         let version = view.hashes.version();
-        if !raise && self.group().seen_topics == Some(version) {
+        if !raise && self.before.seen_topics == Some(version) {
             return Ok(None);
         }
-        let hash = self.group().hash(view.hashes, view.image);
-        if raise || hash != self.group().membership.metadata_hash {
+        let hash = self.hash(view.hashes, view.timing.image);
+        if raise || hash != self.epoch.hash {
             self.raise_epoch(hash)?;
         }
-        if self.group().has_partition_metadata {
+        if self.before.has_partition_metadata {
             self.write(ConsumerEntry::PartitionMetadata(false));
         }
         Ok(Some(version))
     }
 
-    /// Computes the target if there is none for the group's epoch and it is time for one, and leads the
-    /// member to it. Returns what the member has now.
+    /// Computes the target if there is none for the group's epoch and it is time for one, unless a job is to, and
+    /// leads the member to it. Returns what the member has now.
     pub(super) fn lead(
         &mut self,
         id: &Arc<str>,
@@ -310,8 +298,7 @@ impl Plan<'_> {
         owned: Option<&Partitions>,
         view: &View<'_>,
     ) -> Result<Current, Refusal> {
-        let group = self.group();
-        if group.needs_target() && group.target_due_in_ms(view.now, &view.times) == 0 {
+        if self.target_wait(&view.timing) == Wait::OVER && !self.is_large(&view.timing) {
             self.set_target(view);
         }
         self.lead_within(id, topics_changed, owned, view)
@@ -325,22 +312,29 @@ impl Plan<'_> {
         owned: Option<&Partitions>,
         view: &View<'_>,
     ) -> Result<Current, Refusal> {
-        let group = self.group();
-        let member = group.member(id)?;
-        if !topics_changed && member.current.is_at(group.membership.target_epoch.epoch) {
+        let member = self.member(id)?;
+        if !topics_changed && member.current.is_at(self.target_epoch.epoch) {
             return Ok(member.current.clone());
         }
         let none = Partitions::new();
+        let profile = &member.profile;
+        let resolved = profile.regex.as_ref().and_then(|it| self.resolved(it));
+        let wants = |topic: TopicId| {
+            view.timing.image.topic_by_id(topic).is_some_and(|topic| {
+                profile.topics.contains(&topic.name)
+                    || resolved.is_some_and(|it| it.topics.contains(&topic.name))
+            })
+        };
         let goal = Goal {
-            epoch: group.membership.target_epoch.epoch,
-            target: group.membership.target.get(id).unwrap_or(&none),
-            topics: &group.wanted(&member.profile, view.image),
+            epoch: self.target_epoch.epoch,
+            target: self.target(id).unwrap_or(&none),
+            wants: &wants,
             topics_changed,
             owned,
         };
-        let after = group.reconcile(&member.current, &goal)?;
+        let after = self.before.reconcile(&member.current, &goal)?;
         if after != member.current {
-            self.end_with(ConsumerEntry::Current(id.clone(), Some(after.clone())));
+            self.write(ConsumerEntry::Current(id.clone(), Some(after.clone())));
         }
         Ok(after)
     }

@@ -60,11 +60,11 @@ impl Consumer {
             plan.remove(id);
         }
         for regex in regexes {
-            if plan.group().regex_members(&regex) == 0 {
+            if plan.regex_members(&regex) == 0 {
                 plan.write(ConsumerEntry::Regex(regex, None));
             }
         }
-        let hash = plan.group().hash(view.hashes, view.image);
+        let hash = plan.hash(view.hashes, view.timing.image);
         plan.raise_epoch(hash)?;
         Ok(plan.finish())
     }

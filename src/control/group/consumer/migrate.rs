@@ -5,6 +5,7 @@
 use super::classic::{assignment, partitions};
 use super::heartbeat::View;
 use super::member::{ClassicProfile, Current, Profile, Since, State};
+use super::plan::Plan;
 use super::{Consumer, ConsumerEntry, GroupEpoch, Refusal, TargetEpoch};
 use crate::group::classic::{self, Classic};
 use crate::group::config::GroupConfig;
@@ -31,7 +32,7 @@ pub(super) fn upgrade(group: &Classic, view: &mut View<'_>) -> Result<Consumer, 
     let protocol = group.protocol_in_use();
     let mut currents = Vec::new();
     for (_, member) in group.roster().iter() {
-        let given = read_assignment(&member.assignment, view.image)?.without(&taken);
+        let given = read_assignment(&member.assignment, view.timing.image)?.without(&taken);
         taken = taken.or(&given);
         let metadata = member.metadata(protocol);
         let metadata = match member.protocols.first() {
@@ -57,7 +58,7 @@ pub(super) fn upgrade(group: &Classic, view: &mut View<'_>) -> Result<Consumer, 
     }
     let epoch = GroupEpoch {
         epoch: group.generation(),
-        hash: consumer.hash(view.hashes, view.image),
+        hash: Plan::of(&consumer).hash(view.hashes, view.timing.image),
     };
     consumer.apply(ConsumerEntry::Epoch(Some(epoch)), &mut numbers);
     let target_epoch = ConsumerEntry::TargetEpoch(Some(TargetEpoch {

@@ -2,7 +2,7 @@
 //! its target on its own, by its heartbeats, without the others stopping.
 //!
 //! The group epoch is raised first; the next heartbeat of any member computes the target, but not sooner
-//! than an interval after the one before (KIP-1263); each member's next heartbeats take it there: it is told to give up what is not in its target and stays in its
+//! than an interval after the one before, and in a large group by a job (KIP-1263); each member's next heartbeats take it there: it is told to give up what is not in its target and stays in its
 //! epoch until it no longer names it among what it owns (`Unrevoked`); then it gets the new epoch and
 //! what is free of its target (`Unreleased` while others have yet to give up some of it, else `Stable`).
 //!
@@ -22,6 +22,7 @@
 //! | `classic` | members that speak the classic protocol |
 //! | `migrate` | a classic group becomes a consumer group, and back |
 //! | `plan` | a group with changes that are not in the log yet |
+//! | `counts` | how many members name each topic, regular expression and assignor |
 //! | `records` | the log's format |
 //! | `verbs` | the coordinator's side: which group is asked, what is written, which timers run |
 //!
@@ -35,6 +36,7 @@
 
 mod causes;
 mod classic;
+mod counts;
 mod describe;
 mod due;
 mod group_type;
@@ -65,6 +67,7 @@ use super::timers::{MemberNumber, Numbers};
 use crate::sorted::{SortedMap, SortedSet};
 use crate::types::{PartitionIndex, Timestamp, TopicId};
 use crate::wire::ErrorCode;
+use counts::Counts;
 use regexes::Lookup;
 use std::sync::Arc;
 
@@ -73,18 +76,17 @@ use std::sync::Arc;
 pub(in crate::group) struct Consumer {
     membership: Membership<Profile, Current, Partitions>,
     /// What regular expressions stand for, as far as they were looked up.
-    regexes: SortedMap<Arc<str>, Resolved>,
+    regexes: SortedMap<Arc<str>, Arc<Resolved>>,
     /// Whether the log has a record of a kind that Kafka wrote before 4.1 and 4.2 takes back.
     has_partition_metadata: bool,
 
     // -- follows from the above
     /// The owner of each partition that is owned.
-    owners: Arc<SortedMap<(TopicId, PartitionIndex), Arc<str>>>,
+    owners: SortedMap<(TopicId, PartitionIndex), Arc<str>>,
     statics: SortedMap<Arc<str>, Arc<str>>,
-    /// How many members and regular expressions name a topic.
-    subscribed: SortedMap<Arc<str>, u32>,
-    /// How many members name a regular expression.
-    named: SortedMap<Arc<str>, usize>,
+    counts: Counts,
+    /// Whether the subscribed names have changed since the metadata hash was written.
+    is_hash_stale: bool,
 
     // -- may be forgotten
     /// The version of the topics in which the metadata hash was looked at; none: never.
@@ -105,6 +107,7 @@ impl Consumer {
             ConsumerEntry::Epoch(Some(GroupEpoch { epoch, hash })) => {
                 self.membership.epoch = epoch;
                 self.membership.metadata_hash = hash;
+                self.is_hash_stale = false;
             }
             // The group is gone, which its keeper sees to.
             ConsumerEntry::Epoch(None) => {}
@@ -127,14 +130,7 @@ impl Consumer {
                     self.set_current(&id, gone);
                 }
             }
-            ConsumerEntry::Regex(regex, Some(resolved)) => {
-                self.forget_regex(&regex);
-                for topic in &resolved.topics {
-                    *self.subscribed.entry(topic.clone()).or_default() += 1;
-                }
-                self.regexes.insert(regex, resolved);
-            }
-            ConsumerEntry::Regex(regex, None) => self.forget_regex(&regex),
+            ConsumerEntry::Regex(regex, resolved) => self.set_regex(regex, resolved),
         }
         self.check_invariants();
         None
@@ -155,7 +151,7 @@ impl Consumer {
         let member = self.membership.get_or_add(id, numbers);
         let before = std::mem::replace(&mut member.profile, Arc::new(profile));
         let after = member.profile.clone();
-        self.count(&before, &after);
+        self.is_hash_stale |= self.counts.change_profile(&before, &after);
         if before.instance != after.instance {
             self.free_instance(&before, id);
         }
@@ -182,7 +178,7 @@ impl Consumer {
         if before == after {
             return;
         }
-        let owners = Arc::make_mut(&mut self.owners);
+        let owners = &mut self.owners;
         for partition in before.iter() {
             if owners.get(&partition) == Some(id) {
                 owners.remove(&partition);
@@ -207,47 +203,18 @@ impl Consumer {
     fn remove_member(&mut self, id: &Arc<str>) -> Option<MemberNumber> {
         self.set_current(id, Current::new());
         let member = self.membership.remove(id)?;
-        self.count(&member.profile, &Profile::default());
+        self.is_hash_stale |= (self.counts).change_profile(&member.profile, &Profile::default());
         self.free_instance(&member.profile, id);
         Some(member.number)
     }
 
-    fn forget_regex(&mut self, regex: &str) {
-        if let Some(resolved) = self.regexes.remove(regex) {
-            self.uncount(&resolved.topics);
-        }
-    }
-
-    fn count(&mut self, before: &Profile, after: &Profile) {
-        if before.topics != after.topics {
-            for topic in &after.topics {
-                *self.subscribed.entry(topic.clone()).or_default() += 1;
-            }
-            self.uncount(&before.topics);
-        }
-        if before.regex != after.regex {
-            if let Some(regex) = &after.regex {
-                *self.named.entry(regex.clone()).or_default() += 1;
-            }
-            if let Some(regex) = &before.regex
-                && let Some(count) = self.named.get_mut(regex)
-            {
-                *count -= 1;
-                if *count == 0 {
-                    self.named.remove(regex);
-                }
-            }
-        }
-    }
-
-    fn uncount(&mut self, topics: &SortedSet<Arc<str>>) {
-        for topic in topics {
-            if let Some(count) = self.subscribed.get_mut(topic) {
-                *count -= 1;
-                if *count == 0 {
-                    self.subscribed.remove(topic);
-                }
-            }
+    fn set_regex(&mut self, regex: Arc<str>, resolved: Option<Resolved>) {
+        let before = self.regexes.remove(&regex);
+        let before = before.as_ref().map(|it| &it.topics);
+        let after = resolved.as_ref().map(|it| &it.topics);
+        self.is_hash_stale |= self.counts.change_topics(before, after);
+        if let Some(resolved) = resolved {
+            self.regexes.insert(regex, Arc::new(resolved));
         }
     }
 
@@ -314,7 +281,7 @@ impl Consumer {
 
     /// Whether any member reads the topic.
     pub(in crate::group) fn reads(&self, topic: &str) -> bool {
-        self.subscribed.contains_key(topic)
+        self.counts.topics.get(topic) > 0
     }
 
     /// Who that is.
@@ -349,11 +316,6 @@ impl Consumer {
         Some(self.membership.members.get(id)?.number)
     }
 
-    /// How many members name that regular expression.
-    fn regex_members(&self, regex: &str) -> usize {
-        self.named.get(regex).copied().unwrap_or(0)
-    }
-
     fn classic_members(&self) -> impl Iterator<Item = &ClassicProfile> {
         let profiles = self.membership.members.values();
         profiles.filter_map(|member| member.profile.classic.as_ref())
@@ -367,7 +329,10 @@ impl Consumer {
             entries.push(ConsumerEntry::Member(id.clone(), Some(profile)));
         }
         for (regex, resolved) in &self.regexes {
-            entries.push(ConsumerEntry::Regex(regex.clone(), Some(resolved.clone())));
+            entries.push(ConsumerEntry::Regex(
+                regex.clone(),
+                Some(Resolved::clone(resolved)),
+            ));
         }
         entries.push(ConsumerEntry::Epoch(Some(GroupEpoch {
             epoch: self.membership.epoch,

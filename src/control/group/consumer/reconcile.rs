@@ -3,7 +3,6 @@
 use super::member::{Current, State};
 use super::{Consumer, Refusal};
 use crate::group::partitions::Partitions;
-use crate::sorted::SortedSet;
 use crate::types::TopicId;
 use crate::wire::ErrorCode;
 
@@ -13,9 +12,9 @@ pub(super) struct Goal<'a> {
     pub(super) epoch: i32,
     /// What the member is to have.
     pub(super) target: &'a Partitions,
-    /// The topics that it wants now. What it is to have of others it is to have no longer, even before
+    /// Whether it wants a topic now. What it is to have of others it is to have no longer, even before
     /// there is a target that says so.
-    pub(super) topics: &'a SortedSet<TopicId>,
+    pub(super) wants: &'a dyn Fn(TopicId) -> bool,
     /// Whether that has changed.
     pub(super) topics_changed: bool,
     /// What the member says that it owns; none: it does not say.
@@ -54,7 +53,7 @@ impl Consumer {
 
     /// One step to the target: giving up before getting.
     fn approach(&self, now: &Current, epoch: i32, goal: &Goal<'_>) -> Current {
-        let target = goal.target.filter(|topic, _| goal.topics.contains(&topic));
+        let target = goal.target.filter(|topic, _| (goal.wants)(topic));
         let kept = now.assigned.and(&target);
         let revoking = now.assigned.without(&target);
         if !revoking.is_empty() && goal.may_use(&revoking) {
@@ -92,7 +91,7 @@ impl Consumer {
 
 /// The member is to give up what it does not want any more, without waiting for another target.
 fn drop_unwanted(now: &Current, goal: &Goal<'_>) -> Current {
-    let assigned = now.assigned.filter(|topic, _| goal.topics.contains(&topic));
+    let assigned = now.assigned.filter(|topic, _| (goal.wants)(topic));
     if assigned == now.assigned {
         return now.clone();
     }

@@ -7,11 +7,11 @@
 //! The syntax is that of RE2/J (`re2`). No expression takes more than linear time, and how large its program
 //! may be is bounded.
 
+use super::heartbeat::View;
 use super::plan::Plan;
 use super::target::TopicHashes;
 use super::{Consumer, ConsumerEntry, Pattern, Refusal};
 use crate::cost;
-use crate::group::config::GroupConfig;
 use crate::limits::{GROUP_REGEXES_MAX, REGEX_MATCHES_PER_TURN, REGEX_REFRESH_MS_MIN};
 use crate::metadata::Image;
 use crate::security::TopicFilter;
@@ -66,15 +66,15 @@ impl Plan<'_> {
             return Ok(Change::Nothing);
         }
         if let Some(before) = before
-            && self.group().regex_members(before) == 0
+            && self.regex_members(before) == 0
         {
             self.write(ConsumerEntry::Regex(before.clone(), None));
         }
         let Some(after) = after else {
             return Ok(Change::Resolved);
         };
-        if self.group().regex_members(after) > 1 {
-            return Ok(match self.group().regexes.contains_key(after) {
+        if self.regex_members(after) > 1 {
+            return Ok(match self.resolved(after).is_some() {
                 true => Change::Resolved,
                 false => Change::Unresolved,
             });
@@ -83,49 +83,39 @@ impl Plan<'_> {
             let message = format!("{after} is not a regular expression: {why}.");
             Refusal::new(ErrorCode::INVALID_REGULAR_EXPRESSION, message)
         };
-        if self.group().named.len() > GROUP_REGEXES_MAX {
+        if self.named_regexes().count() > GROUP_REGEXES_MAX {
             return Err(invalid("the group has too many of them"));
         }
         Pattern::compile(after).map_err(|why| invalid(&why))?;
         Ok(Change::Unresolved)
     }
-}
 
-impl Consumer {
-    /// A new look-up, if it is time for one. `self` is the group as it is in the log.
-    pub(super) fn plan_lookup(
-        &self,
-        plan: &Plan<'_>,
-        image_offset: i64,
-        hashes: &mut TopicHashes,
-        now: Timestamp,
-        config: &GroupConfig,
-    ) -> Option<Lookup> {
-        let wanted = &plan.group().named;
-        if wanted.is_empty() || self.lookup.is_some() {
+    /// A new look-up, if it is time for one.
+    pub(super) fn next_lookup(&self, view: &mut View<'_>) -> Option<Lookup> {
+        let (before, now) = (self.before, view.timing.now);
+        self.named_regexes().next()?;
+        if before.lookup.is_some() || before.lookup_due_in_ms(now) > 0 {
             return None;
         }
-        let last = self.regexes.values().next();
+        let last = before.regexes.values().next();
         let last_ms = last.map(|resolved| now.0.saturating_sub(resolved.timestamp.0));
         let last_ms = last_ms.filter(|ms| *ms >= 0);
-        if self.lookup_due_in_ms(now) > 0 {
-            return None;
-        }
-        let newest = hashes.newest(image_offset);
-        let is_known = |regex: &Arc<str>| plan.group().regexes.contains_key(regex);
-        let is_due = !wanted.keys().all(is_known)
+        let newest = view.hashes.newest(view.image_offset);
+        let is_due = self.named_regexes().any(|it| self.resolved(it).is_none())
             || last.is_none_or(|resolved| resolved.version < newest)
-            || last_ms.is_none_or(|ms| ms > i64::from(config.regex_refresh_interval_ms));
+            || last_ms.is_none_or(|ms| ms > i64::from(view.config.regex_refresh_interval_ms));
         is_due.then(|| Lookup {
-            left: wanted.keys().cloned().collect(),
+            left: self.named_regexes().cloned().collect(),
             filter: None,
             program: None,
             found: SortedMap::new(),
-            version: image_offset,
+            version: view.image_offset,
             timestamp: now,
         })
     }
+}
 
+impl Consumer {
     /// After how many ms the next look-up may begin; 0: now.
     pub(super) fn lookup_due_in_ms(&self, now: Timestamp) -> i64 {
         let last = self.regexes.values().next();
@@ -171,14 +161,14 @@ impl Consumer {
         let mut raise = false;
         for (regex, resolved) in found {
             // Meanwhile nobody may want it any more.
-            if self.regex_members(&regex) == 0 {
+            if plan.regex_members(&regex) == 0 {
                 continue;
             }
             let before = self.regexes.get(&regex).map(|before| &before.topics);
             raise |= before.unwrap_or(&SortedSet::new()) != &resolved.topics;
             plan.write(ConsumerEntry::Regex(regex, Some(resolved)));
         }
-        let hash = plan.group().hash(hashes, image);
+        let hash = plan.hash(hashes, image);
         if raise || hash != self.membership.metadata_hash {
             plan.raise_epoch(hash)?;
         }

@@ -1,13 +1,18 @@
 //! What the members are to have, and by what the group notices that topics have changed.
 
 use super::heartbeat::View;
-use super::member::Member;
 use super::plan::Plan;
-use super::{Consumer, ConsumerEntry, GroupEpoch, Profile, Refusal, TargetEpoch};
+use super::wait::Timing;
+use super::{
+    Consumer, ConsumerEntry, Current, GroupEpoch, Profile, Refusal, Resolved, TargetEpoch,
+};
 use crate::group::assign::{Assignor, Subscriber};
 use crate::group::config::GroupConfig;
 use crate::group::existing::existing_topics;
-use crate::group::membership::INITIAL_EPOCH;
+use crate::group::membership::{INITIAL_EPOCH, JOINS, Membership};
+use crate::group::offload::{Assigned, NewTarget, Snapshot};
+use crate::group::pace::Wait;
+use crate::group::partitions::Partitions;
 use crate::metadata::{Image, Topic};
 use crate::sorted::{SortedMap, SortedSet};
 use crate::types::TopicId;
@@ -104,122 +109,184 @@ fn hash(bytes: &[u8]) -> i64 {
     XxHash3_64::oneshot(bytes).cast_signed()
 }
 
-impl Consumer {
-    /// The hash of the topics that it is subscribed to.
+impl Plan<'_> {
+    /// The hash of the topics that the group is subscribed to.
     pub(super) fn hash(&self, hashes: &mut TopicHashes, image: &Image) -> i64 {
-        let names = &self.subscribed;
-        let topics = existing_topics(
-            names.keys(),
-            names.len(),
-            |it| names.contains_key(it),
-            image,
-        );
-        hashes.of_all(topics.iter().map(|topic| &topic.name), image)
-    }
-
-    /// The topics that a member wants and that exist. A regular expression that was not looked up yet
-    /// stands for none.
-    pub(super) fn wanted(&self, profile: &Profile, image: &Image) -> SortedSet<TopicId> {
-        let resolved = profile
-            .regex
-            .as_ref()
-            .and_then(|regex| self.regexes.get(regex));
-        let by_regex = resolved.into_iter().flat_map(|resolved| &resolved.topics);
-        let names = &profile.topics;
-        let by_name = existing_topics(names.iter(), names.len(), |it| names.contains(it), image);
-        let topics = by_regex.filter_map(|name| image.topic(name)).chain(by_name);
-        topics.map(|topic| topic.id).collect()
+        let before = self.before;
+        let is_unchanged = before.seen_topics == Some(hashes.version())
+            && !before.is_hash_stale
+            && !self.changes_topics();
+        if is_unchanged {
+            return before.membership.metadata_hash;
+        }
+        hashes.of_all(self.topics(image).iter().map(|topic| &topic.name), image)
     }
 
     /// The assignor for which most members vote, the first of them in the configuration; if nobody
     /// votes, the first of all.
     pub(super) fn assignor(&self, config: &GroupConfig) -> Assignor {
-        let votes = |assignor: &Assignor| {
-            let members = self.membership.members.values();
-            let vote = members.filter_map(|member| member.profile.assignor.as_deref());
-            vote.filter(|name| *name == assignor.name()).count()
-        };
         let assignors = config.consumer_assignors.iter().copied();
-        let elected = assignors.rev().max_by_key(votes);
+        let elected = assignors.rev().max_by_key(|it| self.votes(it.name()));
         elected.unwrap_or(Assignor::Uniform)
     }
-}
 
-impl Plan<'_> {
     /// Raises the group's epoch.
     pub(super) fn raise_epoch(&mut self, hash: i64) -> Result<(), Refusal> {
-        let epoch = self.group().membership.next_epoch()?;
+        debug_assert_eq!(self.epoch.epoch, self.before.membership.epoch);
+        let epoch = self.before.membership.next_epoch()?;
         self.write(ConsumerEntry::Epoch(Some(GroupEpoch { epoch, hash })));
         Ok(())
     }
 
     /// Writes the initial epoch of a new group whose first member did not raise it, because it subscribes to no topic yet.
     pub(super) fn ensure_epoch(&mut self) {
-        if self.group().membership.epoch == 0 {
+        if self.epoch.epoch == 0 {
             self.write(ConsumerEntry::Epoch(Some(GroupEpoch {
                 epoch: INITIAL_EPOCH,
-                hash: self.group().membership.metadata_hash,
+                ..self.epoch
             })));
+        }
+    }
+
+    /// Whether a job computes the next target. The first one is needed at once, for the epoch of its only member.
+    pub(super) fn is_large(&self, timing: &Timing<'_>) -> bool {
+        let partitions = || {
+            let topics = self.topics(timing.image).into_iter();
+            topics.map(|topic| topic.partitions.len()).sum()
+        };
+        let (members, topics) = (self.member_count, self.topic_count());
+        self.target_epoch.epoch > JOINS && timing.large_groups.include(members, topics, partitions)
+    }
+
+    /// What the next target waits for.
+    pub(super) fn target_wait(&self, timing: &Timing<'_>) -> Wait {
+        if !self.needs_target() {
+            return Wait::Nothing;
+        }
+        let (membership, is_large) = (&self.before.membership, self.is_large(timing));
+        membership.target_wait(timing.now, &timing.times, is_large, Partitions::is_empty)
+    }
+
+    pub(super) fn snapshot(&self, config: &GroupConfig) -> ConsumerSnapshot {
+        let members = self.members().into_iter();
+        let members = members.map(|(id, member)| SnapshotMember {
+            id: id.clone(),
+            profile: member.profile.clone(),
+            target: self.target(id).cloned(),
+        });
+        let resolved = |regex: &Arc<str>| Some((regex.clone(), self.resolved(regex)?.clone()));
+        ConsumerSnapshot {
+            assignor: self.assignor(config),
+            members: members.collect(),
+            regexes: self.named_regexes().filter_map(resolved).collect(),
         }
     }
 
     /// Computes the target for the group's epoch, and writes what is another one than before.
     pub(super) fn set_target(&mut self, view: &View<'_>) {
-        let (image, config) = (view.image, view.config);
-        let group = self.group();
-        let wanted = distinct_wishes(group, image);
-        let members: Vec<Subscriber<'_>> = group
-            .membership
-            .members
-            .iter()
-            .map(|(id, member)| Subscriber {
-                id,
-                instance: member.profile.instance.as_deref(),
-                topics: wanted[&wish(member)].clone(),
-                held: group.membership.target.get(id).cloned().unwrap_or_default(),
-            })
-            .collect();
-        let topics: SortedMap<TopicId, i32> = wanted
+        for new in self.snapshot(view.config).assign(view.timing.image) {
+            self.write(ConsumerEntry::Target(new.member, Some(new.target)));
+        }
+        self.write(Consumer::target_epoch_entry(TargetEpoch {
+            epoch: self.epoch.epoch,
+            computed: view.timing.now,
+        }));
+    }
+}
+
+/// What the assignors need of a consumer group.
+#[derive(Debug)]
+pub(super) struct ConsumerSnapshot {
+    assignor: Assignor,
+    members: Vec<SnapshotMember>,
+    regexes: SortedMap<Arc<str>, Arc<Resolved>>,
+}
+
+#[derive(Debug)]
+struct SnapshotMember {
+    id: Arc<str>,
+    profile: Arc<Profile>,
+    target: Option<Partitions>,
+}
+
+impl ConsumerSnapshot {
+    /// The topics that a member wants and that exist. A regular expression that was not looked up yet
+    /// stands for none.
+    fn wanted(&self, profile: &Profile, image: &Image) -> SortedSet<TopicId> {
+        let regex = profile.regex.as_ref();
+        let resolved = regex.and_then(|regex| self.regexes.get(regex));
+        let by_regex = resolved.into_iter().flat_map(|resolved| &resolved.topics);
+        let names = &profile.topics;
+        let by_name = existing_topics(names.iter(), names.len(), |it| names.contains(it), image);
+        let topics = by_regex.filter_map(|name| image.topic(name)).chain(by_name);
+        topics.map(|topic| topic.id).collect()
+    }
+}
+
+impl Snapshot for ConsumerSnapshot {
+    type Group = Consumer;
+
+    fn assign(&self, image: &Image) -> Vec<NewTarget<Partitions>> {
+        // Mostly all members have the same subscription, which is then looked up once.
+        let mut subscriptions = SortedMap::new();
+        let mut subscribers = Vec::with_capacity(self.members.len());
+        for member in &self.members {
+            let profile = &*member.profile;
+            let topics = subscriptions.entry((&profile.topics, &profile.regex));
+            let topics = topics.or_insert_with(|| Arc::new(self.wanted(profile, image)));
+            subscribers.push(Subscriber {
+                id: &member.id,
+                instance: profile.instance.as_deref(),
+                topics: topics.clone(),
+                held: member.target.clone().unwrap_or_default(),
+            });
+        }
+        let topics: SortedMap<TopicId, i32> = subscriptions
             .values()
             .flat_map(|topics| topics.iter())
             .filter_map(|id| Some((*id, image.topic_by_id(*id)?.partitions.len() as i32)))
             .collect();
-        let assigned = group.assignor(config).assign(&topics, &members);
-        let mut changed = Vec::new();
-        for (id, partitions) in group.membership.members.keys().zip(assigned) {
-            if group.membership.target.get(id) != Some(&partitions) {
-                changed.push(ConsumerEntry::Target(id.clone(), Some(partitions)));
-            }
-        }
-        let target_epoch = TargetEpoch {
-            epoch: group.membership.epoch,
-            computed: view.now,
-        };
-        for entry in changed {
-            self.write(entry);
-        }
-        self.write(ConsumerEntry::TargetEpoch(Some(target_epoch)));
+        let assigned = self.assignor.assign(&topics, &subscribers);
+        let members = self.members.iter().zip(assigned);
+        members
+            .filter(|(member, target)| member.target.as_ref() != Some(target))
+            .map(|(member, target)| NewTarget {
+                member: member.id.clone(),
+                instance: member.profile.instance.clone(),
+                target,
+            })
+            .collect()
     }
 }
 
-/// What a member says that it wants.
-type Wish<'a> = (&'a SortedSet<Arc<str>>, Option<&'a Arc<str>>);
+impl Assigned for Consumer {
+    type Profile = Profile;
+    type Current = Current;
+    type Target = Partitions;
 
-fn wish(member: &Member) -> Wish<'_> {
-    (&member.profile.topics, member.profile.regex.as_ref())
-}
-
-/// The topics behind everything that members say: mostly all say the same.
-fn distinct_wishes<'a>(
-    group: &'a Consumer,
-    image: &Image,
-) -> SortedMap<Wish<'a>, Arc<SortedSet<TopicId>>> {
-    let mut wanted = SortedMap::new();
-    for member in group.membership.members.values() {
-        let wanted = wanted.entry(wish(member));
-        wanted.or_insert_with(|| Arc::new(group.wanted(&member.profile, image)));
+    fn membership(&self) -> &Membership<Profile, Current, Partitions> {
+        &self.membership
     }
-    wanted
+
+    fn membership_mut(&mut self) -> &mut Membership<Profile, Current, Partitions> {
+        &mut self.membership
+    }
+
+    fn static_member_id(&self, instance: &str) -> Option<&Arc<str>> {
+        self.statics.get(instance)
+    }
+
+    fn target_size(target: &Partitions) -> usize {
+        target.len()
+    }
+
+    fn target_entry(id: Arc<str>, target: &Partitions) -> ConsumerEntry {
+        ConsumerEntry::Target(id, Some(target.clone()))
+    }
+
+    fn target_epoch_entry(epoch: TargetEpoch) -> ConsumerEntry {
+        ConsumerEntry::TargetEpoch(Some(epoch))
+    }
 }
 
 #[cfg(test)]

@@ -8,6 +8,7 @@ use super::classic::ClassicError;
 use super::due::Due;
 use super::heartbeat::{Outcome, View, is_revoking};
 use super::plan::Plan;
+use super::wait::Timing;
 use super::{Consumer, ConsumerEntry, Refusal, migrate};
 use crate::group::assign::Assignor;
 use crate::group::call::{
@@ -20,7 +21,7 @@ use crate::group::context::Draft;
 use crate::group::coordinator::{Context, Coordinator, Record};
 use crate::group::kind::{self, Kind};
 use crate::group::membership::{JOINS, LEAVES, LEAVES_FOR_A_WHILE};
-use crate::group::pace::{self, Times};
+use crate::group::pace::{self, Wait};
 use crate::group::records;
 use crate::group::timers::{GroupNumber, MemberNumber, Timer};
 use crate::limits::{GROUP_TURN_PAUSE_US, REMOVAL_RETRY_MS};
@@ -72,14 +73,14 @@ impl Coordinator {
             true => Uuid::from_random((context.random)()).to_string().into(),
             false => beat.member.as_str().into(),
         };
-        let mut view = View::new(context, &beat.group, &self.config, &mut self.hashes);
-        let times = view.times;
+        let timing = self.timing(context, &beat.group);
+        let mut view = View::new(context, timing, &self.config, &mut self.hashes);
         let (group, begun, mut written) = match &start {
             Start::Here(number) => (consumer(&self.groups[number].kind)?, &[][..], Vec::new()),
             Start::New(group, begun, prefix) => (&**group, &begun[..], prefix.clone()),
         };
         let before = group.before_call(&id);
-        let mut outcome = group.beat(Plan::of(group), beat, &id, &mut view)?;
+        let mut outcome = group.beat(beat, &id, &mut view)?;
         if let Some(lookup) = &mut outcome.lookup {
             lookup.filter = filter;
         }
@@ -99,7 +100,8 @@ impl Coordinator {
         if migrates {
             self.start_classic_sessions(context.now, number);
         }
-        self.follow(context, number, &id, times.session_ms, &outcome);
+        self.follow(context, number, &id, timing.times.session_ms, &outcome);
+        self.offload_target_if_due(context.now, number, &timing);
         let group = consumer(&self.groups[&number].kind)?;
         if !outcome.entries.is_empty()
             && let Some(event) =
@@ -107,8 +109,8 @@ impl Coordinator {
         {
             self.history.record(event);
         }
-        let wait = group.wait(&id, context.now.wall, &times);
-        let interval_ms = pace::interval_ms(wait, &times, context.members);
+        let wait = group.wait(&id, &timing);
+        let interval_ms = pace::interval_ms(wait, &timing.times, context.members);
         Ok(outcome.reply(beat, &id, interval_ms))
     }
 
@@ -131,7 +133,8 @@ impl Coordinator {
         if classic.is_empty() {
             return Ok(Start::New(Box::default(), Vec::new(), over));
         }
-        let mut view = View::new(context, &beat.group, &self.config, &mut self.hashes);
+        let timing = self.timing(context, &beat.group);
+        let mut view = View::new(context, timing, &self.config, &mut self.hashes);
         let consumer = migrate::upgrade(classic, &mut view)?;
         let begun = consumer.entries();
         Ok(Start::New(Box::new(consumer), begun, over))
@@ -206,6 +209,17 @@ impl Coordinator {
         }
     }
 
+    /// Begins the job of a large group whose next target is due.
+    fn offload_target_if_due(&mut self, now: Now, number: GroupNumber, timing: &Timing<'_>) {
+        let Ok(group) = consumer(&self.groups[&number].kind).map(Plan::of) else {
+            return;
+        };
+        if group.target_wait(timing) == Wait::OVER && group.is_large(timing) {
+            let snapshot = group.snapshot(&self.config);
+            self.offload_assignment(now, number, snapshot);
+        }
+    }
+
     // -- removing members
 
     /// Removes members; if the others all speak the classic protocol, the group becomes a classic one.
@@ -228,7 +242,8 @@ impl Coordinator {
             }
         }
         let group = &self.groups[&number];
-        let mut view = View::new(context, &group.id, &self.config, &mut self.hashes);
+        let timing = self.timing(context, &group.id);
+        let mut view = View::new(context, timing, &self.config, &mut self.hashes);
         let entries = consumer(&group.kind)?.remove(gone, &mut view)?;
         let written = encoded(&group.id, &entries)?;
         self.write(written, draft)?;
@@ -255,7 +270,7 @@ impl Coordinator {
         if !matches!(timer, Timer::Session(_)) {
             return event(RebalanceCause::MaxPollInterval);
         }
-        let of_group = || Times::of(name, context.image, &self.config).session_ms;
+        let of_group = || self.timing(context, name).times.session_ms;
         Some(Rebalance {
             timeout_ms: group.classic_session_ms(id).unwrap_or_else(of_group),
             ..event(RebalanceCause::SessionTimeout)?
@@ -365,7 +380,8 @@ impl Coordinator {
             false => NewMember::new(join, (context.random)()).into_id(),
         };
         let group = &self.groups[&number];
-        let mut view = View::new(context, &group.id, &self.config, &mut self.hashes);
+        let timing = self.timing(context, &group.id);
+        let mut view = View::new(context, timing, &self.config, &mut self.hashes);
         let consumer = consumer(&group.kind)?;
         consumer.check_classic_join(join, &id, &view)?;
         if join.requires_member_id && !is_known && join.instance.is_none() {
@@ -382,13 +398,14 @@ impl Coordinator {
             ..Joined::refused(ErrorCode::NONE, "")
         };
         if taken.is_last_to_change {
-            let (plan, rebalances) = (taken.plan, taken.topics_changed);
+            let (plan, planned) = (&taken.plan, taken.plan.to_group());
+            // The members get what the target says, which may be waiting for the interval or for a job.
+            let rebalances = taken.topics_changed || plan.needs_target();
             let nobody = SortedSet::new();
             let classic =
-                plan.group()
-                    .downgrade(&nobody, context.now.wall, context.image, &mut self.numbers);
-            let end = plan.group().end();
-            let mut written = encoded(&group.id, &plan.finish())?;
+                planned.downgrade(&nobody, context.now.wall, context.image, &mut self.numbers);
+            let end = planned.end();
+            let mut written = encoded(&group.id, &taken.plan.finish())?;
             written.extend(encoded(&group.id, &end)?);
             self.become_classic(context, number, classic, written, rebalances, draft)?;
             return Ok(joined);
@@ -397,6 +414,7 @@ impl Coordinator {
         let written = encoded(&group.id, &outcome.entries)?;
         self.write(written, draft)?;
         self.follow(context, number, &id, join.session_timeout_ms, &outcome);
+        self.offload_target_if_due(context.now, number, &timing);
         let (member, reason) = ((&*join.group, &*id), join.reason.as_deref());
         let group = self::consumer(&self.groups[&number].kind)?;
         let event = group.caused_by_call(context.now, member, &before, reason);
@@ -421,8 +439,8 @@ impl Coordinator {
         let Ok(group) = consumer(&self.groups[&number].kind) else {
             return Synced::refused(ErrorCode::UNKNOWN_MEMBER_ID);
         };
-        let times = Times::of(&sync.group, context.image, &self.config);
-        match group.sync_classic(sync, context, &times) {
+        let timing = self.timing(context, &sync.group);
+        match group.sync_classic(sync, &timing) {
             Ok(assignment) => {
                 if let Some(member) = group.number(&sync.member) {
                     self.timers.cancel(number, Timer::Resync(member));
@@ -452,8 +470,8 @@ impl Coordinator {
             return ErrorCode::UNKNOWN_MEMBER_ID;
         };
         let now = context.now;
-        let times = Times::of(&heartbeat.group, context.image, &self.config);
-        let beaten = group.beat_classic(heartbeat, now.wall, &times);
+        let timing = self.timing(context, &heartbeat.group);
+        let beaten = group.beat_classic(heartbeat, &timing);
         if !matches!(beaten, Err(ClassicError::Refused(_))) {
             self.start_classic_session(now, number, &heartbeat.member);
         }
@@ -589,7 +607,7 @@ impl Coordinator {
     /// are to give up.
     pub(in crate::group) fn consumer_loaded(&mut self, context: &Context<'_>, number: GroupNumber) {
         let group = &self.groups[&number];
-        let session_ms = Times::of(&group.id, context.image, &self.config).session_ms;
+        let session_ms = self.timing(context, &group.id).times.session_ms;
         let Ok(consumer) = consumer(&group.kind) else {
             return;
         };

@@ -7,13 +7,14 @@ use crate::group::partitions::Partitions;
 use crate::sorted::{SortedMap, SortedSet};
 use crate::types::{PartitionIndex, TopicId};
 use std::cmp::Reverse;
+use std::sync::Arc;
 
 /// As ShareGroupDescribe names it.
 pub const ASSIGNOR_NAME: &str = "simple";
 
 /// A member's topics and its previous target.
 pub(super) struct Subscriber {
-    pub(super) topics: SortedSet<TopicId>,
+    pub(super) topics: Arc<SortedSet<TopicId>>,
     pub(super) held: Partitions,
 }
 
@@ -21,13 +22,21 @@ pub(super) struct Subscriber {
 pub(super) fn assign(assignable: &Partitions, members: &[Subscriber]) -> Vec<Partitions> {
     let mut by_subscribers: SortedMap<Vec<usize>, Vec<(TopicId, PartitionIndex)>> =
         SortedMap::new();
-    for (topic, indexes) in assignable.topics() {
-        let subscribers = (0..members.len()).filter(|at| members[*at].topics.contains(&topic));
-        let partitions = by_subscribers.entry(subscribers.collect()).or_default();
-        partitions.extend(indexes.iter().map(|index| (topic, *index)));
+    let mut pairs = members.windows(2);
+    if pairs.all(|it| Arc::ptr_eq(&it[0].topics, &it[1].topics)) {
+        let is_wanted = |topic| members.first().is_some_and(|it| it.topics.contains(&topic));
+        let partitions = assignable.iter().filter(|(topic, _)| is_wanted(*topic));
+        by_subscribers.insert((0..members.len()).collect(), partitions.collect());
+    } else {
+        for (topic, indexes) in assignable.topics() {
+            let subscribers = (0..members.len()).filter(|at| members[*at].topics.contains(&topic));
+            let partitions = by_subscribers.entry(subscribers.collect()).or_default();
+            partitions.extend(indexes.iter().map(|index| (topic, *index)));
+        }
     }
+    by_subscribers.retain(|members, partitions| !members.is_empty() && !partitions.is_empty());
     let mut targets = vec![Vec::new(); members.len()];
-    for (subscribers, partitions) in by_subscribers.iter().filter(|(it, _)| !it.is_empty()) {
+    for (subscribers, partitions) in &by_subscribers {
         let held = subscribers.iter().map(|at| {
             let held = members[*at].held.iter();
             held.filter_map(|it| partitions.binary_search(&it).ok())
@@ -126,7 +135,7 @@ mod tests {
             Partitions::of(topics.iter().map(|it| (*it, vec![PartitionIndex(0)])))
         };
         let member = |topics: &[TopicId]| Subscriber {
-            topics: topics.iter().copied().collect(),
+            topics: Arc::new(topics.iter().copied().collect()),
             held: of(&[b]),
         };
         let targets = assign(&of(&[a, b]), &[member(&[a]), member(&[a, b]), member(&[])]);

@@ -1,21 +1,21 @@
 //! ShareGroupHeartbeat, and the members' sessions.
 
-use super::assignor::{self, Subscriber};
 use super::state::{Purpose, busy};
 use super::{Current, Profile, Share, ShareEntry};
 use crate::group::context::Draft;
 use crate::group::coordinator::{Context, Coordinator};
 use crate::group::kind::Replicated;
 use crate::group::membership::{JOINS, LEAVES, TargetEpoch, check_member_epoch};
+use crate::group::offload::LargeGroups;
 use crate::group::pace::{self, Times, Wait};
 use crate::group::partitions::Partitions;
 use crate::group::request::{Refusal, Request};
-use crate::group::timers::{GroupNumber, MemberNumber, Timer};
+use crate::group::timers::{GroupNumber, Timer};
 use crate::limits::REMOVAL_RETRY_MS;
 use crate::metadata::Image;
 use crate::security::Operation;
-use crate::sorted::{SortedMap, SortedSet};
-use crate::types::{Now, Timestamp, TopicId};
+use crate::sorted::SortedSet;
+use crate::types::Timestamp;
 use crate::wire::ErrorCode;
 use std::sync::Arc;
 
@@ -74,12 +74,13 @@ impl Request for Heartbeat {
         let (number, share) = coordinator.typed::<Share>(group)?;
         let session = Timer::Session(share.membership.member(id)?.number);
         coordinator.run_timer(context.now, number, session, times.session_ms);
-        coordinator.review_share_group(context, group, has_subscribed, &times, draft)?;
+        coordinator.review_share_group(context, group, has_subscribed, draft)?;
+        coordinator.assign_share_group(context, group, &times, draft)?;
 
         let (_, share) = coordinator.typed::<Share>(group)?;
         let before = share.membership.member(id)?.current.clone();
         let after = share.reconcile(id, has_subscribed, context.image)?;
-        let wait = share.wait(context.now, &times);
+        let wait = share.wait(context, &times, &coordinator.large_groups);
         let awaits_state = after.assigned.is_empty() && share.in_progress.is_some();
         if after != before {
             let entry = ShareEntry::Current(id.clone(), Some(after.clone()));
@@ -144,32 +145,6 @@ impl Share {
         Partitions::of(topics.map(|(id, indexes)| (id, indexes.to_vec()))) == *assignable
     }
 
-    /// The records of a new target.
-    fn compute_target(&self, now: Timestamp, image: &Image) -> Vec<ShareEntry> {
-        let (members, target) = (&self.membership.members, &self.membership.target);
-        let mut topics: SortedMap<MemberNumber, SortedSet<TopicId>> = SortedMap::new();
-        for (topic, subscribers) in self.subscriptions.topics(image) {
-            for member in subscribers {
-                topics.entry(*member).or_default().insert(topic.id);
-            }
-        }
-        let subscribers = members.iter().map(|(id, member)| Subscriber {
-            topics: topics.remove(&member.number).unwrap_or_default(),
-            held: target.get(id).cloned().unwrap_or_default(),
-        });
-        let assigned = assignor::assign(&self.assignable(image), &subscribers.collect::<Vec<_>>());
-        let changed = members
-            .keys()
-            .zip(assigned)
-            .filter(|(id, new)| target.get(*id) != Some(new));
-        let epoch = ShareEntry::TargetEpoch(Some(TargetEpoch {
-            epoch: self.membership.epoch,
-            computed: now,
-        }));
-        let changed = changed.map(|(id, new)| ShareEntry::Target(id.clone(), Some(new)));
-        changed.chain([epoch]).collect()
-    }
-
     /// A member takes its target at once, without the topics that it has unsubscribed from since.
     fn reconcile(&self, id: &str, has_subscribed: bool, image: &Image) -> Result<Current, Refusal> {
         let member = self.membership.member(id)?;
@@ -192,18 +167,13 @@ impl Share {
         })
     }
 
-    fn target_due_in_ms(&self, now: Now, times: &Times) -> i64 {
-        self.membership
-            .target_due_in_ms(now.wall, times, Partitions::is_empty)
-    }
-
-    fn wait(&self, now: Now, times: &Times) -> Wait {
+    fn wait(&self, context: &Context<'_>, times: &Times, large_groups: &LargeGroups) -> Wait {
         match self.in_progress {
             Some(change) => {
-                Wait::Since((now.monotonic_us.saturating_sub(change.since_us) / 1000) as i64)
+                let since_us = context.now.monotonic_us.saturating_sub(change.since_us);
+                Wait::Since((since_us / 1000) as i64)
             }
-            None if self.membership.needs_target() => Wait::For(self.target_due_in_ms(now, times)),
-            None => Wait::Nothing,
+            None => self.target_wait(context, times, large_groups),
         }
     }
 }
@@ -214,6 +184,7 @@ impl Coordinator {
             session_ms: self.share_settings.session_timeout_ms,
             heartbeat_ms: self.share_settings.heartbeat_interval_ms,
             assignment_ms: self.share_settings.assignment_interval_ms,
+            large_assignment_ms: self.large_groups.share_interval_ms,
         };
         defaults.of_group(group, image, "share")
     }
@@ -278,14 +249,13 @@ impl Coordinator {
         Ok(has_subscribed)
     }
 
-    /// Follows changes of members, topics and state: raises the epoch unless this call has, initializes new partitions
-    /// and computes the target.
+    /// Follows changes of members, topics and state: raises the epoch unless this call has, and initializes new
+    /// partitions.
     fn review_share_group(
         &mut self,
         context: &mut Context<'_>,
         group: &str,
         has_raised_epoch: bool,
-        times: &Times,
         draft: &mut Draft,
     ) -> Result<(), Refusal> {
         let (now, image, version) = (context.now, context.image, self.hashes.version());
@@ -316,17 +286,8 @@ impl Coordinator {
         if initializes {
             self.begin_initialization(context, group, missing, Purpose::Assign, draft)?;
         }
-        let (_, share) = self.typed::<Share>(group)?;
-        // Without any target, a new member would stay in the epoch by which it joins.
-        let is_due =
-            share.membership.target_epoch.epoch <= JOINS || share.target_due_in_ms(now, times) == 0;
-        if share.membership.needs_target() && is_due {
-            let entries = share.compute_target(now.wall, image);
-            self.write_share(group, &entries, draft)?;
-        }
         if let Some(share) = self.typed_mut::<Share>(number) {
-            share.settled_at =
-                (is_initialized && !share.membership.needs_target()).then_some(version);
+            share.settled_at = is_initialized.then_some(version);
         }
         Ok(())
     }

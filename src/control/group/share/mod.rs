@@ -6,6 +6,7 @@
 //! |---|---|
 //! | `heartbeat` | joining, leaving and sessions |
 //! | `subscriptions` | the members by the names that they subscribe to |
+//! | `target` | when and where the target is computed |
 //! | `assignor` | the simple assignor |
 //! | `state` | initializing and deleting the state of partitions |
 //! | `admin` | descriptions, and changes of start offsets |
@@ -24,6 +25,7 @@ mod heartbeat;
 mod records;
 pub(crate) mod state;
 mod subscriptions;
+mod target;
 #[cfg(test)]
 mod tests;
 
@@ -103,7 +105,7 @@ pub(in crate::group) struct Share {
     state: StatePartitions,
 
     // -- not in the log
-    /// The version of the topics at which nothing was left to initialize or assign. Changes of the group reset it.
+    /// The version of the topics at which nothing was left to initialize or to raise the epoch for. Changes of the group reset it.
     settled_at: Option<u64>,
     in_progress: Option<InProgress>,
     subscriptions: Subscriptions,

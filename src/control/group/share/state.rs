@@ -9,6 +9,7 @@ use crate::group::coordinator::{Context, Coordinator, Step};
 use crate::group::kind::{GroupType, Replicated};
 use crate::group::partitions::Partitions;
 use crate::group::request::Refusal;
+use crate::group::timers::GroupNumber;
 use crate::metadata::Image;
 use crate::sorted::{SortedMap, SortedSet};
 use crate::types::{Offset, PartitionId, PartitionIndex, TopicId};
@@ -334,38 +335,37 @@ impl Coordinator {
         self.write_share(&change.group, &[ShareEntry::State(Some(state))], draft)
     }
 
-    /// Removes deleted topics from the groups' records, as far as the batch has room; an entry that stays is ignored.
+    /// Removes deleted topics from the record of a share group. Returns how many topics it has looked at.
     ///
     /// Only named topics are removed: any other that the image lacks may be newer than the image.
     pub(in crate::group) fn forget_share_topics(
         &mut self,
         image: &Image,
-        names: &[String],
+        number: GroupNumber,
+        names: &SortedSet<String>,
         draft: &mut Draft,
-    ) {
-        let names: SortedSet<&str> = names.iter().map(String::as_str).collect();
-        let is_gone =
-            |id: TopicId, name: &str| names.contains(name) && image.topic_by_id(id).is_none();
-        let changed = self.groups.values().filter_map(|group| {
-            let before = &Share::of(&group.kind)?.state;
-            let mut state = before.clone();
-            state
-                .initializing
-                .retain(|id, topic| !is_gone(*id, &topic.name));
-            state
-                .initialized
-                .retain(|id, topic| !is_gone(*id, &topic.name));
-            state.deleting.retain(|id, name| !is_gone(*id, name));
-            (state != *before).then(|| (group.id.clone(), state))
-        });
-        for (group, state) in changed.collect::<Vec<_>>() {
-            if self
-                .write_share(&group, &[ShareEntry::State(Some(state))], draft)
-                .is_err()
-            {
-                return;
+    ) -> Result<usize, Refusal> {
+        let group = self.groups.get(&number);
+        let Some((group, share)) = group.and_then(|it| Some((&it.id, Share::of(&it.kind)?))) else {
+            return Ok(0);
+        };
+        let state = &share.state;
+        let topics = state.initializing.iter().chain(&state.initialized);
+        let topics = topics.map(|(id, topic)| (id, &topic.name));
+        let gone: Vec<TopicId> = topics
+            .chain(&state.deleting)
+            .filter(|(id, name)| names.contains(&***name) && image.topic_by_id(**id).is_none())
+            .map(|(id, _)| *id)
+            .collect();
+        let count = state.initializing.len() + state.initialized.len() + state.deleting.len();
+        if !gone.is_empty() {
+            let (group, mut state) = (group.clone(), state.clone());
+            for id in gone {
+                state.remove(id);
             }
+            self.write_share(&group, &[ShareEntry::State(Some(state))], draft)?;
         }
+        Ok(count)
     }
 }
 

@@ -43,6 +43,11 @@ impl Subscriptions {
         }
     }
 
+    /// The number of subscribed names.
+    pub(super) fn len(&self) -> usize {
+        self.members.len()
+    }
+
     /// The subscribed topics that exist, in the order of their names, each with its subscribers.
     pub(super) fn topics<'a>(
         &'a self,

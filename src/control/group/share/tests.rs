@@ -316,3 +316,23 @@ fn kafkas_records_are_loaded_and_written_again_byte_for_byte() {
     assert_eq!(world.beat(2), Ok(1));
     assert_eq!(initialization(&world.change()), (4, vec![0]));
 }
+
+#[test]
+fn job_computes_the_target_of_a_large_group_and_none_outlives_its_coordinator() {
+    let mut world = World::new();
+    world.coordinator.large_groups = crate::group::tests::all_are_large(0);
+    world.beat(0).unwrap();
+    let change = world.change();
+    world.finish(&change, &[]).unwrap();
+    for (fails_over, partitions) in [(true, 0), (false, 2)] {
+        assert_eq!(world.beat(0), Ok(0));
+        let mut jobs = world.coordinator.take_assignment_jobs();
+        assert_eq!(jobs.len(), 1);
+        let assignment = jobs.remove(0).run(&world.image);
+        if fails_over {
+            world.fail_over();
+        }
+        world.run(|coordinator, context| (coordinator.finish_assignment(context, assignment), ()));
+        assert_eq!(world.beat(0), Ok(partitions));
+    }
+}

@@ -3,8 +3,8 @@
 //! The records are planned on the unchanged group, so a heartbeat that is refused, or whose records do not fit into a
 //! batch, has no effect. Timers and the response follow from the group once the records are applied.
 
-use super::assignor::{self, Candidate};
 use super::reconcile::Goal;
+use super::target::SnapshotMember;
 use super::tasks::{self, Current, Role, State, Tasks};
 use super::topology::{Configured, Layout, Topology, by_id, summarize};
 use super::{Profile, Streams, TaskOffsets, memory, sessions};
@@ -12,7 +12,8 @@ use crate::cost::Owner;
 use crate::group::context::Draft;
 use crate::group::coordinator::{Context, Coordinator, Record};
 use crate::group::kind::{Kind, encoded};
-use crate::group::membership::{JOINS, LEAVES_FOR_A_WHILE, check_member_epoch};
+use crate::group::membership::{JOINS, LEAVES_FOR_A_WHILE, TargetEpoch, check_member_epoch};
+use crate::group::offload::{Assigned, NewTarget};
 use crate::group::pace::{self, Times, Wait};
 use crate::group::request::{Refusal, Request};
 use crate::group::timers::Timer;
@@ -24,8 +25,7 @@ use crate::wire::ErrorCode;
 use millstream_client::diagnostics::RebalanceCause;
 use millstream_formats::internal::{
     StreamsGroupHeartbeatRequest, StreamsGroupHeartbeatResponse, StreamsGroupMetadataValue,
-    StreamsGroupTargetAssignmentMetadataValue, StreamsKeyValue, StreamsRecord, StreamsStatus,
-    StreamsTaskOffset, Text,
+    StreamsKeyValue, StreamsRecord, StreamsStatus, StreamsTaskOffset, Text,
 };
 use std::sync::Arc;
 
@@ -99,6 +99,7 @@ impl StreamsSettings {
             session_ms: self.session_timeout_ms,
             heartbeat_ms: self.heartbeat_interval_ms,
             assignment_ms: self.assignment_interval_ms,
+            large_assignment_ms: self.assignment_interval_ms,
         }
     }
 
@@ -136,9 +137,11 @@ struct Input<'a> {
     beat: &'a StreamsHeartbeat,
     sender: &'a Sender,
     topology: &'a Topology,
-    configured: &'a Configured,
+    configured: &'a Arc<Configured>,
     now: Timestamp,
     is_in_initial_delay: bool,
+    /// Whether a job computes the next target.
+    is_large: bool,
 }
 
 impl Coordinator {
@@ -164,6 +167,9 @@ impl Coordinator {
         let starts_delay = !is_delayed
             && group.membership.members.is_empty()
             && settings.initial_rebalance_delay_ms > 0;
+        let task_count = configured.layout.as_ref().map_or(0, |it| it.task_count);
+        let members = group.membership.members.len() + usize::from(sender.previous.is_none());
+        let copies = || task_count.saturating_mul(1 + settings.standby_replicas);
         let input = Input {
             beat,
             sender: &sender,
@@ -171,8 +177,8 @@ impl Coordinator {
             configured: &configured,
             now: context.now.wall,
             is_in_initial_delay: is_delayed || starts_delay,
+            is_large: self.large_groups.include(members, 1, copies),
         };
-        let task_count = configured.layout.as_ref().map_or(0, |it| it.task_count);
         let growth = group.growth(&input, task_count);
         let owner = group
             .owner
@@ -203,6 +209,11 @@ impl Coordinator {
             }
         }
         self.reserve_streams_memory(number);
+        let (_, group) = self.typed::<Streams>(group_id)?;
+        if input.is_large && group.is_target_due(group.membership.epoch, &input) {
+            let snapshot = group.snapshot(configured.clone(), settings.standby_replicas);
+            self.offload_assignment(context.now, number, snapshot);
+        }
         let (_, group) = self.typed::<Streams>(group_id)?;
         let member = group.membership.member(id)?;
         let (member, current) = (member.number, member.current.clone());
@@ -420,25 +431,22 @@ impl Streams {
         let targets;
         if input.is_in_initial_delay {
             target = &no_tasks;
-        } else if metadata.epoch > target_epoch && self.target_due_in_ms(input) == 0 {
-            targets = self.assign(input, layout);
-            for (member, tasks) in &targets {
-                let known_as = if *member == id.0 {
-                    &sender.holder
-                } else {
-                    member
-                };
-                if self.membership.target.get(known_as) != Some(tasks) {
-                    let assignment = Some(tasks::to_assignment(tasks));
-                    records.push(StreamsRecord::Target(Text(member.clone()), assignment));
+        } else if !input.is_large && self.is_target_due(metadata.epoch, input) {
+            targets = self.assign(input);
+            for new in &targets {
+                let mut known_as = &new.member;
+                if new.member == id.0 {
+                    (known_as, target) = (&sender.holder, &new.target);
+                }
+                if self.membership.target.get(known_as) != Some(&new.target) {
+                    records.push(Streams::target_entry(new.member.clone(), &new.target));
                 }
             }
-            (target_epoch, target) = (metadata.epoch, &targets[&id.0]);
-            let computed = StreamsGroupTargetAssignmentMetadataValue {
-                assignment_epoch: target_epoch,
-                assignment_timestamp: input.now.0,
-            };
-            records.push(StreamsRecord::TargetMetadata(Some(computed)));
+            target_epoch = metadata.epoch;
+            records.push(Streams::target_epoch_entry(TargetEpoch {
+                epoch: target_epoch,
+                computed: input.now,
+            }));
         }
         let goal = Goal {
             holder: &sender.holder,
@@ -453,34 +461,31 @@ impl Streams {
         Ok(records)
     }
 
-    fn target_due_in_ms(&self, input: &Input<'_>) -> i64 {
+    fn target_wait(&self, input: &Input<'_>) -> Wait {
         let times = input.beat.settings.times();
-        (self.membership).target_due_in_ms(input.now, &times, Tasks::is_empty)
+        (self.membership).target_wait(input.now, &times, input.is_large, Tasks::is_empty)
+    }
+
+    /// Whether the target for this group epoch is to be computed now.
+    fn is_target_due(&self, epoch: i32, input: &Input<'_>) -> bool {
+        !input.is_in_initial_delay
+            && epoch > self.assignment_epoch()
+            && self.target_wait(input) == Wait::OVER
     }
 
     /// The next target of every member, with the sender as it is after this heartbeat.
-    fn assign(&self, input: &Input<'_>, layout: Option<&Layout>) -> SortedMap<Arc<str>, Tasks> {
-        let sender = input.sender;
-        let mut members = SortedMap::new();
-        for (id, member) in self.membership.members.iter() {
-            let candidate = Candidate {
-                process: &member.profile.process_id,
-                assigned: &member.current.assigned,
-                offsets: self.offsets.get(id).map_or(&[], |it| &it.offsets),
-            };
-            members.insert(id.clone(), candidate);
-        }
-        members.remove(&sender.holder);
-        let candidate = Candidate {
-            process: &sender.profile.process_id,
-            assigned: &sender.current.assigned,
-            offsets: &sender.offsets.offsets,
+    fn assign(&self, input: &Input<'_>) -> Vec<NewTarget<Tasks>> {
+        let (sender, standbys) = (input.sender, input.beat.settings.standby_replicas);
+        let mut snapshot = self.snapshot(input.configured.clone(), standbys);
+        snapshot.members.remove(&sender.holder);
+        let member = SnapshotMember {
+            profile: Arc::new(sender.profile.clone()),
+            current: sender.current.clone(),
+            offsets: Some(sender.offsets.clone()),
         };
-        members.insert(input.beat.request.member_id.0.clone(), candidate);
-        let (ids, members): (Vec<_>, Vec<_>) = members.into_iter().unzip();
-        let (no_tasks, standbys) = (Layout::default(), input.beat.settings.standby_replicas);
-        let assigned = assignor::assign(layout.unwrap_or(&no_tasks), &members, standbys);
-        ids.into_iter().zip(assigned).collect()
+        let id = input.beat.request.member_id.0.clone();
+        snapshot.members.insert(id, member);
+        snapshot.targets()
     }
 
     fn respond(
@@ -540,6 +545,8 @@ impl Streams {
         if is_delayed {
             let detail = if input.is_in_initial_delay {
                 "The assignment waits for streams.initial.rebalance.delay.ms."
+            } else if matches!(self.target_wait(input), Wait::Since(_)) {
+                "The assignment is being computed."
             } else {
                 "The assignment waits for streams.assignment.interval.ms."
             };

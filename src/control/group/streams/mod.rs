@@ -11,6 +11,7 @@
 //! | `topology` | Partition counts of internal topics, copartitioning, and the number of tasks |
 //! | `tasks` | Sets of tasks, and a member's current assignment |
 //! | `heartbeat` | Joining and staying: the records of a heartbeat, and its response |
+//! | `target` | The input of the assignor, which in a large group runs off the shard |
 //! | `assignor` | The sticky assignor |
 //! | `reconcile` | A member's next step towards its target |
 //! | `sessions` | Leaving, and timers |
@@ -37,6 +38,7 @@ mod heartbeat;
 mod memory;
 mod reconcile;
 mod sessions;
+mod target;
 mod tasks;
 mod topology;
 mod validate;

@@ -21,7 +21,7 @@ impl Role {
 
 /// A task in one role.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub(super) struct Task {
+pub(in crate::group) struct Task {
     pub(super) role: Role,
     pub(super) subtopology: Text,
     pub(super) partition: i32,
@@ -101,7 +101,7 @@ pub(super) enum State {
 
 /// What a member has.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub(super) struct Current {
+pub(in crate::group) struct Current {
     pub(super) epoch: i32,
     pub(super) previous_epoch: i32,
     pub(super) state: State,

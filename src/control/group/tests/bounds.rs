@@ -216,3 +216,52 @@ fn sessions_that_all_end_at_once_end_in_turns() {
     bench.pass_ms(2);
     assert_eq!(bench.state("g"), "Empty");
 }
+
+/// So many groups with an offset for the topic `t`.
+fn with_groups(count: usize) -> Bench {
+    let mut bench = Bench::new();
+    for group in 0..count {
+        let commit = Call::Commit(Commit {
+            group: format!("g{group:04}"),
+            ..calls::committing("", -1, &[("t", 0, 5)])
+        });
+        bench.act(|coordinator, context| coordinator.handle(context, caller(0), commit));
+    }
+    bench
+}
+
+#[test]
+fn deleting_topics_visits_only_their_groups_and_a_bounded_number_in_each_turn() {
+    let mut bench = with_groups(2000);
+    let unread: Vec<String> = (0..1000).map(|at| format!("unread-{at}")).collect();
+    bench.coordinator.note_deleted_topics(&unread);
+    assert_eq!(bench.coordinator.deleted_topics.next_us(), None);
+
+    bench.coordinator.note_deleted_topics(&["t".into()]);
+    let mut records = 0;
+    while let Some(due_us) = bench.coordinator.deleted_topics.next_us() {
+        bench.now_us = bench.now_us.max(due_us);
+        let step = bench.act(|coordinator, context| coordinator.handle_timeout(context));
+        assert!(step.records.len() <= crate::group::deleted_topics::STEPS_PER_TURN);
+        records += step.records.len();
+    }
+    assert_eq!(records, 2000);
+    bench.coordinator.note_deleted_topics(&["t".into()]);
+    assert_eq!(bench.coordinator.deleted_topics.next_us(), None);
+}
+
+#[test]
+fn pages_of_a_listing_are_bounded_whatever_the_filter_drops() {
+    let coordinator = with_groups(100).coordinator;
+    let none = ListFilter::of(&["Stable".into()], &[]);
+    for filter in [ListFilter::default(), none] {
+        let (mut listed, mut after, mut pages) = (Vec::new(), None::<Arc<str>>, 0);
+        while pages == 0 || after.is_some() {
+            let page;
+            (page, after) = coordinator.list_page(&filter, after.as_deref(), 25);
+            listed.extend(page);
+            pages += 1;
+        }
+        assert_eq!((pages, listed), (4, coordinator.list(&filter)));
+    }
+}

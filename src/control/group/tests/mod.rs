@@ -15,6 +15,7 @@ mod sessions;
 mod standing;
 mod static_members;
 mod streams_memory;
+mod streams_offloading;
 mod syncing;
 
 use super::call::*;
@@ -23,6 +24,7 @@ use super::config::GroupConfig;
 use super::consumer::{Consumer, ConsumerEntry};
 use super::coordinator::{Context, Coordinator, Record, Step};
 use super::kind::Kind;
+use super::offload::{Assignment, LargeGroups};
 use super::records::StoredGroup;
 use crate::metadata::Image;
 use crate::random::Random;
@@ -57,6 +59,16 @@ struct Bench {
     waiting: SortedMap<u64, Call>,
     /// Answers not looked at yet.
     replies: SortedMap<u64, Reply>,
+    /// The results of jobs that the coordinator has not heard of. It does when time passes.
+    assignments: Vec<Assignment>,
+}
+
+/// Every group is large, and waits so long between assignments.
+pub(super) fn all_are_large(interval_ms: i32) -> LargeGroups {
+    LargeGroups {
+        members_max: 0,
+        ..LargeGroups::new(interval_ms, interval_ms)
+    }
 }
 
 /// A call under way.
@@ -90,6 +102,7 @@ impl Bench {
             tickets: 0,
             waiting: SortedMap::new(),
             replies: SortedMap::new(),
+            assignments: Vec::new(),
         };
         let step = bench.act(|coordinator, context| coordinator.loaded(context));
         bench.take(step);
@@ -114,7 +127,19 @@ impl Bench {
             members: self.coordinator.members(),
             random: &mut || random,
         };
-        act(&mut self.coordinator, &mut context)
+        let step = act(&mut self.coordinator, &mut context);
+        let jobs = self.coordinator.take_assignment_jobs().into_iter();
+        self.assignments
+            .extend(jobs.map(|job| job.run(&self.image)));
+        step
+    }
+
+    fn finish_jobs(&mut self) {
+        for assignment in std::mem::take(&mut self.assignments) {
+            let step =
+                self.act(|coordinator, context| coordinator.finish_assignment(context, assignment));
+            self.take(step);
+        }
     }
 
     /// Sends a call. Its answer, or that there is none, is asked for by ticket.
@@ -158,6 +183,7 @@ impl Bench {
 
     /// Time passes, and everything that is due happens when it is.
     fn pass_ms(&mut self, ms: u64) {
+        self.finish_jobs();
         let until_us = self.now_us + ms * 1000;
         while let Some(due_us) = self
             .coordinator
@@ -270,6 +296,7 @@ impl Bench {
     /// A coordinator that loads the log anew, at the same time of day.
     fn reload(&mut self) {
         let mut coordinator = Coordinator::new(self.config.clone());
+        coordinator.large_groups = self.coordinator.large_groups;
         for record in &self.log {
             let replayed =
                 coordinator.replay(&record.key, record.value.as_deref(), Timestamp::NONE);

@@ -21,7 +21,7 @@ fn coordinators() -> [Bench; 2] {
     })
 }
 
-fn serve<R: Request>(bench: &mut Bench, request: R) -> Result<R::Response, ErrorCode> {
+pub(super) fn serve<R: Request>(bench: &mut Bench, request: R) -> Result<R::Response, ErrorCode> {
     let mut result = None;
     let step = bench.act(|coordinator, context| {
         let (step, served) = Box::new(request).serve(coordinator, context);
@@ -36,7 +36,12 @@ fn serve<R: Request>(bench: &mut Bench, request: R) -> Result<R::Response, Error
 }
 
 /// A heartbeat of the group `g` with the offset of one task. Returns the member's epoch.
-fn beat(bench: &mut Bench, member: &str, epoch: i32, topic: &str) -> Result<i32, ErrorCode> {
+pub(super) fn beat(
+    bench: &mut Bench,
+    member: &str,
+    epoch: i32,
+    topic: &str,
+) -> Result<i32, ErrorCode> {
     beat_as("User:eve", bench, member, epoch, topic)
 }
 

@@ -16,6 +16,8 @@ const ISOLATIONS: &[&str] = &["read_committed", "read_uncommitted"];
 const DAY_MS: i64 = 86_400_000;
 
 const ON_SHARDS: &str = "each shard coordinates the groups of its partitions";
+const BY_SIZE: &str =
+    "large groups are always assigned in a thread pool, and small ones on their shard";
 const GATHERED: &str = "records that arrive during an append join the next batch";
 const BUFFERS: &str = "a batch of group records is written from memory of its own";
 const STRETCHES: &str = "groups are loaded in small ranges of a fixed size";
@@ -29,13 +31,13 @@ pub(super) const TABLE: &[Property] = &[
         .doc("Kafka's threads that run group coordinators."),
     int("group.coordinator.append.linger.ms").default("-1").at_least(-1).not_needed(GATHERED)
         .doc("How long a group coordinator accumulates records before it appends them; -1 is adaptive."),
-    int("group.coordinator.background.threads").default("2").at_least(1).high().not_needed(ON_SHARDS)
+    int("group.coordinator.background.threads").default("2").at_least(1).high().not_needed(BY_SIZE)
         .doc("Kafka's threads for computing assignments and resolving regular expressions."),
     int("group.coordinator.cached.buffer.max.bytes").default("1048588").at_least(524_288).cluster_wide().not_needed(BUFFERS)
         .doc("The largest buffer that a group coordinator keeps for reuse."),
     int("group.consumer.assignment.interval.ms").default("1000").at_least(0).cluster_wide()
-        .doc("The minimum time between two assignments of a consumer group. It applies only if set; by default there is no delay."),
-    boolean("group.consumer.assignor.offload.enable").default("true").cluster_wide().internal().not_needed(ON_SHARDS)
+        .doc("The minimum time between two assignments of a consumer group. Small groups wait for it only if it is set."),
+    boolean("group.consumer.assignor.offload.enable").default("true").cluster_wide().internal().not_needed(BY_SIZE)
         .doc("Whether consumer groups are assigned on a background thread."),
     list("group.consumer.assignors").default("uniform,range").one_of(ASSIGNORS)
         .doc("The assignors of consumer groups, the default first."),
@@ -72,7 +74,7 @@ pub(super) const TABLE: &[Property] = &[
         .doc("How many records a client may have to catch up on and still get an active task."),
     int("group.streams.assignment.interval.ms").default("1000").at_least(0).cluster_wide()
         .doc("The least time between two assignments of a streams group."),
-    boolean("group.streams.assignor.offload.enable").default("true").cluster_wide().internal().later(STREAMS)
+    boolean("group.streams.assignor.offload.enable").default("true").cluster_wide().internal().not_needed(BY_SIZE)
         .doc("Whether streams groups are assigned on a background thread."),
     list("group.streams.assignors").default("sticky").later(STREAMS)
         .doc("The assignors of streams groups, the default first."),
@@ -118,8 +120,8 @@ pub(super) const TABLE: &[Property] = &[
     string("errors.deadletterqueue.topic.name.prefix").default("dlq.").cluster_wide()
         .doc("The required prefix of dead-letter topics; empty allows any name."),
     int("group.share.assignment.interval.ms").default("1000").at_least(0).cluster_wide()
-        .doc("The minimum time between two assignments of a share group. It applies only if set; by default there is no delay."),
-    boolean("group.share.assignor.offload.enable").default("true").cluster_wide().internal().not_needed(ON_SHARDS)
+        .doc("The minimum time between two assignments of a share group. Small groups wait for it only if it is set."),
+    boolean("group.share.assignor.offload.enable").default("true").cluster_wide().internal().not_needed(BY_SIZE)
         .doc("Whether share groups are assigned on a background thread."),
     list("group.share.assignors").default("simple").not_needed("share groups have one assignor, simple")
         .doc("The assignor of share groups."),
@@ -210,8 +212,8 @@ pub(super) const TABLE: &[Property] = &[
         .doc("Whether producers may use two-phase commit with an external coordinator."),
     // -- a group's own
     int("consumer.assignment.interval.ms").default("1000").at_least(0).group("group.consumer.assignment.interval.ms")
-        .doc("The minimum time between two assignments of this consumer group. It applies only if set here or on the broker."),
-    boolean("consumer.assignor.offload.enable").default("true").group("group.consumer.assignor.offload.enable").internal().not_needed(ON_SHARDS)
+        .doc("The minimum time between two assignments of this consumer group. A small group waits for it only if it is set here or on the broker."),
+    boolean("consumer.assignor.offload.enable").default("true").group("group.consumer.assignor.offload.enable").internal().not_needed(BY_SIZE)
         .doc("Whether this consumer group is assigned on a background thread."),
     int("consumer.heartbeat.interval.ms").default("5000").at_least(1).group("group.consumer.heartbeat.interval.ms")
         .doc("The longest heartbeat interval given to members of this consumer group."),
@@ -226,8 +228,8 @@ pub(super) const TABLE: &[Property] = &[
     long("millstream.share.redelivery.backoff.max.ms").default("300000").between(0, DAY_MS).group("millstream.group.share.redelivery.backoff.max.ms")
         .doc("The length at which this share group's pauses between deliveries stop growing."),
     int("share.assignment.interval.ms").default("1000").at_least(0).group("group.share.assignment.interval.ms")
-        .doc("The minimum time between two assignments of this share group. It applies only if set here or on the broker."),
-    boolean("share.assignor.offload.enable").default("true").group("group.share.assignor.offload.enable").internal().not_needed(ON_SHARDS)
+        .doc("The minimum time between two assignments of this share group. A small group waits for it only if it is set here or on the broker."),
+    boolean("share.assignor.offload.enable").default("true").group("group.share.assignor.offload.enable").internal().not_needed(BY_SIZE)
         .doc("Whether this share group is assigned on a background thread."),
     string("share.auto.offset.reset").default("latest").check(Check::OffsetReset).group("")
         .doc("Where this share group begins: latest, earliest or by_duration:PnDTnHnMn.nS."),
@@ -251,7 +253,7 @@ pub(super) const TABLE: &[Property] = &[
         .doc("The least time between two assignments of this streams group."),
     string("streams.assignor.name").group("group.streams.assignors").later(STREAMS)
         .doc("The assignor of this streams group; by default the first of group.streams.assignors."),
-    boolean("streams.assignor.offload.enable").default("true").group("group.streams.assignor.offload.enable").internal().later(STREAMS)
+    boolean("streams.assignor.offload.enable").default("true").group("group.streams.assignor.offload.enable").internal().not_needed(BY_SIZE)
         .doc("Whether this streams group is assigned on a background thread."),
     int("streams.heartbeat.interval.ms").default("5000").at_least(1).group("group.streams.heartbeat.interval.ms")
         .doc("How often members of this streams group are told to send a heartbeat."),

@@ -3,6 +3,8 @@
 //! Calls and markers are refused meanwhile, and the cleaner swaps no segments. A load ends when it has replayed every
 //! record, the staged ones included: a coordinator never serves a part of its state.
 //!
+//! A shard replays about one range in each round, however many of its coordinators are loading.
+//!
 //! A failed read is retried for as long as this broker leads. After several failures in a row the load is *stalled*:
 //! the partition counts as having no coordinator, and another in-sync replica is asked to lead it.
 
@@ -34,6 +36,8 @@ pub(super) struct Load {
     next: Offset,
     /// The rest of a partly read segment. Without one, `next` is looked up.
     cursor: Option<Cursor>,
+    /// A range that was read, and waits for a round with time to replay it.
+    deferred: Option<(Batches, Cursor)>,
     /// The log end offset when the last lookup began.
     log_end: Offset,
     /// Failed reads since the last successful one.
@@ -100,6 +104,10 @@ impl Coordinators {
             let Some(load) = &mut runtime_of(partitions, slot).loading else {
                 continue;
             };
+            if let Some(read) = load.deferred.take() {
+                self.group_batches_read(partitions, now, this, Ok(read), out);
+                continue;
+            }
             if let Some(cursor) = load.cursor.take() {
                 read_on(partitions, this, cursor, GROUP_LOAD_BYTES, out);
                 continue;
@@ -131,6 +139,7 @@ impl Coordinators {
         while let Some((load, result)) = readers.pop_internal_read() {
             self.on_range_found(partitions, now, load, result, out);
         }
+        self.replayed_bytes = 0;
     }
 
     /// Reads the range that a lookup has found.
@@ -202,7 +211,13 @@ impl Coordinators {
         let Some(load) = &mut runtime.loading else {
             return;
         };
+        if self.replayed_bytes >= GROUP_LOAD_BYTES {
+            load.deferred = Some((batches, cursor));
+            load.resume_us = Some(now.monotonic_us + 1);
+            return self.update_timer(partitions, slot);
+        }
         for (header, records) in &batches {
+            self.replayed_bytes += records.len() as u64;
             let taken = load.take(header, records, &mut *runtime.machine);
             if let Err(why) = taken {
                 let offset = header.base_offset.0;

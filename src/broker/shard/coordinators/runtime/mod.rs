@@ -32,6 +32,11 @@ use load::Load;
 use std::any::Any;
 use std::collections::VecDeque;
 
+/// The records after which the timeouts of further coordinators wait for the next round. A timeout without records
+/// counts as `TIMEOUT_RECORDS`, because it may have looked over many groups or ids.
+pub(super) const RECORDS_PER_ROUND: usize = 500;
+const TIMEOUT_RECORDS: usize = 50;
+
 /// A coordinator without I/O. Requests reach it through [`Coordinators::run`].
 pub(super) trait StateMachine: Any + Send + Sync {
     /// Applies changed settings.
@@ -238,8 +243,12 @@ impl Partition {
 pub(crate) struct Coordinators {
     /// The loads that can take their next step.
     ready_loads: Vec<(PartitionId, u64)>,
+    /// What loads have replayed in this round.
+    replayed_bytes: u64,
     /// Slots by the time at which their coordinator is due.
     group_timers: SortedSet<(u64, PartitionSlot)>,
+    /// No timer is handled before this time, so that requests are served between rounds of timeouts.
+    pause_until_us: u64,
     /// How many clients send heartbeats to this shard's coordinators.
     members: usize,
     streams_budget: StreamsBudget,
@@ -502,8 +511,9 @@ impl Coordinators {
         now: Now,
         out: &mut Outbox,
     ) {
+        let mut records = 0;
         while let Some((due_us, slot)) = self.group_timers.first().copied()
-            && due_us <= now.monotonic_us
+            && due_us.max(self.pause_until_us) <= now.monotonic_us
         {
             if self.resume_load(partitions, slot) {
                 continue;
@@ -525,13 +535,20 @@ impl Coordinators {
                 groups.set_clock_ahead(ahead_ms);
             }
             self.run_any(partitions, now, slot, out, |machine, context| {
-                machine.handle_timeout(context)
+                let step = machine.handle_timeout(context);
+                records += step.records.len().max(TIMEOUT_RECORDS);
+                step
             });
+            if records >= RECORDS_PER_ROUND {
+                self.pause_until_us = now.monotonic_us + 1;
+            }
         }
     }
 
     pub(crate) fn poll_timeout(&self) -> Option<u64> {
-        self.group_timers.first().map(|(due_us, _)| *due_us)
+        self.group_timers
+            .first()
+            .map(|(due_us, _)| self.pause_until_us.max(*due_us))
     }
 }
 

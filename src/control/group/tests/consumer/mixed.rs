@@ -52,6 +52,10 @@ impl World {
             ..GroupConfig::default()
         });
         bench.random = Random::new(seed);
+        if seed % 4 >= 2 {
+            let interval_ms = bench.config.consumer_assignment_interval_ms;
+            bench.coordinator.large_groups = all_are_large(interval_ms);
+        }
         bench.add_topic("t", PARTITIONS as i32);
         let clients = (0..CLIENTS).map(|at| Mixed {
             id: String::new(),

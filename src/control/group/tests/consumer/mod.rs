@@ -7,6 +7,7 @@ mod loading;
 mod migrating;
 mod mixed;
 mod model;
+mod offloading;
 mod reconciling;
 mod regexes;
 mod settling;

@@ -1,6 +1,7 @@
 //! Random members of a consumer group, driven by a seed, against what must always hold: they join,
 //! leave, crash, are slow, lose answers, change their minds and their protocol's ids, while topics come,
-//! grow and go, appends fail and the coordinator loads its log anew.
+//! grow and go, appends fail and the coordinator loads its log anew. With half of the seeds, jobs compute
+//! the targets, and their results arrive several steps later.
 //!
 //! What holds at every step: no partition is in what two members have by the coordinator's records
 //! ([`World::check`]); nobody uses a partition that the coordinator does not hold for it; the targets
@@ -73,6 +74,9 @@ impl World {
             ..GroupConfig::default()
         });
         bench.random = Random::new(seed);
+        if seed % 4 >= 2 {
+            bench.coordinator.large_groups = all_are_large(interval_ms);
+        }
         for topic in &TOPICS[..2] {
             let partitions = bench.random.draw() % 7 + 1;
             bench.add_topic(topic, partitions as i32);

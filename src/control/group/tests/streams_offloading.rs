@@ -1,0 +1,34 @@
+//! Jobs compute the targets of large streams groups.
+
+use super::streams_memory::{beat, serve};
+use super::*;
+use crate::group::StreamsDescribe;
+
+#[test]
+fn members_get_their_tasks_from_a_job_and_those_that_joined_meanwhile_from_the_next() {
+    let mut bench = Bench::new();
+    bench.coordinator.large_groups = LargeGroups::new(0, 0);
+    bench.add_topic("wide", 3000);
+    let targets = |bench: &mut Bench| -> Vec<usize> {
+        // The follower of the bench knows no streams groups, so steps are not taken.
+        for assignment in std::mem::take(&mut bench.assignments) {
+            bench.act(|coordinator, context| coordinator.finish_assignment(context, assignment));
+        }
+        for _ in 0..3 {
+            bench.now_us += 1000;
+            bench.act(|coordinator, context| coordinator.handle_timeout(context));
+        }
+        let members = serve(bench, StreamsDescribe("g".into())).unwrap().members;
+        let tasks = members.iter().map(|it| &it.target_assignment.active_tasks);
+        tasks
+            .map(|tasks| tasks.iter().map(|it| it.partitions.len()).sum())
+            .collect()
+    };
+    assert_eq!(beat(&mut bench, "a", 0, "wide"), Ok(1));
+    assert_eq!(beat(&mut bench, "b", 0, "wide"), Ok(1));
+    assert_eq!(bench.assignments.len(), 1);
+    assert_eq!(targets(&mut bench), [3000, 0]);
+    assert_eq!(beat(&mut bench, "b", 1, "wide"), Ok(2));
+    assert_eq!(targets(&mut bench), [1500, 1500]);
+    assert_eq!(beat(&mut bench, "a", 1, "wide"), Ok(3));
+}
