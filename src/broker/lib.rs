@@ -62,6 +62,7 @@
 //! | Staging journal: one write for the small appends of a round | When it saves 500 writes a second | `millstream.staging.bytes=0` | `shard/data/journal/staging`, `store/journal/staging` |
 //! | Durable journal: one sync for many partitions | With `flush.messages` | `millstream.journal.bytes=0` | `shard/data/journal/durable`, `store/journal` |
 //! | Push: the leader sends without waiting for a fetch | To followers in the ISR | `millstream.replica.push.enable=false` | `shard/data/push`, `cluster/followers/push.rs` |
+//! | Relays: one shard fetches for those with little traffic | With many active shards and brokers | `millstream.replica.connection.sharing.ms=-1` | `cluster/followers/sharing.rs`, `relay.rs` |
 //! | Inline appends instead of the ring | Where the ring would need a worker thread, while the disk keeps up | `log.append.mode=uring` | `sys/append.rs` |
 //! | Paced writeback and eviction; spare segments | Always; while the disk is congested | `millstream.writeback.bytes=0` | `sys/page_cache`, `store/preallocation.rs` |
 //! | Active shards, and moves of hot partitions | By the shards' utilization | `millstream.shard.balancing.enable=false` | `server/worker/shard_moves` |
@@ -94,7 +95,7 @@
 //!
 //! # Replication
 //!
-//! The image names each partition's leader and epoch. Followers fetch over their shard's own connections
+//! The image names each partition's leader and epoch. Followers fetch over as many connections as their traffic needs
 //! (`cluster/followers.rs`) and truncate by leader epochs. Once a follower is in the ISR, its leader pushes each append
 //! instead, and anything unusual returns the partition to Fetch. The leader derives the high watermark from fetches and
 //! confirmations ([`replica::Leadership`]) and asks the controller to change the ISR. `shard/replication` applies both roles.

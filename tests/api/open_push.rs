@@ -49,17 +49,18 @@ fn assert_replicated(three: &Three, leader: usize, topic: &Topic) {
 #[test]
 fn records_rolls_and_deletions_reach_followers_without_a_fetch() {
     let three = Three::start(&[SHORT_POLLS, "log.segment.bytes=1048576"]);
-    let topic = three.topic_on("t", &[1, 2, 3]);
-    await_pushed(&three, 2, 1);
+    // The controller counts the fetches of its metadata log too, so it does not lead.
+    let topic = three.topic_on("t", &[2, 1, 3]);
+    await_pushed(&three, 1, 1);
     await_pushed(&three, 3, 1);
-    let fetches = metric(three.broker(1), FETCHES);
-    assert_replicated(&three, 1, &topic);
-    let mut client = three.client(1);
+    let fetches = metric(three.broker(2), FETCHES);
+    assert_replicated(&three, 2, &topic);
+    let mut client = three.client(2);
     for bytes in [100, 10_000, 20_000, 900_000, 900_000, 100] {
         client.append(&topic, 0, large(bytes));
     }
     assert_eq!(delete(&mut client, &topic, 5), (ErrorCode::NONE, 5));
-    for id in [2, 3] {
+    for id in [1, 3] {
         let expected = client.fetch(&topic, 0, 5).records;
         until(
             || three.client(id).fetch(&topic, 0, 5).records == expected,
@@ -67,7 +68,7 @@ fn records_rolls_and_deletions_reach_followers_without_a_fetch() {
         );
         assert_eq!(metric(three.broker(id), FALLBACKS), 0);
     }
-    assert_eq!(metric(three.broker(1), FETCHES), fetches);
+    assert_eq!(metric(three.broker(2), FETCHES), fetches);
 }
 
 #[test]

@@ -2,14 +2,16 @@
 //!
 //! A [`Fetcher`] decides what is asked and what follows from the answers; the shard has the logs. A fetcher is
 //! removed when it has no partition any more. Partitions that have caught up move to its links in [`push`]. A leader has
-//! one fetcher, or as many as [`spread`] gives it.
+//! one fetcher, or as many as [`spread`] gives it. With little traffic, the shards share a connection ([`sharing`]).
 //!
 //! What comes of throttled partitions is counted on shard 0, for the whole broker (KIP-73). When the throttle has no
 //! room, those that are behind their leader are left out of fetches.
 
 mod pacer;
 mod push;
+mod relay;
 mod scaling;
+mod sharing;
 mod spread;
 mod tier;
 
@@ -37,6 +39,9 @@ use crate::wire::{
 };
 use pacer::Pacer;
 use push::PushLinks;
+use relay::Relay;
+use sharing::Sharing;
+pub(super) use sharing::{send_frames, sharing_us};
 use spread::{Meter, Spread};
 use std::ops::RangeInclusive;
 use std::sync::Arc;
@@ -74,6 +79,10 @@ pub(super) struct Followers {
     fetchers: SortedMap<FetcherId, Led>,
     followed: SortedMap<PartitionId, FetcherId>,
     spread: Spread,
+    /// Those that run on this shard.
+    relays: Vec<Relay>,
+    /// Counts the links that this shard has opened to any.
+    relay_links: u64,
     /// The partitions whose refusal to truncate has been logged.
     protected: SortedSet<PartitionId>,
     /// Bytes of throttled partitions that have been counted.
@@ -98,11 +107,12 @@ struct Led {
     peer: PeerId,
     stage: Stage,
     meter: Meter,
+    sharing: Sharing,
     fetcher: Fetcher,
     push: PushLinks,
     errors: FetchErrors,
-    /// Partitions whose log start the last request understated, because it was not durable yet.
-    unconfirmed_starts: Vec<PartitionId>,
+    /// Partitions that the next request names again, such as those whose log start was not durable at the last one.
+    to_repeat: Vec<PartitionId>,
     /// Until then more partitions are expected, so it is kept without any.
     moving_until_us: u64,
     /// When the last fetch stops waiting for records.
@@ -117,10 +127,11 @@ impl Led {
             peer,
             stage: Stage::Open,
             meter: Meter::default(),
+            sharing: Sharing::default(),
             fetcher: Fetcher::new(config),
             push: PushLinks::default(),
             errors: FetchErrors::default(),
-            unconfirmed_starts: Vec::new(),
+            to_repeat: Vec::new(),
             moving_until_us: 0,
             wait_ends_us: 0,
             responses: 0,
@@ -129,7 +140,7 @@ impl Led {
 
     /// The next request, if one is due. It reports only log starts that survive a crash.
     fn next_request(&mut self, now: Now, shard: &Shard) -> Option<FetchPlan> {
-        for id in self.unconfirmed_starts.drain(..) {
+        for id in self.to_repeat.drain(..) {
             self.fetcher.name_again(id);
         }
         let mut plan = self.fetcher.next_request(now)?;
@@ -151,7 +162,7 @@ impl Led {
                 if !shard.replicas().is_log_start_settled(partition.id) {
                     plan.wait_ms_max = plan.wait_ms_max.min(LOG_START_WAIT_MS);
                 }
-                self.unconfirmed_starts.push(partition.id);
+                self.to_repeat.push(partition.id);
             }
         }
         Some(plan)
@@ -195,6 +206,8 @@ impl Followers {
             },
             fetchers: SortedMap::new(),
             spread: Spread::default(),
+            relays: Vec::new(),
+            relay_links: 0,
             followed: SortedMap::new(),
             protected: SortedSet::new(),
             counted: 0,
@@ -215,11 +228,18 @@ impl Followers {
             if led.fetcher.is_empty() {
                 return Some(led.moving_until_us);
             }
-            let due_us = led.fetcher.poll_timeout()?;
+            let Some(due_us) = led.fetcher.poll_timeout() else {
+                let is_due = led.sharing.is_active() && peers.is_connected(led.peer);
+                return is_due.then_some(self.spread.sample_due_us);
+            };
             (peers.is_connected(led.peer) && !peers.is_asked(led.peer)).then_some(due_us)
         });
-        let due_us = due.min();
-        due_us.filter(|_| self.counts_in_flight == 0)
+        let due_us = due.min().filter(|_| self.counts_in_flight == 0);
+        if self.relays.is_empty() {
+            return due_us;
+        }
+        let relays = self.relays.iter().filter_map(|it| it.poll_timeout(peers));
+        relays.chain(due_us).min()
     }
 
     /// Takes in what has become of the shard's partitions.
@@ -341,6 +361,7 @@ impl Followers {
         let mut is_ready = true;
         for (id, led) in self.fetchers.iter_mut() {
             if id.0 == leader && led.stage == Stage::Open {
+                peers.resume(led.peer, context);
                 is_ready &= led.expect(context.now.monotonic_us, peers);
             }
         }
@@ -412,14 +433,22 @@ impl Followers {
         while let Some((&id, _)) = self.fetchers.iter().find(|(_, led)| is_unused(led)) {
             self.remove_fetcher(id, shard, peers, context);
         }
+        if !self.relays.is_empty() {
+            self.drive_relays(broker_epoch, peers, context);
+        }
         for led in self.fetchers.values_mut() {
+            if led.sharing.is_active() {
+                led.follow_sharing(shard, peers, context);
+            }
             if self.counts_in_flight > 0
                 || !peers.is_connected(led.peer)
                 || peers.is_asked(led.peer)
             {
                 continue;
             }
-            if self.is_push_enabled {
+            if now.monotonic_us < led.sharing.joining_until_us {
+                led.switch_to_relay(broker_epoch, shard, peers, context);
+            } else if self.is_push_enabled {
                 led.switch_to_push(broker_epoch, shard, peers, context);
             }
             if let Some(until_us) = used_up_until_us {
@@ -471,8 +500,14 @@ impl Followers {
 
     pub(super) fn leader_responses(&self) -> Vec<(NodeId, u64)> {
         let mut responses = SortedMap::<NodeId, u64>::new();
-        for ((leader, _), led) in &self.fetchers {
-            *responses.entry(*leader).or_default() += led.responses;
+        // A relay sends an idle shard nothing, so its own responses show whether the leader answers.
+        let own = self
+            .fetchers
+            .iter()
+            .filter(|(_, led)| !led.sharing.is_active());
+        let own = own.map(|((leader, _), led)| (*leader, led.responses));
+        for (leader, count) in own.chain(self.relays.iter().filter_map(Relay::responses)) {
+            *responses.entry(leader).or_default() += count;
         }
         responses.into_iter().collect()
     }
@@ -499,7 +534,7 @@ impl Followers {
     ) -> Result<(), DecodeError> {
         let (now, bytes_max) = (context.now, self.config.bytes_max);
         let Some(led) = self.led_by(peer) else {
-            return Ok(());
+            return self.on_relayed(peer, frame, peers, context);
         };
         led.responses += 1;
         if frame.len() > bytes_max as usize / 2 {
@@ -510,6 +545,9 @@ impl Followers {
             let (answers, sets) = take_apart(&response, |topic| Some(topic.topic_id));
             (response.error_code, response.session_id, answers, sets)
         };
+        if !sets.is_empty() {
+            led.sharing.count(frame.len());
+        }
         shard
             .follower()
             .prefetch_appends(sets.iter().map(|set| set.id));

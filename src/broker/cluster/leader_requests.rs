@@ -2,11 +2,13 @@
 //! AddPartitionsToTxn, and `calls`. The shard routes and retries them (`shard/data/leader_channel.rs`).
 //!
 //! Connections are opened on first use, and are not shared with replica fetchers, whose long polls would delay them.
+//! Where shards share connections for replication, these close when they have been unused for as long.
 //! Each has one request in flight; everything that is queued meanwhile goes into the next one.
 
 mod calls;
 
 use super::Question;
+use super::followers::sharing_us;
 use super::peers::{PeerContext, PeerId, Peers};
 use crate::io::Pieces;
 use crate::mail::LeaderOutcome;
@@ -29,12 +31,16 @@ const WRITE_MARKERS_V2_FROM: i16 = 29;
 /// A share-state request names one group, and a broker serves a connection's requests one after the other.
 const SHARE_STATE_CONNECTIONS: u8 = 4;
 
+/// How often connections are checked for being unused, in microseconds.
+const REVIEW_US: u64 = 5_000_000;
+
 /// A broker, a kind of request, and the connection's number among those for both.
 type ConnectionKey = (NodeId, RequestKind, u8);
 
 #[derive(Default)]
 pub(super) struct LeaderRequests {
     connections: SortedMap<ConnectionKey, Connection>,
+    review_us: Option<u64>,
 }
 
 struct Connection {
@@ -43,9 +49,35 @@ struct Connection {
     broker_epoch: i64,
     version: i16,
     in_flight: Vec<LeaderRequest>,
+    /// When it last had something to send, in microseconds.
+    used_us: u64,
 }
 
 impl LeaderRequests {
+    /// When [`LeaderRequests::drive`] is due without news, in microseconds.
+    pub(super) fn poll_timeout(&self) -> Option<u64> {
+        self.review_us
+    }
+
+    fn close_unused(&mut self, shard: &Shard, peers: &mut Peers, context: &mut PeerContext<'_>) {
+        let now_us = context.now.monotonic_us;
+        if self.review_us.take_if(|at_us| *at_us <= now_us).is_some()
+            && let Some(idle_us) = sharing_us(shard)
+        {
+            self.connections.retain(|_, connection| {
+                let is_unused = connection.in_flight.is_empty()
+                    && now_us.saturating_sub(connection.used_us) > idle_us;
+                if is_unused {
+                    peers.remove(connection.peer, context);
+                }
+                !is_unused
+            });
+        }
+        if !self.connections.is_empty() {
+            (self.review_us).get_or_insert((now_us + 1).next_multiple_of(REVIEW_US));
+        }
+    }
+
     /// Sends queued requests on idle connections.
     pub(super) fn drive(
         &mut self,
@@ -75,6 +107,7 @@ impl LeaderRequests {
                     unanswered.append(queue);
                     break;
                 };
+                connection.used_us = context.now.monotonic_us;
                 connection.send((node, kind), queue, shard.image(), peers, context);
                 // Only busy connections call for another one.
                 if queue.is_empty() || connection.in_flight.is_empty() {
@@ -84,6 +117,7 @@ impl LeaderRequests {
             !queue.is_empty()
         });
         *shard.remote_leader_requests() = queues;
+        self.close_unused(shard, peers, context);
         fail(unanswered, shard, context);
     }
 
@@ -102,6 +136,7 @@ impl LeaderRequests {
                 broker_epoch,
                 version: 0,
                 in_flight: Vec::new(),
+                used_us: 0,
             };
             self.connections.insert(key, connection);
         }

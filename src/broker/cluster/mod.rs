@@ -57,7 +57,7 @@ use crate::config::{Address, BrokerConfig};
 use crate::controller::admin::AdminAnswer;
 use crate::io::{Outcome, Pieces};
 use crate::job::JobOutput;
-use crate::mail::{Answer, Ask, Mail, Pulse, ReplicaNews, ShardMove};
+use crate::mail::{Answer, Ask, Mail, Pulse, RelayMail, ReplicaNews, ShardMove};
 use crate::metadata::{Identity, Image};
 use crate::net::Budget;
 use crate::shard::Shard;
@@ -450,6 +450,7 @@ impl Cluster {
             controllers.and_then(|it| it.poll_timeout()),
             self.followers.poll_timeout(&self.peers),
             self.stalls.poll_timeout(&self.followers, &self.peers),
+            self.leader_requests.poll_timeout(),
             self.voters.poll_timeout(),
             self.watch.poll_timeout(),
             self.repairs.poll_timeout(),
@@ -639,6 +640,18 @@ impl Cluster {
         self.drive(scope, shard, context);
     }
 
+    /// Handles mail between a relay and a shard that it fetches for.
+    pub(crate) fn on_relay_mail(
+        &mut self,
+        from: ShardId,
+        mail: RelayMail,
+        shard: &mut Shard,
+        context: &mut peers::PeerContext<'_>,
+    ) {
+        (self.followers).on_relay_mail((from, mail), shard, &mut self.peers, context);
+        self.drive(Scope::Replicas, shard, context);
+    }
+
     /// Sends the confirmations and other messages of pushed replicas.
     pub(crate) fn flush_push_links(
         &mut self,
@@ -646,7 +659,7 @@ impl Cluster {
         context: &mut peers::PeerContext<'_>,
     ) {
         while let Some((peer, frames)) = shard.follower().pushed().next_output() {
-            self.peers.send_frames(PeerId(peer), frames, context);
+            followers::send_frames((PeerId(peer), frames), shard.id(), &mut self.peers, context);
         }
     }
 

@@ -145,6 +145,8 @@ enum Stage {
     Resolving(u64),
     /// That caller connects, or is connected.
     Calling { caller: u64, stands: bool },
+    /// It has no connection until [`Peers::resume`].
+    Suspended,
 }
 
 impl Peer {
@@ -419,6 +421,21 @@ impl Peers {
         self.hang_up(stage, context);
         self.call(id, context);
         asked.into()
+    }
+
+    /// Closes a connection that has no request in flight, and keeps the peer.
+    pub(super) fn suspend(&mut self, id: PeerId, context: &mut PeerContext<'_>) {
+        let peer = self.peers.get_mut(&id).expect("a peer is there");
+        let stage = std::mem::replace(&mut peer.stage, Stage::Suspended);
+        (peer.login, peer.login_failure) = (None, None);
+        self.hang_up(stage, context);
+    }
+
+    /// Calls a peer if it is suspended.
+    pub(super) fn resume(&mut self, id: PeerId, context: &mut PeerContext<'_>) {
+        if (self.peers.get(&id)).is_some_and(|peer| peer.stage == Stage::Suspended) {
+            self.call(id, context);
+        }
     }
 
     /// Hangs up and calls again after a pause: its questions are lost.

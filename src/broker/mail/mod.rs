@@ -19,6 +19,7 @@ mod news;
 mod owners;
 mod parts;
 mod quotas;
+mod relay;
 mod schema_registry;
 mod shard_moves;
 mod shares;
@@ -39,6 +40,7 @@ pub use news::*;
 pub use owners::*;
 pub use parts::*;
 pub use quotas::*;
+pub(crate) use relay::RelayMail;
 pub(crate) use schema_registry::{RegistryCall, RegistryReply};
 pub(crate) use shard_moves::*;
 pub(crate) use shares::*;
@@ -273,6 +275,8 @@ pub(crate) enum Ask {
     Acks(AcksMail),
     /// For the balancer, or for this broker's reports to it.
     Balancer(Box<BalancerAsk>),
+    /// Between a relay and a shard that it fetches for. It is not answered.
+    Relay(Box<RelayMail>),
     /// For the metadata voter on shard 0.
     Quorum(Box<QuorumAsk>),
     /// For the leader of share partitions.

@@ -194,7 +194,7 @@ impl Shard {
                 let response = self.control.on_broker_status(now, *status);
                 out.answer(from, Answer::ClusterTime(response.unwrap_or_default()));
             }
-            Ask::Balancer(_) | Ask::SchemaRegistry(_) | Ask::Mirrors(_) => {
+            Ask::Balancer(_) | Ask::Relay(_) | Ask::SchemaRegistry(_) | Ask::Mirrors(_) => {
                 unreachable!("the worker routes it")
             }
             Ask::Quorum(ask) => {

@@ -137,7 +137,8 @@ impl Store {
     }
 }
 
-fn header_at(records: &Pieces, position: usize) -> Option<Header> {
+/// The header that begins at `position`, which is within the records.
+pub(crate) fn header_at(records: &Pieces, position: usize) -> Option<Header> {
     if let Some(start) = records.first_chunk().get(position..position + HEADER_BYTES) {
         return Header::find(start);
     }

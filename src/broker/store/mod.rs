@@ -86,8 +86,8 @@ pub use compaction::{
     Compaction, CompactionFault, CompactionMeans, SegmentSwap, Stepped, swap_segments,
 };
 pub(crate) use disk_errors::{is_log_dir_unwritable, is_of_the_disk};
-pub(crate) use fetched::Origin;
 pub use fetched::{FetchFault, Fetched};
+pub(crate) use fetched::{Origin, header_at};
 pub(crate) use full_disk::{is_disk_full, replace_checkpoint};
 pub use jobs::{Content, Conversion, Seal};
 pub use load::{LoadFault, LogToLoad, OpenedLog, Remembered, open_partition};

@@ -6,6 +6,8 @@ use super::BrokerConfig;
 const JOURNAL_BYTES_MIN: u64 = 16 * 1024;
 /// A smaller setting is rounded up to this: room for a few appends of the largest size that is staged.
 const STAGING_BYTES_MIN: u64 = 32 * 1024;
+/// So few fetchers of a broker keep their connections, whatever their traffic.
+const UNSHARED_FETCHERS_MAX: usize = 16;
 
 #[doc(hidden)]
 impl BrokerConfig {
@@ -32,6 +34,14 @@ impl BrokerConfig {
     /// `num.replica.fetchers`, which may change at any time.
     pub fn replica_fetchers(&self) -> usize {
         self.number("num.replica.fetchers")
+    }
+
+    /// How long a shard's traffic from a leader has to be light before it shares a connection, in microseconds, if the
+    /// broker would otherwise have that many fetchers.
+    pub fn connection_sharing_us(&self, fetchers: usize) -> Option<u64> {
+        const NAME: &str = "millstream.replica.connection.sharing.ms";
+        let ms = u64::try_from(self.number::<i64>(NAME)).ok()?;
+        (fetchers > UNSHARED_FETCHERS_MAX || self.is_set(NAME)).then_some(ms.saturating_mul(1000))
     }
 
     /// The maximum size of a log directory's journal for each active shard; `None` if every flush syncs its segment.

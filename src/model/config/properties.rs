@@ -419,6 +419,8 @@ const MAIN: &[Property] = &[
         .doc("Millstream: the ids of the brokers that lead a partition only if no other replica can. Only the dynamic default of the cluster counts."),
     int("num.replica.fetchers").default("1").at_least(1).high().cluster_wide()
         .doc("The fewest connections over which a follower replicates from one leader, if that many partitions have traffic. More open while one is the limit."),
+    long("millstream.replica.connection.sharing.ms").default("30000").at_least(-1)
+        .doc("Millstream: after this long with little traffic from a leader, a shard gives up its own connections for one that the shards share; -1 never. Unless it is set, only if several shards are active, and their number times the other brokers exceeds 16."),
     long("replica.lag.time.max.ms").default("30000").high()
         .doc("How long a follower may lag before it is removed from the ISR."),
     int("replica.fetch.max.bytes").default("1048576").at_least(0)

@@ -707,6 +707,11 @@ impl Fetcher {
         self.partitions.keys().copied()
     }
 
+    /// Has the next request begin a session, because it takes a new connection.
+    pub fn end_session(&mut self) {
+        self.session_epoch = 0;
+    }
+
     /// Whether the partition has been handed over, and is not back yet.
     pub fn is_pushed(&self, id: PartitionId) -> bool {
         (self.partitions.get(&id)).is_some_and(|it| it.phase == Phase::Pushed)

@@ -2,8 +2,9 @@
 
 use crate::broker::{Broker, Directory, Topic, free_port};
 use crate::client::{Client, PRODUCE, produce_request, produce_topic};
+use crate::delete_records::delete;
 use crate::members::until;
-use crate::metrics::metric;
+use crate::metrics::{metric, sum};
 use crate::records::large;
 use crate::registration::Quorum;
 use crate::settings::{BROKER, set};
@@ -33,6 +34,7 @@ struct Carried {
     near: TcpStream,
     /// From the leader.
     bytes: AtomicUsize,
+    is_closed: AtomicBool,
 }
 
 impl Network {
@@ -56,6 +58,7 @@ impl Network {
         let carried = Arc::new(Carried {
             near: near.try_clone().unwrap(),
             bytes: AtomicUsize::new(0),
+            is_closed: AtomicBool::new(false),
         });
         self.connections.lock().unwrap().push(carried.clone());
         for (from, to, is_counted) in [(&near, &far, false), (&far, &near, true)] {
@@ -75,9 +78,16 @@ impl Network {
                         sleep(Duration::from_micros(count as u64 * 5 / 2));
                     }
                 }
+                carried.is_closed.store(true, SeqCst);
                 let _ = (from.shutdown(Shutdown::Both), to.shutdown(Shutdown::Both));
             });
         }
+    }
+
+    fn open(&self) -> usize {
+        let connections = self.connections.lock().unwrap();
+        let open = connections.iter().filter(|it| !it.is_closed.load(SeqCst));
+        open.count()
     }
 
     /// The connections that have carried a record since the last call.
@@ -93,6 +103,7 @@ struct Pair {
     leader: Broker,
     follower: Broker,
     producer: Client,
+    record_bytes: usize,
     topics: Vec<Topic>,
     network: Arc<Network>,
     _homes: [Directory; 2],
@@ -123,6 +134,7 @@ impl Pair {
             leader,
             follower,
             producer,
+            record_bytes: RECORD_BYTES,
             topics,
             network,
             _homes: homes,
@@ -133,7 +145,7 @@ impl Pair {
     fn replicate(&mut self) -> Vec<Arc<Carried>> {
         self.network.take_used();
         let mut request = produce_request(-1, &self.topics[0], Vec::new());
-        let record = |topic| produce_topic(topic, vec![(0, large(RECORD_BYTES))]);
+        let record = |topic| produce_topic(topic, vec![(0, large(self.record_bytes))]);
         request.topic_data = self.topics.iter().map(record).collect();
         let response: ProduceResponse = self.producer.call(PRODUCE, &request);
         for topic in &response.responses {
@@ -187,6 +199,35 @@ fn more_connections_open_while_one_is_the_limit() {
         let mut pair = Pair::start(&[&format!("millstream.replica.push.enable={is_pushed}")]);
         pair.network.is_slow.store(true, SeqCst);
         pair.await_connections(|count| count >= 4);
+        pair.assert_in_sync();
+    }
+}
+
+#[test]
+fn shards_with_little_traffic_share_a_connection() {
+    for is_pushed in [true, false] {
+        let mut pair = Pair::start(&[
+            "num.shards=4",
+            "millstream.shard.active.min=4",
+            "millstream.replica.connection.sharing.ms=200",
+            &format!("millstream.replica.push.enable={is_pushed}"),
+        ]);
+        // The controller has an idle connection to each broker.
+        let await_shared = |pair: &Pair| until(|| pair.network.open(), |count| *count == 2);
+        await_shared(&pair);
+        let rate = "kafka_server_replicafetchermanager_minfetchrate";
+        let shared = pair.replicate();
+        until(|| sum(&pair.follower, rate), |rate| *rate > 0.0);
+        assert_eq!(shared.len(), 1);
+        let deleted = delete(&mut pair.producer, &pair.topics[0], 1);
+        assert_eq!(deleted, (ErrorCode::NONE, 1));
+
+        shared[0].near.shutdown(Shutdown::Both).unwrap();
+        pair.replicate();
+        await_shared(&pair);
+        pair.record_bytes = 500_000;
+        pair.await_connections(|count| count > 1);
+        await_shared(&pair);
         pair.assert_in_sync();
     }
 }

@@ -21,7 +21,8 @@
 //! **Machines** are killed, paused, shut down and cut off, as `main.rs` describes. Any of them may lose power at any
 //! moment, also while others stop or replicas move, and all at once. A single connection to the controller may
 //! stall, so that a broker gets responses before the metadata that they refer to. A firewall drops or rejects the
-//! packets for one port. The wall clock of one machine jumps by days, in either direction.
+//! packets for one port. The wall clock of one machine jumps by days, in either direction. A connection limit
+//! may leave the nodes next to no room at each other, and they may have several fetchers for a leader, or share one.
 //!
 //! **A log directory** is full, completes no write, or fails a write, a sync or a read. Bits flip in the segments and
 //! offset indexes of one machine or of all, but not in two copies of one batch.

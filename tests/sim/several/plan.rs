@@ -559,6 +559,21 @@ fn settings(plan: &Plan, random: &mut Random) -> Settings {
         let fetchers = connections.between(2, 6);
         settings.push(("num.replica.fetchers", fetchers.to_string()));
     }
+    if connections.one_in(3) {
+        let ms = connections.magnitude(1, 4_000);
+        settings.push(("millstream.replica.connection.sharing.ms", ms.to_string()));
+    }
+    if connections.one_in(3) {
+        // The actors are the only clients, so this limit must not keep the nodes from anything.
+        let overrides = format!("{}:{}", crate::network::ACTORS, i32::MAX);
+        settings.extend([
+            (
+                "max.connections.per.ip",
+                connections.between(1, 3).to_string(),
+            ),
+            ("max.connections.per.ip.overrides", overrides),
+        ]);
+    }
     if plan.has_acls {
         let authorizer = "org.apache.kafka.metadata.authorizer.StandardAuthorizer";
         settings.extend([

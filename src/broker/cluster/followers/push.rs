@@ -3,17 +3,19 @@
 //!
 //! A link reaches one shard of the leader. A partition tries the first link, and a refusal names the shard that owns it.
 
+use super::sharing::relay_of;
 use super::{Followers, Led, MOVING_US, Stage};
 use crate::cluster::Question;
 use crate::cluster::peers::{INTRODUCTION_VERSION, PeerContext, PeerId, Peers};
 use crate::io::Pieces;
+use crate::mail::RelayMail;
 use crate::metadata::announced_acks::supports_early_failover;
 use crate::mutation::bug::Bug;
 use crate::replica::FetchPlan;
 use crate::shard::Shard;
 use crate::shard::push::{LeaderMessage, MalformedFrame};
 use crate::sorted::SortedMap;
-use crate::types::{Now, PartitionId, ShardId};
+use crate::types::{NodeId, Now, PartitionId, ShardId};
 use crate::wire::{ApiVersionsResponse, Body, ErrorCode, decode_response};
 use millstream_formats::internal::{OpenPushRequest, OpenPushResponse};
 
@@ -60,8 +62,8 @@ pub(super) struct PushLinks {
 struct Link {
     peer: PeerId,
     id: u32,
-    /// The leader's.
-    shard: ShardId,
+    /// The leader's. A link to a relay reaches all.
+    shard: Option<ShardId>,
     used_us: u64,
 }
 
@@ -81,6 +83,52 @@ impl PushLinks {
 
     pub(super) fn connections(&self) -> impl Iterator<Item = PeerId> {
         self.links.iter().map(|link| link.peer)
+    }
+
+    fn find_relay_link(&self) -> Option<&Link> {
+        self.links.iter().find(|it| relay_of(it.peer).is_some())
+    }
+
+    pub(super) fn relay_link(&self) -> Option<PeerId> {
+        self.find_relay_link().map(|link| link.peer)
+    }
+
+    /// The number of partitions on the link to a relay, if there is one.
+    pub(super) fn relayed(&self, shard: &mut Shard) -> Option<usize> {
+        let link = self.find_relay_link()?;
+        Some(shard.follower().pushed().replicas_on(link.id))
+    }
+
+    pub(super) fn add_relay_link(&mut self, peer: PeerId, shard: &mut Shard) {
+        self.links.push(Link {
+            peer,
+            id: shard.follower().pushed().open(peer.0),
+            shard: None,
+            used_us: 0,
+        });
+    }
+
+    pub(super) fn close_relay_link(
+        &mut self,
+        shard: &mut Shard,
+        peers: &mut Peers,
+        context: &mut PeerContext<'_>,
+    ) {
+        self.close(|it| relay_of(it).is_some(), shard, peers, context);
+    }
+
+    /// Closes all links but that one.
+    pub(super) fn close_connections(
+        &mut self,
+        shard: &mut Shard,
+        peers: &mut Peers,
+        context: &mut PeerContext<'_>,
+    ) {
+        self.close(|it| relay_of(it).is_none(), shard, peers, context);
+    }
+
+    pub(super) fn shorten_waits(&mut self, until_us: u64) {
+        self.busy_until_us = self.busy_until_us.max(until_us);
     }
 
     #[inline]
@@ -103,6 +151,7 @@ impl PushLinks {
         peers: &mut Peers,
         context: &mut PeerContext<'_>,
     ) {
+        let own = shard.id();
         let opening = self.opening.take_if(|(peer, _)| should_close(*peer));
         let links = self.links.extract_if(.., |link| should_close(link.peer));
         let closed = links.map(|link| {
@@ -110,7 +159,10 @@ impl PushLinks {
             link.peer
         });
         for peer in closed.chain(opening.map(|(peer, _)| peer)) {
-            peers.remove(peer, context);
+            match relay_of(peer) {
+                Some(relay) => RelayMail::Close(peer.0).send(own, relay, context.out),
+                None => peers.remove(peer, context),
+            }
             self.busy_until_us = context.now.monotonic_us + BUSY_US;
             self.open_after_us = context.now.monotonic_us + OPEN_BACKOFF_US;
         }
@@ -152,7 +204,7 @@ impl PushLinks {
                 }
                 LeaderMessage::End(handle, owner) => {
                     // The connection has not reached the shard that it was opened for.
-                    if owner == Some(link.shard) {
+                    if owner.is_some() && owner == link.shard {
                         return Ok(Handled::Obsolete);
                     }
                     if let (Some(id), Some(_)) = (follower.on_push_ended(link.id, handle), owner) {
@@ -161,7 +213,7 @@ impl PushLinks {
                     }
                 }
                 LeaderMessage::Heartbeat => {
-                    if !follower.pushed().is_unused(link.id) {
+                    if follower.pushed().replicas_on(link.id) > 0 {
                         link.used_us = now.monotonic_us;
                     } else if link.used_us + UNUSED_US <= now.monotonic_us {
                         return Ok(Handled::Obsolete);
@@ -201,33 +253,52 @@ impl Led {
             self.push.versions_due_us = u64::MAX;
             peers.introduce(self.peer, Question::PushVersions, context);
         }
-        // Pending news are about the partitions as they were in the fetch session.
-        if self.push.is_offered
-            && self.push.search_after_us <= now_us
-            && self.fetcher.may_hand_over(context.now)
-            && !shard.has_replica_news()
-        {
-            self.push.search_after_us = now_us + SEARCH_INTERVAL_US;
-            self.join_links(broker_epoch, shard, peers, context);
+        if self.push.is_offered && self.is_search_due(context.now, shard) {
+            self.join_links((broker_epoch, false), shard, peers, context);
         }
     }
 
-    #[cold]
-    fn join_links(
+    /// The same for the link to a relay.
+    pub(super) fn switch_to_relay(
         &mut self,
         broker_epoch: i64,
         shard: &mut Shard,
         peers: &mut Peers,
         context: &mut PeerContext<'_>,
     ) {
+        if self.is_search_due(context.now, shard) {
+            self.join_links((broker_epoch, true), shard, peers, context);
+        }
+    }
+
+    #[inline]
+    fn is_search_due(&self, now: Now, shard: &Shard) -> bool {
+        // Pending news are about the partitions as they were in the fetch session.
+        self.push.search_after_us <= now.monotonic_us
+            && self.fetcher.may_hand_over(now)
+            && !shard.has_replica_news()
+    }
+
+    #[cold]
+    fn join_links(
+        &mut self,
+        (broker_epoch, is_relayed): (i64, bool),
+        shard: &mut Shard,
+        peers: &mut Peers,
+        context: &mut PeerContext<'_>,
+    ) {
         let (push, now_us) = (&mut self.push, context.now.monotonic_us);
+        push.search_after_us = now_us + SEARCH_INTERVAL_US;
         let (mut joins, mut unlinked) = (0, None);
         self.fetcher.hand_over(&mut |fetch| {
             if joins == JOINS_MAX || !shard.replicas().may_join(&fetch) {
                 return false;
             }
             let attempts = push.attempts.entry(fetch.id).or_default();
-            let reaches = |link: &&Link| attempts.owner.is_none_or(|owner| owner == link.shard);
+            let reaches = |link: &&Link| match link.shard {
+                Some(shard) => !is_relayed && attempts.owner.is_none_or(|owner| owner == shard),
+                None => is_relayed,
+            };
             let Some(link) = push.links.iter().find(reaches) else {
                 unlinked.get_or_insert(fetch.id);
                 return false;
@@ -250,6 +321,7 @@ impl Led {
             true
         });
         if let Some(id) = unlinked
+            && !is_relayed
             && push.opening.is_none()
             && push.links.len() < LINKS_MAX
             && push.open_after_us <= now_us
@@ -269,9 +341,9 @@ impl Led {
 impl Followers {
     /// The connections that are no push links, and when the last fetch of each stops waiting for records.
     pub(in crate::cluster) fn fetch_connections(&self) -> impl Iterator<Item = (PeerId, u64)> {
-        self.fetchers
-            .values()
-            .map(|led| (led.peer, led.wait_ends_us))
+        let relays = self.relays.iter().map(|it| (it.peer, it.wait_ends_us));
+        let own = self.fetchers.values();
+        own.map(|led| (led.peer, led.wait_ends_us)).chain(relays)
     }
 
     /// A leader's response or frame is arriving slowly. The follower tells it that it is not silent: by a heartbeat on a
@@ -287,9 +359,14 @@ impl Followers {
         if Bug::TransferCountsAsSilence.is_planted() || !peers.is_connected(peer) {
             return;
         }
+        let listens = |leader: NodeId, shard: &Shard| {
+            (shard.image().broker(leader)).is_some_and(|it| supports_early_failover(it))
+        };
+        if (self.relays.iter()).any(|it| it.peer == peer && listens(it.leader, shard)) {
+            peers.introduce(peer, Question::Introduction, context);
+        }
         for ((leader, _), led) in &self.fetchers {
-            let registration = shard.image().broker(*leader);
-            if led.peer == peer && registration.is_some_and(|it| supports_early_failover(it)) {
+            if led.peer == peer && listens(*leader, shard) {
                 peers.introduce(peer, Question::PushVersions, context);
             } else if let Some(link) = led.push.links.iter().find(|link| link.peer == peer) {
                 shard.follower().pushed().send_heartbeat(link.id);
@@ -347,6 +424,8 @@ impl Followers {
                 led.push.versions_due_us = u64::MAX;
                 peers.introduce(peer, Question::PushVersions, context);
             }
+        } else if self.is_relay(peer) && peers.is_connected(peer) {
+            peers.introduce(peer, Question::Introduction, context);
         } else if let Some((_, id)) = self.opening(peer)
             && peers.is_connected(peer)
         {
@@ -381,7 +460,7 @@ impl Followers {
         if let Some(attempts) = push.attempts.get_mut(&id) {
             attempts.owner = owner;
         }
-        let is_new = |owner: &ShardId| push.links.iter().all(|link| link.shard != *owner);
+        let is_new = |owner: &ShardId| push.links.iter().all(|link| link.shard != Some(*owner));
         let Some(owner) = owner.filter(is_new) else {
             return self.close_link(peer, shard, peers, context);
         };
@@ -390,7 +469,7 @@ impl Followers {
         push.links.push(Link {
             peer,
             id: shard.follower().pushed().open(peer.0),
-            shard: owner,
+            shard: Some(owner),
             used_us: context.now.monotonic_us,
         });
     }
@@ -412,8 +491,12 @@ impl Followers {
             return false;
         };
         led.responses += 1;
+        let bytes = frame.len();
         match led.push.on_frame(index, frame, shard, context) {
-            Ok(Handled::Records) => return false,
+            Ok(Handled::Records) => {
+                led.sharing.count(bytes);
+                return false;
+            }
             Ok(Handled::Heartbeat) => return true,
             Ok(Handled::Moved) => {
                 led.moving_until_us = context.now.monotonic_us + MOVING_US;
@@ -421,7 +504,7 @@ impl Followers {
             }
             Ok(Handled::Obsolete) => {}
             Err(MalformedFrame) => {
-                let leader = peers.address(peer);
+                let leader = peers.address(led.peer);
                 error!("the leader at {leader} has pushed a malformed frame");
             }
         }

@@ -258,7 +258,7 @@ mod tests {
         let (mut scene, network) = (Scene::new(32, 1), (MB, 1000.0 * MB));
         assert_eq!(scene.run(100, 0.3 * MB, network), 1);
         assert_eq!(scene.run(10, 3.5 * MB, network), 8);
-        assert_eq!(scene.run(100, 3.5 * MB, network), 7);
+        assert_eq!(scene.run(100, 3.5 * MB, network), 8);
         let changes = scene.changes;
         scene.run(1000, 3.5 * MB, network);
         assert_eq!(scene.changes, changes);

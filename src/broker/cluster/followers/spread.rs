@@ -28,7 +28,7 @@ const RECONNECT_US: u64 = 5_000_000;
 pub(super) struct Spread {
     leaders: SortedMap<NodeId, Traffic>,
     moves: Vec<Move>,
-    sample_due_us: u64,
+    pub(super) sample_due_us: u64,
     /// When the last sample was taken, and how long the shard had worked by then.
     sampled: (u64, u64),
 }
@@ -136,11 +136,13 @@ impl Followers {
     }
 
     #[cold]
-    fn sample(&mut self, shard: &Shard, peers: &mut Peers, context: &mut PeerContext<'_>) {
+    fn sample(&mut self, shard: &mut Shard, peers: &mut Peers, context: &mut PeerContext<'_>) {
         let (now_us, worked_us) = (context.now.monotonic_us, context.metrics.counters.worked_us);
         let before = std::mem::replace(&mut self.spread.sampled, (now_us, worked_us));
         self.spread.sample_due_us = now_us + SAMPLE_US;
         let elapsed_us = now_us.saturating_sub(before.0).max(1);
+        self.sample_relays(elapsed_us, peers);
+        self.sample_sharing(elapsed_us, shard, peers, context);
         let is_shard_busy =
             worked_us.saturating_sub(before.1) as f64 >= SHARD_BUSY_MIN * elapsed_us as f64;
         let mut sampled = SortedMap::<NodeId, (Vec<FetcherId>, Vec<Sample>)>::new();
@@ -285,6 +287,7 @@ impl Followers {
         context: &mut PeerContext<'_>,
     ) {
         self.close_link(peer, shard, peers, context);
+        self.close_relays(|it, _| it.peer == peer, peers, context);
         let Some(&lost) = self.fetchers.keys().find(|id| id.1 == peer) else {
             return;
         };

@@ -236,6 +236,7 @@ impl Worker {
             | Ask::ReportLog(_)
             | Ask::ReportStalledInstall { .. }
             | Ask::Balancer(_)
+            | Ask::Relay(_)
             | Ask::SchemaRegistry(_)
             | Ask::Mirrors(_)
             | Ask::Inspect(InspectAsk::CommittedMetadata | InspectAsk::Diagnostics(..))
@@ -287,6 +288,7 @@ impl Worker {
             Ask::NoteDirectory { id, directory } => {
                 cluster.on_directory(id, directory, shard, context)
             }
+            Ask::Relay(mail) => cluster.on_relay_mail(from.shard, *mail, shard, context),
             Ask::ReportLog(log) => cluster.on_replica_log(*log, shard, context),
             Ask::ReportStalledInstall { has_ended } => {
                 cluster.on_stalled_install(has_ended, shard, context)

@@ -144,6 +144,8 @@ fn connect(plan: &mut Plan, site: usize) {
     plan.site = Some(site);
     plan.settings.retain(|(name, _)| *name != key);
     plan.settings.push((key, protocols.into()));
+    // The brokers of each cluster are clients of the other.
+    (plan.settings).retain(|(name, _)| !name.starts_with("max.connections"));
     for (shards, _) in &mut plan.machines {
         *shards = (*shards).min(3);
     }

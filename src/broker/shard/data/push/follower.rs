@@ -122,8 +122,9 @@ impl PushedReplicas {
         slots
     }
 
-    pub(crate) fn is_unused(&mut self, link: u32) -> bool {
-        self.links.get(link).replicas == 0
+    /// The number of replicas on a link.
+    pub(crate) fn replicas_on(&mut self, link: u32) -> usize {
+        self.links.get(link).replicas
     }
 
     pub(crate) fn send_heartbeat(&mut self, link: u32) {

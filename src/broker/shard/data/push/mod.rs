@@ -23,6 +23,6 @@ pub(crate) use follower::PushedReplicas;
 pub(super) use leader::PushLinks;
 pub(crate) use leader::{LinkOutput, Pusher};
 pub(crate) use protocol::{
-    FOLLOWER_FRAME_BYTES_MAX, Handle, LeaderMessage, MalformedFrame, OutgoingFrame, Records,
-    window_bytes,
+    FOLLOWER_FRAME_BYTES_MAX, FollowerMessage, Handle, Join, LeaderMessage, MalformedFrame,
+    OutgoingFrame, Records, window_bytes,
 };

@@ -43,17 +43,17 @@ pub(crate) struct Handle {
 
 /// What a Fetch request would say of the partition.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) struct Join {
-    pub(super) id: PartitionId,
-    pub(super) leader_epoch: LeaderEpoch,
+pub(crate) struct Join {
+    pub(crate) id: PartitionId,
+    pub(crate) leader_epoch: LeaderEpoch,
     pub(super) broker_epoch: i64,
-    pub(super) offset: Offset,
-    pub(super) last_epoch: LeaderEpoch,
-    pub(super) log_start: Offset,
+    pub(crate) offset: Offset,
+    pub(crate) last_epoch: LeaderEpoch,
+    pub(crate) log_start: Offset,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum FollowerMessage {
+pub(crate) enum FollowerMessage {
     /// Opens the link, and responds to the leader's heartbeats.
     Heartbeat,
     /// With the follower's handle. The other messages carry the leader's.
@@ -188,6 +188,20 @@ impl FollowerMessage {
         writer.put(&fields.bytes[..fields.position]);
     }
 
+    /// The messages in whole frames that this process has written.
+    pub(crate) fn read_all(mut frames: &[u8]) -> Vec<FollowerMessage> {
+        let mut messages = Vec::new();
+        while let Some((length, rest)) = frames.split_first_chunk::<LENGTH_BYTES>() {
+            let (frame, rest) = rest.split_at(u32::from_be_bytes(*length) as usize);
+            let mut frame = Pieces::from(frame);
+            while !frame.is_empty() {
+                messages.push(FollowerMessage::read(&mut frame).expect("it was written here"));
+            }
+            frames = rest;
+        }
+        messages
+    }
+
     /// Removes the first message from a frame.
     #[inline]
     pub(super) fn read(frame: &mut Pieces) -> Result<FollowerMessage, MalformedFrame> {
@@ -238,6 +252,13 @@ impl LeaderMessage {
                 .put(owner.map_or(-1, |shard| i32::from(shard.0)).to_be_bytes()),
         };
         writer.put(&fields.bytes[..fields.position]);
+    }
+
+    /// Its bytes within a frame.
+    pub(crate) fn to_bytes(self) -> BytesMut {
+        let mut writer = FrameWriter::default();
+        self.write(&mut writer);
+        writer.bytes.split_off(LENGTH_BYTES)
     }
 
     /// Removes the first message from a frame. After [`LeaderMessage::Records`], the frame begins with all their bytes.
