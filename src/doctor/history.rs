@@ -42,6 +42,13 @@ pub fn causes(seconds: &[Second], of_waits: bool) -> Vec<CauseTotal> {
     totals.collect()
 }
 
+/// The length of the seconds in which any shard was mostly busy.
+pub(crate) fn loaded_ms(seconds: &[Second]) -> u64 {
+    let is_loaded = |second: &&Second| second.busy_percent.iter().any(|percent| *percent > 50);
+    let loaded = seconds.iter().filter(is_loaded);
+    loaded.map(|it| it.length_ms).fold(0, u64::saturating_add)
+}
+
 /// The longest stalls or waits, the longest first.
 pub fn longest(seconds: &[Second], of_waits: bool, count: usize) -> Vec<&Stall> {
     let mut stalls = Vec::from_iter(listed(seconds, of_waits));

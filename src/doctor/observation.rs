@@ -67,6 +67,8 @@ pub(crate) struct Stalls {
     /// The end of the history, on the broker's clock.
     pub(crate) now_ms: i64,
     pub(crate) length_ms: u64,
+    /// The part of it in which any shard was mostly busy.
+    pub(crate) loaded_ms: u64,
     pub(crate) causes: Vec<CauseTotal>,
 }
 

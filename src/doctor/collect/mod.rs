@@ -6,7 +6,7 @@ pub(crate) mod topics;
 mod transactions;
 
 use crate::Options;
-use crate::history::{HISTORY_SECONDS, causes, fold};
+use crate::history::{HISTORY_SECONDS, causes, fold, loaded_ms};
 use crate::observation::{Broker, Observation, Stalls};
 use crate::report::{Check, Skipped};
 use millstream_client::admin::Admin;
@@ -140,6 +140,7 @@ impl Collector<'_> {
                 },
                 now_ms: history.now_ms,
                 length_ms: all.length_ms,
+                loaded_ms: loaded_ms(&history.seconds),
                 causes: totals.concat(),
             };
         }

@@ -17,6 +17,8 @@ const TOTAL_US_MIN: u64 = 1_000_000;
 const CAUSE_SHARE_MIN: f64 = 0.1;
 /// A wait holds up only some requests, so its thresholds are this many times higher.
 const WAIT_FACTOR: u64 = 10;
+/// A broker was overloaded if its shards were loaded for this much longer than their longest round.
+const OVERLOAD_MS_MIN: u64 = 3_000;
 
 pub(crate) fn notes(seen: &Observation) -> Vec<Note> {
     let totals = seen.brokers.iter().flat_map(|(&node, broker)| {
@@ -36,6 +38,7 @@ pub(crate) fn notes(seen: &Observation) -> Vec<Note> {
             cause => cause.text(),
         };
         brokers.sort_by_key(|(_, _, total)| std::cmp::Reverse(total.us));
+        let has_load = (brokers.iter()).any(|(_, stalls, total)| was_overloaded(total, stalls));
         let facts = brokers.into_iter().map(evidence);
         Note {
             kind,
@@ -43,7 +46,7 @@ pub(crate) fn notes(seen: &Observation) -> Vec<Note> {
             problem: format!("{subject} of broker {} {verb}: {reason}.", list(&nodes)),
             brokers: nodes,
             evidence: first_few(facts.collect()),
-            fix: remedy(cause),
+            fix: remedy(cause, has_load),
         }
     });
     notes.collect()
@@ -57,6 +60,11 @@ fn is_notable(total: &CauseTotal, stalls: &Stalls) -> bool {
         || (total.us >= TOTAL_US_MIN
             && total.share >= CAUSE_SHARE_MIN
             && total.us as f64 >= SHARE_MIN * factor as f64 * shards_us)
+}
+
+fn was_overloaded(total: &CauseTotal, stalls: &Stalls) -> bool {
+    let longest_ms = total.longest.as_ref().map_or(0, |it| it.duration_us / 1000);
+    stalls.loaded_ms >= longest_ms + OVERLOAD_MS_MIN
 }
 
 fn evidence((node, stalls, total): (i32, &Stalls, &CauseTotal)) -> String {
@@ -78,7 +86,7 @@ fn evidence((node, stalls, total): (i32, &Stalls, &CauseTotal)) -> String {
     fact
 }
 
-fn remedy(cause: StallCause) -> &'static str {
+fn remedy(cause: StallCause, has_load: bool) -> &'static str {
     match cause {
         StallCause::NotScheduled => {
             "Other threads use the shards' CPUs. Move other programs to other cores or machines, or lower num.shards."
@@ -98,6 +106,9 @@ fn remedy(cause: StallCause) -> &'static str {
         }
         StallCause::Handler => {
             "If a client is named, have it send smaller requests or limit it with a request_percentage quota."
+        }
+        StallCause::Busy if !has_load => {
+            "Single rounds were long, and the shards were otherwise not busy. Find what happened then, such as a change of many partitions or a burst of requests."
         }
         StallCause::Busy => {
             "The shards are overloaded. Use larger batches, more shards or more brokers."
@@ -143,6 +154,15 @@ mod tests {
 
     /// Two shards have lost `us` in 100 s.
     fn noted(is_wait: bool, us: u64, longest_us: u64) -> Vec<Note> {
+        noted_of(StallCause::SystemCall, is_wait, (us, longest_us), 0)
+    }
+
+    fn noted_of(
+        cause: StallCause,
+        is_wait: bool,
+        (us, longest_us): (u64, u64),
+        loaded_ms: u64,
+    ) -> Vec<Note> {
         let longest = Stall {
             at_us: 70_000_000,
             duration_us: longest_us,
@@ -153,8 +173,9 @@ mod tests {
             shards: 2,
             now_ms: 100_000,
             length_ms: 100_000,
+            loaded_ms,
             causes: vec![CauseTotal {
-                cause: StallCause::SystemCall,
+                cause,
                 is_wait,
                 us,
                 share: 1.0,
@@ -169,6 +190,18 @@ mod tests {
             brokers: [(7, broker)].into(),
             ..Observation::default()
         })
+    }
+
+    #[test]
+    fn one_long_round_on_an_idle_broker_is_no_overload() {
+        for (us, longest_us, loaded_ms, expected) in [
+            (235_000, 235_000, 0, false),
+            (7_800_000, 7_800_000, 9_000, false),
+            (30_000_000, 20_000, 60_000, true),
+        ] {
+            let notes = noted_of(StallCause::Busy, false, (us, longest_us), loaded_ms);
+            assert_eq!(notes[0].fix.contains("overloaded"), expected, "{us}");
+        }
     }
 
     #[test]
