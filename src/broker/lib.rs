@@ -244,6 +244,8 @@ pub mod internal {
     pub use millstream_model::config::environment::{Environment, FileView};
     pub use millstream_model::config::shard_cpus::listed_cpus;
     pub use millstream_model::config::unknown_own_property;
+    #[cfg(debug_assertions)]
+    pub use millstream_model::cost::take_steps;
     pub use millstream_model::metadata::restore::RESTORE_LEADER_EPOCH;
     pub use millstream_model::mutation::bug::Bug;
 

@@ -4,7 +4,7 @@
 //!   needs no further check. APIs whose entries take microseconds each are held to [`BATCH_ENTRIES_MAX`] by
 //!   `api::batch_limits`.
 //! - **Output.** Encoding enforces [`ENCODED_AT_ONCE_BYTES_MAX`]. A handler that expands each name into a description
-//!   uses `api::listing`, which works in turns of [`TURN_NS`] and stops at [`RESPONSE_BYTES_MAX`].
+//!   uses `api::listing`, which works in turns of [`LISTING_TURN_NS`] and stops at [`RESPONSE_BYTES_MAX`].
 //! - **All connections.** Large requests share [`WAITING_REQUEST_BYTES`] until they are answered, large responses
 //!   `RESPONSE_MEMORY_BYTES` until they are sent, and large group members `MEMBER_MEMORY_BYTES` until they leave.
 //!   The last two are [`FairBudget`]s: a principal that reaches one leaves room for the others.
@@ -13,8 +13,10 @@
 //! limits.
 
 mod fair;
+mod steps;
 
 pub use fair::{Charge, FairBudget, Owner};
+pub use steps::*;
 
 use bytes::Bytes;
 use std::sync::Arc;
@@ -97,6 +99,9 @@ pub(crate) const ACL_COMPARISONS_MAX: usize = 2_000_000;
 
 /// Estimated time after which resumable work lets the shard's other connections proceed.
 pub const TURN_NS: usize = 4_000_000;
+
+/// The same for a listing, which may be as long as the stored state and is cheap to resume.
+pub const LISTING_TURN_NS: usize = 1_000_000;
 
 /// Characters, classes and operators of a regular expression, with its counted repetitions written out.
 pub const PATTERN_POSITIONS_MAX: usize = 16_384;

@@ -72,7 +72,7 @@ pub(super) fn token_config(context: &Context<'_>) -> Result<TokenConfig, ErrorCo
 pub(super) fn token_hmacs(context: &Context<'_>) -> Result<Arc<[Arc<TokenHmac>]>, ErrorCode> {
     context
         .config
-        .token_hmacs(context.image.tokens())
+        .token_hmacs(context.image.shared_tokens().keys())
         .ok_or(ErrorCode::DELEGATION_TOKEN_AUTH_DISABLED)
 }
 
@@ -82,7 +82,7 @@ pub(super) fn find_token<'a>(
     hmac: &[u8],
 ) -> Result<(&'a String, &'a DelegationToken), ErrorCode> {
     let hmacs = token_hmacs(context)?;
-    let mut tokens = context.image.tokens().iter().zip(&*hmacs);
+    let mut tokens = context.image.shared_tokens().iter().zip(&*hmacs);
     tokens
         .find_map(|(token, own)| own.matches(hmac).then_some(token))
         .ok_or(ErrorCode::DELEGATION_TOKEN_NOT_FOUND)

@@ -1,14 +1,17 @@
 //! DescribeAcls: the ACLs that this node enforces, by resource pattern. Without an authorizer the answer is
 //! SECURITY_DISABLED, which tools that copy ACLs between clusters expect.
 
+use super::listing;
 use super::request::{Context, Head, Progress};
 use crate::io::Pieces;
 use crate::security::AclFilter;
-use crate::sorted::SortedMap;
 use crate::wire::{
     AclDescription, DecodeError, DescribeAclsRequest, DescribeAclsResource, DescribeAclsResponse,
     ErrorCode,
 };
+
+/// Estimated time to compare an ACL with the filter.
+const COMPARISON_NS: usize = 50;
 
 pub(super) fn begin(
     context: &mut Context<'_>,
@@ -32,37 +35,32 @@ pub(super) fn begin(
         request.operation,
         request.permission_type,
     );
-    let mut patterns: SortedMap<(i8, &str, i8), Vec<AclDescription<'_>>> = SortedMap::new();
-    for acl in context
-        .image
-        .acls()
-        .values()
-        .filter(|acl| filter.matches(acl))
-    {
-        let pattern = (
-            acl.resource_type,
-            acl.resource_name.as_str(),
-            acl.pattern_type,
-        );
-        patterns.entry(pattern).or_default().push(AclDescription {
-            principal: acl.principal.as_str().into(),
-            host: acl.host.as_str().into(),
-            operation: acl.operation,
-            permission_type: acl.permission,
-        });
-    }
-    let resources = patterns
-        .into_iter()
-        .map(
-            |((resource_type, name, pattern_type), acls)| DescribeAclsResource {
-                resource_type,
-                resource_name: name.into(),
-                pattern_type,
-                acls,
-            },
-        );
-    Ok(head.reply(&DescribeAclsResponse {
-        resources: resources.collect(),
-        ..Default::default()
-    }))
+    let patterns = filter.patterns(context.image.acl_index());
+    let empty = DescribeAclsResponse::default();
+    Ok(listing::respond_from(
+        context,
+        head,
+        empty,
+        patterns,
+        move |_, listing, pattern, _| {
+            let candidates = filter.candidates_in(pattern).map(|(_, acl)| acl);
+            let candidates = candidates.inspect(|_| listing.spend(COMPARISON_NS));
+            let matches: Vec<_> = candidates.filter(|acl| filter.matches(acl)).collect();
+            let Some(first) = matches.first() else {
+                return;
+            };
+            let acls = matches.iter().map(|acl| AclDescription {
+                principal: acl.principal.as_str().into(),
+                host: acl.host.as_str().into(),
+                operation: acl.operation,
+                permission_type: acl.permission,
+            });
+            listing.push_or_disconnect(&DescribeAclsResource {
+                resource_type: first.resource_type,
+                resource_name: first.resource_name.as_str().into(),
+                pattern_type: first.pattern_type,
+                acls: acls.collect(),
+            });
+        },
+    ))
 }

@@ -1,8 +1,9 @@
 //! DescribeClientQuotas: the quotas that the metadata log holds.
 
+use super::listing;
 use super::request::{Context, Head, Progress};
 use crate::io::Pieces;
-use crate::metadata::{self, QuotaMatch, Refusal};
+use crate::metadata::{EntityFilter, QuotaMatch, Refusal};
 use crate::wire::{
     DecodeError, DescribeClientQuotasRequest, DescribeClientQuotasResponse, ErrorCode,
     QuotaEntityPart, QuotaFilter, QuotaOfEntity, QuotaValue,
@@ -15,41 +16,44 @@ pub(super) fn begin(
 ) -> Result<Progress, DecodeError> {
     let request: DescribeClientQuotasRequest<'_> = head.decode(&frame)?;
     let filter: Result<Vec<_>, Refusal> = request.components.iter().map(wanted).collect();
-    let image = context.image.clone();
-    let found =
-        filter.and_then(|filter| metadata::describe_client_quotas(&image, &filter, request.strict));
-    let response = match found {
-        Err(refusal) => DescribeClientQuotasResponse {
-            error_code: refusal.code,
-            error_message: Some(refusal.message.into()),
-            ..Default::default()
-        },
-        Ok(found) => DescribeClientQuotasResponse {
-            entries: Some(
-                found
-                    .into_iter()
-                    .map(|(entity, quotas)| QuotaOfEntity {
-                        entity: entity
-                            .iter()
-                            .map(|(kind, name)| QuotaEntityPart {
-                                entity_type: kind.as_str().into(),
-                                entity_name: name.as_deref().map(Into::into),
-                            })
-                            .collect(),
-                        values: quotas
-                            .iter()
-                            .map(|(key, value)| QuotaValue {
-                                key: key.as_str().into(),
-                                value: *value,
-                            })
-                            .collect(),
-                    })
-                    .collect(),
-            ),
-            ..Default::default()
-        },
+    let filter = match filter.and_then(|filter| EntityFilter::new(&filter, request.strict)) {
+        Ok(filter) => filter,
+        Err(refusal) => {
+            return Ok(head.reply(&DescribeClientQuotasResponse {
+                error_code: refusal.code,
+                error_message: Some(refusal.message.into()),
+                ..Default::default()
+            }));
+        }
     };
-    Ok(head.reply(&response))
+    let empty = DescribeClientQuotasResponse {
+        entries: Some(Vec::new()),
+        ..Default::default()
+    };
+    let entities = context.image.shared_quotas().snapshot();
+    Ok(listing::respond_from(
+        context,
+        head,
+        empty,
+        entities,
+        move |_, listing, (entity, quotas), _| {
+            if !filter.matches(entity) {
+                return;
+            }
+            let parts = entity.iter().map(|(kind, name)| QuotaEntityPart {
+                entity_type: kind.as_str().into(),
+                entity_name: name.as_deref().map(Into::into),
+            });
+            let values = quotas.iter().map(|(key, value)| QuotaValue {
+                key: key.as_str().into(),
+                value: *value,
+            });
+            listing.push_or_disconnect(&QuotaOfEntity {
+                entity: parts.collect(),
+                values: values.collect(),
+            });
+        },
+    ))
 }
 
 fn wanted(filter: &QuotaFilter<'_>) -> Result<(String, QuotaMatch), Refusal> {

@@ -42,7 +42,7 @@ fn visible_tokens<'a>(
             .map(|owner| format!("{}:{}", owner.principal_type, owner.principal_name))
             .collect()
     });
-    let tokens = context.image.tokens().iter().zip(&*hmacs);
+    let tokens = context.image.shared_tokens().iter().zip(&*hmacs);
     let visible = tokens.filter(|((id, token), _)| {
         let principals = || {
             token

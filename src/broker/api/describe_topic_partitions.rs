@@ -37,12 +37,10 @@ pub(super) fn begin(
     };
     let all = context
         .image
-        .topics()
-        .filter(|_| asked.is_empty())
+        .topics_from(first_topic)
+        .take_while(|_| asked.is_empty())
         .map(|topic| &*topic.name)
-        .filter(|name| {
-            *name >= first_topic && context.may(Operation::Describe, ResourceType::Topic, name)
-        });
+        .filter(|name| context.may(Operation::Describe, ResourceType::Topic, name));
     let partitions_max = request
         .response_partition_limit
         .min(context.config.partitions_per_page_max)

@@ -1,13 +1,15 @@
 //! ListConfigResources: the names of everything that has settings. Groups and client metrics subscriptions
 //! are listed if any of theirs is set.
 
+use super::listing;
 use super::request::{Context, Head, Progress};
 use crate::io::Pieces;
-use crate::metadata::Resource;
+use crate::metadata::{Image, Resource};
 use crate::wire::{
     DecodeError, ErrorCode, ListConfigResourcesItem, ListConfigResourcesRequest,
     ListConfigResourcesResponse,
 };
+use std::sync::Arc;
 
 /// The kinds, in the order in which they are answered.
 const KINDS: [i8; 5] = [
@@ -36,34 +38,44 @@ pub(super) fn begin(
         }));
     }
     let is_wanted = |kind: &&i8| wanted.is_empty() || wanted.contains(*kind);
-    let mut resources = Vec::new();
-    for kind in known.iter().filter(is_wanted) {
-        let item = |name: String| ListConfigResourcesItem {
+    let kinds = known.iter().filter(is_wanted);
+    let kinds: Vec<_> = kinds
+        .map(|kind| (*kind, names(context.image, *kind)))
+        .collect();
+    let resources = kinds.into_iter().flat_map(|(resource_type, names)| {
+        names.map(move |name| ListConfigResourcesItem {
             resource_name: name.into(),
-            resource_type: *kind,
-        };
-        match *kind {
-            Resource::BROKER | Resource::BROKER_LOGGER => {
-                let active = context.image.brokers().filter(|broker| !broker.fenced);
-                resources.extend(active.map(|broker| item(broker.id.to_string())));
-            }
-            Resource::TOPIC => {
-                resources.extend(
-                    context
-                        .image
-                        .topics()
-                        .map(|topic| item(topic.name.to_string())),
-                );
-            }
-            _ => {
-                let set = context.image.configs().map(|(resource, _)| resource);
-                let of_kind = set.filter(|resource| resource.kind == *kind);
-                resources.extend(of_kind.map(|resource| item(resource.name.clone())));
-            }
+            resource_type,
+        })
+    });
+    let empty = ListConfigResourcesResponse::default();
+    Ok(listing::respond_from(
+        context,
+        head,
+        empty,
+        resources,
+        |_, listing, resource, _| listing.push_or_disconnect(&*resource),
+    ))
+}
+
+fn names(image: &Arc<Image>, kind: i8) -> Box<dyn Iterator<Item = String> + Send> {
+    match kind {
+        Resource::BROKER | Resource::BROKER_LOGGER => {
+            let active = image.brokers().filter(|broker| !broker.fenced);
+            let ids: Vec<_> = active.map(|broker| broker.id.to_string()).collect();
+            Box::new(ids.into_iter())
+        }
+        Resource::TOPIC => Box::new(image.topic_snapshot().map(|topic| topic.name.to_string())),
+        _ => {
+            let image = image.clone();
+            let next = move |last: Option<&String>| {
+                let is_listed = |it: &Resource| (it.kind, Some(&it.name)) <= (kind, last);
+                let (resource, _) = image.shared_configs().seek(is_listed).next()?;
+                (resource.kind == kind).then(|| resource.name.clone())
+            };
+            Box::new(std::iter::successors(next(None), move |last| {
+                next(Some(last))
+            }))
         }
     }
-    Ok(head.reply(&ListConfigResourcesResponse {
-        config_resources: resources,
-        ..Default::default()
-    }))
 }

@@ -1,6 +1,7 @@
 //! ListPartitionReassignments: what is on the move by the metadata log, which a lone broker never
 //! begins itself.
 
+use super::listing;
 use super::request::{Context, Head, Progress};
 use crate::io::Pieces;
 use crate::metadata::Topic;
@@ -10,6 +11,9 @@ use crate::wire::{
     OngoingPartitionReassignment, OngoingTopicReassignment,
 };
 
+/// Estimated time to look at a partition.
+const PARTITION_NS: usize = 50;
+
 pub(super) fn begin(
     context: &mut Context<'_>,
     head: &Head,
@@ -17,28 +21,34 @@ pub(super) fn begin(
 ) -> Result<Progress, DecodeError> {
     let request: ListPartitionReassignmentsRequest<'_> = head.decode(&frame)?;
     let image = context.image;
-    let moves: Vec<_> = match &request.topics {
-        None => image
-            .topics()
-            .map(|topic| moves(topic, topic.partitions.keys().copied()))
-            .collect(),
-        Some(topics) => topics
-            .iter()
-            .filter_map(|asked| {
-                let indexes = asked.partition_indexes.iter();
-                let topic = image.topic(&asked.name)?;
-                Some(moves(topic, indexes.map(|index| PartitionIndex(*index))))
-            })
-            .collect(),
+    let Some(topics) = &request.topics else {
+        let (empty, topics) = (
+            ListPartitionReassignmentsResponse::default(),
+            image.topic_snapshot(),
+        );
+        return Ok(listing::respond_from(
+            context,
+            head,
+            empty,
+            topics,
+            |_, listing, topic, _| {
+                listing.spend(topic.partitions.len() * PARTITION_NS);
+                let moving = moves(topic, topic.partitions.keys().copied());
+                if !moving.partitions.is_empty() {
+                    listing.push_or_disconnect(&moving);
+                }
+            },
+        ));
     };
-    let response = ListPartitionReassignmentsResponse {
-        topics: moves
-            .into_iter()
-            .filter(|topic| !topic.partitions.is_empty())
-            .collect(),
+    let topics = topics.iter().filter_map(|asked| {
+        let indexes = asked.partition_indexes.iter();
+        let topic = image.topic(&asked.name)?;
+        Some(moves(topic, indexes.map(|index| PartitionIndex(*index))))
+    });
+    Ok(head.reply(&ListPartitionReassignmentsResponse {
+        topics: topics.filter(|it| !it.partitions.is_empty()).collect(),
         ..Default::default()
-    };
-    Ok(head.reply(&response))
+    }))
 }
 
 fn moves(

@@ -13,15 +13,16 @@ use crate::net::{Part, Parts, Reply};
 use crate::wire::{self, Body, ErrorCode, Field};
 use bytes::BytesMut;
 use millstream_formats::internal::ArrayEncoder;
+use std::iter::Peekable;
 
 /// Estimated times: of any item, of gathering and encoding one byte, and of whatever another part of the broker does
 /// for an item. That may be much more than its entry shows, such as offsets of topics that the caller may not see.
-const ITEM_NS: usize = 2_000;
-const BYTE_NS: usize = 8;
-const ASK_NS: usize = cost::TURN_NS / 8;
+pub(super) const ITEM_NS: usize = 2_000;
+pub(super) const BYTE_NS: usize = 8;
+const ASK_NS: usize = cost::LISTING_TURN_NS / 8;
 
 /// A response is sent and freed in chunks of about this size.
-const CHUNK_BYTES: usize = 256 * 1024;
+pub(super) const CHUNK_BYTES: usize = 256 * 1024;
 
 /// A response that is being built.
 pub(super) struct Listing {
@@ -45,6 +46,18 @@ pub(super) fn respond<Item: Send + 'static, Response: Body<'static> + Send + 'st
     items: Vec<Item>,
     step: impl FnMut(&mut Context<'_>, &mut Listing, &mut Item, Option<Answer>) + Send + 'static,
 ) -> Progress {
+    respond_from(context, head, empty, items.into_iter(), step)
+}
+
+/// The same for items that are produced turn by turn, such as a snapshot of stored state. They must not be filtered
+/// beforehand, because only the items that `step` gets count towards a turn.
+pub(super) fn respond_from<Item: Send + 'static, Response: Body<'static> + Send + 'static>(
+    context: &mut Context<'_>,
+    head: &Head,
+    empty: Response,
+    items: impl Iterator<Item = Item> + Send + 'static,
+    step: impl FnMut(&mut Context<'_>, &mut Listing, &mut Item, Option<Answer>) + Send + 'static,
+) -> Progress {
     let listing = Listing {
         head: *head,
         encoder: ArrayEncoder::new::<Response>(head.version, cost::ENCODED_AT_ONCE_BYTES_MAX),
@@ -53,7 +66,7 @@ pub(super) fn respond<Item: Send + 'static, Response: Body<'static> + Send + 'st
         has_refused: false,
         failure: None,
     };
-    let items = items.into_iter();
+    let items = items.peekable();
     Box::new(Job {
         listing,
         empty,
@@ -63,17 +76,18 @@ pub(super) fn respond<Item: Send + 'static, Response: Body<'static> + Send + 'st
     .resume(context, None)
 }
 
-struct Job<Response, Item, Step> {
+struct Job<Response, Items: Iterator, Step> {
     listing: Listing,
     empty: Response,
-    items: std::vec::IntoIter<Item>,
+    items: Peekable<Items>,
     step: Step,
 }
 
-impl<Response, Item, Step> Job<Response, Item, Step>
+impl<Response, Item, Items, Step> Job<Response, Items, Step>
 where
     Response: Body<'static> + Send + 'static,
     Item: Send + 'static,
+    Items: Iterator<Item = Item> + Send + 'static,
     Step: FnMut(&mut Context<'_>, &mut Listing, &mut Item, Option<Answer>) + Send + 'static,
 {
     fn resume(
@@ -81,9 +95,9 @@ where
         context: &mut Context<'_>,
         mut answer: Option<Answer>,
     ) -> Progress {
-        while let Some(item) = self.items.as_mut_slice().first_mut() {
+        while let Some(item) = self.items.peek_mut() {
             let listing = &mut self.listing;
-            if answer.is_none() && listing.spent_ns >= cost::TURN_NS {
+            if answer.is_none() && listing.spent_ns >= cost::LISTING_TURN_NS {
                 listing.spent_ns = 0;
                 let resume = move |context: &mut Context<'_>| self.resume(context, None);
                 return Progress::Wait(Pending::next_turn(context.now, resume));
@@ -114,6 +128,17 @@ impl Listing {
             self.fail(Progress::Disconnect(self.head.unencodable(error)));
         }
         self.spend((self.encoder.total_bytes() - before) * BYTE_NS);
+    }
+
+    /// Appends an entry that has no field for an error, so that the limit of the response ends the connection.
+    pub(super) fn push_or_disconnect<'a>(&mut self, entry: &impl Field<'a>) {
+        match self.check_room() {
+            Ok(()) => self.push(entry),
+            Err(limit) => {
+                let why = format!("{}: {}", self.head.key.name(), limit.message);
+                self.fail(Progress::Disconnect(why));
+            }
+        }
     }
 
     /// Whether another item may be described.

@@ -543,7 +543,7 @@ impl CredentialStore for Credentials<'_> {
                 return Some(credential.clone());
             }
         }
-        let stored = self.image.scram().get(&key)?.clone();
+        let stored = self.image.shared_scram().get(&(key.1, key.0))?.clone();
         Some(ScramCredential {
             salt: stored.salt,
             stored_key: stored.stored_key,
@@ -553,7 +553,7 @@ impl CredentialStore for Credentials<'_> {
     }
 
     fn token_owner(&self, token_id: &str) -> Option<TokenOwner> {
-        let token = self.image.tokens().get(token_id)?;
+        let token = self.image.shared_tokens().get(token_id)?;
         let user = token.owner.strip_prefix("User:")?.to_owned();
         Some(TokenOwner {
             user,

@@ -6,7 +6,7 @@
 //! topic, so the first one is already usable.
 
 use super::brokers::offline_replicas;
-use super::metadata_cache::Key;
+use super::metadata_cache::{Key, SharedAnswer};
 use super::pending::Pending;
 use super::request::{Context, Head, Progress};
 use super::{attribution, internal_topics, listing, repeats};
@@ -15,7 +15,6 @@ use crate::cost;
 use crate::io::Pieces;
 use crate::mail::Ask;
 use crate::metadata::{self, NO_LEADER, Partition, Topic};
-use crate::net::Reply;
 use crate::security::{Operation, ResourceType};
 use crate::sorted::{SortedMap, SortedSet};
 use crate::types::{NodeId, PartitionIndex, Uuid};
@@ -203,8 +202,8 @@ fn answer(
     // An answer with a throttle time, or one that ACLs filter, is made for its client alone.
     if head.throttle_time_ms > 0 || !context.is_unrestricted() {
         let empty = without_topics(context, cluster_operations);
-        let topics = context.image.topics().cloned().collect();
-        return listing::respond(
+        let topics = context.image.topic_snapshot();
+        return listing::respond_from(
             context,
             head,
             empty,
@@ -217,30 +216,30 @@ fn answer(
             },
         );
     }
-    if let Some(reply) = context.metadata_cache.find(context.image, key, head) {
-        return Progress::Reply(reply);
-    }
-    // It is built in one step, because clients that ask at the same time would otherwise each build it.
-    let topics = context
-        .image
-        .topics()
-        .map(|topic| topic_response(context, version, topic, &asked));
-    let response = MetadataResponse {
-        topics: topics.collect(),
-        ..without_topics(context, cluster_operations)
-    };
-    let frame = match head.encode(&response) {
-        Ok(frame) => frame,
-        Err(why) => return Progress::Disconnect(why),
-    };
-    let refusal = frame.refusal;
-    let bytes = frame.bytes.freeze();
-    context
-        .metadata_cache
-        .keep(context.image, key, bytes.clone());
-    Progress::Reply(Reply {
-        refusal,
-        ..Reply::from(bytes)
+    let shared = context.metadata_cache.find(context.image, key);
+    let shared = shared.unwrap_or_else(|| {
+        let empty = without_topics(context, cluster_operations);
+        context.metadata_cache.begin(context.image, key, empty)
+    });
+    respond_with_all(context, *head, asked, shared)
+}
+
+/// Responds with the shared answer, and helps to encode it until it is complete.
+fn respond_with_all(
+    context: &mut Context<'_>,
+    head: Head,
+    asked: Asked,
+    shared: SharedAnswer,
+) -> Progress {
+    let response = shared.advance(context.now, &head, |topic, encoder| {
+        let entry = topic_response(context, head.version, topic, &asked);
+        let operations_ns = usize::from(asked.with_topic_operations) * TOPIC_OPERATIONS_NS;
+        encoder.push(&entry).map(|()| operations_ns)
+    });
+    response.unwrap_or_else(|| {
+        let resume =
+            move |context: &mut Context<'_>| respond_with_all(context, head, asked, shared);
+        Progress::Wait(Pending::next_turn(context.now, resume))
     })
 }
 

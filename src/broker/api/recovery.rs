@@ -107,14 +107,14 @@ impl RecoveryState {
 /// The records that remove every secret from the image.
 fn secret_removals(image: &Image) -> Vec<MetadataRecord<'static>> {
     let mut records = Vec::new();
-    for (mechanism, user) in image.scram().keys() {
+    for (user, mechanism) in image.shared_scram().keys() {
         let record = RemoveUserScramCredentialRecord {
             name: user.clone().into(),
             mechanism: *mechanism,
         };
         records.push(MetadataRecord::RemoveUserScramCredential(record));
     }
-    for id in image.tokens().keys() {
+    for id in image.shared_tokens().keys() {
         let record = RemoveDelegationTokenRecord {
             token_id: id.clone().into(),
         };

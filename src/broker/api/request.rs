@@ -456,7 +456,8 @@ impl Context<'_> {
     #[inline]
     pub(super) fn is_as_before(&self, head: &SingleHead<'_>) -> bool {
         let client = self.session.client_id.as_deref().map(str::as_bytes);
-        head.client_id == client && (self.image.quotas().is_empty() || throttle::is_exempt(self))
+        head.client_id == client
+            && (self.image.shared_quotas().is_empty() || throttle::is_exempt(self))
     }
 
     /// The topic that is meant, if there is one.

@@ -16,9 +16,8 @@ use super::request::{Context, Head};
 use crate::limits;
 use crate::mail::{Ask, Debit, Resource, Way};
 use crate::metadata::{
-    self, CONSUMER_BYTE_RATE, PRODUCER_BYTE_RATE, QuotaEntity, QuotaOwner, REQUEST_PERCENTAGE,
+    self, CONSUMER_BYTE_RATE, PRODUCER_BYTE_RATE, QuotaOwner, QuotaTable, REQUEST_PERCENTAGE,
 };
-use crate::sorted::SortedMap;
 use crate::wire::ApiKey;
 use std::sync::Arc;
 
@@ -31,7 +30,7 @@ pub(super) struct QuotaCache(Option<Box<Resolved>>);
 
 #[derive(Debug)]
 struct Resolved {
-    table: Arc<SortedMap<QuotaEntity, SortedMap<String, f64>>>,
+    table: Arc<QuotaTable>,
     user: String,
     client: String,
     /// In the order of [`CACHED_KEYS`].
@@ -74,7 +73,7 @@ pub(super) fn is_exempt(context: &Context<'_>) -> bool {
 /// Asks what a produce request of that many bytes costs; `false` if no quota binds the client. Without
 /// an answer to be waited for (acks=0) Kafka counts no time.
 pub(super) fn produced(context: &mut Context<'_>, bytes: u64, answered: bool) -> bool {
-    if context.image.quotas().is_empty() {
+    if context.image.shared_quotas().is_empty() {
         return false;
     }
     let mut debits = Vec::new();
@@ -93,7 +92,7 @@ pub(super) fn produced(context: &mut Context<'_>, bytes: u64, answered: bool) ->
 
 /// The same for a fetch response.
 pub(super) fn fetched(context: &mut Context<'_>, bytes: u64) -> bool {
-    if context.image.quotas().is_empty() {
+    if context.image.shared_quotas().is_empty() {
         return false;
     }
     let amount = bytes as f64;
@@ -139,7 +138,7 @@ pub(super) fn replicated(context: &mut Context<'_>, bytes: u64) -> bool {
 /// Whether a request may begin at once: no quota binds its client's time, or it is counted elsewhere.
 /// Otherwise asks what it costs.
 pub(super) fn admits(context: &mut Context<'_>, head: &Head, bytes: u64) -> bool {
-    if context.image.quotas().is_empty() {
+    if context.image.shared_quotas().is_empty() {
         return true;
     }
     refresh_cache(context);
@@ -170,7 +169,7 @@ pub(super) fn fetch_bytes_max(context: &Context<'_>) -> Option<u64> {
 }
 
 pub(super) fn quota(context: &Context<'_>, key: &str) -> Option<(QuotaOwner, f64)> {
-    if context.image.quotas().is_empty() {
+    if context.image.shared_quotas().is_empty() {
         return None;
     }
     if let Some(index) = CACHED_KEYS.iter().position(|cached| *cached == key)

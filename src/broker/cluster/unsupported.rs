@@ -120,7 +120,7 @@ fn tiered_storage(config: &BrokerConfig, image: &Image) -> Option<Finding> {
 }
 
 fn acls(config: &BrokerConfig, image: &Image) -> Option<Finding> {
-    (config.authorizer.is_none() && !image.acls().is_empty()).then(|| Finding {
+    (config.authorizer.is_none() && image.acl_index().by_id().next().is_some()).then(|| Finding {
         feature: "acls",
         cause: "the cluster has ACLs".into(),
         harm: "this node has no authorizer: every client can read, write and delete everything through it",

@@ -62,7 +62,7 @@ pub(super) fn warn_of_mistakes(config: &BrokerConfig, image: &Image) {
         }
         if let (Some(authorizer), Some(user)) = (&config.authorizer, own_user(config, spec)) {
             let principal = format!("User:{user}");
-            let mut acls = image.acl_index().values();
+            let mut acls = image.acl_index().by_id().map(|(_, acl)| acl);
             if !authorizer.allow_if_no_acl
                 && !authorizer.super_users.contains(&principal)
                 && !acls.any(|acl| acl.principal == principal || acl.principal == "User:*")

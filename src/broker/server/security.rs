@@ -34,7 +34,7 @@ pub(super) fn load(config: &BrokerConfig) -> Result<(), StartError> {
         current.load_security().map_err(StartError)?;
         kerberos_check::warn_of_mistakes(&current, &newest);
         initial_users::load(config, &newest, &Files)?;
-        config.token_hmacs(newest.tokens());
+        config.token_hmacs(newest.shared_tokens().keys());
     }
     for (spec, tls) in tls_listeners(config) {
         tls.set_key_updates(KeyUpdates {
@@ -69,7 +69,7 @@ fn warn_of_denied_listeners(config: &BrokerConfig) {
         return;
     }
     let stored = StoredMetadata::read(config, &Files);
-    let is_allowed = stored.image().acl_index().values().any(|acl| {
+    let is_allowed = stored.image().acl_index().by_id().any(|(_, acl)| {
         acl.permission == Acl::ALLOW && (is_anonymous(&acl.principal) || acl.principal == "User:*")
     });
     if is_allowed {
@@ -112,7 +112,7 @@ pub(super) fn start_reloading(
                     {
                         reconfigure(applied.insert(current));
                     }
-                    from_file.token_hmacs(image.tokens());
+                    from_file.token_hmacs(image.shared_tokens().keys());
                 }
                 refresh(&from_file);
                 kerberos_check::review_keytabs(&from_file);

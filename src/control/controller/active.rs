@@ -256,7 +256,7 @@ impl ActiveController {
     }
 
     pub(super) fn token_sweep_due_us(&self) -> Option<u64> {
-        (!self.state.image.tokens().is_empty()).then_some(self.token_sweep_us)
+        (!self.state.image.shared_tokens().is_empty()).then_some(self.token_sweep_us)
     }
 
     /// Removes expired delegation tokens, at most once per check interval.

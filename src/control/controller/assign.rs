@@ -71,7 +71,8 @@ impl Cluster<'_> {
         let (mut offline, mut successors) = (SortedSet::new(), Successors::default());
         let directories = request.directories.iter().map(|directory| {
             let broker = self.image.broker(id).expect("its epoch is known");
-            if !broker.has_online(directory.id) {
+            // No replica is ever assigned to that one, and a broker repeats its request with every image.
+            if directory.id != STEP_ASIDE_DIRECTORY && !broker.has_online(directory.id) {
                 offline.insert(directory.id);
             }
             let topics = directory.topics.iter().map(|topic| {

@@ -72,7 +72,7 @@ impl Urgency {
                     Urgency::CanWait
                 }
             }
-            Record::DelegationToken(token) => match image.tokens().get(&*token.token_id) {
+            Record::DelegationToken(token) => match image.shared_tokens().get(&*token.token_id) {
                 Some(known) if token.expiration_timestamp < known.expires => Urgency::Essential,
                 Some(_) => Urgency::Useful,
                 None => Urgency::CanWait,

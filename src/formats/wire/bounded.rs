@@ -120,7 +120,8 @@ fn bytes_after_last_array(kind: &Kind, form: Form) -> usize {
         .iter()
         .rev()
         .filter(|row| row.versions.contain(form.version));
-    let after = rows.take_while(|row| row.tag.is_some() || !matches!(row.kind, Kind::Array(_)));
+    let is_array = |kind: &Kind| matches!(kind, Kind::Array(_) | Kind::Nullable(Kind::Array(_)));
+    let after = rows.take_while(|row| row.tag.is_some() || !is_array(&row.kind));
     let bytes = after.map(|row| match (&row.kind, row.tag) {
         (Kind::Int16, None) => size_of::<i16>(),
         (Kind::Int32, None) => size_of::<i32>(),

@@ -260,9 +260,12 @@ impl BrokerConfig {
         })
     }
 
-    /// The HMACs of the tokens, in their order; `None` if delegation tokens are disabled.
-    pub fn token_hmacs<T>(&self, tokens: &SortedMap<String, T>) -> Option<Arc<[Arc<TokenHmac>]>> {
-        let ids: Vec<&str> = tokens.keys().map(String::as_str).collect();
+    /// The HMACs of the tokens with these ascending ids; `None` if delegation tokens are disabled.
+    pub fn token_hmacs<'a>(
+        &self,
+        ids: impl Iterator<Item = &'a String>,
+    ) -> Option<Arc<[Arc<TokenHmac>]>> {
+        let ids: Vec<&str> = ids.map(String::as_str).collect();
         let key = self.delegation_tokens()?.key;
         Some(self.shared_security.token_hmacs.of(&key, &ids))
     }

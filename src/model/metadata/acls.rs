@@ -1,10 +1,12 @@
-//! The cluster's ACLs, indexed by id and by resource pattern.
+//! The cluster's ACLs, indexed by id, by resource pattern and by principal. A change copies one chunk of each index.
 
 use super::image::{Acl, Image};
+use super::shared_map::SharedMap;
+use super::table::Table;
 use crate::sorted::SortedMap;
 use crate::types::Uuid;
 use std::cmp::Ordering;
-use std::ops::{Bound, Deref};
+use std::ops::Deref;
 use std::sync::Arc;
 
 impl Acl {
@@ -20,119 +22,179 @@ impl Acl {
     pub const WILDCARD: &str = "*";
 }
 
-/// The ACLs of one resource pattern. Copies of an index share them.
-type PatternAcls = Arc<SortedMap<Uuid, Acl>>;
+/// The ACLs of one resource pattern, by principal and id.
+#[derive(Clone, PartialEq, Debug, Default)]
+pub struct PatternAcls(SharedMap<(Arc<str>, Uuid), Arc<Acl>>);
 
-/// See the module. Dereferences to the ACLs by id.
+impl PatternAcls {
+    /// The resource type, the name and the pattern type.
+    pub(crate) fn key(&self) -> Option<(i8, &str, i8)> {
+        let (_, acl) = self.iter().next()?;
+        Some((acl.resource_type, &acl.resource_name, acl.pattern_type))
+    }
+
+    pub fn iter(&self) -> impl Iterator<Item = (&Uuid, &Acl)> {
+        self.0.iter().map(|((_, id), acl)| (id, &**acl))
+    }
+
+    /// Those that name exactly this principal.
+    pub fn of<'a>(&'a self, principal: &str) -> impl Iterator<Item = (&'a Uuid, &'a Acl)> {
+        let entries = self.0.seek(move |(other, _)| **other < *principal);
+        let entries = entries.take_while(move |((other, _), _)| **other == *principal);
+        entries.map(|((_, id), acl)| (id, &**acl))
+    }
+}
+
+/// The patterns of one resource type and pattern type, by name. None is empty.
+type Patterns = SharedMap<Arc<str>, Arc<PatternAcls>>;
+
+/// An ACL's resource type, operation and permission.
+type Right = [i8; 3];
+
+fn right(acl: &Acl) -> Right {
+    [acl.resource_type, acl.operation, acl.permission]
+}
+
+/// See the module. Dereferences to the ACLs by id, which the first use after a change copies.
 #[derive(Clone, PartialEq, Debug, Default)]
 pub struct AclIndex {
-    by_id: SortedMap<Uuid, Acl>,
-    /// By resource type and pattern type, then by name. No inner map is empty.
-    by_pattern: SortedMap<(i8, i8), SortedMap<Arc<str>, PatternAcls>>,
+    by_id: Table<Uuid, Arc<Acl>, SortedMap<Uuid, Acl>>,
+    /// By resource type and pattern type. No inner map is empty.
+    by_pattern: SortedMap<(i8, i8), Patterns>,
+    by_principal: SharedMap<(Arc<str>, Right, Uuid), Arc<Acl>>,
 }
 
 impl AclIndex {
     /// Adds an ACL, or replaces the one with that id.
     pub fn insert(&mut self, id: Uuid, acl: Acl) {
         self.remove(&id);
-        let names = self
-            .by_pattern
-            .entry((acl.resource_type, acl.pattern_type))
-            .or_default();
-        let acls = names.entry(acl.resource_name.as_str().into()).or_default();
-        Arc::make_mut(acls).insert(id, acl.clone());
-        self.by_id.insert(id, acl);
+        let (principal, acl) = (Arc::<str>::from(&*acl.principal), Arc::new(acl));
+        let types = (acl.resource_type, acl.pattern_type);
+        let patterns = self.by_pattern.entry(types).or_default();
+        let mut acls = patterns.remove(&*acl.resource_name).unwrap_or_default();
+        (Arc::make_mut(&mut acls).0).insert((principal.clone(), id), acl.clone());
+        patterns.insert(acl.resource_name.as_str().into(), acls);
+        (self.by_principal).insert((principal, right(&acl), id), acl.clone());
+        self.by_id.edit().insert(id, acl);
     }
 
-    pub(crate) fn remove(&mut self, id: &Uuid) -> Option<Acl> {
-        let acl = self.by_id.remove(id)?;
-        let (types, name) = (
-            (acl.resource_type, acl.pattern_type),
-            acl.resource_name.as_str(),
-        );
-        let names = self
-            .by_pattern
-            .get_mut(&types)
-            .expect("every ACL is indexed");
-        let acls = Arc::make_mut(names.get_mut(name).expect("every ACL is indexed"));
-        acls.remove(id);
-        if acls.is_empty() {
-            names.remove(name);
+    /// Returns whether there was an ACL with that id.
+    pub(crate) fn remove(&mut self, id: &Uuid) -> bool {
+        let Some(acl) = self.by_id.edit().remove(id) else {
+            return false;
+        };
+        let principal = Arc::<str>::from(&*acl.principal);
+        let types = (acl.resource_type, acl.pattern_type);
+        let name = Arc::<str>::from(&*acl.resource_name);
+        let patterns = self.by_pattern.get_mut(&types);
+        let patterns = patterns.expect("every ACL is indexed");
+        let acls = Arc::make_mut(patterns.get_mut(&name).expect("every ACL is indexed"));
+        acls.0.remove(&(principal.clone(), *id));
+        if acls.0.is_empty() {
+            patterns.remove(&name);
         }
-        if names.is_empty() {
+        if patterns.is_empty() {
             self.by_pattern.remove(&types);
         }
-        Some(acl)
+        self.by_principal.remove(&(principal, right(&acl), *id));
+        true
     }
 
-    /// The ACLs with exactly that resource pattern.
-    pub(crate) fn with_pattern(
+    /// The ACLs with exactly that resource pattern, if there are any.
+    pub(crate) fn pattern(
         &self,
         resource_type: i8,
         pattern_type: i8,
         name: &str,
-    ) -> impl Iterator<Item = &Acl> {
-        let acls = self.by_id_with_pattern(resource_type, pattern_type, name);
-        acls.into_iter().flat_map(|acls| acls.values())
+    ) -> Option<&Arc<PatternAcls>> {
+        (self.by_pattern.get(&(resource_type, pattern_type))?).get(name)
     }
 
-    /// The same by id, if there are any.
-    pub(crate) fn by_id_with_pattern(
-        &self,
+    /// The patterns by resource type and pattern type.
+    pub(crate) fn patterns(&self) -> &SortedMap<(i8, i8), Patterns> {
+        &self.by_pattern
+    }
+
+    /// The patterns that match a resource, the most specific first.
+    pub(crate) fn patterns_matching<'a>(
+        &'a self,
         resource_type: i8,
-        pattern_type: i8,
         name: &str,
-    ) -> Option<&SortedMap<Uuid, Acl>> {
-        let names = self.by_pattern.get(&(resource_type, pattern_type))?;
-        names.get(name).map(|acls| &**acls)
+    ) -> impl Iterator<Item = &'a Arc<PatternAcls>> {
+        let literal = self.pattern(resource_type, Acl::LITERAL, name).into_iter();
+        literal
+            .chain(self.prefixes_of(resource_type, name))
+            .chain(self.wildcard(resource_type))
     }
 
     /// The wildcard sorts before letters and digits, so its ACLs are nearly always found without a search.
-    fn with_wildcard(&self, resource_type: i8) -> impl Iterator<Item = &Acl> {
-        let names = self.by_pattern.get(&(resource_type, Acl::LITERAL));
-        let acls = names.and_then(|names| {
-            let (first, acls) = names.iter().next()?;
-            match (**first).cmp(Acl::WILDCARD) {
-                Ordering::Less => names.get(Acl::WILDCARD),
-                Ordering::Equal => Some(acls),
-                Ordering::Greater => None,
-            }
-        });
-        acls.into_iter().flat_map(|acls| acls.values())
+    fn wildcard(&self, resource_type: i8) -> Option<&Arc<PatternAcls>> {
+        let patterns = self.by_pattern.get(&(resource_type, Acl::LITERAL))?;
+        let (first, acls) = patterns.iter().next()?;
+        match (**first).cmp(Acl::WILDCARD) {
+            Ordering::Less => patterns.get(Acl::WILDCARD),
+            Ordering::Equal => Some(acls),
+            Ordering::Greater => None,
+        }
     }
 
     /// Searches backwards from `name`, and skips every run of patterns that diverge from it.
-    fn with_prefix_of(&self, resource_type: i8, name: &str) -> impl Iterator<Item = &Acl> {
+    pub(crate) fn prefixes_of<'a>(
+        &'a self,
+        resource_type: i8,
+        name: &str,
+    ) -> impl Iterator<Item = &'a Arc<PatternAcls>> {
         let prefixes = self.by_pattern.get(&(resource_type, Acl::PREFIXED));
-        let mut end = Bound::Included(name);
-        let patterns = std::iter::from_fn(move || {
+        // The remaining prefixes are those that compare with `end` as `last` at most.
+        let (mut end, mut last) = (name, Ordering::Equal);
+        std::iter::from_fn(move || {
             loop {
-                let (prefix, acls) = prefixes?
-                    .range::<str, _>((Bound::Unbounded, end))
-                    .next_back()?;
+                let (prefix, acls) = prefixes?.last_where(|other| (**other).cmp(end) <= last)?;
                 let shared = name
                     .chars()
                     .zip(prefix.chars())
                     .take_while(|(left, right)| left == right);
-                let shared: usize = shared.map(|(character, _)| character.len_utf8()).sum();
-                if shared == prefix.len() {
-                    end = Bound::Excluded(&name[..shared]);
+                end = &name[..shared.map(|(it, _)| it.len_utf8()).sum::<usize>()];
+                if end.len() == prefix.len() {
+                    last = Ordering::Less;
                     return Some(acls);
                 }
-                end = Bound::Included(&name[..shared]);
+                last = Ordering::Equal;
             }
-        });
-        patterns.flat_map(|acls| acls.values())
+        })
+    }
+
+    /// The ACLs that name exactly this principal, and whose resource type, operation and permission begin with `right`.
+    pub(crate) fn of_principal<'a, const N: usize>(
+        &'a self,
+        principal: &str,
+        right: [i8; N],
+    ) -> impl Iterator<Item = (&'a Uuid, &'a Acl)> {
+        let compare = move |(other, other_right, _): &(Arc<str>, Right, Uuid)| {
+            (&**other, &other_right[..N]).cmp(&(principal, &right[..]))
+        };
+        let entries = self.by_principal.seek(move |key| compare(key).is_lt());
+        let entries = entries.take_while(move |(key, _)| compare(key).is_eq());
+        entries.map(|((.., id), acl)| (id, &**acl))
     }
 }
 
 #[doc(hidden)]
 impl AclIndex {
+    /// All ACLs.
+    pub fn by_id(&self) -> impl Iterator<Item = (&Uuid, &Acl)> {
+        self.by_id.iter().map(|(id, acl)| (id, &**acl))
+    }
+
+    /// The ACL with that id.
+    pub fn find(&self, id: &Uuid) -> Option<&Acl> {
+        self.by_id.get(id).map(|acl| &**acl)
+    }
+
     /// The ACLs whose pattern matches a resource, the most specific pattern first.
     pub fn matching(&self, resource_type: i8, name: &str) -> impl Iterator<Item = &Acl> {
-        self.with_pattern(resource_type, Acl::LITERAL, name)
-            .chain(self.with_prefix_of(resource_type, name))
-            .chain(self.with_wildcard(resource_type))
+        let patterns = self.patterns_matching(resource_type, name);
+        patterns.flat_map(|acls| acls.iter().map(|(_, acl)| acl))
     }
 }
 
@@ -140,7 +202,7 @@ impl Deref for AclIndex {
     type Target = SortedMap<Uuid, Acl>;
 
     fn deref(&self) -> &SortedMap<Uuid, Acl> {
-        &self.by_id
+        self.by_id.plain(|id, acl| (*id, Acl::clone(acl)))
     }
 }
 

@@ -18,7 +18,7 @@ const PRINCIPAL_OVERHEAD_BYTES: usize = 32;
 /// A token counts towards the limits once for this many bytes of its principals.
 const TOKEN_BYTES: usize = 512;
 
-/// The most delegation tokens. Any user may create them, every node keeps them, and a change copies them all.
+/// The most delegation tokens. Any user may create them, every node keeps them, and a request about one looks at all.
 #[derive(Clone, Copy, Debug)]
 pub struct TokenLimits {
     pub per_user: usize,
@@ -29,7 +29,7 @@ impl TokenLimits {
     /// Checks that there is room for `new` beside the tokens that have not expired.
     fn admit(self, image: &Image, new: &DelegationToken) -> Result<(), Refusal> {
         let (mut owned, mut total) = (new.weight(), new.weight());
-        let tokens = image.tokens().values();
+        let tokens = image.shared_tokens().values();
         for token in tokens.filter(|token| !token.has_expired(Timestamp(new.issued))) {
             total += token.weight();
             if token.owner == new.owner {
@@ -113,7 +113,11 @@ pub fn alter_credentials(
             if let CredentialChange::CreateToken(_, token) = &change {
                 limits.admit(image, token)?;
                 // Expired tokens do not count, so they must not pile up until the next sweep.
-                let stored: usize = image.tokens().values().map(DelegationToken::weight).sum();
+                let stored: usize = image
+                    .shared_tokens()
+                    .values()
+                    .map(DelegationToken::weight)
+                    .sum();
                 if stored + token.weight() > limits.total {
                     records.extend(remove_expired_tokens(image, Timestamp(token.issued)));
                 }
@@ -127,7 +131,7 @@ pub fn alter_credentials(
 /// The records that remove all expired tokens.
 pub fn remove_expired_tokens(image: &Image, now: Timestamp) -> Vec<MetadataRecord<'static>> {
     let expired = image
-        .tokens()
+        .shared_tokens()
         .iter()
         .filter(|(_, token)| token.has_expired(now));
     expired.map(|(id, _)| remove_token(id)).collect()
@@ -146,7 +150,7 @@ fn decide(image: &Image, change: CredentialChange) -> Result<MetadataRecord<'sta
     let token = |id: &str| {
         let code = ErrorCode::DELEGATION_TOKEN_NOT_FOUND;
         image
-            .tokens()
+            .shared_tokens()
             .get(id)
             .ok_or_else(|| Refusal::new(code, code.message()))
     };
@@ -161,7 +165,10 @@ fn decide(image: &Image, change: CredentialChange) -> Result<MetadataRecord<'sta
             mechanism,
             credential: None,
         } => {
-            if !image.scram().contains_key(&(mechanism, user.clone())) {
+            if !image
+                .shared_scram()
+                .contains_key(&(user.clone(), mechanism))
+            {
                 let message = "Attempt to delete a user credential that does not exist";
                 return Err(Refusal::new(ErrorCode::RESOURCE_NOT_FOUND, message));
             }

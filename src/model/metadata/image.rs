@@ -2,10 +2,11 @@
 //!
 //! An image is immutable for its readers: the owner of the log replays records into its own copy and
 //! hands out clones. A clone shares everything (each map and each topic is behind an [`Arc`]), and a
-//! replay copies only the map it changes. All maps are ordered, so that two replays of one log look
+//! replay copies only the chunk of the map that it changes. All maps are ordered, so that two replays of one log look
 //! alike in every walk over them.
 
 use super::shared_map::SharedMap;
+use super::table::Table;
 use super::topic_index::{BrokerLoad, Topics};
 use super::versions::KRAFT_VERSION;
 use crate::sorted::{SortedMap, SortedSet};
@@ -38,6 +39,11 @@ pub const LOG_REPORTS: &str = "millstream.log.reports";
 /// The leader of a partition that has none.
 pub const NO_LEADER: NodeId = NodeId(-1);
 
+/// SCRAM credentials by user and mechanism.
+type ScramTable = Table<(String, i8), Scram, SortedMap<(i8, String), Scram>>;
+/// Client quotas by entity.
+pub type QuotaTable = Table<QuotaEntity, SortedMap<String, f64>>;
+
 /// Everything that the metadata log has said.
 #[derive(Clone, PartialEq, Debug, Default)]
 pub struct Image {
@@ -52,10 +58,10 @@ pub struct Image {
     pub(super) brokers: Arc<SortedMap<NodeId, Arc<Broker>>>,
     pub(super) controllers: Arc<SortedMap<NodeId, Arc<Controller>>>,
     pub(super) producer_ids: ProducerIds,
-    pub(super) scram: Arc<SortedMap<(i8, String), Scram>>,
+    pub(super) scram: Arc<ScramTable>,
     pub(super) acls: Arc<super::AclIndex>,
-    pub(super) quotas: Arc<SortedMap<QuotaEntity, SortedMap<String, f64>>>,
-    pub(super) tokens: Arc<SortedMap<String, DelegationToken>>,
+    pub(super) quotas: Arc<QuotaTable>,
+    pub(super) tokens: Arc<Table<String, DelegationToken>>,
     /// The image with the records of an open metadata transaction (KIP-868) on top: it replaces this
     /// one when the transaction ends and is dropped when it is aborted.
     pub(super) pending: Option<Box<Image>>,
@@ -450,24 +456,24 @@ impl Image {
         self.producer_ids
     }
 
-    /// SCRAM credentials by mechanism (1 SHA-256, 2 SHA-512) and user.
+    /// SCRAM credentials by mechanism (1 SHA-256, 2 SHA-512) and user. The first call after a change copies them.
     pub fn scram(&self) -> &SortedMap<(i8, String), Scram> {
-        &self.scram
+        (self.scram).plain(|(user, mechanism), scram| ((*mechanism, user.clone()), scram.clone()))
     }
 
-    /// Access control entries by id.
+    /// Access control entries by id. The first call after a change copies them.
     pub fn acls(&self) -> &SortedMap<Uuid, Acl> {
         &self.acls
     }
 
-    /// Client quotas by entity.
+    /// Client quotas by entity. The first call after a change copies them.
     pub fn quotas(&self) -> &SortedMap<QuotaEntity, SortedMap<String, f64>> {
-        &self.quotas
+        (self.quotas).plain(|entity, quotas| (entity.clone(), quotas.clone()))
     }
 
-    /// Delegation tokens by id.
+    /// Delegation tokens by id. The first call after a change copies them.
     pub fn tokens(&self) -> &SortedMap<String, DelegationToken> {
-        &self.tokens
+        self.tokens.plain(|id, token| (id.clone(), token.clone()))
     }
 
     /// Whether a metadata transaction has begun and not ended. Nothing of it shows here.
@@ -567,9 +573,43 @@ impl Image {
         self.config(&resource).map(|set| &**set)
     }
 
-    /// The same, for caches: images share it until a quota changes.
-    pub fn shared_quotas(&self) -> &Arc<SortedMap<QuotaEntity, SortedMap<String, f64>>> {
+    /// Client quotas by entity. Images share the table until a quota changes.
+    #[inline]
+    pub fn shared_quotas(&self) -> &Arc<QuotaTable> {
         &self.quotas
+    }
+
+    /// SCRAM credentials by user and mechanism.
+    pub fn shared_scram(&self) -> &SharedMap<(String, i8), Scram> {
+        &self.scram
+    }
+
+    /// Delegation tokens by id.
+    pub fn shared_tokens(&self) -> &SharedMap<String, DelegationToken> {
+        &self.tokens
+    }
+
+    /// The settings of every resource that has any.
+    pub fn shared_configs(&self) -> &SharedMap<Resource, Arc<SortedMap<String, String>>> {
+        &self.configs
+    }
+
+    /// All topics by id, which is cheaper than by name.
+    pub fn topics_by_id(&self) -> impl Iterator<Item = &Arc<Topic>> {
+        self.topics.by_id.values()
+    }
+
+    /// The topics from that name on, by name.
+    pub fn topics_from<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a Arc<Topic>> {
+        let ids = self.topics.by_name.seek(move |other| **other < *name);
+        ids.filter_map(|(_, id)| self.topics.by_id.get(id))
+    }
+
+    /// All topics by name, for work that outlasts this image.
+    pub fn topic_snapshot(&self) -> impl Iterator<Item = Arc<Topic>> + Send + use<> {
+        let topics = self.topics.clone();
+        let ids = self.topics.by_name.snapshot();
+        ids.filter_map(move |(_, id)| topics.by_id.get(&id).cloned())
     }
 
     /// This image marked as stale, without delegation tokens, and with only the SCRAM users that `keeps` selects.
@@ -577,7 +617,11 @@ impl Image {
         let mut image = self.clone();
         image.is_stale = true;
         image.tokens = Arc::default();
-        Arc::make_mut(&mut image.scram).retain(|(_, user), _| keeps(user));
+        let mut scram = ScramTable::default();
+        for (key, credential) in self.scram.iter().filter(|((user, _), _)| keeps(user)) {
+            scram.edit().insert(key.clone(), credential.clone());
+        }
+        image.scram = Arc::new(scram);
         image
     }
 }

@@ -40,13 +40,14 @@ pub mod restore;
 mod shared_map;
 mod snapshot;
 mod successors;
+mod table;
 mod takeover;
 mod topic_index;
 mod topics;
 mod upkeep;
 pub mod versions;
 
-pub use acls::AclIndex;
+pub use acls::{AclIndex, PatternAcls};
 pub use balancer::{BALANCER_COPIES_MAX, ReplicaCopy, record_balancer_state};
 pub use brokers::unregister_broker_with;
 pub use brokers::{cordon_directories, unregister_broker};
@@ -66,7 +67,7 @@ pub use image::{
     Resource, Scram, Topic, UNASSIGNED_DIRECTORY,
 };
 pub use image::{LOG_REPORTS, NO_LOG_DIRECTORY, STEP_ASIDE_DIRECTORY, UNCOMPARED_DIRECTORY};
-pub use image::{SHARE_VERSION, STREAMS_VERSION};
+pub use image::{QuotaTable, SHARE_VERSION, STREAMS_VERSION};
 pub use lifecycle::start_controller;
 pub use lifecycle::{
     Identity, PRODUCER_ID_BLOCK, abort_transaction, allocate_producer_ids, assign_directories,
@@ -84,6 +85,7 @@ pub use mirrors::{MIRRORS_FEATURE, MirrorRole, is_mirror_setting};
 pub use partition_change::elects_by_logs;
 pub use partition_change::{BrokerEvent, Election, PartitionChange, change_partitions};
 pub use placement::place_replicas;
+pub use quotas::EntityFilter;
 pub use quotas::{
     CLIENT_ID, CONSUMER_BYTE_RATE, IP, PRODUCER_BYTE_RATE, QuotaChange, QuotaMatch, QuotaOwner,
     QuotasOf, REQUEST_PERCENTAGE, USER, alter_client_quotas, client_quota, describe_client_quotas,

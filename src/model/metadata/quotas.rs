@@ -79,7 +79,7 @@ fn alter_one(
         }
     }
     let keys = check_entity(entity)?;
-    let now = image.quotas().get(entity);
+    let now = image.shared_quotas().get(entity);
     let mut records = Vec::new();
     for (key, value) in changes {
         let current = now.and_then(|quotas| quotas.get(key)).copied();
@@ -186,29 +186,49 @@ pub fn describe_client_quotas<'a>(
     filter: &[(String, QuotaMatch)],
     strict: bool,
 ) -> Result<Vec<QuotasOf<'a>>, Refusal> {
-    let mut wanted = SortedMap::new();
-    for (kind, what) in filter {
-        if kind.is_empty() {
-            return refuse("Invalid empty entity type.".into());
+    let filter = EntityFilter::new(filter, strict)?;
+    let quotas = image.shared_quotas().iter();
+    Ok(quotas
+        .filter(|(entity, _)| filter.matches(entity))
+        .collect())
+}
+
+/// Selects the entities that DescribeClientQuotas lists.
+pub struct EntityFilter {
+    wanted: SortedMap<String, QuotaMatch>,
+    strict: bool,
+}
+
+impl EntityFilter {
+    /// # Errors
+    /// As [`describe_client_quotas`].
+    pub fn new(filter: &[(String, QuotaMatch)], strict: bool) -> Result<EntityFilter, Refusal> {
+        let mut wanted = SortedMap::new();
+        for (kind, what) in filter {
+            if kind.is_empty() {
+                return refuse("Invalid empty entity type.".into());
+            }
+            if wanted.insert(kind.clone(), what.clone()).is_some() {
+                return refuse(format!(
+                    "Entity type {kind} cannot appear more than once in the filter."
+                ));
+            }
+            if ![USER, CLIENT_ID, IP].contains(&kind.as_str()) {
+                let message = format!("Unsupported entity type {kind}");
+                return Err(Refusal::new(ErrorCode::UNSUPPORTED_VERSION, message));
+            }
         }
-        if wanted.insert(kind.as_str(), what).is_some() {
-            return refuse(format!(
-                "Entity type {kind} cannot appear more than once in the filter."
-            ));
+        if wanted.contains_key(IP) && wanted.len() > 1 {
+            return refuse(
+                "Invalid entity filter component combination. IP filter component should not be used \
+                 with user or clientId filter component."
+                    .into(),
+            );
         }
-        if ![USER, CLIENT_ID, IP].contains(&kind.as_str()) {
-            let message = format!("Unsupported entity type {kind}");
-            return Err(Refusal::new(ErrorCode::UNSUPPORTED_VERSION, message));
-        }
+        Ok(EntityFilter { wanted, strict })
     }
-    if wanted.contains_key(IP) && wanted.len() > 1 {
-        return refuse(
-            "Invalid entity filter component combination. IP filter component should not be used \
-             with user or clientId filter component."
-                .into(),
-        );
-    }
-    let matches = |entity: &QuotaEntity| {
+
+    pub fn matches(&self, entity: &QuotaEntity) -> bool {
         let has = |kind: &str, what: &QuotaMatch| {
             let mut parts = entity.iter();
             parts
@@ -219,11 +239,9 @@ pub fn describe_client_quotas<'a>(
                     _ => false,
                 })
         };
-        (!strict || entity.len() == wanted.len())
-            && wanted.iter().all(|(kind, what)| has(kind, what))
-    };
-    let quotas = image.quotas().iter();
-    Ok(quotas.filter(|(entity, _)| matches(entity)).collect())
+        (!self.strict || entity.len() == self.wanted.len())
+            && self.wanted.iter().all(|(kind, what)| has(kind, what))
+    }
 }
 
 /// Who shares a quota: the users and client ids that it is counted by, each empty if it is not.
@@ -242,7 +260,7 @@ fn binds(bound: f64) -> bool {
 
 /// The quotas in the log that this release ignores, one line each.
 pub fn leftover_quotas(image: &Image) -> Vec<String> {
-    let quotas = image.quotas().iter();
+    let quotas = image.shared_quotas().iter();
     let all = quotas.flat_map(|(entity, quotas)| quotas.iter().map(move |it| (entity, it)));
     all.filter_map(|(entity, (key, bound))| {
         let mut known = OF_CLIENTS.iter().chain(OF_ADDRESSES);
@@ -267,7 +285,7 @@ pub fn client_quota(
     user: &str,
     client: &str,
 ) -> Option<(QuotaOwner, f64)> {
-    let quotas = image.quotas();
+    let quotas = image.shared_quotas();
     if quotas.is_empty() {
         return None;
     }

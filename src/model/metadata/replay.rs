@@ -139,18 +139,21 @@ impl Image {
                     server_key: record.server_key.to_vec(),
                     iterations: record.iterations,
                 };
+                let key = (record.name.to_string(), record.mechanism);
                 Arc::make_mut(&mut self.scram)
-                    .insert((record.mechanism, record.name.to_string()), credential);
+                    .edit()
+                    .insert(key, credential);
             }
             MetadataRecord::RemoveUserScramCredential(record) => {
-                Arc::make_mut(&mut self.scram).remove(&(record.mechanism, record.name.to_string()));
+                let key = (record.name.to_string(), record.mechanism);
+                Arc::make_mut(&mut self.scram).edit().remove(&key);
             }
             MetadataRecord::AccessControlEntry(record) => {
                 let acl = recorded_acl(record);
                 Arc::make_mut(&mut self.acls).insert(record.id, acl);
             }
             MetadataRecord::RemoveAccessControlEntry(record) => {
-                if Arc::make_mut(&mut self.acls).remove(&record.id).is_none() {
+                if !Arc::make_mut(&mut self.acls).remove(&record.id) {
                     return Err(error(format!("there is no ACL {}", record.id)));
                 }
             }
@@ -164,17 +167,14 @@ impl Image {
                     })
                     .collect();
                 entity.cold_sort();
-                let quotas = Arc::make_mut(&mut self.quotas);
-                if !record.remove {
-                    quotas
-                        .entry(entity)
-                        .or_default()
-                        .insert(record.key.to_string(), record.value);
-                } else if let Some(of_entity) = quotas.get_mut(&entity) {
-                    of_entity.remove(&*record.key);
-                    if of_entity.is_empty() {
-                        quotas.remove(&entity);
-                    }
+                let quotas = Arc::make_mut(&mut self.quotas).edit();
+                let mut of_entity = quotas.remove(&entity).unwrap_or_default();
+                match record.remove {
+                    true => of_entity.remove(&*record.key),
+                    false => of_entity.insert(record.key.to_string(), record.value),
+                };
+                if !of_entity.is_empty() {
+                    quotas.insert(entity, of_entity);
                 }
             }
             MetadataRecord::DelegationToken(record) => {
@@ -190,10 +190,12 @@ impl Image {
                     expires: record.expiration_timestamp,
                     expires_max: record.max_timestamp,
                 };
-                Arc::make_mut(&mut self.tokens).insert(record.token_id.to_string(), token);
+                let tokens = Arc::make_mut(&mut self.tokens).edit();
+                tokens.insert(record.token_id.to_string(), token);
             }
             MetadataRecord::RemoveDelegationToken(record) => {
-                Arc::make_mut(&mut self.tokens).remove(&*record.token_id);
+                let tokens = Arc::make_mut(&mut self.tokens).edit();
+                tokens.remove(&*record.token_id);
             }
         }
         Ok(())

@@ -1,6 +1,7 @@
 //! An ordered map whose clones share memory in chunks. A change copies one chunk and the list of chunks, and a
 //! comparison of two versions skips the chunks that they share.
 
+use crate::cost::count_step;
 use std::borrow::Borrow;
 use std::cmp::Ordering;
 use std::sync::Arc;
@@ -31,10 +32,12 @@ impl<K: Ord + Clone, V: Clone + PartialEq> PartialEq for SharedMap<K, V> {
 }
 
 impl<K: Ord + Clone, V: Clone> SharedMap<K, V> {
+    #[inline]
     pub fn len(&self) -> usize {
         self.len
     }
 
+    #[inline]
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
@@ -84,7 +87,10 @@ impl<K: Ord + Clone, V: Clone> SharedMap<K, V> {
             .map(|index| &mut Arc::make_mut(&mut self.chunks[chunk])[index].1)
     }
 
-    pub(super) fn contains_key(&self, key: &K) -> bool {
+    pub fn contains_key<Q: Ord + ?Sized>(&self, key: &Q) -> bool
+    where
+        K: Borrow<Q>,
+    {
         self.get(key).is_some()
     }
 
@@ -127,6 +133,47 @@ impl<K: Ord + Clone, V: Clone> SharedMap<K, V> {
         self.iter_from(0, 0)
     }
 
+    pub fn keys(&self) -> impl Iterator<Item = &K> {
+        self.iter().map(|(key, _)| key)
+    }
+
+    pub fn values(&self) -> impl Iterator<Item = &V> {
+        self.iter().map(|(_, value)| value)
+    }
+
+    /// Clones of the current entries, for work that outlasts this version of the map.
+    pub fn snapshot(&self) -> impl Iterator<Item = (K, V)> + use<K, V> {
+        self.chunks.clone().into_iter().flat_map(|chunk| {
+            (0..chunk.len()).map(move |index| {
+                count_step();
+                chunk[index].clone()
+            })
+        })
+    }
+
+    /// The position of the first key that is not `is_before`. All keys that are must precede the others.
+    fn partition_point(&self, is_before: impl Fn(&K) -> bool) -> (usize, usize) {
+        let (chunk, found) = self.search_by(|key| match is_before(key) {
+            true => Ordering::Less,
+            false => Ordering::Greater,
+        });
+        (chunk, found.unwrap_or_else(|index| index))
+    }
+
+    /// The entries from the [`SharedMap::partition_point`] on.
+    pub fn seek<F: Fn(&K) -> bool>(&self, is_before: F) -> impl Iterator<Item = (&K, &V)> {
+        let (chunk, index) = self.partition_point(is_before);
+        self.iter_from(chunk, index)
+    }
+
+    /// The entry before the [`SharedMap::partition_point`].
+    pub(super) fn last_where(&self, is_before: impl Fn(&K) -> bool) -> Option<(&K, &V)> {
+        let (chunk, index) = self.partition_point(is_before);
+        let index = index.checked_sub(1)?;
+        let (key, value) = &self.chunks[chunk][index];
+        Some((key, value))
+    }
+
     /// The entries with greater keys.
     pub fn after<'a, Q: Ord + ?Sized>(
         &'a self,
@@ -149,7 +196,10 @@ impl<K: Ord + Clone, V: Clone> SharedMap<K, V> {
 
     fn iter_from(&self, chunk: usize, index: usize) -> impl Iterator<Item = (&K, &V)> {
         let entries = self.chunks[chunk..].iter().flat_map(|chunk| chunk.iter());
-        entries.skip(index).map(|(key, value)| (key, value))
+        entries.skip(index).map(|(key, value)| {
+            count_step();
+            (key, value)
+        })
     }
 }
 
@@ -220,6 +270,10 @@ mod tests {
             assert!(before.iter().eq(model_before.iter()));
             assert!(map.after(&round).eq(model.range(round + 1..)));
             assert_eq!(map.floor(&round), model.range(..=round).next_back());
+            assert!(map.seek(|key| *key < round).eq(model.range(round..)));
+            let last = map.last_where(|key| *key < round);
+            assert_eq!(last, model.range(..round).next_back());
+            assert!(map.snapshot().eq(model.clone()));
             let changed = (0..1000).filter(|key| model.get(key) != model_before.get(key));
             assert!(map.changed_keys(&before).into_iter().copied().eq(changed));
         }

@@ -49,7 +49,7 @@ pub fn snapshot_records(image: &Image) -> Vec<MetadataRecord<'static>> {
             ));
         }
     }
-    for (entity, quotas) in image.quotas() {
+    for (entity, quotas) in image.shared_quotas().iter() {
         for (key, value) in quotas {
             let part = |(kind, name): &(String, Option<String>)| ClientQuotaRecordEntity {
                 entity_type: kind.clone().into(),
@@ -70,13 +70,13 @@ pub fn snapshot_records(image: &Image) -> Vec<MetadataRecord<'static>> {
             next_producer_id: image.producer_ids().next,
         }));
     }
-    for (id, acl) in image.acls() {
+    for (id, acl) in image.acl_index().by_id() {
         records.push(acl_record(*id, acl));
     }
-    for ((mechanism, user), scram) in image.scram() {
+    for ((user, mechanism), scram) in image.shared_scram().iter() {
         records.push(scram_record(user.clone(), *mechanism, scram.clone()));
     }
-    for (id, token) in image.tokens() {
+    for (id, token) in image.shared_tokens().iter() {
         records.push(token.to_record(id));
     }
     records

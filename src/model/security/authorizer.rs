@@ -1,10 +1,13 @@
 //! Decides whether a principal may perform an operation on a resource.
 
 use super::{Operation, Principal, Requester, ResourceType};
-use crate::metadata::{Acl, AclIndex};
+use crate::metadata::{Acl, AclIndex, PatternAcls};
 use ipnet::IpNet;
 use std::fmt;
 use std::net::{IpAddr, Ipv6Addr};
+
+/// The principal of an ACL for all users.
+const ANY_USER: &str = "User:*";
 
 /// Evaluates ACLs for one client.
 pub struct Authorizer<'a> {
@@ -63,20 +66,20 @@ impl<'a> Authorizer<'a> {
             allowed: self.allow_if_no_acl,
         };
         let mut allowing = None;
-        for acl in self.acls.matching(resource_type.code(), name) {
+        for pattern in self.acls.patterns_matching(resource_type.code(), name) {
             fallback = Rule::NoMatchingAcl;
-            if !self.applies(acl) {
-                continue;
-            }
-            let implied = || {
-                Operation::from_code(acl.operation).is_some_and(|named| named.implies(operation))
-            };
-            if acl.permission != Acl::ALLOW {
-                if names_operation(acl, operation) {
-                    return Rule::Acl(acl);
+            for acl in self.applying(pattern) {
+                let implied = || {
+                    Operation::from_code(acl.operation)
+                        .is_some_and(|named| named.implies(operation))
+                };
+                if acl.permission != Acl::ALLOW {
+                    if names_operation(acl, operation) {
+                        return Rule::Acl(acl);
+                    }
+                } else if allowing.is_none() && (names_operation(acl, operation) || implied()) {
+                    allowing = Some(acl);
                 }
-            } else if allowing.is_none() && (names_operation(acl, operation) || implied()) {
-                allowing = Some(acl);
             }
         }
         allowing.map_or(fallback, Rule::Acl)
@@ -88,26 +91,39 @@ impl<'a> Authorizer<'a> {
         if self.decide(operation, resource_type, "hardcode").allows() {
             return true;
         }
-        let has = |acl: &Acl, permission| {
-            acl.permission == permission && names_operation(acl, operation) && self.applies(acl)
+        let is_denied = |allow: &Acl| {
+            let overlapping =
+                (self.acls).patterns_matching(allow.resource_type, &allow.resource_name);
+            let mut acls = overlapping.flat_map(|pattern| self.applying(pattern));
+            acls.any(|acl| {
+                acl.permission == Acl::DENY && names_operation(acl, operation) && covers(acl, allow)
+            })
         };
-        let of_type = self
-            .acls
-            .values()
-            .filter(|acl| acl.resource_type == resource_type.code());
-        of_type.filter(|acl| has(acl, Acl::ALLOW)).any(|allow| {
-            let overlapping = self
-                .acls
-                .matching(allow.resource_type, &allow.resource_name);
-            !overlapping
-                .filter(|acl| has(acl, Acl::DENY))
-                .any(|deny| covers(deny, allow))
+        self.principals().any(|principal| {
+            [operation, Operation::All].into_iter().any(|named| {
+                let right = [resource_type.code(), named.code(), Acl::ALLOW];
+                let mut allows = self.acls.of_principal(principal, right);
+                allows.any(|(_, allow)| self.is_for_host(allow) && !is_denied(allow))
+            })
         })
     }
 
-    fn applies(&self, acl: &Acl) -> bool {
-        (acl.principal == self.principal.as_str() || acl.principal == "User:*")
-            && host_matches(&acl.host, self.address.to_canonical())
+    /// What an ACL for this client may name as its principal.
+    fn principals(&self) -> impl Iterator<Item = &str> {
+        [self.principal.as_str(), ANY_USER].into_iter()
+    }
+
+    /// The ACLs of a pattern that are for this client.
+    fn applying(&self, pattern: &'a PatternAcls) -> impl Iterator<Item = &'a Acl> {
+        let acls = self
+            .principals()
+            .flat_map(move |principal| pattern.of(principal));
+        acls.map(|(_, acl)| acl)
+            .filter(move |acl| self.is_for_host(acl))
+    }
+
+    fn is_for_host(&self, acl: &Acl) -> bool {
+        host_matches(&acl.host, self.address.to_canonical())
     }
 }
 
@@ -342,6 +358,39 @@ mod tests {
         assert!(allows(&acls, Operation::Describe, "t"));
         assert!(!allows(&acls, Operation::Read, "t"));
         assert!(!allows(&acls, Operation::DescribeConfigs, "t"));
+    }
+
+    #[test]
+    fn a_client_has_the_acls_of_its_own_principal_and_of_all_users() {
+        let of = |principal: &str, permission, operation| Acl {
+            principal: principal.into(),
+            ..acl(permission, operation, Acl::PREFIXED, "t")
+        };
+        let neighbours = ["User:", "User:alic", "User:alice2", "User:bob"];
+        let choices = [
+            of("User:alice", Acl::ALLOW, Operation::Write),
+            of(ANY_USER, Acl::ALLOW, Operation::All),
+            of("User:alice", Acl::DENY, Operation::All),
+            of(ANY_USER, Acl::DENY, Operation::Write),
+        ];
+        for chosen in 0..1 << choices.len() {
+            for permission in [Acl::ALLOW, Acl::DENY] {
+                let own = (0..choices.len()).filter(|at| (chosen >> at) & 1 == 1);
+                let others = neighbours.map(|it| of(it, permission, Operation::Write));
+                let acls = index(own.map(|at| choices[at].clone()).chain(others));
+                let expected = (1..4).contains(&chosen);
+                assert_eq!(allows(&acls, Operation::Write, "t1"), expected, "{acls:?}");
+                let authorizer = Authorizer {
+                    acls: &acls,
+                    super_users: &[],
+                    allow_if_no_acl: false,
+                    principal: &Principal::user("alice"),
+                    address: [127, 0, 0, 1].into(),
+                };
+                let on_any = authorizer.allows_on_any(Operation::Write, ResourceType::Topic);
+                assert_eq!(on_any, expected, "{acls:?}");
+            }
+        }
     }
 
     #[test]

@@ -4,10 +4,12 @@ use super::authorizer::parse_range;
 use super::{CLUSTER_NAME, Operation, ResourceType};
 use crate::cost;
 use crate::limits::METADATA_BATCH_RECORDS_MAX;
-use crate::metadata::{Acl, AclIndex, Decision, Image, Refusal, acl_record};
-use crate::sorted::{SortedMap, SortedSet};
+use crate::metadata::{Acl, AclIndex, Decision, Image, PatternAcls, Refusal, acl_record};
+use crate::sorted::SortedSet;
 use crate::types::Uuid;
 use crate::wire::{ErrorCode, MetadataRecord, RemoveAccessControlEntryRecord};
+use millstream_formats::internal::ColdSort;
+use std::sync::Arc;
 
 /// 4.4-IV1, the first metadata.version whose hosts may be address ranges.
 const CIDR_METADATA_VERSION: i16 = 32;
@@ -15,6 +17,8 @@ const CIDR_METADATA_VERSION: i16 = 32;
 const CREATED_BYTES_MAX: usize = 4 << 20;
 /// The ACLs in one DeleteAcls response, which lists an ACL for each filter that matches it.
 const MATCHES_MAX: usize = 10 * METADATA_BATCH_RECORDS_MAX;
+
+type Candidates<'a> = Box<dyn Iterator<Item = (&'a Uuid, &'a Acl)> + 'a>;
 
 /// Selects ACLs. `None` and [`AclFilter::ANY`] match everything; the fields are those of [`Acl`].
 #[derive(Clone, Debug)]
@@ -35,15 +39,38 @@ impl AclFilter {
     pub const MATCH: i8 = 2;
 
     /// The ACLs among which are all that match.
-    fn candidates<'a>(&self, index: &'a AclIndex) -> Option<&'a SortedMap<Uuid, Acl>> {
-        let is_exact = self.resource_type != Self::ANY
-            && matches!(self.pattern_type, Acl::LITERAL | Acl::PREFIXED);
-        match &self.resource_name {
-            Some(name) if is_exact => {
-                index.by_id_with_pattern(self.resource_type, self.pattern_type, name)
+    fn candidates<'a>(&'a self, index: &'a AclIndex) -> Candidates<'a> {
+        match (&self.resource_name, &self.principal) {
+            (Some(name), _) => {
+                let patterns = self.patterns_named(index, name).into_iter();
+                Box::new(patterns.flat_map(move |pattern| self.candidates_in(pattern)))
             }
-            _ => Some(index),
+            (None, Some(principal)) => Box::new(index.of_principal(principal, [])),
+            (None, None) => Box::new(index.by_id()),
         }
+    }
+
+    /// The patterns that the filter selects by its resource name.
+    fn patterns_named<'a>(&self, index: &'a AclIndex, name: &str) -> Vec<&'a Arc<PatternAcls>> {
+        let mut found = Vec::new();
+        let all = index.patterns().iter();
+        for (types, patterns) in all.filter(|(types, _)| self.has_types(**types)) {
+            let (resource_type, pattern_type) = *types;
+            if self.pattern_type == Self::MATCH && pattern_type == Acl::PREFIXED {
+                found.extend(index.prefixes_of(resource_type, name));
+                continue;
+            }
+            found.extend(patterns.get(name));
+            if self.pattern_type == Self::MATCH && name != Acl::WILDCARD {
+                found.extend(patterns.get(Acl::WILDCARD));
+            }
+        }
+        found
+    }
+
+    fn has_types(&self, (resource_type, pattern_type): (i8, i8)) -> bool {
+        [Self::ANY, resource_type].contains(&self.resource_type)
+            && [Self::ANY, Self::MATCH, pattern_type].contains(&self.pattern_type)
     }
 
     fn validate(&self) -> Result<(), Refusal> {
@@ -81,6 +108,36 @@ impl AclFilter {
             host,
             operation,
             permission,
+        }
+    }
+
+    /// The patterns among which are all with an ACL that matches, by resource type, name and pattern type. The iterator
+    /// outlasts the index.
+    pub fn patterns(
+        &self,
+        index: &AclIndex,
+    ) -> impl Iterator<Item = Arc<PatternAcls>> + Send + use<> {
+        let named = self.resource_name.iter();
+        let named = named.flat_map(|name| self.patterns_named(index, name));
+        let mut named: Vec<_> = named.cloned().collect();
+        named.cold_sort_by(|a, b| a.key().cmp(&b.key()));
+        let all = index.patterns().iter();
+        let all = all.filter(|(types, _)| self.resource_name.is_none() && self.has_types(**types));
+        let all = all.map(|(_, patterns)| patterns.snapshot().map(|(_, acls)| acls).peekable());
+        let mut all: Vec<_> = all.collect();
+        named.into_iter().chain(std::iter::from_fn(move || {
+            let heads = all.iter_mut().enumerate();
+            let heads = heads.filter_map(|(at, rest)| Some((rest.peek()?.key(), at)));
+            let (_, first) = heads.min()?;
+            all[first].next()
+        }))
+    }
+
+    /// The ACLs of a pattern among which are all that match.
+    pub fn candidates_in<'a>(&'a self, pattern: &'a PatternAcls) -> Candidates<'a> {
+        match &self.principal {
+            Some(principal) => Box::new(pattern.of(principal)),
+            None => Box::new(pattern.iter()),
         }
     }
 
@@ -126,23 +183,18 @@ pub fn create_acls(
         .iter()
         .map(|acl| validate(acl, image.metadata_version()))
         .collect();
-    let patterns: SortedSet<_> = acls
+    let owners: SortedSet<_> = acls
         .iter()
         .map(|acl| {
-            (
-                acl.resource_type,
-                acl.pattern_type,
-                acl.resource_name.as_str(),
-            )
+            let types = (acl.resource_type, acl.pattern_type);
+            (types, acl.resource_name.as_str(), acl.principal.as_str())
         })
         .collect();
-    let existing = patterns
-        .iter()
-        .flat_map(|&(resource_type, pattern_type, name)| {
-            image
-                .acl_index()
-                .with_pattern(resource_type, pattern_type, name)
-        });
+    let existing = owners.iter().flat_map(|&(types, name, principal)| {
+        let pattern = image.acl_index().pattern(types.0, types.1, name);
+        let acls = pattern.into_iter().flat_map(move |it| it.of(principal));
+        acls.map(|(_, acl)| acl)
+    });
     let mut known: SortedSet<_> = existing.map(identity).collect();
     let mut records = Vec::new();
     for (acl, result) in acls.iter().zip(&outcome) {
@@ -150,7 +202,7 @@ pub fn create_acls(
             continue;
         }
         let mut id = Uuid::from_random(random());
-        while image.acls().contains_key(&id) {
+        while image.acl_index().find(&id).is_some() {
             id = Uuid::from_random(random());
         }
         records.push(acl_record(id, acl));
@@ -178,10 +230,8 @@ pub fn delete_acls(
             );
         }
         let candidates = filter.candidates(image.acl_index());
-        comparisons += candidates.map_or(0, SortedMap::len);
         let matches: Vec<_> = candidates
-            .into_iter()
-            .flatten()
+            .inspect(|_| comparisons += 1)
             .filter(|(_, acl)| filter.matches(acl))
             .collect();
         outcome.push(filter.validate().map(|()| {
@@ -267,5 +317,68 @@ fn refuse_all<T: Clone>(count: usize, refusal: Refusal) -> Decision<Vec<Result<T
     Decision {
         records: Vec::new(),
         outcome: vec![Err(refusal); count],
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_indexes_find_what_a_scan_finds() {
+        let (names, principals) = (
+            ["*", "a", "ab", "abc", "b"],
+            ["User:*", "User:u", "User:uv"],
+        );
+        let mut index = AclIndex::default();
+        // More than a chunk holds, with removals among them.
+        for number in 0..600_usize {
+            let id = |number: usize| Uuid((number as u128 * 7919 % 1009).to_be_bytes());
+            let acl = Acl {
+                resource_type: 2 + (number % 2) as i8,
+                resource_name: names[number % 5].into(),
+                pattern_type: Acl::LITERAL + (number / 7 % 2) as i8,
+                principal: principals[number % 3].into(),
+                host: number.to_string(),
+                operation: 3 + (number % 11 % 2) as i8,
+                permission: Acl::DENY + (number % 13 % 2) as i8,
+            };
+            index.insert(id(number), acl);
+            if number % 4 == 3 {
+                assert!(index.remove(&id(number / 4)));
+            }
+        }
+        let or_none = |texts: &[&str]| {
+            let texts = texts.iter().map(|text| Some(text.to_string()));
+            Vec::from_iter(texts.chain([None, Some("abd".into())]))
+        };
+        for (resource_type, pattern_type) in (1..=3).flat_map(|it| (1..=4).map(move |t| (it, t))) {
+            for name in or_none(&names) {
+                for principal in or_none(&principals) {
+                    let (name, any) = (name.clone(), AclFilter::ANY);
+                    let filter = AclFilter::new(
+                        resource_type,
+                        name,
+                        pattern_type,
+                        principal,
+                        None,
+                        any,
+                        any,
+                    );
+                    let matching = |acls: Candidates<'_>| {
+                        let acls = acls.filter(|(_, acl)| filter.matches(acl));
+                        let mut ids = Vec::from_iter(acls.map(|(id, _)| *id));
+                        ids.sort();
+                        ids
+                    };
+                    let expected = matching(Box::new(index.iter()));
+                    assert_eq!(matching(filter.candidates(&index)), expected, "{filter:?}");
+                    let patterns = Vec::from_iter(filter.patterns(&index));
+                    assert!(patterns.is_sorted_by(|a, b| a.key() < b.key()));
+                    let listed = patterns.iter().flat_map(|it| filter.candidates_in(it));
+                    assert_eq!(matching(Box::new(listed)), expected, "{filter:?}");
+                }
+            }
+        }
     }
 }

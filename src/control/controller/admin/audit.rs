@@ -25,7 +25,7 @@ pub(super) fn describe(image: &Image, record: &Record) -> Option<String> {
             format!("created ACL {acl}")
         }
         Record::RemoveAccessControlEntry(record) => {
-            format!("deleted ACL {}", image.acls().get(&record.id)?)
+            format!("deleted ACL {}", image.acl_index().find(&record.id)?)
         }
         Record::ClientQuota(record) => {
             let parts = record.entity.iter().map(|part| match &part.entity_name {
@@ -46,7 +46,7 @@ pub(super) fn describe(image: &Image, record: &Record) -> Option<String> {
             format!("deleted a SCRAM credential of user {:?}", record.name)
         }
         Record::DelegationToken(record) => {
-            let verb = if image.tokens().contains_key(&*record.token_id) {
+            let verb = if image.shared_tokens().contains_key(&*record.token_id) {
                 "changed the expiry of"
             } else {
                 "created"
