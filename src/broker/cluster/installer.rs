@@ -9,7 +9,7 @@
 
 use super::assignment::ShardAssigner;
 use crate::config::BrokerConfig;
-use crate::mail::{Ask, Change, Mail, Outbox, ShardMove, ShardMoveMail};
+use crate::mail::{Ask, Change, Mail, Outbox, Owners, ShardMove, ShardMoveMail, TopicOwners};
 use crate::metadata::Image;
 use crate::mutation::bug::Bug;
 use crate::sorted::{SortedMap, SortedSet};
@@ -210,6 +210,7 @@ impl Installer {
             .assigner
             .update(&self.image, &committed, touched.iter().copied());
         let change = Arc::new(Change {
+            touched_by_shard: self.by_shard(&touched, &committed, &owners),
             touched,
             image: Arc::new(shown),
             owners,
@@ -226,6 +227,39 @@ impl Installer {
         }
         let (from, ask) = (REPLY_TO, Ask::ForgetStrays(change));
         out.mail.push_back((from.shard, Mail::Ask { from, ask }));
+    }
+
+    /// Gives each topic to the shards that have or have had a replica of it, and to all if it loses partitions.
+    fn by_shard(&self, touched: &[TopicId], image: &Image, owners: &Owners) -> Vec<Vec<TopicId>> {
+        if self.shards == 1 {
+            return Vec::new();
+        }
+        let mut lists = vec![Vec::new(); usize::from(self.shards)];
+        for &id in touched {
+            let count_before = self
+                .image
+                .topic_by_id(id)
+                .map_or(0, |it| it.partitions.len());
+            let topic = image.topic_by_id(id);
+            let Some(topic) = topic.filter(|it| it.partitions.len() >= count_before) else {
+                lists.iter_mut().for_each(|list| list.push(id));
+                continue;
+            };
+            let (known, of_topic) = (
+                owners.of_topic(id),
+                TopicOwners::new(owners, id, self.shards),
+            );
+            for (index, partition) in &topic.partitions {
+                let has_had_replica = known.get(index.0 as usize).is_some_and(Option::is_some);
+                let list = &mut lists[usize::from(of_topic.get(*index).0)];
+                if (has_had_replica || partition.replicas.contains(&self.node))
+                    && list.last() != Some(&id)
+                {
+                    list.push(id);
+                }
+            }
+        }
+        lists
     }
 
     /// Sends the image in flight to all shards.

@@ -382,11 +382,18 @@ pub(crate) struct Change {
     pub(crate) offset: Offset,
     /// The topics that differ from before.
     pub(crate) touched: Vec<TopicId>,
+    /// By shard: those of them that it may have to act on. Without an entry, that is all.
+    pub(crate) touched_by_shard: Vec<Vec<TopicId>>,
     /// The replicas that cannot be created yet, because an older log is still being removed from their directory.
     pub(crate) postponed: Arc<SortedSet<PartitionId>>,
 }
 
 impl Change {
+    pub(crate) fn touched_on(&self, shard: ShardId) -> &[TopicId] {
+        let own = self.touched_by_shard.get(usize::from(shard.0));
+        own.unwrap_or(&self.touched)
+    }
+
     /// The replicas that it takes from a broker, by topic name.
     pub(crate) fn departed<'a>(
         &'a self,

@@ -89,6 +89,7 @@ timers! { |shard, now, out|
     "the scrubber": shard.integrity.scrubber.poll_timeout(&shard.readers) =>
         shard.integrity.scrubber.handle_timeout(&mut shard.partitions, &mut shard.readers, now, out);
     "file checks": shard.lifecycle.file_watch.poll_timeout() => shard.check_files(now, out);
+    "changed brokers and settings": shard.lifecycle.review.as_ref().map(|_| 0) => shard.continue_review(now, out);
     "stalled installs": shard.lifecycle.install_watch.poll_timeout() =>
         if let Some(install) = shard.lifecycle.check_install(shard.partitions.env_mut(), now, out) {
             shard.in_force(install, out);

@@ -18,9 +18,8 @@ use crate::mutation::{Mutation, planted};
 use crate::shard::Shard;
 use crate::shard::coordinators::configure_coordinator;
 use crate::shard::data::{Activity, Flushes, Leadership, Life, Partition, PartitionSlot};
-use crate::shard::replication::meet_brokers;
 use crate::shard::upkeep::{correct_checkpoints, delay_compaction, delay_retention};
-use crate::shard_env::{log_config, required_ids, topic_config, topic_tiering};
+use crate::shard_env::{log_config, required_ids, topic_tiering};
 use crate::sorted::SortedMap;
 use crate::store::jobs::SetAside;
 use crate::store::journal::LogChange;
@@ -111,12 +110,6 @@ impl Shard {
         self.coordinators.coordinate(&mut self.partitions, slot);
     }
 
-    /// A topic's settings in this image, in the copy that all who have the same share.
-    pub(crate) fn topic_config(&mut self, image: &Image, topic: &str) -> Arc<TopicConfig> {
-        let config = topic_config(&self.partitions.env().config, image, topic);
-        self.lifecycle.topic_configs.share(config)
-    }
-
     /// Puts its topic's settings into force for a partition.
     pub(crate) fn configure(&mut self, now: Now, slot: PartitionSlot, config: &Arc<TopicConfig>) {
         let id = self.partitions.slot(slot).id;
@@ -186,12 +179,17 @@ impl Shard {
         if self.partitions.env().image_offset.0 < 0 {
             self.find_holds(&change.image);
         }
-        let has_other_settings = self.take_settings(now, &change.image);
+        let new_config = self.take_settings(&change.image);
+        let has_same_brokers = (change.image).shares_brokers_with(&self.partitions.env().image);
+        let reviewed = (new_config.is_some() || !has_same_brokers).then(|| {
+            self.begin_review(new_config);
+            self.configure_next(now)
+        });
         self.review_holds(&change.image);
         if self.partitions.env().image_offset.0 < 0 {
-            self.plan_opening(now, &change.image);
+            self.plan_opening(now, &change);
         }
-        let mut crowds = self.partitions_by_log_dir();
+        let mut crowds = None;
         let install = self.partitions.env_mut().next_ticket();
         let is_replayed = change
             .image
@@ -213,7 +211,12 @@ impl Shard {
             self.lifecycle.install_watch.begin(now, install);
         }
         let mut missing = 0;
-        for id in &change.touched {
+        // Every shard keeps the preferred directories, until their replicas arrive on any.
+        let touched = match self.upkeep.preferred_dirs.is_empty() {
+            true => change.touched_on(self.partitions.env().id),
+            false => &change.touched,
+        };
+        for id in touched {
             match change.image.topic_by_id(*id) {
                 Some(topic) => {
                     missing +=
@@ -230,12 +233,8 @@ impl Shard {
         ));
         self.lifecycle.found = Inventory::default();
         (self.lifecycle).step_aside_without_logs(self.partitions.env_mut(), &change.image);
-        if has_other_settings
-            || !change
-                .image
-                .shares_brokers_with(&self.partitions.env().image)
-        {
-            meet_brokers(&mut self.partitions, now, &change.image, out);
+        if let Some(slots) = reviewed {
+            missing += usize::from(self.end_review_step(now, slots, Some(install), out));
         }
         self.lifecycle
             .installs
@@ -282,7 +281,7 @@ impl Shard {
         install: u64,
         topic: &Arc<Topic>,
         image: &Image,
-        crowds: &mut [usize],
+        crowds: &mut Option<Vec<usize>>,
         out: &mut Outbox,
     ) -> usize {
         let config = self.topic_config(image, &topic.name);
@@ -351,6 +350,7 @@ impl Shard {
                 .found
                 .find(topic, id.index, self.partitions.env().config.node_id)
                 .cloned();
+            let crowds = crowds.get_or_insert_with(|| self.partitions_by_log_dir());
             // A replica that the start has not found may be in a directory that it could not read.
             let unreadable = { self.partitions.env().failed_dirs.first().copied() }
                 .filter(|_| self.partitions.env().image_offset.0 < 0)
@@ -482,7 +482,7 @@ impl Shard {
         if opened.log.has_quarantined {
             QuarantineEvent::Admitted.send(out);
         }
-        let config = topic_config(&self.partitions.env().config, image, &partition.topic);
+        let config = self.topic_config(image, &partition.topic);
         let id = partition.id;
         let assigned = image.partition(id.topic, id.index);
         let (epoch, replicas) = assigned.map_or((LeaderEpoch(0), 1), |(_, assigned)| {
@@ -491,7 +491,7 @@ impl Shard {
         self.adopt(FoundPartition {
             id,
             topic: partition.topic,
-            config: config.into(),
+            config,
             log_dir: partition.log_dir,
             directory: partition.directory,
             opened,
@@ -597,8 +597,13 @@ impl Shard {
         self.partitions.env_mut().image_offset = done.change.offset;
         self.partitions.env_mut().owners = done.change.owners.clone();
         self.upkeep.retention.on_image();
+        // Coordinators ask only whether any topic was created, and every topic of a first image was.
+        let news = match &done.change.touched[..] {
+            [first, ..] if before.topic_count() == 0 => std::slice::from_ref(first),
+            all => all,
+        };
         self.coordinators
-            .note_topics(&done.change.touched, &before, &done.change.image);
+            .note_topics(news, &before, &done.change.image);
         if self.partitions.env().config.has_tiered_storage() {
             self.tiers.note_image(&done.change.touched);
         }

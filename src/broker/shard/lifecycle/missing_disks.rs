@@ -84,11 +84,22 @@ pub(super) fn awaited_directory(env: &ShardEnv, partition: &Partition) -> Option
     let node = env.config.node_id;
     let directory = partition.directory_of(node)?;
     // An unreadable directory may have that id, and keeps such replicas offline by itself.
-    let is_missing = env.failed_dirs.is_empty()
-        && !MARKS.contains(&directory)
-        && env.placement.find(directory).is_none();
+    let is_missing = env.failed_dirs.is_empty() && is_unknown(env, directory);
     (is_missing && is_relied_on(partition, node) && !is_given_up(&env.config, directory))
         .then_some(directory)
+}
+
+fn is_unknown(env: &ShardEnv, directory: Uuid) -> bool {
+    !MARKS.contains(&directory) && env.placement.find(directory).is_none()
+}
+
+fn in_unknown_directories(env: &ShardEnv, image: &Image) -> Vec<PartitionId> {
+    let partitions = image.partitions().filter(|(.., partition)| {
+        let directory = partition.directory_of(env.config.node_id);
+        directory.is_some_and(|it| is_unknown(env, it))
+    });
+    let ids = partitions.map(|(topic, index, _)| PartitionId::new(topic.id, index.0));
+    ids.collect()
 }
 
 fn is_given_up(config: &BrokerConfig, directory: Uuid) -> bool {
@@ -103,16 +114,21 @@ impl Shard {
         let (env, found) = (self.partitions.env(), &self.lifecycle.found);
         let holds = &mut self.lifecycle.missing.holds;
         let mut counts: SortedMap<Uuid, usize> = SortedMap::new();
-        for (topic, index, partition) in image.partitions() {
+        for id in found
+            .elsewhere
+            .get_or_init(|| in_unknown_directories(env, image))
+        {
+            let Some((topic, partition)) = image.partition(id.topic, id.index) else {
+                continue;
+            };
             if let Some(directory) = awaited_directory(env, partition)
-                && found.find(topic, index, env.config.node_id).is_none()
+                && found.find(topic, id.index, env.config.node_id).is_none()
             {
                 let hold = Hold {
                     directory,
                     reported_epoch: None,
                 };
-                let topic = topic.id;
-                holds.replicas.insert(PartitionId { topic, index }, hold);
+                holds.replicas.insert(*id, hold);
                 *counts.entry(directory).or_default() += 1;
             }
         }

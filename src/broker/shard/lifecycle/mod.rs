@@ -8,6 +8,7 @@ mod missing_disks;
 mod opening;
 mod placing;
 mod reopen;
+mod review;
 mod settings;
 pub(crate) mod shard_moves;
 mod snapshots;
@@ -30,7 +31,8 @@ use crate::sorted::SortedMap;
 use file_watch::FileWatch;
 use missing::Missing;
 use opening::Opening;
-use settings::Common;
+use review::Review;
+use settings::{Common, Resolved};
 use stalled_installs::InstallWatch;
 use strays::Inventory;
 use unserved::Unserved;
@@ -43,6 +45,8 @@ pub(super) struct Lifecycle {
     pub(super) missing: Missing,
     unserved: Unserved,
     opening: Opening,
+    pub(super) review: Option<Box<Review>>,
+    resolved: Resolved,
     /// Partitions whose directories the start has found, until the first image says which are this broker's.
     found: Inventory,
     /// What its partitions' topics have set.

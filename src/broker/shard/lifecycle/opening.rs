@@ -1,20 +1,19 @@
 //! Opening the logs of the first image: which of them stay offline, and how far the others have come.
 
 use super::install::Creation;
+use super::settings::Resolved;
 use crate::config::BrokerConfig;
 use crate::limits;
-use crate::mail::Outbox;
-use crate::metadata::{Image, Resource};
+use crate::mail::{Change, Outbox};
+use crate::metadata::{Image, Resource, Topic};
 use crate::shard::Shard;
 use crate::shard::control::Checkpoints;
-use crate::shard_env::topic_config;
 use crate::sorted::{SortedMap, SortedSet};
 use crate::store::journal::Ledger;
 use crate::store::log_dir_check::KnownDirectory;
 use crate::store::quarantine::OutdatedLog;
 use crate::store::{LoadFault, LogToLoad, OpenedLog};
-use crate::types::{Now, PartitionId, ShardId};
-use millstream_formats::internal::ColdSort;
+use crate::types::{NodeId, Now, PartitionId, ShardId};
 use std::collections::VecDeque;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -55,14 +54,20 @@ pub(crate) fn open_replicas_max(files_max: usize, shards: u16) -> usize {
     files_max.saturating_sub(limits::FILES_BESIDE_PARTITIONS + 8 * usize::from(shards))
 }
 
+fn replicas_on(topic: &Arc<Topic>, node: NodeId) -> impl Iterator<Item = PartitionId> {
+    let partitions = topic.partitions.iter();
+    let partitions = partitions.filter(move |(_, it)| it.replicas.contains(&node));
+    partitions.map(|(index, _)| PartitionId::new(topic.id, index.0))
+}
+
 /// Apache Kafka ignores `flush.ms` unless its scheduler has an interval, so a forgotten setting may cost syncs only here.
-fn log_timed_flushes(config: &BrokerConfig, image: &Image) {
+fn log_timed_flushes(resolved: &mut Resolved, config: &Arc<BrokerConfig>, image: &Image) {
     if config.is_set("log.flush.scheduler.interval.ms") {
         return;
     }
     let topics = image.topics();
     let timed =
-        topics.filter(|topic| topic_config(config, image, &topic.name).flush_ms != i64::MAX);
+        topics.filter(|topic| resolved.get(config, image, &topic.name).flush_ms != i64::MAX);
     let count = timed
         .flat_map(|topic| topic.partitions.values())
         .filter(|partition| partition.replicas.contains(&config.node_id))
@@ -214,51 +219,36 @@ impl Shard {
     }
 
     /// Chooses the replicas to open. All shards make the same choice.
-    pub(super) fn plan_opening(&mut self, now: Now, image: &Image) {
+    pub(super) fn plan_opening(&mut self, now: Now, change: &Change) {
+        let image = &*change.image;
         for (id, log_dir, copy) in std::mem::take(&mut self.lifecycle.found.moves) {
             if self.owner(id) == self.id() {
                 self.resume_move(id, log_dir, Some(copy));
             }
         }
-        let mut replicas: Vec<(bool, PartitionId)> = image
-            .partitions()
-            .filter(|(.., partition)| {
-                partition
-                    .replicas
-                    .contains(&self.partitions.env().config.node_id)
-            })
-            .map(|(topic, index, _)| {
-                (
-                    topic.name.starts_with("__"),
-                    PartitionId {
-                        topic: topic.id,
-                        index,
-                    },
-                )
-            })
-            .collect();
-        if self.partitions.env().id == ShardId(0) {
-            log_timed_flushes(&self.partitions.env().config, image);
-        }
-        // Internal topics come first, because groups depend on them.
-        replicas.cold_sort_by_key(|(is_internal, _)| !is_internal);
         let files = self.open_files_max();
-        let max = open_replicas_max(files, self.partitions.env().shards);
-        let (within, over) = replicas.split_at(max.min(replicas.len()));
-        let owned = |replicas: &[(bool, PartitionId)]| -> SortedSet<PartitionId> {
-            replicas
-                .iter()
-                .map(|(_, id)| *id)
-                .filter(|id| self.partitions.env().owner(*id) == self.partitions.env().id)
-                .collect()
-        };
-        (
-            self.lifecycle.opening.expected,
-            self.lifecycle.opening.over_limit,
-        ) = (owned(within).len(), owned(over));
-        self.lifecycle.opening.logged_us = now.monotonic_us;
-        if let Some(loads) = &mut self.lifecycle.opening.loads_left {
-            let share = loads.saturating_mul(self.lifecycle.opening.expected) / within.len().max(1);
+        let (env, opening) = (self.partitions.env(), &mut self.lifecycle.opening);
+        if env.id == ShardId(0) {
+            log_timed_flushes(&mut self.lifecycle.resolved, &env.config, image);
+        }
+        let all = image.broker_load(env.config.node_id).replicas as usize;
+        let within = all.min(open_replicas_max(files, env.shards));
+        let is_owned = |id: &PartitionId| env.owner(*id) == env.id;
+        let replicas_of = |topic| replicas_on(topic, env.config.node_id);
+        if within < all {
+            // Internal topics come first, because groups depend on them.
+            let (internal, others): (Vec<_>, Vec<_>) =
+                image.topics().partition(|it| it.name.starts_with("__"));
+            let replicas = internal.into_iter().chain(others).flat_map(replicas_of);
+            opening.over_limit = replicas.skip(within).filter(is_owned).collect();
+        }
+        let topics = change.touched_on(env.id).iter();
+        let topics = topics.filter_map(|id| image.topic_by_id(*id));
+        let owned = topics.flat_map(replicas_of).filter(is_owned);
+        opening.expected = owned.filter(|id| !opening.over_limit.contains(id)).count();
+        opening.logged_us = now.monotonic_us;
+        if let Some(loads) = &mut opening.loads_left {
+            let share = loads.saturating_mul(opening.expected) / within.max(1);
             *loads = share.max(1);
         }
         self.lifecycle
@@ -266,16 +256,15 @@ impl Shard {
             .counts
             .all
             .fetch_add(self.lifecycle.opening.expected, Relaxed);
-        if over.is_empty() {
+        if within == all {
             return;
         }
         self.partitions.env_mut().partitions_max = Some(self.lifecycle.opening.expected);
         if self.partitions.env().id == ShardId(0) {
             error!(
-                "{} partitions and {files} open files: {} partitions stay offline. Raise the limit of \
+                "{all} partitions and {files} open files: {} partitions stay offline. Raise the limit of \
                  open files (ulimit -n, LimitNOFILE= of a systemd unit) and start again",
-                replicas.len(),
-                over.len()
+                all - within
             );
         }
     }

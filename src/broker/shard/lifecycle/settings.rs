@@ -1,11 +1,11 @@
 //! Settings that change while the broker runs: how a shard takes them over.
 
-use crate::config::BrokerConfig;
+use crate::config::{BrokerConfig, TopicConfig};
 use crate::metadata::{Image, Resource};
 use crate::shard::Shard;
-use crate::shard::upkeep::delay_retention;
+use crate::shard_env::topic_config;
 use crate::sorted::SortedMap;
-use crate::types::{NodeId, Now};
+use crate::types::NodeId;
 use std::sync::Arc;
 
 /// The broker's configuration under the dynamic settings of this image.
@@ -60,40 +60,67 @@ impl<T: PartialEq> Common<T> {
     }
 }
 
+/// The settings that topics with the same overrides have. Resolving them takes some 20 microseconds.
+#[derive(Default)]
+pub(super) struct Resolved {
+    /// What they were resolved under.
+    broker: Option<Arc<BrokerConfig>>,
+    /// The last one asked for at the end.
+    newest: Vec<(Overrides, Arc<TopicConfig>)>,
+    count: u64,
+}
+
+type Overrides = Option<Arc<SortedMap<String, String>>>;
+
+impl Resolved {
+    pub(super) fn get(
+        &mut self,
+        broker: &Arc<BrokerConfig>,
+        image: &Image,
+        topic: &str,
+    ) -> Arc<TopicConfig> {
+        if !(self.broker.as_ref()).is_some_and(|known| Arc::ptr_eq(known, broker)) {
+            self.broker = Some(broker.clone());
+            self.newest.clear();
+        }
+        let own = image.config(&Resource::topic(topic));
+        let known = self.newest.iter().rposition(|(it, _)| it.as_ref() == own);
+        let (own, config) = known.map(|at| self.newest.remove(at)).unwrap_or_else(|| {
+            self.count += 1;
+            (own.cloned(), Arc::new(topic_config(broker, image, topic)))
+        });
+        if self.newest.len() == COMMON_MAX {
+            self.newest.remove(0);
+        }
+        self.newest.push((own, config.clone()));
+        config
+    }
+
+    /// How many it has had to resolve.
+    pub(super) fn count(&self) -> u64 {
+        self.count
+    }
+}
+
 impl Shard {
-    /// Puts the dynamic settings of a broker into force: for what it does itself, and as defaults of
-    /// every topic's. Says whether they have changed.
-    pub(super) fn take_settings(&mut self, now: Now, image: &Image) -> bool {
+    /// A topic's settings in this image, in the copy that all who have the same share.
+    pub(crate) fn topic_config(&mut self, image: &Image, topic: &str) -> Arc<TopicConfig> {
+        let broker = &self.partitions.env().config;
+        let config = self.lifecycle.resolved.get(broker, image, topic);
+        self.lifecycle.topic_configs.share(config)
+    }
+
+    /// The broker's configuration under this image, if that has changed it.
+    pub(super) fn take_settings(&mut self, image: &Image) -> Option<Arc<BrokerConfig>> {
         let config = effective(&self.partitions.env().config, image);
         if Arc::ptr_eq(&config, &self.partitions.env().config) {
-            return false;
+            return None;
         }
         if config.cleaner != self.partitions.env().config.cleaner {
             self.upkeep.cleaner.hurry_compaction();
         }
         config.wake_security_reloader();
-        let has_other_clock =
-            config.retention_clock != self.partitions.env().config.retention_clock;
-        self.partitions.env_mut().config = config;
-        let mut by_topic = SortedMap::new();
-        for slot in self.partitions.all_slots() {
-            let Some(partition) = self.partitions.get(slot) else {
-                continue;
-            };
-            let config = by_topic
-                .entry(partition.topic.clone())
-                .or_insert_with_key(|topic| self.topic_config(image, topic));
-            self.configure(now, slot, config);
-            if has_other_clock {
-                // A segment can be older by either clock.
-                let (partition, env) = self.partitions.slot_with_env(slot);
-                let ageless = partition.retention_limits().without_age();
-                if delay_retention(partition, ageless, &env.config, now) {
-                    self.upkeep.retention.look_again(slot);
-                }
-            }
-        }
-        true
+        Some(config)
     }
 }
 

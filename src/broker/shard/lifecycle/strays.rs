@@ -19,7 +19,7 @@ use crate::store::quarantine::Reason;
 use crate::types::{NodeId, Now, PartitionId, PartitionIndex, ReturnTo, Timestamp, Uuid};
 use std::io;
 use std::path::PathBuf;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 /// A partition's directory.
 #[derive(Clone, PartialEq, Debug)]
@@ -49,6 +49,8 @@ pub(super) struct Inventory {
     duplicates: Candidates,
     /// The log directories that this start has formatted.
     pub(super) formatted: SortedSet<usize>,
+    /// The replicas of the first image whose directory ids are none of this broker's. One shard finds them for all.
+    pub(super) elsewhere: Arc<OnceLock<Vec<PartitionId>>>,
 }
 
 impl Inventory {

@@ -7,6 +7,7 @@ use crate::replica::LeadershipConfig;
 use crate::shard::data::push::Pusher;
 use crate::shard::data::{Leadership, PartitionSlot, Partitions};
 use crate::types::Now;
+use std::ops::Range;
 
 /// The shortest time between two checks of a partition's followers, in microseconds.
 const FOLLOWERS_PAUSE_US: u64 = 10_000;
@@ -50,8 +51,14 @@ pub(super) fn leadership_config(
 
 /// Brokers or their settings have changed, though nothing was said of the partitions themselves. Where this broker
 /// leads, replicas may join the in-sync set now or not any more, and `min.insync.replicas` may be another.
-pub(crate) fn meet_brokers(partitions: &mut Partitions, now: Now, image: &Image, out: &mut Outbox) {
-    for slot in partitions.all_slots() {
+pub(crate) fn meet_brokers(
+    partitions: &mut Partitions,
+    now: Now,
+    slots: Range<u32>,
+    image: &Image,
+    out: &mut Outbox,
+) {
+    for slot in slots.map(PartitionSlot) {
         let Some(partition) = partitions.get(slot) else {
             continue;
         };

@@ -35,6 +35,10 @@ impl PreferredDirs {
         }
     }
 
+    pub(crate) fn is_empty(&self) -> bool {
+        self.dirs.is_empty()
+    }
+
     /// Removes the entry of a replica that has arrived, and returns its log directory.
     pub(crate) fn take(&mut self, topic: &Arc<str>, index: PartitionIndex) -> Option<usize> {
         if self.dirs.is_empty() {

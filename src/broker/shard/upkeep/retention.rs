@@ -35,6 +35,9 @@ use std::path::PathBuf;
 /// The longest time between two rounds while appends fail, in microseconds.
 const FULL_DISK_ROUND_US: u64 = 5_000_000;
 
+/// The partitions that one turn looks at outside a round.
+const AGAIN_PER_TURN: usize = 256;
+
 /// How far a shard's look at its partitions has come.
 #[derive(Default)]
 pub(crate) struct Retention {
@@ -51,6 +54,8 @@ pub(crate) struct Retention {
     /// Slots of partitions to look at again, and when.
     again: SortedSet<PartitionSlot>,
     again_us: u64,
+    /// The slot with which that goes on.
+    next_again: u32,
     /// When the superseded limits of the partition in a slot end.
     delayed: SortedSet<(u64, PartitionSlot)>,
     pub(crate) full_disks: FullDisks,
@@ -131,19 +136,38 @@ impl Retention {
             }
             Some(_) => {}
         }
-        while let Some(&(due_us, slot)) = self.delayed.first()
-            && due_us <= now.monotonic_us
-        {
+        for _ in 0..AGAIN_PER_TURN {
+            let Some(&(due_us, slot)) = self.delayed.first().filter(|it| it.0 <= now.monotonic_us)
+            else {
+                break;
+            };
             self.delayed.remove(&(due_us, slot));
             self.look_again(slot);
         }
         if now.monotonic_us >= self.again_us {
-            self.again_us = now.monotonic_us.saturating_add(RETENTION_RETRY_US);
-            for slot in std::mem::take(&mut self.again) {
-                self.trim(partitions, confirmations, slot, now, out);
-            }
+            self.look_at_next_again(partitions, confirmations, now, out);
         }
         self.unlink_deleted(partitions, now, out);
+    }
+
+    /// Takes the next slots of `again`. A changed default can put all partitions there.
+    fn look_at_next_again(
+        &mut self,
+        partitions: &mut Partitions,
+        confirmations: &mut Confirmations,
+        now: Now,
+        out: &mut Outbox,
+    ) {
+        let mut rest = self.again.range(PartitionSlot(self.next_again)..).copied();
+        let slots: Vec<_> = rest.by_ref().take(AGAIN_PER_TURN).collect();
+        (self.next_again, self.again_us) = match rest.next() {
+            Some(next) => (next.0, now.monotonic_us),
+            None => (0, now.monotonic_us.saturating_add(RETENTION_RETRY_US)),
+        };
+        for slot in slots {
+            self.again.remove(&slot);
+            self.trim(partitions, confirmations, slot, now, out);
+        }
     }
 
     /// A log directory has no room for its log starts: the segments before them are deleted without delay.
