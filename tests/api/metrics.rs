@@ -107,6 +107,28 @@ fn broker(directory: &Directory) -> Broker {
     Broker::start(directory, &["num.shards=2", "num.partitions=2"])
 }
 
+#[test]
+fn a_scrape_in_several_steps_has_every_partition_once() {
+    let directory = Directory::new();
+    let broker = Broker::start(&directory, &["num.shards=1"]);
+    let topics = ["a", "b", "c"].map(|name| broker.topic(name, 200));
+    let mut client = broker.client();
+    for topic in &topics {
+        client.append(topic, 0, large(100));
+        client.append(topic, 199, large(100));
+    }
+    let samples = Samples::of(&broker);
+    let names = samples.0.keys();
+    let logs = names.filter(|name| name.starts_with("kafka_log_log_logendoffset{"));
+    assert_eq!(logs.count(), 600);
+    assert_eq!(samples.sum("kafka_log_log_logendoffset"), 6.0);
+    for name in ["a", "b", "c"] {
+        assert_eq!(samples.topic("messagesin", name), 2.0);
+    }
+    let partitions = "kafka_controller_kafkacontroller_globalpartitioncount";
+    assert_eq!(samples.get(partitions), 600.0);
+}
+
 fn fetch_all(client: &mut Client, topic: &Topic, partitions: &[(i32, i64)]) -> u64 {
     client.send(FETCH, &fetch_request(topic, partitions));
     let (response, frame): (FetchResponse<'static>, _) = client.receive(FETCH);

@@ -116,6 +116,7 @@ mod migration;
 mod mirrors;
 mod push;
 mod refusals;
+pub(super) mod report_steps;
 mod requests;
 mod response_memory;
 mod routing;

@@ -55,6 +55,7 @@ pub use lifecycle::{FoundDirectory, FoundPartition, MissingPartition, effective}
 pub(crate) use lifecycle::{LogCounts, shard_moves};
 pub(crate) use replication::StartTicket;
 pub use replication::address_of;
+pub(crate) use reports::{LogSurvey, count_partitions};
 pub(crate) use shared_limits::SharedLimits;
 
 pub use crate::compat::shard::*;

@@ -2,6 +2,7 @@
 
 mod leaders;
 
+use super::worker::report_steps::ReportStep;
 use super::worker::{Call, Event, Times, Worker};
 use crate::config::{BrokerConfig, ListenerRole};
 use crate::group::Bookmark;
@@ -203,23 +204,32 @@ fn ask_once(
     wake: impl Fn(usize),
 ) -> Vec<Option<ShardReport>> {
     let (answer, answers) = bounded(senders.len());
-    for (shard, sender) in senders.iter().enumerate() {
+    let began_us = monotonic_us();
+    let ask_step = |shard: usize, answer: ToAsker, partial| {
+        // A shard whose rounds are long must not look silent because it needs many of them.
+        let is_late = monotonic_us() - began_us > PATIENCE.as_micros() as u64 / 4;
+        let step = move |worker: &mut Worker, now, _: &mut Outbox| {
+            let step = worker.report_step(now, partial, is_late);
+            let _ = answer.0.clone().send((step, answer));
+        };
         // A shard that has ended takes nothing and says nothing.
-        let _ = sender.send((
-            ShardId(0),
-            Event::query(answer.clone(), Worker::shard_report),
-        ));
+        let _ = senders[shard].send((ShardId(0), Event::Call(Call(Box::new(step)))));
         wake(shard);
-    }
+    };
+    (0..senders.len()).for_each(|shard| ask_step(shard, ToAsker(answer.clone()), None));
     drop(answer);
     let mut reports = vec![None; senders.len()];
     let until = crossbeam_channel::after(PATIENCE);
     loop {
         crossbeam_channel::select! {
-            recv(answers) -> report => match report {
-                Ok(report) => {
+            recv(answers) -> step => match step {
+                Ok((ReportStep::Partial(shard, partial), answer)) => {
+                    ask_step(usize::from(shard.0), answer, Some(partial));
+                }
+                Ok((ReportStep::Last(mut report, remainder), _)) => {
+                    remainder.add_to(&mut report.core);
                     let shard = usize::from(report.core.shard.0);
-                    reports[shard] = Some(report);
+                    reports[shard] = Some(*report);
                 }
                 // Nobody is left who could answer.
                 Err(_) => return reports,
@@ -228,6 +238,9 @@ fn ask_once(
         }
     }
 }
+
+/// Travels with each step of a shard's report, so that the channel closes after the last step of the last shard.
+struct ToAsker(Sender<(ReportStep, ToAsker)>);
 
 /// Asks one shard. Nothing if it has ended, or says nothing in time.
 pub(super) fn ask_one<T>(

@@ -1,5 +1,6 @@
 //! Answers the console: metrics, metadata and record timestamps.
 
+use super::report_steps::Remainder;
 use super::{Times, Worker};
 use crate::api::pending::Pending;
 use crate::mail::{Answer, Ask, InspectAsk, Inspected, Mail, Outbox, TimePart};
@@ -9,7 +10,7 @@ use crate::metrics::{
     count_software,
 };
 use crate::server::{certificates, kerberos_check};
-use crate::shard::Shard;
+use crate::shard::{LogSurvey, Shard};
 use crate::sorted::SortedMap;
 use crate::types::{Desk, InSyncChanges, Now, ReturnTo, Timestamp};
 use crossbeam_channel::Sender;
@@ -164,7 +165,17 @@ impl Worker {
 
     /// All figures of the shard.
     pub(crate) fn shard_report(&mut self, now: Now) -> ShardReport {
-        let core = self.report(now);
+        let (mut report, remainder) = self.shard_report_of(now, self.shard.survey(now));
+        remainder.add_to(&mut report.core);
+        report
+    }
+
+    pub(super) fn shard_report_of(
+        &mut self,
+        now: Now,
+        mut survey: LogSurvey,
+    ) -> (ShardReport, Remainder) {
+        let (core, remainder) = self.report_of(now, &mut survey);
         self.measure_mirrors(now);
         let mut readings = Readings::default();
         readings.read(Worker::METRICS, self);
@@ -194,15 +205,21 @@ impl Worker {
                 sessions: self.client_memory.share_sessions(),
                 ..self.shard.share_report(now)
             },
-            ..self.shard.complete_report(core)
+            ..self.shard.complete_report(core, survey)
         };
         report.substages.extend(self.metrics.substages());
-        report
+        (report, remainder)
     }
 
     /// The shard's figures, for the console.
     pub fn report(&mut self, now: Now) -> Report {
-        let image = self.shard.image();
+        let (mut report, remainder) = self.report_of(now, &mut self.shard.survey(now));
+        remainder.add_to(&mut report);
+        report
+    }
+
+    fn report_of(&mut self, now: Now, survey: &mut LogSurvey) -> (Report, Remainder) {
+        let image = self.shard.image().clone();
         let name = |id| Some(image.topic_by_id(id)?.name.clone());
         let (bytes_out, bytes_out_gone) = self.metrics.bytes_out_by_topic(name);
         let mut connections = vec![0; self.identity.advertised.len()];
@@ -238,11 +255,8 @@ impl Worker {
             member: None,
             cluster: None,
         };
-        for (topic, bytes) in bytes_out {
-            report.topics.entry(topic).or_default().bytes_out += bytes;
-        }
-        self.shard.report(now, &mut report);
-        report
+        self.shard.add_survey(survey, &mut report);
+        (report, Remainder { bytes_out, image })
     }
 
     /// The figures of its logs alone, without the cost of histograms.

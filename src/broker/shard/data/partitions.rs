@@ -15,6 +15,7 @@ use super::responses::Responses;
 use super::roster::Roster;
 use super::spares::SpareHolders;
 use super::writers::Writers;
+use crate::cost::count_step;
 use crate::io::{Crc32c, File, Outcome};
 use crate::job::JobOutput;
 use crate::limits::COPIED_APPEND_BYTES_MAX;
@@ -255,7 +256,9 @@ impl Partitions {
 
     /// Every slot, vacant ones included.
     pub(crate) fn all_slots(&self) -> impl Iterator<Item = PartitionSlot> + use<> {
-        (0..self.slot_count()).map(PartitionSlot)
+        (0..self.slot_count())
+            .map(PartitionSlot)
+            .inspect(|_| count_step())
     }
 
     pub(crate) fn get(&self, slot: PartitionSlot) -> Option<&Partition> {
@@ -281,10 +284,17 @@ impl Partitions {
             .filter_map(|(slot, partition)| Some((slot, partition.as_ref()?)))
     }
 
+    /// [`Partitions::listed`] from this one on.
+    pub(crate) fn listed_from(&self, first: PartitionId) -> impl Iterator<Item = &Partition> {
+        let slots = self.roster.slots_from(first).inspect(|_| count_step());
+        slots.filter_map(|slot| self.get(slot))
+    }
+
     /// The partitions that requests find, in the order of their ids.
     pub(crate) fn listed(&self) -> impl Iterator<Item = (PartitionSlot, &Partition)> {
         self.roster
             .slots()
+            .inspect(|_| count_step())
             .filter_map(|slot| Some((slot, self.get(slot)?)))
     }
 

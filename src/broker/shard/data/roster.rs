@@ -4,6 +4,7 @@
 use crate::shard::data::PartitionSlot;
 use crate::sorted::SortedMap;
 use crate::types::{PartitionId, PartitionIndex, TopicId};
+use std::ops::Bound;
 use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -149,6 +150,16 @@ impl Roster {
             .values()
             .flat_map(|list| &self.lists[*list])
             .map(|(_, slot)| *slot)
+    }
+
+    /// The slots from this partition on.
+    pub(super) fn slots_from(&self, first: PartitionId) -> impl Iterator<Item = PartitionSlot> {
+        let later = self
+            .topics
+            .range((Bound::Excluded(first.topic), Bound::Unbounded));
+        let later = later.flat_map(|(_, list)| self.lists[*list].iter().copied());
+        let all = self.of_topic(first.topic, first.index).chain(later);
+        all.map(|(_, slot)| slot)
     }
 
     /// A topic's partitions from this one on.

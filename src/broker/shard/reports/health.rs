@@ -2,6 +2,7 @@
 
 use crate::log::{Corruption, Flaw};
 use crate::shard::Shard;
+use crate::shard::data::Partition;
 use crate::shard::replication::Symptom;
 use crate::store::Store;
 use crate::types::Offset;
@@ -13,46 +14,22 @@ const RANGES_MAX: usize = 1000;
 
 impl Shard {
     pub(super) fn health(&self) -> Health {
+        let mut of_logs = Health::default();
+        for (_, partition) in self.partitions.listed() {
+            add_log_health(self, partition, &mut of_logs);
+        }
+        self.complete_health(of_logs)
+    }
+
+    /// Completes what [`add_log_health`] has gathered.
+    pub(super) fn complete_health(&self, of_logs: Health) -> Health {
         let mut health = Health {
             repairs: self.integrity.history.recent.iter().cloned().collect(),
             clock_ahead_ms: self.partitions.env().clock.ahead_ms(),
             clock_behind_ms: self.partitions.env().clock.last_behind_ms(),
             remote: self.remote_health(),
-            ..Health::default()
+            ..of_logs
         };
-        for (_, partition) in self.partitions.listed() {
-            let describe = |offsets: &Range<Offset>| OffsetRange {
-                topic: partition.topic.to_string(),
-                partition: partition.id.index.0,
-                first: offsets.start.0,
-                last: offsets.end.0 - 1,
-            };
-            let integrity = partition.store.integrity();
-            let corrupt = integrity
-                .corruptions()
-                .filter(|it| !is_being_restored(&partition.store, it))
-                .map(|it| describe(&it.offsets));
-            let room = RANGES_MAX - health.corrupt.len();
-            health.corrupt.extend(corrupt.take(room));
-            let room = RANGES_MAX - health.lost.len();
-            health
-                .lost
-                .extend(integrity.lost_ranges().map(describe).take(room));
-            let log = partition.store.log();
-            if log.local_log_start() < log.active_segment().base {
-                let completed_ms = self
-                    .integrity
-                    .scrubber
-                    .completed(partition.id)
-                    .map(|at| at.0);
-                health.unscrubbed_logs += u64::from(completed_ms.is_none());
-                health.oldest_scrub_at_ms = health
-                    .oldest_scrub_at_ms
-                    .into_iter()
-                    .chain(completed_ms)
-                    .min();
-            }
-        }
         for (id, symptom) in self.replication.health.sick() {
             let state = match symptom {
                 Symptom::Stalled => "stalled",
@@ -86,6 +63,40 @@ impl Shard {
             unserved_topics: self.unserved_topics(),
             last_error: writes.last_error,
         }
+    }
+}
+
+pub(super) fn add_log_health(shard: &Shard, partition: &Partition, health: &mut Health) {
+    let describe = |offsets: &Range<Offset>| OffsetRange {
+        topic: partition.topic.to_string(),
+        partition: partition.id.index.0,
+        first: offsets.start.0,
+        last: offsets.end.0 - 1,
+    };
+    let integrity = partition.store.integrity();
+    let corrupt = integrity
+        .corruptions()
+        .filter(|it| !is_being_restored(&partition.store, it))
+        .map(|it| describe(&it.offsets));
+    let room = RANGES_MAX - health.corrupt.len();
+    health.corrupt.extend(corrupt.take(room));
+    let room = RANGES_MAX - health.lost.len();
+    health
+        .lost
+        .extend(integrity.lost_ranges().map(describe).take(room));
+    let log = partition.store.log();
+    if log.local_log_start() < log.active_segment().base {
+        let completed_ms = shard
+            .integrity
+            .scrubber
+            .completed(partition.id)
+            .map(|at| at.0);
+        health.unscrubbed_logs += u64::from(completed_ms.is_none());
+        health.oldest_scrub_at_ms = health
+            .oldest_scrub_at_ms
+            .into_iter()
+            .chain(completed_ms)
+            .min();
     }
 }
 

@@ -1,9 +1,10 @@
 //! A shard's figures of its partitions, for the console.
 
+use super::LogSurvey;
 use crate::controller_host::single::ControllerFigures;
 use crate::group::{Bookmark, StandingPage};
 use crate::limits::GROUP_STANDINGS_PER_PAGE;
-use crate::metadata::{NO_LEADER, OFFSETS_TOPIC_NAME};
+use crate::metadata::{Image, NO_LEADER, OFFSETS_TOPIC_NAME};
 use crate::metrics::table::{Samples, Table, metric_table};
 use crate::metrics::{
     ClusterReport, ControllerCounters, LogReport, MemberReport, OpenTransaction,
@@ -12,6 +13,7 @@ use crate::metrics::{
 };
 use crate::shard::Shard;
 use crate::shard::coordinators::{group_coordinator, transaction_coordinator};
+use crate::shard::data::Partition;
 use crate::types::{Now, PartitionIndex, ShardId};
 
 /// As in Kafka, a transaction counts as late this long after the maximum timeout.
@@ -136,12 +138,22 @@ impl Shard {
 
     /// Adds its partitions, their topics' traffic and the cluster to a report.
     pub fn report(&self, now: Now, report: &mut Report) {
+        self.add_survey(&mut self.survey(now), report);
+        if let Some(cluster) = &mut report.cluster {
+            count_partitions(self.image(), cluster);
+        }
+    }
+
+    /// The same from a complete survey, and without [`count_partitions`].
+    pub(crate) fn add_survey(&self, survey: &mut LogSurvey, report: &mut Report) {
         report.gone += self.partitions.metrics().gone();
         report.segments_deleted = self.partitions.metrics().deleted_segments();
-        for (_, partition) in self.partitions.listed() {
-            *report.topics.entry(partition.topic.clone()).or_default() += partition.traffic;
+        std::mem::swap(&mut report.topics, &mut survey.topics);
+        for (topic, traffic) in std::mem::take(&mut survey.topics) {
+            *report.topics.entry(topic).or_default() += traffic;
         }
-        report.logs = self.log_reports(now);
+        report.logs = std::mem::take(&mut survey.logs);
+        report.logs.extend(self.missing_log_reports());
         report.replicated = self.partitions.metrics().all_replicated();
         report.in_sync_changes = self.partitions.metrics().in_sync_changes();
         if self.partitions.env().id == ShardId(0) {
@@ -154,14 +166,10 @@ impl Shard {
     }
 
     /// Completes a report with the figures of its partitions and the cluster.
-    pub(crate) fn complete_report(&self, core: Report) -> ShardReport {
-        let listed = self.partitions.listed().map(|(_, partition)| partition);
+    pub(crate) fn complete_report(&self, core: Report, survey: LogSurvey) -> ShardReport {
         let controller = self.control.controller_figures();
         ShardReport {
-            uncleanable: listed
-                .filter(|partition| partition.store.cleaning().is_uncleanable())
-                .map(|partition| (partition.topic.clone(), partition.id.index.0))
-                .collect(),
+            uncleanable: survey.uncleanable,
             quarantine: (self.partitions.env().id == ShardId(0))
                 .then(|| self.control.sweeper.report()),
             controller: controller.map(|controller| ControllerCounters {
@@ -178,7 +186,7 @@ impl Shard {
             client_quotas: Some(self.quotas.client_ledger()),
             spelling: (self.config().value("millstream.metrics.names")).map(str::to_owned),
             io_backend: self.partitions.env().config.host().io_backend,
-            health: self.health(),
+            health: self.complete_health(survey.health),
             remote_writes: self.tiers.copier.report(&self.partitions),
             ..core.into()
         }
@@ -186,54 +194,59 @@ impl Shard {
 
     /// The figures of each of its logs.
     pub fn log_reports(&self, now: Now) -> Vec<LogReport> {
-        let mut logs = Vec::new();
-        for (_, partition) in self.partitions.listed() {
-            let log = partition.store.log();
-            let (topic, id) = (&partition.topic, partition.id);
-            let unsynced = partition.store.unsynced();
-            let known = self.partitions.env().image.partition(id.topic, id.index);
-            let replicas = known.map_or(1, |(_, it)| it.replicas.len() - it.adding.len());
-            logs.push(LogReport {
-                topic: topic.clone(),
-                topic_id: id.topic,
-                partition: id.index.0,
-                bytes: log.size(),
-                log_start: log.log_start(),
-                high_watermark: log.high_watermark(),
-                log_end: log.log_end(),
-                unsynced: Unsynced {
-                    records: unsynced.records,
-                    bytes: unsynced.bytes,
-                    ms: unsynced
-                        .since
-                        .map_or(0, |at| (now.wall.0 - at.0).max(0) as u64),
-                },
-                segments: log.segments().count(),
-                is_offline: partition.store.is_offline(),
-                replicas,
-                insync_replicas: known.map_or(1, |(_, it)| it.isr.len()),
-                insync_replicas_min: replicas.min(partition.config.insync_replicas_min as usize),
-                is_led: partition.leadership.leads(),
-                is_reassigning: known
-                    .is_some_and(|(_, it)| !it.adding.is_empty() || !it.removing.is_empty()),
-                lag: partition.leadership.lag(log.log_end()),
-                followers: partition.leadership.followers(now),
-                log_dir: partition.log_dir,
-                retention_percent: match partition.config.retention_bytes {
-                    bytes @ 1.. => log.size() * 100 / bytes as u64,
-                    _ => 0,
-                },
-                outlook: self
-                    .tiers
-                    .copier
-                    .outlook(partition, self.partitions.env(), now),
-            });
+        let logs = self
+            .partitions
+            .listed()
+            .map(|(_, it)| self.log_report(it, now));
+        logs.chain(self.missing_log_reports()).collect()
+    }
+
+    pub(super) fn log_report(&self, partition: &Partition, now: Now) -> LogReport {
+        let log = partition.store.log();
+        let (topic, id) = (&partition.topic, partition.id);
+        let unsynced = partition.store.unsynced();
+        let known = self.partitions.env().image.partition(id.topic, id.index);
+        let replicas = known.map_or(1, |(_, it)| it.replicas.len() - it.adding.len());
+        LogReport {
+            topic: topic.clone(),
+            topic_id: id.topic,
+            partition: id.index.0,
+            bytes: log.size(),
+            log_start: log.log_start(),
+            high_watermark: log.high_watermark(),
+            log_end: log.log_end(),
+            unsynced: Unsynced {
+                records: unsynced.records,
+                bytes: unsynced.bytes,
+                ms: unsynced
+                    .since
+                    .map_or(0, |at| (now.wall.0 - at.0).max(0) as u64),
+            },
+            segments: log.segments().count(),
+            is_offline: partition.store.is_offline(),
+            replicas,
+            insync_replicas: known.map_or(1, |(_, it)| it.isr.len()),
+            insync_replicas_min: replicas.min(partition.config.insync_replicas_min as usize),
+            is_led: partition.leadership.leads(),
+            is_reassigning: known
+                .is_some_and(|(_, it)| !it.adding.is_empty() || !it.removing.is_empty()),
+            lag: partition.leadership.lag(log.log_end()),
+            followers: partition.leadership.followers(now),
+            log_dir: partition.log_dir,
+            retention_percent: match partition.config.retention_bytes {
+                bytes @ 1.. => log.size() * 100 / bytes as u64,
+                _ => 0,
+            },
+            outlook: self
+                .tiers
+                .copier
+                .outlook(partition, self.partitions.env(), now),
         }
-        logs.extend(self.lifecycle.missing.reports(
-            &self.partitions.env().image,
-            self.partitions.env().config.node_id,
-        ));
-        logs
+    }
+
+    fn missing_log_reports(&self) -> impl IntoIterator<Item = LogReport> {
+        let env = self.partitions.env();
+        (self.lifecycle.missing).reports(&env.image, env.config.node_id)
     }
 
     /// The transactions of its partitions and coordinators.
@@ -307,7 +320,7 @@ impl Shard {
             .brokers()
             .filter(|broker| broker.fenced)
             .count();
-        let mut report = ClusterReport {
+        ClusterReport {
             brokers_active: self.partitions.env().image.brokers().count() - fenced,
             brokers_fenced: fenced,
             topics: 0,
@@ -316,17 +329,7 @@ impl Shard {
             log_end: controller.log_end,
             partitions_offline: 0,
             partitions_elsewhere: 0,
-        };
-        for topic in self.partitions.env().image.topics() {
-            report.topics += 1;
-            report.partitions += topic.partitions.len();
-            for partition in topic.partitions.values() {
-                let is_elsewhere = partition.replicas.first() != Some(&partition.leader);
-                report.partitions_offline += usize::from(partition.leader == NO_LEADER);
-                report.partitions_elsewhere += usize::from(is_elsewhere);
-            }
         }
-        report
     }
 
     /// The groups that are coordinated here, from that place on. Those that are still being loaded are
@@ -372,5 +375,18 @@ impl Shard {
     fn remote_reads(&self) -> Option<RemoteReadCounters> {
         let has_tiers = self.config().has_tiered_storage();
         has_tiers.then(|| self.readers.remote_counters())
+    }
+}
+
+/// Adds the figures that take a look at all partitions of the cluster.
+pub(crate) fn count_partitions(image: &Image, report: &mut ClusterReport) {
+    for topic in image.topics_by_id() {
+        report.topics += 1;
+        report.partitions += topic.partitions.len();
+        for partition in topic.partitions.values() {
+            let is_elsewhere = partition.replicas.first() != Some(&partition.leader);
+            report.partitions_offline += usize::from(partition.leader == NO_LEADER);
+            report.partitions_elsewhere += usize::from(is_elsewhere);
+        }
     }
 }

@@ -6,3 +6,7 @@ mod history;
 mod inspect;
 mod load;
 mod metrics;
+mod survey;
+
+pub(crate) use metrics::count_partitions;
+pub(crate) use survey::LogSurvey;
