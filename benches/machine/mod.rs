@@ -6,6 +6,7 @@
 
 pub mod cluster;
 mod peer;
+mod stepping;
 
 use bytes::BytesMut;
 use cluster::NetworkEvent;

@@ -1,0 +1,134 @@
+//! Work that is divided into turns, or left to other shards, still has its whole effect.
+
+use crate::broker::Broker;
+use crate::script::Line;
+
+/// More than one turn takes, of a listing or of a pass over the partitions.
+const SIZE: usize = 1200;
+const CREATE_TOPICS: &str =
+    "CreateTopics: topics.name=t# num_partitions=1 replication_factor=1 timeout_ms=9000 @count=N";
+const CREATE_PARTITIONS: &str =
+    "CreateTopics: topics.name=t num_partitions=600 replication_factor=1 timeout_ms=9000";
+
+/// The different log start offsets of `t`.
+fn log_starts_after(broker: &mut Broker, ms: u64) -> Vec<String> {
+    broker.call(&format!("Idle: ms={ms}"));
+    let earliest = "ListOffsets: replica_id=-1 name=t partition_index=# current_leader_epoch=-1 timestamp=-2 @count=N";
+    let mut offsets = broker.call(earliest).all("offset");
+    offsets.dedup();
+    offsets
+}
+
+fn set_default(broker: &mut Broker, name: &str, value: &str) {
+    let line =
+        format!("IncrementalAlterConfigs: resource_type=4 configs.name={name} value={value}");
+    broker.call(&line);
+}
+
+#[test]
+fn shards_spend_next_to_nothing_on_the_topics_of_others() {
+    let work = |shards| {
+        let mut broker = Broker::start(shards, 100, &[]);
+        broker.call(&format!(
+            "{CREATE_TOPICS} configs.name=retention.ms value=1000#"
+        ));
+        broker.rounds.total
+    };
+    let (one, many) = (work(1), work(32));
+    assert!(
+        many < one + one / 4,
+        "{one} steps on one shard, {many} on 32"
+    );
+}
+
+#[test]
+fn clients_share_the_turns_of_a_listing_of_all_topics() {
+    let mut broker = Broker::start(1, SIZE, &[]);
+    broker.call(CREATE_TOPICS);
+    let all = Line::parse("Metadata");
+    let mut names: Vec<_> = (0..SIZE).map(|index| format!("t{index}")).collect();
+    names.sort();
+    assert_eq!(broker.call("Metadata").all("name"), names);
+    let alone = broker.rounds;
+    assert!(alone.total > 2 * alone.longest, "{alone:?}");
+
+    broker
+        .call("CreateTopics: topics.name=u num_partitions=1 replication_factor=1 timeout_ms=9000");
+    names.push("u".into());
+    let sockets = [(); 10].map(|()| broker.machine.connect_keeping(false));
+    broker.call("Idle: ms=0");
+    for socket in sockets {
+        broker.send(socket, &all, 0);
+    }
+    for socket in sockets {
+        assert_eq!(broker.receive(socket, &all).unwrap().all("name"), names);
+    }
+    let together = broker.rounds;
+    assert!(
+        together.longest < 3 * alone.longest / 2,
+        "{alone:?} {together:?}"
+    );
+    assert!(
+        together.total < 3 * alone.total / 2,
+        "{alone:?} {together:?}"
+    );
+}
+
+#[test]
+fn a_changed_default_applies_to_every_partition_before_the_response() {
+    let mut broker = Broker::start(1, 600, &[]);
+    broker.call(CREATE_PARTITIONS);
+    let alter = Line::parse(
+        "IncrementalAlterConfigs: resource_type=4 configs.name=message.max.bytes value=500",
+    );
+    let produce =
+        Line::parse("Produce: @version=9 acks=1 name=t index=599|# records=$batch @count=N");
+    let socket = broker.machine.connect_keeping(false);
+    broker.send(socket, &alter, 0);
+    assert_eq!(
+        broker.receive(socket, &alter).unwrap().all("error_code"),
+        ["0"]
+    );
+    broker.send(socket, &produce, 0);
+    let mut errors = broker.receive(socket, &produce).unwrap().all("error_code");
+    errors.dedup();
+    assert_eq!(errors, ["10"], "MESSAGE_TOO_LARGE");
+}
+
+#[test]
+fn a_shorter_default_retention_waits_one_interval_on_every_partition() {
+    let settings = [
+        ("log.retention.check.interval.ms", "10000"),
+        ("log.initial.task.delay.ms", "0"),
+    ];
+    let mut broker = Broker::start(1, 600, &settings);
+    broker.call(CREATE_PARTITIONS);
+    broker.call("Produce: @version=9 acks=1 name=t index=# records=$batch @count=N");
+    // A periodic check falls into each of these delays.
+    broker.call("Idle: ms=5000");
+    set_default(&mut broker, "log.retention.ms", "1");
+    assert_eq!(log_starts_after(&mut broker, 9000), ["0"]);
+    set_default(&mut broker, "log.retention.ms", "-1");
+    assert_eq!(log_starts_after(&mut broker, 21_000), ["0"]);
+    set_default(&mut broker, "log.retention.ms", "1");
+    assert_eq!(log_starts_after(&mut broker, 9000), ["0"]);
+    assert_eq!(log_starts_after(&mut broker, 2000), ["1"]);
+}
+
+#[test]
+fn another_retention_clock_waits_one_interval_on_every_partition() {
+    let settings = [
+        ("log.retention.check.interval.ms", "10000"),
+        ("log.initial.task.delay.ms", "0"),
+        ("log.retention.ms", "3600000"),
+        ("millstream.retention.clock", "appends"),
+    ];
+    let mut broker = Broker::start(1, 600, &settings);
+    broker.call(CREATE_PARTITIONS);
+    broker.call("Produce: @version=9 acks=1 name=t index=# records=$old_batch @count=N");
+    // A periodic check follows the change at once.
+    assert_eq!(log_starts_after(&mut broker, 19_900), ["0"]);
+    set_default(&mut broker, "millstream.retention.clock", "records");
+    assert_eq!(log_starts_after(&mut broker, 9000), ["0"]);
+    assert_eq!(log_starts_after(&mut broker, 2000), ["1"]);
+}
