@@ -629,6 +629,50 @@ fn records_deleted_during_a_move_are_deleted_in_the_destination_before_it_takes_
     }
 }
 
+/// The passes that one active shard runs at once with three dirty logs. All three are compacted in the end.
+fn concurrent_passes(settings: &[(&str, &str)]) -> usize {
+    let disk = disk();
+    let mut alone = Alone::with_settings(disk.clone(), &[("/data", FIRST_ID)], settings, 1);
+    let ids = [0, 1, 2].map(|index| PartitionId::new(PARTITION.topic, index));
+    let mut records = vec![
+        topic(),
+        config("cleanup.policy", "compact"),
+        config("segment.bytes", "1048576"),
+    ];
+    records.extend(ids.map(|id| only_replica(id, FIRST_ID)));
+    alone.take_records(&records);
+    alone.finish();
+    for (id, value) in ids.iter().flat_map(|id| (0..4).map(|value| (*id, value))) {
+        alone.produce_keyed(id, 1, Some(b"key"), &vec![value; 300_000]);
+        alone.finish();
+    }
+    alone.now.monotonic_us += 90_000_000;
+    // No pass gets beyond its first step, for many more rounds than it takes to begin them all.
+    let (mut steps, mut rounds) = (Vec::new(), 0..20);
+    run_until(&mut alone, |alone| {
+        while let Some(position) = pending(alone, |task| matches!(task, Task::Compact(_))) {
+            steps.push(alone.out.operations.remove(position));
+        }
+        rounds.next().is_none()
+    });
+    let passes = steps.len();
+    alone.out.operations.extend(steps);
+    alone.settle();
+    for index in 0..3 {
+        let segment = disk.content(Path::new(&format!("/data/t-{index}/{:020}.log", 0)));
+        assert_eq!(scan(&segment.unwrap()).count(), 1, "partition {index}");
+    }
+    passes
+}
+
+#[test]
+fn one_shard_compacts_as_many_logs_at_once_as_the_cleaner_has_threads() {
+    assert_eq!(concurrent_passes(&[]), 1);
+    assert_eq!(concurrent_passes(&[("log.cleaner.threads", "0")]), 1);
+    assert_eq!(concurrent_passes(&[("log.cleaner.threads", "2")]), 2);
+    assert_eq!(concurrent_passes(&[("log.cleaner.threads", "8")]), 3);
+}
+
 #[test]
 fn a_move_waits_until_the_cleaner_has_swapped_its_segments() {
     let (disk, mut alone) = two_directories();

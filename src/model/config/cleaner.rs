@@ -1,6 +1,8 @@
 //! What compaction may take, as its `log.cleaner.*` properties say. When and what it compacts stands with
 //! each topic's settings.
 
+use super::BrokerConfig;
+
 /// See the module.
 #[derive(Clone, Copy, PartialEq, Debug)]
 pub struct CleanerConfig {
@@ -16,6 +18,14 @@ pub struct CleanerConfig {
     pub io_bytes_per_second: f64,
     /// `log.cleaner.backoff.ms`.
     pub backoff_ms: u64,
+}
+
+#[doc(hidden)]
+impl BrokerConfig {
+    /// `log.cleaner.threads`.
+    pub fn cleaner_threads(&self) -> u64 {
+        self.number("log.cleaner.threads")
+    }
 }
 
 impl CleanerConfig {

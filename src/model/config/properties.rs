@@ -23,7 +23,6 @@ const STREAMS: &str =
 const TWO_PHASE: &str = "two-phase commit (KIP-939) is not served";
 const RESERVED: &str = "disk space is preallocated according to the write rate of each partition";
 const QUORUM: &str = "Millstream's voters replicate by Raft, whose timing follows from controller.quorum.election.timeout.ms";
-const CLEANERS: &str = "each shard compacts one log at a time, off its own thread";
 pub(super) const SECURITY: &str = "this security feature is not supported";
 const QUOTAS: &str = "the throttle applies, but its window cannot be set";
 const METRICS: &str = "metrics are not published through Kafka's reporters";
@@ -299,8 +298,8 @@ const MAIN: &[Property] = &[
         .doc("Millstream: how many bytes a second the broker reads to verify segments."),
     boolean("log.cleaner.enable").default("true")
         .doc("Whether logs are compacted."),
-    int("log.cleaner.threads").default("1").at_least(0).cluster_wide().not_needed(CLEANERS)
-        .doc("The number of Kafka's log cleaner threads."),
+    int("log.cleaner.threads").default("1").at_least(0).cluster_wide()
+        .doc("How many logs may be compacted at once. A backlog raises the number, as far as the memory for keys allows."),
     double("log.cleaner.io.max.bytes.per.second").default("1.7976931348623157E308").cluster_wide()
         .doc("The throttle for the log cleaner's reads and writes."),
     long("log.cleaner.dedupe.buffer.size").default("134217728").cluster_wide()

@@ -1,6 +1,6 @@
 //! Compaction: which log comes next, and how fast it goes. The rules are the log's, the files' work is the
-//! store's; one log of a shard is compacted at a time, the dirtiest first. What the broker may take for it
-//! (memory, bytes in a second) is divided among a few concurrent passes, for which shards queue.
+//! store's. The dirtiest log is first. What the broker may take for it (memory, bytes in a second) is divided among
+//! concurrent passes, for which shards queue. Their number follows the backlog, and one shard may run them all.
 //!
 //! A partition whose groups are being loaded swaps no segments meanwhile: what the loader has read so far
 //! and what it reads next must be of one log. A tombstone that goes between the two would leave it with
@@ -12,13 +12,14 @@
 //! A wrong `cleanup.policy` costs no more than in Kafka: the first pass waits (`changed_settings`), and spares the
 //! segment that would still be active there.
 
+use crate::config::BrokerConfig;
 use crate::io::{Loan, Semaphore};
 use crate::limits::{
     COMPACTION_BUFFER_BYTES_MIN, COMPACTION_RETRY_US, COMPACTION_STEP_BYTES_MAX,
     COMPACTION_STEP_BYTES_MIN,
 };
 use crate::log::CompactionRules;
-use crate::mail::{ControlMessage, Outbox};
+use crate::mail::{ControlMessage, Outbox, data_shards};
 use crate::mutation::{Mutation, planted};
 use crate::shard::data::{Activity, Leadership, Partition, PartitionSlot, Partitions};
 use crate::shard::integrity::Confirmations;
@@ -26,18 +27,32 @@ use crate::shard_env::ShardEnv;
 use crate::store::CompactionMeans;
 use crate::types::{Now, Offset, PartitionId};
 
-/// The pass that is under way on a shard, and when to go on with it, or to look for the next.
+/// The passes that are under way on a shard, and when to look for the next.
 pub(crate) struct Cleaner {
     resources: Semaphore,
-    /// This shard's part of them, or its place in the queue.
-    loan: Option<Loan>,
-    /// The partition of the pass, and its slot.
-    of: Option<(PartitionId, PartitionSlot)>,
+    passes: Vec<Pass>,
+    /// The next pass's part of the resources, or its place in the queue.
+    next_share: Option<Share>,
+    search_us: u64,
+    /// The earliest of that and of the passes' next steps, cached because it is read before every poll.
     due_us: u64,
-    /// When its last step began.
-    begun_us: u64,
     /// When the cleaner first ran. What policy a topic had before the start is not known.
     started_us: Option<u64>,
+}
+
+struct Pass {
+    id: PartitionId,
+    slot: PartitionSlot,
+    share: Share,
+    /// When its last step began, and when the next is due.
+    begun_us: u64,
+    due_us: u64,
+}
+
+/// One of so many equal parts of the cleaner's resources.
+struct Share {
+    parts: u16,
+    loan: Loan,
 }
 
 /// A step is in flight: its end says when the next is due.
@@ -46,8 +61,10 @@ const AWAITED_US: u64 = u64::MAX;
 /// Stands for all of the cleaner's memory and bandwidth, whose settings are dynamic.
 pub(crate) const RESOURCE_UNITS: usize = 1 << 20;
 
-/// `log.cleaner.dedupe.buffer.size` is not divided into smaller parts than this.
+/// A backlog does not divide `log.cleaner.dedupe.buffer.size` into smaller parts than this.
 const DEDUPE_BYTES_PER_PASS_MIN: u64 = 32 << 20;
+/// Nor does `log.cleaner.threads` into smaller ones than this, which is Kafka's minimum.
+const DEDUPE_BYTES_PER_THREAD_MIN: u64 = 1 << 20;
 
 impl Default for Cleaner {
     fn default() -> Cleaner {
@@ -59,19 +76,34 @@ impl Cleaner {
     pub(crate) fn new(resources: Semaphore) -> Cleaner {
         Cleaner {
             resources,
-            loan: None,
-            of: None,
+            passes: Vec::new(),
+            next_share: None,
+            search_us: 0,
             due_us: 0,
-            begun_us: 0,
             started_us: None,
         }
     }
 
-    /// Ends the pass if it is on this partition.
+    fn update_deadline(&mut self) {
+        let steps = self.passes.iter().map(|pass| pass.due_us);
+        self.due_us = steps.fold(self.search_us, u64::min);
+    }
+
+    fn pass_mut(&mut self, id: PartitionId) -> Option<&mut Pass> {
+        self.passes.iter_mut().find(|pass| pass.id == id)
+    }
+
+    /// Ends the pass on this partition, if there is one.
     fn end_pass(&mut self, partitions: &mut Partitions, id: PartitionId, next_us: u64) {
-        if let Some((_, slot)) = self.of.take_if(|(of, _)| *of == id) {
-            partitions.end(slot, Activity::Compaction);
-            (self.loan, self.due_us) = (None, next_us);
+        if let Some(at) = self.passes.iter().position(|pass| pass.id == id) {
+            partitions.end(self.passes.remove(at).slot, Activity::Compaction);
+            // A share that has been waited for must not lie idle during a backoff.
+            self.search_us = if self.next_share.is_some() {
+                0
+            } else {
+                next_us
+            };
+            self.update_deadline();
         }
     }
 
@@ -90,24 +122,29 @@ impl Cleaner {
         out: &mut Outbox,
     ) {
         let now = partitions.env_mut().expiry_time(now);
-        match self.of {
-            Some((id, _)) => self.go_on_compacting(partitions, now, id, out),
-            None => self.begin_compaction(partitions, confirmations, now, out),
+        let due = (self.passes.iter()).filter(|pass| pass.due_us <= now.monotonic_us);
+        for id in Vec::from_iter(due.map(|pass| pass.id)) {
+            self.go_on_compacting(partitions, now, id, out);
         }
+        if self.search_us <= now.monotonic_us {
+            self.begin_compaction(partitions, confirmations, now, out);
+        }
+        self.update_deadline();
     }
 
-    /// The rate limit of compaction has changed: ends a pause that was computed from the old one.
+    /// The settings of compaction have changed: ends the pauses that were computed from the old ones.
     pub(crate) fn hurry_compaction(&mut self) {
-        if self.due_us != AWAITED_US {
-            self.due_us = 0;
+        for pass in &mut self.passes {
+            if pass.due_us != AWAITED_US {
+                pass.due_us = 0;
+            }
         }
+        self.end_backoff();
     }
 
     /// Another log may be compacted now.
     pub(crate) fn end_backoff(&mut self) {
-        if self.of.is_none() {
-            self.due_us = 0;
-        }
+        (self.search_us, self.due_us) = (0, 0);
     }
 
     fn begin_compaction(
@@ -118,11 +155,11 @@ impl Cleaner {
         out: &mut Outbox,
     ) {
         let retry_us = now.monotonic_us + COMPACTION_RETRY_US;
-        if self.loan.as_ref().is_some_and(|loan| !loan.is_granted()) {
-            self.due_us = retry_us;
+        if (self.next_share.as_ref()).is_some_and(|share| !share.loan.is_granted()) {
+            self.search_us = retry_us;
             return;
         }
-        self.due_us = now
+        self.search_us = now
             .monotonic_us
             .saturating_add(cleaner_backoff_us(partitions.env()));
         let started_us = *self.started_us.get_or_insert(now.monotonic_us);
@@ -139,32 +176,46 @@ impl Cleaner {
                 .admits_compaction(partition)
                 .then_some((ratio, partition.id, slot))
         });
-        let Some((_, id, slot)) = dirty.max_by(|a, b| a.0.total_cmp(&b.0)) else {
-            self.loan = None;
+        let mut waiting = 0;
+        let dirtiest = dirty
+            .inspect(|_| waiting += 1)
+            .max_by(|a, b| a.0.total_cmp(&b.0));
+        let (env, backlog) = (partitions.env(), self.passes.len() + waiting);
+        let parts = concurrent_passes(&env.config, env.budget_shares(), backlog);
+        let Some((_, id, slot)) = dirtiest.filter(|_| self.passes.len() < parts.into()) else {
+            self.next_share = None;
             return;
         };
-        let passes = cleaner_passes(partitions.env());
-        if !self
-            .loan
-            .get_or_insert_with(|| self.resources.request(RESOURCE_UNITS / usize::from(passes)))
-            .is_granted()
-        {
-            self.due_us = retry_us;
+        let share = self.next_share.take().unwrap_or_else(|| Share {
+            parts,
+            loan: self.resources.request(RESOURCE_UNITS / usize::from(parts)),
+        });
+        if !share.loan.is_granted() {
+            (self.next_share, self.search_us) = (Some(share), retry_us);
             return;
+        }
+        if waiting > 1 && self.passes.len() + 1 < parts.into() {
+            self.search_us = now.monotonic_us;
         }
         let cleaner = &partitions.env().config.cleaner;
         let means = CompactionMeans {
-            map_bytes_max: cleaner.dedupe_bytes / u64::from(passes),
+            map_bytes_max: cleaner.dedupe_bytes / u64::from(share.parts),
             map_load: cleaner.load_factor,
             // One half to read into, one to write from.
-            buffer_bytes: (cleaner.io_buffer_bytes as usize / usize::from(passes) / 2)
+            buffer_bytes: (cleaner.io_buffer_bytes as usize / usize::from(share.parts) / 2)
                 .max(COMPACTION_BUFFER_BYTES_MIN),
             // Four steps a second at least.
-            step_bytes: ((cleaner_bytes_per_second(partitions.env()) / 4.0) as u64)
+            step_bytes: ((share.bytes_per_second(partitions.env()) / 4.0) as u64)
                 .clamp(COMPACTION_STEP_BYTES_MIN, COMPACTION_STEP_BYTES_MAX),
             seed: partitions.env_mut().random.draw(),
         };
-        (self.of, self.due_us, self.begun_us) = (Some((id, slot)), AWAITED_US, now.monotonic_us);
+        self.passes.push(Pass {
+            id,
+            slot,
+            share,
+            begun_us: now.monotonic_us,
+            due_us: AWAITED_US,
+        });
         let assigned = partitions.env().newest_image.partition(id.topic, id.index);
         let is_isr_complete =
             assigned.is_some_and(|(_, assigned)| assigned.isr.len() == assigned.replicas.len());
@@ -198,14 +249,10 @@ impl Cleaner {
         let goes_on = partition
             .store
             .resume_compaction(may_swap, &mut out.operations);
+        let pass = self.pass_mut(id).expect("its step was due");
         match goes_on {
-            true => {
-                self.begun_us = now.monotonic_us;
-                self.due_us = AWAITED_US;
-            }
-            false => {
-                self.due_us = now.monotonic_us.saturating_add(COMPACTION_RETRY_US);
-            }
+            true => (pass.begun_us, pass.due_us) = (now.monotonic_us, AWAITED_US),
+            false => pass.due_us = now.monotonic_us.saturating_add(COMPACTION_RETRY_US),
         }
     }
 
@@ -222,10 +269,12 @@ impl Cleaner {
         {
             return self.give_compaction_up(partitions, slot, out);
         }
-        let seconds = bytes as f64 / cleaner_bytes_per_second(partitions.env()).max(1.0);
-        let pause_us = (seconds * 1e6) as u64;
-
-        self.due_us = self.begun_us.saturating_add(pause_us).min(AWAITED_US - 1);
+        if let Some(pass) = self.pass_mut(partitions.slot(slot).id) {
+            let seconds = bytes as f64 / pass.share.bytes_per_second(partitions.env()).max(1.0);
+            let pause_us = (seconds * 1e6) as u64;
+            pass.due_us = pass.begun_us.saturating_add(pause_us).min(AWAITED_US - 1);
+            self.update_deadline();
+        }
     }
 
     /// A pass is over. Where it came to its end the next log is looked for at once.
@@ -267,7 +316,7 @@ impl Cleaner {
         self.forget_store(partitions, slot);
     }
 
-    /// Ends the pass if it is on this partition, whose store takes no further part in it.
+    /// Ends the pass on this partition, whose store takes no further part in it.
     pub(crate) fn forget_store(&mut self, partitions: &mut Partitions, slot: PartitionSlot) {
         let id = partitions.slot(slot).id;
         self.end_pass(partitions, id, 0);
@@ -296,17 +345,53 @@ fn rules(partition: &Partition, started_us: u64, check_ms: u64, now: Now) -> Com
     }
 }
 
-/// How many shards may compact at once.
-fn cleaner_passes(env: &ShardEnv) -> u16 {
-    (env.config.cleaner.dedupe_bytes / DEDUPE_BYTES_PER_PASS_MIN)
-        .clamp(1, env.budget_shares().into()) as u16
+/// Among how many passes the resources are divided, if so many logs of this shard are dirty. Other active shards may have
+/// a backlog too.
+fn concurrent_passes(config: &BrokerConfig, active_shards: u16, backlog: usize) -> u16 {
+    let dedupe_bytes = config.cleaner.dedupe_bytes;
+    let cores = data_shards(config.shards).len();
+    let wanted = backlog.max(active_shards.into()).min(cores) as u64;
+    let threads = config
+        .cleaner_threads()
+        .min(dedupe_bytes / DEDUPE_BYTES_PER_THREAD_MIN);
+    let passes = wanted
+        .min(dedupe_bytes / DEDUPE_BYTES_PER_PASS_MIN)
+        .max(threads);
+    passes.clamp(1, u16::MAX.into()) as u16
 }
 
-/// The share of one pass.
-fn cleaner_bytes_per_second(env: &ShardEnv) -> f64 {
-    env.config.cleaner.io_bytes_per_second / f64::from(cleaner_passes(env))
+impl Share {
+    fn bytes_per_second(&self, env: &ShardEnv) -> f64 {
+        env.config.cleaner.io_bytes_per_second / f64::from(self.parts)
+    }
 }
 
 fn cleaner_backoff_us(env: &ShardEnv) -> u64 {
     env.config.cleaner.backoff_ms.max(1).saturating_mul(1000)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn passes_follow_the_backlog_within_the_cores_and_the_memory() {
+        let passes = |shards, mebibytes: u64, threads, active, backlog| {
+            let bytes = (mebibytes << 20).to_string();
+            let settings = [
+                ("num.shards", shards),
+                ("log.cleaner.dedupe.buffer.size", &*bytes),
+                ("log.cleaner.threads", threads),
+            ];
+            concurrent_passes(&BrokerConfig::of(&settings).unwrap(), active, backlog)
+        };
+        assert_eq!(
+            [1, 3, 100].map(|backlog| passes("8", 128, "1", 1, backlog)),
+            [1, 3, 4]
+        );
+        assert_eq!(passes("8", 1024, "1", 1, 100), 8);
+        assert_eq!(passes("8", 128, "1", 2, 1), 2);
+        assert_eq!(passes("2", 128, "6", 1, 1), 6);
+        assert_eq!(passes("2", 4, "6", 1, 100), 4);
+    }
 }
