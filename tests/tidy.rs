@@ -136,6 +136,7 @@ const COORDINATED: &[&str] = &[
     "tiers",
     "control",
     "coordinators",
+    "shares",
     "integrity",
     "upkeep",
     "replication",

@@ -291,6 +291,14 @@ impl<T> Places<T> {
         self.place(number)?.tenant.take()
     }
 
+    /// What is under a number, to read it.
+    #[doc(hidden)]
+    pub fn get(&self, number: u64) -> Option<&T> {
+        let place = self.places.get(number as u32 as usize)?;
+        let is_good = u64::from(place.generation) == number >> 32;
+        place.tenant.as_ref().filter(|_| is_good)
+    }
+
     /// What is under a number.
     pub fn get_mut(&mut self, number: u64) -> Option<&mut T> {
         self.place(number)?.tenant.as_mut()

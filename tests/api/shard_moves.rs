@@ -5,14 +5,16 @@ use crate::broker::{Broker, Directory, Topic, lone_replica_shard};
 use crate::client::{
     FETCH, PRODUCE, fetch_request, fetch_topic, fetched, produce_request, produce_topic,
 };
-use crate::members::until;
+use crate::members::{Member, all_loaded, offsets, until};
 use crate::metrics::ask;
-use crate::records::{builder, now_ms, seen};
+use crate::records::{batch, builder, now_ms, seen};
+use crate::share_sessions::{ACCEPT, ShareMember, queue};
 use crate::three::Three;
+use crate::transactor::Transactor;
 use millstream::types::{ProducerEpoch, ProducerId, Timestamp};
 use millstream::wire::{
     ErrorCode, FetchRequest, FetchResponse, InitProducerIdRequest, InitProducerIdResponse,
-    ProduceRequest, ProduceResponse,
+    ListGroupsRequest, ListGroupsResponse, ProduceRequest, ProduceResponse,
 };
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
@@ -302,4 +304,121 @@ fn a_load_activates_the_second_shard_and_a_pause_gathers_the_partitions_again() 
     );
     assert!(total(&broker, "millstream_active_shards_changes_total") >= 2);
     broker.stop();
+}
+
+/// Clients of the three coordinators and of a share partition. Each has something pending between two steps.
+struct Coordinated {
+    topic: Topic,
+    member: Member,
+    transactor: Transactor,
+    worker: ShareMember,
+    steps: i64,
+}
+
+impl Coordinated {
+    fn new(broker: &Broker, name: &str) -> Coordinated {
+        let lock = [("share.record.lock.duration.ms", "60000")];
+        let topic = queue(broker, name, 1, &lock);
+        let transactor = Transactor::new(broker, &format!("{name}-transactions"));
+        all_loaded(broker);
+        let mut member = Member::of(broker, name);
+        member.session_timeout_ms = 300_000;
+        member.settle(b"");
+        let mut clients = Coordinated {
+            transactor,
+            worker: ShareMember::new(broker, &topic, 1, "worker"),
+            topic,
+            member,
+            steps: 0,
+        };
+        clients.begin(broker);
+        clients
+    }
+
+    /// Acquires a new record, and opens a transaction.
+    fn begin(&mut self, broker: &Broker) {
+        broker.client().append(&self.topic, 0, batch(&["task"]));
+        let acquired = until(|| self.worker.take(1), |it| !it.is_empty());
+        assert_eq!(acquired, [(self.steps, self.steps, 1)]);
+        let added = self.transactor.commit_offset(5, &self.topic, self.steps);
+        assert_eq!(added, ErrorCode::NONE);
+    }
+
+    /// Completes what is pending. A coordinator that was loaded again, or a lock that was lost, gives an error.
+    fn step(&mut self, broker: &Broker) {
+        let offset = self.steps;
+        self.worker.acknowledge(&[(offset, offset, &[ACCEPT])]);
+        assert_eq!(self.member.heartbeat(), ErrorCode::NONE);
+        assert_eq!(
+            self.member.commit(&self.topic, &[(0, offset)]),
+            ErrorCode::NONE
+        );
+        assert_eq!(
+            offsets(&mut broker.client(), &self.topic.name, &self.topic, &[0]),
+            [offset]
+        );
+        assert_eq!(self.transactor.end(5, true), ErrorCode::NONE);
+        assert_eq!(self.transactor.offset(&self.topic, true), Ok(offset));
+        self.steps += 1;
+        self.begin(broker);
+    }
+}
+
+#[test]
+fn coordinators_and_share_partitions_follow_the_active_shards_without_an_error() {
+    const GROUPS: usize = 4;
+    /// Half of the partitions: four of each internal topic, the queues, and the load's.
+    const MOVES: u64 = (3 * 4 + GROUPS as u64 + 8) / 2;
+    let directory = Directory::new();
+    let settings = [
+        "num.shards=2",
+        "millstream.shard.active.min=1",
+        "millstream.shard.gather.ms=1000",
+        "offsets.topic.num.partitions=4",
+        "transaction.state.log.num.partitions=4",
+        "share.coordinator.state.topic.num.partitions=4",
+        "group.initial.rebalance.delay.ms=0",
+    ];
+    let broker = &Broker::start(&directory, &settings);
+    let names: [String; GROUPS] = std::array::from_fn(|number| format!("group-{number}"));
+    let mut groups = names.each_ref().map(|name| Coordinated::new(broker, name));
+    // Scrapes without a pause would keep both shards active.
+    let state = || {
+        thread::sleep(Duration::from_millis(250));
+        (total(broker, "millstream_active_shards"), moves(broker))
+    };
+    until(state, |(active, _)| *active == 1);
+    let mut step = || {
+        groups.iter_mut().for_each(|clients| clients.step(broker));
+        let listed: ListGroupsResponse = broker.client().call(5, &ListGroupsRequest::default());
+        assert_eq!(
+            (listed.error_code, listed.groups.len()),
+            (ErrorCode::NONE, 2 * GROUPS)
+        );
+    };
+
+    let topic = broker.topic("load", 8);
+    let partitions = Vec::from_iter((0..8).map(|index| (&topic, index)));
+    let producers = [(); 4].map(|()| Producer {
+        acks: 1,
+        is_idempotent: false,
+        partitions: &partitions,
+    });
+    let (before, stop) = (moves(broker), &AtomicBool::new(false));
+    thread::scope(|scope| {
+        let clients = scope.spawn(|| {
+            while !stop.load(Relaxed) {
+                step();
+            }
+        });
+        load_until(broker, &partitions, &producers, || {
+            moves(broker) >= before + MOVES || clients.is_finished()
+        });
+        stop.store(true, Relaxed);
+    });
+    assert!(moves(broker) >= before + MOVES, "{}", broker.said());
+    until(state, |(active, moves)| {
+        *active == 1 && *moves >= before + 2 * MOVES
+    });
+    step();
 }

@@ -86,17 +86,24 @@ fn run_plan(plan: &Plan, bug: Option<Bug>, detail: Detail) -> Result<u64, Box<Fa
     })
 }
 
-/// Runs a share of the seeds, or `SIM_SEED` aloud.
+/// Runs a share of the seeds.
 fn run_seeds(one_in: u64, run: impl Fn(u64, Detail) -> Result<u64, Box<Failure>> + Sync) {
+    count_moves(number("SIM_MOVES").unwrap_or(SEEDS) / one_in, run);
+}
+
+/// Runs so many seeds of another test with moves.
+pub fn run_with_moves(seeds: u64, run: impl Fn(u64, Detail) -> Result<(), Box<Failure>> + Sync) {
+    count_moves(seeds, |seed, detail| with_moves(|| run(seed, detail)));
+}
+
+/// Runs so many seeds, or `SIM_SEED` aloud.
+fn count_moves(seeds: u64, run: impl Fn(u64, Detail) -> Result<u64, Box<Failure>> + Sync) {
     if let Some(seed) = number("SIM_SEED") {
         let moves = run(seed, Detail::Aloud)
             .unwrap_or_else(|failure| panic!("seed {seed}: {}", failure.said));
         return println!("{moves} moves");
     }
-    let (first, seeds) = (
-        number("SIM_FIRST").unwrap_or(0),
-        number("SIM_MOVES").unwrap_or(SEEDS) / one_in,
-    );
+    let first = number("SIM_FIRST").unwrap_or(0);
     let mut moves = 0;
     let play = |index| run(first + index, Detail::Count);
     let failures = collect_failures(seeds, FAILURES_MAX, play, |more| moves += more);

@@ -8,8 +8,7 @@
 
 use crate::config::BrokerConfig;
 use crate::mail::{ActiveShards, MoveReason, Owners, ShardMove, data_shards, owner_of};
-use crate::metadata::{Image, SHARE_STATE_TOPIC_NAME, Topic};
-use crate::shard::shard_moves::is_pinned_topic;
+use crate::metadata::{Image, Topic};
 use crate::sorted::SortedMap;
 use crate::types::{NodeId, PartitionId, ShardId, TopicId};
 use millstream_formats::internal::ColdSort;
@@ -103,11 +102,7 @@ impl ShardAssigner {
                 }
             }
         }
-        let needed = match image.topic(SHARE_STATE_TOPIC_NAME) {
-            // A partition cannot move while a share group reads it, and this topic exists before any does.
-            Some(_) => usize::MAX,
-            None => (self.loads.iter().sum::<u32>() as usize).div_ceil(REPLICAS_PER_SHARD_MAX),
-        };
+        let needed = (self.loads.iter().sum::<u32>() as usize).div_ceil(REPLICAS_PER_SHARD_MAX);
         self.least = self.configured.at_least(needed);
         self.activate(self.active);
         for topic in touched.into_iter().filter_map(|id| image.topic_by_id(id)) {
@@ -171,13 +166,6 @@ impl ShardAssigner {
         }
     }
 
-    fn destination(&self, topic: &Topic, home: ShardId) -> ShardId {
-        match is_pinned_topic(&topic.name) {
-            true => home,
-            false => self.active.fold(home),
-        }
-    }
-
     fn misplaced_of(
         &self,
         topic: &Topic,
@@ -188,7 +176,7 @@ impl ShardAssigner {
         );
         let partitions = topic.partitions.iter().zip(homes.iter().zip(owners));
         partitions.filter_map(|((index, partition), (home, owner))| {
-            let route = ((*owner)?, self.destination(topic, (*home)?));
+            let route = ((*owner)?, self.active.fold((*home)?));
             (route.0 != route.1 && partition.replicas.contains(&self.node))
                 .then(|| (PartitionId::new(topic.id, index.0), route))
         })
@@ -203,7 +191,7 @@ impl ShardAssigner {
         if homes.iter().flatten().count() > owners.iter().flatten().count() {
             let owners = homes.iter().enumerate().map(|(index, home)| {
                 let owner = owners.get(index).copied().flatten();
-                owner.or(home.map(|home| self.destination(topic, home)))
+                owner.or(home.map(|home| self.active.fold(home)))
             });
             self.owners.insert(topic.id, owners.collect());
         }
@@ -223,9 +211,7 @@ impl ShardAssigner {
     fn add(&mut self, topic: &Topic) {
         let known = self.homes.of_topic(topic.id);
         // More partitions are spaced more closely, and a broker that starts later knows only that spacing.
-        let starts_over = (1..topic.partitions.len()).contains(&known.len())
-            && self.allows_moves
-            && !is_pinned_topic(&topic.name);
+        let starts_over = (1..topic.partitions.len()).contains(&known.len()) && self.allows_moves;
         let mut spread = vec![TopicLoad::default(); self.loads.len()];
         let mut homes = None;
         let mut arrivals = Vec::new();

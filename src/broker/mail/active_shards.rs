@@ -71,7 +71,7 @@ impl ActiveShards {
         ShardId(self.first + index % self.count)
     }
 
-    /// Among how many shards this one divides a budget of the broker. An inactive one has only pinned partitions.
+    /// Among how many shards this one divides a budget of the broker. An inactive one has only partitions that have yet to leave.
     pub(crate) fn budget_shares(self, shard: ShardId) -> u16 {
         match self.contains(shard) {
             true => self.count,

@@ -2,6 +2,7 @@
 
 use super::{
     ActiveShards, Answer, Ask, InspectAsk, Inspected, Mail, Outbox, ProduceAsk, SessionRead,
+    ShareAsk,
 };
 use crate::config::Address;
 use crate::types::{NodeId, PartitionId, ShardId};
@@ -65,7 +66,7 @@ pub(crate) struct ShardSample {
 /// The requests for moving partitions that shards hold back.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum HoldScope {
-    Produces,
+    Writes,
     All,
 }
 
@@ -147,8 +148,24 @@ pub(crate) enum Share {
 }
 
 impl Ask {
-    pub(crate) fn is_produce(&self) -> bool {
-        matches!(self, Ask::Produce(_) | Ask::TransactionalProduce(..))
+    /// Whether its answer may wait for followers, so that it has to be held before their fetches are. A member's
+    /// [`ShareAsk::Leave`] stays behind its acknowledgements.
+    pub(crate) fn is_write(&self) -> bool {
+        matches!(
+            self,
+            Ask::Produce(_)
+                | Ask::TransactionalProduce(..)
+                | Ask::Group { .. }
+                | Ask::GroupRequest { .. }
+                | Ask::Transaction { .. }
+                | Ask::ShareState { .. }
+                | Ask::Share(ShareAsk::Acknowledge { .. } | ShareAsk::Leave { .. })
+        )
+    }
+
+    /// Whether the halves of it, once split, get answers.
+    pub(crate) fn is_answered(&self) -> bool {
+        !matches!(self, Ask::Share(ShareAsk::Leave { .. }))
     }
 
     /// Whether every shard is asked to list its partitions.
@@ -271,7 +288,32 @@ impl Ask {
                 |it| is_meant(it.1),
                 |parts| Ask::Inspect(InspectAsk::Producers(parts)),
             ),
-            // The others name no partition, or one of a coordinator, and those do not move.
+            Ask::Share(ShareAsk::Leave {
+                member,
+                partitions,
+                releases,
+            }) => split(
+                partitions,
+                |id| is_meant(*id),
+                |partitions| {
+                    Ask::Share(ShareAsk::Leave {
+                        member: member.clone(),
+                        partitions,
+                        releases: *releases,
+                    })
+                },
+            ),
+            Ask::Group { partition, .. }
+            | Ask::GroupRequest { partition, .. }
+            | Ask::Transaction { partition, .. }
+            | Ask::ShareState { partition, .. }
+            | Ask::ListPage { partition, .. }
+            | Ask::Share(ShareAsk::Acknowledge { partition, .. })
+                if is_meant(*partition) =>
+            {
+                Share::Everything
+            }
+            // A share fetch goes from owner to owner, and ends without records at one that a partition has left.
             _ => Share::Nothing,
         }
     }

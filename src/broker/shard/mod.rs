@@ -245,12 +245,12 @@ impl Shard {
     }
 
     /// Lends the share partitions what they work with.
-    fn with_shares(
+    fn with_shares<T>(
         &mut self,
         now: Now,
         out: &mut mail::Outbox,
-        act: impl FnOnce(&mut Shares, &mut ShareContext<'_>),
-    ) {
+        act: impl FnOnce(&mut Shares, &mut ShareContext<'_>) -> T,
+    ) -> T {
         let (partitions, readers) = (&mut self.partitions, &mut self.readers);
         act(
             &mut self.shares,
@@ -260,7 +260,7 @@ impl Shard {
                 readers,
                 out,
             },
-        );
+        )
     }
 
     pub(crate) fn share_report(&self, now: Now) -> crate::metrics::ShareReport {

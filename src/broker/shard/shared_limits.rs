@@ -3,18 +3,21 @@
 use super::Shard;
 use super::quotas::Quotas;
 use crate::config::BrokerConfig;
+use crate::group::StreamsBudget;
 use crate::io::Semaphore;
 use crate::job::DiskActivity;
+use crate::mail::data_shards;
 use crate::shard::data::SharedJournal;
 use crate::shard::upkeep::{Cleaner, RESOURCE_UNITS};
 use crate::tiers::pacing::{TransferPacer, TransferQuota};
 use std::sync::Arc;
 
-/// The quota ledgers, the quotas of tiered storage and the cleaner's resources. Clones refer to the same.
+/// The quota ledgers, the quotas of tiered storage, the cleaner's resources and the memory of streams groups. Clones refer to the same.
 #[derive(Clone)]
 pub(crate) struct SharedLimits {
     quotas: Quotas,
     cleaner: Semaphore,
+    streams: StreamsBudget,
     copy_quota: Arc<TransferQuota>,
     fetch_quota: Arc<TransferQuota>,
     /// By log directory.
@@ -27,6 +30,7 @@ impl SharedLimits {
         SharedLimits {
             quotas: Quotas::new(config),
             cleaner: Semaphore::new(RESOURCE_UNITS),
+            streams: StreamsBudget::for_shards(data_shards(config.shards).len()),
             copy_quota: Arc::default(),
             fetch_quota: Arc::default(),
             journals: config.log_dirs.iter().map(|_| Default::default()).collect(),
@@ -45,6 +49,7 @@ impl Shard {
         }
         self.readers.share_fetch_quota(limits.fetch_quota);
         self.upkeep.cleaner = Cleaner::new(limits.cleaner);
+        self.coordinators.streams_budget = limits.streams;
         self.tiers.copier.pacer = TransferPacer::new(limits.copy_quota);
     }
 

@@ -495,6 +495,10 @@ impl SharePartition {
         self.version > self.stored_version && self.writing_version.is_none()
     }
 
+    pub(crate) fn is_writing(&self) -> bool {
+        self.writing_version.is_some()
+    }
+
     /// Everything that has changed since the last write. One write is in flight at a time.
     pub(crate) fn begin_write(&mut self) -> StateUpdate {
         assert!(self.wants_write(), "writes are serial");

@@ -4,7 +4,7 @@ use super::runtime::{
     Coordinators, RECORDS_PER_ROUND, Replies, StateMachine, Step, active_coordinator,
     all_coordinators, batch_bytes_max,
 };
-use super::share_groups::with_state_change;
+use super::share_groups::add_state_change;
 use super::txn_offsets::UnverifiedCommit;
 use crate::batch::Codec;
 use crate::config::{BrokerConfig, TopicConfig};
@@ -14,7 +14,7 @@ use crate::group::{
 };
 use crate::mail::{Answer, Outbox};
 use crate::metadata::{Image, OFFSETS_TOPIC_NAME};
-use crate::shard::data::{PartitionSlot, Partitions};
+use crate::shard::data::{Activity, PartitionSlot, Partitions};
 use crate::types::{
     Now, Offset, PartitionId, PartitionIndex, ProducerId, ReturnTo, Timestamp, TopicId,
 };
@@ -43,15 +43,24 @@ impl Coordinators {
         decide: impl FnOnce(&mut Coordinator, &mut Context<'_>) -> Step,
     ) {
         let (shard, id) = (partitions.env().id, partitions.slot(slot).id);
-        let mut jobs = Vec::new();
+        let (mut jobs, mut has_state_change) = (Vec::new(), false);
         self.run::<Coordinator>(partitions, now, slot, out, |coordinator, context| {
-            let step = decide(coordinator, context);
+            let mut step = decide(coordinator, context);
             jobs = coordinator.take_assignment_jobs();
-            with_state_change(step, coordinator, shard, id)
+            has_state_change = add_state_change(&mut step, coordinator, shard, id);
+            step
         });
+        if has_state_change {
+            partitions.claim(id, Activity::ShareStateChange);
+        }
         for job in jobs {
             super::assignments::submit(partitions, id, job, out);
         }
+    }
+
+    /// Whether the group coordinators have yet to hear of changed topics.
+    pub(crate) fn has_topic_news(&self) -> bool {
+        self.topic_news.has_any
     }
 
     /// Answers a call to a group coordinator, now or later.

@@ -7,7 +7,7 @@ use super::runtime::{Coordinators, Replies, Step, active_coordinator};
 use crate::group::Coordinator;
 use crate::group::share::Action;
 use crate::mail::{Answer, LeaderCall, LeaderResult, Outbox, ShareStateChange};
-use crate::shard::data::Partitions;
+use crate::shard::data::{Activity, Partitions};
 use crate::share_state::{DeleteState, InitializeState, ShareKey};
 use crate::sorted::SortedSet;
 use crate::types::{Desk, Now, PartitionId, ReturnTo, ShardId};
@@ -16,33 +16,34 @@ use crate::wire::ErrorCode;
 /// How long the share coordinator may be unavailable before a change fails. Clients wait 30 s for a response.
 const TIMEOUT_MS: u64 = 10_000;
 
-/// Adds the change that the call behind `step` has begun, if any.
-pub(super) fn with_state_change(
-    mut step: Step,
+/// Adds the change that the call behind `step` has begun. Returns whether there is one.
+pub(super) fn add_state_change(
+    step: &mut Step,
     coordinator: &mut Coordinator,
     shard: ShardId,
     partition: PartitionId,
-) -> Step {
-    if let Some(change) = coordinator.take_state_change() {
-        let held = match change.holds_reply() {
-            true => std::mem::take(&mut step.replies).into_vec(),
-            false => Vec::new(),
-        };
-        let itself = ReturnTo {
-            shard,
-            desk: Desk::Leaders,
-            ticket: 0,
-        };
-        let change = ShareStateChange {
-            partition,
-            change,
-            held,
-            error: None,
-        };
-        step.replies
-            .push((itself, Answer::ShareStateChange(Box::new(change))));
-    }
-    step
+) -> bool {
+    let Some(change) = coordinator.take_state_change() else {
+        return false;
+    };
+    let held = match change.holds_reply() {
+        true => std::mem::take(&mut step.replies).into_vec(),
+        false => Vec::new(),
+    };
+    let itself = ReturnTo {
+        shard,
+        desk: Desk::Leaders,
+        ticket: 0,
+    };
+    let change = ShareStateChange {
+        partition,
+        change,
+        held,
+        error: None,
+    };
+    step.replies
+        .push((itself, Answer::ShareStateChange(Box::new(change))));
+    true
 }
 
 impl Coordinators {
@@ -102,6 +103,7 @@ impl Coordinators {
             held,
             ..
         } = pending;
+        partitions.release(partition, Activity::ShareStateChange);
         let results = change.action.partitions().into_iter().zip(errors);
         let failed = results.filter(|(_, error)| **error != ErrorCode::NONE);
         let failed: SortedSet<_> = failed.map(|(partition, _)| partition.topic).collect();

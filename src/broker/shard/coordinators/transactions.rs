@@ -20,7 +20,7 @@ use std::sync::Arc;
 
 /// A transaction that completes when its markers are written.
 pub(super) struct Prepared {
-    slot: PartitionSlot,
+    pub(super) slot: PartitionSlot,
     transactional_id: Arc<str>,
     producer: Producer,
 }

@@ -94,10 +94,10 @@ mod tests {
     #[test]
     fn a_claim_lasts_until_its_last_holder_releases_it() {
         let mut claims = Claims::default();
-        assert!(claims.add(id(0), Activity::ShareDelivery));
-        assert!(!claims.add(id(0), Activity::ShareDelivery));
-        assert!(!claims.remove(id(0), Activity::ShareDelivery));
-        assert!(claims.remove(id(0), Activity::ShareDelivery));
+        assert!(claims.add(id(0), Activity::ShareStateChange));
+        assert!(!claims.add(id(0), Activity::ShareStateChange));
+        assert!(!claims.remove(id(0), Activity::ShareStateChange));
+        assert!(claims.remove(id(0), Activity::ShareStateChange));
         assert!(claims.0.is_empty());
     }
 

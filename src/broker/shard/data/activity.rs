@@ -83,8 +83,8 @@ activities! {
     Salvage: Claim, NONE;
     /// The replica's disk is stalled or full, or was until recently.
     Sickness: Claim, NONE;
-    /// A share group has the partition loaded.
-    ShareDelivery: Claim, NONE;
+    /// The partition's group coordinator waits for the share coordinator.
+    ShareStateChange: Claim, NONE;
 
     /// A new role waits for the log to be at rest.
     PendingRole: Condition, NONE;

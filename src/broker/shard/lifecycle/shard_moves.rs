@@ -1,21 +1,21 @@
 //! A partition leaves this shard for another, or arrives here. `server/worker/shard_moves` keeps its requests away
 //! meanwhile.
 //!
-//! The partition travels whole, with its open files, its producers and what it knows of its followers. It leaves only
-//! when nothing else on the shard waits for it or will look for it. Long polls and fetch sessions are woken, and find it
-//! at its new owner. A follower stops fetching, and begins again where its log ends. No sync is needed: staged records
-//! are written to their segment, and the new owner takes over the checkpoint that the durable journal is owed.
+//! The partition travels whole, with its open files, its producers, its coordinator, its share partitions and what it
+//! knows of its followers. It leaves only when nothing else on the shard waits for it or will look for it. Long polls and
+//! fetch sessions are woken, and find it at its new owner. A follower stops fetching, and begins again where its log ends.
+//! No sync is needed: staged records are written to their segment, and the new owner takes over the checkpoint that the
+//! durable journal is owed.
 
 use crate::config::Address;
 use crate::mail::{DetachedPartition, Outbox, ShardMove};
-use crate::metadata::{
-    NO_LEADER, OFFSETS_TOPIC_NAME, SHARE_STATE_TOPIC_NAME, TRANSACTIONS_TOPIC_NAME,
-};
+use crate::metadata::NO_LEADER;
 use crate::mutation::bug::Bug;
 use crate::shard::Shard;
 use crate::shard::data::{Activity, FirstSequences, Lap, Leadership, Partition, Turn};
 use crate::shard::integrity::ScrubProgress;
 use crate::shard::replication::address_of;
+use crate::shard::shares::DetachedShares;
 use crate::store::quarantine::OutdatedLog;
 use crate::types::{NodeId, Now, PartitionId, ShardId};
 use std::cmp::Reverse;
@@ -32,16 +32,7 @@ struct Detached {
     outdated_log: Option<OutdatedLog>,
     /// The laps of the durable journal that may have the only durable copy of some of its records.
     laps: Vec<Arc<Lap>>,
-}
-
-/// Whether the topic's leaders run coordinators, whose partitions never leave their homes.
-pub(crate) fn is_pinned_topic(name: &str) -> bool {
-    [
-        OFFSETS_TOPIC_NAME,
-        TRANSACTIONS_TOPIC_NAME,
-        SHARE_STATE_TOPIC_NAME,
-    ]
-    .contains(&name)
+    shares: DetachedShares,
 }
 
 /// What a partition that is to leave still has in flight, from the most to the least.
@@ -100,7 +91,7 @@ impl Shard {
             && has_steady_role
             && !may_be_copying
             && !awaits_upload
-            && !is_pinned_topic(&partition.topic)
+            && !self.coordinators.has_topic_news()
             && !env.is_leaving
     }
 
@@ -151,7 +142,9 @@ impl Shard {
         let has_appends = !partition.is_at_rest()
             || partition.has_waiters()
             || store.awaited_write().is_some()
-            || self.partitions.verifications.is_verifying(id);
+            || self.partitions.verifications.is_verifying(id)
+            || self.coordinators.awaits_leaders(&self.partitions, id)
+            || self.shares.awaits_results(id);
         if store.durability().owes_checkpoint() || store.is_sealing() {
             InFlight::LongSync
         } else if has_appends && partition.leadership.waits_for_others() {
@@ -171,11 +164,14 @@ impl Shard {
     /// Takes out a partition that is [`InFlight::Idle`].
     pub(crate) fn detach(
         &mut self,
+        now: Now,
         id: PartitionId,
         target: ShardId,
         out: &mut Outbox,
     ) -> DetachedPartition {
+        let shares = self.with_shares(now, out, |shares, context| shares.detach(context, id));
         let (slot, partition) = self.partitions.find(id).expect("it may leave");
+        let coordinator = self.coordinators.detach(partition, slot);
         // Its counters go with it, instead of being added to those of deleted partitions.
         let traffic = std::mem::take(&mut partition.traffic);
         let log_dir = partition.log_dir;
@@ -191,13 +187,14 @@ impl Shard {
         let scrub_progress = self.integrity.scrubber.take_progress(id);
         self.partitions.unlist(id);
         let mut partition = self.vacate(slot, out);
-        partition.traffic = traffic;
+        (partition.traffic, partition.groups) = (traffic, coordinator);
         Box::new(Detached {
             partition,
             first_sequences: self.partitions.verifications.take_first_sequences(id),
             scrub_progress,
             outdated_log: self.replication.recopies.replace_outdated(id, None),
             laps: laps.unwrap_or_default(),
+            shares,
         })
     }
 
@@ -215,6 +212,7 @@ impl Shard {
             scrub_progress,
             outdated_log,
             laps,
+            shares,
         } = *detached;
         partition.store.resume_staging();
         let env = self.partitions.env_mut();
@@ -222,6 +220,7 @@ impl Shard {
         let (id, topic, log_dir) = (partition.id, partition.topic.clone(), partition.log_dir);
         let slot = self.partitions.attach(partition, first_sequences);
         self.partitions.journals.adopt(log_dir, slot, laps);
+        self.coordinators.attach(&mut self.partitions, slot);
         self.integrity.scrubber.restore_progress(id, scrub_progress);
         self.upkeep.retention.look_again(slot);
         // Every shard starts with what the start has found of all partitions, and only the owner keeps that current.
@@ -238,6 +237,7 @@ impl Shard {
             self.replicator().want_start_review(id);
             self.tiers.on_attached(&self.partitions, now, id);
         }
+        self.with_shares(now, out, |own, context| own.attach(context, shares));
         topic
     }
 
@@ -247,6 +247,7 @@ impl Shard {
         env.owners.set(&moved.partitions, moved.target);
         // No image is installed during a move, so the two tables are equal.
         env.newest_owners = env.owners.clone();
+        self.shares.on_owners_changed(&moved.partitions);
     }
 
     /// The leaders that wait for any of these replicas before they acknowledge a produce.
@@ -270,7 +271,7 @@ impl Shard {
         leaders
     }
 
-    /// Whether the partition's appends may wait for followers, whose fetches then have to pass while its produces are held.
+    /// Whether the partition's appends may wait for followers, whose fetches then have to pass while its writes are held.
     pub(crate) fn waits_for_followers(&self, id: PartitionId) -> bool {
         let partition = self.partitions.by_id(id);
         partition.is_some_and(|it| it.leadership.waits_for_others())

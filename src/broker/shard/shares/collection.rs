@@ -61,7 +61,7 @@ impl Shares {
             if collection.budget.is_spent() || fetch.is_cancelled() {
                 break;
             }
-            if collection.parts.contains_key(&id) {
+            if collection.parts.contains_key(&id) || self.has_moved(context.partitions, id) {
                 continue;
             }
             self.make_room(context, 1);

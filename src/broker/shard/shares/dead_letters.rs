@@ -37,7 +37,7 @@ const ATTEMPTS_PER_WARNING: u32 = 12;
 
 #[derive(Default)]
 pub(super) struct Sender {
-    is_busy: bool,
+    pub(super) is_busy: bool,
     failures: u32,
     pub(super) retry_us: u64,
     pub(super) error: Option<String>,

@@ -1,8 +1,7 @@
 //! The share partitions of the partitions that this shard leads.
 //!
 //! One is loaded by the first fetch for it, and unloaded when no session has it and nothing in it is pending, or when this
-//! broker stops leading. Its partition stays on this shard meanwhile. Every event ends in [`Shares::advance`], which
-//! does what the new state allows.
+//! broker stops leading. Every event ends in [`Shares::advance`], which does what the new state allows.
 //!
 //! | File | Holds |
 //! |---|---|
@@ -12,23 +11,27 @@
 //! | `state` | Loading and storing with the share coordinator, acknowledgements |
 //! | `verification` | Verifying a delivery again before its records are given up |
 //! | `dead_letters` | Writing dead letters |
+//! | `moves` | Following the partition to another shard |
 
 mod batches;
 mod collection;
 mod dead_letters;
 mod delivery;
+mod moves;
 mod state;
 mod verification;
+
+pub(crate) use moves::DetachedShares;
 
 use crate::config::ShareDelivery;
 use crate::log::{Flaw, Isolation};
 use crate::mail::{
     Answer, Ask, LeaderCall, LeaderResult, Mail, Outbox, ShareAnswer, ShareAsk, ShareFetch,
-    ShareOutcome,
+    ShareOutcome, data_shards,
 };
 use crate::metadata::Refusal;
 use crate::metrics::{ShareCounters, ShareReport};
-use crate::shard::data::{Activity, Partitions, Readers};
+use crate::shard::data::{Partitions, Readers};
 use crate::shard_env::ShardEnv;
 use crate::share::{Acknowledgement, Member, SharePartition};
 use crate::share_state::ShareKey;
@@ -39,7 +42,7 @@ use millstream_client::internal::SharePartitionWindow;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
-/// The share partitions that one shard holds at most.
+/// The share partitions that a broker holds at most for each of its shards. The active ones divide them.
 const SHARE_PARTITIONS_MAX: usize = 100_000;
 /// How often all are checked for lost leadership, new settings, and files and fetches that they need not keep.
 const SWEEP_US: u64 = 5_000_000;
@@ -55,6 +58,8 @@ pub(crate) struct Shares {
     numbers: SortedMap<PartitionId, SortedMap<Arc<str>, u64>>,
     /// Entries whose load was refused, as that of a group that does not exist is. They give way to others.
     refused: SortedSet<u64>,
+    /// Partitions that have left for another shard, until the table of owners says so.
+    departed: SortedSet<PartitionId>,
     /// By deadline. An entry's timer may be early, but never late.
     timers: SortedSet<(u64, u64)>,
     /// Entries to write after the events at hand, so that their acknowledgements share one write.
@@ -247,14 +252,19 @@ impl Shares {
         }
         self.make_room(context, fetch.owners[hop].1.len());
         let (mut numbers, mut parts) = (Few::new(), Vec::new());
+        let mut has_missed = false;
         for &id in &fetch.owners[hop].1 {
+            if self.has_moved(context.partitions, id) {
+                has_missed = true;
+                continue;
+            }
             match self.enter(context, &fetch.member, id) {
                 Ok(number) => numbers.push(number),
                 Err(refusal) => parts.push((id, Err(refusal))),
             }
         }
         let next_owner = fetch.owners.get(hop + 1).map(|(shard, _)| *shard);
-        let is_due = !parts.is_empty() || !fetch.waits && next_owner.is_none();
+        let is_due = has_missed || !parts.is_empty() || !fetch.waits && next_owner.is_none();
         let mut is_ours = is_due && fetch.claim();
         let (mut budget, mut lock_duration_ms) = (fetch.budget, None);
         for &number in &numbers {
@@ -351,7 +361,7 @@ impl Shares {
 
     /// Unloads refused entries until there is room for `count` more.
     fn make_room(&mut self, context: &mut ShareContext<'_>, count: usize) {
-        while self.entries.len() + count > SHARE_PARTITIONS_MAX
+        while self.entries.len() + count > entries_max(context.partitions.env())
             && let Some(number) = self.refused.pop_first()
         {
             let mut entry = self.remove(context, number);
@@ -371,12 +381,12 @@ impl Shares {
             .partitions
             .leading(id)
             .map_err(|error| Refusal::new(error, ""))?;
+        let limit = entries_max(context.partitions.env());
         let number = match self.find(context, &member.group, id) {
             Some(number) => number,
-            None if self.entries.len() >= SHARE_PARTITIONS_MAX => {
-                let why = format!(
-                    "A shard of the broker holds its limit of {SHARE_PARTITIONS_MAX} share partitions."
-                );
+            None if self.entries.len() >= limit => {
+                let why =
+                    format!("A shard of the broker holds its limit of {limit} share partitions.");
                 return Err(Refusal::new(ErrorCode::UNKNOWN_SERVER_ERROR, why));
             }
             None => {
@@ -417,14 +427,7 @@ impl Shares {
         key: ShareKey,
         leader_epoch: LeaderEpoch,
     ) -> u64 {
-        context
-            .partitions
-            .claim(key.partition, Activity::ShareDelivery);
         let (number, env) = (self.entries.open(), context.partitions.env());
-        self.numbers
-            .entry(key.partition)
-            .or_default()
-            .insert(key.group.clone(), number);
         let entry = Entry {
             number,
             leader_epoch,
@@ -441,14 +444,21 @@ impl Shares {
             counters: ShareCounters::default(),
             timer_us: None,
         };
-        self.entries.put(number, Box::new(entry));
-        self.sweep_us
-            .get_or_insert(context.now.monotonic_us + SWEEP_US);
+        self.put(context, Box::new(entry));
         number
     }
 
-    /// Takes an entry out, and fails the acknowledgements that wait for it.
-    fn remove(&mut self, context: &mut ShareContext<'_>, number: u64) -> Box<Entry> {
+    /// Adds an entry under its number.
+    fn put(&mut self, context: &ShareContext<'_>, entry: Box<Entry>) {
+        let groups = self.numbers.entry(entry.key.partition).or_default();
+        groups.insert(entry.key.group.clone(), entry.number);
+        self.entries.put(entry.number, entry);
+        self.sweep_us
+            .get_or_insert(context.now.monotonic_us + SWEEP_US);
+    }
+
+    /// Takes an entry out, and leaves nothing on this shard that names it.
+    fn take(&mut self, context: &mut ShareContext<'_>, number: u64) -> Box<Entry> {
         let mut entry = self.entries.remove(number).expect("the entry exists");
         let groups = self
             .numbers
@@ -458,15 +468,18 @@ impl Shares {
         if groups.is_empty() {
             self.numbers.remove(&entry.key.partition);
         }
-        context
-            .partitions
-            .release(entry.key.partition, Activity::ShareDelivery);
-        if let Some(timer_us) = entry.timer_us {
+        if let Some(timer_us) = entry.timer_us.take() {
             self.timers.remove(&(timer_us, number));
         }
         self.refused.remove(&number);
-        self.counters += entry.all_counters();
         entry.unwatch(context);
+        entry
+    }
+
+    /// Unloads an entry, and fails the acknowledgements that wait for it.
+    fn remove(&mut self, context: &mut ShareContext<'_>, number: u64) -> Box<Entry> {
+        let mut entry = self.take(context, number);
+        self.counters += entry.all_counters();
         entry.fail_acknowledgements(&not_leader(), context.out);
         entry.fail_deferred_acknowledgements(&not_leader(), context.out);
         entry
@@ -652,6 +665,11 @@ impl Entry {
             .map_or_else(|| partition.topic.to_string(), |it| it.topic.to_string());
         format!("{topic}-{} in share group {group:?}", partition.index)
     }
+}
+
+/// How many share partitions this shard may hold.
+fn entries_max(env: &ShardEnv) -> usize {
+    SHARE_PARTITIONS_MAX * data_shards(env.config.shards).len() / usize::from(env.budget_shares())
 }
 
 /// The partition's leader epoch, if this shard leads it and is not shutting down.

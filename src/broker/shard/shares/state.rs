@@ -30,7 +30,7 @@ pub(super) struct StateLink {
     state_epoch: i32,
     /// The window is not the coordinator's any more.
     pub(super) is_obsolete: bool,
-    is_write_queued: bool,
+    pub(super) is_write_queued: bool,
     /// The log's newest epoch as of the last change. At the time of the write, another broker may lead.
     log_epoch: Option<EpochStart>,
     /// Requests in ascending order of the version that they wait for.
@@ -81,6 +81,11 @@ impl StateLink {
 }
 
 impl Entry {
+    pub(super) fn is_state_in_flight(&self) -> bool {
+        self.state.load == Load::InFlight
+            || self.window.as_ref().is_some_and(SharePartition::is_writing)
+    }
+
     pub(super) fn load_state(&mut self, context: &mut ShareContext<'_>) {
         // A load that fails is repeated only while a member asks.
         let is_wanted =

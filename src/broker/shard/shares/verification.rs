@@ -97,6 +97,10 @@ impl Verifications {
         true
     }
 
+    pub(super) fn is_in_flight(&self) -> bool {
+        (self.sent.iter()).any(|it| matches!(it.status, Status::InFlight))
+    }
+
     fn find(&mut self, number: u64) -> &mut Sent {
         let index = self.sent.binary_search_by_key(&number, |it| it.number);
         &mut self.sent[index.expect("a pending delivery is kept")]

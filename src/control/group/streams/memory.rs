@@ -1,4 +1,4 @@
-//! The memory of a shard's streams groups. A small heartbeat can describe many tasks, so they share a budget.
+//! The memory of a broker's streams groups. A small heartbeat can describe many tasks, so they share a budget.
 //!
 //! Sizes are estimates. Only growth is refused: a loaded group is counted even beyond the budget, and keeps running.
 //!
@@ -12,7 +12,7 @@ use crate::group::timers::GroupNumber;
 use crate::wire::ErrorCode;
 use millstream_formats::internal::{StreamsKeyValue, StreamsSubtopology, StreamsTaskOffset};
 
-/// Bytes of all streams groups of a shard: ten groups with the most tasks that one may have.
+/// Bytes of streams groups for each shard, active or not: ten groups with the most tasks that one may have.
 const SHARD_BYTES_MAX: usize = 256 << 20;
 
 /// Bytes of a task with two standbys, in the targets, the current assignments and the index of holders.
@@ -25,17 +25,22 @@ const KEY_VALUE_BYTES: usize = 96;
 
 pub(super) const TASK_OFFSET_BYTES: usize = size_of::<StreamsTaskOffset>();
 
-/// The budget that a shard's group coordinators share. Clones count together.
+/// The budget that a broker's group coordinators share. Clones count together.
 #[derive(Clone, Debug)]
 pub struct StreamsBudget(FairBudget);
 
 impl Default for StreamsBudget {
     fn default() -> StreamsBudget {
-        StreamsBudget::new(SHARD_BYTES_MAX)
+        StreamsBudget::for_shards(1)
     }
 }
 
 impl StreamsBudget {
+    /// The budget of a broker with that many shards.
+    pub fn for_shards(shards: usize) -> StreamsBudget {
+        StreamsBudget::new(shards.saturating_mul(SHARD_BYTES_MAX))
+    }
+
     pub(in crate::group) fn new(bytes_max: usize) -> StreamsBudget {
         StreamsBudget(FairBudget::new(bytes_max))
     }
@@ -49,7 +54,7 @@ impl StreamsBudget {
             return Ok(());
         }
         let message = format!(
-            "The streams groups of the coordinator's shard would exceed their limit of {} MiB.",
+            "The streams groups of the coordinator's broker would exceed their limit of {} MiB.",
             self.0.limit() >> 20
         );
         Err(Refusal::new(ErrorCode::GROUP_MAX_SIZE_REACHED, message))

@@ -133,16 +133,14 @@ impl Worker {
                 for id in &departure.leaving {
                     self.shard.suspend_fetching(*id);
                     if self.shard.waits_for_followers(*id) {
-                        scope = HoldScope::Produces;
+                        scope = HoldScope::Writes;
                     }
                 }
                 departure.since_us = now.monotonic_us;
                 self.hold_requests(now, &mut departure, scope, out);
             }
-            Some(HoldScope::Produces) => {
-                self.hold_requests(now, &mut departure, HoldScope::All, out)
-            }
-            Some(HoldScope::All) => return self.depart(&departure, out),
+            Some(HoldScope::Writes) => self.hold_requests(now, &mut departure, HoldScope::All, out),
+            Some(HoldScope::All) => return self.depart(now, &departure, out),
         }
         self.shard_moves.departure = Some(departure);
     }
@@ -192,7 +190,7 @@ impl Worker {
             return false;
         }
         let (hopeless, drained) = match scope {
-            HoldScope::Produces => (InFlight::LongSync, InFlight::Other),
+            HoldScope::Writes => (InFlight::LongSync, InFlight::Other),
             // A marker may wait for followers, whose fetches are held now.
             HoldScope::All => (InFlight::ReplicatedAppends, InFlight::Idle),
         };
@@ -251,7 +249,7 @@ impl Worker {
         });
     }
 
-    fn depart(&mut self, departure: &Departure, out: &mut Outbox) {
+    fn depart(&mut self, now: Now, departure: &Departure, out: &mut Outbox) {
         let moved = departure.planned.only(&departure.leaving);
         self.shard_moves.counters.departed += moved.partitions.len() as u64;
         #[cfg(feature = "mutations")]
@@ -259,7 +257,7 @@ impl Worker {
             .departed
             .extend(moved.partitions.iter().copied());
         let partitions = moved.partitions.iter();
-        let partitions = partitions.map(|id| self.shard.detach(*id, moved.target, out));
+        let partitions = partitions.map(|id| self.shard.detach(now, *id, moved.target, out));
         let partitions = partitions.collect();
         out.send_shard_move(COORDINATOR, ShardMoveMail::Detached(moved, partitions));
     }

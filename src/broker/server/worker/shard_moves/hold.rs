@@ -18,8 +18,8 @@ pub(in crate::server::worker) struct Holds {
 }
 
 struct Hold {
-    /// The partitions whose produces wait, and those whose other requests do.
-    produces: ShardMove,
+    /// The partitions whose writes wait, and those whose other requests do.
+    writes: ShardMove,
     others: Option<ShardMove>,
     /// In the order of their requests, and when the first arrived.
     held: Vec<(ReturnTo, Ask)>,
@@ -36,12 +36,12 @@ impl Holds {
     pub(super) fn is_held(&self, partition: crate::types::PartitionId) -> bool {
         self.current
             .values()
-            .any(|it| it.produces.contains(partition))
+            .any(|it| it.writes.contains(partition))
     }
 
     pub(super) fn begin(&mut self, planned: ShardMove, scope: HoldScope) {
         let hold = self.current.entry(planned.source).or_insert_with(|| Hold {
-            produces: planned.clone(),
+            writes: planned.clone(),
             others: None,
             held: Vec::new(),
             since_us: None,
@@ -69,13 +69,10 @@ impl Holds {
                 self.listings.push((to, Mail::Ask { from, ask }));
                 continue;
             }
-            let moving = self
-                .current
-                .get(&to)
-                .and_then(|hold| match ask.is_produce() {
-                    true => Some(&hold.produces),
-                    false => hold.others.as_ref(),
-                });
+            let moving = self.current.get(&to).and_then(|hold| match ask.is_write() {
+                true => Some(&hold.writes),
+                false => hold.others.as_ref(),
+            });
             let held =
                 match moving.map_or(Share::Nothing, |it| ask.split_off(&|id| it.contains(id))) {
                     Share::Nothing => {
@@ -84,7 +81,7 @@ impl Holds {
                     }
                     Share::Everything => (from, ask),
                     Share::Part(part) => {
-                        let from = self.split(from, next_ticket);
+                        let from = self.split(from, &ask, next_ticket);
                         out.mail.push_back((to, Mail::Ask { from, ask }));
                         (from, part)
                     }
@@ -96,7 +93,10 @@ impl Holds {
     }
 
     /// Where the two halves of an ask are answered: at [`Desk::Console`], under a ticket from `next_ticket`.
-    fn split(&mut self, from: ReturnTo, next_ticket: &mut u64) -> ReturnTo {
+    fn split(&mut self, from: ReturnTo, half: &Ask, next_ticket: &mut u64) -> ReturnTo {
+        if !half.is_answered() {
+            return from;
+        }
         let ticket = std::mem::replace(next_ticket, *next_ticket + 1);
         self.splits.insert(ticket, (from, None));
         ReturnTo {
@@ -126,7 +126,7 @@ impl Holds {
                 Share::Nothing => moved.source,
                 Share::Everything => moved.target,
                 Share::Part(ask) => {
-                    from = self.split(from, next_ticket);
+                    from = self.split(from, &ask, next_ticket);
                     out.mail.push_back((moved.target, Mail::Ask { from, ask }));
                     moved.source
                 }
@@ -212,12 +212,12 @@ mod tests {
         let parts = (0..3).map(|index| (index as u32, partition(index)));
         let ask = Ask::Inspect(InspectAsk::Producers(parts.collect()));
         let mut asks = Few::from_buf([(SOURCE, ask)]);
-        holds.begin(moving(SOURCE, &[1, 2]), HoldScope::Produces);
+        holds.begin(moving(SOURCE, &[1, 2]), HoldScope::Writes);
         holds.intercept(at_us(5), REQUEST, &mut asks, ticket, out);
         assert_eq!(
             (asks.len(), out.mail.len()),
             (1, 0),
-            "only produces wait so far"
+            "only writes wait so far"
         );
 
         holds.begin(moving(SOURCE, &[1, 2]), HoldScope::All);

@@ -5,7 +5,7 @@
 //! shard 0   Begin      to the source. No image is installed, and no other move from there begins, until the end
 //! source    Expect     to the target, which connects to the leaders of the followers among the partitions
 //! source               writes their staged records to their segments
-//! source    Hold       to all: they keep the partitions' produces, and send fences behind those that have left
+//! source    Hold       to all: they keep the partitions' writes, and send fences behind those that have left
 //! source               waits for the fences, then until every produce is answered. Followers still fetch
 //! source    Hold       to all: they keep every other request for them too, and send fences again
 //! source               waits for the fences, then until nothing is in flight
@@ -22,7 +22,9 @@
 //! - The partitions pass shard 0, so the source's checkpoint entries arrive there before the target's.
 //! - A partition stays if it stops being movable, or if a step takes it too long; none is waited for once shard 0 has an
 //!   image to install. If all stay, the source sends the `Release` itself.
-//! - Markers of a local coordinator are not held. One that misses its partition is retried.
+//! - Writes are produces, calls to coordinators, and the acknowledgements of share groups.
+//! - Markers, verifications and share state from this broker's own shards are not held. One that misses its partition is
+//!   retried. Nor are share fetches: one that misses a partition ends without its records.
 
 mod activation;
 mod coordinator;

@@ -70,6 +70,17 @@ impl Coordinators {
         self.ready_loads.push((id, number));
     }
 
+    /// Continues a load that another shard has begun. The result of a read that is in flight there is dropped.
+    pub(super) fn adopt_load(&mut self, partitions: &mut Partitions, slot: PartitionSlot) {
+        let (id, number) = (partitions.slot(slot).id, partitions.env_mut().next_ticket());
+        let load = runtime_of(partitions, slot).loading.as_mut();
+        let load = load.expect("it is loading");
+        load.number = number;
+        if load.resume_us.is_none() {
+            self.ready_loads.push((id, number));
+        }
+    }
+
     /// Ends the pause of the slot's load. Returns whether it has one.
     pub(super) fn resume_load(&mut self, partitions: &mut Partitions, slot: PartitionSlot) -> bool {
         let id = partitions.slot(slot).id;

@@ -7,6 +7,7 @@
 
 mod cursor;
 mod load;
+mod moves;
 
 use super::groups::TopicNews;
 use super::transactions::{MarkerWrite, Prepared};
@@ -251,7 +252,8 @@ pub(crate) struct Coordinators {
     pause_until_us: u64,
     /// How many clients send heartbeats to this shard's coordinators.
     members: usize,
-    streams_budget: StreamsBudget,
+    /// That of all shards.
+    pub(crate) streams_budget: StreamsBudget,
     /// Changes of topics that no group coordinator knows yet.
     pub(super) topic_news: TopicNews,
     /// The transactions whose markers are being written, by ticket.

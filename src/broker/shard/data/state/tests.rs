@@ -23,7 +23,7 @@ const DYING: Life = Life::Dying { install: 1 };
 /// same order, without the steps, which never run.
 #[rustfmt::skip]
 const PAIRS: &[(Activity, &str)] = &[
-    //                      Tr TC DS Sh De   Ro Re   Co   DM FL DR Sa Si SD   PR PO AT
+    //                      Tr TC DS Sh De   Ro Re   Co   DM FL DR Sa Si SS   PR PO AT
     (Truncation,           "-  -  -  -  -    -  +    +    +  +  +  +  +  +    +  +  +"),
     (TruncationCheckpoint, "+  -  -  -  -    -  -    +    +  +  +  +  +  +    +  +  +"),
     (DirectorySwitch,      "-  -  -  -  -    -  -    -    +  +  +  +  +  +    +  +  +"),
@@ -37,7 +37,7 @@ const PAIRS: &[(Activity, &str)] = &[
     (DeleteRecords,        "+  +  +  +  +    +  +    +    +  +  +  +  +  +    +  +  +"),
     (Salvage,              "+  +  +  +  +    +  +    +    +  +  +  +  +  +    +  +  +"),
     (Sickness,             "+  +  +  +  +    +  +    +    +  +  +  +  +  +    +  +  +"),
-    (ShareDelivery,        "+  +  +  +  +    +  +    +    +  +  +  +  +  +    +  +  +"),
+    (ShareStateChange,     "+  +  +  +  +    +  +    +    +  +  +  +  +  +    +  +  +"),
     (PendingRole,          "+  +  +  +  +    +  +    +    +  +  +  +  +  +    +  +  +"),
     (PassedOver,           "+  +  +  +  +    +  +    +    +  +  +  +  +  +    +  +  +"),
     (AbandonedTail,        "+  +  +  +  +    +  +    +    +  +  +  +  +  +    +  +  +"),

@@ -29,6 +29,7 @@ use crate::several::HEALED_US_MAX;
 use crate::several::fleet::Fleet;
 use crate::several::ledger::{Counts, Phase};
 use crate::several::plan::Plan;
+use crate::shard_moves::run_with_moves;
 use crate::trace::{Detail, Trace};
 use clients::{LetterReader, QueueProducer, ShareSetup};
 use deliveries::{Deliveries, Group};
@@ -192,6 +193,13 @@ fn share_groups_lose_nothing() {
     explore_covering(count, COVERAGE_SEEDS, &COVERAGE, |seed, detail| {
         run(seed, bug, detail)
     });
+}
+
+/// The share partitions and all three coordinators move between shards. Replay a seed with `SIM_SHARD_MOVES=1`.
+#[test]
+fn share_groups_and_transactions_lose_nothing_while_their_partitions_move() {
+    let count = number("SIM_SHARES").unwrap_or(SEEDS);
+    run_with_moves(count, |seed, detail| run(seed, None, detail).map(drop));
 }
 
 /// With `SIM_SHARES` beyond the default it plants all of them.
