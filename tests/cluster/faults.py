@@ -9,6 +9,7 @@
     tests/cluster/faults --voters 3                 three combined Millstream nodes, any of them the victim
     tests/cluster/faults --voters 3 --durable --only kill,power-cut --rounds 100
     tests/cluster/faults --voters 3 --only blackout --rounds 50
+    tests/cluster/faults --voters 3 --server        with TLS, 16 shards, XFS and the limits of harness/server_profile.py
 
 Each round fails one thing for some seconds, heals it, and waits until all replicas are in sync and equal. Then the
 history is checked. Topic `all` has an idempotent producer, `each` one with a single batch under way, `one` one with
@@ -39,14 +40,16 @@ import time
 from collections import Counter
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import nullcontext
 from pathlib import Path
 
 from confluent_kafka import TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic, OffsetSpec, TopicMetadata
 
-from tests.harness import START_SECONDS, Cluster, Failed, Node, say, start_together, tool, wait
+from tests.harness import START_SECONDS, Cluster, Failed, Missing, Node, say, start_together, tool, wait
 from tests.harness.history import Committer, History, Reader, Writer, complain, prove
 from tests.harness.network import Disk, Network, abandoned_connections, inside, run
+from tests.harness.server_profile import ServerProfile
 from tests.harness.workloads import CHANGING, Changes, Transactions, prove as prove_workloads
 
 SESSION_SECONDS = 4
@@ -67,9 +70,12 @@ def arguments() -> argparse.Namespace:
     parser.add_argument("--voters", type=int, help="so many brokers are the controllers, too")
     parser.add_argument("--at-once", type=int, default=1, help="faults in one round, on different nodes")
     parser.add_argument("--durable", action="store_true", help="topic `all` has flush.messages=1")
+    parser.add_argument("--server", action="store_true", help="the server profile; it needs --voters")
     parser.add_argument("--set", action="append", default=[], metavar="KEY=VALUE", help="a property of the brokers")
     parser.add_argument("--keep", action="store_true")
     parsed = parser.parse_args()
+    if parsed.server and (not parsed.voters or "kafka" in (parsed.brokers or "")):
+        parser.error("--server needs --voters, and only Millstream nodes")
     if parsed.voters:
         parsed.controllers = 0
         parsed.brokers = parsed.brokers or ",".join(["millstream"] * max(3, parsed.voters))
@@ -108,11 +114,13 @@ class Suite:
         self.nodes = [*self.cluster.controllers, *self.cluster.brokers]
         for node in self.nodes:
             self.network.settle(node)
+        self.profile = ServerProfile(self.cluster, self.network, directory) if options.server else None
         for node in self.cluster.brokers:
             data = node.properties["log.dirs"]
             node.properties["log.dirs"] = f"{data},{data}-2"
             node.properties.update(it.split("=", 1) for it in options.set)
-        self.disks = {it.number: [Disk(path, 1024) for path in it.log_dirs] for it in self.cluster.brokers}
+        file_system = "xfs" if options.server else "ext4"
+        self.disks = {it.number: [Disk(path, 1024, file_system) for path in it.log_dirs] for it in self.cluster.brokers}
         self.writers: list[Writer] = []
         self.readers: list[Reader] = []
         self.histories: list[History] = []
@@ -388,6 +396,8 @@ class Suite:
         path = node.directory / "plan.json"
         path.write_text(json.dumps({"version": 1, "partitions": plan}))
         asked = ["--bootstrap-server", self.cluster.bootstrap, "--reassignment-json-file", str(path), "--execute"]
+        if self.cluster.command_config:
+            asked += ["--command-config", str(self.cluster.command_config)]
         tool("org.apache.kafka.tools.reassign.ReassignPartitionsCommand", *asked)
         killed = self.random.random() < 0.5
         if killed:
@@ -451,8 +461,8 @@ class Suite:
 
     def begin(self) -> None:
         self.cluster.start()
-        bootstrap = self.cluster.bootstrap
-        admin = AdminClient({"bootstrap.servers": bootstrap, "log_level": 0})
+        bootstrap, settings = self.cluster.bootstrap, self.cluster.client_settings
+        admin = AdminClient({"bootstrap.servers": bootstrap, "log_level": 0, **settings})
         self.admin = admin
         wait("all brokers are there", lambda: len(admin.list_topics(timeout=10).brokers) == len(self.cluster.brokers))
         config = {"min.insync.replicas": "2", "segment.bytes": str(1 << 20)}
@@ -464,15 +474,15 @@ class Suite:
             # and the first is lost (KAFKA-15591).
             self.until(f"the leaders of {name} serve", lambda name=name: self.without_leader(name))
         self.writers = [
-            Writer("all", bootstrap, "all", PARTITIONS, 400, **{"enable.idempotence": True}),
-            Writer("each", bootstrap, "each", PARTITIONS, 200, **{"enable.idempotence": True, "max.in.flight": 1}),
-            Writer("one", bootstrap, "one", PARTITIONS, 400, **{"acks": 1, "max.in.flight": 1}),
+            Writer("all", bootstrap, "all", PARTITIONS, 400, **{"enable.idempotence": True}, **settings),
+            Writer("each", bootstrap, "each", PARTITIONS, 200, **{"enable.idempotence": True, "max.in.flight": 1}, **settings),
+            Writer("one", bootstrap, "one", PARTITIONS, 400, **{"acks": 1, "max.in.flight": 1}, **settings),
         ]
         for writer in self.writers:
-            reader = Reader(writer.name, bootstrap, writer.topic, PARTITIONS)
+            reader = Reader(writer.name, bootstrap, writer.topic, PARTITIONS, **settings)
             self.readers.append(reader)
             self.histories.append(History(writer, reader, writer.name != "one", may_begin_anew=writer.name == "all"))
-        self.committer = Committer(bootstrap, "all", PARTITIONS)
+        self.committer = Committer(bootstrap, "all", PARTITIONS, **settings)
         if options.voters:
             self.workloads = [Changes(self.cluster), Transactions(self.cluster)]
         self.warm_up()
@@ -481,7 +491,7 @@ class Suite:
         """Why the leaders of a topic's partitions do not answer yet."""
         asked = {TopicPartition(topic, it): OffsetSpec.latest() for it in range(PARTITIONS)}
         # librdkafka remembers that a topic was unknown, so each attempt needs a new client.
-        admin = AdminClient({"bootstrap.servers": self.cluster.bootstrap, "log_level": 0})
+        admin = AdminClient({"bootstrap.servers": self.cluster.bootstrap, "log_level": 0, **self.cluster.client_settings})
         answers = admin.list_offsets(asked, request_timeout=5)
         return [f"{topic}-{it.partition}: {error}" for it, answer in answers.items() if (error := answer.exception())]
 
@@ -571,6 +581,15 @@ class Suite:
         except Spared:
             return f"nobody left for {kind}"
 
+    def check_active_shards(self) -> None:
+        """The rounds of the server profile must have had both directions of change."""
+
+        def changes() -> list[int]:
+            return [sum(it) for it in zip(*map(ServerProfile.changes, self.cluster.brokers))]
+
+        wait("shards were activated and gathered", lambda: all(changes()), HEAL_SECONDS, 0.5)
+        say("the active shards rose {} times and fell {} times".format(*changes()))
+
     def round(self, number: int, kinds: list[str]) -> None:
         began = time.monotonic()
         for writer in self.writers:
@@ -578,6 +597,8 @@ class Suite:
         self.committer.running.set()
         for workload in self.workloads:
             workload.resume()
+        if self.profile:
+            self.profile.surge(self.random.choice(self.cluster.brokers))
         self.some_seconds(0.5, 2)
         with ThreadPoolExecutor(len(kinds)) as faults:
             what = "; ".join(faults.map(self.fail, kinds))
@@ -617,7 +638,7 @@ def main() -> int:
     done: Counter[str] = Counter()
     failed = True
     try:
-        with suite.cluster:
+        with suite.profile.limits() if suite.profile else nullcontext(), suite.cluster:
             suite.begin()
             order: list[str] = []
             for number in range(1, rounds + 1):
@@ -626,7 +647,12 @@ def main() -> int:
                 now = [order.pop() for _ in range(options.at_once)]
                 suite.round(number, now)
                 done.update(now)
+            if suite.profile:
+                suite.check_active_shards()
             failed = False
+    except Missing as error:
+        say(str(error))
+        return 4
     except Failed as error:
         say(f"FAILED: {error} (seed {seed})")
     finally:

@@ -288,7 +288,7 @@ class Reader(Seen):
 class Committer:
     """Commits ever larger offsets of a group, and notes which it was told are committed."""
 
-    def __init__(self, bootstrap: str, topic: str, partitions: int):
+    def __init__(self, bootstrap: str, topic: str, partitions: int, **settings: Any):
         self.topic = topic
         self.tried = self.told = 0
         # A request without an answer may be on its way yet, and arrive behind later ones.
@@ -305,6 +305,7 @@ class Committer:
             "socket.timeout.ms": 10000,
             "reconnect.backoff.max.ms": 1000,
             "log_level": 0,
+            **settings,
         })
         self.thread = threading.Thread(target=self.commit, daemon=True)
         self.thread.start()

@@ -10,6 +10,8 @@ import struct
 import subprocess
 import sys
 import threading
+from collections.abc import Iterator
+from contextlib import contextmanager
 from pathlib import Path
 
 from .checks import say, wait
@@ -20,6 +22,8 @@ SPACES = ["--net", "--mount", "--pid", "--fork", "--mount-proc", "--kill-child"]
 OWN_HOST = "10.77.0.254"
 # FIN_WAIT1, LAST_ACK and CLOSING in /proc/net/tcp.
 CLOSING_STATES = {"04", "09", "0B"}
+# A limited link drops what does not fit into its queue.
+QUEUE_BYTES = 256 << 10
 
 
 def inside() -> None:
@@ -127,6 +131,24 @@ class Network:
             for to, source in [it for it in self.dropped if not hosts or hosts.intersection(it)]:
                 self.dropped.remove((to, source))
                 self.rule(self.spaces[to], "del", *self.blackhole(to, source))
+
+
+@contextmanager
+def limited(node: Node, receivers: list[Node], bytes_per_second: int) -> Iterator[None]:
+    """Limits the bandwidth from the node to each receiver."""
+
+    def tc(kind: str, verb: str, arguments: str) -> None:
+        run(*node.before, "tc", kind, verb, "dev", "eth0", *arguments.split())
+
+    tc("qdisc", "add", "root handle 1: htb")
+    try:
+        for it in receivers:
+            tc("class", "add", f"parent 1: classid 1:{it.number} htb rate {bytes_per_second}bps")
+            tc("qdisc", "add", f"parent 1:{it.number} bfifo limit {QUEUE_BYTES}")
+            tc("filter", "add", f"parent 1: protocol ip u32 match ip dst {it.host} flowid 1:{it.number}")
+        yield
+    finally:
+        tc("qdisc", "del", "root")
 
 
 def abandoned_connections() -> list[str]:

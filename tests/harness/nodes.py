@@ -269,6 +269,9 @@ class Cluster:
     ):
         self.id = urlsafe_b64encode(uuid.uuid4().bytes).decode().rstrip("=").replace("-", "A")
         self.format_arguments: list[str] = []
+        # What clients need in order to connect: the settings of librdkafka, and a file for the command lines.
+        self.client_settings: dict[str, str] = {}
+        self.command_config: Path | None = None
         count = controllers + len(brokers)
         hosts = hosts or ["127.0.0.1"] * count
         ports = free_ports(count + voters)
@@ -347,6 +350,8 @@ class Cluster:
         """Runs the command line, which may fail."""
         first = next((it for it in self.brokers if it.process), self.brokers[0])
         environment = {**os.environ, "MILLSTREAM_BOOTSTRAP_SERVER": first.address}
+        if self.command_config:
+            environment["MILLSTREAM_COMMAND_CONFIG"] = str(self.command_config)
         command = [str(MILLSTREAM), *arguments]
         return subprocess.run(command, input=given, env=environment, capture_output=True, text=True, timeout=300)
 

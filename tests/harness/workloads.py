@@ -45,6 +45,7 @@ def client_settings(cluster: Cluster) -> dict[str, Any]:
         "reconnect.backoff.max.ms": 1000,
         "topic.metadata.refresh.interval.ms": 5000,
         "log_level": 0,
+        **cluster.client_settings,
     }
 
 

@@ -335,7 +335,9 @@ def systems(level: Level, against_kafka: bool) -> Iterator[Step]:
                 f"tests/cluster/everything/run --rounds {size('4 --seed 1731', 100)}")
     yield suite("cluster/shared-name", CI, LIGHT, "python nftables", "tests/cluster/shared-name")
     yield suite("cluster/voter-faults", CI, BUSY, "java python debian",
-                f"tests/cluster/faults --voters 3 --rounds {size(5, 200)}")
+                f"tests/cluster/faults --voters 3 --rounds {size(2, 200)}")
+    yield suite("cluster/server-faults", CI, BUSY, "java python debian xfs",
+                f"tests/cluster/faults --voters 3 --server --rounds {size(3, 200)}")
     staged = "tests/cluster/faults --voters 3 --set millstream.staging.min.writes.per.second=0"
     yield suite("cluster/power-cuts", FULL, BUSY, "python debian",
                 f"{staged} --durable --only kill,power-cut --rounds 50")

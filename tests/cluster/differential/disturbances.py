@@ -5,7 +5,8 @@ from collections.abc import Callable
 from contextlib import ExitStack
 from functools import partial
 
-from .faults import all_cut, cut, distant, inbound_cut, isolated, killed, limited, outbound_cut, paused, peers
+from tests.harness.network import limited
+from .faults import all_cut, cut, distant, inbound_cut, isolated, killed, outbound_cut, paused, peers
 from .play import Fault, Play, Scene
 
 Script = Callable[[Play], None]

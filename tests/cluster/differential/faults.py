@@ -7,11 +7,8 @@ from contextlib import ExitStack, contextmanager
 
 from tests.harness import Node
 from tests.harness.long_links import long_link
-from tests.harness.network import OWN_HOST, run
+from tests.harness.network import OWN_HOST
 from .play import Fault, Play
-
-# A limited link drops what does not fit into its queue.
-QUEUE_BYTES = 256 << 10
 
 
 def peers(play: Play, node: Node) -> list[Node]:
@@ -70,24 +67,6 @@ def killed(node: Node) -> Iterator[None]:
     node.kill()
     yield
     node.start()
-
-
-@contextmanager
-def limited(node: Node, receivers: list[Node], bytes_per_second: int) -> Iterator[None]:
-    """Limits the bandwidth from the node to each receiver."""
-
-    def tc(kind: str, verb: str, arguments: str) -> None:
-        run(*node.before, "tc", kind, verb, "dev", "eth0", *arguments.split())
-
-    tc("qdisc", "add", "root handle 1: htb")
-    try:
-        for it in receivers:
-            tc("class", "add", f"parent 1: classid 1:{it.number} htb rate {bytes_per_second}bps")
-            tc("qdisc", "add", f"parent 1:{it.number} bfifo limit {QUEUE_BYTES}")
-            tc("filter", "add", f"parent 1: protocol ip u32 match ip dst {it.host} flowid 1:{it.number}")
-        yield
-    finally:
-        tc("qdisc", "del", "root")
 
 
 @contextmanager

@@ -5,10 +5,11 @@ from functools import partial
 from typing import Any
 
 from tests.harness import wait
+from tests.harness.network import limited
 from tests.harness.protocol import Connection
 from tests.harness.records import GZIP, batch, record
 from .disturbances import MIN_ISR_1, SLOW_BYTES_PER_SECOND
-from .faults import cut, limited, paused
+from .faults import cut, paused
 from .play import PATIENCE_SECONDS, Backlog, Play, Scene
 from .stage import POLL_SECONDS, alter_settings, delete_topic, metadata, partitions, reassign, replace_settings
 
