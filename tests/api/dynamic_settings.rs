@@ -272,6 +272,14 @@ const EFFECTS: &[(&str, &str)] = &[
         "listeners_stay_as_they_were_opened",
     ),
     ("listeners", "listeners_stay_as_they_were_opened"),
+    (
+        "log.cleaner.threads",
+        "one_shard_compacts_as_many_logs_at_once_as_the_cleaner_has_threads",
+    ),
+    (
+        "num.replica.fetchers",
+        "num_replica_fetchers_connections_carry_the_traffic_and_are_optional",
+    ),
     ("log.cleaner.backoff.ms", "what_compaction_may_take"),
     ("log.cleaner.dedupe.buffer.size", "what_compaction_may_take"),
     (
@@ -420,6 +428,7 @@ fn every_setting_that_is_claimed_to_change_something_has_a_test_of_its_effect() 
     let tests = [
         include_str!("dynamic_settings.rs"),
         include_str!("changed_disks.rs"),
+        include_str!("connections/fetchers.rs"),
         include_str!("cordoned_log_dirs.rs"),
         include_str!("other_brokers.rs"),
         include_str!("balancer.rs"),
@@ -438,6 +447,7 @@ fn every_setting_that_is_claimed_to_change_something_has_a_test_of_its_effect() 
         include_str!("share_group_heartbeat.rs"),
         include_str!("streams_group_heartbeat.rs"),
         include_str!("../../src/control/controller/tests/balancer.rs"),
+        include_str!("../sim/log_directories.rs"),
     ];
     for (name, test) in EFFECTS {
         let head = format!("#[test]\nfn {test}()");

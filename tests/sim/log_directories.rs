@@ -630,9 +630,9 @@ fn records_deleted_during_a_move_are_deleted_in_the_destination_before_it_takes_
 }
 
 /// The passes that one active shard runs at once with three dirty logs. All three are compacted in the end.
-fn concurrent_passes(settings: &[(&str, &str)]) -> usize {
+fn concurrent_passes(threads: Option<&'static str>) -> usize {
     let disk = disk();
-    let mut alone = Alone::with_settings(disk.clone(), &[("/data", FIRST_ID)], settings, 1);
+    let mut alone = Alone::with_log_dirs(disk.clone(), &[("/data", FIRST_ID)]);
     let ids = [0, 1, 2].map(|index| PartitionId::new(PARTITION.topic, index));
     let mut records = vec![
         topic(),
@@ -640,6 +640,14 @@ fn concurrent_passes(settings: &[(&str, &str)]) -> usize {
         config("segment.bytes", "1048576"),
     ];
     records.extend(ids.map(|id| only_replica(id, FIRST_ID)));
+    records.extend(threads.map(|threads| {
+        MetadataRecord::Config(ConfigRecord {
+            resource_type: 4,
+            resource_name: "".into(),
+            name: "log.cleaner.threads".into(),
+            value: Some(threads.into()),
+        })
+    }));
     alone.take_records(&records);
     alone.finish();
     for (id, value) in ids.iter().flat_map(|id| (0..4).map(|value| (*id, value))) {
@@ -667,10 +675,8 @@ fn concurrent_passes(settings: &[(&str, &str)]) -> usize {
 
 #[test]
 fn one_shard_compacts_as_many_logs_at_once_as_the_cleaner_has_threads() {
-    assert_eq!(concurrent_passes(&[]), 1);
-    assert_eq!(concurrent_passes(&[("log.cleaner.threads", "0")]), 1);
-    assert_eq!(concurrent_passes(&[("log.cleaner.threads", "2")]), 2);
-    assert_eq!(concurrent_passes(&[("log.cleaner.threads", "8")]), 3);
+    let threads = [None, Some("0"), Some("2"), Some("8")];
+    assert_eq!(threads.map(concurrent_passes), [1, 1, 2, 3]);
 }
 
 #[test]
