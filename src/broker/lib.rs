@@ -22,6 +22,7 @@
 //! | Each log directory's durable journal | A mutex, held while a commit is copied | `shard/data/journal/durable/writer.rs` |
 //! | The journals' ledger of streams | A mutex | `store/journal/ledger.rs` |
 //! | Share sessions, and the throttles of mirrors | A mutex, held for a lookup | `server/shared.rs` |
+//! | The memory of streams groups | A mutex, held for a sum | `shard/shared_limits.rs` |
 //! | The changes of a fetch session's partitions | A mutex, held for a few instructions | `mail/feed.rs` |
 //! | A segment's staged bytes, with the shards and jobs that read them | A mutex, held for a copy | `io/staged.rs` |
 //!

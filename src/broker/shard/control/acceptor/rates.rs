@@ -4,8 +4,9 @@
 //! its connection is closed after the throttle time. No delay is longer than one quota sample.
 
 use crate::config::BrokerConfig;
-use crate::metadata::Image;
+use crate::metadata::{IP, Image, QuotaEntity};
 use crate::quota::{Least, Ledger, Window};
+use std::cmp::Ordering;
 use std::net::IpAddr;
 
 const RATE_PROPERTY: &str = "max.connection.creation.rate";
@@ -85,7 +86,10 @@ impl ConnectionRates {
 /// many spellings.
 fn address_quota(image: &Image, address: IpAddr) -> Option<f64> {
     let mut default = None;
-    for (entity, quotas) in image.quotas() {
+    let kind = |entity: &QuotaEntity| entity.first().map(|(kind, _)| kind.as_str().cmp(IP));
+    let is_before = |entity: &QuotaEntity| kind(entity) < Some(Ordering::Equal);
+    let addresses = image.shared_quotas().seek(is_before);
+    for (entity, quotas) in addresses.take_while(|(it, _)| kind(it) == Some(Ordering::Equal)) {
         let ([(_, name)], Some(rate)) = (entity.as_slice(), quotas.get("connection_creation_rate"))
         else {
             continue;
