@@ -37,6 +37,13 @@ fn fill_segments(broker: &Broker, topic: &Topic, count: usize) {
     (0..count).for_each(|_| _ = client.append(topic, 0, batch(&[&value])));
 }
 
+/// Removes a directory while the broker is paused, so that it restores no file that is then removed again.
+fn remove_between_checks(broker: &Broker, directory: &Path) {
+    broker.pause();
+    fs::remove_dir_all(directory).unwrap();
+    broker.resume();
+}
+
 fn segment(broker: &Broker, topic: &Topic, base: i64) -> PathBuf {
     broker.partition(topic, 0).join(format!("{base:020}.log"))
 }
@@ -122,7 +129,7 @@ fn partition_directory_is_restored_by_the_check_and_by_the_stop() {
         let topic = broker.topic("t", 1);
         fill_segments(&broker, &topic, 3);
         let partition = broker.partition(&topic, 0);
-        until(|| fs::remove_dir_all(&partition), Result::is_ok).unwrap();
+        remove_between_checks(&broker, &partition);
         append(&broker, &topic, 2);
         if interval == OFTEN {
             let restored = || {
@@ -293,7 +300,7 @@ fn metadata_log_is_restored_or_replaced_by_a_snapshot() {
         broker.stop();
         let broker = Broker::start(&directory, &[interval]);
         let metadata = directory.data().join("__cluster_metadata-0");
-        until(|| fs::remove_dir_all(&metadata), Result::is_ok).unwrap();
+        remove_between_checks(&broker, &metadata);
         fs::remove_file(directory.data().join("meta.properties")).unwrap();
         let second = broker.topic("second", 1);
         append(&broker, &second, 1);

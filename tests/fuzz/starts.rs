@@ -15,6 +15,7 @@ use millstream::wire::{
     Writer,
 };
 use std::path::{Path, PathBuf};
+use std::process::Command;
 
 const TIME: Timestamp = Timestamp(1_700_000_000_000);
 const EPOCH: LeaderEpoch = LeaderEpoch(1);
@@ -85,6 +86,18 @@ fn refuses(files: &Files, because: &str) {
 
 #[test]
 fn a_broker_that_has_stopped_holds_its_lock_and_nothing_else() {
+    // The brokers of a process share a table of images, whose entries one thread may allocate and another free.
+    const ALONE: &str = "MILLSTREAM_TEST_ALONE";
+    if std::env::var_os(ALONE).is_none() {
+        let thread = std::thread::current();
+        let mut child = Command::new(std::env::current_exe().unwrap());
+        child
+            .args(["--exact", thread.name().unwrap()])
+            .env(ALONE, "1");
+        let output = String::from_utf8(child.output().unwrap().stdout).unwrap();
+        assert!(output.contains(" 1 passed;"), "{output}");
+        return;
+    }
     let files = stopped();
     for _ in 0..3 {
         let kept = kept(|| {
