@@ -629,48 +629,107 @@ fn records_deleted_during_a_move_are_deleted_in_the_destination_before_it_takes_
     }
 }
 
-/// The passes that one active shard runs at once with three dirty logs. All three are compacted in the end.
-fn concurrent_passes(threads: Option<&'static str>) -> usize {
+/// A shard with two log directories, and one dirty log in each of `directories`. Its cleaner is about to begin.
+fn with_dirty_logs(
+    defaults: &[(&'static str, &'static str)],
+    directories: &[Uuid],
+) -> (Arc<SimDisk>, Alone) {
     let disk = disk();
-    let mut alone = Alone::with_log_dirs(disk.clone(), &[("/data", FIRST_ID)]);
-    let ids = [0, 1, 2].map(|index| PartitionId::new(PARTITION.topic, index));
+    disk.create_directory(Path::new("/second")).unwrap();
+    let log_dirs = [("/data", FIRST_ID), ("/second", SECOND_ID)];
+    let mut alone = Alone::with_log_dirs(disk.clone(), &log_dirs);
+    let ids = (0..).map(|index| PartitionId::new(PARTITION.topic, index));
+    let replicas = ids.zip(directories);
     let mut records = vec![
         topic(),
         config("cleanup.policy", "compact"),
         config("segment.bytes", "1048576"),
     ];
-    records.extend(ids.map(|id| only_replica(id, FIRST_ID)));
-    records.extend(threads.map(|threads| {
+    records.extend(replicas.clone().map(|(id, it)| only_replica(id, *it)));
+    records.extend(defaults.iter().map(|&(name, value)| {
         MetadataRecord::Config(ConfigRecord {
             resource_type: 4,
             resource_name: "".into(),
-            name: "log.cleaner.threads".into(),
-            value: Some(threads.into()),
+            name: name.into(),
+            value: Some(value.into()),
         })
     }));
     alone.take_records(&records);
     alone.finish();
-    for (id, value) in ids.iter().flat_map(|id| (0..4).map(|value| (*id, value))) {
+    for (id, value) in replicas.flat_map(|(id, _)| (0..4).map(move |value| (id, value))) {
         alone.produce_keyed(id, 1, Some(b"key"), &vec![value; 300_000]);
         alone.finish();
     }
     alone.now.monotonic_us += 90_000_000;
-    // No pass gets beyond its first step, for many more rounds than it takes to begin them all.
+    (disk, alone)
+}
+
+/// Runs the shard for many more rounds than it takes to begin all passes, and returns their steps instead of running them.
+fn withhold_steps(alone: &mut Alone) -> Vec<(Token, Operation<Task>)> {
     let (mut steps, mut rounds) = (Vec::new(), 0..20);
-    run_until(&mut alone, |alone| {
+    run_until(alone, |alone| {
         while let Some(position) = pending(alone, |task| matches!(task, Task::Compact(_))) {
             steps.push(alone.out.operations.remove(position));
         }
         rounds.next().is_none()
     });
+    steps
+}
+
+/// How many of the logs in these log directories are compacted.
+fn compacted(disk: &SimDisk, log_dirs: &[&str]) -> usize {
+    let is_compacted = |(index, log_dir): &(usize, &&str)| {
+        let segment = disk.content(Path::new(&format!("{log_dir}/t-{index}/{:020}.log", 0)));
+        scan(&segment.unwrap()).count() == 1
+    };
+    log_dirs.iter().enumerate().filter(is_compacted).count()
+}
+
+/// The passes that one active shard runs at once with three dirty logs. All three are compacted in the end.
+fn concurrent_passes(threads: Option<&'static str>) -> usize {
+    let threads = threads.map(|threads| ("log.cleaner.threads", threads));
+    let (disk, mut alone) = with_dirty_logs(threads.as_slice(), &[FIRST_ID; 3]);
+    let steps = withhold_steps(&mut alone);
     let passes = steps.len();
     alone.out.operations.extend(steps);
     alone.settle();
-    for index in 0..3 {
-        let segment = disk.content(Path::new(&format!("/data/t-{index}/{:020}.log", 0)));
-        assert_eq!(scan(&segment.unwrap()).count(), 1, "partition {index}");
-    }
+    assert_eq!(compacted(&disk, &["/data"; 3]), 3);
     passes
+}
+
+#[test]
+fn a_pass_on_a_hanging_disk_delays_only_the_logs_of_its_directory() {
+    let (disk, mut alone) = with_dirty_logs(&[], &[FIRST_ID, SECOND_ID, FIRST_ID, SECOND_ID]);
+    let log_dirs = ["/data", "/second", "/data", "/second"];
+    let hanging = withhold_steps(&mut alone);
+    assert_eq!(hanging.len(), 1);
+    alone.now.monotonic_us += 7_000_000;
+    assert!(withhold_steps(&mut alone).is_empty());
+    alone.settle();
+    assert_eq!(compacted(&disk, &log_dirs), 2);
+    alone.out.operations.extend(hanging);
+    alone.settle();
+    assert_eq!(compacted(&disk, &log_dirs), 4);
+}
+
+#[test]
+fn a_lone_pass_has_all_of_the_throttle_whatever_the_threads() {
+    let seconds = |threads| {
+        let settings = [
+            ("log.cleaner.threads", threads),
+            ("log.cleaner.io.max.bytes.per.second", "100000"),
+        ];
+        let (disk, mut alone) = with_dirty_logs(&settings, &[FIRST_ID]);
+        let is_done = |_: &u32| {
+            alone.now.monotonic_us += 1_000_000;
+            alone.shard.handle_timeout(alone.now, &mut alone.out);
+            alone.finish();
+            compacted(&disk, &["/data"]) == 1
+        };
+        (0..1000).find(is_done).unwrap()
+    };
+    let (one, eight) = (seconds("1"), seconds("8"));
+    assert!(one >= 10 && eight <= one + one / 4, "{one} s and {eight} s");
 }
 
 #[test]

@@ -108,6 +108,7 @@ impl Shard {
     ) -> Shard {
         Shard {
             quotas: Quotas::new(&config),
+            upkeep: Upkeep::new(config.log_dirs.len()),
             control: ControlPlane::new(&config, controller, checkpoints),
             partitions: Partitions::new(ShardEnv::new(
                 id,
@@ -120,7 +121,6 @@ impl Shard {
             coordinators: Coordinators::default(),
             shares: Shares::default(),
             integrity: IntegrityService::default(),
-            upkeep: Upkeep::default(),
             tiers: Tiers::default(),
             replication: ReplicationService::default(),
             lifecycle: Lifecycle::default(),

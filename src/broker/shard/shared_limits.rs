@@ -4,11 +4,10 @@ use super::Shard;
 use super::quotas::Quotas;
 use crate::config::BrokerConfig;
 use crate::group::StreamsBudget;
-use crate::io::Semaphore;
 use crate::job::DiskActivity;
 use crate::mail::data_shards;
 use crate::shard::data::SharedJournal;
-use crate::shard::upkeep::{Cleaner, RESOURCE_UNITS};
+use crate::shard::upkeep::{Cleaner, CleanerResources};
 use crate::tiers::pacing::{TransferPacer, TransferQuota};
 use std::sync::Arc;
 
@@ -16,7 +15,7 @@ use std::sync::Arc;
 #[derive(Clone)]
 pub(crate) struct SharedLimits {
     quotas: Quotas,
-    cleaner: Semaphore,
+    cleaner: CleanerResources,
     streams: StreamsBudget,
     copy_quota: Arc<TransferQuota>,
     fetch_quota: Arc<TransferQuota>,
@@ -29,7 +28,7 @@ impl SharedLimits {
     pub(crate) fn new(config: &BrokerConfig) -> SharedLimits {
         SharedLimits {
             quotas: Quotas::new(config),
-            cleaner: Semaphore::new(RESOURCE_UNITS),
+            cleaner: CleanerResources::new(config.log_dirs.len()),
             streams: StreamsBudget::for_shards(data_shards(config.shards).len()),
             copy_quota: Arc::default(),
             fetch_quota: Arc::default(),

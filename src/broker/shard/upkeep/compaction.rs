@@ -1,6 +1,6 @@
 //! Compaction: which log comes next, and how fast it goes. The rules are the log's, the files' work is the
-//! store's. The dirtiest log is first. What the broker may take for it (memory, bytes in a second) is divided among
-//! concurrent passes, for which shards queue. Their number follows the backlog, and one shard may run them all.
+//! store's. The dirtiest log is first. Concurrent passes share the broker's [`CleanerResources`], for which shards queue.
+//! Their number follows the backlog, and one shard may run them all.
 //!
 //! A partition whose groups are being loaded swaps no segments meanwhile: what the loader has read so far
 //! and what it reads next must be of one log. A tombstone that goes between the two would leave it with
@@ -12,8 +12,8 @@
 //! A wrong `cleanup.policy` costs no more than in Kafka: the first pass waits (`changed_settings`), and spares the
 //! segment that would still be active there.
 
+use super::cleaner_resources::{CleanerResources, Counted, Share};
 use crate::config::BrokerConfig;
-use crate::io::{Loan, Semaphore};
 use crate::limits::{
     COMPACTION_BUFFER_BYTES_MIN, COMPACTION_RETRY_US, COMPACTION_STEP_BYTES_MAX,
     COMPACTION_STEP_BYTES_MIN,
@@ -29,7 +29,7 @@ use crate::types::{Now, Offset, PartitionId};
 
 /// The passes that are under way on a shard, and when to look for the next.
 pub(crate) struct Cleaner {
-    resources: Semaphore,
+    resources: CleanerResources,
     passes: Vec<Pass>,
     /// The next pass's part of the resources, or its place in the queue.
     next_share: Option<Share>,
@@ -43,37 +43,38 @@ pub(crate) struct Cleaner {
 struct Pass {
     id: PartitionId,
     slot: PartitionSlot,
-    share: Share,
+    /// Into how many parts the memory was divided for it.
+    parts: u16,
+    /// None while it is stuck. Afterwards it queues for one again.
+    share: Option<Share>,
+    /// Counts it among the broker's running passes, or among the stuck ones of its log directory.
+    counted: Counted,
     /// When its last step began, and when the next is due.
     begun_us: u64,
     due_us: u64,
 }
 
-/// One of so many equal parts of the cleaner's resources.
-struct Share {
-    parts: u16,
-    loan: Loan,
+impl Pass {
+    /// When it counts as stuck, unless the step in flight has ended by then.
+    fn stuck_us(&self, resources: &CleanerResources) -> Option<u64> {
+        let is_awaited = self.due_us == AWAITED_US && self.share.is_some();
+        (is_awaited && resources.has_several_log_dirs()).then_some(self.begun_us + STUCK_US)
+    }
 }
 
 /// A step is in flight: its end says when the next is due.
 const AWAITED_US: u64 = u64::MAX;
 
-/// Stands for all of the cleaner's memory and bandwidth, whose settings are dynamic.
-pub(crate) const RESOURCE_UNITS: usize = 1 << 20;
+/// A pass is stuck once one step has taken this long, in microseconds.
+const STUCK_US: u64 = 10_000_000;
 
 /// A backlog does not divide `log.cleaner.dedupe.buffer.size` into smaller parts than this.
 const DEDUPE_BYTES_PER_PASS_MIN: u64 = 32 << 20;
 /// Nor does `log.cleaner.threads` into smaller ones than this, which is Kafka's minimum.
 const DEDUPE_BYTES_PER_THREAD_MIN: u64 = 1 << 20;
 
-impl Default for Cleaner {
-    fn default() -> Cleaner {
-        Cleaner::new(Semaphore::new(RESOURCE_UNITS))
-    }
-}
-
 impl Cleaner {
-    pub(crate) fn new(resources: Semaphore) -> Cleaner {
+    pub(crate) fn new(resources: CleanerResources) -> Cleaner {
         Cleaner {
             resources,
             passes: Vec::new(),
@@ -85,8 +86,8 @@ impl Cleaner {
     }
 
     fn update_deadline(&mut self) {
-        let steps = self.passes.iter().map(|pass| pass.due_us);
-        self.due_us = steps.fold(self.search_us, u64::min);
+        let deadline = |pass: &Pass| pass.stuck_us(&self.resources).unwrap_or(pass.due_us);
+        self.due_us = (self.passes.iter().map(deadline)).fold(self.search_us, u64::min);
     }
 
     fn pass_mut(&mut self, id: PartitionId) -> Option<&mut Pass> {
@@ -122,6 +123,7 @@ impl Cleaner {
         out: &mut Outbox,
     ) {
         let now = partitions.env_mut().expiry_time(now);
+        self.release_stuck_passes(partitions, now);
         let due = (self.passes.iter()).filter(|pass| pass.due_us <= now.monotonic_us);
         for id in Vec::from_iter(due.map(|pass| pass.id)) {
             self.go_on_compacting(partitions, now, id, out);
@@ -130,6 +132,17 @@ impl Cleaner {
             self.begin_compaction(partitions, confirmations, now, out);
         }
         self.update_deadline();
+    }
+
+    /// Lets the logs of other directories have the resources of the passes that wait for a hanging disk.
+    fn release_stuck_passes(&mut self, partitions: &mut Partitions, now: Now) {
+        for pass in &mut self.passes {
+            if (pass.stuck_us(&self.resources)).is_some_and(|us| us <= now.monotonic_us) {
+                let log_dir = partitions.slot(pass.slot).log_dir;
+                (pass.share, pass.counted) = (None, self.resources.count_stuck(log_dir));
+                self.search_us = 0;
+            }
+        }
     }
 
     /// The settings of compaction have changed: ends the pauses that were computed from the old ones.
@@ -155,7 +168,7 @@ impl Cleaner {
         out: &mut Outbox,
     ) {
         let retry_us = now.monotonic_us + COMPACTION_RETRY_US;
-        if (self.next_share.as_ref()).is_some_and(|share| !share.loan.is_granted()) {
+        if (self.next_share.as_ref()).is_some_and(|share| !share.is_granted()) {
             self.search_us = retry_us;
             return;
         }
@@ -166,6 +179,7 @@ impl Cleaner {
         let check_ms = partitions.env().config.retention_check_ms;
         let dirty = partitions.listed().filter_map(|(slot, partition)| {
             if !partition.may_begin(Activity::Compaction)
+                || self.resources.is_stuck(partition.log_dir)
                 || !partition.cleanup_delays.allows_compaction(now.monotonic_us)
             {
                 return None;
@@ -180,21 +194,19 @@ impl Cleaner {
         let dirtiest = dirty
             .inspect(|_| waiting += 1)
             .max_by(|a, b| a.0.total_cmp(&b.0));
-        let (env, backlog) = (partitions.env(), self.passes.len() + waiting);
+        let running = self.passes.iter().filter(|it| it.share.is_some()).count();
+        let (env, backlog) = (partitions.env(), running + waiting);
         let parts = concurrent_passes(&env.config, env.budget_shares(), backlog);
-        let Some((_, id, slot)) = dirtiest.filter(|_| self.passes.len() < parts.into()) else {
+        let Some((_, id, slot)) = dirtiest.filter(|_| running < parts.into()) else {
             self.next_share = None;
             return;
         };
-        let share = self.next_share.take().unwrap_or_else(|| Share {
-            parts,
-            loan: self.resources.request(RESOURCE_UNITS / usize::from(parts)),
-        });
-        if !share.loan.is_granted() {
+        let share = (self.next_share.take()).unwrap_or_else(|| self.resources.request(parts));
+        if !share.is_granted() {
             (self.next_share, self.search_us) = (Some(share), retry_us);
             return;
         }
-        if waiting > 1 && self.passes.len() + 1 < parts.into() {
+        if waiting > 1 && running + 1 < parts.into() {
             self.search_us = now.monotonic_us;
         }
         let cleaner = &partitions.env().config.cleaner;
@@ -205,14 +217,16 @@ impl Cleaner {
             buffer_bytes: (cleaner.io_buffer_bytes as usize / usize::from(share.parts) / 2)
                 .max(COMPACTION_BUFFER_BYTES_MIN),
             // Four steps a second at least.
-            step_bytes: ((share.bytes_per_second(partitions.env()) / 4.0) as u64)
+            step_bytes: ((cleaner.io_bytes_per_second / f64::from(share.parts) / 4.0) as u64)
                 .clamp(COMPACTION_STEP_BYTES_MIN, COMPACTION_STEP_BYTES_MAX),
             seed: partitions.env_mut().random.draw(),
         };
         self.passes.push(Pass {
             id,
             slot,
-            share,
+            parts: share.parts,
+            share: Some(share),
+            counted: self.resources.count_running(),
             begun_us: now.monotonic_us,
             due_us: AWAITED_US,
         });
@@ -246,10 +260,14 @@ impl Cleaner {
         if !partition.may_begin(Activity::CompactionStep) {
             return self.give_compaction_up(partitions, slot, out);
         }
-        let goes_on = partition
-            .store
-            .resume_compaction(may_swap, &mut out.operations);
-        let pass = self.pass_mut(id).expect("its step was due");
+        let pass = self.passes.iter_mut().find(|pass| pass.id == id);
+        let pass = pass.expect("its step was due");
+        let share = pass.share.get_or_insert_with(|| {
+            pass.counted = self.resources.count_running();
+            self.resources.request(pass.parts)
+        });
+        let goes_on = share.is_granted()
+            && (partition.store).resume_compaction(may_swap, &mut out.operations);
         match goes_on {
             true => (pass.begun_us, pass.due_us) = (now.monotonic_us, AWAITED_US),
             false => pass.due_us = now.monotonic_us.saturating_add(COMPACTION_RETRY_US),
@@ -269,8 +287,9 @@ impl Cleaner {
         {
             return self.give_compaction_up(partitions, slot, out);
         }
+        let limit = partitions.env().config.cleaner.io_bytes_per_second;
+        let seconds = bytes as f64 / self.resources.divide(limit).max(1.0);
         if let Some(pass) = self.pass_mut(partitions.slot(slot).id) {
-            let seconds = bytes as f64 / pass.share.bytes_per_second(partitions.env()).max(1.0);
             let pause_us = (seconds * 1e6) as u64;
             pass.due_us = pass.begun_us.saturating_add(pause_us).min(AWAITED_US - 1);
             self.update_deadline();
@@ -358,12 +377,6 @@ fn concurrent_passes(config: &BrokerConfig, active_shards: u16, backlog: usize) 
         .min(dedupe_bytes / DEDUPE_BYTES_PER_PASS_MIN)
         .max(threads);
     passes.clamp(1, u16::MAX.into()) as u16
-}
-
-impl Share {
-    fn bytes_per_second(&self, env: &ShardEnv) -> f64 {
-        env.config.cleaner.io_bytes_per_second / f64::from(self.parts)
-    }
 }
 
 fn cleaner_backoff_us(env: &ShardEnv) -> u64 {

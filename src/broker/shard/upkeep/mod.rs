@@ -2,6 +2,7 @@
 
 mod changed_settings;
 mod checkpoints;
+mod cleaner_resources;
 mod compaction;
 mod delete_records;
 mod full_disks;
@@ -14,7 +15,8 @@ pub(crate) use checkpoints::{
     checkpoint_log_start, correct_checkpoints, durable, recovery_point_moved,
     report_recovery_points, tell_high_watermarks,
 };
-pub(crate) use compaction::{Cleaner, RESOURCE_UNITS};
+pub(crate) use cleaner_resources::CleanerResources;
+pub(crate) use compaction::Cleaner;
 pub(crate) use moves::Moves;
 pub(crate) use retention::{applied_retention_rules, local_retention_rules, retention_rules};
 
@@ -24,7 +26,6 @@ use delete_records::Deletions;
 use preferred_dirs::PreferredDirs;
 use retention::Retention;
 
-#[derive(Default)]
 pub(super) struct Upkeep {
     pub(super) retention: Retention,
     pub(super) cleaner: Cleaner,
@@ -34,6 +35,16 @@ pub(super) struct Upkeep {
 }
 
 impl Upkeep {
+    pub(super) fn new(log_dirs: usize) -> Upkeep {
+        Upkeep {
+            retention: Retention::default(),
+            cleaner: Cleaner::new(CleanerResources::new(log_dirs)),
+            moves: Moves::default(),
+            preferred_dirs: PreferredDirs::default(),
+            deletions: Deletions::default(),
+        }
+    }
+
     /// Resumes the service that has waited for the indexes of the partition in that slot to be verified.
     pub(super) fn on_confirmed(&mut self, waiter: Waiter, slot: PartitionSlot) {
         match waiter {
