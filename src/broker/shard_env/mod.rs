@@ -2,6 +2,7 @@
 //! progress of a shutdown, and the way to run a job.
 
 mod clock;
+mod descriptors;
 mod failures;
 mod jobs;
 mod log_config;
@@ -9,6 +10,7 @@ mod mirrors;
 mod placement;
 mod tiers;
 
+pub(crate) use descriptors::Descriptors;
 pub(crate) use jobs::Service;
 pub(crate) use log_config::required_ids;
 pub use log_config::{log_config, topic_config};

@@ -11,6 +11,7 @@ use crate::io::{Operation, Socket, Token};
 use crate::mail::{ActiveShards, Mail, Origin, Outbox};
 use crate::metadata::Image;
 use crate::metrics::{Wait, WaitFor, Waits};
+use crate::shard_env::Descriptors;
 use crate::sorted::SortedMap;
 use crate::types::{Now, ShardId};
 use rates::ConnectionRates;
@@ -95,14 +96,6 @@ struct ConnectionLimits {
     nodes_per_address: SortedMap<Source, i32>,
 }
 
-/// What the limit of open files leaves for connections.
-#[derive(Clone, Copy)]
-pub(crate) struct Descriptors {
-    pub(crate) limit: usize,
-    /// Each keeps a segment open.
-    pub(crate) replicas: usize,
-}
-
 impl Descriptors {
     /// How many connections may be open before one is refused. Half of a reserve stays for segments and for connections
     /// to other nodes. The cluster's listeners may use the other half, and administrators at other addresses a part of it.
@@ -114,14 +107,6 @@ impl Descriptors {
                 Role::Client => reserve / 4 * 3,
                 Role::InterBroker | Role::Controller => reserve / 2,
             }
-    }
-
-    fn spare(self) -> usize {
-        self.limit.saturating_sub(self.replicas)
-    }
-
-    fn reserve(self) -> usize {
-        (self.limit / 4).min(self.spare() / 2)
     }
 }
 

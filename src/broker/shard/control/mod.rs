@@ -9,7 +9,7 @@ mod quarantine;
 mod space;
 mod stop;
 
-pub(crate) use acceptor::{Accepted, Acceptor, Candidate, Descriptors, serves_nodes};
+pub(crate) use acceptor::{Accepted, Acceptor, Candidate, serves_nodes};
 pub use checkpoints::{
     CLEANED, Checkpoint, Checkpoints, HIGH_WATERMARKS, Known, LOG_STARTS, RECOVERY_POINTS,
 };

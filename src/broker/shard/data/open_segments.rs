@@ -1,7 +1,8 @@
-//! Keeps the open files of closed segments within a budget: half of the descriptors that the replicas leave, divided among
-//! the active shards. Beyond it, the files that were opened first are closed, whichever partition has them.
+//! Keeps the open files of closed segments within a budget, divided among the active shards. Beyond it, the files that were
+//! opened first are closed, whichever partition has them.
 
 use super::{Activity, PartitionSlot, Partitions};
+use crate::shard_env::Descriptors;
 use crate::types::Offset;
 use std::collections::VecDeque;
 
@@ -13,8 +14,8 @@ const VISITS_MAX: usize = 64;
 
 #[derive(Default)]
 pub(crate) struct OpenSegments {
-    /// How many segments the broker can have open, active ones included, if that is known.
-    pub(crate) broker_max: Option<usize>,
+    /// The process's limit of open files, if that is known.
+    pub(crate) files_max: Option<usize>,
     /// In the order of their opening.
     queue: VecDeque<(PartitionSlot, Offset)>,
 }
@@ -43,8 +44,9 @@ impl Partitions {
     fn open_segments_max(&self) -> usize {
         let env = &self.env;
         let replicas = env.image.broker_load(env.config.node_id).replicas as usize;
-        let broker_max = self.open_segments.broker_max.unwrap_or(usize::MAX);
-        let share = broker_max.saturating_sub(replicas) / 2 / usize::from(env.budget_shares());
+        let limit = self.open_segments.files_max.unwrap_or(usize::MAX);
+        let budget = Descriptors { limit, replicas }.closed_segments_max();
+        let share = budget / usize::from(env.budget_shares());
         share.clamp(FILES_MIN, FILES_MAX)
     }
 }

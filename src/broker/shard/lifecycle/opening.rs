@@ -106,8 +106,7 @@ impl Shard {
         self.partitions.env_mut().known_dirs = known_dirs;
         self.partitions.env_mut().ledgers = ledgers;
         self.lifecycle.opening.files_max = Some(files_max);
-        let segments_max = open_replicas_max(files_max, self.partitions.env().shards);
-        self.partitions.open_segments.broker_max = Some(segments_max);
+        self.partitions.open_segments.files_max = Some(files_max);
         self.partitions.env_mut().failed_dirs = failed_dirs;
     }
 
