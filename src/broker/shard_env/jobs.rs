@@ -62,7 +62,7 @@ impl ShardEnv {
     /// Runs a job in its pool, and later `then` with its result on this shard. A shutdown waits for both, except in
     /// the pools of the remote tier, whose continuations are dropped when it closes the logs.
     ///
-    /// All log directories share these pools, so a job that writes to one belongs in [`ShardEnv::submit_in`].
+    /// All log directories share these pools, so a job that reads or writes one belongs in [`ShardEnv::submit_in`].
     pub(crate) fn submit<J: Job, S: Service>(
         &mut self,
         job: J,
@@ -95,14 +95,13 @@ impl ShardEnv {
     /// [`ShardEnv::submit`] for a job that waits for the disk of that log directory.
     pub(crate) fn submit_in<J: Job, S: Service>(
         &mut self,
-        log_dir: usize,
+        log_dir: impl Into<Option<usize>>,
         job: J,
         out: &mut Outbox,
         then: impl FnOnce(&mut S, &mut S::Context, Now, J::Output, &mut Outbox) + Send + Sync + 'static,
     ) {
-        self.prepare(job, then)
-            .in_log_dir(Some(log_dir))
-            .submit(out);
+        let job = self.prepare(job, then);
+        job.in_log_dir(log_dir.into()).submit(out);
     }
 
     /// [`ShardEnv::submit_in`] for the log directory that has `path`, if one has.

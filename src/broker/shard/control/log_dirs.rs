@@ -114,10 +114,7 @@ impl ControlPlane {
                              out: &mut Outbox| {
                 control.on_log_dir_checked(env, now, at, state, out);
             };
-            match at < log_dirs {
-                true => env.submit_in(at, job, out, then),
-                false => env.submit(job, out, then),
-            }
+            env.submit_in((at < log_dirs).then_some(at), job, out, then);
         }
         if !env.known_dirs.contains_key(&env.config.metadata_log_dir) {
             self.check_metadata_files(env, now, out);

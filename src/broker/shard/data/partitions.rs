@@ -273,6 +273,10 @@ impl Partitions {
         self.roster.get(id)
     }
 
+    pub(crate) fn log_dir_of(&self, id: PartitionId) -> Option<usize> {
+        Some(self.by_id(id)?.log_dir)
+    }
+
     pub(crate) fn by_id(&self, id: PartitionId) -> Option<&Partition> {
         self.get(self.roster.get(id)?)
     }

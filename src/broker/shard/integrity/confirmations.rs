@@ -205,7 +205,9 @@ impl Confirmations {
         if partitions.env().is_stopping() {
             return self.end(pass.request, false);
         }
-        partitions.env_mut().submit(
+        let log_dir = partitions.log_dir_of(pass.request.id);
+        partitions.env_mut().submit_in(
+            log_dir,
             VerifyStep { verification },
             out,
             move |confirmations: &mut Confirmations, partitions, now, verified, out| {

@@ -192,7 +192,9 @@ impl Scrubber {
                 path: store.directory().join(PROGRESS_FILE),
             };
             self.budget_us = u64::MAX;
-            partitions.env_mut().submit(
+            let log_dir = partition.log_dir;
+            partitions.env_mut().submit_in(
+                log_dir,
                 job,
                 out,
                 move |scrubber: &mut Scrubber, _, now, stored, _| {
@@ -284,7 +286,9 @@ impl Scrubber {
         out: &mut Outbox,
     ) {
         self.budget_us = u64::MAX;
-        partitions.env_mut().submit(
+        let log_dir = partitions.log_dir_of(id);
+        partitions.env_mut().submit_in(
+            log_dir,
             VerifyStep { verification },
             out,
             move |scrubber: &mut Scrubber, partitions, now, verified, out| {

@@ -64,7 +64,8 @@ impl Shard {
                 .moves
                 .go_on_placing(&mut self.partitions, slot, step, out)
         {
-            self.partitions.env_mut().submit(
+            self.partitions.env_mut().submit_in(
+                log_dir,
                 job,
                 out,
                 move |shard: &mut Shard, _, now, placed, out| {

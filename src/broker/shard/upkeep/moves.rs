@@ -422,7 +422,8 @@ impl Moves {
                     parts,
                     bytes_max,
                 };
-                partitions.env_mut().submit(
+                partitions.env_mut().submit_in(
+                    moving.to,
                     step,
                     out,
                     |moves: &mut Moves, partitions, _, copied, out| {

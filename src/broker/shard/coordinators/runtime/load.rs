@@ -309,7 +309,9 @@ fn read_on(
     bytes_max: u64,
     out: &mut Outbox,
 ) {
-    partitions.env_mut().submit(
+    let log_dir = partitions.log_dir_of(load.0);
+    partitions.env_mut().submit_in(
+        log_dir,
         ReadOn { cursor, bytes_max },
         out,
         move |coordinators: &mut Coordinators, partitions, now, batches, out| {
