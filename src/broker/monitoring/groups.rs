@@ -24,6 +24,8 @@ use std::sync::Arc;
 
 /// The offsets and groups that one scrape reads. Each takes about 150 bytes meanwhile.
 pub(super) const OFFSETS_READ_MAX: usize = 1_000_000;
+/// How often one scrape reads them while coordinators move between shards.
+const READS_MAX: u32 = 2;
 
 /// All groups of a broker.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -123,18 +125,41 @@ pub(super) fn gather(
     view: Option<&ClusterView<'_>>,
     times: &mut Times,
 ) -> Lags {
-    let mut lags = Lags {
-        is_partial: said.iter().any(|said| !said.answers),
-        ..Lags::default()
+    let is_partial = said.iter().any(|said| !said.answers);
+    let may_move = said.len() > 1 && !is_partial;
+    let owners = || view.filter(|_| may_move).map(coordinator_shards);
+    let (mut before, mut attempts) = (owners(), 1..READS_MAX);
+    let (mut lags, now) = loop {
+        let mut lags = Lags {
+            is_partial,
+            ..Lags::default()
+        };
+        let (mut now, mut room) = (Timestamp::NONE, OFFSETS_READ_MAX);
+        for shard in said.iter().filter(|said| said.answers) {
+            now = now.max(lags.read(watched, shard.report.core.shard, None, &mut room));
+        }
+        // Shards are read one after another, so a coordinator that moves may be missed.
+        let has_moved = std::mem::replace(&mut before, owners()) != before;
+        lags.is_partial |= has_moved;
+        if !has_moved || attempts.next().is_none() {
+            break (lags, now);
+        }
     };
-    let (mut now, mut room) = (Timestamp::NONE, OFFSETS_READ_MAX);
-    for shard in said.iter().filter(|said| said.answers) {
-        now = now.max(lags.read(watched, shard.report.core.shard, None, &mut room));
-    }
     lags.measure(watched, &Logs::of(said, view), times, now);
     lags.sum_up();
     lags.select(limits::GROUP_OFFSETS_SHOWN_MAX);
     lags
+}
+
+/// The shard of each partition of `__consumer_offsets` that this broker leads.
+fn coordinator_shards(view: &ClusterView<'_>) -> SortedMap<PartitionId, ShardId> {
+    let Some(topic) = view.image.topic(OFFSETS_TOPIC_NAME) else {
+        return SortedMap::new();
+    };
+    let ids = (topic.partitions.iter()).map(|(index, _)| PartitionId::new(topic.id, index.0));
+    let logs = view.cluster.local_logs(&Vec::from_iter(ids)).into_iter();
+    let led = logs.filter(|log| log.is_led);
+    led.map(|log| (log.id, log.shard)).collect()
 }
 
 /// One group, at a cost that depends on no other group or partition.
