@@ -45,8 +45,14 @@ pub(crate) fn identify(context: &mut Context<'_>, frame: &Pieces) -> Option<Orig
 
 fn is_of_node(context: &Context<'_>, head: &Head, frame: &Pieces) -> bool {
     if context.is_for_controllers() {
-        // A starting broker asks for the cluster id.
-        return authorize::is_between_nodes(head.key) || head.key == ApiKey::DESCRIBE_CLUSTER;
+        // A broker asks for the cluster id when it starts, and creates internal topics and settings in its own name.
+        return authorize::is_between_nodes(head.key)
+            || matches!(
+                head.key,
+                ApiKey::DESCRIBE_CLUSTER
+                    | ApiKey::CREATE_TOPICS
+                    | ApiKey::INCREMENTAL_ALTER_CONFIGS
+            );
     }
     let is_replica = |id: i32| {
         id == DEBUGGING_REPLICA_ID

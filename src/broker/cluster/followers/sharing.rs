@@ -206,6 +206,9 @@ impl Followers {
                         && let Some(led) = self.fetchers.get_mut(fetcher)
                     {
                         led.to_repeat.push(id);
+                    } else if shard.owner(id) != shard.id() {
+                        let moved = RelayMail::Overtaken(vec![id]);
+                        moved.send(shard.id(), shard.owner(id), context.out);
                     }
                 }
             }
