@@ -165,6 +165,7 @@ mod scale;
 mod schema_ids;
 mod schema_registry;
 mod schemas_command;
+mod setting_effects;
 mod settings;
 mod shard_cpus;
 mod shard_moves;

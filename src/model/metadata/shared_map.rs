@@ -160,7 +160,7 @@ impl<K: Ord + Clone, V: Clone> SharedMap<K, V> {
         (chunk, found.unwrap_or_else(|index| index))
     }
 
-    /// The entries from the [`SharedMap::partition_point`] on.
+    /// The entries from the first key for which `is_before` is false.
     pub fn seek<F: Fn(&K) -> bool>(&self, is_before: F) -> impl Iterator<Item = (&K, &V)> {
         let (chunk, index) = self.partition_point(is_before);
         self.iter_from(chunk, index)

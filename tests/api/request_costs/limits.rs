@@ -454,13 +454,14 @@ fn pages_of_unknown_topics_end_with_a_cursor() {
 #[test]
 fn filters_that_scan_all_acls_are_limited_and_exact_ones_are_not() {
     let subject = Subject::start();
-    let delete = |pattern_type_filter: i8| {
+    // A filter with a resource name uses the index. One with only a host is compared with every ACL.
+    let delete = |by_name: bool| {
         let filters = (0..1000).map(|n| DeleteAclsFilter {
             resource_type_filter: ResourceType::Topic.code(),
-            resource_name_filter: Some(format!("acl-{n}").into()),
-            pattern_type_filter,
+            resource_name_filter: by_name.then(|| format!("acl-{n}").into()),
+            pattern_type_filter: Acl::LITERAL,
             principal_filter: None,
-            host_filter: None,
+            host_filter: (!by_name).then(|| format!("host-{n}").into()),
             operation: AclFilter::ANY,
             permission_type: AclFilter::ANY,
         });
@@ -470,7 +471,7 @@ fn filters_that_scan_all_acls_are_limited_and_exact_ones_are_not() {
         let mut response: DeleteAclsResponse = subject.broker.client().call(3, &request);
         response.filter_results.pop().unwrap()
     };
-    let refused = delete(AclFilter::MATCH);
+    let refused = delete(false);
     assert_eq!(refused.error_code, ErrorCode::POLICY_VIOLATION);
     assert!(
         refused
@@ -478,10 +479,7 @@ fn filters_that_scan_all_acls_are_limited_and_exact_ones_are_not() {
             .unwrap()
             .contains("limit of 2000000 comparisons")
     );
-    assert_eq!(
-        delete(Acl::LITERAL).matching_acls[0].resource_name,
-        "acl-999"
-    );
+    assert_eq!(delete(true).matching_acls[0].resource_name, "acl-999");
 }
 
 #[test]
