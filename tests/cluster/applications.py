@@ -10,7 +10,6 @@ It needs what tests/clients/setup.sh sets up for java, python and connect.
 
 import argparse
 import json
-import shutil
 import subprocess
 import tempfile
 import time
@@ -81,7 +80,7 @@ def operate(cluster: Cluster) -> Iterator[str]:
     killed.start()
     yield f"kill -9 of {killed}"
     replaced.kill()
-    shutil.rmtree(replaced.log_dirs[0])
+    replaced.remove_log_dirs()
     if replaced.kind == "kafka":
         cluster.format(replaced)
     replaced.start()

@@ -87,7 +87,7 @@ class Operator:
                 path.stat().st_size
                 for partition in partitions
                 if node.number in partition["replicas"]
-                for path in node.log_dirs[0].glob(f"{TOPIC}-{partition['partition']}/*.log")
+                for path in node.files(f"{TOPIC}-{partition['partition']}/*.log")
             )
             for node in nodes
         ]

@@ -419,7 +419,7 @@ class Faults(Case):
         flags = "--json --warmup 0 -d 100ms -r 100 -t lossy -p 1 --acks 1 --mode backlog --backlog 300KiB"
         process = self.spawn(flags, until="backlog")
         broker = self.cluster.brokers[0]
-        segment = next(broker.log_dirs[0].glob("lossy-0/*.log"))
+        segment = broker.files("lossy-0/*.log")[0]
         wait("there are records to lose", lambda: segment.stat().st_size > 80 * 1024)
         broker.kill()
         os.truncate(segment, 50 * 1024)
@@ -431,7 +431,7 @@ class Faults(Case):
     def test_copied_record_is_a_duplicate(self):
         self.cluster = self.enterContext(started("millstream"))
         process = self.spawn("--json --warmup 100ms -d 2s -r 100 -t copied -p 1", until="warm-up")
-        segment = next(self.cluster.brokers[0].log_dirs[0].glob("copied-0/*.log"))
+        segment = self.cluster.brokers[0].files("copied-0/*.log")[0]
         wait("there is a record to copy", lambda: segment.stat().st_size > 0)
         freeze(process)
         record = self.cluster.millstream("consume", "copied", "--count", "1", "--json")

@@ -50,6 +50,7 @@ from tests.harness import START_SECONDS, Cluster, Failed, Missing, Node, say, st
 from tests.harness.history import Committer, History, Reader, Writer, complain, prove
 from tests.harness.network import Disk, Network, abandoned_connections, inside, run
 from tests.harness.server_profile import ServerProfile
+from tests.harness.servers import shard_changes
 from tests.harness.workloads import CHANGING, Changes, Transactions, prove as prove_workloads
 
 SESSION_SECONDS = 4
@@ -585,7 +586,7 @@ class Suite:
         """The rounds of the server profile must have had both directions of change."""
 
         def changes() -> list[int]:
-            return [sum(it) for it in zip(*map(ServerProfile.changes, self.cluster.brokers))]
+            return [sum(it) for it in zip(*(shard_changes(it.log) for it in self.cluster.brokers))]
 
         wait("shards were activated and gathered", lambda: all(changes()), HEAL_SECONDS, 0.5)
         say("the active shards rose {} times and fell {} times".format(*changes()))

@@ -38,6 +38,8 @@ WATCH_SECONDS = 14
 SETTINGS = {
     "min.insync.replicas": "2",
     "replica.lag.time.max.ms": "12000",
+    # The cases block ports, and brokers reach each other at their clients'.
+    "inter.broker.listener.name": "PLAINTEXT",
     "num.shards": "1",
     "shard.spin.us": "0",
     "millstream.metrics.listener": "",

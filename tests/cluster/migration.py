@@ -13,7 +13,6 @@ With --secured the cluster uses SASL_SSL and ACLs (secured.py); both kinds of br
 
 import argparse
 import json
-import shutil
 import threading
 import time
 from pathlib import Path
@@ -156,7 +155,7 @@ class Migration:
         stopped = time.monotonic() - began
         node.kind = kind
         if self.is_emptied:
-            shutil.rmtree(node.directory / "data")
+            node.remove_log_dirs()
             if kind == "kafka":
                 self.cluster.format(node)
         node.start()

@@ -139,14 +139,13 @@ def administer(cluster: Cluster) -> None:
 
 def partitions(brokers: list[Node]) -> list[str]:
     """The directories of partitions that all brokers have."""
-    held = [{it.name for it in (broker.directory / "data").glob("*-[0-9]*") if it.is_dir()} for broker in brokers]
+    held = [{it.name for it in broker.files("*-[0-9]*") if it.is_dir()} for broker in brokers]
     return sorted(name for name in set.intersection(*held) - {"__cluster_metadata-0"} if not name.endswith("-delete"))
 
 
 def log(broker: Node, partition: str) -> bytes:
     """All segments of a replica, one behind the other."""
-    files = sorted((broker.directory / "data" / partition).glob("*.log"))
-    return b"".join(it.read_bytes() for it in files)
+    return b"".join(it.read_bytes() for it in broker.files(f"{partition}/*.log"))
 
 
 def compare(brokers: list[Node]) -> None:

@@ -161,7 +161,7 @@ def log_bytes(cluster, topic):
     total = 0
     for node in cluster.brokers:
         with contextlib.suppress(FileNotFoundError):
-            total += sum(file.stat().st_size for file in node.log_dirs[0].glob(f"{topic}-*/*.log*"))
+            total += sum(file.stat().st_size for file in node.files(f"{topic}-*/*.log*"))
             continue
         return None
     return total

@@ -74,7 +74,7 @@ class Cell:
             disk.remount()
 
     def lacks_records(self, node: Node, topic: str) -> bool:
-        stored = b"".join(path.read_bytes() for path in node.log_dirs[0].glob(f"{topic}-*/*.log"))
+        stored = b"".join(path.read_bytes() for path in node.files(f"{topic}-*/*.log"))
         return any(value not in stored for value in self.acknowledged[topic])
 
     def crash_with_records_in_journals(self, version: str = "this version") -> None:
@@ -177,7 +177,7 @@ def write_back(directory: Path) -> None:
 
 def logs_and_journals(node: Node) -> dict[Path, int]:
     patterns = "buffered-*/*", "durable-*/*", "millstream.journal*", "millstream.staging*/*"
-    paths = (path for pattern in patterns for path in node.log_dirs[0].glob(pattern))
+    paths = (path for pattern in patterns for path in node.files(pattern))
     return {path: hash(path.read_bytes()) for path in paths if path.is_file()}
 
 

@@ -14,7 +14,6 @@ MILLSTREAM is the binary (default target/dist/millstream); CACHE has Kafka, the 
 
 import argparse
 import json
-import shutil
 import time
 from pathlib import Path
 
@@ -59,7 +58,7 @@ def create_topic(cluster: Cluster, **settings: str) -> AdminClient:
 
 
 def local_start(node: Node, partition: int) -> int:
-    return min((int(it.stem) for it in node.log_dirs[0].glob(f"{TOPIC}-{partition}/*.log")), default=-1)
+    return min((int(it.stem) for it in node.files(f"{TOPIC}-{partition}/*.log")), default=-1)
 
 
 def wait_until_remote(nodes: list[Node], ends: list[int]) -> None:
@@ -156,7 +155,7 @@ def single(work: Path, is_compressed: bool) -> None:
             raise Failed("the plugin has compressed nothing")
 
         node.stop()
-        shutil.rmtree(node.log_dirs[0])
+        node.remove_log_dirs()
         cluster.format(node)
         node.kind = "millstream"
         node.start()
@@ -205,7 +204,7 @@ def rolling(work: Path, is_compressed: bool) -> None:
                 node.stop()
                 node.kind = kind
                 if node is not cluster.brokers[0]:
-                    shutil.rmtree(node.log_dirs[0])
+                    node.remove_log_dirs()
                     if kind == "kafka":
                         cluster.format(node)
                 node.start()

@@ -148,7 +148,7 @@ def exercise(client: Client, name: str, level: int) -> list[str]:
 
 def transaction_log(node: Node) -> list[str]:
     """The records without producer ids and times. Kafka orders partitions by hash, so only their size counts."""
-    segment = node.log_dirs[0] / "__transaction_state-0" / f"{0:020}.log"
+    segment = node.files(f"__transaction_state-0/{0:020}.log")[0]
     dump = tool("org.apache.kafka.tools.DumpLogSegments", "--transaction-log-decoder", "--files", str(segment))
     records = re.findall(r"keySize.*", dump)
     if not records or not all("transactionStatus" in record for record in records):

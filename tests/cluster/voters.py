@@ -94,7 +94,7 @@ class Load:
         self.changes.pause()
         self.cluster.wait_until_whole()
         self.writer.pause(PATIENCE_SECONDS)
-        holders = [it for it in self.cluster.brokers if any(it.log_dirs[0].glob("load-[0-9]"))]
+        holders = [it for it in self.cluster.brokers if any(it.files("load-[0-9]"))]
         wrong = settled(lambda: self.history.differences(holders))
         wait("the consumer has read everything", lambda: self.history.has_read_all(holders[0]), PATIENCE_SECONDS)
         wrong += self.history.faults() + self.history.check(self.history.logs(holders[0])) + self.changes.check()
@@ -162,7 +162,7 @@ def stop_all(cluster: Cluster) -> None:
 
 def erase(node: Node) -> None:
     node.kill()
-    shutil.rmtree(node.log_dirs[0])
+    node.remove_log_dirs()
 
 
 @scenario

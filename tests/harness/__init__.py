@@ -7,7 +7,7 @@ The names below need only the standard library. Import the other modules by name
 - namespaces: a suite's own mounts, network and processes.
 - history, workloads: clients that check what a cluster has acknowledged. They need confluent-kafka.
 - secured, aiven: the settings of a secured cluster, and of tiered storage.
-- server_profile: the shards, TLS and limits of a large production machine.
+- servers, server_profile: the shards, TLS and limits of a large production machine.
 - metrics, strace: what a running broker does.
 """
 

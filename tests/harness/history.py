@@ -40,7 +40,7 @@ class Entry:
 def log_bytes(node: Node, topic: str, partition: int, start: int = 0) -> bytes:
     """A partition's log on one node, from the batch with that first offset up to its end: what is reserved behind
     that is left out, and so is what was deleted and lies there yet."""
-    paths = sorted(path for it in node.log_dirs for path in it.glob(f"{topic}-{partition}/*.log"))
+    paths = node.files(f"{topic}-{partition}/*.log")
     while len(paths) > 1 and int(paths[1].stem) <= start:
         paths.pop(0)
     segments = [path.read_bytes() for path in paths]

@@ -14,6 +14,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
+from . import servers
 from .checks import say, wait
 from .namespaces import unshare
 from .nodes import Node
@@ -37,6 +38,12 @@ def inside() -> None:
 
 def run(*command: str) -> None:
     subprocess.run(command, check=True, capture_output=True)
+
+
+def limit_link(device: str, bytes_per_second: int) -> None:
+    """Limits all that leaves through the device."""
+    shape = f"rate {bytes_per_second}bps burst {QUEUE_BYTES} limit {16 * QUEUE_BYTES}"
+    run("tc", "qdisc", "add", "dev", device, "root", "tbf", *shape.split())
 
 
 def unmount_when_released(path: Path) -> None:
@@ -72,6 +79,8 @@ class Network:
         run("ip", "-n", name, "link", "set", "lo", "up")
         run("ip", "-n", name, "link", "set", "eth0", "up")
         self.prepare(name)
+        if servers.FILES:
+            limit_link(name, servers.LINK_BYTES_PER_SECOND)
         return host
 
     def settle(self, node: Node) -> None:

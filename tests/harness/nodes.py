@@ -10,20 +10,25 @@ Every process ends with its cluster. `Broker` is a single Millstream node with d
 import errno
 import json
 import os
+import random
 import re
+import shutil
 import signal
 import socket
 import subprocess
 import tempfile
+import threading
 import time
 import uuid
 from base64 import urlsafe_b64encode
 from collections.abc import Callable, Iterable
 from contextlib import suppress
+from functools import partial
 from pathlib import Path
 from types import TracebackType
 from typing import Any, Self
 
+from . import servers
 from .checks import Failed, say, wait
 from .paths import CACHE, MILLSTREAM, ROOT
 from .ports import free_ports
@@ -37,6 +42,9 @@ START_SECONDS = 180
 QUICK = [f"@{ROOT}/tests/clients/java/quick.options"]
 AS_SHIPPED = """-server -Xms1g -Xmx1g -XX:+UseG1GC -XX:MaxGCPauseMillis=20 -XX:InitiatingHeapOccupancyPercent=35
     -XX:+ExplicitGCInvokesConcurrent -XX:MaxInlineLevel=15 -Djava.awt.headless=true""".split()
+
+# Under the server profile, the nodes of a cluster are loaded in turn with this pause, and at most for so long.
+SURGE_SECONDS = 4
 
 KAFKA_PROTOCOLS = "CONTROLLER:PLAINTEXT,PLAINTEXT:PLAINTEXT"
 
@@ -54,6 +62,8 @@ def java(main: str, *arguments: str, options: list[str] = QUICK, jars: Path = CA
 
 def tool(main: str, *arguments: str, seconds: float = 60, jars: Path = CACHE / "jars") -> str:
     """What one of Kafka's tools prints."""
+    if servers.FILES and "--bootstrap-controller" in arguments:
+        arguments = ("--command-config", str(servers.FILES / "client.properties"), *arguments)
     done = subprocess.run(java(main, *arguments, jars=jars), capture_output=True, text=True, timeout=seconds)
     if done.returncode != 0:
         raise Failed(f"{main} {' '.join(arguments)}: {done.stdout}{done.stderr}")
@@ -111,6 +121,9 @@ class Node:
         self.properties = {"node.id": str(number), "log.dirs": str(directory / "data"), **properties}
         self.process: subprocess.Popen[bytes] | None = None
         self.has_run = False
+        # Each run has a memory limit, in a cgroup below this one.
+        self.cgroup = servers.CGROUP if kind == "millstream" else None
+        self.internal_address = f"{self.host}:{free_ports(1)[0]}" if servers.FILES else ""
         directory.mkdir(parents=True, exist_ok=True)
 
     def __str__(self) -> str:
@@ -130,8 +143,25 @@ class Node:
         return re.findall(r"metrics at https?://(\S+)/metrics", self.log)[-1]
 
     @property
+    def settings(self) -> dict[str, str]:
+        """The properties that it runs with, which the server profile may change."""
+        if not servers.FILES or "process.roles" not in self.properties:
+            return self.properties
+        data = self.directory / "data"
+        changed = servers.settings(servers.FILES, self.kind, self.properties, data, self.internal_address)
+        return self.properties | changed
+
+    @property
     def log_dirs(self) -> list[Path]:
-        return [Path(it) for it in self.properties["log.dirs"].split(",")]
+        return [Path(it) for it in self.settings["log.dirs"].split(",")]
+
+    def files(self, pattern: str) -> list[Path]:
+        """The matches in all log directories."""
+        return sorted(path for it in self.log_dirs for path in it.glob(pattern))
+
+    def remove_log_dirs(self) -> None:
+        for it in self.log_dirs:
+            shutil.rmtree(it)
 
     @property
     def log(self) -> str:
@@ -156,7 +186,7 @@ class Node:
         return [it for it in self.log_dirs if any(it.glob("millstream.staging.*"))]
 
     def command(self) -> list[str]:
-        text = "".join(f"{name}={value}\n" for name, value in self.properties.items())
+        text = "".join(f"{name}={value}\n" for name, value in self.settings.items())
         path = self.directory / "server.properties"
         path.write_text(text)
         if self.kind == "millstream":
@@ -166,11 +196,12 @@ class Node:
     def start(self, wait_for_port: bool = True) -> None:
         if self.has_run:
             for name in "listeners", "millstream.metrics.listener":
-                wait_until_released(self.properties.get(name, ""))
+                wait_until_released(self.settings.get(name, ""))
         self.has_run = True
+        command = (servers.limit_memory(self.cgroup) if self.cgroup else []) + self.before + self.command()
         with (self.directory / "log").open("ab") as log:
-            self.process = subprocess.Popen(self.before + self.command(), stdin=subprocess.DEVNULL, stdout=log,
-                                            stderr=log, preexec_fn=self.prepare)
+            self.process = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=log, stderr=log,
+                                            preexec_fn=self.prepare)
         if wait_for_port:
             wait(f"{self} listens", self.is_listening, START_SECONDS)
 
@@ -306,6 +337,19 @@ class Cluster:
             node.properties["process.roles"] = "broker,controller"
             node.properties["listeners"] += f",CONTROLLER://{address}"
         self.voters = self.controllers or self.brokers[:voters]
+        self.has_ended = threading.Event()
+        if servers.FILES:
+            threading.Thread(target=self.surge_in_turns, daemon=True).start()
+
+    def surge_in_turns(self) -> None:
+        """Changes the number of active shards until the cluster ends. A node may be down or cut off at any time."""
+        while not self.has_ended.wait(SURGE_SECONDS):
+            if running := [it for it in self.brokers if it.process and it.kind == "millstream"]:
+                node = random.choice(running)
+                with suppress(OSError):
+                    link = socket.create_connection((node.host, node.port), SURGE_SECONDS)
+                    log = partial(Path.read_text, node.directory / "log", errors="replace")
+                    servers.surge(link, log, SURGE_SECONDS)
 
     @staticmethod
     def broker(kind: str, number: int, directory: Path, address: tuple[str, int], common: dict[str, str]) -> Node:
@@ -406,6 +450,10 @@ class Cluster:
         return self
 
     def __exit__(self, kind: type[BaseException] | None, error: BaseException | None, _: TracebackType | None) -> None:
+        self.has_ended.set()
+        if servers.FILES:
+            changes = [servers.shard_changes(it.log) for it in self.brokers if it.has_run]
+            say(f"the active shards of each broker rose and fell so often: {changes}")
         for node in self.brokers + self.controllers:
             if error is not None and node.directory.joinpath("log").exists():
                 say(f"--- the end of what {node} said\n{node.log[-2000:]}")

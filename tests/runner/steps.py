@@ -366,6 +366,17 @@ def epoll(level: Level) -> Iterator[Step]:
                 f"{filtered} tests/cluster/faults --voters 3 --rounds {50 if level == FULL else 3}")
 
 
+def servers() -> Iterator[Step]:
+    """The cluster suites again, in their short form and under the server profile."""
+    # These start no `Cluster`, or have the whole profile.
+    others = "deployments", "differential-verdict", "helm", "server-faults"
+    for step in *groups(CI), *systems(CI, False):
+        section, _, name = step.name.partition("/")
+        if section == "cluster" and name not in others:
+            yield replace(step, name=f"servers/{name}", command=f"tests/cluster/on-servers {step.command}", level=FULL,
+                          needs=tuple(dict.fromkeys((*step.needs, "setup/xfs"))))
+
+
 def measurements(level: Level) -> Iterator[Step]:
     test = "cargo test --locked -p perf"
     yield Step("build/perf-tests", f"{test} --no-run", ON_DEMAND, nice=IDLE, writes="debug")
@@ -390,7 +401,7 @@ def all_steps(level: Level, against_kafka: bool = False) -> list[Step]:
     suites = [*groups(level), *clients(), *transactions(level), *security(), *systems(level, against_kafka)]
     suites += mirroring()
     # The largest are also the longest, and small ones fill the end of a run best.
-    suites = sorted([*suites, *epoll(level)], key=lambda step: -step.share)
+    suites = sorted([*suites, *epoll(level), *servers()], key=lambda step: -step.share)
     return [*prerequisites(level), *source_checks(level), *suites, *measurements(level)]
 
 
