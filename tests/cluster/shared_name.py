@@ -36,6 +36,8 @@ class Scene:
     def cluster(self, name: str, uses_tls: bool) -> Cluster:
         hosts = [self.net.host() for _ in range(3)]
         settings = {"num.shards": "1", "shard.spin.us": "0", "millstream.metrics.listener": ""}
+        # The server profile then leaves the listeners alone. Its certificate lacks the shared name.
+        settings["inter.broker.listener.name"] = "PLAINTEXT"
         cluster = Cluster(self.work / name, 0, ["millstream"] * 3, hosts, voters=3, **settings)
         for node in cluster.nodes:
             self.net.settle(node)

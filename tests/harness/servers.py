@@ -92,7 +92,7 @@ def limit_memory(parent: Path) -> list[str]:
     group = Path(tempfile.mkdtemp(dir=parent))
     limit = group / "memory.max"
     (limit if limit.exists() else group / "memory.limit_in_bytes").write_text(str(MEMORY_BYTES))
-    return ["sh", "-c", f'echo 0 >{group}/cgroup.procs && exec "$@"', "sh"]
+    return ["/bin/sh", "-c", f'echo 0 >{group}/cgroup.procs && exec "$@"', "sh"]
 
 
 def is_removed(group: Path) -> bool:

@@ -15,8 +15,8 @@ import time
 from pathlib import Path
 
 BROKER = os.environ["BROKER"]
-DATA = Path(os.environ["BROKER_DIR"]) / "data"
-# How many brokers the cluster has. Every topic has a replica on each, so that DATA holds all records.
+BROKER_DIR = Path(os.environ["BROKER_DIR"])
+# How many brokers the cluster has. Every topic has a replica on each, so that BROKER_DIR holds all records.
 BROKERS = int(os.environ.get("BROKERS", 1))
 CODECS = ["none", "gzip", "snappy", "lz4", "zstd"]
 # Bytes of values: from one byte to 5 MiB, with the edges of varints and of 64 KiB pieces.
@@ -93,7 +93,8 @@ def now():
 
 def batches(topic, partition=0):
     """Codec and whether a producer id is there, of each batch in the broker's file (whose format is Kafka's)."""
-    data, at, found = (DATA / "{}-{}".format(topic, partition) / "00000000000000000000.log").read_bytes(), 0, []
+    (segment,) = BROKER_DIR.glob("data*/{}-{}/00000000000000000000.log".format(topic, partition))
+    data, at, found = segment.read_bytes(), 0, []
     while at + 61 <= len(data):
         _, length, _, magic, _, attributes = struct.unpack_from(">qiibIh", data, at)
         if length == 0:  # Apache Kafka may have made room beyond the end.
