@@ -40,6 +40,7 @@ impl BackendKind {
 }
 
 /// Runs the operations that may wait, and owns each until it has finished.
+#[allow(clippy::large_enum_variant)] // A shard has one, and every operation would follow the box.
 pub(super) enum Backend {
     Uring(Uring),
     Epoll(Epoll),
