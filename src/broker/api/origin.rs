@@ -59,6 +59,12 @@ fn is_of_node(context: &Context<'_>, head: &Head, frame: &Pieces) -> bool {
             || NodeId(id) != context.identity.node && context.image.broker(NodeId(id)).is_some()
     };
     match head.key {
+        // A broker asks for the lag metrics with a consumer's requests.
+        ApiKey::FETCH | ApiKey::LIST_OFFSETS
+            if context.session.client_id_or_empty() == "millstream-lag" =>
+        {
+            true
+        }
         ApiKey::FETCH => (head.decode::<FetchRequest<'_>>(frame))
             .is_ok_and(|it| is_replica(it.replica_id) || is_replica(it.replica_state.replica_id)),
         ApiKey::LIST_OFFSETS => {

@@ -13,7 +13,7 @@ use crate::settings::{BROKER, set};
 use crate::three::{Three, partition};
 use millstream::metadata::Acl;
 use millstream::security::{Operation, ResourceType};
-use millstream::wire::{FetchResponse, MetadataResponse};
+use millstream::wire::{FetchResponse, ListOffsetsRequest, ListOffsetsResponse, MetadataResponse};
 
 /// A new connection, if it is served as a client's.
 fn admitted(broker: &Broker) -> Option<Client> {
@@ -90,6 +90,24 @@ fn only_a_registered_broker_passes_a_limit_and_none_passes_zero() {
 
     set(&mut client, BROKER, "1", "max.connections", "0");
     guest.host.client().expect_end();
+}
+
+#[test]
+fn the_lag_query_of_a_broker_passes_a_limit() {
+    let guest = Guest::join(3_600_000);
+    let mut client = guest.host.client();
+    set(&mut client, BROKER, "1", "max.connections", "1");
+    let may_list_offsets = |client_id| {
+        let request = ListOffsetsRequest {
+            replica_id: -1,
+            ..Default::default()
+        };
+        let mut client = guest.host.client_named(client_id);
+        let response: Option<ListOffsetsResponse> = client.try_call(6, &request);
+        response.is_some()
+    };
+    assert!(may_list_offsets("millstream-lag"));
+    assert!(!may_list_offsets("consumer"));
 }
 
 #[test]
