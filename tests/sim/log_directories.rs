@@ -7,7 +7,7 @@ use millstream::batch::scan;
 use millstream::io::{Completion, Disk, Operation, Outcome, Token};
 use millstream::log::Cut;
 use millstream::metadata::versions::DIRECTORIES;
-use millstream::shard::{Answer, Ask, DeletePart, Mail, MovePart};
+use millstream::shard::{Answer, Ask, DeletePart, Mail, MovePart, ReplicaNews};
 use millstream::store::{LoadFault, Task, TaskOutcome, files};
 use millstream::types::{Offset, PartitionId, PartitionIndex, Uuid};
 use millstream::wire::{
@@ -596,6 +596,51 @@ fn parked_batches_are_rejected_if_their_replica_is_removed_or_fails_or_the_move_
         for ticket in tickets {
             assert_eq!(alone.produced(ticket).0, ErrorCode::NOT_LEADER_OR_FOLLOWER);
         }
+    }
+}
+
+#[test]
+fn a_replica_steps_aside_while_its_switch_hangs_unless_only_it_has_acknowledged_records() {
+    let reported_directory = |alone: &mut Alone| {
+        let mut news = alone.shard.take_replica_news().into_iter().rev();
+        news.find_map(|it| match it {
+            ReplicaNews::Lies {
+                id: PARTITION,
+                directory,
+            } => Some(directory),
+            _ => None,
+        })
+    };
+    for (leader, has_uncommitted_acks) in [(2, false), (1, false), (1, true)] {
+        let (_, mut alone) = two_directories();
+        let version = MetadataRecord::FeatureLevel(FeatureLevelRecord {
+            name: "metadata.version".into(),
+            feature_level: DIRECTORIES,
+        });
+        let brokers = [1, 2, 3].map(|broker_id| {
+            MetadataRecord::RegisterBroker(RegisterBrokerRecord {
+                broker_id,
+                fenced: false,
+                ..Default::default()
+            })
+        });
+        let replicated = partition(&[1, 2, 3], &[1, 2, 3], leader, 1);
+        alone.take_records(&[&[version][..], &brokers, &[replicated]].concat());
+        alone.finish();
+        if has_uncommitted_acks {
+            assert_eq!(produce(&mut alone, PARTITION), (ErrorCode::NONE, 2));
+        }
+        begin_move(&mut alone, PARTITION, 1);
+        let position = await_task(&mut alone, |task| matches!(task, Task::TakePlace(_)));
+        let hanging = alone.out.operations.remove(position);
+        reported_directory(&mut alone);
+        alone.settle();
+        let expected = (!has_uncommitted_acks).then_some(Uuid(*b"millstream-aside"));
+        assert_eq!(reported_directory(&mut alone), expected, "leader {leader}");
+
+        alone.out.operations.push(hanging);
+        alone.settle();
+        assert_eq!(reported_directory(&mut alone), Some(SECOND_ID));
     }
 }
 

@@ -21,6 +21,8 @@ impl Shard {
 
     /// Closes the log. A leader first writes the batches that it has accepted, and holds later ones. Readers come again.
     pub(crate) fn close_to_move(&mut self, now: Now, slot: PartitionSlot, out: &mut Outbox) {
+        // The replica steps aside if the switch hangs.
+        self.partitions.writers.insert(now, slot);
         let partition = self.partitions.slot(slot);
         partition
             .state

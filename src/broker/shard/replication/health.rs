@@ -11,7 +11,7 @@
 use super::stalls::{StallDetector, Writer};
 use crate::mail::{Outbox, ReplicaNews};
 use crate::metadata::{LOST_DIRECTORY, NO_LEADER, STEP_ASIDE_DIRECTORY, versions};
-use crate::shard::data::{Activity, PartitionSlot, Partitions, WRITE_CHECK_US};
+use crate::shard::data::{Activity, Life, PartitionSlot, Partitions, WRITE_CHECK_US};
 use crate::shard_env::ShardEnv;
 use crate::sorted::SortedMap;
 use crate::types::{Now, PartitionId};
@@ -83,14 +83,22 @@ impl Health {
         now: Now,
         out: &mut Outbox,
     ) -> Vec<PartitionSlot> {
-        let mut writers = Vec::new();
+        let (mut writers, mut switching) = (Vec::new(), Vec::new());
         for slot in partitions.writers.take() {
             let Some(partition) = partitions.get(slot) else {
                 continue;
             };
             let (log_dir, awaited) = (partition.log_dir, partition.store.awaited_write());
-            if awaited.is_some() {
+            let is_switching = matches!(partition.state.life(), Life::Moving(_));
+            if awaited.is_some() || is_switching {
                 partitions.writers.insert(now, slot);
+            }
+            if is_switching {
+                switching.push(slot);
+                // A closed log does not show that its directory completes writes.
+                if awaited.is_none() {
+                    continue;
+                }
             }
             writers.push(Writer {
                 slot,
@@ -100,6 +108,7 @@ impl Health {
         }
         let were_stalled = self.stalls.stalled_directories();
         self.stalls.check(&writers, &partitions.env().disks);
+        self.stalls.check_switches(&switching);
         let (stalled, mut overdue) = (
             self.stalls.stalled_directories(),
             self.stalls.overdue_slots(),

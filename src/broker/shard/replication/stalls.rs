@@ -47,6 +47,8 @@ pub(super) struct StallDetector {
     /// By slot.
     pending: SortedMap<PartitionSlot, PendingWrite>,
     directories: SortedMap<usize, Directory>,
+    /// At how many checks in a row each replica has been switching to another log directory.
+    switches: SortedMap<PartitionSlot, u32>,
 }
 
 impl StallDetector {
@@ -98,6 +100,16 @@ impl StallDetector {
         }
     }
 
+    /// Takes one check of the replicas that are closed for the last step of a move. That step waits for two disks, so a
+    /// long one makes the replica overdue and says nothing about either directory.
+    pub(super) fn check_switches(&mut self, switching: &[PartitionSlot]) {
+        let before = std::mem::take(&mut self.switches);
+        for slot in switching {
+            let checks = before.get(slot).map_or(0, |it| it.saturating_add(1));
+            self.switches.insert(*slot, checks);
+        }
+    }
+
     pub(super) fn stalled_directories(&self) -> Vec<usize> {
         let directories = self.directories.iter();
         let stalled = directories.filter(|(_, it)| it.stall.is_some());
@@ -105,9 +117,11 @@ impl StallDetector {
     }
 
     pub(super) fn overdue_slots(&self) -> Vec<PartitionSlot> {
-        let pending = self.pending.iter();
-        let overdue = pending.filter(|(_, it)| it.checks >= REPLICA_CHECKS);
-        overdue.map(|(slot, _)| *slot).collect()
+        let writes = self.pending.iter().map(|(slot, it)| (slot, &it.checks));
+        let waiting = writes.chain(self.switches.iter());
+        let overdue = waiting.filter(|(_, checks)| **checks >= REPLICA_CHECKS);
+        let overdue: SortedSet<_> = overdue.map(|(slot, _)| *slot).collect();
+        overdue.iter().copied().collect()
     }
 }
 
