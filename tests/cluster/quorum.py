@@ -49,9 +49,10 @@ def end_all_controllers(cluster: Cluster) -> None:
 
     for node in cluster.controllers:
         node.kill()
-    used, said = processor_seconds(cluster.brokers), lines()
-    time.sleep(GONE_SECONDS)
-    used, said = processor_seconds(cluster.brokers) - used, lines() - said
+    with cluster.surges:
+        used, said = processor_seconds(cluster.brokers), lines()
+        time.sleep(GONE_SECONDS)
+        used, said = processor_seconds(cluster.brokers) - used, lines() - said
     say(f"{GONE_SECONDS} s without controllers: {used:.2f} s of processor time, {said} lines of log")
     if used > GONE_SECONDS / 10 or said > 20:
         raise Failed("the brokers do not pause between their calls")

@@ -104,6 +104,9 @@ def main() -> None:
     }
     with work_directory("compare-tools", os.environ.get("KEEP") == "1") as work:
         with Cluster(work, arguments.controllers, ["kafka", "millstream", "millstream"], **settings) as cluster:
+            # The answers name each replica's directory, so the server profile must not add a second one.
+            for node in cluster.brokers:
+                node.properties["log.dirs"] = str(node.directory / "only")
             cluster.start()
             kafka, tested, third = cluster.brokers
             compare(work, {"kafka": kafka, "tested": tested})

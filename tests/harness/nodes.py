@@ -338,6 +338,8 @@ class Cluster:
             node.properties["listeners"] += f",CONTROLLER://{address}"
         self.voters = self.controllers or self.brokers[:voters]
         self.has_ended = threading.Event()
+        # A suite holds this to keep the server profile's load away.
+        self.surges = threading.Lock()
         if servers.FILES:
             threading.Thread(target=self.surge_in_turns, daemon=True).start()
 
@@ -346,7 +348,7 @@ class Cluster:
         while not self.has_ended.wait(SURGE_SECONDS):
             if running := [it for it in self.brokers if it.process and it.kind == "millstream"]:
                 node = random.choice(running)
-                with suppress(OSError):
+                with self.surges, suppress(OSError):
                     link = socket.create_connection((node.host, node.port), SURGE_SECONDS)
                     log = partial(Path.read_text, node.directory / "log", errors="replace")
                     servers.surge(link, log, SURGE_SECONDS)

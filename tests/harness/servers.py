@@ -59,7 +59,7 @@ def settings(files: Path, kind: str, properties: dict[str, str], data: Path, int
     if is_broker and properties["log.dirs"] == str(data) and not data.is_mount():
         changed["log.dirs"] = f"{data},{data}-2"
     own = {"advertised.listeners", "inter.broker.listener.name", "security.inter.broker.protocol"}
-    if own.isdisjoint(properties):
+    if own.isdisjoint(properties) and not any("ssl." in name for name in properties):
         changed |= tls(files) | {"listener.security.protocol.map": "CONTROLLER:SSL,INTERNAL:SSL,PLAINTEXT:PLAINTEXT"}
         if is_broker:
             changed["listeners"] = f"{properties['listeners']},INTERNAL://{internal_address}"
