@@ -9,6 +9,7 @@ use super::producers::{Ended, Marker, Objection, Producer, ProducerState, Produc
 use super::proven::Proven;
 use super::recent::{IndexCache, Place, Recent};
 use super::segment::{Segment, Tail};
+use super::tier::PendingSkip;
 use super::transactions::AppendOrigin;
 use super::unconfirmed::Unconfirmed;
 use crate::batch::Header;
@@ -155,6 +156,7 @@ pub struct Log {
     lacks_derived_files: bool,
     /// Loading it may have added an entry to the quarantine.
     pub(crate) has_quarantined: bool,
+    pub(crate) pending_skip: PendingSkip,
     /// What loading it has left for the other replicas to repair.
     pub(crate) damage: Option<Box<super::Damage>>,
     /// What loading it has found of the agreed start, for its store.
@@ -317,6 +319,7 @@ impl Log {
             caught_up: None,
             lacks_derived_files: false,
             has_quarantined: false,
+            pending_skip: PendingSkip::None,
             damage: None,
             agreed_start: None,
             doubted_batch: None,

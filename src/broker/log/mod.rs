@@ -96,7 +96,7 @@ pub(crate) use scan::Walk;
 pub use scan::{Sifted, Source, next_offset, sift};
 pub use segment::Segment;
 pub(crate) use tier::{
-    LogSeed, Tier, empty_snapshot, is_snapshot, producers_in_snapshot, snapshot_after,
+    LogSeed, PendingSkip, Tier, empty_snapshot, is_snapshot, producers_in_snapshot, snapshot_after,
     with_open_transactions,
 };
 pub use time::{TimeFound, TimeLookup, TimeTarget, time_at};

@@ -16,6 +16,16 @@ use std::io;
 use std::ops::Range;
 use std::sync::Arc;
 
+/// Whether a tiered log has yet to skip the offsets of unplaced records. They would hide remote segments beyond its end.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum PendingSkip {
+    None,
+    /// The replica does not lead until its log has been compared with the remote tier.
+    AfterComparison,
+    /// The log is being reopened for it.
+    Due,
+}
+
 /// What may lie before the first segment of a log that is opened.
 #[derive(Debug)]
 pub(crate) enum Tier {

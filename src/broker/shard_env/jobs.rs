@@ -191,6 +191,7 @@ impl ShardEnv {
             let job = LoadBesideUnplaced {
                 load,
                 is_tiered,
+                is_compared: false,
                 id,
                 ledgers,
             };

@@ -6,7 +6,7 @@ use super::{Lane, Remembered, Store};
 use crate::batch::{HEADER_BYTES, Header};
 use crate::io::Pieces;
 use crate::job::Operations;
-use crate::log::StartCause;
+use crate::log::{PendingSkip, StartCause};
 use crate::types::{LeaderEpoch, NodeId, Now, Offset};
 
 /// State that is carried over when a log is closed and opened again by the same process.
@@ -108,6 +108,11 @@ impl Store {
     pub(crate) fn shut_for_truncation(&mut self, epoch: LeaderEpoch) {
         self.replica.truncated_in = Some(epoch).filter(|epoch| epoch.0 >= 0);
         self.shut();
+    }
+
+    /// Has the next reopening of the log skip the offsets of its unplaced records.
+    pub(crate) fn make_skip_due(&mut self) {
+        self.log.pending_skip = PendingSkip::Due;
     }
 
     /// [`Store::remembered`] for the load that truncates the log. The high watermark is unknown if the log was found with

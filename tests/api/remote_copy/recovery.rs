@@ -212,7 +212,7 @@ fn sole_replica_without_its_log_waits_for_the_store_and_continues_after_it() {
 }
 
 #[test]
-fn sole_replica_without_its_segments_does_not_skip_over_its_remote_records() {
+fn sole_replica_without_its_segments_serves_its_remote_records_and_skips_the_unplaced() {
     let (remote, directory) = (Remote::new(), Directory::new());
     let broker = remote.broker(&directory, &[]);
     let topic = broker.topic_with("t", 1, &[TIERED, SMALL_SEGMENTS, NOTHING_LOCAL]);
@@ -234,16 +234,13 @@ fn sole_replica_without_its_segments_does_not_skip_over_its_remote_records() {
     }
 
     let broker = remote.broker(&directory, &[]);
-    until(
-        || run(&broker, "cluster health").out,
-        |out| out.contains("put the directory back"),
-    );
-    fs::remove_dir_all(entry).unwrap();
     let first = || broker.client().fetch(&topic, 0, 0);
     let fetched = until(first, |it| {
         it.response.error_code == ErrorCode::NONE && !it.records.is_empty()
     });
     assert!(crate::records::headers(fetched.records)[0].record_count > 0);
+    assert_eq!(next_offset(&broker), 10, "the unplaced record has offset 9");
+    assert!(entry.exists());
 }
 
 #[test]

@@ -1,6 +1,7 @@
 //! The roles of replicas that wait for the remote tier before they lead (`shard/tiers/copier/resume.rs`).
 
 use super::Replicator;
+use crate::log::PendingSkip;
 use crate::mail::Outbox;
 use crate::shard::data::PartitionSlot;
 use crate::shard::tiers::Resume;
@@ -32,7 +33,14 @@ impl Replicator<'_> {
             };
             let (partition, env) = self.partitions.slot_with_env(slot);
             let Resume::Restart(seed) = resume else {
-                self.take_turn_if_due(now, slot, out);
+                if partition.epoch == epoch
+                    && partition.store.log().pending_skip == PendingSkip::AfterComparison
+                    && self.tiers.copier.awaits_archive(partition, env)
+                {
+                    self.skip_unplaced(slot, out);
+                } else {
+                    self.take_turn_if_due(now, slot, out);
+                }
                 continue;
             };
             let (topic, start) = (partition.topic.clone(), seed.start());

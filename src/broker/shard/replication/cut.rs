@@ -9,12 +9,12 @@
 //! a new record is appended.
 
 use super::{FinishedJob, ReplicationService, Replicator, Step};
-use crate::log::{Cut, Log, LogSeed};
+use crate::log::{Cut, Log, LogSeed, PendingSkip};
 use crate::mail::{CheckpointMail, ControlMessage, Outbox, QuarantineEvent};
 use crate::shard::data::{Activity, CutStep, Leadership, Life, PartitionSlot};
 use crate::shard::upkeep::checkpoint_log_start;
 use crate::shard_env::Stopping;
-use crate::store::journal::LogChange;
+use crate::store::journal::{LoadBesideUnplaced, LogChange};
 use crate::store::quarantine::{Swap, SwapAndLoad};
 use crate::store::{LoadFault, LogToLoad, OpenedLog, Store};
 use crate::types::{Now, Offset, PartitionId, ShardId, Timestamp};
@@ -45,6 +45,16 @@ impl Replicator<'_> {
     ) -> Result<(), ErrorCode> {
         let cut = Cut::All(seed.start());
         self.begin_truncation(id, cut, Some(Swap::Restart(Box::new(seed))), out)
+    }
+
+    /// Reopens a tiered log that has been compared with the remote tier, so that it skips the offsets of its unplaced records.
+    pub(super) fn skip_unplaced(&mut self, slot: PartitionSlot, out: &mut Outbox) {
+        let partition = self.partitions.slot(slot);
+        let (id, beyond) = (partition.id, partition.store.log().log_end().plus(1));
+        // A replica that is busy goes on waiting, and is cleared again.
+        if self.truncate_log(id, Cut::From(beyond), out).is_ok() {
+            self.partitions.slot(slot).store.make_skip_due();
+        }
     }
 
     pub(super) fn begin_truncation(
@@ -182,6 +192,9 @@ impl Replicator<'_> {
             QuarantineEvent::Admitted.send(out);
         }
         let mut log = opened.log;
+        if before.log().pending_skip == PendingSkip::AfterComparison {
+            log.pending_skip = PendingSkip::AfterComparison;
+        }
         log.begin_high_watermark(match swap {
             Some(Swap::Restore(outdated)) => outdated.high_watermark(),
             _ => before.log().high_watermark(),
@@ -259,6 +272,7 @@ impl Replicator<'_> {
             now,
         };
         let is_tiered = partition.store.log().is_tiered();
+        let is_skipping = partition.store.log().pending_skip == PendingSkip::Due;
         let then = move |_: &mut ReplicationService, job: &mut _, _, loaded, _: &mut Outbox| {
             let loaded = Box::new(loaded);
             *job = Some(FinishedJob::Reopen { slot, cut, loaded });
@@ -268,6 +282,23 @@ impl Replicator<'_> {
             Some(swap) => {
                 let directories = [load.directory.clone()];
                 let job = SwapAndLoad { swap, load };
+                env.submit_change(LogChange::Open, &directories, job, out, then);
+            }
+            None if is_skipping => {
+                let directories = [load.directory.clone()];
+                let assigned = env.newest_image.partition(id.topic, id.index);
+                let is_replicated = assigned.is_some_and(|(_, it)| it.replicas.len() > 1);
+                let job = LoadBesideUnplaced {
+                    load: LogToLoad {
+                        is_replicated,
+                        cut: None,
+                        ..load
+                    },
+                    is_tiered,
+                    is_compared: true,
+                    id,
+                    ledgers: env.ledgers.clone(),
+                };
                 env.submit_change(LogChange::Open, &directories, job, out, then);
             }
             None => env.open_log(id, load, is_tiered, out, then),

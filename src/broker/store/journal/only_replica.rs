@@ -6,6 +6,7 @@ use super::unplaced::{Unplaced, adopt_all, read_entry};
 use crate::batch::{self, Header};
 use crate::io::Disk;
 use crate::job::{Job, jobs};
+use crate::log::PendingSkip;
 use crate::sorted::SortedMap;
 use crate::store::{LoadFault, LoadOnlyCopy, LogToLoad, OpenedLog, Remembered, files};
 use crate::types::{LeaderEpoch, Offset, PartitionId, ProducerEpoch, ProducerId, Timestamp};
@@ -15,13 +16,14 @@ use std::sync::Arc;
 
 jobs! {
     /// Opens an only replica that may have unplaced records. It takes those that continue it, and skips the offsets of the others.
-    LoadBesideUnplaced(disk, load: LogToLoad, is_tiered: bool, id: PartitionId, ledgers: Vec<Arc<Ledger>>)
+    /// A tiered log skips them only if it `is_compared` with the remote tier, and otherwise has a [`PendingSkip`].
+    LoadBesideUnplaced(disk, load: LogToLoad, is_tiered: bool, is_compared: bool, id: PartitionId, ledgers: Vec<Arc<Ledger>>)
         in Bulk -> std::result::Result<OpenedLog, LoadFault>
     {
         let mut unplaced = Vec::from_iter(ledgers.iter().flat_map(|it| it.take_unplaced(id)));
         unplaced.retain(|it| !disk.list(&it.path).is_err_and(|error| error.kind() == ErrorKind::NotFound));
-        let result = open_beside(disk, &load, is_tiered, &mut unplaced);
-        if result.is_err() {
+        let result = open_beside(disk, &load, is_tiered, is_compared, &mut unplaced);
+        if !result.as_ref().is_ok_and(|it| it.log.pending_skip == PendingSkip::None) {
             ledgers[0].note_unplaced(id, unplaced);
         }
         result
@@ -32,6 +34,7 @@ fn open_beside(
     disk: &dyn Disk,
     load: &LogToLoad,
     is_tiered: bool,
+    is_compared: bool,
     unplaced: &mut Vec<Unplaced>,
 ) -> std::result::Result<OpenedLog, LoadFault> {
     let directory = &load.directory;
@@ -49,7 +52,7 @@ fn open_beside(
             Err(error) if error.kind() == ErrorKind::NotFound => {
                 return Err(refuse("is missing", first));
             }
-            Ok(None) if load.remembered.recovery_point > Offset(0) => {
+            Ok(None) if !is_tiered && load.remembered.recovery_point > Offset(0) => {
                 return Err(refuse("has no segment", first));
             }
             _ => {}
@@ -86,9 +89,9 @@ fn open_beside(
     if skipped.is_empty() {
         return Ok(opened);
     }
-    // Skipping would hide the lost records that the remote tier has.
-    if is_tiered && skipped.start < load.remembered.recovery_point {
-        return Err(refuse("has lost synced records", &unplaced[0]));
+    if is_tiered && !is_compared {
+        opened.log.pending_skip = PendingSkip::AfterComparison;
+        return Ok(opened);
     }
     skip(
         disk,

@@ -148,6 +148,12 @@ fn a_marker_that_is_damaged_after_its_scan_costs_a_share_group_no_record() {
 }
 
 #[test]
+fn sole_replica_with_unplaced_records_serves_its_remote_ones() {
+    assert_passes(1563);
+    assert_passes(1973);
+}
+
+#[test]
 fn staged_records_are_served_too() {
     let kinds = kinds::enabled();
     run_staged(SEEDS, |seed, detail| {

@@ -4,12 +4,14 @@
 //! replica that finds remote segments beyond its end (`check`), as after a restore from a backup. If there
 //! are any, the log restarts after the newest, as a new follower's does. `shard/replication/archive.rs` does that.
 //!
+//! A log that is to skip the offsets of unplaced records waits too, and skips those that are left afterwards.
+//!
 //! The markers of transactions that are open at the archive's end are lost. As in a restore, a tail segment aborts those.
 
 use super::survey::Occasion;
 use super::{Copier, Failures, RETRY_US};
 use crate::job::jobs;
-use crate::log::{LogSeed, empty_snapshot};
+use crate::log::{LogSeed, PendingSkip, empty_snapshot};
 use crate::mail::Outbox;
 use crate::metadata::restore::RESTORE_LEADER_EPOCH;
 use crate::metadata::{self, NO_LEADER, Resource};
@@ -165,6 +167,9 @@ impl Copier {
             return false;
         }
         let (id, log) = (partition.id, partition.store.log());
+        if log.pending_skip != PendingSkip::None {
+            return true;
+        }
         let task = self.tasks.get(&id);
         if let Some(gate) = task.and_then(|task| task.resumption.gate_in(partition.epoch)) {
             return gate == Gate::Closed;
