@@ -10,6 +10,7 @@ use crate::log::PendingSkip;
 use crate::sorted::SortedMap;
 use crate::store::{LoadFault, LoadOnlyCopy, LogToLoad, OpenedLog, Remembered, files};
 use crate::types::{LeaderEpoch, Offset, PartitionId, ProducerEpoch, ProducerId, Timestamp};
+use millstream_remote::METADATA_TOPIC;
 use std::io::{Error, ErrorKind, Result};
 use std::ops::Range;
 use std::sync::Arc;
@@ -46,13 +47,17 @@ fn open_beside(
             path.display()
         )))
     };
+    // The leaders of tiered partitions write its lost records again, from the manifests in the store.
+    let is_rebuilt = name_of(directory)
+        .rsplit_once('-')
+        .is_some_and(|(topic, _)| topic == METADATA_TOPIC);
     if let Some(first) = unplaced.first() {
         match last_segment(disk, directory) {
             // A stream begins only once its partition's directory is durable, so no power failure has taken it.
             Err(error) if error.kind() == ErrorKind::NotFound => {
                 return Err(refuse("is missing", first));
             }
-            Ok(None) if !is_tiered && load.remembered.recovery_point > Offset(0) => {
+            Ok(None) if !is_tiered && !is_rebuilt && load.remembered.recovery_point > Offset(0) => {
                 return Err(refuse("has no segment", first));
             }
             _ => {}
