@@ -1,7 +1,7 @@
 //! When the corrupt ranges of a segment may be given up (`store::excision`).
 
 use super::{Integrity, Repairs};
-use crate::types::{LeaderEpoch, Now, Offset};
+use crate::types::{LeaderEpoch, Now, Offset, Uuid};
 use std::ops::Range;
 
 /// The pause after a failed attempt, each of which reads a whole segment, in microseconds.
@@ -20,6 +20,12 @@ impl Integrity<'_> {
     pub(crate) fn pending_remote_search(self, epoch: LeaderEpoch) -> Option<RemoteSearch> {
         let (search, is_complete) = self.ranges.gaps.as_ref()?.remote_search.as_ref()?;
         (search.epoch == epoch && !is_complete).then(|| search.clone())
+    }
+
+    /// The start offset and id of each upload that was reported as failed, yet has all its objects and some damaged offsets.
+    pub(crate) fn abandoned_uploads(self) -> Vec<(Offset, Uuid)> {
+        let gaps = self.ranges.gaps.as_ref();
+        gaps.map_or_else(Vec::new, |it| it.abandoned_uploads.clone())
     }
 
     /// The segment that holds `from`, if it has corrupt ranges and no other copy of it exists from that offset on.
@@ -48,6 +54,10 @@ impl Repairs<'_> {
         let last = &mut self.ranges.gaps.get_or_insert_default().remote_search;
         last.take_if(|(last, _)| *last != search);
         last.get_or_insert((search, false)).1
+    }
+
+    pub(crate) fn set_abandoned_uploads(&mut self, uploads: Vec<(Offset, Uuid)>) {
+        self.ranges.gaps.get_or_insert_default().abandoned_uploads = uploads;
     }
 
     pub(crate) fn complete_remote_search(&mut self, search: &RemoteSearch) {

@@ -9,7 +9,7 @@ use super::silence::Silence;
 use super::{DamagedRanges, Integrity, Repairs};
 use crate::log::{Corruption, Flaw};
 use crate::sorted::{SortedMap, SortedSet};
-use crate::types::{LeaderEpoch, NodeId, Now, Offset};
+use crate::types::{LeaderEpoch, NodeId, Now, Offset, Uuid};
 use std::ops::Range;
 
 /// The most lost ranges that a log remembers for the diagnostics.
@@ -31,6 +31,8 @@ pub(super) struct Gaps {
     pub(super) excision_due_us: u64,
     /// The last search that an excision or an inquiry has asked for, and whether it is complete.
     pub(super) remote_search: Option<(RemoteSearch, bool)>,
+    /// The start offset and id of each abandoned upload that this search has found complete.
+    pub(super) abandoned_uploads: Vec<(Offset, Uuid)>,
     /// Offsets whose segment is gone, and that no other replica has.
     lost: Vec<Range<Offset>>,
 }

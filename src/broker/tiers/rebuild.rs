@@ -6,7 +6,7 @@
 
 use super::{History, RemoteSegments, SegmentIndexer, newest_segment};
 use crate::log::Log;
-use crate::types::{LeaderEpoch, NodeId, Offset, Timestamp};
+use crate::types::{LeaderEpoch, NodeId, Offset, Timestamp, Uuid};
 use millstream_formats::internal::ColdSort;
 use millstream_remote::{SegmentMetadata, SegmentState, StoredSegment};
 use std::ops::Range;
@@ -47,6 +47,30 @@ pub(crate) fn unrecorded(
     listed
 }
 
+/// The start offset and id of the listed segments that have some of the offsets `damaged`, and all their objects, although
+/// their deletion has started. An upload that timed out may have completed later. It cannot be finished any more, but a repair
+/// can read it.
+pub(crate) fn abandoned(
+    (log, remote): (&Log, &RemoteSegments),
+    listed: &[StoredSegment],
+    damaged: &Range<Offset>,
+) -> Vec<(Offset, Uuid)> {
+    let complete = listed.iter().filter(|it| {
+        it.manifest_size.is_some() && it.indexes_size.is_some() && it.log_size.is_some()
+    });
+    complete
+        .filter_map(|it| remote.get(it.start_offset, it.id))
+        .filter(|it| it.state == SegmentState::DeleteStarted && has_some(log, it, damaged))
+        .map(|it| (it.start_offset, it.id))
+        .collect()
+}
+
+/// Whether a segment has the log's records at some of those offsets.
+pub(crate) fn has_some(log: &Log, segment: &SegmentMetadata, offsets: &Range<Offset>) -> bool {
+    let shared = History::of(log).shared(segment);
+    shared.is_some_and(|shared| shared.start < offsets.end && offsets.start < shared.end)
+}
+
 /// Whether a segment has records that the log lacks in both tiers, or some of the offsets `damaged`.
 pub(crate) fn is_only_source(
     (log, remote): (&Log, &RemoteSegments),
@@ -54,14 +78,10 @@ pub(crate) fn is_only_source(
     surveyor: Surveyor,
     damaged: Option<&Range<Offset>>,
 ) -> bool {
-    let has_some = |offsets: &Range<Offset>| {
-        let shared = History::of(log).shared(segment);
-        shared.is_some_and(|shared| shared.start < offsets.end && offsets.start < shared.end)
-    };
     segment.end_offset < log.log_start()
         || surveyor == Surveyor::Sole && segment.end_offset >= log.log_end()
         || fills_hole((log, remote), segment)
-        || damaged.is_some_and(has_some)
+        || damaged.is_some_and(|offsets| has_some(log, segment, offsets))
 }
 
 /// Whether a segment has records of the log that neither tier has.

@@ -154,6 +154,16 @@ fn sole_replica_with_unplaced_records_serves_its_remote_ones() {
 }
 
 #[test]
+fn sole_replica_of_the_remote_metadata_goes_on_beside_unplaced_records() {
+    assert_passes(2121);
+}
+
+#[test]
+fn lost_segment_is_copied_from_an_upload_that_was_reported_as_failed() {
+    assert_passes(2161);
+}
+
+#[test]
 fn staged_records_are_served_too() {
     let kinds = kinds::enabled();
     run_staged(SEEDS, |seed, detail| {

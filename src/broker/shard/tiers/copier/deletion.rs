@@ -15,7 +15,7 @@ use crate::shard_env::ShardEnv;
 use crate::sorted::SortedMap;
 use crate::tiers::expiry::{self, Expiry};
 use crate::tiers::pacing::Backoff;
-use crate::tiers::{RemoteSegments, copy};
+use crate::tiers::{RemoteSegments, copy, rebuild};
 use crate::types::{Now, Offset, PartitionId, Uuid};
 use millstream_remote::{Error, RemoteStorage, SegmentMetadata, SegmentState};
 use std::sync::Arc;
@@ -87,6 +87,12 @@ impl Copier {
         let obsolete = expiry.obsolete(log, remote).filter(|segment| {
             !grace.is_condemned(segment)
                 || may_end_grace && grace.has_waited(segment, settings.condemned_retention_ms)
+        });
+        // An abandoned upload may be the last copy of records that have been damaged since.
+        let obsolete = obsolete.filter(|segment| {
+            let mut damaged = partition.store.integrity().corruptions();
+            segment.end_offset < log.log_start()
+                || !damaged.any(|it| rebuild::has_some(log, segment, &it.offsets))
         });
         let due = obsolete.filter_map(|segment| {
             let (is_due, is_final) = match deletions.awaiting_late_puts.get(&segment.id) {

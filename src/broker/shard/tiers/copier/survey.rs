@@ -14,7 +14,7 @@ use crate::shard::data::{Leadership, Partition, PartitionSlot, Partitions};
 use crate::shard::tiers::{Tiers, is_being_restored};
 use crate::tiers::RemoteSegments;
 use crate::tiers::rebuild::{self, Fork, Surveyor};
-use crate::types::{LeaderEpoch, Now, Offset, PartitionId};
+use crate::types::{LeaderEpoch, Now, Offset, PartitionId, Uuid};
 use millstream_remote::{
     ErrorKind, METADATA_TOPIC, RemoteStorage, Result, SegmentMetadata, SegmentState, StoredSegment,
 };
@@ -87,6 +87,8 @@ struct Run {
     search: Option<RemoteSearch>,
     /// The listed segments that are still to be looked at.
     listed: Vec<StoredSegment>,
+    /// As [`rebuild::abandoned`], for the search.
+    abandoned: Vec<(Offset, Uuid)>,
     is_store_empty: bool,
     recorded: usize,
     has_written: bool,
@@ -285,6 +287,7 @@ impl Copier {
             occasion,
             search,
             listed: Vec::new(),
+            abandoned: Vec::new(),
             is_store_empty: true,
             recorded: 0,
             has_written: false,
@@ -334,6 +337,9 @@ impl Copier {
                 };
                 let (tier, surveyor) = ((partition.store.log(), remote), run.surveyor(partition));
                 let damaged = run.search.as_ref().map(|it| &it.offsets);
+                if let Some(damaged) = damaged {
+                    run.abandoned = rebuild::abandoned(tier, &run.listed, damaged);
+                }
                 run.listed =
                     rebuild::unrecorded(tier, std::mem::take(&mut run.listed), surveyor, damaged);
                 run.listed.reverse();
@@ -450,6 +456,7 @@ impl Copier {
                     let search = run.search.as_ref().filter(|_| !run.has_written);
                     if let (Some(search), Some(slot)) = (search, partitions.slot_of(run.id)) {
                         let store = &mut partitions.slot(slot).store;
+                        store.repairs().set_abandoned_uploads(run.abandoned.clone());
                         store.repairs().complete_remote_search(search);
                         if store.integrity().known_gaps().next().is_some() {
                             partitions.want_repair(run.id);

@@ -4,10 +4,13 @@ use super::downloads::{ReadBatches, StoredLog};
 use crate::log::Corruption;
 use crate::mail::Outbox;
 use crate::shard::data::fetch::Readers;
-use crate::shard::data::partitions::Partitions;
-use crate::tiers::History;
-use crate::types::{NodeId, Now, PartitionId};
+use crate::shard::data::{Partition, Partitions};
+use crate::tiers::{History, RemoteSegments};
+use crate::types::{NodeId, Now, Offset, PartitionId};
 use bytes::Bytes;
+use millstream_remote::{ErrorKind, SegmentMetadata, SegmentState};
+use std::ops::Range;
+use std::sync::Arc;
 
 /// Stands for the remote tier among the brokers that a repair may come from.
 pub(crate) const REMOTE_TIER: NodeId = NodeId(-1);
@@ -18,14 +21,30 @@ impl Partitions {
         let Some(partition) = self.by_id(id).filter(|it| it.is_tiered()) else {
             return false;
         };
-        let log = partition.store.log();
         self.env().remote_segments(id).is_none_or(|segments| {
-            partition.store.integrity().corruptions().any(|corruption| {
-                let offset = corruption.offsets.start.max(log.log_start());
-                segments.locate(History::of(log), offset).is_some()
-            })
+            let mut corruptions = partition.store.integrity().corruptions();
+            corruptions.any(|it| source(partition, segments, it).is_some())
         })
     }
+}
+
+/// The remote segment that has the start of a corrupt range, and its offsets from there on.
+fn source(
+    partition: &Partition,
+    segments: &RemoteSegments,
+    corruption: &Corruption,
+) -> Option<(Arc<SegmentMetadata>, Range<Offset>)> {
+    let log = partition.store.log();
+    let offset = corruption.offsets.start.max(log.log_start());
+    if let Some(located) = segments.locate(History::of(log), offset) {
+        return Some((located.segment.clone(), offset..located.end));
+    }
+    let abandoned = partition.store.integrity().abandoned_uploads();
+    abandoned.into_iter().find_map(|(start, id)| {
+        let segment = segments.get(start, id)?;
+        let shared = History::of(log).shared(segment)?;
+        (shared.contains(&offset)).then(|| (segment.clone(), offset..shared.end))
+    })
 }
 
 impl Readers {
@@ -47,18 +66,15 @@ impl Readers {
         ) else {
             return;
         };
-        let log = partition.store.log();
-        let offset = corruption.offsets.start.max(log.log_start());
-        let Some(located) = segments.locate(History::of(log), offset) else {
+        let Some((segment, offsets)) = source(partition, segments, &corruption) else {
             return;
         };
-        let segment = located.segment.clone();
         let job = ReadBatches {
             log: StoredLog {
                 storage,
                 segment: segment.clone(),
             },
-            offsets: offset..located.end,
+            offsets,
         };
         self.remote.is_repairing = true;
         self.remote.counters.fetch_requests += 1;
@@ -74,6 +90,15 @@ impl Readers {
                     }
                     Err(error) => {
                         remote.failed(&segment, &error);
+                        // Its deletion may have been under way during the search.
+                        if segment.state == SegmentState::DeleteStarted
+                            && error.kind() != ErrorKind::Retriable
+                            && let Some((_, partition)) = partitions.find(id)
+                        {
+                            let mut others = partition.store.integrity().abandoned_uploads();
+                            others.retain(|(_, other)| *other != segment.id);
+                            partition.store.repairs().set_abandoned_uploads(others);
+                        }
                     }
                 }
             },
