@@ -28,6 +28,8 @@ def main() -> int:
     # The suite may want namespaces of its own within these.
     del os.environ[namespaces.MARK]
     run("ip", "link", "set", "lo", "up")
+    # Without another IPv4 address, getaddrinfo finds no IPv4 address for localhost either.
+    run("ip", "address", "add", "10.76.0.1/32", "dev", "lo")
     limit_link("lo", LOOPBACK_BYTES_PER_SECOND)
     try:
         with work_directory("servers") as files, servers.memory_cgroup() as cgroup:
