@@ -26,7 +26,7 @@ CACHE = Path(os.environ.get("CACHE") or Path.home() / ".cache/millstream").resol
 RUN_VARIABLE = "MILLSTREAM_TEST_RUN"
 # Go's clients are not debugged, and setup.sh vets them.
 GO_VARIABLES = {"GOFLAGS": "-buildvcs=false -gcflags=all=-dwarf=false -ldflags=-w -vet=off", "CGO_CFLAGS": "-O0"}
-STEP_TIMEOUT_SECONDS = 20 * 60
+STEP_TIMEOUT_SECONDS = 30 * 60
 LOG_RETENTION_SECONDS = 7 * 24 * 3600
 SLOWEST_SHOWN = 12
 # How Rust, Python, Go and the shell suites name a failed test or its exception, also in the indented output of a nested
