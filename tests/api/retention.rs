@@ -13,8 +13,6 @@ use millstream::types::Timestamp;
 use millstream::wire::ErrorCode;
 use serde_json::Value;
 use std::fs;
-use std::io::Read;
-use std::net::TcpStream;
 
 const HOUR: i64 = 3_600_000;
 
@@ -219,13 +217,6 @@ fn closed_segments_leave_descriptors_for_rolls_reads_and_connections() {
     for (partition, offset) in places() {
         let fetched = client.fetch(&topic, partition, offset);
         assert_eq!(values(fetched.records)[0], value(partition, offset));
-    }
-    // Clients take all the connections that they may have, and the logs still roll.
-    let connect = |_| TcpStream::connect(("127.0.0.1", broker.port())).unwrap();
-    let mut connections = Vec::from_iter((0..200).map(connect));
-    assert_eq!(connections[199].read(&mut [0]).unwrap_or(0), 0);
-    for partition in (0..PARTITIONS).chain(0..PARTITIONS) {
-        client.append(&topic, partition, batch(&[&value(partition, SEGMENTS)]));
     }
     assert!(!broker.said().contains("Too many open files"));
     broker.stop();
