@@ -135,15 +135,7 @@ impl Broker {
 
     /// The same for a process that may have only so many files open.
     pub fn start_with_files(directory: &Directory, files: u32, overrides: &[&str]) -> Broker {
-        let serve = command(&directory.data(), overrides);
-        let mut limited = Command::new("sh");
-        limited.args(["-c", &format!("ulimit -n {files}; exec \"$0\" \"$@\"")]);
-        limited.arg(serve.get_program()).args(serve.get_args());
-        limited
-            .env_remove("RUST_LOG")
-            .stdin(Stdio::null())
-            .stdout(Stdio::null());
-        Broker::run(directory, limited)
+        Broker::run(directory, command_with_files(directory, files, overrides))
     }
 
     /// The same with a command from [`command`].
@@ -364,6 +356,19 @@ pub fn command(data: &Path, overrides: &[&str]) -> Command {
         .stdin(Stdio::null())
         .stdout(Stdio::null());
     command
+}
+
+/// The same with a limit of open files.
+pub fn command_with_files(directory: &Directory, files: u32, overrides: &[&str]) -> Command {
+    let serve = command(&directory.data(), overrides);
+    let mut limited = Command::new("sh");
+    limited.args(["-c", &format!("ulimit -n {files}; exec \"$0\" \"$@\"")]);
+    limited.arg(serve.get_program()).args(serve.get_args());
+    limited
+        .env_remove("RUST_LOG")
+        .stdin(Stdio::null())
+        .stdout(Stdio::null());
+    limited
 }
 
 /// Waits for the end of a process; one that does not end is killed, and the test fails.

@@ -2,17 +2,20 @@
 
 mod clock;
 
-use crate::broker::{Broker, Directory, Topic};
+use crate::broker::{self, Broker, Directory, Topic};
 use crate::client::Client;
 use crate::command_line::run_at;
 use crate::delete_records::earliest;
 use crate::members::until;
+use crate::preload;
 use crate::records::{batch, batch_at, builder, now_ms, sequenced, values};
 use millstream::batch::Codec;
 use millstream::types::Timestamp;
 use millstream::wire::ErrorCode;
 use serde_json::Value;
 use std::fs;
+use std::io::Read;
+use std::net::TcpStream;
 
 const HOUR: i64 = 3_600_000;
 
@@ -200,12 +203,29 @@ fn the_command_line_says_what_becomes_of_old_records() {
     broker.stop();
 }
 
+/// Each sync of a segment of the topic `t` takes 20 ms.
+const SLOW_SYNCS: &str = r#"
+#include <stdio.h>
+#include <string.h>
+#include <sys/syscall.h>
+#include <unistd.h>
+int fdatasync(int fd) {
+    char link[64], path[4096] = "";
+    snprintf(link, sizeof link, "/proc/self/fd/%d", fd);
+    if (readlink(link, path, sizeof path - 1) > 0 && strstr(path, "/t-") && strstr(path, ".log")) usleep(20000);
+    return syscall(SYS_fdatasync, fd);
+}
+"#;
+
 #[test]
 fn closed_segments_leave_descriptors_for_rolls_reads_and_connections() {
     const PARTITIONS: i32 = 8;
     const SEGMENTS: i64 = 30;
     let directory = Directory::new();
-    let broker = Broker::start_with_files(&directory, 200, &["num.shards=1"]);
+    // The logs roll faster than the disk syncs their closed segments.
+    let mut command = broker::command_with_files(&directory, 200, &["num.shards=1"]);
+    command.env("LD_PRELOAD", preload::library(&directory, SLOW_SYNCS));
+    let broker = Broker::run(&directory, command);
     let topic = broker.topic_with("t", PARTITIONS, &[SMALL_SEGMENTS]);
     let value = |partition, offset| format!("{partition} {offset:500}");
     let places = || (0..PARTITIONS).flat_map(|it| (0..SEGMENTS).map(move |offset| (it, offset)));
@@ -217,6 +237,13 @@ fn closed_segments_leave_descriptors_for_rolls_reads_and_connections() {
     for (partition, offset) in places() {
         let fetched = client.fetch(&topic, partition, offset);
         assert_eq!(values(fetched.records)[0], value(partition, offset));
+    }
+    // Clients take all the connections that they may have, and the logs still roll.
+    let connect = |_| TcpStream::connect(("127.0.0.1", broker.port())).unwrap();
+    let mut connections = Vec::from_iter((0..200).map(connect));
+    assert_eq!(connections[199].read(&mut [0]).unwrap_or(0), 0);
+    for partition in (0..PARTITIONS).chain(0..PARTITIONS) {
+        client.append(&topic, partition, batch(&[&value(partition, SEGMENTS)]));
     }
     assert!(!broker.said().contains("Too many open files"));
     broker.stop();

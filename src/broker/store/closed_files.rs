@@ -1,6 +1,6 @@
 //! The open files of a log's closed segments.
 
-use super::{Background, Store};
+use super::{Background, Lane, Store};
 use crate::io::File;
 use crate::sorted::SortedMap;
 use crate::types::Offset;
@@ -16,12 +16,18 @@ pub(super) struct ClosedFiles {
     unrestored: Box<[(Offset, String)]>,
     /// The latest one, until the shard has counted it.
     uncounted: Option<Offset>,
+    /// No append rolls the log until its seals have ended. It has one at least.
+    holds_rolls: bool,
 }
 
 impl ClosedFiles {
     #[inline]
     pub(super) fn get(&self, base: Offset) -> Option<&File> {
         self.open.get(&base)
+    }
+
+    pub(super) fn holds_rolls(&self) -> bool {
+        self.holds_rolls
     }
 
     pub(super) fn base_of(&self, file: &File) -> Option<Offset> {
@@ -74,6 +80,27 @@ impl Store {
     /// The closed segments whose files are open.
     pub(crate) fn open_segments(&self) -> impl Iterator<Item = Offset> {
         self.closed.open.keys().copied()
+    }
+
+    /// Has the next roll wait for the seals that are under way. Each keeps a file open, so a log that rolls faster than its
+    /// disk syncs would use up all descriptors.
+    pub(crate) fn hold_rolls(&mut self) {
+        self.closed.holds_rolls = self.durability.has_running_seals();
+    }
+
+    /// Ends [`Store::hold_rolls`] after the last seal. A failed one does not count: on a full disk, only a roll lets
+    /// retention make room for it.
+    pub(super) fn release_rolls(&mut self) {
+        if !self.closed.holds_rolls || self.durability.has_running_seals() {
+            return;
+        }
+        self.closed.holds_rolls = false;
+        if matches!(self.lane, Lane::AwaitingSeals) {
+            self.lane = Lane::Idle;
+            if self.is_shut() {
+                self.forget_queued();
+            }
+        }
     }
 
     /// Closes the file of a closed segment, unless it is in use, or its name might lead to another file. Returns whether it

@@ -230,6 +230,8 @@ enum Lane {
     RenamingSubstitute {
         base: Offset,
     },
+    /// The next batch begins a segment, and the earlier ones have yet to give their descriptors back.
+    AwaitingSeals,
     Cutting,
     /// The shard writes that many batches to its staging journal.
     Journaling {
@@ -434,7 +436,9 @@ impl Store {
         match (self.in_flight.complete(operation), outcome) {
             // The jobs of all steps have the same output type.
             (Background::Syncing(step), Outcome::Done(output)) => {
-                self.sync_ended(step, output.of::<jobs::Flush>(), out)
+                let event = self.sync_ended(step, output.of::<jobs::Flush>(), out);
+                self.release_rolls();
+                event
             }
             (Background::Opening { base, generation }, Outcome::Done(output)) => {
                 // A swap has replaced the file: fetches that wait for it look again.
@@ -457,6 +461,7 @@ impl Store {
             (Background::Reserving { then }, Outcome::Done(_)) => {
                 if let Some(seal) = then {
                     self.run_syncs(out, |durability, log| durability.start_seal(seal, log));
+                    self.release_rolls();
                 }
                 None
             }
@@ -619,6 +624,11 @@ impl Store {
             return;
         }
         if first.staged.roll_first {
+            if self.closed.holds_rolls() {
+                self.lane = Lane::AwaitingSeals;
+                self.in_flight.advance_lane();
+                return;
+            }
             first.staged.roll_first = false;
             let base = first.staged.segment;
             self.roll(base, now, out);

@@ -1,5 +1,6 @@
 //! Keeps the open files of closed segments within a budget, divided among the active shards. Beyond it, the files that were
-//! opened first are closed, whichever partition has them.
+//! opened first are closed, whichever partition has them. If those are still in use, a partition that rolls has to sync its
+//! closed segments before it rolls again.
 
 use super::{Activity, PartitionSlot, Partitions};
 use crate::shard_env::Descriptors;
@@ -23,7 +24,8 @@ pub(crate) struct OpenSegments {
 impl Partitions {
     /// Counts a file that has just been opened, and makes room for it.
     pub(super) fn count_open_segment(&mut self, slot: PartitionSlot, base: Offset) {
-        let excess = (self.open_segments.queue.len() + 1).saturating_sub(self.open_segments_max());
+        let budget = self.open_segments_max();
+        let excess = (self.open_segments.queue.len() + 1).saturating_sub(budget);
         for _ in 0..excess.min(VISITS_MAX) {
             let oldest = self.open_segments.queue.pop_front();
             let (other_slot, other_base) = oldest.expect("the budget is above zero");
@@ -39,6 +41,9 @@ impl Partitions {
             }
         }
         self.open_segments.queue.push_back((slot, base));
+        if self.open_segments.queue.len() > budget {
+            self.slot(slot).store.hold_rolls();
+        }
     }
 
     fn open_segments_max(&self) -> usize {

@@ -354,6 +354,11 @@ impl Durability {
             .swap_remove(position.expect("the store held the seal"));
     }
 
+    /// Whether a seal is in flight, or about to be.
+    pub(super) fn has_running_seals(&self) -> bool {
+        !self.sealing.is_empty()
+    }
+
     /// The end of the first segment whose seal has yet to write its indexes. A flush may have reached that end.
     pub(super) fn first_unsealed_end(&self) -> Offset {
         let parked = self.parked.iter().map(|seal| seal.end);
