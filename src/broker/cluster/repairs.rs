@@ -224,9 +224,16 @@ impl Repairs {
             id, offset, source, ..
         } = attempt;
         if let Some(corruption) = attempt.corruption {
+            let step = shard.repairer().repair(
+                context.now,
+                (id, corruption),
+                source,
+                records,
+                context.out,
+            );
             shard
-                .repairer()
-                .repair(context.now, (id, corruption), source, records, context.out);
+                .replicator()
+                .continue_repair(context.now, step, context.out);
             return;
         }
         let (is_match, step) =

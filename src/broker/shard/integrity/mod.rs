@@ -46,6 +46,8 @@ pub(crate) enum Step {
     SearchRemote { id: PartitionId },
     /// Open the log again, which ends at `end`, so that it takes in its new segments.
     Reopen { id: PartitionId, end: Offset },
+    /// Let another in-sync replica lead.
+    HandOver { slot: PartitionSlot },
 }
 
 impl IntegrityService {
@@ -145,12 +147,14 @@ impl Repairer<'_> {
     pub(crate) fn repair(
         &mut self,
         now: Now,
-        range: (PartitionId, Corruption),
+        (id, range): (PartitionId, Corruption),
         source: NodeId,
         records: Bytes,
         out: &mut Outbox,
-    ) {
-        repair::repair(self.partitions, now, range, source, records, out);
+    ) -> Option<Step> {
+        let (partitions, damaged) = (&mut *self.partitions, (id, range.clone()));
+        repair::repair(partitions, now, damaged, source, records.clone(), out);
+        repair::review_leadership(partitions, now, (id, &range), source, &records)
     }
 
     pub(crate) fn repair_from_remote(

@@ -241,6 +241,27 @@ pub(super) fn repair(
     }
 }
 
+/// After [`repair`]: asks for another leader if a follower waits at a range that an in-sync replica could send it, but whose
+/// records cannot replace the corrupt ones here.
+pub(super) fn review_leadership(
+    partitions: &mut Partitions,
+    now: Now,
+    (id, corruption): (PartitionId, &Corruption),
+    source: NodeId,
+    records: &[u8],
+) -> Option<Step> {
+    let assigned = partitions.env().image.partition(id.topic, id.index);
+    let is_in_sync = assigned.is_some_and(|(_, it)| it.isr.contains(&source));
+    let (slot, partition) = partitions.find(id)?;
+    let is_obstacle = is_in_sync
+        && partition.may_begin(Activity::Repair)
+        && partition.has_follower_stuck_at(now, corruption.offsets.start)
+        && (partition.store.integrity())
+            .splice(corruption, records)
+            .is_some();
+    is_obstacle.then_some(Step::HandOver { slot })
+}
+
 /// Begins to replace a corrupt range with what another replica has of it, if that replica has compacted it differently.
 fn splice(
     partitions: &mut Partitions,

@@ -1,6 +1,6 @@
 //! A replica that follows another broker: what it has fetched goes into its log, and the fetcher hears how far that is.
 
-use super::{Follower, ReplicaView, Replicator};
+use super::{Follower, ReplicaView, Replicator, Symptom};
 use crate::io::Pieces;
 use crate::log::{Cut, Misplaced};
 use crate::mail::{Outbox, ReplicaNews};
@@ -239,6 +239,10 @@ impl Replicator<'_> {
             Some(Step::Reopen { id, end }) => {
                 // Behind the end nothing is cut, not even an epoch without records.
                 let _ = self.truncate_log(id, Cut::From(end.plus(1)), out);
+            }
+            Some(Step::HandOver { slot }) => {
+                let health = &mut self.service.health;
+                health.on_symptom(self.partitions, now, slot, Symptom::Corrupt, out);
             }
         }
     }

@@ -31,6 +31,8 @@ pub(crate) enum Symptom {
     Stalled,
     /// Appends fail, as a rule for lack of space.
     Full,
+    /// A follower waits at a corrupt batch that cannot be repaired here. The replica only gives up its leadership.
+    Corrupt,
 }
 
 struct Sickness {
@@ -140,6 +142,9 @@ impl Health {
         out: &mut Outbox,
     ) {
         let (id, now_us) = (partitions.slot(slot).id, now.monotonic_us);
+        if symptom == Symptom::Corrupt && self.sick.contains_key(&id) {
+            return;
+        }
         let sickness = self.sick.entry(id).or_insert_with(|| {
             partitions.claim(id, Activity::Sickness);
             let pause_us = match self.recovered.remove(&id) {
@@ -212,6 +217,9 @@ impl Sickness {
             return;
         };
         let insync_min = partition.config.insync_replicas_min as usize;
+        if self.symptom == Symptom::Corrupt {
+            return self.hand_over(partitions, now, slot, out);
+        }
         let env = partitions.env_mut();
         let (image, me) = (env.newest_image.clone(), env.config.node_id);
         let Some((_, assigned)) = image.partition(id.topic, id.index) else {
@@ -239,6 +247,44 @@ impl Sickness {
         }
     }
 
+    /// Holds `acks=1`, and lets another replica lead once the followers have what was acknowledged.
+    fn hand_over(
+        &mut self,
+        partitions: &mut Partitions,
+        now: Now,
+        slot: PartitionSlot,
+        out: &mut Outbox,
+    ) {
+        let (partition, env) = partitions.slot_with_env(slot);
+        let (id, has_uncommitted_acks) = (partition.id, partition.has_uncommitted_acks());
+        let assigned = env.newest_image.partition(id.topic, id.index);
+        let can_commit = assigned
+            .is_some_and(|(_, it)| it.isr.len() >= partition.config.insync_replicas_min as usize);
+        if !partition.leadership.leads() || has_uncommitted_acks && !can_commit {
+            return;
+        }
+        self.hold_acks(partitions, now, slot, out);
+        if !has_uncommitted_acks && self.ask_us <= now.monotonic_us {
+            self.ask_us = now.monotonic_us + REPEAT_US;
+            partitions.env_mut().hand_over(id);
+        }
+    }
+
+    fn hold_acks(
+        &mut self,
+        partitions: &mut Partitions,
+        now: Now,
+        slot: PartitionSlot,
+        out: &mut Outbox,
+    ) {
+        let (partition, env) = partitions.slot_with_env(slot);
+        if partition.leadership.waits_for_others() && self.hold_until_us.is_none() {
+            let timeout_ms = env.config.replication.session_timeout_ms;
+            self.hold_until_us = Some(now.monotonic_us + timeout_ms * 1000);
+            partitions.hold_leader_acks(now, slot, true, out);
+        }
+    }
+
     /// Returns whether the replica may leave the ISR now. A stalled leader then holds `acks=1`, because its disk may
     /// recover before the election.
     fn prepare_to_leave(
@@ -262,10 +308,7 @@ impl Sickness {
         if leaves_one_copy && !is_lagging || partition.has_uncommitted_acks() {
             return false;
         }
-        if partition.leadership.waits_for_others() && self.hold_until_us.is_none() {
-            self.hold_until_us = Some(now.monotonic_us + replication.session_timeout_ms * 1000);
-            partitions.hold_leader_acks(now, slot, true, out);
-        }
+        self.hold_acks(partitions, now, slot, out);
         true
     }
 }

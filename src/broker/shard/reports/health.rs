@@ -34,6 +34,8 @@ impl Shard {
             let state = match symptom {
                 Symptom::Stalled => "stalled",
                 Symptom::Full => "full",
+                // Reported with its range.
+                Symptom::Corrupt => continue,
             };
             health
                 .sick

@@ -164,6 +164,11 @@ fn lost_segment_is_copied_from_an_upload_that_was_reported_as_failed() {
 }
 
 #[test]
+fn leader_whose_corrupt_batch_was_compacted_away_elsewhere_lets_a_new_replica_catch_up() {
+    assert_passes(2937);
+}
+
+#[test]
 fn staged_records_are_served_too() {
     let kinds = kinds::enabled();
     run_staged(SEEDS, |seed, detail| {

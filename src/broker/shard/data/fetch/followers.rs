@@ -6,6 +6,7 @@ use super::results::read_state;
 use crate::log::Isolation;
 use crate::mail::{Elsewhere, Outbox, ReadResult, ReplicaPart, SessionFeed};
 use crate::replica::{self, Comparison, FetchRefusal, FollowerFetch};
+use crate::shard::data::Partition;
 use crate::shard::data::leadership::Leadership;
 use crate::shard::data::partitions::{PartitionSlot, Partitions};
 use crate::store::Want;
@@ -78,6 +79,14 @@ impl Readers {
                 None
             }
         }
+    }
+}
+
+impl Partition {
+    /// Whether it leads, and a follower has waited in vain for the repair of the batch at that offset.
+    pub(crate) fn has_follower_stuck_at(&self, now: Now, offset: Offset) -> bool {
+        let since_us = now.monotonic_us.saturating_sub(REPAIR_US);
+        matches!(&self.leadership, Leadership::Leading(it) if it.followers_stuck_at(offset, since_us) > 0)
     }
 }
 

@@ -110,8 +110,11 @@ impl Readers {
             .is_subject_of(&verified.verification);
         let is_intact = match verified.found {
             Ok(Some(corruption)) if is_current => {
+                // In a compacted log, intact batches before a corrupt one may begin behind a gap.
+                let is_later = corruption.segment == slice.segment
+                    && corruption.bytes.start >= slice.range.position + slice.range.length;
                 partitions.add_corruption(slot, corruption);
-                false
+                is_later && slice.range.length > 0
             }
             Err(error) if is_current => {
                 return self.verification_failed(partitions, slot, &lookup, &error, out);
