@@ -16,7 +16,7 @@ from .nodes import Cluster, Node
 
 # Other nodes need more connections than this. The suite's clients have their own limit.
 CONNECTIONS_PER_ADDRESS = 4
-SURGE_SECONDS = 20
+SURGE_TIMEOUT = 20
 
 
 class ServerProfile:
@@ -53,5 +53,5 @@ class ServerProfile:
 
     def surge(self, node: Node) -> None:
         context = ssl.create_default_context(cafile=self.certificate)
-        plain = socket.create_connection((node.host, node.port), SURGE_SECONDS)
-        servers.surge(context.wrap_socket(plain, server_hostname=node.host), lambda: node.log, SURGE_SECONDS)
+        plain = socket.create_connection((node.host, node.port), SURGE_TIMEOUT)
+        servers.surge(context.wrap_socket(plain, server_hostname=node.host), lambda: node.log, SURGE_TIMEOUT)

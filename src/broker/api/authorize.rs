@@ -4,6 +4,7 @@
 //! filter listings and try alternatives, and log nothing. Without an authorizer everything is allowed.
 
 use super::grants::Grants;
+use super::origin::LAG_CLIENT_ID;
 use super::request::Context;
 use crate::metadata::{AclIndex, Resource, Topic};
 use crate::security::{
@@ -199,9 +200,9 @@ impl<'a> Context<'a> {
                 | (
                     ApiKey::LIST_OFFSETS,
                     Operation::Describe,
-                    "millstream" | "millstream-lag"
+                    "millstream" | LAG_CLIENT_ID
                 )
-                | (ApiKey::FETCH, Operation::Read, "millstream-lag")
+                | (ApiKey::FETCH, Operation::Read, LAG_CLIENT_ID)
         )
     }
 

@@ -14,6 +14,8 @@ use crate::wire::{
 };
 use millstream_formats::internal::{OpenPushRequest, REPLICA_SOFTWARE_NAME};
 
+/// With it, a broker asks leaders for the lag metrics. They serve it with ClusterAction alone.
+pub(crate) const LAG_CLIENT_ID: &str = "millstream-lag";
 /// Kafka's replica id for debugging, with which brokers also read each other's logs.
 const DEBUGGING_REPLICA_ID: i32 = -2;
 /// Earlier versions of AddPartitionsToTxn are the clients'.
@@ -61,7 +63,7 @@ fn is_of_node(context: &Context<'_>, head: &Head, frame: &Pieces) -> bool {
     match head.key {
         // A broker asks for the lag metrics with a consumer's requests.
         ApiKey::FETCH | ApiKey::LIST_OFFSETS
-            if context.session.client_id_or_empty() == "millstream-lag" =>
+            if context.session.client_id_or_empty() == LAG_CLIENT_ID =>
         {
             true
         }

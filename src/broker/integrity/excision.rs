@@ -15,7 +15,7 @@ pub(crate) struct RemoteSearch {
     pub(crate) offsets: Range<Offset>,
 }
 
-impl Integrity<'_> {
+impl<'a> Integrity<'a> {
     /// The search that an excision or a gap is waiting for in that leader epoch.
     pub(crate) fn pending_remote_search(self, epoch: LeaderEpoch) -> Option<RemoteSearch> {
         let (search, is_complete) = self.ranges.gaps.as_ref()?.remote_search.as_ref()?;
@@ -23,9 +23,9 @@ impl Integrity<'_> {
     }
 
     /// The start offset and id of each upload that was reported as failed, yet has all its objects and some damaged offsets.
-    pub(crate) fn abandoned_uploads(self) -> Vec<(Offset, Uuid)> {
+    pub(crate) fn abandoned_uploads(self) -> &'a [(Offset, Uuid)] {
         let gaps = self.ranges.gaps.as_ref();
-        gaps.map_or_else(Vec::new, |it| it.abandoned_uploads.clone())
+        gaps.map_or(&[], |it| &it.abandoned_uploads)
     }
 
     /// The segment that holds `from`, if it has corrupt ranges and no other copy of it exists from that offset on.

@@ -3,6 +3,7 @@
 //!
 //! Each leader is queried on a thread of its own: a silent one delays neither a shard nor the other leaders' results.
 
+use crate::api::origin::LAG_CLIENT_ID;
 use crate::config::{Address, ListenerSpec};
 use crate::limits::GROUP_STANDINGS_PER_PAGE;
 use crate::log::{Source, time_at};
@@ -27,8 +28,6 @@ use std::sync::Arc;
 const QUERY_US_MAX: u64 = 2_000_000;
 /// The bytes that one query receives from one leader.
 const QUERY_BYTES_MAX: usize = 32 * 1024 * 1024;
-/// A Millstream leader serves this client with ClusterAction alone (`api::authorize`).
-const CLIENT_ID: &str = "millstream-lag";
 const LIST_OFFSETS_VERSION: i16 = 6;
 /// The first version with topic ids.
 const FETCH_VERSION: i16 = 13;
@@ -196,7 +195,7 @@ impl Connection {
         deadline_us: u64,
     ) -> io::Result<Connection> {
         Ok(Connection {
-            outbound: Outbound::open(address, listener, CLIENT_ID, deadline_us)?,
+            outbound: Outbound::open(address, listener, LAG_CLIENT_ID, deadline_us)?,
             image,
             bytes_left: QUERY_BYTES_MAX,
         })

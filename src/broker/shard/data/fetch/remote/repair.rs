@@ -40,7 +40,7 @@ fn source(
         return Some((located.segment.clone(), offset..located.end));
     }
     let abandoned = partition.store.integrity().abandoned_uploads();
-    abandoned.into_iter().find_map(|(start, id)| {
+    abandoned.iter().find_map(|&(start, id)| {
         let segment = segments.get(start, id)?;
         let shared = History::of(log).shared(segment)?;
         (shared.contains(&offset)).then(|| (segment.clone(), offset..shared.end))
@@ -95,7 +95,8 @@ impl Readers {
                             && error.kind() != ErrorKind::Retriable
                             && let Some((_, partition)) = partitions.find(id)
                         {
-                            let mut others = partition.store.integrity().abandoned_uploads();
+                            let mut others =
+                                partition.store.integrity().abandoned_uploads().to_vec();
                             others.retain(|(_, other)| *other != segment.id);
                             partition.store.repairs().set_abandoned_uploads(others);
                         }
