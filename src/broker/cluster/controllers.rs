@@ -370,7 +370,7 @@ impl Controllers {
             return true;
         }
         if !std::mem::replace(&mut self.has_reported_lost_logs, true) {
-            for (topic, index, partition) in image.partitions() {
+            for (topic, index, partition) in image.partitions_of_broker(self.node) {
                 if may_become_candidate(partition, self.node) && shard.has_lost_log(topic, index) {
                     warn!(
                         "the log of {}-{index} is in no log directory: asking the controller to elect another replica",

@@ -154,7 +154,7 @@ impl Replacement {
 /// A partition of that broker, and its leader epoch. Each attempt takes another, because a topic may have been deleted.
 fn subject(image: &Image, node: NodeId, attempt: u32) -> Option<(PartitionId, LeaderEpoch)> {
     let firsts = || {
-        image.topics().filter_map(|topic| {
+        image.topics_of_broker(node).filter_map(|topic| {
             let mut partitions = topic.partitions.iter();
             let (index, partition) = partitions.find(|(_, it)| it.replicas.contains(&node))?;
             let id = PartitionId {
@@ -164,5 +164,6 @@ fn subject(image: &Image, node: NodeId, attempt: u32) -> Option<(PartitionId, Le
             Some((id, partition.leader_epoch))
         })
     };
-    firsts().nth((attempt as usize).checked_rem(firsts().count())?)
+    let wrapped = || firsts().nth((attempt as usize).checked_rem(firsts().count())?);
+    firsts().nth(attempt as usize).or_else(wrapped)
 }

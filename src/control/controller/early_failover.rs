@@ -39,7 +39,7 @@ impl Cluster<'_> {
         let is_fit = |node| !sessions.is_unresponsive(node);
         let (mut records, mut successors) = (Vec::new(), Successors::default());
         let (mut with_acks, mut with_small_isr) = (0, 0);
-        for (topic, index, partition) in self.image.partitions() {
+        for (topic, index, partition) in self.image.partitions_of_broker(id) {
             if !partition.isr.contains(&id) {
                 continue;
             }

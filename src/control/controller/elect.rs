@@ -6,10 +6,12 @@ use super::stand_ins::StandIns;
 use super::{Cluster, Draft, uncompared};
 use crate::limits;
 use crate::metadata::{
-    Decision, Election, NO_LEADER, Partition, PartitionChange, Refusal, Successors, Topic,
+    Decision, Election, Image, NO_LEADER, Partition, PartitionChange, Refusal, Successors, Topic,
 };
+use crate::sorted::SortedMap;
 use crate::types::{NodeId, PartitionId, PartitionIndex};
 use crate::wire::ErrorCode;
+use std::sync::Arc;
 
 /// Elections of one round of those that are due by themselves, as in Kafka: clients look for the new leaders
 /// at once, and must not do so for all partitions together.
@@ -40,6 +42,15 @@ impl ElectionKind {
 /// A topic, and what the elections of its partitions came to.
 pub type Elected = (String, Vec<(PartitionIndex, Result<(), Refusal>)>);
 
+/// Adds the topics without a result, which Kafka's response to an election of all partitions lists too.
+#[doc(hidden)]
+pub fn with_all_topics(image: &Image, elected: Vec<Elected>) -> Vec<Elected> {
+    let topics = image.topics().map(|it| (it.name.to_string(), Vec::new()));
+    let mut all = SortedMap::from_iter(topics);
+    all.extend(elected);
+    Vec::from_iter(all)
+}
+
 impl Cluster<'_> {
     /// Elects leaders of these partitions; without any of all, where the answer leaves out those that need no
     /// election, but no topic.
@@ -48,10 +59,15 @@ impl Cluster<'_> {
         kind: ElectionKind,
         asked: Option<&[(String, Vec<PartitionIndex>)]>,
     ) -> Decision<Vec<Elected>> {
-        self.elect_leaders_by(&LogElections::default(), kind, asked)
+        let mut decision = self.elect_leaders_by(&LogElections::default(), kind, asked);
+        if asked.is_none() {
+            decision.outcome = with_all_topics(self.image, decision.outcome);
+        }
+        decision
     }
 
-    /// The same, where an unclean election chooses by the reported logs.
+    /// The same, where an unclean election chooses by the reported logs. An election of all partitions leaves the settled
+    /// topics to [`with_all_topics`].
     pub(super) fn elect_leaders_by(
         &self,
         logs: &LogElections,
@@ -70,7 +86,7 @@ impl Cluster<'_> {
                 topics.collect()
             }
             None => {
-                let topics = self.image.topics().map(|topic| {
+                let topics = self.image.unsettled_topics().map(|topic| {
                     // A replica that keeps committed records is released only by name.
                     let indexes = topic
                         .partitions
@@ -142,6 +158,18 @@ impl Cluster<'_> {
         )
     }
 
+    /// The partitions among which are all that should get another leader.
+    pub(super) fn electable_partitions(
+        &self,
+        stand_ins: &StandIns,
+    ) -> Box<dyn Iterator<Item = (&Arc<Topic>, PartitionIndex, &Partition)> + '_> {
+        // Only for these does a preferred replica give up its leadership.
+        match stand_ins.is_empty() && self.image.brokers_in_maintenance().next().is_none() {
+            true => Box::new(self.image.unsettled_partitions()),
+            false => Box::new(self.image.partitions()),
+        }
+    }
+
     /// At most `limit` elections, whose successors are spread over the replicas that `is_fit`. The answer says whether
     /// there may be more.
     pub(super) fn elect_due(
@@ -153,7 +181,7 @@ impl Cluster<'_> {
         is_fit: impl Fn(PartitionId, NodeId) -> bool,
     ) -> Decision<bool> {
         let mut successors = Successors::default();
-        let due = self.image.partitions();
+        let due = self.electable_partitions(stand_ins);
         let due = due.filter(|(topic, index, partition)| is_due(topic, *index, partition));
         let records = due.filter_map(|(topic, index, partition)| {
             let mut change = PartitionChange::new(self.image, topic, index, partition);

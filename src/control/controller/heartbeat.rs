@@ -181,11 +181,14 @@ impl Draft {
     /// Treats the replicas that a broker has in these directories as if the broker were gone.
     pub(super) fn leave_directories(&mut self, rules: &Rules, id: NodeId, failed: &[Uuid]) {
         let cluster = self.cluster(rules);
-        let partitions = self.image.partitions().filter(|(.., partition)| {
-            let directory = partition.directory_of(id);
-            let is_in_use = partition.leader == id || partition.isr.contains(&id);
-            is_in_use && directory.is_some_and(|it| failed.contains(&it))
-        });
+        let partitions = self
+            .image
+            .partitions_of_broker(id)
+            .filter(|(.., partition)| {
+                let directory = partition.directory_of(id);
+                let is_in_use = partition.leader == id || partition.isr.contains(&id);
+                is_in_use && directory.is_some_and(|it| failed.contains(&it))
+            });
         let mut successors = Successors::default();
         let records = partitions.filter_map(|(topic, index, partition)| {
             let mut change = PartitionChange::new(&self.image, topic, index, partition)
@@ -201,5 +204,5 @@ impl Draft {
 }
 
 fn leads(image: &Image, id: NodeId) -> bool {
-    image.partitions().any(|(.., it)| it.leader == id)
+    image.leaderships().contains_key(&id)
 }

@@ -208,7 +208,7 @@ impl LeaderMoves {
             is_due(topic, index, partition) && !may_lose_records(topic, partition)
         };
         let batch = cluster.elect_due(Election::Preferred, &stand_ins, BATCH, is_ready, is_fit);
-        let partitions = cluster.image.partitions();
+        let partitions = cluster.electable_partitions(&stand_ins);
         let waiting = partitions.filter(|(topic, index, partition)| {
             may_lose_records(topic, partition) && is_due(topic, *index, partition)
         });

@@ -51,7 +51,7 @@ mod uncompared;
 
 pub use capacity::open_files_feature;
 pub use early_failover::Loss;
-pub use elect::{ELECTIONS_MAX, Elected, ElectionKind};
+pub use elect::{ELECTIONS_MAX, Elected, ElectionKind, with_all_topics};
 pub use log_election::partition_of;
 pub use lost_logs::may_become_candidate;
 pub use reassign::Reassignment;

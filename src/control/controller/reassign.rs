@@ -67,7 +67,7 @@ impl Cluster<'_> {
 
     /// The partitions on the move: what ListPartitionReassignments tells of.
     pub fn reassignments(&self) -> impl Iterator<Item = (&Arc<Topic>, PartitionIndex, &Partition)> {
-        let partitions = self.image.partitions();
+        let partitions = self.image.unsettled_partitions();
         partitions.filter(|(.., partition)| is_moving(partition))
     }
 }

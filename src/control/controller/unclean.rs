@@ -86,7 +86,7 @@ impl UncleanElections {
         if self.is_unfinished {
             let is_due = |topic: &Topic| cluster.is_unclean(topic) && !self.waits(cluster, topic);
             records = cluster.elect_uncleanly_in(is_due).records;
-            let partitions = cluster.image.partitions();
+            let partitions = cluster.image.unsettled_partitions();
             let releases = partitions.filter_map(|(topic, index, partition)| {
                 uncompared::release(topic, index, partition).filter(|_| is_due(topic))
             });
@@ -113,16 +113,17 @@ impl UncleanElections {
     }
 
     fn log_waiting(&self, cluster: Cluster<'_>, interval_ms: u64) {
-        let mut waiting = (cluster.image.partitions()).filter(|(topic, index, partition)| {
-            let has_candidate = || {
-                let mut change = PartitionChange::new(cluster.image, topic, *index, partition);
-                change.election = Election::Unclean;
-                change.record().is_some()
-            };
-            let is_affected = partition.leader == NO_LEADER && has_candidate()
-                || uncompared::release(topic, *index, partition).is_some();
-            is_affected && cluster.is_unclean(topic) && self.waits(cluster, topic)
-        });
+        let mut waiting =
+            (cluster.image.unsettled_partitions()).filter(|(topic, index, partition)| {
+                let has_candidate = || {
+                    let mut change = PartitionChange::new(cluster.image, topic, *index, partition);
+                    change.election = Election::Unclean;
+                    change.record().is_some()
+                };
+                let is_affected = partition.leader == NO_LEADER && has_candidate()
+                    || uncompared::release(topic, *index, partition).is_some();
+                is_affected && cluster.is_unclean(topic) && self.waits(cluster, topic)
+            });
         let named = waiting.by_ref().take(LOGGED_MAX);
         let names: Vec<String> = named
             .map(|(topic, index, _)| format!("{}-{index}", topic.name))

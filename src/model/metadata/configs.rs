@@ -305,9 +305,12 @@ fn restore_candidates(
     if cleared.is_empty() || planted(Mutation::ElectedWithoutCandidates) {
         return Vec::new();
     }
-    let leaderless = image.partitions().filter(|(topic, _, partition)| {
-        partition.leader == NO_LEADER && (cleared.contains(&"") || cleared.contains(&&*topic.name))
-    });
+    let leaderless = image
+        .unsettled_partitions()
+        .filter(|(topic, _, partition)| {
+            partition.leader == NO_LEADER
+                && (cleared.contains(&"") || cleared.contains(&&*topic.name))
+        });
     leaderless
         .map(|(topic, index, partition)| {
             MetadataRecord::PartitionChange(PartitionChangeRecord {

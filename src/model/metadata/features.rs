@@ -294,7 +294,7 @@ fn put(
 /// that. Apache Kafka's controllers leave the ELR in place, so it is also cleared when the feature is enabled.
 fn clear_elr_of_online_partitions(image: &Image) -> impl Iterator<Item = MetadataRecord<'static>> {
     image
-        .partitions()
+        .unsettled_partitions()
         .filter(|(.., partition)| partition.leader != NO_LEADER && !partition.elr.is_empty())
         .map(|(topic, index, _)| {
             MetadataRecord::PartitionChange(PartitionChangeRecord {

@@ -7,7 +7,7 @@
 
 use super::shared_map::SharedMap;
 use super::table::Table;
-use super::topic_index::{BrokerLoad, Topics};
+use super::topic_index::{BrokerLoad, Subset, Topics};
 use super::versions::KRAFT_VERSION;
 use crate::sorted::{SortedMap, SortedSet};
 use crate::types::{LeaderEpoch, NodeId, Offset, PartitionId, PartitionIndex, TopicId, Uuid};
@@ -495,12 +495,10 @@ impl Image {
     pub fn without_leaders(mut self, node: NodeId, of: &SortedSet<PartitionId>) -> Image {
         let topics = Arc::make_mut(&mut self.topics);
         for id in of {
-            let topic = topics.by_id.get_mut(&id.topic);
-            if let Some(topic) = topic
-                && { topic.partitions.get(&id.index) }.is_some_and(|it| it.leader == node)
-                && let Some(partition) = Arc::make_mut(topic).partitions.get_mut(&id.index)
-            {
-                partition.leader = NO_LEADER;
+            let topic = topics.by_id.get(&id.topic);
+            let partition = topic.and_then(|it| it.partitions.get(&id.index));
+            if partition.is_some_and(|it| it.leader == node) {
+                topics.edit(id.topic, id.index, |it| it.leader = NO_LEADER);
             }
         }
         self
@@ -514,17 +512,70 @@ impl Image {
 
     /// All partitions, by topic name and index.
     pub fn partitions(&self) -> impl Iterator<Item = (&Arc<Topic>, PartitionIndex, &Partition)> {
-        self.topics().flat_map(|topic| {
-            topic
-                .partitions
-                .iter()
-                .map(move |(index, partition)| (topic, *index, partition))
-        })
+        partitions_in(self.topics())
     }
+}
+
+pub(super) fn partitions_in<'a>(
+    topics: impl Iterator<Item = &'a Arc<Topic>>,
+) -> impl Iterator<Item = (&'a Arc<Topic>, PartitionIndex, &'a Partition)> {
+    topics.flat_map(|topic| {
+        let partitions = topic.partitions.iter();
+        partitions.map(move |(index, partition)| (topic, *index, partition))
+    })
 }
 
 #[doc(hidden)]
 impl Image {
+    /// The topics, by name, in which that broker has any replica.
+    pub fn topics_of_broker(&self, node: NodeId) -> impl Iterator<Item = &Arc<Topic>> {
+        self.topics.with(Subset::Of(node))
+    }
+
+    /// [`Image::partitions`] of the [`Image::topics_of_broker`].
+    pub fn partitions_of_broker(
+        &self,
+        node: NodeId,
+    ) -> impl Iterator<Item = (&Arc<Topic>, PartitionIndex, &Partition)> {
+        partitions_in(self.topics_of_broker(node))
+    }
+
+    /// The topics, by name, with a partition whose preferred replica does not lead, or that has eligible leaders, a
+    /// reassignment or an uncompared replica.
+    pub fn unsettled_topics(&self) -> impl Iterator<Item = &Arc<Topic>> {
+        self.topics.with(Subset::Unsettled)
+    }
+
+    /// [`Image::partitions`] of the [`Image::unsettled_topics`].
+    pub fn unsettled_partitions(
+        &self,
+    ) -> impl Iterator<Item = (&Arc<Topic>, PartitionIndex, &Partition)> {
+        partitions_in(self.unsettled_topics())
+    }
+
+    /// How many partitions each broker leads, if any.
+    pub fn leaderships(&self) -> &SortedMap<NodeId, u32> {
+        self.topics.leaderships()
+    }
+
+    /// The partition that follows `count` others from `first` on, in the order of their ids.
+    pub fn partition_after(&self, first: PartitionId, mut count: usize) -> Option<PartitionId> {
+        for (id, topic) in self.topics.by_id.seek(|id| *id < first.topic) {
+            let from = if *id == first.topic {
+                first.index
+            } else {
+                PartitionIndex(0)
+            };
+            for (index, _) in topic.partitions.range(from..) {
+                if count == 0 {
+                    return Some(PartitionId::new(*id, index.0));
+                }
+                count -= 1;
+            }
+        }
+        None
+    }
+
     /// [`Image::topic`] for a name from the wire. One that matches is valid UTF-8, so it needs no check.
     #[inline]
     pub fn topic_by_bytes(&self, name: &[u8]) -> Option<&Arc<Topic>> {

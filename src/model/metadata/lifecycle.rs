@@ -251,7 +251,7 @@ fn leaders_after_start(image: &Image, identity: &Identity) -> Vec<MetadataRecord
         false => BrokerEvent::StoppedUncleanly(node),
     };
     let ours = image
-        .partitions()
+        .partitions_of_broker(node)
         .filter(|(.., partition)| partition.replicas.contains(&node));
     ours.filter_map(|(topic, index, partition)| {
         if partition.replicas.len() == 1 {

@@ -445,9 +445,11 @@ pub fn change_partitions(
         }
         BrokerEvent::Joins(id) => partition.leader == NO_LEADER && partition.replicas.contains(&id),
     };
+    let (BrokerEvent::Leaves(id) | BrokerEvent::StoppedUncleanly(id) | BrokerEvent::Joins(id)) =
+        event;
     let mut successors = Successors::default();
     image
-        .partitions()
+        .partitions_of_broker(id)
         .filter(|(.., partition)| is_concerned(partition))
         .filter_map(|(topic, index, partition)| {
             let mut change = PartitionChange::new(image, topic, index, partition).after(event);

@@ -4,12 +4,14 @@
 //! this log is not what we take it for. Kafka exits there, and so must the caller: an image that
 //! guesses would be written on into the log.
 
+use super::image::partitions_in;
 use super::image::{
     Broker, Controller, DelegationToken, Endpoint, Image, Partition, ProducerIds, Resource, Scram,
-    Topic, UNASSIGNED_DIRECTORY,
+    UNASSIGNED_DIRECTORY,
 };
 use super::partition_change::LEADER_UNCHANGED;
 use super::records::recorded_acl;
+use super::topic_index::Subset;
 use super::topics::check_topic_name;
 use crate::types::{LeaderEpoch, NodeId, PartitionIndex, TopicId, Uuid};
 use crate::wire::{
@@ -34,6 +36,10 @@ impl std::error::Error for ReplayError {}
 
 fn error(text: impl Into<String>) -> ReplayError {
     ReplayError(text.into())
+}
+
+fn unknown_topic(id: TopicId) -> ReplayError {
+    error(format!("there is no topic with id {id}"))
 }
 
 impl Image {
@@ -297,7 +303,7 @@ impl Image {
     /// The topic's settings go with it.
     fn remove_topic(&mut self, id: TopicId) -> Result<(), ReplayError> {
         let Some(topic) = self.topics.by_id.get(&id).cloned() else {
-            return Err(error(format!("there is no topic with id {id}")));
+            return Err(unknown_topic(id));
         };
         Arc::make_mut(&mut self.topics).remove(&topic);
         let resource = Resource::topic(&topic.name);
@@ -305,19 +311,6 @@ impl Image {
             Arc::make_mut(&mut self.configs).remove(&resource);
         }
         Ok(())
-    }
-
-    fn change_topic<T>(
-        &mut self,
-        id: TopicId,
-        change: impl FnOnce(&mut Topic) -> Result<T, ReplayError>,
-    ) -> Result<T, ReplayError> {
-        if !self.topics.by_id.contains_key(&id) {
-            return Err(error(format!("there is no topic with id {id}")));
-        }
-        let topics = Arc::make_mut(&mut self.topics);
-        let topic = topics.by_id.get_mut(&id).expect("just seen");
-        change(Arc::make_mut(topic))
     }
 
     fn put_partition(&mut self, record: &PartitionRecord) -> Result<(), ReplayError> {
@@ -355,62 +348,45 @@ impl Image {
             ),
             last_known_elr: nodes(record.last_known_elr.as_deref().unwrap_or_default()),
         };
-        let replaced = self.change_topic(record.topic_id, |topic| {
-            Ok(topic.partitions.insert(index, partition))
-        })?;
-        let before = replaced.map_or_else(Vec::new, |partition| partition.replicas);
-        Arc::make_mut(&mut self.topics).reassigned(&before, &nodes(&record.replicas));
-        Ok(())
+        match Arc::make_mut(&mut self.topics).put(record.topic_id, index, partition) {
+            true => Ok(()),
+            false => Err(unknown_topic(record.topic_id)),
+        }
     }
 
     fn change_partition(&mut self, record: &PartitionChangeRecord) -> Result<(), ReplayError> {
-        let index = PartitionIndex(record.partition_id);
-        let before = self.change_topic(record.topic_id, |topic| {
-            let name = &topic.name;
-            let partition = topic
-                .partitions
-                .get_mut(&index)
-                .ok_or_else(|| error(format!("there is no partition {name}-{index}")))?;
+        let (id, index) = (record.topic_id, PartitionIndex(record.partition_id));
+        let topic = self.topic_by_id(id).ok_or_else(|| unknown_topic(id))?;
+        let (name, topics) = (topic.name.clone(), Arc::make_mut(&mut self.topics));
+        let edited = topics.edit(id, index, |partition| {
             let before = partition.replicas.clone();
-            change(partition, record)
-                .map_err(|why| error(format!("partition {name}-{index}: {why}")))?;
-            Ok(before)
-        })?;
+            change(partition, record).map(|()| before)
+        });
+        let before = edited
+            .ok_or_else(|| error(format!("there is no partition {name}-{index}")))?
+            .map_err(|why| error(format!("partition {name}-{index}: {why}")))?;
         if let Some(after) = &record.replicas {
-            Arc::make_mut(&mut self.topics).reassigned(&before, &nodes(after));
+            topics.reassigned(&before, &nodes(after));
         }
         Ok(())
     }
 
     fn clear_elr(&mut self, name: &str) -> Result<(), ReplayError> {
-        let ids: Vec<TopicId> = match name {
-            "" => self.topics.by_id.iter().map(|(id, _)| *id).collect(),
+        let topics = match name {
+            "" => Vec::from_iter(self.topics.with(Subset::Unsettled)),
             name => vec![
-                *self
-                    .topics
-                    .by_name
-                    .get(name)
+                self.topic(name)
                     .ok_or_else(|| error(format!("there is no topic {name}")))?,
             ],
         };
-        for id in ids {
-            let has_any = |partition: &Partition| {
-                !partition.elr.is_empty() || !partition.last_known_elr.is_empty()
-            };
-            let affected = self
-                .topic_by_id(id)
-                .is_some_and(|topic| topic.partitions.values().any(has_any));
-            if !affected {
-                continue;
-            }
-            self.change_topic(id, |topic| {
-                for partition in topic.partitions.values_mut().filter(|p| has_any(p)) {
-                    partition.elr.clear();
-                    partition.last_known_elr.clear();
-                    partition.partition_epoch = partition.partition_epoch.saturating_add(1);
-                }
-                Ok(())
-            })?;
+        let affected = partitions_in(topics.into_iter())
+            .filter(|(.., it)| !it.elr.is_empty() || !it.last_known_elr.is_empty());
+        for (id, index) in Vec::from_iter(affected.map(|(topic, index, _)| (topic.id, index))) {
+            Arc::make_mut(&mut self.topics).edit(id, index, |partition| {
+                partition.elr.clear();
+                partition.last_known_elr.clear();
+                partition.partition_epoch = partition.partition_epoch.saturating_add(1);
+            });
         }
         Ok(())
     }

@@ -14,7 +14,7 @@ pub const FEW_LEADERSHIPS: u32 = 12;
 /// The brokers' leaderships during the elections of one decision.
 #[derive(Default)]
 pub struct Successors {
-    /// Counted at the first election, because most decisions have none.
+    /// Copied at the first election, because most decisions have none.
     leaderships: Option<SortedMap<NodeId, u32>>,
 }
 
@@ -39,12 +39,7 @@ impl Successors {
     }
 
     fn leaderships(&mut self, image: &Image) -> &mut SortedMap<NodeId, u32> {
-        self.leaderships.get_or_insert_with(|| {
-            let mut counts: SortedMap<NodeId, u32> = SortedMap::new();
-            for (.., partition) in image.partitions() {
-                *counts.entry(partition.leader).or_default() += 1;
-            }
-            counts
-        })
+        self.leaderships
+            .get_or_insert_with(|| image.leaderships().clone())
     }
 }

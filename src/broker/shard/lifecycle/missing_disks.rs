@@ -94,10 +94,12 @@ fn is_unknown(env: &ShardEnv, directory: Uuid) -> bool {
 }
 
 fn in_unknown_directories(env: &ShardEnv, image: &Image) -> Vec<PartitionId> {
-    let partitions = image.partitions().filter(|(.., partition)| {
-        let directory = partition.directory_of(env.config.node_id);
-        directory.is_some_and(|it| is_unknown(env, it))
-    });
+    let partitions = image
+        .partitions_of_broker(env.config.node_id)
+        .filter(|(.., partition)| {
+            let directory = partition.directory_of(env.config.node_id);
+            directory.is_some_and(|it| is_unknown(env, it))
+        });
     let ids = partitions.map(|(topic, index, _)| PartitionId::new(topic.id, index.0));
     ids.collect()
 }
