@@ -1,13 +1,13 @@
 //! Verifies the segments whose time index or transaction index someone is about to act on (`log::unconfirmed`).
 //!
 //! Unlike a scrub this is not throttled, because retention, compaction or a reader waits for it. Each of the three has
-//! its own queue, so that none waits behind another's work.
+//! its own queue in every log directory, so that none waits behind another's work or for another disk.
 
 use super::rewrite_indexes;
 use crate::log::RetentionRules;
 use crate::mail::Outbox;
 use crate::shard::data::{Activity, Partition, PartitionSlot, Partitions, Readers};
-use crate::sorted::SortedSet;
+use crate::sorted::{SortedMap, SortedSet};
 use crate::store::integrity::{Verification, Verified, VerifyStep};
 use crate::types::{Now, Offset, PartitionId, Timestamp};
 use std::collections::VecDeque;
@@ -18,7 +18,7 @@ use std::ops::Range;
 /// partitions of its fetch are served.
 const READ_WAIT_US_MAX: u64 = 2_000_000;
 
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(crate) enum Waiter {
     Retention,
     Compaction,
@@ -26,9 +26,7 @@ pub(crate) enum Waiter {
 }
 
 impl Waiter {
-    const ALL: [Waiter; 3] = [Waiter::Retention, Waiter::Compaction, Waiter::Readers];
-
-    /// The partitions of a shard that are verified for it at once. Each pass holds a segment's indexes in memory.
+    /// The partitions of a shard and log directory that are verified for it at once. Each pass holds a segment's indexes in memory.
     fn passes_max(self) -> usize {
         match self {
             Waiter::Retention | Waiter::Compaction => 1,
@@ -48,6 +46,8 @@ enum Goal {
 #[derive(Debug)]
 struct Request {
     waiter: Waiter,
+    /// Where the partition was at the time of the request.
+    log_dir: usize,
     id: PartitionId,
     goal: Goal,
 }
@@ -55,8 +55,7 @@ struct Request {
 #[derive(Default)]
 struct Queue {
     waiting: VecDeque<Request>,
-    /// The partitions of the waiting and the running requests.
-    requested: SortedSet<PartitionId>,
+    running: usize,
 }
 
 /// The verification of one segment for a request.
@@ -72,7 +71,10 @@ struct Pass {
 
 #[derive(Default)]
 pub(crate) struct Confirmations {
-    queues: [Queue; Waiter::ALL.len()],
+    /// By log directory.
+    queues: SortedMap<(Waiter, usize), Queue>,
+    /// The waiting and the running requests.
+    requested: SortedSet<(Waiter, PartitionId)>,
     /// Requests that have ended, each with whether it has reached its goal.
     ended: Vec<(Request, bool)>,
     /// When the reads that wait now are refused.
@@ -91,7 +93,12 @@ impl Confirmations {
     ) -> bool {
         let is_confirmed = partition.store.log().next_age_check(rules, now).is_none();
         if !is_confirmed {
-            self.request(Waiter::Retention, partition.id, Goal::Ages(*rules, now));
+            self.request(
+                Waiter::Retention,
+                partition.id,
+                partition.log_dir,
+                Goal::Ages(*rules, now),
+            );
         }
         is_confirmed
     }
@@ -106,15 +113,25 @@ impl Confirmations {
             .next_abort_check(all.clone())
             .is_none();
         if !is_confirmed {
-            self.request(Waiter::Compaction, partition.id, Goal::Aborts(all));
+            self.request(
+                Waiter::Compaction,
+                partition.id,
+                partition.log_dir,
+                Goal::Aborts(all),
+            );
         }
         is_confirmed && !partition.store.integrity().has_undecided_transactions()
     }
 
-    fn request(&mut self, waiter: Waiter, id: PartitionId, goal: Goal) {
-        let queue = &mut self.queues[waiter as usize];
-        if queue.requested.insert(id) {
-            queue.waiting.push_back(Request { waiter, id, goal });
+    fn request(&mut self, waiter: Waiter, id: PartitionId, log_dir: usize, goal: Goal) {
+        if self.requested.insert((waiter, id)) {
+            let queue = self.queues.entry((waiter, log_dir)).or_default();
+            queue.waiting.push_back(Request {
+                waiter,
+                log_dir,
+                id,
+                goal,
+            });
             self.is_due = true;
         }
     }
@@ -135,17 +152,20 @@ impl Confirmations {
         if std::mem::take(&mut self.has_overdue_reads) {
             readers.refuse_unconfirmed_reads(partitions, out);
         }
-        if self.queues[Waiter::Readers as usize].requested.is_empty() {
+        // Readers sort last.
+        if (self.requested.last()).is_none_or(|(waiter, _)| *waiter != Waiter::Readers) {
             self.reads_due_us = now.monotonic_us + READ_WAIT_US_MAX;
         }
         for (id, offsets) in std::mem::take(&mut readers.wanted_aborts) {
-            self.request(Waiter::Readers, id, Goal::Aborts(offsets));
+            let log_dir = partitions.log_dir_of(id).unwrap_or(0);
+            self.request(Waiter::Readers, id, log_dir, Goal::Aborts(offsets));
         }
-        for waiter in Waiter::ALL {
-            while let queue = &mut self.queues[waiter as usize]
-                && queue.requested.len() - queue.waiting.len() < waiter.passes_max()
+        for (waiter, log_dir) in Vec::from_iter(self.queues.keys().copied()) {
+            while let Some(queue) = self.queues.get_mut(&(waiter, log_dir))
+                && queue.running < waiter.passes_max()
                 && let Some(request) = queue.waiting.pop_front()
             {
+                queue.running += 1;
                 self.begin_pass(partitions, request, out);
             }
         }
@@ -299,9 +319,9 @@ impl Confirmations {
     }
 
     fn end(&mut self, request: Request, is_confirmed: bool) {
-        self.queues[request.waiter as usize]
-            .requested
-            .remove(&request.id);
+        let queue = self.queues.get_mut(&(request.waiter, request.log_dir));
+        queue.expect("it came from there").running -= 1;
+        self.requested.remove(&(request.waiter, request.id));
         self.ended.push((request, is_confirmed));
         self.is_due = true;
     }

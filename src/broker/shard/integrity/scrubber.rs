@@ -1,13 +1,14 @@
 //! Verifies closed segments in the background, one step at a time and within `millstream.scrub.bytes.per.second`.
 //!
 //! A log is scrubbed from its first segment to its last closed one, `millstream.scrub.interval.ms` after its last scrub.
-//! Reads that may have met corruption are checked in turn with those steps.
+//! Reads that may have met corruption are checked in turn with those steps. With several log directories, one whose job
+//! takes long is passed over until that ends.
 
 use crate::job::jobs;
 use crate::log::{FileKind, OpenTransactions, file_name};
 use crate::mail::Outbox;
-use crate::shard::data::{Activity, PartitionSlot, Partitions, Readers};
-use crate::sorted::SortedMap;
+use crate::shard::data::{Activity, Partition, PartitionSlot, Partitions, Readers};
+use crate::sorted::{SortedMap, SortedSet};
 use crate::store::files;
 use crate::store::integrity::{RewriteIndexes, Verification, Verified, VerifyStep};
 use crate::types::{Now, Offset, PartitionId, Timestamp};
@@ -24,6 +25,8 @@ const SEARCH_MS: u64 = 600_000;
 const SLOTS_PER_TURN: u32 = 256;
 /// What a step costs of the budget at least, for its seeks.
 const STEP_BYTES_MIN: u64 = 64 << 10;
+/// How long other log directories wait for a job, in microseconds.
+const PATIENCE_US: u64 = 10_000_000;
 
 /// How far the scrubbing of one log has come.
 #[derive(Clone, Copy, Default, Debug)]
@@ -50,8 +53,12 @@ pub(crate) struct Scrubber {
     /// When that is due, in microseconds.
     search_us: u64,
     has_started: bool,
-    /// When the budget allows the next step, in microseconds. `u64::MAX` while a job runs.
+    /// When the budget allows the next step, in microseconds. While a job runs, when it is overdue.
     budget_us: u64,
+    /// The log directory of that job.
+    awaited: Option<usize>,
+    /// The log directories with an overdue job, whose result is dropped.
+    overdue: SortedSet<usize>,
     /// The last step was for a suspect read.
     has_checked_suspect: bool,
     pub(crate) bytes: u64,
@@ -124,22 +131,41 @@ impl Scrubber {
             self.budget_us = u64::MAX;
             return;
         }
+        self.overdue.extend(self.awaited.take());
         let is_scrub_due = self.search_us <= now.monotonic_us;
         if !(is_scrub_due && std::mem::take(&mut self.has_checked_suspect))
             && let Some(suspect) = readers.suspects.pop()
         {
             self.has_checked_suspect = true;
             if let Some(partition) = partitions.by_id(suspect.id)
-                && partition.may_begin(Activity::Scrub)
+                && self.may_read(partition)
             {
                 let verification = partition.store.verify_from(suspect.offset);
-                self.step(partitions, suspect.id, verification, false, out);
+                self.step(partitions, now, suspect.id, verification, false, out);
             }
         } else if let Some((id, verification)) = self.current.take() {
-            self.step(partitions, id, verification, true, out);
+            self.step(partitions, now, id, verification, true, out);
         } else if is_scrub_due {
             self.search(partitions, now, out);
         }
+    }
+
+    fn may_read(&self, partition: &Partition) -> bool {
+        partition.may_begin(Activity::Scrub) && !self.overdue.contains(&partition.log_dir)
+    }
+
+    fn await_job(&mut self, partitions: &Partitions, now: Now, log_dir: usize) {
+        self.awaited = Some(log_dir);
+        self.budget_us = match partitions.env().config.log_dirs.len() {
+            1 => u64::MAX,
+            _ => now.monotonic_us + PATIENCE_US,
+        };
+    }
+
+    /// Returns whether the job was overdue.
+    fn end_job(&mut self, log_dir: usize) -> bool {
+        self.awaited.take_if(|it| *it == log_dir);
+        self.overdue.remove(&log_dir)
     }
 
     /// Begins the next segment that is due.
@@ -175,7 +201,7 @@ impl Scrubber {
     ) -> bool {
         let Some(partition) = partitions
             .get(self.slot)
-            .filter(|partition| partition.may_begin(Activity::Scrub))
+            .filter(|partition| self.may_read(partition))
         else {
             return false;
         };
@@ -191,13 +217,16 @@ impl Scrubber {
             let job = ReadProgress {
                 path: store.directory().join(PROGRESS_FILE),
             };
-            self.budget_us = u64::MAX;
             let log_dir = partition.log_dir;
+            self.await_job(partitions, now, log_dir);
             partitions.env_mut().submit_in(
                 log_dir,
                 job,
                 out,
                 move |scrubber: &mut Scrubber, _, now, stored, _| {
+                    if scrubber.end_job(log_dir) {
+                        return;
+                    }
                     let (completed_ms, next) = stored.unwrap_or((-1, -1));
                     let completed = (0..=now.wall.0)
                         .contains(&completed_ms)
@@ -233,7 +262,7 @@ impl Scrubber {
             store
                 .log()
                 .check_transactions(verifier, inherited.map(|(_, open)| open));
-            self.step(partitions, id, verification, true, out);
+            self.step(partitions, now, id, verification, true, out);
             return true;
         }
         let completed = if progress.is_incomplete {
@@ -280,19 +309,27 @@ impl Scrubber {
     fn step(
         &mut self,
         partitions: &mut Partitions,
+        now: Now,
         id: PartitionId,
         verification: Box<Verification>,
         is_scrub: bool,
         out: &mut Outbox,
     ) {
-        self.budget_us = u64::MAX;
-        let log_dir = partitions.log_dir_of(id);
+        let Some(log_dir) = partitions
+            .log_dir_of(id)
+            .filter(|it| !self.overdue.contains(it))
+        else {
+            return;
+        };
+        self.await_job(partitions, now, log_dir);
         partitions.env_mut().submit_in(
             log_dir,
             VerifyStep { verification },
             out,
             move |scrubber: &mut Scrubber, partitions, now, verified, out| {
-                scrubber.stepped(partitions, now, id, verified, is_scrub, out);
+                if !scrubber.end_job(log_dir) {
+                    scrubber.stepped(partitions, now, id, verified, is_scrub, out);
+                }
             },
         );
     }

@@ -4,8 +4,9 @@
 //! copying, step by step, while the log goes on -> the new directory's checkpoints know it -> closed -> in its new place
 //! ```
 //!
-//! A shard copies one replica at a time. The future log's directory is the only durable record of a move: its name
-//! identifies the partition, and its parent is the destination. After a restart the copy starts over.
+//! A shard copies one replica at a time for each source and destination, so all disks work at once, and one that hangs
+//! holds back only its own moves. The future log's directory is the only durable record of a move: its name identifies the
+//! partition, and its parent is the destination. After a restart the copy starts over.
 //!
 //! As in Kafka, a response waits until the request's future logs have been created or, for a cancellation, removed.
 
@@ -73,7 +74,7 @@ pub(crate) struct Moves {
     all: SortedMap<PartitionId, Move>,
     /// When to go on, if there is something to do.
     due_us: Option<u64>,
-    copying: Copying,
+    copying: SortedMap<Route, Copying>,
     throttle: Throttle,
     /// Requested moves that have no directory yet.
     unrecorded: SortedSet<PartitionId>,
@@ -106,11 +107,12 @@ impl Throttle {
     }
 }
 
-/// The step that is under way.
-#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
+/// The log directories from which and to which a replica moves.
+type Route = (usize, usize);
+
+/// A step that is under way.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Copying {
-    #[default]
-    Nothing,
     Of(PartitionId),
     /// Its move was called off.
     InVain(PartitionId),
@@ -119,7 +121,7 @@ enum Copying {
 impl Moves {
     /// When the next step is due.
     pub(crate) fn poll_timeout(&self) -> Option<u64> {
-        self.due_us.filter(|_| self.copying == Copying::Nothing)
+        self.due_us
     }
 
     /// A replica is to lie in that log directory. The start may have `found` an older copy of it.
@@ -146,8 +148,9 @@ impl Moves {
 
     /// The replica stays where it is.
     fn cancel_move(&mut self, partitions: &mut Partitions, id: PartitionId, out: &mut Outbox) {
-        if self.copying == Copying::Of(id) {
-            self.copying = Copying::InVain(id);
+        let step = self.copying.values_mut().find(|it| **it == Copying::Of(id));
+        if let Some(step) = step {
+            *step = Copying::InVain(id);
             self.begin_discarding(partitions, id);
         }
         let Some(cancelled) = self.all.remove(&id) else {
@@ -308,7 +311,7 @@ impl Moves {
             return None;
         }
         let ids: Vec<PartitionId> = self.all.keys().copied().collect();
-        let mut next = None;
+        let (mut next, mut has_others) = (None, false);
         for id in ids {
             let Some(slot) = partitions.slot_of(id) else {
                 // Before the first image it is not known what is here.
@@ -330,6 +333,8 @@ impl Moves {
             let (is_there, is_offline) = (partition.log_dir, partition.store.is_offline());
             let may_copy = partition.may_begin(Activity::DirectoryCopy);
             let to = self.all[&id].to;
+            let awaits_disk = self.copying.contains_key(&(is_there, to))
+                || matches!(self.all[&id].checkpoints, Checkpointed::Writing(_));
             if is_there == to {
                 self.cancel_move(partitions, id, out);
             } else if is_offline || partitions.env().failed_dirs.contains(&to) {
@@ -337,12 +342,13 @@ impl Moves {
             } else if self.discarding.contains(&id) {
                 // A redirected move waits until its old future log is gone, so that startup never finds two.
                 continue;
-            } else if may_copy || self.unrecorded.contains(&id) {
+            } else if !awaits_disk && (may_copy || self.unrecorded.contains(&id)) {
                 // First each gets its directory, so that a start knows of all.
                 if !self.has_future_log(id) {
-                    next = Some((slot, id));
+                    (next, has_others) = (Some((slot, id)), true);
                     break;
                 }
+                has_others |= next.is_some();
                 next = next.or(Some((slot, id)));
             }
         }
@@ -356,6 +362,7 @@ impl Moves {
         if let Some((slot, id)) = next
             && !self.copy_on(partitions, slot, id, out)
         {
+            self.due_us = has_others.then_some(now.monotonic_us + 1);
             return None;
         }
         // Also beside a last step, which never ends if its replica is removed or fails.
@@ -416,7 +423,8 @@ impl Moves {
                 }
             }
             false => {
-                self.copying = Copying::Of(id);
+                let route = (partitions.slot(slot).log_dir, moving.to);
+                self.copying.insert(route, Copying::Of(id));
                 let step = CopyStep {
                     relocation,
                     parts,
@@ -426,8 +434,8 @@ impl Moves {
                     moving.to,
                     step,
                     out,
-                    |moves: &mut Moves, partitions, _, copied, out| {
-                        moves.copied(partitions, copied, out)
+                    move |moves: &mut Moves, partitions, _, copied, out| {
+                        moves.copied(partitions, route, copied, out)
                     },
                 );
             }
@@ -456,12 +464,17 @@ impl Moves {
     fn copied(
         &mut self,
         partitions: &mut Partitions,
+        route: Route,
         (relocation, result): (Relocation, io::Result<u64>),
         out: &mut Outbox,
     ) {
         self.throttle.owed_bytes += *result.as_ref().unwrap_or(&0) as f64;
         let mut pause_us = 0;
-        match std::mem::take(&mut self.copying) {
+        match self
+            .copying
+            .remove(&route)
+            .expect("a copy step was in flight")
+        {
             Copying::Of(id) => {
                 let moving = self.all.get_mut(&id).expect("it moves");
                 // A truncation does not wait for a step, whose source may thus have shrunk or gone.
@@ -485,7 +498,6 @@ impl Moves {
                 self.discard_copy(partitions, id, relocation.directory().to_owned(), out);
             }
             Copying::InVain(id) => self.copy_discarded(partitions, id, out),
-            Copying::Nothing => unreachable!("a copy step was in flight"),
         }
         self.due_us = Some(self.throttle.settled_us + pause_us);
         self.respond_if_recorded(out);

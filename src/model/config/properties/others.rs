@@ -16,7 +16,7 @@ pub(super) const TABLE: &[Property] = &[
     // -- replication
     int("controller.socket.timeout.ms").default("30000").not_needed(QUORUM)
         .doc("How long a request to the controller may take."),
-    int("num.replica.alter.log.dirs.threads").high().not_needed("each shard copies one replica at a time")
+    int("num.replica.alter.log.dirs.threads").high().not_needed("moves between different log directories run at once")
         .doc("Threads that move replicas between log directories."),
     boolean("follower.fetch.last.tiered.offset.enable").default("true").cluster_wide()
         .doc("Whether an empty follower starts after the last tiered offset. In Apache Kafka the default is false."),

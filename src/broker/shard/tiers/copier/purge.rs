@@ -26,14 +26,16 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 const SUFFIX: &str = ".remote-delete";
-/// Partitions that a shard purges at once.
-const RUNNING_MAX: usize = 2;
+/// A shard purges this many partitions at once, or more if its part of the threads for deletions is larger.
+const RUNNING_MIN: usize = 2;
 
 #[derive(Default)]
 pub(super) struct Purges {
     /// By when they continue.
     waiting: SortedMap<(u64, PartitionId), Purge>,
     running: usize,
+    /// The shard's part of `remote.log.manager.expiration.thread.pool.size`.
+    threads: usize,
 }
 
 struct Purge {
@@ -156,7 +158,7 @@ impl Purges {
             .waiting
             .keys()
             .next()
-            .filter(|_| self.running < RUNNING_MAX);
+            .filter(|_| self.running < self.threads.max(RUNNING_MIN));
         first.map(|(due_us, _)| *due_us)
     }
 
@@ -292,6 +294,9 @@ impl Copier {
     }
 
     pub(super) fn advance_purges(&mut self, env: &mut ShardEnv, now: Now, out: &mut Outbox) {
+        if let Some((_, settings)) = &self.applied {
+            self.purges.threads = settings.expiration_threads / usize::from(env.budget_shares());
+        }
         while self
             .purges
             .poll_timeout()
