@@ -107,7 +107,7 @@ fn impossible_changes_of_the_voters_are_refused() {
 }
 
 /// The messages of the reasons and of the notes of `cluster health`.
-fn health(broker: &Broker) -> [Vec<String>; 2] {
+pub fn health(broker: &Broker) -> [Vec<String>; 2] {
     let ran = run_at(broker, &["cluster", "health", "--json"], b"");
     let document: Value = serde_json::from_str(&ran.out).expect(&ran.err);
     let [reasons, notes] = ["reasons", "notes"].map(|name| {
@@ -117,6 +117,20 @@ fn health(broker: &Broker) -> [Vec<String>; 2] {
     assert_eq!(document["healthy"], json!(reasons.is_empty()));
     assert_eq!(ran.code, if reasons.is_empty() { 0 } else { 3 });
     [reasons, notes]
+}
+
+#[test]
+fn health_tells_a_broker_at_its_connection_limit_from_one_that_is_down() {
+    let directory = Directory::new();
+    let broker = Broker::start(&directory, &["node.id=1", "max.connections=1"]);
+    // The previous attempt may still count as the one connection.
+    let attempt = || run_at(&broker, &["cluster", "health"], b"");
+    let said = until(attempt, |ran| ran.code == 3).out;
+    assert!(
+        said.contains("broker 1 is down or refuses this client"),
+        "{said}"
+    );
+    assert!(said.contains("as it does at a connection limit"), "{said}");
 }
 
 #[test]

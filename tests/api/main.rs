@@ -85,6 +85,7 @@ mod group_commands;
 mod group_coordinators;
 mod group_restarts;
 mod group_scale;
+mod hanging_disks;
 mod heartbeat;
 mod histograms;
 mod http_listener;

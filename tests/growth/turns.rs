@@ -2,6 +2,8 @@
 
 use crate::broker::Broker;
 use crate::script::Line;
+use serde_json::Value;
+use std::collections::BTreeSet;
 
 /// More than one turn takes, of a listing or of a pass over the partitions.
 const SIZE: usize = 1200;
@@ -131,4 +133,58 @@ fn another_retention_clock_waits_one_interval_on_every_partition() {
     set_default(&mut broker, "millstream.retention.clock", "records");
     assert_eq!(log_starts_after(&mut broker, 9000), ["0"]);
     assert_eq!(log_starts_after(&mut broker, 2000), ["1"]);
+}
+
+#[test]
+fn listings_in_waves_have_every_partition_once() {
+    let mut broker = Broker::start(4, SIZE, &[]);
+    broker.call(CREATE_TOPICS);
+    broker.call(CREATE_PARTITIONS);
+    let described = broker.call("DescribeLogDirs");
+    assert_eq!(described.all("name").len(), SIZE + 1);
+    let indexes = described.all("partition_index");
+    assert_eq!(indexes.len(), SIZE + 600);
+    assert_eq!(BTreeSet::from_iter(indexes).len(), 600);
+
+    let document = broker
+        .call("DescribeDiagnostics: sections=-1")
+        .all("document");
+    let document: Value = serde_json::from_str(&document[0]).unwrap();
+    let all = |name: &str| document[name].as_array().unwrap();
+    let counts = all("shards")
+        .iter()
+        .map(|it| it["partitions"].as_u64().unwrap());
+    assert_eq!((counts.len(), counts.sum()), (4, SIZE as u64 + 600));
+    assert_eq!(all("partitions").len(), SIZE + 600);
+    assert_eq!(all("topics").len(), SIZE + 1);
+}
+
+#[test]
+fn an_election_of_all_partitions_lists_the_settled_topics_too() {
+    let mut broker = Broker::start(1, 20, &[]);
+    broker.call(CREATE_TOPICS);
+    let elected = broker.call("ElectLeaders: timeout_ms=1000");
+    assert_eq!(elected.all("topic").len(), 20);
+    assert!(elected.all("partition_id").is_empty());
+}
+
+#[test]
+fn a_crowded_acl_pattern_is_described_whole_and_in_its_place() {
+    let authorizer = "org.apache.kafka.metadata.authorizer.StandardAuthorizer";
+    let settings = [
+        ("authorizer.class.name", authorizer),
+        ("super.users", "User:ANONYMOUS"),
+    ];
+    let mut broker = Broker::start(1, SIZE, &settings);
+    for (name, count) in [("a", "1"), ("b", "N"), ("c", "1")] {
+        broker.call(&format!(
+            "CreateAcls: resource_type=2 resource_name={name} resource_pattern_type=3 principal=User:u# host=* operation=3 \
+             permission_type=3 @count={count}"
+        ));
+    }
+    let all =
+        "DescribeAcls: resource_type_filter=1 pattern_type_filter=1 operation=1 permission_type=1";
+    let described = broker.call(all);
+    assert_eq!(described.all("resource_name"), ["a", "b", "c"]);
+    assert_eq!(described.all("principal").len(), SIZE + 2);
 }

@@ -14,6 +14,7 @@ use crate::security::{
 use crate::types::TopicId;
 use crate::wire::{ApiKey, Body, ErrorCode, QuorumRequest};
 use std::fmt;
+use std::net::IpAddr;
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, LazyLock};
 
@@ -71,6 +72,37 @@ impl Caller {
     pub(super) fn set_principal(&mut self, principal: Principal) {
         self.principal = principal;
         self.grants.clear();
+    }
+}
+
+/// See [`Context::permissions`].
+pub(super) struct Permissions(Option<OwnedAuthorizer>);
+
+struct OwnedAuthorizer {
+    acls: AclIndex,
+    super_users: Vec<String>,
+    allow_if_no_acl: bool,
+    principal: Principal,
+    address: IpAddr,
+}
+
+impl Permissions {
+    pub(super) fn may(
+        &self,
+        operation: Operation,
+        resource_type: ResourceType,
+        name: &str,
+    ) -> bool {
+        self.0.as_ref().is_none_or(|it| {
+            let authorizer = Authorizer {
+                acls: &it.acls,
+                super_users: &it.super_users,
+                allow_if_no_acl: it.allow_if_no_acl,
+                principal: &it.principal,
+                address: it.address,
+            };
+            authorizer.decide(operation, resource_type, name).allows()
+        })
     }
 }
 
@@ -221,6 +253,17 @@ impl<'a> Context<'a> {
     ) -> bool {
         self.authorizer()
             .is_none_or(|authorizer| authorizer.decide(operation, resource_type, name).allows())
+    }
+
+    /// [`Context::may`] under the current ACLs, for another thread.
+    pub(super) fn permissions(&self) -> Permissions {
+        Permissions(self.authorizer().map(|it| OwnedAuthorizer {
+            acls: it.acls.clone(),
+            super_users: it.super_users.to_vec(),
+            allow_if_no_acl: it.allow_if_no_acl,
+            principal: it.principal.clone(),
+            address: it.address,
+        }))
     }
 
     pub(super) fn may_on_cluster(&self, operation: Operation) -> bool {

@@ -1,9 +1,10 @@
 //! DescribeAcls: the ACLs that this node enforces, by resource pattern. Without an authorizer the answer is
 //! SECURITY_DISABLED, which tools that copy ACLs between clusters expect.
 
-use super::listing;
+use super::listing::{self, Listing};
 use super::request::{Context, Head, Progress};
 use crate::io::Pieces;
+use crate::metadata::PatternAcls;
 use crate::security::AclFilter;
 use crate::wire::{
     AclDescription, DecodeError, DescribeAclsRequest, DescribeAclsResource, DescribeAclsResponse,
@@ -12,6 +13,8 @@ use crate::wire::{
 
 /// Estimated time to compare an ACL with the filter.
 const COMPARISON_NS: usize = 50;
+/// A pattern with more ACLs is described off the shard.
+const PATTERN_ACLS_MAX: usize = 256;
 
 pub(super) fn begin(
     context: &mut Context<'_>,
@@ -43,24 +46,36 @@ pub(super) fn begin(
         empty,
         patterns,
         move |_, listing, pattern, _| {
-            let candidates = filter.candidates_in(pattern).map(|(_, acl)| acl);
-            let candidates = candidates.inspect(|_| listing.spend(COMPARISON_NS));
-            let matches: Vec<_> = candidates.filter(|acl| filter.matches(acl)).collect();
-            let Some(first) = matches.first() else {
-                return;
-            };
-            let acls = matches.iter().map(|acl| AclDescription {
-                principal: acl.principal.as_str().into(),
-                host: acl.host.as_str().into(),
-                operation: acl.operation,
-                permission_type: acl.permission,
-            });
-            listing.push_or_disconnect(&DescribeAclsResource {
-                resource_type: first.resource_type,
-                resource_name: first.resource_name.as_str().into(),
-                pattern_type: first.pattern_type,
-                acls: acls.collect(),
-            });
+            if filter
+                .candidates_in(pattern)
+                .nth(PATTERN_ACLS_MAX)
+                .is_none()
+            {
+                return push_pattern(listing, &filter, pattern);
+            }
+            let (filter, pattern) = (filter.clone(), pattern.clone());
+            listing.defer(move |listing| push_pattern(listing, &filter, &pattern));
         },
     ))
+}
+
+fn push_pattern(listing: &mut Listing, filter: &AclFilter, pattern: &PatternAcls) {
+    let candidates = filter.candidates_in(pattern).map(|(_, acl)| acl);
+    let candidates = candidates.inspect(|_| listing.spend(COMPARISON_NS));
+    let matches: Vec<_> = candidates.filter(|acl| filter.matches(acl)).collect();
+    let Some(first) = matches.first() else {
+        return;
+    };
+    let acls = matches.iter().map(|acl| AclDescription {
+        principal: acl.principal.as_str().into(),
+        host: acl.host.as_str().into(),
+        operation: acl.operation,
+        permission_type: acl.permission,
+    });
+    listing.push_or_disconnect(&DescribeAclsResource {
+        resource_type: first.resource_type,
+        resource_name: first.resource_name.as_str().into(),
+        pattern_type: first.pattern_type,
+        acls: acls.collect(),
+    });
 }

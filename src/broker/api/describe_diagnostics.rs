@@ -2,35 +2,30 @@
 //!
 //! The request needs Describe on the cluster. The document names a topic or a group only if the caller may describe it.
 
+use super::authorize::Permissions;
+use super::off_shard;
 use super::pending::Pending;
 use super::request::{Context, Head, Progress, absolute};
 use crate::io::{Pieces, Space};
 use crate::mail::{Answer, Ask, InspectAsk, Inspected};
-use crate::metrics::{Growth, SLOW_PER_MINUTE, ShardDiagnostics, full_after};
+use crate::metrics::{Growth, LISTED_PER_SHARD_MAX, SLOW_PER_MINUTE, ShardDiagnostics, full_after};
 use crate::security::{Operation, ResourceType};
 use crate::sorted::SortedMap;
-use crate::types::ShardId;
+use crate::types::{Now, ShardId};
 use crate::wire::{DecodeError, DescribeDiagnosticsRequest, DescribeDiagnosticsResponse};
 use millstream_client::diagnostics::{
-    ClientActivity, Diagnostics, LogDirForecast, RebalanceCause, Sections, SlowRequest,
+    ClientActivity, Diagnostics, LogDirForecast, RebalanceCause, Sections, ShardLoad, SlowRequest,
 };
 use millstream_client::internal::{Health, SHARE_WINDOWS_MAX, SharePartitionWindow};
 use millstream_formats::internal::ColdSort;
 use std::cmp::Reverse;
+use std::path::PathBuf;
 use std::sync::Arc;
 
 /// The newest rebalances that a document holds.
 const REBALANCES_MAX: usize = 10_000;
 /// A leave reaches its coordinator within this time.
 const LEAVE_DELAY_MS_MAX: u64 = 1_000;
-
-/// A request that waits for the shards.
-struct Gathering {
-    head: Head,
-    parts: Vec<ShardDiagnostics>,
-    space: Vec<Option<Space>>,
-    missing: usize,
-}
 
 #[cold]
 pub(super) fn begin(
@@ -39,65 +34,105 @@ pub(super) fn begin(
     frame: Pieces,
 ) -> Result<Progress, DecodeError> {
     let request: DescribeDiagnosticsRequest<'_> = head.decode(&frame)?;
-    let sections = Sections(request.sections);
+    let (head, sections) = (*head, Sections(request.sections));
     let group: Option<Arc<str>> = request.group_id.as_deref().map(Into::into);
-    let asks = &mut context.asks.asks;
-    asks.extend((0..context.shards).map(|shard| {
-        let ask = InspectAsk::Diagnostics(sections, group.clone());
-        (ShardId(shard), Ask::Inspect(ask))
-    }));
-    let needs_space = sections.contains(Sections::LOG_DIRS);
-    if needs_space {
-        asks.push((Context::CONTROLLER, Ask::Inspect(InspectAsk::Space)));
-    }
-    let gathering = Gathering {
-        head: *head,
-        parts: Vec::new(),
-        space: Vec::new(),
-        missing: usize::from(context.shards) + usize::from(needs_space),
+    let gather = move |context: &mut Context<'_>, space: Vec<Option<Space>>| {
+        let ask = move |range| Ask::Diagnose(Box::new((sections, group.clone(), range)));
+        off_shard::ask_in_waves(context, ask, move |context, answers| {
+            let broker = Broker::of(context, space);
+            off_shard::respond(context, move || broker.respond(&head, answers))
+        })
     };
-    Ok(gathering.wait())
+    if !sections.contains(Sections::LOG_DIRS) {
+        return Ok(gather(context, Vec::new()));
+    }
+    context.ask_controller(Ask::Inspect(InspectAsk::Space));
+    Ok(Progress::Wait(Pending::boxed(
+        |context, answer| match answer {
+            Answer::Inspected(Inspected::Space(space)) => gather(context, space),
+            answer => unreachable!("DescribeDiagnostics did not request {answer:?}"),
+        },
+    )))
 }
 
-impl Gathering {
-    fn wait(self) -> Progress {
-        Progress::Wait(Pending::boxed(|context, answer| {
-            self.answered(context, answer)
-        }))
-    }
+/// What the response needs besides the shards' parts.
+struct Broker {
+    node: i32,
+    cluster_id: String,
+    now: Now,
+    memory_bytes: Option<u64>,
+    io_backend: Option<&'static str>,
+    log_dirs: Vec<(PathBuf, Option<Space>)>,
+    permissions: Permissions,
+}
 
-    fn answered(mut self, context: &Context<'_>, answer: Answer) -> Progress {
-        match answer {
-            Answer::Inspected(Inspected::Diagnostics(part)) => self.parts.push(*part),
-            Answer::Inspected(Inspected::Space(space)) => self.space = space,
-            answer => unreachable!("DescribeDiagnostics did not request {answer:?}"),
-        }
-        self.missing -= 1;
-        if self.missing > 0 {
-            return self.wait();
-        }
-        self.parts.cold_sort_by_key(|part| part.shard);
-        let log_dirs = forecast(context, &self.space, &self.parts);
-        let health = merge_health(context, &self.parts);
-        let shares = merge_share_partitions(context, &mut self.parts);
-        let host = context.config.host();
-        let mut document = Diagnostics {
-            version: env!("CARGO_PKG_VERSION").to_owned(),
+impl Broker {
+    fn of(context: &Context<'_>, space: Vec<Option<Space>>) -> Broker {
+        let (host, paths) = (context.config.host(), context.config.log_dirs.iter());
+        Broker {
             node: context.identity.node.0,
             cluster_id: context.identity.cluster_id.to_string(),
-            now_ms: context.now.wall.0,
-            monotonic_us: context.now.monotonic_us,
+            now: context.now,
             memory_bytes: host.memory_bytes,
+            io_backend: host.io_backend,
+            log_dirs: paths.map(|path| absolute(path)).zip(space).collect(),
+            permissions: context.permissions(),
+        }
+    }
+
+    fn respond(self, head: &Head, answers: Vec<Answer>) -> Progress {
+        let mut by_shard: SortedMap<ShardId, Vec<_>> = SortedMap::new();
+        for answer in answers {
+            let Answer::Inspected(Inspected::Diagnostics(part)) = answer else {
+                unreachable!("DescribeDiagnostics did not request {answer:?}")
+            };
+            by_shard.entry(part.shard).or_default().push(*part);
+        }
+        let shards = by_shard.len();
+        let mut parts = Vec::from_iter(by_shard.into_values().flatten());
+        let log_dirs = self.forecast(&parts);
+        let health = merge_health(&self.permissions, &parts, shards);
+        let shares = merge_share_partitions(&self.permissions, &mut parts);
+        let mut document = Diagnostics {
+            version: env!("CARGO_PKG_VERSION").to_owned(),
+            node: self.node,
+            cluster_id: self.cluster_id,
+            now_ms: self.now.wall.0,
+            monotonic_us: self.now.monotonic_us,
+            memory_bytes: self.memory_bytes,
             log_dirs,
-            ..merge(self.parts)
+            ..merge(parts)
         };
-        hide_unauthorized(context, &mut document);
-        let json = encode(&document, health.as_ref(), &shares, host.io_backend)
+        hide_unauthorized(&self.permissions, &mut document);
+        let json = encode(&document, health.as_ref(), &shares, self.io_backend)
             .expect("the document has only strings as keys");
-        self.head.reply(&DescribeDiagnosticsResponse {
+        head.reply(&DescribeDiagnosticsResponse {
             document: json.into(),
             ..Default::default()
         })
+    }
+
+    fn forecast(&self, parts: &[ShardDiagnostics]) -> Vec<LogDirForecast> {
+        let directories = self.log_dirs.iter().enumerate();
+        let forecasts = directories.map(|(index, (path, space))| {
+            let logs = parts.iter().flat_map(|part| &part.growths);
+            let (growths, rates): (Vec<Growth>, Vec<Option<f64>>) = logs
+                .filter(|(log_dir, ..)| *log_dir == index)
+                .map(|(_, growth, rate)| (*growth, *rate))
+                .unzip();
+            let bytes_per_second: Option<f64> = rates.into_iter().sum();
+            let space = space.filter(Space::is_known);
+            let free_bytes = space.as_ref().map(|space| space.usable);
+            let seconds = free_bytes.and_then(|free| full_after(free, &growths));
+            LogDirForecast {
+                path: path.display().to_string(),
+                total_bytes: space.as_ref().map(|space| space.total),
+                free_bytes,
+                bytes_per_day: bytes_per_second.map(|rate| (rate * 86_400.0) as u64),
+                full_at_ms: seconds.map(|seconds| self.now.wall.0 + (seconds * 1e3) as i64),
+            }
+        });
+        forecasts.collect()
     }
 }
 
@@ -120,12 +155,21 @@ fn encode(
     serde_json::to_vec(&members)
 }
 
-fn merge_health(context: &Context<'_>, parts: &[ShardDiagnostics]) -> Option<Health> {
+fn merge_health(
+    permissions: &Permissions,
+    parts: &[ShardDiagnostics],
+    shards: usize,
+) -> Option<Health> {
     let mut all = Health::default();
     for part in parts {
         all.add(part.health.as_ref()?);
     }
-    let may_see = |topic: &str| context.may(Operation::Describe, ResourceType::Topic, topic);
+    let count_max = shards * LISTED_PER_SHARD_MAX;
+    all.corrupt.truncate(count_max);
+    all.lost.truncate(count_max);
+    all.removed.truncate(count_max);
+    all.doubted_starts.truncate(count_max);
+    let may_see = |topic: &str| permissions.may(Operation::Describe, ResourceType::Topic, topic);
     all.corrupt.retain(|range| may_see(&range.topic));
     all.lost.retain(|range| may_see(&range.topic));
     all.repairs.retain(|repair| may_see(&repair.range.topic));
@@ -155,15 +199,15 @@ fn merge_health(context: &Context<'_>, parts: &[ShardDiagnostics]) -> Option<Hea
 
 /// Those with trouble come first, and then those with the oldest records.
 fn merge_share_partitions(
-    context: &Context<'_>,
+    permissions: &Permissions,
     parts: &mut [ShardDiagnostics],
 ) -> Vec<SharePartitionWindow> {
     let all = parts
         .iter_mut()
         .flat_map(|part| part.share_partitions.drain(..));
     let mut windows: Vec<_> = all
-        .filter(|it| context.may(Operation::Describe, ResourceType::Group, &it.group))
-        .filter(|it| context.may(Operation::Describe, ResourceType::Topic, &it.topic))
+        .filter(|it| permissions.may(Operation::Describe, ResourceType::Group, &it.group))
+        .filter(|it| permissions.may(Operation::Describe, ResourceType::Topic, &it.topic))
         .collect();
     windows.cold_sort_by_key(|it| {
         let age_ms = it.oldest.as_ref().map(|oldest| oldest.age_ms);
@@ -176,7 +220,9 @@ fn merge_share_partitions(
 fn merge(parts: Vec<ShardDiagnostics>) -> Diagnostics {
     let mut all = Diagnostics::default();
     let mut rejoins: SortedMap<(String, String), Vec<i64>> = SortedMap::new();
+    let mut partitions = 0;
     for part in parts {
+        partitions += part.partitions;
         for rejoin in part.rejoins {
             let times = rejoins.entry((rejoin.group, rejoin.member_id)).or_default();
             times.push(rejoin.left_at.0);
@@ -185,7 +231,11 @@ fn merge(parts: Vec<ShardDiagnostics>) -> Diagnostics {
         all.traffic.records_in += part.traffic.records_in;
         all.traffic.bytes_in += part.traffic.bytes_in;
         all.traffic.bytes_out += part.traffic.bytes_out;
-        all.shards.extend(part.shards);
+        // It comes with the shard's last range of partitions.
+        for load in part.shards {
+            let partitions = std::mem::take(&mut partitions);
+            all.shards.push(ShardLoad { partitions, ..load });
+        }
         all.apis.extend(part.apis);
         all.slow_requests.extend(part.slow_requests);
         all.rebalances.extend(part.rebalances);
@@ -281,35 +331,8 @@ fn keep_slowest(requests: &mut Vec<SlowRequest>) {
         .collect();
 }
 
-fn forecast(
-    context: &Context<'_>,
-    space: &[Option<Space>],
-    parts: &[ShardDiagnostics],
-) -> Vec<LogDirForecast> {
-    let directories = context.config.log_dirs.iter().zip(space).enumerate();
-    let forecasts = directories.map(|(index, (path, space))| {
-        let logs = parts.iter().flat_map(|part| &part.growths);
-        let (growths, rates): (Vec<Growth>, Vec<Option<f64>>) = logs
-            .filter(|(log_dir, ..)| *log_dir == index)
-            .map(|(_, growth, rate)| (*growth, *rate))
-            .unzip();
-        let bytes_per_second: Option<f64> = rates.into_iter().sum();
-        let space = space.filter(Space::is_known);
-        let free_bytes = space.as_ref().map(|space| space.usable);
-        let seconds = free_bytes.and_then(|free| full_after(free, &growths));
-        LogDirForecast {
-            path: absolute(path).display().to_string(),
-            total_bytes: space.as_ref().map(|space| space.total),
-            free_bytes,
-            bytes_per_day: bytes_per_second.map(|rate| (rate * 86_400.0) as u64),
-            full_at_ms: seconds.map(|seconds| context.now.wall.0 + (seconds * 1e3) as i64),
-        }
-    });
-    forecasts.collect()
-}
-
-fn hide_unauthorized(context: &Context<'_>, document: &mut Diagnostics) {
-    let may_see = |topic: &str| context.may(Operation::Describe, ResourceType::Topic, topic);
+fn hide_unauthorized(permissions: &Permissions, document: &mut Diagnostics) {
+    let may_see = |topic: &str| permissions.may(Operation::Describe, ResourceType::Topic, topic);
     document.topics.retain(|traffic| may_see(&traffic.topic));
     document.partitions.retain(|load| may_see(&load.topic));
     document
@@ -321,6 +344,6 @@ fn hide_unauthorized(context: &Context<'_>, document: &mut Diagnostics) {
         }
     }
     document.rebalances.retain(|rebalance| {
-        context.may(Operation::Describe, ResourceType::Group, &rebalance.group)
+        permissions.may(Operation::Describe, ResourceType::Group, &rebalance.group)
     });
 }

@@ -1,9 +1,10 @@
 //! ElectLeaders: the controller elects leaders of the partitions that are named, or of all that need it.
 
+use super::off_shard;
 use super::pending::Pending;
 use super::request::{Context, Head, Progress};
-use crate::controller::ElectionKind;
 use crate::controller::admin::{AdminAnswer, AdminAsk};
+use crate::controller::{Elected, ElectionKind, with_all_topics};
 use crate::io::Pieces;
 use crate::mail::Ask;
 use crate::metadata::Refusal;
@@ -18,6 +19,7 @@ pub struct ElectLeaders {
     head: Head,
     /// The topics that are named, for a request that fails as a whole.
     topics: Vec<(String, Vec<i32>)>,
+    is_for_all: bool,
 }
 
 pub(super) fn begin(
@@ -37,6 +39,7 @@ pub(super) fn begin(
     let waiting = ElectLeaders {
         head: *head,
         topics: topics.collect(),
+        is_for_all: named.is_none(),
     };
     let Some(kind) = ElectionKind::from_code(request.election_type) else {
         let why = format!("Unknown election type {}", request.election_type);
@@ -56,12 +59,22 @@ pub(super) fn begin(
 
 impl ElectLeaders {
     /// The leaders are elected, or not.
-    pub(super) fn answered(self, answer: AdminAnswer) -> Progress {
+    pub(super) fn answered(self, context: &mut Context<'_>, answer: AdminAnswer) -> Progress {
         let elected = match answer {
             AdminAnswer::Elected(Ok(elected)) => elected,
             AdminAnswer::Elected(Err(why)) => return self.refused(why.code, &why.message),
             answer => unreachable!("elections are not answered by {answer:?}"),
         };
+        if !self.is_for_all {
+            return self.respond(&elected);
+        }
+        let image = context.image.clone();
+        off_shard::respond(context, move || {
+            self.respond(&with_all_topics(&image, elected))
+        })
+    }
+
+    fn respond(&self, elected: &[Elected]) -> Progress {
         let response = ElectLeadersResponse {
             replica_election_results: { elected.iter() }
                 .map(|(topic, results)| ElectLeadersTopicResult {

@@ -3,6 +3,7 @@
 //! Each entry is encoded as soon as it is known, so only the response's bytes accumulate. The work is done in turns,
 //! between which the shard serves its other connections.
 
+use super::off_shard;
 use super::pending::Pending;
 use super::request::{Context, Head, Progress};
 use super::session::Session;
@@ -34,7 +35,11 @@ pub(super) struct Listing {
     has_refused: bool,
     /// Replaces the response.
     failure: Option<Progress>,
+    deferred: Option<Deferred>,
 }
+
+/// See [`Listing::defer`].
+type Deferred = Box<dyn FnOnce(&mut Listing) + Send>;
 
 /// Responds with `empty`, whose last array gets the entries that `step` pushes for the items.
 ///
@@ -65,6 +70,7 @@ pub(super) fn respond_from<Item: Send + 'static, Response: Body<'static> + Send 
         spent_ns: 0,
         has_refused: false,
         failure: None,
+        deferred: None,
     };
     let items = items.peekable();
     Box::new(Job {
@@ -109,14 +115,30 @@ where
                     move |context: &mut Context<'_>, answer| self.resume(context, Some(answer));
                 return Progress::Wait(Pending::boxed(resume));
             }
-            listing.end_item(context.session);
-            if let Some(failure) = listing.failure.take() {
+            if let Some(push) = listing.deferred.take() {
+                let work = move || {
+                    push(&mut self.listing);
+                    self
+                };
+                return off_shard::compute(context, work, |context, mut job| {
+                    job.listing.spent_ns = 0;
+                    let failure = job.end_item(context.session);
+                    failure.unwrap_or_else(|| job.resume(context, None))
+                });
+            }
+            if let Some(failure) = self.end_item(context.session) {
                 return failure;
             }
-            self.items.next();
         }
         let reply = self.listing.finish(context.session, &self.empty);
         reply.map_or_else(Progress::Disconnect, Progress::Reply)
+    }
+
+    /// Returns what replaces the response, if the listing has failed.
+    fn end_item(&mut self, session: &Session) -> Option<Progress> {
+        self.listing.end_item(session);
+        self.items.next();
+        self.listing.failure.take()
     }
 }
 
@@ -139,6 +161,11 @@ impl Listing {
                 self.fail(Progress::Disconnect(why));
             }
         }
+    }
+
+    /// Has another thread push the entry of an item that may take longer than a turn.
+    pub(super) fn defer(&mut self, push: impl FnOnce(&mut Listing) + Send + 'static) {
+        self.deferred = Some(Box::new(push));
     }
 
     /// Whether another item may be described.

@@ -80,6 +80,7 @@ pub(crate) mod loggers;
 pub(crate) mod login;
 pub(crate) mod metadata;
 mod metadata_cache;
+mod off_shard;
 mod offset_commit;
 mod offset_delete;
 mod offset_fetch;

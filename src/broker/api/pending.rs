@@ -4,9 +4,9 @@ use super::request::{Admission, Context, Progress};
 use super::share_requests::ShareRequest;
 use super::{
     alter_client_quotas, alter_configs, alter_partition_reassignments, create_partitions,
-    create_topics, delete_topics, describe_log_dirs, describe_quorum, elect_leaders, fetch,
-    find_coordinator, forwarded, group_calls, init_producer_id, list_groups, login, metadata,
-    produce, quorum, unregister_broker, update_features,
+    create_topics, delete_topics, describe_quorum, elect_leaders, fetch, find_coordinator,
+    forwarded, group_calls, init_producer_id, list_groups, login, metadata, produce, quorum,
+    unregister_broker, update_features,
 };
 use crate::mail::Answer;
 use crate::types::Now;
@@ -41,8 +41,6 @@ pub enum Pending {
     CreatePartitions(create_partitions::CreatePartitions),
     /// For topics to be deleted.
     DeleteTopics(delete_topics::DeleteTopics),
-    /// For the sizes of all logs.
-    DescribeLogDirs(describe_log_dirs::DescribeLogDirs),
     /// For how the quorum stands.
     DescribeQuorum(describe_quorum::DescribeQuorum),
     /// For other levels of features.
@@ -174,9 +172,6 @@ impl Pending {
             (Pending::InitProducerId(it), Event::Answer(Answer::Admin(answer))) => {
                 it.answered(answer)
             }
-            (Pending::DescribeLogDirs(it), Event::Answer(Answer::Inspected(answer))) => {
-                it.answered(context, answer)
-            }
             (Pending::DescribeQuorum(it), Event::Answer(Answer::Inspected(answer))) => {
                 it.answered(context.now, answer)
             }
@@ -190,7 +185,7 @@ impl Pending {
                 it.answered(answer)
             }
             (Pending::ElectLeaders(it), Event::Answer(Answer::Admin(answer))) => {
-                it.answered(answer)
+                it.answered(context, answer)
             }
             (Pending::AlterClientQuotas(it), Event::Answer(Answer::Admin(answer))) => {
                 it.answered(answer)

@@ -412,7 +412,7 @@ pub(super) fn fetch_snapshot(
     };
     let id = LogPosition::new(asked.snapshot_id.end_offset, asked.snapshot_id.epoch);
     let position = usize::try_from(asked.position).unwrap_or(usize::MAX);
-    let head = *head;
+    let (head, bytes_max) = (*head, request.max_bytes.max(1) as usize);
     Ok(with_leader(context, None, move |context, leader| {
         if !leader.is_local {
             return routine(snapshot_answered(&leader, &head, id, position, None));
@@ -424,9 +424,12 @@ pub(super) fn fetch_snapshot(
         };
         context.ask_controller(ask);
         Progress::Wait(Pending::boxed(move |_, answer| {
-            let Answer::MetadataSnapshot(part) = answer else {
+            let Answer::MetadataSnapshot(mut part) = answer else {
                 unreachable!("nobody asked for {answer:?}")
             };
+            if let Some(part) = &mut part {
+                part.bytes.truncate(bytes_max);
+            }
             snapshot_answered(&leader, &head, id, position, part.as_ref())
         }))
     }))

@@ -8,9 +8,9 @@ use crate::api::request::{self, Admission, Progress as EngineProgress};
 use crate::api::{
     APIS_OF_ALL_LISTENERS, Fetch, Head, Identity, MetadataCache, Produce, Rights, Session, Spares,
     alter_client_quotas, alter_configs, alter_partition_reassignments, create_partitions,
-    create_topics, delete_topics, describe_log_dirs, describe_quorum, elect_leaders,
-    find_coordinator, forwarded, group_calls, init_producer_id, list_groups, login, metadata,
-    produce, quorum, unregister_broker, update_features,
+    create_topics, delete_topics, describe_quorum, elect_leaders, find_coordinator, forwarded,
+    group_calls, init_producer_id, list_groups, login, metadata, produce, quorum,
+    unregister_broker, update_features,
 };
 use crate::config::BrokerConfig;
 use crate::io::Pieces;
@@ -175,7 +175,8 @@ pub enum Pending {
     #[deprecated(note = "the request waits as `Pending::Boxed`")]
     DeleteRecords(Continuation),
     /// For the sizes of all logs.
-    DescribeLogDirs(describe_log_dirs::DescribeLogDirs),
+    #[deprecated(note = "the request waits as `Pending::Boxed`")]
+    DescribeLogDirs(Continuation),
     /// For the state of producers.
     #[deprecated(note = "the request waits as `Pending::Boxed`")]
     DescribeProducers(Continuation),
@@ -218,13 +219,14 @@ pub enum Pending {
 conversions! {
     shared [
         Admission(a), SingleProduce(a), Produce(a), Fetch(a), Metadata(a), CreateTopics(a), AlterConfigs(a),
-        CreatePartitions(a), DeleteTopics(a), DescribeLogDirs(a), DescribeQuorum(a), UpdateFeatures(a),
+        CreatePartitions(a), DeleteTopics(a), DescribeQuorum(a), UpdateFeatures(a),
         UnregisterBroker(a), AlterPartitionReassignments(a), ElectLeaders(a), AlterClientQuotas(a), InitProducerId(a),
         FromBroker(a), Forwarded(a), FindCoordinator(a), Groups(a), ListGroups(a), FailedLogin(a), Boxed(a),
     ]
     fn engine_pending(Pending) {
         Pending::ListOffsets(rest)
         | Pending::DeleteRecords(rest)
+        | Pending::DescribeLogDirs(rest)
         | Pending::DescribeProducers(rest)
         | Pending::OffsetForLeaderEpoch(rest)
         | Pending::AlterReplicaLogDirs(rest) => EnginePending::Boxed(rest),

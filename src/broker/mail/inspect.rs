@@ -7,7 +7,7 @@ use crate::io::Space;
 use crate::log::ProducerState;
 use crate::metadata::{State, VoterNode};
 use crate::metrics::ShardDiagnostics;
-use crate::types::{LeaderEpoch, NodeId, Offset, PartitionId, Timestamp};
+use crate::types::{LeaderEpoch, NodeId, Offset, PartitionId, Timestamp, Uuid};
 use crate::wire::{ErrorCode, RecoveryStateLog};
 use millstream_client::diagnostics::Sections;
 use std::sync::Arc;
@@ -65,6 +65,25 @@ pub enum Inspected {
     CommittedMetadata(Box<State>),
     /// The shard's part.
     Diagnostics(Box<ShardDiagnostics>),
+}
+
+/// Partitions in the order of their ids.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct PartitionRange {
+    pub(crate) start: PartitionId,
+    /// Exclusive. The last range has none.
+    pub(crate) end: Option<PartitionId>,
+}
+
+impl PartitionRange {
+    pub(crate) fn all() -> PartitionRange {
+        let start = PartitionId::new(Uuid::ZERO, 0);
+        PartitionRange { start, end: None }
+    }
+
+    pub(crate) fn contains(self, id: PartitionId) -> bool {
+        self.start <= id && self.end.is_none_or(|end| id < end)
+    }
 }
 
 /// An epoch, and the offset behind its last record.

@@ -7,6 +7,7 @@
 mod acks;
 mod active_shards;
 mod balancer;
+mod computation;
 mod control;
 mod feed;
 mod inspect;
@@ -28,6 +29,7 @@ mod tiers;
 pub(crate) use acks::{AcksMail, Review};
 pub(crate) use active_shards::{ActiveShards, data_shards};
 pub(crate) use balancer::{BalancerAsk, ShardLoad};
+pub(crate) use computation::{Computation, Computed};
 pub use control::*;
 pub(crate) use feed::{FetchParams, LogOffsets, PartitionChange, SessionFeed, TailRecords};
 pub use inspect::*;
@@ -65,6 +67,7 @@ use crate::types::{
 use crate::wire::ErrorCode;
 use bytes::Bytes;
 use millstream_auth::internal::kerberos;
+use millstream_client::diagnostics::Sections;
 use millstream_client::internal::{BalancerStatus, MirrorReply};
 use millstream_formats::internal::ReplicaLog;
 use std::any::Any;
@@ -287,6 +290,12 @@ pub(crate) enum Ask {
     Mirrors(Box<MirrorRequest>),
     /// Has a thread evaluate a client's GSSAPI token.
     Kerberos(Box<kerberos::Step>),
+    /// Has a thread compute something.
+    Compute(Computation),
+    /// [`InspectAsk::Sizes`] for these partitions.
+    LogSizes(Box<PartitionRange>),
+    /// [`InspectAsk::Diagnostics`] for these partitions. All other figures come with the last range.
+    Diagnose(Box<(Sections, Option<Arc<str>>, PartitionRange)>),
 }
 
 /// The answer to the [`Ask`] of the same name.
@@ -324,6 +333,8 @@ pub(crate) enum Answer {
     Charged { held_ms: i32 },
     /// What was asked.
     Inspected(Inspected),
+    /// The result of [`Ask::Compute`].
+    Computed(Computed),
     /// What became of it.
     Admin(AdminAnswer),
     /// What follows.

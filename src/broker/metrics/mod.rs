@@ -56,6 +56,7 @@ mod transactions;
 mod waits;
 
 pub(crate) use clients::{Activity, ClientKey, ClientTable, Rejoin};
+pub(crate) use diagnostics::LISTED_PER_SHARD_MAX;
 pub use diagnostics::ShardDiagnostics;
 pub(crate) use forecast::{Growth, full_after};
 pub(crate) use histogram::Seen;

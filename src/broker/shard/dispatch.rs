@@ -5,7 +5,8 @@ use crate::controller_host::single::Controller;
 use crate::io::{Completion, Outcome, StagedFiles, Token};
 use crate::job::JobOutput;
 use crate::mail::{
-    Answer, Ask, CheckpointMail, LeaderOutcome, Mail, Outbox, ProduceAsk, QuarantineEvent,
+    Answer, Ask, CheckpointMail, Inspected, LeaderOutcome, Mail, Outbox, ProduceAsk,
+    QuarantineEvent,
 };
 use crate::metrics::Milestones;
 use crate::shard::coordinators::{list_page, list_transactions};
@@ -158,9 +159,8 @@ impl Shard {
                 out,
             ),
             Ask::MetadataSnapshot(id, position) => {
-                self.control
-                    .controller()
-                    .read_metadata_snapshot(from, id, position, out);
+                let env = self.partitions.env_mut();
+                (self.control.controller()).read_metadata_snapshot(env, from, id, position, out);
             }
             Ask::ChangeInSyncSet { .. } | Ask::NoteDirectory { .. } => {
                 unreachable!("the worker routes requests for the controller to the cluster")
@@ -176,6 +176,17 @@ impl Shard {
                 .partitions
                 .env_mut()
                 .submit_kerberos_step(from, step, out),
+            Ask::Compute(computation) => {
+                let env = self.partitions.env_mut();
+                env.submit_computation(computation, out, move |result, out| {
+                    out.answer(from, Answer::Computed(result));
+                });
+            }
+            Ask::LogSizes(range) => {
+                let sizes = Inspected::Sizes(self.sizes(*range));
+                out.answer(from, Answer::Inspected(sizes));
+            }
+            Ask::Diagnose(_) => unreachable!("the worker answers it"),
             Ask::Acks(mail) => self.partitions.on_acks_mail(now, mail, out),
             Ask::NoteFullDisk { log_dir, shortage } => {
                 self.upkeep.retention.on_disk_full(now, log_dir, shortage)

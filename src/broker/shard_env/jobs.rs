@@ -3,7 +3,7 @@
 use super::ShardEnv;
 use crate::io::{Operation, Token};
 use crate::job::{BoxedJob, Job, JobOutput};
-use crate::mail::{Answer, Outbox};
+use crate::mail::{Answer, Computation, Computed, Outbox};
 use crate::store::jobs::Remove;
 use crate::store::journal::{Guarded, LoadBesideUnplaced, LogChange};
 use crate::store::{LoadFault, LoadOnlyCopy, LoadTiered, LogToLoad, OpenedLog};
@@ -251,6 +251,18 @@ impl ShardEnv {
             out.answer(from, Answer::Kerberos(Box::new(result)));
         });
         job.for_owner(client).submit(out);
+    }
+
+    /// Runs a computation, and then `then` with its result. Together, computations get the turns of one topic.
+    pub(crate) fn submit_computation(
+        &mut self,
+        computation: Computation,
+        out: &mut Outbox,
+        then: impl FnOnce(Computed, &mut Outbox) + Send + Sync + 'static,
+    ) {
+        let then =
+            move |_: &mut ShardEnv, _: &mut (), _, result, out: &mut Outbox| then(result, out);
+        self.prepare(computation, then).for_owner(()).submit(out);
     }
 
     /// Runs a job whose failure only deserves a warning, which begins with `consequence`.

@@ -34,8 +34,8 @@ pub(super) const TWO_VOTERS: &str =
 
 /// Says whether the cluster is healthy. Exits with 0 if so, 3 if not, and 1 if it cannot tell.
 ///
-/// It is not healthy while a broker or voter is down, no controller is active, a log directory is offline or full, a
-/// partition is offline or under-replicated, or a broker cannot serve some records. A node that takes more than 5 s to
+/// It is not healthy while a broker or voter is down, no controller is active, a log directory is offline, stalled or
+/// full, a partition is offline or under-replicated, or a broker cannot serve some records. A node that takes more than 5 s to
 /// respond counts as down. Maintenance, reassignments, leaders that are not the preferred ones and a quorum of two voters
 /// are only noted. Only topics that the user may describe are checked.
 #[derive(Args)]
@@ -63,7 +63,12 @@ pub(super) struct Verdict {
 
 /// A broker that runs but cannot be asked counts as down.
 fn refusal(broker: i32, failure: &Failure) -> Reason {
-    let message = format!("broker {broker} responds, but refuses this client: {failure}");
+    let message = match failure.is_closed() {
+        true => format!(
+            "broker {broker} is not fenced, but closes this client's connections, as it does at a connection limit"
+        ),
+        false => format!("broker {broker} responds, but refuses this client: {failure}"),
+    };
     reason("client_refused", message, json!({"broker": broker}))
 }
 
@@ -159,6 +164,7 @@ impl Verdict {
         verdict.judge_stores(&reports);
         verdict.judge_archives(&reports);
         if to_drain.is_none() {
+            verdict.judge_stalls(&reports);
             verdict.add_findings(reports);
         }
         // It takes DescribeConfigs on the cluster, which the verdict does not.
@@ -214,11 +220,13 @@ impl Verdict {
         let mut down: SortedSet<i32> = snapshot.replica_counts().into_keys().collect();
         down.extend(brokers.iter().map(|broker| broker.broker_id));
         let (mut unusable, mut excused) = (Vec::new(), None);
+        let mut has_closed = false;
         for (id, probe) in probe_brokers(client.options(), brokers) {
             if let Err(failure) = probe {
-                if !failure.is_connection() {
+                if failure.is_closed() || !failure.is_connection() {
                     self.notes.push(refusal(id, &failure));
                 }
+                has_closed |= failure.is_closed();
                 continue;
             }
             snapshot.load_log_dirs(client, [(id, Some(&Parts::new()))]);
@@ -240,7 +248,14 @@ impl Verdict {
         }
         let down: Vec<i32> = down.into_iter().collect();
         if !down.is_empty() {
-            let message = format!("{} down", nodes_are("broker", &down));
+            let mut message = format!("{} down", nodes_are("broker", &down));
+            if has_closed {
+                message += if down.len() == 1 {
+                    " or refuses this client"
+                } else {
+                    " or refuse this client"
+                };
+            }
             let details = json!({"brokers": down});
             self.reasons.push(reason("brokers_down", message, details));
         }
@@ -277,6 +292,17 @@ impl Verdict {
             let documents = found.map(|it| degraded_document(snapshot, it)).collect();
             self.reasons
                 .extend(partitions_are(kind, state, &parts, documents));
+        }
+    }
+
+    fn judge_stalls(&mut self, reports: &Reports) {
+        for (id, health) in reports {
+            for path in &health.stalled_log_dirs {
+                let message = format!("log directory {path} of broker {id} is stalled");
+                let details = json!({"broker": id, "directory": path});
+                self.reasons
+                    .push(reason("log_dir_stalled", message, details));
+            }
         }
     }
 

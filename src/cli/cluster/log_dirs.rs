@@ -151,14 +151,13 @@ fn state_of(error: ErrorCode, symptom: Option<&str>, is_cordoned: bool) -> &str 
     }
 }
 
-/// `stalled` or `full`, by the path of each directory in which a replica cannot write. DescribeLogDirs has no error for that.
+/// `stalled` or `full`, by the path of each directory that cannot be written. DescribeLogDirs has no error for that.
 fn symptoms(client: &mut Client, broker: NodeId) -> Result<BTreeMap<String, String>, Failure> {
-    let health = client.reported_health(broker, false);
-    let sick = health.map(|it| it.sick).unwrap_or_default();
+    let health = client.reported_health(broker, false).unwrap_or_default();
     let mut found = BTreeMap::new();
     for state in ["full", "stalled"] {
         let mut parts = Parts::new();
-        for replica in sick.iter().filter(|it| it.state == state) {
+        for replica in health.sick.iter().filter(|it| it.state == state) {
             let indexes = parts.entry(replica.topic.clone()).or_default();
             indexes.push(replica.partition);
         }
@@ -172,6 +171,8 @@ fn symptoms(client: &mut Client, broker: NodeId) -> Result<BTreeMap<String, Stri
             }
         }
     }
+    let stalled = health.stalled_log_dirs.into_iter();
+    found.extend(stalled.map(|path| (path, "stalled".to_owned())));
     Ok(found)
 }
 

@@ -24,6 +24,8 @@ enum Kind {
     Failed,
     /// The connection failed: another broker, or the same one later, may answer. Exit code 1.
     Connection,
+    /// The same, where the broker has closed the connection before its first response.
+    Closed,
     /// The coordinator is missing, moving or loading. Exit code 1.
     NoCoordinator,
     /// What was asked for is not there. Exit code 1.
@@ -48,6 +50,14 @@ impl Failure {
     pub fn connection(what: impl Into<String>) -> Failure {
         Failure {
             kind: Kind::Connection,
+            ..Failure::new(what)
+        }
+    }
+
+    /// A broker has closed a new connection.
+    pub fn closed(what: impl Into<String>) -> Failure {
+        Failure {
+            kind: Kind::Closed,
             ..Failure::new(what)
         }
     }
@@ -109,12 +119,17 @@ impl Failure {
 
     /// Whether another broker, or a later attempt, may do better.
     pub fn is_connection(&self) -> bool {
-        self.kind == Kind::Connection
+        matches!(self.kind, Kind::Connection | Kind::Closed)
+    }
+
+    /// Whether it is a [`Failure::closed`].
+    pub fn is_closed(&self) -> bool {
+        self.kind == Kind::Closed
     }
 
     /// Whether the broker or coordinator could not be reached.
     pub fn is_unreachable(&self) -> bool {
-        matches!(self.kind, Kind::Connection | Kind::NoCoordinator)
+        self.is_connection() || self.kind == Kind::NoCoordinator
     }
 
     /// Whether what was asked for is not there.
@@ -126,7 +141,11 @@ impl Failure {
     pub fn report(&self) -> ExitCode {
         match self.kind {
             Kind::Unread => ExitCode::SUCCESS,
-            Kind::Failed | Kind::Connection | Kind::NoCoordinator | Kind::Missing => {
+            Kind::Failed
+            | Kind::Connection
+            | Kind::Closed
+            | Kind::NoCoordinator
+            | Kind::Missing => {
                 eprintln!("millstream: {}", for_terminal(&self.to_string()));
                 ExitCode::FAILURE
             }

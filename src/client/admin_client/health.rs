@@ -40,6 +40,9 @@ pub struct Health {
     pub repairs: Vec<Repair>,
     /// Replicas whose disk is stalled or full.
     pub sick: Vec<SickReplica>,
+    /// The log directories that complete no writes, or do not report their free space.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub stalled_log_dirs: Vec<String>,
     /// Replicas whose logs do not open, although their log directories work.
     pub offline: Vec<OfflineReplica>,
     /// Partitions that it leads, and whose oldest records may be only on replicas that do not answer.
@@ -315,6 +318,8 @@ impl Health {
         self.removed.extend_from_slice(&other.removed);
         self.repairs.extend_from_slice(&other.repairs);
         self.sick.extend_from_slice(&other.sick);
+        self.stalled_log_dirs
+            .extend_from_slice(&other.stalled_log_dirs);
         self.offline.extend_from_slice(&other.offline);
         self.doubted_starts.extend_from_slice(&other.doubted_starts);
         self.certificates.extend_from_slice(&other.certificates);

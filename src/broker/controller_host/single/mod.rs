@@ -8,6 +8,7 @@
 //! included, and its request gets KAFKA_STORAGE_ERROR. After a failed sync every request does, because what the disk
 //! holds is unknown until the next start.
 
+mod offered_snapshot;
 mod planning;
 mod published;
 mod removed_files;

@@ -4,10 +4,9 @@
 //! node then stops, because it would elect leaders, its own broker among them, by outdated ISRs.
 
 use super::Controller;
+use super::offered_snapshot::OfferedSnapshot;
 use crate::limits;
-use crate::mail::{
-    Answer, HISTORY_REJECTED, LogAnswer, LogAsk, LogReader, Outbox, ReaderProgress, SnapshotPart,
-};
+use crate::mail::{Answer, HISTORY_REJECTED, LogAnswer, LogAsk, LogReader, Outbox, ReaderProgress};
 use crate::metadata::{self, LogPosition, State};
 use crate::shard_env::ShardEnv;
 use crate::sorted::SortedMap;
@@ -32,7 +31,7 @@ pub(crate) struct Published {
     bytes: usize,
     /// Where they begin.
     begin: LogPosition,
-    snapshot: Option<(LogPosition, Bytes)>,
+    snapshot: Option<(LogPosition, OfferedSnapshot)>,
     waiting: Vec<(ReturnTo, LogAsk)>,
     readers: SortedMap<NodeId, ReaderProgress>,
     /// The first and the last of a series of reports of lost history, in microseconds.
@@ -127,7 +126,7 @@ impl Published {
         self.snapshot
             .take_if(|(id, _)| *id < self.begin || *id <= after);
         self.snapshot
-            .get_or_insert_with(|| (state.position, state.snapshot().into()))
+            .get_or_insert_with(|| (state.position, OfferedSnapshot::of(state)))
             .0
     }
 
@@ -225,15 +224,13 @@ impl Controller {
     /// Answers with a part of the snapshot at that position, which is the newest one.
     pub(crate) fn read_metadata_snapshot(
         &mut self,
+        env: &mut ShardEnv,
         from: ReturnTo,
         id: LogPosition,
         position: usize,
         out: &mut Outbox,
     ) {
-        let part = self
-            .published
-            .snapshot_part(id, position, &self.active.state);
-        out.answer(from, Answer::MetadataSnapshot(part));
+        (self.published).serve_snapshot(env, from, (id, position), &self.active.state, out);
     }
 }
 
@@ -298,26 +295,22 @@ impl Published {
         }
     }
 
-    pub(crate) fn snapshot_part(
+    /// Responds with the part of that snapshot which begins at `position`.
+    pub(crate) fn serve_snapshot(
         &mut self,
-        id: LogPosition,
-        position: usize,
+        env: &mut ShardEnv,
+        from: ReturnTo,
+        (id, position): (LogPosition, usize),
         state: &State,
-    ) -> Option<SnapshotPart> {
-        let is_current = |(at, _): &(LogPosition, Bytes)| *at == id;
-        if !self.snapshot.as_ref().is_some_and(is_current) && state.position == id {
-            self.snapshot = Some((id, state.snapshot().into()));
+        out: &mut Outbox,
+    ) {
+        if self.snapshot.as_ref().is_none_or(|(at, _)| *at != id) && state.position == id {
+            self.snapshot = Some((id, OfferedSnapshot::of(state)));
         }
-        let snapshot = self.snapshot.as_ref().filter(|it| is_current(it));
-        snapshot
-            .filter(|(_, all)| position < all.len())
-            .map(|(_, all)| {
-                let end = all.len().min(position + limits::METADATA_ANSWER_BYTES);
-                SnapshotPart {
-                    bytes: all.slice(position..end),
-                    size: all.len(),
-                }
-            })
+        match &self.snapshot {
+            Some((at, snapshot)) if *at == id => snapshot.serve(env, from, position, out),
+            _ => out.answer(from, Answer::MetadataSnapshot(None)),
+        }
     }
 }
 

@@ -166,6 +166,7 @@ impl VoterHost {
     /// Why the node has to stop.
     fn ask(
         &mut self,
+        env: &mut ShardEnv,
         now: Now,
         from: ReturnTo,
         ask: QuorumAsk,
@@ -218,10 +219,7 @@ impl VoterHost {
                 });
             }
             QuorumAsk::Snapshot(id, position) => {
-                let part = self
-                    .published
-                    .snapshot_part(id, position, self.voter.state());
-                out.answer(from, Answer::MetadataSnapshot(part));
+                (self.published).serve_snapshot(env, from, (id, position), self.voter.state(), out);
                 return Ok(());
             }
             QuorumAsk::Admin(ask) => {
@@ -467,7 +465,7 @@ impl VoterHost {
         ask: QuorumAsk,
         out: &mut Outbox,
     ) {
-        let result = self.ask(now, from, ask, out);
+        let result = self.ask(env, now, from, ask, out);
         self.advance(env, now, out);
         if let Err(why) = result {
             env.fail(why);

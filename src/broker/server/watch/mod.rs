@@ -1,23 +1,23 @@
 //! The shards, asked from outside: how the console comes by their reports.
 
 mod leaders;
+mod rooms;
 
 use super::worker::report_steps::ReportStep;
 use super::worker::{Call, Event, Times, Worker};
 use crate::config::{BrokerConfig, ListenerRole};
 use crate::group::Bookmark;
-use crate::io::Disk;
 use crate::mail::{Outbox, TimePart};
 use crate::metrics::{FETCH_OF_FOLLOWER, ShardReport, TransactionReport};
-use crate::monitoring::{AskReports, LogDirRoom, Node, Watched};
+use crate::monitoring::{AskReports, Node, Watched};
 use crate::sorted::SortedSet;
-use crate::sys::{Files, Waker, clock, monotonic_us};
+use crate::sys::{Waker, clock, monotonic_us};
 use crate::types::{Now, Offset, PartitionId, ShardId, Timestamp};
 use crate::wire::{ApiKey, ErrorCode};
 use crossbeam_channel::{Sender, bounded};
 use leaders::Leaders;
+use rooms::Rooms;
 use std::net::SocketAddr;
-use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -135,7 +135,7 @@ fn watched(
 ) -> Watched {
     let senders = Arc::new(senders);
     let (standings, times) = (senders.clone(), senders);
-    let log_dirs = config.log_dirs.clone();
+    let rooms = Rooms::new(&config.log_dirs);
     let (standings_wakers, times_wakers) = (wakers.clone(), wakers);
     Watched {
         node: config.node_id.0,
@@ -143,7 +143,7 @@ fn watched(
         listeners: config.listeners.iter().map(|it| it.name.clone()).collect(),
         clock: monotonic_us,
         wall: || clock().wall,
-        log_dirs: Arc::new(move || log_dirs.iter().map(|path| room(path)).collect()),
+        log_dirs: Arc::new(move || rooms.measure()),
         api_name: |key| match key {
             FETCH_OF_FOLLOWER => "FetchFollower",
             key => ApiKey(key).name(),
@@ -170,14 +170,6 @@ fn watched(
             let told = ask_one(&times, &times_wakers, shard, event)?;
             Some(in_order(places.len(), &told))
         }),
-    }
-}
-
-fn room(path: &Path) -> LogDirRoom {
-    let space = Files.space(path).ok();
-    LogDirRoom {
-        path: path.display().to_string(),
-        room: space.map(|space| (space.total, space.usable)),
     }
 }
 

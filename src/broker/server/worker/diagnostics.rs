@@ -2,6 +2,7 @@
 
 use super::{Live, Worker};
 use crate::api::pending::Pending;
+use crate::mail::PartitionRange;
 use crate::metrics::{
     ClientKey, ClientTable, Excess, FETCH_OF_FOLLOWER, Origin, OversizedLog, Requests,
     ShardDiagnostics, Snapshot,
@@ -101,16 +102,23 @@ impl Worker {
         now: Now,
         sections: Sections,
         group: Option<&str>,
+        range: PartitionRange,
     ) -> Box<ShardDiagnostics> {
         let mut part = Box::new(ShardDiagnostics {
             shard: self.shard.id(),
             document: Diagnostics::default(),
+            partitions: 0,
             health: None,
             share_partitions: Vec::new(),
             rejoins: Vec::new(),
             growths: Vec::new(),
         });
-        let partitions = self.shard.diagnose(now, (sections, group), &mut part);
+        (self.shard).diagnose_partitions(now, (sections, group), range, &mut part);
+        if range.end.is_some() {
+            return part;
+        }
+        self.shard
+            .complete_diagnosis(now, (sections, group), &mut part);
         if let (Some(health), Some(registry)) = (&mut part.health, self.schema_registry.figures) {
             health.exhausted_registry_bytes = registry.exhausted_bytes;
         }
@@ -129,7 +137,7 @@ impl Worker {
         document.shards.push(ShardLoad {
             busy_us: counters.worked_us,
             connections: self.connections.iter().count() as u64,
-            partitions,
+            partitions: part.partitions,
             requests: counters.frames,
             bytes_received: counters.bytes_received,
             bytes_sent: counters.bytes_sent + counters.bytes_sent_by_sendfile,

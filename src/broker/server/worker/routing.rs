@@ -7,7 +7,8 @@ use crate::controller::admin::AdminAsk;
 use crate::io::{Completion, Outcome, Token};
 use crate::job::JobOutput;
 use crate::mail::{
-    Answer, Ask, BalancerAsk, InspectAsk, Inspected, Mail, Outbox, QuorumAsk, StopStep,
+    Answer, Ask, BalancerAsk, InspectAsk, Inspected, Mail, Outbox, PartitionRange, QuorumAsk,
+    StopStep,
 };
 use crate::server::requests::RequestId;
 use crate::shard::Accepted;
@@ -239,6 +240,7 @@ impl Worker {
             | Ask::Relay(_)
             | Ask::SchemaRegistry(_)
             | Ask::Mirrors(_)
+            | Ask::Diagnose(_)
             | Ask::Inspect(InspectAsk::CommittedMetadata | InspectAsk::Diagnostics(..))
             | Ask::Admin(AdminAsk::ProducerId | AdminAsk::Forward { .. }) => true,
             Ask::Quorum(ask) => matches!(**ask, QuorumAsk::Pulse(_)),
@@ -257,8 +259,15 @@ impl Worker {
     #[inline(never)]
     fn ask_cluster(&mut self, now: Now, from: ReturnTo, ask: Ask, out: &mut Outbox) {
         // It needs the connections, and shares this cold path to keep the check out of `handle_ask`.
-        if let Ask::Inspect(InspectAsk::Diagnostics(sections, group)) = &ask {
-            let part = self.diagnose(now, *sections, group.as_deref());
+        let diagnosis = match &ask {
+            Ask::Diagnose(ask) => Some((ask.0, &ask.1, ask.2)),
+            Ask::Inspect(InspectAsk::Diagnostics(sections, group)) => {
+                Some((*sections, group, PartitionRange::all()))
+            }
+            _ => None,
+        };
+        if let Some((sections, group, range)) = diagnosis {
+            let part = self.diagnose(now, sections, group.as_deref(), range);
             return out.answer(from, Answer::Inspected(Inspected::Diagnostics(part)));
         }
         if let Ask::SchemaRegistry(call) = ask {

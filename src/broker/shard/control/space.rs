@@ -13,6 +13,8 @@ use std::io;
 
 /// How long a request waits for measurements, in microseconds.
 const PATIENCE_US: u64 = 1_000_000;
+/// A directory counts as stalled once its measurement has taken so long, in microseconds.
+const STALL_US: u64 = 5_000_000;
 
 /// Who wants the figures.
 #[derive(Clone, Copy)]
@@ -36,6 +38,7 @@ struct Directory {
     /// `None` if the last measurement has failed.
     last: Option<Space>,
     measurement: Measurement,
+    began_us: u64,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -49,6 +52,12 @@ enum Measurement {
 impl DiskSpace {
     pub(crate) fn poll_timeout(&self) -> Option<u64> {
         self.due_us
+    }
+
+    pub(crate) fn is_stalled(&self, now: Now, log_dir: usize) -> bool {
+        self.directories.get(log_dir).is_some_and(|it| {
+            it.measurement == Measurement::Overdue && now.monotonic_us >= it.began_us + STALL_US
+        })
     }
 
     /// Renews the figures, and reports them to the reader if there is one.
@@ -71,6 +80,7 @@ impl DiskSpace {
         let unmeasured = || Directory {
             last: Some(Space::UNKNOWN),
             measurement: Measurement::Idle,
+            began_us: 0,
         };
         (self.directories).resize_with(env.placement.log_dirs.len(), unmeasured);
         for (log_dir, directory) in self.directories.iter_mut().enumerate() {
@@ -80,7 +90,7 @@ impl DiskSpace {
             {
                 continue;
             }
-            directory.measurement = Measurement::Awaited;
+            (directory.measurement, directory.began_us) = (Measurement::Awaited, now.monotonic_us);
             let directories = vec![env.placement.log_dirs[log_dir].0.clone()];
             let then = move |space: &mut DiskSpace,
                              env: &mut ShardEnv,

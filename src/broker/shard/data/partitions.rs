@@ -19,7 +19,7 @@ use crate::cost::count_step;
 use crate::io::{Crc32c, File, Outcome};
 use crate::job::JobOutput;
 use crate::limits::COPIED_APPEND_BYTES_MAX;
-use crate::mail::Outbox;
+use crate::mail::{Outbox, PartitionRange};
 use crate::metrics::Logs;
 use crate::shard_env::ShardEnv;
 use crate::sorted::SortedSet;
@@ -292,6 +292,19 @@ impl Partitions {
     pub(crate) fn listed_from(&self, first: PartitionId) -> impl Iterator<Item = &Partition> {
         let slots = self.roster.slots_from(first).inspect(|_| count_step());
         slots.filter_map(|slot| self.get(slot))
+    }
+
+    /// [`Partitions::listed`] within that range.
+    pub(crate) fn listed_in(
+        &self,
+        range: PartitionRange,
+    ) -> impl Iterator<Item = (PartitionSlot, &Partition)> {
+        let slots = self
+            .roster
+            .slots_from(range.start)
+            .inspect(|_| count_step());
+        let rest = slots.filter_map(|slot| Some((slot, self.get(slot)?)));
+        rest.take_while(move |(_, partition)| range.contains(partition.id))
     }
 
     /// The partitions that requests find, in the order of their ids.

@@ -1,6 +1,7 @@
 //! A shard's corrupt, repaired and sick replicas, for the metrics and the diagnostics.
 
 use crate::log::{Corruption, Flaw};
+use crate::metrics::LISTED_PER_SHARD_MAX;
 use crate::shard::Shard;
 use crate::shard::data::Partition;
 use crate::shard::replication::Symptom;
@@ -9,18 +10,7 @@ use crate::types::Offset;
 use millstream_client::internal::{Health, OffsetRange, RemoteHealth, SickReplica, UploadBacklog};
 use std::ops::Range;
 
-/// The most corrupt ranges that a shard lists.
-const RANGES_MAX: usize = 1000;
-
 impl Shard {
-    pub(super) fn health(&self) -> Health {
-        let mut of_logs = Health::default();
-        for (_, partition) in self.partitions.listed() {
-            add_log_health(self, partition, &mut of_logs);
-        }
-        self.complete_health(of_logs)
-    }
-
     /// Completes what [`add_log_health`] has gathered.
     pub(super) fn complete_health(&self, of_logs: Health) -> Health {
         let mut health = Health {
@@ -80,9 +70,9 @@ pub(super) fn add_log_health(shard: &Shard, partition: &Partition, health: &mut 
         .corruptions()
         .filter(|it| !is_being_restored(&partition.store, it))
         .map(|it| describe(&it.offsets));
-    let room = RANGES_MAX - health.corrupt.len();
+    let room = LISTED_PER_SHARD_MAX - health.corrupt.len();
     health.corrupt.extend(corrupt.take(room));
-    let room = RANGES_MAX - health.lost.len();
+    let room = LISTED_PER_SHARD_MAX - health.lost.len();
     health
         .lost
         .extend(integrity.lost_ranges().map(describe).take(room));

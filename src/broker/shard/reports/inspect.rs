@@ -3,7 +3,9 @@
 
 use crate::cost;
 use crate::log::ProducerState;
-use crate::mail::{Answer, EpochEnd, EpochPart, InspectAsk, Inspected, LogSize, Outbox};
+use crate::mail::{
+    Answer, EpochEnd, EpochPart, InspectAsk, Inspected, LogSize, Outbox, PartitionRange,
+};
 use crate::shard::Shard;
 use crate::shard::control::SpaceReader;
 use crate::shard::coordinators::list_groups;
@@ -68,7 +70,7 @@ fn epoch_end(partitions: &mut Partitions, part: &EpochPart) -> EpochEnd {
 impl Shard {
     pub(crate) fn inspect(&mut self, now: Now, from: ReturnTo, ask: InspectAsk, out: &mut Outbox) {
         let answer = match ask {
-            InspectAsk::Sizes => Inspected::Sizes(self.sizes()),
+            InspectAsk::Sizes => Inspected::Sizes(self.sizes(PartitionRange::all())),
             InspectAsk::LogEnds => Inspected::LogEnds(log_ends(&self.partitions)),
             InspectAsk::CommittedMetadata => {
                 unreachable!("the worker routes it to the observer of the metadata log")
@@ -108,9 +110,10 @@ impl Shard {
         (!partition.store.is_offline()).then(|| (readable, partition.leadership.leads()))
     }
 
-    fn sizes(&self) -> Vec<LogSize> {
+    pub(crate) fn sizes(&self, range: PartitionRange) -> Vec<LogSize> {
+        let copies = self.upkeep.moves.copies(&self.partitions);
         self.partitions
-            .listed()
+            .listed_in(range)
             .map(|(_, partition)| LogSize {
                 log_dir: partition.log_dir,
                 topic: partition.topic.clone(),
@@ -118,7 +121,7 @@ impl Shard {
                 bytes: partition.store.log().size(),
                 future_lag: None,
             })
-            .chain(self.upkeep.moves.copies(&self.partitions))
+            .chain(copies.filter(|copy| range.contains(copy.partition)))
             .collect()
     }
 }

@@ -244,7 +244,7 @@ impl Shard {
         }
     }
 
-    fn missing_log_reports(&self) -> impl IntoIterator<Item = LogReport> {
+    pub(super) fn missing_log_reports(&self) -> impl IntoIterator<Item = LogReport> {
         let env = self.partitions.env();
         (self.lifecycle.missing).reports(&env.image, env.config.node_id)
     }

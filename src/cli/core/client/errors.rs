@@ -82,9 +82,8 @@ impl From<Error> for Failure {
             } => Failure::connection(text).advise("its log says why"),
             Error::Timeout { .. } => Failure::connection(text)
                 .advise("see whether it is alive, or give it longer with --timeout"),
-            Error::Network(_) | Error::Closed { .. } | Error::NotKafka(_) => {
-                Failure::connection(text)
-            }
+            Error::Closed { .. } => Failure::closed(text),
+            Error::Network(_) | Error::NotKafka(_) => Failure::connection(text),
             Error::Unsupported(_) => {
                 Failure::new(text).advise("`millstream cluster api-versions` lists what it serves")
             }
