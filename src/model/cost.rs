@@ -4,7 +4,8 @@
 //!   needs no further check. APIs whose entries take microseconds each are held to [`BATCH_ENTRIES_MAX`] by
 //!   `api::batch_limits`.
 //! - **Output.** Encoding enforces [`ENCODED_AT_ONCE_BYTES_MAX`]. A handler that expands each name into a description
-//!   uses `api::listing`, which works in turns of [`LISTING_TURN_NS`] and stops at [`RESPONSE_BYTES_MAX`].
+//!   uses `api::listing`, which works in turns of [`LISTING_TURN_NS`] and stops at [`RESPONSE_BYTES_MAX`]. One that
+//!   reports on all partitions uses `api::off_shard`.
 //! - **All connections.** Large requests share [`WAITING_REQUEST_BYTES`] until they are answered, large responses
 //!   `RESPONSE_MEMORY_BYTES` until they are sent, and large group members `MEMBER_MEMORY_BYTES` until they leave.
 //!   The last two are [`FairBudget`]s: a principal that reaches one leaves room for the others.
@@ -154,6 +155,9 @@ pub fn response_limit(bytes_max: usize) -> String {
 /// The large responses that nodes have not read of the metadata log and its snapshots, in bytes. Clients cannot take it.
 const METADATA_MEMORY_BYTES: usize = 128 * MIB;
 
+/// The requests that gather figures of all partitions at once. Further ones wait.
+const REPORTS_MAX: usize = 8;
+
 /// The memory that a broker holds for large responses, large group members and share sessions. Clones share the counts.
 #[derive(Clone, Default, Debug)]
 pub struct ClientMemory(Arc<Counters>);
@@ -168,6 +172,8 @@ struct Counters {
     /// Counts sessions. Its limit is a setting.
     share_sessions: Limited<0>,
     share_sessions_opened: AtomicU64,
+    /// Counts requests.
+    reports: Limited<REPORTS_MAX>,
 }
 
 #[derive(Debug)]
@@ -209,6 +215,11 @@ impl ClientMemory {
             _charge: sessions.try_charge(owner, 1)?,
             number: self.0.share_sessions_opened.fetch_add(1, Relaxed),
         })
+    }
+
+    /// Lets a request hold figures of all partitions until the charge is dropped. `None` while too many do.
+    pub fn begin_report(&self, owner: &Owner) -> Option<Charge> {
+        self.0.reports.0.try_charge(owner, 1)
     }
 
     pub fn share_sessions(&self) -> usize {

@@ -1,7 +1,7 @@
 //! No piece of work on a shard grows with the stored state: with ten times the topics, groups, transactional ids, ACLs,
 //! quotas and users, the longest round of every API and the replay of every metadata record take at most twice the steps.
 //!
-//! The cases are in `requests.txt` and `records.txt`, which also mark the exceptions. `--nocapture` prints all figures.
+//! The cases are in `requests.txt` and `records.txt`. `--nocapture` prints all figures.
 
 // Other builds count no steps.
 #![cfg(debug_assertions)]
@@ -37,18 +37,15 @@ fn assert_bounded(lines: &[Line<'_>], play: impl Fn(usize) -> Vec<Result<u64, St
     assert!(failures.is_empty(), "{failures:#?}");
     let mut wrong = Vec::new();
     for (line, (small, large)) in lines.iter().zip(small.flatten().zip(play(10 * SIZE))) {
-        let (title, is_known) = (line.title, line.option("@grows").is_some());
+        let title = line.title;
         let large = large.unwrap();
         if !line.is_measured {
             continue;
         }
         println!("{small:8} {large:8}  {title}");
         // Chunks of maps differ in length, but whatever visits all entries takes a step for each.
-        let grows = large > 2 * small && large - small > 8 * SIZE as u64;
-        if grows && !is_known {
+        if large > 2 * small && large - small > 8 * SIZE as u64 {
             wrong.push(format!("{title} grows from {small} to {large} steps"));
-        } else if is_known && !grows {
-            wrong.push(format!("{title} no longer grows: remove @grows"));
         }
     }
     assert!(wrong.is_empty(), "{wrong:#?}");

@@ -16,7 +16,6 @@
 //! | `@controller` | The request goes to the controller's listener |
 //! | `@as=name` | The response's fields are `$name.field` |
 //! | `@error=E` | The response has this error code, or `none` comes |
-//! | `@grows` | Its longest round is known to grow with the state |
 
 use millstream::types::Uuid;
 use millstream::wire::{Form, Kind, Row, Writer};

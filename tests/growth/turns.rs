@@ -11,6 +11,13 @@ const CREATE_TOPICS: &str =
     "CreateTopics: topics.name=t# num_partitions=1 replication_factor=1 timeout_ms=9000 @count=N";
 const CREATE_PARTITIONS: &str =
     "CreateTopics: topics.name=t num_partitions=600 replication_factor=1 timeout_ms=9000";
+const AUTHORIZER: [(&str, &str); 2] = [
+    (
+        "authorizer.class.name",
+        "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
+    ),
+    ("super.users", "User:ANONYMOUS"),
+];
 
 /// The different log start offsets of `t`.
 fn log_starts_after(broker: &mut Broker, ms: u64) -> Vec<String> {
@@ -170,12 +177,7 @@ fn an_election_of_all_partitions_lists_the_settled_topics_too() {
 
 #[test]
 fn a_crowded_acl_pattern_is_described_whole_and_in_its_place() {
-    let authorizer = "org.apache.kafka.metadata.authorizer.StandardAuthorizer";
-    let settings = [
-        ("authorizer.class.name", authorizer),
-        ("super.users", "User:ANONYMOUS"),
-    ];
-    let mut broker = Broker::start(1, SIZE, &settings);
+    let mut broker = Broker::start(1, SIZE, &AUTHORIZER);
     for (name, count) in [("a", "1"), ("b", "N"), ("c", "1")] {
         broker.call(&format!(
             "CreateAcls: resource_type=2 resource_name={name} resource_pattern_type=3 principal=User:u# host=* operation=3 \
@@ -187,4 +189,45 @@ fn a_crowded_acl_pattern_is_described_whole_and_in_its_place() {
     let described = broker.call(all);
     assert_eq!(described.all("resource_name"), ["a", "b", "c"]);
     assert_eq!(described.all("principal").len(), SIZE + 2);
+}
+
+#[test]
+fn a_crowd_of_reports_is_served_a_few_at_a_time() {
+    let mut broker = Broker::start(1, SIZE, &[]);
+    broker.call(CREATE_TOPICS);
+    let all = Line::parse("DescribeLogDirs");
+    broker.play(&all).unwrap();
+    let alone = broker.rounds;
+    let sockets = [(); 60].map(|()| broker.machine.connect_keeping(false));
+    broker.call("Idle: ms=0");
+    for socket in sockets {
+        broker.send(socket, &all, 0);
+    }
+    for socket in sockets {
+        assert_eq!(
+            broker.receive(socket, &all).unwrap().all("name").len(),
+            SIZE
+        );
+    }
+    let together = broker.rounds;
+    assert!(
+        together.longest < 20 * alone.longest,
+        "{alone:?} {together:?}"
+    );
+}
+
+#[test]
+fn the_acls_of_a_host_are_deleted_and_no_others() {
+    let mut broker = Broker::start(1, 3, &AUTHORIZER);
+    for host in ["*", "10.0.0.1", "10.0.0.10"] {
+        broker.call(&format!(
+            "CreateAcls: resource_type=2 resource_name=t# resource_pattern_type=3 principal=User:u host={host} operation=3 \
+             permission_type=3 @count=N"
+        ));
+    }
+    let any = "resource_type_filter=1 pattern_type_filter=1 operation=1 permission_type=1";
+    for (host, count) in [("10.0.0.1", 3), ("10.0.0.1", 0), ("*", 3), ("10.0.0.10", 3)] {
+        let deleted = broker.call(&format!("DeleteAcls: {any} host_filter={host}"));
+        assert_eq!(deleted.all("host"), vec![host; count]);
+    }
 }

@@ -38,9 +38,9 @@ pub(super) fn begin(
     let group: Option<Arc<str>> = request.group_id.as_deref().map(Into::into);
     let gather = move |context: &mut Context<'_>, space: Vec<Option<Space>>| {
         let ask = move |range| Ask::Diagnose(Box::new((sections, group.clone(), range)));
-        off_shard::ask_in_waves(context, ask, move |context, answers| {
+        off_shard::respond_from_waves(context, ask, move |context| {
             let broker = Broker::of(context, space);
-            off_shard::respond(context, move || broker.respond(&head, answers))
+            move |answers| broker.respond(&head, answers)
         })
     };
     if !sections.contains(Sections::LOG_DIRS) {

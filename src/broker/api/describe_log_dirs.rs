@@ -42,10 +42,8 @@ pub(super) fn begin(
         };
         let directories = directories(context, &space);
         let ask = |range| Ask::LogSizes(Box::new(range));
-        off_shard::ask_in_waves(context, ask, move |context, answers| {
-            off_shard::respond(context, move || {
-                respond(&head, directories, &answers, &wanted)
-            })
+        off_shard::respond_from_waves(context, ask, move |_| {
+            move |answers| respond(&head, directories, &answers, &wanted)
         })
     })))
 }

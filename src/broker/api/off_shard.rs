@@ -2,11 +2,14 @@
 
 use super::pending::Pending;
 use super::request::{Context, Progress};
+use crate::cost::Charge;
 use crate::mail::{Answer, Ask, Computation, PartitionRange};
 use crate::types::{PartitionId, ShardId};
 
 /// The partitions of the cluster that one wave covers.
 const WAVE_PARTITIONS: usize = 512;
+/// The first and the longest pause of a request that waits for others to end, in microseconds.
+const ADMISSION_PAUSE_US: (u64, u64) = (1_000, 128_000);
 
 /// Runs `work` on a thread of the CPU pool, and then `resume` with its result.
 pub(super) fn compute<T: Send + 'static>(
@@ -30,52 +33,73 @@ pub(super) fn respond(
     compute(context, work, |_, response| response)
 }
 
-/// Asks all shards about one range of partitions after another, and calls `resume` with the answers in the order of their
-/// ranges. The shards serve other requests between two waves.
+/// Asks all shards about one range of partitions after another. The shards serve other requests between two waves.
+/// `prepare` then returns the work that makes the response from the answers, which are in the order of their ranges.
 ///
 /// All shards are asked about a partition at the same time, so one that moves between two waves is still reported once.
-pub(super) fn ask_in_waves(
+pub(super) fn respond_from_waves<Work>(
     context: &mut Context<'_>,
     ask: impl Fn(PartitionRange) -> Ask + Send + 'static,
-    resume: impl FnOnce(&mut Context<'_>, Vec<Answer>) -> Progress + Send + 'static,
-) -> Progress {
+    prepare: impl FnOnce(&mut Context<'_>) -> Work + Send + 'static,
+) -> Progress
+where
+    Work: FnOnce(Vec<Answer>) -> Progress + Send + 'static,
+{
+    let finish = |context: &mut Context<'_>, answers, charge| {
+        let work = prepare(context);
+        // The job outlasts a connection that closes.
+        respond(context, move || {
+            let response = work(answers);
+            drop(charge);
+            response
+        })
+    };
     let waves = Waves {
-        ask,
-        resume,
+        ask: Box::new(ask),
+        finish: Box::new(finish),
         answers: Vec::new(),
     };
-    waves.begin(context, PartitionRange::all().start)
+    waves.await_admission(context, ADMISSION_PAUSE_US.0)
 }
 
-struct Waves<MakeAsk, Resume> {
-    ask: MakeAsk,
-    resume: Resume,
+type Finish = dyn FnOnce(&mut Context<'_>, Vec<Answer>, Charge) -> Progress + Send;
+
+struct Waves {
+    ask: Box<dyn Fn(PartitionRange) -> Ask + Send>,
+    finish: Box<Finish>,
     answers: Vec<Answer>,
 }
 
-impl<MakeAsk, Resume> Waves<MakeAsk, Resume>
-where
-    MakeAsk: Fn(PartitionRange) -> Ask + Send + 'static,
-    Resume: FnOnce(&mut Context<'_>, Vec<Answer>) -> Progress + Send + 'static,
-{
-    fn begin(self, context: &mut Context<'_>, start: PartitionId) -> Progress {
+impl Waves {
+    /// The answers take memory in proportion to the partitions, so only a few requests gather them at once.
+    fn await_admission(self, context: &mut Context<'_>, pause_us: u64) -> Progress {
+        let owner = context.session.principal().as_owner();
+        if let Some(charge) = context.session.client_memory.begin_report(owner) {
+            return self.begin(context, PartitionRange::all().start, charge);
+        }
+        let next_pause_us = ADMISSION_PAUSE_US.1.min(2 * pause_us);
+        let retry = move |context: &mut Context<'_>| self.await_admission(context, next_pause_us);
+        Progress::Wait(Pending::at(context.now.monotonic_us + pause_us, retry))
+    }
+
+    fn begin(self, context: &mut Context<'_>, start: PartitionId, charge: Charge) -> Progress {
         let end = context.image.partition_after(start, WAVE_PARTITIONS);
         let range = PartitionRange { start, end };
         let asks = (0..context.shards).map(|shard| (ShardId(shard), (self.ask)(range)));
         context.asks.asks.extend(asks);
-        self.wait(context.shards, end)
+        self.wait(context.shards, end, charge)
     }
 
-    fn wait(mut self, missing: u16, next: Option<PartitionId>) -> Progress {
+    fn wait(mut self, missing: u16, next: Option<PartitionId>, charge: Charge) -> Progress {
         Progress::Wait(Pending::boxed(move |context, answer| {
             self.answers.push(answer);
             match (missing - 1, next) {
-                (0, None) => (self.resume)(context, self.answers),
+                (0, None) => (self.finish)(context, self.answers, charge),
                 (0, Some(start)) => {
-                    let begin = move |context: &mut Context<'_>| self.begin(context, start);
+                    let begin = move |context: &mut Context<'_>| self.begin(context, start, charge);
                     Progress::Wait(Pending::next_turn(context.now, begin))
                 }
-                (missing, _) => self.wait(missing, next),
+                (missing, _) => self.wait(missing, next, charge),
             }
         }))
     }

@@ -1,4 +1,4 @@
-//! The cluster's ACLs, indexed by id, by resource pattern and by principal. A change copies one chunk of each index.
+//! The cluster's ACLs, indexed by id, resource pattern, principal and host. A change copies one chunk of each index.
 
 use super::image::{Acl, Image};
 use super::shared_map::SharedMap;
@@ -62,6 +62,8 @@ pub struct AclIndex {
     /// By resource type and pattern type. No inner map is empty.
     by_pattern: SortedMap<(i8, i8), Patterns>,
     by_principal: SharedMap<(Arc<str>, Right, Uuid), Arc<Acl>>,
+    /// Without those for every host, which are most.
+    by_host: SharedMap<(Arc<str>, Uuid), Arc<Acl>>,
 }
 
 impl AclIndex {
@@ -75,6 +77,9 @@ impl AclIndex {
         (Arc::make_mut(&mut acls).0).insert((principal.clone(), id), acl.clone());
         patterns.insert(acl.resource_name.as_str().into(), acls);
         (self.by_principal).insert((principal, right(&acl), id), acl.clone());
+        if acl.host != Acl::WILDCARD {
+            (self.by_host).insert((acl.host.as_str().into(), id), acl.clone());
+        }
         self.by_id.edit().insert(id, acl);
     }
 
@@ -97,6 +102,7 @@ impl AclIndex {
             self.by_pattern.remove(&types);
         }
         self.by_principal.remove(&(principal, right(&acl), *id));
+        self.by_host.remove(&(acl.host.as_str().into(), *id));
         true
     }
 
@@ -162,6 +168,13 @@ impl AclIndex {
                 last = Ordering::Equal;
             }
         })
+    }
+
+    /// The ACLs that name exactly this host, which is not the wildcard.
+    pub(crate) fn of_host<'a>(&'a self, host: &str) -> impl Iterator<Item = (&'a Uuid, &'a Acl)> {
+        let entries = self.by_host.seek(move |(other, _)| **other < *host);
+        let entries = entries.take_while(move |((other, _), _)| **other == *host);
+        entries.map(|((_, id), acl)| (id, &**acl))
     }
 
     /// The ACLs that name exactly this principal, and whose resource type, operation and permission begin with `right`.

@@ -46,7 +46,10 @@ impl AclFilter {
                 Box::new(patterns.flat_map(move |pattern| self.candidates_in(pattern)))
             }
             (None, Some(principal)) => Box::new(index.of_principal(principal, [])),
-            (None, None) => Box::new(index.by_id()),
+            (None, None) => match self.host.as_deref().filter(|it| *it != Acl::WILDCARD) {
+                Some(host) => Box::new(index.of_host(host)),
+                None => Box::new(index.by_id()),
+            },
         }
     }
 

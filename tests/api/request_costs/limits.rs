@@ -10,7 +10,7 @@ use crate::three::Three;
 use crate::transactor::Transactor;
 use millstream::batch::Codec;
 use millstream::metadata::{Acl, Resource};
-use millstream::security::{AclFilter, ResourceType};
+use millstream::security::{AclFilter, Operation, ResourceType};
 use millstream::wire::*;
 use std::io::Write;
 
@@ -454,15 +454,19 @@ fn pages_of_unknown_topics_end_with_a_cursor() {
 #[test]
 fn filters_that_scan_all_acls_are_limited_and_exact_ones_are_not() {
     let subject = Subject::start();
-    // A filter with a resource name uses the index. One with only a host is compared with every ACL.
+    // A filter with a resource name uses the index. One with only an operation is compared with every ACL.
     let delete = |by_name: bool| {
         let filters = (0..1000).map(|n| DeleteAclsFilter {
             resource_type_filter: ResourceType::Topic.code(),
             resource_name_filter: by_name.then(|| format!("acl-{n}").into()),
             pattern_type_filter: Acl::LITERAL,
             principal_filter: None,
-            host_filter: (!by_name).then(|| format!("host-{n}").into()),
-            operation: AclFilter::ANY,
+            host_filter: None,
+            operation: if by_name {
+                AclFilter::ANY
+            } else {
+                Operation::IdempotentWrite.code()
+            },
             permission_type: AclFilter::ANY,
         });
         let request = DeleteAclsRequest {
