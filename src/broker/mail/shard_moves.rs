@@ -172,7 +172,11 @@ impl Ask {
     pub(crate) fn lists_partitions(&self) -> bool {
         matches!(
             self,
-            Ask::Inspect(InspectAsk::Sizes | InspectAsk::LogEnds | InspectAsk::Diagnostics(..))
+            Ask::LogSizes(_)
+                | Ask::Diagnose(_)
+                | Ask::Inspect(
+                    InspectAsk::Sizes | InspectAsk::LogEnds | InspectAsk::Diagnostics(..)
+                )
         )
     }
 

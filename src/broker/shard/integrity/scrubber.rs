@@ -44,8 +44,8 @@ pub(crate) struct Progress {
 #[derive(Default)]
 pub(crate) struct Scrubber {
     progress: SortedMap<PartitionId, Progress>,
-    /// The segment that is being scrubbed, between two steps.
-    current: Option<(PartitionId, Box<Verification>)>,
+    /// The segments that are being scrubbed, between two steps. There are several only after an overdue step.
+    current: SortedMap<PartitionId, Box<Verification>>,
     /// The partition and the end of the last scrubbed segment, and the transactions that are open there.
     open_transactions: Option<((PartitionId, Offset), OpenTransactions)>,
     /// The slot that is being scrubbed, or at which the search continues.
@@ -57,7 +57,7 @@ pub(crate) struct Scrubber {
     budget_us: u64,
     /// The log directory of that job.
     awaited: Option<usize>,
-    /// The log directories with an overdue job, whose result is dropped.
+    /// The log directories with an overdue job.
     overdue: SortedSet<usize>,
     /// The last step was for a suspect read.
     has_checked_suspect: bool,
@@ -143,7 +143,7 @@ impl Scrubber {
                 let verification = partition.store.verify_from(suspect.offset);
                 self.step(partitions, now, suspect.id, verification, false, out);
             }
-        } else if let Some((id, verification)) = self.current.take() {
+        } else if let Some((id, verification)) = self.current.pop_first() {
             self.step(partitions, now, id, verification, true, out);
         } else if is_scrub_due {
             self.search(partitions, now, out);
@@ -224,8 +224,8 @@ impl Scrubber {
                 job,
                 out,
                 move |scrubber: &mut Scrubber, _, now, stored, _| {
-                    if scrubber.end_job(log_dir) {
-                        return;
+                    if !scrubber.end_job(log_dir) {
+                        scrubber.budget_us = 0;
                     }
                     let (completed_ms, next) = stored.unwrap_or((-1, -1));
                     let completed = (0..=now.wall.0)
@@ -241,7 +241,6 @@ impl Scrubber {
                             is_incomplete: false,
                         },
                     );
-                    scrubber.budget_us = 0;
                 },
             );
             return true;
@@ -328,16 +327,22 @@ impl Scrubber {
             out,
             move |scrubber: &mut Scrubber, partitions, now, verified, out| {
                 if !scrubber.end_job(log_dir) {
-                    scrubber.stepped(partitions, now, id, verified, is_scrub, out);
+                    scrubber.spend(partitions, now, verified.bytes);
                 }
+                scrubber.stepped(partitions, id, verified, is_scrub, out);
             },
         );
+    }
+
+    fn spend(&mut self, partitions: &Partitions, now: Now, bytes: u64) {
+        let env = partitions.env();
+        let rate = (env.config.scrub_bytes_per_second() / u64::from(env.budget_shares())).max(1);
+        self.budget_us = now.monotonic_us + bytes.max(STEP_BYTES_MIN) * 1_000_000 / rate;
     }
 
     fn stepped(
         &mut self,
         partitions: &mut Partitions,
-        now: Now,
         id: PartitionId,
         verified: Verified,
         is_scrub: bool,
@@ -348,9 +353,6 @@ impl Scrubber {
             bytes,
             found,
         } = verified;
-        let env = partitions.env();
-        let rate = (env.config.scrub_bytes_per_second() / u64::from(env.budget_shares())).max(1);
-        self.budget_us = now.monotonic_us + bytes.max(STEP_BYTES_MIN) * 1_000_000 / rate;
         self.bytes += bytes;
         // A segment that has been replaced is scrubbed from its start.
         let Some((slot, partition)) = partitions
@@ -383,7 +385,8 @@ impl Scrubber {
             return;
         }
         if !verification.verifier.has_passed(offsets.end) {
-            self.current = Some((id, verification));
+            self.current.insert(id, verification);
+            self.search_us = 0;
             return;
         }
         if let Some(gap) = verification.verifier.missing() {

@@ -362,7 +362,9 @@ impl Moves {
         if let Some((slot, id)) = next
             && !self.copy_on(partitions, slot, id, out)
         {
-            self.due_us = has_others.then_some(now.monotonic_us + 1);
+            // The others must not depend on this step, whose disk may hang.
+            let pause_us = if has_others { 1 } else { AGAIN_US };
+            self.due_us = (self.all.len() > 1).then_some(now.monotonic_us + pause_us);
             return None;
         }
         // Also beside a last step, which never ends if its replica is removed or fails.

@@ -246,7 +246,13 @@ mod tests {
     #[test]
     fn a_listing_waits_for_all_moves_and_then_goes_to_the_shard_that_it_was_meant_for() {
         let (mut holds, out) = (Holds::default(), &mut Outbox::default());
-        let mut asks = Few::from_buf([(SOURCE, Ask::Inspect(InspectAsk::Sizes))]);
+        let all = crate::mail::PartitionRange::all();
+        let sections = millstream_client::diagnostics::Sections::TOPICS;
+        let listings = [
+            Ask::LogSizes(Box::new(all)),
+            Ask::Diagnose(Box::new((sections, None, all))),
+        ];
+        let mut asks = Few::from_iter(listings.map(|ask| (SOURCE, ask)));
         let moves = [moving(SOURCE, &[1]), moving(ShardId(3), &[2])];
         for planned in &moves {
             holds.begin(planned.clone(), HoldScope::All);
@@ -257,7 +263,7 @@ mod tests {
         holds.release(&moves[1], true, &mut 0, out);
         assert!(matches!(
             out.mail.make_contiguous(),
-            [(SOURCE, Mail::Ask { .. })]
+            [(SOURCE, Mail::Ask { .. }), (SOURCE, Mail::Ask { .. })]
         ));
     }
 }
