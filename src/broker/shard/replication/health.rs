@@ -188,6 +188,9 @@ impl Health {
                 sickness.update_assignment(partitions, now, *id, out);
                 return true;
             }
+            if sickness.symptom == Symptom::Corrupt && std::mem::take(&mut sickness.ask_us) > 0 {
+                name_directory(partitions, *id);
+            }
             step_back_in(partitions, *id);
             if let (Some(until_us), Some(slot)) = (sickness.hold_until_us, partitions.slot_of(*id))
             {
@@ -265,8 +268,11 @@ impl Sickness {
         }
         self.hold_acks(partitions, now, slot, out);
         if !has_uncommitted_acks && self.ask_us <= now.monotonic_us {
+            let env = partitions.env_mut();
+            let until_us = now.monotonic_us + env.config.replication.session_timeout_ms * 1000;
+            self.hold_until_us = self.hold_until_us.and(Some(until_us));
             self.ask_us = now.monotonic_us + REPEAT_US;
-            partitions.env_mut().hand_over(id);
+            env.hand_over(id);
         }
     }
 
@@ -329,13 +335,24 @@ fn log_changes(env: &ShardEnv, were_stalled: &[usize], stalled: &[usize]) {
 }
 
 fn step_back_in(partitions: &mut Partitions, id: PartitionId) {
-    let online = partitions
-        .by_id(id)
-        .filter(|partition| !partition.store.is_offline());
-    let log_dir = online.map(|partition| partition.log_dir);
+    if partitions.env_mut().aside.remove(&id) {
+        name_directory(partitions, id);
+    }
+}
+
+/// Tells the controller where an online replica is, even if the image shows that. It replaces a request to give up the
+/// leadership that has not reached the controller yet, and that would take effect when `acks=1` is no longer held.
+fn name_directory(partitions: &mut Partitions, id: PartitionId) {
+    let online = partitions.by_id(id).filter(|it| !it.store.is_offline());
+    let Some(log_dir) = online.map(|partition| partition.log_dir) else {
+        return;
+    };
     let env = partitions.env_mut();
-    if env.aside.remove(&id) && log_dir.is_some() {
-        let image = env.newest_image.clone();
-        env.note_directory(id, log_dir, &image);
+    let image = &env.newest_image;
+    if image.has_replica(id, env.config.node_id)
+        && image.metadata_version() >= versions::DIRECTORIES
+    {
+        let directory = env.placement.log_dirs[log_dir].1;
+        env.replica_news.push(ReplicaNews::Lies { id, directory });
     }
 }
