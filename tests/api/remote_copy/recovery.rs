@@ -211,10 +211,10 @@ fn sole_replica_without_its_log_waits_for_the_store_and_continues_after_it() {
     assert_eq!(lengths, ["kept".len(), 300, 300, "new".len()]);
 }
 
-#[test]
-fn sole_replica_without_its_segments_serves_its_remote_records_and_skips_the_unplaced() {
-    let (remote, directory) = (Remote::new(), Directory::new());
-    let broker = remote.broker(&directory, &[]);
+/// A stopped broker whose tiered topic has lost its local segments. Returns it with the entry that has an unplaced record
+/// at offset 9.
+fn lose_segments_beside_unplaced(remote: &Remote, directory: &Directory) -> (Topic, PathBuf) {
+    let broker = remote.broker(directory, &[]);
     let topic = broker.topic_with("t", 1, &[TIERED, SMALL_SEGMENTS, NOTHING_LOCAL]);
     fill(&mut broker.client(), &topic, 3);
     await_local_start(&broker, &topic, 2);
@@ -232,7 +232,13 @@ fn sole_replica_without_its_segments_serves_its_remote_records_and_skips_the_unp
     for segment in files_with(&partition, "0000") {
         fs::remove_file(segment).unwrap();
     }
+    (topic, entry)
+}
 
+#[test]
+fn sole_replica_without_its_segments_serves_its_remote_records_and_skips_the_unplaced() {
+    let (remote, directory) = (Remote::new(), Directory::new());
+    let (topic, entry) = lose_segments_beside_unplaced(&remote, &directory);
     let broker = remote.broker(&directory, &[]);
     let first = || broker.client().fetch(&topic, 0, 0);
     let fetched = until(first, |it| {
@@ -241,6 +247,22 @@ fn sole_replica_without_its_segments_serves_its_remote_records_and_skips_the_unp
     assert!(crate::records::headers(fetched.records)[0].record_count > 0);
     assert_eq!(next_offset(&broker), 10, "the unplaced record has offset 9");
     assert!(entry.exists());
+}
+
+#[test]
+fn sole_replica_skips_the_unplaced_offsets_when_tiering_is_switched_off_during_an_outage() {
+    let (remote, directory) = (Remote::new(), Directory::new());
+    let (topic, _) = lose_segments_beside_unplaced(&remote, &directory);
+    // Only the store can tell what a log without leader epochs lacks.
+    fs::remove_file(directory.data().join("t-0/leader-epoch-checkpoint")).unwrap();
+    remote.set_available(false);
+    let broker = remote.broker(&directory, &[]);
+    let refusal = broker.client().fetch(&topic, 0, 3).response.error_code;
+    assert_eq!(refusal, ErrorCode::NOT_LEADER_OR_FOLLOWER);
+    assert!(!broker.said().contains("are skipped"));
+    let disable = "--set remote.storage.enable=false --set remote.log.delete.on.disable=true";
+    run(&broker, &format!("configs alter topic t {disable}")).ok();
+    assert_eq!(next_offset(&broker), 10);
 }
 
 #[test]

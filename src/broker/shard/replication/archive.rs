@@ -3,15 +3,29 @@
 use super::Replicator;
 use crate::log::PendingSkip;
 use crate::mail::Outbox;
-use crate::shard::data::PartitionSlot;
+use crate::shard::data::{PartitionSlot, Turn};
 use crate::shard::tiers::Resume;
 use crate::types::Now;
 
 impl Replicator<'_> {
     /// Whether the partition's pending role has to wait. [`Replicator::resume_after_archives`] ends that. If not, its
     /// appends may have to.
-    pub(super) fn waits_for_archive(&mut self, now: Now, slot: PartitionSlot) -> bool {
+    pub(super) fn waits_for_archive(
+        &mut self,
+        now: Now,
+        slot: PartitionSlot,
+        out: &mut Outbox,
+    ) -> bool {
         let (partition, env) = self.partitions.slot_with_env(slot);
+        // Tiering was switched off before the comparison.
+        if partition.store.log().pending_skip == PendingSkip::AfterComparison
+            && matches!(partition.state.pending_role(), Some(Turn::Lead(_)))
+            && !partition.is_tiered()
+            && !partition.store.is_offline()
+        {
+            self.skip_unplaced(slot, out);
+            return true;
+        }
         let (id, waits) = (
             partition.id,
             self.tiers.copier.awaits_archive(partition, env),

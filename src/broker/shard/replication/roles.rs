@@ -192,7 +192,7 @@ impl Replicator<'_> {
         if is_unclean && self.finish_salvage(now, slot, out) {
             return;
         }
-        if self.cut_diverged_copy(slot, out) || self.waits_for_archive(now, slot) {
+        if self.cut_diverged_copy(slot, out) || self.waits_for_archive(now, slot, out) {
             return;
         }
         let partition = self.partitions.slot(slot);
