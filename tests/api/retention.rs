@@ -249,6 +249,22 @@ fn closed_segments_leave_descriptors_for_rolls_reads_and_connections() {
     broker.stop();
 }
 
+/// The threads that close files for the others are slow. The file `crowded` shows that 150 descriptors have been in use.
+const SLOW_REAPER: &str = r#"
+#include <fcntl.h>
+#include <string.h>
+#include <sys/prctl.h>
+#include <sys/syscall.h>
+#include <unistd.h>
+int close(int fd) {
+    char thread[16] = "";
+    prctl(PR_GET_NAME, thread);
+    if (!strncmp(thread, "reaper", 6)) usleep(5000);
+    if (fd >= 150) syscall(SYS_mkdirat, AT_FDCWD, HOME "/crowded", 0700);
+    return syscall(SYS_close, fd);
+}
+"#;
+
 #[test]
 fn a_partition_with_more_files_than_the_open_file_limit_is_loaded() {
     const SEGMENTS: i64 = 80;
@@ -263,10 +279,13 @@ fn a_partition_with_more_files_than_the_open_file_limit_is_loaded() {
         client.append(&topic, 0, batch(&[&value]));
     }
     broker.stop();
-    let broker = Broker::start_with_files(&directory, FILES, &settings);
+    let mut command = broker::command_with_files(&directory, FILES, &settings);
+    command.env("LD_PRELOAD", preload::library(&directory, SLOW_REAPER));
+    let broker = Broker::run(&directory, command);
     assert!(files(&broker, &topic, "").len() > FILES as usize);
     let mut client = broker.client();
     assert_eq!(client.append(&topic, 0, batch(&["next"])), SEGMENTS);
     assert_eq!(values(client.fetch(&topic, 0, 0).records), [value]);
     broker.stop();
+    assert!(!directory.path().join("crowded").exists());
 }

@@ -18,6 +18,12 @@ pub(crate) const PAGE_BYTES_MAX: u64 = 64 << 10;
 pub trait Closer: Send + Sync {
     /// Closes `number`. Called once per handle, when its last holder has dropped it.
     fn close(&self, number: i32);
+
+    /// The same on the calling thread, which may block.
+    #[doc(hidden)]
+    fn close_blocking(&self, number: i32) {
+        self.close(number);
+    }
 }
 
 const NO_LOG_DIR: u16 = u16::MAX;
@@ -27,6 +33,8 @@ struct Handle {
     note: AtomicU8,
     /// See [`File::log_dir`]. An `Option` would make the handle larger.
     log_dir: u16,
+    /// See [`File::close_blocking`].
+    may_block: bool,
     closer: Arc<dyn Closer>,
 }
 
@@ -51,6 +59,7 @@ impl Handle {
             number,
             note: AtomicU8::new(0),
             log_dir: NO_LOG_DIR,
+            may_block: false,
             closer,
         }
     }
@@ -58,7 +67,10 @@ impl Handle {
 
 impl Drop for Handle {
     fn drop(&mut self) {
-        self.closer.close(self.number);
+        match self.may_block {
+            true => self.closer.close_blocking(self.number),
+            false => self.closer.close(self.number),
+        }
     }
 }
 
@@ -139,6 +151,14 @@ impl File {
         let shared = Arc::get_mut(&mut self.0).expect("a new file has one holder");
         shared.page_bytes = page_bytes;
         self
+    }
+
+    /// Drops it, and frees the descriptor before returning if there is no other holder. A job that opens many files in a row
+    /// would otherwise outrun the thread that closes them.
+    pub(crate) fn close_blocking(mut self) {
+        if let Some(shared) = Arc::get_mut(&mut self.0) {
+            shared.handle.may_block = true;
+        }
     }
 
     /// Sets [`File::inodes`]. The file has just been opened.

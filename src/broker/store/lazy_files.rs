@@ -53,8 +53,10 @@ impl<'a> LazyFiles<'a> {
         let (name, file) = match position.and_then(|position| open.remove(position)) {
             Some(entry) => entry,
             None => {
-                if open.len() == OPEN_FILES_MAX {
-                    open.pop_front();
+                if open.len() == OPEN_FILES_MAX
+                    && let Some((_, oldest)) = open.pop_front()
+                {
+                    oldest.close_blocking();
                 }
                 let file = self.disk.open(&self.directory.join(name), mode)?;
                 (name.to_owned(), file)

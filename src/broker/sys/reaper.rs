@@ -88,4 +88,8 @@ impl Closer for Reaper {
             close_descriptor(number);
         }
     }
+
+    fn close_blocking(&self, number: i32) {
+        close_descriptor(number);
+    }
 }
