@@ -120,7 +120,7 @@ pub(crate) fn check(
 
 impl fmt::Display for Error {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        const SECURITY: &str = "check that security.protocol in --command-config (default PLAINTEXT) matches the listener";
+        const SECURITY: &str = "check that security.protocol in --command-config (default PLAINTEXT) matches the listener, and that the broker is not at a connection limit";
         match self {
             Error::Network(text)
             | Error::Handshake(text)

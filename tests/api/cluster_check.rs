@@ -4,7 +4,7 @@ use crate::broker::{Broker, Directory, free_port, wait_until_closed};
 use crate::command_line::{Running, run_at};
 use crate::members::until;
 use crate::three::{Three, reassign};
-use millstream::wire::ErrorCode;
+use millstream::wire::{DescribeClusterRequest, DescribeClusterResponse, ErrorCode};
 use serde_json::{Value, json};
 
 /// The kinds of the reasons against stopping these nodes.
@@ -131,6 +131,25 @@ fn health_tells_a_broker_at_its_connection_limit_from_one_that_is_down() {
         "{said}"
     );
     assert!(said.contains("as it does at a connection limit"), "{said}");
+}
+
+#[test]
+fn commands_describe_the_others_beside_a_broker_at_its_connection_limit() {
+    let three = Three::start(&[]);
+    let mut held = three.client(2);
+    let _: DescribeClusterResponse = held.call(0, &DescribeClusterRequest::default());
+    three.run("configs alter broker 2 --set max.connections=1", "");
+    let ask = |command| run_at(three.broker(1), &["cluster", command], b"");
+    until(
+        || ask("health").out,
+        |out| out.contains("broker 2 is not fenced, but closes"),
+    );
+    let listed = ask("log-dirs");
+    assert!(
+        listed.code == 1 && listed.err.contains("connection limit"),
+        "{listed:?}"
+    );
+    assert_eq!(listed.out.matches(" ok ").count(), 2, "{listed:?}");
 }
 
 #[test]

@@ -513,6 +513,11 @@ impl Worker {
         }
         if self.draining.is_some_and(|at| at <= now.monotonic_us) {
             self.draining = Some(DRAIN_IS_OVER);
+            if self.shard.id() == ShardId(0) {
+                info!(
+                    "still stopping: logs close only when their disks respond. Another signal ends the broker at once"
+                );
+            }
             for id in self.connections.ids() {
                 self.with_connection(now, id, out, |connection, context| {
                     connection.close(Disconnect::Drained, context);

@@ -231,7 +231,15 @@ impl Verdict {
             }
             snapshot.load_log_dirs(client, [(id, Some(&Parts::new()))]);
             let dirs = &snapshot.log_dirs[&id];
-            if dirs.as_ref().is_err_and(|error| error.code().is_none()) {
+            if let Err(error) = dirs
+                && error.code().is_none()
+            {
+                // At its limit, a broker of a cluster still answers ApiVersions, because the client may be another node.
+                let failure = Failure::from(error.clone());
+                if failure.is_closed() {
+                    self.notes.push(refusal(id, &failure));
+                    has_closed = true;
+                }
                 continue;
             }
             down.remove(&id);

@@ -78,8 +78,19 @@ impl LogDirs {
             ">LAG",
         ]);
         let mut documents: Vec<Value> = Vec::new();
+        let (has_several, mut first_failure) = (brokers.len() > 1, None);
         for broker in brokers {
-            let described = client.describe_log_dirs(To::Node(broker), parts)?;
+            let described = match client.describe_log_dirs(To::Node(broker), parts) {
+                Ok(described) => described,
+                Err(error) if has_several => {
+                    warn(format!(
+                        "the log directories of broker {broker} are not shown"
+                    ));
+                    first_failure.get_or_insert(Failure::from(error));
+                    continue;
+                }
+                Err(error) => return Err(error.into()),
+            };
             let symptoms = symptoms(&mut client, broker)?;
             for directory in accepted(described, &format!("broker {broker}"))? {
                 let mut held: Vec<_> = directory
@@ -137,7 +148,8 @@ impl LogDirs {
             (false, true) => out.table(&partitions)?,
             (false, false) => out.table(&directories)?,
         }
-        out.flush()
+        out.flush()?;
+        first_failure.map_or(Ok(()), Err)
     }
 }
 

@@ -224,7 +224,11 @@ impl Shard {
                 topic: env.newest_image.topic_by_id(id.topic)?.name.to_string(),
                 partition: id.index.0,
                 reason: OfflineReason::Other,
-                cause: "its log directory is stalled".to_owned(),
+                cause: match env.postponed.contains(&id) {
+                    true => "a stalled log directory delays the deletion of an earlier topic of that name",
+                    false => "its log directory is stalled",
+                }
+                .to_owned(),
             })
         }))
     }
