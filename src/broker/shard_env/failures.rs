@@ -3,11 +3,17 @@
 use super::ShardEnv;
 use crate::config::Controllers;
 use crate::mail::{Mail, Outbox, ReplicaNews};
-use crate::metadata::{Image, LOST_DIRECTORY, versions};
+use crate::metadata::{Image, LOST_DIRECTORY, Partition, versions};
 use crate::store::{LoadFault, OpenedLog};
 use crate::types::{NodeId, PartitionId};
 use std::io;
 use std::sync::Arc;
+
+/// Whether a replica leads, or can be elected without an operator's consent.
+pub(crate) fn is_candidate(partition: &Partition, node: NodeId) -> bool {
+    let candidates = [&partition.isr, &partition.elr, &partition.last_known_elr];
+    candidates.iter().any(|nodes| nodes.contains(&node))
+}
 
 impl ShardEnv {
     /// The broker cannot go on.

@@ -19,7 +19,7 @@ use crate::shard::Shard;
 use crate::shard::coordinators::configure_coordinator;
 use crate::shard::data::{Activity, Flushes, Leadership, Life, Partition, PartitionSlot};
 use crate::shard::upkeep::{correct_checkpoints, delay_compaction, delay_retention};
-use crate::shard_env::{log_config, required_ids, topic_tiering};
+use crate::shard_env::{is_candidate, log_config, required_ids, topic_tiering};
 use crate::sorted::SortedMap;
 use crate::store::jobs::SetAside;
 use crate::store::journal::LogChange;
@@ -813,10 +813,4 @@ fn report_lost_end(partition: &mut Partition, before: Remembered) {
 pub(super) fn is_relied_on(partition: &metadata::Partition, node: NodeId) -> bool {
     let is_led_by_another = ![node, NO_LEADER].contains(&partition.leader);
     partition.replicas.len() == 1 || is_candidate(partition, node) && !is_led_by_another
-}
-
-/// Whether a replica leads, or can be elected without an operator's consent.
-pub(super) fn is_candidate(partition: &metadata::Partition, node: NodeId) -> bool {
-    let candidates = [&partition.isr, &partition.elr, &partition.last_known_elr];
-    candidates.iter().any(|nodes| nodes.contains(&node))
 }

@@ -11,7 +11,7 @@ use crate::mail::{ClosedLog, Mail, Outbox, QuarantineEvent};
 use crate::metadata::Image;
 use crate::metrics::{LogReport, Unsynced};
 use crate::shard::Shard;
-use crate::shard_env::{log_config, topic_config};
+use crate::shard_env::{is_candidate, log_config, topic_config};
 use crate::sorted::{SortedMap, SortedSet};
 use crate::store::exhaustion::advice;
 use crate::store::journal::LogChange;
@@ -60,9 +60,10 @@ pub(crate) struct Missing {
     waiting: VecDeque<MissingPartition>,
     /// At most one retry in each log directory, and the loads of stalled installs.
     trying: SortedMap<PartitionId, Load>,
-    /// The log end offsets that others rely on, of replicas that went offline in a move.
+    /// The log end offsets that others rely on, of replicas that went offline in a move or a repair.
     required_ends: SortedMap<PartitionId, Offset>,
-    /// Those that fell short of it. The next start reports an unclean shutdown, after which they are fetched again.
+    /// Those that fell short of it. They are fetched again once they cannot be elected, at the latest after the next start,
+    /// which reports an unclean shutdown.
     damaged: SortedSet<PartitionId>,
     pub(super) snapshots: SnapshotRestores,
     pub(super) holds: Holds,
@@ -241,6 +242,14 @@ impl Shard {
         self.partitions.env_mut().partitions_max = Some(max);
     }
 
+    /// Whether this broker's replica is the only one, or a candidate.
+    fn is_electable(&self, id: PartitionId) -> bool {
+        let env = self.partitions.env();
+        let assigned = env.newest_image.partition(id.topic, id.index);
+        assigned
+            .is_none_or(|(_, it)| it.replicas.len() == 1 || is_candidate(it, env.config.node_id))
+    }
+
     /// A partition could not be made.
     pub(super) fn not_made(
         &mut self,
@@ -314,7 +323,8 @@ impl Shard {
                 .failed_dirs
                 .contains(&partition.log_dir)
                 && !self.lifecycle.missing.is_loading_in(partition.log_dir)
-                && !self.lifecycle.missing.damaged.contains(&partition.id)
+                && !(self.lifecycle.missing.damaged.contains(&partition.id)
+                    && self.is_electable(partition.id))
                 && self
                     .lifecycle
                     .missing
@@ -325,6 +335,9 @@ impl Shard {
         });
         let waiting = &mut self.lifecycle.missing.waiting;
         let Some(next) = usable.and_then(|position| waiting.remove(position)) else {
+            if !self.lifecycle.missing.damaged.is_empty() {
+                self.lifecycle.missing.pause(now);
+            }
             return;
         };
         self.lifecycle
@@ -427,10 +440,11 @@ impl Shard {
         let (id, end) = (partition.id, opened.log.log_end());
         if let Some(&required) = self.lifecycle.missing.required_ends.get(&id)
             && end < required
+            && self.is_electable(id)
         {
             error!(
                 %directory,
-                "partition is offline until the next start: its log is corrupt, and ends at {end} instead of {required}"
+                "partition is offline until another replica leads, or the next start: its log is corrupt, and ends at {end} instead of {required}"
             );
             QuarantineEvent::Admitted.send(out);
             self.lifecycle.missing.damaged.insert(id);
@@ -438,6 +452,7 @@ impl Shard {
             return self.lifecycle.missing.pause(now);
         }
         self.lifecycle.missing.required_ends.remove(&id);
+        self.lifecycle.missing.damaged.remove(&id);
         self.lifecycle.missing.snapshots.forget(id);
         info!(%directory, "the partition is there now");
         let image = self.partitions.env().newest_image.clone();

@@ -1,11 +1,11 @@
 //! The last step of a move between log directories, during which the partition is closed.
 
-use super::install::is_candidate;
 use crate::mail::Outbox;
 use crate::shard::Shard;
 use crate::shard::data::{Activity, Life, MoveStep, PartitionSlot, Partitions};
 use crate::shard::replication::follower_failed;
 use crate::shard::upkeep::durable;
+use crate::shard_env::is_candidate;
 use crate::store::{Placed, is_of_the_disk};
 use crate::types::{Now, Offset, PartitionId};
 use std::io;

@@ -15,7 +15,18 @@ impl Shard {
         match step {
             None => {}
             Some(Step::Serve { slot }) => self.serve_again(now, slot, out),
-            Some(Step::Fail { slot, log, fault }) => self.lose_store(now, slot, log, &fault, out),
+            Some(Step::Fail {
+                slot,
+                log,
+                fault,
+                required_end,
+            }) => {
+                if let Some(end) = required_end {
+                    let id = self.partitions.slot(slot).id;
+                    self.lifecycle.missing.require_end(id, end);
+                }
+                self.lose_store(now, slot, log, &fault, out);
+            }
         }
     }
 

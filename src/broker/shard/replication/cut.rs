@@ -13,12 +13,13 @@ use crate::log::{Cut, Log, LogSeed, PendingSkip};
 use crate::mail::{CheckpointMail, ControlMessage, Outbox, QuarantineEvent};
 use crate::shard::data::{Activity, CutStep, Leadership, Life, PartitionSlot};
 use crate::shard::upkeep::checkpoint_log_start;
-use crate::shard_env::Stopping;
+use crate::shard_env::{Stopping, is_candidate};
 use crate::store::journal::{LoadBesideUnplaced, LogChange};
 use crate::store::quarantine::{Swap, SwapAndLoad};
 use crate::store::{LoadFault, LogToLoad, OpenedLog, Store};
 use crate::types::{Now, Offset, PartitionId, ShardId, Timestamp};
 use crate::wire::ErrorCode;
+use std::io;
 use std::path::PathBuf;
 
 impl Replicator<'_> {
@@ -141,6 +142,13 @@ impl Replicator<'_> {
         }
         let log_dir = partition.log_dir;
         let loaded = self.partitions.env().unless_failed(&[log_dir], loaded);
+        let required_end = self.required_end(slot, cut);
+        let loaded = loaded.and_then(|opened| match required_end {
+            Some(end) if opened.log.log_end() < end => {
+                Err(io::Error::other("its log is shorter than before the repair").into())
+            }
+            _ => Ok(opened),
+        });
         let partition = self.partitions.slot(slot);
         match loaded {
             Ok(opened) => {
@@ -171,9 +179,25 @@ impl Replicator<'_> {
                     remembered.high_watermark = before.high_watermark;
                 }
                 let log = (directory, remembered);
-                Some(Step::Fail { slot, log, fault })
+                Some(Step::Fail {
+                    slot,
+                    log,
+                    fault,
+                    required_end,
+                })
             }
         }
+    }
+
+    /// Where a log has to end that is reopened without a cut, if other replicas rely on it. Opening it may find a corrupt
+    /// batch that nobody has read yet, and a leader that went on from there would use committed offsets again.
+    fn required_end(&mut self, slot: PartitionSlot, cut: Cut) -> Option<Offset> {
+        let (partition, env) = self.partitions.slot_with_env(slot);
+        let (id, end) = (partition.id, partition.store.log().log_end());
+        let (_, assigned) = env.newest_image.partition(id.topic, id.index)?;
+        let is_relied_on =
+            assigned.replicas.len() > 1 && is_candidate(assigned, env.config.node_id);
+        (is_relied_on && matches!(cut, Cut::From(offset) if offset > end)).then_some(end)
     }
 
     /// Gives a partition the store of its reopened log, and ends the swap that the reopening has made.

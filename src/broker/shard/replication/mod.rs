@@ -42,7 +42,7 @@ use crate::shard::integrity::IntegrityService;
 use crate::shard::tiers::Tiers;
 use crate::shard::upkeep::Cleaner;
 use crate::store::{LoadFault, OpenedLog, Remembered};
-use crate::types::{Now, PartitionId};
+use crate::types::{Now, Offset, PartitionId};
 use handovers::Handovers;
 use health::Health;
 use recopy::Recopies;
@@ -92,6 +92,8 @@ pub(crate) enum Step {
         slot: PartitionSlot,
         log: (PathBuf, Remembered),
         fault: LoadFault,
+        /// It stays offline with a shorter log for as long as it can be elected.
+        required_end: Option<Offset>,
     },
 }
 

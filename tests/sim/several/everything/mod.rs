@@ -142,6 +142,7 @@ fn a_lost_snapshot_is_restored_although_the_metadata_topic_is_empty() {
     assert_passes(1_000_000_622);
 }
 
+/// Also, a leader reopens its log for a repair, and finds its last segment corrupt.
 #[test]
 fn a_marker_that_is_damaged_after_its_scan_costs_a_share_group_no_record() {
     assert_passes(68);
