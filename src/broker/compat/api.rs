@@ -148,6 +148,9 @@ pub enum Event {
     Timeout,
 }
 
+/// The released type of [`Pending::DescribeLogDirs`], of which there is no value.
+pub struct DescribeLogDirs(std::convert::Infallible);
+
 /// A request that waits, by its API.
 pub enum Pending {
     /// For its time to be counted before it begins.
@@ -176,7 +179,7 @@ pub enum Pending {
     DeleteRecords(Continuation),
     /// For the sizes of all logs.
     #[deprecated(note = "the request waits as `Pending::Boxed`")]
-    DescribeLogDirs(Continuation),
+    DescribeLogDirs(DescribeLogDirs),
     /// For the state of producers.
     #[deprecated(note = "the request waits as `Pending::Boxed`")]
     DescribeProducers(Continuation),
@@ -226,10 +229,10 @@ conversions! {
     fn engine_pending(Pending) {
         Pending::ListOffsets(rest)
         | Pending::DeleteRecords(rest)
-        | Pending::DescribeLogDirs(rest)
         | Pending::DescribeProducers(rest)
         | Pending::OffsetForLeaderEpoch(rest)
         | Pending::AlterReplicaLogDirs(rest) => EnginePending::Boxed(rest),
+        Pending::DescribeLogDirs(DescribeLogDirs(never)) => match never {},
     }
     fn released_pending(EnginePending) {}
 }

@@ -18,12 +18,6 @@ pub(crate) const PAGE_BYTES_MAX: u64 = 64 << 10;
 pub trait Closer: Send + Sync {
     /// Closes `number`. Called once per handle, when its last holder has dropped it.
     fn close(&self, number: i32);
-
-    /// The same on the calling thread, which may block.
-    #[doc(hidden)]
-    fn close_blocking(&self, number: i32) {
-        self.close(number);
-    }
 }
 
 const NO_LOG_DIR: u16 = u16::MAX;
@@ -33,8 +27,6 @@ struct Handle {
     note: AtomicU8,
     /// See [`File::log_dir`]. An `Option` would make the handle larger.
     log_dir: u16,
-    /// See [`File::close_blocking`].
-    may_block: bool,
     closer: Arc<dyn Closer>,
 }
 
@@ -51,6 +43,16 @@ struct Shared {
     /// Finds [`File::page_bytes`], which may take a system call.
     page_bytes: fn(&File) -> u64,
     inodes: Option<&'static Inodes>,
+    /// See [`File::close_blocking`].
+    close_blocking: Option<fn(i32)>,
+}
+
+struct BlockingCloser(fn(i32));
+
+impl Closer for BlockingCloser {
+    fn close(&self, number: i32) {
+        self.0(number);
+    }
 }
 
 impl Handle {
@@ -59,7 +61,6 @@ impl Handle {
             number,
             note: AtomicU8::new(0),
             log_dir: NO_LOG_DIR,
-            may_block: false,
             closer,
         }
     }
@@ -67,10 +68,7 @@ impl Handle {
 
 impl Drop for Handle {
     fn drop(&mut self) {
-        match self.may_block {
-            true => self.closer.close_blocking(self.number),
-            false => self.closer.close(self.number),
-        }
+        self.closer.close(self.number);
     }
 }
 
@@ -92,6 +90,7 @@ macro_rules! handle {
                     arrival_us: AtomicU64::new(0),
                     page_bytes: |_| PAGE_BYTES_MIN,
                     inodes: None,
+                    close_blocking: None,
                 }))
             }
 
@@ -153,11 +152,20 @@ impl File {
         self
     }
 
+    /// Has [`File::close_blocking`] call that function instead of the closer. The file has just been opened.
+    pub(crate) fn with_blocking_close(mut self, close: fn(i32)) -> File {
+        let shared = Arc::get_mut(&mut self.0).expect("a new file has one holder");
+        shared.close_blocking = Some(close);
+        self
+    }
+
     /// Drops it, and frees the descriptor before returning if there is no other holder. A job that opens many files in a row
     /// would otherwise outrun the thread that closes them.
     pub(crate) fn close_blocking(mut self) {
-        if let Some(shared) = Arc::get_mut(&mut self.0) {
-            shared.handle.may_block = true;
+        if let Some(shared) = Arc::get_mut(&mut self.0)
+            && let Some(close) = shared.close_blocking
+        {
+            shared.handle.closer = Arc::new(BlockingCloser(close));
         }
     }
 

@@ -20,12 +20,13 @@ impl Computed {
     }
 }
 
-/// A function that needs neither a shard nor a disk.
-pub(crate) struct Computation(Box<dyn FnOnce() -> Computed + Send>);
+/// A function that needs neither a shard nor a disk. Its mutex has the same purpose.
+pub(crate) struct Computation(Mutex<Box<dyn FnOnce() -> Computed + Send>>);
 
 impl Computation {
     pub(crate) fn new<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Computation {
-        Computation(Box::new(|| Computed(Mutex::new(Box::new(work())))))
+        let run = || Computed(Mutex::new(Box::new(work())));
+        Computation(Mutex::new(Box::new(run)))
     }
 }
 
@@ -44,6 +45,6 @@ impl Job for Computation {
     }
 
     fn run(self, _: &dyn Disk) -> Computed {
-        self.0()
+        self.0.into_inner().expect("it is never locked")()
     }
 }

@@ -42,6 +42,7 @@ impl Disk for Files {
         let file = File::new(descriptor.into_raw_fd(), reaper::of(log_dir))
             .in_log_dir(log_dir)
             .with_page_bytes(page_bytes)
+            .with_blocking_close(close_descriptor)
             .with_inodes(&INODES);
         Segment::attach(&file, path, mode);
         Ok(file)

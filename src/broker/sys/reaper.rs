@@ -88,8 +88,4 @@ impl Closer for Reaper {
             close_descriptor(number);
         }
     }
-
-    fn close_blocking(&self, number: i32) {
-        close_descriptor(number);
-    }
 }
