@@ -317,14 +317,15 @@ impl Shard {
             return self.lifecycle.missing.pause(now);
         }
         let usable = self.lifecycle.missing.waiting.iter().position(|partition| {
+            let is_damaged = self.lifecycle.missing.damaged.contains(&partition.id);
+            let awaits_election = is_damaged && self.is_electable(partition.id);
             !self
                 .partitions
                 .env()
                 .failed_dirs
                 .contains(&partition.log_dir)
                 && !self.lifecycle.missing.is_loading_in(partition.log_dir)
-                && !(self.lifecycle.missing.damaged.contains(&partition.id)
-                    && self.is_electable(partition.id))
+                && !awaits_election
                 && self
                     .lifecycle
                     .missing
