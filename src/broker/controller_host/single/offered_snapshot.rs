@@ -7,6 +7,7 @@ use crate::metadata::State;
 use crate::shard_env::ShardEnv;
 use crate::types::ReturnTo;
 use bytes::Bytes;
+use millstream_auth::internal::lock;
 use std::sync::{Arc, Mutex};
 
 /// Shared with the job's continuation, so that waiting fetches are answered even if a newer snapshot has replaced this one.
@@ -32,7 +33,7 @@ impl OfferedSnapshot {
         position: usize,
         out: &mut Outbox,
     ) {
-        let mut encoding = self.0.lock().expect("one shard uses it");
+        let mut encoding = lock(&self.0);
         let state = match &mut *encoding {
             Encoding::Done(all) => return respond(all, from, position, out),
             Encoding::Running(waiting) => return waiting.push((from, position)),
@@ -42,7 +43,7 @@ impl OfferedSnapshot {
         let (job, shared) = (Computation::new(move || state.snapshot()), self.0.clone());
         env.submit_computation(job, out, move |result, out| {
             let all = Bytes::from(result.into_inner::<Vec<u8>>());
-            let mut encoding = shared.lock().expect("one shard uses it");
+            let mut encoding = lock(&shared);
             if let Encoding::Running(waiting) = &*encoding {
                 for (from, position) in waiting {
                     respond(&all, *from, *position, out);

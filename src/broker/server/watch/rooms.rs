@@ -4,6 +4,7 @@
 use crate::io::Disk;
 use crate::monitoring::LogDirRoom;
 use crate::sys::{Files, monotonic_us};
+use millstream_auth::internal::lock;
 use std::path::PathBuf;
 use std::sync::{Arc, Condvar, Mutex};
 use std::time::Duration;
@@ -45,7 +46,7 @@ impl Rooms {
 
 impl Directory {
     fn begin(self: &Arc<Self>) {
-        let mut state = self.state.lock().expect("no holder panics");
+        let mut state = lock(&self.state);
         if state.began_us.is_some() {
             return;
         }
@@ -53,7 +54,7 @@ impl Directory {
         let thread = std::thread::Builder::new().name("free-space".into());
         let spawned = thread.spawn(move || {
             let space = Files.space(&directory.path).ok();
-            *directory.state.lock().expect("no holder panics") = State {
+            *lock(&directory.state) = State {
                 last: space.map(|it| (it.total, it.usable)),
                 began_us: None,
             };
@@ -63,7 +64,7 @@ impl Directory {
     }
 
     fn await_figures(&self) -> LogDirRoom {
-        let state = self.state.lock().expect("no holder panics");
+        let state = lock(&self.state);
         let began_us = state.began_us;
         let left_us = began_us.map_or(0, |us| (us + PATIENCE_US).saturating_sub(monotonic_us()));
         let is_running = |state: &mut State| state.began_us == began_us;

@@ -290,8 +290,11 @@ impl Partitions {
 
     /// [`Partitions::listed`] from this one on.
     pub(crate) fn listed_from(&self, first: PartitionId) -> impl Iterator<Item = &Partition> {
-        let slots = self.roster.slots_from(first).inspect(|_| count_step());
-        slots.filter_map(|slot| self.get(slot))
+        let range = PartitionRange {
+            start: first,
+            end: None,
+        };
+        self.listed_in(range).map(|(_, partition)| partition)
     }
 
     /// [`Partitions::listed`] within that range.

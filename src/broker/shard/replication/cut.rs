@@ -189,8 +189,8 @@ impl Replicator<'_> {
         }
     }
 
-    /// Where a log has to end that is reopened without a cut, if other replicas rely on it. Opening it may find a corrupt
-    /// batch that nobody has read yet, and a leader that went on from there would use committed offsets again.
+    /// The log end offset that an electable replica must keep when it is reopened without a truncation. Recovery truncates
+    /// at undetected corruption, and a leader with a shorter log would reuse committed offsets.
     fn required_end(&mut self, slot: PartitionSlot, cut: Cut) -> Option<Offset> {
         let (partition, env) = self.partitions.slot_with_env(slot);
         let (id, end) = (partition.id, partition.store.log().log_end());

@@ -340,8 +340,8 @@ fn step_back_in(partitions: &mut Partitions, id: PartitionId) {
     }
 }
 
-/// Tells the controller where an online replica is, even if the image shows that. It replaces a request to give up the
-/// leadership that has not reached the controller yet, and that would take effect when `acks=1` is no longer held.
+/// Reports an online replica's log directory, even if the image shows it. This replaces a queued request to step aside,
+/// which is safe only while `acks=1` is held.
 fn name_directory(partitions: &mut Partitions, id: PartitionId) {
     let online = partitions.by_id(id).filter(|it| !it.store.is_offline());
     let Some(log_dir) = online.map(|partition| partition.log_dir) else {
