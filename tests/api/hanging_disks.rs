@@ -8,7 +8,7 @@ use crate::delete_records::earliest;
 use crate::members::until;
 use crate::metrics::metric;
 use crate::preload;
-use crate::records::{batch_at, now_ms};
+use crate::records::{batch, batch_at, now_ms};
 use millstream::batch::Codec;
 use millstream::wire::ErrorCode;
 use std::fs;
@@ -37,6 +37,10 @@ ssize_t pread(int fd, void *into, size_t bytes, off_t at) {
 int mkdir(const char *path, mode_t mode) {
     wait_for_disk(path, 1);
     return syscall(SYS_mkdirat, AT_FDCWD, path, mode);
+}
+int rename(const char *from, const char *to) {
+    if (strstr(to, "-delete")) wait_for_disk(from, 1);
+    return syscall(SYS_renameat2, AT_FDCWD, from, AT_FDCWD, to, 0);
 }
 int statvfs(const char *path, struct statvfs *volume) {
     wait_for_disk(path, 0);
@@ -98,6 +102,27 @@ impl Machine {
         (self.log_dirs[log_dir].join(format!("{}-0", topic.name))).is_dir()
     }
 
+    /// Recreates a topic with a partition in each log directory while one hangs, and appends a record to the partitions of
+    /// the others. Returns the new topic and the partition that waits.
+    fn recreate_while_hanging(&self, broker: &Broker) -> (Topic, i32) {
+        let old = broker.topic("again", 3);
+        for partition in 0..3 {
+            assert_eq!(append_once_online(broker, &old, partition), 0);
+        }
+        let is_on_sick_disk = |it: &i32| self.log_dirs[2].join(format!("again-{it}")).is_dir();
+        let waiting = (0..3).find(is_on_sick_disk).expect("it gets one");
+        self.hang();
+        broker.client().delete_topic("again");
+        let new = broker.topic("again", 3);
+        for partition in (0..3).filter(|it| *it != waiting) {
+            assert_eq!(append_once_online(broker, &new, partition), 0);
+        }
+        assert!(is_on_sick_disk(&waiting), "the old log is still there");
+        let refused = broker.client().produce(&new, waiting, batch(&["a"]));
+        assert_ne!(refused.error_code, ErrorCode::NONE);
+        (new, waiting)
+    }
+
     fn hang(&self) {
         fs::write(self.directory.path().join("hangs"), "").unwrap();
     }
@@ -109,6 +134,41 @@ impl Machine {
     fn recover(&self) {
         fs::remove_file(self.directory.path().join("hangs")).unwrap();
     }
+}
+
+/// Returns the offset of the record.
+fn append_once_online(broker: &Broker, topic: &Topic, partition: i32) -> i64 {
+    let mut client = broker.client();
+    let produce = || {
+        let response = client.produce(topic, partition, batch(&["a"]));
+        (response.error_code, response.base_offset)
+    };
+    until(produce, |(error, _)| *error == ErrorCode::NONE).1
+}
+
+#[test]
+fn a_recreated_topic_waits_only_with_the_partition_of_a_hanging_directory() {
+    let machine = Machine::new();
+    let broker = machine.start(&[]);
+    let (topic, waiting) = machine.recreate_while_hanging(&broker);
+    machine.recover();
+    assert_eq!(append_once_online(&broker, &topic, waiting), 0);
+    broker.stop();
+}
+
+#[test]
+fn a_crash_during_a_hanging_deletion_leaves_a_recreated_topic_only_its_own_records() {
+    let machine = Machine::new();
+    let broker = machine.start(&[]);
+    let (topic, waiting) = machine.recreate_while_hanging(&broker);
+    broker.kill();
+    machine.recover();
+    let broker = machine.start(&[]);
+    for partition in 0..3 {
+        let end = i64::from(partition != waiting);
+        assert_eq!(append_once_online(&broker, &topic, partition), end);
+    }
+    broker.stop();
 }
 
 #[test]

@@ -4,8 +4,10 @@
 //! Shards see this broker's offline replicas without a leader at once, because the controller may be unreachable or
 //! unable to write.
 //!
-//! A shard whose disk hangs acknowledges an image before it has removed the logs that the image takes away. Until it has,
-//! a new replica that needs one of their directories is postponed: it is offline, and no shard creates it.
+//! A shard whose disk hangs acknowledges an image before it has removed all logs that the image takes away, and reports
+//! the remaining ones. A new replica with the topic name and partition of one of them is postponed: it is offline, and no
+//! shard creates it. Another log directory would not be safe for it: checkpoints know only names, so a start after a crash
+//! could apply the old log's entries to the new one.
 
 use super::assignment::ShardAssigner;
 use crate::config::BrokerConfig;
@@ -41,7 +43,7 @@ pub(crate) struct Installer {
     awaits_moves: bool,
     /// The installs, on any shard, that have stalled and not ended.
     stalls: usize,
-    /// The replicas that their images have taken away, by topic name.
+    /// The replicas whose removal was unfinished when those stalled, by topic name.
     being_removed: SortedSet<(Arc<str>, PartitionIndex)>,
     postponed: Arc<SortedSet<PartitionId>>,
 }
@@ -129,11 +131,13 @@ impl Installer {
         self.assigner.reassign(moved);
     }
 
-    /// A shard is about to acknowledge the image in flight, although it has not finished with its logs.
-    pub(super) fn begin_stall(&mut self) {
+    /// A shard is about to acknowledge the image in flight, although it has not finished with its logs. Every shard
+    /// either finishes or reports, so a replica that none reports is gone when the next image is sent.
+    pub(super) fn begin_stall(&mut self, unfinished: &SortedSet<(Arc<str>, PartitionIndex)>) {
         let in_flight = self.in_flight.as_ref().expect("an image is in flight");
         let departed = in_flight.change.departed(&self.image, self.node);
-        self.being_removed.extend(departed);
+        let remaining = departed.filter(|name| unfinished.contains(name));
+        self.being_removed.extend(remaining);
         self.stalls += 1;
     }
 

@@ -57,7 +57,7 @@ use crate::config::{Address, BrokerConfig};
 use crate::controller::admin::AdminAnswer;
 use crate::io::{Outcome, Pieces};
 use crate::job::JobOutput;
-use crate::mail::{Answer, Ask, Mail, Pulse, RelayMail, ReplicaNews, ShardMove};
+use crate::mail::{Answer, Ask, InstallStall, Mail, Pulse, RelayMail, ReplicaNews, ShardMove};
 use crate::metadata::{Identity, Image};
 use crate::net::Budget;
 use crate::shard::Shard;
@@ -342,14 +342,15 @@ impl Cluster {
     /// An install on any shard has stalled, or has ended after that (shard 0).
     pub(crate) fn on_stalled_install(
         &mut self,
-        has_ended: bool,
+        stall: &InstallStall,
         shard: &mut Shard,
         context: &mut peers::PeerContext<'_>,
     ) {
-        match &mut self.controllers {
-            Some(controllers) if has_ended => controllers.installer.end_stall(),
-            Some(controllers) => controllers.installer.begin_stall(),
-            None => {}
+        if let Some(controllers) = &mut self.controllers {
+            match stall {
+                InstallStall::Begun(unfinished) => controllers.installer.begin_stall(unfinished),
+                InstallStall::Ended => controllers.installer.end_stall(),
+            }
         }
         self.go_on(shard, context);
     }

@@ -266,7 +266,7 @@ pub(crate) enum Ask {
     ReportLog(Box<ReplicaLog>),
     /// Report that the image in flight will be acknowledged while logs are still being created or removed, or that an
     /// image's last such step has ended (shard 0). It is not answered.
-    ReportStalledInstall { has_ended: bool },
+    ReportStalledInstall(Box<InstallStall>),
     /// Take note of the median of the brokers' clocks (from shard 0). It is not answered.
     /// `None` while the controller has yet to hear the clocks of a majority.
     NoteClusterTime(Option<Timestamp>),
@@ -380,6 +380,14 @@ pub(crate) struct ShareStateChange {
     pub(crate) held: Vec<(ReturnTo, Answer)>,
     /// Why the intent may not be committed.
     pub(crate) error: Option<ErrorCode>,
+}
+
+/// What a shard reports of an install that makes no progress.
+#[derive(Debug)]
+pub(crate) enum InstallStall {
+    /// With the partitions, by topic name, whose log or checkpoint entries the shard has yet to remove.
+    Begun(SortedSet<(Arc<str>, PartitionIndex)>),
+    Ended,
 }
 
 /// A new image on its way to the shards.

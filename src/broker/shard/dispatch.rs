@@ -171,7 +171,7 @@ impl Shard {
                 |controller, env, out| controller.admin(env, now, from, ask, out),
             ),
             // The worker routes it to the cluster; a shard that runs without one has no controller to tell.
-            Ask::ReportLog(_) | Ask::ReportStalledInstall { .. } => {}
+            Ask::ReportLog(_) | Ask::ReportStalledInstall(_) => {}
             Ask::Kerberos(step) => self
                 .partitions
                 .env_mut()

@@ -235,7 +235,7 @@ impl Worker {
             Ask::ChangeInSyncSet { .. }
             | Ask::NoteDirectory { .. }
             | Ask::ReportLog(_)
-            | Ask::ReportStalledInstall { .. }
+            | Ask::ReportStalledInstall(_)
             | Ask::Balancer(_)
             | Ask::Relay(_)
             | Ask::SchemaRegistry(_)
@@ -299,9 +299,7 @@ impl Worker {
             }
             Ask::Relay(mail) => cluster.on_relay_mail(from.shard, *mail, shard, context),
             Ask::ReportLog(log) => cluster.on_replica_log(*log, shard, context),
-            Ask::ReportStalledInstall { has_ended } => {
-                cluster.on_stalled_install(has_ended, shard, context)
-            }
+            Ask::ReportStalledInstall(stall) => cluster.on_stalled_install(&stall, shard, context),
             Ask::Quorum(ask) if let QuorumAsk::Pulse(pulse) = *ask => {
                 cluster.on_pulse(context.now, pulse, shard)
             }

@@ -10,7 +10,8 @@ use super::missing::MissingPartition;
 use super::stalled_installs::report_stall;
 use super::strays::{AfterQuarantine, Inventory};
 use crate::config::TopicConfig;
-use crate::mail::{Answer, Change, Outbox, QuarantineEvent};
+use crate::job::Stall;
+use crate::mail::{Answer, Change, InstallStall, Outbox, QuarantineEvent};
 use crate::metadata::{
     self, Image, MirrorRole, NO_LEADER, NO_LOG_DIRECTORY, Resource, Topic, UNASSIGNED_DIRECTORY,
 };
@@ -29,7 +30,7 @@ use crate::types::{
     Desk, LeaderEpoch, NodeId, Now, Offset, PartitionId, ReturnTo, Timestamp, Uuid,
 };
 use std::io;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 /// A change on its way into force.
@@ -39,6 +40,10 @@ pub(crate) struct Install {
     missing: usize,
     /// The partitions whose logs it is waiting for, with their log directories.
     pub(super) loading: SortedMap<PartitionId, usize>,
+    /// The partitions whose logs still have their names, each with its log directory once the rename has been submitted.
+    pub(super) removing: SortedMap<PartitionId, Option<usize>>,
+    /// The renames that were in flight when it stalled, and have not ended.
+    pub(super) stalls: SortedMap<PartitionId, Stall>,
     /// Its image has been applied although steps are missing.
     pub(super) is_stalled: bool,
     began_at: Timestamp,
@@ -201,6 +206,8 @@ impl Shard {
                 change: change.clone(),
                 missing: 1,
                 loading: SortedMap::new(),
+                removing: SortedMap::new(),
+                stalls: SortedMap::new(),
                 is_stalled: false,
                 began_at: now.wall,
                 is_inferred: !is_replayed,
@@ -580,7 +587,7 @@ impl Shard {
             return;
         }
         if open.is_stalled {
-            report_stall(self.partitions.env(), true, out);
+            report_stall(self.partitions.env(), InstallStall::Ended, out);
         } else {
             self.lifecycle.install_watch.end(install);
             self.in_force(install, out);
@@ -640,12 +647,29 @@ impl Shard {
         let partition = self.partitions.slot(slot);
         partition.state.enter(Life::Dying { install });
         let id = partition.id;
+        self.note_removal(install, id, None);
         self.lifecycle.unserved.remove(id);
         self.partitions.env_mut().stop_fetching(id);
         self.partitions.wake_watchers(slot, out);
         self.coordinators
             .give_groups_up(&mut self.partitions, slot, out);
         self.bury_when_quiet(slot, out);
+    }
+
+    /// Records that an install waits for a log's removal, and for the disk of `directory` if that is about to be renamed.
+    pub(super) fn note_removal(&mut self, install: u64, id: PartitionId, directory: Option<&Path>) {
+        let log_dir = directory.and_then(|it| self.partitions.env().placement.log_dir_of(it));
+        let open = self.lifecycle.installs.get_mut(&install);
+        let open = open.expect("it waits for this one");
+        open.removing.insert(id, log_dir);
+    }
+
+    pub(super) fn end_removal(&mut self, install: u64, id: PartitionId, out: &mut Outbox) {
+        let open = self.lifecycle.installs.get_mut(&install);
+        let open = open.expect("it waits for this one");
+        open.removing.remove(&id);
+        open.stalls.remove(&id);
+        self.one_less(install, out);
     }
 
     /// Sets the directory of a dying partition aside once nothing of it is in flight.
@@ -667,7 +691,7 @@ impl Shard {
             .topic_by_id(partition.id.topic)
             .is_some();
         if partition.state.is_running(Activity::PassedOver) && is_reassigned {
-            return self.quarantine_unassigned(install, directory, out);
+            return self.quarantine_unassigned(install, directory, partition.id, out);
         }
         if !self.lifecycle.installs[&install].is_inferred {
             partition.store.discard_staged();
@@ -675,12 +699,19 @@ impl Shard {
         self.put_aside(install, directory, &partition.topic, partition.id, out);
     }
 
-    fn quarantine_unassigned(&mut self, install: u64, directory: PathBuf, out: &mut Outbox) {
+    fn quarantine_unassigned(
+        &mut self,
+        install: u64,
+        directory: PathBuf,
+        id: PartitionId,
+        out: &mut Outbox,
+    ) {
+        self.note_removal(install, id, Some(directory.as_path()));
         let now = self.lifecycle.installs[&install].began_at;
         self.quarantine(
             vec![(directory, Reason::Unassigned)],
             now,
-            AfterQuarantine::Install(install),
+            AfterQuarantine::Install(install, id),
             out,
         );
     }
@@ -695,8 +726,9 @@ impl Shard {
         out: &mut Outbox,
     ) {
         if self.lifecycle.installs[&install].is_inferred {
-            return self.quarantine_unassigned(install, directory, out);
+            return self.quarantine_unassigned(install, directory, id, out);
         }
+        self.note_removal(install, id, Some(directory.as_path()));
         let (now, env) = (
             self.lifecycle.installs[&install].began_at,
             self.partitions.env_mut(),
@@ -717,7 +749,7 @@ impl Shard {
             job,
             out,
             move |shard: &mut Shard, _, _, result, out| {
-                shard.set_aside(install, renamed, result, out)
+                shard.set_aside(install, id, renamed, result, out)
             },
         );
     }
@@ -725,6 +757,7 @@ impl Shard {
     fn set_aside(
         &mut self,
         install: u64,
+        id: PartitionId,
         renamed: PathBuf,
         result: io::Result<()>,
         out: &mut Outbox,
@@ -736,7 +769,7 @@ impl Shard {
                 error!("{}: a deleted partition stays: {error}", renamed.display());
             }
         }
-        self.one_less(install, out);
+        self.end_removal(install, id, out);
     }
 
     /// Takes a partition out of its slot. No client is left waiting for it.

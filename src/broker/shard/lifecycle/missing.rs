@@ -472,13 +472,17 @@ impl Shard {
         is_gone: impl Fn(PartitionId) -> bool,
         out: &mut Outbox,
     ) -> usize {
-        let mut count = 0;
+        let mut loading = Vec::new();
         for (id, load) in self.lifecycle.missing.trying.iter_mut() {
             // An earlier install may have stalled on its removal.
             if load.deleted_by.is_none() && is_gone(*id) {
                 load.deleted_by = Some(install);
-                count += 1;
+                loading.push(*id);
             }
+        }
+        let mut count = loading.len();
+        for id in loading {
+            self.note_removal(install, id, None);
         }
         let waiting = std::mem::take(&mut self.lifecycle.missing.waiting);
         let (gone, stay): (Vec<_>, Vec<_>) = waiting.into_iter().partition(|it| is_gone(it.id));

@@ -2,17 +2,19 @@
 //!
 //! An install waits until its logs have been created and removed, and no other image is installed meanwhile. So one that
 //! makes no progress is applied as it is. The replicas that are still being created are then offline, like those that
-//! could not be created, and removals continue in the background. Shard 0 gives no new log the directory of one that is
-//! being removed (`cluster::installer`).
+//! could not be created, and removals continue in the background. Shard 0 gives no new log the name of one that is
+//! still being removed (`cluster::installer`).
 
-use super::Lifecycle;
 use super::missing::tell_of_missing;
+use super::{Install, Lifecycle};
 use crate::job::Stall;
-use crate::mail::{Ask, Mail, Outbox, ReplicaNews};
+use crate::mail::{Ask, InstallStall, Mail, Outbox, ReplicaNews};
 use crate::metadata::{Image, LOST_DIRECTORY, STEP_ASIDE_DIRECTORY, versions};
+use crate::shard::Checkpoints;
 use crate::shard::data::WRITE_CHECK_US;
 use crate::shard_env::ShardEnv;
-use crate::types::{Desk, Now, PartitionId, ShardId};
+use crate::sorted::SortedSet;
+use crate::types::{Desk, Now, PartitionId, PartitionIndex, ShardId};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
@@ -76,6 +78,7 @@ impl Lifecycle {
     pub(crate) fn check_install(
         &mut self,
         env: &mut ShardEnv,
+        checkpoints: &Checkpoints,
         now: Now,
         out: &mut Outbox,
     ) -> Option<u64> {
@@ -94,7 +97,14 @@ impl Lifecycle {
             );
         }
         install.is_stalled = true;
-        report_stall(env, false, out);
+        let unfinished = unfinished_removals(env, checkpoints, ticket, install);
+        report_stall(env, InstallStall::Begun(unfinished), out);
+        // A directory that has just lost its logs is the emptiest, and would attract the new ones.
+        for (id, log_dir) in install.removing.iter() {
+            if let Some(log_dir) = *log_dir {
+                install.stalls.insert(*id, Stall::of(&env.disks[log_dir]));
+            }
+        }
         let image = &install.change.image;
         for (id, log_dir) in std::mem::take(&mut install.loading) {
             self.missing
@@ -116,6 +126,24 @@ impl Lifecycle {
     }
 }
 
+/// The partitions whose names an install has not freed. A log that was moved has left checkpoint entries in its earlier log
+/// directory, so those can outlast the log itself.
+fn unfinished_removals(
+    env: &ShardEnv,
+    checkpoints: &Checkpoints,
+    ticket: u64,
+    install: &Install,
+) -> SortedSet<(Arc<str>, PartitionIndex)> {
+    // The install's image is not applied yet, so this one still has the deleted topics.
+    let logs = install.removing.keys().filter_map(|id| {
+        let topic = env.image.topic_by_id(id.topic)?;
+        Some((topic.name.clone(), id.index))
+    });
+    let entries = checkpoints.outdated_entries(ticket);
+    let entries = entries.map(|(name, index)| (name.clone(), PartitionIndex(*index)));
+    logs.chain(entries).collect()
+}
+
 /// Asks the controller to do without a replica that has no log yet. It refuses if the partition cannot spare it.
 fn step_aside(env: &mut ShardEnv, id: PartitionId, image: &Image) {
     if let Some((_, assigned)) = image.partition(id.topic, id.index)
@@ -129,10 +157,10 @@ fn step_aside(env: &mut ShardEnv, id: PartitionId, image: &Image) {
     }
 }
 
-pub(super) fn report_stall(env: &ShardEnv, has_ended: bool, out: &mut Outbox) {
+pub(super) fn report_stall(env: &ShardEnv, stall: InstallStall, out: &mut Outbox) {
     let (from, ask) = (
         Desk::Cluster.of(env.id),
-        Ask::ReportStalledInstall { has_ended },
+        Ask::ReportStalledInstall(Box::new(stall)),
     );
     out.mail.push_back((ShardId(0), Mail::Ask { from, ask }));
 }

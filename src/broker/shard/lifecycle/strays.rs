@@ -92,7 +92,7 @@ impl IntoIterator for Inventory {
 /// What waits for logs to enter the quarantine.
 pub(super) enum AfterQuarantine {
     FirstImage(ReturnTo, Arc<Change>),
-    Install(u64),
+    Install(u64, PartitionId),
 }
 
 impl Shard {
@@ -258,7 +258,7 @@ impl Shard {
                 &change.image,
                 out,
             ),
-            AfterQuarantine::Install(install) => self.one_less(install, out),
+            AfterQuarantine::Install(install, id) => self.end_removal(install, id, out),
         }
     }
 

@@ -78,6 +78,11 @@ impl CheckpointFile {
         !self.superseded.keys().all(stays)
     }
 
+    /// The entries that have been lowered or removed, but may still be on disk as they were.
+    pub(super) fn superseded(&self) -> impl Iterator<Item = &Key> {
+        self.superseded.keys()
+    }
+
     /// Has all changes written at once. Returns the version to wait for, unless it is on disk.
     pub(super) fn flush(&mut self) -> Option<u64> {
         (self.written < self.version).then(|| {

@@ -1,7 +1,7 @@
 //! Writes the checkpoint files, and resumes the operations that wait for them. Each file is written by a task of its
 //! own, and an operation waits only for the files that it has changed, so a full disk delays nothing on other disks.
 
-use super::{Checkpoints, FileId, Kind};
+use super::{Checkpoints, FileId, Key, Kind};
 use crate::mail::{Answer, CheckpointMail, Mail, Outbox, StopStep};
 use crate::shard_env::ShardEnv;
 use crate::store;
@@ -57,6 +57,17 @@ impl Checkpoints {
         });
         self.is_due(0);
         true
+    }
+
+    /// The outdated entries that may still be on disk in the files that an install waits for.
+    pub(crate) fn outdated_entries(&self, install: u64) -> impl Iterator<Item = &Key> {
+        self.waiters
+            .iter()
+            .filter(
+                move |waiter| matches!(waiter.operation, Awaiting::Install(it) if it == install),
+            )
+            .flat_map(|waiter| &waiter.files)
+            .flat_map(move |(id, _)| self.all[id.kind as usize].files[id.log_dir].superseded())
     }
 
     fn is_awaited_by(&self, id: FileId, operation: impl Fn(Awaiting) -> bool) -> bool {
