@@ -193,8 +193,8 @@ impl ActiveController {
     pub(super) fn decide_by_time(&mut self, now: Now, config: &BrokerConfig) -> Vec<Record> {
         self.sessions.look(now);
         let cluster = Cluster::new(&self.state.image, &self.rules);
-        while let Some((id, epoch)) = self.sessions.take_early_failover() {
-            let records = cluster.fail_over_early(&mut self.sessions, id, epoch);
+        while let Some((id, epoch, loss)) = self.sessions.take_early_failover() {
+            let records = cluster.fail_over_early(&mut self.sessions, id, epoch, loss);
             if !records.is_empty() {
                 self.leader_moves.flapping.on_failure(id, now);
                 return records;
@@ -232,9 +232,10 @@ impl ActiveController {
 
     /// The broker that had registered with this epoch is lost.
     pub fn on_broker_lost(&mut self, id: NodeId, epoch: i64, loss: Loss) {
+        let cluster = Cluster::new(&self.state.image, &self.rules);
         match loss {
-            Loss::Unreachable => self.sessions.set_responsive(id, epoch, false),
-            Loss::Ended => self.sessions.process_ended(id, epoch),
+            Loss::Unreachable => self.sessions.note_loss(id, epoch, loss),
+            Loss::Ended => cluster.on_process_ended(&mut self.sessions, id, epoch),
         }
     }
 

@@ -1,6 +1,7 @@
 //! The sessions of brokers: when each was last heard of, and how much of the metadata it has. None of it is
 //! in the log.
 
+use super::Loss;
 use crate::metadata::Image;
 use crate::sorted::SortedMap;
 use crate::types::{NodeId, Now, Offset, Uuid};
@@ -69,9 +70,9 @@ pub(super) struct Session {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Responsiveness {
     Responsive,
-    /// Its machine is unreachable, or a write blocks it. Its partitions have yet to be considered for an early failover.
-    Lost,
-    FailedOver,
+    /// Its partitions have yet to be considered for an early failover. A broker that a write blocks counts as unreachable.
+    Lost(Loss),
+    FailedOver(Loss),
 }
 
 impl Sessions {
@@ -177,6 +178,11 @@ impl Sessions {
         session.heard_us = now.monotonic_us;
         session.heartbeat_us = Some(now.monotonic_us);
         session.is_over = false;
+        if let Responsiveness::Lost(Loss::Ended) | Responsiveness::FailedOver(Loss::Ended) =
+            session.responsiveness
+        {
+            session.responsiveness = Responsiveness::Responsive;
+        }
         session.offset = offset;
         session
     }
@@ -188,14 +194,25 @@ impl Sessions {
         }
     }
 
-    /// Notes whether the broker of this registration is reachable and not blocked. Its session goes on either way.
-    pub(super) fn set_responsive(&mut self, id: NodeId, epoch: i64, is_responsive: bool) {
+    /// The broker of this registration is reachable and not blocked.
+    pub(super) fn note_responsive(&mut self, id: NodeId, epoch: i64) {
         if let Some(session) = self.brokers.get_mut(&id).filter(|it| it.epoch == epoch) {
-            session.responsiveness = match session.responsiveness {
-                _ if is_responsive => Responsiveness::Responsive,
-                Responsiveness::Responsive => Responsiveness::Lost,
-                known => known,
+            session.responsiveness = Responsiveness::Responsive;
+        }
+    }
+
+    /// Makes an early failover due, unless this loss or a more certain one is known. The session goes on.
+    pub(super) fn note_loss(&mut self, id: NodeId, epoch: i64, loss: Loss) {
+        if let Some(session) = self.brokers.get_mut(&id).filter(|it| it.epoch == epoch) {
+            let is_known = match session.responsiveness {
+                Responsiveness::Responsive => false,
+                Responsiveness::Lost(known) | Responsiveness::FailedOver(known) => {
+                    known == loss || known == Loss::Ended
+                }
             };
+            if !is_known {
+                session.responsiveness = Responsiveness::Lost(loss);
+            }
         }
     }
 
@@ -205,15 +222,19 @@ impl Sessions {
     }
 
     pub(super) fn is_early_failover_due(&self) -> bool {
-        (self.remote()).any(|(_, it)| it.responsiveness == Responsiveness::Lost)
+        (self.remote()).any(|(_, it)| matches!(it.responsiveness, Responsiveness::Lost(_)))
     }
 
-    /// The next broker that has become unresponsive, with its epoch.
-    pub(super) fn take_early_failover(&mut self) -> Option<(NodeId, i64)> {
+    /// The next broker that has become unresponsive, with its epoch and what is known of it.
+    pub(super) fn take_early_failover(&mut self) -> Option<(NodeId, i64, Loss)> {
         let mut sessions = self.brokers.iter_mut().filter(|(id, _)| **id != self.own);
-        let (id, session) = sessions.find(|(_, it)| it.responsiveness == Responsiveness::Lost)?;
-        session.responsiveness = Responsiveness::FailedOver;
-        Some((*id, session.epoch))
+        sessions.find_map(|(id, session)| {
+            let Responsiveness::Lost(loss) = session.responsiveness else {
+                return None;
+            };
+            session.responsiveness = Responsiveness::FailedOver(loss);
+            Some((*id, session.epoch, loss))
+        })
     }
 
     /// Whether that registration has sent a heartbeat since shortly before `asked_us`, when the leader first asked to

@@ -7,7 +7,7 @@ use super::active::ActiveController;
 use super::balancer::LoadRequest;
 use super::log_election::{Timeout, partition_of};
 use super::support::marker_feature;
-use super::{Answer, Cluster, Draft};
+use super::{Answer, Cluster, Draft, Loss};
 use crate::config::BrokerConfig;
 use crate::metadata::announced_acks::{EARLY_FAILOVER_FEATURE, announcement_record};
 use crate::metadata::{Broker, LOG_REPORTS};
@@ -118,7 +118,10 @@ impl ActiveController {
         let (Ok(response), Some(broker)) = (&decision.outcome, broker) else {
             return decision;
         };
-        self.sessions.set_responsive(node, epoch, !is_stalled);
+        match is_stalled {
+            true => self.sessions.note_loss(node, epoch, Loss::Unreachable),
+            false => self.sessions.note_responsive(node, epoch),
+        }
         if !response.is_fenced && !is_stalled {
             self.leader_moves.note_heartbeat(node, now);
         }

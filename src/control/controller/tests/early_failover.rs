@@ -1,8 +1,8 @@
 //! Silence, resignations and the return of preferred leaders cost no record that was acknowledged with `acks=1`.
 
 use super::*;
-use crate::controller::Record;
 use crate::controller::leaders::LeaderMoves;
+use crate::controller::{Loss, Record, UNCLEAN_ELECTION};
 use crate::metadata::announced_acks::{
     ANNOUNCED_TOPICS_MAX, AnnouncedAcks, announced_version, announcement_record,
 };
@@ -30,12 +30,25 @@ impl World {
 
     /// The broker's machine stops answering. Returns whether it is fenced at once.
     fn disconnect(&mut self, id: i32) -> bool {
-        (self.sessions).set_responsive(NodeId(id), self.epoch(id), false);
-        let (node, epoch) = self.sessions.take_early_failover().unwrap();
-        let cluster = Cluster::new(&self.image, &self.rules);
-        let records = cluster.fail_over_early(&mut self.sessions, node, epoch);
-        self.apply_records(records);
-        self.fence_silent() == [node]
+        (self.sessions).note_loss(NodeId(id), self.epoch(id), Loss::Unreachable);
+        self.fail_over() == [NodeId(id)]
+    }
+
+    /// The broker refuses connections and has closed its own. Returns whether it is fenced at once.
+    fn kill(&mut self, id: i32) -> bool {
+        let (cluster, epoch) = (Cluster::new(&self.image, &self.rules), self.epoch(id));
+        cluster.on_process_ended(&mut self.sessions, NodeId(id), epoch);
+        self.fail_over() == [NodeId(id)]
+    }
+
+    /// Returns the brokers that are fenced.
+    fn fail_over(&mut self) -> Vec<NodeId> {
+        while let Some((node, epoch, loss)) = self.sessions.take_early_failover() {
+            let cluster = Cluster::new(&self.image, &self.rules);
+            let records = cluster.fail_over_early(&mut self.sessions, node, epoch, loss);
+            self.apply_records(records);
+        }
+        self.fence_silent()
     }
 
     fn leader_of(&self, topic: &str) -> i32 {
@@ -100,6 +113,54 @@ fn silence_never_shrinks_the_isr_to_one_or_below_its_minimum() {
     }
     let mut world = World::of(3);
     assert!(world.disconnect(3) && !world.disconnect(1));
+    assert_eq!(world.standing(), (1, vec![1, 2], vec![]));
+}
+
+#[test]
+fn dead_broker_is_fenced_at_once_unless_that_risks_an_unclean_election() {
+    for (brokers, is_unclean) in [(1, "true"), (2, "false"), (3, "true")] {
+        let mut world = World::of(brokers);
+        world.configure("unclean.leader.election.enable", is_unclean);
+        world.announce(1, &["t"]);
+        assert!(world.kill(1));
+    }
+}
+
+#[test]
+fn last_in_sync_replica_that_refuses_connections_is_not_replaced_uncleanly_within_its_session() {
+    let mut world = World::of(3);
+    world.configure("unclean.leader.election.enable", "true");
+    world.sync(&[1]);
+    assert!(!world.kill(1));
+    assert_eq!(world.standing(), (1, vec![1], vec![]));
+    world.beat(1, |_| {}).unwrap();
+    assert!(!world.sessions.is_unresponsive(NodeId(1)));
+    assert!(!world.kill(1));
+    world.lose(&[1]);
+    assert_eq!(world.standing().0, 2);
+}
+
+#[test]
+fn dead_replica_leaves_nobody_to_commit_alone_where_elections_may_be_unclean() {
+    for dead in [1, 2] {
+        let mut world = World::of(2);
+        world.configure("unclean.leader.election.enable", "true");
+        world.create("clean", &[&[dead, 3 - dead]]);
+        let setting = config_record(2, "clean", UNCLEAN_ELECTION, Some("false"));
+        world.apply_records(vec![setting]);
+        world.announce(dead, &["clean"]);
+        assert!(!world.kill(dead));
+        assert_eq!(world.standing(), (1, vec![1, 2], vec![]));
+        assert_eq!(world.leader_of("clean"), 3 - dead);
+        let refusal = world.register(&registration(dead, 1)).unwrap_err();
+        assert_eq!(refusal.code, ErrorCode::DUPLICATE_BROKER_REGISTRATION);
+        world.lose(&[dead]);
+        assert_eq!(world.standing().1, [3 - dead]);
+        world.register(&registration(dead, 1)).unwrap();
+    }
+    let mut world = World::of(3);
+    world.configure("unclean.leader.election.enable", "true");
+    assert!(world.kill(3) && !world.kill(2));
     assert_eq!(world.standing(), (1, vec![1, 2], vec![]));
 }
 
