@@ -6,6 +6,7 @@
 //!
 //! | Replica without a report | Is waited for |
 //! |---|---|
+//! | The last leader | Until it reports, as in Kafka. If the operator has set the timeout: like the next row |
 //! | In the last known ELR | Until it reports. If its log is offline and another member has reported: until the timeout |
 //! | Any other | Until the timeout, unless its broker had been silent for long when the partition went offline |
 //!
@@ -141,6 +142,7 @@ impl Reports {
         partition: &Partition,
         node: NodeId,
         is_needed: bool,
+        timeout: Timeout,
     ) -> Wait {
         let Some(broker) = image.broker(node) else {
             return Wait::No;
@@ -154,7 +156,8 @@ impl Reports {
             let has_substitute = former
                 .iter()
                 .any(|other| *other != node && self.of(image, *other).is_some());
-            if is_offline && has_substitute {
+            let is_last_leader = former.first() == Some(&node);
+            if is_offline && has_substitute && (!is_last_leader || timeout.accepts_loss) {
                 Wait::UntilTimeout
             } else {
                 Wait::UntilReport
@@ -327,7 +330,8 @@ impl LogElections {
             .filter(may_have_more)
             .map(|node| {
                 let is_needed = has_loss || was_heard_recently(node);
-                (*node, reports.wait_for(image, partition, *node, is_needed))
+                let wait = reports.wait_for(image, partition, *node, is_needed, timeout);
+                (*node, wait)
             })
             .filter(|(_, wait)| *wait != Wait::No)
             .collect();

@@ -249,6 +249,21 @@ fn a_complete_replica_that_dies_after_its_report_is_waited_for_until_the_timeout
 }
 
 #[test]
+fn the_default_timeout_passes_over_an_offline_log_unless_it_is_the_last_leaders() {
+    for (offline, accepts_loss, leader) in [(2, false, 1), (1, false, -1), (1, true, 2)] {
+        let (mut world, mut elections) = without_clean_candidate();
+        world.assign_to(offline, crate::metadata::LOST_DIRECTORY);
+        let mut report = |world: &mut World| {
+            let log = ReplicaLog::default();
+            world.report_log(&mut elections, 3 - offline, log, accepts_loss)
+        };
+        assert_eq!(report(&mut world), -1);
+        world.now.monotonic_us += TIMEOUT_MS * 1000;
+        assert_eq!(report(&mut world), leader);
+    }
+}
+
+#[test]
 fn the_default_timeout_gives_up_no_records_that_are_known_to_be_missing() {
     let (mut world, mut elections) = without_clean_candidate();
     let short = ReplicaLog {
