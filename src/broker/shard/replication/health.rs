@@ -147,17 +147,9 @@ impl Health {
         }
         let sickness = self.sick.entry(id).or_insert_with(|| {
             partitions.claim(id, Activity::Sickness);
-            let pause_us = match self.recovered.remove(&id) {
-                Some((pause_us, ended_us))
-                    if symptom == Symptom::Full && now_us < ended_us + RELAPSE_US =>
-                {
-                    (2 * pause_us).min(PAUSE_US.1)
-                }
-                _ => PAUSE_US.0,
-            };
             Sickness {
                 symptom,
-                pause_us,
+                pause_us: next_pause_us(self.recovered.remove(&id), symptom, now_us),
                 until_us: 0,
                 ask_us: 0,
                 symptoms_us: (now_us, now_us),
@@ -188,10 +180,10 @@ impl Health {
                 sickness.update_assignment(partitions, now, *id, out);
                 return true;
             }
-            if sickness.symptom == Symptom::Corrupt && std::mem::take(&mut sickness.ask_us) > 0 {
+            let has_asked = std::mem::take(&mut sickness.ask_us) > 0;
+            if partitions.env_mut().aside.remove(id) || has_asked {
                 name_directory(partitions, *id);
             }
-            step_back_in(partitions, *id);
             if let (Some(until_us), Some(slot)) = (sickness.hold_until_us, partitions.slot_of(*id))
             {
                 if now_us < until_us && partitions.slot(slot).leadership.leads() {
@@ -319,6 +311,18 @@ impl Sickness {
     }
 }
 
+/// How long a replica stays aside after its last symptom. `recovered` is its last pause, and when that ended.
+fn next_pause_us(recovered: Option<(u64, u64)>, symptom: Symptom, now_us: u64) -> u64 {
+    match recovered {
+        Some((pause_us, ended_us))
+            if symptom == Symptom::Full && now_us < ended_us + RELAPSE_US =>
+        {
+            (2 * pause_us).min(PAUSE_US.1)
+        }
+        _ => PAUSE_US.0,
+    }
+}
+
 fn log_changes(env: &ShardEnv, were_stalled: &[usize], stalled: &[usize]) {
     for (log_dir, (path, _)) in env.placement.log_dirs.iter().enumerate() {
         let (path, shard) = (path.display(), env.id);
@@ -354,5 +358,28 @@ fn name_directory(partitions: &mut Partitions, id: PartitionId) {
     {
         let directory = env.placement.log_dirs[log_dir].1;
         env.replica_news.push(ReplicaNews::Lies { id, directory });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The pauses of a replica that falls sick eight times, each so long after its return, in seconds.
+    fn pauses(symptom: Symptom, healthy_us: u64) -> [u64; 8] {
+        let (mut recovered, mut now_us) = (None, 0);
+        [(); 8].map(|()| {
+            let pause_us = next_pause_us(recovered, symptom, now_us);
+            recovered = Some((pause_us, now_us + pause_us));
+            now_us += pause_us + healthy_us;
+            pause_us / 1_000_000
+        })
+    }
+
+    #[test]
+    fn pause_grows_only_while_a_full_disk_relapses() {
+        assert_eq!(pauses(Symptom::Stalled, 1), [5; 8]);
+        assert_eq!(pauses(Symptom::Full, 1), [5, 10, 20, 40, 80, 160, 320, 320]);
+        assert_eq!(pauses(Symptom::Full, RELAPSE_US), [5; 8]);
     }
 }
