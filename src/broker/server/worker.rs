@@ -515,7 +515,7 @@ impl Worker {
             self.draining = Some(DRAIN_IS_OVER);
             if self.shard.id() == ShardId(0) {
                 info!(
-                    "still stopping: logs close only when their disks respond. Another signal ends the broker at once"
+                    "still stopping: closing the remaining connections, and waiting for any disk that does not respond. Another signal ends the broker at once"
                 );
             }
             for id in self.connections.ids() {

@@ -80,19 +80,23 @@ impl LogDirs {
         let mut documents: Vec<Value> = Vec::new();
         let (has_several, mut first_failure) = (brokers.len() > 1, None);
         for broker in brokers {
-            let described = match client.describe_log_dirs(To::Node(broker), parts) {
+            let mut describe = || -> Result<_, Failure> {
+                let described = client.describe_log_dirs(To::Node(broker), parts)?;
+                let described = accepted(described, &format!("broker {broker}"))?;
+                Ok((described, symptoms(&mut client, broker)?))
+            };
+            let (described, symptoms) = match describe() {
                 Ok(described) => described,
                 Err(error) if has_several => {
                     warn(format!(
                         "the log directories of broker {broker} are not shown"
                     ));
-                    first_failure.get_or_insert(Failure::from(error));
+                    first_failure.get_or_insert(error);
                     continue;
                 }
-                Err(error) => return Err(error.into()),
+                Err(error) => return Err(error),
             };
-            let symptoms = symptoms(&mut client, broker)?;
-            for directory in accepted(described, &format!("broker {broker}"))? {
+            for directory in described {
                 let mut held: Vec<_> = directory
                     .replicas
                     .iter()
