@@ -6,9 +6,10 @@
 
 use super::missing_disks::Holds;
 use super::snapshots::SnapshotRestores;
+use crate::controller::may_become_candidate;
 use crate::job::Stall;
-use crate::mail::{ClosedLog, Mail, Outbox, QuarantineEvent};
-use crate::metadata::Image;
+use crate::mail::{ClosedLog, Mail, Outbox, QuarantineEvent, ReplicaNews};
+use crate::metadata::{Image, NO_LEADER, NO_LOG_DIRECTORY};
 use crate::metrics::{LogReport, Unsynced};
 use crate::shard::Shard;
 use crate::shard_env::{is_candidate, log_config, topic_config};
@@ -226,7 +227,7 @@ impl Shard {
                 partition: id.index.0,
                 reason: OfflineReason::Other,
                 cause: match env.postponed.contains(&id) {
-                    true => "a stalled log directory delays the deletion of an earlier topic of that name",
+                    true => "a stalled log directory delays the deletion of an earlier log of this partition",
                     false => "its log directory is stalled",
                 }
                 .to_owned(),
@@ -246,8 +247,27 @@ impl Shard {
     fn is_electable(&self, id: PartitionId) -> bool {
         let env = self.partitions.env();
         let assigned = env.newest_image.partition(id.topic, id.index);
-        assigned
-            .is_none_or(|(_, it)| it.replicas.len() == 1 || is_candidate(it, env.config.node_id))
+        let me = env.config.node_id;
+        // Under another leader, the last known ELR only names the logs that a later election compares.
+        assigned.is_none_or(|(_, it)| {
+            it.replicas.len() == 1
+                || it.isr.contains(&me)
+                || is_candidate(it, me) && may_become_candidate(it, me)
+        })
+    }
+
+    /// Takes damaged replicas out of the ELR once another leads. They would stay in it for as long as the ISR is too small
+    /// without them.
+    fn withdraw_damaged(&mut self) {
+        let env = self.partitions.env_mut();
+        let (image, me) = (env.newest_image.clone(), env.config.node_id);
+        for &id in self.lifecycle.missing.damaged.iter() {
+            let assigned = image.partition(id.topic, id.index);
+            if assigned.is_some_and(|(_, it)| it.leader != NO_LEADER && it.elr.contains(&me)) {
+                let directory = NO_LOG_DIRECTORY;
+                env.replica_news.push(ReplicaNews::Lies { id, directory });
+            }
+        }
     }
 
     /// A partition could not be made.
@@ -316,6 +336,7 @@ impl Shard {
         {
             return self.lifecycle.missing.pause(now);
         }
+        self.withdraw_damaged();
         let usable = self.lifecycle.missing.waiting.iter().position(|partition| {
             let is_damaged = self.lifecycle.missing.damaged.contains(&partition.id);
             let awaits_election = is_damaged && self.is_electable(partition.id);
