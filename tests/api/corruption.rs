@@ -4,6 +4,7 @@ mod abort_checksums;
 mod dead_replica;
 mod full_disk;
 mod lost_logs;
+mod moved_replica;
 mod other_broker;
 mod salvage;
 mod segment_list;
@@ -784,4 +785,27 @@ fn neither_a_repair_nor_retention_passes_a_known_gap() {
             .count(),
         2
     );
+}
+
+#[test]
+fn a_replica_that_is_shorter_after_a_repair_returns_although_the_isr_needs_it() {
+    let mut three = Three::start(&[SEGMENT_BYTES, "min.insync.replicas=2"]);
+    let topic = three.topic_on("t", &[2, 3]);
+    let segments = fill_segments(three.broker(2), &topic);
+    three.take(3).stop();
+    three.take(2).stop();
+    fs::remove_file(&segments[1]).unwrap();
+    three.start_broker(2);
+    three.wait_for_leader(&topic, 2);
+    let active = OpenOptions::new()
+        .write(true)
+        .open(segments.last().unwrap());
+    active.unwrap().set_len(50_000).unwrap();
+    three.start_broker(3);
+    let offline = "partition is offline until another replica leads";
+    until(|| three.broker(2).said(), |log| log.contains(offline));
+    let back = "the partition is there now";
+    until(|| three.broker(2).said(), |log| log.contains(back));
+    wait_for_isr(&three, &topic, 2);
+    assert_eq!(consumed(&three), 3 * BATCHES);
 }

@@ -217,6 +217,9 @@ impl Repairs {
             return self.connected(peer, peers, context);
         }
         peers.remove(peer, context);
+        if frame.is_some() {
+            shard.repairer().note_response(attempt.id);
+        }
         let Some(records) = records else {
             return;
         };

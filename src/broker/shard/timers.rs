@@ -2,6 +2,7 @@
 
 use super::Shard;
 use crate::mail::Outbox;
+use crate::shard::integrity::Waiter;
 use crate::shard::replication::look_after_followers;
 use crate::shard::shares::Shares;
 use crate::shard::upkeep::{report_recovery_points, tell_high_watermarks};
@@ -105,6 +106,9 @@ timers! { |shard, now, out|
         shard.upkeep.cleaner.compact(&mut shard.partitions, &mut shard.integrity.confirmations, now, out);
     "corruption checks": shard.integrity.confirmations.poll_timeout(&shard.readers) =>
         for (waiter, slot) in shard.integrity.confirmations.handle_timeout(&mut shard.partitions, &mut shard.readers, now, out) {
-            shard.upkeep.on_confirmed(waiter, slot);
+            match waiter {
+                Waiter::Reassignment => shard.replicator().take_turn_if_due(now, slot, out),
+                _ => shard.upkeep.on_confirmed(waiter, slot),
+            }
         };
 }

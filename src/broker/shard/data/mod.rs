@@ -32,6 +32,7 @@ mod roster;
 mod slot_set;
 mod spares;
 mod state;
+mod unverified;
 mod waiters;
 mod work;
 mod writers;

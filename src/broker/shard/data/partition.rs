@@ -7,6 +7,7 @@ use super::leader_channel::LeaderChannel;
 use super::leadership::Leadership;
 use super::produce::{AppendQueue, LeaderAcks};
 use super::state::{CutStep, Life, PartitionState};
+use super::unverified::Unverified;
 use super::waiters::Waiters;
 use super::work::Work;
 use crate::batch::TimeSampling;
@@ -62,6 +63,7 @@ pub(crate) struct Partition {
     pub(crate) groups: Option<Box<dyn AttachedCoordinator>>,
     /// How many repairs have changed its files.
     pub(crate) repairs: u64,
+    pub(crate) unverified: Unverified,
     /// The leader epoch in which the log was last reported to the controller.
     pub(crate) reported_in: LeaderEpoch,
     /// The offset that consumers have last read in the active segment, and how many times in a row.
@@ -164,6 +166,7 @@ impl Partition {
         epoch: LeaderEpoch,
         store: Store,
     ) -> Partition {
+        let stored = store.log().local_log_start()..store.log().log_end();
         Partition {
             id,
             topic,
@@ -189,9 +192,17 @@ impl Partition {
             work: Work::default(),
             groups: None,
             repairs: 0,
+            unverified: Unverified::new(stored),
             reported_in: LeaderEpoch::UNKNOWN,
             last_read: (Offset::UNKNOWN, 0),
         }
+    }
+
+    /// The first of the [`Unverified`] records that the log still has.
+    pub(crate) fn first_unverified_offset(&self) -> Option<Offset> {
+        let (log, offsets) = (self.store.log(), &self.unverified.offsets);
+        let first = offsets.start.max(log.local_log_start());
+        (first < offsets.end.min(log.log_end())).then_some(first)
     }
 
     /// The parts of its records that must have a registered schema id.

@@ -1,6 +1,7 @@
-//! Verifies the segments whose time index or transaction index someone is about to act on (`log::unconfirmed`).
+//! Verifies the segments whose time index or transaction index someone is about to act on (`log::unconfirmed`), and those of
+//! a replica that is about to replace all others (`replication::replacement`).
 //!
-//! Unlike a scrub this is not throttled, because retention, compaction or a reader waits for it. Each of the three has
+//! Unlike a scrub this is not throttled, because retention, compaction, a reassignment or a reader waits for it. Each has
 //! its own queue in every log directory, so that none waits behind another's work or for another disk.
 
 use super::rewrite_indexes;
@@ -22,6 +23,7 @@ const READ_WAIT_US_MAX: u64 = 2_000_000;
 pub(crate) enum Waiter {
     Retention,
     Compaction,
+    Reassignment,
     Readers,
 }
 
@@ -29,7 +31,7 @@ impl Waiter {
     /// The partitions of a shard and log directory that are verified for it at once. Each pass holds a segment's indexes in memory.
     fn passes_max(self) -> usize {
         match self {
-            Waiter::Retention | Waiter::Compaction => 1,
+            Waiter::Retention | Waiter::Compaction | Waiter::Reassignment => 1,
             Waiter::Readers => 4,
         }
     }
@@ -41,6 +43,8 @@ enum Goal {
     Ages(RetentionRules, Timestamp),
     /// Which records with these offsets are aborted.
     Aborts(Range<Offset>),
+    /// Whether the batches are intact that the log had when it was opened.
+    Batches,
 }
 
 #[derive(Debug)]
@@ -123,6 +127,12 @@ impl Confirmations {
         is_confirmed && !partition.store.integrity().has_undecided_transactions()
     }
 
+    /// Reads back what the log had when it was opened, and then wakes the partition's pending role.
+    pub(crate) fn verify_batches(&mut self, partition: &Partition) {
+        let (id, log_dir) = (partition.id, partition.log_dir);
+        self.request(Waiter::Reassignment, id, log_dir, Goal::Batches);
+    }
+
     fn request(&mut self, waiter: Waiter, id: PartitionId, log_dir: usize, goal: Goal) {
         if self.requested.insert((waiter, id)) {
             let queue = self.queues.entry((waiter, log_dir)).or_default();
@@ -193,6 +203,9 @@ impl Confirmations {
             Goal::Aborts(offsets) => log
                 .next_abort_check(offsets.clone())
                 .map(|base| store.confirm_segment(base)),
+            Goal::Batches => partition
+                .first_unverified_offset()
+                .map(|offset| store.confirm_segment(offset)),
             Goal::Ages(rules, now) => log.next_age_check(rules, *now).map(|segment| {
                 // A file that is old as well has no recent batch before the one that the index names.
                 is_file_expired = now.0.saturating_sub(segment.modified.0) > rules.ms;
@@ -262,6 +275,10 @@ impl Confirmations {
             Err(error) => {
                 let directory = store.directory().display();
                 error!(%directory, "failed to verify segment {base}: {error}");
+                if matches!(pass.request.goal, Goal::Batches) {
+                    partition.unverified.is_unreadable = true;
+                    return self.end(pass.request, true);
+                }
                 if !pass.is_file_expired {
                     if error.kind() == ErrorKind::NotFound {
                         partitions.request_file_check(slot);
@@ -274,6 +291,7 @@ impl Confirmations {
             }
         };
         let is_for_aborts = matches!(pass.request.goal, Goal::Aborts(_));
+        let is_for_batches = matches!(pass.request.goal, Goal::Batches);
         let is_outdated = !verifier.is_intact() && pass.repairs != partition.repairs;
         if is_outdated
             || is_for_aborts
@@ -283,7 +301,7 @@ impl Confirmations {
             return self.begin_pass(partitions, pass.request, out);
         }
         // What is about to be deleted needs no repair, but readers rely on this pass if the segment stays.
-        let needs_repair = is_for_aborts || verifier.has_undecided_transactions();
+        let needs_repair = is_for_aborts || is_for_batches || verifier.has_undecided_transactions();
         if let Some(corruption) = corruption.filter(|_| needs_repair) {
             partitions.add_corruption(slot, corruption);
         }
@@ -294,7 +312,11 @@ impl Confirmations {
             }
             return self.step(partitions, pass, verification, out);
         }
-        let store = &mut partitions.slot(slot).store;
+        let partition = partitions.slot(slot);
+        if is_for_batches {
+            partition.unverified.offsets.start = verifier.offsets().end;
+        }
+        let store = &mut partition.store;
         match pass.indexed_time.take() {
             Some(time) if time == verifier.largest_timestamp() => store.corroborate_age(base),
             Some(_) => {
@@ -306,7 +328,10 @@ impl Confirmations {
                 if store.integrity().has_undecided_transactions() {
                     partitions.want_repair(pass.request.id);
                 }
-                if let Some(gap) = verifier.missing().filter(|_| is_for_aborts) {
+                if let Some(gap) = verifier
+                    .missing()
+                    .filter(|_| is_for_aborts || is_for_batches)
+                {
                     partitions.add_gap(slot, gap);
                 }
                 let indexes = verification.correct_indexes();

@@ -15,7 +15,7 @@ pub(crate) use scrubber::{Progress as ScrubProgress, Scrubber, rewrite_indexes};
 use crate::io::Pieces;
 use crate::log::Corruption;
 use crate::mail::Outbox;
-use crate::shard::data::{PartitionSlot, Partitions, REMOTE_TIER, Readers};
+use crate::shard::data::{PartitionSlot, Partitions, REMOTE_TIER, Readers, Turn};
 use crate::types::{LeaderEpoch, NodeId, Now, Offset, PartitionId};
 use bytes::Bytes;
 
@@ -140,7 +140,19 @@ impl Repairer<'_> {
         sources: &[NodeId],
         out: &mut Outbox,
     ) -> Option<Step> {
-        repair::review_gaps(self.partitions, now, id, sources, out)
+        repair::review_gaps(self.partitions, now, id, sources, out).or_else(|| {
+            // A new replica may be waiting for its repairs before it follows.
+            let (slot, partition) = self.partitions.find(id)?;
+            let is_to_follow = matches!(partition.state.pending_role(), Some(Turn::Follow(..)));
+            is_to_follow.then_some(Step::TakeRole { slot })
+        })
+    }
+
+    /// Another replica has responded to a fetch for a damaged range, with or without records.
+    pub(crate) fn note_response(&mut self, id: PartitionId) {
+        if let Some((_, partition)) = self.partitions.find(id) {
+            partition.unverified.note_response(partition.repairs);
+        }
     }
 
     /// Another replica has sent these records for a damaged range.

@@ -215,6 +215,11 @@ impl Replicator<'_> {
         if opened.log.has_quarantined {
             QuarantineEvent::Admitted.send(out);
         }
+        // The new store does not know the corrupt ranges that are left.
+        for corruption in before.integrity().corruptions() {
+            let unverified = &mut partition.unverified.offsets;
+            unverified.start = unverified.start.min(corruption.segment);
+        }
         let mut log = opened.log;
         if before.log().pending_skip == PendingSkip::AfterComparison {
             log.pending_skip = PendingSkip::AfterComparison;

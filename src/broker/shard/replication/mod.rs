@@ -18,6 +18,7 @@ mod isr;
 mod mirrored;
 mod pushed;
 mod recopy;
+mod replacement;
 mod restart;
 mod restore;
 mod roles;

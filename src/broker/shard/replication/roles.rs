@@ -192,7 +192,10 @@ impl Replicator<'_> {
         if is_unclean && self.finish_salvage(now, slot, out) {
             return;
         }
-        if self.cut_diverged_copy(slot, out) || self.waits_for_archive(now, slot, out) {
+        if self.cut_diverged_copy(slot, out)
+            || self.waits_for_archive(now, slot, out)
+            || self.waits_for_verification(slot, image, out)
+        {
             return;
         }
         let partition = self.partitions.slot(slot);

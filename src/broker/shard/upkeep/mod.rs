@@ -50,7 +50,7 @@ impl Upkeep {
         match waiter {
             Waiter::Retention => self.retention.look_again(slot),
             Waiter::Compaction => self.cleaner.end_backoff(),
-            Waiter::Readers => {}
+            Waiter::Reassignment | Waiter::Readers => {}
         }
     }
 }
