@@ -38,12 +38,23 @@ impl Guest {
 
     /// The same for a guest that listens on a port, with further settings of the host.
     pub fn join_at(session_ms: u32, own_port: u16, settings: &[&str]) -> Guest {
+        Guest::start(session_ms, own_port, "", settings)
+    }
+
+    /// The same for a host that has a listener CLIENTS besides the one that the guest uses.
+    pub fn join_beside_clients() -> Guest {
+        let listener = format!("CLIENTS://127.0.0.1:{},", free_port());
+        let protocols = "listener.security.protocol.map=PLAINTEXT:PLAINTEXT,CLIENTS:PLAINTEXT,CONTROLLER:PLAINTEXT";
+        Guest::start(3_600_000, 1, &listener, &[protocols])
+    }
+
+    fn start(session_ms: u32, own_port: u16, listener: &str, settings: &[&str]) -> Guest {
         let port = free_port();
         let directory = Directory::new();
         let common = [
             "process.roles=broker,controller",
             "controller.listener.names=CONTROLLER",
-            &format!("listeners=PLAINTEXT://127.0.0.1:0,CONTROLLER://127.0.0.1:{port}"),
+            &format!("listeners=PLAINTEXT://127.0.0.1:0,{listener}CONTROLLER://127.0.0.1:{port}"),
             &format!("broker.session.timeout.ms={session_ms}"),
             "auto.leader.rebalance.enable=false",
             "replica.selector.class=org.apache.kafka.common.replica.RackAwareReplicaSelector",

@@ -53,7 +53,7 @@ impl Shard {
     ) -> Result<ShardId, String> {
         let env = self.partitions.env();
         let limits = (&*env.config, env.active_shards, self.descriptors());
-        (self.control.acceptor).admit_candidate(now, source, origin, limits)
+        (self.control.acceptor).admit_candidate(now, source, origin, limits, &env.image)
     }
 
     fn descriptors(&self) -> Descriptors {

@@ -1,6 +1,7 @@
 //! The connection limits in a cluster whose brokers and clients share one listener and one address.
 
 use super::answers;
+use crate::alter_client_quotas;
 use crate::broker::Broker;
 use crate::client::{Client, FETCH, fetch_request};
 use crate::create_acls::{AUTHORIZER, create, topic_acl};
@@ -120,4 +121,13 @@ fn a_principal_without_cluster_action_passes_no_limit() {
     acl.resource_type = ResourceType::Cluster.code();
     create(&mut client, 3, &[acl]);
     until(|| may_fetch_as(&guest.host, GUEST), |may| !may);
+}
+
+#[test]
+fn a_broker_passes_the_connection_rate_of_its_address_on_the_inter_broker_listener() {
+    let guest = Guest::join_beside_clients();
+    let quota = [alter_client_quotas::set("connection_creation_rate", 1.0)];
+    alter_client_quotas::alter(&mut guest.host.client(), 1, &[("ip", None)], &quota);
+    until(|| admitted(&guest.host).is_some(), |is_served| !is_served);
+    assert!((0..30).all(|_| may_fetch_as(&guest.host, GUEST)));
 }

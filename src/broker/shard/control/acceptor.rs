@@ -23,6 +23,7 @@ const ACCEPT_PAUSE_US: u64 = 100_000;
 
 /// Connections over their address's quota that are kept open at once. Further ones are closed without a delay.
 const THROTTLED_MAX: usize = 256;
+const RATE_EXCEEDED: &str = "its address exceeds connection_creation_rate";
 
 /// An address with fewer connections is not the one that leaks them.
 const FEW_CONNECTIONS: u32 = 32;
@@ -257,18 +258,22 @@ impl Acceptor {
         match result {
             Ok((socket, peer)) => {
                 let (role, now_ms) = (Role::of(index, config), now.monotonic_us / 1000);
-                if role != Role::Controller
-                    && let Some(throttle_ms) =
-                        self.rates.charge_address(peer.ip(), image, config, now_ms)
-                {
+                let source = (index, peer.ip());
+                let may_be_node = self.may_be_node(source, config, image, descriptors);
+                let throttle_ms = match role {
+                    Role::Controller => None,
+                    _ => self.rates.charge_address(peer.ip(), image, config, now_ms),
+                };
+                // On a listener of clients, the quota has to spare the broker their handshakes.
+                let may_pass_quota = may_be_node && role == Role::InterBroker;
+                if let Some(throttle_ms) = throttle_ms.filter(|_| !may_pass_quota) {
                     if self.throttled.len() < THROTTLED_MAX {
                         self.throttled
                             .push((now.monotonic_us + throttle_ms * 1000, socket));
                         self.update_timer();
                     }
                     self.accept(index, out);
-                    let why = "its address exceeds connection_creation_rate";
-                    return Accepted::Refused(peer, why.into());
+                    return Accepted::Refused(peer, RATE_EXCEEDED.into());
                 }
                 match self
                     .rates
@@ -277,9 +282,10 @@ impl Acceptor {
                     Some(pause_ms) => self.pause(now, index, pause_ms * 1000),
                     None => self.accept(index, out),
                 }
-                let source = (index, peer.ip());
-                let may_be_node = self.may_be_node(source, config, image, descriptors);
-                let mut checked = self.check_client(now, source, config, descriptors);
+                let mut checked = match throttle_ms {
+                    Some(_) => Err(RATE_EXCEEDED.into()),
+                    None => self.check_client(now, source, config, descriptors),
+                };
                 if may_be_node && role == Role::InterBroker {
                     checked = checked.and_then(|()| self.check_push_link(descriptors));
                 }
@@ -340,13 +346,23 @@ impl Acceptor {
         source: Source,
         origin: Origin,
         (config, active, descriptors): (&BrokerConfig, ActiveShards, Descriptors),
+        image: &Image,
     ) -> Result<ShardId, String> {
+        let (role, now_ms) = (Role::of(source.0, config), now.monotonic_us / 1000);
         match origin {
-            Origin::Client => self.check_client(now, source, config, descriptors)?,
+            Origin::Client => {
+                self.check_client(now, source, config, descriptors)?;
+                // Only there can a candidate be over its address's quota.
+                if role == Role::InterBroker
+                    && (self.rates.charge_address(source.1, image, config, now_ms)).is_some()
+                {
+                    return Err(RATE_EXCEEDED.into());
+                }
+            }
             Origin::PushLink => self.check_push_link(descriptors)?,
             Origin::Node => {}
         }
-        let target = (self.limits).lightest_shard(Role::of(source.0, config), active);
+        let target = self.limits.lightest_shard(role, active);
         self.limits.enter(source, ShardId(0));
         Ok(target)
     }
