@@ -14,7 +14,9 @@
 //! applies only if the operator has set it. A replica that an election passes over keeps its committed records (`uncompared`).
 
 use super::{Draft, Record, uncompared};
-use crate::metadata::{BrokerEvent, Image, NO_LEADER, Partition, PartitionChange, elects_by_logs};
+use crate::metadata::{
+    Broker, BrokerEvent, Image, NO_LEADER, Partition, PartitionChange, elects_by_logs,
+};
 use crate::mutation::bug::Bug;
 use crate::sorted::SortedMap;
 use crate::types::{NodeId, Now, PartitionId, PartitionIndex};
@@ -147,10 +149,7 @@ impl Reports {
         let Some(broker) = image.broker(node) else {
             return Wait::No;
         };
-        let is_offline = broker.is_active()
-            && partition
-                .directory_of(node)
-                .is_some_and(|directory| !broker.may_serve_from(directory));
+        let is_offline = has_offline_log(broker, partition);
         let former = &partition.last_known_elr;
         if former.contains(&node) {
             let has_substitute = former
@@ -168,6 +167,12 @@ impl Reports {
             Wait::No
         }
     }
+}
+
+/// Whether the broker runs, but cannot serve its replica.
+fn has_offline_log(broker: &Broker, partition: &Partition) -> bool {
+    let directory = partition.directory_of(broker.id);
+    broker.is_active() && directory.is_some_and(|it| !broker.may_serve_from(it))
 }
 
 impl LogElections {
@@ -354,14 +359,21 @@ impl LogElections {
                 );
                 reports.awaited = awaited;
             }
-            if has_loss
+            let last_leader = image.broker(former[0]);
+            let obstacle = if has_loss {
+                Some("every available log lacks committed records. Start its other replicas")
+            } else {
+                last_leader
+                    .filter(|it| has_offline_log(it, partition))
+                    .map(|_| "its last leader's log is offline, and may alone have committed records. Restore that disk")
+            };
+            if let Some(obstacle) = obstacle
                 && !timeout.accepts_loss
                 && !std::mem::replace(&mut reports.has_warned, true)
             {
                 warn!(
-                    "{name}-{index} stays offline, because every available log lacks committed records. Start its other \
-                     replicas, or give the records up with `millstream cluster elect --unclean --topic {name} --partition \
-                     {index} --accept-data-loss`"
+                    "{name}-{index} stays offline, because {obstacle}, or give the records up with `millstream cluster elect \
+                     --unclean --topic {name} --partition {index} --accept-data-loss`"
                 );
             }
             return None;
