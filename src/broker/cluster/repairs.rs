@@ -217,10 +217,11 @@ impl Repairs {
             return self.connected(peer, peers, context);
         }
         peers.remove(peer, context);
-        if frame.is_some() {
-            shard.repairer().note_response(attempt.id);
-        }
         let Some(records) = records else {
+            let partition = frame.and_then(debug_fetch::partition_of);
+            if partition.is_some_and(|it| it.error_code == ErrorCode::CORRUPT_MESSAGE) {
+                shard.repairer().note_futile_response(attempt.id);
+            }
             return;
         };
         let Attempt {

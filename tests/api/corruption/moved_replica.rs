@@ -55,10 +55,10 @@ fn copy_is_repaired_before_it_replaces_the_only_replica() {
 #[test]
 fn move_completes_although_neither_copy_of_a_batch_is_intact() {
     let (mut three, topic, [originals, copies]) = interrupted_move();
-    for segment in [&originals[0], &copies[0]] {
+    for segment in [&originals[3], &copies[3]] {
         flip(segment, 500, 2);
     }
     complete_move(&mut three, &topic);
     let log = three.broker(3).said();
-    assert!(log.contains("offsets 0 to 0 of t-0 are corrupt"), "{log}");
+    assert!(log.contains("t-0 continues with corrupt records"), "{log}");
 }

@@ -24,7 +24,7 @@ impl Unverified {
         }
     }
 
-    /// Another replica has responded to a fetch for a damaged range.
+    /// Another replica has no fitting records for a damaged range.
     pub(crate) fn note_response(&mut self, repairs: u64) {
         self.responses = (self.responses_since(repairs).saturating_add(1), repairs);
     }

@@ -15,7 +15,7 @@ pub(crate) use scrubber::{Progress as ScrubProgress, Scrubber, rewrite_indexes};
 use crate::io::Pieces;
 use crate::log::Corruption;
 use crate::mail::Outbox;
-use crate::shard::data::{PartitionSlot, Partitions, REMOTE_TIER, Readers, Turn};
+use crate::shard::data::{Activity, PartitionSlot, Partitions, REMOTE_TIER, Readers, Turn};
 use crate::types::{LeaderEpoch, NodeId, Now, Offset, PartitionId};
 use bytes::Bytes;
 
@@ -148,9 +148,11 @@ impl Repairer<'_> {
         })
     }
 
-    /// Another replica has responded to a fetch for a damaged range, with or without records.
-    pub(crate) fn note_response(&mut self, id: PartitionId) {
-        if let Some((_, partition)) = self.partitions.find(id) {
+    /// Another replica has no fitting records for a damaged range. That does not count while a repair runs or has to wait.
+    pub(crate) fn note_futile_response(&mut self, id: PartitionId) {
+        if let Some((_, partition)) = self.partitions.find(id)
+            && partition.may_begin(Activity::Repair)
+        {
             partition.unverified.note_response(partition.repairs);
         }
     }
@@ -166,7 +168,8 @@ impl Repairer<'_> {
     ) -> Option<Step> {
         let (partitions, damaged) = (&mut *self.partitions, (id, range.clone()));
         repair::repair(partitions, now, damaged, source, records.clone(), out);
-        repair::review_leadership(partitions, now, (id, &range), source, &records)
+        self.note_futile_response(id);
+        repair::review_leadership(self.partitions, now, (id, &range), source, &records)
     }
 
     pub(crate) fn repair_from_remote(

@@ -33,7 +33,14 @@ impl Replicator<'_> {
         }
         let Some(offset) = partition.first_unverified_offset() else {
             let ranges = partition.store.integrity().corruptions().count();
-            return (partition.unverified).awaits_repair(ranges, partition.repairs);
+            let waits = (partition.unverified).awaits_repair(ranges, partition.repairs);
+            if !waits && ranges > 0 {
+                warn!(
+                    "the reassignment of {}-{} continues with corrupt records, which no other replica can repair",
+                    partition.topic, id.index
+                );
+            }
+            return waits;
         };
         if std::mem::take(&mut partition.unverified.is_unreadable) {
             partition.unverified.offsets.end = offset;
