@@ -170,6 +170,11 @@ fn leader_whose_corrupt_batch_was_compacted_away_elsewhere_lets_a_new_replica_ca
 }
 
 #[test]
+fn new_copy_of_a_sole_replica_that_decays_during_a_restart_is_repaired() {
+    assert_passes(2322);
+}
+
+#[test]
 fn staged_records_are_served_too() {
     let kinds = kinds::enabled();
     run_staged(SEEDS, |seed, detail| {
