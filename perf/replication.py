@@ -86,7 +86,7 @@ class Run:
 
     def cluster(self, floor_writes_in_flight: int = 1) -> Cluster:
         if not self.binary:
-            return floor_cluster(self.directory, NODES, floor_writes_in_flight)
+            return floor_cluster(self.directory, NODES, f"-w{floor_writes_in_flight}")
         cluster = Cluster(self.directory, 0, ["millstream"] * NODES, voters=NODES, **SETTINGS | self.properties)
         for node in cluster.brokers:
             node.binary = self.binary

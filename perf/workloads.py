@@ -10,8 +10,9 @@ MILLSTREAM is the binary (default target/dist/millstream). `tests/clients/setup.
 franz-go.
 
 `engine` stands for the rows that have targets, and a last table compares their results with those. The floor is
-perf/floor.c, which needs `cc` and x86-64. The baseline is the `dist` build of commit af249828, which is built once into
-the cache, or any binary that BASELINE names. Counting needs Linux perf and root; perf/counters.py says what counts.
+perf/floor, which needs `cc`, OpenSSL's headers and x86-64. The baseline is the `dist` build of commit af249828, which
+is built once into the cache, or any binary that BASELINE names. Counting needs Linux perf and root; perf/counters.py
+says what counts.
 
 Rows:
 """
@@ -61,6 +62,9 @@ NEW_PARTITIONS_SECONDS = 15
 RECORD_OVERHEAD_BYTES = 100
 # What a new Kafka broker needs of the ballast.
 JVM_GIB = 1.5
+# The bulk floor releases its records beyond this size too.
+BULK_TAIL = {"millstream.tail.cache.bytes": str(64 << 20)}
+BULK_LARGE = "--prebuilt -s 1KiB --batch-size 256KiB -p 16"
 RETENTION = f"segment.bytes={64 << 20}", f"retention.bytes={96 << 20}"
 SUSTAINED = f"{CLIENTS} -r 60k -p 100 " + " ".join(f"--topic-config {it}" for it in RETENTION)
 # Flags of `bench --prebuilt` by case.
@@ -132,6 +136,21 @@ def segments(system: System, topic: str) -> list[Path]:
     return [path for node in system.cluster.brokers for path in node.directory.glob(f"data/{topic}-*/*.log")]
 
 
+@contextmanager
+def xfs_volume(work: Path, size: int) -> Iterator[Path]:
+    image, volume = work / "xfs.image", work / "xfs"
+    volume.mkdir()
+    with image.open("wb") as file:
+        file.truncate(size)
+    subprocess.run(["mkfs.xfs", "-q", image], check=True)
+    subprocess.run(["mount", "-o", "loop", image, volume], check=True)
+    try:
+        yield volume
+    finally:
+        subprocess.run(["umount", volume], check=True)
+        image.unlink()
+
+
 class BenchFailed(Failed):
     def __init__(self, message: str, result: dict) -> None:
         super().__init__(message)
@@ -158,12 +177,13 @@ class Session:
             f"security.protocol=SSL\nssl.truststore.type=PEM\nssl.truststore.location={work}/trust.pem\n")
 
     @contextmanager
-    def start(self, name: str, brokers: int = 1, shards: int = 1) -> Iterator[System]:
+    def start(self, name: str, brokers: int = 1, shards: int = 1, properties: dict[str, str] | None = None,
+              tls_everywhere: bool = False, work: Path | None = None) -> Iterator[System]:
         say(f"starting {name}")
         if self.ballast.steps:
             self.limit_page_cache(JVM_GIB * brokers * (name == KAFKA))
         kinds = ["kafka" if name == KAFKA else "millstream"] * brokers
-        with tempfile.TemporaryDirectory(dir=self.work) as directory, \
+        with tempfile.TemporaryDirectory(dir=work or self.work) as directory, \
                 Cluster(Path(directory), 0, kinds, voters=brokers) as cluster:
             for node in cluster.brokers:
                 tls, metrics = (f"127.0.0.1:{port}" for port in free_ports(2))
@@ -178,6 +198,7 @@ class Session:
                 }
                 if name != KAFKA:
                     node.properties |= {"num.shards": str(shards), "millstream.metrics.listener": metrics}
+                    node.properties |= properties or {}
                     if name.startswith(BASELINE):
                         node.binary = self.baseline
                     else:
@@ -186,7 +207,13 @@ class Session:
                         node.properties["millstream.io.backend"] = EPOLL
                     if brokers > 1:
                         node.properties["shard.cpus"] = "none"
-                if {"tls", "highest"} & set(self.options.rows):
+                if tls_everywhere:
+                    node.properties |= {
+                        "inter.broker.listener.name": "SSL",
+                        "ssl.truststore.type": "PEM",
+                        "ssl.truststore.location": str(self.work / "trust.pem"),
+                    }
+                if tls_everywhere or {"tls", "highest"} & set(self.options.rows):
                     node.properties |= {
                         "listeners": f"{node.properties['listeners']},SSL://{tls}",
                         "listener.security.protocol.map": f"{KAFKA_PROTOCOLS},SSL:SSL",
@@ -198,15 +225,15 @@ class Session:
             yield System(name, cluster, tls)
 
     @contextmanager
-    def floor(self, brokers: int = 1) -> Iterator[list[System]]:
+    def floor(self, brokers: int = 1, *flags: str, work: Path | None = None) -> Iterator[list[System]]:
         """The floor, if it is among the systems."""
         if FLOOR not in self.options.systems:
             yield []
             return
-        with tempfile.TemporaryDirectory(dir=self.work) as directory, \
-                floor_cluster(Path(directory), brokers) as cluster:
+        with tempfile.TemporaryDirectory(dir=work or self.work) as directory, \
+                floor_cluster(Path(directory), brokers, *flags) as cluster:
             cluster.start()
-            yield [System(FLOOR, cluster, "")]
+            yield [System(FLOOR, cluster, cluster.bootstrap)]
 
     def both(self, brokers: int = 1) -> list[System]:
         """A cluster of each kind. They are kept from row to row while the size stays, so that the JVMs stay warm."""
@@ -623,6 +650,43 @@ def highest_rf3(session: Session) -> None:
     measure_highest(session, 3, "large, flushed", f"{BATCHES['large']} {FLUSHED}")
 
 
+def measure_bulk(session: Session, case: str, flags: str, brokers: int = 1, tls: bool = False,
+                 work: Path | None = None) -> None:
+    """One producer and one consumer, on new clusters that release their pages as under a full page cache."""
+    session.running.close()
+    session.systems = []
+    floor_flags = ["-b", *[f"-t{session.work}/broker.pem"] * tls]
+    with ExitStack() as running:
+        names = [name for name in ("Millstream", BASELINE) if name in session.options.systems]
+        systems = [running.enter_context(session.start(name, brokers, 1, BULK_TAIL, tls, work)) for name in names]
+        systems += running.enter_context(session.floor(brokers, *floor_flags, work=work))
+        flags += f" --traces false --topic-config min.insync.replicas={min(brokers, 2)}"
+        session.sweep({"": case}, systems, flags, tls)
+    session.against_floor(CPU, case)
+
+
+def bulk(session: Session) -> None:
+    """160 MB/s in batches of 256 KiB and of 30 KB, beside the floor"""
+    measure_bulk(session, "256 KiB", f"{BULK_LARGE} -r 160k")
+    measure_bulk(session, "30 KB", "-s 1KiB -p 32 --linger 5ms -r 160k")
+
+
+def bulk_xfs(session: Session) -> None:
+    """the large batches on an image of XFS with its default options, which needs root and mkfs.xfs"""
+    if os.geteuid() != 0 or not shutil.which("mkfs.xfs"):
+        print("SKIPPED: mounting XFS needs root and mkfs.xfs\n", flush=True)
+        return
+    # Only one topic exists at a time, but its predecessor may not have been deleted yet.
+    with xfs_volume(session.work, int(3 * 170e6 * (session.options.seconds + 1)) + (4 << 30)) as volume:
+        measure_bulk(session, "256 KiB", f"{BULK_LARGE} -r 160k", work=volume)
+
+
+def bulk_rf3(session: Session) -> None:
+    """three brokers, 3 replicas, 60 MB/s in batches of 256 KiB, in plaintext and with TLS everywhere"""
+    for case in "plaintext", "TLS":
+        measure_bulk(session, case, f"{BULK_LARGE} -r 60k", 3, tls=case == "TLS")
+
+
 def throughput(session: Session) -> None:
     """the highest rate of small requests, of small records, and of reading from the page cache"""
     produce = "--mode produce -r unlimited"
@@ -776,8 +840,8 @@ def idle(session: Session) -> None:
 # In the order in which they run. Those that leave thousands of partitions come last.
 ROWS = {row.__name__: row for row in (
     writes, floor_1k, floor_100, shards, keyed, sustained, franz, capacity, drain, durable, new_durable, latency,
-    throughput, transactions, tls, saturation, agreement, assigned, highest, highest_rf3, replicated, calls_rf3,
-    durable_rf3, floor_rf3, latency_rf3, idle)}
+    throughput, transactions, tls, saturation, agreement, assigned, highest, highest_rf3, bulk, bulk_xfs, bulk_rf3,
+    replicated, calls_rf3, durable_rf3, floor_rf3, latency_rf3, idle)}
 
 
 TARGETS = (
@@ -799,6 +863,13 @@ TARGETS = (
            ("flushed", "{}"), ("flushed", FLOOR), None, 1.5),
     Target("New durable partitions: p99 of the first seconds against the next", "new_durable", P99,
            ("first", "{}"), ("next", "{}"), None, 2),
+    *(Target(f"Bulk data, {title}: CPU against the floor", row, CPU, (case, "{}"), (case, FLOOR), required, goal)
+      for title, row, case, required, goal in (
+          ("256 KiB", "bulk", "256 KiB", 1.25, 1.15),
+          ("256 KiB on XFS", "bulk_xfs", "256 KiB", 1.3, 1.15),
+          ("30 KB", "bulk", "30 KB", None, 1.15),
+          ("three copies", "bulk_rf3", "plaintext", 1.3, 1.2),
+          ("three copies with TLS", "bulk_rf3", "TLS", 1.25, 1.0))),
     Target("TLS: CPU against Kafka", "tls", CPU, ("TLS", "{}"), ("TLS", KAFKA), None, 0.5),
 )
 

@@ -1,4 +1,4 @@
-"""What Millstream is compared with, besides Apache Kafka: the floor of floor.c, and a released commit."""
+"""What Millstream is compared with, besides Apache Kafka: the floor of perf/floor, and a released commit."""
 
 import os
 import subprocess
@@ -23,15 +23,15 @@ def run(*command: str | Path, directory: Path = ROOT) -> None:
 
 
 class Floor(Node):
-    def __init__(self, node: Node, cluster: Cluster, binary: Path, writes_in_flight: int) -> None:
+    def __init__(self, node: Node, cluster: Cluster, binary: Path, flags: list[str]) -> None:
         super().__init__(FLOOR, node.number, node.directory, (node.host, node.port), {})
-        self.cluster, self.binary, self.writes_in_flight = cluster, binary, writes_in_flight
+        self.cluster, self.binary, self.flags = cluster, binary, flags
         # Where the other nodes connect to it.
         self.peer_port = self.port
 
     def command(self) -> list[str]:
         ports = [f"{node.port}:{node.peer_port}" for node in self.cluster.brokers]
-        return [str(self.binary), f"-n{self.number}", f"-w{self.writes_in_flight}", str(self.log_dirs[0]), *ports]
+        return [str(self.binary), f"-n{self.number}", *self.flags, str(self.log_dirs[0]), *ports]
 
     def start(self, wait_for_port: bool = True) -> None:
         """Always waits, because the next node connects to this one."""
@@ -39,11 +39,12 @@ class Floor(Node):
         super().start()
 
 
-def floor_cluster(directory: Path, nodes: int = 1, writes_in_flight: int = 1) -> Cluster:
-    """Compiles the floor, and returns a cluster of it that has yet to start."""
+def floor_cluster(directory: Path, nodes: int = 1, *flags: str) -> Cluster:
+    """Compiles the floor, and returns a cluster of it that has yet to start. main.c describes the flags."""
     cluster, binary = Cluster(directory, 0, [FLOOR] * nodes), directory / FLOOR
-    run("cc", "-O2", "-msse4.2", "-pthread", ROOT / "perf/floor.c", "-o", binary)
-    cluster.brokers = cluster.voters = [Floor(node, cluster, binary, writes_in_flight) for node in cluster.brokers]
+    sources = sorted(ROOT.glob("perf/floor/*.c"))
+    run("cc", "-O2", "-msse4.2", "-mpclmul", "-pthread", *sources, "-o", binary, "-lssl", "-lcrypto")
+    cluster.brokers = cluster.voters = [Floor(node, cluster, binary, list(flags)) for node in cluster.brokers]
     return cluster
 
 

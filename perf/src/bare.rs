@@ -4,8 +4,8 @@
 //! Receive buffers come from a last-in-first-out pool, so that they stay in the cache. The batches of one round of
 //! events are appended with one vectored write per file, and the responses of a connection leave together.
 //!
-//! `floor.c` cannot replace them. It is built for applications' small batches: it writes every byte twice and copies
-//! fetched records, so it is no lower bound for large requests.
+//! `perf/floor` cannot replace them. It is built for the loads of `millstream bench`, and for small batches it writes every byte
+//! twice and copies fetched records.
 
 use crate::Result;
 use bytes::{Buf, BytesMut};

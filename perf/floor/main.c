@@ -1,7 +1,8 @@
 // The floor: the least work with which one thread can serve Kafka's producers and consumers. It is a yardstick for CPU
 // time and latency, which perf/workloads compiles and starts.
 //
-//   cc -O2 -msse4.2 -pthread floor.c -o floor && ./floor [-n NODE] [-w WRITES] DIRECTORY PORT[:PEER_PORT]...
+//   cc -O2 -msse4.2 -mpclmul -pthread *.c -o floor -lssl -lcrypto
+//   ./floor [-n NODE] [-w WRITES] [-b [-t PEM]] DIRECTORY PORT[:PEER_PORT]...
 //
 // Each batch is checked against its CRC and copied into a ring in memory, from which fetches are served. Before a produce
 // request is acknowledged, one write copies the new part of the ring into the journal, so that it survives the process.
@@ -17,18 +18,24 @@
 // WRITES writes in flight (1). While half of it is written, another thread syncs each partition's file once, evenly spread.
 // For a buffered topic with replicas, that thread only starts their writeback.
 //
+// With -b it is the floor for bulk data, where the cost is per byte. A large batch needs neither ring nor journal: it is
+// written from where it was received (bulk_file.c), and sent from its file by sendfile. A partition has one segment, node 1
+// leads all, and the thread blocks within a frame (stream.c). -t adds TLS on every connection, with the key and certificate
+// of that file. The leader then keeps its latest frames, and encrypts for followers and consumers from those.
+//
 // It is not a broker. It has one topic at a time, one version of each of eight APIs, and no groups, elections or
 // recovery. It trusts the structure of requests, and therefore listens only on loopback.
 
 #define _GNU_SOURCE
+#include "floor.h"
 #include <endian.h>
 #include <err.h>
 #include <fcntl.h>
 #include <linux/io_uring.h>
 #include <netinet/in.h>
 #include <netinet/tcp.h>
-#include <nmmintrin.h>
 #include <pthread.h>
+#include <signal.h>
 #include <stdbool.h>
 #include <stdint.h>
 #include <stdio.h>
@@ -44,6 +51,7 @@
 
 enum {
     PAGE_BYTES = 4096,
+    HUGE_PAGE_BYTES = 2 << 20,
     RING_BYTES = 64 << 20,
     DURABLE_JOURNAL_BYTES = 2 * RING_BYTES,
     WRITES_MAX = 32,
@@ -53,6 +61,9 @@ enum {
     // A response takes no further batch beyond this size. The rest of its buffer is for the last batch and the headers.
     FETCH_BYTES_MAX = 4 << 20,
     RESPONSE_BYTES_MAX = 16 << 20,
+    // The latest frames of bulk data, and what a fetch takes of one partition beyond its first batch.
+    FRAMES_BYTES = 8 << 20,
+    PARTITION_FETCH_BYTES_MAX = 1 << 20,
     // Per partition.
     BATCHES_KEPT = 4096,
     PARTITIONS_MAX = 10000,
@@ -80,7 +91,7 @@ enum { CRC_AT = 17, ATTRIBUTES_AT = 21, LAST_OFFSET_DELTA_AT = 23 };
 typedef struct {
     int64_t base_offset;
     int64_t file_position;
-    // Ring positions only grow; the bytes are at the position modulo RING_BYTES.
+    // Ring positions only grow; the bytes are at the position modulo RING_BYTES, or FRAMES_BYTES for bulk data.
     int64_t ring_position;
     int size;
     int segment;
@@ -98,8 +109,16 @@ typedef struct {
     int64_t committed_count;
     int64_t written_count;
     int64_t unwritten_bytes;
+    BulkFile bulk_file;
     Batch batches[BATCHES_KEPT];
 } Partition;
+
+// Batches of bulk data that belong at a position of the response.
+typedef struct {
+    const char *position;
+    Partition *partition;
+    int64_t first, end;
+} Part;
 
 typedef struct {
     char *bytes;
@@ -124,6 +143,8 @@ typedef struct {
     // By partition; -1 for those outside the session.
     int64_t *fetch_offsets;
     char *input;
+    // Only for bulk data.
+    Stream *stream;
     char topic[STRING_BYTES_MAX];
     // The responses that wait, and a Held for each.
     Buffer responses, held;
@@ -152,7 +173,7 @@ typedef struct {
 } Write;
 
 static Node nodes[NODES_MAX], *self = nodes;
-static int node_count;
+static int node_count, leader_count;
 // This node's entries that all nodes have stored. For each later one, `uncommitted` has its Partition *, or NULL.
 static int64_t committed;
 static Buffer uncommitted;
@@ -170,6 +191,10 @@ static char *ring;
 static int64_t ring_end;
 static int journal;
 static int64_t journal_end;
+
+static bool is_bulk, keeps_frames;
+// The ring positions of the current frame, and of the next.
+static int64_t frame_position, frames_end;
 
 static int durable_journal, writes_max = 1;
 static Write writes[WRITES_MAX];
@@ -191,6 +216,8 @@ static int checkpoint_index;
 // The cursors in the current request and in its response.
 static char *in, *out;
 static char response[RESPONSE_BYTES_MAX];
+static Part parts[PARTITIONS_MAX];
+static int part_count;
 
 static void add(Buffer *buffer, const void *bytes, size_t size) {
     if (buffer->size + size > buffer->capacity) {
@@ -269,6 +296,11 @@ static void begin_response(int correlation_id) {
 }
 
 static void send_all(Connection *connection, const char *at, size_t size) {
+    if (is_bulk) {
+        begin_frame(connection->stream, size, false);
+        write_stream(connection->stream, at, size);
+        return;
+    }
     while (size) {
         ssize_t sent = send(connection->socket, at, size, MSG_NOSIGNAL);
         // The next receive fails too, and closes the connection.
@@ -298,16 +330,6 @@ static void release_responses(Connection *connection) {
     send_all(connection, connection->responses.bytes, size);
     consume(&connection->responses, size);
     consume(&connection->held, count * sizeof *held);
-}
-
-static uint32_t crc32c(const char *at, int size) {
-    uint64_t crc = UINT32_MAX, word;
-    for (; size >= 8; size -= 8, at += 8) {
-        memcpy(&word, at, 8);
-        crc = _mm_crc32_u64(crc, word);
-    }
-    while (size--) crc = _mm_crc32_u8(crc, *at++);
-    return ~crc;
 }
 
 // ---- The log
@@ -461,23 +483,33 @@ static void store(void) {
     for (Node *node = nodes; node < nodes + node_count; node++) node->stored = node->appended;
 }
 
+static Batch *add_batch(Partition *partition, const char *bytes, int size, int64_t ring_position) {
+    Batch *batch = batch_at(partition, partition->batch_count++);
+    *batch = (Batch){partition->end_offset, partition->size, ring_position, size, partition->segment};
+    partition->end_offset += load_u32(bytes + LAST_OFFSET_DELTA_AT) + 1;
+    partition->size += size;
+    return batch;
+}
+
 // Returns the batch's base offset.
 static int64_t append(Partition *partition, char *bytes, int size) {
     if (crc32c(bytes + ATTRIBUTES_AT, size - ATTRIBUTES_AT) != load_u32(bytes + CRC_AT)) errx(1, "a batch is corrupt");
     uint64_t base_offset = htobe64(partition->end_offset);
     memcpy(bytes, &base_offset, sizeof base_offset);
+    if (is_bulk) {
+        append_bulk(partition->files[0], &partition->bulk_file, partition->size, bytes, size);
+        int64_t ring_position = frame_position - frame_position % FRAMES_BYTES + (bytes - ring);
+        return add_batch(partition, bytes, size, ring_position)->base_offset;
+    }
 
     if (partition->size + size > SEGMENT_BYTES) roll(partition);
     bool is_ring_full = ring_end - journal_end + bytes_in_flight > RING_BYTES - 2 * REQUEST_BYTES_MAX;
     if (is_ring_full) errx(1, "the journal lags too far");
     // A batch does not wrap around.
     if (ring_end % RING_BYTES + size > RING_BYTES) ring_end += RING_BYTES - ring_end % RING_BYTES;
-    Batch *batch = batch_at(partition, partition->batch_count++);
-    *batch = (Batch){partition->end_offset, partition->size, ring_end, size, partition->segment};
+    Batch *batch = add_batch(partition, bytes, size, ring_end);
     memcpy(bytes_of(batch), bytes, size);
     ring_end += size;
-    partition->end_offset += load_u32(bytes + LAST_OFFSET_DELTA_AT) + 1;
-    partition->size += size;
     partition->unwritten_bytes += size;
 
     if (partition->unwritten_bytes >= SEGMENT_WRITE_BYTES) write_segment(partition);
@@ -488,12 +520,59 @@ static int64_t append(Partition *partition, char *bytes, int size) {
     return batch->base_offset;
 }
 
+static int64_t size_of(const Part *part) {
+    if (part->first == part->end) return 0;
+    const Batch *last = batch_at(part->partition, part->end - 1);
+    return last->file_position + last->size - batch_at(part->partition, part->first)->file_position;
+}
+
+static void write_part(Stream *stream, const Part *part) {
+    Partition *partition = part->partition;
+    const Batch *first = batch_at(partition, part->first);
+    if (!keeps_frames || frames_end - first->ring_position > FRAMES_BYTES) {
+        write_file_part(stream, partition->files[0], first->file_position, size_of(part));
+        return;
+    }
+    for (int64_t number = part->first; number < part->end; number++) {
+        const Batch *batch = batch_at(partition, number);
+        write_stream(stream, ring + batch->ring_position % FRAMES_BYTES, batch->size);
+    }
+}
+
+static void put_part(Partition *partition, int64_t first) {
+    Part part = {out + 4, partition, first, first};
+    while (part.end < partition->committed_count && size_of(&part) < PARTITION_FETCH_BYTES_MAX) part.end++;
+    put(4, size_of(&part));
+    if (part.first < part.end) parts[part_count++] = part;
+}
+
+// A consumer's connection has no responses that wait.
+static void send_with_parts(Connection *connection) {
+    const char *next = response, *end = out;
+    int64_t size = end - response;
+    for (int index = 0; index < part_count; index++) size += size_of(&parts[index]);
+    out = response;
+    put(4, size - 4);
+    begin_frame(connection->stream, size, true);
+    for (int index = 0; index < part_count; index++) {
+        write_stream(connection->stream, next, parts[index].position - next);
+        write_part(connection->stream, &parts[index]);
+        next = parts[index].position;
+    }
+    write_stream(connection->stream, next, end - next);
+    part_count = 0;
+}
+
 static void put_records(Partition *partition, int64_t offset) {
     int64_t next = partition->committed_count;
     while (next > 0 && batch_at(partition, next - 1)->base_offset >= offset) {
         next--;
         bool is_deleted = batch_at(partition, next)->segment < partition->segment - 1;
         if (is_deleted || partition->batch_count - next >= BATCHES_KEPT) errx(1, "a consumer lags too far");
+    }
+    if (is_bulk) {
+        put_part(partition, next);
+        return;
     }
     char *start = out += 4;
     for (; next < partition->committed_count && out - response < FETCH_BYTES_MAX; next++) {
@@ -560,6 +639,7 @@ static void create_topic(void) {
         get_string(value);
         is_durable |= strcmp(name, "flush.messages") == 0 && strcmp(value, "1") == 0;
     }
+    if (is_durable && is_bulk) errx(1, "bulk data is not flushed");
     if (is_durable && !durable_journal) open_durable_journal();
     checkpoint_position = journal_end = ring_end = (ring_end + PAGE_BYTES - 1) & -PAGE_BYTES;
 }
@@ -573,6 +653,13 @@ static void delete_topic(void) {
 }
 
 static void open_log(void) {
+    if (is_bulk) {
+        ring = aligned_alloc(HUGE_PAGE_BYTES, FRAMES_BYTES);
+        if (!ring) err(1, "cannot allocate the ring");
+        madvise(ring, FRAMES_BYTES, MADV_HUGEPAGE);
+        start_writeback();
+        return;
+    }
     ring = mmap(NULL, RING_BYTES, PROT_READ | PROT_WRITE, MAP_PRIVATE | MAP_ANONYMOUS | MAP_POPULATE, -1, 0);
     if (ring == MAP_FAILED) err(1, "cannot allocate the ring");
     // A write walks all blocks of its folio. The writes of replicas are many and small, so they get small folios.
@@ -583,14 +670,24 @@ static void open_log(void) {
 
 // ---- Replication
 
+// Bulk data leaves at once. Its batch is the latest of partition `number`.
 static void queue_frame(Node *peer, int kind, int64_t number, const char *bytes, int size) {
     struct __attribute__((packed)) {
         uint32_t size;
         uint16_t kind;
         uint64_t number;
     } header = {htobe32(sizeof header - 4 + size), htobe16(kind), htobe64(number)};
-    add(&peer->unsent, &header, sizeof header);
-    if (size) add(&peer->unsent, bytes, size);
+    if (!is_bulk) {
+        add(&peer->unsent, &header, sizeof header);
+        if (size) add(&peer->unsent, bytes, size);
+    } else if (peer->link) {
+        Stream *stream = peer->link->stream;
+        begin_frame(stream, sizeof header + size, false);
+        write_stream(stream, (char *)&header, sizeof header);
+        int64_t end = kind == PEER_BATCH ? partitions[number].batch_count : 0;
+        if (end) write_part(stream, &(Part){NULL, &partitions[number], end - 1, end});
+        else write_stream(stream, bytes, size);
+    }
 }
 
 // Counts an entry of this node, and queues it for all peers. Only a batch has a partition.
@@ -709,11 +806,11 @@ static void metadata(void) {
     for (int index = 0; exists && index < partition_count; index++) {
         put(2, NO_ERROR);
         put(4, index);
-        put(4, 1 + index % node_count); // leader
+        put(4, 1 + index % leader_count); // leader
         // The replicas, and those in sync.
         for (int list = 0; list < 2; list++) {
             put(4, node_count);
-            for (int replica = 0; replica < node_count; replica++) put(4, 1 + (index + replica) % node_count);
+            for (int replica = 0; replica < node_count; replica++) put(4, 1 + (index % leader_count + replica) % node_count);
         }
     }
 }
@@ -811,7 +908,7 @@ static bool is_in_response(const Connection *connection, int index) {
 
 static void try_complete_fetch(Connection *connection) {
     int count = 0;
-    for (int index = self - nodes; index < partition_count; index += node_count)
+    for (int index = self - nodes; index < partition_count; index += leader_count)
         count += is_in_response(connection, index);
     if (count == 0 && now_ms() < connection->fetch_deadline_ms) return;
     connection->has_fetch = false;
@@ -824,7 +921,7 @@ static void try_complete_fetch(Connection *connection) {
         put_string(connection->topic);
         put(4, count);
     }
-    for (int index = self - nodes; index < partition_count; index += node_count) {
+    for (int index = self - nodes; index < partition_count; index += leader_count) {
         if (!is_in_response(connection, index)) continue;
         put(4, index);
         put(2, NO_ERROR);
@@ -834,7 +931,8 @@ static void try_complete_fetch(Connection *connection) {
         put(4, -1);                               // aborted transactions
         put_records(&partitions[index], connection->fetch_offsets[index]);
     }
-    send_response(connection, 0);
+    if (part_count) send_with_parts(connection);
+    else send_response(connection, 0);
 }
 
 static void handle_request(Connection *connection, int key) {
@@ -875,7 +973,7 @@ static int listen_on_loopback(int port) {
     return listener;
 }
 
-static Connection *add_connection(int socket) {
+static Connection *add_connection(int socket, bool is_server) {
     int slot = 0;
     while (slot < slots_used && connections[slot].socket) slot++;
     if (slot == CONNECTIONS_MAX) errx(1, "more than %d connections", CONNECTIONS_MAX);
@@ -885,6 +983,7 @@ static Connection *add_connection(int socket) {
     connection->fetch_offsets = malloc(PARTITIONS_MAX * sizeof(int64_t));
     connection->input = malloc(REQUEST_BYTES_MAX);
     if (connection->socket < 0 || !connection->fetch_offsets || !connection->input) err(1, "cannot accept a connection");
+    if (is_bulk) connection->stream = open_stream(socket, is_server);
     watch(EPOLL_CTL_ADD, socket, EPOLLIN, connection);
     return connection;
 }
@@ -894,7 +993,7 @@ static void connect_to_peer(Node *peer) {
     int link = socket(AF_INET, SOCK_STREAM, 0), on = 1;
     setsockopt(link, IPPROTO_TCP, TCP_NODELAY, &on, sizeof on);
     if (connect(link, (struct sockaddr *)&address, sizeof address)) err(1, "cannot connect to port %d", peer->peer_port);
-    link_peer(peer, add_connection(link));
+    link_peer(peer, add_connection(link, false));
     queue_frame(peer, PEER_HELLO, self - nodes, NULL, 0);
 }
 
@@ -905,8 +1004,38 @@ static void close_connection(Connection *connection) {
     free(connection->responses.bytes);
     free(connection->held.bytes);
     free(connection->input);
+    if (connection->stream) free_stream(connection->stream);
     free(connection->fetch_offsets);
     *connection = (Connection){0};
+}
+
+static void handle_frame(Connection *connection, char *start, const char *end) {
+    in = start;
+    int key = get(2);
+    if (key < 0) handle_peer_frame(connection, key, end);
+    else handle_request(connection, key);
+}
+
+// Receives a frame into the ring. Unless frames are kept, each takes the same place, which stays in the processor's cache.
+static bool receive_bulk_frame(Connection *connection) {
+    char length[4];
+    if (!read_stream(connection->stream, length, sizeof length)) return false;
+    uint32_t size = load_u32(length);
+    if (size > FRAMES_BYTES) errx(1, "a frame has %u bytes", size);
+    if (!keeps_frames) frames_end = 0;
+    if (frames_end % FRAMES_BYTES + size > FRAMES_BYTES) frames_end += FRAMES_BYTES - frames_end % FRAMES_BYTES;
+    frame_position = frames_end;
+    frames_end += size;
+    char *frame = ring + frame_position % FRAMES_BYTES;
+    if (!read_stream(connection->stream, frame, size)) return false;
+    handle_frame(connection, frame, frame + size);
+    return true;
+}
+
+static void receive_bulk(Connection *connection) {
+    while (receive_bulk_frame(connection))
+        if (!has_buffered_input(connection->stream)) return;
+    close_connection(connection);
 }
 
 static void receive(Connection *connection) {
@@ -919,11 +1048,9 @@ static void receive(Connection *connection) {
     }
     end += received;
     while (end - next >= 4 && end - next - 4 >= load_u32(next)) {
-        in = next + 4;
-        next = in + load_u32(next);
-        int key = get(2);
-        if (key < 0) handle_peer_frame(connection, key, next);
-        else handle_request(connection, key);
+        char *start = next + 4;
+        next = start + load_u32(next);
+        handle_frame(connection, start, next);
     }
     connection->input_size = end - next;
     memmove(connection->input, next, connection->input_size);
@@ -932,14 +1059,21 @@ static void receive(Connection *connection) {
 // Returns the directory, or NULL if the arguments are wrong.
 static const char *parse_arguments(int count, char **arguments) {
     int id = 1;
-    for (int option; (option = getopt(count, arguments, "n:w:")) != -1;) {
+    const char *pem = NULL;
+    for (int option; (option = getopt(count, arguments, "n:w:bt:")) != -1;) {
         if (option == 'n') id = atoi(optarg);
         else if (option == 'w') writes_max = atoi(optarg);
+        else if (option == 'b') is_bulk = true;
+        else if (option == 't') pem = optarg;
         else return NULL;
     }
     node_count = count - optind - 1;
     if (id < 1 || id > node_count || node_count > NODES_MAX || writes_max < 1 || writes_max > WRITES_MAX) return NULL;
+    if (pem && !is_bulk) return NULL;
+    if (pem) use_tls(pem);
     self = &nodes[id - 1];
+    leader_count = is_bulk ? 1 : node_count;
+    keeps_frames = pem && self == nodes;
     for (int index = 0; index < node_count; index++) {
         Node *node = &nodes[index];
         if (sscanf(arguments[optind + 1 + index], "%d:%d", &node->port, &node->peer_port) < 1) return NULL;
@@ -950,10 +1084,11 @@ static const char *parse_arguments(int count, char **arguments) {
 
 int main(int count, char **arguments) {
     const char *directory = parse_arguments(count, arguments);
-    if (!directory) errx(2, "usage: floor [-n NODE] [-w WRITES] DIRECTORY PORT[:PEER_PORT]...");
+    if (!directory) errx(2, "usage: floor [-n NODE] [-w WRITES] [-b [-t PEM]] DIRECTORY PORT[:PEER_PORT]...");
     if (chdir(directory)) err(1, "cannot enter %s", directory);
     struct rlimit files;
     if (getrlimit(RLIMIT_NOFILE, &files) == 0) setrlimit(RLIMIT_NOFILE, &(struct rlimit){files.rlim_max, files.rlim_max});
+    signal(SIGPIPE, SIG_IGN);
     open_log();
 
     poller = epoll_create1(0);
@@ -965,8 +1100,8 @@ int main(int count, char **arguments) {
         int ready = epoll_wait(poller, events, EVENTS_MAX, TICK_MS);
         for (int index = 0; index < ready; index++) {
             void *source = events[index].data.ptr;
-            if (!source) add_connection(accept(listener, NULL, NULL));
-            else if (source != &uring && events[index].events != EPOLLOUT) receive(source);
+            if (!source) add_connection(accept(listener, NULL, NULL), true);
+            else if (source != &uring && events[index].events != EPOLLOUT) (is_bulk ? receive_bulk : receive)(source);
         }
         advance();
         for (int slot = 0; slot < slots_used; slot++)
