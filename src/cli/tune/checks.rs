@@ -93,7 +93,7 @@ pub(super) static CHECKS: &[Check] = &[
         "Cores that share a queue wait for each other's lock."),
     // -- the disk
     check("fs.type", "File system", "/proc/self/mountinfo", storage::file_system,
-        "Buffered writes by io_uring run inline on XFS and go to worker threads on ext4."),
+        "Buffered writes by io_uring need no worker thread on XFS with lazytime, from Linux 7.0 on."),
     check("fs.options", "Mount options", "/proc/self/mountinfo", storage::mount_options,
         "Some options cost a write for each read, append or deletion, or break fdatasync."),
     check("fs.space", "Free space", "statvfs(3)", storage::free_space,

@@ -152,12 +152,20 @@ pub(super) fn mount_options(asked: &Asked) -> Result<Vec<Finding>, Unknown> {
         Some("noatime"),
         "strictatime writes an inode for each read",
     );
+    const EAGER_TIMES: (&str, Option<&str>, &str) = (
+        "nolazytime",
+        Some("lazytime"),
+        "without lazytime, XFS logs the file's new time at most appends, which takes a worker thread",
+    );
     each(asked, |directory| {
         let mount = mount(asked, directory)?;
         let avoided = AVOIDED.iter().filter(|(name, ..)| mount.has(name));
         let mut wrong: Vec<_> = avoided.copied().collect();
         if !mount.has("noatime") && !mount.has("relatime") {
             wrong.push(STRICT);
+        }
+        if mount.file_system == "xfs" && !mount.has("lazytime") {
+            wrong.push(EAGER_TIMES);
         }
         let wanted = "noatime or relatime, none of the costly ones";
         if wrong.is_empty() {

@@ -104,7 +104,7 @@ fn good() -> Fake {
         ),
         (
             "/proc/self/mountinfo",
-            "1 0 8:1 / / rw,relatime - ext4 /dev/sda1 rw\n2 1 254:0 / /srv rw,noatime shared:1 - xfs /dev/vda rw",
+            "1 0 8:1 / / rw,relatime - ext4 /dev/sda1 rw\n2 1 254:0 / /srv rw,noatime shared:1 - xfs /dev/vda rw,lazytime",
         ),
         ("/proc/sys/vm/dirty_background_bytes", "0"),
         ("/proc/sys/vm/dirty_background_ratio", "10"),
@@ -396,6 +396,18 @@ fn costly_mount_options_are_taken_back_by_one_remount() {
         of(&lines, "fs.options")[0].commands(),
         ["mount -o remount,async,barrier=1,nodiscard,noatime /srv"]
     );
+}
+
+#[test]
+fn only_xfs_is_advised_to_take_lazytime() {
+    for (file_system, commands) in [
+        ("xfs", &["mount -o remount,lazytime /"][..]),
+        ("ext4", &[]),
+    ] {
+        let mounts = format!("1 0 8:1 / / rw,noatime - {file_system} /dev/sda1 rw");
+        let lines = good().with(&[("/proc/self/mountinfo", &mounts)]).lines(&[]);
+        assert_eq!(of(&lines, "fs.options")[0].commands(), commands);
+    }
 }
 
 #[test]
