@@ -84,8 +84,12 @@ impl Threads {
 }
 
 fn start_page_cache(config: &BrokerConfig) -> Result<PageCache, StartError> {
+    /// A thread writes back and releases about as much as so many shards can append.
+    const SHARDS_PER_WRITEBACK_THREAD: usize = 4;
+    let shards_per_directory = usize::from(config.shards).div_ceil(config.log_dirs.len().max(1));
     let settings = PageCacheConfig {
         writeback_bytes: config.writeback_bytes(),
+        writeback_threads: shards_per_directory.div_ceil(SHARDS_PER_WRITEBACK_THREAD),
         tail_bytes: config.tail_cache_bytes(),
         backlog_bytes: config.backlog_cache_bytes(),
         backlog_threads: config.backlog_threads(),

@@ -400,10 +400,7 @@ fn costly_mount_options_are_taken_back_by_one_remount() {
 
 #[test]
 fn only_xfs_is_advised_to_take_lazytime() {
-    for (file_system, commands) in [
-        ("xfs", &["mount -o remount,lazytime /"][..]),
-        ("ext4", &[]),
-    ] {
+    for (file_system, commands) in [("xfs", &["mount -o remount,lazytime /"][..]), ("ext4", &[])] {
         let mounts = format!("1 0 8:1 / / rw,noatime - {file_system} /dev/sda1 rw");
         let lines = good().with(&[("/proc/self/mountinfo", &mounts)]).lines(&[]);
         assert_eq!(of(&lines, "fs.options")[0].commands(), commands);

@@ -1,4 +1,4 @@
-//! A segment's tail, between the shard that appends, the writeback thread and readers on other shards.
+//! A segment's tail, between the shard that appends, a writeback thread and readers on other shards.
 
 #[allow(dead_code)]
 #[path = "../../../src/broker/sys/page_cache/tail.rs"]

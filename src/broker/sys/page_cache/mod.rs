@@ -45,6 +45,8 @@ use std::time::Duration;
 pub(crate) struct PageCacheConfig {
     /// Appended bytes after which a segment's writeback starts; 0 leaves the tail and deletions to Linux.
     pub(crate) writeback_bytes: u64,
+    /// At least one.
+    pub(crate) writeback_threads: usize,
     /// A limit on cached appended records that holds even while memory is free.
     pub(crate) tail_bytes: Option<u64>,
     /// The same for records that were loaded from the disk.

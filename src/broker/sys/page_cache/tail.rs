@@ -1,7 +1,7 @@
 //! What this process has appended to a segment, and how far its writeback has come.
 //!
-//! One shard appends, the writeback thread follows it, and any thread may ask for the range. No step of the writeback is
-//! lost: a shard that finds the segment queued has published its end to the thread's next [`Tail::dequeue`].
+//! One shard appends, the writeback threads follow it, and any thread may ask for the range. No step of the writeback is
+//! lost: a shard that finds the segment queued has published its end to the next [`Tail::dequeue`].
 
 use std::ops::Range;
 use std::sync::atomic::Ordering::{Acquire, Relaxed, Release, SeqCst};
@@ -50,9 +50,9 @@ impl Tail {
         self.end.load(Relaxed)
     }
 
-    /// Notes that writeback starts up to `end`. Returns the range that is new.
+    /// Notes that writeback starts up to `end`. Returns the range that is new, which is empty if another thread is ahead.
     pub(super) fn submit(&self, end: u64) -> Range<u64> {
-        self.submitted.swap(end, Relaxed)..end
+        self.submitted.fetch_max(end, Relaxed)..end
     }
 
     pub(super) fn unsubmitted_bytes(&self) -> u64 {

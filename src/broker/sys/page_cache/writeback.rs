@@ -20,7 +20,7 @@ use std::sync::atomic::Ordering::Relaxed;
 
 /// Writeback ends at a multiple of the largest page size, so it leaves out the page that is being filled.
 const ALIGNMENT_BYTES: u64 = PAGE_BYTES_MAX;
-/// The most bytes of one call while the thread catches up, unless the step is larger.
+/// The most bytes of one call while a thread catches up, unless the step is larger.
 const CALL_BYTES_MAX: u64 = 1 << 20;
 /// The most bytes of a segment whose writeback waits for a congested disk.
 const POSTPONED_BYTES_MAX: u64 = 256 << 20;
@@ -29,7 +29,7 @@ const APPEND_BYTES_MAX: u64 = 4 << 20;
 /// 2^16 divided by the golden ratio: any number of its consecutive multiples is spread evenly.
 const PHASE_INCREMENT: u16 = 40_503;
 
-/// A log directory's queue of segments whose writeback is due. A segment is in it at most once.
+/// A log directory's queue of segments whose writeback is due, which its threads share. A segment is in it at most once.
 pub(super) struct Pacer {
     due: Sender<FileIdentity>,
     step_bytes: u64,
@@ -46,15 +46,18 @@ impl Pacer {
             return Ok(None);
         }
         let step_bytes = config.writeback_bytes.next_multiple_of(ALIGNMENT_BYTES);
-        let extents = Extents::new(Kind::Tail, config.tail_bytes, memory.clone());
+        let extents = Arc::new(Extents::new(Kind::Tail, config.tail_bytes, memory.clone()));
         let (due, queue) = unbounded::<FileIdentity>();
-        threads.spawn("writeback", move |stopped| {
-            while let Some(file) = stopped.or_next(&queue) {
-                if let Some(file) = file.upgrade() {
-                    write_back(&file, step_bytes.max(CALL_BYTES_MAX), &extents);
+        for _ in 0..config.writeback_threads {
+            let (queue, extents) = (queue.clone(), extents.clone());
+            threads.spawn("writeback", move |stopped| {
+                while let Some(file) = stopped.or_next(&queue) {
+                    if let Some(file) = file.upgrade() {
+                        write_back(&file, step_bytes.max(CALL_BYTES_MAX), &extents);
+                    }
                 }
-            }
-        })?;
+            })?;
+        }
         Ok(Some(Pacer {
             due,
             step_bytes,

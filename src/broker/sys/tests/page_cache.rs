@@ -9,6 +9,7 @@ const MIB: u64 = 1 << 20;
 const STEP: u64 = 256 << 10;
 const PACED: PageCacheConfig = PageCacheConfig {
     writeback_bytes: STEP,
+    writeback_threads: 1,
     tail_bytes: None,
     backlog_bytes: None,
     backlog_threads: 2,
@@ -136,6 +137,25 @@ fn only_segments_in_log_directories_are_managed() {
     }
     fixture.cache = None;
     assert!(Segment::of(&fixture.open("0.log")).is_none());
+}
+
+#[machine::needs(disk, cachestat)]
+#[test]
+fn second_thread_writes_back_while_the_first_waits_for_another_segment() {
+    let mut fixture = Fixture::new(PageCacheConfig {
+        writeback_threads: 2,
+        ..PACED
+    });
+    let (slow, other) = (fixture.open("0.log"), fixture.open("1.log"));
+    // The call holds the segment's lock, so the thread that takes its only step waits.
+    Segment::of(&slow).unwrap().start_writeback(|| {
+        fixture.machine.append(&slow, 0, &[&[7; 2 * STEP as usize]]);
+        fixture.append(&other, 0..2 * MIB);
+        eventually(|| dirty(&other, 0..MIB) == 0);
+        assert_eq!(dirty(&slow, 0..STEP), STEP);
+        Ok(())
+    });
+    eventually(|| dirty(&slow, 0..STEP) == 0);
 }
 
 #[machine::needs(disk, cachestat)]
