@@ -662,8 +662,9 @@ mod tests {
         acceptor.limits = ConnectionLimits::new(1, 1);
         acceptor.limits.per_listener = vec![299];
         let source = (0, IpAddr::from([127, 0, 0, 1]));
-        let admitted = [Origin::PushLink, Origin::PushLink, Origin::Node]
-            .map(|origin| (acceptor.admit_candidate(at_us(0), source, origin, limits)).is_ok());
+        let admitted = [Origin::PushLink, Origin::PushLink, Origin::Node].map(|origin| {
+            (acceptor.admit_candidate(at_us(0), source, origin, limits, &Image::default())).is_ok()
+        });
         assert_eq!(admitted, [true, false, true]);
     }
 }
