@@ -113,7 +113,7 @@ func verifyAcknowledged(path string) {
 
 // printProducerIDs asks for new producer ids, as idempotent producers do when they start.
 func printProducerIDs(count int) {
-	client, err := kgo.NewClient(kgo.SeedBrokers(*broker))
+	client, err := kgo.NewClient(kgo.SeedBrokers(*broker), kgo.AlwaysRetryEOF())
 	must(err, "franz-go")
 	defer client.Close()
 	for count > 0 {

@@ -39,7 +39,7 @@ func consumeFranz(ctx context.Context, wanted []int, visit func(*kgo.Record) boo
 	for _, partition := range wanted {
 		offsets[int32(partition)] = kgo.NewOffset().At(0)
 	}
-	client, err := kgo.NewClient(kgo.SeedBrokers(*broker), kgo.FetchMaxWait(500*time.Millisecond), kgo.FetchMaxBytes(16<<20),
+	client, err := kgo.NewClient(kgo.SeedBrokers(*broker), kgo.AlwaysRetryEOF(), kgo.FetchMaxWait(500*time.Millisecond), kgo.FetchMaxBytes(16<<20),
 		kgo.RetryBackoffFn(func(int) time.Duration { return 100 * time.Millisecond }),
 		kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{*topic: offsets}))
 	must(err, "franz-go")
@@ -85,7 +85,7 @@ func consumeSegmentio(ctx context.Context, partition int, c *checker) {
 }
 
 func admin() (*kadm.Client, func()) {
-	client, err := kgo.NewClient(kgo.SeedBrokers(*broker))
+	client, err := kgo.NewClient(kgo.SeedBrokers(*broker), kgo.AlwaysRetryEOF())
 	must(err, "franz-go")
 	return kadm.NewClient(client), client.Close
 }

@@ -106,6 +106,8 @@ type franzSender struct {
 
 func newFranzSender(c codec, acks *ackLog) *franzSender {
 	client, err := kgo.NewClient(
+		// The broker may be killed before its first response.
+		kgo.AlwaysRetryEOF(),
 		kgo.SeedBrokers(*broker), kgo.ProducerBatchCompression(c.franz), kgo.RecordPartitioner(kgo.ManualPartitioner()),
 		kgo.MaxBufferedBytes(16<<20), kgo.ProducerLinger(2*time.Millisecond), kgo.RecordRetries(1<<30), kgo.UnknownTopicRetries(-1),
 		kgo.RequestTimeoutOverhead(20*time.Second), kgo.RetryBackoffFn(func(int) time.Duration { return 100 * time.Millisecond }),

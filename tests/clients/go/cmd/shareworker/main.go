@@ -30,6 +30,7 @@ func main() {
 func run(name, queue string) {
 	var failed atomic.Bool
 	client, err := kgo.NewClient(
+		kgo.AlwaysRetryEOF(),
 		kgo.SeedBrokers(strings.Split(os.Getenv("BROKER"), ",")...),
 		kgo.ShareGroup(queue),
 		kgo.ConsumeTopics(queue),
