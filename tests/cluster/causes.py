@@ -48,10 +48,14 @@ def thread_name(pid: int, thread: int) -> str:
     return Path(f"/proc/{pid}/task/{thread}/comm").read_text().strip()
 
 
-def is_running(pid: int) -> bool:
-    with suppress(OSError):
-        return any(") R " in Path(f"/proc/{pid}/task/{it}/stat").read_text() for it in threads(pid))
-    return True
+def shard_calls(pid: int) -> list[str]:
+    """For each shard, "running" or the system call that it waits in, with its arguments."""
+    calls = []
+    for task in (Path(f"/proc/{pid}/task/{it}") for it in threads(pid)):
+        with suppress(OSError):
+            if (task / "comm").read_text().startswith("shard-"):
+                calls.append((task / "syscall").read_text().strip())
+    return calls
 
 
 @contextmanager
@@ -235,9 +239,16 @@ class Planted(Case):
     @contextmanager
     def losing(self, cause: str) -> Iterator[None]:
         # A shard that is held in the middle of a round has blocked, which steal never makes it do.
-        wait("the broker sleeps", lambda: not is_running(self.pid), pause=0.001)
-        began = time.monotonic()
-        with held(self.pid):
+        def hold_asleep() -> bool:
+            holding.close()
+            if "running" in (calls := shard_calls(self.pid)):
+                return False
+            holding.enter_context(held(self.pid))
+            return shard_calls(self.pid) == calls
+
+        with ExitStack() as holding:
+            wait("the broker is held in its sleep", hold_asleep, pause=0.001)
+            began = time.monotonic()
             yield
             self.lost_us[cause] += int((time.monotonic() - began) * 1e6)
             self.write_counters()
