@@ -92,7 +92,7 @@ timers! { |shard, now, out|
     "file checks": shard.lifecycle.file_watch.poll_timeout() => shard.check_files(now, out);
     "changed brokers and settings": shard.lifecycle.review.as_ref().map(|_| 0) => shard.continue_review(now, out);
     "stalled installs": shard.lifecycle.install_watch.poll_timeout() =>
-        if let Some(install) = shard.lifecycle.check_install(shard.partitions.env_mut(), &shard.control.checkpoints, now, out) {
+        if let Some(install) = shard.lifecycle.check_install(shard.partitions.env_mut(), |it| shard.control.checkpoints.outdated_entries(it), now, out) {
             shard.in_force(install, out);
         };
     "missing partitions": shard.lifecycle.missing.poll_timeout() => shard.try_missing(now, out);

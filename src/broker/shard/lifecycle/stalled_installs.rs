@@ -10,13 +10,15 @@ use super::{Install, Lifecycle};
 use crate::job::Stall;
 use crate::mail::{Ask, InstallStall, Mail, Outbox, ReplicaNews};
 use crate::metadata::{Image, LOST_DIRECTORY, STEP_ASIDE_DIRECTORY, versions};
-use crate::shard::Checkpoints;
 use crate::shard::data::WRITE_CHECK_US;
 use crate::shard_env::ShardEnv;
 use crate::sorted::SortedSet;
 use crate::types::{Desk, Now, PartitionId, PartitionIndex, ShardId};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+
+/// Partitions by topic name, as checkpoints know them.
+type Names = SortedSet<(Arc<str>, PartitionIndex)>;
 
 /// An install is stalled after so many checks without progress, and after fewer if it is known to hang. Unlike a
 /// duration, a count does not grow while the process is paused.
@@ -74,11 +76,12 @@ impl InstallWatch {
 }
 
 impl Lifecycle {
-    /// Returns an install that has stalled, whose image the caller applies.
+    /// Returns an install that has stalled, whose image the caller applies. `outdated_entries` names the checkpoint entries
+    /// that an install has removed, but that may still be on disk.
     pub(crate) fn check_install(
         &mut self,
         env: &mut ShardEnv,
-        checkpoints: &Checkpoints,
+        outdated_entries: impl FnOnce(u64) -> Names,
         now: Now,
         out: &mut Outbox,
     ) -> Option<u64> {
@@ -97,7 +100,7 @@ impl Lifecycle {
             );
         }
         install.is_stalled = true;
-        let unfinished = unfinished_removals(env, checkpoints, ticket, install);
+        let unfinished = unfinished_removals(env, install, outdated_entries(ticket));
         report_stall(env, InstallStall::Begun(unfinished), out);
         // A directory that has just lost its logs is the emptiest, and would attract the new ones.
         for (id, log_dir) in install.removing.iter() {
@@ -128,20 +131,14 @@ impl Lifecycle {
 
 /// The partitions whose names an install has not freed. A log that was moved has left checkpoint entries in its earlier log
 /// directory, so those can outlast the log itself.
-fn unfinished_removals(
-    env: &ShardEnv,
-    checkpoints: &Checkpoints,
-    ticket: u64,
-    install: &Install,
-) -> SortedSet<(Arc<str>, PartitionIndex)> {
+fn unfinished_removals(env: &ShardEnv, install: &Install, mut entries: Names) -> Names {
     // The install's image is not applied yet, so this one still has the deleted topics.
     let logs = install.removing.keys().filter_map(|id| {
         let topic = env.image.topic_by_id(id.topic)?;
         Some((topic.name.clone(), id.index))
     });
-    let entries = checkpoints.outdated_entries(ticket);
-    let entries = entries.map(|(name, index)| (name.clone(), PartitionIndex(*index)));
-    logs.chain(entries).collect()
+    entries.extend(logs);
+    entries
 }
 
 /// Asks the controller to do without a replica that has no log yet. It refuses if the partition cannot spare it.

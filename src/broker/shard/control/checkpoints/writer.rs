@@ -1,13 +1,15 @@
 //! Writes the checkpoint files, and resumes the operations that wait for them. Each file is written by a task of its
 //! own, and an operation waits only for the files that it has changed, so a full disk delays nothing on other disks.
 
-use super::{Checkpoints, FileId, Key, Kind};
+use super::{Checkpoints, FileId, Kind};
 use crate::mail::{Answer, CheckpointMail, Mail, Outbox, StopStep};
 use crate::shard_env::ShardEnv;
+use crate::sorted::SortedSet;
 use crate::store;
 use crate::store::checkpoints::{WriteAtShutdown, WriteCheckpoint};
-use crate::types::{Now, Offset, PartitionId, ReturnTo, ShardId};
+use crate::types::{Now, Offset, PartitionId, PartitionIndex, ReturnTo, ShardId};
 use std::io;
+use std::sync::Arc;
 
 /// An operation that waits for checkpoint files.
 #[derive(Clone, Copy)]
@@ -60,7 +62,7 @@ impl Checkpoints {
     }
 
     /// The outdated entries that may still be on disk in the files that an install waits for.
-    pub(crate) fn outdated_entries(&self, install: u64) -> impl Iterator<Item = &Key> {
+    pub(crate) fn outdated_entries(&self, install: u64) -> SortedSet<(Arc<str>, PartitionIndex)> {
         self.waiters
             .iter()
             .filter(
@@ -68,6 +70,8 @@ impl Checkpoints {
             )
             .flat_map(|waiter| &waiter.files)
             .flat_map(move |(id, _)| self.all[id.kind as usize].files[id.log_dir].superseded())
+            .map(|(name, index)| (name.clone(), PartitionIndex(*index)))
+            .collect()
     }
 
     fn is_awaited_by(&self, id: FileId, operation: impl Fn(Awaiting) -> bool) -> bool {
