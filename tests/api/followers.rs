@@ -15,6 +15,9 @@ use millstream::wire::*;
 use std::fs;
 use std::path::{Path, PathBuf};
 
+/// Where elections may be unclean, a dead broker stays in a small ISR until its session ends.
+const SHORT_SESSION: &str = "broker.session.timeout.ms=6000";
+
 /// Waits until the partition's leader has an ISR of that size.
 fn wait_for_isr(three: &Three, leader: usize, topic: &Topic, size: usize) {
     let mut client = three.client(leader);
@@ -66,7 +69,7 @@ fn an_emptied_replica_without_its_epoch_file_detects_a_divergence() {
 
 #[test]
 fn deleted_records_stay_deleted_when_all_replicas_are_killed() {
-    let mut three = Three::start(&[]);
+    let mut three = Three::start(&[SHORT_SESSION]);
     let topic = topic_with_unclean_elections(&three);
     three.client(2).append(&topic, 0, batch(&["a", "b", "c"]));
     assert_eq!(
@@ -340,6 +343,7 @@ fn unclean_election_during_a_recopy_keeps_old_keys(mishap: Mishap) {
             &EAGER_CLEANER[..],
             &[
                 "replica.fetch.max.bytes=1",
+                SHORT_SESSION,
                 "unclean.leader.election.enable=true",
             ],
         ]
