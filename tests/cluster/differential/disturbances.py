@@ -126,6 +126,15 @@ def follower_cut_then_leader_crash(play: Play) -> None:
     crash(play, "leader")
 
 
+def follower_then_leader_crash(play: Play) -> None:
+    """The follower returns first, and lacks whatever the leader has committed without it."""
+    with killed(play.follower):
+        time.sleep(2)
+        play.leader.kill()
+    play.steady.catches_up(RECOVERY_SECONDS)
+    play.leader.start()
+
+
 def scenes() -> list[Scene]:
     return [
         Scene("outage/acks-1-returns", outage_when_acks_1_returns, "all"),
@@ -161,4 +170,5 @@ def scenes() -> list[Scene]:
         Scene("kill/leading-controller", partial(crash, role="leader"), "all", leader_is_controller=True),
         Scene("kill/following-controller", partial(crash, role="controller"), "1"),
         Scene("kill/leader-after-outage", follower_cut_then_leader_crash, "all", MIN_ISR_1, replicas=2),
+        Scene("kill/follower-then-leader-unclean", follower_then_leader_crash, "all", UNCLEAN, replicas=2),
     ]
