@@ -37,6 +37,7 @@ from statistics import median
 from threading import Event
 
 from tests.harness import CACHE, MILLSTREAM, Cluster, Failed, free_ports, java, processor_seconds, run_main, say
+from tests.harness.network import Disk
 from tests.harness.nodes import AS_SHIPPED, KAFKA_PROTOCOLS
 from . import counters
 from .page_cache import Ballast, evict, read_cold, touch_memory
@@ -64,7 +65,6 @@ RECORD_OVERHEAD_BYTES = 100
 JVM_GIB = 1.5
 # The bulk floor releases its records beyond this size too.
 BULK_TAIL = {"millstream.tail.cache.bytes": str(64 << 20)}
-BULK_LARGE = "--prebuilt -s 1KiB --batch-size 256KiB -p 16"
 RETENTION = f"segment.bytes={64 << 20}", f"retention.bytes={96 << 20}"
 SUSTAINED = f"{CLIENTS} -r 60k -p 100 " + " ".join(f"--topic-config {it}" for it in RETENTION)
 # Flags of `bench --prebuilt` by case.
@@ -73,6 +73,7 @@ BATCHES = {
     "small": "-s 100 --batch-size 0 -p 64",
     "compressed": "-s 1KiB --batch-size 256KiB -p 16 -z lz4 --compressibility 0.75",
 }
+BULK_LARGE = f"--prebuilt {BATCHES['large']}"
 UNPACED = {"millstream.writeback.bytes": "0", "millstream.backlog.threads": "0"}
 
 
@@ -134,21 +135,6 @@ def await_rest(systems: list[System]) -> None:
 
 def segments(system: System, topic: str) -> list[Path]:
     return [path for node in system.cluster.brokers for path in node.directory.glob(f"data/{topic}-*/*.log")]
-
-
-@contextmanager
-def xfs_volume(work: Path, size: int) -> Iterator[Path]:
-    image, volume = work / "xfs.image", work / "xfs"
-    volume.mkdir()
-    with image.open("wb") as file:
-        file.truncate(size)
-    subprocess.run(["mkfs.xfs", "-q", image], check=True)
-    subprocess.run(["mount", "-o", "loop", image, volume], check=True)
-    try:
-        yield volume
-    finally:
-        subprocess.run(["umount", volume], check=True)
-        image.unlink()
 
 
 class BenchFailed(Failed):
@@ -677,8 +663,11 @@ def bulk_xfs(session: Session) -> None:
         print("SKIPPED: mounting XFS needs root and mkfs.xfs\n", flush=True)
         return
     # Only one topic exists at a time, but its predecessor may not have been deleted yet.
-    with xfs_volume(session.work, int(3 * 170e6 * (session.options.seconds + 1)) + (4 << 30)) as volume:
-        measure_bulk(session, "256 KiB", f"{BULK_LARGE} -r 160k", work=volume)
+    disk = Disk(session.work / "xfs", int(3 * 170 * (session.options.seconds + 1)) + 4096, "xfs")
+    try:
+        measure_bulk(session, "256 KiB", f"{BULK_LARGE} -r 160k", work=disk.path)
+    finally:
+        disk.unmount()
 
 
 def bulk_rf3(session: Session) -> None:
