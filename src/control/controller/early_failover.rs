@@ -28,28 +28,24 @@ pub enum Loss {
     Ended,
 }
 
+/// A broker leaves the ISR of one partition.
+struct Departure<'a> {
+    topic: &'a Topic,
+    partition: &'a Partition,
+    change: PartitionChange<'a>,
+}
+
 impl Cluster<'_> {
     /// Ends the session of a broker whose process has ended, unless that risks an unclean election. Then the broker only
     /// leaves its other partitions early, and its successor cannot register before the session ends.
     pub(super) fn on_process_ended(&self, sessions: &mut Sessions, id: NodeId, epoch: i64) {
-        let mut partitions = self.image.partitions_of_broker(id);
-        let needs_session = partitions.any(|(topic, index, partition)| {
-            let change = || {
-                PartitionChange::new(self.image, topic, index, partition)
-                    .after(BrokerEvent::Leaves(id))
-            };
-            partition.isr.contains(&id)
-                && self.may_elect_uncleanly(topic, partition)
-                && staying_replicas(sessions, &change()) < 2
-        });
+        let may_be_unclean = |topic: &_, partition: &_| self.may_elect_uncleanly(topic, partition);
+        let needs_session = (self.departures(id, may_be_unclean))
+            .any(|departure| !self.has_enough_replicas(sessions, &departure, Loss::Ended));
         match needs_session {
             true => sessions.note_loss(id, epoch, Loss::Ended),
             false => sessions.process_ended(id, epoch),
         }
-    }
-
-    fn may_elect_uncleanly(&self, topic: &Topic, partition: &Partition) -> bool {
-        partition.replicas.len() > 1 && self.is_unclean(topic)
     }
 
     /// The records by which the broker leaves the partitions that can spare it. If all can, its session ends instead.
@@ -67,27 +63,17 @@ impl Cluster<'_> {
         let is_fit = |node| !sessions.is_unresponsive(node);
         let (mut records, mut successors) = (Vec::new(), Successors::default());
         let (mut with_acks, mut with_small_isr) = (0, 0);
-        for (topic, index, partition) in self.image.partitions_of_broker(id) {
-            if !partition.isr.contains(&id) {
-                continue;
-            }
-            let change = PartitionChange::new(self.image, topic, index, partition)
-                .after(BrokerEvent::Leaves(id));
-            let staying_min = match loss {
-                Loss::Unreachable => change.in_sync_min().max(2),
-                Loss::Ended if self.may_elect_uncleanly(topic, partition) => 2,
-                Loss::Ended => 1,
-            };
-            if staying_replicas(sessions, &change) < staying_min {
+        for departure in self.departures(id, |_, _| true) {
+            if !self.has_enough_replicas(sessions, &departure, loss) {
                 with_small_isr += 1;
             } else if loss == Loss::Unreachable
-                && partition.leader == id
-                && announced.covers(id, topic.id)
+                && departure.partition.leader == id
+                && announced.covers(id, departure.topic.id)
                 && !Bug::UnreachableLeaderReplaced.is_planted()
             {
                 with_acks += 1;
             } else {
-                records.extend(change.record_spread(&mut successors, is_fit));
+                records.extend(departure.change.record_spread(&mut successors, is_fit));
             }
         }
         if with_acks + with_small_isr == 0 {
@@ -107,10 +93,42 @@ impl Cluster<'_> {
         }
         records
     }
-}
 
-/// The in-sync replicas that remain after the change, and could lead now.
-fn staying_replicas(sessions: &Sessions, change: &PartitionChange<'_>) -> usize {
-    let is_fit = |node: &&NodeId| !sessions.is_unresponsive(**node) && change.may_lead(**node);
-    change.isr.iter().filter(is_fit).count()
+    /// What the broker's leaving would do to the chosen partitions that have it in their ISR.
+    fn departures(
+        &self,
+        id: NodeId,
+        is_chosen: impl Fn(&Topic, &Partition) -> bool,
+    ) -> impl Iterator<Item = Departure<'_>> {
+        let partitions = self.image.partitions_of_broker(id);
+        partitions.filter_map(move |(topic, index, partition)| {
+            (partition.isr.contains(&id) && is_chosen(topic, partition)).then(|| Departure {
+                topic,
+                partition,
+                change: PartitionChange::new(self.image, topic, index, partition)
+                    .after(BrokerEvent::Leaves(id)),
+            })
+        })
+    }
+
+    /// Whether enough in-sync replicas stay that could lead now.
+    fn has_enough_replicas(
+        &self,
+        sessions: &Sessions,
+        departure: &Departure<'_>,
+        loss: Loss,
+    ) -> bool {
+        let change = &departure.change;
+        let staying_min = match loss {
+            Loss::Unreachable => change.in_sync_min().max(2),
+            Loss::Ended if self.may_elect_uncleanly(departure.topic, departure.partition) => 2,
+            Loss::Ended => 1,
+        };
+        let is_fit = |node: &&NodeId| !sessions.is_unresponsive(**node) && change.may_lead(**node);
+        change.isr.iter().filter(is_fit).count() >= staying_min
+    }
+
+    fn may_elect_uncleanly(&self, topic: &Topic, partition: &Partition) -> bool {
+        partition.replicas.len() > 1 && self.is_unclean(topic)
+    }
 }
