@@ -3,7 +3,7 @@
 use super::ShardEnv;
 use crate::config::Controllers;
 use crate::mail::{Mail, Outbox, ReplicaNews};
-use crate::metadata::{Image, LOST_DIRECTORY, Partition, versions};
+use crate::metadata::{Image, LOST_DIRECTORY, NO_LEADER, Partition, versions};
 use crate::store::{LoadFault, OpenedLog};
 use crate::types::{NodeId, PartitionId};
 use std::io;
@@ -11,8 +11,21 @@ use std::sync::Arc;
 
 /// Whether a replica leads, or can be elected without an operator's consent.
 pub(crate) fn is_candidate(partition: &Partition, node: NodeId) -> bool {
-    let candidates = [&partition.isr, &partition.elr, &partition.last_known_elr];
-    candidates.iter().any(|nodes| nodes.contains(&node))
+    is_eligible(partition, node) || partition.last_known_elr.contains(&node)
+}
+
+/// Whether a replica is the only one, or could be elected now. Under a leader, the last known ELR only names the logs
+/// that a later election compares.
+pub(crate) fn is_electable(partition: &Partition, node: NodeId) -> bool {
+    match partition.leader {
+        _ if partition.replicas.len() == 1 => true,
+        NO_LEADER => is_candidate(partition, node),
+        _ => is_eligible(partition, node),
+    }
+}
+
+fn is_eligible(partition: &Partition, node: NodeId) -> bool {
+    partition.isr.contains(&node) || partition.elr.contains(&node)
 }
 
 impl ShardEnv {

@@ -11,7 +11,7 @@ mod placement;
 mod tiers;
 
 pub(crate) use descriptors::Descriptors;
-pub(crate) use failures::is_candidate;
+pub(crate) use failures::{is_candidate, is_electable};
 pub(crate) use jobs::Service;
 pub(crate) use log_config::required_ids;
 pub use log_config::{log_config, topic_config};

@@ -6,13 +6,12 @@
 
 use super::missing_disks::Holds;
 use super::snapshots::SnapshotRestores;
-use crate::controller::may_become_candidate;
 use crate::job::Stall;
 use crate::mail::{ClosedLog, Mail, Outbox, QuarantineEvent, ReplicaNews};
 use crate::metadata::{Image, NO_LEADER, NO_LOG_DIRECTORY};
 use crate::metrics::{LogReport, Unsynced};
 use crate::shard::Shard;
-use crate::shard_env::{is_candidate, log_config, topic_config};
+use crate::shard_env::{is_electable, log_config, topic_config};
 use crate::sorted::{SortedMap, SortedSet};
 use crate::store::exhaustion::advice;
 use crate::store::journal::LogChange;
@@ -243,17 +242,11 @@ impl Shard {
         self.partitions.env_mut().partitions_max = Some(max);
     }
 
-    /// Whether this broker's replica is the only one, or a candidate.
+    /// [`is_electable`] for this broker's replica, by the newest image.
     fn is_electable(&self, id: PartitionId) -> bool {
         let env = self.partitions.env();
         let assigned = env.newest_image.partition(id.topic, id.index);
-        let me = env.config.node_id;
-        // Under another leader, the last known ELR only names the logs that a later election compares.
-        assigned.is_none_or(|(_, it)| {
-            it.replicas.len() == 1
-                || it.isr.contains(&me)
-                || is_candidate(it, me) && may_become_candidate(it, me)
-        })
+        assigned.is_none_or(|(_, it)| is_electable(it, env.config.node_id))
     }
 
     /// Takes damaged replicas out of the ELR once another leads. They would stay in it for as long as the ISR is too small
