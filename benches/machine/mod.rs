@@ -55,6 +55,8 @@ struct Kernel {
     mail: Vec<VecDeque<(ShardId, Batch)>>,
     /// The completions of background jobs with their shards, while those are held back.
     deferred: Option<Vec<(usize, Completion<TaskOutcome>)>>,
+    /// The name of a job whose runs are held back, and those with their shards.
+    withheld: Option<(&'static str, Vec<(usize, Token, Task)>)>,
     /// For the next round that runs.
     command: Option<Command>,
     /// By socket.
@@ -150,6 +152,7 @@ impl Machine {
             completions: (0..shards).map(|_| Vec::new()).collect(),
             mail: (0..shards).map(|_| VecDeque::new()).collect(),
             deferred: None,
+            withheld: None,
             command: None,
             sockets: BTreeMap::new(),
             next_socket: 1,
@@ -467,6 +470,11 @@ impl Kernel {
                 Outcome::Read { buffer, result }
             }
             Operation::Task(task) => {
+                if let Some((name, withheld)) = &mut self.withheld
+                    && format!("{task:?}").contains(*name)
+                {
+                    return withheld.push((shard, token, task));
+                }
                 let deferred = self.deferred.as_mut().filter(|_| !task.is_awaited());
                 let outcome = Outcome::Done(task.run(&self.files));
                 return match deferred {

@@ -3,6 +3,7 @@
 #![allow(dead_code)] // only the tests of growth do
 
 use super::{Machine, PORT, ROUND_US, at};
+use millstream::io::Operation;
 use std::path::Path;
 
 const CONTROLLER_PORT: u16 = PORT - 1;
@@ -49,6 +50,22 @@ impl Machine {
             let wire = self.kernel.sockets.get_mut(&socket);
             std::mem::take(&mut wire.expect("it is connected").output)
         })
+    }
+
+    /// Lets no job of that name run until [`Machine::release_jobs`].
+    pub fn withhold_jobs(&mut self, name: &'static str) {
+        self.kernel.withheld = Some((name, Vec::new()));
+    }
+
+    /// Runs the withheld jobs, and returns their number.
+    pub fn release_jobs(&mut self) -> usize {
+        let (_, jobs) = self.kernel.withheld.take().expect("jobs are withheld");
+        let count = jobs.len();
+        for (shard, token, task) in jobs {
+            self.kernel.shard = shard;
+            self.kernel.perform(token, Operation::Task(task));
+        }
+        count
     }
 
     /// Lets that much time pass, and further until the broker pauses.

@@ -10,6 +10,7 @@ mod broker;
 #[allow(dead_code)]
 #[path = "../../benches/machine/mod.rs"]
 mod machine;
+mod purges;
 mod records;
 #[allow(dead_code)]
 #[path = "../../benches/machine/requests.rs"]

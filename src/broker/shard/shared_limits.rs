@@ -7,11 +7,12 @@ use crate::group::StreamsBudget;
 use crate::job::DiskActivity;
 use crate::mail::data_shards;
 use crate::shard::data::SharedJournal;
+use crate::shard::tiers::PurgeJobs;
 use crate::shard::upkeep::{Cleaner, CleanerResources};
 use crate::tiers::pacing::{TransferPacer, TransferQuota};
 use std::sync::Arc;
 
-/// The quota ledgers, the quotas of tiered storage, the cleaner's resources and the memory of streams groups. Clones refer to the same.
+/// The quota ledgers, the quotas and purges of tiered storage, the cleaner's resources and the memory of streams groups. Clones refer to the same.
 #[derive(Clone)]
 pub(crate) struct SharedLimits {
     quotas: Quotas,
@@ -19,6 +20,7 @@ pub(crate) struct SharedLimits {
     streams: StreamsBudget,
     copy_quota: Arc<TransferQuota>,
     fetch_quota: Arc<TransferQuota>,
+    purge_jobs: PurgeJobs,
     /// By log directory.
     journals: Vec<SharedJournal>,
     disks: Vec<Arc<DiskActivity>>,
@@ -32,6 +34,7 @@ impl SharedLimits {
             streams: StreamsBudget::for_shards(data_shards(config.shards).len()),
             copy_quota: Arc::default(),
             fetch_quota: Arc::default(),
+            purge_jobs: PurgeJobs::default(),
             journals: config.log_dirs.iter().map(|_| Default::default()).collect(),
             disks: config.log_dirs.iter().map(|_| Default::default()).collect(),
         }
@@ -50,6 +53,7 @@ impl Shard {
         self.upkeep.cleaner = Cleaner::new(limits.cleaner);
         self.coordinators.streams_budget = limits.streams;
         self.tiers.copier.pacer = TransferPacer::new(limits.copy_quota);
+        self.tiers.copier.share_purge_jobs(limits.purge_jobs);
     }
 
     /// By log directory.

@@ -9,7 +9,7 @@ use crate::shard::data::Partitions;
 use crate::types::{Now, PartitionId, TopicId};
 use catalog::Catalog;
 use copier::Copier;
-pub(crate) use copier::Resume;
+pub(crate) use copier::{PurgeJobs, Resume};
 use restores::Restores;
 pub(crate) use restores::is_being_restored;
 use std::sync::Arc;

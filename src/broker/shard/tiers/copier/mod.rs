@@ -14,6 +14,7 @@ mod resume;
 mod survey;
 mod upload;
 
+pub(crate) use purge::PurgeJobs;
 pub(crate) use resume::Resume;
 
 use crate::config::{TieringSettings, TopicConfig, TopicTiering};

@@ -7,7 +7,7 @@
 //! It is also removed if the topic exists again, so that a later image that lacks the topic by mistake deletes nothing.
 
 use super::deletion::{BATCH_SEGMENTS, DeleteObjects};
-use super::{Copier, Failures, Task, in_state};
+use super::{Copier, Failures, RETRY_US, Task, in_state};
 use crate::io::Disk;
 use crate::job::jobs;
 use crate::mail::Outbox;
@@ -24,18 +24,42 @@ use millstream_remote::{Error, RemoteStorage, SegmentMetadata, SegmentState, Sto
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
 const SUFFIX: &str = ".remote-delete";
-/// A shard purges this many partitions at once, or more if its part of the threads for deletions is larger.
-const RUNNING_MIN: usize = 2;
 
 #[derive(Default)]
 pub(super) struct Purges {
     /// By when they continue.
     waiting: SortedMap<(u64, PartitionId), Purge>,
+    /// Those with a job, or whose deletions are being recorded.
     running: usize,
-    /// The shard's part of `remote.log.manager.expiration.thread.pool.size`.
+    /// `remote.log.manager.expiration.thread.pool.size`, which bounds `running` and the jobs of all shards together.
     threads: usize,
+    jobs: PurgeJobs,
+    /// When it looks again whether the jobs of other shards leave it a thread, in microseconds.
+    retry_us: u64,
+}
+
+/// The number of a broker's purge jobs in flight. Clones refer to the same.
+#[derive(Clone, Default)]
+pub(crate) struct PurgeJobs(Arc<AtomicUsize>);
+
+/// Counts as a job until it is dropped.
+struct Permit(PurgeJobs);
+
+impl PurgeJobs {
+    fn try_acquire(&self, max: usize) -> Option<Permit> {
+        let add = |count| (count < max).then_some(count + 1);
+        self.0.fetch_update(Relaxed, Relaxed, add).ok()?;
+        Some(Permit(self.clone()))
+    }
+}
+
+impl Drop for Permit {
+    fn drop(&mut self) {
+        self.0.0.fetch_sub(1, Relaxed);
+    }
 }
 
 struct Purge {
@@ -158,8 +182,8 @@ impl Purges {
             .waiting
             .keys()
             .next()
-            .filter(|_| self.running < self.threads.max(RUNNING_MIN));
-        first.map(|(due_us, _)| *due_us)
+            .filter(|_| self.running < self.threads);
+        first.map(|(due_us, _)| self.retry_us.max(*due_us))
     }
 
     pub(super) fn failures(&self) -> impl Iterator<Item = &Failures> {
@@ -168,6 +192,10 @@ impl Purges {
 }
 
 impl Copier {
+    pub(crate) fn share_purge_jobs(&mut self, jobs: PurgeJobs) {
+        self.purges.jobs = jobs;
+    }
+
     pub(super) fn find_purges(&mut self, env: &mut ShardEnv, out: &mut Outbox) {
         if env.id != ShardId(0) {
             return;
@@ -295,13 +323,17 @@ impl Copier {
 
     pub(super) fn advance_purges(&mut self, env: &mut ShardEnv, now: Now, out: &mut Outbox) {
         if let Some((_, settings)) = &self.applied {
-            self.purges.threads = settings.expiration_threads / usize::from(env.budget_shares());
+            self.purges.threads = settings.expiration_threads;
         }
         while self
             .purges
             .poll_timeout()
             .is_some_and(|due_us| due_us <= now.monotonic_us)
         {
+            let Some(permit) = self.purges.jobs.try_acquire(self.purges.threads) else {
+                self.purges.retry_us = now.monotonic_us + RETRY_US;
+                return;
+            };
             let (_, mut purge) = self.purges.waiting.pop_first().expect("it is due");
             if cancel_if_recovered(&purge, env, out) {
                 continue;
@@ -318,6 +350,7 @@ impl Copier {
                     DeleteObjects { storage, segments },
                     out,
                     move |tiers: &mut Tiers, partitions, now, result, out| {
+                        drop(permit);
                         tiers.copier.purged(partitions, now, purge, result, out);
                     },
                 );
@@ -336,6 +369,7 @@ impl Copier {
                 job,
                 out,
                 move |tiers: &mut Tiers, partitions, now, (listed, result), out| {
+                    drop(permit);
                     purge.listed = listed;
                     tiers.copier.purged(partitions, now, purge, result, out);
                 },
@@ -398,6 +432,7 @@ impl Copier {
             out,
             Box::new(move |copier, _, now, _| {
                 copier.purges.running -= 1;
+                copier.purges.retry_us = 0;
                 copier.note_deadline(now.monotonic_us);
                 if let Some(due_us) = due_us {
                     copier.defer_purge(purge, due_us);
