@@ -3,7 +3,10 @@
 #![allow(dead_code)] // only the tests of growth do
 
 use super::{Machine, PORT, ROUND_US, at};
+use millstream::console::Node;
+use millstream::internal::{Command, Commands, detached_node};
 use millstream::io::Operation;
+use millstream::types::ShardId;
 use std::path::Path;
 
 const CONTROLLER_PORT: u16 = PORT - 1;
@@ -50,6 +53,17 @@ impl Machine {
             let wire = self.kernel.sockets.get_mut(&socket);
             std::mem::take(&mut wire.expect("it is connected").output)
         })
+    }
+
+    /// Serves the pages of metrics on any thread, while its commands are given to [`Machine::run_command`].
+    pub fn node(&self) -> (Node, Commands) {
+        detached_node(self.rounds[0].worker())
+    }
+
+    /// Runs one round of that shard.
+    pub fn run_command(&mut self, shard: ShardId, command: Command) {
+        self.kernel.command = Some(command);
+        self.round(usize::from(shard.0), None);
     }
 
     /// Lets no job of that name run until [`Machine::release_jobs`].

@@ -228,6 +228,7 @@ pub mod internal {
     pub use crate::server::http::password::check_metrics_password;
     pub use crate::server::mirrors::StartMirrors;
     pub use crate::server::round::{Batch, Command, Host, Round};
+    pub use crate::server::watch::detached::{Commands, detached_node};
     pub use crate::store::checkpoints::read_checkpoint_copy;
     pub use crate::store::epochs::check_leader_epochs;
     pub use crate::store::journal::{

@@ -178,6 +178,32 @@ impl Broker {
         Ok(response)
     }
 
+    /// Returns a page of the metrics listener. `between` is called with the number of the shard's turns so far, after
+    /// each. [`Broker::rounds`] then has only the rounds of the page.
+    pub fn get(
+        &mut self,
+        path: &'static str,
+        mut between: impl FnMut(&mut Broker, usize),
+    ) -> String {
+        let (node, commands) = self.machine.node();
+        let page = std::thread::spawn(move || node.page(path).unwrap().body);
+        let (mut rounds, mut turns) = (Rounds::default(), 0);
+        while !page.is_finished() {
+            let Some((shard, command)) = commands.take() else {
+                std::thread::yield_now();
+                continue;
+            };
+            take_work();
+            self.machine.run_command(shard, command);
+            rounds.end_round();
+            self.machine.step_for(0, &mut || rounds.end_round());
+            turns += 1;
+            between(self, turns);
+        }
+        self.rounds = rounds;
+        page.join().unwrap()
+    }
+
     fn exchange(&mut self, line: &Line<'_>, repetition: usize) -> Result<Response, String> {
         let to_controller = line.option("@controller").is_some();
         let mut retries = if line.is_measured { 0 } else { RETRIES_MAX };

@@ -15,6 +15,7 @@ mod records;
 #[allow(dead_code)]
 #[path = "../../benches/machine/requests.rs"]
 mod requests;
+mod scrapes;
 mod script;
 mod turns;
 mod work;
@@ -43,13 +44,17 @@ fn assert_bounded(lines: &[Line<'_>], play: impl Fn(usize) -> Vec<Result<u64, St
         if !line.is_measured {
             continue;
         }
-        println!("{small:8} {large:8}  {title}");
-        // Chunks of maps differ in length, but whatever visits all entries takes a step for each.
-        if large > 2 * small && large - small > 8 * SIZE as u64 {
-            wrong.push(format!("{title} grows from {small} to {large} steps"));
-        }
+        wrong.extend(growth(title, small, large));
     }
     assert!(wrong.is_empty(), "{wrong:#?}");
+}
+
+/// Prints the longest pieces of work with [`SIZE`] and with ten times as much. Returns a complaint if they grow.
+fn growth(title: &str, small: u64, large: u64) -> Option<String> {
+    println!("{small:8} {large:8}  {title}");
+    // Chunks of maps differ in length, but whatever visits all entries takes a step for each.
+    let grows = large > 2 * small && large - small > 8 * SIZE as u64;
+    grows.then(|| format!("{title} grows from {small} to {large} steps"))
 }
 
 #[test]

@@ -67,7 +67,9 @@ pub use logs::{Logs, Replicated, Timing, Traffic};
 pub(crate) use milestones::{Milestone, Milestones};
 pub(crate) use oversized::{Excess, OversizedLog};
 pub(crate) use quotas::{QuotaKind, QuotaSource, QuotaUsage};
-pub(crate) use remote_writes::{RemoteTopicReport, RemoteWriteCounters, RemoteWriteReport};
+pub(crate) use remote_writes::{
+    RemotePartitionReport, RemoteTopicReport, RemoteWriteCounters, RemoteWriteReport,
+};
 pub use report::{
     ApiReport, ClusterReport, ControllerCounters, FollowerReport, LogReport, MemberReport,
     QuarantineReport, Report, Row, Unsynced,

@@ -36,6 +36,8 @@ pub(crate) struct ShardReport {
     pub(crate) shares: super::ShareReport,
     /// The topic and index of each partition whose compaction has failed or has had to skip a batch.
     pub(crate) uncleanable: Vec<(Arc<str>, i32)>,
+    /// The disk space that spare segments hold ahead of their records.
+    pub(crate) spare_bytes: u64,
     /// The broker's quarantine (shard 0).
     pub(crate) quarantine: Option<QuarantineReport>,
     /// The counters of the controller, on the shard that runs it.
@@ -80,6 +82,7 @@ impl From<Report> for ShardReport {
             io_backend: None,
             shares: Default::default(),
             uncleanable: Vec::new(),
+            spare_bytes: 0,
             quarantine: None,
             controller: None,
             voter: None,

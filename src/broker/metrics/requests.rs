@@ -9,7 +9,7 @@ use super::slow::SlowLog;
 use super::waits::{WaitFor, Waits};
 use crate::limits::{API_KEYS, API_VERSIONS};
 use crate::sorted::SortedMap;
-use crate::types::{Now, TopicId};
+use crate::types::{Now, TopicId, Uuid};
 use millstream_client::internal::Stage;
 use std::collections::VecDeque;
 use std::num::NonZeroU64;
@@ -505,18 +505,34 @@ impl Requests {
         &mut self,
         name: impl Fn(TopicId) -> Option<Arc<str>>,
     ) -> (Vec<(Arc<str>, u64)>, u64) {
-        let mut named = Vec::with_capacity(self.bytes_out.len());
-        self.bytes_out.retain(|topic, bytes| match name(*topic) {
-            Some(name) => {
-                named.push((name, *bytes));
-                true
-            }
-            None => {
-                self.bytes_out_gone += *bytes;
-                false
-            }
-        });
-        (named, self.bytes_out_gone)
+        let mut room = usize::MAX;
+        self.forget_deleted_topics(Uuid::ZERO, &mut room, |id| name(id).is_some());
+        let named = self.bytes_out.iter();
+        let named = named.filter_map(|(id, bytes)| Some((name(*id)?, *bytes)));
+        (named.collect(), self.bytes_out_gone)
+    }
+
+    /// The same by topic id. It is a plain copy of 24 bytes for each topic.
+    pub(crate) fn bytes_out_by_id(&self) -> (SortedMap<TopicId, u64>, u64) {
+        (self.bytes_out.clone(), self.bytes_out_gone)
+    }
+
+    /// Looks at as many topics from `first` on as there is room for, and adds the bytes of the deleted ones to those that
+    /// are gone. Returns the next topic.
+    pub(crate) fn forget_deleted_topics(
+        &mut self,
+        first: TopicId,
+        room: &mut usize,
+        exists: impl Fn(TopicId) -> bool,
+    ) -> Option<TopicId> {
+        let mut rest = self.bytes_out.range(first..).map(|(id, _)| *id);
+        let visited = rest.by_ref().take(*room).inspect(|_| *room -= 1);
+        let deleted = Vec::from_iter(visited.filter(|id| !exists(*id)));
+        let next = rest.next();
+        for id in deleted {
+            self.bytes_out_gone += self.bytes_out.remove(&id).unwrap_or(0);
+        }
+        next
     }
 }
 

@@ -49,7 +49,7 @@ mod temporary_dirs;
 mod threads;
 mod utilization;
 mod voter_start;
-mod watch;
+pub(crate) mod watch;
 pub(crate) mod worker;
 
 #[cfg(feature = "mutations")]

@@ -202,16 +202,13 @@ fn run(
                 let _ = sender.send((ShardId(0), Event::Stop));
                 waker.wake();
             });
-            let (senders, to_wake) = (senders.clone(), wakers.clone());
-            super::security::start_reloading(config, move || {
-                watch::ask_one(&senders, &to_wake, ShardId(0), Event::image)
-            })?;
-            Ok(wakers)
-        });
-        let attached = started.and_then(|wakers| {
-            let (senders, to_wake) = (senders.clone(), wakers.clone());
             let shards = Shards::new(senders.clone(), wakers.clone(), has_started.clone());
-            let node = watch::node(config, cluster_id, senders, to_wake, bound, has_started);
+            let for_reloading = shards.clone();
+            super::security::start_reloading(config, move || for_reloading.image())?;
+            Ok((wakers, shards))
+        });
+        let attached = started.and_then(|(wakers, shards)| {
+            let node = watch::node(config, cluster_id, shards.clone(), bound);
             attach(node, shards).map(|()| wakers)
         });
         let wakers = match attached {

@@ -303,6 +303,10 @@ impl Worker {
         self.shard.owner(partition)
     }
 
+    pub(super) fn config(&self) -> &BrokerConfig {
+        &self.config
+    }
+
     pub(crate) fn engine(&mut self) -> &mut Shard {
         &mut self.shard
     }

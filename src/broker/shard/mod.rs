@@ -263,8 +263,8 @@ impl Shard {
         )
     }
 
-    pub(crate) fn share_report(&self, now: Now) -> crate::metrics::ShareReport {
-        self.shares.report(&self.partitions, now)
+    pub(crate) fn share_counters(&self) -> crate::metrics::ShareCounters {
+        self.shares.counters()
     }
 
     /// What a long poll would see of a partition now, if it is served here.

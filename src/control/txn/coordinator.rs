@@ -221,13 +221,18 @@ impl Coordinator {
         self.transactions.len()
     }
 
-    /// Its ongoing transactions, and its share of the `prepared` ids. Idle ids may number millions, and are not visited.
-    pub fn open_transactions<'a>(
+    /// Its ongoing transactions by deadline and id, after that one. Idle ids may number millions, and are not visited.
+    pub fn ongoing_transactions<'a>(
         &'a self,
-        prepared: &'a [Arc<str>],
-    ) -> impl Iterator<Item = (&'a Arc<str>, super::Described)> {
-        let ids = self.deadlines.iter().map(|(_, id)| id).chain(prepared);
-        ids.filter_map(|id| Some((id, self.transactions.get(id)?.describe())))
+        after: Option<&(Timestamp, Arc<str>)>,
+    ) -> impl Iterator<Item = (&'a (Timestamp, Arc<str>), super::Described)> + use<'a> {
+        let from = after.map_or(Bound::Unbounded, Bound::Excluded);
+        let keys = self.deadlines.range((from, Bound::Unbounded));
+        keys.filter_map(|key| Some((key, self.describe(&key.1)?)))
+    }
+
+    pub fn describe(&self, transactional_id: &str) -> Option<super::Described> {
+        Some(self.transactions.get(transactional_id)?.describe())
     }
 
     /// Those of the next `limit` transactional ids after `after` that pass every filter. Also returns the last id that

@@ -102,6 +102,12 @@ pub(super) const METRICS: Table = metric_table! { scrape: Scrape => Text;
             "The oldest end of any log's last complete scrub; 0 before the first."
             => health(scrape)?.oldest_scrub_at_ms.unwrap_or(0) / 1000;
     }
+    /// Disk space that [spare segments](page-cache.md#preallocation) hold ahead of their records
+    Disk {
+        Gauge millstream_spare_segment_bytes
+            "Bytes allocated for spare segments that hold no records yet."
+            => scrape.shard_reports()?.map(|it| it.spare_bytes).sum::<u64>();
+    }
 };
 
 fn unsynced<V>(scrape: &Scrape, value: fn(Unsynced) -> V) -> impl Iterator<Item = (&str, V)> {

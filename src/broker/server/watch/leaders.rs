@@ -39,18 +39,16 @@ const EARLIEST: i64 = -2;
 pub(super) struct Leaders {
     /// The inter-broker listener, which a node that is only a controller lacks.
     pub(super) listener: Option<Arc<ListenerSpec>>,
-    pub(super) image: Box<dyn Fn() -> Option<Arc<Image>> + Send + Sync>,
-    pub(super) transactions: Box<dyn Fn() -> Option<TransactionReport> + Send + Sync>,
     pub(super) shards: super::Shards,
 }
 
 impl Cluster for Leaders {
     fn image(&self) -> Option<Arc<Image>> {
-        (self.image)()
+        self.shards.image()
     }
 
     fn transactions(&self) -> Option<TransactionReport> {
-        (self.transactions)()
+        self.shards.transactions()
     }
 
     fn local_logs(&self, partitions: &[PartitionId]) -> Vec<LocalLog> {

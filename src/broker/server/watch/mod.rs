@@ -1,13 +1,15 @@
 //! The shards, asked from outside: how the console comes by their reports.
 
+pub(crate) mod detached;
 mod leaders;
 mod rooms;
 
 use super::worker::report_steps::ReportStep;
 use super::worker::{Call, Event, Times, Worker};
-use crate::config::{BrokerConfig, ListenerRole};
+use crate::config::{BrokerConfig, ListenerRole, ListenerSpec};
 use crate::group::Bookmark;
 use crate::mail::{Outbox, TimePart};
+use crate::metadata::Image;
 use crate::metrics::{FETCH_OF_FOLLOWER, ShardReport, TransactionReport};
 use crate::monitoring::{AskReports, Node, Watched};
 use crate::sorted::SortedSet;
@@ -29,8 +31,10 @@ const PATIENCE: Duration = Duration::from_secs(2);
 #[derive(Clone)]
 pub(super) struct Shards {
     senders: Vec<Sender<(ShardId, Event)>>,
+    /// Empty if the shards never sleep.
     wakers: Arc<Vec<Waker>>,
     has_started: Arc<AtomicBool>,
+    patience: Duration,
 }
 
 impl Shards {
@@ -43,6 +47,7 @@ impl Shards {
             senders,
             wakers,
             has_started,
+            patience: PATIENCE,
         }
     }
 
@@ -62,19 +67,52 @@ impl Shards {
         call: impl FnOnce(&mut Worker, Now, &mut Outbox) + Send + 'static,
     ) {
         let index = usize::from(shard.0);
-        let _ = self.senders[index].send((ShardId(0), Event::Call(Call(Box::new(call)))));
-        self.wakers[index].wake();
+        if let Some(sender) = self.senders.get(index) {
+            let _ = sender.send((ShardId(0), Event::Call(Call(Box::new(call)))));
+        }
+        if let Some(waker) = self.wakers.get(index) {
+            waker.wake();
+        }
     }
 
-    /// See [`ask_one`].
+    /// Has a shard run `read`. Nothing if it has ended, or says nothing in time.
     pub(super) fn query<T: Send + 'static>(
         &self,
         shard: ShardId,
         read: impl FnOnce(&mut Worker, Now) -> T + Send + 'static,
     ) -> Option<T> {
-        ask_one(&self.senders, &self.wakers, shard, |to| {
-            Event::query(to, read)
-        })
+        let (answer, answers) = bounded(1);
+        self.run(shard, move |worker, now, _| {
+            _ = answer.send(read(worker, now))
+        });
+        answers.recv_timeout(self.patience).ok()
+    }
+
+    /// The current metadata.
+    pub(super) fn image(&self) -> Option<Arc<Image>> {
+        self.query(ShardId(0), |worker, _| worker.engine().image().clone())
+    }
+
+    /// The transactions of all shards, a page at a time.
+    fn transactions(&self) -> Option<TransactionReport> {
+        let mut report = TransactionReport::default();
+        for shard in self.ids() {
+            let mut from = None;
+            loop {
+                let (page, next) = self.query(shard, |worker, now| {
+                    worker.engine().transaction_page(now, from)
+                })?;
+                report.merge(page);
+                from = next;
+                if from.is_none() {
+                    break;
+                }
+            }
+        }
+        // A partition that has moved meanwhile is in the reports of two shards.
+        let mut seen = SortedSet::new();
+        (report.partitions).retain(|it| seen.insert((it.topic.clone(), it.partition)));
+        Some(report)
     }
 }
 
@@ -82,45 +120,30 @@ impl Shards {
 pub(super) fn node(
     config: &BrokerConfig,
     cluster_id: Arc<str>,
-    senders: Vec<Sender<(ShardId, Event)>>,
-    wakers: Arc<Vec<Waker>>,
+    shards: Shards,
     listeners: Vec<SocketAddr>,
-    has_started: Arc<AtomicBool>,
+) -> Node {
+    let inter_broker = config.listener_with_role(ListenerRole::InterBroker);
+    node_with(config, cluster_id, shards, listeners, inter_broker.cloned())
+}
+
+/// The same, which queries other leaders only if it has the `inter_broker` listener.
+fn node_with(
+    config: &BrokerConfig,
+    cluster_id: Arc<str>,
+    shards: Shards,
+    listeners: Vec<SocketAddr>,
+    inter_broker: Option<Arc<ListenerSpec>>,
 ) -> Node {
     let reports: Arc<AskReports> = {
-        let (senders, wakers) = (senders.clone(), wakers.clone());
-        Arc::new(move || ask(&senders, |shard| wakers[shard].wake()))
+        let shards = shards.clone();
+        Arc::new(move || ask(&shards))
     };
-    let watched = watched(
-        config,
-        cluster_id,
-        reports.clone(),
-        senders.clone(),
-        wakers.clone(),
-    );
+    let watched = watched(config, cluster_id, reports.clone(), &shards);
+    let has_started = shards.has_started.clone();
     let leaders = Leaders {
-        listener: config
-            .listener_with_role(ListenerRole::InterBroker)
-            .cloned(),
-        transactions: {
-            let (senders, wakers, shards) = (senders.clone(), wakers.clone(), config.shards);
-            Box::new(move || {
-                let mut report = TransactionReport::default();
-                for shard in (0..shards).map(ShardId) {
-                    report.merge(ask_one(&senders, &wakers, shard, |to| {
-                        Event::query(to, |worker, now| worker.engine().transaction_report(now))
-                    })?);
-                }
-                // A partition that has moved meanwhile is in the reports of two shards.
-                let mut seen = SortedSet::new();
-                report
-                    .partitions
-                    .retain(|it| seen.insert((it.topic.clone(), it.partition)));
-                Some(report)
-            })
-        },
-        shards: Shards::new(senders.clone(), wakers.clone(), has_started.clone()),
-        image: Box::new(move || ask_one(&senders, &wakers, ShardId(0), Event::image)),
+        listener: inter_broker,
+        shards,
     };
     Node::new(watched).serving(config, Box::new(leaders), reports, listeners, has_started)
 }
@@ -130,13 +153,10 @@ fn watched(
     config: &BrokerConfig,
     cluster_id: Arc<str>,
     reports: Arc<AskReports>,
-    senders: Vec<Sender<(ShardId, Event)>>,
-    wakers: Arc<Vec<Waker>>,
+    shards: &Shards,
 ) -> Watched {
-    let senders = Arc::new(senders);
-    let (standings, times) = (senders.clone(), senders);
+    let (standings, times) = (shards.clone(), shards.clone());
     let rooms = Rooms::new(&config.log_dirs);
-    let (standings_wakers, times_wakers) = (wakers.clone(), wakers);
     Watched {
         node: config.node_id.0,
         cluster_id,
@@ -156,70 +176,60 @@ fn watched(
                 .collect()
         }),
         standings: Arc::new(move |shard, from: Option<Bookmark>| {
-            let event =
-                |to| Event::query(to, |worker, now| worker.engine().group_standings(now, from));
-            ask_one(&standings, &standings_wakers, shard, event)
+            standings.query(shard, |worker, now| {
+                worker.engine().group_standings(now, from)
+            })
         }),
         times: Arc::new(move |shard, places: &[(PartitionId, Offset)]| {
             let parts = parts(places);
-            let event = |to| {
-                Event::Call(Call(Box::new(|worker, _, out| {
-                    worker.ask_times(parts, to, out)
-                })))
-            };
-            let told = ask_one(&times, &times_wakers, shard, event)?;
+            let (answer, answers) = bounded(1);
+            times.run(shard, |worker, _, out| worker.ask_times(parts, answer, out));
+            let told = answers.recv_timeout(times.patience).ok()?;
             Some(in_order(places.len(), &told))
         }),
     }
 }
 
 /// Asks all shards. They respond at different moments, so it asks again if a moving partition is in two reports or in none.
-fn ask(senders: &[Sender<(ShardId, Event)>], wake: impl Fn(usize)) -> Vec<Option<ShardReport>> {
+fn ask(shards: &Shards) -> Vec<Option<ShardReport>> {
     const REPEATS_MAX: usize = 10;
     let is_torn = |reports: &[Option<ShardReport>]| {
         let moves = || reports.iter().flatten().map(|report| report.shard_moves);
         let arrived: u64 = moves().map(|it| it.arrived).sum();
         reports.iter().all(Option::is_some) && arrived != moves().map(|it| it.departed).sum::<u64>()
     };
-    let mut reports = ask_once(senders, &wake);
+    let mut reports = ask_once(shards);
     for _ in 0..REPEATS_MAX {
         if !is_torn(&reports) {
             break;
         }
-        reports = ask_once(senders, &wake);
+        reports = ask_once(shards);
     }
     reports
 }
 
-fn ask_once(
-    senders: &[Sender<(ShardId, Event)>],
-    wake: impl Fn(usize),
-) -> Vec<Option<ShardReport>> {
-    let (answer, answers) = bounded(senders.len());
-    let began_us = monotonic_us();
-    let ask_step = |shard: usize, answer: ToAsker, partial| {
-        // A shard whose rounds are long must not look silent because it needs many of them.
-        let is_late = monotonic_us() - began_us > PATIENCE.as_micros() as u64 / 4;
-        let step = move |worker: &mut Worker, now, _: &mut Outbox| {
-            let step = worker.report_step(now, partial, is_late);
-            let _ = answer.0.clone().send((step, answer));
-        };
+fn ask_once(shards: &Shards) -> Vec<Option<ShardReport>> {
+    let (answer, answers) = bounded(shards.senders.len());
+    let ask_step = |shard, answer: ToAsker, partial| {
+        let asked_us = monotonic_us();
         // A shard that has ended takes nothing and says nothing.
-        let _ = senders[shard].send((ShardId(0), Event::Call(Call(Box::new(step)))));
-        wake(shard);
+        shards.run(shard, move |worker, now, _| {
+            let step = worker.report_step(now, partial, asked_us);
+            let _ = answer.0.clone().send((step, answer));
+        });
     };
-    (0..senders.len()).for_each(|shard| ask_step(shard, ToAsker(answer.clone()), None));
+    (shards.ids()).for_each(|shard| ask_step(shard, ToAsker(answer.clone()), None));
     drop(answer);
-    let mut reports = vec![None; senders.len()];
-    let until = crossbeam_channel::after(PATIENCE);
+    let mut reports = vec![None; shards.senders.len()];
+    let until = crossbeam_channel::after(shards.patience);
     loop {
         crossbeam_channel::select! {
             recv(answers) -> step => match step {
                 Ok((ReportStep::Partial(shard, partial), answer)) => {
-                    ask_step(usize::from(shard.0), answer, Some(partial));
+                    ask_step(shard, answer, Some(partial));
                 }
                 Ok((ReportStep::Last(mut report, remainder), _)) => {
-                    remainder.add_to(&mut report.core);
+                    remainder.add_to(&mut report);
                     let shard = usize::from(report.core.shard.0);
                     reports[shard] = Some(*report);
                 }
@@ -233,20 +243,6 @@ fn ask_once(
 
 /// Travels with each step of a shard's report, so that the channel closes after the last step of the last shard.
 struct ToAsker(Sender<(ReportStep, ToAsker)>);
-
-/// Asks one shard. Nothing if it has ended, or says nothing in time.
-pub(super) fn ask_one<T>(
-    senders: &[Sender<(ShardId, Event)>],
-    wakers: &[Waker],
-    shard: ShardId,
-    event: impl FnOnce(Sender<T>) -> Event,
-) -> Option<T> {
-    let (answer, answers) = bounded(1);
-    let shard = usize::from(shard.0);
-    senders.get(shard)?.send((ShardId(0), event(answer))).ok()?;
-    wakers.get(shard)?.wake();
-    answers.recv_timeout(PATIENCE).ok()
-}
 
 fn parts(places: &[(PartitionId, Offset)]) -> Vec<TimePart> {
     let numbered = places.iter().zip(0..);
@@ -278,7 +274,7 @@ mod tests {
     fn shards_that_have_ended_are_not_waited_for() {
         let (senders, inboxes): (Vec<_>, Vec<_>) = (0..3).map(|_| unbounded()).unzip();
         drop(inboxes);
-        let reports = ask(&senders, |_| {});
+        let reports = ask(&Shards::new(senders, Arc::default(), Arc::default()));
         assert_eq!(reports.len(), 3);
         assert!(reports.iter().all(Option::is_none));
     }

@@ -163,19 +163,14 @@ impl Worker {
         Some(Vec::from_iter(samples)).filter(|samples| !samples.is_empty())
     }
 
-    /// All figures of the shard.
-    pub(crate) fn shard_report(&mut self, now: Now) -> ShardReport {
-        let (mut report, remainder) = self.shard_report_of(now, self.shard.survey(now));
-        remainder.add_to(&mut report.core);
-        report
-    }
-
+    /// The last step of a report, whose survey is complete.
     pub(super) fn shard_report_of(
         &mut self,
         now: Now,
-        mut survey: LogSurvey,
+        survey: LogSurvey,
     ) -> (ShardReport, Remainder) {
-        let (core, remainder) = self.report_of(now, &mut survey);
+        let (bytes_out, bytes_out_gone) = self.metrics.bytes_out_by_id();
+        let core = self.core_report(now, bytes_out_gone);
         self.measure_mirrors(now);
         let mut readings = Readings::default();
         readings.read(Worker::METRICS, self);
@@ -203,25 +198,26 @@ impl Worker {
             },
             shares: ShareReport {
                 sessions: self.client_memory.share_sessions(),
-                ..self.shard.share_report(now)
+                counters: self.shard.share_counters(),
+                partitions: Vec::new(),
             },
-            ..self.shard.complete_report(core, survey)
+            ..self.shard.complete_report(core)
         };
         report.substages.extend(self.metrics.substages());
+        let remainder = Remainder {
+            survey,
+            bytes_out,
+            image: self.shard.image().clone(),
+        };
         (report, remainder)
     }
 
     /// The shard's figures, for the console.
     pub fn report(&mut self, now: Now) -> Report {
-        let (mut report, remainder) = self.report_of(now, &mut self.shard.survey(now));
-        remainder.add_to(&mut report);
-        report
+        self.shard_report(now).core
     }
 
-    fn report_of(&mut self, now: Now, survey: &mut LogSurvey) -> (Report, Remainder) {
-        let image = self.shard.image().clone();
-        let name = |id| Some(image.topic_by_id(id)?.name.clone());
-        let (bytes_out, bytes_out_gone) = self.metrics.bytes_out_by_topic(name);
+    fn core_report(&self, now: Now, bytes_out_gone: u64) -> Report {
         let mut connections = vec![0; self.identity.advertised.len()];
         let mut fetch_sessions = 0;
         for live in self.connections.iter() {
@@ -255,8 +251,8 @@ impl Worker {
             member: None,
             cluster: None,
         };
-        self.shard.add_survey(survey, &mut report);
-        (report, Remainder { bytes_out, image })
+        self.shard.add_figures(&mut report);
+        report
     }
 
     /// The figures of its logs alone, without the cost of histograms.

@@ -2,13 +2,17 @@
 
 use super::Worker;
 use crate::metadata::Image;
-use crate::metrics::{Report, ShardReport, Traffic};
+use crate::metrics::ShardReport;
 use crate::shard::{LogSurvey, count_partitions};
-use crate::types::{Now, ShardId};
+use crate::sorted::SortedMap;
+use crate::types::{Now, ShardId, TopicId, Uuid};
 use std::sync::Arc;
 
-/// The partitions of one step, at about 2 microseconds each.
-const STEP_PARTITIONS: usize = 512;
+/// The partitions and topics of one step, at about 2 microseconds each.
+const STEP_ENTRIES: usize = 512;
+/// A step that has waited for the shard may take one entry for so many microseconds of its wait, which lengthens the
+/// shard's rounds by a quarter at most. A shard whose rounds are long must not look silent because it needs many of them.
+const WAITED_US_PER_ENTRY: u64 = 8;
 
 pub(crate) enum ReportStep {
     /// For the next call of [`Worker::report_step`] on that shard.
@@ -17,23 +21,28 @@ pub(crate) enum ReportStep {
 }
 
 pub(crate) struct PartialReport {
+    /// Where the search for deleted topics among those with fetched bytes continues.
+    next_topic: Option<TopicId>,
     survey: LogSurvey,
-    began_with: Turnover,
 }
-
-/// Changes when a partition's counters leave the shard or arrive: those of removed partitions, arrivals and departures.
-type Turnover = (Traffic, u64, u64);
 
 /// What a report still lacks, and any thread can add.
 pub(crate) struct Remainder {
-    pub(super) bytes_out: Vec<(Arc<str>, u64)>,
+    pub(super) survey: LogSurvey,
+    pub(super) bytes_out: SortedMap<TopicId, u64>,
     pub(super) image: Arc<Image>,
 }
 
 impl Remainder {
-    pub(crate) fn add_to(self, report: &mut Report) {
-        for (topic, bytes) in self.bytes_out {
-            report.topics.entry(topic).or_default().bytes_out += bytes;
+    pub(crate) fn add_to(self, report: &mut ShardReport) {
+        self.survey.add_to(report);
+        let report = &mut report.core;
+        for (id, bytes) in self.bytes_out {
+            let traffic = match self.image.topic_by_id(id) {
+                Some(topic) => report.topics.entry(topic.name.clone()).or_default(),
+                None => &mut report.gone,
+            };
+            traffic.bytes_out += bytes;
         }
         if let Some(cluster) = &mut report.cluster {
             count_partitions(&self.image, cluster);
@@ -42,32 +51,43 @@ impl Remainder {
 }
 
 impl Worker {
-    /// Begins a report, or continues one. If it `is_late`, this step is the last.
+    /// Begins a report, or continues one. The step was asked for at `asked_us` on the monotonic clock.
     pub(crate) fn report_step(
         &mut self,
         now: Now,
         partial: Option<Box<PartialReport>>,
-        is_late: bool,
+        asked_us: u64,
     ) -> ReportStep {
-        let moves = &self.shard_moves.counters;
-        let turnover = (self.shard.removed_traffic(), moves.arrived, moves.departed);
         let mut partial = partial.unwrap_or_else(|| {
             Box::new(PartialReport {
+                next_topic: Some(Uuid::ZERO),
                 survey: self.shard.begin_survey(),
-                began_with: turnover,
             })
         });
-        if partial.began_with == turnover {
-            let count = if is_late { usize::MAX } else { STEP_PARTITIONS };
-            self.shard.continue_survey(now, &mut partial.survey, count);
-        } else {
-            // A partition may be counted twice or not at all, and a counter that goes back looks like a restart.
-            partial.survey = self.shard.survey(now);
+        let waited_us = now.monotonic_us.saturating_sub(asked_us);
+        let mut room = STEP_ENTRIES.max((waited_us / WAITED_US_PER_ENTRY) as usize);
+        if let Some(first) = partial.next_topic {
+            partial.next_topic = self.forget_deleted_topics(first, &mut room);
         }
-        if !partial.survey.is_complete() {
+        self.shard.continue_survey(now, &mut partial.survey, room);
+        if partial.next_topic.is_some() || !partial.survey.is_complete() {
             return ReportStep::Partial(self.shard.id(), partial);
         }
         let (report, remainder) = self.shard_report_of(now, partial.survey);
         ReportStep::Last(Box::new(report), remainder)
+    }
+
+    /// All steps at once, for the released functions that return a whole report.
+    pub(crate) fn shard_report(&mut self, now: Now) -> ShardReport {
+        let mut room = usize::MAX;
+        self.forget_deleted_topics(Uuid::ZERO, &mut room);
+        let (mut report, remainder) = self.shard_report_of(now, self.shard.survey(now));
+        remainder.add_to(&mut report);
+        report
+    }
+
+    fn forget_deleted_topics(&mut self, first: TopicId, room: &mut usize) -> Option<TopicId> {
+        let exists = |id| self.shard.image().topic_by_id(id).is_some();
+        self.metrics.forget_deleted_topics(first, room, exists)
     }
 }

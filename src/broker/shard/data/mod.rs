@@ -32,6 +32,7 @@ mod roster;
 mod slot_set;
 mod spares;
 mod state;
+mod turnover;
 mod unverified;
 mod waiters;
 mod work;
@@ -55,4 +56,5 @@ pub(crate) use produce::{
     conditional_base_offset,
 };
 pub(crate) use state::{CutStep, Life, MoveStep, Turn};
+pub(crate) use turnover::Turnover;
 pub(crate) use writers::WRITE_CHECK_US;

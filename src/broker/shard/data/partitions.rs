@@ -14,6 +14,7 @@ use super::replica_timers::ReplicaTimers;
 use super::responses::Responses;
 use super::roster::Roster;
 use super::spares::SpareHolders;
+use super::turnover::{Turnover, TurnoverSubscribers};
 use super::writers::Writers;
 use crate::cost::count_step;
 use crate::io::{Crc32c, File, Outcome};
@@ -85,6 +86,7 @@ pub(crate) struct Partitions {
     /// Partitions that have a new corrupt range, or still have one after a repair.
     pub(super) wanted_repairs: Vec<PartitionId>,
     pub(super) metrics: Logs,
+    turnover: TurnoverSubscribers,
     pub(super) prefetch: Prefetch,
     /// For batches and journal pages, most of which are small.
     pub(crate) short_crc: Crc32c,
@@ -123,6 +125,7 @@ impl Partitions {
             announced: AnnouncedTopics::default(),
             wanted_repairs: Vec::new(),
             metrics: Logs::default(),
+            turnover: TurnoverSubscribers::default(),
             prefetch: |_, _| {},
             short_crc: crate::batch::crc32c,
         }
@@ -184,6 +187,7 @@ impl Partitions {
         let mut partition = build(slot);
         self.claims.apply(partition.id, &mut partition.state);
         self.roster.insert(partition.id, slot);
+        self.turnover.notify([partition.id].into_iter());
         self.slots[slot.index()] = Some(partition);
         slot
     }
@@ -216,11 +220,19 @@ impl Partitions {
     /// No request finds the partition any more. It keeps its slot.
     pub(crate) fn unlist(&mut self, id: PartitionId) {
         self.roster.remove_one(id);
+        self.turnover.notify([id].into_iter());
     }
 
     /// The same for all partitions of a topic. Returns their slots.
     pub(crate) fn unlist_topic(&mut self, topic: TopicId) -> Vec<PartitionSlot> {
-        self.roster.remove(topic)
+        let slots = self.roster.remove(topic);
+        let ids = slots.iter().filter_map(|slot| Some(self.get(*slot)?.id));
+        self.turnover.notify(ids);
+        slots
+    }
+
+    pub(crate) fn subscribe_to_turnover(&mut self) -> Turnover {
+        self.turnover.subscribe()
     }
 
     pub(crate) fn remove(&mut self, slot: PartitionSlot, out: &mut Outbox) -> Partition {

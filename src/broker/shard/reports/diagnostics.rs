@@ -1,6 +1,6 @@
 //! The partitions' and coordinators' part of a shard's diagnostics.
 
-use super::health::add_log_health;
+use super::health::{add_remote_writes, log_health};
 use crate::config::{BrokerConfig, hazards};
 use crate::controller::internal_topics::{replication_factors, shortfall};
 use crate::mail::PartitionRange;
@@ -29,7 +29,7 @@ impl Shard {
             ShardId(0) => (hazards(&env.config), short_topics(&env.config, &env.image)),
             _ => Default::default(),
         };
-        Health {
+        let mut health = Health {
             ignored_settings,
             short_internal_topics,
             stalled_log_dirs: self.stalled_log_dirs(now),
@@ -37,7 +37,9 @@ impl Shard {
             offline: self.offline_replicas().take(LISTED_PER_SHARD_MAX).collect(),
             quorum: self.voter_host().and_then(|host| host.voter().health(now)),
             ..self.complete_health(of_logs)
-        }
+        };
+        add_remote_writes(&self.tiers.copier.report(&self.partitions), &mut health);
+        health
     }
 
     /// Shard 0 reports them for all shards.
@@ -69,7 +71,7 @@ impl Shard {
             document.traffic.bytes_in += traffic.bytes_in;
             part.partitions += 1;
             if let Some(health) = &mut part.health {
-                add_log_health(self, partition, health);
+                log_health(self, partition).add_to(health);
                 health.doubted_starts.extend(awaited_start(partition));
                 let removed = removed_segments(Some(&partition.topic), &partition.store);
                 health.removed.extend(removed);
@@ -126,7 +128,7 @@ impl Shard {
         }
         if let Some(of_logs) = part.health.take() {
             part.health = Some(self.diagnosed_health(now, of_logs));
-            part.share_partitions = self.share_report(now).partitions;
+            part.share_partitions = self.shares.all_windows(&self.partitions, now);
             part.share_partitions
                 .retain(|window| group.is_none_or(|group| window.group == group));
         }

@@ -1,7 +1,7 @@
 //! A shard's corrupt, repaired and sick replicas, for the metrics and the diagnostics.
 
 use crate::log::{Corruption, Flaw};
-use crate::metrics::LISTED_PER_SHARD_MAX;
+use crate::metrics::{LISTED_PER_SHARD_MAX, RemoteWriteReport};
 use crate::shard::Shard;
 use crate::shard::data::Partition;
 use crate::shard::replication::Symptom;
@@ -11,7 +11,7 @@ use millstream_client::internal::{Health, OffsetRange, RemoteHealth, SickReplica
 use std::ops::Range;
 
 impl Shard {
-    /// Completes what [`add_log_health`] has gathered.
+    /// Adds what belongs to no single log, except for [`add_remote_writes`].
     pub(super) fn complete_health(&self, of_logs: Health) -> Health {
         let mut health = Health {
             repairs: self.integrity.history.recent.iter().cloned().collect(),
@@ -39,26 +39,59 @@ impl Shard {
     }
 
     fn remote_health(&self) -> RemoteHealth {
-        let writes = self.tiers.copier.report(&self.partitions);
-        let backlogs = writes.topics.iter().map(|(topic, report)| UploadBacklog {
-            topic: topic.to_string(),
-            segments: report.copy_lag_segments,
-            bytes: report.copy_lag_bytes,
-            uploaded_bytes: Some(report.bytes),
-        });
         RemoteHealth {
-            failing_partitions: writes.failing_partitions,
             read_errors: self.readers.remote_counters().fetch_errors,
             damaged: self.readers.damaged_remote_segments(&self.partitions),
-            backlogs: backlogs.collect(),
-            archives: self.tiers.copier.archive_issues(&self.partitions),
             unserved_topics: self.unserved_topics(),
-            last_error: writes.last_error,
+            ..RemoteHealth::default()
         }
     }
 }
 
-pub(super) fn add_log_health(shard: &Shard, partition: &Partition, health: &mut Health) {
+pub(super) fn add_remote_writes(writes: &RemoteWriteReport, health: &mut Health) {
+    let backlogs = writes.topics.iter().map(|(topic, report)| UploadBacklog {
+        topic: topic.to_string(),
+        segments: report.copy_lag_segments,
+        bytes: report.copy_lag_bytes,
+        uploaded_bytes: Some(report.bytes),
+    });
+    let remote = &mut health.remote;
+    remote.backlogs = backlogs.collect();
+    remote.failing_partitions = writes.failing_partitions;
+    remote.archives = writes.issues.clone();
+    remote.last_error = writes.last_error.clone();
+}
+
+/// One log's part of a shard's [`Health`].
+#[derive(Default)]
+pub(super) struct LogHealth {
+    corrupt: Vec<OffsetRange>,
+    lost: Vec<OffsetRange>,
+    has_closed_segments: bool,
+    scrubbed_at_ms: Option<i64>,
+}
+
+impl LogHealth {
+    pub(super) fn add_to(self, health: &mut Health) {
+        for (all, ranges) in [
+            (&mut health.corrupt, self.corrupt),
+            (&mut health.lost, self.lost),
+        ] {
+            all.extend(ranges);
+            all.truncate(LISTED_PER_SHARD_MAX);
+        }
+        if self.has_closed_segments {
+            health.unscrubbed_logs += u64::from(self.scrubbed_at_ms.is_none());
+            let scrubs = health
+                .oldest_scrub_at_ms
+                .into_iter()
+                .chain(self.scrubbed_at_ms);
+            health.oldest_scrub_at_ms = scrubs.min();
+        }
+    }
+}
+
+pub(super) fn log_health(shard: &Shard, partition: &Partition) -> LogHealth {
     let describe = |offsets: &Range<Offset>| OffsetRange {
         topic: partition.topic.to_string(),
         partition: partition.id.index.0,
@@ -70,25 +103,14 @@ pub(super) fn add_log_health(shard: &Shard, partition: &Partition, health: &mut 
         .corruptions()
         .filter(|it| !is_being_restored(&partition.store, it))
         .map(|it| describe(&it.offsets));
-    let room = LISTED_PER_SHARD_MAX - health.corrupt.len();
-    health.corrupt.extend(corrupt.take(room));
-    let room = LISTED_PER_SHARD_MAX - health.lost.len();
-    health
-        .lost
-        .extend(integrity.lost_ranges().map(describe).take(room));
+    let lost = integrity.lost_ranges().map(describe);
     let log = partition.store.log();
-    if log.local_log_start() < log.active_segment().base {
-        let completed_ms = shard
-            .integrity
-            .scrubber
-            .completed(partition.id)
-            .map(|at| at.0);
-        health.unscrubbed_logs += u64::from(completed_ms.is_none());
-        health.oldest_scrub_at_ms = health
-            .oldest_scrub_at_ms
-            .into_iter()
-            .chain(completed_ms)
-            .min();
+    let scrubbed_at = shard.integrity.scrubber.completed(partition.id);
+    LogHealth {
+        corrupt: corrupt.take(LISTED_PER_SHARD_MAX).collect(),
+        lost: lost.take(LISTED_PER_SHARD_MAX).collect(),
+        has_closed_segments: log.local_log_start() < log.active_segment().base,
+        scrubbed_at_ms: scrubbed_at.map(|at| at.0),
     }
 }
 

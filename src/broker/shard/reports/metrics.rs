@@ -1,23 +1,19 @@
 //! A shard's figures of its partitions, for the console.
 
-use super::LogSurvey;
 use crate::controller_host::single::ControllerFigures;
 use crate::group::{Bookmark, StandingPage};
 use crate::limits::GROUP_STANDINGS_PER_PAGE;
 use crate::metadata::{Image, NO_LEADER, OFFSETS_TOPIC_NAME};
 use crate::metrics::table::{Samples, Table, metric_table};
 use crate::metrics::{
-    ClusterReport, ControllerCounters, LogReport, MemberReport, OpenTransaction,
-    PartitionTransactions, RemoteReadCounters, Report, Row, ShardReport, TransactionReport,
-    Unsynced,
+    ClusterReport, ControllerCounters, LogReport, MemberReport, RemoteReadCounters, Report, Row,
+    ShardReport, Unsynced,
 };
 use crate::shard::Shard;
-use crate::shard::coordinators::{group_coordinator, transaction_coordinator};
+use crate::shard::coordinators::group_coordinator;
 use crate::shard::data::Partition;
 use crate::types::{Now, PartitionIndex, ShardId};
-
-/// As in Kafka, a transaction counts as late this long after the maximum timeout.
-const LATE_TRANSACTION_MARGIN_MS: i64 = 5 * 60 * 1000;
+use millstream_client::internal::Health;
 
 impl Shard {
     /// The metrics that are read from a shard's services. `/metrics` adds up the samples of all shards.
@@ -81,13 +77,6 @@ impl Shard {
                 => [(shard.id(), shard.partitions.journals.counters().overflows)];
         }
 
-        /// Disk space that [spare segments](page-cache.md#preallocation) hold ahead of their records
-        Disk {
-            Gauge millstream_spare_segment_bytes
-                "Bytes allocated for spare segments that hold no records yet."
-                => shard.partitions.listed().map(|(_, it)| it.store.spare_bytes()).sum::<u64>();
-        }
-
         /// [Staged](durability.md#staging) appends, their writes, and the appends that found the journal full
         Disk {
             Counter millstream_staging_appends_total {shard}
@@ -138,22 +127,18 @@ impl Shard {
 
     /// Adds its partitions, their topics' traffic and the cluster to a report.
     pub fn report(&self, now: Now, report: &mut Report) {
-        self.add_survey(&mut self.survey(now), report);
+        self.add_figures(report);
+        self.survey(now).add_logs_to(report);
         if let Some(cluster) = &mut report.cluster {
             count_partitions(self.image(), cluster);
         }
     }
 
-    /// The same from a complete survey, and without [`count_partitions`].
-    pub(crate) fn add_survey(&self, survey: &mut LogSurvey, report: &mut Report) {
+    /// The same without a survey of its partitions, and without [`count_partitions`].
+    pub(crate) fn add_figures(&self, report: &mut Report) {
         report.gone += self.partitions.metrics().gone();
         report.segments_deleted = self.partitions.metrics().deleted_segments();
-        std::mem::swap(&mut report.topics, &mut survey.topics);
-        for (topic, traffic) in std::mem::take(&mut survey.topics) {
-            *report.topics.entry(topic).or_default() += traffic;
-        }
-        report.logs = std::mem::take(&mut survey.logs);
-        report.logs.extend(self.missing_log_reports());
+        report.logs = Vec::from_iter(self.missing_log_reports());
         report.replicated = self.partitions.metrics().all_replicated();
         report.in_sync_changes = self.partitions.metrics().in_sync_changes();
         if self.partitions.env().id == ShardId(0) {
@@ -165,11 +150,10 @@ impl Shard {
             .map(|figures| self.cluster_report(figures));
     }
 
-    /// Completes a report with the figures of its partitions and the cluster.
-    pub(crate) fn complete_report(&self, core: Report, survey: LogSurvey) -> ShardReport {
+    /// Completes a report with the figures that belong to none of its partitions.
+    pub(crate) fn complete_report(&self, core: Report) -> ShardReport {
         let controller = self.control.controller_figures();
         ShardReport {
-            uncleanable: survey.uncleanable,
             quarantine: (self.partitions.env().id == ShardId(0))
                 .then(|| self.control.sweeper.report()),
             controller: controller.map(|controller| ControllerCounters {
@@ -186,8 +170,8 @@ impl Shard {
             client_quotas: Some(self.quotas.client_ledger()),
             spelling: (self.config().value("millstream.metrics.names")).map(str::to_owned),
             io_backend: self.partitions.env().config.host().io_backend,
-            health: self.complete_health(survey.health),
-            remote_writes: self.tiers.copier.report(&self.partitions),
+            health: self.complete_health(Health::default()),
+            remote_writes: self.tiers.copier.report_without_partitions(),
             ..core.into()
         }
     }
@@ -247,50 +231,6 @@ impl Shard {
     pub(super) fn missing_log_reports(&self) -> impl IntoIterator<Item = LogReport> {
         let env = self.partitions.env();
         (self.lifecycle.missing).reports(&env.image, env.config.node_id)
-    }
-
-    /// The transactions of its partitions and coordinators.
-    pub(crate) fn transaction_report(&self, now: Now) -> TransactionReport {
-        let partitions = &self.partitions;
-        let late_before = now.wall.0
-            - i64::from(partitions.env().config.transaction_timeout_ms_max)
-            - LATE_TRANSACTION_MARGIN_MS;
-        let mut report = TransactionReport {
-            pending_markers: partitions.leader_channel().pending_markers(),
-            verification_failures: partitions.verifications.failures(),
-            ..TransactionReport::default()
-        };
-        let prepared = self.coordinators.prepared_ids();
-        for (_, partition) in partitions.listed() {
-            let log = partition.store.log();
-            report.producer_ids += log.producers();
-            if partition.leadership.leads() {
-                let blocker = log.blocking_producer();
-                report.partitions.push(PartitionTransactions {
-                    topic: partition.topic.clone(),
-                    partition: partition.id.index.0,
-                    last_stable_lag: log.high_watermark().0 - log.last_stable().0,
-                    blocker,
-                    is_late: blocker.is_some_and(|(_, last)| (1..late_before).contains(&last.0)),
-                });
-            }
-            let Some(coordinator) = transaction_coordinator(partition) else {
-                continue;
-            };
-            report.transactional_ids += coordinator.id_count();
-            for (id, described) in coordinator.open_transactions(&prepared) {
-                report.open += 1;
-                let open = OpenTransaction {
-                    started: described.started,
-                    transactional_id: id.clone(),
-                    producer_id: described.producer.id,
-                };
-                for (topic, _) in &described.partitions {
-                    report.add_open(topic, &open);
-                }
-            }
-        }
-        report
     }
 
     fn member_report(&self) -> MemberReport {

@@ -7,6 +7,7 @@ mod inspect;
 mod load;
 mod metrics;
 mod survey;
+mod transactions;
 
 pub(crate) use metrics::count_partitions;
 pub(crate) use survey::LogSurvey;

@@ -30,8 +30,8 @@ use crate::mail::{
     ShareOutcome, data_shards,
 };
 use crate::metadata::Refusal;
-use crate::metrics::{ShareCounters, ShareReport};
-use crate::shard::data::{Partitions, Readers};
+use crate::metrics::ShareCounters;
+use crate::shard::data::{Partition, Partitions, Readers};
 use crate::shard_env::ShardEnv;
 use crate::share::{Acknowledgement, Member, SharePartition};
 use crate::share_state::ShareKey;
@@ -208,32 +208,47 @@ impl Shares {
         self.sweep_us = (!self.entries.is_empty()).then_some(context.now.monotonic_us + SWEEP_US);
     }
 
-    pub(crate) fn report(&self, partitions: &Partitions, now: Now) -> ShareReport {
-        let mut report = ShareReport {
-            counters: self.counters,
-            ..ShareReport::default()
-        };
+    pub(crate) fn counters(&self) -> ShareCounters {
+        let mut counters = self.counters;
         for (_, entry) in self.entries.iter() {
-            report.counters += entry.all_counters();
-            let partition = partitions
-                .by_id(entry.key.partition)
-                .filter(|it| it.leadership.leads());
-            if let Some((window, partition)) = entry.window.as_ref().zip(partition) {
-                let readable_to = partition.store.log().bound(entry.isolation());
-                report.partitions.push(SharePartitionWindow {
-                    group: entry.key.group.to_string(),
-                    topic: partition.topic.to_string(),
-                    partition: partition.id.index.0,
-                    idle_ms: match entry.delivery.has_waiters() {
-                        true => 0,
-                        false => now.monotonic_us.saturating_sub(entry.used_us) / 1000,
-                    },
-                    dead_letter_error: entry.dead_letters.error.clone(),
-                    ..window.describe(readable_to, now.monotonic_us)
-                });
-            }
+            counters += entry.all_counters();
         }
-        report
+        counters
+    }
+
+    pub(crate) fn all_windows(
+        &self,
+        partitions: &Partitions,
+        now: Now,
+    ) -> Vec<SharePartitionWindow> {
+        let shared = self.numbers.keys().filter_map(|id| partitions.by_id(*id));
+        shared.flat_map(|it| self.windows(it, now)).collect()
+    }
+
+    /// The loaded share partitions of a partition, if the shard leads it.
+    pub(crate) fn windows(
+        &self,
+        partition: &Partition,
+        now: Now,
+    ) -> impl Iterator<Item = SharePartitionWindow> {
+        let groups = self.numbers.get(&partition.id);
+        let groups = groups.filter(|_| partition.leadership.leads());
+        groups.into_iter().flatten().filter_map(move |(_, number)| {
+            let entry = self.entries.get(*number)?;
+            let window = entry.window.as_ref()?;
+            let readable_to = partition.store.log().bound(entry.isolation());
+            Some(SharePartitionWindow {
+                group: entry.key.group.to_string(),
+                topic: partition.topic.to_string(),
+                partition: partition.id.index.0,
+                idle_ms: match entry.delivery.has_waiters() {
+                    true => 0,
+                    false => now.monotonic_us.saturating_sub(entry.used_us) / 1000,
+                },
+                dead_letter_error: entry.dead_letters.error.clone(),
+                ..window.describe(readable_to, now.monotonic_us)
+            })
+        })
     }
 
     fn fetch(

@@ -1,8 +1,8 @@
 //! The metrics of the write path, and its part in the disk forecast.
 
-use super::Copier;
+use super::{Copier, Task};
 use crate::log::{Log, RetentionRules};
-use crate::metrics::RemoteWriteReport;
+use crate::metrics::{RemotePartitionReport, RemoteTopicReport, RemoteWriteReport};
 use crate::shard::data::{Partition, Partitions};
 use crate::shard::upkeep::{local_retention_rules, retention_rules};
 use crate::shard_env::ShardEnv;
@@ -15,131 +15,109 @@ use std::ops::Range;
 /// Copying has stalled if a segment that local retention would delete was last written so long ago, in ms.
 const STALLED_AFTER_MS: i64 = 5 * 60 * 1000;
 
-/// A shard reports no further partition once it has so many issues.
-const ISSUES_MAX: usize = 1000;
-
 const TIERING_IS_OFF: &str = "tiering is off, and a reclaim needs remote.storage.enable=true";
 
 impl Copier {
     pub(crate) fn report(&self, partitions: &Partitions) -> RemoteWriteReport {
-        let mut report = RemoteWriteReport {
-            counters: self.counters,
-            ..RemoteWriteReport::default()
-        };
-        let of_tasks = self.tasks.values().map(|task| {
-            let all = [
-                &task.uploads.failures,
-                &task.deletions.failures,
-                &task.survey.failures,
-                &task.marks.failures,
-            ];
-            all.into_iter().find_map(|failures| failures.last.as_ref())
-        });
-        let of_purges = self
-            .purges
-            .failures()
-            .map(|failures| failures.last.as_ref());
-        for error in of_tasks.chain(of_purges).flatten() {
-            report.failing_partitions += 1;
-            report.last_error.get_or_insert_with(|| error.clone());
-        }
-        let unknown = RemoteSegments::default();
-        let led = self.tasks.keys().filter_map(|id| partitions.by_id(*id));
-        for partition in led.filter(|partition| partition.leadership.leads()) {
-            let topic = report.topics.entry(partition.topic.clone()).or_default();
-            let remote = partitions
-                .env()
-                .remote_segments(partition.id)
-                .map_or(&unknown, |remote| &**remote);
-            let log = partition.store.log();
-            topic.bytes += remote.finished_bytes();
-            topic.segments += remote.finished_count() as u64;
-            if is_copied(partition) {
-                for (segment, _) in copy::backlog(log, copy::copied_end(log, remote)) {
-                    topic.copy_lag_segments += 1;
-                    topic.copy_lag_bytes += segment.size;
-                }
-            }
-            let condemned = self
-                .tasks
-                .get(&partition.id)
-                .and_then(|it| it.marks.condemned.as_ref());
-            topic.condemned_segments += condemned.map_or(0, |it| it.segments);
-            let expired = remote
-                .iter()
-                .take_while(|it| it.end_offset < log.log_start())
-                .filter(|it| it.state == SegmentState::CopyFinished);
-            let started = remote
-                .unfinished()
-                .filter(|it| it.state == SegmentState::DeleteStarted);
-            for segment in expired.chain(started) {
-                topic.delete_lag_segments += 1;
-                topic.delete_lag_bytes += u64::from(segment.size);
-            }
+        let mut report = self.report_without_partitions();
+        let tiered = self.tasks.keys().filter_map(|id| partitions.by_id(*id));
+        for partition in tiered.filter_map(|it| self.partition_report(it, partitions.env())) {
+            report.add(partition);
         }
         report
     }
 
-    /// The partitions whose remote tier needs an operator's attention.
-    pub(crate) fn archive_issues(&self, partitions: &Partitions) -> Vec<ArchiveIssue> {
+    /// The counters, and the failures of purges.
+    pub(crate) fn report_without_partitions(&self) -> RemoteWriteReport {
+        let mut report = RemoteWriteReport {
+            counters: self.counters,
+            ..RemoteWriteReport::default()
+        };
+        for error in self.purges.failures().filter_map(|it| it.last.as_ref()) {
+            report.add_failure(error);
+        }
+        report
+    }
+
+    /// `None` unless the partition is tiered.
+    pub(crate) fn partition_report(
+        &self,
+        partition: &Partition,
+        env: &ShardEnv,
+    ) -> Option<RemotePartitionReport> {
+        let task = self.tasks.get(&partition.id)?;
+        let failures = [
+            &task.uploads.failures,
+            &task.deletions.failures,
+            &task.survey.failures,
+            &task.marks.failures,
+        ];
+        Some(RemotePartitionReport {
+            topic: partition.topic.clone(),
+            error: failures.into_iter().find_map(|it| it.last.clone()),
+            led: (partition.leadership.leads()).then(|| leader_report(partition, task, env)),
+            issues: self.archive_issues(partition, task, env),
+        })
+    }
+
+    fn archive_issues(
+        &self,
+        partition: &Partition,
+        task: &Task,
+        env: &ShardEnv,
+    ) -> Vec<ArchiveIssue> {
         let mut issues = Vec::new();
-        for (id, task) in &self.tasks {
-            let Some(partition) = partitions.by_id(*id).filter(|_| issues.len() < ISSUES_MAX)
-            else {
-                continue;
+        let issue = |kind, first: Offset, last: Offset| ArchiveIssue {
+            kind,
+            range: OffsetRange {
+                topic: task.topic.to_string(),
+                partition: partition.id.index.0,
+                first: first.0,
+                last: last.0,
+            },
+            ..ArchiveIssue::default()
+        };
+        if self.awaits_archive(partition, env) {
+            let end = partition.store.log().log_end();
+            let of_survey = task.survey.failures.last.as_ref();
+            issues.push(ArchiveIssue {
+                cause: of_survey
+                    .or(task.resumption.failures.last.as_ref())
+                    .cloned(),
+                ..issue(ArchiveIssueKind::Waiting, end, end)
+            });
+            return issues;
+        }
+        if self.checks.is_slow(partition.id) {
+            let end = partition.store.log().log_end();
+            issues.push(ArchiveIssue {
+                cause: Some("the check is slow, and producers wait for it at most 20 s".into()),
+                ..issue(ArchiveIssueKind::Waiting, end, end)
+            });
+        }
+        if let Some(Range { start, end }) = task.survey.hidden {
+            issues.push(issue(ArchiveIssueKind::Hidden, start, end.plus(-1)));
+        }
+        if let Some(missing) = &task.survey.missing {
+            let kind = match task.survey.is_complete_in(partition.epoch) {
+                true => ArchiveIssueKind::Missing,
+                false => ArchiveIssueKind::Rebuilding,
             };
-            let issue = |kind, first: Offset, last: Offset| ArchiveIssue {
-                kind,
-                range: OffsetRange {
-                    topic: task.topic.to_string(),
-                    partition: id.index.0,
-                    first: first.0,
-                    last: last.0,
-                },
-                ..ArchiveIssue::default()
-            };
-            if self.awaits_archive(partition, partitions.env()) {
-                let end = partition.store.log().log_end();
-                let of_survey = task.survey.failures.last.as_ref();
-                issues.push(ArchiveIssue {
-                    cause: of_survey
-                        .or(task.resumption.failures.last.as_ref())
-                        .cloned(),
-                    ..issue(ArchiveIssueKind::Waiting, end, end)
-                });
-                continue;
-            }
-            if self.checks.is_slow(*id) {
-                let end = partition.store.log().log_end();
-                issues.push(ArchiveIssue {
-                    cause: Some("the check is slow, and producers wait for it at most 20 s".into()),
-                    ..issue(ArchiveIssueKind::Waiting, end, end)
-                });
-            }
-            if let Some(Range { start, end }) = task.survey.hidden {
-                issues.push(issue(ArchiveIssueKind::Hidden, start, end.plus(-1)));
-            }
-            if let Some(missing) = &task.survey.missing {
-                let kind = match task.survey.is_complete_in(partition.epoch) {
-                    true => ArchiveIssueKind::Missing,
-                    false => ArchiveIssueKind::Rebuilding,
-                };
-                issues.push(ArchiveIssue {
-                    cause: task.survey.failures.last.clone(),
-                    ..issue(kind, missing.start, missing.end.plus(-1))
-                });
-            }
-            if let Some(condemned) = &task.marks.condemned {
-                let retention_ms = self.settings().condemned_retention_ms;
-                issues.push(ArchiveIssue {
-                    cause: (!partition.is_tiered()).then(|| TIERING_IS_OFF.to_owned()),
-                    segments: condemned.segments,
-                    bytes: condemned.bytes,
-                    deleted_at_ms: condemned.since.map(|it| it.0.saturating_add(retention_ms)),
-                    reclaimable_from: condemned.reclaimable_from.map(|it| it.0),
-                    ..issue(ArchiveIssueKind::Condemned, condemned.first, condemned.last)
-                });
-            }
+            issues.push(ArchiveIssue {
+                cause: task.survey.failures.last.clone(),
+                ..issue(kind, missing.start, missing.end.plus(-1))
+            });
+        }
+        if let Some(condemned) = &task.marks.condemned {
+            let retention_ms = self.settings().condemned_retention_ms;
+            issues.push(ArchiveIssue {
+                cause: (!partition.is_tiered()).then(|| TIERING_IS_OFF.to_owned()),
+                segments: condemned.segments,
+                bytes: condemned.bytes,
+                deleted_at_ms: condemned.since.map(|it| it.0.saturating_add(retention_ms)),
+                reclaimable_from: condemned.reclaimable_from.map(|it| it.0),
+                ..issue(ArchiveIssueKind::Condemned, condemned.first, condemned.last)
+            });
         }
         issues
     }
@@ -178,6 +156,38 @@ impl Copier {
         }
         outlook
     }
+}
+
+fn leader_report(partition: &Partition, task: &Task, env: &ShardEnv) -> RemoteTopicReport {
+    let unknown = RemoteSegments::default();
+    let remote = env
+        .remote_segments(partition.id)
+        .map_or(&unknown, |remote| &**remote);
+    let log = partition.store.log();
+    let mut report = RemoteTopicReport {
+        bytes: remote.finished_bytes(),
+        segments: remote.finished_count() as u64,
+        condemned_segments: task.marks.condemned.as_ref().map_or(0, |it| it.segments),
+        ..RemoteTopicReport::default()
+    };
+    if is_copied(partition) {
+        for (segment, _) in copy::backlog(log, copy::copied_end(log, remote)) {
+            report.copy_lag_segments += 1;
+            report.copy_lag_bytes += segment.size;
+        }
+    }
+    let expired = remote
+        .iter()
+        .take_while(|it| it.end_offset < log.log_start())
+        .filter(|it| it.state == SegmentState::CopyFinished);
+    let started = remote
+        .unfinished()
+        .filter(|it| it.state == SegmentState::DeleteStarted);
+    for segment in expired.chain(started) {
+        report.delete_lag_segments += 1;
+        report.delete_lag_bytes += u64::from(segment.size);
+    }
+    report
 }
 
 /// The outlook under these rules. Retention by age comes later by as much as it ignores of the wall clock.
