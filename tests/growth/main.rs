@@ -7,6 +7,7 @@
 #![cfg(debug_assertions)]
 
 mod broker;
+mod decisions;
 #[allow(dead_code)]
 #[path = "../../benches/machine/mod.rs"]
 mod machine;
