@@ -250,6 +250,16 @@ impl Cluster {
         mirrors.map_or_else(Vec::new, |mirrors| mirrors.report(now, shard))
     }
 
+    /// One of them.
+    pub(crate) fn mirrored_partition(
+        &self,
+        now: Now,
+        id: PartitionId,
+        shard: &Shard,
+    ) -> Option<MirroredPartition> {
+        self.mirrors.as_ref()?.report_one(now, id, shard)
+    }
+
     /// Whether [`Cluster::on_timeout`] has to poll for a loan from the broker-wide budget.
     pub(crate) fn awaits_loan(&self) -> bool {
         self.peers.budget.awaits_loan()

@@ -4,6 +4,7 @@
 //! | Table | Its readers see | They run |
 //! |---|---|---|
 //! | `Shard::METRICS`, `Worker::METRICS` | The state of one shard | On that shard, into [`Readings`] |
+//! | `Worker::MIRROR_METRICS` | The survey of one shard | Off the shards, into [`Readings`] |
 //! | Those of `monitoring::prometheus` | The reports of all shards, the groups and the metadata | Off the shards |
 
 use crate::sorted::SortedMap;

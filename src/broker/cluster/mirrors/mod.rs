@@ -191,8 +191,22 @@ impl Mirrors {
     pub(super) fn report(&self, now: Now, shard: &Shard) -> Vec<MirroredPartition> {
         let sources = self.sources.values();
         sources
-            .flat_map(|source| source.report(now, shard))
+            .flat_map(|source| {
+                source
+                    .entries
+                    .keys()
+                    .filter_map(|id| source.report(now, *id, shard))
+            })
             .collect()
+    }
+
+    pub(super) fn report_one(
+        &self,
+        now: Now,
+        id: PartitionId,
+        shard: &Shard,
+    ) -> Option<MirroredPartition> {
+        (self.sources.values()).find_map(|source| source.report(now, id, shard))
     }
 }
 

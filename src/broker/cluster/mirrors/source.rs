@@ -538,19 +538,17 @@ impl Source {
         context.peers.remove(peer, context.io);
     }
 
+    /// `None` unless the shard leads the partition and copies it from this source.
     pub(super) fn report(
         &self,
         now: Now,
+        id: PartitionId,
         shard: &Shard,
-    ) -> impl Iterator<Item = MirroredPartition> {
-        let entries = self.entries.iter();
-        entries.filter_map(move |(id, entry)| {
-            let log = shard
-                .replicas()
-                .copy_log(*id)
-                .filter(|log| log.leader_epoch == entry.copy.leader_epoch)?;
-            Some(self.describe(now, *id, entry, &log, shard))
-        })
+    ) -> Option<MirroredPartition> {
+        let entry = self.entries.get(&id)?;
+        let log = shard.replicas().copy_log(id);
+        let log = log.filter(|log| log.leader_epoch == entry.copy.leader_epoch)?;
+        Some(self.describe(now, id, entry, &log, shard))
     }
 
     fn describe(

@@ -26,6 +26,7 @@ pub(in crate::monitoring) fn families() -> impl Iterator<Item = &'static Family>
 fn entries() -> Vec<Entry> {
     let mut entries = Vec::from_iter(TABLES.into_iter().flat_map(entries_of));
     entries.extend(entries_of(Worker::METRICS));
+    entries.extend(entries_of(Worker::MIRROR_METRICS));
     entries.extend(entries_of(Worker::SHARD_METRICS));
     entries
 }

@@ -1,5 +1,6 @@
 //! Answers the console: metrics, metadata and record timestamps.
 
+use super::mirrors::MirroredTopics;
 use super::report_steps::Remainder;
 use super::{Times, Worker};
 use crate::api::pending::Pending;
@@ -110,18 +111,6 @@ impl Worker {
                 "The memory of the schema registry, by estimate." => worker.schema_registry.figures?.bytes;
         }
 
-        /// How far a [mirror](mirroring.md) is behind its source, and its partitions that wait for an operator
-        Shards {
-            Gauge millstream_mirror_lag_records {mirror, topic, shard}
-                "Records that the source had at the last fetch and the copy has not committed."
-                => worker.mirror_samples(|it| it.lag_records)?;
-            Gauge millstream_mirror_lag_seconds {mirror, topic, shard}
-                "How long ago the copy of the slowest partition was complete."
-                => worker.mirror_samples(|it| it.lag_seconds)?;
-            Gauge millstream_mirror_stopped_partitions {mirror, topic, shard}
-                "Partitions whose source contradicts the copy." => worker.mirror_samples(|it| it.stopped)?;
-        }
-
         /// At a mirror's coordinator: the age of the copied group offsets, and the problems in `mirror status`
         Shards {
             Gauge millstream_mirror_offsets_lag_seconds {mirror}
@@ -130,6 +119,21 @@ impl Worker {
             Gauge millstream_mirror_problems {mirror}
                 "Reasons why topics, settings, group offsets or ACLs are not copied."
                 => worker.mirror_coordinator_samples(|it| it.problems)?;
+        }
+    };
+
+    /// Those that are read off the shard, from its survey.
+    pub(crate) const MIRROR_METRICS: Table<MirroredTopics, Samples> = metric_table! { topics: MirroredTopics => Samples;
+        /// How far a [mirror](mirroring.md) is behind its source, and its partitions that wait for an operator
+        Shards {
+            Gauge millstream_mirror_lag_records {mirror, topic, shard}
+                "Records that the source had at the last fetch and the copy has not committed."
+                => topics.samples(|it| it.lag_records)?;
+            Gauge millstream_mirror_lag_seconds {mirror, topic, shard}
+                "How long ago the copy of the slowest partition was complete."
+                => topics.samples(|it| it.lag_seconds)?;
+            Gauge millstream_mirror_stopped_partitions {mirror, topic, shard}
+                "Partitions whose source contradicts the copy." => topics.samples(|it| it.stopped)?;
         }
     };
 
@@ -171,7 +175,7 @@ impl Worker {
     ) -> (ShardReport, Remainder) {
         let (bytes_out, bytes_out_gone) = self.metrics.bytes_out_by_id();
         let core = self.core_report(now, bytes_out_gone);
-        self.measure_mirrors(now);
+        self.measure_coordinated_mirrors();
         let mut readings = Readings::default();
         readings.read(Worker::METRICS, self);
         readings.read(Worker::SHARD_METRICS, &self.shard);

@@ -3,7 +3,7 @@
 use super::Worker;
 use crate::mail::{Answer, MirrorRequest, Outbox};
 use crate::sorted::SortedMap;
-use crate::types::{Now, ReturnTo};
+use crate::types::{Now, ReturnTo, ShardId};
 use crate::wire::ErrorCode;
 use millstream_client::internal::{CopyState, MirrorMetrics, MirrorService, MirroredPartition};
 use std::sync::Arc;
@@ -14,8 +14,6 @@ type Submit = Box<dyn Fn(ReturnTo, MirrorRequest) + Send>;
 #[derive(Default)]
 pub(super) struct State {
     submit: Option<Submit>,
-    /// By mirror and topic, as of the last report.
-    figures: SortedMap<(String, String), Figures>,
     /// The mirrors that the broker coordinates, as of the last report. Only shard 0 has them.
     coordinated: Vec<MirrorMetrics>,
 }
@@ -27,6 +25,40 @@ pub(super) struct Figures {
     /// The largest.
     pub(super) lag_seconds: u64,
     pub(super) stopped: u64,
+}
+
+/// The topics of which a shard leads mirrored partitions.
+pub(crate) struct MirroredTopics {
+    shard: ShardId,
+    /// By mirror and topic.
+    figures: SortedMap<(String, String), Figures>,
+}
+
+impl MirroredTopics {
+    pub(super) fn of<'a>(
+        shard: ShardId,
+        partitions: impl Iterator<Item = &'a MirroredPartition>,
+    ) -> MirroredTopics {
+        let mut figures: SortedMap<_, Figures> = SortedMap::new();
+        for partition in partitions {
+            let key = (partition.mirror.clone(), partition.topic.clone());
+            let topic = figures.entry(key).or_default();
+            topic.lag_records += partition.lag_records().unwrap_or(0);
+            topic.lag_seconds = topic.lag_seconds.max(partition.lag_ms.unwrap_or(0) / 1000);
+            topic.stopped += u64::from(partition.state == CopyState::Stopped);
+        }
+        MirroredTopics { shard, figures }
+    }
+
+    /// One figure of each topic, after its mirror, its name and the shard. `None` without any.
+    pub(super) fn samples(
+        &self,
+        figure: fn(&Figures) -> u64,
+    ) -> Option<impl Iterator<Item = (&str, &str, u16, u64)>> {
+        let samples = (self.figures.iter())
+            .map(move |((mirror, topic), it)| (&**mirror, &**topic, self.shard.0, figure(it)));
+        (!self.figures.is_empty()).then_some(samples)
+    }
 }
 
 impl Worker {
@@ -61,25 +93,11 @@ impl Worker {
         self.cluster.mirrored_partitions(now, &self.shard)
     }
 
-    pub(super) fn measure_mirrors(&mut self, now: Now) {
+    pub(super) fn measure_coordinated_mirrors(&mut self) {
         if self.shard.id().0 == 0
             && let Some(service) = self.shard.replicator().mirror_service()
         {
             self.mirrors.coordinated = service.metrics();
-        }
-        self.mirrors.figures.clear();
-        for partition in self.mirrored_partitions(now) {
-            let lag_records = partition.lag_records().unwrap_or(0);
-            let figures = self
-                .mirrors
-                .figures
-                .entry((partition.mirror, partition.topic))
-                .or_default();
-            figures.lag_records += lag_records;
-            figures.lag_seconds = figures
-                .lag_seconds
-                .max(partition.lag_ms.unwrap_or(0) / 1000);
-            figures.stopped += u64::from(partition.state == CopyState::Stopped);
         }
     }
 
@@ -90,17 +108,5 @@ impl Worker {
     ) -> Option<impl Iterator<Item = (&str, u64)>> {
         let mirrors = &self.mirrors.coordinated;
         (!mirrors.is_empty()).then(|| mirrors.iter().map(move |it| (&*it.name, metric(it))))
-    }
-
-    /// One figure of each mirrored topic, after its mirror, its name and the shard. `None` without any.
-    pub(super) fn mirror_samples(
-        &self,
-        figure: fn(&Figures) -> u64,
-    ) -> Option<impl Iterator<Item = (&str, &str, u16, u64)>> {
-        let (figures, shard) = (&self.mirrors.figures, self.shard.id().0);
-        let samples = figures
-            .iter()
-            .map(move |((mirror, topic), it)| (&**mirror, &**topic, shard, figure(it)));
-        (!figures.is_empty()).then_some(samples)
     }
 }

@@ -1,6 +1,7 @@
 //! A shard's report for another thread, which asks for it step by step and does whatever needs no shard itself.
 
 use super::Worker;
+use super::mirrors::MirroredTopics;
 use crate::metadata::Image;
 use crate::metrics::ShardReport;
 use crate::shard::{LogSurvey, count_partitions};
@@ -35,6 +36,8 @@ pub(crate) struct Remainder {
 
 impl Remainder {
     pub(crate) fn add_to(self, report: &mut ShardReport) {
+        let mirrored = MirroredTopics::of(report.core.shard, self.survey.mirrored_partitions());
+        report.readings.read(Worker::MIRROR_METRICS, &mirrored);
         self.survey.add_to(report);
         let report = &mut report.core;
         for (id, bytes) in self.bytes_out {
@@ -69,7 +72,9 @@ impl Worker {
         if let Some(first) = partial.next_topic {
             partial.next_topic = self.forget_deleted_topics(first, &mut room);
         }
-        self.shard.continue_survey(now, &mut partial.survey, room);
+        let mirrored = |id| self.cluster.mirrored_partition(now, id, &self.shard);
+        self.shard
+            .continue_survey(now, &mut partial.survey, &mirrored, room);
         if partial.next_topic.is_some() || !partial.survey.is_complete() {
             return ReportStep::Partial(self.shard.id(), partial);
         }
@@ -81,7 +86,9 @@ impl Worker {
     pub(crate) fn shard_report(&mut self, now: Now) -> ShardReport {
         let mut room = usize::MAX;
         self.forget_deleted_topics(Uuid::ZERO, &mut room);
-        let (mut report, remainder) = self.shard_report_of(now, self.shard.survey(now));
+        let mirrored = |id| self.cluster.mirrored_partition(now, id, &self.shard);
+        let survey = self.shard.survey(now, &mirrored);
+        let (mut report, remainder) = self.shard_report_of(now, survey);
         remainder.add_to(&mut report);
         report
     }

@@ -128,7 +128,7 @@ impl Shard {
     /// Adds its partitions, their topics' traffic and the cluster to a report.
     pub fn report(&self, now: Now, report: &mut Report) {
         self.add_figures(report);
-        self.survey(now).add_logs_to(report);
+        self.survey(now, &|_| None).add_logs_to(report);
         if let Some(cluster) = &mut report.cluster {
             count_partitions(self.image(), cluster);
         }

@@ -9,7 +9,10 @@ use crate::shard::Shard;
 use crate::shard::data::{Partition, Turnover};
 use crate::sorted::SortedMap;
 use crate::types::{Now, PartitionId, Uuid};
-use millstream_client::internal::SharePartitionWindow;
+use millstream_client::internal::{MirroredPartition, SharePartitionWindow};
+
+/// Describes a partition if it is mirrored, which the shard does not know itself.
+type Mirrored<'a> = &'a dyn Fn(PartitionId) -> Option<MirroredPartition>;
 
 pub(crate) struct LogSurvey {
     /// The first partition that has not been visited. `None` after the last.
@@ -26,6 +29,7 @@ struct PartitionFigures {
     health: LogHealth,
     remote: Option<Box<RemotePartitionReport>>,
     shares: Vec<SharePartitionWindow>,
+    mirrored: Option<Box<MirroredPartition>>,
 }
 
 impl LogSurvey {
@@ -40,6 +44,12 @@ impl LogSurvey {
     /// Whether it has exactly the partitions that the shard has now.
     pub(crate) fn is_complete(&self) -> bool {
         self.next.is_none() && self.turnover.is_empty()
+    }
+
+    pub(crate) fn mirrored_partitions(&self) -> impl Iterator<Item = &MirroredPartition> {
+        self.partitions
+            .values()
+            .filter_map(|it| it.mirrored.as_deref())
     }
 
     pub(crate) fn add_to(mut self, report: &mut ShardReport) {
@@ -77,10 +87,16 @@ impl Shard {
     }
 
     /// Reads about `room` partitions and share partitions, in the order of their ids.
-    pub(crate) fn continue_survey(&self, now: Now, survey: &mut LogSurvey, mut room: usize) {
+    pub(crate) fn continue_survey(
+        &self,
+        now: Now,
+        survey: &mut LogSurvey,
+        mirrored: Mirrored<'_>,
+        mut room: usize,
+    ) {
         let mut read = |id, partition: Option<&Partition>| match partition {
             Some(partition) => {
-                let figures = self.partition_figures(partition, now);
+                let figures = self.partition_figures(partition, now, mirrored);
                 let cost = 1 + figures.shares.len();
                 survey.partitions.insert(id, figures);
                 cost
@@ -113,13 +129,18 @@ impl Shard {
     }
 
     /// All partitions at once, for the released functions that return a whole report.
-    pub(crate) fn survey(&self, now: Now) -> LogSurvey {
+    pub(crate) fn survey(&self, now: Now, mirrored: Mirrored<'_>) -> LogSurvey {
         let mut survey = LogSurvey::new(Turnover::default());
-        self.continue_survey(now, &mut survey, usize::MAX);
+        self.continue_survey(now, &mut survey, mirrored, usize::MAX);
         survey
     }
 
-    fn partition_figures(&self, partition: &Partition, now: Now) -> PartitionFigures {
+    fn partition_figures(
+        &self,
+        partition: &Partition,
+        now: Now,
+        mirrored: Mirrored<'_>,
+    ) -> PartitionFigures {
         let remote = (self.tiers.copier).partition_report(partition, self.partitions.env());
         PartitionFigures {
             log: self.log_report(partition, now),
@@ -129,6 +150,7 @@ impl Shard {
             health: log_health(self, partition),
             remote: remote.map(Box::new),
             shares: self.shares.windows(partition, now).collect(),
+            mirrored: mirrored(partition.id).map(Box::new),
         }
     }
 }
