@@ -238,6 +238,18 @@ impl<K: Ord> Ledger<K> {
         }
     }
 
+    /// Takes back an earlier charge from the newest sample that has that much. Unlike [`Ledger::take_back`], it leaves no
+    /// credit when the charge's sample expires.
+    pub(crate) fn refund(&mut self, owner: &K, amount: f64) {
+        let samples = self.rates.get_mut(owner).into_iter();
+        let charged = samples
+            .flat_map(|rate| &mut rate.samples)
+            .filter(|it| it.sum >= amount);
+        if let Some(sample) = charged.max_by_key(|it| it.began_ms) {
+            sample.sum -= amount;
+        }
+    }
+
     /// Forgets owners that have not used anything that counts, so that clients which keep changing their names
     /// do not fill the memory.
     fn sweep(&mut self, now_ms: u64) {

@@ -8,8 +8,10 @@ use millstream::wire::{
     ProducePartitionResponse, ProduceRequest, ProduceResponse, ProduceTopic, Reader, Records,
     decode_response_header, encode_request,
 };
+use nix::sys::socket::{AddressFamily, SockFlag, SockType, SockaddrIn, bind, connect, socket};
 use std::io::{Read, Write};
 use std::net::TcpStream;
+use std::os::fd::AsRawFd;
 use std::time::Duration;
 
 /// How long a reply may take before the test fails.
@@ -18,6 +20,24 @@ const PATIENCE: Duration = Duration::from_secs(30);
 /// The newest versions of the two hot APIs.
 pub const PRODUCE: i16 = 13;
 pub const FETCH: i16 = 18;
+
+/// A connection from 127.0.0.`host`.
+pub fn connect_from(host: u8, port: u16) -> TcpStream {
+    let socket = socket(
+        AddressFamily::Inet,
+        SockType::Stream,
+        SockFlag::SOCK_CLOEXEC,
+        None,
+    )
+    .unwrap();
+    bind(socket.as_raw_fd(), &SockaddrIn::new(127, 0, 0, host, 0)).unwrap();
+    connect(socket.as_raw_fd(), &SockaddrIn::new(127, 0, 0, 1, port)).unwrap();
+    let stream = TcpStream::from(socket);
+    stream
+        .set_read_timeout(Some(Duration::from_secs(60)))
+        .unwrap();
+    stream
+}
 
 /// A connection.
 pub struct Client {
@@ -41,6 +61,15 @@ impl Client {
 
     pub fn connect_as(port: u16, name: &str) -> Client {
         let stream = TcpStream::connect(("127.0.0.1", port)).expect("the broker listens");
+        Client::over(stream, name)
+    }
+
+    /// Connects from 127.0.0.`host`.
+    pub fn connect_from(host: u8, port: u16) -> Client {
+        Client::over(connect_from(host, port), "tests")
+    }
+
+    fn over(stream: TcpStream, name: &str) -> Client {
         stream.set_nodelay(true).expect("a socket option");
         stream
             .set_read_timeout(Some(PATIENCE))

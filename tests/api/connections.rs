@@ -3,6 +3,7 @@
 mod fetchers;
 mod limits;
 mod proxy_protocol;
+mod rates;
 
 use crate::broker::{self, Broker, Directory, Topic};
 use crate::client::{Client, FETCH, PRODUCE, fetch_request, produce_request};

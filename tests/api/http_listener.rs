@@ -1,11 +1,11 @@
 //! The HTTP listener under hostile peers, and the console on a listener with TLS or SASL.
 
 use crate::broker::{Broker, Directory, free_port};
+use crate::client::connect_from;
 use crate::command_line::run_at;
 use crate::members::until;
 use crate::sasl::{PASSWORD, PLAIN_MODULE, Secured, wait_until};
 use millstream_auth::BasicAuth;
-use nix::sys::socket::{AddressFamily, SockFlag, SockType, SockaddrIn, bind, connect, socket};
 use openssl::asn1::Asn1Time;
 use openssl::ec::{EcGroup, EcKey};
 use openssl::hash::MessageDigest;
@@ -16,27 +16,7 @@ use openssl::x509::extension::SubjectAlternativeName;
 use openssl::x509::{X509, X509Name};
 use serde_json::{Value, json};
 use std::io::{Read, Write};
-use std::net::TcpStream;
-use std::os::fd::AsRawFd;
 use std::time::{Duration, Instant};
-
-/// A connection from 127.0.0.`host`.
-fn connect_from(host: u8, port: u16) -> TcpStream {
-    let socket = socket(
-        AddressFamily::Inet,
-        SockType::Stream,
-        SockFlag::SOCK_CLOEXEC,
-        None,
-    )
-    .unwrap();
-    bind(socket.as_raw_fd(), &SockaddrIn::new(127, 0, 0, host, 0)).unwrap();
-    connect(socket.as_raw_fd(), &SockaddrIn::new(127, 0, 0, 1, port)).unwrap();
-    let stream = TcpStream::from(socket);
-    stream
-        .set_read_timeout(Some(Duration::from_secs(60)))
-        .unwrap();
-    stream
-}
 
 /// The status and the body of the response.
 fn response(mut stream: impl Read) -> (u16, String) {

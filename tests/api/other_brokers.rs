@@ -16,6 +16,8 @@ use std::time::{Duration, Instant};
 
 /// The made-up broker.
 pub const GUEST: i32 = 7;
+/// It connects to the controller from 127.0.0.`GUESTS_HOST`.
+pub const GUESTS_HOST: u8 = 7;
 /// Its log directory.
 const GUESTS_DIRECTORY: Uuid = Uuid([9; 16]);
 
@@ -24,7 +26,7 @@ pub struct Guest {
     directory: Directory,
     port: u16,
     /// Where the guest claims to listen.
-    own_port: u16,
+    own_address: (&'static str, u16),
     controller: Client,
     client: Client,
     pub epoch: i64,
@@ -38,17 +40,30 @@ impl Guest {
 
     /// The same for a guest that listens on a port, with further settings of the host.
     pub fn join_at(session_ms: u32, own_port: u16, settings: &[&str]) -> Guest {
-        Guest::start(session_ms, own_port, "", settings)
+        Guest::start(session_ms, ("127.0.0.1", own_port), "", settings)
     }
 
-    /// The same for a host that has a listener CLIENTS besides the one that the guest uses.
-    pub fn join_beside_clients() -> Guest {
+    /// The same for a guest with that address. The host may have a listener CLIENTS besides the one that the guest uses.
+    pub fn join_as(own_address: (&'static str, u16), is_shared: bool, settings: &[&str]) -> Guest {
+        if is_shared {
+            return Guest::start(3_600_000, own_address, "", settings);
+        }
         let listener = format!("CLIENTS://127.0.0.1:{},", free_port());
         let protocols = "listener.security.protocol.map=PLAINTEXT:PLAINTEXT,CLIENTS:PLAINTEXT,CONTROLLER:PLAINTEXT";
-        Guest::start(3_600_000, 1, &listener, &[protocols])
+        Guest::start(
+            3_600_000,
+            own_address,
+            &listener,
+            &[&[protocols], settings].concat(),
+        )
     }
 
-    fn start(session_ms: u32, own_port: u16, listener: &str, settings: &[&str]) -> Guest {
+    fn start(
+        session_ms: u32,
+        own_address: (&'static str, u16),
+        listener: &str,
+        settings: &[&str],
+    ) -> Guest {
         let port = free_port();
         let directory = Directory::new();
         let common = [
@@ -65,8 +80,8 @@ impl Guest {
             host,
             directory,
             port,
-            own_port,
-            controller: Client::connect(port),
+            own_address,
+            controller: Client::connect_from(GUESTS_HOST, port),
             epoch: -1,
         };
         guest.register();
@@ -97,8 +112,8 @@ impl Guest {
             incarnation_id: Uuid([GUEST as u8; 16]),
             listeners: vec![RegisteredEndpoint {
                 name: "PLAINTEXT".into(),
-                host: "127.0.0.1".into(),
-                port: self.own_port,
+                host: self.own_address.0.into(),
+                port: self.own_address.1,
                 security_protocol: 0,
             }],
             features: features.collect(),

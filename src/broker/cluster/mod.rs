@@ -696,6 +696,11 @@ impl Cluster {
             });
             match news {
                 News::Connected(peer) => {
+                    if let Some(address) = self.peers.resolved_address(peer) {
+                        let from = Desk::Cluster.of(shard.id());
+                        let ask = Ask::NoteNodeAddress(address);
+                        (context.out.mail).push_back((ShardId(0), Mail::Ask { from, ask }));
+                    }
                     self.watch.connected(peer, &self.peers);
                     self.followers.on_connected(peer, &mut self.peers, context);
                     (self.leader_requests).on_connected(peer, &mut self.peers, context);

@@ -31,7 +31,7 @@ use millstream_formats::internal::REPLICA_SOFTWARE_NAME;
 use smallvec::smallvec;
 use std::collections::VecDeque;
 use std::io::ErrorKind;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
 /// The first pause before a peer is called again, in microseconds; each further one is twice as long.
@@ -342,6 +342,13 @@ impl Peers {
     /// How long the latest connection to a peer took to establish, in microseconds.
     pub(super) fn connect_us(&self, id: PeerId) -> Option<u64> {
         self.peers.get(&id)?.connect_us
+    }
+
+    /// The address to which a connected peer's host name has led. `None` if it has no name.
+    pub(super) fn resolved_address(&self, id: PeerId) -> Option<IpAddr> {
+        let peer = self.peers.get(&id)?;
+        let has_name = literal_address(&peer.address.host, peer.address.port).is_none();
+        Some(peer.resolved.current().filter(|_| has_name)?.ip())
     }
 
     fn add_one(

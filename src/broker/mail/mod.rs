@@ -260,6 +260,8 @@ pub(crate) enum Ask {
         address: IpAddr,
         change: i32,
     },
+    /// Another node has been reached at this address (shard 0). It is not answered.
+    NoteNodeAddress(IpAddr),
     /// Show that the shard runs (from shard 0).
     Ping,
     /// Report a replica that has no leader, or has lost committed records (shard 0). It is not answered.

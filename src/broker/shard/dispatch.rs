@@ -195,7 +195,11 @@ impl Shard {
                 listener,
                 address,
                 change,
-            } => (self.control.acceptor).count_node_connection((listener, address), change),
+            } => {
+                let (source, config) = ((listener, address), &self.partitions.env().config);
+                (self.control.acceptor).count_node_connection(now, source, change, config);
+            }
+            Ask::NoteNodeAddress(address) => self.control.acceptor.note_node_address(now, address),
             Ask::Ping => out.answer(from, Answer::Ping),
             Ask::NoteClusterTime(None) => self.partitions.env_mut().clock.await_cluster_time(now),
             Ask::NoteClusterTime(Some(time)) => {

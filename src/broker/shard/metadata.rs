@@ -49,11 +49,12 @@ impl Shard {
         &mut self,
         now: Now,
         source: (usize, IpAddr),
-        origin: Origin,
+        (origin, is_charged): (Origin, bool),
     ) -> Result<ShardId, String> {
         let env = self.partitions.env();
         let limits = (&*env.config, env.active_shards, self.descriptors());
-        (self.control.acceptor).admit_candidate(now, source, origin, limits, &env.image)
+        let acceptor = &mut self.control.acceptor;
+        acceptor.admit_candidate(now, source, (origin, is_charged), limits, &env.image)
     }
 
     fn descriptors(&self) -> Descriptors {

@@ -1,7 +1,6 @@
 //! The connection limits in a cluster whose brokers and clients share one listener and one address.
 
 use super::answers;
-use crate::alter_client_quotas;
 use crate::broker::Broker;
 use crate::client::{Client, FETCH, fetch_request};
 use crate::create_acls::{AUTHORIZER, create, topic_acl};
@@ -18,16 +17,23 @@ use millstream::wire::{FetchResponse, ListOffsetsRequest, ListOffsetsResponse, M
 
 /// A new connection, if it is served as a client's.
 fn admitted(broker: &Broker) -> Option<Client> {
-    let mut client = broker.client();
+    served(broker.client())
+}
+
+pub(super) fn served(mut client: Client) -> Option<Client> {
     let response: Option<MetadataResponse> = client.try_call(12, &metadata::by_name(&[], false));
     response.map(|_| client)
 }
 
 /// Whether a new connection may fetch as that replica.
 fn may_fetch_as(broker: &Broker, replica: i32) -> bool {
+    fetches_as(broker.client(), replica)
+}
+
+pub(super) fn fetches_as(mut client: Client, replica: i32) -> bool {
     let mut request = fetch_request(&crate::members::nowhere(), &[(0, 0)]);
     request.replica_state.replica_id = replica;
-    let response: Option<FetchResponse> = broker.client().try_call(FETCH, &request);
+    let response: Option<FetchResponse> = client.try_call(FETCH, &request);
     response.is_some()
 }
 
@@ -121,13 +127,4 @@ fn a_principal_without_cluster_action_passes_no_limit() {
     acl.resource_type = ResourceType::Cluster.code();
     create(&mut client, 3, &[acl]);
     until(|| may_fetch_as(&guest.host, GUEST), |may| !may);
-}
-
-#[test]
-fn a_broker_passes_the_connection_rate_of_its_address_on_the_inter_broker_listener() {
-    let guest = Guest::join_beside_clients();
-    let quota = [alter_client_quotas::set("connection_creation_rate", 1.0)];
-    alter_client_quotas::alter(&mut guest.host.client(), 1, &[("ip", None)], &quota);
-    until(|| admitted(&guest.host).is_some(), |is_served| !is_served);
-    assert!((0..30).all(|_| may_fetch_as(&guest.host, GUEST)));
 }

@@ -41,9 +41,14 @@ impl Addresses {
         self.preferred = self.all.get(self.tried).or(self.all.first()).copied();
     }
 
+    /// The address that was tried last.
+    pub(super) fn current(&self) -> Option<SocketAddr> {
+        self.all[..self.tried].last().copied()
+    }
+
     /// The current address works.
     pub(super) fn confirm(&mut self) {
-        self.preferred = self.all[..self.tried].last().copied();
+        self.preferred = self.current();
     }
 }
 

@@ -47,11 +47,17 @@ struct Waiting {
     since_us: u64,
     /// The limit that keeps it out as a client.
     refusal: String,
+    /// Whether it has counted against its address's rate.
+    is_charged: bool,
 }
 
 impl Candidates {
     pub(super) fn remove(&mut self, id: ConnectionId) {
         self.0.retain(|it| it.id != id);
+    }
+
+    fn is_charged(&self, id: ConnectionId) -> bool {
+        self.0.iter().any(|it| it.id == id && it.is_charged)
     }
 
     /// The index of the one that gives way to a new candidate: the oldest of the address that has most.
@@ -91,6 +97,7 @@ impl Worker {
             address,
             since_us: now.monotonic_us,
             refusal: candidate.refusal,
+            is_charged: candidate.is_charged,
         });
         let accepted = (candidate.socket, candidate.peer, candidate.listener);
         self.open_connection(now, id, accepted, Standing::Candidate, out);
@@ -130,8 +137,12 @@ impl Worker {
         };
         let (own, listener, address) = (self.shard.id(), live.session.listener, live.session.peer);
         if live.standing == Standing::Candidate {
+            let is_charged = self.candidates.is_charged(id);
             self.candidates.remove(id);
-            let target = match self.shard.admit(now, (listener, address), origin) {
+            let target = match self
+                .shard
+                .admit(now, (listener, address), (origin, is_charged))
+            {
                 Ok(target) => target,
                 Err(refusal) => {
                     self.turn_away(now, id, refusal, out);
@@ -144,13 +155,13 @@ impl Worker {
                 live.migrates_to = Some(target);
                 live.connection.pause();
             }
-        }
-        if origin == Origin::Client {
-            live.standing = Standing::Client;
-        } else {
-            live.standing = Standing::Node;
+        } else if origin != Origin::Client {
             count_node_connection(own, (listener, address), 1, out);
         }
+        live.standing = match origin {
+            Origin::Client => Standing::Client,
+            Origin::Node | Origin::PushLink => Standing::Node,
+        };
         true
     }
 
@@ -189,6 +200,7 @@ mod tests {
             address,
             since_us: 0,
             refusal: String::new(),
+            is_charged: true,
         });
         let candidates = Candidates(waiting.into());
         assert_eq!(candidates.displaced_by(broker, 1), Some(1));

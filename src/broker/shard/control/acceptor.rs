@@ -3,7 +3,11 @@
 //!
 //! The limits count clients. Other nodes need connections in proportion to their shards and their traffic, so only the
 //! limit of open files refuses them, or a limit of zero. `server/worker/admission.rs` finds out which are theirs.
+//!
+//! An address's `connection_creation_rate` counts clients too. It exists to spare the broker handshakes, so a connection
+//! above it is closed before its own, unless the address is known as a node's.
 
+mod node_addresses;
 mod rates;
 
 use crate::config::BrokerConfig;
@@ -14,6 +18,7 @@ use crate::metrics::{Wait, WaitFor, Waits};
 use crate::shard_env::Descriptors;
 use crate::sorted::SortedMap;
 use crate::types::{Now, ShardId};
+use node_addresses::NodeAddresses;
 use rates::ConnectionRates;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
@@ -47,6 +52,8 @@ pub(crate) struct Candidate {
     pub(crate) listener: usize,
     /// The limit that it exceeds.
     pub(crate) refusal: String,
+    /// Whether it has counted against its address's rate. One that was above the quota has not.
+    pub(crate) is_charged: bool,
     /// How many may be open.
     pub(crate) candidates_max: usize,
 }
@@ -66,6 +73,7 @@ pub(crate) struct Acceptor {
     /// Refused connections, with the time at which they are closed. The delay slows the client's retries.
     throttled: Vec<(u64, Socket)>,
     rates: ConnectionRates,
+    node_addresses: NodeAddresses,
     limits: ConnectionLimits,
     shortage: Option<Shortage>,
     /// The shortages that the history has not taken yet.
@@ -146,6 +154,7 @@ impl Acceptor {
             due_us: None,
             throttled: Vec::new(),
             rates: ConnectionRates::default(),
+            node_addresses: NodeAddresses::default(),
             paused: Vec::new(),
             pauses_us: Vec::new(),
             limits: ConnectionLimits::new(shards.into(), 0),
@@ -264,9 +273,9 @@ impl Acceptor {
                     Role::Controller => None,
                     _ => self.rates.charge_address(peer.ip(), image, config, now_ms),
                 };
-                // On a listener of clients, the quota has to spare the broker their handshakes.
-                let may_pass_quota = may_be_node && role == Role::InterBroker;
-                if let Some(throttle_ms) = throttle_ms.filter(|_| !may_pass_quota) {
+                if let Some(throttle_ms) = throttle_ms
+                    && !(may_be_node && self.node_addresses.contains(peer.ip(), image, config))
+                {
                     if self.throttled.len() < THROTTLED_MAX {
                         self.throttled
                             .push((now.monotonic_us + throttle_ms * 1000, socket));
@@ -297,6 +306,7 @@ impl Acceptor {
                             peer,
                             listener: index,
                             refusal,
+                            is_charged: role != Role::Controller && throttle_ms.is_none(),
                             candidates_max: (descriptors.reserve() / 8).clamp(1, CANDIDATES_MAX),
                         }),
                         false => Accepted::Refused(peer, refusal),
@@ -344,16 +354,19 @@ impl Acceptor {
         &mut self,
         now: Now,
         source: Source,
-        origin: Origin,
+        (origin, is_charged): (Origin, bool),
         (config, active, descriptors): (&BrokerConfig, ActiveShards, Descriptors),
         image: &Image,
     ) -> Result<ShardId, String> {
         let (role, now_ms) = (Role::of(source.0, config), now.monotonic_us / 1000);
+        if origin != Origin::Client {
+            self.identify_node(now, source.1, is_charged);
+        }
         match origin {
             Origin::Client => {
                 self.check_client(now, source, config, descriptors)?;
-                // Only there can a candidate be over its address's quota.
-                if role == Role::InterBroker
+                if !is_charged
+                    && role != Role::Controller
                     && (self.rates.charge_address(source.1, image, config, now_ms)).is_some()
                 {
                     return Err(RATE_EXCEEDED.into());
@@ -364,11 +377,36 @@ impl Acceptor {
         }
         let target = self.limits.lightest_shard(role, active);
         self.limits.enter(source, ShardId(0));
+        if origin != Origin::Client {
+            self.limits.count_node(source, 1);
+        }
         Ok(target)
     }
 
-    pub(crate) fn count_node_connection(&mut self, source: Source, change: i32) {
+    /// A connection that was admitted as a client's has turned out to be a node's, or a node's connection has ended.
+    pub(crate) fn count_node_connection(
+        &mut self,
+        now: Now,
+        source: Source,
+        change: i32,
+        config: &BrokerConfig,
+    ) {
         self.limits.count_node(source, change);
+        if change > 0 {
+            let is_charged = Role::of(source.0, config) != Role::Controller;
+            self.identify_node(now, source.1, is_charged);
+        }
+    }
+
+    fn identify_node(&mut self, now: Now, address: IpAddr, is_charged: bool) {
+        self.note_node_address(now, address);
+        if is_charged {
+            self.rates.refund_address(address);
+        }
+    }
+
+    pub(crate) fn note_node_address(&mut self, now: Now, address: IpAddr) {
+        self.node_addresses.insert(address, now.monotonic_us);
     }
 
     fn check_client(
@@ -663,7 +701,8 @@ mod tests {
         acceptor.limits.per_listener = vec![299];
         let source = (0, IpAddr::from([127, 0, 0, 1]));
         let admitted = [Origin::PushLink, Origin::PushLink, Origin::Node].map(|origin| {
-            (acceptor.admit_candidate(at_us(0), source, origin, limits, &Image::default())).is_ok()
+            let image = Image::default();
+            (acceptor.admit_candidate(at_us(0), source, (origin, true), limits, &image)).is_ok()
         });
         assert_eq!(admitted, [true, false, true]);
     }

@@ -41,6 +41,13 @@ impl ConnectionRates {
         Some(throttle_ms)
     }
 
+    /// Takes back the charge for a connection that has turned out to be a node's.
+    pub(super) fn refund_address(&mut self, address: IpAddr) {
+        if let Some(ledger) = &mut self.ledger {
+            ledger.refund(&Owner::Address(address.to_canonical()), 1.0);
+        }
+    }
+
     /// Counts a connection against its listener and, if that serves clients, the broker. Returns for how many
     /// milliseconds the listener pauses.
     pub(super) fn charge_listener(
