@@ -346,6 +346,42 @@ fn the_controller_checks_the_cluster_id_of_fetches() {
 }
 
 #[test]
+fn a_position_outside_of_a_snapshot_is_out_of_range() {
+    let (directory, port) = (Directory::new(), free_port());
+    let _controller = start_controller(&directory, port);
+    let mut client = Client::connect(port);
+    let mut fetch = |position, further| {
+        let quorum: DescribeQuorumResponse = client.call(2, &quorum_request());
+        let log = &quorum.topics[0].partitions[0];
+        let request = FetchSnapshotRequest {
+            topics: vec![FetchSnapshotTopic {
+                name: "__cluster_metadata".into(),
+                partitions: vec![FetchSnapshotPartition {
+                    snapshot_id: FetchSnapshotId {
+                        end_offset: log.high_watermark + further,
+                        epoch: log.leader_epoch,
+                    },
+                    position,
+                    ..Default::default()
+                }],
+            }],
+            ..Default::default()
+        };
+        let response: FetchSnapshotResponse = client.call(1, &request);
+        response.topics[0].partitions[0].error_code
+    };
+    // The snapshot of an offset is offered only while the log ends there.
+    for (position, expected) in [
+        (0, ErrorCode::NONE),
+        (1 << 40, ErrorCode::POSITION_OUT_OF_RANGE),
+        (-1, ErrorCode::POSITION_OUT_OF_RANGE),
+    ] {
+        until(|| fetch(position, 0), |error| *error == expected);
+    }
+    assert_eq!(fetch(1 << 40, 1000), ErrorCode::SNAPSHOT_NOT_FOUND);
+}
+
+#[test]
 fn a_healthy_controller_refuses_nothing_and_describes_observers_and_configs() {
     let (nodes, controller, _broker) = Nodes::start(&[]);
     assert!(

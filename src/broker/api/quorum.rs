@@ -455,6 +455,9 @@ fn snapshot_answered(
         ..Default::default()
     };
     match part {
+        Some(part) if position >= part.size => {
+            partition.error_code = ErrorCode::POSITION_OUT_OF_RANGE;
+        }
         Some(part) => {
             partition.size = part.size as i64;
             partition.position = position as i64;

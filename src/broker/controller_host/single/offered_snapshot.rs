@@ -54,10 +54,12 @@ impl OfferedSnapshot {
     }
 }
 
+/// The part is empty if the position is past the end.
 fn respond(all: &Bytes, to: ReturnTo, position: usize, out: &mut Outbox) {
-    let part = (position < all.len()).then(|| SnapshotPart {
-        bytes: all.slice(position..all.len().min(position + limits::METADATA_ANSWER_BYTES)),
+    let start = position.min(all.len());
+    let part = SnapshotPart {
+        bytes: all.slice(start..all.len().min(start + limits::METADATA_ANSWER_BYTES)),
         size: all.len(),
-    });
-    out.answer(to, Answer::MetadataSnapshot(part));
+    };
+    out.answer(to, Answer::MetadataSnapshot(Some(part)));
 }
