@@ -45,6 +45,8 @@ pub(crate) struct Broker {
     pub(crate) address: String,
     /// Why the doctor cannot reach the broker there.
     pub(crate) unreachable: Option<String>,
+    /// The connection was accepted there, and then closed.
+    pub(crate) has_closed: bool,
     /// At the start and at the end of the interval.
     pub(crate) diagnostics: Option<[Diagnostics; 2]>,
     pub(crate) page_cache_bytes: Option<u64>,

@@ -3,6 +3,7 @@
 use crate::broker::{Broker, Directory, free_port, wait_until_closed};
 use crate::command_line::{Running, run_at};
 use crate::members::until;
+use crate::settings::{BROKER, set};
 use crate::three::{Three, reassign};
 use millstream::wire::{DescribeClusterRequest, DescribeClusterResponse, ErrorCode};
 use serde_json::{Value, json};
@@ -150,6 +151,28 @@ fn commands_describe_the_others_beside_a_broker_at_its_connection_limit() {
         "{listed:?}"
     );
     assert_eq!(listed.out.matches(" ok ").count(), 2, "{listed:?}");
+}
+
+#[test]
+fn doctor_suspects_a_connection_limit_if_a_broker_closes_its_connection() {
+    // At zero the broker closes it before ApiVersions, and otherwise at the request after that.
+    for limit in [0, 1] {
+        let three = Three::start(&[]);
+        let mut held = three.client(2);
+        let _: DescribeClusterResponse = held.call(0, &DescribeClusterRequest::default());
+        set(
+            &mut held,
+            BROKER,
+            "2",
+            "max.connections",
+            &limit.to_string(),
+        );
+        let report = until(
+            || run_at(three.broker(1), &["doctor", "-i", "1"], b"").out,
+            |report| report.contains("Broker 2 closes new connections"),
+        );
+        assert!(report.contains("max.connections"), "{report}");
+    }
 }
 
 #[test]

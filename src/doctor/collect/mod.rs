@@ -182,6 +182,7 @@ impl Collector<'_> {
             let cluster_id = client.metadata(to, Some(&[])).map(|it| it.cluster_id);
             let broker = Broker {
                 address,
+                has_closed: matches!(cluster_id, Err(Error::Closed { .. })),
                 ..Broker::default()
             };
             self.seen.brokers.insert(node, broker);

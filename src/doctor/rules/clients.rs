@@ -22,17 +22,29 @@ const MISSES_MIN: u64 = 10;
 const CONSOLE_CLIENT_ID: &str = "millstream-console";
 
 const ADVERTISED_LISTENERS: &[(&str, &str)] = &[("broker", "advertised.listeners")];
+const CONNECTION_LIMITS: &[(&str, &str)] = &[
+    ("broker", "max.connections"),
+    ("broker", "max.connections.per.ip"),
+];
 
 pub(super) fn unreachable_brokers(seen: &Observation) -> Vec<Finding> {
     let findings = seen.brokers.iter().filter_map(|(node, broker)| {
         let why = broker.unreachable.clone()?;
-        let problem = format!("Broker {node} cannot be reached from here at its advertised address {}.", broker.address);
+        let address = &broker.address;
+        let (problem, fix) = match broker.has_closed {
+            true => (
+                format!("Broker {node} closes new connections at {address}, as it does at a connection limit."),
+                "Its log names the limit: raise it, or find the clients that use it up. If it logs no refusal, something else may listen at the address in its advertised.listeners.",
+            ),
+            false => (
+                format!("Broker {node} cannot be reached from here at its advertised address {address}."),
+                "If the broker is running, set its advertised.listeners to an address by which clients reach it.",
+            ),
+        };
+        let settings = if broker.has_closed { CONNECTION_LIMITS } else { ADVERTISED_LISTENERS };
         let finding = Finding::new(Kind::UnreachableBroker, &node.to_string(), problem)
             .evidence([why])
-            .fix(
-                "If the broker is running, set its advertised.listeners to an address by which clients reach it. If it closes connections at once, its log names the limit that they exceed.",
-                ADVERTISED_LISTENERS,
-            );
+            .fix(fix, settings);
         Some(finding)
     });
     findings.collect()
