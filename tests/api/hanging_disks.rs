@@ -267,3 +267,43 @@ fn the_commands_name_a_hanging_directory_without_replicas() {
     until(|| health(&broker), |[reasons, _]| reasons.is_empty());
     broker.stop();
 }
+
+#[test]
+fn the_replicas_of_a_hanging_directory_are_listed_without_a_lag() {
+    let machine = Machine::new();
+    let broker = machine.start(&[]);
+    machine.fill(&broker);
+    machine.hang();
+    let lags = || {
+        let listed = run_at(&broker, &["cluster", "log-dirs", "--partitions"], b"").ok();
+        [0, 2].map(|log_dir| {
+            let row = listed.lines().find(|it| it.contains(machine.path(log_dir)));
+            row.and_then(|it| it.trim_end().chars().last())
+        })
+    };
+    until(lags, |lags| *lags == [Some('0'), Some('-')]);
+    machine.recover();
+    broker.stop();
+}
+
+#[test]
+fn cancelling_a_move_to_a_hanging_directory_names_that_directory() {
+    let machine = Machine::new();
+    let broker = machine.start(&[]);
+    let [topic, _, _] = machine.fill(&broker);
+    machine.hang();
+    let stalled = format!("log directory {} of broker 1 is stalled", machine.path(2));
+    std::thread::scope(|scope| {
+        scope.spawn(|| alter(&mut broker.client(), 2, machine.path(2), &topic.name, 0));
+        machine.await_hanging_call();
+        until(
+            || health(&broker),
+            |[reasons, _]| reasons.contains(&stalled),
+        );
+        let cancel = "cluster log-dirs move --broker 1 --cancel --timeout 3";
+        let ran = run_at(&broker, &Vec::from_iter(cancel.split(' ')), b"");
+        machine.recover();
+        assert!(ran.code == 1 && ran.err.contains(&stalled), "{ran:?}");
+    });
+    broker.stop();
+}

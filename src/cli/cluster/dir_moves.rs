@@ -3,6 +3,7 @@
 //! The broker copies each replica into a *future* log, which then replaces the current one. DescribeLogDirs lists both
 //! meanwhile, so the command keeps no state.
 
+use super::log_dirs::symptoms;
 use super::selection::{Selection, name_partitions};
 use crate::client::{Client, Connect, Deadline, Part, To, accepted, group_by};
 use crate::failure::Failure;
@@ -102,7 +103,8 @@ impl MoveReplicas {
                 false => "nothing has to move".to_owned(),
             }
         } else if self.cancel {
-            self.alter(&mut client, &moves, |it| &it.from)?;
+            self.alter(&mut client, &moves, |it| &it.from)
+                .map_err(|failure| self.explain_stall(&mut client, &moves).unwrap_or(failure))?;
             format!("{count} cancelled")
         } else if self.execute || self.follow {
             if self.execute {
@@ -293,6 +295,17 @@ impl MoveReplicas {
             }
         }
         Ok(())
+    }
+
+    /// Why moves could not be cancelled, if one of their directories is stalled.
+    fn explain_stall(&self, client: &mut Client, moves: &[Move]) -> Option<Failure> {
+        let symptoms = symptoms(client, NodeId(self.broker)).ok()?;
+        let mut paths = moves.iter().flat_map(|it| [&it.from, &it.to]);
+        let path = paths.find(|it| symptoms.get(*it).is_some_and(|state| state == "stalled"))?;
+        let stalled = format!("log directory {path} of broker {} is stalled", self.broker);
+        Some(Failure::new(stalled).advise(
+            "a move to or from it is cancelled only when its disk responds; --follow then shows whether any is left",
+        ))
     }
 
     /// Returns the refusals.

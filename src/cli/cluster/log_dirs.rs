@@ -4,7 +4,7 @@ use super::dir_moves::MoveReplicas;
 use super::give_up::GiveUp;
 use crate::client::{Client, Connect, Parts, To, accepted};
 use crate::failure::{Failure, warn};
-use crate::output::{Out, Table, known, known_json};
+use crate::output::{Out, Table, known, known_json, or_none};
 use clap::{Args, Subcommand};
 use millstream::types::NodeId;
 use millstream::wire::ErrorCode;
@@ -117,13 +117,15 @@ impl LogDirs {
                 ]);
                 for (name, it) in &held {
                     let future = if it.is_future_key { " (future)" } else { "" };
+                    // A broker reports no lag for a current replica, however far a stalled one has fallen behind.
+                    let is_lag_known = it.is_future_key || state != "stalled";
                     partitions.row([
                         broker.to_string(),
                         directory.path.clone(),
                         name.to_string(),
                         format!("{}{future}", it.partition_index),
                         it.partition_size.to_string(),
-                        it.offset_lag.to_string(),
+                        or_none(is_lag_known.then_some(it.offset_lag)),
                     ]);
                 }
                 let held = held.iter().map(|(name, it)| {
@@ -168,7 +170,10 @@ fn state_of(error: ErrorCode, symptom: Option<&str>, is_cordoned: bool) -> &str 
 }
 
 /// `stalled` or `full`, by the path of each directory that cannot be written. DescribeLogDirs has no error for that.
-fn symptoms(client: &mut Client, broker: NodeId) -> Result<BTreeMap<String, String>, Failure> {
+pub(super) fn symptoms(
+    client: &mut Client,
+    broker: NodeId,
+) -> Result<BTreeMap<String, String>, Failure> {
     let health = client.reported_health(broker, false).unwrap_or_default();
     let mut found = BTreeMap::new();
     for state in ["full", "stalled"] {
