@@ -4,28 +4,35 @@ step   Brokers with two shards go from a pause to saturation and back, with one 
        durable. Prints when the second shard was active, and the longest wait of any request for a move.
 rate   The highest rate of one such broker, beside that with both shards always active, in alternating rounds.
 idle   Threads, journals and memory of a broker with 96 shards, after a light durable load.
+sockets
+       The most sockets of any broker among ten with 16 active shards, from the creation of their topics until the
+       shards share connections. They replicate up to 1,000 records a second. More than 200 sockets fail the run.
 
 Producers write keyed records of 100 bytes to all partitions as fast as they can. Any failed produce fails the run.
 MILLSTREAM is the binary (default target/dist/millstream).
 """
 
 import argparse
+import os
 import statistics
 import subprocess
 import tempfile
 import time
 from collections.abc import Iterator
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
 
-from tests.harness import MILLSTREAM, Cluster, Failed, free_ports, run_main, wait
+from tests.harness import MILLSTREAM, Cluster, Failed, Node, free_ports, run_main, wait
 from tests.harness.metrics import BY_SHARD, samples
 
 PARTITIONS = 96
 # A durable produce mostly waits for the disk, so it takes more producers to keep a shard busy.
 PRODUCERS, DURABLE_PRODUCERS = 2, 16
 SECONDS_MAX = 30
+SOCKETS_MAX = 200
+# Longer than the default of millstream.replica.connection.sharing.ms.
+SHARING_SECONDS = 45
 # Keys and small batches make a request more work for the broker than for its producer.
 LINES = "\n".join(f"{key:04}:{'x' * 96}" for key in range(1000))
 PRODUCER_FLAGS = ["--quiet", "--key-separator=:", "--batch-bytes=500"]
@@ -137,9 +144,42 @@ def idle() -> None:
               f"{int(status['RssAnon'].split()[0]) // 1024} MiB of anonymous memory")
 
 
+def open_sockets(node: Node) -> int:
+    count = 0
+    for path in Path(f"/proc/{node.pid}/fd").iterdir():
+        with suppress(FileNotFoundError):
+            count += os.readlink(path).startswith("socket:")
+    return count
+
+
+def sockets(partitions: int) -> None:
+    with tempfile.TemporaryDirectory() as name, Cluster(Path(name), 0, ["millstream"] * 10, voters=3) as cluster:
+        for broker in cluster.brokers:
+            broker.properties |= {
+                "num.shards": "16", "millstream.shard.active.min": "16", "shard.cpus": "none", "shard.spin.us": "0",
+                "broker.session.timeout.ms": "40000",
+            }
+        cluster.start()
+        # This succeeds once all brokers have registered.
+        cluster.eventually("topics", "create", "wide", "--partitions", "1", "--replication-factor", "10")
+        # The second one stands for the topics of the three coordinators.
+        for topic, count in ("load", partitions), ("others", 3 * 50):
+            cluster.millstream("topics", "create", topic, "--partitions", str(count), "--replication-factor", "3")
+        counts, until = [], time.monotonic() + SHARING_SECONDS
+        while time.monotonic() < until:
+            cluster.millstream("produce", "load", "--quiet", "--key-separator=:", given=LINES)
+            for _ in range(10):
+                counts.append(max(open_sockets(it) for it in cluster.brokers))
+                time.sleep(0.1)
+        print(f"ten brokers of 16 active shards: at most {max(counts)} sockets, and {counts[-1]} in the end")
+        if max(counts) > SOCKETS_MAX:
+            raise Failed(f"a broker has had more than {SOCKETS_MAX} sockets")
+
+
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--rows", default="step,rate,idle")
+    parser.add_argument("--rows", default="step,rate,idle,sockets")
+    parser.add_argument("--partitions", type=int, default=192, help="of the row sockets")
     parser.add_argument("--rounds", type=int, default=5)
     parser.add_argument("--seconds", type=float, default=20)
     options = parser.parse_args()
@@ -151,6 +191,8 @@ def main() -> None:
         rate(options.rounds, options.seconds)
     if "idle" in rows:
         idle()
+    if "sockets" in rows:
+        sockets(options.partitions)
 
 
 if __name__ == "__main__":

@@ -231,3 +231,24 @@ fn shards_with_little_traffic_share_a_connection() {
         pair.assert_in_sync();
     }
 }
+
+#[test]
+fn light_traffic_opens_no_push_links_where_shards_will_share_a_connection() {
+    let mut pair = Pair::start(&[
+        "num.shards=4",
+        "millstream.shard.active.min=4",
+        "millstream.replica.connection.sharing.ms=3000",
+    ]);
+    until(|| pair.network.open(), |count| *count == 2);
+    // A fetcher for each shard, the shared connection, and the controller's idle one.
+    let opened = pair.network.connections.lock().unwrap().len();
+    assert!(opened <= 4 + 2, "{opened}");
+
+    pair.record_bytes = 500_000;
+    let replicate = || {
+        pair.replicate();
+        pair.network.open()
+    };
+    until(replicate, |count| *count > 4 + 2);
+    pair.assert_in_sync();
+}

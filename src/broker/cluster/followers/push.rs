@@ -325,6 +325,7 @@ impl Led {
             && push.opening.is_none()
             && push.links.len() < LINKS_MAX
             && push.open_after_us <= now_us
+            && self.sharing.allows_push_links(shard)
         {
             let address = peers.address(self.peer).clone();
             if push.open_attempts == UNLOGGED_ATTEMPTS {

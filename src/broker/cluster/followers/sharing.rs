@@ -2,7 +2,8 @@
 //! broker's connections do not grow as its shards times the other brokers.
 //!
 //! Such a link is a push link in all but its transport. Partitions that are new, or that it has returned, use the fetcher's
-//! own connection, which is suspended while there is none.
+//! own connection, which is suspended while there is none. A fetcher that is on its way to a relay opens no push links: they
+//! would at least double its connections until then.
 
 use super::{Followers, Led};
 use crate::cluster::peers::{PeerContext, PeerId, Peers};
@@ -52,12 +53,19 @@ fn choose_relay(shard: &Shard) -> Option<ShardId> {
     relay.filter(|_| relays <= usize::from(active.count()))
 }
 
+/// How long traffic has to be light, in microseconds, and the relay that then takes it. `None` if shards do not share.
+fn terms(shard: &Shard) -> Option<(u64, ShardId)> {
+    Some((sharing_us(shard)?, choose_relay(shard)?))
+}
+
 #[derive(Default)]
 pub(super) struct Sharing {
     /// The responses and frames with news since the last sample, and their bytes.
     traffic: (u64, u64),
     /// Since when the traffic has been light, or when the relay was last asked.
     light_since_us: Option<u64>,
+    /// The last sample has found more than light traffic, or several fetchers for the leader.
+    is_busy: bool,
     doublings: u32,
     /// When the link was opened, until a sample has found it closed.
     opened_us: Option<u64>,
@@ -70,6 +78,11 @@ impl Sharing {
     #[inline]
     pub(super) fn count(&mut self, bytes: usize) {
         self.traffic = (self.traffic.0 + 1, self.traffic.1 + bytes as u64);
+    }
+
+    /// Whether the fetcher may open push links. The traffic of a new one counts as light.
+    pub(super) fn allows_push_links(&self, shard: &Shard) -> bool {
+        self.is_busy || terms(shard).is_none()
     }
 
     /// Whether the fetcher has had a link at the last sample, and so needs the next.
@@ -118,7 +131,7 @@ impl Followers {
             return;
         }
         let now_us = context.now.monotonic_us;
-        let terms = sharing_us(shard).and_then(|us| Some((us, choose_relay(shard)?)));
+        let terms = terms(shard);
         let leaders = Vec::from_iter(self.fetchers.keys().map(|id| id.0));
         for (at, ((leader, _), led)) in self.fetchers.iter_mut().enumerate() {
             let is_only = leaders.get(at + 1) != Some(leader)
@@ -144,7 +157,8 @@ impl Followers {
             sharing.is_leaving = link.is_some_and(|link| {
                 exceeds(RELAYED_MAX) || relay_of(link) != terms.map(|(_, relay)| relay)
             });
-            let is_light = !(sharing.is_leaving || exceeds(LIGHT_MAX));
+            sharing.is_busy = !is_only || exceeds(LIGHT_MAX);
+            let is_light = !(sharing.is_leaving || sharing.is_busy);
             let Some((wait_us, relay)) = terms.filter(|_| is_light) else {
                 sharing.light_since_us = None;
                 continue;
