@@ -73,7 +73,8 @@ class Kdc:
             "KRB5CCNAME": f"FILE:{self.directory}/absent.cache",
             "KRB5_KTNAME": f"FILE:{self.directory}/absent.keytab",
             "KRB5_CLIENT_KTNAME": f"FILE:{self.directory}/absent.keytab",
-            "KRB5RCACHEDIR": str(self.directory),
+            # No login may depend on a file for replays.
+            "KRB5RCACHEDIR": f"{self.directory}/absent",
             "KAFKA_OPTS": "",
             "PATH": f"{os.environ['PATH']}:/usr/sbin",
         }

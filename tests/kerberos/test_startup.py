@@ -59,10 +59,6 @@ class Check(KerberosCase):
         self.node.properties["sasl.kerberos.principal.to.local.rules"] = "RULE:[1:$1]"
         self.assert_fails("sasl.kerberos.principal.to.local.rules", SERVICE)
 
-    def test_unwritable_replay_cache_names_its_variable(self):
-        self.node.before = [*self.node.before, "env", f"KRB5RCACHEDIR={self.work}/missing"]
-        self.assert_fails("KRB5RCACHEDIR")
-
     def test_principal_that_only_accepts_need_not_log_in(self):
         self.kdc.add("kafka/acceptor")
         login = keytab_login(self.kdc.keytab("kafka/acceptor"), "kafka/acceptor")

@@ -8,7 +8,7 @@ from typing import ClassVar
 
 from tests.harness import wait
 from . import ticket_cache
-from .case import KIND, KerberosCase
+from .case import KIND, KerberosCase, millstream_only
 from .gss import Initiator
 from .kdc import ENCRYPTION_TYPE, REALM, qualified
 from .kerberized import SESSION_MS, KerberizedCluster
@@ -126,6 +126,19 @@ class Tickets(TicketCase):
             with self.refusal(replayer := self.connect(listener), None):
                 replayer.begin_login(token)
         self.assertEqual(session.produce("orders"), 0)
+
+    @millstream_only
+    def test_replay_with_other_unprotected_bytes_is_refused(self):
+        def with_other_option(token: bytes) -> bytes:
+            # The last of the AP-REQ's options, which has no meaning.
+            options = bytes.fromhex("a20703050000000000")
+            self.assertIn(options, token)
+            return token.replace(options, options[:-1] + b"\x01", 1)
+
+        token = Initiator(self.alice, SERVICE).step()
+        self.connect().begin_login(with_other_option(token))
+        with self.refusal(replayer := self.connect(), None):
+            replayer.begin_login(token)
 
     def test_malformed_first_token_is_refused(self):
         noise, token = random.Random(1).randbytes, Initiator(self.alice, SERVICE).step()

@@ -4,6 +4,7 @@ use super::NO_SECURITY_LAYER;
 use super::error::Error;
 use super::identity::{Identity, Location};
 use super::names::NameRules;
+use super::replay_cache;
 use super::sys::{self, Accepted, Context};
 use crate::internal::lock;
 use crate::sasl::Authenticated;
@@ -91,6 +92,11 @@ impl Acceptor {
 
     /// The accepted client and its user.
     fn accept(&self, token: &[u8]) -> Result<(Accepted, String), Error> {
+        let verify = || self.authenticate(token);
+        replay_cache::accept_once(token, verify, |(accepted, _)| &accepted.principal)
+    }
+
+    fn authenticate(&self, token: &[u8]) -> Result<(Accepted, String), Error> {
         let accepted = Context::accept(self.keytab.name(), &self.principal, token)?;
         if accepted.principal.starts_with(ANONYMOUS_PREFIX) {
             return Err(Error::other("the ticket is anonymous"));
@@ -222,7 +228,7 @@ impl Step {
         self.place.client
     }
 
-    /// Evaluates the token. It may block on the keytab and the replay cache.
+    /// Evaluates the token. It may block on the keytab and `krb5.conf`.
     ///
     /// # Errors
     /// If the token is invalid, or no rule maps its principal.

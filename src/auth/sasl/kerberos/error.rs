@@ -62,6 +62,10 @@ impl Error {
         Error::new(CLOCK_SKEW, text)
     }
 
+    pub(super) fn replay(text: &str) -> Error {
+        Error::new(REPLAY, text)
+    }
+
     pub(super) fn expired(text: &str) -> Error {
         Error::new(TICKET_EXPIRED, text)
     }
@@ -113,9 +117,6 @@ impl Error {
             KDC_UNREACHABLE | SERVICE_UNAVAILABLE => "check the KDC, and its address in krb5.conf",
             REALM_UNKNOWN | REALM_UNRESOLVED | NO_DEFAULT_REALM => {
                 "name the realm and its KDC in /etc/krb5.conf, or in the file of KRB5_CONFIG"
-            }
-            _ if self.text.contains("rcache") => {
-                "set KRB5RCACHEDIR to a writable directory for the replay cache"
             }
             _ => return None,
         })

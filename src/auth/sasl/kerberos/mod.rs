@@ -13,10 +13,12 @@
 //! the KDC. Loading a configuration never contacts the KDC, so a node starts while that is down.
 
 mod acceptor;
+mod authenticator;
 mod error;
 mod identity;
 mod initiator;
 mod names;
+mod replay_cache;
 mod sys;
 mod tickets;
 

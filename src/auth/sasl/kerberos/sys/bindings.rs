@@ -1,7 +1,7 @@
 //! The declarations of `libgssapi_krb5.so.2`, and of `libkrb5.so.3`, which it depends on.
 
 use crate::sasl::kerberos::error::Error;
-use std::ffi::{CStr, c_char, c_int, c_void};
+use std::ffi::{CStr, c_char, c_int, c_long, c_void};
 use std::sync::LazyLock;
 
 const FILE: &CStr = c"libgssapi_krb5.so.2";
@@ -136,6 +136,7 @@ functions! {
     fn krb5_get_default_realm(Handle, *mut *mut c_char) -> i32;
     fn krb5_get_error_message(Handle, i32) -> *const c_char;
     fn krb5_get_init_creds_keytab(Handle, *mut Ticket, Handle, Handle, i32, *const c_char, Handle) -> i32;
+    fn krb5_get_profile(Handle, *mut Handle) -> i32;
     fn krb5_get_renewed_creds(Handle, *mut Ticket, Handle, Handle, *const c_char) -> i32;
     fn krb5_init_context(*mut Handle) -> i32;
     fn krb5_kt_close(Handle, Handle) -> i32;
@@ -143,6 +144,9 @@ functions! {
     fn krb5_kt_resolve(Handle, *const c_char, *mut Handle) -> i32;
     fn krb5_parse_name(Handle, *const c_char, *mut Handle) -> i32;
     fn krb5_principal_compare(Handle, Handle, Handle) -> u32;
+
+    fn profile_get_integer(Handle, *const c_char, *const c_char, *const c_char, c_int, *mut c_int) -> c_long;
+    fn profile_release(Handle);
 }
 
 pub(super) fn library() -> Result<&'static Library, Error> {

@@ -96,10 +96,11 @@ impl Context {
     /// Fails unless the keytab can be read and has a key of the principal. `None` is the default keytab, or any
     /// principal.
     pub fn check_keytab(keytab: Option<&str>, principal: Option<&str>) -> Result<(), Error> {
-        Credential::of_keytab(keytab, principal, false).map(drop)
+        Credential::of_keytab(keytab, principal).map(drop)
     }
 
-    /// Verifies a client's first token with the keys that the keytab has now. It never asks the KDC.
+    /// Verifies a client's first token with the keys that the keytab has now. It never asks the KDC, and does not
+    /// detect replays.
     ///
     /// As in Java, a key also fits a ticket with another version number: keytabs for Active Directory are often made
     /// without the real one. The library only tries that for a credential without a principal.
@@ -147,7 +148,7 @@ impl Context {
         principal: Option<&str>,
         token: &[u8],
     ) -> Result<Accepted, Error> {
-        let credential = Credential::of_keytab(keytab, principal, true)?;
+        let credential = Credential::of_keytab(keytab, principal)?;
         let library = credential.library;
         let (mut context, mut client) = (Context::empty(library), Name::empty(library));
         let mut response = Output::new(library);
@@ -228,14 +229,11 @@ impl Credential {
         Credential::acquire(None, INITIATE, &store)
     }
 
-    fn of_keytab(
-        keytab: Option<&str>,
-        principal: Option<&str>,
-        detects_replays: bool,
-    ) -> Result<Credential, Error> {
+    fn of_keytab(keytab: Option<&str>, principal: Option<&str>) -> Result<Credential, Error> {
         let name = principal.map(|principal| Name::import(principal, PRINCIPAL_NAME));
         let mut store = Vec::from_iter(keytab.map(|keytab| ("keytab", keytab)));
-        store.extend((!detects_replays).then_some(("rcache", "none:")));
+        // The library's replay cache is a file, which a full disk keeps from growing.
+        store.push(("rcache", "none:"));
         Credential::acquire(name.transpose()?.as_ref(), ACCEPT, &store).map(|it| it.0)
     }
 
@@ -269,7 +267,7 @@ impl Credential {
                 u32::MAX,
                 &mechanisms,
                 usage,
-                if pairs.is_empty() { null() } else { &store },
+                &store,
                 &mut credential.handle,
                 null_mut(),
                 &mut seconds,

@@ -101,6 +101,29 @@ pub fn default_realm() -> Result<String, Error> {
     }
 }
 
+/// By how much an authenticator's time may differ from this machine's: `clockskew` in `krb5.conf`.
+pub fn clock_skew() -> Result<Duration, Error> {
+    const DEFAULT_SECONDS: i32 = 300;
+    let (session, mut seconds) = (Session::new()?, DEFAULT_SECONDS);
+    // SAFETY: the output is writable.
+    let profile = session.open(Kind::Profile, |output| unsafe {
+        (session.library.krb5_get_profile)(session.handle, output)
+    })?;
+    // SAFETY: the profile is open, the names are C strings, and the output is writable. As for the library, a malformed
+    // value leaves the default.
+    unsafe {
+        (session.library.profile_get_integer)(
+            profile.handle,
+            c"libdefaults".as_ptr(),
+            c"clockskew".as_ptr(),
+            null(),
+            DEFAULT_SECONDS,
+            &mut seconds,
+        )
+    };
+    Ok(Duration::from_secs(seconds.unsigned_abs().into()))
+}
+
 /// A `krb5_context`, which belongs to one thread and has read the current configuration.
 struct Session {
     library: &'static Library,
@@ -119,6 +142,7 @@ enum Kind {
     Cache,
     Keytab,
     Principal,
+    Profile,
 }
 
 impl Session {
@@ -245,6 +269,7 @@ impl Drop for Owned<'_> {
                 Kind::Cache => _ = (library.krb5_cc_close)(context, self.handle),
                 Kind::Keytab => _ = (library.krb5_kt_close)(context, self.handle),
                 Kind::Principal => (library.krb5_free_principal)(context, self.handle),
+                Kind::Profile => (library.profile_release)(self.handle),
             }
         }
     }

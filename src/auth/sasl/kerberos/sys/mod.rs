@@ -8,7 +8,7 @@ mod gss;
 mod krb5;
 
 pub(super) use gss::{Accepted, Context};
-pub(super) use krb5::{TicketCache, default_realm};
+pub(super) use krb5::{TicketCache, clock_skew, default_realm};
 
 use super::error::Error;
 use crate::sasl::settings::system_property;
