@@ -232,7 +232,7 @@ class KeyVersions(TicketCase):
         add_key("http/localhost")
         with self.refusal(session := self.connect()):
             session.login(self.kdc.kinit("alice"))
-        self.kdc.admin("ktremove", "-k", self.kdc.keytab(SERVICE), "http/localhost", "all")
+        # Principals of one account in Active Directory have the same key.
         add_key(SERVICE)
         self.assertEqual(self.connect().login(self.kdc.kinit("alice")).produce("orders"), 0)
 

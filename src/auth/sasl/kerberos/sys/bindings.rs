@@ -54,6 +54,16 @@ struct Key {
     contents: *mut u8,
 }
 
+/// `krb5_keytab_entry`.
+#[repr(C)]
+pub(super) struct KeytabEntry {
+    magic: i32,
+    pub principal: Handle,
+    written_at: u32,
+    version: u32,
+    key: Key,
+}
+
 /// `krb5_creds`. Times are Unix seconds.
 #[repr(C)]
 pub(super) struct Ticket {
@@ -102,7 +112,6 @@ functions! {
     fn gss_acquire_cred_from(
         *mut u32, Handle, u32, *const OidSet, c_int, *const Store, *mut Handle, *mut Handle, *mut u32
     ) -> u32;
-    fn gss_compare_name(*mut u32, Handle, Handle, *mut c_int) -> u32;
     fn gss_delete_sec_context(*mut u32, *mut Handle, *mut Buffer) -> u32;
     fn gss_display_name(*mut u32, Handle, *mut Buffer, *mut Handle) -> u32;
     fn gss_display_status(*mut u32, u32, c_int, *const Oid, *mut u32, *mut Buffer) -> u32;
@@ -110,9 +119,6 @@ functions! {
     fn gss_init_sec_context(
         *mut u32, Handle, *mut Handle, Handle, *const Oid, u32, u32, Handle, *const Buffer, *mut Handle, *mut Buffer,
         *mut u32, *mut u32
-    ) -> u32;
-    fn gss_inquire_context(
-        *mut u32, Handle, *mut Handle, *mut Handle, *mut u32, *mut Handle, *mut u32, *mut c_int, *mut c_int
     ) -> u32;
     fn gss_release_buffer(*mut u32, *mut Buffer) -> u32;
     fn gss_release_cred(*mut u32, *mut Handle) -> u32;
@@ -132,6 +138,7 @@ functions! {
     fn krb5_free_cred_contents(Handle, *mut Ticket);
     fn krb5_free_default_realm(Handle, *mut c_char);
     fn krb5_free_error_message(Handle, *const c_char);
+    fn krb5_free_keytab_entry_contents(Handle, *mut KeytabEntry) -> i32;
     fn krb5_free_principal(Handle, Handle);
     fn krb5_get_default_realm(Handle, *mut *mut c_char) -> i32;
     fn krb5_get_error_message(Handle, i32) -> *const c_char;
@@ -139,9 +146,13 @@ functions! {
     fn krb5_get_profile(Handle, *mut Handle) -> i32;
     fn krb5_get_renewed_creds(Handle, *mut Ticket, Handle, Handle, *const c_char) -> i32;
     fn krb5_init_context(*mut Handle) -> i32;
+    fn krb5_kt_add_entry(Handle, Handle, *mut KeytabEntry) -> i32;
     fn krb5_kt_close(Handle, Handle) -> i32;
     fn krb5_kt_default(Handle, *mut Handle) -> i32;
+    fn krb5_kt_end_seq_get(Handle, Handle, *mut Handle) -> i32;
+    fn krb5_kt_next_entry(Handle, Handle, *mut KeytabEntry, *mut Handle) -> i32;
     fn krb5_kt_resolve(Handle, *const c_char, *mut Handle) -> i32;
+    fn krb5_kt_start_seq_get(Handle, Handle, *mut Handle) -> i32;
     fn krb5_parse_name(Handle, *const c_char, *mut Handle) -> i32;
     fn krb5_principal_compare(Handle, Handle, Handle) -> u32;
 

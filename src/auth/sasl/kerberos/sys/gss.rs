@@ -1,6 +1,7 @@
 //! GSS-API security contexts of the Kerberos mechanism (RFC 4121).
 
 use super::bindings::{Buffer, Handle, Library, Oid, OidSet, Store, library};
+use super::keytab::with_own_keys;
 use super::{TicketCache, c_string};
 use crate::sasl::kerberos::error::Error;
 use std::ffi::c_int;
@@ -103,43 +104,17 @@ impl Context {
     /// detect replays.
     ///
     /// As in Java, a key also fits a ticket with another version number: keytabs for Active Directory are often made
-    /// without the real one. The library only tries that for a credential without a principal.
+    /// without the real one. The library only tries that for a credential without a principal, which must not
+    /// see the keys of others.
     pub fn accept(keytab: Option<&str>, principal: &str, token: &[u8]) -> Result<Accepted, Error> {
         match Context::accept_as(keytab, Some(principal), token) {
             Err(error) if error.is_unknown_key_version() => {
-                let mut accepted = Context::accept_as(keytab, None, token)?;
-                if !accepted.context.has_target(principal)? {
-                    return Err(error);
-                }
-                Ok(accepted)
+                with_own_keys(keytab, principal, |own| {
+                    Context::accept_as(Some(own), None, token)
+                })
             }
             outcome => outcome,
         }
-    }
-
-    /// Whether the key that decrypted the ticket is that principal's.
-    fn has_target(&mut self, principal: &str) -> Result<bool, Error> {
-        let (library, wanted) = (self.library, Name::import(principal, PRINCIPAL_NAME)?);
-        let (mut target, mut is_equal) = (Name::empty(library), 0);
-        // SAFETY: the context is valid, the output is writable, and the null arguments are optional.
-        call(library, |minor| unsafe {
-            (library.gss_inquire_context)(
-                minor,
-                self.handle,
-                null_mut(),
-                &mut target.handle,
-                null_mut(),
-                null_mut(),
-                null_mut(),
-                null_mut(),
-                null_mut(),
-            )
-        })?;
-        // SAFETY: the names are valid, and the output is writable.
-        call(library, |minor| unsafe {
-            (library.gss_compare_name)(minor, target.handle, wanted.handle, &mut is_equal)
-        })?;
-        Ok(is_equal != 0)
     }
 
     /// `None` is any principal of the keytab.

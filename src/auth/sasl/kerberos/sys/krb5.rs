@@ -125,15 +125,15 @@ pub fn clock_skew() -> Result<Duration, Error> {
 }
 
 /// A `krb5_context`, which belongs to one thread and has read the current configuration.
-struct Session {
-    library: &'static Library,
-    handle: Handle,
+pub(super) struct Session {
+    pub library: &'static Library,
+    pub handle: Handle,
 }
 
 /// An object of a session.
-struct Owned<'a> {
+pub(super) struct Owned<'a> {
     session: &'a Session,
-    handle: Handle,
+    pub handle: Handle,
     kind: Kind,
 }
 
@@ -146,7 +146,7 @@ enum Kind {
 }
 
 impl Session {
-    fn new() -> Result<Session, Error> {
+    pub fn new() -> Result<Session, Error> {
         let (library, handle) = (library()?, null_mut());
         let mut session = Session { library, handle };
         // SAFETY: the output is writable.
@@ -154,7 +154,7 @@ impl Session {
         session.check(code).map(|()| session)
     }
 
-    fn check(&self, code: i32) -> Result<(), Error> {
+    pub fn check(&self, code: i32) -> Result<(), Error> {
         if code == 0 {
             return Ok(());
         }
@@ -178,7 +178,7 @@ impl Session {
         })
     }
 
-    fn principal(&self, name: &str) -> Result<Owned<'_>, Error> {
+    pub fn principal(&self, name: &str) -> Result<Owned<'_>, Error> {
         let name = c_string(name)?;
         // SAFETY: the name is a C string, and the output is writable.
         self.open(Kind::Principal, |output| unsafe {
@@ -193,7 +193,7 @@ impl Session {
         })
     }
 
-    fn keytab(&self, name: Option<&str>) -> Result<Owned<'_>, Error> {
+    pub fn keytab(&self, name: Option<&str>) -> Result<Owned<'_>, Error> {
         let name = name.map(c_string).transpose()?;
         // SAFETY: the name is a C string, and the output is writable.
         self.open(Kind::Keytab, |output| unsafe {

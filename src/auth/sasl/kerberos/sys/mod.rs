@@ -5,6 +5,7 @@
 
 mod bindings;
 mod gss;
+mod keytab;
 mod krb5;
 
 pub(super) use gss::{Accepted, Context};
