@@ -115,6 +115,10 @@ class Kdc:
         run_tool("kinit", "-k", "-t", self.keytab(principal), "-c", cache, *options, qualified(principal))
         return cache
 
+    def count_logged(self, *texts: str) -> int:
+        """How many lines of the KDC's log have all texts."""
+        return sum(all(it in line for it in texts) for line in (self.directory / "log").read_text().splitlines())
+
     def start(self) -> None:
         command = ["krb5kdc", "-n", *(word for realm in self.realms for word in ("-r", realm))]
         self.process = subprocess.Popen(command, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)

@@ -80,3 +80,27 @@ class Outage(KerberosCase):
 
     def test_dead_kdc_holds_up_only_new_tickets(self):
         self.check_outage(self.kdc.dead(), lambda: self.assert_logged(self.cluster.brokers[0], "(?i)contact.* KDC"))
+
+
+@millstream_only
+class WrongKey(KerberosCase):
+    def test_rejected_key_is_not_tried_again_until_the_keytab_changes(self):
+        self.kdc.limit_lifetime(SERVICE, TICKET_SECONDS)
+        properties = NO_FAILOVER | {"sasl.kerberos.min.time.before.relogin": "500"}
+        cluster = self.start(KerberizedCluster(self.work, self.kdc, ["millstream"] * 2, **properties))
+
+        def health() -> str:
+            return cluster.run("cluster", "health").stdout
+
+        def rejections() -> int:
+            return self.kdc.count_logged("PREAUTH_FAILED")
+
+        self.kdc.change_key(SERVICE)
+        # A ticket expires after the first retries of its renewal.
+        wait("both nodes' tickets have expired", lambda: health().count("no valid Kerberos ticket") == 2)
+        self.assertIn("until the keytab changes", health())
+        self.assertEqual(rejections(), 2)
+        self.kdc.keytab(SERVICE).touch()
+        wait("each node tries once more", lambda: rejections() == 4)
+        self.kdc.export_key(SERVICE)
+        wait("the tickets are renewed", lambda: "Kerberos" not in health())

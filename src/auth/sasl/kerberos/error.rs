@@ -71,12 +71,22 @@ impl Error {
         Error::new(TICKET_EXPIRED, text)
     }
 
+    pub(super) fn with_note(self, note: &str) -> Error {
+        let text = format!("{} ({note})", self.text);
+        Error { text, ..self }
+    }
+
     /// Whether the KDC did not respond, so that the same login may succeed later.
     pub fn is_outage(&self) -> bool {
         matches!(
             self.code,
             KDC_UNREACHABLE | REALM_UNRESOLVED | SERVICE_UNAVAILABLE
         )
+    }
+
+    /// Whether a login to the KDC has failed for its key, with or without pre-authentication.
+    pub(super) fn is_wrong_key(&self) -> bool {
+        matches!(self.code, PREAUTHENTICATION_FAILED | BAD_INTEGRITY)
     }
 
     /// Whether the keytab has the ticket's principal, but not its key version.

@@ -1,9 +1,11 @@
 //! Who a node or a client is to Kerberos: the options of `Krb5LoginModule`, or librdkafka's properties.
 
 use super::error::Error;
+use super::keytab_login;
 use super::sys::{self, Context, TicketCache};
 use crate::sasl::settings::{JaasFile, KERBEROS_MODULE, Settings};
 use std::collections::BTreeMap;
+use std::os::unix::fs::MetadataExt;
 use std::time::Duration;
 
 const SERVICE_PROPERTY: &str = "sasl.kerberos.service.name";
@@ -27,6 +29,12 @@ impl Location {
             Location::Default => None,
             Location::Named(name) => Some(name),
         }
+    }
+
+    /// In seconds and nanoseconds. `None` unless it names a file.
+    pub(super) fn modified_at(&self) -> Option<(i64, i64)> {
+        let metadata = std::fs::metadata(file_path(self.name()?)?).ok()?;
+        Some((metadata.mtime(), metadata.mtime_nsec()))
     }
 
     /// Java takes a path or a `file:` URL.
@@ -123,7 +131,7 @@ impl Identity {
         let (Some(keytab), Some(principal)) = (&self.keytab, &self.principal) else {
             return Ok(None);
         };
-        let (cache, kdc_time) = TicketCache::from_keytab(keytab.name(), principal)?;
+        let (cache, kdc_time) = keytab_login::log_in(keytab, principal)?;
         let skew = kdc_time.abs_diff(sys::now());
         if skew > CLOCK_SKEW_MAX {
             let seconds = skew.as_secs();

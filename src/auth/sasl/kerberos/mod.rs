@@ -17,6 +17,7 @@ mod authenticator;
 mod error;
 mod identity;
 mod initiator;
+mod keytab_login;
 mod names;
 mod replay_cache;
 mod sys;

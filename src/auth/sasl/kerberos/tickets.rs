@@ -5,6 +5,7 @@
 
 use super::error::Error;
 use super::identity::Identity;
+use super::keytab_login;
 use super::sys::{self, Context, TicketCache};
 use crate::internal::lock;
 use crate::sasl::settings::Settings;
@@ -240,7 +241,7 @@ impl Renewer {
             (Some(Ok(tickets)), ..) => Ok(tickets),
             (_, Some(keytab), Some(principal)) => {
                 self.identity.check_keytab().map_err(Error::other)?;
-                Tickets::new(TicketCache::from_keytab(keytab.name(), principal)?.0)
+                Tickets::new(keytab_login::log_in(keytab, principal)?.0)
             }
             (Some(failed), ..) => failed,
             (None, ..) => Err(Error::other("a login from a keytab needs a principal")),

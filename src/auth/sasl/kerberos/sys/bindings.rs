@@ -47,11 +47,11 @@ struct Data {
 
 /// `krb5_keyblock`.
 #[repr(C)]
-struct Key {
+pub(super) struct Key {
     magic: i32,
-    encryption_type: i32,
-    length: u32,
-    contents: *mut u8,
+    pub encryption_type: i32,
+    pub length: u32,
+    pub contents: *mut u8,
 }
 
 /// `krb5_keytab_entry`.
@@ -60,8 +60,8 @@ pub(super) struct KeytabEntry {
     magic: i32,
     pub principal: Handle,
     written_at: u32,
-    version: u32,
-    key: Key,
+    pub version: u32,
+    pub key: Key,
 }
 
 /// `krb5_creds`. Times are Unix seconds.

@@ -3,6 +3,7 @@
 use super::bindings::KeytabEntry;
 use super::krb5::Session;
 use crate::sasl::kerberos::error::{Error, KEYTAB_END};
+use openssl::sha::Sha256;
 use std::ptr::null_mut;
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -24,6 +25,22 @@ pub(super) fn with_own_keys<T>(
         })
     })?;
     use_keytab(&name)
+}
+
+/// It changes with any of the principal's keys, or with a key's version.
+pub fn digest_of_keys(keytab: Option<&str>, principal: &str) -> Result<[u8; 32], Error> {
+    let mut digest = Sha256::new();
+    for_each_key(&Session::new()?, keytab, principal, |entry| {
+        let key = &entry.key;
+        digest.update(&entry.version.to_be_bytes());
+        digest.update(&key.encryption_type.to_be_bytes());
+        if !key.contents.is_null() {
+            // SAFETY: the library has allocated and written that many bytes.
+            digest.update(unsafe { std::slice::from_raw_parts(key.contents, key.length as usize) });
+        }
+        Ok(())
+    })?;
+    Ok(digest.finish())
 }
 
 fn for_each_key(

@@ -9,6 +9,7 @@ mod keytab;
 mod krb5;
 
 pub(super) use gss::{Accepted, Context};
+pub(super) use keytab::digest_of_keys;
 pub(super) use krb5::{TicketCache, clock_skew, default_realm};
 
 use super::error::Error;
