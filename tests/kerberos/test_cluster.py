@@ -6,7 +6,7 @@ import subprocess
 
 from tests.harness import MILLSTREAM, wait
 from .case import KIND, KerberosCase, millstream_only
-from .kdc import qualified
+from .kdc import qualified, run_tool
 from .kerberized import MODULE, NO_FAILOVER, PLAIN_ACCOUNTS, KerberizedCluster, keytab_login, write_properties
 from .session import SERVICE, Session
 
@@ -99,6 +99,20 @@ class ThreeNodes(KerberosCase):
             with self.subTest(name):
                 self.output("produce", "orders", given=name, **login)
                 self.assertEqual(self.output("consume", "orders", "--exit", **login).splitlines()[-1], name)
+
+    def test_principal_is_found_in_any_cache_of_a_collection(self):
+        collection = f"DIR:{self.work}/collection"
+        # The last one's cache becomes the primary.
+        for user in "alice", "bob":
+            run_tool("env", f"KRB5CCNAME={collection}", "kinit", "-k", "-t", self.kdc.keytab(user), qualified(user))
+
+        def produce(user: str, option: str = "", **variables: str) -> subprocess.CompletedProcess[str]:
+            login = {"sasl.jaas.config": f'{MODULE} useTicketCache=true principal="{qualified(user)}" {option};'}
+            return self.command_line("produce", "orders", given=user, properties=login, **variables)
+
+        for done in produce("alice", KRB5CCNAME=collection), produce("alice", f'ticketCache="{collection}"'):
+            self.assertEqual(done.returncode, 0, done.stderr)
+        self.assertIn("not that of admin", produce("admin", KRB5CCNAME=collection).stderr)
 
     def test_keytab_login_neither_uses_nor_changes_the_default_cache(self):
         cache = self.kdc.kinit("alice")

@@ -126,6 +126,7 @@ functions! {
     fn gss_unwrap(*mut u32, Handle, *const Buffer, *mut Buffer, *mut c_int, *mut u32) -> u32;
     fn gss_wrap(*mut u32, Handle, c_int, u32, *const Buffer, *mut c_int, *mut Buffer) -> u32;
 
+    fn krb5_cc_cache_match(Handle, Handle, *mut Handle) -> i32;
     fn krb5_cc_close(Handle, Handle) -> i32;
     fn krb5_cc_copy_creds(Handle, Handle, Handle) -> i32;
     fn krb5_cc_default(Handle, *mut Handle) -> i32;
@@ -133,6 +134,7 @@ functions! {
     fn krb5_cc_get_principal(Handle, Handle, *mut Handle) -> i32;
     fn krb5_cc_initialize(Handle, Handle, Handle) -> i32;
     fn krb5_cc_resolve(Handle, *const c_char, *mut Handle) -> i32;
+    fn krb5_cc_set_default_name(Handle, *const c_char) -> i32;
     fn krb5_cc_store_cred(Handle, Handle, *mut Ticket) -> i32;
     fn krb5_free_context(Handle);
     fn krb5_free_cred_contents(Handle, *mut Ticket);

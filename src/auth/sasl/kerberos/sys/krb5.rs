@@ -36,23 +36,15 @@ impl TicketCache {
     }
 
     /// Copies the tickets of the named cache or the default one, which is never written to. With a `principal`, they
-    /// must be its own.
+    /// must be its own, and may be in any cache of a collection.
     pub fn copy_of(name: Option<&str>, principal: Option<&str>) -> Result<TicketCache, Error> {
         let session = Session::new()?;
         let (library, context) = (session.library, session.handle);
-        let source = session.cache(name)?;
+        let source = match principal {
+            Some(principal) => session.cache_of(name, principal)?,
+            None => session.cache(name)?,
+        };
         let client = session.owner(&source)?;
-        if let Some(principal) = principal {
-            let wanted = session.principal(principal)?;
-            // SAFETY: the handles are valid.
-            if unsafe { (library.krb5_principal_compare)(context, client.handle, wanted.handle) }
-                == 0
-            {
-                return Err(Error::other(format!(
-                    "the ticket cache is not that of {principal}: run kinit for it, or change the principal"
-                )));
-            }
-        }
         let (cache, copy) = session.new_cache(client.handle)?;
         // SAFETY: the handles are valid.
         let code = unsafe { (library.krb5_cc_copy_creds)(context, source.handle, copy.handle) };
@@ -212,6 +204,26 @@ impl Session {
                 Some(name) => (self.library.krb5_cc_resolve)(self.handle, name.as_ptr(), output),
                 None => (self.library.krb5_cc_default)(self.handle, output),
             }
+        })
+    }
+
+    /// The principal's cache in a collection, such as `DIR` or `KEYRING`. Any other cache is a collection of one.
+    fn cache_of(&self, collection: Option<&str>, principal: &str) -> Result<Owned<'_>, Error> {
+        let (library, wanted) = (self.library, self.principal(principal)?);
+        if let Some(name) = collection.map(c_string).transpose()? {
+            // SAFETY: the name is a C string, which the session copies.
+            self.check(unsafe { (library.krb5_cc_set_default_name)(self.handle, name.as_ptr()) })?;
+        }
+        // SAFETY: the principal is valid, and the output is writable.
+        let found = self.open(Kind::Cache, |output| unsafe {
+            (library.krb5_cc_cache_match)(self.handle, wanted.handle, output)
+        });
+        found.or_else(|_| {
+            // The search skips a cache that is missing or unreadable, and does not say why.
+            self.owner(&self.cache(collection)?)?;
+            Err(Error::other(format!(
+                "the ticket cache is not that of {principal}: run kinit for it, or change the principal"
+            )))
         })
     }
 
