@@ -180,6 +180,7 @@ mod share_members;
 mod share_repairs;
 mod share_sessions;
 mod share_states;
+mod shared_blocks;
 mod shared_resources;
 mod spare_segments;
 mod staging;

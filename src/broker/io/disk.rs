@@ -70,7 +70,8 @@ pub trait Disk: Send + Sync {
     fn write_at(&self, file: &File, position: u64, bytes: &[u8]) -> Result<usize>;
     /// fstat(2).
     fn info(&self, file: &File) -> Result<FileInfo>;
-    /// ftruncate(2), to cut or, sparsely, to grow.
+    /// ftruncate(2), to cut or, sparsely, to grow. A file that has this length already needs no free space, but may keep
+    /// the blocks beyond its end on a full disk.
     fn truncate(&self, file: &File, length: u64) -> Result<()>;
     /// fallocate(2) with KEEP_SIZE: blocks up to `length` are reserved, the file does not grow.
     fn allocate(&self, file: &File, length: u64) -> Result<()>;

@@ -103,7 +103,18 @@ impl Disk for Files {
     }
 
     fn truncate(&self, file: &File, length: u64) -> Result<()> {
-        uninterrupted(|| nix::unistd::ftruncate(borrow(file), length as i64))
+        // Read beforehand, because a truncation that fails may have changed the length in memory only.
+        let keeps_length = self.info(file).is_ok_and(|it| it.length == length);
+        match uninterrupted(|| nix::unistd::ftruncate(borrow(file), length as i64)) {
+            // XFS zeroes the rest of the last block, which takes a free block if a copy of the file shares that one.
+            Err(error)
+                if keeps_length
+                    && matches!(error.raw_os_error(), Some(libc::ENOSPC | libc::EDQUOT)) =>
+            {
+                Ok(())
+            }
+            result => result,
+        }
     }
 
     fn allocate(&self, file: &File, length: u64) -> Result<()> {
