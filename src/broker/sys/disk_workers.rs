@@ -1,6 +1,7 @@
 //! The threads that perform cold reads, slow appends and durable writes where io_uring's workers cannot.
 //!
 //! Under epoll there are no such workers, and each shard has a pool instead, which starts when it is first needed.
+//! That pool also takes the operations for which a ring cannot start a worker.
 //!
 //! Each of several log directories has two pools under either back end, which the shards share. io_uring cannot keep
 //! disks apart: its workers belong to the submitting thread, whatever the ring, and it hashes the inodes of writes into

@@ -799,6 +799,10 @@ impl<T: Task> Kernel<T> {
     fn gather(&mut self, completions: &mut Vec<Completion<T::Outcome>>) -> bool {
         self.resume_loaded();
         self.backend.collect(&mut self.finished);
+        // The ring would cancel them again for as long as the limit is reached.
+        for (operation, _) in self.finished.extract_if(.., |it| lacked_a_worker(it)) {
+            self.workers.submit(operation);
+        }
         self.workers.collect(&mut self.finished);
         if !self.finished.is_empty() {
             let mut finished = std::mem::take(&mut self.finished);
@@ -997,6 +1001,13 @@ fn read_resident(
 fn is_transient(result: &Result<usize>) -> bool {
     let errno = result.as_ref().err().and_then(|error| error.raw_os_error());
     matches!(errno, Some(libc::EINTR | libc::EAGAIN))
+}
+
+/// io_uring cancels an operation on a file if it cannot start its first worker, as at the user's limit of processes.
+fn lacked_a_worker((operation, result): &Finished) -> bool {
+    let errno = result.as_ref().err().and_then(|error| error.raw_os_error());
+    errno == Some(libc::ECANCELED)
+        && !matches!(operation, InFlight::Accept { .. } | InFlight::Poll(_))
 }
 
 pub(super) fn page_bytes() -> u64 {
