@@ -18,12 +18,12 @@ has() { [ -e "$DEBIAN$1" ]; }
 mode() { inside stat -c %U:%G:%a "$1"; }
 lacks() { [ ! -e "$DEBIAN$1" ]; }
 
-# The broker as systemd starts it: by the unit's own line, as its user, in its directory.
+# The broker as systemd starts it: by the unit's own line, as its user, in its directory. `start` takes a wrapper.
 of_unit() { sed -n "s/^$1=//p" "$DEBIAN/usr/lib/systemd/system/millstream.service"; }
 start() {
     : >"$DEBIAN/tmp/log"
     # shellcheck disable=SC2046 # the line is split into words, as systemd does
-    chroot --userspec="$(of_unit User):$(of_unit User)" "$DEBIAN" \
+    "$@" chroot --userspec="$(of_unit User):$(of_unit User)" "$DEBIAN" \
         env --chdir="$(of_unit WorkingDirectory)" $(of_unit ExecStart) >"$DEBIAN/tmp/log" 2>&1 &
     broker=$!
     for _ in {1..300}; do

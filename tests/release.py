@@ -331,6 +331,7 @@ def check_rpm(release, deb_root, prefix, portable):
     expected["/usr/share/licenses/millstream/LICENSE"] = described(prefix / "LICENSE")
     zsh_completion = expected.pop("/usr/share/zsh/vendor-completions/_millstream")
     expected["/usr/share/zsh/site-functions/_millstream"] = zsh_completion
+    expected["/usr/lib/sysctl.d/60-millstream.conf"] = expected.pop("/etc/sysctl.d/60-millstream.conf")
     del expected["/usr/share/doc/millstream/copyright"], expected["/usr/share/doc/millstream/changelog.Debian.gz"]
     lines = query("--queryformat", "[%{FILENAMES} %{FILEMODES:octal} %{FILEDIGESTS}\n]")
     # Directories have no digest.

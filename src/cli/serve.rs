@@ -42,6 +42,11 @@ pub(super) struct Serve {
     #[arg(long)]
     check: bool,
 
+    /// With --check, also fail if this node logs in to other nodes with Kerberos and the KDC does not respond. Such a
+    /// node would start, but could not rejoin its cluster.
+    #[arg(long, requires = "check")]
+    require_kdc: bool,
+
     /// The log level (error, warn, info, debug, trace), or levels per module such as info,millstream::server=debug.
     /// RUST_LOG takes the same values, and `millstream log-level` changes them at run time.
     #[arg(long, value_name = "LEVELS", value_parser = logging::parse)]
@@ -74,7 +79,8 @@ impl Serve {
                 .as_slice());
             let config = load(file, &self.overrides)?;
             if self.check {
-                return check(config).map_err(|error| Failure::new(error.to_string()));
+                return check(config, self.require_kdc)
+                    .map_err(|error| Failure::new(error.to_string()));
             }
             if self.daemon {
                 return daemon::start();
@@ -86,7 +92,7 @@ impl Serve {
         log(&applied.loaded.notes);
         let config = applied.loaded.config;
         let done = if self.check {
-            check_storage(&config, &applied.format).and_then(|()| check(config))
+            check_storage(&config, &applied.format).and_then(|()| check(config, self.require_kdc))
         } else if self.daemon {
             return daemon::start();
         } else {
@@ -97,8 +103,8 @@ impl Serve {
     }
 }
 
-fn check(config: BrokerConfig) -> Result<(), StartError> {
-    millstream_console::internal::check_start(config)?;
+fn check(config: BrokerConfig, require_kdc: bool) -> Result<(), StartError> {
+    millstream_console::internal::check_start(config, require_kdc)?;
     // The exit status has the verdict if nobody reads this.
     let _ = writeln!(stdout(), "the broker would start");
     Ok(())

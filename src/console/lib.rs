@@ -60,10 +60,10 @@ pub mod internal {
     ///
     /// # Errors
     /// Whatever would prevent the start.
-    pub fn check_start(config: BrokerConfig) -> Result<(), StartError> {
+    pub fn check_start(config: BrokerConfig, must_rejoin: bool) -> Result<(), StartError> {
         if config.metrics_listener.is_some() {
             Settings::new(&config).map_err(StartError)?;
         }
-        millstream::internal::check_start(config)
+        millstream::internal::check_start(config, must_rejoin)
     }
 }

@@ -8,6 +8,8 @@
 %global _rpmformat 4
 # Tells the last scriptlet of an upgrade, because the meaning of its argument depends on the version of rpm.
 %global upgrade_marker /run/millstream.upgraded
+# Overrides the file in /usr/lib/sysctl.d. Packages up to 0.1.6 owned it, so rpm renames an edited one in their upgrade.
+%global local_sysctl /etc/sysctl.d/60-millstream.conf
 
 Name: millstream
 Version: %{millstream_version}
@@ -51,6 +53,10 @@ if [ "$1" = 1 ]; then
         mv $settings $settings.rpmnew && mv $settings.rpmsave $settings || exit
         echo "The earlier configuration is restored as $settings."
     fi
+    systemctl --no-reload preset millstream.service >/dev/null 2>&1 || true
+elif [ -e %{local_sysctl} ]; then
+    # The link tells the file that is in effect from one that an earlier removal has saved.
+    ln -fP %{local_sysctl} %{local_sysctl}.current || true
 fi
 if [ -d /run/systemd/system ]; then
     systemctl --system daemon-reload || true
@@ -60,6 +66,10 @@ if [ -d /run/systemd/system ]; then
 fi
 
 %posttrans
+if [ ! -e %{local_sysctl} ] && [ %{local_sysctl}.rpmsave -ef %{local_sysctl}.current ]; then
+    mv %{local_sysctl}.rpmsave %{local_sysctl} && echo "The edited %{local_sysctl} is restored, and stays in effect."
+fi
+rm -f %{local_sysctl}.current
 # A restart waits until the broker is ready, so it comes after the transaction. It leaves a stopped service alone.
 if rm %{upgrade_marker} 2>/dev/null; then
     if /usr/libexec/millstream/check-restart; then

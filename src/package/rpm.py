@@ -23,7 +23,10 @@ BINARY = "usr/bin/millstream"
 CONFIGURATION = "etc/millstream/server.properties"
 LICENCE = "usr/share/licenses/millstream/LICENSE"
 DEBIAN_ONLY = {"usr/share/doc/millstream/copyright", "usr/share/doc/millstream/changelog.Debian.gz"}
-RED_HAT_PATHS = {"usr/share/zsh/vendor-completions/_millstream": "usr/share/zsh/site-functions/_millstream"}
+RED_HAT_PATHS = {
+    "etc/sysctl.d/60-millstream.conf": "usr/lib/sysctl.d/60-millstream.conf",
+    "usr/share/zsh/vendor-completions/_millstream": "usr/share/zsh/site-functions/_millstream",
+}
 
 
 def require() -> None:

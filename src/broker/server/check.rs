@@ -25,14 +25,15 @@ use std::time::Duration;
 const ATTEMPTS: u32 = 4;
 const ATTEMPT_PAUSE: Duration = Duration::from_millis(250);
 
-/// Checks that a node would start, once the broker that holds its directories has stopped.
+/// Checks that a node would start, once the broker that holds its directories has stopped. If it `must_rejoin` its
+/// cluster at once, a KDC that it needs for that has to respond.
 ///
 /// # Errors
 /// The error of that start.
-pub fn check_start(config: BrokerConfig) -> Result<(), StartError> {
+pub fn check_start(config: BrokerConfig, must_rejoin: bool) -> Result<(), StartError> {
     let (mut config, _) = check_surroundings(config, Lookups::Immediate)?;
     Placement::check(&config)?;
-    super::kerberos_check::check(&config)?;
+    super::kerberos_check::check(&config, must_rejoin)?;
     let is_running = is_running(&config);
     let is_fenced = is_fenced(&config);
     if is_fenced {

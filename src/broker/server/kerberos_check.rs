@@ -2,9 +2,9 @@
 //! unusable keytabs.
 
 use super::StartError;
-use crate::config::{BrokerConfig, ListenerRole, ListenerSpec};
+use crate::config::{BrokerConfig, Controllers, ListenerRole, ListenerSpec};
 use crate::metadata::Image;
-use millstream_auth::internal::kerberos::{Acceptor, Error};
+use millstream_auth::internal::kerberos::{self, Acceptor, Error};
 use millstream_auth::sasl::ClientConfig;
 use millstream_client::internal::UnrenewedTicket;
 use std::sync::{Arc, mpsc};
@@ -76,8 +76,8 @@ pub(super) fn warn_of_mistakes(config: &BrokerConfig, image: &Image) {
 }
 
 /// Has the KDC confirm the principals, keys and clock of the loaded listeners. A KDC that does not respond is no obstacle
-/// to a start, and only causes a warning.
-pub(super) fn check(config: &BrokerConfig) -> Result<(), StartError> {
+/// to a start, and only causes a warning, unless the node `must_rejoin` its cluster at once and needs a ticket for that.
+pub(super) fn check(config: &BrokerConfig, must_rejoin: bool) -> Result<(), StartError> {
     for spec in config.listener_specs() {
         let (server, login) = (acceptor_of(spec), own_login(config, spec));
         let host = own_host(config, spec).map(str::to_owned);
@@ -89,6 +89,11 @@ pub(super) fn check(config: &BrokerConfig) -> Result<(), StartError> {
         let (name, verdict) = (&spec.name, verdict.recv_timeout(KDC_TIMEOUT));
         match verdict.unwrap_or_else(|_| Err(Error::timed_out())) {
             Ok(()) => {}
+            Err(error) if error.is_outage() && must_rejoin && needs_tickets(config) => {
+                return Err(StartError(format!(
+                    "this node cannot rejoin its cluster until the KDC responds: {error}"
+                )));
+            }
             Err(error) if error.is_outage() => {
                 warn!("the Kerberos keys of listener {name} are not verified: {error}");
                 break;
@@ -101,6 +106,12 @@ pub(super) fn check(config: &BrokerConfig) -> Result<(), StartError> {
         }
     }
     Ok(())
+}
+
+/// Whether this node logs in to others with Kerberos.
+fn needs_tickets(config: &BrokerConfig) -> bool {
+    let mut logins = (config.listener_specs().iter()).filter_map(|spec| own_login(config, spec));
+    config.controllers != Controllers::Own && logins.any(|it| it.mechanism_name() == kerberos::NAME)
 }
 
 /// Checks each end, and then logs in to the listener as another node would.

@@ -82,7 +82,7 @@ pub(super) fn sysctl(asked: &Asked) -> Result<Vec<Finding>, Unknown> {
         _ => "io_uring is switched off for all processes",
     };
     let say = format!(
-        "{cause}. 0 allows it to all users. To allow only the broker, put kernel.io_uring_disabled=1 and its group id as kernel.io_uring_group into /etc/sysctl.d/60-millstream.conf, and run `sysctl --system`. Restart the broker afterwards."
+        "{cause}. 0 allows it to all users. To allow only the broker, put kernel.io_uring_disabled=1 and its group id as kernel.io_uring_group into /etc/sysctl.d/90-millstream.conf, and run `sysctl --system`. Restart the broker afterwards."
     );
     Ok(vec![Finding::advice(now, 0, say).change(DISABLED, 0)])
 }
