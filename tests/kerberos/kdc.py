@@ -104,16 +104,32 @@ class Kdc:
         """Applies to new tickets, both of the principal and for it."""
         self.admin("modprinc", "-maxlife", f"{seconds}s", principal)
 
-    def trust(self, realm: str) -> None:
-        """Lets the principals of that realm get tickets for services in REALM."""
-        for database in REALM, realm:
-            self.admin("addprinc", "-pw", "cross-realm", f"krbtgt/{REALM}@{realm}", realm=database)
+    def trust(self, realm: str, by: str = REALM) -> None:
+        """Lets the principals of that realm get tickets for services in the other."""
+        for database in by, realm:
+            self.admin("addprinc", "-pw", "cross-realm", f"krbtgt/{by}@{realm}", realm=database)
 
     def kinit(self, principal: str, *options: str) -> Path:
         """Returns a new ticket cache."""
         cache = Path(mkdtemp(dir=self.directory)) / "cache"
         run_tool("kinit", "-k", "-t", self.keytab(principal), "-c", cache, *options, qualified(principal))
         return cache
+
+    @contextmanager
+    def realm_at(self, realm: str, port: int) -> Iterator[None]:
+        """Clients look for that realm's KDC at another port."""
+        original, entry = self.config.read_text(), f"{realm} = {{\n        kdc = 127.0.0.1:"
+        self.configure(original.replace(f"{entry}{self.port}", f"{entry}{port}"))
+        try:
+            yield
+        finally:
+            self.configure(original)
+
+    def configure(self, text: str) -> None:
+        """Replaces krb5.conf at once."""
+        staged = self.config.with_suffix(".new")
+        staged.write_text(text)
+        staged.replace(self.config)
 
     def count_logged(self, *texts: str) -> int:
         """How many lines of the KDC's log have all texts."""

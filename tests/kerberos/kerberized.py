@@ -7,9 +7,10 @@
 | INTERNAL   | SASL_PLAINTEXT | Between brokers, through a relay that can drop its connections     |
 | CONTROLLER | SASL_SSL       | Through a relay too                                                |
 
-All nodes are at `localhost`, so they share the principal SERVICE.
+Unless they are moved, all nodes are at `localhost`, so they share the principal SERVICE.
 """
 
+import re
 import subprocess
 from contextlib import ExitStack
 from pathlib import Path
@@ -18,7 +19,7 @@ from tests.acls.fixture import acl, exact_filter
 from tests.harness import START_SECONDS, Cluster, Failed, Node, free_ports, wait
 from tests.harness.protocol import Connection, errors
 from tests.harness.slow_links import slow_links
-from .kdc import Kdc, qualified, run_tool
+from .kdc import REALM, Kdc, qualified, run_tool
 from .session import SERVICE, Session
 
 MODULE = "com.sun.security.auth.module.Krb5LoginModule required"
@@ -136,6 +137,15 @@ class KerberizedCluster(Cluster):
             self.relays[node, name] = Relay(port, self.ports[node][name])
         return self.ports[node] | relay_ports
 
+    def move(self, node: Node, host: str, realm: str = REALM) -> None:
+        """Has the node advertise its INTERNAL listener at another loopback address, with a new principal for that."""
+        principal, port = f"kafka/{host}@{realm}", self.ports[node]["INTERNAL"]
+        self.kdc.add(principal)
+        for name in "listeners", "advertised.listeners":
+            node.properties[name] = re.sub("INTERNAL://[^,]*", f"INTERNAL://{host}:{port}", node.properties[name])
+        login = keytab_login(self.kdc.keytab(principal), principal)
+        node.properties["listener.name.internal.gssapi.sasl.jaas.config"] = login
+
     def address(self, listener: str) -> str:
         """A listener of the first broker, by the host name in SERVICE."""
         return f"localhost:{self.ports[self.brokers[0]][listener]}"
@@ -173,10 +183,10 @@ class KerberizedCluster(Cluster):
         if errors(response):
             raise Failed(f"{api}: {response}")
 
-    def create_topic(self, name: str, *leaders: Node) -> None:
-        """One partition for each leader, by default the first broker, with a replica on every broker."""
-        leaders = leaders or (self.brokers[0],)
-        replicas = [[leader.number, *(it.number for it in self.brokers if it != leader)] for leader in leaders]
+    def create_topic(self, name: str, *leaders: Node, brokers: list[Node] | None = None) -> None:
+        """One partition for each leader, by default the first broker, with a replica on `brokers`, by default all."""
+        leaders, brokers = leaders or (self.brokers[0],), brokers or self.brokers
+        replicas = [[leader.number, *(it.number for it in brokers if it != leader)] for leader in leaders]
         assignments = [{"PartitionIndex": index, "BrokerIds": ids} for index, ids in enumerate(replicas)]
         topic = {"Name": name, "NumPartitions": -1, "ReplicationFactor": -1, "Assignments": assignments}
         self.administer("CreateTopics", {"Topics": [topic], "timeoutMs": 60_000})

@@ -1,11 +1,13 @@
 """A slow or dead KDC holds up only the logins that need a new ticket."""
 
+import socket
 import time
 from collections.abc import Callable
 from contextlib import AbstractContextManager
 
 from tests.harness import wait
 from .case import KerberosCase, millstream_only
+from .kdc import REALM
 from .kerberized import NO_FAILOVER, KerberizedCluster
 from .session import REQUEST_TIMED_OUT, SERVICE, Session
 
@@ -88,6 +90,9 @@ class WrongKey(KerberosCase):
         self.kdc.limit_lifetime(SERVICE, TICKET_SECONDS)
         properties = NO_FAILOVER | {"sasl.kerberos.min.time.before.relogin": "500"}
         cluster = self.start(KerberizedCluster(self.work, self.kdc, ["millstream"] * 2, **properties))
+        # Both nodes have logged in once a write is acknowledged.
+        cluster.create_topic("orders", cluster.brokers[1])
+        wait("the follower replicates", lambda: cluster.admin(cluster.brokers[1]).produce("orders") == 0)
 
         def health() -> str:
             return cluster.run("cluster", "health").stdout
@@ -98,9 +103,51 @@ class WrongKey(KerberosCase):
         self.kdc.change_key(SERVICE)
         # A ticket expires after the first retries of its renewal.
         wait("both nodes' tickets have expired", lambda: health().count("no valid Kerberos ticket") == 2)
-        self.assertIn("until the keytab changes", health())
         self.assertEqual(rejections(), 2)
+        self.assertIn("until the keytab changes", health())
         self.kdc.keytab(SERVICE).touch()
         wait("each node tries once more", lambda: rejections() == 4)
         self.kdc.export_key(SERVICE)
         wait("the tickets are renewed", lambda: "Kerberos" not in health())
+
+
+@millstream_only
+class OtherRealm(KerberosCase):
+    """The third broker is in another realm than the first two."""
+
+    AWAY = "AWAY.TEST"
+    OTHER_REALMS = (AWAY,)
+    # The short form of 127.0.0.3, because the library maps no dotted quad to a realm.
+    FAR_HOST = "127.3"
+
+    def test_kdc_that_hangs_holds_up_only_the_hosts_of_its_realm(self):
+        self.kdc.trust(self.AWAY)
+        self.kdc.trust(REALM, by=self.AWAY)
+        domains = f"[domain_realm]\n    localhost = {REALM}\n    {self.FAR_HOST} = {self.AWAY}\n"
+        self.kdc.configure(self.kdc.config.read_text() + domains)
+        self.kdc.limit_lifetime(SERVICE, TICKET_SECONDS)
+        properties = NO_FAILOVER | {
+            "sasl.kerberos.min.time.before.relogin": "500",
+            "sasl.kerberos.principal.to.local.rules": "RULE:[2:$1]",
+            "min.insync.replicas": "2",
+        }
+        cluster = KerberizedCluster(self.work, self.kdc, ["millstream"] * 3, **properties)
+        follower, near, far = cluster.brokers
+        cluster.move(far, self.FAR_HOST, self.AWAY)
+        self.start(cluster)
+        for topic, leader in ("near", near), ("far", far):
+            cluster.create_topic(topic, leader, brokers=[follower, leader])
+            wait(f"{topic} is replicated", lambda it=leader, topic=topic: cluster.admin(it).produce(topic) == 0)
+
+        def renewals() -> int:
+            return self.kdc.count_logged("AS_REQ", "ISSUE", f"{SERVICE} for")
+
+        with socket.create_server(("127.0.0.1", 0)) as silent, self.kdc.realm_at(self.AWAY, silent.getsockname()[1]):
+            # Three nodes renew. Afterwards no ticket from before the outage is valid.
+            before = renewals()
+            wait("the renewals go on", lambda: renewals() >= before + 12, 7 * TICKET_SECONDS)
+            cluster.relays[near, "INTERNAL"].drop_connections()
+            self.assertEqual(cluster.admin(near).produce("near", timeout_ms=1000 * PROMPT_SECONDS), 0)
+            # A node has waited for the other realm meanwhile.
+            silent.setblocking(False)
+            silent.accept()[0].close()

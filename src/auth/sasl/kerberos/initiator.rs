@@ -1,11 +1,13 @@
-//! The client's side. Two threads make its first tokens: one from cached tickets, and one that may wait for the KDC.
+//! The client's side. Two threads make its first tokens: one from cached tickets, and one that gets tickets from
+//! the KDC.
 //!
 //! Both end after the initiator is dropped. Nothing joins them, so a KDC that hangs does not delay a shutdown.
 
 use super::NO_SECURITY_LAYER;
 use super::error::Error;
 use super::identity::Identity;
-use super::sys::Context;
+use super::requests::{Requests, Response};
+use super::sys::{self, Context};
 use super::tickets::{RenewalFailure, Renewer, Schedule, Token, Wallet};
 use crate::internal::lock;
 use crate::sasl::settings::Settings;
@@ -25,13 +27,14 @@ pub(in crate::sasl) struct Initiator {
     messages: SyncSender<Message>,
 }
 
-enum Message {
+pub(super) enum Message {
     Login { host: String, result: Weak<Slot> },
     Rejected,
+    Response(Response),
 }
 
 #[derive(Default)]
-struct Slot {
+pub(super) struct Slot {
     result: Mutex<Option<Result<Token, Error>>>,
     filled: Condvar,
 }
@@ -64,9 +67,11 @@ impl Initiator {
         let (wallet, cached) = (renewer.wallet(), renewer.wallet());
         let ((messages, all), (to_kdc, uncached)) =
             (sync_channel(QUEUED_MAX), sync_channel(QUEUED_MAX));
+        let to_kdc = Arc::new(to_kdc);
+        let requests = Requests::new(renewer.wallet(), Arc::downgrade(&to_kdc));
         let thread = |name: &str| thread::Builder::new().name(name.to_owned());
         thread("kerberos-kdc")
-            .spawn(move || ask_kdc(renewer, &uncached))
+            .spawn(move || ask_kdc(renewer, requests, &uncached))
             .and_then(|_| thread("kerberos").spawn(move || use_cached(&cached, all, &to_kdc)))
             .map_err(|error| format!("failed to start the threads for Kerberos: {error}"))?;
         Ok(Initiator {
@@ -104,17 +109,18 @@ impl Initiator {
 
 fn use_cached(wallet: &Wallet, messages: Receiver<Message>, to_kdc: &SyncSender<Message>) {
     for message in messages {
-        if let Message::Login { host, result } = &message
-            && let Some(token) = wallet.cached_token(host)
-        {
-            fill(result, || Ok(token));
-        } else {
-            send(to_kdc, message);
+        if let Message::Login { host, result } = &message {
+            wallet.hosts().note_use(host, sys::now());
+            if let Some(token) = wallet.cached_token(host) {
+                fill(result, || Ok(token));
+                continue;
+            }
         }
+        send(to_kdc, message);
     }
 }
 
-fn ask_kdc(mut renewer: Renewer, messages: &Receiver<Message>) {
+fn ask_kdc(mut renewer: Renewer, mut requests: Requests, messages: &Receiver<Message>) {
     /// A timeout does not count the time in which the machine is suspended.
     const SLEEP_MAX: Duration = Duration::from_secs(60);
     loop {
@@ -122,8 +128,15 @@ fn ask_kdc(mut renewer: Renewer, messages: &Receiver<Message>) {
             // It has logged the failure, and set the time of the next attempt.
             let _ = renewer.renew();
         }
-        match messages.recv_timeout(renewer.time_left().min(SLEEP_MAX)) {
-            Ok(Message::Login { host, result }) => fill(&result, || renewer.token(&host)),
+        let until_retry = requests.start_due(&mut renewer);
+        match messages.recv_timeout(renewer.time_left().min(until_retry).min(SLEEP_MAX)) {
+            // A login that has been given up does not cause a request.
+            Ok(Message::Login { result, .. }) if result.strong_count() == 0 => {}
+            Ok(Message::Login { host, result }) => match renewer.ensure_valid() {
+                Ok(()) => requests.add_login(host, result),
+                Err(error) => fill(&result, || Err(error)),
+            },
+            Ok(Message::Response(response)) => requests.finish(response, &mut renewer),
             Ok(Message::Rejected) => renewer.renew_early(),
             Err(RecvTimeoutError::Timeout) => {}
             Err(RecvTimeoutError::Disconnected) => return,
@@ -142,7 +155,7 @@ fn send(queue: &SyncSender<Message>, message: Message) {
 }
 
 /// Does nothing for a login that has been given up.
-fn fill(slot: &Weak<Slot>, make: impl FnOnce() -> Result<Token, Error>) {
+pub(super) fn fill(slot: &Weak<Slot>, make: impl FnOnce() -> Result<Token, Error>) {
     if let Some(slot) = slot.upgrade() {
         let result = make();
         *lock(&slot.result) = Some(result);

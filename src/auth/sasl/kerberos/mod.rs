@@ -15,11 +15,13 @@
 mod acceptor;
 mod authenticator;
 mod error;
+mod hosts;
 mod identity;
 mod initiator;
 mod keytab_login;
 mod names;
 mod replay_cache;
+mod requests;
 mod sys;
 mod tickets;
 

@@ -1,25 +1,21 @@
-//! An initiator's tickets, and their renewal.
+//! An initiator's tickets, and the renewal of its ticket-granting ticket.
 //!
-//! A renewal fills a new cache with a ticket for every known host before it replaces the old one. So a login rarely has
+//! A renewal starts a new cache, to which each known host moves as soon as it has a ticket there. So a login rarely has
 //! to wait for the KDC, and an outage goes unnoticed for at least the last fifth of a ticket's lifetime.
 
 use super::error::Error;
+use super::hosts::{BACKOFF, Hosts, next_backoff};
 use super::identity::Identity;
 use super::keytab_login;
 use super::sys::{self, Context, TicketCache};
 use crate::internal::lock;
 use crate::sasl::settings::Settings;
 use crate::sasl::{ConfigError, random_bytes};
-use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-/// The hosts whose tickets are renewed. Logins to further ones wait for the KDC's thread.
-const HOSTS_MAX: usize = 1024;
 /// Lifetimes are in whole seconds, so a ticket with less than this left may have expired.
 const LIFETIME_MIN: Duration = Duration::from_secs(2);
-/// The pause after a failed login doubles from the first to the second.
-const BACKOFF: [Duration; 2] = [Duration::from_millis(250), Duration::from_secs(10)];
 
 /// The `sasl.kerberos.*` properties that pace renewals.
 #[derive(Clone, Copy, PartialEq)]
@@ -55,8 +51,6 @@ impl Schedule {
 pub(super) struct Tickets {
     cache: TicketCache,
     expires_at: Duration,
-    /// When the ticket for each host expires.
-    hosts: Mutex<BTreeMap<String, Duration>>,
 }
 
 impl Tickets {
@@ -68,8 +62,14 @@ impl Tickets {
         Ok(Tickets {
             cache,
             expires_at: sys::now() + lifetime,
-            hosts: Mutex::default(),
         })
+    }
+
+    /// A token for the host, and when its ticket expires. It asks the KDC unless the cache has that ticket.
+    pub(super) fn initiate(&self, service: &str, host: &str) -> Result<(Token, Duration), Error> {
+        let initiated = Context::initiate(&self.cache, service, host)?;
+        let expires_at = self.expires_at.min(sys::now() + initiated.lifetime);
+        Ok(((initiated.token, initiated.context), expires_at))
     }
 }
 
@@ -88,32 +88,40 @@ pub struct RenewalFailure {
 /// The current tickets, which the KDC's thread replaces.
 #[derive(Clone)]
 pub(super) struct Wallet {
-    service: String,
+    pub(super) service: String,
     current: Arc<Mutex<Option<Arc<Tickets>>>>,
-    /// Why the last attempt to get new ones has failed.
+    hosts: Arc<Mutex<Hosts<Tickets>>>,
+    /// Why the last attempt to get a ticket-granting ticket has failed.
     error: Arc<Mutex<Option<Error>>>,
 }
 
 impl Wallet {
     /// A token for the host, if that needs no request to the KDC.
     pub(super) fn cached_token(&self, host: &str) -> Option<Token> {
-        let tickets = self.get()?;
-        let expires_at = *lock(&tickets.hosts).get(host)?;
-        if expires_at.min(tickets.expires_at) < sys::now() + LIFETIME_MIN {
+        let (tickets, expires_at) = self.hosts().ticket(host)?;
+        if expires_at < sys::now() + LIFETIME_MIN {
             return None;
         }
-        let initiated = Context::initiate(&tickets.cache, &self.service, host).ok()?;
-        Some((initiated.token, initiated.context))
+        Some(tickets.initiate(&self.service, host).ok()?.0)
     }
 
     pub(super) fn renewal_failure(&self) -> Option<RenewalFailure> {
-        let cause = lock(&self.error).clone()?;
-        let expires_at = self.get().map_or(Duration::ZERO, |tickets| {
-            let hosts = lock(&tickets.hosts);
-            hosts.values().copied().fold(tickets.expires_at, Ord::min)
-        });
+        let error = lock(&self.error).clone();
+        let cause = error.or_else(|| self.hosts().outage())?;
+        let own = self.get().map_or(Duration::ZERO, |it| it.expires_at);
+        let expires_at = self.hosts().first_expiry().map_or(own, |it| it.min(own));
         let time_left = expires_at.saturating_sub(sys::now());
         Some(RenewalFailure { cause, time_left })
+    }
+
+    /// Shards take this lock too, so its holder must not call the library.
+    pub(super) fn hosts(&self) -> MutexGuard<'_, Hosts<Tickets>> {
+        lock(&self.hosts)
+    }
+
+    /// The newest cache, unless its ticket-granting ticket has expired.
+    pub(super) fn valid(&self) -> Option<Arc<Tickets>> {
+        self.get().filter(|it| sys::now() < it.expires_at)
     }
 
     fn get(&self) -> Option<Arc<Tickets>> {
@@ -121,11 +129,13 @@ impl Wallet {
     }
 }
 
-/// What talks to the KDC. Each method may block until the library gives up.
+/// What talks to the KDC of the principal's own realm. Each method may block until the library gives up.
 pub(super) struct Renewer {
     identity: Identity,
     schedule: Schedule,
     wallet: Wallet,
+    /// The caches that hosts may still use. Dropping one calls the library, so that is left to this thread.
+    replaced: Vec<Arc<Tickets>>,
     renewed_at: Duration,
     /// `None` until a ticket is needed.
     renew_at: Option<Duration>,
@@ -138,12 +148,14 @@ impl Renewer {
         let wallet = Wallet {
             service: identity.service.clone(),
             current: Arc::default(),
+            hosts: Arc::new(Mutex::new(Hosts::new())),
             error: Arc::default(),
         };
         Renewer {
             identity,
             schedule,
             wallet,
+            replaced: Vec::new(),
             renewed_at: Duration::ZERO,
             renew_at: None,
             backoff: None,
@@ -170,52 +182,50 @@ impl Renewer {
         }
     }
 
-    pub(super) fn token(&mut self, host: &str) -> Result<Token, Error> {
-        let valid = self.wallet.get().filter(|it| sys::now() < it.expires_at);
-        let error = lock(&self.wallet.error).clone();
-        let tickets = match (valid, error) {
-            (Some(tickets), _) => tickets,
-            (None, Some(error)) if !self.time_left().is_zero() => return Err(error),
-            (None, _) => self.renew()?,
-        };
-        self.initiate(&tickets, host)
+    /// A service ticket that expires before its cache brings the renewal forward.
+    pub(super) fn renew_before(&mut self, tickets: &Arc<Tickets>, expires_at: Duration) {
+        let is_current = (self.wallet.get()).is_some_and(|it| Arc::ptr_eq(&it, tickets));
+        if is_current && expires_at + LIFETIME_MIN < tickets.expires_at {
+            self.renew_at = self.renew_at.min(Some(self.renewal_time(expires_at)));
+        }
     }
 
-    /// Replaces the tickets. After a failure, the old ones stay in use.
-    pub(super) fn renew(&mut self) -> Result<Arc<Tickets>, Error> {
+    /// Gets a ticket-granting ticket, unless there is a valid one or the last attempt has just failed.
+    pub(super) fn ensure_valid(&mut self) -> Result<(), Error> {
+        let error = lock(&self.wallet.error).clone();
+        match (self.wallet.valid(), error) {
+            (Some(_), _) => Ok(()),
+            (None, Some(error)) if !self.time_left().is_zero() => Err(error),
+            (None, _) => self.renew(),
+        }
+    }
+
+    /// Replaces the ticket-granting ticket. After a failure, the old one stays in use.
+    pub(super) fn renew(&mut self) -> Result<(), Error> {
         let old = self.wallet.get();
-        let renewed = self.log_in(old.as_deref()).and_then(|tickets| {
-            self.renew_at = Some(self.renewal_time(tickets.expires_at));
-            let hosts = old.as_ref().map(|old| lock(&old.hosts).clone());
-            for host in hosts.unwrap_or_default().keys() {
-                // A host that the KDC no longer knows is forgotten.
-                if let Err(error) = self.initiate(&tickets, host)
-                    && error.is_outage()
-                {
-                    return Err(error);
-                }
-            }
-            Ok(Arc::new(tickets))
-        });
+        let renewed = self.log_in(old.as_deref()).map(Arc::new);
         match &renewed {
             Ok(tickets) => {
                 if self.backoff.take().is_some() {
                     tracing::info!("got a Kerberos ticket again");
                 }
                 self.renewed_at = sys::now();
+                self.renew_at = Some(self.renewal_time(tickets.expires_at));
                 *lock(&self.wallet.current) = Some(tickets.clone());
+                self.replaced.retain(|it| Arc::strong_count(it) > 1);
+                self.replaced.extend(old);
             }
             Err(error) => {
                 if self.backoff.is_none() && old.is_some() {
                     tracing::warn!("failed to renew the Kerberos ticket: {error}");
                 }
-                let pause = self.backoff.map_or(BACKOFF[0], |it| BACKOFF[1].min(it * 2));
+                let pause = next_backoff(self.backoff);
                 self.backoff = Some(pause);
                 self.renew_at = Some(sys::now() + pause);
             }
         }
         *lock(&self.wallet.error) = renewed.as_ref().err().cloned();
-        renewed
+        renewed.map(drop)
     }
 
     fn log_in(&self, old: Option<&Tickets>) -> Result<Tickets, Error> {
@@ -246,20 +256,6 @@ impl Renewer {
             (Some(failed), ..) => failed,
             (None, ..) => Err(Error::other("a login from a keytab needs a principal")),
         }
-    }
-
-    /// Adds the host's ticket, which may expire before the others.
-    fn initiate(&mut self, tickets: &Tickets, host: &str) -> Result<Token, Error> {
-        let initiated = Context::initiate(&tickets.cache, &self.identity.service, host)?;
-        let expires_at = sys::now() + initiated.lifetime;
-        let mut hosts = lock(&tickets.hosts);
-        if hosts.len() < HOSTS_MAX
-            && hosts.insert(host.to_owned(), expires_at).is_none()
-            && expires_at + LIFETIME_MIN < tickets.expires_at
-        {
-            self.renew_at = self.renew_at.min(Some(self.renewal_time(expires_at)));
-        }
-        Ok((initiated.token, initiated.context))
     }
 
     fn renewal_time(&self, expires_at: Duration) -> Duration {
