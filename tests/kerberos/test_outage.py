@@ -151,3 +151,22 @@ class OtherRealm(KerberosCase):
             # A node has waited for the other realm meanwhile.
             silent.setblocking(False)
             silent.accept()[0].close()
+
+
+@millstream_only
+class Failover(KerberosCase):
+    def test_first_connection_to_a_leader_needs_no_kdc(self):
+        cluster = KerberizedCluster(self.work, self.kdc, ["millstream"] * 3, **NO_FAILOVER)
+        leader = cluster.brokers[2]
+        cluster.move(leader, "127.0.0.3")
+        self.start(cluster)
+
+        def followers_have_tickets() -> bool:
+            return self.kdc.count_logged("TGS_REQ", f"{SERVICE} for kafka/127.0.0.3") >= 2
+
+        wait("the others have tickets for a broker that leads nothing", followers_have_tickets, 20)
+        # The KDC logs a request before it responds, and takes one at a time.
+        self.kdc.kinit(SERVICE)
+        with self.kdc.dead():
+            cluster.create_topic("orders", leader)
+            self.assertEqual(cluster.admin(leader).produce("orders"), 0)

@@ -202,6 +202,14 @@ impl ClientConfig {
         Some(Preparation(self.initiator()?.request_token(host)))
     }
 
+    /// With GSSAPI, keeps tickets for these hosts at hand, so that a first login to them needs no KDC. It does not block.
+    #[doc(hidden)]
+    pub fn prefetch_tickets(&self, hosts: &[&str]) {
+        if let Some(initiator) = self.initiator() {
+            initiator.prefetch(hosts);
+        }
+    }
+
     /// Present if this is a login with GSSAPI.
     pub(super) fn initiator(&self) -> Option<&Initiator> {
         match &self.0 {

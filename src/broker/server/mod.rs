@@ -32,6 +32,7 @@ mod metadata_log;
 pub(crate) mod mirrors;
 pub mod notify;
 mod outbound;
+mod peer_tickets;
 mod placement;
 mod post;
 mod preflight;

@@ -1,7 +1,7 @@
 //! Loads the listeners' keys and logins at start-up, and reloads them while the node runs.
 
 use super::certificates::ExpiryWarnings;
-use super::{StartError, initial_users, kerberos_check};
+use super::{StartError, initial_users, kerberos_check, peer_tickets};
 use crate::cluster::StoredMetadata;
 use crate::config::{BrokerConfig, ListenerSpec};
 use crate::metadata::{Acl, Image};
@@ -84,7 +84,7 @@ fn warn_of_denied_listeners(config: &BrokerConfig) {
 }
 
 /// Starts the thread that applies changed stores and logins. It also computes the HMACs of new delegation tokens, so
-/// that a shard rarely has to.
+/// that a shard rarely has to, and has the Kerberos tickets for new nodes requested.
 pub(super) fn start_reloading(
     config: &BrokerConfig,
     image: impl Fn() -> Option<Arc<Image>> + Send + 'static,
@@ -113,6 +113,7 @@ pub(super) fn start_reloading(
                         reconfigure(applied.insert(current));
                     }
                     from_file.token_hmacs(image.shared_tokens().keys());
+                    peer_tickets::prefetch(&from_file, &image);
                 }
                 refresh(&from_file);
                 kerberos_check::review_keytabs(&from_file);

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// A further host replaces the one that has been unused for longest.
-const HOSTS_MAX: usize = 1024;
+pub(super) const HOSTS_MAX: usize = 1024;
 /// The requests in flight. Retries get only a share, so that a KDC that hangs leaves room for the hosts of other realms.
 const REQUESTS_MAX: usize = 64;
 const RETRIES_MAX: usize = 16;

@@ -5,6 +5,7 @@
 
 use super::NO_SECURITY_LAYER;
 use super::error::Error;
+use super::hosts::HOSTS_MAX;
 use super::identity::Identity;
 use super::requests::{Requests, Response};
 use super::sys::{self, Context};
@@ -28,8 +29,13 @@ pub(in crate::sasl) struct Initiator {
 }
 
 pub(super) enum Message {
-    Login { host: String, result: Weak<Slot> },
+    Login {
+        host: String,
+        result: Weak<Slot>,
+    },
     Rejected,
+    /// The wallet has new hosts.
+    Prefetch,
     Response(Response),
 }
 
@@ -91,6 +97,17 @@ impl Initiator {
         PendingToken { slot, messages }
     }
 
+    /// Has tickets for these hosts requested and renewed before a login needs them. It does not block.
+    pub(in crate::sasl) fn prefetch(&self, hosts: &[&str]) {
+        let (now, mut has_new) = (sys::now(), false);
+        for host in hosts.iter().take(HOSTS_MAX) {
+            has_new |= self.wallet.hosts().note_use(host, now);
+        }
+        if has_new {
+            send(&self.messages, Message::Prefetch);
+        }
+    }
+
     /// `None` for the owner of a ticket cache.
     pub(in crate::sasl) fn principal(&self) -> Option<&str> {
         self.identity.principal.as_deref()
@@ -137,6 +154,8 @@ fn ask_kdc(mut renewer: Renewer, mut requests: Requests, messages: &Receiver<Mes
                 Err(error) => fill(&result, || Err(error)),
             },
             Ok(Message::Response(response)) => requests.finish(response, &mut renewer),
+            // A failure is retried and reported like that of a renewal.
+            Ok(Message::Prefetch) => _ = renewer.ensure_valid(),
             Ok(Message::Rejected) => renewer.renew_early(),
             Err(RecvTimeoutError::Timeout) => {}
             Err(RecvTimeoutError::Disconnected) => return,
