@@ -308,7 +308,8 @@ fn only_sys_is_unsafe_or_names_a_clock() {
         sources()
             .iter()
             .filter(|file| {
-                file.room != "sys" && !file.name.starts_with("src/auth/sasl/kerberos/sys/")
+                let bindings = ["src/auth/sasl/kerberos/sys/", "src/auth/tls/sys.rs"];
+                file.room != "sys" && !bindings.iter().any(|it| file.name.starts_with(it))
             })
             .flat_map(|file| {
                 // lib.rs and Cargo.toml hold the lint's level.

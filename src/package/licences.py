@@ -26,6 +26,12 @@ C_LIBRARIES = {
     "openssl-src": ("OpenSSL", "Apache-2.0", "openssl/LICENSE.txt"),
     "zstd-sys": ("Zstandard", "BSD-3-Clause OR GPL-2.0-only", "zstd/LICENSE"),
 }
+# Crates whose C is only a probe, or is covered by their own licence, with their licence files below the top level.
+COVERED = {
+    "aws-lc-sys": [],
+    "openssl-sys": [],
+    "ring": ["src/polyfill/once_cell/LICENSE-MIT", "third_party/fiat/LICENSE"],
+}
 # What the packages call the output of `notices`.
 FILE_NAME = "third-party-licences.txt"
 LICENCE_FILE = re.compile(r"(un)?licen[cs]e|copying|copyright|notice", re.I)
@@ -45,7 +51,7 @@ class Component(NamedTuple):
 def linked(target: str, zig: Path | None = None) -> list[Component]:
     """What a binary for `target` contains. With `zig`, Zig's directory, that is the portable one, with OpenSSL."""
     crates = linked_crates(target)
-    with_c = [crate for crate in crates if compiles_c(crate) and crate["name"] != "openssl-sys"]
+    with_c = [crate for crate in crates if compiles_c(crate) and crate["name"] not in COVERED]
     if zig:
         with_c += [crate for crate in all_crates() if crate["name"] == "openssl-src"]
     return [*map(c_library, with_c), *runtimes(zig), *map(rust_crate, crates)]
@@ -91,7 +97,9 @@ def rust_crate(crate: Crate) -> Component:
     name, licence = crate["name"], crate["license"]
     if not licence:
         raise Refused(f"the crate {name} does not name its licence")
-    found = [path for path in sorted(Path(crate["manifest_path"]).parent.iterdir()) if LICENCE_FILE.match(path.name)]
+    directory = Path(crate["manifest_path"]).parent
+    found = [path for path in sorted(directory.iterdir()) if LICENCE_FILE.match(path.name)]
+    found += [directory / file for file in COVERED.get(name, [])]
     texts = [read(file) for path in found for file in (path, *sorted(path.rglob("*"))) if file.is_file()]
     return Component(name, crate["version"], licence, "Rust crate", texts or [standard_text(crate)])
 

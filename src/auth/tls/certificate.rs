@@ -13,7 +13,9 @@ const BASIC_CONSTRAINTS: &[u64] = &[2, 5, 29, 19];
 pub(super) const NAME_CONSTRAINTS: &[u64] = &[2, 5, 29, 30];
 pub(super) const NETSCAPE_CERTIFICATE_TYPE: &[u64] = &[2, 16, 840, 1, 113_730, 1, 1];
 
-/// OpenSSL's security level 1: RSA with 1,024 bits.
+/// Java's minimum key sizes. OpenSSL's default level depends on who built it.
+pub(super) const SECURITY_LEVEL: u8 = 1;
+/// What that level demands: RSA with 1,024 bits.
 const SECURITY_BITS_MIN: u32 = 80;
 /// SHA-224.
 const DIGEST_BYTES_MIN: usize = 28;

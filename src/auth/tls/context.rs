@@ -1,25 +1,33 @@
-//! OpenSSL contexts for the two ends of a connection.
+//! The two ends of a connection, with their OpenSSL contexts.
 //!
 //! Sessions are never resumed or renegotiated: every connection is verified against the current trust store, and its
 //! principal cannot change.
 
+use super::certificate::SECURITY_LEVEL;
 use super::error::{TlsError, reason};
 use super::host::Host;
 use super::key_choice;
 use super::mapping::PrincipalMapper;
-use super::session::TlsSession;
+use super::openssl_session::OpenSslSession;
+use super::rustls_config;
+use super::rustls_session::RustlsSession;
+use super::session::{Fallback, Library, TlsSession};
 use super::settings::{ClientAuth, TlsSettings};
 use super::store::{self, Identity};
 use super::verify::{self, Trust, Trusted};
+use crate::internal::lock;
 use openssl::error::ErrorStack;
 use openssl::ssl::{
     Ssl, SslAcceptor, SslContext, SslContextBuilder, SslMethod, SslMode, SslOptions,
     SslSessionCacheMode, SslVerifyMode, SslVersion,
 };
-use openssl::x509::verify::{X509CheckFlags, X509VerifyFlags};
+use openssl::x509::verify::X509VerifyFlags;
 use openssl::x509::{X509, X509ExtendedKeyUsage};
-use std::net::IpAddr;
-use std::sync::Arc;
+use rustls::pki_types::ServerName;
+use rustls::{ClientConfig, ServerConfig};
+use std::collections::BTreeSet;
+use std::panic::{RefUnwindSafe, UnwindSafe};
+use std::sync::{Arc, Mutex};
 
 /// With more authorities, a certificate request names none: Java limits handshake messages to 32 KiB.
 const NAMED_AUTHORITIES_MAX: usize = 100;
@@ -45,6 +53,12 @@ impl Stores {
         key_choice::by_preference(&self.identities, X509ExtendedKeyUsage::SSL_SERVER)
             .into_iter()
             .next()
+    }
+
+    /// The authorities that a certificate request names. Java clients choose among their keys by these names.
+    fn named_authorities(&self) -> &[X509] {
+        let trusted = self.trusted.as_deref();
+        (trusted.filter(|all| all.len() <= NAMED_AUTHORITIES_MAX)).unwrap_or_default()
     }
 
     /// The keys that a client chooses from.
@@ -91,6 +105,7 @@ impl ListenerTrust {
             context: build().map_err(setup_failure)?,
             trust: Trust::new(&self.trusted, &self.chain),
             keys: None,
+            rustls: None,
             verifies_host: settings.verifies_host,
         })
     }
@@ -102,6 +117,8 @@ pub struct TlsAcceptor {
     context: SslContext,
     trust: Trust,
     mapper: Arc<PrincipalMapper>,
+    /// Empty if only OpenSSL can serve the settings.
+    rustls: Arc<[Arc<ServerConfig>]>,
 }
 
 impl TlsAcceptor {
@@ -120,9 +137,14 @@ impl TlsAcceptor {
         let identity = stores
             .server_identity()
             .ok_or("a TLS listener needs ssl.keystore.location or ssl.keystore.key")?;
+        let context = server_context(settings, stores, &identity).map_err(setup_failure)?;
+        let trust = Trust::new(&stores.trusted, &[]);
+        let authorities = stores.named_authorities();
         Ok(TlsAcceptor {
-            context: server_context(settings, stores, &identity).map_err(setup_failure)?,
-            trust: Trust::new(&stores.trusted, &[]),
+            rustls: rustls_config::servers(settings, &identity, (&context, &trust), authorities)
+                .unwrap_or_default(),
+            context,
+            trust,
             mapper: Arc::new(PrincipalMapper::parse(&settings.mapping_rules)?),
         })
     }
@@ -130,12 +152,31 @@ impl TlsAcceptor {
     /// Starts a session with a client.
     ///
     /// # Errors
-    /// OpenSSL is out of memory.
+    /// The library is out of memory.
     pub fn accept(&self) -> Result<TlsSession, TlsError> {
+        let (library, fallback) = self.attempt(0)?;
+        Ok(TlsSession::new(
+            library,
+            fallback,
+            Some(self.mapper.clone()),
+        ))
+    }
+
+    /// Starts a session with the rustls configuration of that index, or with OpenSSL if none is left.
+    pub(super) fn attempt(&self, index: usize) -> Result<(Library, Option<Fallback>), TlsError> {
+        if let Some(config) = self.rustls.get(index) {
+            let session = Box::new(RustlsSession::accept(config.clone())?);
+            let fallback = Fallback::Replay {
+                acceptor: self.clone(),
+                next: index + 1,
+                received: Vec::new(),
+            };
+            return Ok((Library::Rustls(session), Some(fallback)));
+        }
         let mut ssl = Ssl::new(&self.context)?;
         ssl.set_accept_state();
         let rejection = verify::install(&mut ssl, self.trust.clone(), None);
-        TlsSession::new(ssl, Some(self.mapper.clone()), rejection)
+        Ok((Library::OpenSsl(OpenSslSession::new(ssl, rejection)?), None))
     }
 }
 
@@ -147,7 +188,23 @@ pub struct TlsConnector {
     verifies_host: bool,
     /// Present if there are several. An only key is in the context, and is presented to every server.
     keys: Option<Arc<[Identity]>>,
+    rustls: Option<RustlsConnector>,
 }
+
+#[derive(Clone, Debug)]
+struct RustlsConnector {
+    config: Arc<ClientConfig>,
+    openssl_hosts: OpenSslHosts,
+}
+
+/// The hosts with which a handshake of rustls has failed, for another reason than a certificate.
+pub(super) type OpenSslHosts = Arc<Mutex<BTreeSet<String>>>;
+
+// They are released with these traits, and a configuration of rustls never changes.
+impl UnwindSafe for TlsAcceptor {}
+impl RefUnwindSafe for TlsAcceptor {}
+impl UnwindSafe for TlsConnector {}
+impl RefUnwindSafe for TlsConnector {}
 
 impl TlsConnector {
     /// Loads the stores. Without a trust store, the system's certificate authorities are trusted.
@@ -170,7 +227,23 @@ impl TlsConnector {
             trust: Trust::new(&stores.trusted, &[]),
             verifies_host: settings.verifies_host,
             keys: (keys.len() > 1).then(|| keys.into()),
+            rustls: None,
         })
+    }
+
+    /// A connector that can also [use rustls](Self::connect_with_fallback).
+    pub(super) fn for_nodes(
+        settings: &TlsSettings,
+        stores: &Stores,
+    ) -> Result<TlsConnector, String> {
+        let mut connector = TlsConnector::with_stores(settings, stores)?;
+        let trust = (&connector.context, &connector.trust);
+        let config = rustls_config::client(settings, &stores.client_identities(), trust);
+        connector.rustls = config.map(|config| RustlsConnector {
+            config,
+            openssl_hosts: Arc::default(),
+        });
+        Ok(connector)
     }
 
     /// Starts a session with the server of this name or address.
@@ -178,30 +251,39 @@ impl TlsConnector {
     /// # Errors
     /// The host name is invalid.
     pub fn connect(&self, host: &str) -> Result<TlsSession, TlsError> {
-        let host = host.trim_matches(['[', ']']).trim_end_matches('.');
-        if host.is_empty() || host.starts_with('.') || host.contains('\0') {
-            return Err(TlsError::Protocol(format!("invalid host name {host:?}")));
-        }
+        let host = server_name(host)?;
         let mut ssl = Ssl::new(&self.context)?;
         ssl.set_connect_state();
-        let expected = match host.parse::<IpAddr>() {
-            Ok(address) => Host::Address(address),
-            Err(_) => {
-                ssl.set_hostname(host)?;
-                Host::Name(host.to_owned())
-            }
-        };
-        let expected = self.verifies_host.then_some(expected);
-        if matches!(expected, Some(Host::Name(_))) {
-            // The common name may identify the server, so name constraints must apply to it.
-            ssl.param_mut()
-                .set_hostflags(X509CheckFlags::ALWAYS_CHECK_SUBJECT);
+        let expected = Host::parse(host);
+        if matches!(expected, Host::Name(_)) {
+            ssl.set_hostname(host)?;
         }
+        let expected = self.verifies_host.then_some(expected);
         if let Some(keys) = &self.keys {
             key_choice::offer(&mut ssl, keys)?;
         }
         let rejection = verify::install(&mut ssl, self.trust.clone(), expected);
-        TlsSession::new(ssl, None, rejection)
+        let session = OpenSslSession::new(ssl, rejection)?;
+        Ok(TlsSession::new(Library::OpenSsl(session), None, None))
+    }
+
+    /// As [`connect`](Self::connect), but with rustls where possible. The first handshake with a host that needs OpenSSL
+    /// fails, so the caller has to reconnect.
+    pub(super) fn connect_with_fallback(&self, host: &str) -> Result<TlsSession, TlsError> {
+        let host = server_name(host)?;
+        if let Some(rustls) = &self.rustls
+            && !lock(&rustls.openssl_hosts).contains(host)
+            && let Ok(name) = ServerName::try_from(host.to_owned())
+        {
+            let session = RustlsSession::connect(rustls.config.clone(), name)?;
+            let fallback = Fallback::Reconnect(rustls.openssl_hosts.clone(), host.to_owned());
+            return Ok(TlsSession::new(
+                Library::Rustls(Box::new(session)),
+                Some(fallback),
+                None,
+            ));
+        }
+        self.connect(host)
     }
 
     /// Performs a handshake with `acceptor` in memory, without a check of the host name.
@@ -220,6 +302,15 @@ impl TlsConnector {
             client.feed(server.take_output());
         }
     }
+}
+
+/// Removes the brackets of an IPv6 address, and the dot of an absolute name.
+fn server_name(host: &str) -> Result<&str, TlsError> {
+    let host = host.trim_matches(['[', ']']).trim_end_matches('.');
+    if host.is_empty() || host.starts_with('.') || host.contains('\0') {
+        return Err(TlsError::Protocol(format!("invalid host name {host:?}")));
+    }
+    Ok(host)
 }
 
 fn setup_failure(stack: ErrorStack) -> String {
@@ -246,13 +337,7 @@ fn server_context(
         ClientAuth::Required => SslVerifyMode::PEER | SslVerifyMode::FAIL_IF_NO_PEER_CERT,
     });
     trust(&mut builder, stores)?;
-    // Java clients choose among their keys by these names.
-    for authority in stores
-        .trusted
-        .iter()
-        .filter(|all| all.len() <= NAMED_AUTHORITIES_MAX)
-        .flat_map(|all| all.iter())
-    {
+    for authority in stores.named_authorities() {
         builder.add_client_ca(authority)?;
     }
     Ok(builder.build().into_context())
@@ -277,8 +362,7 @@ fn client_builder(
 }
 
 fn configure(builder: &mut SslContextBuilder, settings: &TlsSettings) -> Result<(), ErrorStack> {
-    // Java's minimum key sizes. The default level depends on who built OpenSSL.
-    builder.set_security_level(1);
+    builder.set_security_level(SECURITY_LEVEL.into());
     builder.set_options(
         SslOptions::NO_COMPRESSION | SslOptions::NO_RENEGOTIATION | SslOptions::NO_TICKET,
     );

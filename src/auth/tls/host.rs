@@ -14,6 +14,11 @@ pub(super) enum Host {
 }
 
 impl Host {
+    pub(super) fn parse(host: &str) -> Host {
+        host.parse()
+            .map_or_else(|_| Host::Name(host.to_owned()), Host::Address)
+    }
+
     /// With `is_public`, the issuer may be a public authority, and no wildcard may cover a top-level domain.
     pub(super) fn check(&self, certificate: &X509Ref, is_public: bool) -> Result<(), &'static str> {
         let alternatives = certificate.subject_alt_names();

@@ -55,14 +55,17 @@ pub(super) fn offer(ssl: &mut SslRef, identities: &Arc<[Identity]>) -> Result<()
 pub fn choose_key(ssl: &mut SslRef, authorities: &[Vec<u8>]) -> bool {
     let hook = HOOK.get().and_then(Option::as_ref);
     let identities = hook.and_then(|hook| ssl.ex_data(hook.keys).cloned());
+    let identities = identities.as_deref().unwrap_or_default();
+    position(identities, authorities).is_none_or(|at| present(ssl, &identities[at]).is_ok())
+}
+
+/// The index of the key that [`choose_key`] presents.
+pub(super) fn position(identities: &[Identity], authorities: &[impl AsRef<[u8]>]) -> Option<usize> {
     let names: Vec<X509Name> = authorities
         .iter()
-        .filter_map(|der| X509Name::from_der(der).ok())
+        .filter_map(|der| X509Name::from_der(der.as_ref()).ok())
         .collect();
-    let mut identities = identities.as_deref().unwrap_or_default().iter();
-    identities
-        .find(|identity| names.is_empty() || has_issuer(identity, &names))
-        .is_none_or(|identity| present(ssl, identity).is_ok())
+    (identities.iter()).position(|identity| names.is_empty() || has_issuer(identity, &names))
 }
 
 fn present(ssl: &mut SslRef, identity: &Identity) -> Result<(), ErrorStack> {

@@ -259,6 +259,16 @@ impl ReloadableTls {
         self.start(|loaded| Some(loaded.connector.as_ref()?.connect(host)))
     }
 
+    /// As [`connect`](Self::connect), for a connection that carries records and whose owner reconnects. It is cheaper
+    /// for each byte, but the first handshake with a host that only OpenSSL can talk to fails.
+    ///
+    /// # Errors
+    /// As for `connect`.
+    #[doc(hidden)]
+    pub fn connect_with_fallback(&self, host: &str) -> Result<TlsSession, TlsError> {
+        self.start(|loaded| Some(loaded.connector.as_ref()?.connect_with_fallback(host)))
+    }
+
     /// A connector that presents no certificate, and trusts the listener's own chain besides its trust store.
     ///
     /// # Errors
@@ -303,7 +313,7 @@ impl Loaded {
         let acceptor =
             (usage != TlsUse::Client).then(|| TlsAcceptor::with_stores(&settings, &stores));
         let connector =
-            (usage != TlsUse::Server).then(|| TlsConnector::with_stores(&settings, &stores));
+            (usage != TlsUse::Server).then(|| TlsConnector::for_nodes(&settings, &stores));
         let identity = match usage {
             TlsUse::Client => stores.client_identities().into_iter().next(),
             TlsUse::Server | TlsUse::InterBroker => stores.server_identity(),

@@ -1,15 +1,17 @@
 //! One TLS connection without I/O: its owner feeds it what arrives and sends what it outputs.
+//!
+//! rustls runs the session where it can, and OpenSSL serves every peer that rustls cannot: see [`Fallback`].
 
+use super::context::{OpenSslHosts, TlsAcceptor};
 use super::distinguished_name;
-use super::error::{TlsError, reason};
+use super::error::TlsError;
 use super::mapping::PrincipalMapper;
-use super::verify::Rejection;
-use bytes::{Buf, Bytes, BytesMut};
-use openssl::ssl::{self, ErrorCode, Ssl, SslRef, SslStream, SslVersion};
-use openssl::x509::X509VerifyResult;
-use std::collections::VecDeque;
+use super::openssl_session::{OpenSslSession, RawSession};
+use super::rustls_session::RustlsSession;
+use crate::internal::lock;
+use bytes::{BufMut, Bytes, BytesMut};
 use std::sync::Arc;
-use std::{fmt, io, mem};
+use std::{fmt, mem};
 
 /// The most plaintext in one TLS record.
 pub const RECORD_BYTES_MAX: usize = 16 * 1024;
@@ -19,15 +21,31 @@ const FIRST_RECORD_TYPES: [u8; 2] = [21, 22];
 
 /// A TLS connection. Any call may produce output, also one that fails: the alert tells the peer why.
 pub struct TlsSession {
-    stream: RawSession,
+    library: Library,
+    fallback: Option<Fallback>,
     /// Present on the server side.
     mapper: Option<Arc<PrincipalMapper>>,
-    rejection: Rejection,
     first_byte: Option<u8>,
     is_established: bool,
-    is_closed: bool,
     key_updates: Option<KeyUpdates>,
     records_with_key: u64,
+}
+
+pub(super) enum Library {
+    OpenSsl(OpenSslSession),
+    Rustls(Box<RustlsSession>),
+}
+
+/// What happens if the handshake of a rustls session fails, as it does with TLS 1.2 or an unusual key exchange.
+pub(super) enum Fallback {
+    /// A server that has sent nothing yet passes all that it has received to its next [attempt](TlsAcceptor::attempt).
+    Replay {
+        acceptor: TlsAcceptor,
+        next: usize,
+        received: Vec<u8>,
+    },
+    /// A client adds its server's host to its connector's set, so that later sessions with that host use OpenSSL.
+    Reconnect(OpenSslHosts, String),
 }
 
 /// When and how a TLS 1.3 session replaces its sending key. Updates that the peer starts are always handled.
@@ -39,55 +57,31 @@ pub struct KeyUpdates {
     pub schedule: fn(&mut RawSession),
 }
 
-/// The OpenSSL object behind a session.
-pub type RawSession = SslStream<Buffers>;
-
-/// Stands in for the socket.
-#[derive(Default, Debug)]
-pub struct Buffers {
-    input: VecDeque<Bytes>,
-    output: BytesMut,
-}
-
-impl io::Read for Buffers {
-    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        let front = self.input.front_mut().ok_or(io::ErrorKind::WouldBlock)?;
-        let count = buffer.len().min(front.len());
-        front.copy_to_slice(&mut buffer[..count]);
-        if front.is_empty() {
-            self.input.pop_front();
+/// Evaluates the same expression for the session of either library.
+macro_rules! with_library {
+    ($library:expr, $session:ident => $call:expr) => {
+        match $library {
+            Library::OpenSsl($session) => $call,
+            Library::Rustls($session) => $call,
         }
-        Ok(count)
-    }
-}
-
-impl io::Write for Buffers {
-    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        self.output.extend_from_slice(bytes);
-        Ok(bytes.len())
-    }
-
-    fn flush(&mut self) -> io::Result<()> {
-        Ok(())
-    }
+    };
 }
 
 impl TlsSession {
     pub(super) fn new(
-        ssl: Ssl,
+        library: Library,
+        fallback: Option<Fallback>,
         mapper: Option<Arc<PrincipalMapper>>,
-        rejection: Rejection,
-    ) -> Result<TlsSession, TlsError> {
-        Ok(TlsSession {
-            stream: SslStream::new(ssl, Buffers::default())?,
+    ) -> TlsSession {
+        TlsSession {
+            library,
+            fallback,
             mapper,
-            rejection,
             first_byte: None,
             is_established: false,
-            is_closed: false,
             key_updates: None,
             records_with_key: 0,
-        })
+        }
     }
 
     /// Makes the session replace its sending key regularly.
@@ -95,11 +89,24 @@ impl TlsSession {
         self.key_updates = Some(key_updates);
     }
 
-    /// Queues bytes from the peer, without copying them.
+    /// Queues bytes from the peer. It may copy them if their memory is shared.
     pub fn feed(&mut self, ciphertext: Bytes) {
-        if let Some(first) = ciphertext.first() {
-            self.first_byte.get_or_insert(*first);
-            self.stream.get_mut().input.push_back(ciphertext);
+        self.feed_mut(ciphertext.into());
+    }
+
+    /// Queues bytes from the peer, which it may decrypt in place.
+    #[doc(hidden)]
+    pub fn feed_mut(&mut self, ciphertext: BytesMut) {
+        let Some(first) = ciphertext.first() else {
+            return;
+        };
+        self.first_byte.get_or_insert(*first);
+        if let Some(Fallback::Replay { received, .. }) = &mut self.fallback {
+            received.extend_from_slice(&ciphertext);
+        }
+        match &mut self.library {
+            Library::OpenSsl(session) => session.feed(ciphertext.freeze()),
+            Library::Rustls(session) => session.feed(ciphertext),
         }
     }
 
@@ -108,13 +115,41 @@ impl TlsSession {
     /// # Errors
     /// The handshake failed.
     pub fn handshake(&mut self) -> Result<bool, TlsError> {
-        if !self.is_established {
-            match self.stream.do_handshake() {
-                Ok(()) => self.is_established = true,
-                Err(error) if error.code() == ErrorCode::WANT_READ => {}
-                Err(error) => return Err(self.explain(&error)),
-            }
+        if self.is_established {
+            return Ok(true);
         }
+        let result = with_library!(&mut self.library, it => it.handshake());
+        let result = result.map_err(|error| match self.first_byte {
+            Some(byte) if !FIRST_RECORD_TYPES.contains(&byte) => TlsError::NotTls,
+            _ => error,
+        });
+        let has_output = self.output_bytes() > 0;
+        match (self.fallback.take(), &result) {
+            (
+                Some(Fallback::Replay {
+                    acceptor,
+                    next,
+                    received,
+                }),
+                Err(_),
+            ) => {
+                (self.library, self.fallback) = acceptor.attempt(next)?;
+                self.feed(received.into());
+                return self.handshake();
+            }
+            (Some(Fallback::Replay { .. }), _) if has_output => {}
+            (Some(Fallback::Reconnect(hosts, host)), Err(TlsError::Protocol(reason))) => {
+                if lock(&hosts).insert(host.clone()) {
+                    tracing::info!(
+                        ?host,
+                        "further TLS connections to this host use OpenSSL, because a handshake of rustls failed: {reason}"
+                    );
+                }
+            }
+            (fallback, Ok(false)) => self.fallback = fallback,
+            _ => {}
+        }
+        self.is_established = result?;
         Ok(self.is_established)
     }
 
@@ -123,63 +158,71 @@ impl TlsSession {
         self.is_established
     }
 
-    /// Decrypts at most one record. Returns 0 if more input is needed or the peer [has closed](Self::is_closed).
+    /// Decrypts some of the input. Returns 0 if more input is needed or the peer [has closed](Self::is_closed).
     ///
     /// # Errors
     /// A record is corrupt, or the peer sent an alert.
-    pub fn read(&mut self, plaintext: &mut [u8]) -> Result<usize, TlsError> {
-        if self.is_closed || !self.has_input() {
+    pub fn read(&mut self, mut plaintext: &mut [u8]) -> Result<usize, TlsError> {
+        if !self.handshake()? {
             return Ok(0);
         }
-        match self.stream.ssl_read(plaintext) {
-            Ok(count) => Ok(count),
-            Err(error) if error.code() == ErrorCode::WANT_READ => Ok(0),
-            Err(error) if error.code() == ErrorCode::ZERO_RETURN => {
-                self.is_closed = true;
-                Ok(0)
+        match &mut self.library {
+            Library::OpenSsl(session) => session.read(plaintext),
+            Library::Rustls(session) => {
+                let room = plaintext.len();
+                match (session.read(&mut plaintext), room - plaintext.len()) {
+                    (Err(error), 0) => Err(error),
+                    // The next call reports an error that follows intact records.
+                    (_, count) => Ok(count),
+                }
             }
-            Err(error) => Err(self.explain(&error)),
+        }
+    }
+
+    /// Appends the plaintext of complete records, up to the capacity of `plaintext`.
+    ///
+    /// # Errors
+    /// As for [`read`](Self::read).
+    #[doc(hidden)]
+    pub fn read_into(&mut self, plaintext: &mut BytesMut) -> Result<(), TlsError> {
+        if !self.handshake()? {
+            return Ok(());
+        }
+        match &mut self.library {
+            Library::OpenSsl(session) => session.read_into(plaintext),
+            Library::Rustls(session) => {
+                let room = plaintext.capacity() - plaintext.len();
+                session.read(&mut plaintext.limit(room))
+            }
         }
     }
 
     /// Whether bytes were fed that `handshake` or `read` has yet to process.
     pub fn has_input(&self) -> bool {
-        !self.stream.get_ref().input.is_empty() || self.ssl().pending() > 0
+        self.input_bytes() > 0
     }
 
     /// The bytes that were fed or decrypted and not yet read, apart from an incomplete record.
     pub fn input_bytes(&self) -> usize {
-        self.stream
-            .get_ref()
-            .input
-            .iter()
-            .map(Bytes::len)
-            .sum::<usize>()
-            + self.ssl().pending()
+        with_library!(&self.library, it => it.input_bytes())
     }
 
     /// Encrypts all of `plaintext`.
     ///
     /// # Errors
     /// The session is not established or has failed.
-    pub fn write(&mut self, mut plaintext: &[u8]) -> Result<(), TlsError> {
+    pub fn write(&mut self, plaintext: &[u8]) -> Result<(), TlsError> {
         if let Some(updates) = self.key_updates
             && self.records_with_key >= updates.after_records
         {
             self.records_with_key = 0;
-            if self.ssl().version2() == Some(SslVersion::TLS1_3) {
-                (updates.schedule)(&mut self.stream);
+            match &mut self.library {
+                Library::OpenSsl(session) => session.update_key(updates.schedule),
+                Library::Rustls(session) => session.update_key()?,
             }
         }
         self.records_with_key += plaintext.len().div_ceil(RECORD_BYTES_MAX) as u64;
-        while !plaintext.is_empty() {
-            let count = self
-                .stream
-                .ssl_write(plaintext)
-                .map_err(|error| self.explain(&error))?;
-            plaintext = &plaintext[count..];
-        }
-        Ok(())
+        with_library!(&mut self.library, it => it.write(plaintext))
     }
 
     /// Encrypts all of `plaintext` and appends it, after any earlier output, to the caller's buffer.
@@ -191,33 +234,36 @@ impl TlsSession {
         plaintext: &[u8],
         ciphertext: &mut BytesMut,
     ) -> Result<(), TlsError> {
-        let output = &mut self.stream.get_mut().output;
+        let output = self.output_mut();
         ciphertext.extend_from_slice(output);
         *output = mem::take(ciphertext);
         let result = self.write(plaintext);
-        *ciphertext = mem::take(&mut self.stream.get_mut().output);
+        *ciphertext = mem::take(self.output_mut());
         result
     }
 
     /// The number of bytes that wait to be sent.
     pub fn output_bytes(&self) -> usize {
-        self.stream.get_ref().output.len()
+        with_library!(&self.library, it => it.output().len())
     }
 
     /// Takes the bytes to send to the peer, which may be none.
     pub fn take_output(&mut self) -> Bytes {
-        self.stream.get_mut().output.split().freeze()
+        self.output_mut().split().freeze()
+    }
+
+    fn output_mut(&mut self) -> &mut BytesMut {
+        with_library!(&mut self.library, it => it.output_mut())
     }
 
     /// Outputs a `close_notify` alert.
     pub fn close(&mut self) {
-        // It fails only on a session that has nothing to close.
-        let _ = self.stream.shutdown();
+        with_library!(&mut self.library, it => it.close());
     }
 
     /// Whether the peer sent `close_notify`.
     pub fn is_closed(&self) -> bool {
-        self.is_closed
+        with_library!(&self.library, it => it.is_closed())
     }
 
     /// The user name of a client that presented a certificate, after the handshake.
@@ -225,11 +271,14 @@ impl TlsSession {
     /// # Errors
     /// No mapping rule matches its subject.
     pub fn principal_name(&self) -> Result<Option<String>, TlsError> {
-        let certificate = self
-            .ssl()
-            .peer_certificate()
-            .filter(|_| self.is_established);
-        let (Some(mapper), Some(certificate)) = (&self.mapper, certificate) else {
+        let Some(mapper) = self.mapper.as_ref().filter(|_| self.is_established) else {
+            return Ok(None);
+        };
+        let certificate = match &self.library {
+            Library::OpenSsl(session) => session.ssl().peer_certificate(),
+            Library::Rustls(session) => session.peer_certificate()?,
+        };
+        let Some(certificate) = certificate else {
             return Ok(None);
         };
         let subject = distinguished_name::subject(&certificate)
@@ -240,33 +289,23 @@ impl TlsSession {
             .ok_or(TlsError::NoMappingRule(subject))
     }
 
-    pub(super) fn ssl(&self) -> &SslRef {
-        self.stream.ssl()
-    }
-
-    fn explain(&self, error: &ssl::Error) -> TlsError {
-        let verification = self.ssl().verify_result();
-        if self
-            .first_byte
-            .is_some_and(|byte| !FIRST_RECORD_TYPES.contains(&byte))
-        {
-            TlsError::NotTls
-        } else if let Some(rejection) = self.rejection.get() {
-            TlsError::Certificate(rejection.clone())
-        } else if verification != X509VerifyResult::OK {
-            TlsError::Certificate(verification.error_string().to_owned())
-        } else {
-            TlsError::Protocol(
-                error
-                    .ssl_error()
-                    .map_or_else(|| error.to_string(), |stack| reason(stack).to_owned()),
-            )
+    /// `None` if rustls runs the session.
+    #[cfg(test)]
+    pub(super) fn ssl(&self) -> Option<&openssl::ssl::SslRef> {
+        match &self.library {
+            Library::OpenSsl(session) => Some(session.ssl()),
+            Library::Rustls(_) => None,
         }
     }
 }
 
 impl fmt::Debug for TlsSession {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "TlsSession({})", self.ssl().state_string_long())
+        let state = match &self.library {
+            Library::OpenSsl(session) => session.ssl().state_string_long(),
+            Library::Rustls(_) if self.is_established => "established",
+            Library::Rustls(_) => "in the handshake",
+        };
+        write!(f, "TlsSession({state})")
     }
 }

@@ -24,6 +24,8 @@ pub struct TlsSettings {
     pub(super) tls13: Option<String>,
     /// `ssl.protocol=TLSv1.2`, which limits only the client side.
     pub(super) connects_with_tls12: bool,
+    /// `millstream.ssl.library=openssl`.
+    pub(super) requires_openssl: bool,
     pub(super) verifies_host: bool,
     pub(super) mapping_rules: String,
     pub(super) allows_dn_changes: bool,
@@ -102,6 +104,15 @@ impl TlsSettings {
                 ));
             }
         };
+        let requires_openssl = match get("millstream.ssl.library").as_deref() {
+            None | Some("auto") => false,
+            Some("openssl") => true,
+            Some(other) => {
+                return Err(format!(
+                    "millstream.ssl.library: '{other}' is neither auto nor openssl"
+                ));
+            }
+        };
         let mapping_rules =
             trimmed("ssl.principal.mapping.rules").unwrap_or_else(|| "DEFAULT".into());
         PrincipalMapper::parse(&mapping_rules)?;
@@ -115,6 +126,7 @@ impl TlsSettings {
                 && get("ssl.protocol").as_deref() == Some("TLSv1.2"),
             tls12,
             tls13,
+            requires_openssl,
             verifies_host,
             mapping_rules,
             allows_dn_changes: flag("ssl.allow.dn.changes"),

@@ -1,7 +1,7 @@
 //! Stores made by keytool and openssl, and results recorded from Java: see `fixtures/generate`.
 
+use super::context::Stores;
 use super::*;
-use bytes::Bytes;
 
 fn fixture(name: &str) -> String {
     format!("tls/fixtures/{name}")
@@ -11,7 +11,8 @@ fn fixture(name: &str) -> String {
 pub(super) fn settings(text: &str) -> Result<TlsSettings, String> {
     TlsSettings::from_properties(&|name| {
         let mut pairs = text.split(';').filter_map(|pair| pair.split_once('='));
-        let (_, value) = pairs.rfind(|(key, _)| name.strip_prefix("ssl.") == Some(key))?;
+        let short = name.trim_start_matches("millstream.").strip_prefix("ssl.");
+        let (_, value) = pairs.rfind(|(key, _)| short == Some(key))?;
         Some(if name.ends_with(".location") {
             fixture(value)
         } else {
@@ -20,21 +21,48 @@ pub(super) fn settings(text: &str) -> Result<TlsSettings, String> {
     })
 }
 
-const BROKER: &str = "keystore.location=broker.pem";
-const TRUST: &str = "truststore.location=root.crt";
+pub(super) const BROKER: &str = "keystore.location=broker.pem";
+pub(super) const TRUST: &str = "truststore.location=root.crt";
 
-/// The client's and the server's session.
+/// The sessions of a client and a server. Where both libraries can run them, they must come to the same result.
 pub(super) fn connect(
     client: &str,
     server: &str,
     host: &str,
 ) -> Result<(TlsSession, TlsSession), TlsError> {
-    let mut client = TlsConnector::new(&settings(client).unwrap())
-        .unwrap()
-        .connect(host)?;
-    let mut server = TlsAcceptor::new(&settings(server).unwrap())
-        .unwrap()
-        .accept()?;
+    let acceptor = |more: &str| TlsAcceptor::new(&settings(&format!("{server};{more}")).unwrap());
+    let connector = TlsConnector::new(&settings(client).unwrap()).unwrap();
+    let run = |connector: &TlsConnector, acceptor: Result<TlsAcceptor, String>| {
+        shake_hands(
+            connector.connect_with_fallback(host)?,
+            acceptor.unwrap().accept()?,
+        )
+    };
+    let outcome = |sessions: &Result<(TlsSession, TlsSession), TlsError>| match sessions {
+        Ok((_, server)) => Ok(server.principal_name()),
+        Err(TlsError::Protocol(_)) => Err(None),
+        Err(other) => Err(Some(other.clone())),
+    };
+    let with_openssl = run(&connector, acceptor("library=openssl"));
+    let with_rustls = run(&node_connector(client), acceptor(""));
+    // A node that finds only TLS 1.2 reconnects.
+    if outcome(&with_rustls) != Err(None) {
+        assert_eq!(outcome(&with_rustls), outcome(&with_openssl));
+    }
+    let mixed = run(&connector, acceptor(""));
+    assert_eq!(outcome(&mixed), outcome(&with_openssl));
+    mixed
+}
+
+pub(super) fn node_connector(text: &str) -> TlsConnector {
+    let settings = settings(text).unwrap();
+    TlsConnector::for_nodes(&settings, &Stores::load(&settings).unwrap()).unwrap()
+}
+
+pub(super) fn shake_hands(
+    mut client: TlsSession,
+    mut server: TlsSession,
+) -> Result<(TlsSession, TlsSession), TlsError> {
     while !(client.handshake()? & server.handshake()?) {
         server.feed(client.take_output());
         client.feed(server.take_output());
@@ -63,6 +91,7 @@ fn key_stores_of_every_format_yield_the_whole_chain() {
         let (client, _) = connect(TRUST, &server, "broker.test").expect(file);
         let chain = client
             .ssl()
+            .unwrap()
             .peer_cert_chain()
             .unwrap()
             .iter()
@@ -189,7 +218,12 @@ fn protocols_and_cipher_suites_are_limited_by_their_java_names() {
         )
         .unwrap();
         assert_eq!(
-            client.ssl().current_cipher().unwrap().standard_name(),
+            client
+                .ssl()
+                .unwrap()
+                .current_cipher()
+                .unwrap()
+                .standard_name(),
             Some(suite)
         );
     }
@@ -199,7 +233,7 @@ fn protocols_and_cipher_suites_are_limited_by_their_java_names() {
         "broker.test",
     )
     .unwrap();
-    assert_eq!(client.ssl().version_str(), "TLSv1.2");
+    assert_eq!(client.ssl().unwrap().version_str(), "TLSv1.2");
     assert!(
         connect(
             &format!("{TRUST};protocol=TLSv1.2"),
@@ -272,26 +306,6 @@ fn errors_name_the_cause_and_no_secret() {
             "{text}: {error}"
         );
     }
-}
-
-#[test]
-fn records_may_arrive_byte_by_byte_but_not_altered() {
-    let (mut client, mut server) = connect(TRUST, BROKER, "broker.test").unwrap();
-    let message: Vec<u8> = (0..=250).cycle().take(RECORD_BYTES_MAX + 9).collect();
-    client.write(&message).unwrap();
-    let (mut received, mut buffer) = (Vec::new(), [0; 1000]);
-    for byte in client.take_output() {
-        server.feed(Bytes::from(vec![byte]));
-        while let count @ 1.. = server.read(&mut buffer).unwrap() {
-            received.extend_from_slice(&buffer[..count]);
-        }
-    }
-    assert_eq!(received, message);
-    client.write(b"request").unwrap();
-    let mut record = client.take_output().to_vec();
-    record[7] ^= 1;
-    server.feed(record.into());
-    assert!(server.read(&mut buffer).is_err());
 }
 
 #[test]

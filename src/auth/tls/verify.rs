@@ -12,18 +12,27 @@
 //! After an overruled error OpenSSL continues with its other checks.
 
 use super::certificate::{self, NAME_CONSTRAINTS, NETSCAPE_CERTIFICATE_TYPE, quote};
+use super::error::reason;
 use super::host::Host;
+use super::sys;
 use openssl::error::ErrorStack;
 use openssl::ssl::SslRef;
+use openssl::stack::Stack;
+use openssl::x509::store::X509StoreRef;
+use openssl::x509::verify::X509CheckFlags;
 use openssl::x509::{
-    X509, X509ExtendedKeyUsage, X509KeyUsage, X509Ref, X509StoreContextRef, X509VerifyResult,
+    X509, X509ExtendedKeyUsage, X509KeyUsage, X509Ref, X509StoreContext, X509StoreContextRef,
+    X509VerifyResult,
 };
+use std::fmt;
 use std::sync::{Arc, OnceLock};
 
 /// OpenSSL's `X509_V_ERR_*` codes.
 const SIGNATURE_FAILURE: i32 = 7;
 const SELF_SIGNED_LEAF: i32 = 18;
 const INVALID_PURPOSE: i32 = 26;
+
+const EMPTY_CHAIN: &str = "the chain is empty";
 
 /// The entries of a trust store. `None` stands for the system's authorities.
 pub(super) type Trusted = Option<Arc<[X509]>>;
@@ -49,13 +58,92 @@ impl Trust {
 /// Why the peer's certificate was rejected, with its names.
 pub(super) type Rejection = Arc<OnceLock<String>>;
 
+/// The same as an error, which rustls passes through.
+#[derive(Debug)]
+pub(super) struct ChainError(String);
+
+impl fmt::Display for ChainError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.0)
+    }
+}
+
+impl std::error::Error for ChainError {}
+
+/// Whose certificate is verified.
+pub(super) enum Peer {
+    Client,
+    /// With the host that it must be.
+    Server(Option<Host>),
+}
+
 /// Makes the session verify its peer, and that it is `host` if one is given.
 pub(super) fn install(ssl: &mut SslRef, trust: Trust, host: Option<Host>) -> Rejection {
-    let verifier = Verifier { trust, host };
-    let rejection = Rejection::default();
-    let reported = rejection.clone();
+    let verifier = Verifier::new(trust, host);
+    let rejection = verifier.rejection.clone();
+    ssl.param_mut().set_hostflags(verifier.host_flags());
     ssl.set_verify_callback(ssl.verify_mode(), move |is_valid, context| {
-        match verifier.check(is_valid, context) {
+        verifier.review(is_valid, context)
+    });
+    rejection
+}
+
+/// Verifies the chain that a peer has presented, leaf first, as a session with that store would.
+pub(super) fn verify_chain(
+    (store, trust): (&X509StoreRef, &Trust),
+    chain: &[X509],
+    peer: Peer,
+) -> Result<(), ChainError> {
+    let (purpose, host) = match peer {
+        Peer::Client => (c"ssl_client", None),
+        Peer::Server(host) => (c"ssl_server", host),
+    };
+    let verifier = Verifier::new(trust.clone(), host);
+    let leaf = chain.first().ok_or(ChainError(EMPTY_CHAIN.into()))?;
+    let verify = || {
+        let mut untrusted = Stack::new()?;
+        chain.iter().try_for_each(|it| untrusted.push(it.clone()))?;
+        X509StoreContext::new()?.init(store, leaf, &untrusted, |context| {
+            let review = &mut |is_valid, context: &mut _| verifier.review(is_valid, context);
+            let is_valid = sys::verify_chain(context, purpose, verifier.host_flags(), review)?;
+            Ok((!is_valid).then(|| context.error().error_string()))
+        })
+    };
+    let failure = verify().unwrap_or_else(|stack| Some(reason(&stack)));
+    drop(ErrorStack::get());
+    match (verifier.rejection.get(), failure) {
+        (Some(rejection), _) => Err(ChainError(rejection.clone())),
+        (None, Some(reason)) => Err(ChainError(reason.into())),
+        (None, None) => Ok(()),
+    }
+}
+
+struct Verifier {
+    trust: Trust,
+    host: Option<Host>,
+    rejection: Rejection,
+}
+
+impl Verifier {
+    fn new(trust: Trust, host: Option<Host>) -> Verifier {
+        Verifier {
+            trust,
+            host,
+            rejection: Rejection::default(),
+        }
+    }
+
+    fn host_flags(&self) -> X509CheckFlags {
+        match self.host {
+            // The common name may identify the server, so name constraints must apply to it.
+            Some(Host::Name(_)) => X509CheckFlags::ALWAYS_CHECK_SUBJECT,
+            _ => X509CheckFlags::empty(),
+        }
+    }
+
+    /// Called for each error, and for each certificate that has passed OpenSSL's checks. Returns whether to continue.
+    fn review(&self, is_valid: bool, context: &mut X509StoreContextRef) -> bool {
+        match self.check(is_valid, context) {
             Ok(()) => {
                 if !is_valid {
                     context.set_error(X509VerifyResult::OK);
@@ -64,26 +152,17 @@ pub(super) fn install(ssl: &mut SslRef, trust: Trust, host: Option<Host>) -> Rej
                 true
             }
             Err(reason) => {
-                reported.get_or_init(|| describe(reason, context));
+                self.rejection.get_or_init(|| describe(reason, context));
                 if is_valid {
                     context.set_error(X509VerifyResult::APPLICATION_VERIFICATION);
                 }
                 false
             }
         }
-    });
-    rejection
-}
+    }
 
-struct Verifier {
-    trust: Trust,
-    host: Option<Host>,
-}
-
-impl Verifier {
-    /// Called for each error, and for each certificate that has passed OpenSSL's checks.
     fn check(&self, is_valid: bool, context: &X509StoreContextRef) -> Result<(), &'static str> {
-        let leaf = leaf(context).ok_or("the chain is empty")?;
+        let leaf = leaf(context).ok_or(EMPTY_CHAIN)?;
         if self.anchors().any(|anchor| anchor == leaf) {
             certificate::check_validity_period(leaf)?;
             if !certificate::has_strong_key(leaf) {

@@ -1,7 +1,9 @@
 //! Which chains and names are accepted. Every result is Java's, unless the test says otherwise.
 
 use super::host::Host;
-use super::tests::{connect, settings};
+use super::openssl_session::OpenSslSession;
+use super::session::Library;
+use super::tests::{connect, settings, shake_hands};
 use super::verify::{self, Trust};
 use super::{ReloadableTls, TlsAcceptor, TlsError, TlsSession, TlsUse};
 use openssl::asn1::Asn1Time;
@@ -124,17 +126,14 @@ fn verify_public_server(
         Trust::new(&None, &own),
         Some(Host::Name(host.into())),
     );
-    handshake(TlsSession::new(ssl, None, rejection)?, chain)
+    let library = Library::OpenSsl(OpenSslSession::new(ssl, rejection)?);
+    let client = TlsSession::new(library, None, None);
+    handshake(client, chain)
 }
 
-fn handshake(mut client: TlsSession, server_chain: &[&Party]) -> Result<(), TlsError> {
+fn handshake(client: TlsSession, server_chain: &[&Party]) -> Result<(), TlsError> {
     let acceptor = TlsAcceptor::new(&settings(&key_store(server_chain)).unwrap());
-    let mut server = acceptor.unwrap().accept()?;
-    while !(client.handshake()? & server.handshake()?) {
-        server.feed(client.take_output());
-        client.feed(server.take_output());
-    }
-    Ok(())
+    shake_hands(client, acceptor.unwrap().accept()?).map(drop)
 }
 
 #[track_caller]

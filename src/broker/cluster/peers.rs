@@ -160,7 +160,7 @@ impl Peer {
             .credentials()?
             .tls
             .as_ref()
-            .map(|tls| tls.connect(listener.server_name(&self.address.host)));
+            .map(|tls| tls.connect_with_fallback(listener.server_name(&self.address.host)));
         session.transpose().map_err(|error| error.to_string())
     }
 }

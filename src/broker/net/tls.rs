@@ -93,10 +93,10 @@ impl Tls {
         };
         for buffer in buffers {
             if session.is_established() {
-                session.feed(buffer.split().freeze());
+                session.feed_mut(buffer.split());
             } else {
                 // A handshake in the task queue must not pin a piece.
-                session.feed(Bytes::copy_from_slice(buffer));
+                session.feed_mut(BytesMut::from(&buffer[..]));
             }
         }
     }
@@ -137,7 +137,7 @@ impl Tls {
         let mut total = 0;
         while session.has_input() {
             let mut pieces = pool.lend(1, 1);
-            let result = decrypt_into(&mut session, &mut pieces[0]);
+            let result = session.read_into(&mut pieces[0]);
             let plaintext = pieces[0].split();
             pool.give_back(pieces);
             result?;
@@ -291,25 +291,6 @@ impl Tls {
 
 fn take_output(session: &mut TlsSession) -> Option<Bytes> {
     (session.output_bytes() > 0).then(|| session.take_output())
-}
-
-/// Fills the piece as far as there are complete records.
-fn decrypt_into(session: &mut TlsSession, piece: &mut BytesMut) -> Result<(), TlsError> {
-    loop {
-        let start = piece.len();
-        let space = (piece.capacity() - start)
-            .min(session.input_bytes())
-            .min(RECORD_BYTES_MAX);
-        if space == 0 {
-            return Ok(());
-        }
-        piece.resize(start + space, 0);
-        let count = session.read(&mut piece[start..])?;
-        piece.truncate(start + count);
-        if count == 0 {
-            return Ok(());
-        }
-    }
 }
 
 /// Fills the piece with records that are as large as possible. Only a record that spans parts is copied first.

@@ -57,6 +57,8 @@ pub(super) const TABLE: &[Property] = &[
         .doc("The password of the trust store."),
     string("ssl.truststore.type").default("JKS").per_broker()
         .doc("The trust store format: JKS, PKCS12 or PEM. It is detected from the content."),
+    string("millstream.ssl.library").default("auto").one_of(&["auto", "openssl"]).low()
+        .doc("Millstream: auto runs TLS 1.3 with rustls where it can; openssl leaves all of TLS to OpenSSL and its system-wide policy."),
     long("millstream.ssl.key.update.records").default("8388608").at_least(1).internal()
         .doc("Millstream: the TLS 1.3 records sent under one key. RFC 8446 allows AES-GCM about 24 million."),
     int("millstream.login.timeout.ms").default("30000").at_least(1).low()

@@ -1001,6 +1001,7 @@ fn a_broker_is_described_as_kafka_describes_it_but_for_our_defaults() {
             "millstream.shard.active.min",
             "millstream.shard.balancing.enable",
             "millstream.shard.gather.ms",
+            "millstream.ssl.library",
             "millstream.staging.bytes",
             "millstream.staging.min.writes.per.second",
             "millstream.stall.threshold.ms",
