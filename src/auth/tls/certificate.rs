@@ -5,7 +5,7 @@ use openssl::asn1::Asn1Time;
 use openssl::error::ErrorStack;
 use openssl::hash::MessageDigest;
 use openssl::nid::Nid;
-use openssl::x509::{X509ExtendedKeyUsage, X509NameRef, X509Ref, X509VerifyResult};
+use openssl::x509::{X509, X509ExtendedKeyUsage, X509NameRef, X509Ref, X509VerifyResult};
 use yasna::Tag;
 
 /// The object identifiers of extensions.
@@ -42,6 +42,10 @@ pub(super) fn check_validity_period(certificate: &X509Ref) -> Result<(), &'stati
         (false, _) => Err("certificate is not yet valid"),
         (_, false) => Err("certificate has expired"),
     }
+}
+
+pub(super) fn is_current(certificate: &X509) -> bool {
+    check_validity_period(certificate).is_ok()
 }
 
 pub(super) fn has_strong_key(certificate: &X509Ref) -> bool {

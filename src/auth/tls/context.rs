@@ -14,7 +14,7 @@ use super::rustls_session::RustlsSession;
 use super::session::{Fallback, Library, TlsSession};
 use super::settings::{ClientAuth, TlsSettings};
 use super::store::{self, Identity};
-use super::verify::{self, Trust, Trusted};
+use super::verify::{self, Peer, Trust, Trusted};
 use crate::internal::lock;
 use openssl::error::ErrorStack;
 use openssl::ssl::{
@@ -46,6 +46,11 @@ impl Stores {
             identities: identities.unwrap_or_default(),
             trusted: settings.trusted_certificates()?.map(Arc::from),
         })
+    }
+
+    /// The certificate of each key.
+    pub(super) fn certificates(&self) -> impl Iterator<Item = &X509> {
+        self.identities.iter().map(|identity| &identity.certificate)
     }
 
     /// The key that a server presents.
@@ -175,7 +180,7 @@ impl TlsAcceptor {
         }
         let mut ssl = Ssl::new(&self.context)?;
         ssl.set_accept_state();
-        let rejection = verify::install(&mut ssl, self.trust.clone(), None);
+        let rejection = verify::install(&mut ssl, self.trust.clone(), Peer::Client);
         Ok((Library::OpenSsl(OpenSslSession::new(ssl, rejection)?), None))
     }
 }
@@ -262,7 +267,7 @@ impl TlsConnector {
         if let Some(keys) = &self.keys {
             key_choice::offer(&mut ssl, keys)?;
         }
-        let rejection = verify::install(&mut ssl, self.trust.clone(), expected);
+        let rejection = verify::install(&mut ssl, self.trust.clone(), Peer::Server(expected));
         let session = OpenSslSession::new(ssl, rejection)?;
         Ok(TlsSession::new(Library::OpenSsl(session), None, None))
     }

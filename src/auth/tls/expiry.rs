@@ -1,9 +1,14 @@
 //! When the stores of a listener stop working.
+//!
+//! The listener's own chain is verified as its peers would verify it, with only the certificates that are still valid at
+//! a given time. A certificate therefore counts only if no other path outlives it.
 
-use super::certificate;
-use super::store::Identity;
+use super::certificate::{self, is_current};
+use super::store::{self, Identity};
+use super::verify::{self, Peer};
 use openssl::asn1::{Asn1Time, Asn1TimeRef};
 use openssl::x509::{X509, X509Ref};
+use std::cmp::Reverse;
 
 const SECONDS_PER_DAY: i64 = 86_400;
 
@@ -22,10 +27,9 @@ pub struct Validity {
 #[derive(Default, Debug)]
 pub(super) struct Expiries {
     key_store: Option<Validity>,
-    /// The subject of a needed certificate of the presented chain that was not valid when it was loaded, and why.
-    invalid_at_load: Option<(String, &'static str)>,
-    /// The longest-lived entry of the trust store that vouches for the listener's own certificate.
+    /// The entry of the trust store with which the listener's own chain stops verifying.
     own_anchor: Option<Validity>,
+    own_chain: Option<OwnChain>,
     /// The longest-lived entry of each subject.
     trusted: Vec<Validity>,
 }
@@ -40,60 +44,147 @@ impl Validity {
     }
 }
 
-impl Expiries {
-    pub(super) fn new(identity: Option<&Identity>, trusted: &[X509]) -> Expiries {
-        let mut chain: Vec<&X509> = Vec::new();
-        if let Some(identity) = identity {
-            let is_valid = |it: &X509| certificate::check_validity_period(it).is_ok();
-            let has_issued = |it: &X509| certificate::is_issued_by(&identity.certificate, it);
-            let mut candidates = identity.issuers.iter().chain(trusted);
-            let has_valid_issuer = candidates.any(|it| is_valid(it) && has_issued(it));
-            // Peers find another path around an expired root, also a cross-signed one, but need the leaf's intermediate.
-            let is_needed = |it: &X509| {
-                !has_valid_issuer && has_issued(it) && !certificate::is_issued_by(it, it)
+/// The chain that a listener presents, and what its peers are taken to trust.
+#[derive(Debug)]
+struct OwnChain {
+    /// Leaf first.
+    presented: Vec<X509>,
+    anchors: Vec<X509>,
+    is_server: bool,
+}
+
+impl OwnChain {
+    /// The anchors are the listener's trust store if that vouches for the chain. Otherwise the peers' are unknown, and
+    /// are taken to be the system's authorities and whichever have issued the top of the chain.
+    fn new(identity: &Identity, trusted: Option<&[X509]>, is_server: bool) -> OwnChain {
+        let presented = [
+            std::slice::from_ref(&identity.certificate),
+            &identity.issuers,
+        ]
+        .concat();
+        let named = |candidates: &[X509]| {
+            let is_named = |it: &&X509| {
+                presented
+                    .iter()
+                    .any(|own| own == *it || certificate::is_issued_by(own, it))
             };
-            chain.push(&identity.certificate);
-            chain.extend((identity.issuers.iter()).filter(|it| is_valid(it) || is_needed(it)));
-        }
-        let vouches = |anchor: &&X509| {
-            let mut chain = chain.iter();
-            chain.any(|it| it == anchor || certificate::is_issued_by(it, anchor))
+            Vec::from_iter(candidates.iter().filter(is_named).cloned())
         };
-        let anchors = trusted.iter().filter(vouches);
+        let mut anchors = named(trusted.unwrap_or_default());
+        if anchors.is_empty() {
+            // Peers have their own copy of a root, which may be newer than the presented one.
+            let is_outdated_root =
+                |it: &&X509| certificate::is_issued_by(it, it) && !is_current(it);
+            let top = identity.issuers.iter().rfind(|it| !is_outdated_root(it));
+            let is_root = |it: &&X509| certificate::is_issued_by(it, it) && is_current(it);
+            anchors.extend(identity.issuers.iter().filter(is_root).cloned());
+            anchors.push(top.unwrap_or(&identity.certificate).clone());
+            // Reading them takes long, and matters only if an issuer can limit the chain.
+            let limits = |it: &X509| it.not_after() < identity.certificate.not_after();
+            if identity.issuers.iter().any(limits) {
+                anchors.extend(named(&system_authorities()));
+            }
+        }
+        OwnChain {
+            presented,
+            anchors,
+            is_server,
+        }
+    }
+
+    fn leaf(&self) -> &X509 {
+        &self.presented[0]
+    }
+
+    fn verifies_with(&self, takes_part: impl Fn(&X509) -> bool) -> bool {
+        let select = |all: &[X509]| Vec::from_iter(all.iter().filter(|it| takes_part(it)).cloned());
+        let peer = if self.is_server {
+            Peer::Server(None)
+        } else {
+            Peer::Client
+        };
+        takes_part(self.leaf())
+            && verify::has_path(&select(&self.presented), select(&self.anchors), peer)
+    }
+
+    /// The certificate at whose expiry the chain verifies for the last time, unless it never does.
+    fn limit(&self) -> Option<&X509> {
+        let mut candidates = Vec::from_iter(self.presented.iter().chain(&self.anchors));
+        candidates.sort_by_key(|it| Reverse(unix_seconds(it.not_after())));
+        let is_last = |last: &&X509| self.verifies_with(|it| it.not_after() >= last.not_after());
+        candidates.into_iter().find(is_last)
+    }
+
+    /// Why peers that accepted `previous` would reject this chain now.
+    fn fault(&self, previous: &OwnChain) -> Option<String> {
+        let subject = |it: &X509| certificate::quote(it.subject_name());
+        if !self.verifies_with(is_current) {
+            let mut all = self.presented.iter().chain(&self.anchors);
+            let outdated =
+                all.find_map(|it| Some((it, certificate::check_validity_period(it).err()?)));
+            return Some(match outdated {
+                Some((it, why)) => format!("{} in the new chain: {why}", subject(it)),
+                None => "the new chain does not verify".into(),
+            });
+        }
+        // A chain that is its own anchor may have lost an intermediate.
+        let top = self
+            .presented
+            .last()
+            .filter(|top| self.anchors == [(*top).clone()])?;
+        let is_lost =
+            |it: &&X509| certificate::is_issued_by(top, it) && !certificate::is_issued_by(it, it);
+        let lost = previous.presented.iter().find(is_lost)?;
+        Some(format!("the new chain lacks its issuer {}", subject(lost)))
+    }
+}
+
+fn system_authorities() -> Vec<X509> {
+    let bundle = openssl_probe::probe()
+        .cert_file
+        .and_then(|path| store::read(&path).ok());
+    bundle
+        .and_then(|pem| X509::stack_from_pem(&pem).ok())
+        .unwrap_or_default()
+}
+
+impl Expiries {
+    /// `verifies_peers` says whether the listener itself depends on its trust store.
+    pub(super) fn new(
+        identity: Option<&Identity>,
+        trusted: Option<&[X509]>,
+        is_server: bool,
+        verifies_peers: bool,
+    ) -> Expiries {
+        let own_chain = identity.map(|identity| OwnChain::new(identity, trusted, is_server));
+        let trusted = trusted.filter(|_| verifies_peers).unwrap_or_default();
+        let limit = own_chain.as_ref().and_then(OwnChain::limit);
+        let own_anchor = limit.filter(|it| trusted.contains(it));
+        let of_key_store = own_chain.as_ref().map(|chain| {
+            let is_presented = |it: &&X509| own_anchor.is_none() && chain.presented.contains(it);
+            limit.filter(is_presented).unwrap_or(chain.leaf())
+        });
         let mut entries = Vec::from_iter(trusted.iter().filter_map(|it| Validity::of(it)));
         entries.sort_by(|a, b| (&a.subject, b.not_after).cmp(&(&b.subject, a.not_after)));
         entries.dedup_by(|a, b| a.subject == b.subject);
-        let mut invalid = chain.iter().filter_map(|it| {
-            let why = certificate::check_validity_period(it).err()?;
-            Some((certificate::quote(it.subject_name()), why))
-        });
         Expiries {
-            invalid_at_load: invalid.next(),
-            own_anchor: anchors
-                .filter_map(|it| Validity::of(it))
-                .max_by_key(|it| it.not_after),
-            key_store: (chain.iter())
-                .filter_map(|it| Validity::of(it))
-                .min_by_key(|it| it.not_after),
+            key_store: of_key_store.and_then(|it| Validity::of(it)),
+            own_anchor: own_anchor.and_then(|it| Validity::of(it)),
+            own_chain,
             trusted: entries,
         }
     }
 
-    /// The first certificate of the presented chain to expire.
+    /// The certificate of the presented chain that limits it.
     pub(super) fn key_store(&self) -> Option<&Validity> {
         self.key_store.as_ref()
     }
 
-    /// Fails if peers would reject the chain of `next`, which was just loaded, for its dates, and accept this one.
+    /// Fails if peers would reject the chain of `next`, and accept this one.
     pub(super) fn check_successor(&self, next: &Expiries) -> Result<(), String> {
-        let now = Asn1Time::days_from_now(0)
-            .ok()
-            .and_then(|it| unix_seconds(&it));
-        let is_current =
-            |(it, now): (&Validity, i64)| (it.not_before..=it.not_after).contains(&now);
-        match &next.invalid_at_load {
-            Some((subject, why)) if self.key_store().zip(now).is_some_and(is_current) => {
-                Err(format!("{subject} in the new chain: {why}"))
+        match (&self.own_chain, &next.own_chain) {
+            (Some(old), Some(new)) if old.verifies_with(is_current) => {
+                new.fault(old).map_or(Ok(()), Err)
             }
             _ => Ok(()),
         }

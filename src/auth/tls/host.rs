@@ -8,6 +8,7 @@ use openssl::x509::X509Ref;
 use std::net::IpAddr;
 
 /// The server that a client expects.
+#[derive(Clone)]
 pub(super) enum Host {
     Address(IpAddr),
     Name(String),

@@ -56,6 +56,8 @@ type Digests = Vec<Option<[u8; 32]>>;
 struct Loaded {
     settings: TlsSettings,
     certificate: Option<X509>,
+    /// The certificate of each key in the store, and whether it was valid when a key was chosen.
+    keys: Vec<(X509, bool)>,
     expiries: Expiries,
     trust_store_warnings: Vec<String>,
     acceptor: Option<TlsAcceptor>,
@@ -110,8 +112,8 @@ impl ReloadableTls {
         self.state().settings = settings;
     }
 
-    /// Loads the stores if the settings or the files have changed since the last call, or if rejected ones have become
-    /// usable. Returns whether it did.
+    /// Loads the stores if the settings or the files have changed since the last call, if rejected ones have become
+    /// usable, or if time has made another of several keys the valid one. Returns whether it did.
     ///
     /// # Errors
     /// Why the change is rejected. It is reported once.
@@ -125,6 +127,10 @@ impl ReloadableTls {
         let attempt = Some((settings.clone(), settings.files().map(digest).collect()));
         let reported = {
             let mut state = self.state();
+            let may_prefer_other_key = state
+                .loaded
+                .as_deref()
+                .is_some_and(Loaded::may_prefer_other_key);
             if std::mem::replace(&mut state.attempted, attempt) != state.attempted {
                 state.rejection = None;
             } else {
@@ -134,6 +140,7 @@ impl ReloadableTls {
                         *skipped -= 1;
                         return Ok(false);
                     }
+                    None if may_prefer_other_key => {}
                     None => return Ok(false),
                 }
             }
@@ -331,7 +338,15 @@ impl Loaded {
         };
         let loaded = Loaded {
             peer,
-            expiries: Expiries::new(identity.as_ref(), trusted.unwrap_or_default()),
+            expiries: Expiries::new(
+                identity.as_ref(),
+                stores.trusted.as_deref(),
+                usage != TlsUse::Client,
+                verifies_peers,
+            ),
+            keys: (stores.certificates())
+                .map(|it| (it.clone(), certificate::is_current(it)))
+                .collect(),
             acceptor: acceptor.transpose()?,
             connector: connector.transpose()?,
             trust: ListenerTrust::of(&stores),
@@ -346,6 +361,15 @@ impl Loaded {
             )
         })?;
         Ok(loaded)
+    }
+
+    fn may_prefer_other_key(&self) -> bool {
+        self.keys.len() > 1
+            && self
+                .keys
+                .iter()
+                .any(|(it, was_valid)| certificate::is_current(it) != *was_valid)
+            && self.keys.iter().any(|(it, _)| certificate::is_current(it))
     }
 
     fn connect_to(&self, server: &Loaded) -> Result<(), TlsError> {

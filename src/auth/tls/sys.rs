@@ -1,11 +1,12 @@
-//! Verifies a certificate chain outside an OpenSSL session. The `openssl` crate has no binding for the callback.
+//! The parts of OpenSSL's verification of chains that the `openssl` crate has no binding for.
 
 #![allow(unsafe_code)]
 
 use super::certificate::SECURITY_LEVEL;
 use openssl::error::ErrorStack;
-use openssl::x509::X509StoreContextRef;
+use openssl::stack::StackRef;
 use openssl::x509::verify::{X509CheckFlags, X509VerifyParamRef};
+use openssl::x509::{X509, X509StoreContextRef};
 use std::ffi::{CStr, c_char, c_int, c_void};
 
 /// The index that OpenSSL reserves for the application's data.
@@ -17,6 +18,7 @@ pub(super) type Callback<'a> = &'a mut dyn FnMut(bool, &mut X509StoreContextRef)
 unsafe extern "C" {
     fn X509_STORE_CTX_set_default(context: *mut c_void, name: *const c_char) -> c_int;
     fn X509_STORE_CTX_get0_param(context: *mut c_void) -> *mut c_void;
+    fn X509_STORE_CTX_get0_untrusted(context: *const c_void) -> *const c_void;
     fn X509_STORE_CTX_set_ex_data(context: *mut c_void, index: c_int, data: *mut c_void) -> c_int;
     fn X509_STORE_CTX_get_ex_data(context: *const c_void, index: c_int) -> *mut c_void;
     fn X509_STORE_CTX_set_verify_cb(
@@ -50,6 +52,17 @@ pub(super) fn verify_chain(
         X509_STORE_CTX_set_ex_data(raw, APP_DATA, std::ptr::null_mut());
         result
     }
+}
+
+/// The certificates that the peer has presented, leaf first.
+pub(super) fn presented_chain(context: &X509StoreContextRef) -> Vec<X509> {
+    // SAFETY: a reference to an `X509StoreContextRef` or a `StackRef` is OpenSSL's pointer itself. The stack is null, or
+    // lives as long as the verification during which the context is borrowed.
+    let stack = unsafe {
+        let stack = X509_STORE_CTX_get0_untrusted(std::ptr::from_ref(context).cast());
+        stack.cast::<StackRef<X509>>().as_ref()
+    };
+    stack.into_iter().flatten().map(ToOwned::to_owned).collect()
 }
 
 unsafe extern "C" fn on_result(is_valid: c_int, context: *mut c_void) -> c_int {

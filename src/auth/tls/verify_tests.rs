@@ -1,11 +1,13 @@
 //! Which chains and names are accepted. Every result is Java's, unless the test says otherwise.
 
+use super::certificate::is_current;
 use super::host::Host;
 use super::openssl_session::OpenSslSession;
 use super::session::Library;
-use super::tests::{connect, settings, shake_hands};
-use super::verify::{self, Trust};
-use super::{ReloadableTls, TlsAcceptor, TlsError, TlsSession, TlsUse};
+use super::tests::{connect, node_connector, settings, shake_hands};
+use super::verify::{self, Peer, Trust};
+use super::{ReloadableTls, TlsAcceptor, TlsError, TlsSession, TlsSettings, TlsUse};
+use jks::{Certificate, KeyStore, KeyStoreOptions, PrivateKeyEntry};
 use openssl::asn1::Asn1Time;
 use openssl::bn::BigNum;
 use openssl::ec::{EcGroup, EcKey};
@@ -14,6 +16,8 @@ use openssl::nid::Nid;
 use openssl::pkey::{PKey, Private};
 use openssl::ssl::{Ssl, SslContext, SslMethod, SslVerifyMode};
 use openssl::x509::{X509, X509Extension, X509Name};
+use std::fs::File;
+use std::time::{Duration, UNIX_EPOCH};
 
 const CA: &str = "basicConstraints=CA:true";
 
@@ -22,17 +26,27 @@ struct Party {
     certificate: X509,
 }
 
-/// `options` are extensions in OpenSSL's syntax, `expired` and `sha1`. Without extensions it is X.509 v1.
+/// `options` are extensions in OpenSSL's syntax, `expired`, `imminent`, `soon` and `sha1`. Without extensions it is X.509 v1.
 fn issue(common_names: &str, issuer: Option<&Party>, options: &[&str]) -> Party {
     let curve = EcGroup::from_curve_name(Nid::X9_62_PRIME256V1).unwrap();
     let key = PKey::from_ec_key(EcKey::generate(&curve).unwrap()).unwrap();
+    certify(key, common_names, issuer, options)
+}
+
+fn certify(
+    key: PKey<Private>,
+    common_names: &str,
+    issuer: Option<&Party>,
+    options: &[&str],
+) -> Party {
     let mut subject = X509Name::builder().unwrap();
     for name in common_names.split(',') {
         subject.append_entry_by_nid(Nid::COMMONNAME, name).unwrap();
     }
     let subject = subject.build();
     let now = Asn1Time::days_from_now(0).unwrap();
-    let today = Asn1Time::from_unix(0).unwrap().diff(&now).unwrap().days;
+    let since = Asn1Time::from_unix(0).unwrap().diff(&now).unwrap();
+    let today = since.days;
     let day = |days: i32| Asn1Time::from_unix(i64::from(today + days) * 86_400).unwrap();
     let serial = BigNum::from_slice(&crate::sasl::random_bytes::<8>()).unwrap();
     let mut builder = X509::builder().unwrap();
@@ -45,9 +59,15 @@ fn issue(common_names: &str, issuer: Option<&Party>, options: &[&str]) -> Party 
         .unwrap();
     builder.set_pubkey(&key).unwrap();
     builder.set_not_before(&day(-2)).unwrap();
-    builder
-        .set_not_after(&day(if options.contains(&"expired") { -1 } else { 2 }))
-        .unwrap();
+    let end = options.iter().find_map(|option| match *option {
+        "expired" => Some(day(-1)),
+        "imminent" => {
+            Asn1Time::from_unix(i64::from(today) * 86_400 + i64::from(since.secs) + 2).ok()
+        }
+        "soon" => Some(day(2)),
+        _ => None,
+    });
+    builder.set_not_after(&end.unwrap_or(day(3))).unwrap();
     for (name, value) in options.iter().filter_map(|option| option.split_once('=')) {
         builder.set_version(2).unwrap();
         #[expect(deprecated, reason = "its successors cover only some extensions")]
@@ -124,7 +144,7 @@ fn verify_public_server(
     let rejection = verify::install(
         &mut ssl,
         Trust::new(&None, &own),
-        Some(Host::Name(host.into())),
+        Peer::Server(Some(Host::Name(host.into()))),
     );
     let library = Library::OpenSsl(OpenSslSession::new(ssl, rejection)?);
     let client = TlsSession::new(library, None, None);
@@ -492,4 +512,126 @@ fn key_store_expires_with_its_leaf_and_trust_store_with_the_authority_of_that() 
         found.map(|it| (it.subject, it.not_after < now)),
         [("\"CN=node\"".into(), false), ("\"CN=root\"".into(), true)]
     );
+}
+
+#[test]
+fn expired_entry_of_the_trust_store_hides_no_valid_path() {
+    let root = issue("root", None, &[CA]);
+    let issuer = issue("issuer", Some(&root), &[CA]);
+    let outdated = certify(issuer.key.clone(), "issuer", Some(&root), &[CA, "expired"]);
+    let (leaf, trusted) = (issue("alice", Some(&issuer), &[]), [&root, &outdated]);
+    assert_eq!(verify_client(&[&leaf, &issuer], &trusted), Ok(()));
+    assert_eq!(verify_server(&[&leaf, &issuer], &trusted, "alice"), Ok(()));
+
+    assert_rejected(verify_server(&[&leaf, &issuer], &trusted, "bob"));
+    assert_rejected(verify_client(&[&leaf], &trusted));
+    assert_rejected(verify_client(&[&leaf, &outdated], &trusted));
+    assert_rejected(verify_client(&[&leaf, &issuer], &[&outdated]));
+    for option in ["expired", "extendedKeyUsage=serverAuth"] {
+        let leaf = issue("alice", Some(&issuer), &[option]);
+        assert_rejected(verify_client(&[&leaf, &issuer], &trusted));
+    }
+}
+
+fn listener(chain: &[&Party], trusted: &[&Party]) -> TlsSettings {
+    let (keys, trusted) = (key_store(chain), pem(trusted));
+    settings(&format!(
+        "{keys};client.auth=required;truststore.certificates={trusted}"
+    ))
+    .unwrap()
+}
+
+#[test]
+fn certificate_limits_a_chain_only_if_no_other_path_outlives_it() {
+    let [old_root, root, unrelated] = ["old", "root", "unrelated"].map(|it| issue(it, None, &[CA]));
+    let issuer = issue("issuer", Some(&root), &[CA]);
+    let leaf = issue("node", Some(&issuer), &[]);
+    let limit = |chain: &[&Party], trusted: &[&Party]| {
+        let tls = ReloadableTls::new(listener(chain, trusted), TlsUse::Server);
+        tls.refresh().unwrap();
+        let [key_store, _] = tls.expiries(0);
+        key_store.unwrap().subject.replace(['"'], "")
+    };
+    for end in ["soon", "expired"] {
+        let cross = certify(root.key.clone(), "root", Some(&old_root), &[CA, end]);
+        let short = certify(issuer.key.clone(), "issuer", Some(&root), &[CA, end]);
+        assert_eq!(limit(&[&leaf, &issuer, &cross], &[&root]), "CN=node");
+        assert_eq!(limit(&[&leaf, &issuer, &cross], &[&old_root]), "CN=root");
+        assert_eq!(limit(&[&leaf, &issuer, &cross], &[&unrelated]), "CN=root");
+        assert_eq!(limit(&[&leaf, &short], &[&root]), "CN=issuer");
+        assert_eq!(limit(&[&leaf, &short], &[&root, &issuer]), "CN=node");
+        assert_eq!(limit(&[&leaf, &issuer], &[&root, &short]), "CN=node");
+    }
+}
+
+#[test]
+fn renewal_is_loaded_only_if_its_whole_chain_verifies() {
+    let [root, unrelated] = ["root", "unrelated"].map(|it| issue(it, None, &[CA]));
+    let policy = issue("policy", Some(&root), &[CA]);
+    let outdated = certify(policy.key.clone(), "policy", Some(&root), &[CA, "expired"]);
+    let issuer = issue("issuer", Some(&policy), &[CA]);
+    let leaf = issue("node", Some(&issuer), &[]);
+    for trusted in [&root, &unrelated] {
+        let tls = ReloadableTls::new(
+            listener(&[&leaf, &issuer, &policy], &[trusted]),
+            TlsUse::Server,
+        );
+        tls.refresh().unwrap();
+        let renew = |chain: &[&Party]| tls.validate(listener(chain, &[trusted]));
+        assert_eq!(renew(&[&leaf, &issuer, &policy, &root]), Ok(()));
+        let expired = "\"CN=policy\" in the new chain: certificate has expired";
+        assert_eq!(renew(&[&leaf, &issuer, &outdated]), Err(expired.into()));
+        assert_eq!(
+            renew(&[&leaf, &issuer, &outdated, &root]),
+            Err(expired.into())
+        );
+        let incomplete = "the new chain lacks its issuer \"CN=issuer\"";
+        assert_eq!(renew(&[&leaf]), Err(incomplete.into()));
+        assert_eq!(renew(&[&issue("node", None, &[])]), Ok(()));
+    }
+}
+
+#[test]
+fn next_key_is_presented_once_the_first_has_expired() {
+    let root = issue("root", None, &[CA]);
+    let [first, second] = [&["imminent"][..], &[]].map(|it| issue("node", Some(&root), it));
+    let mut store = KeyStore::with_options(KeyStoreOptions {
+        ordered_aliases: true,
+        ..KeyStoreOptions::default()
+    });
+    for (alias, party) in [("a", &first), ("b", &second)] {
+        let entry = PrivateKeyEntry {
+            creation_time: UNIX_EPOCH,
+            private_key: party.key.private_key_to_pkcs8().unwrap(),
+            certificate_chain: vec![Certificate {
+                cert_type: "X.509".into(),
+                content: party.certificate.to_der().unwrap(),
+            }],
+        };
+        store
+            .set_private_key_entry(alias, entry, b"secret")
+            .unwrap();
+    }
+    let path = std::env::temp_dir().join(format!("millstream-two-keys-{}.jks", std::process::id()));
+    store
+        .store(File::create(&path).unwrap(), b"secret")
+        .unwrap();
+    let lookup = |name: &str| match name {
+        "ssl.keystore.location" => Some(path.display().to_string()),
+        "ssl.keystore.password" => Some("secret".into()),
+        _ => None,
+    };
+    let tls = ReloadableTls::new(
+        TlsSettings::from_properties(&lookup).unwrap(),
+        TlsUse::Server,
+    );
+    tls.refresh().unwrap();
+    while is_current(&first.certificate) {
+        std::thread::sleep(Duration::from_millis(50));
+    }
+    tls.refresh().unwrap();
+    let client = node_connector(&format!("truststore.certificates={}", pem(&[&root])));
+    shake_hands(client.connect("node").unwrap(), tls.accept().unwrap()).unwrap();
+    assert_eq!(tls.refresh(), Ok(false));
+    std::fs::remove_file(path).unwrap();
 }
