@@ -50,44 +50,41 @@ struct OwnChain {
     /// Leaf first.
     presented: Vec<X509>,
     anchors: Vec<X509>,
+    /// No entry of the trust store is among the anchors.
+    is_guess: bool,
     is_server: bool,
 }
 
 impl OwnChain {
-    /// The anchors are the listener's trust store if that vouches for the chain. Otherwise the peers' are unknown, and
-    /// are taken to be the system's authorities and whichever have issued the top of the chain.
-    fn new(identity: &Identity, trusted: Option<&[X509]>, is_server: bool) -> OwnChain {
-        let presented = [
-            std::slice::from_ref(&identity.certificate),
-            &identity.issuers,
-        ]
-        .concat();
-        let named = |candidates: &[X509]| {
-            let is_named = |it: &&X509| {
-                presented
-                    .iter()
-                    .any(|own| own == *it || certificate::is_issued_by(own, it))
-            };
-            Vec::from_iter(candidates.iter().filter(is_named).cloned())
+    /// The anchors are those of `trusted` that vouch for the chain. Without any, the peers' are unknown, and are taken to be
+    /// the system's authorities and whichever has issued the top of the chain.
+    fn new(identity: &Identity, trusted: &[X509], is_server: bool) -> OwnChain {
+        let (leaf, issuers) = (&identity.certificate, &identity.issuers);
+        let presented = [std::slice::from_ref(leaf), issuers].concat();
+        let vouches = |it: &X509| {
+            (presented.iter()).any(|own| own == it || certificate::is_issued_by(own, it))
         };
-        let mut anchors = named(trusted.unwrap_or_default());
-        if anchors.is_empty() {
+        let mut anchors = Vec::from_iter(trusted.iter().filter(|it| vouches(it)).cloned());
+        let is_guess = anchors.is_empty();
+        if is_guess {
             // Peers have their own copy of a root, which may be newer than the presented one.
-            let is_outdated_root =
-                |it: &&X509| certificate::is_issued_by(it, it) && !is_current(it);
-            let top = identity.issuers.iter().rfind(|it| !is_outdated_root(it));
-            let is_root = |it: &&X509| certificate::is_issued_by(it, it) && is_current(it);
-            anchors.extend(identity.issuers.iter().filter(is_root).cloned());
-            anchors.push(top.unwrap_or(&identity.certificate).clone());
+            let top = issuers.iter().rfind(|it| !is_root(it) || is_current(it));
+            anchors.extend(
+                issuers
+                    .iter()
+                    .filter(|it| is_root(it) && is_current(it))
+                    .cloned(),
+            );
+            anchors.push(top.unwrap_or(leaf).clone());
             // Reading them takes long, and matters only if an issuer can limit the chain.
-            let limits = |it: &X509| it.not_after() < identity.certificate.not_after();
-            if identity.issuers.iter().any(limits) {
-                anchors.extend(named(&system_authorities()));
+            if issuers.iter().any(|it| it.not_after() < leaf.not_after()) {
+                anchors.extend(system_authorities().into_iter().filter(vouches));
             }
         }
         OwnChain {
             presented,
             anchors,
+            is_guess,
             is_server,
         }
     }
@@ -115,6 +112,20 @@ impl OwnChain {
         candidates.into_iter().find(is_last)
     }
 
+    /// The presented certificate that expires first, of those that outlast the chain or limit it.
+    fn first_to_expire(&self) -> &X509 {
+        let limit = self.limit();
+        let counts = |it: &&X509| match limit {
+            _ if is_root(it) => self.is_guess && limit == Some(it),
+            Some(limit) => it.not_after() >= limit.not_after(),
+            None => true,
+        };
+        let candidates = [self.leaf()]
+            .into_iter()
+            .chain(self.presented.iter().filter(counts));
+        (candidates.min_by_key(|it| unix_seconds(it.not_after()))).unwrap_or(self.leaf())
+    }
+
     /// Why peers that accepted `previous` would reject this chain now.
     fn fault(&self, previous: &OwnChain) -> Option<String> {
         let subject = |it: &X509| certificate::quote(it.subject_name());
@@ -127,16 +138,21 @@ impl OwnChain {
                 None => "the new chain does not verify".into(),
             });
         }
-        // A chain that is its own anchor may have lost an intermediate.
-        let top = self
-            .presented
-            .last()
-            .filter(|top| self.anchors == [(*top).clone()])?;
-        let is_lost =
-            |it: &&X509| certificate::is_issued_by(top, it) && !certificate::is_issued_by(it, it);
-        let lost = previous.presented.iter().find(is_lost)?;
-        Some(format!("the new chain lacks its issuer {}", subject(lost)))
+        // A shorter chain may only have lost a cross-certificate, but a leaf alone needs an issuer that peers know.
+        let leaf = self.leaf();
+        let has_issued = |it: &X509| certificate::is_issued_by(leaf, it);
+        let is_incomplete = self.is_guess
+            && self.presented.len() == 1
+            && !is_root(leaf)
+            && !previous.presented[1..].iter().all(is_root)
+            && !system_authorities().iter().any(has_issued);
+        let issuer = certificate::quote(leaf.issuer_name());
+        is_incomplete.then(|| format!("the new chain lacks its issuer {issuer}"))
     }
+}
+
+fn is_root(certificate: &X509) -> bool {
+    certificate::is_issued_by(certificate, certificate)
 }
 
 fn system_authorities() -> Vec<X509> {
@@ -149,21 +165,24 @@ fn system_authorities() -> Vec<X509> {
 }
 
 impl Expiries {
-    /// `verifies_peers` says whether the listener itself depends on its trust store.
+    /// `trusted` is the trust store, and `verifies_peers` whether the listener itself depends on it.
     pub(super) fn new(
         identity: Option<&Identity>,
-        trusted: Option<&[X509]>,
+        (trusted, verifies_peers): (&[X509], bool),
         is_server: bool,
-        verifies_peers: bool,
+        is_between_nodes: bool,
     ) -> Expiries {
-        let own_chain = identity.map(|identity| OwnChain::new(identity, trusted, is_server));
-        let trusted = trusted.filter(|_| verifies_peers).unwrap_or_default();
-        let limit = own_chain.as_ref().and_then(OwnChain::limit);
-        let own_anchor = limit.filter(|it| trusted.contains(it));
-        let of_key_store = own_chain.as_ref().map(|chain| {
-            let is_presented = |it: &&X509| own_anchor.is_none() && chain.presented.contains(it);
-            limit.filter(is_presented).unwrap_or(chain.leaf())
-        });
+        let chain = |trusted: &[X509]| identity.map(|it| OwnChain::new(it, trusted, is_server));
+        // Other nodes have the same trust store. Clients may have only its roots.
+        let is_shared = |it: &&X509| is_between_nodes || is_root(it) && is_current(it);
+        let own_chain = chain(&Vec::from_iter(trusted.iter().filter(is_shared).cloned()));
+        let trusted = if verifies_peers { trusted } else { &[] };
+        let as_verified_here = verifies_peers.then(|| chain(trusted)).flatten();
+        let own_anchor = as_verified_here
+            .as_ref()
+            .and_then(OwnChain::limit)
+            .filter(|it| trusted.contains(it));
+        let of_key_store = own_chain.as_ref().map(OwnChain::first_to_expire);
         let mut entries = Vec::from_iter(trusted.iter().filter_map(|it| Validity::of(it)));
         entries.sort_by(|a, b| (&a.subject, b.not_after).cmp(&(&b.subject, a.not_after)));
         entries.dedup_by(|a, b| a.subject == b.subject);

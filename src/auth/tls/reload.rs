@@ -317,6 +317,10 @@ impl ReloadableTls {
 impl Loaded {
     fn new(settings: TlsSettings, usage: TlsUse, is_between_nodes: bool) -> Result<Loaded, String> {
         let stores = Stores::load(&settings)?;
+        // Before any key is chosen, so that one which expires meanwhile causes another choice.
+        let keys = (stores.certificates())
+            .map(|it| (it.clone(), certificate::is_current(it)))
+            .collect();
         let acceptor =
             (usage != TlsUse::Client).then(|| TlsAcceptor::with_stores(&settings, &stores));
         let connector =
@@ -340,13 +344,14 @@ impl Loaded {
             peer,
             expiries: Expiries::new(
                 identity.as_ref(),
-                stores.trusted.as_deref(),
+                (
+                    stores.trusted.as_deref().unwrap_or_default(),
+                    verifies_peers,
+                ),
                 usage != TlsUse::Client,
-                verifies_peers,
+                is_between_nodes || usage != TlsUse::Server,
             ),
-            keys: (stores.certificates())
-                .map(|it| (it.clone(), certificate::is_current(it)))
-                .collect(),
+            keys,
             acceptor: acceptor.transpose()?,
             connector: connector.transpose()?,
             trust: ListenerTrust::of(&stores),
@@ -390,6 +395,17 @@ impl Loaded {
 
     fn check_names(&self, next: &Loaded) -> Result<(), String> {
         match (&self.certificate, &next.certificate) {
+            // Another key of the store in use is no renewal.
+            (_, Some(new))
+                if self
+                    .keys
+                    .iter()
+                    .map(|it| &it.0)
+                    .eq(next.keys.iter().map(|it| &it.0))
+                    && certificate::is_current(new) =>
+            {
+                Ok(())
+            }
             (Some(old), Some(new)) => check_names(old, new, &next.settings),
             _ => Ok(()),
         }

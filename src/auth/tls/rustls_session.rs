@@ -133,6 +133,11 @@ impl RustlsSession {
         Ok(!state.is_handshaking())
     }
 
+    /// Whether a server has paid for a key exchange and a signature.
+    pub(super) fn has_accepted_hello(&self) -> bool {
+        self.protocol.state().handshake_kind() == Some(HandshakeKind::Full)
+    }
+
     /// Decrypts records until `plaintext` is full or the input is used up.
     pub(super) fn read(&mut self, plaintext: &mut impl BufMut) -> Result<(), TlsError> {
         self.protocol.check()?;

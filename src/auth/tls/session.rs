@@ -38,7 +38,7 @@ pub(super) enum Library {
 
 /// What happens if the handshake of a rustls session fails, as it does with TLS 1.2 or an unusual key exchange.
 pub(super) enum Fallback {
-    /// A server that has sent nothing yet passes all that it has received to its next [attempt](TlsAcceptor::attempt).
+    /// A server that has not accepted the hello passes all that it has received to its next [attempt](TlsAcceptor::attempt).
     Replay {
         acceptor: TlsAcceptor,
         next: usize,
@@ -123,8 +123,10 @@ impl TlsSession {
             Some(byte) if !FIRST_RECORD_TYPES.contains(&byte) => TlsError::NotTls,
             _ => error,
         });
-        let has_output = self.output_bytes() > 0;
+        let has_accepted_hello =
+            matches!(&self.library, Library::Rustls(it) if it.has_accepted_hello());
         match (self.fallback.take(), &result) {
+            (Some(Fallback::Replay { .. }), _) if has_accepted_hello => {}
             (
                 Some(Fallback::Replay {
                     acceptor,
@@ -137,7 +139,6 @@ impl TlsSession {
                 self.feed(received.into());
                 return self.handshake();
             }
-            (Some(Fallback::Replay { .. }), _) if has_output => {}
             (Some(Fallback::Reconnect(hosts, host)), Err(TlsError::Protocol(reason))) => {
                 if lock(&hosts).insert(host.clone()) {
                     tracing::info!(

@@ -559,7 +559,8 @@ fn certificate_limits_a_chain_only_if_no_other_path_outlives_it() {
         assert_eq!(limit(&[&leaf, &issuer, &cross], &[&old_root]), "CN=root");
         assert_eq!(limit(&[&leaf, &issuer, &cross], &[&unrelated]), "CN=root");
         assert_eq!(limit(&[&leaf, &short], &[&root]), "CN=issuer");
-        assert_eq!(limit(&[&leaf, &short], &[&root, &issuer]), "CN=node");
+        // Clients may trust only the root.
+        assert_eq!(limit(&[&leaf, &short], &[&root, &issuer]), "CN=issuer");
         assert_eq!(limit(&[&leaf, &issuer], &[&root, &short]), "CN=node");
     }
 }
@@ -571,7 +572,7 @@ fn renewal_is_loaded_only_if_its_whole_chain_verifies() {
     let outdated = certify(policy.key.clone(), "policy", Some(&root), &[CA, "expired"]);
     let issuer = issue("issuer", Some(&policy), &[CA]);
     let leaf = issue("node", Some(&issuer), &[]);
-    for trusted in [&root, &unrelated] {
+    for trusted in [&root, &issuer, &unrelated] {
         let tls = ReloadableTls::new(
             listener(&[&leaf, &issuer, &policy], &[trusted]),
             TlsUse::Server,
@@ -587,14 +588,19 @@ fn renewal_is_loaded_only_if_its_whole_chain_verifies() {
         );
         let incomplete = "the new chain lacks its issuer \"CN=issuer\"";
         assert_eq!(renew(&[&leaf]), Err(incomplete.into()));
+        let successor = issue("successor", Some(&root), &[CA]);
+        assert!(renew(&[&issue("node", Some(&successor), &[])]).is_err());
         assert_eq!(renew(&[&issue("node", None, &[])]), Ok(()));
+        // The last certificate could have been a cross-certificate.
+        assert_eq!(renew(&[&leaf, &issuer]), Ok(()));
     }
 }
 
 #[test]
 fn next_key_is_presented_once_the_first_has_expired() {
     let root = issue("root", None, &[CA]);
-    let [first, second] = [&["imminent"][..], &[]].map(|it| issue("node", Some(&root), it));
+    let [first, second] =
+        [("old", &["imminent"][..]), ("node", &[])].map(|(name, it)| issue(name, Some(&root), it));
     let mut store = KeyStore::with_options(KeyStoreOptions {
         ordered_aliases: true,
         ..KeyStoreOptions::default()
