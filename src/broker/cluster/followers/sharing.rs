@@ -15,6 +15,11 @@ use bytes::Bytes;
 /// Traffic is light up to the first figures, and a relay is left above the second: responses and frames, and bytes, a second.
 const LIGHT_MAX: (u64, u64) = (20, 128 << 10);
 const RELAYED_MAX: (u64, u64) = (100, 1 << 20);
+/// A fetcher gets one response for each round trip, so fewer may already be all that it can get. Above these figures it opens
+/// push links, whose frames show the real traffic.
+const FETCHED_MAX: (u64, u64) = (8, LIGHT_MAX.1);
+/// A fetcher that has to wait longer for a relay uses push links meanwhile. In microseconds.
+const FETCHED_WAIT_US_MAX: u64 = 30_000_000;
 /// For this long after [`RelayMail::Ready`], partitions join the relay instead of a push link. In microseconds.
 const JOINING_US: u64 = 2_000_000;
 /// The time before the next attempt doubles, at most so often, if a link ends within so many times the configured one.
@@ -64,7 +69,7 @@ pub(super) struct Sharing {
     traffic: (u64, u64),
     /// Since when the traffic has been light, or when the relay was last asked.
     light_since_us: Option<u64>,
-    /// The last sample has found more than light traffic, or several fetchers for the leader.
+    /// The last sample has found more than [`FETCHED_MAX`], or several fetchers for the leader.
     is_busy: bool,
     doublings: u32,
     /// When the link was opened, until a sample has found it closed.
@@ -82,7 +87,10 @@ impl Sharing {
 
     /// Whether the fetcher may open push links. The traffic of a new one counts as light.
     pub(super) fn allows_push_links(&self, shard: &Shard) -> bool {
-        self.is_busy || terms(shard).is_none()
+        let is_long = |(wait_us, _): (u64, _)| {
+            wait_us.saturating_mul(1 << self.doublings) > FETCHED_WAIT_US_MAX
+        };
+        self.is_busy || terms(shard).is_none_or(is_long)
     }
 
     /// Whether the fetcher has had a link at the last sample, and so needs the next.
@@ -157,8 +165,8 @@ impl Followers {
             sharing.is_leaving = link.is_some_and(|link| {
                 exceeds(RELAYED_MAX) || relay_of(link) != terms.map(|(_, relay)| relay)
             });
-            sharing.is_busy = !is_only || exceeds(LIGHT_MAX);
-            let is_light = !(sharing.is_leaving || sharing.is_busy);
+            sharing.is_busy = !is_only || exceeds(FETCHED_MAX);
+            let is_light = !(sharing.is_leaving || exceeds(LIGHT_MAX));
             let Some((wait_us, relay)) = terms.filter(|_| is_light) else {
                 sharing.light_since_us = None;
                 continue;

@@ -4,8 +4,8 @@
 //! The limits count clients. Other nodes need connections in proportion to their shards and their traffic, so only the
 //! limit of open files refuses them, or a limit of zero. `server/worker/admission.rs` finds out which are theirs.
 //!
-//! An address's `connection_creation_rate` counts clients too. It exists to spare the broker handshakes, so a connection
-//! above it is closed before its own, unless the address is known as a node's.
+//! An address's `connection_creation_rate` also counts only clients. It exists to spare the broker handshakes, so a
+//! connection above it is closed before its own, unless the address is known as a node's.
 
 mod node_addresses;
 mod rates;
@@ -284,10 +284,10 @@ impl Acceptor {
                     self.accept(index, out);
                     return Accepted::Refused(peer, RATE_EXCEEDED.into());
                 }
-                match self
-                    .rates
-                    .charge_listener(index, role == Role::Client, config, now_ms)
-                {
+                // As in Kafka, an address above its quota cannot use up the rate of all others.
+                let charge =
+                    || (self.rates).charge_listener(index, role == Role::Client, config, now_ms);
+                match throttle_ms.is_none().then(charge).flatten() {
                     Some(pause_ms) => self.pause(now, index, pause_ms * 1000),
                     None => self.accept(index, out),
                 }
