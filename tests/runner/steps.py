@@ -223,6 +223,7 @@ def security() -> Iterator[Step]:
     ]:
         command = f"tests/clients/authentication.sh {libraries}"
         yield suite(f"security/logins-{name}", level, share, f"python {toolchains}", command)
+    yield suite("security/tls-clients", CI, BUSY, "go java python", "tests/clients/tls")
     yield Step("security/kerberos-names", "tests/kerberos/names", CI, ("setup/java", "build/tests"), HEAVY)
     yield suite("security/acls", DEFAULT, HEAVY, "java python", "tests/acls/run scenarios")
     yield suite("security/acl-matrix", FULL, WHOLE, "java python", "tests/acls/run matrix")
