@@ -3,7 +3,7 @@
 The names below need only the standard library. Import the other modules by name:
 
 - wire, protocol, records: the wire client, its requests by Kafka's schemas, and record batches.
-- network, slow_links, long_links, slow_disk, seccomp: faults of links, disks and system calls.
+- network, slow_links, long_links, tls_relay, slow_disk, seccomp: faults of links, disks and system calls.
 - namespaces: a suite's own mounts, network and processes.
 - history, workloads: clients that check what a cluster has acknowledged. They need confluent-kafka.
 - secured, aiven: the settings of a secured cluster, and of tiered storage.

@@ -407,7 +407,7 @@ fn explain(error: Error) -> TlsError {
         Error::InvalidCertificate(CertificateError::Other(other)) => {
             TlsError::Certificate(other.0.to_string())
         }
-        // OpenSSL's words, so that the log does not depend on the library.
+        // The words that operators know from OpenSSL.
         Error::NoCertificatesPresented => {
             TlsError::Protocol("peer did not return a certificate".into())
         }

@@ -6,6 +6,7 @@ use crate::alter_client_quotas;
 use crate::client::Client;
 use crate::create_acls::{AUTHORIZER, create, topic_acl};
 use crate::members::until;
+use crate::metrics::metric;
 use crate::other_brokers::{GUEST, GUESTS_HOST, Guest};
 use crate::settings::{BROKER, set};
 use millstream::metadata::Acl;
@@ -114,6 +115,16 @@ fn the_rate_counts_a_client_once_and_a_node_never() {
         assert!(candidates.into_iter().all(|it| served(it).is_some()));
         assert_eq!(limited.use_up(REGISTERED), BURST - 5);
     }
+}
+
+#[test]
+fn clients_above_their_quota_do_not_use_up_the_rate_of_the_listener() {
+    // This allows five bursts.
+    let limited = Limited::start(GUESTS_ADDRESS, true, &["max.connection.creation.rate=5"]);
+    limited.use_up(REGISTERED);
+    assert!((0..4 * BURST).all(|_| limited.shakes_hands(REGISTERED)));
+    let paused_ns = "kafka_network_acceptor_acceptorblockedpercent_count";
+    assert_eq!(metric(&limited.guest.host, paused_ns), 0);
 }
 
 #[test]
