@@ -2,8 +2,10 @@
 //! unusable keytabs.
 
 use super::StartError;
+use crate::cluster::StoredMetadata;
 use crate::config::{BrokerConfig, Controllers, ListenerRole, ListenerSpec};
 use crate::metadata::Image;
+use crate::sys::Files;
 use millstream_auth::internal::kerberos::{self, Acceptor, Error};
 use millstream_auth::sasl::ClientConfig;
 use millstream_client::internal::UnrenewedTicket;
@@ -111,7 +113,15 @@ pub(super) fn check(config: &BrokerConfig, must_rejoin: bool) -> Result<(), Star
 /// Whether this node logs in to others with Kerberos.
 fn needs_tickets(config: &BrokerConfig) -> bool {
     let mut logins = (config.listener_specs().iter()).filter_map(|spec| own_login(config, spec));
-    config.controllers != Controllers::Own && logins.any(|it| it.mechanism_name() == kerberos::NAME)
+    let has_other_brokers = || {
+        StoredMetadata::read(config, &Files)
+            .image()
+            .brokers()
+            .nth(1)
+            .is_some()
+    };
+    logins.any(|it| it.mechanism_name() == kerberos::NAME)
+        && (config.controllers != Controllers::Own || has_other_brokers())
 }
 
 /// Checks each end, and then logs in to the listener as another node would.

@@ -14,6 +14,8 @@ const REQUESTS_MAX: usize = 64;
 const RETRIES_MAX: usize = 16;
 /// A host without a valid ticket is retried for this long after its last use.
 const UNUSED_MAX: Duration = Duration::from_secs(60);
+/// The pause after a failed request for a ticket that nothing needs yet.
+const PREFETCH_BACKOFF: Duration = Duration::from_secs(60);
 /// The pause after a failed request doubles from the first to the second.
 pub(super) const BACKOFF: [Duration; 2] = [Duration::from_millis(250), Duration::from_secs(10)];
 
@@ -27,13 +29,17 @@ pub(super) struct Hosts<C>(BTreeMap<String, Host<C>>);
 struct Host<C> {
     /// The cache that has its ticket, and when that expires. It stays until a request succeeds.
     ticket: Option<(Arc<C>, Duration)>,
+    /// The last login or prefetch, and the last login.
     used_at: Duration,
+    login_at: Option<Duration>,
     is_requested: bool,
     failure: Option<Failure>,
 }
 
 struct Failure {
     error: Error,
+    /// The host has a ticket to replace, or a login has needed one lately.
+    is_urgent: bool,
     backoff: Duration,
     retry_at: Duration,
 }
@@ -53,8 +59,16 @@ impl<C> Hosts<C> {
         Hosts(BTreeMap::new())
     }
 
-    /// Records that the host's ticket is needed. Returns whether the host is new.
-    pub(super) fn note_use(&mut self, name: &str, now: Duration) -> bool {
+    /// Records that a login needs the host's ticket.
+    pub(super) fn note_use(&mut self, name: &str, now: Duration) {
+        self.note_prefetch(name, now);
+        let host = self.0.get_mut(name).expect("it has just been noted");
+        host.login_at = Some(now);
+        host.failure.take_if(|it| !it.is_urgent);
+    }
+
+    /// Records that the host's ticket may be needed. Returns whether the host is new.
+    pub(super) fn note_prefetch(&mut self, name: &str, now: Duration) -> bool {
         if let Some(host) = self.0.get_mut(name) {
             host.used_at = now;
             return false;
@@ -68,6 +82,7 @@ impl<C> Hosts<C> {
         let host = Host {
             ticket: None,
             used_at: now,
+            login_at: None,
             is_requested: false,
             failure: None,
         };
@@ -84,10 +99,15 @@ impl<C> Hosts<C> {
         Some(self.0.get(name)?.pause(now)?.error.clone())
     }
 
-    /// The error of any host whose KDC has not responded.
+    /// The error of any needed host whose KDC has not responded.
     pub(super) fn outage(&self) -> Option<Error> {
         let mut failures = self.0.values().filter_map(|host| host.failure.as_ref());
-        Some(failures.find(|it| it.error.is_outage())?.error.clone())
+        Some(
+            failures
+                .find(|it| it.is_urgent && it.error.is_outage())?
+                .error
+                .clone(),
+        )
     }
 
     /// When the first ticket expires, of those that the KDC has not refused to replace.
@@ -153,9 +173,15 @@ impl<C> Hosts<C> {
         match outcome {
             Ok(ticket) => host.ticket = Some(ticket),
             Err(error) if has_valid_ticket || now < host.used_at + UNUSED_MAX => {
-                let backoff = next_backoff(last_backoff);
+                let is_urgent =
+                    has_valid_ticket || host.login_at.is_some_and(|at| now < at + UNUSED_MAX);
+                let backoff = match is_urgent {
+                    true => next_backoff(last_backoff),
+                    false => PREFETCH_BACKOFF,
+                };
                 host.failure = Some(Failure {
                     error,
+                    is_urgent,
                     backoff,
                     retry_at: now + backoff,
                 });
@@ -196,6 +222,20 @@ mod tests {
         hosts.finish_request("far", Err(Error::timed_out()), at(1000));
         assert!(hosts.outage().is_none() && start(&mut hosts, &new, 1100).is_empty());
         assert_eq!(hosts.first_expiry(), Some(at(1800)));
+    }
+
+    #[test]
+    fn a_failed_prefetch_is_no_outage_and_is_retried_slowly_until_a_login_needs_it() {
+        let (mut hosts, cache) = (Hosts::new(), Arc::new(1));
+        hosts.note_prefetch("retired", at(0));
+        assert_eq!(start(&mut hosts, &cache, 0), ["retired"]);
+        hosts.finish_request("retired", Err(Error::timed_out()), at(0));
+        assert!(hosts.outage().is_none() && start(&mut hosts, &cache, 30).is_empty());
+
+        hosts.note_use("retired", at(30));
+        assert_eq!(start(&mut hosts, &cache, 30), ["retired"]);
+        hosts.finish_request("retired", Err(Error::timed_out()), at(30));
+        assert!(hosts.outage().is_some());
     }
 
     #[test]

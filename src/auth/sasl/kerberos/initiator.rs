@@ -101,7 +101,7 @@ impl Initiator {
     pub(in crate::sasl) fn prefetch(&self, hosts: &[&str]) {
         let (now, mut has_new) = (sys::now(), false);
         for host in hosts.iter().take(HOSTS_MAX) {
-            has_new |= self.wallet.hosts().note_use(host, now);
+            has_new |= self.wallet.hosts().note_prefetch(host, now);
         }
         if has_new {
             send(&self.messages, Message::Prefetch);

@@ -35,7 +35,9 @@ pub(super) fn log_in(keytab: &Location, principal: &str) -> Result<(TicketCache,
         if !error.is_wrong_key() {
             return error;
         }
-        let error = error.with_note("the key is not tried again until the keytab changes");
+        let error = error.with_note(
+            "the key is not tried again until the keytab changes, for which `touch` suffices",
+        );
         let mut rejections = lock(&REJECTIONS);
         if rejections.len() == REJECTIONS_MAX {
             rejections.pop_front();

@@ -53,8 +53,8 @@ fn for_each_key(
     let (wanted, keytab) = (session.principal(principal)?, session.keytab(keytab)?);
     let mut cursor = null_mut();
     // SAFETY: the keytab is open, and the output is writable.
-    session
-        .check(unsafe { (library.krb5_kt_start_seq_get)(context, keytab.handle, &mut cursor) })?;
+    let code = unsafe { (library.krb5_kt_start_seq_get)(context, keytab.handle, &mut cursor) };
+    session.check(code)?;
     let mut outcome = Ok(());
     while outcome.is_ok() {
         // SAFETY: an entry has only integers and raw pointers. The cursor is the keytab's. The entry is used and freed
