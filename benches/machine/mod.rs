@@ -43,6 +43,9 @@ pub struct Machine {
     directory: PathBuf,
 }
 
+/// A job with its shard.
+type WithheldRun = (usize, Token, Task);
+
 /// The host of all shards, and what is under way between it and them.
 struct Kernel {
     /// The shard whose round runs.
@@ -55,8 +58,8 @@ struct Kernel {
     mail: Vec<VecDeque<(ShardId, Batch)>>,
     /// The completions of background jobs with their shards, while those are held back.
     deferred: Option<Vec<(usize, Completion<TaskOutcome>)>>,
-    /// The name of a job whose runs are held back, and those with their shards.
-    withheld: Option<(&'static str, Vec<(usize, Token, Task)>)>,
+    /// The name of a job whose runs are held back, and those runs.
+    withheld: Option<(&'static str, Vec<WithheldRun>)>,
     /// For the next round that runs.
     command: Option<Command>,
     /// By socket.

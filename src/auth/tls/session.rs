@@ -140,7 +140,8 @@ impl TlsSession {
                 return self.handshake();
             }
             (Some(Fallback::Reconnect(hosts, host)), Err(TlsError::Protocol(reason))) => {
-                if lock(&hosts).insert(host.clone()) {
+                let is_new = lock(&hosts).insert(host.clone());
+                if is_new {
                     tracing::info!(
                         ?host,
                         "further TLS connections to this host use OpenSSL, because a handshake of rustls failed: {reason}"

@@ -133,7 +133,6 @@ pub trait Task: Send + std::fmt::Debug + 'static {
     }
 
     /// The task that runs this step, if tasks of this type can.
-    #[expect(clippy::boxed_local, reason = "implementations keep the box")]
     fn tls_handshake(_step: Box<HandshakeStep>) -> Option<Self>
     where
         Self: Sized,

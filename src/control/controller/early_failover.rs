@@ -100,15 +100,14 @@ impl Cluster<'_> {
         id: NodeId,
         is_chosen: impl Fn(&Topic, &Partition) -> bool,
     ) -> impl Iterator<Item = Departure<'_>> {
-        let partitions = self.image.partitions_of_broker(id);
-        partitions.filter_map(move |(topic, index, partition)| {
-            (partition.isr.contains(&id) && is_chosen(topic, partition)).then(|| Departure {
+        (self.image.partitions_of_broker(id))
+            .filter(move |(topic, _, it)| it.isr.contains(&id) && is_chosen(topic, it))
+            .map(move |(topic, index, partition)| Departure {
                 topic,
                 partition,
                 change: PartitionChange::new(self.image, topic, index, partition)
                     .after(BrokerEvent::Leaves(id)),
             })
-        })
     }
 
     /// Whether enough in-sync replicas stay that could lead now.
