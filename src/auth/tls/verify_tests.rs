@@ -17,7 +17,7 @@ use openssl::pkey::{PKey, Private};
 use openssl::ssl::{Ssl, SslContext, SslMethod, SslVerifyMode};
 use openssl::x509::{X509, X509Extension, X509Name};
 use std::fs::File;
-use std::time::{Duration, UNIX_EPOCH};
+use std::time::Duration;
 
 const CA: &str = "basicConstraints=CA:true";
 
@@ -601,13 +601,15 @@ fn next_key_is_presented_once_the_first_has_expired() {
     let root = issue("root", None, &[CA]);
     let [first, second] =
         [("old", &["imminent"][..]), ("node", &[])].map(|(name, it)| issue(name, Some(&root), it));
+    let path = std::env::temp_dir().join(format!("millstream-two-keys-{}.jks", std::process::id()));
+    let file = File::create(&path).unwrap();
     let mut store = KeyStore::with_options(KeyStoreOptions {
         ordered_aliases: true,
         ..KeyStoreOptions::default()
     });
     for (alias, party) in [("a", &first), ("b", &second)] {
         let entry = PrivateKeyEntry {
-            creation_time: UNIX_EPOCH,
+            creation_time: file.metadata().unwrap().modified().unwrap(),
             private_key: party.key.private_key_to_pkcs8().unwrap(),
             certificate_chain: vec![Certificate {
                 cert_type: "X.509".into(),
@@ -618,10 +620,7 @@ fn next_key_is_presented_once_the_first_has_expired() {
             .set_private_key_entry(alias, entry, b"secret")
             .unwrap();
     }
-    let path = std::env::temp_dir().join(format!("millstream-two-keys-{}.jks", std::process::id()));
-    store
-        .store(File::create(&path).unwrap(), b"secret")
-        .unwrap();
+    store.store(file, b"secret").unwrap();
     let lookup = |name: &str| match name {
         "ssl.keystore.location" => Some(path.display().to_string()),
         "ssl.keystore.password" => Some("secret".into()),
