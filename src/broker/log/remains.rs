@@ -19,6 +19,33 @@ pub(crate) struct Remains {
 impl Corruption {
     /// `bytes` are those of the range.
     pub(crate) fn remains(&self, bytes: &[u8], epochs: &Epochs) -> Remains {
+        let (mut rest, mut bytes, mut batches) = (self.clone(), bytes, Vec::new());
+        while let Some(header) = rest.leading_header(bytes, epochs) {
+            batches.extend_from_slice(&header.encode());
+            batches.extend_from_slice(&bytes[HEADER_BYTES..header.size()]);
+            (bytes, rest.offsets.start) = (&bytes[header.size()..], header.next_offset());
+        }
+        let remains = rest.remains_of_end(bytes, epochs);
+        batches.extend(remains.batches);
+        Remains { batches, ..remains }
+    }
+
+    /// The header of the first of several batches, if at most its leader epoch is wrong.
+    fn leading_header(&self, bytes: &[u8], epochs: &Epochs) -> Option<Header> {
+        let stored = Header::read(bytes).filter(|it| {
+            self.contains(it)
+                && it.base_offset == self.offsets.start
+                && it.size() < bytes.len()
+                && it.crc_holds(&bytes[..it.size()])
+        })?;
+        let cached = epochs.epoch_of(stored.base_offset);
+        Some(Header {
+            leader_epoch: cached.unwrap_or(stored.leader_epoch),
+            ..stored
+        })
+    }
+
+    fn remains_of_end(&self, bytes: &[u8], epochs: &Epochs) -> Remains {
         let start = self.offsets.start;
         if let Some(header) = self.true_header(bytes, epochs) {
             return Remains {

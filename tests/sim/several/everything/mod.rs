@@ -175,6 +175,11 @@ fn new_copy_of_a_sole_replica_that_decays_during_a_restart_is_repaired() {
 }
 
 #[test]
+fn batch_with_a_wrong_epoch_survives_the_excision_of_its_corrupt_successor() {
+    assert_passes(1586);
+}
+
+#[test]
 fn staged_records_are_served_too() {
     let kinds = kinds::enabled();
     run_staged(SEEDS, |seed, detail| {
