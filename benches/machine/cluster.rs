@@ -2,7 +2,7 @@
 //!
 //! The cluster carries bytes and knows no protocol. Brokers take turns, one round each, and what a round has sent arrives
 //! before the next broker's round. As in production, a broker is asked for its deadline after every round. The first
-//! broker is also the controller.
+//! brokers are also the controllers.
 
 #![allow(dead_code)] // not every user of the machine replicates
 
@@ -11,11 +11,12 @@ use millstream::config::Address;
 use millstream::io::{Outcome, Socket, Token};
 use millstream::metadata::Image;
 use millstream::server::Seat;
+use millstream::types::Uuid;
 use std::io::ErrorKind;
 use std::path::Path;
 use std::sync::Arc;
 
-/// The brokers' ports count up from [`PORT`].
+/// The brokers' ports count up from [`PORT`], and the controllers' down from this one.
 const CONTROLLER_PORT: u16 = PORT - 1;
 /// How long [`Cluster::run_until`] waits, on the cluster's clock.
 const TIMEOUT_US: u64 = 60_000_000;
@@ -45,6 +46,10 @@ pub struct Cluster {
     /// By broker: when its next timer is due.
     deadlines_us: Vec<u64>,
     now_us: u64,
+    /// A broker that gets no round, like a process that is stopped.
+    pub frozen: Option<usize>,
+    /// Called after each round of any broker.
+    pub after_round: fn(),
 }
 
 impl Cluster {
@@ -52,13 +57,29 @@ impl Cluster {
     pub fn start(parent: &Path, brokers: usize) -> Cluster {
         let mut machines = Vec::new();
         for index in 0..brokers {
-            machines.push(start_broker(parent, index, machines.first()));
+            let cluster_id = machines
+                .first()
+                .map(|first: &Machine| first.rounds[0].worker().cluster_id().to_string());
+            machines.push(start_node(parent, (index, 1), cluster_id, &[]));
         }
+        Cluster::of(machines)
+    }
+
+    /// The same for so many nodes that are both brokers and voters.
+    pub fn start_quorum(parent: &Path, voters: usize, settings: &[(&str, &str)]) -> Cluster {
+        let cluster_id = || Some(Uuid([1; 16]).to_string());
+        let start = |index| start_node(parent, (index, voters), cluster_id(), settings);
+        Cluster::of((0..voters).map(start).collect())
+    }
+
+    fn of(machines: Vec<Machine>) -> Cluster {
         let clocks = machines.iter().map(|it| it.kernel.now.monotonic_us);
         let mut cluster = Cluster {
             now_us: clocks.max().expect("a cluster has a broker"),
-            deadlines_us: vec![0; brokers],
+            deadlines_us: vec![0; machines.len()],
             machines,
+            frozen: None,
+            after_round: || {},
         };
         cluster.run_until("all brokers are ready", |cluster| {
             cluster
@@ -74,6 +95,11 @@ impl Cluster {
         self.machines[0].metadata()
     }
 
+    /// The metadata that a broker shows its clients.
+    pub fn metadata_of(&self, broker: usize) -> &Image {
+        self.machines[broker].metadata()
+    }
+
     /// The monotonic clock.
     pub fn now_us(&self) -> u64 {
         self.now_us
@@ -82,6 +108,7 @@ impl Cluster {
     /// A client connects. Its responses are kept, in a buffer of this initial capacity.
     pub fn connect(&mut self, broker: usize, capacity: usize) -> Connection {
         let connection = self.accept(PORT + broker as u16).expect("it listens");
+        self.run();
         self.wire(connection).output.reserve(capacity);
         connection
     }
@@ -125,7 +152,10 @@ impl Cluster {
     }
 
     fn next_deadline_us(&self) -> u64 {
-        self.deadlines_us.iter().copied().fold(u64::MAX, u64::min)
+        let running = (0..self.machines.len()).filter(|broker| self.frozen != Some(*broker));
+        running.fold(u64::MAX, |due_us, broker| {
+            due_us.min(self.deadlines_us[broker])
+        })
     }
 
     /// Runs until no broker has an event or a timer that is due.
@@ -135,7 +165,9 @@ impl Cluster {
             for broker in 0..self.machines.len() {
                 let (machine, deadline_us) =
                     (&mut self.machines[broker], &mut self.deadlines_us[broker]);
-                if machine.kernel.awake == 0 && *deadline_us > self.now_us {
+                if machine.kernel.awake == 0 && *deadline_us > self.now_us
+                    || self.frozen == Some(broker)
+                {
                     continue;
                 }
                 machine.kernel.now = at(self.now_us);
@@ -144,6 +176,7 @@ impl Cluster {
                     .worker()
                     .poll_timeout()
                     .unwrap_or(u64::MAX);
+                (self.after_round)();
                 self.now_us += ROUND_US;
                 self.deliver(broker);
                 is_busy = true;
@@ -197,13 +230,12 @@ impl Cluster {
     }
 
     fn accept(&mut self, port: u16) -> Option<Connection> {
-        let broker = usize::from(port.saturating_sub(PORT));
+        let broker = usize::from(
+            port.checked_sub(PORT)
+                .unwrap_or_else(|| CONTROLLER_PORT - port),
+        );
         let machine = &mut self.machines[broker];
-        machine.kernel.now = at(self.now_us);
-        let connection = (broker, machine.connect_to(port)?);
-        // The machine has run by itself. Its next round delivers what it has sent, and renews its deadline.
-        self.now_us = machine.kernel.now.monotonic_us;
-        machine.kernel.awake = 1;
+        let connection = (broker, machine.queue_connection(port)?);
         self.wire(connection).keeps_output = true;
         Some(connection)
     }
@@ -218,30 +250,37 @@ impl Cluster {
 }
 
 /// Without a `controller` to join, the broker becomes it.
-fn start_broker(parent: &Path, index: usize, controller: Option<&Machine>) -> Machine {
-    let address = Address {
+/// The first `voters` nodes are controllers. One without a cluster id is the only one.
+fn start_node(
+    parent: &Path,
+    (index, voters): (usize, usize),
+    cluster_id: Option<String>,
+    settings: &[(&str, &str)],
+) -> Machine {
+    let address = |voter: usize| Address {
         host: "127.0.0.1".into(),
-        port: CONTROLLER_PORT,
+        port: CONTROLLER_PORT - voter as u16,
     };
+    let servers = Vec::from_iter((0..voters).map(address));
     let mut ports = vec![PORT + index as u16];
     let mut listeners = format!("PLAINTEXT://127.0.0.1:{}", ports[0]);
-    if controller.is_none() {
-        ports.push(CONTROLLER_PORT);
-        listeners += &format!(",CONTROLLER://{address}");
+    let mut roles = "broker";
+    if let Some(own) = servers.get(index) {
+        ports.push(own.port);
+        listeners += &format!(",CONTROLLER://{own}");
+        roles = "broker,controller";
     }
-    let settings = [
+    let list = Vec::from_iter(servers.iter().map(Address::to_string)).join(",");
+    let own = [
         ("node.id", &*index.to_string()),
-        (
-            "process.roles",
-            controller.map_or("broker,controller", |_| "broker"),
-        ),
+        ("process.roles", roles),
         ("listeners", &*listeners),
         ("controller.listener.names", "CONTROLLER"),
-        ("controller.quorum.bootstrap.servers", &*address.to_string()),
+        ("controller.quorum.bootstrap.servers", &*list),
     ];
-    let seat = controller.map(|controller| Seat {
-        servers: vec![address],
-        cluster_id: controller.rounds[0].worker().cluster_id().to_string(),
+    let seat = cluster_id.map(|cluster_id| Seat {
+        servers,
+        cluster_id,
     });
-    Machine::start_node(parent, 1, &settings, &ports, seat)
+    Machine::start_node(parent, 1, &[&own, settings].concat(), &ports, seat)
 }

@@ -191,13 +191,19 @@ impl Machine {
 
     /// `None` if the broker does not accept connections on that port.
     fn connect_to(&mut self, port: u16) -> Option<i32> {
+        let number = self.queue_connection(port)?;
+        self.run();
+        Some(number)
+    }
+
+    /// The same without running the broker, which takes one connection on each port in a round.
+    fn queue_connection(&mut self, port: u16) -> Option<i32> {
         let (shard, token) = self.kernel.listeners.remove(&port.into())?;
         let number = self.kernel.open_socket();
         let socket = Socket::new(number, Arc::new(Nobody));
         let peer = ([127, 0, 0, 1], 40_000).into();
         let outcome = Outcome::Accepted(Ok((socket, peer)));
         self.kernel.complete(shard, token, outcome);
-        self.run();
         Some(number)
     }
 

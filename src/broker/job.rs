@@ -26,6 +26,8 @@ pub(crate) enum Pool {
     Bulk,
     /// The metadata log.
     Control,
+    /// Decisions about the metadata, and their replay.
+    Metadata,
     /// Host name lookups.
     Lookup,
     /// TLS handshakes and Kerberos logins, which anyone can cause. Client addresses take turns.
@@ -226,6 +228,10 @@ impl BoxedJob {
         self.pool().remote_index()
     }
 
+    pub(crate) fn is_about_metadata(&self) -> bool {
+        self.pool() == Pool::Metadata
+    }
+
     pub(crate) fn pool(&self) -> Pool {
         self.0.any_pool()
     }
@@ -280,7 +286,10 @@ impl io::Task for BoxedJob {
     type Outcome = JobOutput;
 
     fn is_awaited(&self) -> bool {
-        matches!(self.pool(), Pool::Disk | Pool::Cpu | Pool::Control)
+        matches!(
+            self.pool(),
+            Pool::Disk | Pool::Cpu | Pool::Control | Pool::Metadata
+        )
     }
 
     fn is_name_lookup(&self) -> bool {
@@ -292,7 +301,7 @@ impl io::Task for BoxedJob {
     }
 
     fn is_cpu_bound(&self) -> bool {
-        self.pool() == Pool::Cpu
+        matches!(self.pool(), Pool::Cpu | Pool::Metadata)
     }
 
     fn is_control(&self) -> bool {

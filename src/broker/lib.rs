@@ -181,6 +181,7 @@ pub use millstream_formats::{limits, sorted, types};
 // -- the kernel, fenced
 pub mod io;
 mod job;
+mod metadata_job;
 pub mod sys;
 // -- pure: bytes and decisions
 mod integrity;
@@ -250,6 +251,8 @@ pub mod internal {
     pub use millstream_model::cost::take_steps;
     pub use millstream_model::metadata::restore::RESTORE_LEADER_EPOCH;
     pub use millstream_model::mutation::bug::Bug;
+    #[cfg(feature = "mutations")]
+    pub use millstream_model::mutation::limit_turns;
 
     /// What a broker provides to its schema registry.
     pub mod schema_registry {

@@ -281,6 +281,26 @@ pub mod bug {
     }
 }
 
+#[cfg(feature = "mutations")]
+thread_local! {
+    static TURN_LENGTH_MAX: std::cell::Cell<usize> = const { std::cell::Cell::new(usize::MAX) };
+}
+
+/// Has this thread divide work into shorter turns, so that a simulation with few partitions interleaves them too.
+#[cfg(feature = "mutations")]
+pub fn limit_turns(length: usize) {
+    TURN_LENGTH_MAX.set(length);
+}
+
+/// The usual length of a turn, unless a test has limited it.
+#[inline(always)]
+pub fn turn_length(usual: usize) -> usize {
+    #[cfg(feature = "mutations")]
+    return usual.min(TURN_LENGTH_MAX.get());
+    #[cfg(not(feature = "mutations"))]
+    usual
+}
+
 /// Switches one bug on, or all off, for this thread.
 #[cfg(feature = "mutations")]
 pub fn plant(mutation: Option<Mutation>) {

@@ -8,7 +8,7 @@ use millstream::api::APIS_OF_ALL_LISTENERS;
 use millstream::types::Timestamp;
 use millstream::wire::*;
 use millstream_formats::internal::*;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 /// A request without a response by then has lost its connection.
 const TIMEOUT_US: u64 = 5_000_000;
@@ -107,6 +107,14 @@ impl Response {
     }
 }
 
+/// Raises the limit of open files, because every log keeps one, and returns the directory for machines.
+pub fn prepare_process() -> PathBuf {
+    let files = nix::sys::resource::Resource::RLIMIT_NOFILE;
+    let (_, files_max) = nix::sys::resource::getrlimit(files).unwrap();
+    nix::sys::resource::setrlimit(files, files_max, files_max).unwrap();
+    Path::new(env!("CARGO_TARGET_TMPDIR")).join("growth")
+}
+
 pub struct Broker {
     pub machine: Machine,
     /// The value of `N`.
@@ -120,12 +128,7 @@ pub struct Broker {
 
 impl Broker {
     pub fn start(shards: u16, size: usize, settings: &[(&str, &str)]) -> Broker {
-        // Every log keeps a file open.
-        let files = nix::sys::resource::Resource::RLIMIT_NOFILE;
-        let (_, files_max) = nix::sys::resource::getrlimit(files).unwrap();
-        nix::sys::resource::setrlimit(files, files_max, files_max).unwrap();
-        let parent = Path::new(env!("CARGO_TARGET_TMPDIR")).join("growth");
-        let mut machine = Machine::start_combined(&parent, shards, settings);
+        let mut machine = Machine::start_combined(&prepare_process(), shards, settings);
         Broker {
             sockets: [false, true].map(|to_controller| machine.connect_keeping(to_controller)),
             machine,

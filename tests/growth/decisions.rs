@@ -1,5 +1,4 @@
-//! A decision about a broker has a record for each partition that it changes, and is made and applied in one piece. That
-//! piece grows with the broker's topics, but no faster. `requests.txt` shows that it does not grow with those of others.
+//! A decision about a broker has a record for each partition that it changes. A single controller makes it off the shard.
 
 use crate::broker::Broker;
 use crate::{SIZE, growth};
@@ -24,7 +23,7 @@ fn longest_rounds<const N: usize>(size: usize, lines: &[String; N]) -> [u64; N] 
 }
 
 #[test]
-fn a_decision_about_a_broker_costs_no_more_for_each_topic_with_ten_times_its_topics() {
+fn no_round_of_a_decision_about_a_broker_is_longer_with_ten_times_its_topics() {
     let lines = [
         format!("BrokerHeartbeat that changes nothing: {HEARTBEAT}"),
         format!("BrokerHeartbeat that fences: {HEARTBEAT} want_fence=1"),
@@ -33,16 +32,8 @@ fn a_decision_about_a_broker_costs_no_more_for_each_topic_with_ten_times_its_top
         "UnregisterBroker: broker_id=2".to_owned(),
     ];
     let [small, large] = [SIZE, 10 * SIZE].map(|size| longest_rounds(size, &lines));
-    assert_eq!(
-        growth("A heartbeat that changes nothing", small[0], large[0]),
-        None
-    );
-    for ((line, small), large) in lines.iter().zip(small).zip(large).skip(1) {
-        let (title, _) = line.split_once(':').unwrap();
-        println!("{small:8} {large:8}  {title}");
-        assert!(
-            large < 11 * small,
-            "{title} grows from {small} to {large} steps"
-        );
-    }
+    let rounds = lines.iter().zip(small).zip(large);
+    let wrong = rounds
+        .filter_map(|((line, small), large)| growth(line.split_once(':').unwrap().0, small, large));
+    assert_eq!(Vec::from_iter(wrong), [""; 0]);
 }

@@ -8,6 +8,7 @@
 
 mod broker;
 mod decisions;
+mod failovers;
 #[allow(dead_code)]
 #[path = "../../benches/machine/mod.rs"]
 mod machine;

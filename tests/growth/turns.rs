@@ -231,3 +231,33 @@ fn the_acls_of_a_host_are_deleted_and_no_others() {
         assert_eq!(deleted.all("host"), vec![host; count]);
     }
 }
+
+#[test]
+fn a_checkpoint_is_formatted_off_the_shard() {
+    let [small, large] = [crate::SIZE, 10 * crate::SIZE].map(|size| {
+        let mut broker = Broker::start(1, size, &[]);
+        broker.call(CREATE_TOPICS);
+        for _ in 0..3 {
+            broker.call("Produce: @version=9 acks=1 name=t# index=0 records=$batch @count=N");
+        }
+        broker.call("DeleteRecords: name=t# partition_index=0 offset=1 timeout_ms=9000 @count=N");
+        let deleted =
+            broker.call("DeleteRecords: name=t7 partition_index=0 offset=2 timeout_ms=9000");
+        assert_eq!(deleted.all("low_watermark"), ["2"]);
+        broker.rounds.longest
+    });
+    assert_eq!(crate::growth("A log start", small, large), None);
+}
+
+#[test]
+fn a_topic_that_takes_several_turns_has_every_partition_before_the_response() {
+    let mut broker = Broker::start(1, 600, &[]);
+    let socket = broker.machine.connect_keeping(false);
+    let produce = "Produce: @version=9 acks=1 name=t index=# records=$batch @count=N";
+    for line in [CREATE_PARTITIONS, produce].map(Line::parse) {
+        broker.send(socket, &line, 0);
+        let mut errors = broker.receive(socket, &line).unwrap().all("error_code");
+        errors.dedup();
+        assert_eq!(errors, ["0"], "{}", line.title);
+    }
+}

@@ -11,7 +11,7 @@ use crate::several::ledger::Counts;
 use crate::trace::{Detail, Trace};
 use crate::weather::Concurrency;
 use crate::{Quiet, last_panic};
-use millstream::internal::{Bug, Round};
+use millstream::internal::{Bug, Round, limit_turns};
 use millstream::mutation::Mutation;
 use std::cell::RefCell;
 use std::fmt::Debug;
@@ -102,8 +102,10 @@ pub fn attempt<T>(
     let quiet = Quiet::new();
     Bug::plant(bug);
     crate::shard_moves::reset(seed);
+    limit_turns(if seed % 2 == 1 { 3 } else { usize::MAX });
     let result = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| play(&trace)));
     Bug::plant(None);
+    limit_turns(usize::MAX);
     drop(quiet);
     result.map_err(|_| {
         let tail = trace.try_borrow().map(|trace| trace.tail());

@@ -17,6 +17,7 @@ use millstream_formats::internal::ColdSort;
 const REPLICAS_PER_SHARD_MAX: usize = 2048;
 
 /// Maintains the tables of homes and owners.
+#[derive(Clone)]
 pub(crate) struct ShardAssigner {
     node: NodeId,
     first_shard: u16,

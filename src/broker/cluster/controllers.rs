@@ -677,13 +677,13 @@ impl Controllers {
     }
 
     /// One more shard has the image.
-    pub(super) fn installed(&mut self, now: Now) {
-        let Some((before, change)) = self.installer.acknowledged() else {
+    pub(super) fn installed(&mut self, shard: &mut Shard, context: &mut PeerContext<'_>) {
+        let Some((before, repeated)) = self.installer.acknowledged() else {
             return;
         };
-        let image = self.installer.image();
-        self.directories
-            .repeat_for_leaderless(self.node, &before, image, &change.touched);
+        shard.discard_image(before, context.out);
+        self.directories.repeat(repeated);
+        let (image, now) = (self.installer.image(), context.now);
         let names_none = image
             .broker(self.node)
             .is_some_and(|broker| broker.log_dirs.is_empty());

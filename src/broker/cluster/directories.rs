@@ -37,40 +37,10 @@ impl Directories {
         !self.is_asked && self.waiting.is_empty()
     }
 
-    /// Repeats assignments that left their partition without a leader. Apache Kafka's controller elects by the
-    /// directory that a replica had before the assignment, so only the second one makes it a candidate.
-    pub(super) fn repeat_for_leaderless(
-        &mut self,
-        node: NodeId,
-        before: &Image,
-        image: &Image,
-        touched: &[TopicId],
-    ) {
-        if image.broker(node).is_none_or(|broker| !broker.is_active()) {
-            return;
-        }
-        for topic in touched.iter().filter_map(|id| image.topic_by_id(*id)) {
-            for (index, partition) in &topic.partitions {
-                let previous = || {
-                    before
-                        .partition(topic.id, *index)
-                        .map(|(_, previous)| previous)
-                };
-                if partition.leader == NO_LEADER
-                    && let Some(directory) = partition.directory_of(node)
-                    && previous()
-                        .is_some_and(|previous| previous.directory_of(node) != Some(directory))
-                    && image
-                        .broker(node)
-                        .is_some_and(|broker| broker.log_dirs.contains(&directory))
-                {
-                    let id = PartitionId {
-                        topic: topic.id,
-                        index: *index,
-                    };
-                    self.waiting.entry(id).or_insert(directory);
-                }
-            }
+    /// Tells these again, unless there is newer news.
+    pub(super) fn repeat(&mut self, places: Places) {
+        for (id, directory) in places {
+            self.waiting.entry(id).or_insert(directory);
         }
     }
 
@@ -146,6 +116,33 @@ impl Directories {
             self.waiting.entry(id).or_insert(directory);
         }
     }
+}
+
+/// The assignments that left their partition without a leader. Apache Kafka's controller elects by the directory that a
+/// replica had before the assignment, so only a second one makes it a candidate.
+pub(super) fn to_repeat(
+    node: NodeId,
+    before: &Image,
+    image: &Image,
+    touched: &[TopicId],
+) -> Places {
+    let mut places = Places::new();
+    let Some(broker) = image.broker(node).filter(|broker| broker.is_active()) else {
+        return places;
+    };
+    for topic in touched.iter().filter_map(|id| image.topic_by_id(*id)) {
+        for (&index, partition) in &topic.partitions {
+            if partition.leader == NO_LEADER
+                && let Some(directory) = partition.directory_of(node)
+                && let Some((_, previous)) = before.partition(topic.id, index)
+                && previous.directory_of(node) != Some(directory)
+                && broker.log_dirs.contains(&directory)
+            {
+                places.insert(PartitionId::new(topic.id, index.0), directory);
+            }
+        }
+    }
+    places
 }
 
 #[cfg(test)]

@@ -5,15 +5,14 @@ use super::Question;
 use super::link::{Link, Request};
 use super::peers::{PeerContext, Peers};
 use crate::controller::brokers::{alteration, alteration_result};
-use crate::limits::METADATA_BATCH_RECORDS_MAX;
 use crate::mail::{Answer, Outbox};
 use crate::replica::{ChangeAnswer, IsrChange};
 use crate::sorted::SortedMap;
 use crate::types::{NodeId, PartitionId, ReturnTo};
 use crate::wire::{AlterPartitionRequest, AlterPartitionResponse, AlterPartitionTopic, ErrorCode};
 
-/// Partitions in one request. The controller appends a request's changes as one batch, whose size is limited.
-const PARTITIONS_PER_REQUEST_MAX: usize = METADATA_BATCH_RECORDS_MAX / 2;
+/// Partitions in one request. Shard 0 handles its response in one piece, at a few microseconds for each.
+const PARTITIONS_PER_REQUEST_MAX: usize = 500;
 
 /// A change that a leader wants.
 #[derive(Debug)]
@@ -61,10 +60,9 @@ impl InSyncSets {
         if self.is_asked || self.waiting.is_empty() {
             return;
         }
-        let mut waiting = std::mem::take(&mut self.waiting).into_iter();
-        let batch = waiting.by_ref().take(PARTITIONS_PER_REQUEST_MAX);
+        let waiting = std::iter::from_fn(|| self.waiting.pop_first());
+        let batch = waiting.take(PARTITIONS_PER_REQUEST_MAX);
         let proposals: Vec<Proposal> = batch.map(|(_, proposal)| proposal).collect();
-        self.waiting.extend(waiting);
         let mut topics: Vec<AlterPartitionTopic> = Vec::new();
         for Proposal { id, change, .. } in &proposals {
             let partition = alteration(*id, change);

@@ -9,13 +9,20 @@
 //! shard creates it. Another log directory would not be safe for it: checkpoints know only names, so a start after a crash
 //! could apply the old log's entries to the new one.
 
+mod planning;
+
+use super::INSTALLER_TOKEN;
 use super::assignment::ShardAssigner;
+use super::directories::Places;
 use crate::config::BrokerConfig;
-use crate::mail::{Ask, Change, Mail, Outbox, Owners, ShardMove, ShardMoveMail, TopicOwners};
+use crate::io::Outcome;
+use crate::job::JobOutput;
+use crate::mail::{Ask, Change, Mail, Outbox, ShardMove, ShardMoveMail};
 use crate::metadata::Image;
-use crate::mutation::bug::Bug;
+use crate::metadata_job::MetadataJob;
 use crate::sorted::{SortedMap, SortedSet};
 use crate::types::{Desk, NodeId, Offset, PartitionId, PartitionIndex, ReturnTo, ShardId, TopicId};
+use planning::{Plan, Planning};
 use std::sync::Arc;
 
 /// Where shards acknowledge an image.
@@ -29,8 +36,10 @@ pub(crate) struct Installer {
     image: Image,
     /// The offset of its last record; `None` before the first image.
     offset: Option<Offset>,
+    /// A job works out what the next image changes.
+    is_planning: bool,
     in_flight: Option<InFlight>,
-    offline: SortedSet<PartitionId>,
+    offline: Arc<SortedSet<PartitionId>>,
     /// Topics with a replica that went offline or came back since the last image was sent.
     stale: SortedSet<TopicId>,
     /// The last offset that shards have applied together with the offline replicas that resulted from it.
@@ -51,6 +60,7 @@ pub(crate) struct Installer {
 struct InFlight {
     committed: Image,
     change: Arc<Change>,
+    repeated: Places,
     acks_missing: u16,
 }
 
@@ -63,8 +73,9 @@ impl Installer {
             assigner: ShardAssigner::new(config),
             image,
             offset: (offset.0 >= 0).then_some(offset),
+            is_planning: false,
             in_flight: None,
-            offline: SortedSet::new(),
+            offline: Arc::default(),
             stale: SortedSet::new(),
             settled: offset,
             is_stopped: false,
@@ -97,6 +108,10 @@ impl Installer {
         self.in_flight.is_none() && self.moving.is_empty()
     }
 
+    fn is_installing(&self) -> bool {
+        self.is_planning || self.in_flight.is_some()
+    }
+
     /// See [`ShardAssigner::misplaced`].
     pub(crate) fn misplaced(&self) -> SortedMap<(ShardId, ShardId), Vec<PartitionId>> {
         self.assigner.misplaced(&self.image)
@@ -104,7 +119,7 @@ impl Installer {
 
     /// Whether the shards have the image that the tables of the assigner are for, and no other is waiting.
     pub(crate) fn allows_moves(&self) -> bool {
-        !self.is_stopped && !self.awaits_moves && self.in_flight.is_none()
+        !self.is_stopped && !self.awaits_moves && !self.is_installing()
     }
 
     /// Holds images back until [`Installer::end_shard_move`]. Returns the part of the move that can begin now.
@@ -143,28 +158,23 @@ impl Installer {
 
     pub(super) fn end_stall(&mut self) {
         self.stalls -= 1;
+        self.release_postponed();
+    }
+
+    /// Has the next image create the postponed replicas, once no removal is unfinished.
+    fn release_postponed(&mut self) {
         if self.stalls == 0 {
             self.being_removed.clear();
             self.stale.extend(self.postponed.iter().map(|id| id.topic));
         }
     }
 
-    fn postponed_in(&self, image: &Image) -> SortedSet<PartitionId> {
-        let ids = self.being_removed.iter().filter_map(|(name, index)| {
-            let (topic, index) = (image.topic(name)?.id, *index);
-            Some(PartitionId { topic, index })
-        });
-        ids.filter(|id| {
-            image.has_replica(*id, self.node) && !Bug::StalledRemovalNotAwaited.is_planted()
-        })
-        .collect()
-    }
-
     pub(super) fn set_offline(&mut self, id: PartitionId, is_offline: bool) {
+        let offline = Arc::make_mut(&mut self.offline);
         let changed = if is_offline {
-            self.offline.insert(id)
+            offline.insert(id)
         } else {
-            self.offline.remove(&id)
+            offline.remove(&id)
         };
         if changed {
             self.stale.insert(id.topic);
@@ -174,13 +184,13 @@ impl Installer {
     /// Whether [`Installer::install`] would send this image to the shards.
     pub(super) fn wants(&self, image: &Image) -> bool {
         let is_current = self.stale.is_empty() && image.shares_all_with(&self.image);
-        !self.is_stopped && self.in_flight.is_none() && !is_current
+        !self.is_stopped && !self.is_installing() && !is_current
     }
 
     /// Sends a committed image to the shards, unless they have it or are installing another.
     pub(super) fn install(&mut self, image: &Image, offset: Offset, out: &mut Outbox) {
         if !self.wants(image) {
-            if self.in_flight.is_none() {
+            if !self.is_installing() {
                 self.settled = offset;
             }
             return;
@@ -193,37 +203,40 @@ impl Installer {
             }
             return;
         }
-        // Topics of one name share directory paths, so the old one leaves all shards before the new one is created.
-        let cleared = self.image.without_topics_replaced_in(image);
-        let (committed, offset) = cleared
-            .zip(self.offset)
-            .unwrap_or_else(|| (image.clone(), offset));
-        self.postponed = Arc::new(self.postponed_in(&committed));
-        self.offline
-            .retain(|id| committed.has_replica(*id, self.node));
-        let mut touched = std::mem::take(&mut self.stale);
-        touched.extend(committed.topics_changed_since(&self.image));
-        let mut shown = committed.clone();
-        for offline in [&self.offline, &*self.postponed] {
-            if !offline.is_empty() {
-                shown = shown.without_leaders(self.node, offline);
-            }
+        let planning = Planning {
+            node: self.node,
+            shards: self.shards,
+            assigner: self.assigner.clone(),
+            before: (self.image.clone(), self.offset),
+            image: (image.clone(), offset),
+            offline: self.offline.clone(),
+            stale: std::mem::take(&mut self.stale),
+            being_removed: self.being_removed.clone(),
+        };
+        self.is_planning = true;
+        MetadataJob::new(move || planning.run()).submit_as(INSTALLER_TOKEN, out);
+    }
+
+    /// Handles the completion under [`INSTALLER_TOKEN`].
+    pub(super) fn on_planned(&mut self, outcome: Outcome<JobOutput>, out: &mut Outbox) {
+        let plan: Plan = MetadataJob::result(outcome);
+        self.is_planning = false;
+        if self.is_stopped {
+            return;
         }
-        let touched = Vec::from_iter(touched);
-        let owners = self
-            .assigner
-            .update(&self.image, &committed, touched.iter().copied());
-        let change = Arc::new(Change {
-            touched_by_shard: self.by_shard(&touched, &committed, &owners),
-            touched,
-            image: Arc::new(shown),
-            owners,
-            offset,
-            postponed: self.postponed.clone(),
-        });
+        // The load may have changed the active shards meanwhile.
+        let active = std::mem::replace(&mut self.assigner, plan.assigner).active();
+        self.assigner.activate(active);
+        for id in &plan.unassigned {
+            Arc::make_mut(&mut self.offline).remove(id);
+        }
+        let change = plan.change;
+        self.postponed = change.postponed.clone();
+        self.release_postponed();
         self.in_flight = Some(InFlight {
-            committed,
+            committed: plan.committed,
             change: change.clone(),
+            repeated: plan.repeated,
             acks_missing: self.shards,
         });
         if self.offset.is_some() {
@@ -231,39 +244,6 @@ impl Installer {
         }
         let (from, ask) = (REPLY_TO, Ask::ForgetStrays(change));
         out.mail.push_back((from.shard, Mail::Ask { from, ask }));
-    }
-
-    /// Gives each topic to the shards that have or have had a replica of it, and to all if it loses partitions.
-    fn by_shard(&self, touched: &[TopicId], image: &Image, owners: &Owners) -> Vec<Vec<TopicId>> {
-        if self.shards == 1 {
-            return Vec::new();
-        }
-        let mut lists = vec![Vec::new(); usize::from(self.shards)];
-        for &id in touched {
-            let count_before = self
-                .image
-                .topic_by_id(id)
-                .map_or(0, |it| it.partitions.len());
-            let topic = image.topic_by_id(id);
-            let Some(topic) = topic.filter(|it| it.partitions.len() >= count_before) else {
-                lists.iter_mut().for_each(|list| list.push(id));
-                continue;
-            };
-            let (known, of_topic) = (
-                owners.of_topic(id),
-                TopicOwners::new(owners, id, self.shards),
-            );
-            for (index, partition) in &topic.partitions {
-                let has_had_replica = known.get(index.0 as usize).is_some_and(Option::is_some);
-                let list = &mut lists[usize::from(of_topic.get(*index).0)];
-                if (has_had_replica || partition.replicas.contains(&self.node))
-                    && list.last() != Some(&id)
-                {
-                    list.push(id);
-                }
-            }
-        }
-        lists
     }
 
     /// Sends the image in flight to all shards.
@@ -275,8 +255,9 @@ impl Installer {
         });
     }
 
-    /// Counts one shard's acknowledgement. After the last one, returns the previous image and the change.
-    pub(super) fn acknowledged(&mut self) -> Option<(Image, Arc<Change>)> {
+    /// Counts one shard's acknowledgement. After the last one, returns the previous image, and the directories of replicas
+    /// that the controller has to be told again.
+    pub(super) fn acknowledged(&mut self) -> Option<(Image, Places)> {
         let done = self.in_flight.take_if(|in_flight| {
             in_flight.acks_missing -= 1;
             in_flight.acks_missing == 0
@@ -287,7 +268,7 @@ impl Installer {
         }
         Some((
             std::mem::replace(&mut self.image, done.committed),
-            done.change,
+            done.repeated,
         ))
     }
 }

@@ -79,6 +79,10 @@ use starts::Starts;
 use voters::Voters;
 use watch::Watch;
 
+/// The caller tokens of the observer's and the installer's jobs. The peers' own tokens stay below them.
+const OBSERVER_TOKEN: u64 = peers::FOREIGN_TOKENS - 1;
+const INSTALLER_TOKEN: u64 = peers::FOREIGN_TOKENS - 2;
+
 /// The node that leads the metadata quorum.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Leader {
@@ -498,11 +502,21 @@ impl Cluster {
         shard: &mut Shard,
         context: &mut peers::PeerContext<'_>,
     ) {
+        if token == INSTALLER_TOKEN
+            && let Some(installer) = self.installer()
+        {
+            installer.on_planned(outcome, context.out);
+            return self.go_on(shard, context);
+        }
         match self
             .controllers
             .as_mut()
             .and_then(|controllers| controllers.link.remote_mut())
         {
+            Some(link) if token == OBSERVER_TOKEN => {
+                link.on_task_done(outcome, &mut self.peers, context);
+                self.go_on(shard, context);
+            }
             Some(link) if token == quorum_link::COPY_TOKEN => {
                 link.copy_written(context.now, outcome);
                 self.go_on(shard, context);
@@ -527,7 +541,7 @@ impl Cluster {
         context: &mut peers::PeerContext<'_>,
     ) {
         match (answer, &mut self.controllers) {
-            (Answer::Installed, Some(controllers)) => controllers.installed(context.now),
+            (Answer::Installed, Some(controllers)) => controllers.installed(shard, context),
             (Answer::StraysForgotten, Some(controllers)) => controllers.installer.send(context.out),
             (
                 Answer::InSyncSet {

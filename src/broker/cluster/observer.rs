@@ -4,6 +4,8 @@
 //! and are dropped when another leader has others. The committed state never goes backwards: on each connection the
 //! controller first has to show that it continues this history ([`super::lineage`]).
 
+mod tasks;
+
 use super::Leader;
 use super::lineage::{self, LastBatch};
 use super::stored_metadata::{StoredMetadata, is_complete};
@@ -13,6 +15,7 @@ use crate::limits::{METADATA_BYTES_MAX, PUBLISHED_METADATA_BYTES};
 use crate::mail::HISTORY_REJECTED;
 use crate::metadata::{LogFault, LogPosition, METADATA_TOPIC_NAME, State};
 use crate::mutation::{Mutation, planted};
+use crate::quorum::INLINE_RECORDS_MAX;
 use crate::types::{Few, LeaderEpoch, NodeId, Offset, TopicId, Uuid};
 use crate::wire::{
     ErrorCode, FetchEpochEndOffset, FetchPartition, FetchReplicaState, FetchRequest, FetchResponse,
@@ -20,6 +23,8 @@ use crate::wire::{
     FetchSnapshotTopic, FetchTopic, Records,
 };
 use std::fmt;
+use tasks::Replayed;
+pub use tasks::{Task, TaskResult};
 
 /// How long the leader may hold a fetch back while there is nothing new, in ms.
 pub const WAIT_MS: i32 = 500;
@@ -42,6 +47,17 @@ pub struct Observer {
     last_batch: Option<LastBatch>,
     check: Check,
     unsaved: Option<Unsaved>,
+    work: Work,
+}
+
+/// Nothing is fetched until a [`Task`] has ended.
+enum Work {
+    None,
+    Due(Box<Task>),
+    /// A snapshot counts only if its controller is still the one that is asked.
+    Running {
+        is_same_controller: bool,
+    },
 }
 
 /// Whether the controller on this connection continues the committed history.
@@ -127,6 +143,7 @@ impl Observer {
             last_batch: stored.last_batch,
             check: Check::Pending,
             unsaved: None,
+            work: Work::None,
         }
     }
 
@@ -143,6 +160,42 @@ impl Observer {
     /// What was committed since the last call. Waits for the end of a metadata transaction.
     pub fn take_unsaved(&mut self) -> Option<Unsaved> {
         self.unsaved.take_if(|_| is_complete(&self.state))
+    }
+
+    pub fn has_task(&self) -> bool {
+        !matches!(self.work, Work::None)
+    }
+
+    /// The task that the last response has led to. Its result goes to [`Observer::on_task_done`].
+    pub fn take_task(&mut self) -> Option<Box<Task>> {
+        let running = Work::Running {
+            is_same_controller: true,
+        };
+        match std::mem::replace(&mut self.work, running) {
+            Work::Due(task) => return Some(task),
+            other => self.work = other,
+        }
+        None
+    }
+
+    /// Returns what a snapshot shows of its controller.
+    pub fn on_task_done(&mut self, result: TaskResult) -> Option<Heard> {
+        let Work::Running { is_same_controller } = std::mem::replace(&mut self.work, Work::None)
+        else {
+            unreachable!("a task was taken")
+        };
+        match result {
+            TaskResult::Replayed(replayed) => self.take_replayed(replayed),
+            _ if !is_same_controller => {}
+            TaskResult::Regressed(evidence) => return Some(self.reject(evidence)),
+            TaskResult::Loaded(snapshot) => {
+                self.check = Check::Passed;
+                if snapshot.position != self.state.position {
+                    self.restart_from(snapshot);
+                }
+            }
+        }
+        None
     }
 
     /// Asks for what follows. `None` while a snapshot is being read.
@@ -349,19 +402,16 @@ impl Observer {
             return Ok(Heard::GoOn);
         }
         let loaded = self.loading.take().expect("just seen");
-        let snapshot = State::from_snapshot(&loaded.bytes, loaded.id).map_err(Unfollowable::Log)?;
-        if let Some(evidence) = lineage::find_regression(&self.state, &snapshot) {
-            return Ok(self.reject(evidence));
-        }
-        self.check = Check::Passed;
-        if snapshot.position != self.state.position {
-            self.restart_from(snapshot);
-        }
+        let task = Task::Load(self.state.clone(), loaded.id, loaded.bytes);
+        self.work = Work::Due(Box::new(task));
         Ok(Heard::GoOn)
     }
 
     /// Another process may be asked from here on: it has to show that it has what is committed, and may lack the rest.
     pub fn turn_to_another(&mut self) {
+        if let Work::Running { is_same_controller } = &mut self.work {
+            *is_same_controller = false;
+        }
         self.check = Check::Pending;
         self.loading = None;
         self.tail.clear();
@@ -416,36 +466,47 @@ impl Observer {
         self.tail.truncate(sound);
     }
 
-    /// Applies the batches below the high watermark.
+    /// Applies the batches below the high watermark, or leaves that to a task.
     fn commit(&mut self, high_watermark: Offset) -> Result<(), Unfollowable> {
-        let mut committed = 0;
-        for (start, header) in batch::scan(&self.tail) {
-            if header.next_offset() > high_watermark {
-                break;
-            }
-            // While the disk stalls, a snapshot stands in for the batches that pile up.
-            self.unsaved.take_if(|unsaved| {
-                unsaved.batches.len() > PUBLISHED_METADATA_BYTES && is_complete(&self.state)
-            });
-            let unsaved = self.unsaved.get_or_insert_with(|| Unsaved {
-                base: self.state.clone(),
-                batches: Vec::new(),
-            });
-            let before = self.state.position;
-            let bytes = &self.tail[start..start + header.size()];
-            let replayed = self.state.replay_log(bytes);
-            if replayed.map_err(Unfollowable::Log)? < bytes.len() {
-                // Damaged on its way: it is fetched again.
-                self.tail.clear();
-                self.end = before;
-                return Ok(());
-            }
-            unsaved.batches.extend_from_slice(bytes);
-            self.last_batch = Some(LastBatch { before, header });
-            committed += bytes.len();
+        let headers = batch::scan(&self.tail).map(|(_, header)| header);
+        let (mut bytes, mut records) = (0, 0);
+        for header in headers.take_while(|header| header.next_offset() <= high_watermark) {
+            bytes += header.size();
+            records += usize::try_from(header.record_count).unwrap_or(0);
         }
-        self.tail.drain(..committed);
+        if bytes == 0 {
+            return Ok(());
+        }
+        let uncommitted = self.tail.split_off(bytes);
+        let (state, batches) = (
+            self.state.clone(),
+            std::mem::replace(&mut self.tail, uncommitted),
+        );
+        if records > INLINE_RECORDS_MAX {
+            self.work = Work::Due(Box::new(Task::Replay(state, batches)));
+        } else {
+            self.take_replayed(tasks::replay(state, batches).map_err(Unfollowable::Log)?);
+        }
         Ok(())
+    }
+
+    fn take_replayed(&mut self, replayed: Replayed) {
+        let before = std::mem::replace(&mut self.state, replayed.state);
+        // A batch that was damaged on its way is fetched again.
+        if replayed.is_cut || self.tail.is_empty() {
+            self.tail.clear();
+            self.end = self.state.position;
+        }
+        self.last_batch = replayed.last_batch.or(self.last_batch);
+        // While the disk stalls, a snapshot stands in for the batches that pile up.
+        self.unsaved.take_if(|unsaved| {
+            unsaved.batches.len() > PUBLISHED_METADATA_BYTES && is_complete(&before)
+        });
+        let unsaved = self.unsaved.get_or_insert_with(|| Unsaved {
+            base: before,
+            batches: Vec::new(),
+        });
+        unsaved.batches.extend_from_slice(&replayed.batches);
     }
 }
 

@@ -10,13 +10,14 @@
 use super::absent::Absent;
 use super::controllers::AGAIN_US;
 use super::copy_writer::CopyWriter;
-use super::observer::{Heard, Observer, WAIT_MS};
+use super::observer::{Heard, Observer, TaskResult, WAIT_MS};
 use super::peers::{PeerContext, PeerId, Peers};
-use super::{Leader, Question, StoredMetadata};
+use super::{Leader, OBSERVER_TOKEN, Question, StoredMetadata};
 use crate::config::{Address, ListenerRole, Replication};
 use crate::io::{Outcome, Pieces, Token};
 use crate::job::{self, JobOutput};
-use crate::metadata::{self, Identity, Image, LogPosition, State};
+use crate::metadata::{self, Identity, Image, LogFault, LogPosition, State};
+use crate::metadata_job::MetadataJob;
 use crate::shard::Shard;
 use crate::sorted::SortedSet;
 use crate::store::MetadataWrite;
@@ -188,13 +189,13 @@ impl QuorumLink {
     }
 
     fn fetch_due_us(&self, peers: &Peers) -> Option<u64> {
-        let can_read = peers.is_connected(self.log) && !peers.is_asked(self.log);
+        let can_read =
+            peers.is_connected(self.log) && !peers.is_asked(self.log) && !self.observer.has_task();
         can_read.then_some(self.log_again_us)
     }
 
     /// Sends the next fetch and updates the copy of the log, if those are due.
     pub(super) fn drive(&mut self, peers: &mut Peers, context: &mut PeerContext<'_>) {
-        // After a failure the observer's state may hold a part of a batch.
         if self.failure.is_some() {
             return;
         }
@@ -217,6 +218,23 @@ impl QuorumLink {
             unreachable!("a write to the copy was submitted")
         };
         self.copy.handle_written(now, output.of::<MetadataWrite>());
+    }
+
+    /// Handles the completion under [`OBSERVER_TOKEN`].
+    pub(super) fn on_task_done(
+        &mut self,
+        outcome: Outcome<JobOutput>,
+        peers: &mut Peers,
+        context: &mut PeerContext<'_>,
+    ) {
+        match MetadataJob::result::<Result<TaskResult, LogFault>>(outcome) {
+            Ok(result) => {
+                if let Some(heard) = self.observer.on_task_done(result) {
+                    self.heard(heard, peers, context);
+                }
+            }
+            Err(fault) => self.failure = Some(fault.to_string()),
+        }
     }
 
     fn channels(&mut self) -> impl Iterator<Item = &mut Channel> {
@@ -306,6 +324,9 @@ impl QuorumLink {
     }
 
     fn heard(&mut self, heard: Heard, peers: &mut Peers, context: &mut PeerContext<'_>) {
+        if let Some(task) = self.observer.take_task() {
+            MetadataJob::new(move || task.run()).submit_as(OBSERVER_TOKEN, context.out);
+        }
         if matches!(heard, Heard::GoOn | Heard::Verified) {
             self.refusing.clear();
         }

@@ -45,6 +45,7 @@ pub(super) fn attach(change: &Change) -> Arc<mail::Change> {
         image: change.image.clone(),
         owners: of(&change.image),
         postponed: Arc::default(),
+        reassigned: change.touched.clone(),
         touched_by_shard: Vec::new(),
         offset: change.offset,
         touched: change.touched.clone(),

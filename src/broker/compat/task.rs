@@ -407,7 +407,10 @@ impl io::Task for Task {
     type Outcome = TaskOutcome;
 
     fn is_awaited(&self) -> bool {
-        matches!(self.pool(), Pool::Disk | Pool::Cpu | Pool::Control)
+        matches!(
+            self.pool(),
+            Pool::Disk | Pool::Cpu | Pool::Control | Pool::Metadata
+        )
     }
 
     fn is_name_lookup(&self) -> bool {
@@ -419,7 +422,7 @@ impl io::Task for Task {
     }
 
     fn is_cpu_bound(&self) -> bool {
-        self.pool() == Pool::Cpu
+        matches!(self.pool(), Pool::Cpu | Pool::Metadata)
     }
 
     fn is_control(&self) -> bool {

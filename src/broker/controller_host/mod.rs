@@ -2,5 +2,6 @@
 //!
 //! A `single` controller commits by a local sync, and a `voter` by Raft.
 
+pub(crate) mod active_slot;
 pub(crate) mod single;
 pub(crate) mod voter;

@@ -403,7 +403,9 @@ pub(crate) struct Change {
     pub(crate) offset: Offset,
     /// The topics that differ from before.
     pub(crate) touched: Vec<TopicId>,
-    /// By shard: those of them that it may have to act on. Without an entry, that is all.
+    /// Those of them that were created or deleted, or of which this broker has other replicas now.
+    pub(crate) reassigned: Vec<TopicId>,
+    /// By shard: those of the touched that it may have to act on. Without an entry, that is all.
     pub(crate) touched_by_shard: Vec<Vec<TopicId>>,
     /// The replicas that cannot be created yet, because an older log is still being removed from their directory.
     pub(crate) postponed: Arc<SortedSet<PartitionId>>,
@@ -421,7 +423,10 @@ impl Change {
         before: &'a Image,
         node: NodeId,
     ) -> impl Iterator<Item = (Arc<str>, PartitionIndex)> {
-        let topics = self.touched.iter().filter_map(|id| before.topic_by_id(*id));
+        let topics = self
+            .reassigned
+            .iter()
+            .filter_map(|id| before.topic_by_id(*id));
         topics.flat_map(move |topic| {
             let partitions = topic.partitions.iter();
             partitions.filter_map(move |(&index, partition)| {

@@ -53,6 +53,7 @@ impl Threads {
             let pool = TaskThreads::with_sizes(sizes, &affinity, &disk)
                 .and_then(|mut pool| {
                     pool.share_fairly(BoxedJob::owner);
+                    pool.add_metadata_thread(BoxedJob::is_about_metadata, &affinity, &disk)?;
                     pool.add_log_dirs(own, BoxedJob::log_dir, &affinity, &disk)?;
                     let (log_dirs, workers) = (own.0, disk_workers(shards.len(), own.0));
                     pool.add_disk_workers(&config.log_dirs[..log_dirs], workers, &affinity)?;

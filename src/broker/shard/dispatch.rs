@@ -1,6 +1,7 @@
 //! Passes each message and completion to the part of the shard that handles it.
 
 use super::Shard;
+use crate::controller_host::active_slot::Call;
 use crate::controller_host::single::Controller;
 use crate::io::{Completion, Outcome, StagedFiles, Token};
 use crate::job::JobOutput;
@@ -206,8 +207,8 @@ impl Shard {
                 self.partitions.env_mut().clock.on_cluster_time(now, time)
             }
             Ask::BrokerStatus(status) => {
-                let response = self.control.on_broker_status(now, *status);
-                out.answer(from, Answer::ClusterTime(response.unwrap_or_default()));
+                let call = Call::Status(from, now, status);
+                (self.control).call_controller(self.partitions.env(), now, call, out);
             }
             Ask::Balancer(_) | Ask::Relay(_) | Ask::SchemaRegistry(_) | Ask::Mirrors(_) => {
                 unreachable!("the worker routes it")

@@ -82,6 +82,11 @@ impl Shard {
         })
     }
 
+    /// Frees an image that no shard has any more, off this shard.
+    pub(crate) fn discard_image(&mut self, image: Image, out: &mut Outbox) {
+        self.partitions.env_mut().discard(image, out);
+    }
+
     /// Whether the controller runs on this shard.
     pub(crate) fn has_controller(&self) -> bool {
         self.control.controller.is_some()

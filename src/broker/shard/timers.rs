@@ -90,7 +90,11 @@ timers! { |shard, now, out|
     "the scrubber": shard.integrity.scrubber.poll_timeout(&shard.readers) =>
         shard.integrity.scrubber.handle_timeout(&mut shard.partitions, &mut shard.readers, now, out);
     "file checks": shard.lifecycle.file_watch.poll_timeout() => shard.check_files(now, out);
-    "changed brokers and settings": shard.lifecycle.review.as_ref().map(|_| 0) => shard.continue_review(now, out);
+    "changed metadata": (shard.lifecycle.install_turns.is_some() || shard.lifecycle.review.is_some()).then_some(0) =>
+        match shard.lifecycle.install_turns {
+            Some(_) => shard.take_install_turn(now, out),
+            None => _ = shard.take_review_step(now, None, out),
+        };
     "stalled installs": shard.lifecycle.install_watch.poll_timeout() =>
         if let Some(install) = shard.lifecycle.check_install(shard.partitions.env_mut(), |it| shard.control.checkpoints.outdated_entries(it), now, out) {
             shard.in_force(install, out);

@@ -5,6 +5,7 @@
 //! broker can change a checkpoint without destroying its copy first. An intact copy therefore always has what was last
 //! written to `X`, and a file that another broker has rewritten is never taken for a damaged one.
 
+use super::Content;
 use super::disk_errors::check_log_dir;
 use super::files;
 use super::full_disk::{replace_checkpoint, written_or_removed};
@@ -31,8 +32,9 @@ const TRAILER_BYTES: usize = "crc32c 00000000\n".len();
 jobs! {
     /// Replaces a checkpoint. One whose entries were lowered or removed is written also on a full disk.
     WriteCheckpoint(
-        disk, log_dir: Option<KnownDirectory>, path: PathBuf, content: Vec<u8>, is_lowering: bool
+        disk, log_dir: Option<KnownDirectory>, path: PathBuf, content: Box<dyn Content>, is_lowering: bool
     ) in Bulk -> Result<()> {
+        let content = content.bytes();
         check_in_place(disk, log_dir.as_ref(), &path)?;
         let replaced = match is_lowering {
             true => replace_checkpoint(disk, &path, &content),

@@ -35,6 +35,8 @@ pub struct TaskThreads<T: Task> {
 
 type Pools<T> = Vec<Box<ThreadPool<Job<T>>>>;
 
+type Selector<T> = fn(&T) -> bool;
+
 /// The most threads of each pool.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct PoolSizes {
@@ -61,6 +63,8 @@ pub(super) struct Queues<T: Task> {
     other: Queue<Job<T>>,
     lookups: Queue<Job<T>>,
     handshakes: Queue<Job<T>>,
+    /// With the test for its tasks. Without it they are for `cpu`.
+    metadata: Option<(Queue<Job<T>>, Selector<T>)>,
     /// By log directory: its own `awaited` and `other`.
     of_log_dirs: Vec<[Queue<Job<T>>; 2]>,
     log_dir_of: fn(&T) -> Option<usize>,
@@ -75,9 +79,11 @@ impl<T: Task> Queues<T> {
         let task = &job.task;
         let of_log_dir = (self.log_dir_of)(task).and_then(|at| self.of_log_dirs.get(at));
         let remote = (self.remote_pool_of)(task).and_then(|at| self.remote.get(at));
+        let metadata = self.metadata.as_ref().filter(|(_, takes)| takes(task));
         let queue = match (of_log_dir, remote) {
             (Some([awaited, _]), _) if task.is_awaited() => awaited,
             (Some([_, queue]), _) | (None, Some(queue)) => queue,
+            _ if let Some((queue, _)) = metadata => queue,
             _ if task.is_cpu_bound() => &self.cpu,
             _ if task.is_control() => &self.control,
             _ if task.is_awaited() => &self.awaited,
@@ -102,6 +108,7 @@ impl<T: Task> Clone for Queues<T> {
             other: self.other.clone(),
             lookups: self.lookups.clone(),
             handshakes: self.handshakes.clone(),
+            metadata: self.metadata.clone(),
             of_log_dirs: self.of_log_dirs.clone(),
             log_dir_of: self.log_dir_of,
             remote: self.remote.clone(),
@@ -151,6 +158,7 @@ impl<T: Task> TaskThreads<T> {
             other: start("bulk", sizes.bulk)?,
             lookups: start("lookup", sizes.lookup)?,
             handshakes: start(HANDSHAKES, sizes.handshake)?,
+            metadata: None,
             of_log_dirs: Vec::new(),
             log_dir_of: |_| None,
             remote: Vec::new(),
@@ -203,6 +211,18 @@ impl<T: Task> TaskThreads<T> {
             let workers = LogDirWorkers::start((log_dir, path), threads, cpus)?;
             self.disk_workers.push(workers);
         }
+        Ok(())
+    }
+
+    /// Gives these tasks a thread of their own.
+    pub(crate) fn add_metadata_thread(
+        &mut self,
+        takes: Selector<T>,
+        cpus: &[usize],
+        disk: &Arc<dyn Disk>,
+    ) -> Result<()> {
+        let queue = start_pool("metadata", 1, cpus, disk, &mut self.pools)?;
+        self.queues.metadata = Some((queue, takes));
         Ok(())
     }
 

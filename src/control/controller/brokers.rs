@@ -3,7 +3,7 @@
 //! [`crate::controller`] decides; the records take the way of every other change.
 
 use super::active::{ActiveController, Then};
-use super::admin::AdminAnswer;
+use super::admin::{AdminAnswer, AdminAsk};
 use super::internal_topics::wanted_factors;
 use super::{Cluster, Loss, Record, Registration};
 use crate::config::BrokerConfig;
@@ -241,11 +241,34 @@ impl ActiveController {
 
     /// When `ActiveController::decide_by_time` has something to do, microseconds.
     pub fn poll_timeout(&self) -> Option<u64> {
+        let look_us = self.sessions.look_timeout();
+        self.decision_due_us().into_iter().chain(look_us).min()
+    }
+
+    /// Whether [`ActiveController::decide_due`] has more to do than a look at the sessions.
+    pub fn has_due_decision(&self, now: Now) -> bool {
+        (self.decision_due_us()).is_some_and(|due_us| due_us <= now.monotonic_us)
+    }
+
+    /// Whether a request is known to concern no partition, so that its cost does not depend on the cluster's size.
+    pub fn is_routine(&self, now: Now, ask: &AdminAsk) -> bool {
+        let AdminAsk::Broker(BrokerAsk::Beat(heartbeat)) = ask else {
+            return false;
+        };
+        let id = NodeId(heartbeat.broker_id);
+        let has_failed = |directory| heartbeat.offline_log_dirs.contains(directory);
+        (self.state.image.broker(id))
+            .is_some_and(|broker| broker.is_active() && !broker.log_dirs.iter().any(has_failed))
+            && !heartbeat.want_fence
+            && !heartbeat.want_shut_down
+            && (self.statuses.get(&id)).is_none_or(|(status, _)| status.logs.is_empty())
+            && !self.log_elections.needs_pruning(now)
+    }
+
+    fn decision_due_us(&self) -> Option<u64> {
         let sessions = self.sessions.poll_timeout();
-        let look = self.sessions.look_timeout();
         sessions
             .into_iter()
-            .chain(look)
             .chain([self.balance_due_us])
             .chain(self.leader_moves.poll_timeout())
             .chain(self.balancer.poll_timeout())

@@ -235,6 +235,12 @@ impl LogElections {
         }
     }
 
+    /// Whether [`LogElections::prune`] would visit any partition.
+    pub(super) fn needs_pruning(&self, now: Now) -> bool {
+        self.prune_us <= now.monotonic_us
+            && !(self.offline_us.is_empty() && self.partitions.is_empty())
+    }
+
     pub(super) fn prune(&mut self, image: &Image, now: Now) {
         if self.prune_us <= now.monotonic_us {
             self.prune_us = now.monotonic_us + PRUNE_US;

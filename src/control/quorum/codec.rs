@@ -33,10 +33,22 @@ const REMOTE_TYPES: [MessageType; 10] = [
 /// A message from another voter, with what travels beside it.
 pub(super) struct Received {
     pub(super) message: Message,
-    /// The checkpoint of a snapshot.
+    /// The checkpoint of a snapshot. It has its metadata after [`Received::load_snapshot`].
     pub(super) checkpoint: Option<Applied>,
+    snapshot: Vec<u8>,
     /// The CRC of the first batch of the message's `log_term` in the sender's log.
     pub(super) epoch_crc: Option<u32>,
+}
+
+impl Received {
+    /// `None` if it has a malformed snapshot.
+    pub(super) fn load_snapshot(mut self) -> Option<Received> {
+        if let Some(applied) = &mut self.checkpoint {
+            let snapshot = std::mem::take(&mut self.snapshot);
+            applied.state = State::from_snapshot(&snapshot, applied.state.position).ok()?;
+        }
+        Some(self)
+    }
 }
 
 pub(super) fn encode<'a, M: wire::Message<'a>>(message: &M) -> Vec<u8> {
@@ -155,7 +167,7 @@ fn message_from_wire(from: MemberId, to: MemberId, wire: &RaftMessage<'_>) -> Op
         reject_hint: index(wire.reject_hint)?,
         ..Default::default()
     };
-    let mut checkpoint = None;
+    let (mut checkpoint, mut snapshot) = (None, Vec::new());
     match message.msg_type {
         MessageType::MsgRequestVote if wire.is_transfer => {
             message.context = CAMPAIGN_TRANSFER.into()
@@ -175,17 +187,17 @@ fn message_from_wire(from: MemberId, to: MemberId, wire: &RaftMessage<'_>) -> Op
             message.entries = (last.1 <= message.term).then_some(entries)?.into();
         }
         MessageType::MsgSnapshot => {
-            let (mut applied, snapshot) = Applied::decode(&wire.checkpoint)
+            let (applied, bytes) = Applied::decode(&wire.checkpoint)
                 .filter(|(applied, _)| applied.term <= message.term)?;
-            applied.state = State::from_snapshot(&snapshot, applied.state.position).ok()?;
             message.set_snapshot(applied.raft_snapshot());
-            checkpoint = Some(applied);
+            (checkpoint, snapshot) = (Some(applied), bytes);
         }
         _ => {}
     }
     Some(Received {
         message,
         checkpoint,
+        snapshot,
         epoch_crc: u32::try_from(wire.epoch_crc).ok(),
     })
 }

@@ -10,6 +10,7 @@ use crate::wire::QuorumCheckpoint;
 use raft::eraftpb::{Entry, EntryType, HardState, Snapshot};
 use raft::{GetEntriesContext, RaftState, Storage, StorageError};
 use std::collections::VecDeque;
+use std::sync::{Mutex, MutexGuard};
 
 /// The result of the Raft log up to an index.
 #[derive(Clone, Debug, Default)]
@@ -91,6 +92,8 @@ pub(super) struct MemoryLog {
     base: (u64, u64, Offset),
     /// Each with the end of the metadata log after it.
     entries: VecDeque<(Entry, Offset)>,
+    /// The content of each snapshot that Raft has asked for and that has not been sent. Raft asks by a shared reference.
+    offered: Mutex<Vec<Applied>>,
 }
 
 impl MemoryLog {
@@ -101,6 +104,7 @@ impl MemoryLog {
             initial,
             base,
             entries: VecDeque::new(),
+            offered: Mutex::default(),
         }
     }
 
@@ -123,6 +127,19 @@ impl MemoryLog {
         {
             self.base = (entry.index, entry.term, end);
         }
+    }
+
+    fn offered(&self) -> MutexGuard<'_, Vec<Applied>> {
+        self.offered
+            .lock()
+            .expect("nothing panics while it is locked")
+    }
+
+    /// The content of a snapshot that Raft sends, whose message has no data yet.
+    pub(super) fn take_offered(&self, snapshot: &Snapshot) -> Option<Applied> {
+        let (mut offered, index) = (self.offered(), snapshot.get_metadata().index);
+        let position = offered.iter().position(|applied| applied.index == index)?;
+        Some(offered.remove(position))
     }
 
     pub(super) fn unapplied(&self) -> impl Iterator<Item = &Entry> {
@@ -202,8 +219,7 @@ impl Storage for MemoryLog {
     }
 
     fn snapshot(&self, _request_index: u64, _to: u64) -> raft::Result<Snapshot> {
-        let mut snapshot = self.applied.raft_snapshot();
-        snapshot.data = self.applied.encode(&self.applied.state.snapshot()).into();
-        Ok(snapshot)
+        self.offered().push(self.applied.clone());
+        Ok(self.applied.raft_snapshot())
     }
 }

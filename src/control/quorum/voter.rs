@@ -2,6 +2,9 @@
 
 mod full_disk;
 mod patience;
+mod tasks;
+
+pub use tasks::{INLINE_RECORDS_MAX, TaskResult};
 
 use super::codec::{self, Received};
 use super::figures::Meter;
@@ -11,9 +14,8 @@ use super::journal::{JOURNAL_NAME, Journal};
 use super::members::{self, Member, MemberId, Role};
 use super::peers::{Peers, Probe, Status};
 use super::read_index::ReadIndex;
-use super::storage::{self, Applied, MemoryLog};
+use super::storage::{Applied, MemoryLog};
 use super::writer::{CheckpointRules, DiskWrite, Released, Writer};
-use crate::batch;
 use crate::config::{Address, VoterConfig};
 use crate::limits;
 use crate::metadata::{self, Endpoint, LogPosition, Quorum, State};
@@ -21,8 +23,9 @@ use crate::mutation::{Mutation, planted};
 use crate::sorted::SortedMap;
 use crate::types::{LeaderEpoch, NodeId, Now, Offset, Uuid};
 use bytes::Bytes;
-use raft::eraftpb::{Entry, EntryType, HardState, Message, MessageType};
+use raft::eraftpb::{Entry, HardState, Message, MessageType};
 use raft::{INVALID_ID, RawNode, SnapshotStatus, StateRole};
+use tasks::Tasks;
 
 /// Ticks in an election timeout. The leader sends a heartbeat at each.
 const ELECTION_TICKS: usize = 10;
@@ -84,6 +87,7 @@ pub struct Voter {
     outgoing: Vec<Message>,
     read_index: ReadIndex,
     events: Vec<Event>,
+    tasks: Tasks,
     tick_us: u64,
     /// Drawn from the seed, in place of the library's own random timeout.
     election_ticks: usize,
@@ -155,6 +159,7 @@ impl Voter {
             outgoing: Vec::new(),
             read_index: ReadIndex::default(),
             events: Vec::new(),
+            tasks: Tasks::default(),
             tick_us: 0,
             election_ticks: ELECTION_TICKS,
             early_campaign: None,
@@ -456,21 +461,38 @@ impl Voter {
     pub fn on_bundle(&mut self, now: Now, sender: &Status, bytes: &[u8]) {
         self.meter.counters.bundles_received += 1;
         self.meter.counters.bytes_received += bytes.len() as u64;
+        self.receive(now, sender, bytes);
+    }
+
+    fn receive(&mut self, now: Now, sender: &Status, bytes: &[u8]) {
+        if !self.listens_to(sender) || self.tasks.delay(sender, bytes) {
+            return;
+        }
+        match codec::decode_bundle(sender.member.id, bytes) {
+            Some(messages) if messages.iter().any(|it| it.checkpoint.is_some()) => {
+                self.tasks.decode(sender, messages);
+            }
+            messages => self.step_all(now, sender, messages),
+        }
+    }
+
+    fn listens_to(&self, sender: &Status) -> bool {
         let applied = &self.node.store().applied;
         let is_related = if self.is_member() {
             sender.quorum_id.is_none_or(|id| id == applied.quorum_id)
         } else {
             sender.quorum_id.is_some() && sender.epoch >= applied.state.position.epoch.0 as u64
         };
-        if !is_related
-            || sender.member.id == self.own.id
-            || self.writer.is_failing()
-            || self.is_outdated
-            || self.is_frozen()
-        {
-            return;
-        }
-        let Some(messages) = codec::decode_bundle(sender.member.id, bytes) else {
+        is_related
+            && sender.member.id != self.own.id
+            && !self.writer.is_failing()
+            && !self.is_outdated
+            && !self.is_frozen()
+    }
+
+    /// `None` stands for a malformed bundle.
+    fn step_all(&mut self, now: Now, sender: &Status, messages: Option<Vec<Received>>) {
+        let Some(messages) = messages else {
             return self.warn(
                 now,
                 format!(
@@ -498,6 +520,7 @@ impl Voter {
             message,
             checkpoint,
             epoch_crc,
+            ..
         } = received;
         let (raft, applied) = (&self.node.raft, &self.node.store().applied);
         let last_index = raft.raft_log.last_index();
@@ -866,7 +889,7 @@ impl Voter {
 
     /// Gives up this member's identity: votes and acknowledgements that it has forgotten must not count twice.
     fn rejoin(&mut self, now: Now, why: &str) {
-        if self.writer.is_writing() {
+        if self.writer.is_writing() || !self.tasks.has_applied_all() {
             return;
         }
         warn!("{why}: joining the quorum again");
@@ -882,6 +905,7 @@ impl Voter {
         self.writer = Writer::new(checkpoint_rules(&self.config, self.own.id), &log, None, now);
         self.node = raft_node(self.own.id, log);
         self.outgoing.clear();
+        self.tasks.encoded.clear();
         (self.is_outdated, self.is_damaged) = (false, false);
     }
 
@@ -926,14 +950,10 @@ impl Voter {
             }
             let (committed, number) = (ready.take_committed_entries(), ready.number());
             self.node.advance_append_async(ready);
-            for entry in &committed {
-                if let Err(why) = self.apply(entry) {
-                    return self.halt(format!(
-                        "failed to apply a committed change of the metadata: {why}"
-                    ));
-                }
+            self.tasks.committed.extend(committed);
+            if let Err(why) = self.apply_committed() {
+                return self.fail_to_apply(&why);
             }
-            self.report_applied();
             if let Some(released) = self.writer.hold(held, number) {
                 self.release(released);
             }
@@ -966,66 +986,26 @@ impl Voter {
         self.is_damaged || self.is_inconsistent
     }
 
-    fn apply(&mut self, entry: &Entry) -> Result<(), String> {
-        if entry.entry_type != EntryType::EntryNormal {
-            let members =
-                codec::decode_members(&entry.context).ok_or("its list of members is malformed")?;
-            if members::find(&members, self.own.id).is_none_or(|own| !own.is_voter())
-                && self.node.raft.state != StateRole::Follower
-            {
-                let term = self.node.raft.term;
-                self.node.raft.become_follower(term, INVALID_ID);
-            }
-            let changes = members::conf_changes(self.members(), &members);
-            info!("the metadata quorum now has {}", describe(&members));
-            // The commit index is synced, or a restart would bring back voters whose disks are lost.
-            self.writer.stage(&[]);
-            // A change may make Raft send a snapshot, which has to list the new member.
-            let applied = &mut self.node.mut_store().applied;
-            (applied.index, applied.term, applied.members) = (entry.index, entry.term, members);
-            for change in changes {
-                self.node
-                    .apply_conf_change(&change)
-                    .map_err(|error| error.to_string())?;
-            }
-            return Ok(());
+    fn apply_members(&mut self, entry: &Entry) -> Result<(), String> {
+        let members =
+            codec::decode_members(&entry.context).ok_or("its list of members is malformed")?;
+        if members::find(&members, self.own.id).is_none_or(|own| !own.is_voter())
+            && self.node.raft.state != StateRole::Follower
+        {
+            let term = self.node.raft.term;
+            self.node.raft.become_follower(term, INVALID_ID);
         }
-        let records = match self.node.raft.state {
-            StateRole::Leader => &mut self.meter.counters.records_appended,
-            _ => &mut self.meter.counters.records_fetched,
-        };
+        let changes = members::conf_changes(self.members(), &members);
+        info!("the metadata quorum now has {}", describe(&members));
+        // The commit index is synced, or a restart would bring back voters whose disks are lost.
+        self.writer.stage(&[]);
+        // A change may make Raft send a snapshot, which has to list the new member.
         let applied = &mut self.node.mut_store().applied;
-        (applied.index, applied.term) = (entry.index, entry.term);
-        let mut replayed = 0;
-        for (start, header) in batch::scan(storage::batches(entry)) {
-            let bytes = entry.data.slice(start..start + header.size());
-            let begins_epoch = header.leader_epoch != applied.state.position.epoch;
-            let follows = header.base_offset == applied.state.position.end
-                && header.leader_epoch.0 as u64 == entry.term;
-            if !follows
-                || applied
-                    .state
-                    .replay_log(&bytes)
-                    .map_err(|fault| fault.to_string())?
-                    < bytes.len()
-            {
-                break;
-            }
-            if begins_epoch {
-                applied.epochs.begin(&header);
-            }
-            replayed += bytes.len();
-            *records += u64::try_from(header.record_count).unwrap_or(0);
-            self.meter.applied_timestamp = Some(header.max_timestamp);
-            self.writer.stage_committed(&bytes);
-            self.events
-                .push(Event::Committed(applied.state.position, bytes));
-        }
-        if replayed < entry.data.len() {
-            return Err(format!(
-                "its batch does not continue the log at offset {}",
-                applied.state.position.end
-            ));
+        (applied.index, applied.term, applied.members) = (entry.index, entry.term, members);
+        for change in changes {
+            self.node
+                .apply_conf_change(&change)
+                .map_err(|error| error.to_string())?;
         }
         Ok(())
     }
@@ -1083,11 +1063,12 @@ impl Voter {
     }
 
     pub fn has_messages(&self) -> bool {
-        !self.outgoing.is_empty()
+        !self.outgoing.is_empty() || !self.tasks.encoded.is_empty()
     }
 
     pub fn take_bundles(&mut self) -> Vec<Bundle> {
         let mut by_member: SortedMap<MemberId, Vec<Message>> = SortedMap::new();
+        self.divert_snapshots();
         for mut message in self.outgoing.drain(..) {
             if message.msg_type == MessageType::MsgHeartbeat {
                 // 0 if the entry is compacted.
@@ -1099,11 +1080,9 @@ impl Voter {
         let bundles = by_member.into_iter().map(|(to, messages)| Bundle {
             to,
             bytes: codec::encode_bundle(to, &messages, epochs),
-            has_snapshot: messages
-                .iter()
-                .any(|message| message.msg_type == MessageType::MsgSnapshot),
+            has_snapshot: false,
         });
-        bundles.collect()
+        self.tasks.encoded.drain(..).chain(bundles).collect()
     }
 
     /// The next write to submit, if any. Call it after [`Voter::process_ready`].

@@ -8,6 +8,7 @@
 //! included, and its request gets KAFKA_STORAGE_ERROR. After a failed sync every request does, because what the disk
 //! holds is unknown until the next start.
 
+mod decision;
 mod offered_snapshot;
 mod planning;
 mod published;
@@ -20,18 +21,17 @@ pub(crate) use published::Published;
 pub(crate) use removed_files::LastMetadataCheck;
 pub(crate) use reserve::{Reserve, SpaceCheck};
 
-use crate::batch::{self, Rules, TimestampType};
 use crate::config::BrokerConfig;
-use crate::controller::active::{ActiveController, Then, all_refused, refused, unclean_election};
+use crate::controller::active::{ActiveController, Then, all_refused, refused};
 use crate::controller::admin::{AdminAnswer, AdminAsk};
-use crate::controller::shortage::{self, Urgency};
-use crate::controller::{self, Record, Sessions};
+use crate::controller::{self, Loss, Record, Sessions, shortage};
+use crate::controller_host::active_slot::{ActiveSlot, Call};
 use crate::integrity::FileCheck;
 use crate::io::{Outcome, Pieces};
 use crate::job::JobOutput;
-use crate::limits;
 use crate::mail::{Answer, Outbox, QuorumState, ReplicaNews};
 use crate::metadata::{self, Refusal, Snapshots, State, VoterNode};
+use crate::metadata_job::MetadataJob;
 use crate::shard_env::ShardEnv;
 use crate::sorted::SortedSet;
 use crate::store::exhaustion::is_for_want_of_room;
@@ -39,8 +39,7 @@ use crate::store::jobs::{self, Flush};
 use crate::store::{Event, Store};
 use crate::types::{LeaderEpoch, NodeId, Now, Offset, PartitionId, ReturnTo, Uuid};
 use crate::wire::ErrorCode;
-use bytes::Bytes;
-use millstream_client::internal::BalancerStatus;
+use decision::{Change, Decided, Effect, Turn};
 use std::collections::VecDeque;
 use std::io;
 
@@ -82,7 +81,12 @@ pub struct ControllerSeed {
 
 /// The metadata log's owner.
 pub struct Controller {
-    active: ActiveController,
+    node: NodeId,
+    active: ActiveSlot,
+    /// What is committed.
+    state: State,
+    /// The brokers as the active controller last knew them.
+    observers: Vec<controller::Observer>,
     epoch: LeaderEpoch,
     published: Published,
     store: Store,
@@ -92,7 +96,9 @@ pub struct Controller {
     /// The steps that the periodic check of its files may still take.
     file_check_steps: u8,
     queue: VecDeque<(ReturnTo, AdminAsk)>,
-    current: Option<Current>,
+    losses: Vec<(NodeId, i64, Loss)>,
+    /// The batch that is being appended. The active controller is not lent meanwhile.
+    current: Option<Box<Change>>,
     failed: bool,
     /// Responses to clients, each with the offset that this node's shards must have applied first.
     held: VecDeque<(Offset, ReturnTo, AdminAnswer)>,
@@ -112,16 +118,6 @@ pub struct Controller {
     has_left: bool,
 }
 
-/// The change under way.
-struct Current {
-    records: Vec<Record>,
-    /// As they are in the log.
-    batch: Bytes,
-    then: Then,
-    /// Log lines for the unclean elections among the records.
-    unclean: Vec<String>,
-}
-
 impl Controller {
     /// The slot that the metadata log's store is made with.
     pub const TOKEN_SLOT: u32 = SLOT;
@@ -137,19 +133,23 @@ impl Controller {
         Controller {
             epoch: seed.epoch,
             published: Published::new(seed.state.position),
-            active: ActiveController::new(
+            node: seed.rules.node,
+            state: seed.state.clone(),
+            observers: Vec::new(),
+            active: ActiveSlot::new(ActiveController::new(
                 seed.rules,
                 seed.state,
                 sessions,
                 seed.balance_interval_ms,
                 seed.seed,
                 seed.now,
-            ),
+            )),
             store: seed.store,
             snapshots: seed.snapshots,
             is_snapshotting: false,
             file_check_steps: 0,
             queue: VecDeque::new(),
+            losses: Vec::new(),
             current: None,
             failed: false,
             held: VecDeque::new(),
@@ -171,11 +171,20 @@ impl Controller {
 
     /// Lets the broker of this process register.
     pub(crate) fn admit_own_broker(&mut self, incarnation: Uuid) {
-        self.active.sessions.admit_own_broker(incarnation);
+        self.active().sessions.admit_own_broker(incarnation);
+    }
+
+    fn active(&mut self) -> &mut ActiveController {
+        self.active.get_mut().expect("no job is deciding")
+    }
+
+    /// Whether a change is being decided or appended.
+    fn is_busy(&self) -> bool {
+        self.current.is_some() || self.active.get().is_none()
     }
 
     fn committed_offset(&self) -> Offset {
-        Offset(self.active.state.position.end.0 - 1)
+        Offset(self.state.position.end.0 - 1)
     }
 
     fn respond(&mut self, to: ReturnTo, response: AdminAnswer, out: &mut Outbox) {
@@ -188,24 +197,16 @@ impl Controller {
         }
     }
 
-    /// Whether the change under way is a client's, and must not use the reserve.
-    fn can_change_wait(&self) -> bool {
-        self.current.as_ref().is_some_and(|current| {
-            matches!(&current.then, Then::Answer(_, answer) if !matches!(answer, AdminAnswer::Broker(_)))
-                && Urgency::of(&self.active.state.image, &current.records) == Urgency::CanWait
-        })
-    }
-
     /// Whether no change is under way or waits, and no file is being restored.
     pub(crate) fn is_idle(&self) -> bool {
-        self.current.is_none()
+        !self.is_busy()
             && self.queue.is_empty()
             && self.store.integrity().file_check() != FileCheck::Running
     }
 
     /// How the metadata log's quorum stands.
     pub(crate) fn quorum(&self) -> QuorumState {
-        let state = &self.active.state;
+        let state = &self.state;
         let registered = || {
             let controllers = state.image.controllers().map(|node| VoterNode {
                 id: node.id,
@@ -219,11 +220,14 @@ impl Controller {
             controllers.collect()
         };
         QuorumState {
-            leader: self.active.rules.node,
+            leader: self.node,
             epoch: self.epoch,
             log_end: self.store.log().log_end(),
             voters: state.quorum.voters.clone().unwrap_or_else(registered),
-            observers: self.active.sessions.observers().collect(),
+            observers: match self.active.get() {
+                Some(active) => active.sessions.observers().collect(),
+                None => self.observers.clone(),
+            },
         }
     }
 
@@ -247,14 +251,13 @@ impl Controller {
         if self.is_closing {
             return None;
         }
-        match env.is_leaving || self.current.is_some() {
+        match env.is_leaving || self.is_busy() {
             // Only who waits for news is answered; what else is due comes after the change that is under way.
             true => self.published.poll_timeout(),
             false => {
-                let timed = self
-                    .active
-                    .poll_timeout()
+                let timed = (self.active.get().and_then(ActiveController::poll_timeout))
                     .into_iter()
+                    .chain((!self.losses.is_empty()).then_some(0))
                     .chain(self.reserve.poll_timeout())
                     .min()
                     .filter(|_| !self.failed)
@@ -269,7 +272,7 @@ impl Controller {
         let due_us = self.poll_timeout(env);
         if due_us.is_some_and(|due_us| due_us <= now.monotonic_us) {
             self.published.give_up_waiting(now, out);
-            if let Some(job) = self.reserve.poll_job(now, &self.active.state.image) {
+            if let Some(job) = self.reserve.poll_job(now, &self.state.image) {
                 env.submit(
                     job,
                     out,
@@ -285,99 +288,104 @@ impl Controller {
 
     /// Takes up the next change if none is under way.
     fn next_change(&mut self, env: &mut ShardEnv, now: Now, out: &mut Outbox) {
-        loop {
-            let config = env.config.clone();
-            // Others cannot reach a controller that stops: they are not silent.
-            let is_leaving = env.is_leaving;
-            if self.current.is_some() {
+        while self.failed
+            && !self.is_busy()
+            && let Some((from, ask)) = self.queue.pop_front()
+        {
+            out.answer(from, Answer::Admin(refused(&ask, &storage_failure())));
+        }
+        while !self.failed && !self.is_closing && !self.is_busy() {
+            let turn = Turn {
+                now,
+                epoch: self.epoch,
+                config: env.config.clone(),
+                losses: std::mem::take(&mut self.losses),
+                // Others cannot reach a controller that stops: they are not silent.
+                may_decide_due: !env.is_leaving && self.paused_until_us <= now.monotonic_us,
+                request: self.queue.pop_front(),
+                is_disk_full: self.reserve.is_in_use(),
+            };
+            if !turn.is_routine(self.active()) {
+                return self.decide_off_shard(env, out, move |active| turn.run(active));
+            }
+            let decided = turn.run(self.active());
+            self.act(env, now, decided, out);
+            if self.queue.is_empty() {
                 return;
             }
-            self.sessions_before = Some(self.active.sessions.clone());
-            let is_paused = now.monotonic_us < self.paused_until_us;
-            let due = match self.failed || is_leaving || is_paused {
-                true => Vec::new(),
-                false => self.active.decide_due(now, &config),
-            };
-            if let Some(request) = self.active.balancer.take_request() {
-                env.submit(
-                    MakePlans { request },
-                    out,
-                    |controller: &mut Controller, _, _, plans, _| {
-                        controller.active.balancer.on_planned(plans);
-                    },
-                );
-            }
-            if !due.is_empty() {
-                return self.change(env, now, due, Then::Nothing, out);
-            }
-            let Some((from, ask)) = self.queue.pop_front() else {
-                return;
-            };
-            if self.failed {
-                out.answer(from, Answer::Admin(refused(&ask, &storage_failure())));
-                continue;
-            }
-            let full_node = self.reserve.is_in_use().then_some(config.node_id);
-            self.active.shortage.update(Vec::from_iter(full_node));
-            let (records, then) = self.active.decide_within_limits(now, &config, from, ask);
-            if records.is_empty() {
-                let Then::Answer(from, answer) = then else {
-                    unreachable!("only answers come without a change")
-                };
-                self.respond(from, answer, out);
-                continue;
-            }
-            self.change(env, now, records, then, out);
         }
     }
 
-    /// Appends records. `then` runs when they are synced and applied.
-    fn change(
+    fn decide_off_shard(
+        &mut self,
+        env: &mut ShardEnv,
+        out: &mut Outbox,
+        decide: impl FnOnce(&mut ActiveController) -> Decided + Send + 'static,
+    ) {
+        let mut active = self.active.lend();
+        self.observers = active.sessions.observers().collect();
+        let job = MetadataJob::new(move || (decide(&mut active), active));
+        env.submit(job, out, |it: &mut Controller, env, now, result, out| {
+            let (decided, active) = result.into_inner();
+            it.active.take_back(active, now, &env.config, out);
+            it.act(env, now, decided, out);
+            it.next_change(env, now, out);
+        });
+    }
+
+    fn act(&mut self, env: &mut ShardEnv, now: Now, decided: Decided, out: &mut Outbox) {
+        if let Some(request) = decided.undecided {
+            self.queue.push_front(request);
+        }
+        if let Some(request) = self.active().balancer.take_request() {
+            env.submit(
+                MakePlans { request },
+                out,
+                |controller: &mut Controller, env, now, plans, out| {
+                    controller.call(now, &env.config, Call::Planned(plans), out);
+                },
+            );
+        }
+        match decided.effect {
+            Effect::Nothing => {}
+            Effect::Response(to, response) => self.respond(to, response, out),
+            Effect::Change(change) => {
+                self.sessions_before = Some(decided.sessions_before);
+                self.current = Some(change);
+                self.append_change(env, now, out);
+            }
+        }
+    }
+
+    /// Prepares the next batch of a change that one batch cannot hold.
+    fn continue_change(
         &mut self,
         env: &mut ShardEnv,
         now: Now,
-        mut records: Vec<Record>,
-        mut then: Then,
+        (mut rest, then): (VecDeque<Vec<Record>>, Box<Then>),
         out: &mut Outbox,
     ) {
-        if records.len() > limits::METADATA_BATCH_RECORDS_MAX {
-            let mut batches = Vec::new();
-            metadata::put_batches(&mut batches, records);
-            let mut rest = VecDeque::from(batches);
-            records = rest.pop_front().expect("there are records");
-            then = Then::GoOn(rest, Box::new(then));
-        }
-        let before = &self.active.state.image;
-        let mut image = before.clone();
-        let mut unclean = Vec::new();
-        for record in &records {
-            unclean.extend(unclean_election(&image, record));
-            image
-                .replay(record)
-                .expect("what was decided on this image applies to it");
-        }
-        let (epoch, version) = (self.epoch, before.metadata_version());
-        self.active.note_records(now, &records);
-        let log_end = self.store.log().log_end();
-        let batch = metadata::encode_batch(&records, log_end, epoch, now.wall, version);
-        self.current = Some(Current {
-            records,
-            batch: batch.into(),
-            then,
-            unclean,
+        let records = rest.pop_front().expect("there is a rest");
+        let then = match rest.is_empty() {
+            true => *then,
+            false => Then::GoOn(rest, then),
+        };
+        let sessions_before = self.sessions_before.take().expect("a change has begun");
+        let epoch = self.epoch;
+        self.decide_off_shard(env, out, move |active| Decided {
+            sessions_before,
+            undecided: None,
+            effect: Effect::Change(Change::of(active, now, epoch, records, then)),
         });
-        self.append_change(env, now, out);
     }
 
     fn append_change(&mut self, env: &mut ShardEnv, now: Now, out: &mut Outbox) {
+        if self.failed {
+            return self.change_failed(env, now, &storage_failure(), out);
+        }
         let current = self.current.as_ref().expect("a change is under way");
-        let mut unplaced = current.batch.to_vec();
-        unplaced[..size_of::<Offset>()].fill(0);
-        let pieces = Pieces::from(&unplaced[..]);
-        // What is written is checked like anything else: a broken metadata log would be fatal.
-        let checked = batch::check(pieces.chunks(), pieces.len(), &OWN_BATCH)
-            .expect("a batch of our own is sound");
-        let appended = self.store.append(&checked, pieces, self.epoch, now);
+        let pieces = Pieces::from(&decision::unplaced(&current.batch)[..]);
+        let appended = self.store.append(&current.checked, pieces, self.epoch, now);
         self.store.start_appends(now, None, &mut out.operations);
         if appended.is_err() {
             self.change_failed(env, now, &storage_failure(), out);
@@ -406,7 +414,7 @@ impl Controller {
                 let file = self.store.active_file();
                 let base = self.store.log().active_segment().base;
                 // The first batch of a segment is durable only with the segment's name.
-                if base == self.active.state.position.end {
+                if base == self.state.position.end {
                     let names = Some(self.store.directory().to_path_buf());
                     env.submit(
                         Flush {
@@ -426,8 +434,8 @@ impl Controller {
                 self.metadata_segments_deleted(env, segments, out);
             }
             Some(Event::AppendsFailed { .. }) => {
-                if self.can_change_wait() {
-                    let why = shortage::disk_full(&[self.active.rules.node]);
+                if self.current.as_ref().is_some_and(|change| change.can_wait) {
+                    let why = shortage::disk_full(&[self.node]);
                     return self.change_failed(env, now, &why, out);
                 }
                 if self.current.is_none() || !self.reserve.take(now) {
@@ -452,32 +460,21 @@ impl Controller {
         if let Err(error) = result {
             return self.metadata_failed(env, now, &format!("a sync: {error}"), out);
         }
-        let mut current = self.current.take().expect("a change was synced");
-        self.active
-            .state
-            .replay_appended(&current.records, self.epoch, now.wall)
-            .expect("it has been replayed on a copy of this state");
+        let current = *self.current.take().expect("a change was synced");
+        self.active().state = current.after.clone();
+        self.state = current.after;
         self.snapshots.appended(current.batch.len() as u64);
-        let batch = std::mem::take(&mut current.batch);
-        self.published.add(self.active.state.position, batch, out);
-        assert_eq!(self.active.state.position.end, self.store.log().log_end());
+        self.published.add(self.state.position, current.batch, out);
+        assert_eq!(self.state.position.end, self.store.log().log_end());
         self.reserve.review_later(now);
         self.unclean_elections += current.unclean.len() as u64;
-        for line in self.active.take_fenced().iter().chain(&current.unclean) {
+        for line in self.active().take_fenced().iter().chain(&current.unclean) {
             warn!(target: LOG_TARGET, "{line}");
         }
         match current.then {
             Then::Nothing => {}
             Then::Answer(to, response) => self.respond(to, response, out),
-            Then::GoOn(mut rest, then) => {
-                let records = rest.pop_front().expect("there is a rest");
-                let then = if rest.is_empty() {
-                    *then
-                } else {
-                    Then::GoOn(rest, then)
-                };
-                self.change(env, now, records, then, out);
-            }
+            Then::GoOn(rest, then) => self.continue_change(env, now, (rest, then), out),
             // The shards have closed their logs, and take no more changes.
             Then::Leave(left) => return self.leave(env, now, left, out),
         }
@@ -499,9 +496,9 @@ impl Controller {
             return;
         };
         self.write_errors += 1;
-        self.active.fencing.clear();
+        self.active().fencing.clear();
         if let Some(sessions) = self.sessions_before.take() {
-            self.active.sessions = sessions;
+            self.active().sessions = sessions;
         }
         let then = match failed.then {
             Then::GoOn(_, then) => *then,
@@ -510,7 +507,7 @@ impl Controller {
         match then {
             Then::GoOn(..) => unreachable!("a change goes on once"),
             Then::Nothing => {
-                self.active.retry_due();
+                self.active().retry_due();
                 self.paused_until_us = now.monotonic_us + RETRY_US;
             }
             Then::Answer(to, answer) => {
@@ -525,7 +522,7 @@ impl Controller {
     /// The last change: this broker leaves the cluster, so that the next start on this directory does not
     /// wait for its session to end.
     pub(crate) fn leave_cluster(&mut self, env: &mut ShardEnv, now: Now, out: &mut Outbox) {
-        let (image, node) = (&self.active.state.image, self.active.rules.node);
+        let (image, node) = (&self.state.image, self.node);
         let is_fenced = image.broker(node).is_none_or(|broker| broker.fenced);
         let batches = if is_fenced {
             Vec::new()
@@ -544,14 +541,16 @@ impl Controller {
     ) {
         match left.pop_front() {
             Some(records) if !self.failed => {
-                self.change(env, now, records, Then::Leave(left), out);
+                let (epoch, then) = (self.epoch, Then::Leave(left));
+                self.current = Some(Change::of(self.active(), now, epoch, records, then));
+                self.append_change(env, now, out);
             }
             _ => self.has_left = true,
         }
     }
 
     pub(crate) fn state(&self) -> &State {
-        &self.active.state
+        &self.state
     }
 
     pub(crate) fn has_failed(&self) -> bool {
@@ -572,8 +571,10 @@ impl Controller {
         std::mem::take(&mut self.has_left)
     }
 
-    pub(crate) fn on_broker_lost(&mut self, id: NodeId, epoch: i64, loss: controller::Loss) {
-        self.active.on_broker_lost(id, epoch, loss);
+    pub(crate) fn on_broker_lost(&mut self, id: NodeId, epoch: i64, loss: Loss) {
+        if !self.losses.contains(&(id, epoch, loss)) {
+            self.losses.push((id, epoch, loss));
+        }
     }
 
     /// All shards have applied the metadata up to that offset.
@@ -595,36 +596,10 @@ impl Controller {
         }
     }
 
-    /// Takes the status that precedes a heartbeat.
-    pub(crate) fn on_status(
-        &mut self,
-        now: Now,
-        status: controller::BrokerStatus,
-    ) -> Option<controller::StatusResponse> {
-        self.active.on_status(now, status)
-    }
-
-    pub(crate) fn describe_balancer(
-        &mut self,
-        now: Now,
-        config: &BrokerConfig,
-        dry_run: bool,
-    ) -> BalancerStatus {
-        self.active.describe_balancer(now, config, dry_run)
+    pub(crate) fn call(&mut self, now: Now, config: &BrokerConfig, call: Call, out: &mut Outbox) {
+        self.active.call(now, config, call, out);
     }
 }
-
-const OWN_BATCH: Rules = Rules {
-    max_message_bytes: i32::MAX as usize,
-    record_bytes_max: usize::MAX,
-    compacted: false,
-    timestamp_type: TimestampType::CreateTime,
-    timestamp_before_max_ms: i64::MAX,
-    timestamp_after_max_ms: i64::MAX,
-    now: crate::types::Timestamp(0),
-    produce_version: 13,
-    compressed: batch::Look::Header,
-};
 
 fn storage_failure() -> Refusal {
     Refusal {

@@ -192,7 +192,7 @@ impl Published {
 impl Controller {
     /// Also serves these batches, with which the log ended at start-up; each with the position after it.
     pub(crate) fn with_recent_batches(mut self, recent: Vec<(LogPosition, Bytes)>) -> Controller {
-        self.published = Published::with_recent(self.active.state.position, recent);
+        self.published = Published::with_recent(self.state.position, recent);
         self
     }
 
@@ -212,10 +212,7 @@ impl Controller {
         out: &mut Outbox,
     ) {
         let (epochs, log_end) = (self.store.log().epochs(), self.published.end().end);
-        let log = (
-            &self.active.state,
-            epochs.end_offset_for(ask.after.epoch, log_end),
-        );
+        let log = (&self.state, epochs.end_offset_for(ask.after.epoch, log_end));
         if let Err(why) = self.published.serve_log(now, from, ask, reader, log, out) {
             env.fail(why);
         }
@@ -230,7 +227,7 @@ impl Controller {
         position: usize,
         out: &mut Outbox,
     ) {
-        (self.published).serve_snapshot(env, from, (id, position), &self.active.state, out);
+        (self.published).serve_snapshot(env, from, (id, position), &self.state, out);
     }
 }
 

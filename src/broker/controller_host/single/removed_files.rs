@@ -128,7 +128,7 @@ impl Controller {
         (!self.failed).then(|| LastMetadataCheck {
             expected: self.store.expected_files_at_close(),
             replayable: self.replayable(),
-            state: self.active.state.clone(),
+            state: self.state.clone(),
         })
     }
 

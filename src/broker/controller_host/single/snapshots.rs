@@ -42,7 +42,7 @@ impl Controller {
         self.is_snapshotting = true;
         self.snapshots.begin(now);
         self.store.end_segment();
-        let state = self.active.state.clone();
+        let state = self.state.clone();
         let position = state.position;
         let name = metadata::snapshot_name(position);
         let job = Write {

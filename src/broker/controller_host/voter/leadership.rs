@@ -8,14 +8,16 @@
 //!
 //! Only the heartbeat of an unfenced broker is answered at once: the response repeats a commit, and grants no lease.
 
+use super::decisions::{BrokerInput, Decided, Decision, Turn, UNCOMMITTED_RECORDS_MAX};
 use crate::config::BrokerConfig;
-use crate::controller::active::{ActiveController, Then, all_refused, refused, unclean_election};
+use crate::controller::active::{ActiveController, all_refused, refused};
 use crate::controller::admin::{AdminAnswer, AdminAsk};
-use crate::controller::brokers::{BrokerAnswer, BrokerAsk};
-use crate::controller::{Loss, Record, Rules, Sessions};
-use crate::limits;
+use crate::controller::brokers::BrokerAsk;
+use crate::controller::{Loss, Rules, Sessions};
+use crate::controller_host::active_slot::{ActiveSlot, not_controller};
 use crate::mail::{Answer, Outbox, QuorumAnswer};
 use crate::metadata::{self, Refusal, versions};
+use crate::metadata_job::MetadataJob;
 use crate::mutation::bug::Bug;
 use crate::mutation::{Mutation, planted};
 use crate::quorum::{Status, Voter, VoterChange};
@@ -26,22 +28,30 @@ use std::sync::Arc;
 
 const LOG_TARGET: &str = "millstream::quorum::host::leadership";
 
-/// Clients' changes wait while this many records are uncommitted. Brokers' requests never do.
-const UNCOMMITTED_RECORDS_MAX: i64 = 5 * limits::METADATA_BATCH_RECORDS_MAX as i64;
+/// The requests of clients in one turn. Those of brokers wait for no more.
+const TURN_REQUESTS_MAX: usize = 64;
+
+/// The result of the job that [`Leadership::decide`] returns.
+pub(super) type Returned = (Box<ActiveController>, Decided);
 
 /// What happens at a commit.
 enum Held {
     Response(ReturnTo, AdminAnswer),
     VoterChanged(ReturnTo, Result<(), Refusal>),
-    Fenced(String),
-    UncleanElection(String),
+    Fenced(Vec<String>),
+    UncleanElections(Vec<String>),
 }
 
 pub(crate) struct Leadership {
     pub(super) epoch: LeaderEpoch,
-    pub(super) active: ActiveController,
-    /// Requests of brokers, and of clients, that are not decided yet.
-    queues: [VecDeque<(ReturnTo, AdminAsk)>; 2],
+    pub(super) active: ActiveSlot,
+    /// What is not decided yet.
+    of_brokers: Vec<BrokerInput>,
+    of_clients: VecDeque<(ReturnTo, AdminAsk)>,
+    /// What is decided and not proposed yet, because the leadership is being handed over.
+    unproposed: Vec<Decision>,
+    /// Where the log ends after all proposals.
+    end: Offset,
     /// Each with the end offset that has to be committed first, and the round that has to be confirmed, or 0.
     held: VecDeque<(Offset, u64, Held)>,
     /// DescribeQuorum requests, each with its round. They wait for no commit, because they show how far that is.
@@ -50,13 +60,6 @@ pub(crate) struct Leadership {
     voter_changes: Vec<(ReturnTo, VoterChange, u64)>,
     /// Since when a broker has been reporting metadata that this leader lacks, in microseconds.
     pub(super) outdated_since_us: Option<u64>,
-}
-
-pub(super) fn not_controller() -> Refusal {
-    Refusal::new(
-        ErrorCode::NOT_CONTROLLER,
-        "This node is not the active controller.",
-    )
 }
 
 impl Leadership {
@@ -85,8 +88,11 @@ impl Leadership {
         );
         Leadership {
             epoch,
-            active,
-            queues: Default::default(),
+            end: active.state.position.end,
+            active: ActiveSlot::new(active),
+            of_brokers: Vec::new(),
+            of_clients: VecDeque::new(),
+            unproposed: Vec::new(),
             held: VecDeque::new(),
             views: VecDeque::new(),
             voter_changes: Vec::new(),
@@ -94,8 +100,23 @@ impl Leadership {
         }
     }
 
-    pub(super) fn enqueue(&mut self, from: ReturnTo, ask: AdminAsk) {
-        self.queues[usize::from(!matches!(ask, AdminAsk::Broker(_)))].push_back((from, ask));
+    pub(super) fn enqueue(&mut self, now: Now, voter: &Voter, from: ReturnTo, ask: AdminAsk) {
+        let is_confirmed = match &ask {
+            AdminAsk::Broker(BrokerAsk::Register(registration)) => {
+                voter.runs_as(now, registration.broker.id, registration.broker.incarnation)
+            }
+            AdminAsk::Broker(_) => false,
+            _ => return self.of_clients.push_back((from, ask)),
+        };
+        self.of_brokers.push(BrokerInput::Request {
+            from,
+            ask,
+            is_confirmed,
+        });
+    }
+
+    pub(super) fn on_broker_lost(&mut self, id: NodeId, epoch: i64, loss: Loss) {
+        self.of_brokers.push(BrokerInput::Loss(id, epoch, loss));
     }
 
     pub(super) fn change_voter(
@@ -112,96 +133,91 @@ impl Leadership {
         }
     }
 
-    /// Decides and proposes what is due and what waits. Nothing is, while the leadership is being handed over.
-    pub(crate) fn decide(
+    /// Decides and proposes what is due and what waits, or returns the job that decides it. Nothing is decided while
+    /// the leadership is being handed over.
+    pub(super) fn decide(
         &mut self,
         now: Now,
         voter: &mut Voter,
         config: &Arc<BrokerConfig>,
         out: &mut Outbox,
-    ) {
+    ) -> Option<MetadataJob> {
         self.advance_voter_changes(now, voter, out);
         if !voter.can_propose() {
-            return;
+            return None;
         }
-        if let Some(batch) = voter.control_batch(now, &self.active.state) {
-            self.active
-                .state
-                .replay_log(&batch)
-                .expect("the batch was made for this state");
+        for decision in std::mem::take(&mut self.unproposed) {
+            self.propose(voter, decision, out);
+        }
+        let active = self.active.get_mut()?;
+        if let Some(batch) = voter.control_batch(now, &active.state) {
+            let replayed = active.state.replay_log(&batch);
+            replayed.expect("the batch was made for this state");
+            self.end = active.state.position.end;
             voter.propose(batch);
         }
-        if self
-            .active
-            .poll_timeout()
-            .is_some_and(|due_us| due_us <= now.monotonic_us)
-        {
-            let records = self.active.decide_due(now, config);
-            self.propose(now, voter, records);
+        self.register_controllers(now, voter, out);
+        let turn = self.next_turn(now, voter, config)?;
+        let active = self.active.get_mut()?;
+        let nodes = voter.members().iter().map(|member| member.node);
+        active.other_controllers = nodes.filter(|node| *node != config.node_id).collect();
+        let (full_nodes, majority_has_room) = voter.full_voters(now);
+        active.shortage.update(full_nodes);
+        active.shortage.replaceable_leader = majority_has_room.then_some(config.node_id);
+        if !turn.is_routine(active) {
+            let mut active = self.active.lend();
+            return Some(MetadataJob::new(move || -> Returned {
+                let decided = turn.run(&mut active);
+                (active, decided)
+            }));
         }
-        while let Some((from, ask)) = self.next_request(voter) {
-            let nodes = voter.members().iter().map(|member| member.node);
-            self.active.other_controllers = nodes.filter(|node| *node != config.node_id).collect();
-            let (full_nodes, majority_has_room) = voter.full_voters(now);
-            self.active.shortage.update(full_nodes);
-            self.active.shortage.replaceable_leader = majority_has_room.then_some(config.node_id);
-            let broker = match &ask {
-                AdminAsk::Broker(BrokerAsk::Beat(heartbeat)) => Some(NodeId(heartbeat.broker_id)),
-                AdminAsk::Broker(BrokerAsk::Register(registration)) => {
-                    // The quorum has seen that node restart, so the session of its previous process is over.
-                    let broker = &registration.broker;
-                    if let Some(known) = self.active.state.image.broker(broker.id)
-                        && known.incarnation != broker.incarnation
-                        && voter.runs_as(now, broker.id, broker.incarnation)
-                    {
-                        let epoch = known.epoch;
-                        self.active.on_broker_lost(broker.id, epoch, Loss::Ended);
-                    }
-                    None
-                }
-                _ => None,
-            };
-            let (records, Then::Answer(_, response)) =
-                self.active.decide_within_limits(now, config, from, ask)
-            else {
-                unreachable!("every request has a response")
-            };
-            let has_records = !records.is_empty();
-            let is_routine = !has_records
-                && broker.is_some_and(|broker| self.is_routine_heartbeat(voter, broker, &response));
-            self.propose(now, voter, records);
-            if is_routine || planted(Mutation::ResponseBeforeCommit) {
-                out.answer(from, Answer::Admin(response));
-            } else if has_records || Bug::LeadershipNotConfirmed.is_planted() {
-                self.hold(Held::Response(from, response));
-            } else {
-                self.hold_for_round(voter, Held::Response(from, response));
-            }
+        for decision in turn.run(active).decisions {
+            self.propose(voter, decision, out);
         }
+        None
     }
 
-    fn next_request(&mut self, voter: &Voter) -> Option<(ReturnTo, AdminAsk)> {
-        let uncommitted = self.active.state.position.end.0 - voter.state().position.end.0;
-        let [brokers, clients] = &mut self.queues;
-        brokers
-            .pop_front()
-            .or_else(|| clients.pop_front_if(|_| uncommitted < UNCOMMITTED_RECORDS_MAX))
+    /// `None` if there is nothing to decide.
+    fn next_turn(&mut self, now: Now, voter: &Voter, config: &Arc<BrokerConfig>) -> Option<Turn> {
+        let committed = voter.state().position.end;
+        let requests = match self.end.0 - committed.0 < UNCOMMITTED_RECORDS_MAX {
+            true => self.of_clients.len().min(TURN_REQUESTS_MAX),
+            false => 0,
+        };
+        let due_us = self.active.get()?.poll_timeout();
+        let is_due = due_us.is_some_and(|due_us| due_us <= now.monotonic_us);
+        (is_due || requests > 0 || !self.of_brokers.is_empty()).then(|| Turn {
+            now,
+            epoch: self.epoch,
+            config: config.clone(),
+            committed,
+            of_brokers: std::mem::take(&mut self.of_brokers),
+            of_clients: self.of_clients.drain(..requests).collect(),
+        })
     }
 
-    /// Whether the response to a heartbeat tells only that the broker is unfenced, and that is committed.
-    fn is_routine_heartbeat(&self, voter: &Voter, broker: NodeId, response: &AdminAnswer) -> bool {
-        matches!(response, AdminAnswer::Broker(BrokerAnswer::Beaten(response))
-            if response.error_code == ErrorCode::NONE && !response.is_fenced && !response.should_shut_down)
-            && voter.state().image.broker(broker) == self.active.state.image.broker(broker)
+    /// Takes the result of the job. [`Leadership::decide`] proposes it.
+    pub(super) fn on_decided(
+        &mut self,
+        now: Now,
+        config: &BrokerConfig,
+        (active, decided): Returned,
+        out: &mut Outbox,
+    ) {
+        self.active.take_back(active, now, config, out);
+        self.unproposed = decided.decisions;
+        for request in decided.undecided.into_iter().rev() {
+            self.of_clients.push_front(request);
+        }
     }
 
     /// Registers the controllers whose processes the metadata does not know yet.
-    pub(super) fn register_controllers(&mut self, now: Now, voter: &mut Voter) {
-        let image = &self.active.state.image;
-        if !voter.can_propose()
-            || self.active.state.position.epoch != self.epoch
-            || image.metadata_version() < versions::CONTROLLER_REGISTRATION
-        {
+    fn register_controllers(&mut self, now: Now, voter: &mut Voter, out: &mut Outbox) {
+        let Some(active) = self.active.get_mut() else {
+            return;
+        };
+        let image = &active.state.image;
+        if image.metadata_version() < versions::CONTROLLER_REGISTRATION {
             return;
         }
         let own = voter.status();
@@ -232,41 +248,42 @@ impl Leadership {
                 features: status.features.clone(),
             })
         });
-        let records = records.collect();
-        self.propose(now, voter, records);
+        let records = Vec::from_iter(records);
+        if !records.is_empty() {
+            let decision = Decision::of(active, now, self.epoch, &records);
+            self.propose(voter, decision, out);
+        }
     }
 
-    /// Proposes the records of one decision as one entry, so that they commit together.
-    fn propose(&mut self, now: Now, voter: &mut Voter, records: Vec<Record>) {
-        if records.is_empty() {
+    fn propose(&mut self, voter: &mut Voter, decision: Decision, out: &mut Outbox) {
+        let has_records = !decision.entry.is_empty();
+        self.end = decision.end;
+        if has_records {
+            voter.propose(decision.entry);
+            self.hold(Held::Fenced(decision.fenced));
+            self.hold(Held::UncleanElections(decision.unclean_elections));
+        }
+        let Some((to, response)) = decision.response else {
             return;
-        }
-        self.active.note_records(now, &records);
-        let (state, mut entry, mut unclean) = (&mut self.active.state, Vec::new(), Vec::new());
-        for records in records.chunks(limits::METADATA_BATCH_RECORDS_MAX) {
-            entry.extend(state.batch_of(records, self.epoch, now.wall));
-            for record in records {
-                unclean.extend(unclean_election(&state.image, record));
-                let replayed =
-                    state.replay_appended(std::slice::from_ref(record), self.epoch, now.wall);
-                replayed.expect("what was decided on this image applies to it");
-            }
-        }
-        voter.propose(entry);
-        let fenced = self.active.take_fenced().into_iter().map(Held::Fenced);
-        for held in fenced.chain(unclean.into_iter().map(Held::UncleanElection)) {
-            self.hold(held);
+        };
+        let committed = &voter.state().image;
+        let repeats_commit =
+            (decision.unfenced).is_some_and(|broker| committed.broker(broker.id) == Some(&broker));
+        if repeats_commit || planted(Mutation::ResponseBeforeCommit) {
+            out.answer(to, Answer::Admin(response));
+        } else if has_records || Bug::LeadershipNotConfirmed.is_planted() {
+            self.hold(Held::Response(to, response));
+        } else {
+            self.hold_for_round(voter, Held::Response(to, response));
         }
     }
 
     fn hold(&mut self, held: Held) {
-        self.held
-            .push_back((self.active.state.position.end, 0, held));
+        self.held.push_back((self.end, 0, held));
     }
 
     fn hold_for_round(&mut self, voter: &mut Voter, held: Held) {
-        let end = self.active.state.position.end;
-        self.held.push_back((end, voter.request_round(), held));
+        self.held.push_back((self.end, voter.request_round(), held));
     }
 
     pub(super) fn hold_view(&mut self, voter: &mut Voter, from: ReturnTo) {
@@ -287,12 +304,16 @@ impl Leadership {
             .held
             .pop_front_if(|(end, round, _)| *end <= committed && *round <= confirmed)
         {
-            unclean_elections += u64::from(matches!(held, Held::UncleanElection(_)));
+            if let Held::UncleanElections(lines) = &held {
+                unclean_elections += lines.len() as u64;
+            }
             match held {
                 Held::Response(to, response) => out.answer(to, Answer::Admin(response.audited())),
                 Held::VoterChanged(to, result) => answer_voter_change(out, to, result),
-                Held::Fenced(line) | Held::UncleanElection(line) => {
-                    warn!(target: LOG_TARGET, "{line}")
+                Held::Fenced(lines) | Held::UncleanElections(lines) => {
+                    for line in lines {
+                        warn!(target: LOG_TARGET, "{line}");
+                    }
                 }
             }
         }
@@ -327,8 +348,9 @@ impl Leadership {
     }
 
     /// Ends the epoch. A held change may still be committed by the successor, so its outcome is unknown.
-    pub(super) fn resign(self, out: &mut Outbox) {
-        let why = not_controller();
+    /// Returns the active controller unless a job has it.
+    pub(super) fn resign(self, out: &mut Outbox) -> Option<Box<ActiveController>> {
+        let (active, why) = (self.active.close(out), not_controller());
         for (.., held) in self.held {
             match held {
                 Held::Response(to, response) if planted(Mutation::DeposedControllerResponds) => {
@@ -338,18 +360,36 @@ impl Leadership {
                     out.answer(to, Answer::Admin(all_refused(response, &why)))
                 }
                 Held::VoterChanged(to, _) => answer_voter_change(out, to, Err(why.clone())),
-                Held::Fenced(_) | Held::UncleanElection(_) => {}
+                Held::Fenced(_) | Held::UncleanElections(_) => {}
             }
         }
-        for (from, ask) in self.queues.into_iter().flatten() {
-            out.answer(from, Answer::Admin(refused(&ask, &why)));
-        }
+        let of_brokers = self.of_brokers.into_iter().filter_map(|input| match input {
+            BrokerInput::Request { from, ask, .. } => Some((from, ask)),
+            BrokerInput::Loss(..) => None,
+        });
+        let unproposed = Decided {
+            decisions: self.unproposed,
+            undecided: of_brokers.chain(self.of_clients).collect(),
+        };
+        refuse(unproposed, out);
         for (_, to) in self.views {
             out.answer(to, Answer::Quorum(Box::new(QuorumAnswer::LeaderView(None))));
         }
         for (from, ..) in self.voter_changes {
             answer_voter_change(out, from, Err(why.clone()));
         }
+        active
+    }
+}
+
+/// Responds to the requests of a turn whose epoch has ended.
+pub(super) fn refuse(turn: Decided, out: &mut Outbox) {
+    let why = not_controller();
+    for (to, response) in turn.decisions.into_iter().filter_map(|it| it.response) {
+        out.answer(to, Answer::Admin(all_refused(response, &why)));
+    }
+    for (from, ask) in turn.undecided {
+        out.answer(from, Answer::Admin(refused(&ask, &why)));
     }
 }
 

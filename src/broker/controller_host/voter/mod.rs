@@ -1,20 +1,24 @@
 //! Runs a metadata voter on shard 0: submits its writes, serves its committed log to brokers, and starts and ends the
 //! active controller as the node wins and loses elections.
 
+mod decisions;
 mod leadership;
 mod removed_files;
 
 use crate::config::BrokerConfig;
 use crate::controller::active::refused;
-use crate::controller::{BrokerStatus, Loss, Rules, StatusResponse};
+use crate::controller::{Loss, Rules};
+use crate::controller_host::active_slot::{Call, not_controller};
 use crate::controller_host::single::{
     ControllerFigures, MakePlans, Published, Reserve, SpaceCheck,
 };
 use crate::log::{self, FileKind};
 use crate::mail::{Answer, Outbox, QuorumAnswer, QuorumAsk, QuorumView, ReplicaNews};
 use crate::metadata::{self, Acl, Image, QuorumState, State};
+use crate::metadata_job::MetadataJob;
 use crate::quorum::{
-    DiskWrite, Event, JOURNAL_END_NAME, JOURNAL_NAME, JournalWrite, Reassembly, Seed, Voter,
+    DiskWrite, Event, JOURNAL_END_NAME, JOURNAL_NAME, JournalWrite, Reassembly, Seed, TaskResult,
+    Voter,
 };
 use crate::random::Random;
 use crate::security::{CLUSTER_NAME, Operation, ResourceType};
@@ -23,8 +27,7 @@ use crate::sorted::SortedMap;
 use crate::store::exhaustion::is_for_want_of_room;
 use crate::store::{Content, VoterAppend, VoterWrite, WriteStage, files};
 use crate::types::{LeaderEpoch, NodeId, Now, ReturnTo, Timestamp};
-use leadership::{Leadership, not_controller};
-use millstream_client::internal::BalancerStatus;
+use leadership::{Leadership, Returned};
 use removed_files::FileCheck;
 use std::io;
 use std::path::Path;
@@ -122,7 +125,7 @@ impl VoterHost {
             self.lost.insert(id, (epoch, loss));
         }
         if let Some(leadership) = &mut self.leadership {
-            leadership.active.on_broker_lost(id, epoch, loss);
+            leadership.on_broker_lost(id, epoch, loss);
             self.due_us = Some(0);
         }
     }
@@ -224,7 +227,7 @@ impl VoterHost {
             }
             QuorumAsk::Admin(ask) => {
                 match &mut self.leadership {
-                    Some(leadership) => leadership.enqueue(from, ask),
+                    Some(leadership) => leadership.enqueue(now, &self.voter, from, ask),
                     None => out.answer(from, Answer::Admin(refused(&ask, &not_controller()))),
                 }
                 return Ok(());
@@ -247,22 +250,14 @@ impl VoterHost {
         if self.is_open() {
             self.publish(env, now, out);
             self.hand_over(now);
-            if let Some(leadership) = &mut self.leadership {
-                leadership.decide(now, &mut self.voter, &env.config, out);
-                leadership.register_controllers(now, &mut self.voter);
-                if let Some(request) = leadership.active.balancer.take_request() {
-                    env.submit(
-                        MakePlans { request },
-                        out,
-                        |host: &mut VoterHost, _, _, plans, _| {
-                            if let Some(leadership) = &mut host.leadership {
-                                leadership.active.balancer.on_planned(plans);
-                            }
-                        },
-                    );
-                }
-            }
+            self.decide(env, now, out);
             self.publish(env, now, out);
+            for task in self.voter.take_tasks() {
+                let job = MetadataJob::new(move || task.run());
+                env.submit(job, out, |host: &mut VoterHost, env, now, result, out| {
+                    host.on_task_done(env, now, result.into_inner(), out);
+                });
+            }
             if self
                 .published
                 .poll_timeout()
@@ -319,7 +314,7 @@ impl VoterHost {
         let timers = [
             Some(self.voter.poll_timeout()),
             self.published.poll_timeout(),
-            leadership.and_then(|leadership| leadership.active.poll_timeout()),
+            leadership.and_then(|leadership| leadership.active.get()?.poll_timeout()),
         ];
         self.due_us = timers
             .into_iter()
@@ -328,6 +323,62 @@ impl VoterHost {
             .filter(|_| self.is_open());
         if let Some(why) = self.voter.failure() {
             env.fail(why.to_owned());
+        }
+    }
+
+    fn decide(&mut self, env: &mut ShardEnv, now: Now, out: &mut Outbox) {
+        let Some(leadership) = &mut self.leadership else {
+            return;
+        };
+        let active = leadership.active.get_mut();
+        if let Some(request) = active.and_then(|active| active.balancer.take_request()) {
+            env.submit(
+                MakePlans { request },
+                out,
+                |host: &mut VoterHost, env, now, plans, out| {
+                    host.call(now, &env.config, Call::Planned(plans), out);
+                },
+            );
+        }
+        if let Some(job) = leadership.decide(now, &mut self.voter, &env.config, out) {
+            let epoch = leadership.epoch;
+            env.submit(
+                job,
+                out,
+                move |host: &mut VoterHost, env, now, result, out| {
+                    host.on_decided(env, now, epoch, result.into_inner(), out);
+                },
+            );
+        }
+    }
+
+    fn on_decided(
+        &mut self,
+        env: &mut ShardEnv,
+        now: Now,
+        epoch: LeaderEpoch,
+        returned: Returned,
+        out: &mut Outbox,
+    ) {
+        match self.leadership.as_mut().filter(|it| it.epoch == epoch) {
+            Some(leadership) => leadership.on_decided(now, &env.config, returned, out),
+            None => {
+                let (active, decided) = returned;
+                leadership::refuse(decided, out);
+                return env.discard(active, out);
+            }
+        }
+        self.advance(env, now, out);
+    }
+
+    /// A voter that closes leaves its last entries unapplied. They are in its journal and in its last segment.
+    fn on_task_done(&mut self, env: &mut ShardEnv, now: Now, result: TaskResult, out: &mut Outbox) {
+        if self.is_open() {
+            let outdated = self.voter.on_task_done(now, result);
+            self.advance(env, now, out);
+            if let Some(state) = outdated {
+                env.discard(state, out);
+            }
         }
     }
 
@@ -340,7 +391,7 @@ impl VoterHost {
             .as_ref()
             .is_some_and(|leadership| Some(leadership.epoch) != epoch)
         {
-            self.resign(out);
+            self.resign(env, out);
         }
         let events = self.voter.take_events();
         let is_stale = self.image.is_stale() && !self.voter.has_caught_up();
@@ -373,7 +424,7 @@ impl VoterHost {
                     now,
                 );
                 for (id, (broker_epoch, loss)) in &self.lost {
-                    leadership.active.on_broker_lost(*id, *broker_epoch, *loss);
+                    leadership.on_broker_lost(*id, *broker_epoch, *loss);
                 }
                 self.leadership = Some(leadership);
             }
@@ -387,14 +438,15 @@ impl VoterHost {
         }
     }
 
-    fn resign(&mut self, out: &mut Outbox) {
+    fn resign(&mut self, env: &mut ShardEnv, out: &mut Outbox) {
         if let Some(leadership) = self.leadership.take() {
             info!(
                 target: LOG_TARGET,
                 "no longer the active controller of epoch {}",
                 leadership.epoch
             );
-            leadership.resign(out);
+            let active = leadership.resign(out);
+            env.discard(active, out);
             self.published.release_fetches(out);
         }
     }
@@ -449,7 +501,7 @@ impl VoterHost {
             }
             Err((_, error)) => {
                 (self.phase, self.due_us) = (Phase::Closed, None);
-                self.resign(out);
+                self.resign(env, out);
                 env.metadata_disk_failed(&error.to_string(), out);
                 return env.fail(format!("the metadata log has failed: {error}"));
             }
@@ -529,27 +581,21 @@ impl VoterHost {
     /// The node's connections are about to end, so it takes no further part in the quorum.
     pub(crate) fn close(&mut self, env: &mut ShardEnv, now: Now, out: &mut Outbox) {
         if self.is_open() {
-            self.resign(out);
+            self.resign(env, out);
             self.phase = Phase::Closing;
         }
         self.advance(env, now, out);
     }
 
-    /// Takes the status that precedes a heartbeat.
-    pub(crate) fn on_status(&mut self, now: Now, status: BrokerStatus) -> Option<StatusResponse> {
-        self.leadership.as_mut()?.active.on_status(now, status)
-    }
-
-    /// The balancer's status, if this node is the active controller. The request may wake the balancer up.
-    pub(crate) fn describe_balancer(
-        &mut self,
-        now: Now,
-        config: &BrokerConfig,
-        dry_run: bool,
-    ) -> Option<BalancerStatus> {
-        let active = &mut self.leadership.as_mut()?.active;
-        self.due_us = Some(0);
-        Some(active.describe_balancer(now, config, dry_run))
+    /// Passes a call to the active controller, if this node is that. It may wake the balancer up.
+    pub(crate) fn call(&mut self, now: Now, config: &BrokerConfig, call: Call, out: &mut Outbox) {
+        let Some(leadership) = &mut self.leadership else {
+            return call.refuse(out);
+        };
+        if matches!(call, Call::DescribeBalancer { .. }) {
+            self.due_us = Some(0);
+        }
+        leadership.active.call(now, config, call, out);
     }
 }
 

@@ -11,6 +11,7 @@ use crate::server::boot::{Directory, StartError, at};
 use crate::server::duplicates::{Duplicates, Name, Places, find_duplicates, list_places};
 use crate::shard::{CLEANED, HIGH_WATERMARKS, LOG_STARTS, RECOVERY_POINTS};
 use crate::sorted::SortedSet;
+use crate::store::Content;
 use crate::store::checkpoints::WriteCheckpoint;
 use crate::store::side_files::witnessed_start;
 use crate::types::Offset;
@@ -19,6 +20,15 @@ use std::path::{Path, PathBuf};
 
 /// The log start offsets are written first: the other entries make a partition count as checkpointed.
 const CHECKPOINTS: [&str; 4] = [LOG_STARTS, CLEANED, HIGH_WATERMARKS, RECOVERY_POINTS];
+
+#[derive(Debug)]
+struct Offsets(log::OffsetCheckpoint);
+
+impl Content for Offsets {
+    fn bytes(self: Box<Self>) -> Vec<u8> {
+        log::offsets_text(&self.0).into_bytes()
+    }
+}
 
 /// Where the logs are, compared with where the checkpoints have them.
 #[derive(Default)]
@@ -65,7 +75,7 @@ impl MovedLogs {
                 let write = WriteCheckpoint {
                     log_dir: None,
                     path: directory.path.join(name),
-                    content: log::offsets_text(&directory.checkpoints[*name]).into_bytes(),
+                    content: Box::new(Offsets(directory.checkpoints[*name].clone())),
                     is_lowering: true,
                 };
                 write.run(disk)

@@ -22,7 +22,7 @@ use crate::log;
 use crate::mail::{Change, ClosedLog, CutLog, HighWatermark, Mail, Outbox};
 use crate::metadata::Image;
 use crate::shard_env::ShardEnv;
-use crate::sorted::{SortedMap, SortedSet};
+use crate::sorted::SortedMap;
 use crate::store::checkpoints as stored;
 use crate::store::checkpoints::WriteAtShutdown;
 use crate::types::{Now, Offset, PartitionId, ReturnTo, ShardId};
@@ -70,10 +70,13 @@ impl Checkpoint {
 
     /// The text of a directory's file.
     pub fn text(&self, log_dir: usize) -> String {
-        let offsets = self.known(log_dir).iter();
-        let offsets = offsets.map(|((topic, index), at)| ((topic.to_string(), *index), *at));
-        log::offsets_text(&offsets.collect())
+        text_of(self.known(log_dir))
     }
+}
+
+fn text_of(known: &Known) -> String {
+    let offsets = (known.iter()).map(|((topic, index), at)| ((topic.to_string(), *index), *at));
+    log::offsets_text(&offsets.collect())
 }
 
 /// The kinds of checkpoint, in the order of `Checkpoints::all`.
@@ -347,11 +350,14 @@ impl Checkpoints {
             return false;
         }
         let departed = change.departed(&env.image, env.config.node_id);
-        let departed: SortedSet<Key> = departed.map(|(name, index)| (name, index.0)).collect();
+        let departed: Vec<Key> = departed.map(|(name, index)| (name, index.0)).collect();
         if departed.is_empty() {
             return false;
         }
-        let files = self.retain(|_, key| !departed.contains(key));
+        let files = self
+            .file_ids()
+            .filter(|id| self.file(*id).remove(&departed));
+        let files = files.collect();
         self.wait_for(files, Awaiting::Install(install))
     }
 

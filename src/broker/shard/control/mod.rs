@@ -18,7 +18,8 @@ pub(super) use space::{DiskSpace, SpaceReader};
 pub use stop::LOCK;
 
 use crate::config::BrokerConfig;
-use crate::controller::{BrokerStatus, Loss, StatusResponse};
+use crate::controller::Loss;
+use crate::controller_host::active_slot::Call;
 use crate::controller_host::single::{Controller, ControllerFigures};
 use crate::controller_host::voter::VoterHost;
 use crate::mail::{ControlMessage, Outbox};
@@ -180,15 +181,18 @@ impl ControlPlane {
         }
     }
 
-    /// Passes a broker's status to the active controller, if this node is that.
-    pub(super) fn on_broker_status(
+    /// Passes a call to the active controller, if this node is that.
+    pub(super) fn call_controller(
         &mut self,
+        env: &ShardEnv,
         now: Now,
-        status: BrokerStatus,
-    ) -> Option<StatusResponse> {
-        match &mut self.voter {
-            Some(host) => host.on_status(now, status),
-            None => self.controller.as_mut()?.on_status(now, status),
+        call: Call,
+        out: &mut Outbox,
+    ) {
+        match (&mut self.voter, &mut self.controller) {
+            (Some(host), _) => host.call(now, &env.config, call, out),
+            (_, Some(controller)) => controller.call(now, &env.config, call, out),
+            (None, None) => call.refuse(out),
         }
     }
 }

@@ -163,11 +163,11 @@ impl Coordinators {
         }
     }
 
-    /// These topics differ between the images.
-    pub(crate) fn note_topics(&mut self, touched: &[TopicId], before: &Image, after: &Image) {
+    /// Topics differ between the images. Those that were created or deleted are among `reassigned`.
+    pub(crate) fn note_topics(&mut self, reassigned: &[TopicId], before: &Image, after: &Image) {
         let news = &mut self.topic_news;
-        for id in touched {
-            news.has_any = true;
+        news.has_any = true;
+        for id in reassigned {
             match (before.topic_by_id(*id), after.topic_by_id(*id)) {
                 (Some(gone), None) => news.gone.push(gone.name.to_string()),
                 (None, Some(_)) => news.has_created = true,

@@ -8,7 +8,7 @@
 
 use super::missing::MissingPartition;
 use super::stalled_installs::report_stall;
-use super::strays::{AfterQuarantine, Inventory};
+use super::strays::AfterQuarantine;
 use crate::config::TopicConfig;
 use crate::job::Stall;
 use crate::mail::{Answer, Change, InstallStall, Outbox, QuarantineEvent};
@@ -27,7 +27,7 @@ use crate::store::journal::LogChange;
 use crate::store::quarantine::{Reason, deleted_log_name};
 use crate::store::{LoadFault, LogToLoad, OpenedLog, Remembered, Store};
 use crate::types::{
-    Desk, LeaderEpoch, NodeId, Now, Offset, PartitionId, ReturnTo, Timestamp, Uuid,
+    Desk, LeaderEpoch, NodeId, Now, Offset, PartitionId, PartitionIndex, ReturnTo, Timestamp, Uuid,
 };
 use std::io;
 use std::path::{Path, PathBuf};
@@ -37,7 +37,7 @@ use std::sync::Arc;
 pub(crate) struct Install {
     from: ReturnTo,
     pub(super) change: Arc<Change>,
-    missing: usize,
+    pub(super) missing: usize,
     /// The partitions whose logs it is waiting for, with their log directories.
     pub(super) loading: SortedMap<PartitionId, usize>,
     /// The partitions whose logs still have their names, each with its log directory once the rename has been submitted.
@@ -178,6 +178,7 @@ impl Shard {
         change: Arc<Change>,
         out: &mut Outbox,
     ) {
+        self.finish_install_turns(now, out);
         self.partitions.env_mut().newest_image = change.image.clone();
         self.partitions.env_mut().newest_owners = change.owners.clone();
         self.partitions.env_mut().postponed = change.postponed.clone();
@@ -186,15 +187,13 @@ impl Shard {
         }
         let new_config = self.take_settings(&change.image);
         let has_same_brokers = (change.image).shares_brokers_with(&self.partitions.env().image);
-        let reviewed = (new_config.is_some() || !has_same_brokers).then(|| {
+        if new_config.is_some() || !has_same_brokers {
             self.begin_review(new_config);
-            self.configure_next(now)
-        });
+        }
         self.review_holds(&change.image);
         if self.partitions.env().image_offset.0 < 0 {
             self.plan_opening(now, &change);
         }
-        let mut crowds = None;
         let install = self.partitions.env_mut().next_ticket();
         let is_replayed = change
             .image
@@ -217,42 +216,11 @@ impl Shard {
         if from.desk == Desk::Cluster && self.partitions.env().image_offset.0 >= 0 {
             self.lifecycle.install_watch.begin(now, install);
         }
-        let mut missing = 0;
-        // Every shard keeps the preferred directories, until their replicas arrive on any.
-        let touched = match self.upkeep.preferred_dirs.is_empty() {
-            true => change.touched_on(self.partitions.env().id),
-            false => &change.touched,
-        };
-        for id in touched {
-            match change.image.topic_by_id(*id) {
-                Some(topic) => {
-                    missing +=
-                        self.install_topic(now, install, topic, &change.image, &mut crowds, out);
-                    missing += self.remove_surplus_partitions(install, topic, out);
-                }
-                None => missing += self.remove_topic(install, *id, out),
-            }
-        }
-        missing += usize::from(self.control.checkpoints.forget_departed(
-            self.partitions.env(),
-            install,
-            &change,
-        ));
-        self.lifecycle.found = Inventory::default();
-        (self.lifecycle).step_aside_without_logs(self.partitions.env_mut(), &change.image);
-        if let Some(slots) = reviewed {
-            missing += usize::from(self.end_review_step(now, slots, Some(install), out));
-        }
-        self.lifecycle
-            .installs
-            .get_mut(&install)
-            .expect("just inserted")
-            .missing += missing;
-        self.one_less(install, out);
+        self.begin_install_turns(now, install, out);
     }
 
     /// Removes the partitions that a topic no longer has, as after a recovery of older metadata; returns how many.
-    fn remove_surplus_partitions(
+    pub(super) fn remove_surplus_partitions(
         &mut self,
         install: u64,
         topic: &Topic,
@@ -282,11 +250,14 @@ impl Shard {
 
     /// Applies settings and epochs to the partitions that are there, makes those that are not;
     /// returns how many are being made.
-    fn install_topic(
+    pub(super) fn install_topic<'a>(
         &mut self,
         now: Now,
         install: u64,
-        topic: &Arc<Topic>,
+        (topic, partitions): (
+            &Topic,
+            impl Iterator<Item = (&'a PartitionIndex, &'a metadata::Partition)>,
+        ),
         image: &Image,
         crowds: &mut Option<Vec<usize>>,
         out: &mut Outbox,
@@ -298,7 +269,7 @@ impl Shard {
         let before = self.partitions.env().image.topic_by_id(topic.id).cloned();
         let cannot_serve = self.cannot_serve(&topic.name);
         let mut missing = 0;
-        for (index, assigned) in &topic.partitions {
+        for (index, assigned) in partitions {
             let id = PartitionId {
                 topic: topic.id,
                 index: *index,
@@ -605,26 +576,28 @@ impl Shard {
         self.partitions.env_mut().owners = done.change.owners.clone();
         self.upkeep.retention.on_image();
         // Coordinators ask only whether any topic was created, and every topic of a first image was.
-        let news = match &done.change.touched[..] {
+        let news = match &done.change.reassigned[..] {
             [first, ..] if before.topic_count() == 0 => std::slice::from_ref(first),
             all => all,
         };
-        self.coordinators
-            .note_topics(news, &before, &done.change.image);
+        if !done.change.touched.is_empty() {
+            (self.coordinators).note_topics(news, &before, &done.change.image);
+        }
         if self.partitions.env().config.has_tiered_storage() {
-            self.tiers.note_image(&done.change.touched);
+            self.tiers
+                .note_image(self.partitions.env().id, &done.change);
         }
         if before.has_mirrors() || done.change.image.has_mirrors() {
             self.partitions.env_mut().note_mirror_image();
         }
         self.coordinators
-            .delete_share_state(&mut self.partitions, &done.change.touched);
+            .delete_share_state(&mut self.partitions, &done.change.reassigned);
         out.answer(done.from, Answer::Installed);
     }
 
     /// Takes the partitions of a topic out of service; returns how many directories are on their way
     /// out of the way. The deletion is answered when they are: a topic of the same name may come next.
-    fn remove_topic(&mut self, install: u64, topic: Uuid, out: &mut Outbox) -> usize {
+    pub(super) fn remove_topic(&mut self, install: u64, topic: Uuid, out: &mut Outbox) -> usize {
         let gone = self.partitions.unlist_topic(topic);
         for slot in &gone {
             self.retire(install, *slot, out);

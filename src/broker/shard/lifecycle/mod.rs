@@ -3,6 +3,7 @@
 mod failure;
 mod file_watch;
 mod install;
+mod install_turns;
 mod missing;
 mod missing_disks;
 mod opening;
@@ -29,6 +30,7 @@ use crate::config::TopicConfig;
 use crate::log::LogConfig;
 use crate::sorted::SortedMap;
 use file_watch::FileWatch;
+use install_turns::InstallTurns;
 use missing::Missing;
 use opening::Opening;
 use review::Review;
@@ -45,6 +47,7 @@ pub(super) struct Lifecycle {
     pub(super) missing: Missing,
     unserved: Unserved,
     opening: Opening,
+    pub(super) install_turns: Option<InstallTurns>,
     pub(super) review: Option<Box<Review>>,
     resolved: Resolved,
     /// Partitions whose directories the start has found, until the first image says which are this broker's.

@@ -1,6 +1,6 @@
 //! A pass over all partitions of a shard, after an image has changed the broker's settings or the registrations of brokers.
 //!
-//! It takes one bounded step in each round of the event loop. The image is acknowledged after the last step, so no further
+//! It follows the install's own turns, and takes one bounded step in each round of the event loop. The image is acknowledged after the last step, so no further
 //! image comes and no partition moves meanwhile, and the response to a change still means that it is in force. Until its
 //! step a partition keeps all of its previous settings; the delays of `upkeep::changed_settings` start with that step.
 
@@ -49,8 +49,8 @@ impl Shard {
         env.config = config;
     }
 
-    /// The first half of a step: configures the next partitions, and returns their slots.
-    pub(super) fn configure_next(&mut self, now: Now) -> Range<u32> {
+    /// Configures the next partitions, and returns their slots.
+    fn configure_next(&mut self, now: Now) -> Range<u32> {
         let review = self.lifecycle.review.as_ref().expect("a pass has begun");
         let (first, has_new_settings) = (review.next_slot, review.has_new_settings);
         let has_new_clock = review.with_new_clock.is_some();
@@ -90,14 +90,14 @@ impl Shard {
         }
     }
 
-    /// The second half, for the leaders among them. Returns whether `install` has to wait for further steps.
-    pub(super) fn end_review_step(
+    /// Returns whether `install` has to wait for further steps.
+    pub(crate) fn take_review_step(
         &mut self,
         now: Now,
-        slots: Range<u32>,
         install: Option<u64>,
         out: &mut Outbox,
     ) -> bool {
+        let slots = self.configure_next(now);
         let (image, end) = (self.partitions.env().newest_image.clone(), slots.end);
         meet_brokers(&mut self.partitions, now, slots, &image, out);
         let mut review = self.lifecycle.review.take().expect("a pass has begun");
@@ -115,10 +115,5 @@ impl Shard {
             self.one_less(waiting, out);
         }
         false
-    }
-
-    pub(crate) fn continue_review(&mut self, now: Now, out: &mut Outbox) {
-        let slots = self.configure_next(now);
-        self.end_review_step(now, slots, None, out);
     }
 }

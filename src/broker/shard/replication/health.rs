@@ -63,10 +63,8 @@ impl Health {
         self.due_us
     }
 
-    pub(crate) fn sick(&self) -> impl Iterator<Item = (PartitionId, Symptom)> {
-        self.sick
-            .iter()
-            .map(|(id, sickness)| (*id, sickness.symptom))
+    pub(crate) fn symptom(&self, id: PartitionId) -> Option<Symptom> {
+        self.sick.get(&id).map(|sickness| sickness.symptom)
     }
 
     pub(crate) fn forget(&mut self, partitions: &mut Partitions, id: PartitionId) {

@@ -13,29 +13,13 @@ use std::ops::Range;
 impl Shard {
     /// Adds what belongs to no single log, except for [`add_remote_writes`].
     pub(super) fn complete_health(&self, of_logs: Health) -> Health {
-        let mut health = Health {
+        Health {
             repairs: self.integrity.history.recent.iter().cloned().collect(),
             clock_ahead_ms: self.partitions.env().clock.ahead_ms(),
             clock_behind_ms: self.partitions.env().clock.last_behind_ms(),
             remote: self.remote_health(),
             ..of_logs
-        };
-        for (id, symptom) in self.replication.health.sick() {
-            let state = match symptom {
-                Symptom::Stalled => "stalled",
-                Symptom::Full => "full",
-                // Reported with its range.
-                Symptom::Corrupt => continue,
-            };
-            health
-                .sick
-                .extend(self.partitions.by_id(id).map(|partition| SickReplica {
-                    topic: partition.topic.to_string(),
-                    partition: id.index.0,
-                    state: state.to_owned(),
-                }));
         }
-        health
     }
 
     fn remote_health(&self) -> RemoteHealth {
@@ -67,6 +51,7 @@ pub(super) fn add_remote_writes(writes: &RemoteWriteReport, health: &mut Health)
 pub(super) struct LogHealth {
     corrupt: Vec<OffsetRange>,
     lost: Vec<OffsetRange>,
+    sick: Option<Box<SickReplica>>,
     has_closed_segments: bool,
     scrubbed_at_ms: Option<i64>,
 }
@@ -80,6 +65,7 @@ impl LogHealth {
             all.extend(ranges);
             all.truncate(LISTED_PER_SHARD_MAX);
         }
+        health.sick.extend(self.sick.map(|replica| *replica));
         if self.has_closed_segments {
             health.unscrubbed_logs += u64::from(self.scrubbed_at_ms.is_none());
             let scrubs = health
@@ -106,7 +92,19 @@ pub(super) fn log_health(shard: &Shard, partition: &Partition) -> LogHealth {
     let lost = integrity.lost_ranges().map(describe);
     let log = partition.store.log();
     let scrubbed_at = shard.integrity.scrubber.completed(partition.id);
+    let state = match shard.replication.health.symptom(partition.id) {
+        Some(Symptom::Stalled) => Some("stalled"),
+        Some(Symptom::Full) => Some("full"),
+        // A corruption is reported with its range.
+        Some(Symptom::Corrupt) | None => None,
+    };
+    let sick = state.map(|state| SickReplica {
+        topic: partition.topic.to_string(),
+        partition: partition.id.index.0,
+        state: state.to_owned(),
+    });
     LogHealth {
+        sick: sick.map(Box::new),
         corrupt: corrupt.take(LISTED_PER_SHARD_MAX).collect(),
         lost: lost.take(LISTED_PER_SHARD_MAX).collect(),
         has_closed_segments: log.local_log_start() < log.active_segment().base,

@@ -1,12 +1,11 @@
 //! A shard's part in the balancer: its measurements, and on shard 0 the active controller's status.
 
-use crate::mail::{Answer, Outbox, ShardLoad};
-use crate::metadata::Refusal;
+use crate::controller_host::active_slot::Call;
+use crate::mail::{Outbox, ShardLoad};
 use crate::metrics::Snapshot;
 use crate::shard::Shard;
 use crate::shard::control::SpaceReader;
 use crate::types::{Now, ReturnTo};
-use crate::wire::ErrorCode;
 
 impl Shard {
     pub(crate) fn measure_load(&self, produce_us: Snapshot, lists_replicas: bool) -> ShardLoad {
@@ -33,14 +32,7 @@ impl Shard {
         dry_run: bool,
         out: &mut Outbox,
     ) {
-        let config = &self.partitions.env().config;
-        let status = match (&mut self.control.voter, &mut self.control.controller) {
-            (Some(host), _) => host.describe_balancer(now, config, dry_run),
-            (_, Some(controller)) => Some(controller.describe_balancer(now, config, dry_run)),
-            (None, None) => None,
-        };
-        let why = "This node is not the active controller.";
-        let status = status.ok_or_else(|| Refusal::new(ErrorCode::NOT_CONTROLLER, why));
-        out.answer(from, Answer::Balancer(Box::new(status)));
+        let call = Call::DescribeBalancer { from, dry_run };
+        (self.control).call_controller(self.partitions.env(), now, call, out);
     }
 }

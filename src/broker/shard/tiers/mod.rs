@@ -4,9 +4,10 @@ mod catalog;
 mod copier;
 mod restores;
 
-use crate::mail::{MetadataWaiter, Outbox, TiersMail};
+use crate::mail::{Change, MetadataWaiter, Outbox, TiersMail};
+use crate::mutation::turn_length;
 use crate::shard::data::Partitions;
-use crate::types::{Now, PartitionId, TopicId};
+use crate::types::{Now, PartitionId, ShardId, TopicId};
 use catalog::Catalog;
 use copier::Copier;
 pub(crate) use copier::{PurgeJobs, Resume};
@@ -14,14 +15,19 @@ use restores::Restores;
 pub(crate) use restores::is_being_restored;
 use std::sync::Arc;
 
+/// The changed topics that the catalog follows in one round, at about a microsecond each.
+const TURN_TOPICS: usize = 256;
+
 #[derive(Default)]
 pub(crate) struct Tiers {
     /// In use on shard 0.
     catalog: Catalog,
     pub(crate) restores: Restores,
     pub(crate) copier: Copier,
-    /// The topics that images have changed since the last timeout. `None` if there was no image.
+    /// The topics that images have changed, until the catalog has followed all of them.
     touched: Option<Vec<TopicId>>,
+    /// [`Change::reassigned`] of the images since the last timeout. `None` if there was no image.
+    reassigned: Option<Vec<TopicId>>,
     /// Refreshes that wait for the catalog to see the next image.
     early_refreshes: Vec<(PartitionId, MetadataWaiter)>,
 }
@@ -44,9 +50,16 @@ impl Tiers {
         now: Now,
         out: &mut Outbox,
     ) {
-        if let Some(touched) = self.touched.take() {
-            self.catalog.on_image(partitions, now, &touched, out);
-            self.copier.on_image(partitions, now, &touched, out);
+        if let Some(touched) = &mut self.touched {
+            let turn = touched.split_off(touched.len().saturating_sub(turn_length(TURN_TOPICS)));
+            self.catalog.on_image(partitions, now, &turn, out);
+        }
+        if let Some(reassigned) = self.reassigned.take() {
+            // A purge begins only after the catalog has seen the deletion.
+            self.catalog.on_image(partitions, now, &reassigned, out);
+            self.copier.on_image(partitions, now, &reassigned, out);
+        }
+        if self.touched.take_if(|touched| touched.is_empty()).is_some() {
             for (id, waiter) in std::mem::take(&mut self.early_refreshes) {
                 self.refresh(partitions, now, id, waiter);
             }
@@ -56,8 +69,12 @@ impl Tiers {
     }
 
     /// An image is in force on a broker that has tiered storage.
-    pub(crate) fn note_image(&mut self, touched: &[TopicId]) {
-        self.touched.get_or_insert_default().extend(touched);
+    pub(crate) fn note_image(&mut self, shard: ShardId, change: &Change) {
+        let touched = self.touched.get_or_insert_default();
+        if shard == ShardId(0) {
+            touched.extend(&change.touched);
+        }
+        (self.reassigned.get_or_insert_default()).extend(&change.reassigned);
     }
 
     /// Returns the ticket of a continuation to run.

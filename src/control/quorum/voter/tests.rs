@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::quorum::journal;
+use crate::wire::NoOpRecord;
 use millstream_model::fixtures::at_us;
 
 const NOW: Now = at_us(0);
@@ -62,6 +63,12 @@ fn start(id: MemberId) -> Voter {
     voter
 }
 
+fn run_tasks(voter: &mut Voter) {
+    for task in voter.take_tasks() {
+        voter.on_task_done(NOW, task.run());
+    }
+}
+
 /// Completes all writes. Returns whether there was any.
 fn write(voter: &mut Voter) -> bool {
     let mut has_written = false;
@@ -120,6 +127,49 @@ fn a_deposed_leader_is_not_confirmed() {
     assert!(deposed.confirmed_round() < round && deposed.leader_epoch().is_none());
 }
 
+/// Proposes so many records that their replay needs a task. Returns the end of the log after them.
+fn propose_many(leader: &mut Voter) -> Offset {
+    let records = vec![NoOpRecord::default().into(); INLINE_RECORDS_MAX + 1];
+    let end = leader.state().position.end;
+    let batch = metadata::encode_batch(&records, end, leader.epoch(), NOW.wall, 20);
+    leader.propose(batch);
+    end.plus(records.len() as i64)
+}
+
+#[test]
+fn entries_behind_a_replay_wait_for_it() {
+    let (mut leader, mut follower) = (start(1), start(2));
+    elect(&mut leader, &mut follower);
+    let before = leader.state().position.end;
+    let end = propose_many(&mut leader);
+    let record = [NoOpRecord::default().into()];
+    let batch = metadata::encode_batch(&record, end, leader.epoch(), NOW.wall, 20);
+    leader.propose(batch);
+    exchange(&mut leader, &mut follower);
+    for voter in [&mut leader, &mut follower] {
+        assert_eq!(voter.state().position.end, before);
+        assert!(voter.take_events().is_empty());
+        run_tasks(voter);
+        assert_eq!(voter.state().position.end, end.plus(1));
+        assert_eq!(voter.take_events().len(), 2);
+    }
+}
+
+#[test]
+fn a_new_leader_decides_nothing_before_its_replay_has_ended() {
+    let (mut first, mut second, mut third) = (start(1), start(2), start(3));
+    elect(&mut first, &mut second);
+    let end = propose_many(&mut first);
+    exchange(&mut first, &mut second);
+    second.node.campaign().unwrap();
+    exchange(&mut second, &mut third);
+    assert_eq!(second.node.raft.state, StateRole::Leader);
+    assert!(!second.can_propose());
+    run_tasks(&mut second);
+    assert!(second.can_propose());
+    assert_eq!(second.state().position.end, end);
+}
+
 #[test]
 fn nothing_is_written_after_a_refused_snapshot() {
     let mut voter = start(2);
@@ -136,6 +186,7 @@ fn nothing_is_written_after_a_refused_snapshot() {
     message.set_snapshot(snapshot);
     let bundle = codec::encode_bundle(2, &[message], &EpochHistory::default());
     voter.on_bundle(NOW, &start(1).status().unwrap(), &bundle);
+    run_tasks(&mut voter);
     let failure = voter.failure().unwrap();
     assert!(failure.starts_with("failed to install"), "{failure}");
     assert!(voter.poll_write(NOW).is_none());

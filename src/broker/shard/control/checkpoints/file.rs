@@ -13,7 +13,8 @@ const RETRY_US: u64 = 1_000_000;
 
 #[derive(Debug, Default)]
 pub(super) struct CheckpointFile {
-    entries: Known,
+    /// Shared with a write until that has formatted them.
+    entries: Arc<Known>,
     /// Counts changes of the entries.
     version: u64,
     /// The version on disk.
@@ -33,24 +34,25 @@ impl CheckpointFile {
     pub(crate) fn new(entries: Known) -> CheckpointFile {
         CheckpointFile {
             is_stored: !entries.is_empty(),
-            entries,
+            entries: Arc::new(entries),
             ..CheckpointFile::default()
         }
     }
 
-    pub(super) fn entries(&self) -> &Known {
+    pub(super) fn entries(&self) -> &Arc<Known> {
         &self.entries
     }
 
     /// Sets or removes an entry. A change is written at `due_us` at the latest.
     pub(super) fn set(&mut self, key: &Key, offset: Option<Offset>, due_us: u64) {
-        let before = match offset {
-            Some(offset) => self.entries.insert(key.clone(), offset),
-            None => self.entries.remove(key),
-        };
-        if before == offset {
+        if self.entries.get(key).copied() == offset {
             return;
         }
+        let entries = Arc::make_mut(&mut self.entries);
+        let before = match offset {
+            Some(offset) => entries.insert(key.clone(), offset),
+            None => entries.remove(key),
+        };
         self.version += 1;
         self.schedule(due_us);
         if let Some(before) = before.filter(|_| before > offset) {
@@ -67,6 +69,12 @@ impl CheckpointFile {
         }
         let superseded = self.superseded.get(key);
         superseded.is_some_and(|(highest, _)| *highest > offset)
+    }
+
+    /// Removes these entries. Returns whether the file on disk may have any of them.
+    pub(super) fn remove(&mut self, keys: &[Key]) -> bool {
+        keys.iter().for_each(|key| self.set(key, None, 0));
+        keys.iter().any(|key| self.superseded.contains_key(key))
     }
 
     /// Removes the entries that do not stay. Returns whether the file on disk may have such entries.

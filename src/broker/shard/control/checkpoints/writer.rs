@@ -1,15 +1,25 @@
 //! Writes the checkpoint files, and resumes the operations that wait for them. Each file is written by a task of its
 //! own, and an operation waits only for the files that it has changed, so a full disk delays nothing on other disks.
 
-use super::{Checkpoints, FileId, Kind};
+use super::{Checkpoints, FileId, Kind, Known, text_of};
 use crate::mail::{Answer, CheckpointMail, Mail, Outbox, StopStep};
 use crate::shard_env::ShardEnv;
 use crate::sorted::SortedSet;
-use crate::store;
 use crate::store::checkpoints::{WriteAtShutdown, WriteCheckpoint};
+use crate::store::{self, Content};
 use crate::types::{Now, Offset, PartitionId, PartitionIndex, ReturnTo, ShardId};
 use std::io;
 use std::sync::Arc;
+
+/// They are formatted off the shard: a file has an entry for each log of its directory, on any shard.
+#[derive(Debug)]
+struct Entries(Arc<Known>);
+
+impl Content for Entries {
+    fn bytes(self: Box<Self>) -> Vec<u8> {
+        text_of(&self.0).into_bytes()
+    }
+}
 
 /// An operation that waits for checkpoint files.
 #[derive(Clone, Copy)]
@@ -107,7 +117,7 @@ impl Checkpoints {
         self.file(id).begin_write();
         let checkpoint = &self.all[id.kind as usize];
         let path = env.placement.log_dirs[id.log_dir].0.join(checkpoint.name);
-        let content = checkpoint.text(id.log_dir).into_bytes();
+        let content = Box::new(Entries(checkpoint.files[id.log_dir].entries().clone()));
         let then = move |checkpoints: &mut Checkpoints,
                          env: &mut ShardEnv,
                          now,

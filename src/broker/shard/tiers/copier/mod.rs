@@ -176,11 +176,11 @@ impl Copier {
         &mut self,
         partitions: &mut Partitions,
         now: Now,
-        touched: &[TopicId],
+        reassigned: &[TopicId],
         out: &mut Outbox,
     ) {
         if !partitions.env().is_stopping() {
-            self.purge_for_replicas(partitions.env_mut(), now, touched, out);
+            self.purge_for_replicas(partitions.env_mut(), now, reassigned, out);
             self.synchronize(partitions, now, false, out);
         }
     }

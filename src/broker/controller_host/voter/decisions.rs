@@ -1,0 +1,167 @@
+//! One turn of a quorum's active controller, from its requests to entries that can be proposed. It runs off the shard
+//! unless it is routine.
+
+use crate::config::BrokerConfig;
+use crate::controller::active::{ActiveController, Then, unclean_election};
+use crate::controller::admin::{AdminAnswer, AdminAsk};
+use crate::controller::brokers::{BrokerAnswer, BrokerAsk};
+use crate::controller::{Loss, Record};
+use crate::limits;
+use crate::metadata::Broker;
+use crate::types::{LeaderEpoch, NodeId, Now, Offset, ReturnTo};
+use crate::wire::ErrorCode;
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+/// Clients' changes wait while this many records are uncommitted. Brokers' requests never do.
+pub(super) const UNCOMMITTED_RECORDS_MAX: i64 = 5 * limits::METADATA_BATCH_RECORDS_MAX as i64;
+
+/// What concerns a broker. The order matters, because a heartbeat refutes an earlier loss.
+pub(super) enum BrokerInput {
+    Request {
+        from: ReturnTo,
+        ask: AdminAsk,
+        /// It is the registration of a process that the quorum sees running as that node.
+        is_confirmed: bool,
+    },
+    Loss(NodeId, i64, Loss),
+}
+
+/// What the controller is to decide.
+pub(super) struct Turn {
+    pub(super) now: Now,
+    pub(super) epoch: LeaderEpoch,
+    pub(super) config: Arc<BrokerConfig>,
+    pub(super) committed: Offset,
+    pub(super) of_brokers: Vec<BrokerInput>,
+    pub(super) of_clients: VecDeque<(ReturnTo, AdminAsk)>,
+}
+
+pub(super) struct Decided {
+    pub(super) decisions: Vec<Decision>,
+    /// The requests of clients that have to wait for commits.
+    pub(super) undecided: VecDeque<(ReturnTo, AdminAsk)>,
+}
+
+pub(super) struct Decision {
+    /// All batches of its records, so that they commit together. Empty if it changes nothing.
+    pub(super) entry: Vec<u8>,
+    /// Where the log ends after them.
+    pub(super) end: Offset,
+    /// Log lines for the commit.
+    pub(super) fenced: Vec<String>,
+    pub(super) unclean_elections: Vec<String>,
+    pub(super) response: Option<(ReturnTo, AdminAnswer)>,
+    /// The registration of a broker whose heartbeat response tells only that it is unfenced.
+    pub(super) unfenced: Option<Arc<Broker>>,
+}
+
+impl Turn {
+    pub(super) fn is_routine(&self, active: &ActiveController) -> bool {
+        let is_routine = |input: &BrokerInput| match input {
+            BrokerInput::Request { ask, .. } => active.is_routine(self.now, ask),
+            BrokerInput::Loss(..) => false,
+        };
+        self.of_clients.is_empty()
+            && !active.has_due_decision(self.now)
+            && self.of_brokers.iter().all(is_routine)
+    }
+
+    pub(super) fn run(mut self, active: &mut ActiveController) -> Decided {
+        let mut decisions = Vec::from_iter(self.decide_due(active));
+        for input in std::mem::take(&mut self.of_brokers) {
+            match input {
+                BrokerInput::Loss(id, epoch, loss) => {
+                    active.on_broker_lost(id, epoch, loss);
+                    decisions.extend(self.decide_due(active));
+                }
+                BrokerInput::Request {
+                    from,
+                    ask,
+                    is_confirmed,
+                } => {
+                    if is_confirmed {
+                        end_previous_session(active, &ask);
+                    }
+                    decisions.push(self.decide(active, from, ask));
+                }
+            }
+        }
+        while active.state.position.end.0 - self.committed.0 < UNCOMMITTED_RECORDS_MAX
+            && let Some((from, ask)) = self.of_clients.pop_front()
+        {
+            decisions.push(self.decide(active, from, ask));
+        }
+        Decided {
+            decisions,
+            undecided: self.of_clients,
+        }
+    }
+
+    fn decide_due(&self, active: &mut ActiveController) -> Option<Decision> {
+        (active.poll_timeout()).filter(|due_us| *due_us <= self.now.monotonic_us)?;
+        let records = active.decide_due(self.now, &self.config);
+        (!records.is_empty()).then(|| Decision::of(active, self.now, self.epoch, &records))
+    }
+
+    fn decide(&self, active: &mut ActiveController, from: ReturnTo, ask: AdminAsk) -> Decision {
+        let broker = match &ask {
+            AdminAsk::Broker(BrokerAsk::Beat(heartbeat)) => Some(NodeId(heartbeat.broker_id)),
+            _ => None,
+        };
+        let (records, Then::Answer(_, response)) =
+            active.decide_within_limits(self.now, &self.config, from, ask)
+        else {
+            unreachable!("every request has a response")
+        };
+        let stays_unfenced = records.is_empty()
+            && matches!(&response, AdminAnswer::Broker(BrokerAnswer::Beaten(response))
+                if response.error_code == ErrorCode::NONE && !response.is_fenced && !response.should_shut_down);
+        let broker = broker.filter(|_| stays_unfenced);
+        Decision {
+            response: Some((from, response)),
+            unfenced: broker.and_then(|id| active.state.image.broker(id).cloned()),
+            ..Decision::of(active, self.now, self.epoch, &records)
+        }
+    }
+}
+
+impl Decision {
+    /// Encodes the records, and applies them to the state on which the next decision is made.
+    pub(super) fn of(
+        active: &mut ActiveController,
+        now: Now,
+        epoch: LeaderEpoch,
+        records: &[Record],
+    ) -> Decision {
+        active.note_records(now, records);
+        let (state, mut entry, mut unclean_elections) = (&mut active.state, Vec::new(), Vec::new());
+        for records in records.chunks(limits::METADATA_BATCH_RECORDS_MAX) {
+            entry.extend(state.batch_of(records, epoch, now.wall));
+            for record in records {
+                unclean_elections.extend(unclean_election(&state.image, record));
+                let replayed = state.replay_appended(std::slice::from_ref(record), epoch, now.wall);
+                replayed.expect("what was decided on this image applies to it");
+            }
+        }
+        Decision {
+            entry,
+            end: state.position.end,
+            fenced: active.take_fenced(),
+            unclean_elections,
+            response: None,
+            unfenced: None,
+        }
+    }
+}
+
+/// The quorum has seen that node restart, so the session of its previous process is over.
+fn end_previous_session(active: &mut ActiveController, ask: &AdminAsk) {
+    if let AdminAsk::Broker(BrokerAsk::Register(registration)) = ask
+        && let Some(known) = active.state.image.broker(registration.broker.id)
+        && known.incarnation != registration.broker.incarnation
+    {
+        let (id, epoch) = (known.id, known.epoch);
+        active.on_broker_lost(id, epoch, Loss::Ended);
+    }
+}
