@@ -441,6 +441,11 @@ impl Controllers {
         }
         let (image, applied) = self.link.committed();
         membership.applied(now, applied);
+        // Another broker stops once this one reports that its clients are sent elsewhere.
+        let applied = match self.installer.settled() {
+            Some(settled) if membership.phase() == Phase::Serving => settled,
+            _ => applied,
+        };
         if image
             .brokers()
             .any(|broker| broker.in_controlled_shutdown && !broker.fenced)

@@ -181,13 +181,13 @@ impl Installer {
         }
     }
 
-    /// Whether [`Installer::install`] would send this image to the shards.
+    /// Whether [`Installer::install`] would take this image.
     pub(super) fn wants(&self, image: &Image) -> bool {
         let is_current = self.stale.is_empty() && image.shares_all_with(&self.image);
         !self.is_stopped && !self.is_installing() && !is_current
     }
 
-    /// Sends a committed image to the shards, unless they have it or are installing another.
+    /// Has a job plan the install of a committed image, unless the shards have it or are installing another.
     pub(super) fn install(&mut self, image: &Image, offset: Offset, out: &mut Outbox) {
         if !self.wants(image) {
             if !self.is_installing() {

@@ -13,9 +13,8 @@ use crate::batch;
 use crate::io::Pieces;
 use crate::limits::{METADATA_BYTES_MAX, PUBLISHED_METADATA_BYTES};
 use crate::mail::HISTORY_REJECTED;
-use crate::metadata::{LogFault, LogPosition, METADATA_TOPIC_NAME, State};
+use crate::metadata::{LogPosition, METADATA_TOPIC_NAME, State};
 use crate::mutation::{Mutation, planted};
-use crate::quorum::INLINE_RECORDS_MAX;
 use crate::types::{Few, LeaderEpoch, NodeId, Offset, TopicId, Uuid};
 use crate::wire::{
     ErrorCode, FetchEpochEndOffset, FetchPartition, FetchReplicaState, FetchRequest, FetchResponse,
@@ -87,7 +86,7 @@ struct Loading {
 pub enum Heard {
     /// The next request can follow.
     GoOn,
-    /// The controller leads this cluster and has all that is committed here. The state may have advanced.
+    /// The controller leads this cluster and has all that is committed here.
     Verified,
     /// The controller belongs to another cluster.
     ForeignCluster,
@@ -101,26 +100,17 @@ pub enum Heard {
     Refused(ErrorCode),
 }
 
-/// Why the log cannot be followed: the broker cannot go on.
+/// The size of a snapshot that is larger than any that this broker takes. The broker cannot go on.
 #[derive(Debug)]
-pub enum Unfollowable {
-    /// What is committed makes no sense to this release.
-    Log(LogFault),
-    /// The snapshot is larger than any that this broker takes.
-    SnapshotTooLarge(i64),
-}
+pub struct SnapshotTooLarge(i64);
 
-impl fmt::Display for Unfollowable {
+impl fmt::Display for SnapshotTooLarge {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Unfollowable::Log(fault) => fault.fmt(f),
-            Unfollowable::SnapshotTooLarge(bytes) => {
-                write!(
-                    f,
-                    "the snapshot of the metadata has {bytes} bytes, more than {METADATA_BYTES_MAX}"
-                )
-            }
-        }
+        let bytes = self.0;
+        write!(
+            f,
+            "the snapshot of the metadata has {bytes} bytes, more than {METADATA_BYTES_MAX}"
+        )
     }
 }
 
@@ -273,26 +263,19 @@ impl Observer {
     }
 
     /// Takes the answer to [`Observer::fetch`]; its records lie in `frame`.
-    ///
-    /// # Errors
-    /// When the log cannot be followed.
-    pub fn fetched(
-        &mut self,
-        response: &FetchResponse<'_>,
-        frame: &Pieces,
-    ) -> Result<Heard, Unfollowable> {
+    pub fn fetched(&mut self, response: &FetchResponse<'_>, frame: &Pieces) -> Heard {
         if self.check == Check::Failed {
-            return Ok(Heard::Reported);
+            return Heard::Reported;
         }
         if response.error_code == ErrorCode::INCONSISTENT_CLUSTER_ID {
-            return Ok(Heard::ForeignCluster);
+            return Heard::ForeignCluster;
         }
         let partition = response
             .responses
             .first()
             .and_then(|topic| topic.partitions.first());
         let Some(partition) = partition else {
-            return Ok(Heard::Refused(response.error_code));
+            return Heard::Refused(response.error_code);
         };
         if partition.error_code != ErrorCode::NONE {
             let (id, epoch) = (
@@ -301,37 +284,37 @@ impl Observer {
             );
             let endpoint = response.node_endpoints.iter().find(|it| it.node_id == id);
             let leader = endpoint.and_then(|at| Leader::new(id, epoch, &at.host, at.port));
-            return Ok(match leader {
+            return match leader {
                 Some(leader) => Heard::LedBy(leader),
                 None => Heard::Refused(partition.error_code),
-            });
+            };
         }
         if partition.diverging_epoch != FetchEpochEndOffset::default() {
             // Batches that were not committed: the log goes on behind those that are.
             if self.end == self.state.position {
                 let FetchEpochEndOffset { epoch, end_offset } = partition.diverging_epoch;
-                return Ok(self.reject(format!(
+                return self.reject(format!(
                     "its log diverges after offset {end_offset}, epoch {epoch}"
-                )));
+                ));
             }
             self.tail.clear();
             self.end = self.state.position;
-            return Ok(Heard::GoOn);
+            return Heard::GoOn;
         }
         if partition.snapshot_id.end_offset >= 0 {
             let id = position(&partition.snapshot_id);
             if id.end > Offset::MAX {
-                return Ok(Heard::Refused(ErrorCode::OFFSET_OUT_OF_RANGE));
+                return Heard::Refused(ErrorCode::OFFSET_OUT_OF_RANGE);
             }
             if !lineage::can_follow(self.state.position, id) {
                 let LogPosition { end, epoch } = id;
-                return Ok(self.reject(format!("its snapshot ends at offset {end}, epoch {epoch}")));
+                return self.reject(format!("its snapshot ends at offset {end}, epoch {epoch}"));
             }
             self.loading = Some(Loading {
                 id,
                 bytes: Vec::new(),
             });
-            return Ok(Heard::GoOn);
+            return Heard::GoOn;
         }
         let mut records = Vec::new();
         if let Records::Range { start, length } = partition.records {
@@ -342,18 +325,18 @@ impl Observer {
             let first = batch::scan(&records).next().map(|(_, header)| header);
             let is_intact = first.is_some_and(|header| header.crc_holds(&records[..header.size()]));
             if !records.is_empty() && !is_intact {
-                return Ok(Heard::Refused(ErrorCode::CORRUPT_MESSAGE));
+                return Heard::Refused(ErrorCode::CORRUPT_MESSAGE);
             }
             if first != Some(last.header) {
                 let offset = last.before.end;
-                return Ok(self.reject(format!("its log lacks the batch at offset {offset}")));
+                return self.reject(format!("its log lacks the batch at offset {offset}"));
             }
             known_bytes = last.header.size();
         }
         self.check = Check::Passed;
         self.take(&records[known_bytes..]);
-        self.commit(Offset(partition.high_watermark))?;
-        Ok(Heard::Verified)
+        self.commit(Offset(partition.high_watermark));
+        Heard::Verified
     }
 
     /// Takes the answer to [`Observer::fetch_snapshot`].
@@ -364,7 +347,7 @@ impl Observer {
         &mut self,
         response: &FetchSnapshotResponse<'_>,
         frame: &Pieces,
-    ) -> Result<Heard, Unfollowable> {
+    ) -> Result<Heard, SnapshotTooLarge> {
         if response.error_code == ErrorCode::INCONSISTENT_CLUSTER_ID {
             return Ok(Heard::ForeignCluster);
         }
@@ -385,7 +368,7 @@ impl Observer {
             return Ok(Heard::GoOn);
         };
         if partition.size > METADATA_BYTES_MAX as i64 {
-            return Err(Unfollowable::SnapshotTooLarge(partition.size));
+            return Err(SnapshotTooLarge(partition.size));
         }
         let is_next = partition.position == loading.bytes.len() as i64
             && position(&partition.snapshot_id) == loading.id;
@@ -466,28 +449,15 @@ impl Observer {
         self.tail.truncate(sound);
     }
 
-    /// Applies the batches below the high watermark, or leaves that to a task.
-    fn commit(&mut self, high_watermark: Offset) -> Result<(), Unfollowable> {
+    /// Has a task replay the batches below the high watermark.
+    fn commit(&mut self, high_watermark: Offset) {
         let headers = batch::scan(&self.tail).map(|(_, header)| header);
-        let (mut bytes, mut records) = (0, 0);
-        for header in headers.take_while(|header| header.next_offset() <= high_watermark) {
-            bytes += header.size();
-            records += usize::try_from(header.record_count).unwrap_or(0);
+        let committed = headers.take_while(|header| header.next_offset() <= high_watermark);
+        let bytes: usize = committed.map(|header| header.size()).sum();
+        if bytes > 0 {
+            let batches = self.tail.drain(..bytes).collect();
+            self.work = Work::Due(Box::new(Task::Replay(self.state.clone(), batches)));
         }
-        if bytes == 0 {
-            return Ok(());
-        }
-        let uncommitted = self.tail.split_off(bytes);
-        let (state, batches) = (
-            self.state.clone(),
-            std::mem::replace(&mut self.tail, uncommitted),
-        );
-        if records > INLINE_RECORDS_MAX {
-            self.work = Work::Due(Box::new(Task::Replay(state, batches)));
-        } else {
-            self.take_replayed(tasks::replay(state, batches).map_err(Unfollowable::Log)?);
-        }
-        Ok(())
     }
 
     fn take_replayed(&mut self, replayed: Replayed) {

@@ -301,10 +301,8 @@ impl QuorumLink {
         context: &mut PeerContext<'_>,
     ) -> Result<(), DecodeError> {
         let (_, response) = decode_response::<FetchResponse<'_>>(frame.chunks(), FETCH)?;
-        match self.observer.fetched(&response, frame) {
-            Ok(heard) => self.heard(heard, peers, context),
-            Err(why) => self.failure = Some(why.to_string()),
-        }
+        let heard = self.observer.fetched(&response, frame);
+        self.heard(heard, peers, context);
         Ok(())
     }
 

@@ -45,7 +45,9 @@ pub(super) fn attach(change: &Change) -> Arc<mail::Change> {
         image: change.image.clone(),
         owners: of(&change.image),
         postponed: Arc::default(),
-        reassigned: change.touched.clone(),
+        departing: change.touched.clone(),
+        // A shard finds them among the departing.
+        has_new_topics: false,
         touched_by_shard: Vec::new(),
         offset: change.offset,
         touched: change.touched.clone(),

@@ -18,7 +18,7 @@ pub(crate) enum Call {
         from: ReturnTo,
         dry_run: bool,
     },
-    Planned(Plans),
+    Planned(Box<Plans>),
 }
 
 impl Call {
@@ -94,7 +94,7 @@ impl ActiveSlot {
                 let status = active.describe_balancer(now, config, dry_run);
                 out.answer(from, Answer::Balancer(Box::new(Ok(status))));
             }
-            Call::Planned(plans) => active.balancer.on_planned(plans),
+            Call::Planned(plans) => active.balancer.on_planned(*plans),
         }
     }
 

@@ -403,8 +403,9 @@ pub(crate) struct Change {
     pub(crate) offset: Offset,
     /// The topics that differ from before.
     pub(crate) touched: Vec<TopicId>,
-    /// Those of them that were created or deleted, or of which this broker has other replicas now.
-    pub(crate) reassigned: Vec<TopicId>,
+    /// Those of them that were deleted, or of which this broker has lost a replica.
+    pub(crate) departing: Vec<TopicId>,
+    pub(crate) has_new_topics: bool,
     /// By shard: those of the touched that it may have to act on. Without an entry, that is all.
     pub(crate) touched_by_shard: Vec<Vec<TopicId>>,
     /// The replicas that cannot be created yet, because an older log is still being removed from their directory.
@@ -424,7 +425,7 @@ impl Change {
         node: NodeId,
     ) -> impl Iterator<Item = (Arc<str>, PartitionIndex)> {
         let topics = self
-            .reassigned
+            .departing
             .iter()
             .filter_map(|id| before.topic_by_id(*id));
         topics.flat_map(move |topic| {

@@ -17,7 +17,7 @@ use crate::metadata::versions::KRAFT_VERSION;
 use crate::metadata::{self, Image, Refusal, State, TopicDefaults};
 use crate::random::Random;
 use crate::sorted::SortedMap;
-use crate::types::{NodeId, Now, PartitionIndex, ProducerId, ReturnTo, TopicId};
+use crate::types::{LeaderEpoch, NodeId, Now, PartitionIndex, ProducerId, ReturnTo, TopicId};
 use crate::wire::{ErrorCode, MetadataRecord};
 use crate::{controller, security};
 use millstream_client::internal::BalancerStatus;
@@ -466,8 +466,24 @@ pub fn all_refused(answer: AdminAnswer, why: &Refusal) -> AdminAnswer {
     }
 }
 
+/// Applies records to the state that they were decided on. Returns a log line for each unclean election among them.
+pub fn replay_decided(
+    state: &mut State,
+    records: &[Record],
+    epoch: LeaderEpoch,
+    now: Now,
+) -> Vec<String> {
+    let mut lines = Vec::new();
+    for record in records {
+        lines.extend(unclean_election(&state.image, record));
+        let replayed = state.replay_appended(std::slice::from_ref(record), epoch, now.wall);
+        replayed.expect("what was decided on this image applies to it");
+    }
+    lines
+}
+
 /// The log line for a record that elects a leader from outside the ISR and the eligible replicas.
-pub fn unclean_election(before: &Image, record: &Record) -> Option<String> {
+fn unclean_election(before: &Image, record: &Record) -> Option<String> {
     let MetadataRecord::PartitionChange(change) = record else {
         return None;
     };

@@ -43,5 +43,5 @@ pub use members::{Member, MemberId};
 pub use peers::Status;
 #[cfg(feature = "mutations")]
 pub use probe::{VoterProbe, VoterProgress};
-pub use voter::{Event, INLINE_RECORDS_MAX, Seed, TaskResult, Voter};
+pub use voter::{Event, Seed, TaskResult, Voter};
 pub use writer::{DiskWrite, JournalWrite};

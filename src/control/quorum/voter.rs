@@ -4,7 +4,7 @@ mod full_disk;
 mod patience;
 mod tasks;
 
-pub use tasks::{INLINE_RECORDS_MAX, TaskResult};
+pub use tasks::TaskResult;
 
 use super::codec::{self, Received};
 use super::figures::Meter;
@@ -178,7 +178,7 @@ impl Voter {
         self.node.store().applied.index > 0
     }
 
-    /// The committed metadata.
+    /// The committed metadata, as far as it is replayed. At the start that is only the journal's snapshot.
     pub fn state(&self) -> &State {
         &self.node.store().applied.state
     }
@@ -566,8 +566,13 @@ impl Voter {
                         .zip(*epoch_crc)
                         .is_some_and(|(own, leaders)| own != leaders),
                 };
-                // A snapshot is checked against the applied entries, so it waits for all that are committed.
-                let is_early = checkpoint.is_some() && applied.index < raft.raft_log.committed;
+                // Both are checked against the applied entries, so they wait for those that are committed.
+                let is_early = match checkpoint {
+                    Some(_) => applied.index < raft.raft_log.committed,
+                    None => {
+                        own_crc.is_none() && epoch_crc.is_some() && !self.tasks.has_applied_all()
+                    }
+                };
                 if is_forked || claims.chain([base]).any(contradicts) {
                     self.failure = Some(format!(
                         "the quorum's leader lacks metadata that this voter has committed, as after a voter was restored from a \
@@ -723,7 +728,7 @@ impl Voter {
             // It may be a voter that has no snapshot yet, and grants no vote until the lease of its last leader has ended.
             self.node.tick();
             self.try_to_found(now);
-        } else if self.writer.is_synced() {
+        } else if self.may_campaign() {
             // A sole voter has nobody to wait for.
             let ticks = if self.node.raft.prs().is_singleton() {
                 ELECTION_TICKS
@@ -763,6 +768,11 @@ impl Voter {
                 .is_some_and(|own| own.role == Role::Observer)
     }
 
+    /// A leader's log has to be durable, and its followers detect forks only in the epochs that it has applied.
+    fn may_campaign(&self) -> bool {
+        self.writer.is_synced() && self.tasks.has_applied_all()
+    }
+
     /// Campaigns until the term ends, for at most one election timeout.
     fn campaign_early(&mut self, now: Now, term: u64) {
         let raft = &self.node.raft;
@@ -773,7 +783,7 @@ impl Voter {
         {
             return;
         }
-        if self.writer.is_synced() {
+        if self.may_campaign() {
             self.node
                 .campaign()
                 .expect("a local message is always stepped");
@@ -866,6 +876,10 @@ impl Voter {
     /// Rejoins once the other voters have a leader, which has every committed entry. Until then the files stay as they
     /// are, for `cluster recover`.
     fn await_refill(&mut self, now: Now) {
+        // The journal's entries may change the members.
+        if self.node.has_ready() || !self.tasks.has_applied_all() {
+            return;
+        }
         let why =
             format!("the end of {JOURNAL_NAME} is damaged or missing, although it was synced");
         let quorum_id = Some(self.node.store().applied.quorum_id);
@@ -909,7 +923,7 @@ impl Voter {
         (self.is_outdated, self.is_damaged) = (false, false);
     }
 
-    /// Applies what Raft has decided since the last call.
+    /// Takes what Raft has decided since the last call. Committed metadata is applied by [`Voter::take_tasks`].
     pub fn process_ready(&mut self, now: Now) {
         while self.failure.is_none() && self.node.has_ready() {
             let mut ready = self.node.ready();

@@ -3,7 +3,7 @@
 use crate::cluster::assignment::ShardAssigner;
 use crate::cluster::directories::{self, Places};
 use crate::mail::{Change, Owners, TopicOwners};
-use crate::metadata::{Image, Topic};
+use crate::metadata::Image;
 use crate::mutation::bug::Bug;
 use crate::sorted::SortedSet;
 use crate::types::{NodeId, Offset, PartitionId, PartitionIndex, TopicId};
@@ -52,16 +52,21 @@ impl Planning {
         touched.extend(committed.topics_changed_since(before));
         let touched = Vec::from_iter(touched);
         let owners = (self.assigner).update(before, &committed, touched.iter().copied());
-        let is_reassigned =
-            |id: &TopicId| match (before.topic_by_id(*id), committed.topic_by_id(*id)) {
-                (Some(old), Some(new)) => {
-                    !own_replicas(old, self.node).eq(own_replicas(new, self.node))
-                }
-                _ => true,
-            };
+        let is_departing = |id: &TopicId| {
+            before.topic_by_id(*id).is_some_and(|topic| {
+                let own = topic
+                    .partitions
+                    .iter()
+                    .filter(|(_, it)| it.replicas.contains(&self.node));
+                let mut own = own.map(|(index, _)| PartitionId::new(*id, index.0));
+                committed.topic_by_id(*id).is_none()
+                    || own.any(|id| !committed.has_replica(id, self.node))
+            })
+        };
         let change = Change {
             touched_by_shard: self.by_shard(&touched, &committed, &owners),
-            reassigned: touched.iter().copied().filter(is_reassigned).collect(),
+            departing: touched.iter().copied().filter(is_departing).collect(),
+            has_new_topics: touched.iter().any(|id| before.topic_by_id(*id).is_none()),
             touched,
             image: Arc::new(shown),
             owners,
@@ -119,9 +124,4 @@ impl Planning {
         }
         lists
     }
-}
-
-fn own_replicas(topic: &Topic, node: NodeId) -> impl Iterator<Item = &PartitionIndex> {
-    let own = (topic.partitions.iter()).filter(move |(_, it)| it.replicas.contains(&node));
-    own.map(|(index, _)| index)
 }

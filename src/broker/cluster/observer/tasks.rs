@@ -45,7 +45,7 @@ impl Task {
     }
 }
 
-pub(super) fn replay(mut state: State, mut batches: Vec<u8>) -> Result<Replayed, LogFault> {
+fn replay(mut state: State, mut batches: Vec<u8>) -> Result<Replayed, LogFault> {
     let (mut sound, mut last_batch) = (0, None);
     for (start, header) in batch::scan(&batches) {
         let (before, bytes) = (state.position, &batches[start..start + header.size()]);

@@ -3,7 +3,7 @@
 
 use crate::batch::{self, Checked, Rules, TimestampType};
 use crate::config::BrokerConfig;
-use crate::controller::active::{ActiveController, Then, unclean_election};
+use crate::controller::active::{ActiveController, Then, replay_decided};
 use crate::controller::admin::{AdminAnswer, AdminAsk};
 use crate::controller::shortage::Urgency;
 use crate::controller::{Loss, Record, Sessions};
@@ -122,12 +122,8 @@ impl Change {
             then = Then::GoOn(rest, Box::new(then));
         }
         let before = &active.state;
-        let (mut after, mut unclean) = (before.clone(), Vec::new());
-        for record in &records {
-            unclean.extend(unclean_election(&after.image, record));
-            let replayed = after.replay_appended(std::slice::from_ref(record), epoch, now.wall);
-            replayed.expect("what was decided on this image applies to it");
-        }
+        let mut after = before.clone();
+        let unclean = replay_decided(&mut after, &records, epoch, now);
         let can_wait = matches!(&then, Then::Answer(_, answer) if !matches!(answer, AdminAnswer::Broker(_)))
             && Urgency::of(&before.image, &records) == Urgency::CanWait;
         let (end, version) = (before.position.end, before.image.metadata_version());

@@ -1,7 +1,7 @@
 //! The metadata log's owner, on shard 0: one voter that is always the leader.
 //!
-//! Changes are made one at a time, in the order of their requests: decided against the image, appended, synced
-//! (Kafka's quorum syncs every append), replayed and published. Brokers get their response at the commit. A client's
+//! Changes are made one at a time, in the order of their requests: decided and replayed off the shard, appended,
+//! synced (Kafka's quorum syncs every append) and published. Brokers get their response at the commit. A client's
 //! response is held until this node's shards have applied the change, so that the client finds it on any connection.
 //!
 //! A failed append is repeated in the [`Reserve`], unless the change can wait. Otherwise it changes nothing, sessions
@@ -342,7 +342,7 @@ impl Controller {
                 MakePlans { request },
                 out,
                 |controller: &mut Controller, env, now, plans, out| {
-                    controller.call(now, &env.config, Call::Planned(plans), out);
+                    controller.call(now, &env.config, Call::Planned(Box::new(plans)), out);
                 },
             );
         }

@@ -2,7 +2,7 @@
 //! unless it is routine.
 
 use crate::config::BrokerConfig;
-use crate::controller::active::{ActiveController, Then, unclean_election};
+use crate::controller::active::{ActiveController, Then, replay_decided};
 use crate::controller::admin::{AdminAnswer, AdminAsk};
 use crate::controller::brokers::{BrokerAnswer, BrokerAsk};
 use crate::controller::{Loss, Record};
@@ -68,13 +68,13 @@ impl Turn {
     }
 
     pub(super) fn run(mut self, active: &mut ActiveController) -> Decided {
-        let mut decisions = Vec::from_iter(self.decide_due(active));
+        let (mut decisions, was_due) = (Vec::new(), is_due(active, self.now));
+        if was_due {
+            active.sessions.look(self.now);
+        }
         for input in std::mem::take(&mut self.of_brokers) {
             match input {
-                BrokerInput::Loss(id, epoch, loss) => {
-                    active.on_broker_lost(id, epoch, loss);
-                    decisions.extend(self.decide_due(active));
-                }
+                BrokerInput::Loss(id, epoch, loss) => active.on_broker_lost(id, epoch, loss),
                 BrokerInput::Request {
                     from,
                     ask,
@@ -87,6 +87,11 @@ impl Turn {
                 }
             }
         }
+        // A failover has to know every loss, and a session must not end while its heartbeat waits.
+        if was_due || is_due(active, self.now) {
+            let records = active.decide_due(self.now, &self.config);
+            decisions.push(Decision::of(active, self.now, self.epoch, &records));
+        }
         while active.state.position.end.0 - self.committed.0 < UNCOMMITTED_RECORDS_MAX
             && let Some((from, ask)) = self.of_clients.pop_front()
         {
@@ -96,12 +101,6 @@ impl Turn {
             decisions,
             undecided: self.of_clients,
         }
-    }
-
-    fn decide_due(&self, active: &mut ActiveController) -> Option<Decision> {
-        (active.poll_timeout()).filter(|due_us| *due_us <= self.now.monotonic_us)?;
-        let records = active.decide_due(self.now, &self.config);
-        (!records.is_empty()).then(|| Decision::of(active, self.now, self.epoch, &records))
     }
 
     fn decide(&self, active: &mut ActiveController, from: ReturnTo, ask: AdminAsk) -> Decision {
@@ -138,11 +137,7 @@ impl Decision {
         let (state, mut entry, mut unclean_elections) = (&mut active.state, Vec::new(), Vec::new());
         for records in records.chunks(limits::METADATA_BATCH_RECORDS_MAX) {
             entry.extend(state.batch_of(records, epoch, now.wall));
-            for record in records {
-                unclean_elections.extend(unclean_election(&state.image, record));
-                let replayed = state.replay_appended(std::slice::from_ref(record), epoch, now.wall);
-                replayed.expect("what was decided on this image applies to it");
-            }
+            unclean_elections.extend(replay_decided(state, records, epoch, now));
         }
         Decision {
             entry,
@@ -153,6 +148,10 @@ impl Decision {
             unfenced: None,
         }
     }
+}
+
+pub(super) fn is_due(active: &ActiveController, now: Now) -> bool {
+    (active.poll_timeout()).is_some_and(|due_us| due_us <= now.monotonic_us)
 }
 
 /// The quorum has seen that node restart, so the session of its previous process is over.

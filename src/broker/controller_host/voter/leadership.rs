@@ -8,7 +8,7 @@
 //!
 //! Only the heartbeat of an unfenced broker is answered at once: the response repeats a commit, and grants no lease.
 
-use super::decisions::{BrokerInput, Decided, Decision, Turn, UNCOMMITTED_RECORDS_MAX};
+use super::decisions::{BrokerInput, Decided, Decision, Turn, UNCOMMITTED_RECORDS_MAX, is_due};
 use crate::config::BrokerConfig;
 use crate::controller::active::{ActiveController, all_refused, refused};
 use crate::controller::admin::{AdminAnswer, AdminAsk};
@@ -38,8 +38,10 @@ pub(super) type Returned = (Box<ActiveController>, Decided);
 enum Held {
     Response(ReturnTo, AdminAnswer),
     VoterChanged(ReturnTo, Result<(), Refusal>),
-    Fenced(Vec<String>),
-    UncleanElections(Vec<String>),
+    Log {
+        fenced: Vec<String>,
+        unclean_elections: Vec<String>,
+    },
 }
 
 pub(crate) struct Leadership {
@@ -48,7 +50,7 @@ pub(crate) struct Leadership {
     /// What is not decided yet.
     of_brokers: Vec<BrokerInput>,
     of_clients: VecDeque<(ReturnTo, AdminAsk)>,
-    /// What is decided and not proposed yet, because the leadership is being handed over.
+    /// What a job has decided. It waits here while the leadership is being handed over.
     unproposed: Vec<Decision>,
     /// Where the log ends after all proposals.
     end: Offset,
@@ -184,8 +186,7 @@ impl Leadership {
             true => self.of_clients.len().min(TURN_REQUESTS_MAX),
             false => 0,
         };
-        let due_us = self.active.get()?.poll_timeout();
-        let is_due = due_us.is_some_and(|due_us| due_us <= now.monotonic_us);
+        let is_due = is_due(self.active.get()?, now);
         (is_due || requests > 0 || !self.of_brokers.is_empty()).then(|| Turn {
             now,
             epoch: self.epoch,
@@ -260,8 +261,10 @@ impl Leadership {
         self.end = decision.end;
         if has_records {
             voter.propose(decision.entry);
-            self.hold(Held::Fenced(decision.fenced));
-            self.hold(Held::UncleanElections(decision.unclean_elections));
+            self.hold(Held::Log {
+                fenced: decision.fenced,
+                unclean_elections: decision.unclean_elections,
+            });
         }
         let Some((to, response)) = decision.response else {
             return;
@@ -299,25 +302,26 @@ impl Leadership {
     /// Releases what is committed and confirmed. Returns the number of unclean elections that this includes.
     pub(super) fn release(&mut self, voter: &Voter, out: &mut Outbox) -> u64 {
         let (committed, confirmed) = (voter.state().position.end, voter.confirmed_round());
-        let mut unclean_elections = 0;
+        let mut count = 0;
         while let Some((.., held)) = self
             .held
             .pop_front_if(|(end, round, _)| *end <= committed && *round <= confirmed)
         {
-            if let Held::UncleanElections(lines) = &held {
-                unclean_elections += lines.len() as u64;
-            }
             match held {
                 Held::Response(to, response) => out.answer(to, Answer::Admin(response.audited())),
                 Held::VoterChanged(to, result) => answer_voter_change(out, to, result),
-                Held::Fenced(lines) | Held::UncleanElections(lines) => {
-                    for line in lines {
+                Held::Log {
+                    fenced,
+                    unclean_elections,
+                } => {
+                    count += unclean_elections.len() as u64;
+                    for line in fenced.iter().chain(&unclean_elections) {
                         warn!(target: LOG_TARGET, "{line}");
                     }
                 }
             }
         }
-        unclean_elections
+        count
     }
 
     fn advance_voter_changes(&mut self, now: Now, voter: &mut Voter, out: &mut Outbox) {
@@ -360,7 +364,7 @@ impl Leadership {
                     out.answer(to, Answer::Admin(all_refused(response, &why)))
                 }
                 Held::VoterChanged(to, _) => answer_voter_change(out, to, Err(why.clone())),
-                Held::Fenced(_) | Held::UncleanElections(_) => {}
+                Held::Log { .. } => {}
             }
         }
         let of_brokers = self.of_brokers.into_iter().filter_map(|input| match input {

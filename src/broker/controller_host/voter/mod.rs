@@ -336,7 +336,7 @@ impl VoterHost {
                 MakePlans { request },
                 out,
                 |host: &mut VoterHost, env, now, plans, out| {
-                    host.call(now, &env.config, Call::Planned(plans), out);
+                    host.call(now, &env.config, Call::Planned(Box::new(plans)), out);
                 },
             );
         }

@@ -153,7 +153,7 @@ impl ControlPlane {
         }
     }
 
-    /// Lends the controller. A shutdown may have waited for what it does.
+    /// Acts on the controller. A shutdown may have waited for what it does.
     pub(super) fn with_controller(
         &mut self,
         env: &mut ShardEnv,

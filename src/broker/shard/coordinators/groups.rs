@@ -12,12 +12,10 @@ use crate::group::{
     self, AnyRequest, Assignor, Call, Context, Coordinator, GroupConfig, LargeGroups, ListFilter,
     ListedGroup, Migration, Reply, StreamsBudget,
 };
-use crate::mail::{Answer, Outbox};
+use crate::mail::{Answer, Change, Outbox};
 use crate::metadata::{Image, OFFSETS_TOPIC_NAME};
 use crate::shard::data::{Activity, PartitionSlot, Partitions};
-use crate::types::{
-    Now, Offset, PartitionId, PartitionIndex, ProducerId, ReturnTo, Timestamp, TopicId,
-};
+use crate::types::{Now, Offset, PartitionId, PartitionIndex, ProducerId, ReturnTo, Timestamp};
 use crate::wire::ErrorCode;
 use std::sync::Arc;
 
@@ -163,12 +161,12 @@ impl Coordinators {
         }
     }
 
-    /// Topics differ between the images. Those that were created or deleted are among `reassigned`.
-    pub(crate) fn note_topics(&mut self, reassigned: &[TopicId], before: &Image, after: &Image) {
+    pub(crate) fn note_topics(&mut self, before: &Image, change: &Change) {
         let news = &mut self.topic_news;
-        news.has_any = true;
-        for id in reassigned {
-            match (before.topic_by_id(*id), after.topic_by_id(*id)) {
+        news.has_any |= !change.touched.is_empty();
+        news.has_created |= change.has_new_topics;
+        for id in &change.departing {
+            match (before.topic_by_id(*id), change.image.topic_by_id(*id)) {
                 (Some(gone), None) => news.gone.push(gone.name.to_string()),
                 (None, Some(_)) => news.has_created = true,
                 _ => {}

@@ -219,30 +219,28 @@ impl Shard {
         self.begin_install_turns(now, install, out);
     }
 
-    /// Removes the partitions that a topic no longer has, as after a recovery of older metadata; returns how many.
-    pub(super) fn remove_surplus_partitions(
+    /// Removes the replicas that a change takes from this shard; returns how many. A topic may also lose partitions, as
+    /// after a recovery of older metadata.
+    pub(super) fn remove_departed(
         &mut self,
         install: u64,
-        topic: &Topic,
+        change: &Change,
         out: &mut Outbox,
     ) -> usize {
-        let before = self.partitions.env().image.topic_by_id(topic.id);
-        let Some(before) = before
-            .filter(|before| before.partitions.len() > topic.partitions.len())
-            .cloned()
-        else {
-            return 0;
-        };
-        let mut removed = 0;
-        for &index in before.partitions.keys() {
-            let id = PartitionId {
-                topic: topic.id,
-                index,
+        let (before, mut removed) = (self.partitions.env().image.clone(), 0);
+        for &topic in &change.departing {
+            let Some(after) = change.image.topic_by_id(topic) else {
+                removed += self.remove_topic(install, topic, out);
+                continue;
             };
-            if !topic.partitions.contains_key(&index)
-                && self.partitions.env().owner(id) == self.partitions.env().id
-            {
-                removed += self.remove_partition(install, id, out);
+            let longer = before
+                .topic_by_id(topic)
+                .filter(|it| it.partitions.len() > after.partitions.len());
+            for &index in longer.unwrap_or(after).partitions.keys() {
+                let (id, env) = (PartitionId { topic, index }, self.partitions.env());
+                if env.owner(id) == env.id && !change.image.has_replica(id, env.config.node_id) {
+                    removed += self.remove_partition(install, id, out);
+                }
             }
         }
         removed
@@ -280,11 +278,7 @@ impl Shard {
             let preferred = is_ours
                 .then(|| self.upkeep.preferred_dirs.take(&topic.name, *index))
                 .flatten();
-            if self.partitions.env().owner(id) != self.partitions.env().id {
-                continue;
-            }
-            if !is_ours {
-                missing += self.remove_partition(install, id, out);
+            if !is_ours || self.partitions.env().owner(id) != self.partitions.env().id {
                 continue;
             }
             if self.partitions.env().postponed.contains(&id) {
@@ -575,14 +569,7 @@ impl Shard {
         self.partitions.env_mut().image_offset = done.change.offset;
         self.partitions.env_mut().owners = done.change.owners.clone();
         self.upkeep.retention.on_image();
-        // Coordinators ask only whether any topic was created, and every topic of a first image was.
-        let news = match &done.change.reassigned[..] {
-            [first, ..] if before.topic_count() == 0 => std::slice::from_ref(first),
-            all => all,
-        };
-        if !done.change.touched.is_empty() {
-            (self.coordinators).note_topics(news, &before, &done.change.image);
-        }
+        self.coordinators.note_topics(&before, &done.change);
         if self.partitions.env().config.has_tiered_storage() {
             self.tiers
                 .note_image(self.partitions.env().id, &done.change);
@@ -591,13 +578,13 @@ impl Shard {
             self.partitions.env_mut().note_mirror_image();
         }
         self.coordinators
-            .delete_share_state(&mut self.partitions, &done.change.reassigned);
+            .delete_share_state(&mut self.partitions, &done.change.departing);
         out.answer(done.from, Answer::Installed);
     }
 
     /// Takes the partitions of a topic out of service; returns how many directories are on their way
     /// out of the way. The deletion is answered when they are: a topic of the same name may come next.
-    pub(super) fn remove_topic(&mut self, install: u64, topic: Uuid, out: &mut Outbox) -> usize {
+    fn remove_topic(&mut self, install: u64, topic: Uuid, out: &mut Outbox) -> usize {
         let gone = self.partitions.unlist_topic(topic);
         for slot in &gone {
             self.retire(install, *slot, out);

@@ -1,7 +1,8 @@
 //! Applies an image to the topics that it changes, in turns. A failover changes every partition of a broker.
 //!
-//! Until its turn a partition keeps its role, as if the image had come a few rounds later. Clients are shown the image
-//! after the last turn, and no further image comes and no partition moves before that.
+//! The replicas that the image takes away go first and at once, so that no log is ever handled by an image that lacks it.
+//! Any other keeps its role and its topic's settings until its turn. Clients are shown the image after the last turn, and
+//! no further image comes and no partition moves before that.
 
 use super::strays::Inventory;
 use crate::mail::Outbox;
@@ -27,6 +28,9 @@ pub(crate) struct InstallTurns {
 impl Shard {
     /// Takes the first turn. The first image needs no other, because the broker serves no client yet.
     pub(super) fn begin_install_turns(&mut self, now: Now, install: u64, out: &mut Outbox) {
+        let change = self.lifecycle.installs[&install].change.clone();
+        let removed = self.remove_departed(install, &change, out);
+        self.await_steps(install, removed);
         self.lifecycle.install_turns = Some(InstallTurns {
             install,
             visits_all: !self.upkeep.preferred_dirs.is_empty(),
@@ -68,9 +72,6 @@ impl Shard {
                     turns.partition = *next;
                     break;
                 }
-                missing += self.remove_surplus_partitions(install, topic, out);
-            } else {
-                missing += self.remove_topic(install, *id, out);
             }
             left = left.saturating_sub(1);
             (turns.topic, turns.partition) = (turns.topic + 1, PartitionIndex(0));

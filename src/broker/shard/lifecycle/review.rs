@@ -1,8 +1,9 @@
 //! A pass over all partitions of a shard, after an image has changed the broker's settings or the registrations of brokers.
 //!
-//! It follows the install's own turns, and takes one bounded step in each round of the event loop. The image is acknowledged after the last step, so no further
-//! image comes and no partition moves meanwhile, and the response to a change still means that it is in force. Until its
-//! step a partition keeps all of its previous settings; the delays of `upkeep::changed_settings` start with that step.
+//! It follows the install's own turns, and takes one bounded step in each round of the event loop. The image is
+//! acknowledged after the last step, so no further image comes and no partition moves meanwhile, and the response to a
+//! change still means that it is in force. A partition whose topic has not changed keeps all of its previous settings
+//! until its step; the delays of `upkeep::changed_settings` start with that step.
 
 use crate::config::BrokerConfig;
 use crate::mail::Outbox;

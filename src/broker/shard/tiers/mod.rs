@@ -26,8 +26,8 @@ pub(crate) struct Tiers {
     pub(crate) copier: Copier,
     /// The topics that images have changed, until the catalog has followed all of them.
     touched: Option<Vec<TopicId>>,
-    /// [`Change::reassigned`] of the images since the last timeout. `None` if there was no image.
-    reassigned: Option<Vec<TopicId>>,
+    /// [`Change::departing`] of the images since the last timeout. `None` if there was no image.
+    departing: Option<Vec<TopicId>>,
     /// Refreshes that wait for the catalog to see the next image.
     early_refreshes: Vec<(PartitionId, MetadataWaiter)>,
 }
@@ -54,10 +54,10 @@ impl Tiers {
             let turn = touched.split_off(touched.len().saturating_sub(turn_length(TURN_TOPICS)));
             self.catalog.on_image(partitions, now, &turn, out);
         }
-        if let Some(reassigned) = self.reassigned.take() {
+        if let Some(departing) = self.departing.take() {
             // A purge begins only after the catalog has seen the deletion.
-            self.catalog.on_image(partitions, now, &reassigned, out);
-            self.copier.on_image(partitions, now, &reassigned, out);
+            self.catalog.on_image(partitions, now, &departing, out);
+            self.copier.on_image(partitions, now, &departing, out);
         }
         if self.touched.take_if(|touched| touched.is_empty()).is_some() {
             for (id, waiter) in std::mem::take(&mut self.early_refreshes) {
@@ -74,7 +74,7 @@ impl Tiers {
         if shard == ShardId(0) {
             touched.extend(&change.touched);
         }
-        (self.reassigned.get_or_insert_default()).extend(&change.reassigned);
+        (self.departing.get_or_insert_default()).extend(&change.departing);
     }
 
     /// Returns the ticket of a continuation to run.

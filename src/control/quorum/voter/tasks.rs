@@ -16,8 +16,6 @@ use raft::StateRole;
 use raft::eraftpb::{Entry, EntryType, Message, MessageType};
 use std::collections::VecDeque;
 
-/// So many records are replayed in about the time that it takes to submit a task.
-pub const INLINE_RECORDS_MAX: usize = 8;
 /// The entries of one replay. Each batch of theirs becomes an event.
 const REPLAYED_ENTRIES_MAX: usize = 256;
 /// The bundles that wait behind a snapshot. Raft repeats what further ones had.
@@ -28,7 +26,7 @@ pub struct Task(Work);
 
 enum Work {
     Replay(State, Vec<Entry>),
-    Encode(Applied, Message),
+    Encode(Applied, Box<Message>),
     Decode(Status, Vec<Received>),
 }
 
@@ -50,6 +48,9 @@ struct Replayed {
     entries: Vec<Entry>,
 }
 
+/// Its sender and its bytes.
+type ReceivedBundle = (Status, Vec<u8>);
+
 #[derive(Default)]
 pub(super) struct Tasks {
     ready: Vec<Task>,
@@ -58,7 +59,7 @@ pub(super) struct Tasks {
     is_replaying: bool,
     pub(super) encoded: Vec<Bundle>,
     /// The member whose snapshot is being decoded, and its later bundles.
-    decoding: Option<(MemberId, Vec<(Status, Vec<u8>)>)>,
+    decoding: Option<(MemberId, Vec<ReceivedBundle>)>,
 }
 
 impl Tasks {
@@ -97,7 +98,7 @@ impl Task {
                 message.mut_snapshot().data = applied.encode(&applied.state.snapshot()).into();
                 let bundle = Bundle {
                     to,
-                    bytes: codec::encode_bundle(to, &[message], &applied.epochs),
+                    bytes: codec::encode_bundle(to, &[*message], &applied.epochs),
                     has_snapshot: true,
                 };
                 Done::Encoded(from, bundle)
@@ -138,10 +139,6 @@ fn replay(mut state: State, entries: Vec<Entry>) -> Result<Replayed, String> {
     })
 }
 
-fn record_count(header: &Header) -> usize {
-    usize::try_from(header.record_count).unwrap_or(0)
-}
-
 impl Voter {
     /// The tasks to run, in any order.
     pub fn take_tasks(&mut self) -> Vec<Task> {
@@ -154,7 +151,9 @@ impl Voter {
         let is_snapshot = |message: &mut Message| message.msg_type == MessageType::MsgSnapshot;
         for message in self.outgoing.extract_if(.., is_snapshot) {
             if let Some(applied) = self.node.store().take_offered(message.get_snapshot()) {
-                self.tasks.ready.push(Task(Work::Encode(applied, message)));
+                self.tasks
+                    .ready
+                    .push(Task(Work::Encode(applied, Box::new(message))));
             }
         }
     }
@@ -185,7 +184,7 @@ impl Voter {
         None
     }
 
-    /// Applies the committed entries in order, up to the first that needs a task.
+    /// Applies the committed entries in order: changes of the members at once, and metadata by a task.
     pub(super) fn apply_committed(&mut self) -> Result<(), String> {
         let is_normal = |entry: &Entry| entry.entry_type == EntryType::EntryNormal;
         while !self.tasks.is_replaying
@@ -198,15 +197,8 @@ impl Voter {
             }
             let next = || self.tasks.committed.pop_front_if(|entry| is_normal(entry));
             let entries = Vec::from_iter(std::iter::from_fn(next).take(REPLAYED_ENTRIES_MAX));
-            let batches = entries.iter().flat_map(|entry| batch::scan(&entry.data));
-            let records: usize = batches.map(|(_, header)| record_count(&header)).sum();
-            let state = self.state().clone();
-            if records <= INLINE_RECORDS_MAX {
-                self.take_replayed(replay(state, entries)?);
-            } else {
-                self.tasks.is_replaying = true;
-                self.tasks.ready.push(Task(Work::Replay(state, entries)));
-            }
+            self.tasks.is_replaying = true;
+            (self.tasks.ready).push(Task(Work::Replay(self.state().clone(), entries)));
         }
         self.report_applied();
         Ok(())
@@ -232,7 +224,7 @@ impl Voter {
             if header.leader_epoch != std::mem::replace(&mut epoch, position.epoch) {
                 applied.epochs.begin(&header);
             }
-            *records += record_count(&header) as u64;
+            *records += u64::try_from(header.record_count).unwrap_or(0);
             self.meter.applied_timestamp = Some(header.max_timestamp);
             self.writer.stage_committed(&bytes);
             self.events.push(Event::Committed(position, bytes));

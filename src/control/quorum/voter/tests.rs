@@ -64,7 +64,7 @@ fn start(id: MemberId) -> Voter {
 }
 
 fn run_tasks(voter: &mut Voter) {
-    for task in voter.take_tasks() {
+    while let Some(task) = voter.take_tasks().pop() {
         voter.on_task_done(NOW, task.run());
     }
 }
@@ -102,6 +102,8 @@ fn exchange(one: &mut Voter, other: &mut Voter) -> bool {
 fn elect(candidate: &mut Voter, other: &mut Voter) {
     candidate.node.campaign().unwrap();
     exchange(candidate, other);
+    run_tasks(candidate);
+    run_tasks(other);
     assert!(candidate.can_propose());
 }
 
@@ -127,13 +129,12 @@ fn a_deposed_leader_is_not_confirmed() {
     assert!(deposed.confirmed_round() < round && deposed.leader_epoch().is_none());
 }
 
-/// Proposes so many records that their replay needs a task. Returns the end of the log after them.
-fn propose_many(leader: &mut Voter) -> Offset {
-    let records = vec![NoOpRecord::default().into(); INLINE_RECORDS_MAX + 1];
-    let end = leader.state().position.end;
-    let batch = metadata::encode_batch(&records, end, leader.epoch(), NOW.wall, 20);
+/// Proposes one record at that offset. Returns the end of the log after it.
+fn propose(leader: &mut Voter, end: Offset) -> Offset {
+    let record = [NoOpRecord::default().into()];
+    let batch = metadata::encode_batch(&record, end, leader.epoch(), NOW.wall, 20);
     leader.propose(batch);
-    end.plus(records.len() as i64)
+    end.plus(1)
 }
 
 #[test]
@@ -141,25 +142,41 @@ fn entries_behind_a_replay_wait_for_it() {
     let (mut leader, mut follower) = (start(1), start(2));
     elect(&mut leader, &mut follower);
     let before = leader.state().position.end;
-    let end = propose_many(&mut leader);
-    let record = [NoOpRecord::default().into()];
-    let batch = metadata::encode_batch(&record, end, leader.epoch(), NOW.wall, 20);
-    leader.propose(batch);
-    exchange(&mut leader, &mut follower);
+    let mut end = before;
+    for _ in 0..2 {
+        end = propose(&mut leader, end);
+        exchange(&mut leader, &mut follower);
+    }
     for voter in [&mut leader, &mut follower] {
         assert_eq!(voter.state().position.end, before);
         assert!(voter.take_events().is_empty());
         run_tasks(voter);
-        assert_eq!(voter.state().position.end, end.plus(1));
+        assert_eq!(voter.state().position.end, end);
         assert_eq!(voter.take_events().len(), 2);
     }
+}
+
+#[test]
+fn a_voter_does_not_campaign_while_it_replays() {
+    let (mut leader, mut follower) = (start(1), start(2));
+    elect(&mut leader, &mut follower);
+    propose(&mut leader, checkpoint(1).state.position.end);
+    exchange(&mut leader, &mut follower);
+    let mut ticks = (1..).map(|tick| at_us(tick * 100_000));
+    let mut campaigns = |voter: &mut Voter| {
+        (ticks.by_ref().take(3 * ELECTION_TICKS)).for_each(|now| voter.handle_timeout(now));
+        voter.node.raft.state != StateRole::Follower
+    };
+    assert!(!campaigns(&mut follower));
+    run_tasks(&mut follower);
+    assert!(campaigns(&mut follower));
 }
 
 #[test]
 fn a_new_leader_decides_nothing_before_its_replay_has_ended() {
     let (mut first, mut second, mut third) = (start(1), start(2), start(3));
     elect(&mut first, &mut second);
-    let end = propose_many(&mut first);
+    let end = propose(&mut first, checkpoint(1).state.position.end);
     exchange(&mut first, &mut second);
     second.node.campaign().unwrap();
     exchange(&mut second, &mut third);

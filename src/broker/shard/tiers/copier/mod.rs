@@ -176,11 +176,11 @@ impl Copier {
         &mut self,
         partitions: &mut Partitions,
         now: Now,
-        reassigned: &[TopicId],
+        departing: &[TopicId],
         out: &mut Outbox,
     ) {
         if !partitions.env().is_stopping() {
-            self.purge_for_replicas(partitions.env_mut(), now, reassigned, out);
+            self.purge_for_replicas(partitions.env_mut(), now, departing, out);
             self.synchronize(partitions, now, false, out);
         }
     }

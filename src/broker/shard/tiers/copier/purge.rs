@@ -237,7 +237,7 @@ impl Copier {
         &mut self,
         env: &mut ShardEnv,
         now: Now,
-        reassigned: &[TopicId],
+        departing: &[TopicId],
         out: &mut Outbox,
     ) {
         let (Some((before, _)), ShardId(0)) = (&self.applied, env.id) else {
@@ -251,7 +251,7 @@ impl Copier {
         if !image.shares_lineage_with(&before) {
             return;
         }
-        let mut removed = reassigned.to_vec();
+        let mut removed = departing.to_vec();
         removed.retain(|id| image.topic_by_id(*id).is_none());
         removed.cold_sort();
         removed.dedup();
