@@ -75,9 +75,19 @@ const IMPORTS: &[(&str, &[&str])] = &[
             "tiers", "log", "metadata", "io", "job", "store", "mail", "config",
         ],
     ),
+    ("metadata_job", &["io", "job", "mail", "shard_env"]),
     (
         "controller_host",
-        &[PURE, "io", "job", "store", "mail", "shard_env", "config"],
+        &[
+            PURE,
+            "io",
+            "job",
+            "store",
+            "mail",
+            "shard_env",
+            "metadata_job",
+            "config",
+        ],
     ),
     (
         "shard",
@@ -97,7 +107,16 @@ const IMPORTS: &[(&str, &[&str])] = &[
     (
         "cluster",
         &[
-            PURE, "io", "job", "store", "net", "mail", "shard", "config", "metrics",
+            PURE,
+            "io",
+            "job",
+            "store",
+            "net",
+            "mail",
+            "metadata_job",
+            "shard",
+            "config",
+            "metrics",
         ],
     ),
     // `server` only for the test that lists all metrics in the manual.

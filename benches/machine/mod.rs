@@ -232,6 +232,10 @@ impl Machine {
         wire.keeps_output = true;
         self.send(socket, request);
         self.run();
+        // Work that is done in turns goes on by a timer that is due at once.
+        while self.kernel.sockets[&socket].output.is_empty() && self.has_due_timer() {
+            self.advance(0);
+        }
         let wire = self
             .kernel
             .sockets
@@ -277,6 +281,15 @@ impl Machine {
             }
         }
         self.run();
+    }
+
+    fn has_due_timer(&self) -> bool {
+        let now_us = self.kernel.now.monotonic_us;
+        let mut deadlines = self
+            .rounds
+            .iter()
+            .filter_map(|it| it.worker().poll_timeout());
+        deadlines.any(|due_us| due_us <= now_us)
     }
 
     /// How many reads of files shards have asked for since the last call.
