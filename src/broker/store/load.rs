@@ -12,7 +12,7 @@ use super::full_disk::{replace_checkpoint, written_or_removed};
 use super::lazy_files::{LazyFile, LazyFiles};
 use super::quarantine::{self, Reason};
 use super::start::StoredStart;
-use super::{abort_checksums, caught_up, letter_case, preallocation, topic_id};
+use super::{abort_checksums, caught_up, letter_case, preallocation, synced_marker, topic_id};
 use crate::io::{Disk, File, OpenMode};
 use crate::job::{Job, Pool, jobs};
 use crate::log::{
@@ -184,6 +184,7 @@ impl LogToLoad {
         let has_file = |wanted: &str| names.iter().flatten().any(|name| name == wanted);
         let has_abort_checksums = has_file(log::abort_checksums::FILE_NAME);
         let has_caught_up = has_file(caught_up::FILE_NAME);
+        let has_synced_marker = has_file(synced_marker::FILE_NAME);
         let stored_start = names.and_then(|names| StoredStart::read(disk, &self.directory, &names));
         let name = self.directory.file_name().unwrap_or_default();
         let on_corruption = match is_only_copy {
@@ -212,6 +213,9 @@ impl LogToLoad {
         }
         if has_caught_up {
             opened.log.caught_up = caught_up::read(disk, &self.directory);
+        }
+        if has_synced_marker {
+            opened.log.synced_marker = Some(synced_marker::read(disk, &self.directory));
         }
         if is_compacted {
             opened.log.expect_emptied();

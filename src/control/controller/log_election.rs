@@ -12,6 +12,9 @@
 //!
 //! If committed records are known to be missing from every log that can lead, all replicas are waited for, and the timeout
 //! applies only if the operator has set it. A replica that an election passes over keeps its committed records (`uncompared`).
+//!
+//! A member of the last known ELR that has acknowledged only synced records has every committed one. With it, the election is
+//! clean and waits for no replica longer than [`SYNCED_GRACE_US`], not even for a member of the ELR.
 
 use super::{Draft, Record, uncompared};
 use crate::metadata::{
@@ -31,6 +34,10 @@ const WRITEBACK_US: u64 = 120_000_000;
 
 /// How long a salvage is waited for while no report changes, in microseconds. Logs that have diverged cannot be combined.
 const SALVAGE_US: u64 = 30_000_000;
+
+/// How long other logs are waited for beside a synced one, in microseconds. A broker cannot tell that its disk was rolled back to
+/// a snapshot from its last run, but the comparison with the replicas that are starting too shows that.
+const SYNCED_GRACE_US: u64 = 5_000_000;
 
 /// `millstream.unclean.recovery.timeout.ms`.
 #[derive(Clone, Copy)]
@@ -58,6 +65,8 @@ struct Reports {
     logs: SortedMap<NodeId, (i64, ReplicaLog)>,
     /// Since when only the timeout has been holding the election back, in microseconds.
     waiting_since_us: Option<u64>,
+    /// Since when a synced replica has been available, in microseconds.
+    synced_since_us: Option<u64>,
     /// Since when a salvage has been holding the election back without a new report, in microseconds.
     salvage_since_us: Option<u64>,
     /// The replicas that the controller's log has named as awaited.
@@ -87,8 +96,8 @@ fn completeness(log: &ReplicaLog) -> (i32, i64) {
 }
 
 /// Of two equal logs, one may have later records in its quarantine, which it restores before it leads.
-fn preference(log: &ReplicaLog) -> ((i32, i64), bool) {
-    (completeness(log), log.has_later_records)
+fn preference(log: &ReplicaLog) -> ((i32, i64), bool, bool) {
+    (completeness(log), log.has_later_records, log.was_synced)
 }
 
 impl Reports {
@@ -285,20 +294,33 @@ impl LogElections {
         let reports = self.partitions.get_mut(&id)?;
         let partition = leaderless(image, id, reports.leader_epoch)?;
         let former = &partition.last_known_elr;
-        if !partition.isr.is_empty()
-            || !partition.elr.is_empty()
-            || former.is_empty()
-            || !elects_by_logs(image, partition)
-        {
+        if !partition.isr.is_empty() || former.is_empty() || !elects_by_logs(image, partition) {
             return None;
         }
         let topic = image.topic_by_id(id.topic)?;
         let mut change = PartitionChange::new(image, topic, id.index, partition);
         let logs = reports.current(image, partition);
         let available = logs.iter().rev().filter(|(node, _)| change.may_lead(*node));
-        let (leader, best) = available
+        let (leader, best, is_best_synced) = available
             .max_by_key(|(_, log)| preference(log))
-            .map(|(node, log)| (*node, completeness(log)))?;
+            .map(|(node, log)| (*node, completeness(log), log.was_synced))?;
+        let has_loss = logs
+            .iter()
+            .any(|(_, log)| log.committed_end > best.1 || completeness(log) > best)
+            || former.iter().all(|node| partition.has_lost_log(*node));
+        let is_witness = |(node, log): &(NodeId, ReplicaLog)| {
+            log.was_synced && former.contains(node) && !partition.has_lost_log(*node)
+        };
+        // After the loss of a log, the list may name any replicas (`lost_logs`).
+        let is_list_reliable = !partition.elr.is_empty()
+            || partition
+                .replicas
+                .iter()
+                .all(|it| !partition.has_lost_log(*it));
+        let is_complete = !has_loss && is_list_reliable && logs.iter().any(is_witness);
+        if !is_complete && !partition.elr.is_empty() {
+            return None;
+        }
         let may_grow =
             |log: &ReplicaLog| log.is_salvaging || log.has_later_records && log.log_end < best.1;
         if logs
@@ -309,10 +331,6 @@ impl LogElections {
         {
             return None;
         }
-        let has_loss = logs
-            .iter()
-            .any(|(_, log)| log.committed_end > best.1 || completeness(log) > best)
-            || former.iter().all(|node| partition.has_lost_log(*node));
         // It may have synced what the others have lost.
         let was_heard_recently =
             |node: &NodeId| match (self.heard_us.get(node), self.offline_us.get(&id)) {
@@ -347,6 +365,10 @@ impl LogElections {
             .filter(|(_, wait)| *wait != Wait::No)
             .collect();
         let is_waiting = match waits.iter().map(|(_, wait)| *wait).max() {
+            Some(_) if is_complete => {
+                let since_us = *reports.synced_since_us.get_or_insert(now.monotonic_us);
+                now.monotonic_us < since_us + SYNCED_GRACE_US
+            }
             Some(Wait::UntilReport) => true,
             Some(_) if has_loss && !timeout.accepts_loss => true,
             Some(_) => {
@@ -356,6 +378,9 @@ impl LogElections {
             None => false,
         };
         let (name, index) = (&topic.name, id.index);
+        if is_waiting && is_complete {
+            return None;
+        }
         if is_waiting {
             let awaited: Vec<NodeId> = waits.iter().map(|(node, _)| *node).collect();
             if awaited != reports.awaited {
@@ -386,9 +411,11 @@ impl LogElections {
         }
 
         let ends = ends.join(", ");
-        info!(
-            "electing broker {leader} for {name}-{index}, because its log is the most complete: {ends}"
-        );
+        let cause = match is_complete {
+            true => "has all that a synced replica has acknowledged",
+            false => "is the most complete",
+        };
+        info!("electing broker {leader} for {name}-{index}, because its log {cause}: {ends}");
         let mut passed_over: Vec<NodeId> = partition
             .replicas
             .iter()
@@ -396,14 +423,23 @@ impl LogElections {
             .copied()
             .collect();
         passed_over.retain(|node| {
-            *node != leader && image.broker(*node).is_some() && !partition.has_lost_log(*node)
+            // The mark would hide that an eligible replica is offline.
+            let is_eligible = partition.elr.contains(node);
+            *node != leader
+                && !partition.has_lost_log(*node)
+                && (image.broker(*node))
+                    .is_some_and(|it| !(is_eligible && has_offline_log(it, partition)))
         });
-        for node in &passed_over {
+        for node in passed_over.iter().filter(|_| !is_complete) {
             warn!(
                 "{name}-{index} goes on without the log of broker {node}, which keeps any committed records that it alone has"
             );
         }
-        change.set_most_complete(Some(leader));
+        // Any other leader first restores what its quarantine or an outdated log has, as after an unclean election.
+        match is_complete && is_best_synced {
+            true => change.add_eligible(leader),
+            false => change.set_most_complete(Some(leader)),
+        }
         change
             .record()
             .map(|record| uncompared::mark(record, partition, &passed_over))

@@ -97,6 +97,8 @@ message! {
         has_later_records: bool  [0+];
         /// The log has no record, so `last_epoch` may be that of a leader which it has only followed.
         is_empty:          bool  [0+]  tag 0;
+        /// The broker's previous process has acknowledged only synced records, and the log still has them.
+        was_synced:        bool  [0+]  tag 1;
     }
 }
 

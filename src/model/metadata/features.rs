@@ -294,13 +294,17 @@ fn put(
 /// that. Apache Kafka's controllers leave the ELR in place, so it is also cleared when the feature is enabled.
 fn clear_elr_of_online_partitions(image: &Image) -> impl Iterator<Item = MetadataRecord<'static>> {
     image
-        .unsettled_partitions()
-        .filter(|(.., partition)| partition.leader != NO_LEADER && !partition.elr.is_empty())
-        .map(|(topic, index, _)| {
+        .partitions()
+        .filter(|(.., partition)| {
+            let has_members = !partition.elr.is_empty() || !partition.last_known_elr.is_empty();
+            partition.leader != NO_LEADER && has_members
+        })
+        .map(|(topic, index, partition)| {
             MetadataRecord::PartitionChange(PartitionChangeRecord {
                 partition_id: index.0,
                 topic_id: topic.id,
                 eligible_leader_replicas: Some(Vec::new()),
+                last_known_elr: (!partition.last_known_elr.is_empty()).then(Vec::new),
                 ..Default::default()
             })
         })

@@ -261,7 +261,8 @@ pub fn log_dir_change(
     }
 }
 
-fn config_change(
+/// A request that sets one property.
+pub fn config_change(
     resource: Resource,
     name: &'static str,
     value: String,

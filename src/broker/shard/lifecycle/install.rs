@@ -116,12 +116,19 @@ impl Shard {
     }
 
     /// Puts its topic's settings into force for a partition.
-    pub(crate) fn configure(&mut self, now: Now, slot: PartitionSlot, config: &Arc<TopicConfig>) {
+    pub(crate) fn configure(
+        &mut self,
+        now: Now,
+        slot: PartitionSlot,
+        config: &Arc<TopicConfig>,
+        out: &mut Outbox,
+    ) {
         let id = self.partitions.slot(slot).id;
         let log_config = log_config(&self.partitions.env().config, config, id);
         let log_config = self.lifecycle.log_configs.share(log_config);
         let partition = self.partitions.slot(slot);
         partition.store.configure(log_config);
+        partition.store.update_synced_marker(&mut out.operations);
         let limits_before = partition.retention_limits();
         let before = std::mem::replace(&mut partition.config, config.clone());
         Flushes::on_configured(&mut self.partitions, slot, &before);
@@ -302,7 +309,7 @@ impl Shard {
                         .and_then(|topic| topic.partitions.get(index))
                         == Some(assigned);
                 if !is_current {
-                    self.configure(now, slot, &config);
+                    self.configure(now, slot, &config, out);
                     self.delete_superseded_log(slot, assigned, out);
                     self.replicator().take_role(now, slot, assigned, image, out);
                 }
@@ -483,6 +490,14 @@ impl Shard {
         } = partition.remembered;
         let has_lost_records = adopted.store.log().log_end() < high_watermark.max(recovery_point)
             && !planted(Mutation::LostLogElected);
+        // Unplaced records are no sign of a loss: a power failure leaves them when it tears the earlier of two commits in flight.
+        if has_lost_records {
+            adopted.store.doubt_records();
+        }
+        if let Some((_, assigned)) = assigned {
+            self.replicator()
+                .review_standing(slot, assigned, image, out);
+        }
         if replicas > 1
             && (has_lost_records || assigned.is_some_and(|(_, it)| it.leader == NO_LEADER))
         {

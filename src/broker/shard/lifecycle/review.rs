@@ -51,7 +51,7 @@ impl Shard {
     }
 
     /// Configures the next partitions, and returns their slots.
-    fn configure_next(&mut self, now: Now) -> Range<u32> {
+    fn configure_next(&mut self, now: Now, out: &mut Outbox) -> Range<u32> {
         let review = self.lifecycle.review.as_ref().expect("a pass has begun");
         let (first, has_new_settings) = (review.next_slot, review.has_new_settings);
         let has_new_clock = review.with_new_clock.is_some();
@@ -63,14 +63,20 @@ impl Shard {
                 break;
             }
             if has_new_settings {
-                self.reconfigure(now, PartitionSlot(end), has_new_clock);
+                self.reconfigure(now, PartitionSlot(end), has_new_clock, out);
             }
             end += 1;
         }
         first..end
     }
 
-    fn reconfigure(&mut self, now: Now, slot: PartitionSlot, has_new_clock: bool) {
+    fn reconfigure(
+        &mut self,
+        now: Now,
+        slot: PartitionSlot,
+        has_new_clock: bool,
+        out: &mut Outbox,
+    ) {
         let Some(partition) = self.partitions.get(slot) else {
             return;
         };
@@ -80,7 +86,7 @@ impl Shard {
         let topic = partition.topic.clone();
         let image = self.partitions.env().newest_image.clone();
         let config = self.topic_config(&image, &topic);
-        self.configure(now, slot, &config);
+        self.configure(now, slot, &config, out);
         if has_new_clock {
             // A segment can be older by either clock.
             let (partition, env) = self.partitions.slot_with_env(slot);
@@ -98,7 +104,7 @@ impl Shard {
         install: Option<u64>,
         out: &mut Outbox,
     ) -> bool {
-        let slots = self.configure_next(now);
+        let slots = self.configure_next(now, out);
         let (image, end) = (self.partitions.env().newest_image.clone(), slots.end);
         meet_brokers(&mut self.partitions, now, slots, &image, out);
         let mut review = self.lifecycle.review.take().expect("a pass has begun");

@@ -57,7 +57,10 @@ pub(crate) fn follower_failed(partitions: &mut Partitions, slot: PartitionSlot) 
         return Follower { partitions }.return_to_fetch(slot);
     }
     let partition = partitions.slot(slot);
-    if !partition.leadership.leads() {
+    let log = partition.store.log();
+    // The same holds for the part of a response that was appended. The end of its sync has the next fetch sent.
+    let awaits_sync = log.replica_end() < log.log_end() && !partition.store.is_offline();
+    if !partition.leadership.leads() && !awaits_sync {
         let id = partition.id;
         partitions.env_mut().fail_fetch(id);
     }

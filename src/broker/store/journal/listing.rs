@@ -2,7 +2,7 @@
 
 use super::block::Format;
 use super::names::{self, JournalKind, RunId};
-use super::{fence, staging};
+use super::{fence, markers, staging};
 use crate::io::{Disk, OpenMode};
 use crate::store::files;
 use std::io::{Error, Result};
@@ -15,19 +15,24 @@ pub(super) struct Listing {
     pub(super) journals: Vec<Arc<Journal>>,
     pub(super) ledgers: Vec<RunId>,
     pub(super) subdirectories: Vec<String>,
+    /// The names of the other files.
+    files: Vec<String>,
 }
 
 impl Listing {
     pub(super) fn read(disk: &dyn Disk, log_dir: &Path) -> Result<Listing> {
         let (mut journals, mut ledgers, mut subdirectories) = (Vec::new(), Vec::new(), Vec::new());
+        let mut files = Vec::new();
         for entry in disk.list(log_dir)? {
             if let Some((kind, run)) = names::parse_journal(&entry) {
                 let path = log_dir.join(entry.name);
                 journals.push(Arc::new(Journal { path, kind, run }));
             } else if entry.is_directory {
                 subdirectories.push(entry.name);
+            } else if let Some(run) = RunId::of_ledger(&entry.name) {
+                ledgers.push(run);
             } else {
-                ledgers.extend(RunId::of_ledger(&entry.name));
+                files.push(entry.name);
             }
         }
         Ok(Listing {
@@ -35,7 +40,12 @@ impl Listing {
             journals,
             ledgers,
             subdirectories,
+            files,
         })
+    }
+
+    pub(super) fn has_file(&self, name: &str) -> bool {
+        self.files.iter().any(|it| it == name)
     }
 
     /// Whether it has neither a journal nor a ledger.
@@ -59,6 +69,9 @@ impl Listing {
     pub(super) fn remove_journals(&self, disk: &dyn Disk) -> Result<()> {
         if self.is_empty() {
             return Ok(());
+        }
+        if self.has_file(markers::HAS_JOURNAL) {
+            markers::forget_journal(disk, &self.log_dir)?;
         }
         for journal in &self.journals {
             files::remove_directory_with_files(disk, &journal.path).map_err(at(&journal.path))?;

@@ -34,6 +34,7 @@ pub(crate) mod fence;
 mod ledger;
 mod link;
 mod listing;
+mod markers;
 mod names;
 mod only_replica;
 mod page;
