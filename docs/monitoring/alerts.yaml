@@ -208,6 +208,15 @@ groups:
           summary: "{{ $labels.instance }} cannot renew its Kerberos ticket"
           description: Once it has expired, the node cannot connect to others. `millstream doctor` names the cause.
 
+      - alert: MillstreamRestartWouldFail
+        expr: millstream_restart_trial_failures > 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} or a node that it connects to would not come back from a restart"
+          description: Restart no node. `millstream doctor` and the node's log name the cause.
+
       - alert: MillstreamLogLinesDropped
         expr: increase(millstream_log_lines_dropped_total[15m]) > 0
         labels:

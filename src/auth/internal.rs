@@ -23,3 +23,9 @@ pub mod kerberos {
 pub fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
+
+/// Whether the error of loading a login says that an identity provider has refused its secret.
+pub fn is_rejected_secret(error: &str) -> bool {
+    let mut refusals = [400, 401, 403].map(ureq::Error::StatusCode).into_iter();
+    refusals.any(|it| error.contains(&it.to_string()))
+}

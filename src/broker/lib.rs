@@ -228,6 +228,7 @@ pub mod internal {
     pub use crate::server::format::{check_storage, format_storage};
     pub use crate::server::http::password::check_metrics_password;
     pub use crate::server::mirrors::StartMirrors;
+    pub use crate::server::restart_trial::set_config_source;
     pub use crate::server::round::{Batch, Command, Host, Round};
     pub use crate::server::watch::detached::{Commands, detached_node};
     pub use crate::store::checkpoints::read_checkpoint_copy;
@@ -246,7 +247,7 @@ pub mod internal {
     pub use millstream_model::config::client_file::ClientFile;
     pub use millstream_model::config::environment::{Environment, FileView};
     pub use millstream_model::config::shard_cpus::listed_cpus;
-    pub use millstream_model::config::unknown_own_property;
+    pub use millstream_model::config::{MISSING_VARIABLE, unknown_own_property};
     #[cfg(debug_assertions)]
     pub use millstream_model::cost::take_steps;
     pub use millstream_model::metadata::restore::RESTORE_LEADER_EPOCH;

@@ -4,8 +4,8 @@
 use super::failure::Failure;
 use super::{daemon, environment, key_value, logging, machine};
 use clap::Args;
-use millstream::config::{self, BrokerConfig, Note};
-use millstream::internal::{check_storage, format_storage};
+use millstream::config::{self, BrokerConfig, Loaded, Note};
+use millstream::internal::{MISSING_VARIABLE, check_storage, format_storage, set_config_source};
 use millstream::server::StartError;
 use std::ffi::OsString;
 use std::io::{Write, stdout};
@@ -72,6 +72,21 @@ impl Serve {
         let _log = logging::start(self.log)?;
         let file = self.file.as_deref().map(PropertiesFile::read).transpose()?;
         let file = file.as_ref().map(PropertiesFile::contents);
+        // A pipe cannot be read again.
+        if self
+            .file
+            .as_deref()
+            .is_none_or(|it| it.is_file() && !it.starts_with("/dev"))
+        {
+            let (path, overrides) = (self.file.clone(), self.overrides.clone());
+            set_config_source(
+                move || match read(path.as_deref(), &overrides, self.kafka_env) {
+                    // The next process may have other variables, as in a pod that is replaced.
+                    Err(error) if error.contains(MISSING_VARIABLE) => Ok(None),
+                    loaded => loaded.map(|it| Some(it.config)),
+                },
+            );
+        }
         let environment = environment::this();
         if !self.kafka_env {
             log(environment
@@ -134,19 +149,27 @@ pub(super) fn configuration(
     overrides: &[(String, String)],
     kafka_env: bool,
 ) -> Result<BrokerConfig, String> {
-    let file = file.map(PropertiesFile::read).transpose()?;
-    let file = file.as_ref().map(PropertiesFile::contents);
-    let config = if kafka_env {
-        let applied = environment::this().apply(file, overrides, &machine::this())?;
-        log(&applied.loaded.notes);
-        applied.loaded.config
-    } else {
-        load(file, overrides)?
-    };
+    let Loaded { config, notes } = read(file, overrides, kafka_env)?;
+    log(&notes);
     match config.store_fault() {
         Some(fault) => Err(fault.to_string()),
         None => Ok(config),
     }
+}
+
+fn read(
+    file: Option<&Path>,
+    overrides: &[(String, String)],
+    kafka_env: bool,
+) -> Result<Loaded, String> {
+    let file = file.map(PropertiesFile::read).transpose()?;
+    let file = file.as_ref().map(PropertiesFile::contents);
+    if kafka_env {
+        return Ok(environment::this()
+            .apply(file, overrides, &machine::this())?
+            .loaded);
+    }
+    config::load(file, overrides, &machine::this()).map_err(|error| error.to_string())
 }
 
 fn load(

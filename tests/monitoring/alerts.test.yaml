@@ -32,6 +32,7 @@ tests:
       - {series: 'millstream_certificate_start_timestamp_seconds{instance="a", listener="SSL", store="key"}', values: 0x180}
       - {series: 'millstream_certificate_expiry_timestamp_seconds{instance="a", listener="SSL", store="key"}', values: 86400x180}
       - {series: 'millstream_kerberos_unrenewed_tickets{instance="a"}', values: 0x60 1x3 0x115}
+      - {series: 'millstream_restart_trial_failures{instance="a"}', values: 0x60 1x3 0x115}
       - {series: 'millstream_log_lines_dropped_total{instance="a", log="audit"}', values: 5x180}
       - {series: 'process_open_fds{job="millstream", instance="a"}', values: 700x180}
       - {series: 'process_max_fds{job="millstream", instance="a"}', values: 1000x180}
@@ -80,6 +81,7 @@ tests:
       - {series: 'millstream_certificate_start_timestamp_seconds{instance="a", listener="SSL", store="key"}', values: 0x180}
       - {series: 'millstream_certificate_expiry_timestamp_seconds{instance="a", listener="SSL", store="key"}', values: 12000x180}
       - {series: 'millstream_kerberos_unrenewed_tickets{instance="a"}', values: 1x180}
+      - {series: 'millstream_restart_trial_failures{instance="a"}', values: 1x180}
       - {series: 'millstream_log_lines_dropped_total{instance="a", log="audit"}', values: 0+1x180}
       - {series: 'process_open_fds{job="millstream", instance="a"}', values: 750x180}
       - {series: 'process_max_fds{job="millstream", instance="a"}', values: 1000x180}
@@ -110,6 +112,7 @@ tests:
           - {labels: '{alertname="MillstreamGroupLagUnknown", alertstate="firing"}', value: 1}
           - {labels: '{alertname="MillstreamCertificateExpires", alertstate="firing"}', value: 1}
           - {labels: '{alertname="MillstreamKerberosTicketUnrenewed", alertstate="firing"}', value: 1}
+          - {labels: '{alertname="MillstreamRestartWouldFail", alertstate="firing"}', value: 1}
           - {labels: '{alertname="MillstreamLogLinesDropped", alertstate="firing"}', value: 1}
           - {labels: '{alertname="MillstreamOpenFiles", alertstate="firing"}', value: 1}
     alert_rule_test:

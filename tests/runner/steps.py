@@ -98,6 +98,7 @@ def source_checks(level: Level) -> Iterator[Step]:
     counts += f" SIM_JOURNALS={(100, 100, 5000)[level]} SIM_TIERS={(2, 4, 1000)[level]}"
     counts += f" SIM_SHARES={(3, 3, 1000)[level]} SIM_EVERYTHING={(3, 6, 3000)[level]}"
     counts += f" SIM_OUTAGES={(12, 60, 3000)[level]}"
+    counts += f" SIM_BLACKOUTS={(6, 24, 3000)[level]}"
     counts += f" SIM_HANGS={(3, 12, 300)[level]}"
     counts += f" SIM_STAGED={(48, 48, 3000)[level]} SIM_MIRRORS={(6, 12, 1000)[level]}"
     yield rust("sim", "sim --nocapture", counts, nice=IDLE)
@@ -214,7 +215,7 @@ def mirroring() -> Iterator[Step]:
         yield suite(f"mirroring/{name}", level, share, "go python kafka-versions", f"tests/mirroring/run {arguments}")
 
 
-def security() -> Iterator[Step]:
+def security(run_level: Level) -> Iterator[Step]:
     for name, level, share, toolchains, libraries in [
         ("go", DEFAULT, LIGHT, "go", "millstream kafka-go franz-go sarama"),
         ("python", CI, LIGHT, "node", "confluent-kafka kafka-python aiokafka kafkajs"),
@@ -229,6 +230,8 @@ def security() -> Iterator[Step]:
     yield suite("security/acl-matrix", FULL, WHOLE, "java python", "tests/acls/run matrix")
     yield suite("security/credentials", FULL, WHOLE, "java", "tests/clients/compare-credentials.sh")
     yield suite("security/kerberos", CI, HEAVY, "kerberos java go kcat python", "tests/kerberos/run")
+    cases = "" if run_level == FULL else "RESTART_CASES=4 "
+    yield suite("security/restarts", CI, LIGHT, "kerberos java python", f"{cases}tests/kerberos/run test_restarts")
     for name in "mixed", "mirror":
         yield suite(f"security/kerberos-{name}", FULL, HEAVY, "kerberos java python", f"tests/kerberos/run test_{name}")
 
@@ -249,6 +252,7 @@ def systems(level: Level, against_kafka: bool) -> Iterator[Step]:
     cells = "kill/combined/0.1.5 power-cut/single/0.1.5 unstaged/single/kafka"
     yield suite("cluster/rollback", CI, HEAVY, f"java python previous-release {size('', 'older-releases')}",
                 f"tests/cluster/rollback {size(cells, '')}")
+    yield suite("cluster/blackout", CI, LIGHT, "python", "tests/cluster/blackout")
     yield suite("cluster/no-space", DEFAULT, HEAVY, "java xfs", "tests/cluster/no-space")
     yield suite("package", CI, HEAVY, "debian cargo-deb", "tests/package.sh", shipped=True)
     yield suite("package-rpm", CI, HEAVY, "debian cargo-deb", "tests/package-rpm.sh", shipped=True)
@@ -399,7 +403,7 @@ def measurements(level: Level) -> Iterator[Step]:
 
 def all_steps(level: Level, against_kafka: bool = False) -> list[Step]:
     """The steps of all levels, with the seeds, rounds and sizes of `level`."""
-    suites = [*groups(level), *clients(), *transactions(level), *security(), *systems(level, against_kafka)]
+    suites = [*groups(level), *clients(), *transactions(level), *security(level), *systems(level, against_kafka)]
     suites += mirroring()
     # The largest are also the longest, and small ones fill the end of a run best.
     suites = sorted([*suites, *epoll(level), *servers()], key=lambda step: -step.share)

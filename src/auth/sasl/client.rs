@@ -210,6 +210,17 @@ impl ClientConfig {
         }
     }
 
+    /// The same login as a new process would have it, which gets its own Kerberos tickets.
+    #[doc(hidden)]
+    pub fn without_tickets(&self) -> Result<ClientConfig, String> {
+        Ok(match self.initiator() {
+            Some(shared) => {
+                ClientConfig(Credentials::Kerberos(Arc::new(shared.without_tickets()?)))
+            }
+            None => self.clone(),
+        })
+    }
+
     /// Present if this is a login with GSSAPI.
     pub(super) fn initiator(&self) -> Option<&Initiator> {
         match &self.0 {

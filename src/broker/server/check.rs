@@ -31,7 +31,7 @@ const ATTEMPT_PAUSE: Duration = Duration::from_millis(250);
 /// # Errors
 /// The error of that start.
 pub fn check_start(config: BrokerConfig, must_rejoin: bool) -> Result<(), StartError> {
-    let (mut config, _) = check_surroundings(config, Lookups::Immediate)?;
+    let (config, _) = check_surroundings(config, Lookups::Immediate)?;
     Placement::check(&config)?;
     super::kerberos_check::check(&config, must_rejoin)?;
     let is_running = is_running(&config);
@@ -48,7 +48,16 @@ pub fn check_start(config: BrokerConfig, must_rejoin: bool) -> Result<(), StartE
         return check_node(&Arc::new(config), is_fenced);
     }
     info!("a broker is running on the log directories, so the ports are not checked");
-    for listener in (config.listeners.iter_mut()).chain(&mut config.controller_listeners) {
+    check_running_node(config, |_| true)
+}
+
+/// Checks the addresses and the directories of a node that runs on them. A port that `is_its_own` is not tried.
+pub(super) fn check_running_node(
+    mut config: BrokerConfig,
+    is_its_own: impl Fn(u16) -> bool,
+) -> Result<(), StartError> {
+    let listeners = (config.listeners.iter_mut()).chain(&mut config.controller_listeners);
+    for listener in listeners.filter(|it| is_its_own(it.port)) {
         listener.port = 0;
     }
     let config = Arc::new(config);

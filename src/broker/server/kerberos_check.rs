@@ -37,6 +37,11 @@ pub(super) fn review_keytabs(config: &BrokerConfig) {
     }
 }
 
+/// Whether a listener has refused a ticket since the last call, for want of its key.
+pub(super) fn take_symptom(config: &BrokerConfig) -> bool {
+    acceptors(config).fold(false, |found, (_, it)| it.take_key_mismatch() || found)
+}
+
 /// A line for each listener whose keytab cannot be used.
 pub(super) fn unusable_keytabs(config: &BrokerConfig) -> Vec<String> {
     let faults = acceptors(config).filter_map(|(spec, acceptor)| {

@@ -39,6 +39,7 @@ mod preflight;
 mod progress;
 mod recent_metadata;
 mod requests;
+pub(crate) mod restart_trial;
 pub(crate) mod round;
 pub(crate) mod schema_registry;
 mod security;

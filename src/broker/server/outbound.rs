@@ -14,6 +14,7 @@ use crate::wire::{Body, decode_response, encode_request};
 use millstream_auth::sasl::ClientConfig;
 use millstream_auth::tls::TlsStream;
 use millstream_client::handshake::{Handshake, Step};
+use std::fmt;
 use std::io::{self, Read, Write};
 use std::net::{TcpStream, ToSocketAddrs};
 use std::sync::Arc;
@@ -48,7 +49,7 @@ trait Stream: Read + Write + Send {}
 impl<S: Read + Write + Send> Stream for S {}
 
 impl Outbound {
-    /// Connects and logs in. The addresses of the host share the time.
+    /// Connects and logs in.
     pub(super) fn open(
         address: &Address,
         listener: &ListenerSpec,
@@ -56,18 +57,11 @@ impl Outbound {
         deadline_us: u64,
     ) -> io::Result<Outbound> {
         let credentials = listener.credentials().map_err(io::Error::other)?;
-        let targets: Vec<_> = (address.host.as_str(), address.port)
-            .to_socket_addrs()?
-            .collect();
-        let mut connected = Err(io::Error::other("the name has no address"));
-        for target in &targets {
-            connected = connected.or_else(|_| {
-                TcpStream::connect_timeout(target, time_left(deadline_us)? / targets.len() as u32)
-            });
-        }
+        let stream = connect(address, deadline_us)
+            .map_err(|error| io::Error::new(error.kind(), Unreachable(error)))?;
         let deadline_us = Arc::new(AtomicU64::new(deadline_us));
         let socket = TimedSocket {
-            stream: connected?,
+            stream,
             deadline_us: deadline_us.clone(),
         };
         socket.stream.set_nodelay(true)?;
@@ -166,6 +160,41 @@ impl Outbound {
     }
 }
 
+/// Whether [`Outbound::open`] has failed before the other node could refuse anything.
+pub(super) fn is_unreachable(error: &io::Error) -> bool {
+    error.get_ref().is_some_and(|it| it.is::<Unreachable>())
+        || matches!(
+            error.kind(),
+            io::ErrorKind::TimedOut | io::ErrorKind::ConnectionReset
+        )
+}
+
+/// A name that cannot be resolved, or a connection that cannot be opened.
+#[derive(Debug)]
+struct Unreachable(io::Error);
+
+impl fmt::Display for Unreachable {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.fmt(formatter)
+    }
+}
+
+impl std::error::Error for Unreachable {}
+
+/// The addresses of the host share the time.
+fn connect(address: &Address, deadline_us: u64) -> io::Result<TcpStream> {
+    let targets: Vec<_> = (address.host.as_str(), address.port)
+        .to_socket_addrs()?
+        .collect();
+    let mut connected = Err(io::Error::other("the name has no address"));
+    for target in &targets {
+        connected = connected.or_else(|_| {
+            TcpStream::connect_timeout(target, time_left(deadline_us)? / targets.len() as u32)
+        });
+    }
+    connected
+}
+
 /// The time until the deadline, or `TimedOut`.
 pub(super) fn time_left(deadline_us: u64) -> io::Result<Duration> {
     match deadline_us.saturating_sub(monotonic_us()) {
@@ -188,7 +217,12 @@ impl TimedSocket {
 impl Read for TimedSocket {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         self.stream.set_read_timeout(Some(self.time_left()?))?;
-        self.stream.read(buffer)
+        self.stream
+            .read(buffer)
+            .map_err(|error| match error.kind() {
+                io::ErrorKind::WouldBlock => io::ErrorKind::TimedOut.into(),
+                _ => error,
+            })
     }
 }
 

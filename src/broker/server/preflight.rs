@@ -40,6 +40,14 @@ pub(super) fn check(config: BrokerConfig, lookups: Lookups) -> Result<BrokerConf
     super::first_start::check(&config)?;
     let config = file_size_limit::apply(config);
     check_store(&config)?;
+    resolve_controllers(config, lookups)
+}
+
+/// Looks up a bootstrap name that several controllers may share.
+pub(super) fn resolve_controllers(
+    config: BrokerConfig,
+    lookups: Lookups,
+) -> Result<BrokerConfig, StartError> {
     if let Some(server) = config.bootstrap_name()
         && let Some(addresses) = find_controllers(&config, &server, lookups)?
     {

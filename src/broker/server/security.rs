@@ -1,6 +1,7 @@
 //! Loads the listeners' keys and logins at start-up, and reloads them while the node runs.
 
 use super::certificates::ExpiryWarnings;
+use super::restart_trial::{Cause, Trials};
 use super::{StartError, initial_users, kerberos_check, peer_tickets};
 use crate::cluster::StoredMetadata;
 use crate::config::{BrokerConfig, ListenerSpec};
@@ -18,6 +19,8 @@ use std::time::Duration;
 
 /// How often store files are checked for changes. A change of dynamic settings is applied at once.
 const RELOAD_INTERVAL: Duration = Duration::from_secs(1);
+/// Anyone can present a ticket, so refused ones cause a trial of a restart only this often, in microseconds.
+const SYMPTOM_PAUSE_US: u64 = 30_000_000;
 
 /// Loads what the secured listeners need, and warns of unsecured ones. It writes nothing.
 pub(super) fn load(config: &BrokerConfig) -> Result<(), StartError> {
@@ -87,6 +90,7 @@ fn warn_of_denied_listeners(config: &BrokerConfig) {
 /// that a shard rarely has to, and has the Kerberos tickets for new nodes requested.
 pub(super) fn start_reloading(
     config: &BrokerConfig,
+    trials: Arc<Trials>,
     image: impl Fn() -> Option<Arc<Image>> + Send + 'static,
 ) -> Result<(), StartError> {
     let mut specs = config.listener_specs().iter();
@@ -101,6 +105,7 @@ pub(super) fn start_reloading(
         .spawn(move || {
             let mut applied: Option<Arc<BrokerConfig>> = None;
             let mut warnings = ExpiryWarnings::default();
+            let mut next_trial_us = 0;
             loop {
                 let _ = woken.recv_timeout(RELOAD_INTERVAL);
                 // A broker's image is empty until it has caught up with its controller.
@@ -116,6 +121,11 @@ pub(super) fn start_reloading(
                     peer_tickets::prefetch(&from_file, &image);
                 }
                 refresh(&from_file);
+                if next_trial_us <= sys::monotonic_us() && kerberos_check::take_symptom(&from_file)
+                {
+                    next_trial_us = sys::monotonic_us() + SYMPTOM_PAUSE_US;
+                    trials.request(Cause::Symptom);
+                }
                 kerberos_check::review_keytabs(&from_file);
                 warnings.review(&from_file, Timestamp(wall_ms()));
             }

@@ -10,6 +10,7 @@ use super::member::{Prepared, WorkerBuilder, prepare_member};
 use super::placement::Placement;
 use super::preflight::Lookups;
 use super::progress::Progress;
+use super::restart_trial::{self, Trials};
 use super::signals::StopHandler;
 use super::takeover::Takeover;
 use super::threads::Threads;
@@ -127,6 +128,7 @@ struct Start {
     inline_writes: Arc<InlineWrites>,
     accepted: sys::AcceptedSockets,
     has_hung_write: Arc<AtomicBool>,
+    restart_trials: Arc<Trials>,
     channels: Channels,
     probe: Probe,
     ready: Sender<(ShardId, Result<Waker, KernelError>)>,
@@ -155,6 +157,7 @@ fn run(
     let (ready, readiness) = bounded(shards);
     let (go, wait) = bounded(shards);
     let has_started = Arc::new(AtomicBool::new(false));
+    let trials = Arc::new(Trials::default());
     let sampler = Sampler::new(shards, config.stall_threshold_us());
     std::thread::scope(|scope| {
         let mut threads = Vec::with_capacity(shards);
@@ -173,6 +176,7 @@ fn run(
                 inline_writes: hung_writes.counter(shard),
                 accepted: hung_writes.accepted(),
                 has_hung_write: hung_writes.flag(),
+                restart_trials: trials.clone(),
                 channels: Channels {
                     events,
                     inbox,
@@ -204,7 +208,10 @@ fn run(
             });
             let shards = Shards::new(senders.clone(), wakers.clone(), has_started.clone());
             let for_reloading = shards.clone();
-            super::security::start_reloading(config, move || for_reloading.image())?;
+            super::security::start_reloading(config, trials.clone(), move || {
+                for_reloading.image()
+            })?;
+            restart_trial::start(config, trials.clone(), shards.clone())?;
             Ok((wakers, shards))
         });
         let attached = started.and_then(|(wakers, shards)| {
@@ -282,6 +289,7 @@ impl Start {
         worker.prefetch_with(sys::prefetch);
         let shard = worker.shard();
         worker.watch_machine(self.has_hung_write, sys::suspended_ms);
+        worker.report_restart_trials(self.restart_trials);
         let mut kernel = match Kernel::with_backend(self.backend, &self.kernel, tasks) {
             Ok(kernel) => kernel,
             Err(error) => {

@@ -159,6 +159,8 @@ pub struct Worker {
     diagnostics: diagnostics::State,
     history: history::State,
     schema_registry: schema_registry::State,
+    /// Absent unless the node runs on real threads.
+    restart_trials: Option<Arc<super::restart_trial::Trials>>,
     mirrors: mirrors::State,
     complaints: Complaints,
     load_estimate: LoadEstimate,
@@ -265,6 +267,7 @@ impl Worker {
             diagnostics: diagnostics::State::default(),
             history: history::State::default(),
             schema_registry: schema_registry::State::default(),
+            restart_trials: None,
             mirrors: mirrors::State::default(),
             complaints: Complaints::default(),
             load_estimate: LoadEstimate::default(),

@@ -2,15 +2,15 @@
 
 use super::moving::REASSIGNMENTS;
 use super::quorum::{self, majority};
+use super::rejoin::{self, Outlook};
 use super::selection::name_partitions;
 use crate::client::{Client, Connect, Part, required};
-use crate::failure::Failure;
+use crate::failure::{Failure, warn};
 use crate::output::{Out, counted, list, plural};
 use clap::Args;
 use millstream::config::Address;
-use millstream::types::NodeId;
 use millstream::wire::DescribeClusterBroker;
-use millstream_client::internal::{Health, MIN_ISR, PartitionState, in_parallel, present};
+use millstream_client::internal::{MIN_ISR, PartitionState, in_parallel, present};
 use serde_json::{Value, json};
 use std::time::Duration;
 
@@ -20,8 +20,8 @@ pub(super) const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Checks whether nodes can be stopped now. Exits with 0 if so, 3 if not, and 1 if it cannot tell.
 ///
 /// Stopping is not safe if a partition would go offline or below min.insync.replicas, a reassignment would stall, the
-/// metadata quorum would lose its majority, or a certificate would keep the node from rejoining or serving. Only topics that
-/// the user may describe are checked.
+/// metadata quorum would lose its majority, or the node would not rejoin. For that, every broker tries new connections,
+/// logins and writes with its current files. Only topics that the user may describe are checked.
 #[derive(Args)]
 pub(super) struct Check {
     /// The node ids of brokers or controllers that would be down at the same time.
@@ -57,7 +57,11 @@ impl Check {
     pub(super) fn run(mut self, connect: &Connect) -> Result<(), Failure> {
         self.stop.sort_unstable();
         self.stop.dedup();
-        let reasons = self.reasons(&mut Client::new(connect))?;
+        let Outlook {
+            reasons,
+            untried,
+            untried_settings,
+        } = self.reasons(&mut Client::new(connect))?;
         let nodes = format!(
             "{} {}",
             plural(self.stop.len() as u64, "node"),
@@ -68,7 +72,14 @@ impl Check {
             if out.json {
                 let documents: Vec<&Value> = reasons.iter().map(|it| &it.document).collect();
                 let safe = reasons.is_empty();
-                out.document(&json!({"stop": self.stop, "safe": safe, "reasons": documents}))?;
+                let mut document = json!({"stop": self.stop, "safe": safe, "reasons": documents});
+                if !untried.is_empty() {
+                    document["untried"] = json!(untried);
+                }
+                if !untried_settings.is_empty() {
+                    document["untried_settings"] = json!(untried_settings);
+                }
+                out.document(&document)?;
             } else if reasons.is_empty() {
                 out.line(format!("{nodes} can be stopped"))?;
             } else {
@@ -86,8 +97,8 @@ impl Check {
         printed
     }
 
-    /// The reasons against stopping.
-    fn reasons(&self, client: &mut Client) -> Result<Vec<Reason>, Failure> {
+    /// The reasons against stopping, and what could not be tried.
+    fn reasons(&self, client: &mut Client) -> Result<Outlook, Failure> {
         let quorum = quorum::describe(client)?;
         let brokers = client.cluster()?.brokers;
         let replicas = quorum.voters.iter().chain(&quorum.observers);
@@ -112,18 +123,21 @@ impl Check {
             let harmed = partitions.iter().filter(|it| it.harm() == Some(harm));
             reasons.extend(harm.reason(&harmed.collect::<Vec<_>>()));
         }
-        let report = |id: &i32| Some((*id, client.reported_health(NodeId(*id), false)?));
-        let reports: Vec<(i32, Health)> = live.iter().filter_map(report).collect();
-        if nodes.len() > 1 {
-            reasons.extend(certificate_reason(&reports));
-            reasons.extend(ticket_reason(&reports));
+        let is_down = |id| brokers.iter().any(|it| it.broker_id == id) && !live.contains(&id);
+        let mut outlook = rejoin::outlook(client, &self.stop, &live, nodes.len() > 1, is_down)?;
+        outlook.reasons.splice(..0, reasons);
+        let silent = brokers
+            .iter()
+            .filter(|it| !it.is_fenced && is_down(it.broker_id));
+        for id in silent
+            .map(|it| it.broker_id)
+            .filter(|id| self.stop.contains(id))
+        {
+            warn(format_args!(
+                "this command cannot reach broker {id}, so its restart is untried"
+            ));
         }
-        let stopped = reports.iter().filter(|(id, _)| self.stop.contains(id));
-        for (id, health) in stopped {
-            reasons.extend(renewal_reason(*id, health));
-            reasons.extend(keytab_reason(*id, health));
-        }
-        Ok(reasons)
+        Ok(outlook)
     }
 
     /// The partitions that count on a node that is to stop: it is in their ISR, or is running and catching up.
@@ -193,64 +207,6 @@ pub(super) fn probe_brokers(
         ))
     });
     probes.into_iter().flatten().collect()
-}
-
-/// Nodes keep the connections that they have, so only one that restarts meets an expired certificate.
-fn certificate_reason(reports: &[(i32, Health)]) -> Option<Reason> {
-    let has_expired = |health: &Health| {
-        let mut certificates = health.certificates.iter();
-        certificates.any(|it| it.is_between_nodes && it.has_expired())
-    };
-    rejoin_reason("expired_certificate", reports, has_expired, |brokers| {
-        format!("a certificate of {brokers} has expired")
-    })
-}
-
-/// A node that restarts needs a new ticket, and so do the others for their new connections to it.
-fn ticket_reason(reports: &[(i32, Health)]) -> Option<Reason> {
-    let cannot_renew = |health: &Health| !health.unrenewed_tickets.is_empty();
-    rejoin_reason("unrenewed_ticket", reports, cannot_renew, |brokers| {
-        format!("{brokers} cannot get a new Kerberos ticket")
-    })
-}
-
-/// A fault that may keep a restarted node out of the cluster, whichever brokers have it.
-fn rejoin_reason(
-    kind: &str,
-    reports: &[(i32, Health)],
-    has_fault: fn(&Health) -> bool,
-    describe: fn(&str) -> String,
-) -> Option<Reason> {
-    let faulty = reports.iter().filter(|(_, health)| has_fault(health));
-    let brokers: Vec<i32> = faulty.map(|(id, _)| *id).collect();
-    if brokers.is_empty() {
-        return None;
-    }
-    let noun = plural(brokers.len() as u64, "broker");
-    let fault = describe(&format!("{noun} {}", list(&brokers)));
-    let message =
-        format!("a restarted node may not rejoin: {fault}; see `millstream cluster health`");
-    let document = json!({"kind": kind, "message": message, "brokers": brokers});
-    Some(Reason { message, document })
-}
-
-/// A restart loads the store files that the running broker has refused.
-fn renewal_reason(broker: i32, health: &Health) -> Option<Reason> {
-    let mut certificates = health.certificates.iter();
-    let (listener, cause) =
-        certificates.find_map(|it| Some((&it.listener, it.unusable_renewal.as_ref()?)))?;
-    let message = format!(
-        "broker {broker} would restart with TLS stores that listener {listener} has refused: {cause}"
-    );
-    let document = json!({"kind": "unusable_renewal", "message": message, "brokers": [broker]});
-    Some(Reason { message, document })
-}
-
-fn keytab_reason(broker: i32, health: &Health) -> Option<Reason> {
-    let cause = health.unusable_keytabs.first()?;
-    let message = format!("broker {broker} would not restart: {cause}");
-    let document = json!({"kind": "unusable_keytab", "message": message, "brokers": [broker]});
-    Some(Reason { message, document })
 }
 
 fn quorum_reason(voters: &[i32], remaining: &[i32], stop: &[i32]) -> Option<Reason> {

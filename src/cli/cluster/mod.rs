@@ -19,6 +19,7 @@ mod overview;
 mod plan;
 mod quorum;
 mod recover;
+mod rejoin;
 mod replicas;
 mod selection;
 mod throttle;

@@ -69,6 +69,9 @@ pub struct Health {
     /// A line for each listener whose keytab cannot be used.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub unusable_keytabs: Vec<String>,
+    /// Its last trial of a restart. Releases before 0.1.6 make none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub restart_trial: Option<super::RestartTrial>,
     /// A line for each setting that it ignores, and that would prevent a first start.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub ignored_settings: Vec<String>,
@@ -332,6 +335,7 @@ impl Health {
         self.short_internal_topics
             .extend_from_slice(&other.short_internal_topics);
         self.quorum = self.quorum.take().or_else(|| other.quorum.clone());
+        self.restart_trial = (self.restart_trial.take()).or_else(|| other.restart_trial.clone());
         self.unscrubbed_logs += other.unscrubbed_logs;
         self.oldest_scrub_at_ms = self
             .oldest_scrub_at_ms

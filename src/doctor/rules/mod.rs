@@ -15,6 +15,7 @@ mod quorum;
 mod registry;
 mod replicas;
 mod replication;
+mod restarts;
 mod shares;
 mod stalls;
 #[cfg(test)]
@@ -165,6 +166,8 @@ kinds! {
     UnrenewedTicket "unrenewed_ticket" UnavailableReplicas Warning "broker";
     /// A listener's keytab cannot be used\*
     UnusableKeytab "unusable_keytab" UnavailableReplicas Critical "broker";
+    /// A node's [trial of a restart](clusters.md#restart-trials) has failed twice\*
+    FailedRestartTrial "failed_restart_trial" UnavailableReplicas Critical "broker";
     /// `doctor` cannot reach an advertised address
     UnreachableBroker "unreachable_broker" AdvertisedAddress Critical "broker";
     /// Clients bootstrap, but never reach an advertised address\*
@@ -210,6 +213,7 @@ const RULES: &[fn(&Observation) -> Vec<Finding>] = &[
     certificates::unusable_renewals,
     kerberos::unrenewed_tickets,
     kerberos::unusable_keytabs,
+    restarts::failed_trials,
     transactions::blocking,
     shares::blocked_windows,
     shares::failing_dead_letters,
@@ -245,6 +249,7 @@ pub(crate) fn reported(seen: &Observation) -> Vec<Finding> {
         certificates::unusable_renewals,
         kerberos::unrenewed_tickets,
         kerberos::unusable_keytabs,
+        restarts::failed_trials,
     ];
     rules.iter().flat_map(|rule| rule(seen)).collect()
 }

@@ -75,7 +75,7 @@ pub use load::unknown_own_property;
 pub use load::{ConfigError, Loaded, Machine, Note, load};
 pub use properties::PROPERTIES;
 pub use property::{Check, Importance, Kind, Property, Refusal, Scope, Support, Update};
-pub use providers::Outside;
+pub use providers::{MISSING_VARIABLE, Outside};
 pub use quarantine::QuarantineConfig;
 pub use quorum::Controllers;
 pub use quorum::IGNORE_UNSUPPORTED;

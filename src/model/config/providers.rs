@@ -11,6 +11,9 @@ use regex::Regex;
 use std::io;
 use std::path::{Path, PathBuf};
 
+/// Precedes the name in the error for a variable that is not set.
+pub const MISSING_VARIABLE: &str = "the environment has no";
+
 /// What lies outside the configuration. Nothing in this room looks there by itself.
 #[derive(Clone, Copy, Debug)]
 pub struct Outside {
@@ -98,7 +101,7 @@ fn look_up<'a>(
                     ));
                 }
             }
-            (outside.variable)(key).ok_or_else(|| format!("the environment has no {key}"))
+            (outside.variable)(key).ok_or_else(|| format!("{MISSING_VARIABLE} {key}"))
         }
         Some("FileConfigProvider") => {
             let text = read(Path::new(path), parameter("allowed.paths"), outside)?;

@@ -441,6 +441,52 @@ impl BrokerConfig {
         &self.listener_specs
     }
 
+    /// The names of the static properties that only one of the two has, or whose values differ.
+    pub fn static_differences<'a>(
+        &'a self,
+        other: &'a BrokerConfig,
+    ) -> impl Iterator<Item = &'a str> {
+        let changed =
+            (self.set.iter()).filter(|(name, value)| other.set.get(*name) != Some(*value));
+        let added = (other.set.iter()).filter(|(name, _)| !self.set.contains_key(*name));
+        changed.chain(added).map(|(name, _)| name.as_str())
+    }
+
+    /// Whether both have the same static and dynamic properties.
+    pub fn has_settings_of(&self, other: &BrokerConfig) -> bool {
+        self.set == other.set && self.has_dynamic(&other.cluster, &other.own)
+    }
+
+    /// This configuration as it was before [`load_security`](Self::load_security). It shares no credentials with this one.
+    pub fn without_credentials(&self) -> BrokerConfig {
+        let specs = self.listener_specs.iter().map(|spec| {
+            let unloaded = ListenerSpec::new(&spec.name, spec.protocol, spec.role, spec.usage);
+            if let Some(name) = spec.shared_name.get() {
+                unloaded.shared_name.get_or_init(|| name.clone());
+            }
+            unloaded
+        });
+        BrokerConfig {
+            listener_specs: specs.collect(),
+            shared_security: Arc::default(),
+            ..self.clone()
+        }
+    }
+
+    /// [`load_security`](Self::load_security) as in a new process, which has no Kerberos tickets.
+    pub fn load_security_apart(&self) -> Result<(), String> {
+        self.load_security()?;
+        for credentials in self
+            .listener_specs
+            .iter()
+            .filter_map(|it| it.credentials.get())
+        {
+            let login = credentials.sasl_client().map(|it| it.without_tickets());
+            credentials.set_sasl_client(login.transpose()?);
+        }
+        Ok(())
+    }
+
     /// The listener with this role by which this node connects to others, else the first.
     pub fn listener_with_role(&self, role: ListenerRole) -> Option<&Arc<ListenerSpec>> {
         let specs = self.listener_specs.iter().filter(|spec| spec.role == role);

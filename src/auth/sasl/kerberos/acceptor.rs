@@ -12,6 +12,7 @@ use crate::sasl::settings::Settings;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::net::IpAddr;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 
 const RULES_PROPERTY: &str = "sasl.kerberos.principal.to.local.rules";
@@ -31,6 +32,7 @@ pub struct Acceptor {
     principal: String,
     keytab: Location,
     keytab_fault: Mutex<Option<String>>,
+    has_key_mismatch: AtomicBool,
     rules: NameRules,
     default_realm: String,
     session_lifetime_ms: Option<i64>,
@@ -52,6 +54,7 @@ impl Acceptor {
             principal,
             keytab,
             keytab_fault: Mutex::default(),
+            has_key_mismatch: AtomicBool::new(false),
             rules: NameRules::parse(rules.as_deref().unwrap_or("DEFAULT"))?,
             default_realm: sys::default_realm()?,
             session_lifetime_ms: settings.session_lifetime_ms_max()?,
@@ -97,7 +100,12 @@ impl Acceptor {
     }
 
     fn authenticate(&self, token: &[u8]) -> Result<(Accepted, String), Error> {
-        let accepted = Context::accept(self.keytab.name(), &self.principal, token)?;
+        let accepted = Context::accept(self.keytab.name(), &self.principal, token);
+        let accepted = accepted.inspect_err(|error| {
+            if error.is_wrong_key() || error.is_unknown_key_version() {
+                self.has_key_mismatch.store(true, Ordering::Relaxed);
+            }
+        })?;
         if accepted.principal.starts_with(ANONYMOUS_PREFIX) {
             return Err(Error::other("the ticket is anonymous"));
         }
@@ -127,6 +135,11 @@ impl Acceptor {
     /// Why the keytab could not be used at the last [`Acceptor::review_keytab`].
     pub fn keytab_fault(&self) -> Option<String> {
         lock(&self.keytab_fault).clone()
+    }
+
+    /// Whether a ticket had another key than the keytab since the last call. Either may be outdated.
+    pub fn take_key_mismatch(&self) -> bool {
+        self.has_key_mismatch.swap(false, Ordering::Relaxed)
     }
 
     /// The user of a principal, which may lack its realm. `None` if no rule maps it.

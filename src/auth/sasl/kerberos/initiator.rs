@@ -68,6 +68,11 @@ impl Initiator {
         Ok(initiator)
     }
 
+    /// Another initiator with the same settings, and none of this one's tickets.
+    pub(in crate::sasl) fn without_tickets(&self) -> Result<Initiator, String> {
+        Initiator::start(self.identity.clone(), self.schedule)
+    }
+
     fn start(identity: Identity, schedule: Schedule) -> Result<Initiator, String> {
         let renewer = Renewer::new(identity.clone(), schedule);
         let (wallet, cached) = (renewer.wallet(), renewer.wallet());

@@ -65,6 +65,12 @@ impl Worker {
                 "Listeners for which the last renewal of the node's Kerberos ticket has failed."
                 => worker.unrenewed_tickets()?;
         }
+        /// Failures of the node's last [trial of a restart](clusters.md#restart-trials) that the trial before has had too
+        Connections {
+            Gauge millstream_restart_trial_failures
+                "Steps at which the node's last two trials of a restart have failed."
+                => worker.restart_trial_failures()?;
+        }
         /// Lines dropped from the `server` or `audit` log because [stderr was blocked or a write failed](troubleshooting.md)
         Process {
             Counter millstream_log_lines_dropped_total {log}
@@ -149,6 +155,19 @@ impl Worker {
     fn unrenewed_tickets(&self) -> Option<u64> {
         let count = || kerberos_check::unrenewed_tickets(self.shard.config()).len() as u64;
         (self.shard.id().0 == 0).then(count)
+    }
+
+    /// Only shard 0 reports them.
+    fn restart_trial_failures(&self) -> Option<u64> {
+        let trials = self
+            .restart_trials
+            .as_ref()
+            .map(|it| it.report(self.shard.image()));
+        let repeated = trials
+            .iter()
+            .flat_map(|it| &it.failures)
+            .filter(|it| it.is_repeated);
+        (self.shard.id().0 == 0).then(|| repeated.count() as u64)
     }
 
     /// Only shard 0 reports them.

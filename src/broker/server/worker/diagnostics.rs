@@ -10,12 +10,14 @@ use crate::metrics::{
 use crate::net::Disconnect;
 use crate::security::host_address;
 use crate::server::requests::Request;
+use crate::server::restart_trial::Cause;
 use crate::types::{Now, PartitionId};
 use crate::wire::ApiKey;
 use millstream_client::diagnostics::{
     ApiLatency, ClientActivity, Diagnostics, Histogram, Sections, ShardLoad, SlowRequest,
     StageLatency, TopicTraffic, clip,
 };
+use millstream_client::internal::TRIAL_SECTION;
 
 /// What a worker keeps for diagnostics outside of the request path.
 #[derive(Default)]
@@ -127,6 +129,12 @@ impl Worker {
                 crate::server::certificates::expiries(self.shard.config(), now.wall);
             health.unrenewed_tickets =
                 crate::server::kerberos_check::unrenewed_tickets(self.shard.config());
+            health.restart_trial = self.restart_trials.as_ref().map(|trials| {
+                if sections.contains(TRIAL_SECTION) {
+                    trials.request(Cause::Operator);
+                }
+                trials.report(self.shard.image())
+            });
             health.unusable_keytabs =
                 crate::server::kerberos_check::unusable_keytabs(self.shard.config());
         }

@@ -7,6 +7,7 @@ use crate::cluster::{Cluster, Phase};
 use crate::mail::{Mail, Outbox, StopStep};
 use crate::net::Disconnect;
 use crate::server::Progress;
+use crate::server::restart_trial::Trials;
 use crate::shard::Shard;
 use crate::types::Now;
 use std::sync::Arc;
@@ -27,6 +28,10 @@ impl Worker {
     /// See [`Shard::watch_machine`].
     pub(crate) fn watch_machine(&mut self, flag: Arc<AtomicBool>, suspended_ms: fn() -> u64) {
         self.shard.watch_machine(flag, suspended_ms);
+    }
+
+    pub(crate) fn report_restart_trials(&mut self, trials: Arc<Trials>) {
+        self.restart_trials = Some(trials);
     }
 
     /// Joins the cluster; connections are accepted once the node is ready.

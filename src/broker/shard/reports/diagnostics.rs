@@ -42,6 +42,11 @@ impl Shard {
         health
     }
 
+    /// By their index in `log.dirs`.
+    pub(crate) fn failed_log_dirs(&self) -> crate::sorted::SortedSet<usize> {
+        self.partitions.env().failed_dirs.clone()
+    }
+
     /// Shard 0 reports them for all shards.
     fn stalled_log_dirs(&self, now: Now) -> Vec<String> {
         let env = self.partitions.env();
