@@ -43,7 +43,7 @@ def floor_cluster(directory: Path, nodes: int = 1, *flags: str) -> Cluster:
     """Compiles the floor, and returns a cluster of it that has yet to start. main.c describes the flags."""
     cluster, binary = Cluster(directory, 0, [FLOOR] * nodes), directory / FLOOR
     sources = sorted(ROOT.glob("perf/floor/*.c"))
-    run("cc", "-O2", "-msse4.2", "-mpclmul", "-pthread", *sources, "-o", binary, "-lssl", "-lcrypto")
+    run("cc", "-std=c23", "-O2", "-msse4.2", "-mpclmul", "-pthread", *sources, "-o", binary, "-lssl", "-lcrypto")
     cluster.brokers = cluster.voters = [Floor(node, cluster, binary, list(flags)) for node in cluster.brokers]
     return cluster
 

@@ -33,7 +33,7 @@ static void *write_back(void *unused) {
 
 void start_writeback(void) {
     pthread_t thread;
-    if (pipe(step_pipe) || pthread_create(&thread, NULL, write_back, NULL)) errx(1, "cannot start a thread");
+    if (pipe(step_pipe) || pthread_create(&thread, nullptr, write_back, nullptr)) errx(1, "cannot start a thread");
 }
 
 void append_bulk(int file, BulkFile *state, int64_t position, char *bytes, int size) {

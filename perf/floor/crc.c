@@ -18,7 +18,7 @@ static uint32_t power_of_x(int exponent) {
     return power;
 }
 
-__attribute__((constructor)) static void prepare(void) {
+[[gnu::constructor]] static void prepare(void) {
     __builtin_cpu_init();
     has_wide_multiply = __builtin_cpu_supports("vpclmulqdq") && __builtin_cpu_supports("avx2");
     for (int half = 0; half < 2; half++) {
@@ -39,7 +39,7 @@ static inline uint32_t past_streams(uint64_t sum, int count) {
     return _mm_crc32_u64(0, _mm_cvtsi128_si64(product));
 }
 
-__attribute__((target("avx2,vpclmulqdq"))) static uint32_t add_block(uint32_t sum, const char *at) {
+[[gnu::target("avx2,vpclmulqdq")]] static uint32_t add_block(uint32_t sum, const char *at) {
     __m256i lanes[4], far = _mm256_broadcastsi128_si256(_mm_loadu_si128((void *)by_128));
     uint64_t first = 0, second = 0, third = 0;
     for (int lane = 0; lane < 4; lane++) lanes[lane] = _mm256_loadu_si256((void *)(at + 32 * lane));

@@ -1,7 +1,6 @@
 // What main.c uses of the floor's other files.
 
 #pragma once
-#include <stdbool.h>
 #include <stddef.h>
 #include <stdint.h>
 

@@ -36,7 +36,6 @@
 #include <netinet/tcp.h>
 #include <pthread.h>
 #include <signal.h>
-#include <stdbool.h>
 #include <stdint.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -148,13 +147,13 @@ typedef struct {
     char topic[STRING_BYTES_MAX];
     // The responses that wait, and a Held for each.
     Buffer responses, held;
-    // NULL for a client.
+    // nullptr for a client.
     struct Node *peer;
 } Connection;
 
 typedef struct Node {
     int port, peer_port;
-    // NULL for this node, and for a peer that has yet to connect or has ended.
+    // nullptr for this node, and for a peer that has yet to connect or has ended.
     Connection *link;
     Buffer unsent;
     bool is_blocked;
@@ -174,7 +173,7 @@ typedef struct {
 
 static Node nodes[NODES_MAX], *self = nodes;
 static int node_count, leader_count;
-// This node's entries that all nodes have stored. For each later one, `uncommitted` has its Partition *, or NULL.
+// This node's entries that all nodes have stored. For each later one, `uncommitted` has its Partition *, or nullptr.
 static int64_t committed;
 static Buffer uncommitted;
 
@@ -234,7 +233,7 @@ static void consume(Buffer *buffer, size_t size) {
     if (size) memmove(buffer->bytes, buffer->bytes + size, buffer->size);
 }
 
-// An event's source is a connection, the io_uring, or NULL for the listener.
+// An event's source is a connection, the io_uring, or nullptr for the listener.
 static void watch(int operation, int file, uint32_t events, void *source) {
     struct epoll_event event = {.events = events, .data.ptr = source};
     if (epoll_ctl(poller, operation, file, &event)) err(1, "cannot poll a file");
@@ -367,7 +366,7 @@ static int create_segment(void) {
 
 static void *delete_segment(void *file) {
     close((intptr_t)file);
-    return NULL;
+    return nullptr;
 }
 
 typedef struct {
@@ -405,7 +404,7 @@ static void roll(Partition *partition) {
     else write_segment(partition);
     int *file = &partition->files[++partition->segment % 2];
     pthread_t thread;
-    if (*file && (pthread_create(&thread, NULL, delete_segment, (void *)(intptr_t)*file) || pthread_detach(thread)))
+    if (*file && (pthread_create(&thread, nullptr, delete_segment, (void *)(intptr_t)*file) || pthread_detach(thread)))
         errx(1, "cannot start a thread");
     *file = create_segment();
     partition->size = 0;
@@ -451,7 +450,7 @@ static void begin_durable_writes(void) {
         };
         QUEUE(sq_off.array)[slot] = slot;
         ++*QUEUE(sq_off.tail);
-        if (syscall(SYS_io_uring_enter, uring.file, 1, 0, 0, NULL, 0) != 1) err(1, "cannot submit a write");
+        if (syscall(SYS_io_uring_enter, uring.file, 1, 0, 0, nullptr, 0) != 1) err(1, "cannot submit a write");
         journal_end += size;
         bytes_in_flight += size;
         // Where the ring wraps, the next write completes the entries.
@@ -596,7 +595,7 @@ static int create_journal(const char *name, int flags, int size, int write_size)
 }
 
 static void *map_uring(size_t size, off_t offset) {
-    void *memory = mmap(NULL, size, PROT_READ | PROT_WRITE, MAP_SHARED, uring.file, offset);
+    void *memory = mmap(nullptr, size, PROT_READ | PROT_WRITE, MAP_SHARED, uring.file, offset);
     if (memory == MAP_FAILED) err(1, "cannot map the io_uring");
     return memory;
 }
@@ -660,19 +659,19 @@ static void open_log(void) {
         start_writeback();
         return;
     }
-    ring = mmap(NULL, RING_BYTES, PROT_READ | PROT_WRITE, MAP_PRIVATE | MAP_ANONYMOUS | MAP_POPULATE, -1, 0);
+    ring = mmap(nullptr, RING_BYTES, PROT_READ | PROT_WRITE, MAP_PRIVATE | MAP_ANONYMOUS | MAP_POPULATE, -1, 0);
     if (ring == MAP_FAILED) err(1, "cannot allocate the ring");
     // A write walks all blocks of its folio. The writes of replicas are many and small, so they get small folios.
     journal = create_journal("journal", 0, RING_BYTES, node_count > 1 ? 4 * PAGE_BYTES : RING_BYTES);
     pthread_t thread;
-    if (pipe(sync_pipe) || pthread_create(&thread, NULL, sync_segments, NULL)) errx(1, "cannot start a thread");
+    if (pipe(sync_pipe) || pthread_create(&thread, nullptr, sync_segments, nullptr)) errx(1, "cannot start a thread");
 }
 
 // ---- Replication
 
 // Bulk data leaves at once. Its batch is the latest of partition `number`.
 static void queue_frame(Node *peer, int kind, int64_t number, const char *bytes, int size) {
-    struct __attribute__((packed)) {
+    struct [[gnu::packed]] {
         uint32_t size;
         uint16_t kind;
         uint64_t number;
@@ -685,7 +684,7 @@ static void queue_frame(Node *peer, int kind, int64_t number, const char *bytes,
         begin_frame(stream, sizeof header + size, false);
         write_stream(stream, (char *)&header, sizeof header);
         int64_t end = kind == PEER_BATCH ? partitions[number].batch_count : 0;
-        if (end) write_part(stream, &(Part){NULL, &partitions[number], end - 1, end});
+        if (end) write_part(stream, &(Part){nullptr, &partitions[number], end - 1, end});
         else write_stream(stream, bytes, size);
     }
 }
@@ -723,7 +722,7 @@ static void handle_peer_frame(Connection *connection, int kind, const char *end)
 
 // It never blocks, because two nodes that wait for each other would never read.
 static void send_to_peer(Node *peer) {
-    if (peer->reported < peer->stored) queue_frame(peer, PEER_CONFIRM, peer->stored, NULL, 0);
+    if (peer->reported < peer->stored) queue_frame(peer, PEER_CONFIRM, peer->stored, nullptr, 0);
     peer->reported = peer->stored;
     if (!peer->unsent.size) return;
     ssize_t sent = send(peer->link->socket, peer->unsent.bytes, peer->unsent.size, MSG_NOSIGNAL | MSG_DONTWAIT);
@@ -818,7 +817,7 @@ static void metadata(void) {
 static void create_topics(void) {
     const char *request = in;
     create_topic();
-    replicate(PEER_CREATE, NULL, request, in - request);
+    replicate(PEER_CREATE, nullptr, request, in - request);
     put(4, 0); // throttle time
     put(4, 1); // topics
     put_string(topic_name);
@@ -837,7 +836,7 @@ static void delete_topics(void) {
     put(2, exists ? NO_ERROR : UNKNOWN_TOPIC_OR_PARTITION);
     if (!exists) return;
     delete_topic();
-    replicate(PEER_DELETE, NULL, NULL, 0);
+    replicate(PEER_DELETE, nullptr, nullptr, 0);
 }
 
 static void init_producer_id(void) {
@@ -994,13 +993,13 @@ static void connect_to_peer(Node *peer) {
     setsockopt(link, IPPROTO_TCP, TCP_NODELAY, &on, sizeof on);
     if (connect(link, (struct sockaddr *)&address, sizeof address)) err(1, "cannot connect to port %d", peer->peer_port);
     link_peer(peer, add_connection(link, false));
-    queue_frame(peer, PEER_HELLO, self - nodes, NULL, 0);
+    queue_frame(peer, PEER_HELLO, self - nodes, nullptr, 0);
 }
 
 static void close_connection(Connection *connection) {
     close(connection->socket);
     // Without a peer, nothing more is committed.
-    if (connection->peer) connection->peer->link = NULL;
+    if (connection->peer) connection->peer->link = nullptr;
     free(connection->responses.bytes);
     free(connection->held.bytes);
     free(connection->input);
@@ -1056,27 +1055,27 @@ static void receive(Connection *connection) {
     memmove(connection->input, next, connection->input_size);
 }
 
-// Returns the directory, or NULL if the arguments are wrong.
+// Returns the directory, or nullptr if the arguments are wrong.
 static const char *parse_arguments(int count, char **arguments) {
     int id = 1;
-    const char *pem = NULL;
+    const char *pem = nullptr;
     for (int option; (option = getopt(count, arguments, "n:w:bt:")) != -1;) {
         if (option == 'n') id = atoi(optarg);
         else if (option == 'w') writes_max = atoi(optarg);
         else if (option == 'b') is_bulk = true;
         else if (option == 't') pem = optarg;
-        else return NULL;
+        else return nullptr;
     }
     node_count = count - optind - 1;
-    if (id < 1 || id > node_count || node_count > NODES_MAX || writes_max < 1 || writes_max > WRITES_MAX) return NULL;
-    if (pem && !is_bulk) return NULL;
+    if (id < 1 || id > node_count || node_count > NODES_MAX || writes_max < 1 || writes_max > WRITES_MAX) return nullptr;
+    if (pem && !is_bulk) return nullptr;
     if (pem) use_tls(pem);
     self = &nodes[id - 1];
     leader_count = is_bulk ? 1 : node_count;
     keeps_frames = pem && self == nodes;
     for (int index = 0; index < node_count; index++) {
         Node *node = &nodes[index];
-        if (sscanf(arguments[optind + 1 + index], "%d:%d", &node->port, &node->peer_port) < 1) return NULL;
+        if (sscanf(arguments[optind + 1 + index], "%d:%d", &node->port, &node->peer_port) < 1) return nullptr;
         if (!node->peer_port) node->peer_port = node->port;
     }
     return arguments[optind];
@@ -1094,13 +1093,13 @@ int main(int count, char **arguments) {
     poller = epoll_create1(0);
     for (Node *peer = nodes; peer < self; peer++) connect_to_peer(peer);
     int listener = listen_on_loopback(self->port);
-    watch(EPOLL_CTL_ADD, listener, EPOLLIN, NULL);
+    watch(EPOLL_CTL_ADD, listener, EPOLLIN, nullptr);
     for (;;) {
         struct epoll_event events[EVENTS_MAX];
         int ready = epoll_wait(poller, events, EVENTS_MAX, TICK_MS);
         for (int index = 0; index < ready; index++) {
             void *source = events[index].data.ptr;
-            if (!source) add_connection(accept(listener, NULL, NULL), true);
+            if (!source) add_connection(accept(listener, nullptr, nullptr), true);
             else if (source != &uring && events[index].events != EPOLLOUT) (is_bulk ? receive_bulk : receive)(source);
         }
         advance();

@@ -64,7 +64,7 @@ static void expand_label(const Byte *secret, int secret_size, const char *label,
     memcpy(info + 3, label, length);
     // An empty context precedes the number of the only block.
     info[4 + length] = 1;
-    if (!HMAC(EVP_sha384(), secret, secret_size, info, 5 + length, digest, NULL)) errx(1, "cannot derive a key");
+    if (!HMAC(EVP_sha384(), secret, secret_size, info, 5 + length, digest, nullptr)) errx(1, "cannot derive a key");
     memcpy(result, digest, size);
 }
 
@@ -81,7 +81,7 @@ static void on_secret(const SSL *ssl, const char *line) {
     expand_label(secret, size, "tls13 iv", key->iv, NONCE_BYTES);
     OPENSSL_free(secret);
     key->cipher = EVP_CIPHER_CTX_new();
-    if (!EVP_CipherInit(key->cipher, EVP_aes_256_gcm(), bytes, NULL, is_ours)) errx(1, "cannot set a key");
+    if (!EVP_CipherInit(key->cipher, EVP_aes_256_gcm(), bytes, nullptr, is_ours)) errx(1, "cannot set a key");
 }
 
 static void transform(Key *key, void *to, const void *from, int size) {
@@ -93,8 +93,8 @@ static void begin_record(Key *key, const Byte header[HEADER_BYTES]) {
     memcpy(nonce, key->iv, NONCE_BYTES);
     for (int index = 0; index < 8; index++) nonce[NONCE_BYTES - 1 - index] ^= key->sequence >> 8 * index;
     key->sequence++;
-    if (!EVP_CipherInit_ex(key->cipher, NULL, NULL, NULL, nonce, -1)) errx(1, "cannot set a nonce");
-    transform(key, NULL, header, HEADER_BYTES);
+    if (!EVP_CipherInit_ex(key->cipher, nullptr, nullptr, nullptr, nonce, -1)) errx(1, "cannot set a nonce");
+    transform(key, nullptr, header, HEADER_BYTES);
 }
 
 void use_tls(const char *pem) {
@@ -239,12 +239,12 @@ void write_stream(Stream *stream, const char *bytes, int size) {
 }
 
 void write_file_part(Stream *stream, int file, int64_t position, int64_t size) {
-    static _Alignas(4096) char buffer[FILE_READ_BYTES];
+    alignas(4096) static char buffer[FILE_READ_BYTES];
     off_t next = position, end = position + size;
     if (!tls) {
         while (next < end && sendfile(stream->socket, file, &next, end - next) > 0) {}
         frame_left -= size;
-        send_part(stream, NULL, 0);
+        send_part(stream, nullptr, 0);
         return;
     }
     for (int count; next < end; next += count) {
