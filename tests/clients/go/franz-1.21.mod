@@ -1,7 +1,7 @@
 // franz-go before 1.22.1 acknowledges on a second connection: go build -modfile=franz-1.21.mod ./cmd/shareworker
 module millstream/clients
 
-go 1.26.8
+go 1.27
 
 require (
 	github.com/klauspost/compress v1.20.3

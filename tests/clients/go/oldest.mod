@@ -1,7 +1,7 @@
 // The oldest clients that Kafka 4 serves: go test -modfile=oldest.mod -tags oldest ./kafkago03 ./sarama
 module millstream/clients
 
-go 1.26.8
+go 1.27
 
 require (
 	github.com/IBM/sarama v1.40.1

@@ -175,8 +175,7 @@ func await(t *testing.T, what string, holds func() bool) {
 }
 
 func is(err error, kafka sarama.KError) bool {
-	var topic *sarama.TopicError
-	if errors.As(err, &topic) {
+	if topic, ok := errors.AsType[*sarama.TopicError](err); ok {
 		return topic.Err == kafka
 	}
 	return errors.Is(err, kafka)

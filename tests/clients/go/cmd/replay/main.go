@@ -144,7 +144,7 @@ func listOffset(topic string, partition int32, timestamp int64) kmsg.ListOffsets
 func metadata(topics []stream.Topic) *kmsg.MetadataResponse {
 	request := kmsg.NewPtrMetadataRequest()
 	for _, topic := range topics {
-		request.Topics = append(request.Topics, kmsg.MetadataRequestTopic{Topic: kmsg.StringPtr(topic.Name)})
+		request.Topics = append(request.Topics, kmsg.MetadataRequestTopic{Topic: new(topic.Name)})
 	}
 	return ask(request, 12).(*kmsg.MetadataResponse)
 }
