@@ -8,7 +8,10 @@ import java.util.Map;
 import java.util.Set;
 import java.util.UUID;
 import java.util.concurrent.ExecutionException;
+import javax.security.auth.Subject;
 import javax.security.auth.callback.Callback;
+import javax.security.auth.callback.NameCallback;
+import javax.security.auth.callback.PasswordCallback;
 import javax.security.auth.login.AppConfigurationEntry;
 import org.apache.kafka.clients.consumer.KafkaConsumer;
 import org.apache.kafka.clients.producer.KafkaProducer;
@@ -63,6 +66,7 @@ public final class Logins {
             config.put("sasl.login.callback.handler.class", IS_OLD ? TokenFile.class.getName() : OIDC_HANDLER);
             config.put("sasl.oauthbearer.token.endpoint.url", System.getenv("TOKEN_URL"));
         }
+        if (IS_OLD) config.put("sasl.client.callback.handler.class", SubjectCredentials.class.getName());
         config.putAll(Map.of("bootstrap.servers", System.getenv("SASL_BROKER"), "security.protocol", "SASL_SSL",
             "sasl.mechanism", mechanism, "sasl.jaas.config", SECURITY + module + ";"));
         return config;
@@ -100,8 +104,16 @@ public final class Logins {
     private record Token(String value, Set<String> scope, long lifetimeMs, String principalName, Long startTimeMs)
         implements OAuthBearerToken {}
 
+    private abstract static class Handler implements AuthenticateCallbackHandler {
+        @Override
+        public void configure(Map<String, ?> configs, String mechanism, List<AppConfigurationEntry> entries) {}
+
+        @Override
+        public void close() {}
+    }
+
     /** Supplies the token that the identity provider has written to a file. */
-    public static final class TokenFile implements AuthenticateCallbackHandler {
+    public static final class TokenFile extends Handler {
         @Override
         public void handle(Callback[] callbacks) throws IOException {
             if (callbacks[0] instanceof OAuthBearerTokenCallback callback) {
@@ -109,11 +121,26 @@ public final class Logins {
                 callback.token(new Token(Files.readString(Path.of(SECRETS, "token")), Set.of(), now + 600_000, "alice", now));
             }
         }
+    }
 
+    /** Replaces the handlers of version 2.1. They call Subject.getSubject, which throws since Java 24. */
+    public static final class SubjectCredentials extends Handler {
         @Override
-        public void configure(Map<String, ?> configs, String mechanism, List<AppConfigurationEntry> entries) {}
+        public void handle(Callback[] callbacks) {
+            Subject subject = Subject.current();
+            for (Callback callback : callbacks) {
+                switch (callback) {
+                    case NameCallback name -> name.setName(subject.getPublicCredentials(String.class).iterator().next());
+                    case PasswordCallback password -> password.setPassword(secret(subject, String.class).toCharArray());
+                    case OAuthBearerTokenCallback token -> token.token(secret(subject, OAuthBearerToken.class));
+                    // The others ask for extensions, and there are none.
+                    default -> {}
+                }
+            }
+        }
 
-        @Override
-        public void close() {}
+        private static <T> T secret(Subject subject, Class<T> type) {
+            return subject.getPrivateCredentials(type).iterator().next();
+        }
     }
 }

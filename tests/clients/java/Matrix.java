@@ -202,7 +202,7 @@ public final class Matrix {
     private static final class ListedOffsets {
         static void check(AdminClient admin, String topic, List<ProducerRecord<byte[], byte[]>> sent) throws Exception {
             TopicPartition partition = new TopicPartition(topic, 1);
-            long at = sent.get(sent.size() - 1).timestamp();
+            long at = sent.getLast().timestamp();
             Map<OffsetSpec, Long> wanted = Map.of(
                     OffsetSpec.earliest(), 0L, OffsetSpec.latest(), (long) sent.size(), OffsetSpec.forTimestamp(at), (long) firstAt(sent, at));
             for (var spec : wanted.entrySet()) {

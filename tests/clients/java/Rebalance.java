@@ -142,11 +142,11 @@ public final class Rebalance {
 
     private void join() {
         members.add(new Member());
-        members.get(members.size() - 1).start();
+        members.getLast().start();
     }
 
     private void leave() throws InterruptedException {
-        Member member = members.remove(members.size() - 1);
+        Member member = members.removeLast();
         member.leaving = true;
         member.join();
     }
