@@ -311,7 +311,7 @@ def cell(values: list[float]) -> str:
 
 def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("what", nargs="*", choices=[*MEASURES, []], help="[default: all]")
+    parser.add_argument("what", nargs="*", choices=MEASURES, help="[default: all]")
     parser.add_argument("--clusters", default=",".join(CLUSTERS), help="some of them [default: %(default)s]")
     parser.add_argument("--rounds", type=int, default=5)
     parser.add_argument("--seconds", type=float, default=5, help="of each run under load; an idle one has four times as many")

@@ -223,7 +223,7 @@ def cell(values: list[float]) -> str:
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("what", nargs="*", choices=[*MEASURES, []], help="[default: all]")
+    parser.add_argument("what", nargs="*", choices=MEASURES, help="[default: all]")
     parser.add_argument("--kinds", nargs="+", choices=KINDS, default=list(KINDS))
     parser.add_argument("--partitions", nargs="+", type=int, default=[100, 10_000], help="of failover and startup")
     parser.add_argument("--topics", type=int, default=480, help="created in each round")

@@ -23,7 +23,7 @@ class Listener:
     has_login: bool = False
     tls: ssl.SSLContext | None = None
 
-    def connect(self) -> "Client":
+    def connect(self) -> Client:
         """A connection that is ready for requests."""
         client = Client(self)
         try:

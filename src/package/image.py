@@ -67,7 +67,7 @@ class Package:
     files: Tree
 
     @staticmethod
-    def read(deb: Path) -> "Package":
+    def read(deb: Path) -> Package:
         files = unpack(run("dpkg-deb", "--fsys-tarfile", deb))
         merged = {f"usr/{path}" if path.split("/")[0] in MERGED_INTO_USR else path: it for path, it in files.items()}
         kept = {path: entry for path, entry in merged.items() if not UNUSED.match(path)}

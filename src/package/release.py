@@ -99,7 +99,7 @@ class Release:
     fast: bool
 
     @staticmethod
-    def of_checkout(work: Path, fast: bool) -> "Release":
+    def of_checkout(work: Path, fast: bool) -> Release:
         manifest = tomllib.loads((ROOT / "Cargo.toml").read_text())
         shared = manifest["workspace"]["package"]
         if not (PACKAGE / "changelog").read_text().startswith(f"millstream ({shared['version']}-"):

@@ -104,15 +104,17 @@ virtual_environment() {
     cp "$wanted" "$at/requirements.txt"
 }
 
-setup_python() {
-    need python3 python3
-    virtual_environment venv python3 requirements.txt
+# project_environment NAME REQUIREMENTS: a virtual environment of the Python that .python-version names.
+project_environment() {
+    local version python
+    version=$(<"$ROOT/.python-version")
+    python=$(interpreter "$version") || { say "no Python $version, for which the packages are pinned"; exit 3; }
+    virtual_environment "$1" "$python" "$2"
 }
 
-setup_yaml() {
-    need python3 python3
-    virtual_environment venv-yaml python3 yaml.txt
-}
+setup_python() { project_environment venv requirements.txt; }
+
+setup_yaml() { project_environment venv-yaml yaml.txt; }
 
 setup_python_older() {
     local python
@@ -150,9 +152,18 @@ archive_classes() {
     mv "$CACHE/jars.jsa.new" "$CACHE/jars.jsa"
 }
 
+# Debian 12 has no package of this JDK.
+need_jdk() {
+    local wanted=25 command found
+    for command in java javac; do
+        command -v "$command" >/dev/null || { say "no $command: install JDK $wanted or newer"; exit 3; }
+        found=$("$command" --version 2>/dev/null | sed -n '1s/^[a-z]* \([0-9]*\).*/\1/p')
+        [ "${found:-0}" -ge "$wanted" ] || { say "$(command -v "$command") is too old: install JDK $wanted or newer"; exit 3; }
+    done
+}
+
 setup_java() {
-    need java openjdk-17-jdk-headless
-    need javac openjdk-17-jdk-headless
+    need_jdk
     need mvn maven
     if ! pinned jars jars.sha256; then
         rm -rf "$CACHE/jars" "$CACHE/jars.jsa" "$CACHE/classes"
@@ -215,10 +226,9 @@ setup_aiven() {
 
 # Confluent's serializers, and Apicurio as a schema registry.
 setup_schemas() {
-    local python at=$CACHE/apicurio sum=be3a1b4358cf0e4a1b11a8a4dca04ea9c25f575fb70a9fc93d3f2df0f8fbbfd8
-    python=$(interpreter 3.11) || { say "no Python 3.11, for which the serializers are pinned"; exit 3; }
-    virtual_environment venv-schemas "$python" schemas.txt
-    need java openjdk-17-jdk-headless
+    local at=$CACHE/apicurio sum=be3a1b4358cf0e4a1b11a8a4dca04ea9c25f575fb70a9fc93d3f2df0f8fbbfd8
+    project_environment venv-schemas schemas.txt
+    need_jdk
     [ "$(cat "$at/made" 2>/dev/null)" = "$sum" ] && return
     need mvn maven
     rm -rf "$at"

@@ -212,7 +212,7 @@ def run_suite(
 ) -> int:
     """Runs the scenarios that the command line names, each with a directory and with what `platform` yields."""
     parser = argparse.ArgumentParser(description=description, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("names", nargs="*", choices=[*scenarios, []])
+    parser.add_argument("names", nargs="*", choices=scenarios)
     names = parser.parse_args().names or scenarios
     inside()
     os.umask(0o022)

@@ -407,7 +407,7 @@ class Trial:
         with self.log.open("ab") as log:
             self.process = subprocess.Popen(command, stdout=subprocess.PIPE, stderr=log, text=True)
 
-    def __enter__(self) -> "Trial":
+    def __enter__(self) -> Trial:
         return self
 
     def __exit__(self, *_: object) -> None:
@@ -519,7 +519,7 @@ def dev_ports(work: Path, _: str) -> None:
 
 def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("scenarios", nargs="*", choices=[*SCENARIOS, []], metavar="SCENARIO")
+    parser.add_argument("scenarios", nargs="*", choices=SCENARIOS, metavar="SCENARIO")
     parser.add_argument("--kind", choices=["millstream", "kafka"], default="millstream", help="of the voters")
     parser.add_argument("--list", action="store_true")
     parser.add_argument("--keep", action="store_true")

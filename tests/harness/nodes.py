@@ -91,7 +91,7 @@ def wait_until_released(addresses: str) -> None:
     wait(f"the ports of {addresses} are released", lambda: all(is_released(*it) for it in found), pause=0.005)
 
 
-def stop_together(nodes: list["Node"], seconds: float = 60) -> None:
+def stop_together(nodes: list[Node], seconds: float = 60) -> None:
     """Sends SIGTERM to all before it waits for any."""
     for node in nodes:
         node.signal(signal.SIGTERM)
@@ -99,7 +99,7 @@ def stop_together(nodes: list["Node"], seconds: float = 60) -> None:
         node.wait_for_exit(seconds)
 
 
-def start_together(nodes: list["Node"]) -> None:
+def start_together(nodes: list[Node]) -> None:
     """Starts all before it waits for any: a voter may not listen until it has a quorum."""
     for node in nodes:
         node.start(wait_for_port=False)

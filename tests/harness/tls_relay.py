@@ -67,7 +67,7 @@ class Direction:
 class Connection:
     """Once it is damaged, its client learns nothing more until `close`, and so cannot retry."""
 
-    def __init__(self, relay: "Relay", client: socket.socket):
+    def __init__(self, relay: Relay, client: socket.socket):
         self.relay, self.client = relay, client
         self.broker = socket.create_connection((HOST, relay.target))
         self.from_client, self.from_broker = Direction(self.broker), Direction(client)

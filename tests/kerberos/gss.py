@@ -15,7 +15,7 @@ class Buffer(Structure):
     _fields_ = [("length", c_size_t), ("value", c_void_p)]
 
     @classmethod
-    def of(cls, data: bytes) -> "Buffer":
+    def of(cls, data: bytes) -> Buffer:
         return cls(len(data), cast(c_char_p(data), c_void_p))
 
     def __bytes__(self) -> bytes:

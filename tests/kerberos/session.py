@@ -24,7 +24,7 @@ class Session(Connection):
     # From the latest SaslAuthenticate response.
     lifetime_ms = 0
 
-    def login(self, cache: Path, target: str = SERVICE, mutual: bool = False, authorization_id: str = "") -> "Session":
+    def login(self, cache: Path, target: str = SERVICE, mutual: bool = False, authorization_id: str = "") -> Session:
         """Also re-authenticates."""
         initiator = Initiator(cache, target, mutual)
         self.finish_login(initiator, self.begin_login(initiator.step()), authorization_id)

@@ -15,7 +15,7 @@ const NEEDS: [Need; 6] = [
     ("io_uring", "io_uring of Linux 6.1", has_io_uring),
     ("ipv6", "an IPv6 loopback address", has_ipv6),
     ("mount_namespace", "a mount namespace", can_mount),
-    ("python", "Python 3.11", has_python),
+    ("python", "Python 3.14", has_python),
 ];
 
 fn main() {
@@ -41,7 +41,7 @@ fn can_mount() -> bool {
 }
 
 fn has_python() -> bool {
-    succeeds("python3 -c 'import sys; sys.exit(sys.version_info < (3, 11))'")
+    succeeds("python3 -c 'import sys; sys.exit(sys.version_info < (3, 14))'")
 }
 
 fn has_cachestat() -> bool {

@@ -493,10 +493,12 @@ def flood(port, is_on):
 
 
 def measure_latency():
+    # A process that is not forked would import this module again, and get an empty directory of keys.
+    processes = multiprocessing.get_context("fork")
     with tls_broker("socket.listen.backlog.size=1000") as broker:
-        wire, batch, is_on = connect(broker), batch_of(1024), multiprocessing.Event()
+        wire, batch, is_on = connect(broker), batch_of(1024), processes.Event()
         wire.create_topic("t", 1)
-        flooder = multiprocessing.Process(target=flood, args=(broker.port, is_on), daemon=True)
+        flooder = processes.Process(target=flood, args=(broker.port, is_on), daemon=True)
         flooder.start()
         samples = {"quiet": [], "flooded": []}
         for phase, switch in [("quiet", is_on.clear), ("flooded", is_on.set)] * 4:

@@ -55,7 +55,7 @@ class Step:
     def section(self) -> str:
         return self.name.partition("/")[0]
 
-    def conflicts_with(self, other: "Step") -> bool:
+    def conflicts_with(self, other: Step) -> bool:
         return (
             self.exclusive
             or other.exclusive

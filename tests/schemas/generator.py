@@ -65,7 +65,7 @@ class Reference(str):
 
     full_name: str
 
-    def __new__(cls, full_name: str, spelling: str) -> "Reference":
+    def __new__(cls, full_name: str, spelling: str) -> Reference:
         reference = super().__new__(cls, spelling)
         reference.full_name = full_name
         return reference

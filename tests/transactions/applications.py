@@ -36,7 +36,7 @@ class Application:
         self.producer.produce("input", str(number), partition=number % PARTITIONS)
         self.producer.poll(0)
 
-    def finish(self, test: "Run") -> int:
+    def finish(self, test: Run) -> int:
         """Waits for the results of all numbers so far, and returns their count."""
         count = test.fed
         # Connect commits only when more records arrive.
@@ -51,7 +51,7 @@ class Streams(Application):
         arguments = self.cluster.bootstrap, str(self.work / "state"), self.protocol
         return java_program("StreamsJob", *arguments, options=self.options)
 
-    def finish(self, test: "Run") -> int:
+    def finish(self, test: Run) -> int:
         def has_counts() -> bool:
             updates = (value.split("=") for values in read(self.cluster, "counts", PARTITIONS) for value in values)
             return {word: int(total) for word, total in updates} == Counter("".join(map(str, range(test.fed))))
@@ -78,7 +78,7 @@ class StreamsGroup(Streams):
         wait("a stable group of two members", is_stable, TIMEOUT_SECONDS)
         return described["epoch"], sorted((it["member"], it["active_tasks"]) for it in described["members"])
 
-    def finish(self, test: "Run") -> int:
+    def finish(self, test: Run) -> int:
         node = self.cluster.brokers[0]
         # The members must outlast the start of a JVM.
         self.cluster.millstream("configs", "alter", "group", "streams", "--set", "streams.session.timeout.ms=60000")

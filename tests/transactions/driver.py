@@ -63,7 +63,7 @@ class Driver:
             return str(error).partition("`: ")[2]
         raise Failed(f"{self.library}: {commands} succeeded")
 
-    def __enter__(self) -> "Driver":
+    def __enter__(self) -> Driver:
         return self
 
     def __exit__(self, *_: object) -> None:

@@ -37,7 +37,7 @@ class Backlog:
 @dataclass(frozen=True)
 class Scene:
     name: str
-    script: Callable[["Play"], None]
+    script: Callable[[Play], None]
     # Of the producer that runs throughout. With "all" it is idempotent.
     acks: str
     settings: Settings = field(default_factory=dict)
@@ -129,7 +129,8 @@ class Play:
         ends = [told[0] for told in self.write("all", 1).told]
         reader = Reader(self.topic, self.stage.cluster.bootstrap, self.topic, len(ends), **self.consumer_settings)
         try:
-            wait("a consumer reaches the end", lambda: all(map(int.__gt__, reader.next, ends)), PATIENCE_SECONDS)
+            wait("a consumer reaches the end", lambda: all(map(int.__gt__, reader.next, ends, strict=True)),
+                 PATIENCE_SECONDS)
         finally:
             reader.is_over = True
             reader.thread.join(PATIENCE_SECONDS)

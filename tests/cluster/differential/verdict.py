@@ -64,7 +64,7 @@ def table(names: list[str], results: Results) -> str:
         rows.append([name, *(cell for it in brokers for cell in cells(results[it][name])), "; ".join(found) or "ok"])
     widths = [max(map(len, column)) for column in zip(*rows, strict=True)]
     return "\n".join(
-        "  ".join([name.ljust(widths[0]), *map(str.rjust, figures, widths[1:]), verdict])
+        "  ".join([name.ljust(widths[0]), *map(str.rjust, figures, widths[1:-1], strict=True), verdict])
         for name, *figures, verdict in rows
     )
 

@@ -34,7 +34,7 @@ class Field:
 class Message:
     name: str
     fields: list[Field] = field(default_factory=list)
-    nested: list["Message"] = field(default_factory=list)
+    nested: list[Message] = field(default_factory=list)
     reserved: list[Field] = field(default_factory=list)
 
     def text(self) -> str:
