@@ -92,7 +92,7 @@ pub fn extended(disk: &SimDisk, path: &Path, mut content: Vec<u8>) -> Vec<u8> {
             .content(&log_dir.join(format!("millstream.journal.{run}.ledger")))
             .unwrap_or_default();
         let is_open = |stream: &[u8]| {
-            let slot = ledger.chunks_exact(SLOT_BYTES).nth(number(&stream[..4]));
+            let slot = ledger.as_chunks::<SLOT_BYTES>().0.get(number(&stream[..4]));
             slot.is_some_and(|slot| {
                 slot[4..8] == stream[4..]
                     && slot[8] == 0
@@ -101,7 +101,8 @@ pub fn extended(disk: &SimDisk, path: &Path, mut content: Vec<u8>) -> Vec<u8> {
             })
         };
         let journal = disk.content(&journal);
-        for mut rest in journal.unwrap_or_default().chunks_exact(PAGE_BYTES) {
+        for page in journal.unwrap_or_default().as_chunks::<PAGE_BYTES>().0 {
+            let mut rest = &page[..];
             while let Some(crc) = rest.split_off(..FRAME_CRC_BYTES) {
                 let (mut headers, mut own) = (Vec::new(), Vec::new());
                 while let Some(header) = rest.split_off(..HEADER_BYTES)

@@ -62,7 +62,7 @@ impl Volume {
         let budget = self.budget.load(Relaxed);
         let add =
             |granted: u64| Some(granted + bytes).filter(|sum| bytes >= least && *sum <= budget);
-        self.granted.fetch_update(Relaxed, Relaxed, add).ok()?;
+        self.granted.try_update(Relaxed, Relaxed, add).ok()?;
         let volume = self.clone();
         Some(SpaceGrant { volume, bytes })
     }

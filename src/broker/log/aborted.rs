@@ -46,7 +46,7 @@ pub fn parse_aborted(base: Offset, bytes: &[u8]) -> Option<Vec<Aborted>> {
         return None;
     }
     let mut entries: Vec<Aborted> = Vec::with_capacity(bytes.len() / ABORTED_ENTRY_BYTES);
-    for entry in bytes.chunks_exact(ABORTED_ENTRY_BYTES) {
+    for entry in bytes.as_chunks::<ABORTED_ENTRY_BYTES>().0 {
         let long = |at: usize| i64::from_be_bytes(entry[at..at + 8].try_into().expect("8 bytes"));
         let read = Aborted {
             producer: ProducerId(long(2)),

@@ -358,7 +358,7 @@ impl Producers {
     pub(crate) fn parse(end: Offset, file: &[u8], now: Timestamp) -> Option<Producers> {
         let entries = Producers::is_intact(file).then(|| &file[SNAPSHOT_HEAD_BYTES..])?;
         let mut producers = Producers::none(end);
-        for entry in entries.chunks_exact(SNAPSHOT_ENTRY_BYTES) {
+        for entry in entries.as_chunks::<SNAPSHOT_ENTRY_BYTES>().0 {
             let long = |at: usize| i64::from_be_bytes(entry[at..at + 8].try_into().expect("8"));
             let int = |at: usize| i32::from_be_bytes(entry[at..at + 4].try_into().expect("4"));
             let id = ProducerId(long(0));

@@ -222,8 +222,8 @@ impl Sender {
         }
         let mut parts: SmallVec<[Bytes; 2]> = SmallVec::with_capacity(count);
         let mut bytes = 0;
-        for at in 0..count {
-            let part = self.queue[at].bytes();
+        for queued in self.queue.iter().take(count) {
+            let part = queued.bytes();
             bytes += part.len();
             parts.push(part);
         }

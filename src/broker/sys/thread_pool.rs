@@ -201,7 +201,7 @@ impl<W: Send + 'static> Threads<W> {
             // Under the lock, so that a thread which finds no idle one left also finds this number free.
             let mut running = lock(&self.running);
             let leave = |idle| (idle > 1).then(|| idle - 1);
-            if self.idle.fetch_update(Relaxed, Relaxed, leave).is_ok() {
+            if self.idle.try_update(Relaxed, Relaxed, leave).is_ok() {
                 running[number] = false;
                 return None;
             }

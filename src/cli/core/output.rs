@@ -80,7 +80,8 @@ impl Out {
         self.flush()?;
         let last = failures.pop();
         for failure in failures {
-            failure.report();
+            // The last failure decides the exit status.
+            let _ = failure.report();
         }
         last.map_or(Ok(()), Err)
     }

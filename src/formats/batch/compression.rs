@@ -162,10 +162,9 @@ fn xxh32_of_few(bytes: &[u8]) -> u32 {
     ];
     debug_assert!(bytes.len() < 16);
     let mut hash = PRIMES[4].wrapping_add(bytes.len() as u32);
-    let words = bytes.chunks_exact(4);
-    let rest = words.remainder();
+    let (words, rest) = bytes.as_chunks::<4>();
     for word in words {
-        let word = u32::from_le_bytes(word.try_into().expect("four bytes"));
+        let word = u32::from_le_bytes(*word);
         hash = hash.wrapping_add(word.wrapping_mul(PRIMES[2]));
         hash = hash.rotate_left(17).wrapping_mul(PRIMES[3]);
     }

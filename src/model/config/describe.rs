@@ -368,7 +368,7 @@ fn synonyms(property: &Property, names: &[&str], of: &str, broker: &BrokerConfig
 fn synonym(property: &Property, name: &str, value: &str, source: Source) -> Synonym {
     Synonym {
         name: name.to_owned(),
-        value: Some(value.to_owned()).filter(|_| !property.is_sensitive()),
+        value: (!property.is_sensitive()).then(|| value.to_owned()),
         source,
     }
 }
@@ -424,7 +424,7 @@ fn add_unlisted(entries: &mut Vec<Entry>, settings: &SortedMap<String, String>, 
 }
 
 fn unlisted(name: &str, value: &str, source: Source, is_sensitive: bool) -> Entry {
-    let value = Some(value.to_owned()).filter(|_| !is_sensitive);
+    let value = (!is_sensitive).then(|| value.to_owned());
     Entry {
         name: name.to_owned(),
         value: value.clone(),

@@ -71,7 +71,7 @@ impl Source {
             let after = |free_us: u64| Some(free_us.max(context.now.monotonic_us) + cost_us);
             let _ = self
                 .throttle
-                .fetch_update(Ordering::Relaxed, Ordering::Relaxed, after);
+                .try_update(Ordering::Relaxed, Ordering::Relaxed, after);
         }
     }
 

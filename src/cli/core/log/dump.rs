@@ -261,7 +261,7 @@ fn snapshot(out: &mut Out, bytes: &[u8]) -> Result<(), Failure> {
     if !is_snapshot(bytes) {
         return say(out, "DAMAGED: nobody reads it");
     }
-    for entry in bytes[HEAD_BYTES..].chunks_exact(ENTRY_BYTES) {
+    for entry in bytes[HEAD_BYTES..].as_chunks::<ENTRY_BYTES>().0 {
         let long = |at: usize| i64::from_be_bytes(entry[at..at + 8].try_into().expect("8 bytes"));
         let int = |at: usize| i32::from_be_bytes(entry[at..at + 4].try_into().expect("4 bytes"));
         let epoch = i16::from_be_bytes(entry[8..10].try_into().expect("2 bytes"));

@@ -252,7 +252,7 @@ pub(super) fn with_listener_name(property: &str, listeners: &[String]) -> String
         let of_mechanism = || {
             mechanism_names().find_map(|mechanism| {
                 let name = setting.strip_prefix(&format!("{}.", dotted(mechanism)))?;
-                Some(format!("{mechanism}.{name}")).filter(|_| is_setting(name))
+                is_setting(name).then(|| format!("{mechanism}.{name}"))
             })
         };
         let setting = Some(setting.to_owned())

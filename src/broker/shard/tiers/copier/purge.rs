@@ -51,7 +51,7 @@ struct Permit(PurgeJobs);
 impl PurgeJobs {
     fn try_acquire(&self, max: usize) -> Option<Permit> {
         let add = |count| (count < max).then_some(count + 1);
-        self.0.fetch_update(Relaxed, Relaxed, add).ok()?;
+        self.0.try_update(Relaxed, Relaxed, add).ok()?;
         Some(Permit(self.clone()))
     }
 }
