@@ -24,7 +24,7 @@ SOURCES = "sources.json"
 
 
 class CrateCache:
-    """A unit is cargo's name of one build: the package, and a hash of version, target, features and compiler."""
+    """A unit is the directory of one build, PACKAGE/HASH. The hash covers version, target, features and compiler."""
 
     def __init__(self, cache: Path, lock_file: Path):
         self.root = cache / "crates"
@@ -56,13 +56,13 @@ class CrateCache:
                 (cached / SOURCES).write_text(json.dumps(own))
 
     def third_party_units(self, profile: Path) -> set[str]:
-        return {unit for unit in units(profile) if unit.rpartition("-")[0] in self.third_party}
+        return {unit for unit in units(profile) if unit.partition("/")[0] in self.third_party}
 
     def sources(self, profile: Path, unit: str) -> Sources | None:
         """What a unit was compiled from, unless that has changed since or the result is valid only in this checkout."""
-        rules = next(profile.glob(f"deps/*-{unit.rpartition('-')[2]}.d"), None)
+        rules = next(profile.glob(f"build/{unit}/out/*.d"), None)
         # Cargo dates this file to the start of the last compilation that succeeded.
-        started = next(profile.glob(f".fingerprint/{unit}/dep-*"), None)
+        started = next(profile.glob(f"build/{unit}/fingerprint/dep-*"), None)
         if not rules or not started:
             return None
         lines = rules.read_text().splitlines()
@@ -91,7 +91,7 @@ class CrateCache:
 
 def units(profile: Path) -> set[str]:
     """The finished builds."""
-    return {path.parent.name for path in profile.glob(".fingerprint/*/*.json")}
+    return {"/".join(path.parts[-4:-2]) for path in profile.glob("build/*/*/fingerprint/*.json")}
 
 
 def cached_sources(cached: Path) -> dict[str, Sources]:
@@ -102,13 +102,13 @@ def cached_sources(cached: Path) -> dict[str, Sources]:
 
 
 def copy(names: set[str], source: Path, destination: Path) -> None:
-    hashes = {unit.rpartition("-")[2] for unit in names}
-    # Fingerprints go last: without them cargo ignores the files of an interrupted copy.
-    for folder in "deps", "build", ".fingerprint":
-        (destination / folder).mkdir(parents=True, exist_ok=True)
-        for path in source.glob(f"{folder}/*"):
-            if path.stem.rpartition("-")[2] in hashes:
-                (shutil.copytree if path.is_dir() else shutil.copy2)(path, destination / folder / path.name)
+    destination.mkdir(parents=True, exist_ok=True)
+    for unit in names:
+        target = destination / "build" / unit
+        target.mkdir(parents=True, exist_ok=True)
+        # The fingerprint goes last: without it cargo ignores the files of an interrupted copy.
+        for path in sorted((source / "build" / unit).iterdir(), key=lambda it: it.name == "fingerprint"):
+            (shutil.copytree if path.is_dir() else shutil.copy2)(path, target / path.name)
 
 
 def touch_in_order(profile: Path) -> None:

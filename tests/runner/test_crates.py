@@ -84,8 +84,8 @@ class CratesTest(unittest.TestCase):
             '[[package]]\nname = "own"\n[[package]]\nname = "crc-fast"\nsource = "registry"\n'
         )
         first, second = self.directory / "first/debug", self.directory / "second/debug"
-        cached = {".fingerprint/crc-fast-1a/lib.json", "deps/libcrc_fast-1a.rlib"}
-        for name in *cached, ".fingerprint/own-2b/lib.json", "deps/libown-2b.rlib":
+        cached = {"build/crc-fast/1a/fingerprint/lib.json", "build/crc-fast/1a/out/libcrc_fast-1a.rlib"}
+        for name in *cached, "build/own/2b/fingerprint/lib.json", "build/own/2b/out/libown-2b.rlib":
             (first / name).parent.mkdir(parents=True, exist_ok=True)
             (first / name).touch()
         self.cache(self.directory).save(first)
