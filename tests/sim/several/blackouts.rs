@@ -89,6 +89,7 @@ impl Scene {
         if !matches!(twist, Twist::Setting(1, _)) {
             (plan.settings).push(("log.flush.interval.messages", "1".into()));
         }
+        plan.producers = plan.producers.min(2);
         plan.faults.clear();
         // Two voters cannot keep a leader for long if their connection is reset again and again.
         plan.weather.network.reset_one_in = 0;

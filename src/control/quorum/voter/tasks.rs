@@ -30,7 +30,7 @@ enum Work {
     Decode(Status, Vec<Received>),
 }
 
-/// The result of a [`Task`], for [`Voter::on_task_done`].
+/// The result of a task, for [`Voter::on_task_done`].
 pub struct TaskResult(Done);
 
 enum Done {
