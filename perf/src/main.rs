@@ -20,7 +20,7 @@
 //! taken round by round. Millstream and the [`bare`] servers are new processes in each run, on one core, and the
 //! generator has another core. Apache Kafka is [`long_running`], and may use all cores.
 //!
-//! It needs two idle cores, a few GiB of memory and disk, and Java 17 for Apache Kafka.
+//! It needs two idle cores, a few GiB of memory and disk, and Java 25 for Apache Kafka.
 
 mod admin;
 mod bare;

@@ -146,7 +146,8 @@ archive_classes() {
     java_run "$record=$WORK/tool.list" org.apache.kafka.tools.ProducerPerformance --bootstrap-server "$BROKER" \
         --topic classes --num-records 1 --record-size 1 --throughput -1 >/dev/null || fail "Apache Kafka takes no record"
     KIND=kafka broker_stop
-    awk '!seen[$0]++' "$WORK"/*.list >"$WORK/classes"
+    # Each list numbers its classes anew.
+    awk '!/ source: / { sub(/ id: [0-9]+$/, ""); if (!seen[$0]++) print }' "$WORK"/*.list >"$WORK/classes"
     java "$quick" -Xshare:dump -XX:SharedClassListFile="$WORK/classes" -XX:SharedArchiveFile="$CACHE/jars.jsa.new" \
         -cp "$CACHE/jars/*" >"$WORK/dump.log" || fail "cannot archive the classes: $(tail -n 3 "$WORK/dump.log")"
     mv "$CACHE/jars.jsa.new" "$CACHE/jars.jsa"

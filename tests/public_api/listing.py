@@ -18,8 +18,8 @@ Fact = tuple[str, str]
 # A library, and an id in its index.
 Key = tuple[str, int]
 
-# The version of rustdoc's JSON that Rust 1.95 writes.
-FORMAT_VERSION = 57
+# The version of rustdoc's JSON that Rust 1.100 writes.
+FORMAT_VERSION = 61
 # The compiler implements these, and stable Rust cannot name them.
 UNSTABLE_TRAITS = {"Freeze", "UnsafeUnpin", "TrivialClone"}
 STANDARD_CRATES = {"std", "core", "alloc"}
