@@ -215,7 +215,7 @@ groups:
           severity: warning
         annotations:
           summary: "{{ $labels.instance }} or a node that it connects to would not come back from a restart"
-          description: Restart no node. `millstream doctor` and the node's log name the cause.
+          description: Restart no node. The node's log names the cause, and for a broker so does `millstream doctor`.
 
       - alert: MillstreamLogLinesDropped
         expr: increase(millstream_log_lines_dropped_total[15m]) > 0

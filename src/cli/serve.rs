@@ -92,7 +92,8 @@ impl Serve {
             log(environment
                 .warning_if_unused(file, &self.overrides)
                 .as_slice());
-            let config = load(file, &self.overrides)?;
+            let Loaded { config, notes } = load(file, &self.overrides)?;
+            log(&notes);
             if self.check {
                 return check(config, self.require_kdc)
                     .map_err(|error| Failure::new(error.to_string()));
@@ -169,17 +170,11 @@ fn read(
             .apply(file, overrides, &machine::this())?
             .loaded);
     }
-    config::load(file, overrides, &machine::this()).map_err(|error| error.to_string())
+    load(file, overrides)
 }
 
-fn load(
-    file: Option<(&str, &[u8])>,
-    overrides: &[(String, String)],
-) -> Result<BrokerConfig, String> {
-    let loaded = config::load(file, overrides, &machine::this());
-    let loaded = loaded.map_err(|error| error.to_string())?;
-    log(&loaded.notes);
-    Ok(loaded.config)
+fn load(file: Option<(&str, &[u8])>, overrides: &[(String, String)]) -> Result<Loaded, String> {
+    config::load(file, overrides, &machine::this()).map_err(|error| error.to_string())
 }
 
 fn log(notes: &[Note]) {

@@ -126,16 +126,13 @@ impl Check {
         let is_down = |id| brokers.iter().any(|it| it.broker_id == id) && !live.contains(&id);
         let mut outlook = rejoin::outlook(client, &self.stop, &live, nodes.len() > 1, is_down)?;
         outlook.reasons.splice(..0, reasons);
-        let silent = brokers
-            .iter()
-            .filter(|it| !it.is_fenced && is_down(it.broker_id));
-        for id in silent
-            .map(|it| it.broker_id)
-            .filter(|id| self.stop.contains(id))
-        {
-            warn(format_args!(
-                "this command cannot reach broker {id}, so its restart is untried"
-            ));
+        let is_fenced = |id| brokers.iter().any(|it| it.broker_id == id && it.is_fenced);
+        for &id in outlook.untried.iter().filter(|id| !is_fenced(**id)) {
+            let cause = match is_down(id) {
+                true => "this command cannot reach it",
+                false => "it reports no trials",
+            };
+            warn(format_args!("the restart of node {id} is untried: {cause}"));
         }
         Ok(outlook)
     }

@@ -1,7 +1,7 @@
 //! The part of `cluster check` that asks whether the stopped nodes would come back.
 //!
-//! Every broker makes a trial of its restart. What brokers report of their certificates and tickets decides only for a release
-//! without trials. Otherwise it explains a failure.
+//! Every broker makes a trial of its restart. What brokers report of their certificates and tickets decides only for a node
+//! that makes none. Otherwise it explains a failure.
 
 use super::check::Reason;
 use crate::client::{Client, Deadline};
@@ -37,18 +37,17 @@ pub(super) fn outlook(
 ) -> Result<Outlook, Failure> {
     let mut reports = try_restarts(client, live)?;
     reports.sort_by_key(|(id, _)| !stop.contains(id));
-    let changed = reports.iter().filter(|(id, _)| stop.contains(id));
-    let changed =
-        changed.filter_map(|(id, it)| Some((*id, &it.restart_trial.as_ref()?.untried_settings)));
-    let changed = Vec::from_iter(changed.filter(|(_, names)| !names.is_empty()));
-    for (id, names) in &changed {
+    let untried_settings: BTreeMap<i32, Vec<String>> = (reports.iter())
+        .filter(|(id, _)| stop.contains(id))
+        .filter_map(|(id, it)| Some((*id, it.restart_trial.as_ref()?.untried_settings.clone())))
+        .filter(|(_, names)| !names.is_empty())
+        .collect();
+    for (id, names) in &untried_settings {
         let names = names.join(", ");
         warn(format_args!(
             "other nodes cannot try the listeners of broker {id} as its file has them: {names}"
         ));
     }
-    let untried_settings = changed.iter().map(|(id, names)| (*id, names.to_vec()));
-    let untried_settings = BTreeMap::from_iter(untried_settings);
     // A peer that is down has no bearing, and the restart of a changed one may be what mends the connections to it.
     let is_moot = |it: &TrialFailure| {
         (it.peer).is_some_and(|id| {
@@ -70,8 +69,8 @@ pub(super) fn outlook(
             .iter()
             .any(|it| it.0 == *id && it.1.restart_trial.is_some())
     };
-    let untried = stop.iter().copied().filter(|id| !has_trial(id)).collect();
-    if reasons.is_empty() {
+    let untried = Vec::from_iter(stop.iter().copied().filter(|id| !has_trial(id)));
+    if reasons.is_empty() && untried.is_empty() {
         reports.retain(|(_, health)| health.restart_trial.is_none());
     }
     if has_other_nodes {

@@ -13,8 +13,8 @@
 //! If committed records are known to be missing from every log that can lead, all replicas are waited for, and the timeout
 //! applies only if the operator has set it. A replica that an election passes over keeps its committed records (`uncompared`).
 //!
-//! A member of the last known ELR that has acknowledged only synced records has every committed one. With it, the election is
-//! clean and waits for no replica longer than [`SYNCED_GRACE_US`], not even for a member of the ELR.
+//! A member of the last known ELR that has acknowledged only synced records has every committed one. With it, the election
+//! waits for no replica longer than [`SYNCED_GRACE_US`], not even for a member of the ELR. It is clean if the winner has synced too.
 
 use super::{Draft, Record, uncompared};
 use crate::metadata::{

@@ -16,7 +16,7 @@ use std::path::{Path, PathBuf};
 
 /// A segment's indexes have 31 bits for a position and for an offset.
 const RELATIVE_MAX: i64 = i32::MAX as i64;
-const CLEAN_SHUTDOWN: &str = ".kafka_cleanshutdown";
+pub(super) const CLEAN_SHUTDOWN: &str = ".kafka_cleanshutdown";
 
 /// What a log has at the offsets of a batch.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

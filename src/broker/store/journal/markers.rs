@@ -1,6 +1,7 @@
 //! Carries the partitions' [`synced_marker`]s across a replay, which changes the times that they are judged by. If a journal is
 //! missing or is a copy, they are removed before the replay removes the traces of that.
 
+use super::by_offset::CLEAN_SHUTDOWN;
 use super::listing::Listing;
 use super::names::JournalKind;
 use super::replay::Replayed;
@@ -15,7 +16,6 @@ use std::path::{Path, PathBuf};
 /// It exists while its log directory has a durable journal, and holds a length that the journal has reached, in decimal. The ledger
 /// does not show that there is a journal, because a lone flush begins a stream and then syncs its segment.
 pub(super) const HAS_JOURNAL: &str = "millstream.commits";
-const CLEAN_SHUTDOWN: &str = ".kafka_cleanshutdown";
 
 /// Follows the sync that has made the journal so long. The file's content need not be durable.
 pub(super) fn note_journal(disk: &dyn Disk, log_dir: &Path, bytes: u64) -> Result<()> {
