@@ -3,13 +3,15 @@
 step   Brokers with two shards go from a pause to saturation and back, with one replica and with three, buffered and
        durable. Prints when the second shard was active, and the longest wait of any request for a move.
 rate   The highest rate of one such broker, beside that with both shards always active, in alternating rounds.
+light  Journal syncs and thread sleeps of three brokers under a light durable load, with 16 shards against one.
+       A ratio above 2 fails the run.
 idle   Threads, journals and memory of a broker with 96 shards, after a light durable load.
 sockets
        The most sockets of any broker among ten with 16 active shards, from the creation of their topics until the
        shards share connections. They replicate up to 1,000 records a second. More than 200 sockets fail the run.
 
-Producers write keyed records of 100 bytes to all partitions as fast as they can. Any failed produce fails the run.
-MILLSTREAM is the binary (default target/dist/millstream).
+In `step` and `rate`, producers write keyed records of 100 bytes to all partitions as fast as they can.
+Any failed produce fails the run. MILLSTREAM is the binary (default target/dist/millstream).
 """
 
 import argparse
@@ -31,6 +33,8 @@ PARTITIONS = 96
 PRODUCERS, DURABLE_PRODUCERS = 2, 16
 SECONDS_MAX = 30
 SOCKETS_MAX = 200
+LIGHT_RATIO_MAX = 2
+LIGHT_INTERVAL_SECONDS = 0.1
 # Longer than the default of millstream.replica.connection.sharing.ms.
 SHARING_SECONDS = 45
 # Keys and small batches make a request more work for the broker than for its producer.
@@ -132,6 +136,47 @@ def rate(rounds: int, seconds: float) -> None:
     print(f"ratio of the medians: {statistics.median(rates['1']) / statistics.median(rates['2']):.2f}")
 
 
+def thread_sleeps(node: Node) -> int:
+    count = 0
+    for path in Path(f"/proc/{node.pid}/task").glob("*/status"):
+        with suppress(FileNotFoundError, ProcessLookupError):
+            count += int(path.read_text().split("\nvoluntary_ctxt_switches:")[1].split()[0])
+    return count
+
+
+def light_costs(shards: int, seconds: float) -> tuple[float, float]:
+    """Syncs and sleeps for each burst of 100 keyed records."""
+    burst = "".join(LINES.splitlines(keepends=True)[:100]).encode()
+    with brokers(3, True, {"num.shards": str(shards)}) as target:
+        def totals() -> tuple[float, int]:
+            sleeps = sum(thread_sleeps(it) for it in target.cluster.brokers)
+            return sum(target.samples("millstream_journal_commits_total")), sleeps
+
+        with subprocess.Popen(target.producer(), stdin=subprocess.PIPE, bufsize=0) as producer:
+            def send(bursts: int) -> None:
+                assert producer.stdin is not None
+                for _ in range(bursts):
+                    producer.stdin.write(burst)
+                    time.sleep(LIGHT_INTERVAL_SECONDS)
+
+            bursts = round(seconds / LIGHT_INTERVAL_SECONDS)
+            send(bursts)  # The shards gather, and the followers catch up.
+            before = totals()
+            send(bursts)
+            after = totals()
+        if producer.returncode != 0:
+            raise Failed("the producer has failed")
+        return (after[0] - before[0]) / bursts, (after[1] - before[1]) / bursts
+
+
+def light(seconds: float) -> None:
+    one, many = light_costs(1, seconds), light_costs(16, seconds)
+    for name, base, cost in zip(["syncs", "sleeps"], one, many, strict=True):
+        print(f"{name} for a burst: {cost:.1f} with 16 shards, {base:.1f} with one; ratio {cost / base:.2f}")
+        if cost > LIGHT_RATIO_MAX * base:
+            raise Failed(f"16 shards have more than {LIGHT_RATIO_MAX} times the {name} of one")
+
+
 def idle() -> None:
     with brokers(1, True, {"num.shards": "96"}) as target:
         subprocess.run(target.producer(), input=f"{LINES}\n".encode() * 2, check=True)
@@ -178,7 +223,7 @@ def sockets(partitions: int) -> None:
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--rows", default="step,rate,idle,sockets")
+    parser.add_argument("--rows", default="step,rate,light,idle,sockets")
     parser.add_argument("--partitions", type=int, default=192, help="of the row sockets")
     parser.add_argument("--rounds", type=int, default=5)
     parser.add_argument("--seconds", type=float, default=20)
@@ -189,6 +234,8 @@ def main() -> None:
             step(count, is_durable)
     if "rate" in rows:
         rate(options.rounds, options.seconds)
+    if "light" in rows:
+        light(options.seconds)
     if "idle" in rows:
         idle()
     if "sockets" in rows:

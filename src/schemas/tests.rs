@@ -311,6 +311,11 @@ fn a_mismatch_names_its_field() {
         (
             json_schema,
             r#"{"\u0024serde_json::private::RawValue":"1"}"#.into(),
+            "RawValue",
+        ),
+        (
+            json_schema,
+            r#"{"new":1,"\u0024serde_json::private::RawValue":"1"}"#.into(),
             "is reserved",
         ),
         (

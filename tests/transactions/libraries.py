@@ -32,7 +32,7 @@ def check(cluster: Cluster, library: str) -> None:
         expect_equal(f"{library}: the offset {when}", committed_offset(cluster, group, topic, isolation), offset)
 
     def expect_fenced(error: str) -> None:
-        if not re.search("fenced|epoch|code = 90|INVALID_TXN_STATE|InvalidTxnState", error, re.IGNORECASE):
+        if not re.search("fence[ds]|epoch|code = 90|INVALID_TXN_STATE|InvalidTxnState", error, re.IGNORECASE):
             raise Failed(f"{library}: expected a fencing error, got {error}")
 
     with Driver(library, cluster) as client:
