@@ -101,7 +101,7 @@ fn expiry_is_a_warning_at_first_and_then_makes_the_cluster_unhealthy() {
 }
 
 #[test]
-fn check_refuses_a_restart_while_a_certificate_between_nodes_has_expired() {
+fn expired_certificate_of_an_unused_listener_blocks_only_a_restart_without_a_trial() {
     let directories = [(); 2].map(|()| Directory::new());
     let store = directories[0].path().join("node.pem");
     issue(&store, -2 * DAY..-DAY);
@@ -124,9 +124,11 @@ fn check_refuses_a_restart_while_a_certificate_between_nodes_has_expired() {
     let first = Broker::start(&directories[0], &[&common[..], &own].concat());
     let bootstrap = format!("controller.quorum.bootstrap.servers=127.0.0.1:{port}");
     let own = ["node.id=2", "process.roles=broker", &bootstrap];
-    let _second = Broker::start(&directories[1], &[&common[..], &own].concat());
+    let second = Broker::start(&directories[1], &[&common[..], &own].concat());
 
     let check = || run(&first, "cluster check --stop 2");
+    until(check, |ran| ran.code == 0 && ran.err.is_empty());
+    second.kill();
     let reason = "a certificate of broker 1 has expired";
     until(check, |ran| ran.code == 3 && ran.out.contains(reason));
     issue(&store, -DAY..DAY);

@@ -159,7 +159,7 @@ class Avro:
         schema, size = self._define("fixed", space), self.dice.randint(1, 20)
         schema |= self.dice.choice(
             [
-                {"size": size - 1},
+                {"size": size},  # fastavro rejects a size of 0.
                 {"size": size, "logicalType": "decimal"} | self._decimal(len(str(2 ** (8 * size - 1))) - 1),
                 {"size": 16, "logicalType": "uuid"},
                 {"size": 12, "logicalType": "duration"},
