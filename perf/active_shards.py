@@ -80,7 +80,7 @@ def brokers(count: int, is_durable: bool, settings: dict[str, str]) -> Iterator[
         # One broker leads every partition, so that even on a small machine one of its shards gets busy.
         replicas = ":".join(str(node) for node in range(1, count + 1))
         flags = ["--replica-assignment", ",".join([replicas] * PARTITIONS), *["-c", "flush.messages=1"] * is_durable]
-        cluster.millstream("topics", "create", "load", *flags)
+        cluster.eventually("topics", "create", "load", *flags)
         yield Brokers(cluster, Path(name), metrics)
 
 
