@@ -19,6 +19,8 @@ use std::time::Duration;
 
 const TOPICS: usize = 8;
 const RECORD_BYTES: usize = 20_000;
+/// The API key of the request that makes a push link of its connection.
+const OPEN_PUSH: [u8; 2] = 10_060_i16.to_be_bytes();
 
 /// Stands between a follower and its leader.
 #[derive(Default)]
@@ -28,6 +30,7 @@ struct Network {
     is_slow: AtomicBool,
     /// New connections are closed, as by a limit of an older leader.
     is_full: AtomicBool,
+    push_requests: AtomicUsize,
 }
 
 struct Carried {
@@ -71,6 +74,9 @@ impl Network {
                     carried
                         .bytes
                         .fetch_add(count * usize::from(is_counted), SeqCst);
+                    if !is_counted && bytes[..count].get(4..6) == Some(&OPEN_PUSH) {
+                        network.push_requests.fetch_add(1, SeqCst);
+                    }
                     if to.write_all(&bytes[..count]).is_err() {
                         break;
                     }
@@ -239,16 +245,21 @@ fn light_traffic_opens_no_push_links_where_shards_will_share_a_connection() {
         "millstream.shard.active.min=4",
         "millstream.replica.connection.sharing.ms=3000",
     ]);
+    // The shared connection, and the controller's idle one.
     until(|| pair.network.open(), |count| *count == 2);
-    // A fetcher for each shard, the shared connection, and the controller's idle one.
-    let opened = pair.network.connections.lock().unwrap().len();
-    assert!(opened <= 4 + 2, "{opened}");
+    // A new partition is fetched over its shard's own connection at first.
+    let opened = |pair: &Pair| pair.network.connections.lock().unwrap().len();
+    let before = opened(&pair);
+    topic_on(&mut pair.follower.client(), "late", &[2, 1]);
+    until(|| opened(&pair), |count| *count > before);
+    until(|| pair.network.open(), |count| *count == 2);
+    assert_eq!(pair.network.push_requests.load(SeqCst), 0);
 
     pair.record_bytes = 500_000;
     let replicate = || {
         pair.replicate();
-        pair.network.open()
+        (pair.network.open(), pair.network.push_requests.load(SeqCst))
     };
-    until(replicate, |count| *count > 4 + 2);
+    until(replicate, |(open, pushed)| *open > 4 + 2 && *pushed > 0);
     pair.assert_in_sync();
 }
