@@ -13,12 +13,12 @@ mod unsealed;
 
 use crate::broker::{Broker, Directory, Topic};
 use crate::changed_disks::wait_for_isr;
-use crate::client::{Fetched, fetch_request};
+use crate::client::{FETCH, Fetched, fetch_request};
 use crate::command_line::run_at;
 use crate::disks::flip;
 use crate::findings::{apply, await_cleared, await_finding};
 use crate::members::until;
-use crate::records::{batch, builder, now_ms};
+use crate::records::{batch, builder, large, now_ms};
 use crate::three::{Three, partition, reassign};
 use crate::write_txn_markers::{aborted, marker, open_transaction, read_committed, write};
 use millstream::batch::{Header, scan};
@@ -300,6 +300,30 @@ fn a_consumer_is_not_sent_a_first_batch_whose_base_offset_has_grown() {
     let broker = Broker::start(&directory, &[SEGMENT_BYTES]);
     let fetched = broker.client().fetch(&topic, 0, 5);
     assert_eq!(fetched.response.error_code, ErrorCode::CORRUPT_MESSAGE);
+}
+
+#[test]
+fn a_consumer_gets_the_true_base_offset_of_a_recent_first_batch() {
+    let directory = Directory::new();
+    let broker = Broker::start(&directory, &["millstream.staging.bytes=0"]);
+    let mut client = broker.client();
+    // One is copied, and one leaves by sendfile.
+    for bytes in [100, 100_000] {
+        let topic = broker.topic(&format!("t{bytes}"), 2);
+        for _ in 0..2 {
+            client.append(&topic, 0, large(bytes));
+        }
+        let intact = client.fetch(&topic, 0, 1).records;
+        flip(&first_segment(&broker, &topic), intact.len() as u64 + 1, 16);
+        // Alone, beside another partition, and beside an error.
+        for partitions in [&[(0, 1)][..], &[(0, 1), (1, 0)], &[(0, 1), (7, 0)]] {
+            for version in [4, FETCH] {
+                let fetched = client.fetch_all(version, &fetch_request(&topic, partitions));
+                let has_records = |it: &Fetched| it.records == intact;
+                assert!(fetched.iter().any(has_records), "{bytes} {partitions:?}");
+            }
+        }
+    }
 }
 
 #[test]

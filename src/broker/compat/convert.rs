@@ -2,6 +2,7 @@
 
 use super::messages::{Answer, Ask, Mail, Outbox, ProduceAsk, QuorumAnswer, QuorumAsk};
 use super::owners;
+use super::read_result::ReadResult;
 use super::task::{Submissions, released_operation};
 use crate::controller::admin::AdminAsk;
 use crate::job::Operations;
@@ -94,14 +95,16 @@ conversions! {
 
 conversions! {
     shared [
-        Produce(a), MarkersWritten(a), Read(a), Offsets(a), RecordsDeleted(a), ReplicasMove(a), Group(a), Transaction(a),
+        Produce(a), MarkersWritten(a), Offsets(a), RecordsDeleted(a), ReplicasMove(a), Group(a), Transaction(a),
         Charged { held_ms }, Inspected(a), Admin(a), MetadataLog(a), MetadataSnapshot(a), Forwarded(a),
         InSyncSet { id, partition_epoch, answer }, StraysForgotten, Installed,
     ]
     fn engine_answer(Answer) {
+        Answer::Read(parts) => EngineAnswer::Read(parts.into_iter().map(|(at, it)| (at, it.into_engine())).collect()),
         Answer::Quorum(answer) => answer.0.0,
     }
     fn released_answer(EngineAnswer) {
+        EngineAnswer::Read(parts) => Answer::Read(parts.into_iter().map(|(at, it)| (at, ReadResult::from_engine(it))).collect()),
         answer => Answer::Quorum(Box::new(QuorumAnswer(AssertUnwindSafe(answer)))),
     }
 }

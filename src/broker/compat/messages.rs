@@ -1,5 +1,6 @@
 //! The released messages between shards.
 
+use super::read_result::ReadResult;
 use super::task::Submissions;
 use crate::controller::admin::{AdminAnswer, AdminAsk};
 use crate::group::{Call, Reply};
@@ -8,7 +9,7 @@ use crate::log::Isolation;
 use crate::mail::{
     self, CheckpointMail, ClosedLog, ControlMessage, CutLog, Debit, DeletePart, HighWatermark,
     InspectAsk, Inspected, LogAnswer, LogAsk, LogReader, MarkerPart, MovePart, OffsetPart,
-    OffsetResult, ProducePart, Produced, ReadPart, ReadResult, ReplicaPart, Replicas, SessionRead,
+    OffsetResult, ProducePart, Produced, ReadPart, ReplicaPart, Replicas, SessionRead,
     SnapshotPart, StopStep, Way,
 };
 use crate::metadata::{Image, LogPosition};

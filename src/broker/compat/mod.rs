@@ -40,6 +40,7 @@ pub(crate) mod cluster;
 mod convert;
 mod messages;
 mod owners;
+mod read_result;
 pub(crate) mod server;
 pub(crate) mod shard;
 mod store;

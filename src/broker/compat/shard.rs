@@ -2,6 +2,7 @@
 
 pub use super::convert::in_epoch;
 pub use super::messages::{Answer, Ask, Change, Mail, Outbox, ProduceAsk};
+pub use super::read_result::ReadResult;
 pub use crate::controller::admin::{AdminAnswer, AdminAsk, Alteration, TopicDeleted, TopicName};
 pub use crate::controller::brokers::{
     BrokerAnswer, BrokerAsk, alteration, alteration_answered, by_directory,
@@ -11,9 +12,9 @@ pub use crate::controller_host::single::{Controller, ControllerSeed};
 pub use crate::mail::{
     ClosedLog, CutLog, Debit, DeletePart, Elsewhere, EpochEnd, EpochPart, HighWatermark,
     InspectAsk, Inspected, LogAnswer, LogAsk, LogReader, LogSize, MarkerPart, MovePart, OffsetPart,
-    OffsetResult, ProducePart, Produced, QuarantineEvent, QuorumState, ReadPart, ReadResult,
-    ReaderProgress, ReplicaNews, ReplicaPart, Replicas, Resource, SnapshotPart, StopStep, TimePart,
-    Way, WhyRefused, owner_of,
+    OffsetResult, ProducePart, Produced, QuarantineEvent, QuorumState, ReadPart, ReaderProgress,
+    ReplicaNews, ReplicaPart, Replicas, Resource, SnapshotPart, StopStep, TimePart, Way,
+    WhyRefused, owner_of,
 };
 pub use crate::random::Random;
 pub use crate::shard_env::{Placement, emptiest, log_config, topic_config};

@@ -148,6 +148,12 @@ impl Log {
         Some((place.position, place.size, last))
     }
 
+    /// The base offset of the batch that [`Log::locate`] has just found at that place, if it is one of the newest.
+    #[inline]
+    pub(crate) fn located_base_offset(&self, segment: Offset, position: u64) -> Option<Offset> {
+        self.recent.base_offset(segment, position)
+    }
+
     /// Where the batch with `offset` is, for a reader of this kind.
     pub fn locate(&mut self, offset: Offset, isolation: Isolation) -> Located {
         if offset < self.local_start || offset > self.log_end {
@@ -157,7 +163,7 @@ impl Log {
         if offset >= bound {
             return Located::End;
         }
-        if let Some((place, last)) = self.recent.find(offset) {
+        if let Some((place, last)) = self.recent.locate(offset) {
             // Behind a gap that compaction has left, the next batch may lie beyond the bound.
             if last >= bound {
                 return Located::End;

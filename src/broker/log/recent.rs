@@ -24,6 +24,8 @@ pub(crate) struct Recent {
     /// What of the segment before has not made room yet.
     before: Option<Box<Stretch>>,
     bound: usize,
+    /// The index of the batch that [`Recent::locate`] has found last, in its stretch.
+    located: u32,
 }
 
 /// Batches of one segment, each of which begins where the one before it ends.
@@ -35,6 +37,8 @@ struct Stretch {
     batches: VecDeque<Batch>,
     /// Where the last one ends.
     end: u32,
+    /// One of its batches has begun after a gap, so their base offsets are not known.
+    has_gaps: bool,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -50,6 +54,7 @@ impl Recent {
             newest: Stretch::new(Offset(0), Offset(0)),
             before: None,
             bound,
+            located: 0,
         }
     }
 
@@ -65,6 +70,7 @@ impl Recent {
             let next = Stretch::new(place.segment, self.newest.next_offset());
             self.before = Some(Box::new(std::mem::replace(&mut self.newest, next)));
         }
+        self.newest.has_gaps |= base != self.newest.next_offset();
         let before = self.before.as_ref().map_or(0, |it| it.batches.len());
         if before + self.newest.batches.len() >= self.bound {
             self.forget_oldest();
@@ -103,9 +109,39 @@ impl Recent {
     /// The batch with this offset or, in a gap, the next one, and its last offset; `None` if it may be older than
     /// what is remembered, or is not there yet.
     pub(crate) fn find(&self, offset: Offset) -> Option<(Place, Offset)> {
+        let stretch = self.stretch_of(offset);
+        stretch.get(stretch.index_of(offset)?)
+    }
+
+    /// [`Recent::find`] for a read, which goes on to ask for the [`Recent::base_offset`].
+    #[inline]
+    pub(crate) fn locate(&mut self, offset: Offset) -> Option<(Place, Offset)> {
+        let stretch = self.stretch_of(offset);
+        let at = stretch.index_of(offset)?;
+        let found = stretch.get(at);
+        self.located = at as u32;
+        found
+    }
+
+    /// The base offset of the batch at that position, if it is the one that was located last.
+    #[inline]
+    pub(crate) fn base_offset(&self, segment: Offset, position: u64) -> Option<Offset> {
+        let stretch = match segment == self.newest.segment {
+            true => &self.newest,
+            false => self.before.as_deref().filter(|it| it.segment == segment)?,
+        };
+        let at = self.located as usize;
+        if stretch.has_gaps || u64::from(stretch.batches.get(at)?.position) != position {
+            return None;
+        }
+        let previous = at.checked_sub(1).map(|at| &stretch.batches[at]);
+        Some(previous.map_or(stretch.from, |it| stretch.behind(it)))
+    }
+
+    fn stretch_of(&self, offset: Offset) -> &Stretch {
         match &self.before {
-            Some(before) if offset < self.newest.from => before.find(offset),
-            _ => self.newest.find(offset),
+            Some(before) if offset < self.newest.from => before,
+            _ => &self.newest,
         }
     }
 }
@@ -117,6 +153,7 @@ impl Stretch {
             from,
             batches: VecDeque::new(),
             end: 0,
+            has_gaps: false,
         }
     }
 
@@ -152,17 +189,24 @@ impl Stretch {
         }
     }
 
-    fn find(&self, offset: Offset) -> Option<(Place, Offset)> {
+    /// The index of the first batch that ends at or after `offset`, which may be yet to come.
+    #[inline]
+    fn index_of(&self, offset: Offset) -> Option<usize> {
         if offset < self.from {
             return None;
         }
         let target = self.relative(offset);
         // Most readers want the newest batch, and a search would touch cache lines that are long cold.
         let count = self.batches.len();
-        let at = match count >= 2 && self.batches[count - 2].last < target {
+        Some(match count >= 2 && self.batches[count - 2].last < target {
             true => count - usize::from(target <= self.batches[count - 1].last),
             false => self.batches.partition_point(|batch| batch.last < target),
-        };
+        })
+    }
+
+    /// The place and the last offset of the batch with that index.
+    #[inline]
+    fn get(&self, at: usize) -> Option<(Place, Offset)> {
         let Batch { last, position } = *self.batches.get(at)?;
         let end = self.batches.get(at + 1).map_or(self.end, |it| it.position);
         let place = Place {
@@ -317,6 +361,28 @@ mod tests {
         assert!(find(&recent, 1015).is_some());
         recent.forget_segments_below(Offset(1007));
         assert_eq!(find(&recent, 1015), None);
+    }
+
+    #[test]
+    fn base_offsets_are_known_for_the_located_batch_in_a_segment_without_gaps() {
+        let mut recent = Recent::new(4);
+        for (segment, base, last, position) in [(0, 0, 1, 0), (0, 2, 4, 2), (0, 5, 5, 5)] {
+            push(&mut recent, segment, base, last, position);
+        }
+        push(&mut recent, 6, 6, 7, 0);
+        push(&mut recent, 6, 8, 9, 2);
+        let base_offset = |recent: &mut Recent, offset| {
+            let (place, _) = recent.locate(Offset(offset))?;
+            let base = recent.base_offset(place.segment, place.position);
+            base.map(|it| it.0)
+        };
+        let known = Vec::from_iter((2..10).filter_map(|it| base_offset(&mut recent, it)));
+        assert_eq!(known, [2, 2, 2, 5, 6, 6, 8, 8]);
+        assert_eq!(recent.base_offset(Offset(6), 0), None, "another batch");
+
+        push(&mut recent, 6, 12, 12, 4);
+        assert_eq!(base_offset(&mut recent, 10), None);
+        assert_eq!(base_offset(&mut recent, 5), Some(5));
     }
 
     #[test]

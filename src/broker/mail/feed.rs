@@ -74,6 +74,7 @@ pub(crate) struct TailRecords {
     pub(crate) position: u64,
     pub(crate) length: u64,
     pub(crate) first_batch: u32,
+    pub(crate) base_offset: Offset,
     pub(crate) is_sealed: bool,
 }
 

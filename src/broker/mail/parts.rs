@@ -6,6 +6,7 @@ use crate::io::{FileRange, Pieces};
 use crate::log::{Aborted, TxnMarker};
 use crate::types::{Few, LeaderEpoch, NodeId, Offset, PartitionId, PartitionIndex, Timestamp};
 use crate::wire::ErrorCode;
+use std::ops::Deref;
 use std::sync::Arc;
 
 /// Record sets for partitions of one shard. Answered when this broker has written them or, for acks=-1, when
@@ -121,6 +122,9 @@ pub struct ReadResult {
     pub is_throttled: bool,
     /// Size of the first batch in `range`.
     pub first_batch: u32,
+    /// Its base offset if it was found without reading its header, else [`Offset::UNKNOWN`]. No CRC covers that field, so
+    /// a response takes it from here instead of the file.
+    pub base_offset: Offset,
     /// Offset after the last committed record.
     pub high_watermark: Offset,
     /// Offset of the first record of an open transaction, else the high watermark.
@@ -132,9 +136,29 @@ pub struct ReadResult {
     /// The bytes, if there are any.
     pub range: Option<FileRange>,
     /// The transactions of which `range` may hold aborted records; only for readers of committed records.
-    pub aborted: Box<[Aborted]>,
+    pub aborted: AbortedList,
     /// Where to go on instead, for those that are sent away.
     pub elsewhere: Option<Box<Elsewhere>>,
+}
+
+/// Aborted transactions. Most reads have none, and the list takes one word of their messages.
+#[derive(Clone, Default, Debug)]
+pub struct AbortedList(Option<Box<Box<[Aborted]>>>);
+
+impl From<Vec<Aborted>> for AbortedList {
+    #[inline]
+    fn from(aborted: Vec<Aborted>) -> AbortedList {
+        AbortedList((!aborted.is_empty()).then(|| Box::new(aborted.into())))
+    }
+}
+
+impl Deref for AbortedList {
+    type Target = [Aborted];
+
+    #[inline]
+    fn deref(&self) -> &[Aborted] {
+        self.0.as_deref().map_or(&[], |aborted| aborted)
+    }
 }
 
 /// Where a reader is to go on.
@@ -160,9 +184,10 @@ impl ReadResult {
             readable_to: Offset::UNKNOWN,
             range: None,
             first_batch: 0,
+            base_offset: Offset::UNKNOWN,
             is_sealed: false,
             is_throttled: false,
-            aborted: Box::default(),
+            aborted: AbortedList::default(),
             elsewhere: None,
         }
     }

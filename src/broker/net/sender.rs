@@ -112,7 +112,8 @@ impl Sender {
     pub(super) fn new(cold_mode: ColdMode) -> Sender {
         Sender {
             cold_mode,
-            sendfile_bytes_min: SENDFILE_BYTES_MIN as u64,
+            // The base offset of a range's first batch may be among the reply's bytes.
+            sendfile_bytes_min: (SENDFILE_BYTES_MIN - size_of::<i64>()) as u64,
             ..Sender::default()
         }
     }

@@ -11,12 +11,12 @@ use crate::limits;
 use crate::log::Isolation;
 use crate::mail::Elsewhere;
 use crate::net::{Part, Parts, Reply};
-use crate::types::{Few, LeaderEpoch, NodeId, TopicId};
+use crate::types::{Few, LeaderEpoch, NodeId, Offset, TopicId};
 use crate::wire::{
     ErrorCode, FetchAbortedTransaction, FetchEpochEndOffset, FetchLeader, FetchNodeEndpoint,
     FetchPartitionResponse, FetchResponse, FetchTopicResponse, Frame, Hole, Records,
 };
-use bytes::{BufMut, BytesMut};
+use bytes::{BufMut, Bytes, BytesMut};
 
 /// The first version whose answers name leaders.
 const LEADERS_FROM: i16 = 16;
@@ -29,6 +29,9 @@ const PARTITION_HEADER_BYTES: usize = 48;
 
 /// The most records in a plain response, in bytes. With at most a session's partitions, it meets no limit of a frame.
 const PLAIN_RECORD_BYTES_MAX: u64 = 1 << 30;
+
+/// The base offset field of the first batch if that is sent from memory, and the bytes that are sent from the file.
+type StoredRecords = (Option<[u8; size_of::<Offset>()]>, FileRange);
 
 /// What [`Fetch::select`] has found out about the response.
 struct Selection {
@@ -64,7 +67,7 @@ impl Fetch {
             return match response.encode(context, expected_bytes) {
                 Ok(frame) => Progress::Reply(Reply {
                     refusal: frame.refusal,
-                    ..fill(frame.bytes, &frame.holes, response.uncopied_ranges())
+                    ..fill(frame.bytes, &frame.holes, response.uncopied_records())
                 }),
                 Err(why) => Progress::Disconnect(why),
             };
@@ -81,7 +84,7 @@ impl Fetch {
             context.pool.forfeit();
             memory
         };
-        Progress::Reply(fill(bytes, &holes, ranges.into_iter()))
+        Progress::Reply(fill(bytes, &holes, ranges.into_iter().map(|it| (None, it))))
     }
 
     /// Leaves the parts that the response reports, in its order and with the records that it has room for. Counts
@@ -174,7 +177,7 @@ impl<'a> Response<'a> {
     }
 
     /// Writes the frame of a plain response into empty memory. Returns the records that stay in files, and their places.
-    fn write_plain(&self, bytes: &mut BytesMut) -> (Few<Hole>, Few<&'a FileRange>) {
+    fn write_plain(&self, bytes: &mut BytesMut) -> (Few<Hole>, Few<FileRange>) {
         let version = self.head.version;
         let is_flexible = version >= 12;
         let end_structure = |bytes: &mut BytesMut| {
@@ -235,7 +238,11 @@ impl<'a> Response<'a> {
                     if length <= copy_room && copy_staged(range, bytes) {
                         copy_room -= length;
                     } else {
-                        let at = bytes.len();
+                        let (base_offset, range) = part.split_base_offset(range.clone());
+                        if let Some(field) = &base_offset {
+                            bytes.extend_from_slice(field);
+                        }
+                        let (at, length) = (bytes.len(), range.length as usize);
                         holes.push(Hole { at, length });
                         ranges.push(range);
                         hole_bytes += length;
@@ -326,25 +333,28 @@ impl<'a> Response<'a> {
     }
 
     /// The records that [`Response::encode`] leaves in their files.
-    fn uncopied_ranges(&self) -> impl Iterator<Item = &'a FileRange> + use<'a> {
+    fn uncopied_records(&self) -> impl Iterator<Item = StoredRecords> + use<'a> {
         let in_files = self.parts.iter().filter(|part| part.copied().is_none());
-        in_files.filter_map(FetchPart::range)
+        in_files.filter_map(|part| Some(part.split_base_offset(part.range()?.clone())))
     }
 }
 
-/// Puts the ranges of files into the holes of a frame.
-fn fill<'a>(
+/// Puts records from files into the holes of a frame.
+fn fill(
     bytes: BytesMut,
     holes: &[Hole],
-    mut ranges: impl Iterator<Item = &'a FileRange>,
+    mut records: impl Iterator<Item = StoredRecords>,
 ) -> Reply {
     let mut bytes = bytes.freeze();
     let mut parts = Parts::with_capacity(holes.len() * 2 + 1);
     let mut at = 0;
     for hole in holes {
-        let range = ranges.next().expect("a range fills each hole");
+        let (base_offset, range) = records.next().expect("a range fills each hole");
         parts.push(Part::Bytes(bytes.split_to(hole.at - at)));
-        parts.push(Part::File(range.clone()));
+        if let Some(field) = &base_offset {
+            parts.push(Part::Bytes(Bytes::copy_from_slice(field)));
+        }
+        parts.push(Part::File(range));
         at = hole.at;
     }
     if !bytes.is_empty() {
@@ -394,6 +404,17 @@ impl FetchPart {
         }
     }
 
+    /// Takes the first base offset out of a range of its records, if the owner has told it.
+    #[inline]
+    pub(super) fn split_base_offset(&self, mut range: FileRange) -> StoredRecords {
+        let base_offset = self.result.as_ref().map(|it| it.base_offset);
+        let field = base_offset.filter(|it| *it != Offset::UNKNOWN);
+        let field = field.map(|it| it.0.to_be_bytes());
+        let length = field.map_or(0, |it| it.len() as u64);
+        (range.position, range.length) = (range.position + length, range.length - length);
+        (field, range)
+    }
+
     /// Its records, if they are in memory.
     #[inline]
     fn copied(&self) -> Option<&[u8]> {
@@ -412,7 +433,7 @@ impl FetchPart {
 
     /// The transactions of which its records may hold aborted records.
     fn aborted(&self) -> impl Iterator<Item = FetchAbortedTransaction> {
-        let aborted = self.result.iter().flat_map(|result| &result.aborted);
+        let aborted = self.result.iter().flat_map(|result| &*result.aborted);
         aborted.map(|it| FetchAbortedTransaction {
             producer_id: it.producer.0,
             first_offset: it.first.0,
@@ -445,7 +466,7 @@ mod tests {
     use super::*;
     use crate::io::{AppendedBytes, Closer, File, FileRange, Pieces};
     use crate::mail::{ReadPart, ReadResult};
-    use crate::types::{Offset, PartitionId, PartitionIndex, Uuid};
+    use crate::types::{PartitionId, PartitionIndex, Uuid};
     use crate::wire::ApiKey;
     use std::sync::Arc;
 
@@ -536,10 +557,8 @@ mod tests {
                 assert_eq!(bytes, generic.bytes, "version {version}, {count} parts");
                 assert_eq!(holes, generic.holes, "version {version}, {count} parts");
                 let size = i32::from_be_bytes(bytes[..4].try_into().unwrap());
-                assert_eq!(
-                    fill(bytes, &holes, ranges.into_iter()).len(),
-                    4 + size as u64
-                );
+                let records = ranges.into_iter().map(|it| (None, it));
+                assert_eq!(fill(bytes, &holes, records).len(), 4 + size as u64);
             }
         }
     }

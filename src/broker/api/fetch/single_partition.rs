@@ -111,7 +111,18 @@ impl Fetch {
             records: length as usize,
         };
         let mut memory = context.pool.lend_for_read(limits::REPLY_BYTES_USUAL);
-        let records_at = fetched.write(&mut memory);
+        let mut records_at = fetched.write(&mut memory);
+        let range = range.map(|range| {
+            let (base_offset, range) = part.split_base_offset(range);
+            if let Some(field) = &base_offset {
+                // The frame has only zeros after the records: the ends of its structures.
+                let length = memory.len() + field.len();
+                memory.resize(length, 0);
+                memory[records_at..][..field.len()].copy_from_slice(field);
+                records_at += field.len();
+            }
+            range
+        });
         let mut bytes = memory.split();
         context.pool.give_back_read(memory, false);
         let Some(range) = range else {

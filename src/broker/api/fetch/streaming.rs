@@ -144,6 +144,7 @@ impl FetchPart {
         match &mut result.range {
             None if wanted == records.from || Bug::StreamedRecordsSkipped.is_planted() => {
                 result.first_batch = records.first_batch;
+                result.base_offset = records.base_offset;
                 result.range = Some(FileRange {
                     file,
                     position: records.position,

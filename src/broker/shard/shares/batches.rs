@@ -8,6 +8,7 @@ use crate::batch::Header;
 use crate::io::{Disk, FileRange};
 use crate::job::jobs;
 use crate::log::{Aborted, Log, Source, Verifier, Walk};
+use crate::mail::AbortedList;
 use crate::mutation::bug::Bug;
 use crate::share::{AcquiredRange, Extent};
 use crate::store::files::FileSource;
@@ -47,7 +48,7 @@ pub(crate) struct ScanPlan {
     /// No batch but the first is begun at or beyond this offset.
     pub(super) until: Offset,
     pub(super) readable_to: Offset,
-    pub(super) aborted: Box<[Aborted]>,
+    pub(super) aborted: AbortedList,
     pub(super) expects_gaps: bool,
     /// The first batch has been compared with its predecessor, so its offsets are right.
     pub(super) trusts_first: bool,

@@ -1,7 +1,7 @@
 //! What a read tells of a partition.
 
 use crate::log::Isolation;
-use crate::mail::{LogOffsets, ReadResult};
+use crate::mail::{AbortedList, LogOffsets, ReadResult};
 use crate::shard::data::leadership::Leadership;
 use crate::shard::data::partition::Partition;
 use crate::store::{Slice, Store, Want};
@@ -33,14 +33,16 @@ pub(super) fn read_slice_at(
             return ReadResult::refused(ErrorCode::KAFKA_STORAGE_ERROR);
         }
         Isolation::ReadCommitted => log.aborted_in(want.offset, slice.segment, end).into(),
-        Isolation::ReadUncommitted | Isolation::Replica => Box::default(),
+        Isolation::ReadUncommitted | Isolation::Replica => AbortedList::default(),
     };
     let state = read_state_at(partition, want.isolation, ErrorCode::NONE, offsets);
+    let base_offset = log.located_base_offset(slice.segment, slice.range.position);
     ReadResult {
         is_sealed: log.is_settled(slice.segment, want.isolation),
         aborted,
         range: Some(slice.range),
         first_batch: slice.first_batch as u32,
+        base_offset: base_offset.unwrap_or(Offset::UNKNOWN),
         ..exempt_joiner(partition, want, state)
     }
 }
@@ -108,10 +110,11 @@ fn read_state_at(
         readable_to: log.bound(isolation),
         range: None,
         first_batch: 0,
+        base_offset: Offset::UNKNOWN,
         is_sealed: false,
         is_throttled: isolation == Isolation::Replica
             && partition.config.sent_throttled.contains(partition.id.index),
-        aborted: Box::default(),
+        aborted: AbortedList::default(),
         elsewhere: None,
     }
 }

@@ -228,6 +228,7 @@ impl Subscription {
             Some(ReadResult {
                 range: Some(range),
                 first_batch,
+                base_offset,
                 is_sealed,
                 ..
             }) => PartitionChange::Tail(TailRecords {
@@ -238,6 +239,7 @@ impl Subscription {
                 position: range.position,
                 length: range.length,
                 first_batch,
+                base_offset,
                 is_sealed,
             }),
             _ => PartitionChange::Stale,
