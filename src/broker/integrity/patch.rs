@@ -2,8 +2,8 @@
 
 use super::Integrity;
 use crate::batch::{self, Header};
-use crate::log::{Corruption, Epochs, Flaw};
-use crate::types::{LeaderEpoch, Offset};
+use crate::log::{Corruption, Epochs, Flaw, agreed_length};
+use crate::types::Offset;
 use std::ops::Range;
 
 /// The most bytes that a splice removes or inserts. Both are held in memory.
@@ -66,6 +66,11 @@ impl Integrity<'_> {
         filling(range.offsets.clone(), records, epochs, false)
             .filter(is_torn)
             .map(fill)
+    }
+
+    /// Whether the leader epoch cache has another epoch for one of these batches.
+    pub(crate) fn contradicts_epochs(self, batches: &[u8]) -> bool {
+        batch::scan(batches).any(|(_, header)| self.log.epochs().other_than(&header).is_some())
     }
 
     /// Whether a corrupt range may be replaced with batches of another size (`store::splice`).
@@ -146,23 +151,6 @@ fn hidden_epochs(
     Some(hidden)
 }
 
-/// The length of the records up to their last batch of `epoch`, which this log has after its gap. Both logs then come from
-/// that epoch's leader, so they agree before it, also on epochs that began in the gap: a checkpoint that was rebuilt from the
-/// remaining batches lacks those.
-fn agreed_length(records: &[u8], epoch: Option<LeaderEpoch>) -> usize {
-    let (mut length, mut previous) = (0, LeaderEpoch(0));
-    for (at, header) in batch::scan(records) {
-        if header.leader_epoch < previous || Some(header.leader_epoch) > epoch {
-            break;
-        }
-        previous = header.leader_epoch;
-        if Some(previous) == epoch {
-            length = at + header.size();
-        }
-    }
-    length
-}
-
 /// The intact batches with which another replica's records begin to fill these offsets: their bytes, and the offset
 /// after them. They have no gap unless `may_skip`.
 fn filling(
@@ -180,11 +168,7 @@ fn filling(
             || (may_skip || header.is_legacy()) && header.base_offset > next)
         && header.last_offset() < offsets.end
         && header.crc_holds(batch)
-        && (header.is_legacy()
-            || length < agreed_length
-            || epochs
-                .epoch_of(header.base_offset)
-                .is_none_or(|epoch| epoch == header.leader_epoch))
+        && (length < agreed_length || epochs.other_than(&header).is_none())
     {
         (length, next) = (length + batch.len(), header.next_offset());
     }
@@ -195,7 +179,7 @@ fn filling(
 mod tests {
     use super::*;
     use crate::batch::Builder;
-    use crate::types::Timestamp;
+    use crate::types::{LeaderEpoch, Timestamp};
 
     /// How far batches of these epochs fill the offsets 10 to 12 of a log with epoch 1 before them and epoch 4 after.
     fn filled_to(batch_epochs: &[i32], is_in_sync: bool) -> Option<i64> {

@@ -5,6 +5,7 @@
 //! records: to forget it would send a follower round in circles.
 
 use super::checkpoint::{lines, number, offset, text};
+use crate::batch::Header;
 use crate::types::{LeaderEpoch, Offset};
 
 /// An epoch and the offset at which it began.
@@ -74,6 +75,12 @@ impl Epochs {
     pub fn epoch_of(&self, offset: Offset) -> Option<LeaderEpoch> {
         let after = self.entries.partition_point(|entry| entry.start <= offset);
         Some(self.entries[after.checked_sub(1)?].epoch)
+    }
+
+    /// The epoch that has written a batch's offsets, unless the batch agrees. Messages of the old formats have no epoch.
+    pub(crate) fn other_than(&self, header: &Header) -> Option<LeaderEpoch> {
+        let cached = self.epoch_of(header.base_offset);
+        cached.filter(|epoch| !header.is_legacy() && *epoch != header.leader_epoch)
     }
 
     /// `epoch` begins at `start`. Says whether that was news. Entries that it contradicts (an epoch

@@ -89,7 +89,9 @@ pub(crate) use producers::{DeferredSnapshot, ExpiryCursor};
 #[cfg(test)]
 use recovery::load_replica;
 pub use recovery::{Cut, Files, LoadError, Loaded, Rebuilt, SegmentFiles, load};
-pub(crate) use recovery::{LostSnapshot, OnCorruption, find_flipped_bit, last_entry, load_in_tier};
+pub(crate) use recovery::{
+    LostSnapshot, OnCorruption, find_flipped_bit, is_torn_write, last_entry, load_in_tier,
+};
 pub use retention::{AgeClock, RetentionRules};
 pub(crate) use salvage::{Continuation, TailCursor, has_intact_batch};
 pub(crate) use scan::Walk;
@@ -104,7 +106,9 @@ pub use transactions::TxnMarker;
 pub(crate) use transactions::{AppendOrigin, Fenced};
 pub(crate) use txn_check::OpenTransactions;
 pub(crate) use unconfirmed::Summary;
-pub(crate) use verify::{Corruption, Flaw, IntactPrefix, Verifier, has_stray_epoch, is_displaced};
+pub(crate) use verify::{
+    Corruption, Flaw, IntactPrefix, Verifier, agreed_length, has_stray_epoch, is_displaced,
+};
 
 #[cfg(test)]
 pub(crate) mod tests;

@@ -13,7 +13,7 @@ mod start;
 mod trusted;
 mod undecided;
 
-pub(crate) use corrupt::OnCorruption;
+pub(crate) use corrupt::{OnCorruption, is_torn_write};
 pub(crate) use flipped_bit::find_flipped_bit;
 pub(crate) use snapshots::LostSnapshot;
 
@@ -31,7 +31,7 @@ use super::segment::{Segment, Tail};
 use super::tier::Tier;
 use super::time::largest_time;
 use super::unconfirmed::Unconfirmed;
-use super::verify::{has_stray_epoch, is_displaced};
+use super::verify::{has_stray_epoch_at, is_displaced};
 use crate::batch::Header;
 use crate::mutation::{Mutation, planted};
 use crate::types::{LeaderEpoch, Offset, Timestamp};
@@ -798,12 +798,9 @@ impl Loading<'_> {
             let marker = marker.map_err(failed(base, FileKind::Log))?;
             // A cache that agreed with a corrupt epoch would hide it from the verifier.
             let exceeded = first_epoch.take().filter(|it| *it < header.leader_epoch);
-            let is_stray = (header.leader_epoch < epoch || exceeded.is_some()) && {
-                let lowest = exceeded.unwrap_or(epoch);
-                let following = walk.header(position + header.size() as u64);
-                let following = following.map_err(failed(base, FileKind::Log))?;
-                following.is_some_and(|following| has_stray_epoch(&header, lowest, &following))
-            };
+            let is_stray = (header.leader_epoch != epoch || exceeded.is_some())
+                && has_stray_epoch_at(&mut walk, position, &header, exceeded.unwrap_or(epoch))
+                    .map_err(failed(base, FileKind::Log))?;
             read.lone_batch = (header.leader_epoch != epoch).then_some(header);
             epoch = if is_stray { epoch } else { header.leader_epoch };
             let mut derived = Derived {

@@ -4,9 +4,10 @@
 //! the log's end, and it or its predecessor has the log's last epoch. In a compacted log it may also begin later, if the log
 //! has all that precedes it in the quarantine.
 //!
-//! A replica that is about to lead may also skip a corrupt batch, because no other replica has sent it. It skips no marker,
-//! whose loss would give a transaction another outcome, and no write that a power failure has torn.
+//! A replica that is about to lead corrects a single flipped bit in a batch that no other replica has sent. It may skip a batch
+//! with worse damage, but no marker, whose loss would give a transaction another outcome, and no write that a power failure has torn.
 
+use super::recovery::find_flipped_bit;
 use super::scan::{Source, Walk};
 use super::verify::{MARKER_BYTES, has_stray_epoch};
 use crate::batch::{HEADER_BYTES, Header};
@@ -39,7 +40,9 @@ pub(crate) struct TailCursor {
 pub(crate) enum Continuation {
     /// Intact batches of one epoch that continue the log.
     Batches(Vec<u8>),
-    /// The same, except that the first one follows a corrupt batch at the log's end.
+    /// One batch, in which a flipped bit has been set right.
+    Corrected(Vec<u8>),
+    /// Intact batches, of which the first follows a corrupt batch at the log's end.
     AfterCorrupt(Vec<u8>),
     /// The next intact batch begins after the log's end.
     Later,
@@ -77,12 +80,24 @@ impl TailCursor {
             let mut skips_corrupt = false;
             if position > self.position {
                 let corrupt = Header::read(walk.window(self.position, HEADER_BYTES)?);
-                if let Some(corrupt) = corrupt.filter(|_| self.may_skip_corrupt) {
-                    skips_corrupt = is_next_data_batch(&corrupt, end, last_epoch)
-                        && self.position + corrupt.size() as u64 == position
-                        && corrupt.next_offset() == header.base_offset
-                        && corrupt.leader_epoch <= header.leader_epoch
-                        && !may_be_torn(&mut walk, self.position..position)?;
+                let bytes = self.position..position;
+                let is_only_between = |it: &Header| {
+                    self.may_skip_corrupt && bytes.start + it.size() as u64 == bytes.end
+                };
+                let fills_gap = |it: &Header| {
+                    is_next_batch(it, end, last_epoch)
+                        && it.next_offset() == header.base_offset
+                        && it.leader_epoch <= header.leader_epoch
+                };
+                if let Some(corrupt) = corrupt.filter(is_only_between) {
+                    if let Some(batch) = corrected(file, &mut walk, segment, bytes.clone())?
+                        && Header::read(&batch).is_some_and(|it| fills_gap(&it))
+                    {
+                        return Ok(Continuation::Corrected(batch));
+                    }
+                    skips_corrupt = fills_gap(&corrupt)
+                        && !may_be_marker(&corrupt)
+                        && !may_be_torn(&mut walk, bytes)?;
                 }
                 *self = TailCursor {
                     position,
@@ -133,13 +148,31 @@ impl TailCursor {
     }
 }
 
-/// Whether a header is that of a client's batch which would continue the log.
-fn is_next_data_batch(header: &Header, end: Offset, last_epoch: LeaderEpoch) -> bool {
+/// Whether a header is that of a batch which would continue the log.
+fn is_next_batch(header: &Header, end: Offset, last_epoch: LeaderEpoch) -> bool {
     // Without its first batch an epoch would start too late, and a former leader would truncate too little.
     let is_same_history = last_epoch == LeaderEpoch::UNKNOWN || header.leader_epoch == last_epoch;
-    let may_be_marker =
-        header.is_control() || header.is_transactional() && MARKER_BYTES.contains(&header.size());
-    header.is_plausible() && header.base_offset == end && is_same_history && !may_be_marker
+    header.is_plausible() && header.base_offset == end && is_same_history
+}
+
+fn may_be_marker(header: &Header) -> bool {
+    header.is_control() || header.is_transactional() && MARKER_BYTES.contains(&header.size())
+}
+
+/// The batch in those bytes as it was written, if its CRC locates a flipped bit.
+fn corrected(
+    file: &dyn Source,
+    walk: &mut Walk<'_>,
+    segment: Offset,
+    bytes: Range<u64>,
+) -> io::Result<Option<Vec<u8>>> {
+    let Some(correction) = find_flipped_bit(file, segment, bytes.start, false)? else {
+        return Ok(None);
+    };
+    let length = (bytes.end - bytes.start) as usize;
+    let mut batch = walk.window(bytes.start, length)?.to_vec();
+    batch[(correction.position - bytes.start) as usize] = correction.byte;
+    Ok(Some(batch))
 }
 
 /// Whether a batch has the zeros of a sector that was never written.

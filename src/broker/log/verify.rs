@@ -12,7 +12,7 @@ use super::time_check::TimeCheck;
 use super::txn_check::{OpenTransactions, TxnCheck};
 use super::unconfirmed::Summary;
 use super::{Epochs, FileKind, Log, OffsetIndex, TimeIndex, parse_aborted};
-use crate::batch::{HEADER_BYTES, Header, MAGIC_V2};
+use crate::batch::{self, HEADER_BYTES, Header, MAGIC_V2};
 use crate::types::{LeaderEpoch, Offset, Timestamp};
 use bytes::Bytes;
 use std::io;
@@ -111,13 +111,9 @@ pub(super) struct Placement {
 impl Placement {
     /// `next` is the offset after the preceding batches.
     pub(super) fn of(header: &Header, next: Offset, epochs: Option<&Epochs>) -> Placement {
-        // Messages of the old formats have no leader epoch.
-        let cached = epochs
-            .filter(|_| !header.is_legacy())
-            .and_then(|epochs| epochs.epoch_of(header.base_offset));
         Placement {
             overlaps: header.base_offset < next,
-            other_epoch: cached.filter(|epoch| *epoch != header.leader_epoch),
+            other_epoch: epochs.and_then(|epochs| epochs.other_than(header)),
         }
     }
 }
@@ -138,6 +134,22 @@ pub(crate) fn has_stray_epoch(header: &Header, before: LeaderEpoch, following: &
     ![before, header.leader_epoch].contains(&LeaderEpoch::UNKNOWN)
         && !epochs.is_empty()
         && !epochs.contains(&header.leader_epoch)
+}
+
+/// [`has_stray_epoch`] for the batch at that position, unless the epoch of the following batch is what strays.
+pub(super) fn has_stray_epoch_at(
+    walk: &mut Walk<'_>,
+    position: u64,
+    header: &Header,
+    before: LeaderEpoch,
+) -> io::Result<bool> {
+    let after = position + header.size() as u64;
+    let following = walk.header(after)?;
+    let Some(following) = following.filter(|it| has_stray_epoch(header, before, it)) else {
+        return Ok(false);
+    };
+    let third = walk.header(after + following.size() as u64)?;
+    Ok(third.is_none_or(|it| !has_stray_epoch(&following, header.leader_epoch, &it)))
 }
 
 impl Log {
@@ -675,6 +687,7 @@ impl Corruption {
         is_compacted: bool,
     ) -> Option<(usize, Offset)> {
         let room = (self.bytes.end - self.bytes.start) as usize;
+        let agreed_length = agreed_length(records, epochs.epoch_of(self.offsets.end));
         let (mut length, mut next, mut is_gapless) = (0, self.offsets.start, !is_compacted);
         while length < room
             && let Some(header) = Header::find(&records[length..])
@@ -682,10 +695,9 @@ impl Corruption {
         {
             let (mut crc, covered) = header.crc_of_kind();
             crc.update(&batch[covered..]);
-            let has_other_epoch = !header.is_legacy()
-                && epochs
-                    .epoch_of(header.base_offset)
-                    .is_some_and(|epoch| epoch != header.leader_epoch);
+            // A cache that was rebuilt without the corrupt batches lacks an epoch that began among them.
+            let has_other_epoch = (epochs.other_than(&header))
+                .is_some_and(|cached| header.leader_epoch < cached || length >= agreed_length);
             if crc.value() != header.crc
                 || header.base_offset < next
                 || header.last_offset() >= self.offsets.end
@@ -706,4 +718,21 @@ impl Corruption {
             && following.is_none_or(|it| length + it.size() <= room);
         (is_whole || is_part).then_some((length, next))
     }
+}
+
+/// The length of another replica's records up to their last batch of `epoch`, which this log has after its damaged range. Both
+/// logs then come from that epoch's leader, so they agree before it, also on epochs that began in the range: a checkpoint that
+/// was rebuilt from the remaining batches lacks those.
+pub(crate) fn agreed_length(records: &[u8], epoch: Option<LeaderEpoch>) -> usize {
+    let (mut length, mut previous) = (0, LeaderEpoch(0));
+    for (at, header) in batch::scan(records) {
+        if header.leader_epoch < previous || Some(header.leader_epoch) > epoch {
+            break;
+        }
+        previous = header.leader_epoch;
+        if Some(previous) == epoch {
+            length = at + header.size();
+        }
+    }
+    length
 }

@@ -184,7 +184,6 @@ impl LogToLoad {
         let has_file = |wanted: &str| names.iter().flatten().any(|name| name == wanted);
         let has_abort_checksums = has_file(log::abort_checksums::FILE_NAME);
         let has_caught_up = has_file(caught_up::FILE_NAME);
-        let has_synced_marker = has_file(synced_marker::FILE_NAME);
         let stored_start = names.and_then(|names| StoredStart::read(disk, &self.directory, &names));
         let name = self.directory.file_name().unwrap_or_default();
         let on_corruption = match is_only_copy {
@@ -213,9 +212,6 @@ impl LogToLoad {
         }
         if has_caught_up {
             opened.log.caught_up = caught_up::read(disk, &self.directory);
-        }
-        if has_synced_marker {
-            opened.log.synced_marker = Some(synced_marker::read(disk, &self.directory));
         }
         if is_compacted {
             opened.log.expect_emptied();
@@ -301,6 +297,7 @@ fn open_cut(
     let epochs = files::read_if_there(disk, &directory.join(LEADER_EPOCHS))?;
     let epochs = epochs.map(|text| String::from_utf8_lossy(&text).into_owned());
     let mut names = names_in(disk, directory)?;
+    let has_synced_marker = names.iter().any(|name| name == synced_marker::FILE_NAME);
     let evidence = if tier.is_tiered() {
         Evidence::Indexes
     } else {
@@ -410,6 +407,9 @@ fn open_cut(
         }
         _ => false,
     });
+    if has_synced_marker {
+        loaded.log.synced_marker = synced_marker::review(disk, directory, &loaded)?;
+    }
     if let Some(reason) = committed_loss(remembered, cut, loaded.log.log_end())
         .filter(|_| !is_superseded)
         .or((is_uncertain || has_bad_batch).then_some(Reason::Damaged))

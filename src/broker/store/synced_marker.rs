@@ -3,17 +3,18 @@
 //! The file `millstream.synced` names the process, by its incarnation id, of which that holds. Invariants:
 //!
 //! - It is written only while the log is intact, has `flush.messages=1` and has synced all that it has acknowledged.
-//! - It is removed durably before a laxer `flush.messages` applies, and before a truncation.
+//! - It is removed durably before a laxer `flush.messages` applies, and before a truncation of anything but a torn write.
 //! - The next process believes it only if the controller names its writer as the predecessor. An older backup, and one after
 //!   which another broker has run, name a different process.
 //! - A backup from the predecessor's own time is recognized by the files' change times, which no copy preserves. A snapshot of
 //!   the whole device is not, so the controller still compares the logs, and protects those that it passes over.
 
+use super::files::FileSource;
 use super::{Background, Event, Store, files, is_of_the_disk};
 use crate::batch::crc32c;
 use crate::io::{Disk, OpenMode};
 use crate::job::{Operations, jobs};
-use crate::log::{self, FileKind, LogConfig, Stage};
+use crate::log::{self, Fault, FileKind, Found, Loaded, LogConfig, Stage};
 use crate::mutation::bug::Bug;
 use crate::types::{Offset, Uuid};
 use std::io::Result;
@@ -283,10 +284,39 @@ pub(super) fn remove(disk: &dyn Disk, directory: &Path) -> Result<()> {
     disk.sync_directory(directory)
 }
 
-/// The incarnation id in a file that exists. One that is damaged or cannot be read names no process.
-pub(super) fn read(disk: &dyn Disk, directory: &Path) -> Uuid {
+/// The incarnation id in the existing file of a log that is being opened. One that is damaged or cannot be read names no process.
+/// The file is removed instead if recovery is about to truncate records that may have been synced.
+pub(super) fn review(disk: &dyn Disk, directory: &Path, loaded: &Loaded) -> Result<Option<Uuid>> {
+    if may_lose_synced_records(disk, directory, loaded)? {
+        return remove(disk, directory).map(|()| None);
+    }
     let content = files::read_whole(disk, &directory.join(FILE_NAME)).unwrap_or_default();
-    parse(&content).map_or(Uuid::ZERO, |(incarnation, _)| incarnation)
+    Ok(Some(parse(&content).map_or(Uuid::ZERO, |it| it.0)))
+}
+
+/// A torn write was never synced in its segment, so what was acknowledged of it is in the journal, and the replay has restored that.
+fn may_lose_synced_records(disk: &dyn Disk, directory: &Path, loaded: &Loaded) -> Result<bool> {
+    let has_later_bytes =
+        (loaded.found.iter()).any(|it| matches!(it, Found::Dropped { bytes: 1.., .. }));
+    let cut = loaded.found.iter().find_map(|found| match *found {
+        Found::Cut {
+            segment,
+            position,
+            fault,
+            ..
+        } => Some((segment, position, fault)),
+        _ => None,
+    });
+    match cut {
+        None => Ok(false),
+        // A gap that was copied from a compacted leader looks the same.
+        Some((_, _, Fault::EndLost)) => Ok(has_later_bytes),
+        Some((segment, position, _)) => {
+            let path = directory.join(log::file_name(segment, FileKind::Log));
+            let file = FileSource::new(disk, disk.open(&path, OpenMode::Read)?)?;
+            Ok(!log::is_torn_write(&file, segment, position)?)
+        }
+    }
 }
 
 /// What a start finds in a partition's directory, before it changes any file there.

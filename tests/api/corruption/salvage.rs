@@ -54,7 +54,8 @@ fn a_follower_takes_from_its_quarantine_what_is_corrupt_on_its_leader() {
 
 #[test]
 fn the_elected_replica_keeps_the_records_after_batches_that_no_replica_has() {
-    for corrupt in [&[0][..], &[2, 4]] {
+    // A single flipped bit is corrected.
+    for (corrupt, bits) in [(&[0][..], 3), (&[2, 4], 3), (&[2, 4], 1)] {
         let mut three = Three::start(&["min.insync.replicas=2"]);
         let topic = three.topic_on("t", &[2, 3]);
         let values = ["a", "b", "c", "d", "e", "f"];
@@ -68,9 +69,10 @@ fn the_elected_replica_keeps_the_records_after_batches_that_no_replica_has() {
         let file = fs::File::options().write(true).open(&segments[0]).unwrap();
         file.set_len(corrupt[0] * size).unwrap();
         for offset in corrupt {
-            flip(&segments[1], (offset + 1) * size - 2, 1);
+            flip(&segments[1], (offset + 1) * size - 2, bits);
         }
-        let kept = (0..).zip(values).filter(|(at, _)| !corrupt.contains(at));
+        let lost = if bits == 1 { &[] } else { corrupt };
+        let kept = (0..).zip(values).filter(|(at, _)| !lost.contains(at));
         let expected: String = kept.map(|(_, value)| format!("{value}\n")).collect();
 
         let check = |three: &Three| {
@@ -83,8 +85,10 @@ fn the_elected_replica_keeps_the_records_after_batches_that_no_replica_has() {
         };
         [2, 3].into_iter().for_each(|id| three.start_broker(id));
         check(&three);
-        let lost = format!("offsets {0} to {0} of t-0", corrupt[0]);
-        await_finding(three.broker(3), "lost_records", &lost);
+        if let Some(offset) = lost.first() {
+            let offsets = format!("offsets {offset} to {offset} of t-0");
+            await_finding(three.broker(3), "lost_records", &offsets);
+        }
 
         // After the next crash, its recovery does not take the gaps for damage.
         three.take(3).kill();

@@ -10,13 +10,13 @@
 //! | Anything else in a segment that was closed | The segment is kept, as if it lay before the recovery point |
 //! | One bit of a batch that cannot be kept, such as a marker | The caller corrects it (`flipped_bit`) and loads again |
 
-use super::{LoadError, Loading, Read, failed};
+use super::{LoadError, Loading, Read, failed, find_flipped_bit};
 use crate::batch::{HEADER_BYTES, Header, MAGIC_V2};
 use crate::log::damage::{Fault, Found, RestoredHeader};
 use crate::log::names::FileKind;
 use crate::log::producers::Producers;
 use crate::log::salvage::has_intact_batch;
-use crate::log::scan::{Walk, read_all};
+use crate::log::scan::{Source, Walk, read_all};
 use crate::log::verify::MARKER_BYTES;
 use crate::types::{Offset, ProducerId};
 use std::io;
@@ -218,6 +218,24 @@ impl Loading<'_> {
             ..stored
         }))
     }
+}
+
+/// Whether the bytes from `position` on, where recovery has found no intact batch, are what a power failure leaves of a write. Such
+/// a write was never synced, whereas a corrupt batch may have been.
+pub(crate) fn is_torn_write(log: &dyn Source, segment: Offset, position: u64) -> io::Result<bool> {
+    let length = log.length();
+    let mut walk = Walk::whole(log, length);
+    if with_true_frame(&mut walk, position..length)?.is_some() {
+        return Ok(false);
+    }
+    let end = match walk.header(position)? {
+        Some(header) if walk.crc_holds(position, &header)? => return Ok(false),
+        Some(_) if find_flipped_bit(log, segment, position, false)?.is_some() => return Ok(false),
+        Some(header) => position + header.size() as u64,
+        None if !has_intact_batch(log, segment, position)? => return Ok(true),
+        None => position + HEADER_BYTES as u64,
+    };
+    may_be_torn(&mut walk, position, end, length)
 }
 
 /// The header with which the CRC holds, if one bit of the stored length or format is wrong. `bytes` are the rest of the file.

@@ -78,3 +78,25 @@ fn a_corrupt_transactional_batch_is_kept_and_begins_no_transaction() {
     let loaded = disk.load(config(), 0, false);
     assert_eq!((loaded.cut, loaded.log.last_stable()), (None, Offset(3)));
 }
+
+#[test]
+fn a_torn_write_is_told_from_a_flipped_bit() {
+    let batches = [0, 1].map(|base| placed(&batch(1, 1_500, NOW.0), Offset(base), EPOCH));
+    let (intact, size) = (batches.concat(), batches[0].len());
+    let is_torn = |bytes: &[u8], position: usize| {
+        crate::log::is_torn_write(&Bytes(bytes), Offset(0), position as u64).unwrap()
+    };
+    for sector in 0..intact.len().div_ceil(512) {
+        let unwritten = sector * 512..intact.len().min(sector * 512 + 512);
+        let position = unwritten.start / size * size;
+        let mut bytes = intact.clone();
+        bytes[unwritten.clone()].fill(0);
+        assert!(is_torn(&bytes, position), "sector {sector}");
+        assert!(is_torn(&intact[..unwritten.start], position), "{sector}");
+    }
+    for bit in (0..8 * 70).chain(8 * size..8 * (size + 70)) {
+        let mut bytes = intact.clone();
+        bytes[bit / 8] ^= 1 << (bit % 8);
+        assert!(!is_torn(&bytes, bit / 8 / size * size), "bit {bit}");
+    }
+}

@@ -67,6 +67,27 @@ fn every_flipped_bit_is_found_in_its_batch_and_repaired_by_an_intact_copy() {
 }
 
 #[test]
+fn the_first_batch_of_an_epoch_is_repaired_although_the_rebuilt_cache_begins_it_later() {
+    let (_, intact, size) = written();
+    let (start, mut epochs) = (BATCHES / 2 * size, Epochs::default());
+    epochs.assign(LeaderEpoch(3), Offset(0));
+    epochs.assign(LeaderEpoch(4), Offset(14));
+    let corruption = Corruption {
+        segment: Offset(0),
+        bytes: start as u64..(start + size) as u64,
+        offsets: Offset(12)..Offset(14),
+        flaw: Flaw::Epoch,
+    };
+    let usable = |epoch: u8| {
+        let mut records = intact[start..][..size].to_vec();
+        records[15] = epoch;
+        corruption.usable_part(&records, &epochs, false)
+    };
+    assert_eq!(usable(4), Some((size, Offset(14))));
+    assert_eq!([2, 5].map(usable), [None, None], "other histories");
+}
+
+#[test]
 fn gaps_are_not_corrupt() {
     let mut store = Store::new(config());
     for base in [0, 7, 9, 100] {
@@ -168,8 +189,8 @@ fn a_salvage_finds_every_batch_but_the_one_with_a_flipped_bit() {
                     fetched.push(end.0);
                     restored.extend(&intact[restored.len()..][..size]);
                 }
-                Continuation::AfterCorrupt(_) => panic!("bit {bit}: a batch is skipped"),
                 Continuation::None => break,
+                other => panic!("bit {bit}: {other:?} before an election"),
             }
         }
         assert!(
@@ -219,7 +240,7 @@ fn an_elected_replica_skips_one_corrupt_batch_unless_it_is_torn_or_may_be_a_mark
     let size = batches[0].len();
     let after = |damage: Damage<'_>, last_epoch| {
         let mut tail = batches.concat();
-        tail[100] ^= 1;
+        tail[100] ^= 3;
         damage(&mut tail);
         let mut cursor = TailCursor::at_start(true);
         let found = cursor.continuation(&Bytes(&tail), (Offset(0), None), Offset(4), last_epoch);
@@ -241,6 +262,25 @@ fn an_elected_replica_skips_one_corrupt_batch_unless_it_is_torn_or_may_be_a_mark
     ];
     for (what, damage) in damages {
         assert_eq!(after(damage, EPOCH), Continuation::Later, "{what}");
+    }
+}
+
+#[test]
+fn an_elected_replica_corrects_any_flipped_bit_that_the_crc_covers() {
+    let (_, intact, size) = written();
+    for bit in 8 * 17..8 * size {
+        let mut tail = intact[size..4 * size].to_vec();
+        tail[bit / 8] ^= 1 << (bit % 8);
+        let mut cursor = TailCursor::at_start(true);
+        let found = [2, 4].map(|end| {
+            let (file, segment) = (Bytes(&tail), (Offset(0), None));
+            (cursor.continuation(&file, segment, Offset(end), LeaderEpoch(3))).unwrap()
+        });
+        let expected = [
+            Continuation::Corrected(intact[size..2 * size].to_vec()),
+            Continuation::Batches(intact[2 * size..4 * size].to_vec()),
+        ];
+        assert_eq!(found, expected, "bit {bit}");
     }
 }
 

@@ -231,6 +231,13 @@ impl Salvages {
         }
         match continuation {
             Continuation::Batches(batches) => return self.append(partitions, slot, &batches),
+            Continuation::Corrected(batch) => {
+                let (topic, index) = (&partition.topic, id.index);
+                warn!(
+                    "corrected a flipped bit in the batch at offset {end} of {topic}-{index}, which no replica has sent"
+                );
+                return self.append(partitions, slot, &batch);
+            }
             Continuation::AfterCorrupt(batches) => {
                 let next = Header::find(&batches).map_or(end, |it| it.base_offset);
                 error!(
