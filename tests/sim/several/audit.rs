@@ -120,6 +120,13 @@ impl Audit {
         if std::mem::replace(&mut self.syncs, syncs) != syncs || self.quorum.is_some() {
             self.follow_controller(world);
         }
+        let disks = || world.machines.iter().map(|machine| &machine.disk);
+        let read_logs = || {
+            disks()
+                .map(|it| stored::intact_batches(it, OFFSETS_TOPIC_NAME, 0, false))
+                .collect()
+        };
+        (self.ledger.borrow_mut().assignments).check_new_owners(read_logs);
         if !self.audits_replicas {
             return;
         }

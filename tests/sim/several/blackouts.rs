@@ -350,6 +350,11 @@ fn synced_replicas_lead_again_without_a_dead_machine_and_lose_no_record() {
 }
 
 #[test]
+fn torn_write_before_an_intact_batch_leaves_a_synced_replica_eligible() {
+    run(2425, None, Detail::Count).unwrap_or_else(|failure| panic!("{failure}"));
+}
+
+#[test]
 fn electing_a_replica_that_was_not_synced_loses_records() {
     catch_all(
         &[(Bug::UnsyncedReplicaElected, 100)],

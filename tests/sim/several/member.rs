@@ -1,5 +1,8 @@
 //! Members of a consumer group (KIP-848), of which all but the first come and go. Across coordinators, no two get
 //! one partition in one epoch, and in the end they share all partitions.
+//!
+//! As in Kafka, a group without members and offsets is deleted, and the next one of its name counts its epochs from the start.
+//! That takes a tombstone in the coordinator's log.
 
 use super::TOPIC;
 use super::brokers::{Brokers, Heard};
@@ -7,11 +10,12 @@ use super::ledger::{Ledger, Phase};
 use super::plan::Plan;
 use crate::network::Told;
 use crate::world::{Actor, Stage};
+use millstream::batch::{HEADER_BYTES, records, scan};
 use millstream::metadata::OFFSETS_TOPIC_NAME;
 use millstream::types::PartitionIndex;
 use millstream::wire::{
     ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse, ConsumerGroupTopicPartitions,
-    ErrorCode,
+    ErrorCode, GroupLogRecord, GroupRecord,
 };
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -20,13 +24,57 @@ use std::rc::Rc;
 /// The size of the group. No topic has fewer partitions.
 pub const MEMBERS: usize = 2;
 
+const GROUP: &str = "members";
+
 /// What the members have been told.
 #[derive(Default)]
 pub struct Assignments {
     /// The member, by epoch and partition.
-    owners: BTreeMap<(i32, i32), u32>,
+    owners: BTreeMap<(i32, i32), Owner>,
+    /// The epochs and partitions that have got another owner since the last [`Assignments::check_new_owners`].
+    reassigned: Vec<(i32, i32)>,
     /// Each member's epoch and number of partitions, since the faults have ended.
     settled: BTreeMap<u32, (i32, usize)>,
+}
+
+struct Owner {
+    client: u32,
+    /// How many members have had the partition in that epoch, one after the other.
+    count: usize,
+}
+
+impl Assignments {
+    /// Checks that each owner of a partition in one epoch had it in a group of its own. `read_logs` returns the batches of
+    /// the coordinator's replicas.
+    pub fn check_new_owners(&mut self, read_logs: impl Fn() -> Vec<Vec<u8>>) {
+        for (epoch, partition) in self.reassigned.drain(..) {
+            let groups = read_logs().into_iter().map(|log| count_groups(&log, epoch));
+            assert!(
+                groups.max() >= Some(self.owners[&(epoch, partition)].count),
+                "two members have partition {partition} in epoch {epoch}"
+            );
+        }
+    }
+}
+
+/// How many groups of this name have reached that epoch.
+fn count_groups(log: &[u8], epoch: i32) -> usize {
+    let (mut count, mut has_reached) = (0, false);
+    for (position, header) in scan(log).filter(|(_, header)| !header.is_control()) {
+        for record in records(&log[position + HEADER_BYTES..position + header.size()]) {
+            let record = record.expect("a valid record");
+            let decoded = GroupRecord::decode(record.key.expect("a key"), record.value);
+            if let Ok(GroupLogRecord::Known(GroupRecord::ConsumerGroupMetadata(key, value))) =
+                decoded
+                && key.group_id == GROUP
+            {
+                let had_reached = has_reached;
+                has_reached = value.is_some_and(|it| had_reached || it.epoch == epoch);
+                count += usize::from(has_reached && !had_reached);
+            }
+        }
+    }
+    count
 }
 
 /// See the module.
@@ -76,7 +124,7 @@ impl Member {
             && ledger.phase == Phase::Running
             && stage.random.one_in(6);
         let request = ConsumerGroupHeartbeatRequest {
-            group_id: "members".into(),
+            group_id: GROUP.into(),
             member_id: format!("member-{}", self.client).into(),
             member_epoch: if leaves { -1 } else { self.epoch },
             rebalance_timeout_ms: 300_000,
@@ -119,15 +167,20 @@ impl Member {
         // A group that has lost records repeats epochs.
         let has_lost = offsets.is_none_or(|key| ledger.promises(key).has_lost());
         let owned = || self.owned.iter().flat_map(|topic| &topic.partitions);
-        let Assignments { owners, settled } = &mut ledger.assignments;
+        let Assignments {
+            owners,
+            reassigned,
+            settled,
+        } = &mut ledger.assignments;
         for partition in owned() {
-            match owners.insert((self.epoch, *partition), self.client) {
-                Some(owner) => assert!(
-                    owner == self.client || has_lost,
-                    "two members have partition {partition} in epoch {}",
-                    self.epoch
-                ),
-                None => ledger.counts.add("group assignments", 1),
+            let (key, client) = ((self.epoch, *partition), self.client);
+            let owner = owners.entry(key).or_insert_with(|| {
+                ledger.counts.add("group assignments", 1);
+                Owner { client, count: 1 }
+            });
+            if std::mem::replace(&mut owner.client, client) != client && !has_lost {
+                owner.count += 1;
+                reassigned.push(key);
             }
         }
         if ledger.phase == Phase::Finishing {

@@ -207,9 +207,33 @@ fn a_cluster_keeps_its_promises() {
     }
 }
 
+fn assert_passes(seed: u64) {
+    run_seed(seed, Detail::Count).unwrap_or_else(|failure| panic!("{failure}"));
+}
+
 #[test]
 fn replica_is_read_up_to_its_log_end_during_a_short_staging_write() {
-    run_seed(1_000_000_682, Detail::Count).unwrap_or_else(|failure| panic!("{failure}"));
+    assert_passes(1_000_000_682);
+}
+
+#[test]
+fn flipped_bit_in_a_batch_that_only_the_leader_had_reorders_no_records() {
+    assert_passes(633);
+}
+
+#[test]
+fn group_that_was_deleted_while_empty_repeats_its_epochs() {
+    assert_passes(2374);
+}
+
+#[test]
+fn first_batch_of_an_epoch_is_repaired_after_its_epoch_has_flipped() {
+    assert_passes(2657);
+}
+
+#[test]
+fn consumer_gets_the_true_base_offset_of_a_recent_batch() {
+    assert_passes(2749);
 }
 
 #[test]

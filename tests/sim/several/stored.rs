@@ -91,6 +91,11 @@ pub fn read_from(log: &LogReport, bytes: &[u8]) -> Vec<Stored> {
 
 /// What a disk holds of a partition without compaction or deletions, up to the first damage. No process need run.
 pub fn read_intact(disk: &SimDisk, topic: &str, index: i32, is_tiered: bool) -> Vec<Stored> {
+    decode(topic, &intact_batches(disk, topic, index, is_tiered))
+}
+
+/// The batches of [`read_intact`].
+pub fn intact_batches(disk: &SimDisk, topic: &str, index: i32, is_tiered: bool) -> Vec<u8> {
     let copies = LOG_DIRS.iter().map(|log_dir| {
         let directory = Path::new(log_dir).join(format!("{topic}-{index}"));
         let names = disk.names(&directory).unwrap_or_default();
@@ -109,7 +114,7 @@ pub fn read_intact(disk: &SimDisk, topic: &str, index: i32, is_tiered: bool) -> 
                 intact.extend_from_slice(batch);
             }
         }
-        decode(topic, &intact)
+        intact
     });
     copies.max_by_key(Vec::len).unwrap_or_default()
 }
