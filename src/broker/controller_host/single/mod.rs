@@ -1,6 +1,6 @@
 //! The metadata log's owner, on shard 0: one voter that is always the leader.
 //!
-//! Changes are made one at a time, in the order of their requests: decided and replayed off the shard, appended,
+//! Changes are made one at a time, in the order of [`Inputs`]: decided and replayed off the shard, appended,
 //! synced (Kafka's quorum syncs every append) and published. Brokers get their response at the commit. A client's
 //! response is held until this node's shards have applied the change, so that the client finds it on any connection.
 //!
@@ -9,6 +9,7 @@
 //! holds is unknown until the next start.
 
 mod decision;
+mod inputs;
 mod offered_snapshot;
 mod planning;
 mod published;
@@ -40,6 +41,7 @@ use crate::store::{Event, Store};
 use crate::types::{LeaderEpoch, NodeId, Now, Offset, PartitionId, ReturnTo, Uuid};
 use crate::wire::ErrorCode;
 use decision::{Change, Decided, Effect, Turn};
+use inputs::Inputs;
 use std::collections::VecDeque;
 use std::io;
 
@@ -95,8 +97,7 @@ pub struct Controller {
     is_snapshotting: bool,
     /// The steps that the periodic check of its files may still take.
     file_check_steps: u8,
-    queue: VecDeque<(ReturnTo, AdminAsk)>,
-    losses: Vec<(NodeId, i64, Loss)>,
+    inputs: Inputs,
     /// The batch that is being appended. The active controller is not lent meanwhile.
     current: Option<Box<Change>>,
     failed: bool,
@@ -148,8 +149,7 @@ impl Controller {
             snapshots: seed.snapshots,
             is_snapshotting: false,
             file_check_steps: 0,
-            queue: VecDeque::new(),
-            losses: Vec::new(),
+            inputs: Inputs::default(),
             current: None,
             failed: false,
             held: VecDeque::new(),
@@ -200,7 +200,7 @@ impl Controller {
     /// Whether no change is under way or waits, and no file is being restored.
     pub(crate) fn is_idle(&self) -> bool {
         !self.is_busy()
-            && self.queue.is_empty()
+            && !self.inputs.has_requests()
             && self.store.integrity().file_check() != FileCheck::Running
     }
 
@@ -242,7 +242,7 @@ impl Controller {
         if self.is_closing {
             return out.answer(from, Answer::Admin(refused(&ask, &storage_failure())));
         }
-        self.queue.push_back((from, ask));
+        self.inputs.push_request((from, ask));
         self.next_change(env, now, out);
     }
 
@@ -257,7 +257,7 @@ impl Controller {
             false => {
                 let timed = (self.active.get().and_then(ActiveController::poll_timeout))
                     .into_iter()
-                    .chain((!self.losses.is_empty()).then_some(0))
+                    .chain(self.inputs.has_losses().then_some(0))
                     .chain(self.reserve.poll_timeout())
                     .min()
                     .filter(|_| !self.failed)
@@ -290,19 +290,20 @@ impl Controller {
     fn next_change(&mut self, env: &mut ShardEnv, now: Now, out: &mut Outbox) {
         while self.failed
             && !self.is_busy()
-            && let Some((from, ask)) = self.queue.pop_front()
+            && let (_, Some((from, ask))) = self.inputs.take_turn()
         {
             out.answer(from, Answer::Admin(refused(&ask, &storage_failure())));
         }
         while !self.failed && !self.is_closing && !self.is_busy() {
+            let (losses, request) = self.inputs.take_turn();
             let turn = Turn {
                 now,
                 epoch: self.epoch,
                 config: env.config.clone(),
-                losses: std::mem::take(&mut self.losses),
+                losses,
                 // Others cannot reach a controller that stops: they are not silent.
                 may_decide_due: !env.is_leaving && self.paused_until_us <= now.monotonic_us,
-                request: self.queue.pop_front(),
+                request,
                 is_disk_full: self.reserve.is_in_use(),
             };
             if !turn.is_routine(self.active()) {
@@ -310,7 +311,7 @@ impl Controller {
             }
             let decided = turn.run(self.active());
             self.act(env, now, decided, out);
-            if self.queue.is_empty() {
+            if !self.inputs.has_requests() {
                 return;
             }
         }
@@ -335,7 +336,7 @@ impl Controller {
 
     fn act(&mut self, env: &mut ShardEnv, now: Now, decided: Decided, out: &mut Outbox) {
         if let Some(request) = decided.undecided {
-            self.queue.push_front(request);
+            self.inputs.put_back(request);
         }
         if let Some(request) = self.active().balancer.take_request() {
             env.submit(
@@ -572,9 +573,7 @@ impl Controller {
     }
 
     pub(crate) fn on_broker_lost(&mut self, id: NodeId, epoch: i64, loss: Loss) {
-        if !self.losses.contains(&(id, epoch, loss)) {
-            self.losses.push((id, epoch, loss));
-        }
+        self.inputs.push_loss((id, epoch, loss));
     }
 
     /// All shards have applied the metadata up to that offset.
