@@ -68,11 +68,6 @@ impl Integrity<'_> {
             .map(fill)
     }
 
-    /// Whether the leader epoch cache has another epoch for one of these batches.
-    pub(crate) fn contradicts_epochs(self, batches: &[u8]) -> bool {
-        batch::scan(batches).any(|(_, header)| self.log.epochs().other_than(&header).is_some())
-    }
-
     /// Whether a corrupt range may be replaced with batches of another size (`store::splice`).
     fn may_splice(self, range: &Corruption) -> bool {
         let mut in_segment = self.corruptions().filter(|it| it.segment == range.segment);

@@ -27,7 +27,7 @@ impl Log {
         }
     }
 
-    /// Replaces epochs that the remote tier has refuted.
+    /// Replaces epochs that the remote tier or a repair has refuted.
     pub(crate) fn correct_epochs(&mut self, epochs: Epochs) {
         self.epochs = epochs;
     }

@@ -799,8 +799,14 @@ impl Loading<'_> {
             // A cache that agreed with a corrupt epoch would hide it from the verifier.
             let exceeded = first_epoch.take().filter(|it| *it < header.leader_epoch);
             let is_stray = (header.leader_epoch != epoch || exceeded.is_some())
-                && has_stray_epoch_at(&mut walk, position, &header, exceeded.unwrap_or(epoch))
-                    .map_err(failed(base, FileKind::Log))?;
+                && has_stray_epoch_at(
+                    &mut walk,
+                    position,
+                    &header,
+                    exceeded.unwrap_or(epoch),
+                    epochs.as_deref(),
+                )
+                .map_err(failed(base, FileKind::Log))?;
             read.lone_batch = (header.leader_epoch != epoch).then_some(header);
             epoch = if is_stray { epoch } else { header.leader_epoch };
             let mut derived = Derived {

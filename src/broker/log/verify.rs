@@ -136,12 +136,14 @@ pub(crate) fn has_stray_epoch(header: &Header, before: LeaderEpoch, following: &
         && !epochs.contains(&header.leader_epoch)
 }
 
-/// [`has_stray_epoch`] for the batch at that position, unless the epoch of the following batch is what strays.
+/// [`has_stray_epoch`] for the batch at that position. If the following batch's epoch strays as well, the cache decides which
+/// of the two is wrong, provided that it reaches that far.
 pub(super) fn has_stray_epoch_at(
     walk: &mut Walk<'_>,
     position: u64,
     header: &Header,
     before: LeaderEpoch,
+    cache: Option<&Epochs>,
 ) -> io::Result<bool> {
     let after = position + header.size() as u64;
     let following = walk.header(after)?;
@@ -149,7 +151,10 @@ pub(super) fn has_stray_epoch_at(
         return Ok(false);
     };
     let third = walk.header(after + following.size() as u64)?;
-    Ok(third.is_none_or(|it| !has_stray_epoch(&following, header.leader_epoch, &it)))
+    let is_refuted = cache.is_some_and(|it| {
+        it.latest() >= Some(header.leader_epoch) && it.other_than(header).is_some()
+    });
+    Ok(is_refuted || third.is_none_or(|it| !has_stray_epoch(&following, header.leader_epoch, &it)))
 }
 
 impl Log {

@@ -3,6 +3,7 @@
 use super::durability::EpochWrite;
 use super::lazy_files::LazyFiles;
 use super::{Background, Lane, Store, files, jobs};
+use crate::batch;
 use crate::io::{Disk, OpenMode};
 use crate::job::Operations;
 use crate::log::{self, EpochStart, Epochs, FileKind, SegmentFiles, Source};
@@ -55,6 +56,24 @@ impl Store {
         self.log.correct_epochs(epochs);
         self.repairs().forget_epoch_flaws();
         self.write_epochs(out);
+    }
+
+    /// Takes in the epochs that began among these batches, which have overwritten corrupt ones.
+    pub(crate) fn enter_repaired_epochs(&mut self, batches: &[u8], out: &mut Operations) {
+        let mut epochs = self.log.epochs().clone();
+        for (_, header) in batch::scan(batches) {
+            if epochs.other_than(&header).is_some() {
+                epochs.seen(
+                    header.leader_epoch,
+                    header.base_offset,
+                    header.last_offset(),
+                );
+            }
+        }
+        if epochs != *self.log.epochs() {
+            self.log.correct_epochs(epochs);
+            self.write_epochs(out);
+        }
     }
 
     /// Repeats a write that has failed. So does a seal.

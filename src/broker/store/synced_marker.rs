@@ -14,7 +14,7 @@ use super::{Background, Event, Store, files, is_of_the_disk};
 use crate::batch::crc32c;
 use crate::io::{Disk, OpenMode};
 use crate::job::{Operations, jobs};
-use crate::log::{self, Fault, FileKind, Found, Loaded, LogConfig, Stage};
+use crate::log::{self, FileKind, Found, Loaded, LogConfig, Stage};
 use crate::mutation::bug::Bug;
 use crate::types::{Offset, Uuid};
 use std::io::Result;
@@ -295,28 +295,22 @@ pub(super) fn review(disk: &dyn Disk, directory: &Path, loaded: &Loaded) -> Resu
 }
 
 /// A torn write was never synced in its segment, so what was acknowledged of it is in the journal, and the replay has restored that.
+/// A segment that others follow may have been synced.
 fn may_lose_synced_records(disk: &dyn Disk, directory: &Path, loaded: &Loaded) -> Result<bool> {
     let has_later_bytes =
         (loaded.found.iter()).any(|it| matches!(it, Found::Dropped { bytes: 1.., .. }));
     let cut = loaded.found.iter().find_map(|found| match *found {
         Found::Cut {
-            segment,
-            position,
-            fault,
-            ..
-        } => Some((segment, position, fault)),
+            segment, position, ..
+        } => Some((segment, position)),
         _ => None,
     });
-    match cut {
-        None => Ok(false),
-        // A gap that was copied from a compacted leader looks the same.
-        Some((_, _, Fault::EndLost)) => Ok(has_later_bytes),
-        Some((segment, position, _)) => {
-            let path = directory.join(log::file_name(segment, FileKind::Log));
-            let file = FileSource::new(disk, disk.open(&path, OpenMode::Read)?)?;
-            Ok(!log::is_torn_write(&file, segment, position)?)
-        }
-    }
+    let Some((segment, position)) = cut.filter(|_| !has_later_bytes) else {
+        return Ok(has_later_bytes);
+    };
+    let path = directory.join(log::file_name(segment, FileKind::Log));
+    let file = FileSource::new(disk, disk.open(&path, OpenMode::Read)?)?;
+    Ok(!log::is_torn_write(&file, segment, position)?)
 }
 
 /// What a start finds in a partition's directory, before it changes any file there.

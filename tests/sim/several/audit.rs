@@ -126,7 +126,7 @@ impl Audit {
                 .map(|it| stored::intact_batches(it, OFFSETS_TOPIC_NAME, 0, false))
                 .collect()
         };
-        (self.ledger.borrow_mut().assignments).check_new_owners(read_logs);
+        (self.ledger.borrow_mut().assignments).check(read_logs);
         if !self.audits_replicas {
             return;
         }

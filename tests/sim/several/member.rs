@@ -31,28 +31,37 @@ const GROUP: &str = "members";
 pub struct Assignments {
     /// The member, by epoch and partition.
     owners: BTreeMap<(i32, i32), Owner>,
-    /// The epochs and partitions that have got another owner since the last [`Assignments::check_new_owners`].
-    reassigned: Vec<(i32, i32)>,
+    /// The epochs and partitions that were assigned since the last [`Assignments::check`], and whether to another owner.
+    unchecked: Vec<((i32, i32), bool)>,
     /// Each member's epoch and number of partitions, since the faults have ended.
     settled: BTreeMap<u32, (i32, usize)>,
 }
 
 struct Owner {
     client: u32,
-    /// How many members have had the partition in that epoch, one after the other.
-    count: usize,
+    /// How many groups had reached that epoch when it got the partition.
+    groups: usize,
 }
 
 impl Assignments {
-    /// Checks that each owner of a partition in one epoch had it in a group of its own. `read_logs` returns the batches of
-    /// the coordinator's replicas.
-    pub fn check_new_owners(&mut self, read_logs: impl Fn() -> Vec<Vec<u8>>) {
-        for (epoch, partition) in self.reassigned.drain(..) {
-            let groups = read_logs().into_iter().map(|log| count_groups(&log, epoch));
+    /// Checks that a partition's next owner in one epoch belongs to a later group. `read_logs` returns the batches of the
+    /// coordinator's replicas.
+    pub fn check(&mut self, read_logs: impl FnOnce() -> Vec<Vec<u8>>) {
+        if self.unchecked.is_empty() {
+            return;
+        }
+        let logs = read_logs();
+        for ((epoch, partition), is_reassigned) in self.unchecked.drain(..) {
+            let groups = logs.iter().map(|log| count_groups(log, epoch)).max();
+            let owner = self
+                .owners
+                .get_mut(&(epoch, partition))
+                .expect("it was assigned");
             assert!(
-                groups.max() >= Some(self.owners[&(epoch, partition)].count),
+                !is_reassigned || groups > Some(owner.groups),
                 "two members have partition {partition} in epoch {epoch}"
             );
+            owner.groups = owner.groups.max(groups.unwrap_or(0));
         }
     }
 }
@@ -139,11 +148,11 @@ impl Member {
     fn on_response(&mut self, response: ConsumerGroupHeartbeatResponse<'_>) {
         match response.error_code {
             ErrorCode::NONE if response.member_epoch > 0 => {
-                self.epoch = response.member_epoch;
+                let before = std::mem::replace(&mut self.epoch, response.member_epoch);
                 if let Some(assignment) = response.assignment {
                     self.owned = assignment.topic_partitions;
                 }
-                self.check_assignment();
+                self.check_assignment(self.epoch != before);
             }
             ErrorCode::NONE
             | ErrorCode::FENCED_MEMBER_EPOCH
@@ -158,7 +167,7 @@ impl Member {
         }
     }
 
-    fn check_assignment(&self) {
+    fn check_assignment(&self, is_new_epoch: bool) {
         let ledger = &mut *self.ledger.borrow_mut();
         let offsets = ledger
             .image
@@ -169,18 +178,20 @@ impl Member {
         let owned = || self.owned.iter().flat_map(|topic| &topic.partitions);
         let Assignments {
             owners,
-            reassigned,
+            unchecked,
             settled,
         } = &mut ledger.assignments;
         for partition in owned() {
             let (key, client) = ((self.epoch, *partition), self.client);
+            let mut is_news = is_new_epoch;
             let owner = owners.entry(key).or_insert_with(|| {
                 ledger.counts.add("group assignments", 1);
-                Owner { client, count: 1 }
+                is_news = true;
+                Owner { client, groups: 1 }
             });
-            if std::mem::replace(&mut owner.client, client) != client && !has_lost {
-                owner.count += 1;
-                reassigned.push(key);
+            let is_reassigned = std::mem::replace(&mut owner.client, client) != client;
+            if (is_news || is_reassigned) && !has_lost {
+                unchecked.push((key, is_reassigned));
             }
         }
         if ledger.phase == Phase::Finishing {

@@ -10,7 +10,8 @@
 //! | Anything else in a segment that was closed | The segment is kept, as if it lay before the recovery point |
 //! | One bit of a batch that cannot be kept, such as a marker | The caller corrects it (`flipped_bit`) and loads again |
 
-use super::{LoadError, Loading, Read, failed, find_flipped_bit};
+use super::flipped_bit::is_intact_but_for_a_bit;
+use super::{LoadError, Loading, Read, failed};
 use crate::batch::{HEADER_BYTES, Header, MAGIC_V2};
 use crate::log::damage::{Fault, Found, RestoredHeader};
 use crate::log::names::FileKind;
@@ -74,7 +75,9 @@ impl Loading<'_> {
             Some(stored) => {
                 self.with_true_offset(at, walk, position + stored.size() as u64, stored, end)?
             }
-            None => with_true_frame(walk, position..files.log.length())?,
+            None => with_true_frame(walk, position..files.log.length(), |walk, after| {
+                Ok(walk.header(after)?.is_some())
+            })?,
         };
         Ok(header.map(|header| RestoredHeader {
             segment: files.base,
@@ -224,22 +227,32 @@ impl Loading<'_> {
 /// a write was never synced, whereas a corrupt batch may have been.
 pub(crate) fn is_torn_write(log: &dyn Source, segment: Offset, position: u64) -> io::Result<bool> {
     let length = log.length();
+    if position + HEADER_BYTES as u64 > length {
+        return Ok(true);
+    }
     let mut walk = Walk::whole(log, length);
-    if with_true_frame(&mut walk, position..length)?.is_some() {
+    let stored = Header::read(walk.window(position, HEADER_BYTES)?).expect("a header's bytes");
+    let end = position + stored.size() as u64;
+    let is_framed = stored.magic == MAGIC_V2 && stored.size() >= HEADER_BYTES && end <= length;
+    if is_framed && is_intact_but_for_a_bit(&mut walk, position, &stored)?
+        || with_true_frame(&mut walk, position..length, |_, _| Ok(true))?.is_some()
+    {
         return Ok(false);
     }
-    let end = match walk.header(position)? {
-        Some(header) if walk.crc_holds(position, &header)? => return Ok(false),
-        Some(_) if find_flipped_bit(log, segment, position, false)?.is_some() => return Ok(false),
-        Some(header) => position + header.size() as u64,
-        None if !has_intact_batch(log, segment, position)? => return Ok(true),
-        None => position + HEADER_BYTES as u64,
-    };
-    may_be_torn(&mut walk, position, end, length)
+    match stored.is_plausible() {
+        true if end > length => Ok(!has_intact_batch(log, segment, position)?),
+        true => may_be_torn(&mut walk, position, end, length),
+        false => may_be_torn(&mut walk, position, position + HEADER_BYTES as u64, length),
+    }
 }
 
 /// The header with which the CRC holds, if one bit of the stored length or format is wrong. `bytes` are the rest of the file.
-fn with_true_frame(walk: &mut Walk<'_>, bytes: Range<u64>) -> io::Result<Option<Header>> {
+/// Only those lengths are tried that lead to its end, or to a position at which a batch `may_end`.
+fn with_true_frame(
+    walk: &mut Walk<'_>,
+    bytes: Range<u64>,
+    may_end: impl Fn(&mut Walk<'_>, u64) -> io::Result<bool>,
+) -> io::Result<Option<Header>> {
     if bytes.start + HEADER_BYTES as u64 > bytes.end {
         return Ok(None);
     }
@@ -256,7 +269,7 @@ fn with_true_frame(walk: &mut Walk<'_>, bytes: Range<u64>) -> io::Result<Option<
         };
         let after = bytes.start + header.size() as u64;
         if header.is_plausible()
-            && (after == bytes.end || walk.header(after)?.is_some())
+            && (after == bytes.end || after < bytes.end && may_end(walk, after)?)
             && walk.crc_holds(bytes.start, &header)?
         {
             return Ok(Some(header));

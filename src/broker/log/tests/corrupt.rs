@@ -98,5 +98,12 @@ fn a_torn_write_is_told_from_a_flipped_bit() {
         let mut bytes = intact.clone();
         bytes[bit / 8] ^= 1 << (bit % 8);
         assert!(!is_torn(&bytes, bit / 8 / size * size), "bit {bit}");
+        let before_torn = &bytes[..size + 30];
+        assert!(bit >= 8 * size || !is_torn(before_torn, 0), "bit {bit}");
     }
+    let mut zeros = Builder::new(Offset(0), EPOCH);
+    zeros.push(NOW, None, Some(&[0; 20_000]), &[]);
+    let mut bytes = zeros.finish().to_vec();
+    bytes[10_000] ^= 1;
+    assert!(!is_torn(&bytes, 0), "a large value of zeros");
 }

@@ -137,10 +137,16 @@ fn batch_with_a_stray_epoch_or_offset_does_not_refute_the_checkpoint() {
 }
 
 #[test]
-fn recovery_keeps_the_start_of_an_epoch_whose_first_or_second_batch_has_a_stray_epoch() {
+fn recovery_keeps_the_start_of_an_epoch_beside_a_batch_with_a_stray_epoch() {
     let (config, intact, places) = with_epochs(1);
-    // The first two batches of epoch 5, after one of epoch 2.
-    for (at, byte, mask) in [(14, 12, 2), (14, 15, 8), (15, 15, 1), (15, 12, 2)] {
+    // The first two batches of epoch 5, and its last but one, which gets the next epoch.
+    for (at, byte, mask) in [
+        (14, 12, 2),
+        (14, 15, 8),
+        (15, 15, 1),
+        (15, 12, 2),
+        (32, 15, 5 ^ 8),
+    ] {
         let (mut disk, (segment, position)) = (intact.clone(), places[at]);
         disk.log(segment.0)[position as usize + byte] ^= mask;
         let rewritten = disk.load(config.clone(), 0, false).epochs;

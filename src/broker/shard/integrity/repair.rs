@@ -173,7 +173,7 @@ pub(super) fn repair(
         Some(_) if is_gap && is_compacted => store.integrity().fetch_offset(&corruption),
         _ => corruption.offsets.start,
     };
-    let has_new_epoch = !is_gap && store.integrity().contradicts_epochs(&batches);
+    let written = batches.clone();
     let then = move |service: &mut IntegrityService,
                      partitions: &mut Partitions,
                      now: Now,
@@ -210,9 +210,8 @@ pub(super) fn repair(
                 .gap_filled_to(now, &corruption, next, source),
             false => store.repairs().repaired(&corruption, length as u64, next),
         }
-        if has_new_epoch {
-            // Opening the log corrects its leader epochs by its batches.
-            store.repairs().request_reopen();
+        if !is_gap {
+            store.enter_repaired_epochs(&written, &mut out.operations);
         }
         store.segment_repaired(corruption.segment);
         partitions.want_repair(id);
