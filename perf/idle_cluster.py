@@ -6,6 +6,7 @@ topic with three partitions. The default duration includes two rounds of restart
 """
 
 import argparse
+import os
 import tempfile
 import time
 from contextlib import ExitStack
@@ -28,6 +29,7 @@ def start(stack: ExitStack, directory: Path, binary: Path, kdc: Kdc | None) -> C
     cluster = KerberizedCluster(directory, kdc, NODES, voters=3) if kdc else Cluster(directory, 0, NODES, voters=3)
     for node in cluster.brokers:
         node.binary = binary
+        node.properties["millstream.metrics.listener"] = ""
     stack.enter_context(cluster).start()
     cluster.eventually("topics", "create", "idle", "--partitions=3", "--replication-factor=3")
     return cluster
@@ -42,6 +44,8 @@ def main() -> int:
         work = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="millstream-idle.")))
         kdc = stack.enter_context(running_kdc(work / "kdc", ()))
         kdc.add(SERVICE)
+        # 0.1.5 keeps its replay cache in a file.
+        os.environ["KRB5RCACHEDIR"] = str(work)
         clusters = {
             (kind, side): start(stack, work / f"{is_secured}-{side}", binary, kdc if is_secured else None)
             for kind, is_secured in KINDS.items()
