@@ -1,4 +1,4 @@
-//! What waits for the controller's decision.
+//! The requests and lost brokers that the controller has yet to decide.
 //!
 //! Brokers go before clients, because a heartbeat extends its session only when it is decided. A broker's loss keeps its place
 //! among the brokers' requests: an earlier heartbeat would otherwise unfence the broker again.
