@@ -224,7 +224,7 @@ impl ClientMemory {
         })
     }
 
-    /// Lets a request hold figures of all partitions until the charge is dropped. `None` while too many do.
+    /// Lets a request build a report, such as one of all partitions, until the charge is dropped. `None` while too many do.
     pub fn begin_report(&self, owner: &Owner) -> Option<Charge> {
         self.0.reports.0.try_charge(owner, 1)
     }

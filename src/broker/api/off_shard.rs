@@ -25,12 +25,40 @@ pub(super) fn compute<T: Send + 'static>(
     }))
 }
 
-/// [`compute`] for the work that makes the response.
+/// [`compute`] for the work that makes the response. It waits while too many reports are in progress.
 pub(super) fn respond(
     context: &mut Context<'_>,
     work: impl FnOnce() -> Progress + Send + 'static,
 ) -> Progress {
-    compute(context, work, |_, response| response)
+    let begin = move |context: &mut Context<'_>, charge| respond_admitted(context, charge, work);
+    await_admission(context, ADMISSION_PAUSE_US.0, Box::new(begin))
+}
+
+/// The job holds the charge, because it outlasts a connection that closes.
+fn respond_admitted(
+    context: &mut Context<'_>,
+    charge: Charge,
+    work: impl FnOnce() -> Progress + Send + 'static,
+) -> Progress {
+    let job = move || {
+        let response = work();
+        drop(charge);
+        response
+    };
+    compute(context, job, |_, response| response)
+}
+
+type Begin = dyn FnOnce(&mut Context<'_>, Charge) -> Progress + Send;
+
+/// Only a few reports are in progress at once. That bounds their memory, and the queue of the CPU pool.
+fn await_admission(context: &mut Context<'_>, pause_us: u64, begin: Box<Begin>) -> Progress {
+    let owner = context.session.principal().as_owner();
+    if let Some(charge) = context.session.client_memory.begin_report(owner) {
+        return begin(context, charge);
+    }
+    let next_pause_us = ADMISSION_PAUSE_US.1.min(2 * pause_us);
+    let retry = move |context: &mut Context<'_>| await_admission(context, next_pause_us, begin);
+    Progress::Wait(Pending::at(context.now.monotonic_us + pause_us, retry))
 }
 
 /// Asks all shards about one range of partitions after another. The shards serve other requests between two waves.
@@ -47,19 +75,17 @@ where
 {
     let finish = |context: &mut Context<'_>, answers, charge| {
         let work = prepare(context);
-        // The job outlasts a connection that closes.
-        respond(context, move || {
-            let response = work(answers);
-            drop(charge);
-            response
-        })
+        respond_admitted(context, charge, move || work(answers))
     };
     let waves = Waves {
         ask: Box::new(ask),
         finish: Box::new(finish),
         answers: Vec::new(),
     };
-    waves.await_admission(context, ADMISSION_PAUSE_US.0)
+    let begin = move |context: &mut Context<'_>, charge| {
+        waves.begin(context, PartitionRange::all().start, charge)
+    };
+    await_admission(context, ADMISSION_PAUSE_US.0, Box::new(begin))
 }
 
 type Finish = dyn FnOnce(&mut Context<'_>, Vec<Answer>, Charge) -> Progress + Send;
@@ -71,17 +97,6 @@ struct Waves {
 }
 
 impl Waves {
-    /// The answers take memory in proportion to the partitions, so only a few requests gather them at once.
-    fn await_admission(self, context: &mut Context<'_>, pause_us: u64) -> Progress {
-        let owner = context.session.principal().as_owner();
-        if let Some(charge) = context.session.client_memory.begin_report(owner) {
-            return self.begin(context, PartitionRange::all().start, charge);
-        }
-        let next_pause_us = ADMISSION_PAUSE_US.1.min(2 * pause_us);
-        let retry = move |context: &mut Context<'_>| self.await_admission(context, next_pause_us);
-        Progress::Wait(Pending::at(context.now.monotonic_us + pause_us, retry))
-    }
-
     fn begin(self, context: &mut Context<'_>, start: PartitionId, charge: Charge) -> Progress {
         let end = context.image.partition_after(start, WAVE_PARTITIONS);
         let range = PartitionRange { start, end };
