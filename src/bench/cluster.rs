@@ -368,7 +368,11 @@ impl Cluster {
         let mut is_uncertain = false;
         let result = self.retry(interrupt::check, |admin| match admin.create_topic(&topic) {
             Ok(()) => Ok(true),
-            Err(error) if error.code() == Some(ErrorCode::TOPIC_ALREADY_EXISTS) => Ok(false),
+            // A Kafka broker repeats a forwarded request after a controller's failover, so this may follow a success.
+            Err(error) if error.code() == Some(ErrorCode::TOPIC_ALREADY_EXISTS) => {
+                is_uncertain = true;
+                Ok(false)
+            }
             Err(error) => {
                 is_uncertain |= matches!(error.code(), None | Some(ErrorCode::REQUEST_TIMED_OUT));
                 Err(error)
