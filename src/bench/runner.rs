@@ -67,6 +67,8 @@ pub(crate) struct Measurement {
     pub(crate) writeback: Writeback,
     /// At its end, or at its start if it was cut short.
     pub(crate) replicas: Replicas,
+    /// The followers that a search had to wait for afterwards.
+    lagging_brokers: BTreeSet<i32>,
     pub(crate) broker_cpu: Option<Duration>,
     pub(crate) idle_share: Option<f64>,
     pub(crate) disk: Option<DiskLoad>,
@@ -182,6 +184,9 @@ impl Runner<'_> {
         if !self.wait(self.timeout_ns(), |_, status| !status.is_starting)? {
             return Err(self.stalled("the producers and consumers did not start"));
         }
+        if !self.settings.max_rate {
+            self.replicas = self.replica_watch.read();
+        }
         self.await_brokers()?;
         self.start_ns = now_ns();
         self.history.start_seconds = to_seconds(self.start_ns);
@@ -212,6 +217,7 @@ impl Runner<'_> {
     /// Keeps a measurement as the result, and adds what the replicas and disks did. A search first lets them finish it.
     fn complete(&mut self, mut measurement: Measurement) -> Result<()> {
         measurement.replicas = self.replica_watch.read();
+        measurement.lagging_brokers = self.replica_watch.lagging(&measurement.replicas);
         self.completed = Some(measurement);
         let before = std::mem::take(&mut self.replicas);
         self.await_brokers()?;
@@ -221,7 +227,7 @@ impl Runner<'_> {
         Ok(())
     }
 
-    /// Takes a reading of the replicas and the disks. A search also waits until they have no backlog.
+    /// Takes a reading of the disks. A search first waits until the followers and the disks have no backlog.
     fn await_brokers(&mut self) -> Result<()> {
         let generator = &self.generator;
         let pause = || {
@@ -234,7 +240,6 @@ impl Runner<'_> {
             self.replicas = self.replica_watch.settle(&pause)?;
             self.disks.settle(&pause)
         } else {
-            self.replicas = self.replica_watch.read();
             self.disks.read(&pause)
         }
     }
@@ -373,7 +378,7 @@ impl Runner<'_> {
         self.complete(measurement)?;
         if let Some(measurement) = &self.completed {
             trial.writeback = measurement.writeback.clone();
-            trial.lagging_brokers = measurement.replicas.lagging.clone();
+            trial.lagging_brokers = measurement.lagging_brokers.clone();
             trial.holds &= trial.writeback.behind().is_none() && trial.lagging_brokers.is_empty();
         }
         progress(&trial.progress_line());

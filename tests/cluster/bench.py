@@ -432,6 +432,23 @@ class Faults(Case):
         self.assertNotIn(" sustained ", run["verdict"])
         self.assertIn("The history of broker 3 lacks", " ".join(run["causes"]["notes"]))
 
+    def test_isrs_are_read_after_the_brokers_have_closed_idle_connections(self):
+        self.cluster = self.enterContext(started(*["millstream"] * 3, connections_max_idle_ms="2000"))
+        process = self.spawn("--json --mode produce --warmup 0 -d 7s -r 100 -p 3", until="measure")
+        self.cluster.brokers[2].kill()
+        self.assertEqual(self.result(process)["out_of_sync_brokers"], [3])
+
+    def test_followers_count_as_watched_only_if_a_client_waits_for_them(self):
+        self.cluster = self.enterContext(started(*["millstream"] * 2))
+        for flags, is_unwatched in [
+            ("--mode produce --acks 1", True),
+            ("--mode produce --acks 1 --replication-factor 1", False),
+            ("--mode produce", False),
+            ("--acks 1", False),
+        ]:
+            with self.subTest(flags):
+                self.assertEqual(self.bench(f"{SHORT} -p 1 {flags}")["unwatched_followers"], is_unwatched)
+
     def test_lost_records_are_counted_and_fail_the_run(self):
         self.cluster = self.enterContext(started("millstream"))
         flags = "--json --warmup 0 -d 100ms -r 100 -t lossy -p 1 --acks 1 --mode backlog --backlog 300KiB"

@@ -88,9 +88,12 @@ pub(crate) struct Report {
     final_pause_seconds: Option<f64>,
     #[serde(default)]
     writeback: Writeback,
-    /// The brokers that were missing from an ISR of the run's topics at the end.
+    /// The brokers that were missing from an ISR of the run's topics at the end, or at the start of a partial measurement.
     #[serde(default)]
     out_of_sync_brokers: BTreeSet<i32>,
+    /// The ISRs could not be read, or no client waited for the followers.
+    #[serde(default)]
+    unwatched_followers: bool,
     produced: Throughput,
     consumed: Throughput,
     transactions_per_second: Option<f64>,
@@ -380,6 +383,7 @@ impl Report {
             final_pause_seconds: measurement.final_pause_seconds,
             writeback: measurement.writeback,
             out_of_sync_brokers: measurement.replicas.out_of_sync,
+            unwatched_followers: measurement.replicas.has_unwatched_followers,
             produced: throughput(sample.produced),
             consumed: throughput(sample.consumed),
             transactions_per_second: (sample.transactions > 0)

@@ -99,6 +99,7 @@ pub(super) fn headlines(run: &Report) -> Vec<[String; 3]> {
     if let Some(highest) = run.max_rate {
         let sustained = match run.writeback.doubt() {
             _ if !run.out_of_sync_brokers.is_empty() => "with replicas out of sync",
+            None if run.unwatched_followers => "without watching the followers",
             None => "sustained",
             Some(Doubt::Unwatched | Doubt::PartlyWatched) => "without watching the disks",
             Some(Doubt::Behind | Doubt::Backlog | Doubt::HardlyUsed | Doubt::Unused) => {

@@ -135,6 +135,7 @@ fn caveat(run: &Report) -> String {
         Some(Doubt::Unwatched) => ", but its disks were not watched",
         Some(Doubt::PartlyWatched) => ", but not all of its disks were watched",
         Some(Doubt::HardlyUsed) => ", but most of that stayed in the page cache",
+        None if run.unwatched_followers => ", but its followers were not watched",
         None => "",
     };
     caveat.into()
@@ -191,6 +192,9 @@ mod tests {
         let mut degraded = disk(None, true);
         degraded["out_of_sync_brokers"] = json!([3]);
         assert!(verdict(degraded).ends_with("but with broker 3 out of sync."));
+        let mut unawaited = disk(None, true);
+        unawaited["unwatched_followers"] = json!(true);
+        assert!(verdict(unawaited).ends_with("but its followers were not watched."));
         let unwatched = verdict(json!({}));
         assert!(
             unwatched.contains("kept up with 5,000") && unwatched.ends_with("were not watched.")

@@ -160,7 +160,7 @@ pub(super) fn of(report: &Report, settings: &Settings, cluster: &Cluster) -> Vec
         warn(
             Kind::OutOfSync,
             format!(
-                "At the end, the ISR of some partitions lacked {}. Those partitions stored fewer copies than they should, which makes a cluster faster.",
+                "The ISR of some partitions lacked {}. Those partitions stored fewer copies than they should, which makes a cluster faster.",
                 brokers(&report.out_of_sync_brokers)
             ),
         );

@@ -36,6 +36,9 @@ fn caveat(points: &[Point]) -> String {
                 Some(Doubt::Unwatched | Doubt::PartlyWatched) if measures_rate => {
                     caveat = ", but not all disks were watched";
                 }
+                _ if run.unwatched_followers && measures_rate => {
+                    caveat = ", but not all followers were watched";
+                }
                 Some(Doubt::HardlyUsed | Doubt::Unused) if measures_rate && caveat.is_empty() => {
                     caveat = ", but some runs hardly used the disks";
                 }
