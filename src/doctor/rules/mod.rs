@@ -64,15 +64,16 @@ kinds! {
     SessionTimeout "session_timeout" SessionTimeout Warning "group";
     /// A member has exceeded `max.poll.interval.ms`, or members have twice left and rejoined without restarting\*
     MaxPollInterval "max_poll_interval" MaxPollInterval Warning "group";
-    /// Lag exceeds 5 seconds and grows, or exceeds 2 minutes with no commit. Set `-i` above two commit intervals
+    /// A group's lag is over 5 seconds and growing, or the lag is over 2 minutes and the group does not commit. To detect
+    /// growth, set `-i` to more than two commit intervals
     GrowingLag "growing_lag" GrowingLag Warning "group";
-    /// One record has been the oldest of a share group's full [window](../queues.md#delivery) for 10 seconds\*
+    /// A share group's [window](../queues.md#delivery) is full, and the same record has been its oldest for 10 seconds\*
     BlockedShareWindow "blocked_share_window" GrowingLag Warning "group";
     /// A share group's members [do not fetch](../queues.md#operate-a-share-group) a partition with records\*
     UnfetchedSharePartition "unfetched_share_partition" GrowingLag Warning "group";
     /// [Dead letters](../queues.md#dead-letters) cannot be written\*
     FailingDeadLetters "failing_dead_letters" GrowingLag Warning "group";
-    /// Unread records have used four fifths of their retention
+    /// A group's unread records have reached 80 percent of `retention.ms` in age, or 80 percent of `retention.bytes` in size
     LagNearRetention "lag_near_retention" LagNearRetention Warning "group";
     /// Retention has deleted records that a group had not read
     UnreadRecordsDeleted "unread_records_deleted" LagNearRetention Warning "group";
@@ -80,17 +81,21 @@ kinds! {
     LagBeyondPageCache "lag_beyond_page_cache" LagBeyondPageCache Warning "group";
     /// Fetches without TLS miss the page cache\*
     ReadsFromDisk "reads_from_disk" LagBeyondPageCache Warning "client";
-    /// A busy partition takes four times the average of the topic's others
+    /// A busy partition receives at least four times as many records as the topic's other partitions do on average
     HotPartition "hot_partition" HotPartition Warning "topic";
-    /// A broker's leaders are off the mean by half and by more than ten
+    /// The number of partitions that a broker leads differs from the brokers' average by more than 50 percent and by more than
+    /// ten partitions
     SkewedLeaders "skewed_leaders" HotPartition Warning "cluster";
-    /// A broker is empty though its share is ten replicas
+    /// A broker has no replicas, although an even spread would give it at least ten
     EmptyBroker "empty_broker" HotPartition Warning "broker";
-    /// Logs take a fifth more of one broker's disks than of another's
+    /// The share of disk capacity that logs use is at least 20 percentage points higher on one broker than on another. The
+    /// fuller broker's largest log is not counted
     UnevenBrokerDisks "uneven_broker_disks" HotPartition Warning "broker";
-    /// Logs take a fifth more of one of a broker's disks than of another
+    /// Within one broker, the share of capacity that logs use is at least 20 percentage points higher on one disk than on
+    /// another. The fuller disk's largest log is not counted
     UnevenLogDirs "uneven_log_dirs" HotPartition Warning "broker";
-    /// A partition takes 250 batches per second that average under two records and 1 KiB\*
+    /// A partition receives at least 250 batches per second, and the average batch has fewer than two records and is under
+    /// 1 KiB\*
     SmallBatches "small_batches" SmallBatches Warning "topic";
     /// A topic rejected records for their size\*
     OversizedRecords "oversized_records" OversizedRecords Critical "topic";
@@ -102,13 +107,14 @@ kinds! {
     ShortInternalTopic "short_internal_topic" WeakReplication Warning "cluster";
     /// A replicated topic has `min.insync.replicas=1`, though the cluster has three brokers or more
     MinIsrTooLow "min_isr_too_low" WeakReplication Warning "cluster";
-    /// A replicated topic needs all its replicas for `min.insync.replicas`
+    /// A replicated topic needs all its replicas to meet `min.insync.replicas`, so restarting one broker stops writes with
+    /// `acks=all`
     MinIsrTooHigh "min_isr_too_high" WeakReplication Warning "cluster";
     /// Partitions stay without a leader
     OfflinePartitions "offline_partitions" UnavailableReplicas Critical "cluster";
     /// Partitions stay below `min.insync.replicas`
     UnderMinIsr "under_min_isr" UnavailableReplicas Critical "cluster";
-    /// Other partitions stay under-replicated
+    /// Partitions stay under-replicated, but still meet `min.insync.replicas`
     UnderReplicated "under_replicated" UnavailableReplicas Warning "cluster";
     /// No controller answers
     NoActiveController "no_active_controller" UnavailableReplicas Critical "cluster";
@@ -120,25 +126,27 @@ kinds! {
     CorruptRecords "corrupt_records" UnavailableReplicas Critical "broker";
     /// A segment is lost, and no replica has it\*
     LostRecords "lost_records" UnavailableReplicas Warning "broker";
-    /// A replay has kept [journaled records](../durability.md#replay) that fit no log\*
+    /// While [replaying its journal](../durability.md#replay), a broker found records that fit none of its logs, and has
+    /// kept them\*
     UnplacedRecords "unplaced_records" UnavailableReplicas Critical "broker";
     /// A broker cannot restore [files that were taken away](../recovery.md#files-are-taken-away)\*
     RemovedFiles "removed_files" UnavailableReplicas Critical "broker";
     /// A broker has repaired corrupt records within a day\*
     RepairedRecords "repaired_records" UnavailableReplicas Warning "broker";
-    /// Only a silent replica may have [the oldest records](../recovery.md#a-replica-starts-later-than-the-others)\*
+    /// A partition's [oldest records](../recovery.md#a-replica-starts-later-than-the-others) may exist only on a replica
+    /// that does not answer\*
     DoubtedLogStart "doubted_log_start" UnavailableReplicas Warning "broker";
     /// A replica's log does not open\*
     OfflineReplicas "offline_replicas" UnavailableReplicas Critical "broker";
     /// Replicas wait for a [missing log directory](../operations.md#replace-a-disk)\*
     MissingLogDir "missing_log_dir" UnavailableReplicas Critical "broker";
-    /// A broker ignores a setting that would [prevent a first start](../kafka.md#refused-features)\*
+    /// A broker ignores a setting with which a new node would [refuse to start](../kafka.md#refused-features)\*
     IgnoredSetting "ignored_setting" UnavailableReplicas Warning "broker";
-    /// A tiered replica waits for its producer snapshot\*
+    /// A replica is offline until its producer snapshot is restored from tiered storage\*
     AwaitedSnapshot "awaited_snapshot" UnavailableReplicas Critical "broker";
     /// A replica's disk is [stalled or full](../recovery.md#a-disk-is-stalled-or-full)\*
     StalledOrFullDisk "stalled_or_full_disk" UnavailableReplicas Warning "broker";
-    /// A broker without a store keeps its replicas of tiered topics offline\*
+    /// A broker has no tiered storage configured, so it keeps its replicas of tiered topics offline\*
     MissingRemoteStorage "missing_remote_storage" UnavailableReplicas Critical "broker";
     /// Transfers to or from [tiered storage](../tiered-storage.md) fail\*
     FailingRemoteStorage "failing_remote_storage" UnavailableReplicas Warning "broker";
@@ -146,15 +154,15 @@ kinds! {
     UploadBacklog "upload_backlog" UnavailableReplicas Warning "broker";
     /// An object in tiered storage is damaged or missing\*
     DamagedRemoteObject "damaged_remote_object" UnavailableReplicas Critical "broker";
-    /// No remote segment has a tiered partition's older records\*
+    /// A tiered partition's older records are not in any known remote segment\*
     MissingRemoteSegments "missing_remote_segments" UnavailableReplicas Critical "broker";
-    /// A replica waits for the store [before it leads](../tiered-storage.md#a-lost-log)\*
+    /// A replica [cannot lead](../tiered-storage.md#a-lost-log) until it learns where its records in tiered storage end\*
     AwaitedRemoteStorage "awaited_remote_storage" UnavailableReplicas Critical "broker";
     /// Remote segments are [condemned](../tiered-storage.md#condemned-segments) or hidden\*
     CondemnedRemoteSegments "condemned_remote_segments" UnavailableReplicas Warning "broker";
     /// The source of a [mirror](../mirroring.md#when-the-source-contradicts-the-copy) contradicts the copy\*
     StoppedMirror "stopped_mirror" UnavailableReplicas Critical "cluster";
-    /// A mirror is a minute behind, or its topics, group offsets or ACLs do not follow\*
+    /// A mirror is more than a minute behind its source, or fails to copy topics, group offsets or ACLs\*
     LaggingMirror "lagging_mirror" GrowingLag Warning "cluster";
     /// The schema registry has used up its [memory](../registry.md#memory)\*
     FullSchemaRegistry "full_schema_registry" UnavailableReplicas Critical "broker";
@@ -174,7 +182,7 @@ kinds! {
     StrandedClients "stranded_clients" AdvertisedAddress Critical "cluster";
     /// A transaction has blocked consumers for 30 seconds
     BlockingTransaction "blocking_transaction" BlockingTransaction Warning "transaction";
-    /// No coordinator lists such a transaction
+    /// A transaction has blocked consumers for 30 seconds, and no transaction coordinator lists it
     HangingTransaction "hanging_transaction" BlockingTransaction Critical "transaction";
 }
 

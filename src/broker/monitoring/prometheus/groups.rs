@@ -10,7 +10,7 @@ use crate::monitoring::groups::{Lags, PartitionLag, TopicLag};
 use crate::types::PartitionIndex;
 
 pub(super) const METRICS: Table = metric_table! { scrape: Scrape => Text;
-    /// A group's lag in records, and the age of the first of them
+    /// A group's lag in records, and the age of the first record that the group has not consumed
     ConsumerGroups {
         Gauge kafka_consumergroup_lag {consumergroup, topic, partition}
             "Records behind it." => per_partition(&scrape.lags, lag);
@@ -39,7 +39,8 @@ pub(super) const METRICS: Table = metric_table! { scrape: Scrape => Text;
             "Records that a group has not consumed, in all topics."
             => scrape.lags.groups.iter().map(|(id, group)| (id, group.records.map(|it| it as f64)));
     }
-    /// Offsets whose leader did not answer within two seconds. The sums are absent meanwhile
+    /// Committed offsets whose lag is unknown, because the partition's leader did not answer within two seconds. The sums
+    /// of lag are absent meanwhile
     ConsumerGroups {
         Gauge millstream_consumergroup_lag_unknown
             "Committed offsets whose lag is unknown, because no leader reported the log's end."
@@ -58,7 +59,7 @@ pub(super) const METRICS: Table = metric_table! { scrape: Scrape => Text;
                 Some((id, &at.topic, at.partition, &owner.member, &owner.client_id, &owner.client_host, 1))
             });
     }
-    /// 1 if the scrape omits the series with the least lag because of its limit
+    /// 1 if there are too many series for one scrape, so that those with the least lag are omitted
     ConsumerGroups {
         Gauge millstream_consumergroups_cut
             "Whether the series with the least lag are left out, because there are too many." => scrape.lags.is_cut;
@@ -89,7 +90,7 @@ pub(super) const METRICS: Table = metric_table! { scrape: Scrape => Text;
             "Groups of that protocol, by their state."
             => by_state(complete(scrape)?, "streams", ["Empty", "NotReady", "Assigning", "Reconciling", "Stable"]);
     }
-    /// The classic groups under their older names
+    /// The number of classic groups, in total and by state, under Kafka's older metric names
     ConsumerGroups {
         Gauge kafka_coordinator_group_groupmetadatamanager_numgroups
             "Classic groups." => by_protocol(complete(scrape)?)[0].1;

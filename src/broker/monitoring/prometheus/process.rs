@@ -22,7 +22,7 @@ pub(super) const METRICS: Table = metric_table! { scrape: Scrape => Text;
         Gauge process_open_fds "Open files and sockets." => fs::read_dir("/proc/self/fd").ok()?.count();
         Gauge process_max_fds "How many may be open." => number("limits", "Max open files")?;
     }
-    /// Bytes read from and written to disks, and those deleted before they were written
+    /// Bytes read from disks, bytes written to disks, and bytes that were deleted before they reached a disk
     Process {
         Gauge kafka_server_kafkaserver_linux_disk_read_bytes
             "Bytes read from disks." => number("io", "read_bytes:")?;

@@ -7,12 +7,13 @@ use crate::types::NodeId;
 use millstream_formats::internal::{QuorumCounters, QuorumFigures};
 
 pub(super) const METRICS: Table = metric_table! { scrape: Scrape => Text;
-    /// On every controller: 1, with its role, such as `leader` or `follower`
+    /// On every controller: always 1. The label holds the controller's role, such as `leader` or `follower`
     Controller {
         Gauge kafka_server_raft_metrics_current_state {state}
             "Its part in the quorum of the metadata log." => [(view(scrape)?.state, 1)];
     }
-    /// On every controller: the leader and its own vote (-1 for none), the epoch, and the committed end of the metadata log
+    /// On every controller: the id of the leader, the id that this controller voted for, and the epoch. An id of -1 means
+    /// none. The last two metrics both report the committed end of the metadata log
     Controller {
         Gauge kafka_server_raft_metrics_current_leader
             "The metadata log's leader." => node_id(view(scrape)?.leader);
@@ -25,8 +26,8 @@ pub(super) const METRICS: Table = metric_table! { scrape: Scrape => Text;
         Gauge kafka_server_raft_metrics_log_end_offset
             "The metadata log's end." => view(scrape)?.high_watermark.0;
     }
-    /// In a quorum, over the last minute: metadata records per second as leader and as follower, and the mean milliseconds
-    /// of a commit, which as in Kafka is NaN if there was none
+    /// In a quorum, over the last minute: metadata records per second committed as the leader, records per second received
+    /// as a follower, and the mean commit latency in milliseconds. As in Kafka, the latency is NaN if nothing was committed
     Controller {
         Gauge kafka_server_raft_metrics_append_records_rate
             "Records per second that it has committed as the leader." => scrape.recent.quorum?.appended;
@@ -35,8 +36,8 @@ pub(super) const METRICS: Table = metric_table! { scrape: Scrape => Text;
         Gauge kafka_server_raft_metrics_commit_latency_avg
             "Milliseconds from a proposal to its commit." => scrape.recent.quorum?.commit_ms.unwrap_or(f64::NAN);
     }
-    /// In a quorum, in milliseconds: for how long the controller last knew no leader, and the age of the last metadata
-    /// record when it was applied there
+    /// In a quorum: how long the last election took, measured as the time during which this controller knew no leader. The
+    /// second metric is the age that the last metadata record had when this controller applied it. Both are in milliseconds
     Controller {
         Gauge kafka_server_raft_metrics_election_latency_max
             "Milliseconds for which it last knew no leader." => member(scrape)?.election_us.map_or(f64::NAN, |us| us as f64 / 1e3);

@@ -8,8 +8,9 @@ use crate::metrics::table::metric_table;
 use std::cell::OnceCell;
 
 pub(super) const METRICS: Table = metric_table! { scrape: Scrape => Text;
-    /// Within the quota window: bytes per second or percent of a thread, and the mean milliseconds of throttling. Each lists
-    /// at most 100 owners of a quota, those that are throttled first
+    /// How much each owner of a quota has used within the quota window. `byte_rate` is in bytes per second, and
+    /// `request_time` is in percent of one thread's time. `throttle_time` is the mean throttle time in milliseconds. Each
+    /// metric lists at most 100 owners, and gives priority to those that are throttled
     Throughput {
         Gauge kafka_server_produce_byte_rate {user, client_id}
             "Bytes per second produced." => usage(scrape, Produce, |it| it.rate)?;

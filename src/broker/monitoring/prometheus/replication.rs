@@ -19,7 +19,8 @@ pub(super) const METRICS: Table = metric_table! { scrape: Scrape => Text;
         Gauge kafka_server_replicamanager_offlinereplicacount
             "Partitions whose log directory has failed." => scrape.logs().filter(|it| it.is_offline).count();
     }
-    /// Partitions that it leads and that are under-replicated, below or at `min.insync.replicas`, or being reassigned
+    /// Of the partitions that this broker leads, how many are under-replicated, below `min.insync.replicas`, exactly at
+    /// `min.insync.replicas`, and being reassigned
     Replication {
         Gauge kafka_server_replicamanager_underreplicatedpartitions
             "Partitions that it leads, with replicas out of sync."
@@ -32,8 +33,9 @@ pub(super) const METRICS: Table = metric_table! { scrape: Scrape => Text;
         Gauge kafka_server_replicamanager_reassigningpartitions
             "Partitions that it leads, on the move." => count_led(scrape, |it| it.is_reassigning);
     }
-    /// A partition's replicas and ISR, and whether that is incomplete, below or at its minimum. Followers report 0, so that a sum
-    /// over brokers counts a partition once
+    /// The numbers of a partition's replicas and in-sync replicas. The other three show whether the partition is
+    /// under-replicated, below `min.insync.replicas`, or exactly at it. Followers report 0, so that a sum over brokers
+    /// counts a partition once
     Replication {
         Gauge kafka_cluster_partition_replicascount {topic, partition}
             "Its replicas." => scrape.per_log(|it| if it.is_led { it.replicas } else { 0 });
@@ -69,13 +71,15 @@ pub(super) const METRICS: Table = metric_table! { scrape: Scrape => Text;
             "The most records that a partition here lacks of its leader's."
             => [("Replica", scrape.logs().map(|it| it.lag).max().unwrap_or(0))];
     }
-    /// The lowest rate of fetch responses and pushed frames from a leader to a shard, per second; 0 without leaders
+    /// Fetch responses and pushed frames per second that a shard receives from a leader, for the pair of shard and leader
+    /// with the lowest rate. It is 0 if this broker follows no leader
     Replication {
         Gauge kafka_server_replicafetchermanager_minfetchrate {clientId}
             "The fewest responses per second that a shard gets from one of its leaders."
             => [("Replica", lowest_fetch_rate(scrape)?)];
     }
-    /// Bytes from leaders, to followers, and for reassignments to this broker
+    /// Bytes received from leaders, bytes sent to followers, and bytes received for replicas that are being reassigned to
+    /// this broker
     Replication {
         Counter kafka_server_brokertopicmetrics_replicationbytesin_total
             "Bytes of records from leaders." => scrape.sum(|it| it.replicated.bytes);
@@ -114,7 +118,7 @@ pub(super) const METRICS: Table = metric_table! { scrape: Scrape => Text;
         Gauge kafka_controller_kafkacontroller_globalpartitioncount
             "Partitions of all topics." => cluster(scrape)?.partitions;
     }
-    /// Partitions without a leader, and without their preferred one
+    /// Partitions without a leader, and partitions that are not led by their preferred replica
     Controller {
         // The metadata need not know of a disk that has failed here.
         Gauge kafka_controller_kafkacontroller_offlinepartitionscount
@@ -123,7 +127,7 @@ pub(super) const METRICS: Table = metric_table! { scrape: Scrape => Text;
         Gauge kafka_controller_kafkacontroller_preferredreplicaimbalancecount
             "Partitions not led by their first replica." => cluster(scrape)?.partitions_elsewhere;
     }
-    /// On every controller: its elections that may have lost records
+    /// On every controller: the unclean leader elections that it has made, which may have lost records
     Controller {
         Counter kafka_controller_controllerstats_uncleanleaderelections_total
             "Leaders elected that were not in sync." => controller(scrape)?.unclean_elections;

@@ -48,7 +48,7 @@ pub(super) const METRICS: Table = metric_table! { scrape: Scrape => Text;
         Counter kafka_network_requestmetrics_totaltimems_count {request}
             "How many of them." => counts(total_times(scrape));
     }
-    /// Milliseconds from its arrival to its handler
+    /// Milliseconds from a request's arrival until the broker begins to handle it
     Throughput {
         Gauge kafka_network_requestmetrics_requestqueuetimems {request, quantile}
             "From the arrival of a request to its handler." => quantiles(joined_times(scrape, QUEUE));
@@ -62,7 +62,7 @@ pub(super) const METRICS: Table = metric_table! { scrape: Scrape => Text;
         Counter kafka_network_requestmetrics_localtimems_count {request}
             "How many of them." => counts(joined_times(scrape, LOCAL));
     }
-    /// Milliseconds that a fetch waits for records, or a batch with `acks=all` for followers
+    /// Milliseconds that a fetch waits for records, or that a batch with `acks=all` waits for followers
     Throughput {
         Gauge kafka_network_requestmetrics_remotetimems {request, quantile}
             "How long a fetch waits for records, or a batch for followers." => quantiles(joined_times(scrape, REMOTE));

@@ -19,14 +19,14 @@ pub(super) const METRICS: Table = metric_table! { scrape: Scrape => Text;
         Counter kafka_server_socket_server_metrics_connection_close_total {networkProcessor}
             "Connections ended." => scrape.per_shard(|it| it.counters.connections_closed);
     }
-    /// The same per second, over the last minute
+    /// Connections accepted and closed per second, over the last minute
     Connections {
         Gauge kafka_server_socket_server_metrics_connection_creation_rate {listener, networkProcessor}
             "Connections accepted per second." => connection_rates(scrape, Count::Opened);
         Gauge kafka_server_socket_server_metrics_connection_close_rate {listener, networkProcessor}
             "Connections closed per second." => connection_rates(scrape, Count::Closed);
     }
-    /// Open connections by client library. A shard names 64 kinds, and counts the rest as `other`
+    /// Open connections by client library. Each shard lists up to 64 kinds of client, and counts the rest as `other`
     Connections {
         Gauge kafka_server_socket_server_metrics_connections_software
             {clientSoftwareName, clientSoftwareVersion, listener, networkProcessor}
@@ -48,7 +48,7 @@ pub(super) const METRICS: Table = metric_table! { scrape: Scrape => Text;
         Counter kafka_server_socket_server_metrics_response_total {networkProcessor}
             "Responses sent." => scrape.per_shard(|it| it.counters.replies);
     }
-    /// Receives that returned data, and sends that found the socket full
+    /// Socket reads that returned data, and socket writes that found the send buffer full
     Connections {
         Counter millstream_receives_total {shard}
             "Receives that brought something." => scrape.per_shard(|it| it.counters.receives);
@@ -57,7 +57,8 @@ pub(super) const METRICS: Table = metric_table! { scrape: Scrape => Text;
     }
     Connections {
         Counter millstream_requests_parked_total {shard}
-            "Requests that waited for queued.max.request.bytes." => scrape.per_shard(|it| it.counters.frames_parked);
+            "Requests that had to wait for memory because of queued.max.request.bytes."
+            => scrape.per_shard(|it| it.counters.frames_parked);
     }
 
     /// Whether the shard responded to this scrape in time, and its load
@@ -70,10 +71,10 @@ pub(super) const METRICS: Table = metric_table! { scrape: Scrape => Text;
     }
     Shards {
         Gauge millstream_shard_move_wait_max_seconds {shard}
-            "The longest time since the start for which a request has waited for a move between shards."
+            "The longest that a request has waited for a move between shards, since the broker started."
             => scrape.said.iter().map(|it| (it.report.core.shard, it.report.shard_moves.longest_wait_us as f64 / 1e6));
     }
-    /// [Stalls](../latency.md) of a shard by their main cause, and their time by cause
+    /// The number of a shard's [stalls](../latency.md) by main cause, and the time spent in stalls by cause
     Shards {
         Counter millstream_stalls_total {shard, cause}
             "Stalls of the shard, by their main cause." => stalls(scrape, false, |it| it.count as f64);
@@ -82,7 +83,7 @@ pub(super) const METRICS: Table = metric_table! { scrape: Scrape => Text;
     }
     Shards {
         Counter millstream_wait_seconds_total {shard, cause}
-            "Time in long waits of requests for a disk, a follower, a quota or a full socket."
+            "Time that requests have spent in long waits for a disk, a follower, a quota or a full socket."
             => stalls(scrape, true, |it| it.us as f64 / 1e6);
     }
     /// The idle ratio of the shards, from the second scrape on

@@ -23,28 +23,30 @@ pub(super) const METRICS: Table = metric_table! { scrape: Scrape => Text;
     }
     ShareGroups {
         Gauge millstream_share_delivery_count_max {group, topic}
-            "The most attempts of an unfinished record." => per_topic(scrape, MAX, |it| it.max_attempts.into())?;
+            "The highest number of delivery attempts among the unfinished records."
+            => per_topic(scrape, MAX, |it| it.max_attempts.into())?;
         Gauge millstream_share_oldest_record_seconds {group, topic}
-            "For how long one record has held a start offset."
+            "How long the start offset has stayed at the same unfinished record, as the maximum over partitions."
             => per_topic(scrape, MAX, |it| it.oldest.as_ref().map_or(0, |oldest| (oldest.age_ms / 1000) as i64))?;
         Gauge millstream_share_blocked_partitions {group, topic}
             "Partitions whose window is full while more records wait."
             => per_topic(scrape, SUM, |it| it.blocked.into())?;
     }
-    /// Above 0: dead letters cannot be written, and their records hold the window
+    /// Partitions whose dead letters cannot be written. The affected records keep the window from moving on
     ShareGroups {
         Gauge millstream_share_dead_letter_failing_partitions {group, topic}
             "Partitions whose dead letters cannot be written."
             => per_topic(scrape, SUM, |it| it.dead_letter_error.is_some().into())?;
     }
-    /// Deliveries, and those after a record's first
+    /// All deliveries of records, and the redeliveries among them
     ShareGroups {
         Counter millstream_share_records_acquired_total
             "Deliveries of records to share groups." => total(scrape, |it| it.acquired)?;
         Counter millstream_share_records_redelivered_total
             "Deliveries after the first." => total(scrape, |it| it.redelivered)?;
     }
-    /// Acknowledgements by type, and expired locks. The end of a session releases its records
+    /// Acknowledgements by type, and expired locks. Records that a member still holds when its session ends count as
+    /// released
     ShareGroups {
         Counter millstream_share_records_accepted_total
             "Records that members accepted." => total(scrape, |it| it.accepted)?;
@@ -57,7 +59,7 @@ pub(super) const METRICS: Table = metric_table! { scrape: Scrape => Text;
         Counter millstream_share_records_expired_total
             "Locks that expired." => total(scrape, |it| it.expired)?;
     }
-    /// Committed dead letters, and failed attempts
+    /// Dead letters that were committed, and failed attempts to write dead letters
     ShareGroups {
         Counter millstream_share_dead_letters_total
             "Dead letters that are committed." => total(scrape, |it| it.dead_letters)?;

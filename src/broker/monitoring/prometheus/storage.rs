@@ -22,8 +22,8 @@ pub(super) const METRICS: Table = metric_table! { scrape: Scrape => Text;
         Gauge kafka_log_log_retentionsizeinpercent {topic, partition}
             "Size in percent of retention.bytes; 0 without that bound." => scrape.per_log(|it| it.retention_percent);
     }
-    /// The projections of [`topics retention`](../operations.md#retention): when the oldest segment goes, what keeps it,
-    /// and how large a topic becomes
+    /// The projections of [`topics retention`](../operations.md#retention): when the oldest segment will be deleted, what
+    /// keeps that segment apart from its age and size, and how large the topic will grow on this broker
     Disk {
         Gauge millstream_retention_next_timestamp_seconds {topic, partition}
             "When the oldest segment goes, seconds since 1970, if records come as they have."
@@ -35,7 +35,8 @@ pub(super) const METRICS: Table = metric_table! { scrape: Scrape => Text;
             "The largest size that a topic comes to on this broker; none where it grows without end."
             => retention::sizes(&scrape.said);
     }
-    /// A disk's free space, and when it will be full unless retention keeps up
+    /// A disk's free space, and when the disk will be full at the current rate. That time is absent if retention frees
+    /// space fast enough
     Disk {
         Gauge millstream_log_dir_free_bytes {log_dir}
             "Room on a log directory's disk."
@@ -60,7 +61,8 @@ pub(super) const METRICS: Table = metric_table! { scrape: Scrape => Text;
         Gauge millstream_unsynced_seconds {topic}
             "For how long the oldest of them has been so." => unsynced(scrape, |it| it.ms as f64 / 1e3);
     }
-    /// The number of partitions whose compaction has failed or skipped a batch, and 1 for each
+    /// The number of partitions whose compaction has failed or skipped a batch. The second metric is 1 for each of those
+    /// partitions
     Disk {
         Gauge millstream_uncleanable_partitions
             "Partitions whose compaction has failed or has had to skip a batch." => uncleanable(scrape)?.count();
@@ -94,7 +96,8 @@ pub(super) const METRICS: Table = metric_table! { scrape: Scrape => Text;
         Gauge millstream_corrupt_ranges
             "Ranges of corrupt records that are not repaired." => health(scrape)?.corrupt.len();
     }
-    /// Logs without a complete scrub, and the oldest last scrub of the others
+    /// The number of logs that have no complete scrub yet. The timestamp shows when the least recently scrubbed log
+    /// finished its last scrub, and is 0 until a scrub has finished
     Disk {
         Gauge millstream_unscrubbed_logs
             "Logs with closed segments of which no complete scrub is known." => health(scrape)?.unscrubbed_logs;
@@ -102,7 +105,7 @@ pub(super) const METRICS: Table = metric_table! { scrape: Scrape => Text;
             "The oldest end of any log's last complete scrub; 0 before the first."
             => health(scrape)?.oldest_scrub_at_ms.unwrap_or(0) / 1000;
     }
-    /// Disk space that [spare segments](page-cache.md#spare-segments) hold ahead of their records
+    /// Disk space allocated for [spare segments](page-cache.md#spare-segments), which hold no records yet
     Disk {
         Gauge millstream_spare_segment_bytes
             "Bytes allocated for spare segments that hold no records yet."

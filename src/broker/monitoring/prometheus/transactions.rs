@@ -37,7 +37,8 @@ pub(super) const METRICS: Table = metric_table! { scrape: Scrape => Text;
             "Batches rejected because their coordinator did not confirm the transaction."
             => scrape.transactions.as_ref()?.verification_failures;
     }
-    /// This coordinator's ids, its ongoing and prepared transactions, and its unacknowledged markers
+    /// The transactional ids that this broker coordinates, their ongoing and prepared transactions, and the transaction
+    /// markers that partition leaders have not acknowledged
     Transactions {
         Gauge millstream_transactional_ids
             "Transactional ids that this broker coordinates." => scrape.transactions.as_ref()?.transactional_ids;

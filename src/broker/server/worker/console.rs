@@ -52,7 +52,8 @@ impl Worker {
             Gauge kafka_network_socketserver_expiredconnectionskilledcount
                 "Connections closed because their SASL session had expired." => worker.metrics.authentications.expired;
         }
-        /// The validity of the first [certificate](../security.md#expiry) to expire in a `key` or `trust` store
+        /// When a [certificate](../security.md#expiry) became valid, and when it expires. Each `key` or `trust` store
+        /// reports the certificate that expires first
         Connections {
             Gauge millstream_certificate_start_timestamp_seconds {listener, store}
                 "When the certificate that limits the store became valid." => worker.certificate_samples(|it| it.not_before)?;
@@ -65,7 +66,7 @@ impl Worker {
                 "Listeners for which the last renewal of the node's Kerberos ticket has failed."
                 => worker.unrenewed_tickets()?;
         }
-        /// Failures of the node's last [trial of a restart](../clusters.md#restart-trials) that the trial before has had too
+        /// The number of steps that failed in both of the node's last two [restart trials](../clusters.md#restart-trials)
         Connections {
             Gauge millstream_restart_trial_failures
                 "Steps at which the node's last two trials of a restart have failed."
@@ -77,14 +78,15 @@ impl Worker {
                 "Log lines dropped because stderr was blocked or a write to it failed."
                 => (worker.shard.id().0 == 0).then(crate::sys::log_output::dropped_lines)?;
         }
-        /// [Events](event-causes.md#limits) that came too fast for the `history`, or for a line in the `log`
+        /// [Events](event-causes.md#limits) that were dropped because they came too fast. The label shows whether they are
+        /// missing from the `history` or from the `log`
         Process {
             Counter millstream_events_dropped_total {from}
                 "Events that came too fast for the history, or for a line in the log."
                 => worker.metrics.events.log().filter(|_| worker.shard.id().0 == 0)?.losses();
         }
 
-        /// Messages to other shards, their batches, and connections taken over from other shards
+        /// Messages sent to other shards, the batches that carried them, and connections taken over from other shards
         Shards {
             Counter millstream_shard_messages_total {shard}
                 "Messages sent to other shards." => [(worker.shard.id(), worker.metrics.shard_traffic.messages)];
@@ -102,7 +104,7 @@ impl Worker {
             Counter millstream_active_shards_changes_total
                 "Changes of the number of active shards." => worker.shard_moves.counters.activations;
         }
-        /// Partitions that a shard has taken over, and moves from it that were given up
+        /// Partitions that moved to this shard, and moves away from this shard that were abandoned
         Shards {
             Counter millstream_shard_moves_total {shard}
                 "Partitions taken over from other shards."
@@ -112,7 +114,8 @@ impl Worker {
                 => [(worker.shard.id(), worker.shard_moves.counters.abandoned)];
         }
 
-        /// Whether the [schema registry](../registry.md) can read its topic; its versions, and their memory
+        /// Whether the [schema registry](../registry.md) has read its topic to the end, how many schema versions the
+        /// registry holds, and its estimated memory use
         Shards {
             Gauge millstream_schema_registry_current
                 "1 if the schema registry has read its topic to the end."
@@ -123,7 +126,8 @@ impl Worker {
                 "The memory of the schema registry, by estimate." => worker.schema_registry.figures?.bytes;
         }
 
-        /// At a mirror's coordinator: the age of the copied group offsets, and the problems in `mirror status`
+        /// The age of the copied group offsets, and the number of problems in `mirror status`. The mirror's coordinator
+        /// reports both
         Shards {
             Gauge millstream_mirror_offsets_lag_seconds {mirror}
                 "How long ago the source's groups had the offsets that were copied last."

@@ -18,8 +18,8 @@ use millstream_client::internal::Health;
 impl Shard {
     /// The metrics that are read from a shard's services. `/metrics` adds up the samples of all shards.
     pub(crate) const METRICS: Table<Shard, Samples> = metric_table! { shard: Shard => Samples;
-        /// In a [quorum](../quorum.md): 1 on a controller that knows the leader and can write its log, and the number of
-        /// voters. A single controller has neither
+        /// In a [quorum](../quorum.md): 1 if this controller knows the leader and can write its own log. The second metric
+        /// is the number of voters. A single controller reports neither metric
         Controller {
             Gauge millstream_quorum_up
                 "1 while this controller leads or follows a leader, and can write its log."
@@ -30,7 +30,7 @@ impl Shard {
 
         Throughput {
             Counter kafka_server_brokertopicmetrics_producemessageconversions_total
-                "Produced records that came in another codec than their topic's compression.type."
+                "Produced records whose codec differed from their topic's compression.type."
                 => shard.partitions.metrics().records_recompressed;
         }
 
@@ -43,8 +43,8 @@ impl Shard {
                 "Compressed batches that were refused for their records." => shard.partitions.metrics().batches_faulty;
         }
 
-        /// Replicas here that their leaders [push](../clusters.md#push-replication) to, how often one has returned to fetching,
-        /// and the frames that this broker has pushed
+        /// This broker's replicas that receive records by [push](../clusters.md#push-replication), how often a replica has
+        /// fallen back to fetching, and the frames that this broker has pushed as a leader
         Replication {
             Gauge millstream_pushed_replicas
                 "Follower replicas whose leaders push records to them." => shard.partitions.pushed.count();
@@ -54,7 +54,7 @@ impl Shard {
                 "Frames pushed to followers, including heartbeats." => shard.partitions.push_links.frames_sent;
         }
 
-        /// Bytes scrubbed, segments that could not be read for it, and repaired ranges
+        /// Bytes scrubbed, segments that a scrub could not read, and corrupt ranges that were repaired from another replica
         Disk {
             Counter millstream_scrubbed_bytes_total
                 "Bytes of segments verified in the background." => shard.integrity.scrubber.bytes;
@@ -63,7 +63,8 @@ impl Shard {
             Counter millstream_repairs_total
                 "Corrupt ranges copied from another replica." => shard.integrity.history.count;
         }
-        /// Syncs and bytes of the [journal](../durability.md#the-journal), and the flushes that used and bypassed it
+        /// Syncs of the [journal](../durability.md#the-journal), bytes written to it, flushes that went through it, and
+        /// flushes that bypassed it because it was full or could not be written
         Disk {
             Counter millstream_journal_commits_total {shard}
                 "Syncs of journals." => [(shard.id(), shard.partitions.journals.counters().commits)];
@@ -77,7 +78,8 @@ impl Shard {
                 => [(shard.id(), shard.partitions.journals.counters().overflows)];
         }
 
-        /// [Staged](../durability.md#staging) appends, their writes, and the appends that found the journal full
+        /// [Staged](../durability.md#staging) appends, writes to the staging journal, background writes to segments, and
+        /// appends that bypassed the journal because it was full
         Disk {
             Counter millstream_staging_appends_total {shard}
                 "Appends that went through a staging journal."

@@ -79,7 +79,9 @@ pub(super) const TABLE: &[Property] = &[
     string("millstream.console.listener.name")
         .doc("Millstream: the listener that the console connects to. By default the first SASL listener, else the first SSL listener, else the first."),
     string("millstream.console.schema.registry.url")
-        .doc("Millstream: the schema registry that the console decodes records by. Without it, the console reads millstream.console.schema.topic."),
+        .doc("Millstream: the schema registry that the console uses to decode records. Without it, the console uses the \
+              broker's own registry if there is one and millstream.console.schema.topic is _schemas. Otherwise it \
+              reads that topic."),
     password("millstream.console.schema.registry.basic.auth.user.info")
         .doc("Millstream: user:password for the console's schema registry."),
     string("millstream.console.schema.registry.ssl.ca.location")
