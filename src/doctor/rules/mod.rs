@@ -67,7 +67,8 @@ kinds! {
     /// A group's lag is over 5 seconds and growing, or the lag is over 2 minutes and the group does not commit. To detect
     /// growth, set `-i` to more than two commit intervals
     GrowingLag "growing_lag" GrowingLag Warning "group";
-    /// A share group's [window](../queues.md#delivery) is full, and the same record has been its oldest for 10 seconds\*
+    /// A share group's [window](../queues.md#delivery) is full, and one unfinished record has blocked it for 10
+    /// seconds\*
     BlockedShareWindow "blocked_share_window" GrowingLag Warning "group";
     /// A share group's members [do not fetch](../queues.md#operate-a-share-group) a partition with records\*
     UnfetchedSharePartition "unfetched_share_partition" GrowingLag Warning "group";
@@ -77,7 +78,7 @@ kinds! {
     LagNearRetention "lag_near_retention" LagNearRetention Warning "group";
     /// Retention has deleted records that a group had not read
     UnreadRecordsDeleted "unread_records_deleted" LagNearRetention Warning "group";
-    /// Unread records take half of a broker's memory\*
+    /// On one broker, the records that a group has not read yet are at least half as large as the broker's memory\*
     LagBeyondPageCache "lag_beyond_page_cache" LagBeyondPageCache Warning "group";
     /// Fetches without TLS miss the page cache\*
     ReadsFromDisk "reads_from_disk" LagBeyondPageCache Warning "client";
@@ -88,11 +89,13 @@ kinds! {
     SkewedLeaders "skewed_leaders" HotPartition Warning "cluster";
     /// A broker has no replicas, although an even spread would give it at least ten
     EmptyBroker "empty_broker" HotPartition Warning "broker";
-    /// The share of disk capacity that logs use is at least 20 percentage points higher on one broker than on another. The
-    /// fuller broker's largest log is not counted
+    /// The share of disk capacity that logs use is at least 20 percentage points higher on one broker than on another.
+    /// The fuller broker also stores at least 1.25 times as many bytes. A gap that is due to a single large log is not
+    /// reported
     UnevenBrokerDisks "uneven_broker_disks" HotPartition Warning "broker";
-    /// Within one broker, the share of capacity that logs use is at least 20 percentage points higher on one disk than on
-    /// another. The fuller disk's largest log is not counted
+    /// Within one broker, the share of capacity that logs use is at least 20 percentage points higher on one disk than
+    /// on another. The fuller disk also stores at least 1.25 times as many bytes. A gap that is due to a single large
+    /// log is not reported
     UnevenLogDirs "uneven_log_dirs" HotPartition Warning "broker";
     /// A partition receives at least 250 batches per second, and the average batch has fewer than two records and is under
     /// 1 KiB\*

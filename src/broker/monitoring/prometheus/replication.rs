@@ -71,8 +71,8 @@ pub(super) const METRICS: Table = metric_table! { scrape: Scrape => Text;
             "The most records that a partition here lacks of its leader's."
             => [("Replica", scrape.logs().map(|it| it.lag).max().unwrap_or(0))];
     }
-    /// Fetch responses and pushed frames per second that a shard receives from a leader, for the pair of shard and leader
-    /// with the lowest rate. It is 0 if this broker follows no leader
+    /// The lowest rate at which any shard receives fetch responses and pushed frames from any one leader, per second.
+    /// It is 0 if this broker follows no leader
     Replication {
         Gauge kafka_server_replicafetchermanager_minfetchrate {clientId}
             "The fewest responses per second that a shard gets from one of its leaders."

@@ -12,7 +12,8 @@ pub(super) const METRICS: Table = metric_table! { scrape: Scrape => Text;
         Gauge millstream_share_lag_records {group, topic}
             "Records that the group has not finished." => per_topic(scrape, SUM, |it| it.lag)?;
     }
-    /// Records that members hold, that wait for redelivery, and that wait for their dead letters
+    /// Records that members hold, records that wait for redelivery, and records that wait to be written to the
+    /// dead-letter topic
     ShareGroups {
         Gauge millstream_share_in_flight_records {group, topic}
             "Records that members hold." => per_topic(scrape, SUM, |it| it.in_flight)?;
