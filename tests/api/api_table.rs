@@ -41,7 +41,7 @@ fn table() -> String {
                 (versions, status(key))
             }
             None => match waits_for(key) {
-                Some(what) => (String::new(), format!("not yet: {what}")),
+                Some(what) => (String::new(), format!("not implemented ({what})")),
                 None => continue,
             },
         };
@@ -69,7 +69,9 @@ fn rights(access: Access) -> String {
 
 fn status(key: ApiKey) -> String {
     match key {
-        ApiKey::PRODUCE => "served from version 3 (0 is advertised for librdkafka)".into(),
+        ApiKey::PRODUCE => {
+            "served from version 3; versions 0-2 are only advertised, for librdkafka".into()
+        }
         ApiKey::UPDATE_FEATURES => "served, except for changes of kraft.version".into(),
         _ => "served".into(),
     }

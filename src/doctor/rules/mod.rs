@@ -78,7 +78,7 @@ kinds! {
     LagNearRetention "lag_near_retention" LagNearRetention Warning "group";
     /// Retention has deleted records that a group had not read
     UnreadRecordsDeleted "unread_records_deleted" LagNearRetention Warning "group";
-    /// On one broker, the records that a group has not read yet are at least half as large as the broker's memory\*
+    /// A group's unread records on one broker add up to at least half of that broker's memory\*
     LagBeyondPageCache "lag_beyond_page_cache" LagBeyondPageCache Warning "group";
     /// Fetches without TLS miss the page cache\*
     ReadsFromDisk "reads_from_disk" LagBeyondPageCache Warning "client";
@@ -89,13 +89,13 @@ kinds! {
     SkewedLeaders "skewed_leaders" HotPartition Warning "cluster";
     /// A broker has no replicas, although an even spread would give it at least ten
     EmptyBroker "empty_broker" HotPartition Warning "broker";
-    /// The share of disk capacity that logs use is at least 20 percentage points higher on one broker than on another.
-    /// The fuller broker also stores at least 1.25 times as many bytes. A gap that is due to a single large log is not
+    /// Partitions fill the disks of one broker by at least 20 percentage points more than those of another broker. The
+    /// fuller broker also stores at least 1.25 times as many bytes. A gap that is due to a single large log is not
     /// reported
     UnevenBrokerDisks "uneven_broker_disks" HotPartition Warning "broker";
-    /// Within one broker, the share of capacity that logs use is at least 20 percentage points higher on one disk than
-    /// on another. The fuller disk also stores at least 1.25 times as many bytes. A gap that is due to a single large
-    /// log is not reported
+    /// Partitions fill one of a broker's disks by at least 20 percentage points more than another of its disks. The
+    /// fuller disk also stores at least 1.25 times as many bytes. A gap that is due to a single large log is not
+    /// reported
     UnevenLogDirs "uneven_log_dirs" HotPartition Warning "broker";
     /// A partition receives at least 250 batches per second, and the average batch has fewer than two records and is under
     /// 1 KiB\*
@@ -143,7 +143,8 @@ kinds! {
     OfflineReplicas "offline_replicas" UnavailableReplicas Critical "broker";
     /// Replicas wait for a [missing log directory](../operations.md#replace-a-disk)\*
     MissingLogDir "missing_log_dir" UnavailableReplicas Critical "broker";
-    /// A broker ignores a setting with which a new node would [refuse to start](../kafka.md#refused-features)\*
+    /// A broker ignores one of its settings. A new node with the same setting would [refuse to
+    /// start](../kafka.md#refused-features)\*
     IgnoredSetting "ignored_setting" UnavailableReplicas Warning "broker";
     /// A replica is offline until its producer snapshot is restored from tiered storage\*
     AwaitedSnapshot "awaited_snapshot" UnavailableReplicas Critical "broker";

@@ -71,8 +71,8 @@ pub(super) const METRICS: Table = metric_table! { scrape: Scrape => Text;
             "The most records that a partition here lacks of its leader's."
             => [("Replica", scrape.logs().map(|it| it.lag).max().unwrap_or(0))];
     }
-    /// The lowest rate at which any shard receives fetch responses and pushed frames from any one leader, per second.
-    /// It is 0 if this broker follows no leader
+    /// Each shard counts the fetch responses and pushed frames per second that it receives from each leader. This is
+    /// the lowest of those rates. It is 0 if this broker follows no leader
     Replication {
         Gauge kafka_server_replicafetchermanager_minfetchrate {clientId}
             "The fewest responses per second that a shard gets from one of its leaders."
@@ -89,7 +89,8 @@ pub(super) const METRICS: Table = metric_table! { scrape: Scrape => Text;
             "Bytes of records from leaders, for replicas that move here."
             => scrape.sum(|it| it.replicated.bytes_for_moves);
     }
-    /// Bytes per second of throttled replicas, sent and fetched
+    /// Throttled replication traffic that this broker sends as a leader, and that it fetches as a follower, in bytes
+    /// per second
     Replication {
         Gauge kafka_server_leaderreplication_byte_rate
             "Bytes a second of throttled partitions that went to followers." => scrape.recent.throttled?.0;

@@ -95,7 +95,8 @@ pub(super) const METRICS: Table = metric_table! { scrape: Scrape => Text;
         Gauge kafka_server_kafkarequesthandlerpool_brokerrequesthandleravgidle_percent
             "The share of their time that shards sleep or look for work." => 1.0 - scrape.recent.busy?;
     }
-    /// Bytes of files that were sent by `sendfile`, through a pipe, and through memory
+    /// Bytes that were sent from files. The three metrics count those sent by `sendfile`, those spliced through a pipe,
+    /// and those read into memory first
     Shards {
         Counter millstream_sendfile_bytes_total {shard}
             "Bytes sent from files by the kernel." => scrape.per_shard(|it| it.counters.bytes_sent_by_sendfile);
