@@ -140,7 +140,8 @@ impl Worker {
 
     /// Those that are read off the shard, from its survey.
     pub(crate) const MIRROR_METRICS: Table<MirroredTopics, Samples> = metric_table! { topics: MirroredTopics => Samples;
-        /// How far a [mirror](../mirroring.md) is behind its source, and its partitions that wait for an operator
+        /// How far a [mirror](../mirroring.md) is behind its source, in records and in seconds. The third metric counts
+        /// the partitions that have stopped and need an operator
         Shards {
             Gauge millstream_mirror_lag_records {mirror, topic, shard}
                 "Records that the source had at the last fetch and the copy has not committed."
