@@ -89,13 +89,13 @@ kinds! {
     SkewedLeaders "skewed_leaders" HotPartition Warning "cluster";
     /// A broker has no replicas, although an even spread would give it at least ten
     EmptyBroker "empty_broker" HotPartition Warning "broker";
-    /// Partitions fill the disks of one broker by at least 20 percentage points more than those of another broker. The
-    /// fuller broker also stores at least 1.25 times as many bytes. A gap that is due to a single large log is not
-    /// reported
+    /// One broker's disks are at least 20 percentage points fuller than another broker's, counting only the space of
+    /// partitions. The fuller broker also stores at least 1.25 times as many bytes. A gap that is due to a single large
+    /// log is not reported
     UnevenBrokerDisks "uneven_broker_disks" HotPartition Warning "broker";
-    /// Partitions fill one of a broker's disks by at least 20 percentage points more than another of its disks. The
-    /// fuller disk also stores at least 1.25 times as many bytes. A gap that is due to a single large log is not
-    /// reported
+    /// One of a broker's disks is at least 20 percentage points fuller than another, counting only the space of
+    /// partitions. The fuller disk also stores at least 1.25 times as many bytes. A gap that is due to a single large
+    /// log is not reported
     UnevenLogDirs "uneven_log_dirs" HotPartition Warning "broker";
     /// A partition receives at least 250 batches per second, and the average batch has fewer than two records and is under
     /// 1 KiB\*

@@ -76,7 +76,8 @@ pub(super) const METRICS: Table = metric_table! { scrape: Scrape => Text;
         Gauge kafka_server_group_coordinator_metrics_offset_count
             "Offsets that groups have committed." => complete(scrape)?.offsets;
     }
-    /// The groups of one protocol, in each state that lasts longer than a moment
+    /// The number of classic, consumer, share and streams groups in each state. States that last only a moment are not
+    /// reported
     ConsumerGroups {
         Gauge kafka_server_group_coordinator_metrics_classic_group_count {state}
             "Groups of that protocol, by their state."

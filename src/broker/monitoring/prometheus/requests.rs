@@ -55,7 +55,8 @@ pub(super) const METRICS: Table = metric_table! { scrape: Scrape => Text;
         Counter kafka_network_requestmetrics_requestqueuetimems_count {request}
             "How many of them." => counts(joined_times(scrape, QUEUE));
     }
-    /// Milliseconds until a produced batch is committed, or a fetch has read its partitions once
+    /// For a produce request, milliseconds until its batch is committed. For a fetch, milliseconds until it has read
+    /// its partitions for the first time
     Throughput {
         Gauge kafka_network_requestmetrics_localtimems {request, quantile}
             "Until a batch is committed, or a fetch has read its partitions once." => quantiles(joined_times(scrape, LOCAL));
