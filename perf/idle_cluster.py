@@ -1,6 +1,6 @@
-"""The CPU time of three idle combined nodes, beside that of a baseline's.
+"""The CPU time of three idle combined nodes, optionally beside that of a baseline's.
 
-Each binary runs one cluster in plaintext and one with TLS and Kerberos, all four at the same time. Every cluster has a
+Each binary runs one cluster in plaintext and one with TLS and Kerberos, all at the same time. Every cluster has a
 topic with three partitions. The default duration includes two rounds of restart trials. It needs
 `tests/clients/setup.sh kerberos python`.
 """
@@ -17,6 +17,7 @@ from tests.harness.nodes import processor_seconds
 from tests.kerberos.kdc import Kdc, running_kdc
 from tests.kerberos.kerberized import KerberizedCluster
 from tests.kerberos.session import SERVICE
+from .results import print_table
 
 NODES = ["millstream"] * 3
 # The work of a start has ended by then.
@@ -37,9 +38,10 @@ def start(stack: ExitStack, directory: Path, binary: Path, kdc: Kdc | None) -> C
 
 def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("baseline", type=Path, help="the binary to compare MILLSTREAM with")
+    parser.add_argument("baseline", type=Path, nargs="?", help="the binary to compare MILLSTREAM with")
     parser.add_argument("--seconds", type=float, default=600)
     options = parser.parse_args()
+    binaries = [MILLSTREAM, options.baseline.resolve()] if options.baseline else [MILLSTREAM]
     with ExitStack() as stack:
         work = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="millstream-idle.")))
         kdc = stack.enter_context(running_kdc(work / "kdc", ()))
@@ -49,16 +51,18 @@ def main() -> int:
         clusters = {
             (kind, side): start(stack, work / f"{is_secured}-{side}", binary, kdc if is_secured else None)
             for kind, is_secured in KINDS.items()
-            for side, binary in enumerate([MILLSTREAM, options.baseline.resolve()])
+            for side, binary in enumerate(binaries)
         }
         time.sleep(SETTLE_SECONDS)
         before = {key: processor_seconds(cluster.brokers) for key, cluster in clusters.items()}
         time.sleep(options.seconds)
         used = {key: processor_seconds(cluster.brokers) - before[key] for key, cluster in clusters.items()}
-    print("| CPU of three nodes, ms/s | This version | Baseline | Ratio |\n|---|--:|--:|--:|")
+    rows = []
     for kind in KINDS:
-        own, baseline = (used[kind, side] / options.seconds * 1000 for side in (0, 1))
-        print(f"| {kind} | {own:.1f} | {baseline:.1f} | {own / baseline:.2f} |")
+        own, *baselines = (used[kind, side] / options.seconds * 1000 for side in range(len(binaries)))
+        rows.append([kind, f"{own:.1f}", *(text for it in baselines for text in (f"{it:.1f}", f"{own / it:.2f}"))])
+    head = ["CPU of three nodes, ms/s", "This version", *(["Baseline", "Ratio"] if options.baseline else [])]
+    print_table(head, rows)
     return 0
 
 

@@ -1,9 +1,9 @@
-"""The CPU time and memory of `log replay` on the full journals of 16 active shards, beside those of a baseline.
+"""The CPU time and memory of `log replay` on the full journals of 16 active shards, optionally beside a baseline's.
 
 One broker is loaded until its durable journal has wrapped at 1 GiB, and is killed. Each round replays a copy of its
-files with both binaries: once as they are, and once without the last third of each durable segment, as after a power
+files with each binary: once as they are, and once without the last third of each durable segment, as after a power
 failure. MILLSTREAM (default target/dist/millstream) runs under a limit of 256 MiB, and the baseline under none. It
-fails unless both write the same segments. It needs 20 GiB of free space.
+fails unless all replays write the same segments. It needs 20 GiB of free space.
 """
 
 import argparse
@@ -18,6 +18,7 @@ from pathlib import Path
 
 from tests.harness import MILLSTREAM, Cluster, Failed, free_ports, run_main, wait
 from tests.harness.metrics import samples
+from .results import summary
 
 JOURNAL_BYTES = 1 << 30
 LIMIT_BYTES = 256 << 20
@@ -79,9 +80,13 @@ def replay(binary: Path, crashed: Path, copy: Path, loses_power: bool, is_limite
     return usage.ru_utime + usage.ru_stime, usage.ru_maxrss >> 10, digest.hexdigest()
 
 
+def print_costs(label: str, results: list[tuple[float, int, str]]) -> None:
+    print(f"{label}: {summary([it[0] for it in results])} s of CPU, peak {max(it[1] for it in results)} MiB")
+
+
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("baseline", type=Path, help="another version's binary, built with the same profile")
+    parser.add_argument("baseline", type=Path, nargs="?", help="another version's binary, built with the same profile")
     parser.add_argument("--partitions", type=int, default=512, help="of the durable topic, and of the staged one")
     parser.add_argument("--record-bytes", type=int, default=1024, help="a batch has up to four records")
     parser.add_argument("--rounds", type=int, default=3)
@@ -92,17 +97,18 @@ def main() -> None:
             sizes = [path.stat().st_size for path in crashed.glob(pattern)]
             print(f"{len(sizes)} {kind} journals with {sum(sizes) >> 20} MiB")
         for scene, loses_power in ("kill -9", False), ("power failure", True):
-            rounds = [
-                (replay(MILLSTREAM, crashed, copy, loses_power, True),
-                 replay(arguments.baseline, crashed, copy, loses_power, False))
-                for _ in range(arguments.rounds)
-            ]
-            if any(own[2] != baseline[2] for own, baseline in rounds):
-                raise Failed(f"after a {scene}, the two versions write different segments")
-            for label, results in zip(("this version", "baseline"), zip(*rounds, strict=True), strict=True):
-                seconds, peak = statistics.median(it[0] for it in results), max(it[1] for it in results)
-                print(f"{scene}, {label}: {seconds:.2f} s of CPU, peak {peak} MiB")
-            print(f"{scene}, ratio of CPU: {statistics.median(own[0] / baseline[0] for own, baseline in rounds):.2f}")
+            own, baseline = [], []
+            for _ in range(arguments.rounds):
+                own.append(replay(MILLSTREAM, crashed, copy, loses_power, True))
+                if arguments.baseline:
+                    baseline.append(replay(arguments.baseline, crashed, copy, loses_power, False))
+            if len({digest for _, _, digest in own + baseline}) > 1:
+                raise Failed(f"after a {scene}, the replays write different segments")
+            print_costs(f"{scene}, this version", own)
+            if baseline:
+                print_costs(f"{scene}, baseline", baseline)
+                ratio = statistics.median(new[0] / old[0] for new, old in zip(own, baseline, strict=True))
+                print(f"{scene}, ratio of CPU: {ratio:.2f}")
 
 
 if __name__ == "__main__":
