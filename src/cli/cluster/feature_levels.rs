@@ -5,7 +5,7 @@ use crate::client::{Client, Connect, Deadline, To};
 use crate::failure::Failure;
 use crate::output::{Out, Table};
 use clap::{ArgGroup, Args, Subcommand};
-use millstream::metadata::versions::LATEST;
+use millstream::metadata::versions::{KRAFT_VERSION, LATEST};
 use millstream::metadata::{ELR_VERSION, GROUP_VERSION, METADATA_VERSION};
 use millstream::sorted::SortedMap;
 use millstream::wire::{
@@ -98,7 +98,10 @@ impl Change {
             // So that the next command sees the change. It stands either way, so a failure is not reported.
             let is_stale =
                 |now: &ByFeature| wanted.iter().any(|(name, it)| level(now, name) != *it);
-            let _ = Deadline::after(APPLY_TIMEOUT).retry(|| finalized(&mut client), is_stale);
+            let after = Deadline::after(APPLY_TIMEOUT).retry(|| finalized(&mut client), is_stale);
+            if let Ok(after) = after {
+                check_kraft_version(&wanted, &after)?;
+            }
         }
         let mut out = Out::new(connect.json);
         if out.json {
@@ -143,6 +146,18 @@ impl Levels {
         }
         Ok(wanted)
     }
+}
+
+/// A Millstream controller skips an upgrade of `kraft.version` that comes with a metadata version, so that Kafka's
+/// `kafka-features.sh upgrade --release-version` works.
+fn check_kraft_version(wanted: &ByFeature, after: &ByFeature) -> Result<(), Failure> {
+    let current = level(after, KRAFT_VERSION);
+    if wanted.get(KRAFT_VERSION).is_some_and(|it| *it != current) {
+        return Err(Failure::new(format!(
+            "the controller has accepted the other features, but {KRAFT_VERSION} is still {current}"
+        )));
+    }
+    Ok(())
 }
 
 /// A feature that is not finalized has level 0.
