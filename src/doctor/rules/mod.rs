@@ -62,10 +62,12 @@ kinds! {
     IdleConsumers "idle_consumers" IdleConsumers Warning "group";
     /// Members have missed their session timeout twice\*
     SessionTimeout "session_timeout" SessionTimeout Warning "group";
-    /// A member has exceeded `max.poll.interval.ms`, or members have twice left and rejoined without restarting\*
+    /// A member has exceeded `max.poll.interval.ms`. The same is assumed if it has happened twice that a running
+    /// consumer left the group and rejoined\*
     MaxPollInterval "max_poll_interval" MaxPollInterval Warning "group";
-    /// A group's lag is over 5 seconds and growing, or the lag is over 2 minutes and the group does not commit. To detect
-    /// growth, set `-i` to more than two commit intervals
+    /// A group's lag is over 5 seconds and growing, or the lag is over 2 minutes and the group does not commit.
+    /// `doctor` sees growth only if its sampling interval (`-i`) is more than twice as long as the group's commit
+    /// interval
     GrowingLag "growing_lag" GrowingLag Warning "group";
     /// A share group's [window](../queues.md#delivery) is full, and one unfinished record has blocked it for 10
     /// seconds\*
@@ -89,13 +91,13 @@ kinds! {
     SkewedLeaders "skewed_leaders" HotPartition Warning "cluster";
     /// A broker has no replicas, although an even spread would give it at least ten
     EmptyBroker "empty_broker" HotPartition Warning "broker";
-    /// One broker's disks are at least 20 percentage points fuller than another broker's, counting only the space of
-    /// partitions. The fuller broker also stores at least 1.25 times as many bytes. A gap that is due to a single large
-    /// log is not reported
+    /// One broker's disks are at least 20 percentage points fuller than another broker's. Only Kafka's data counts. The
+    /// fuller broker also stores at least 1.25 times as many bytes. A gap that is due to a single large log is not
+    /// reported
     UnevenBrokerDisks "uneven_broker_disks" HotPartition Warning "broker";
-    /// One of a broker's disks is at least 20 percentage points fuller than another, counting only the space of
-    /// partitions. The fuller disk also stores at least 1.25 times as many bytes. A gap that is due to a single large
-    /// log is not reported
+    /// One of a broker's disks is at least 20 percentage points fuller than another. Only Kafka's data counts. The
+    /// fuller disk also stores at least 1.25 times as many bytes. A gap that is due to a single large log is not
+    /// reported
     UnevenLogDirs "uneven_log_dirs" HotPartition Warning "broker";
     /// A partition receives at least 250 batches per second, and the average batch has fewer than two records and is under
     /// 1 KiB\*

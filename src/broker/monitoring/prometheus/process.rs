@@ -31,7 +31,8 @@ pub(super) const METRICS: Table = metric_table! { scrape: Scrape => Text;
         Gauge kafka_server_kafkaserver_linux_disk_cancelled_write_bytes
             "Bytes that were to be written, and deleted before." => number("io", "cancelled_write_bytes:")?;
     }
-    /// The bytes and number of all reads and writes, including the page cache and sockets
+    /// The bytes that the process has read and written, and its numbers of read and write calls. They include calls
+    /// that use only the page cache or a socket
     Process {
         Gauge kafka_server_kafkaserver_linux_disk_rchar
             "Bytes read, from the page cache and sockets too." => number("io", "rchar:")?;

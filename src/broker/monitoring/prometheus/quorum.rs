@@ -26,8 +26,9 @@ pub(super) const METRICS: Table = metric_table! { scrape: Scrape => Text;
         Gauge kafka_server_raft_metrics_log_end_offset
             "The metadata log's end." => view(scrape)?.high_watermark.0;
     }
-    /// In a quorum, over the last minute: metadata records per second committed as the leader, records per second received
-    /// as a follower, and the mean commit latency in milliseconds. As in Kafka, the latency is NaN if nothing was committed
+    /// The metadata records per second that this node commits as the quorum's leader, or receives as a follower. The
+    /// third metric is the mean commit latency in milliseconds. All three cover the last minute. As in Kafka, the
+    /// latency is NaN if nothing was committed
     Controller {
         Gauge kafka_server_raft_metrics_append_records_rate
             "Records per second that it has committed as the leader." => scrape.recent.quorum?.appended;

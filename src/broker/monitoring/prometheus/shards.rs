@@ -61,7 +61,7 @@ pub(super) const METRICS: Table = metric_table! { scrape: Scrape => Text;
             => scrape.per_shard(|it| it.counters.frames_parked);
     }
 
-    /// Whether the shard responded to this scrape in time, and its load
+    /// Whether the shard responded to this scrape in time, and how long it has been busy
     Shards {
         Gauge millstream_shard_up {shard}
             "Whether the shard answered this question in time."

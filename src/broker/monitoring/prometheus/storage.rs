@@ -69,7 +69,9 @@ pub(super) const METRICS: Table = metric_table! { scrape: Scrape => Text;
         Gauge millstream_partition_uncleanable {topic, partition}
             "1 for each uncleanable partition." => uncleanable(scrape)?;
     }
-    /// The [quarantine](../operations.md#quarantine)'s size, the bytes that never expire, and evictions
+    /// The number of entries in the [quarantine](../operations.md#quarantine), their size, and the size of those that
+    /// never expire. The last metric counts the entries that the broker has deleted. Its label says which limit they
+    /// had reached: `age`, `size` or `disk`
     Disk {
         Gauge millstream_quarantine_entries
             "Logs and truncated parts of logs in quarantine." => quarantine(scrape)?.entries;

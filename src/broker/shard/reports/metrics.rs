@@ -34,8 +34,8 @@ impl Shard {
                 => shard.partitions.metrics().records_recompressed;
         }
 
-        /// Compressed batches that were [validated record by record](../kafka.md#compressed-batches), and those refused for
-        /// their records. The log names the client
+        /// Compressed batches that were [validated record by record](../kafka.md#compressed-batches), and those that
+        /// failed this validation. The broker logs which client sent them
         Throughput {
             Counter millstream_compressed_batches_inspected_total
                 "Compressed batches that were validated record by record." => shard.partitions.metrics().batches_inspected;
