@@ -62,8 +62,8 @@ kinds! {
     IdleConsumers "idle_consumers" IdleConsumers Warning "group";
     /// Members have missed their session timeout twice\*
     SessionTimeout "session_timeout" SessionTimeout Warning "group";
-    /// A member has exceeded `max.poll.interval.ms`. The same is assumed if it has happened twice that a running
-    /// consumer left the group and rejoined\*
+    /// A member has exceeded `max.poll.interval.ms`. `doctor` also reports this if consumers have twice left the group
+    /// and rejoined, although they did not restart\*
     MaxPollInterval "max_poll_interval" MaxPollInterval Warning "group";
     /// A group's lag is over 5 seconds and growing, or the lag is over 2 minutes and the group does not commit.
     /// `doctor` sees growth only if its sampling interval (`-i`) is more than twice as long as the group's commit
@@ -82,7 +82,7 @@ kinds! {
     UnreadRecordsDeleted "unread_records_deleted" LagNearRetention Warning "group";
     /// A group's unread records on one broker add up to at least half of that broker's memory\*
     LagBeyondPageCache "lag_beyond_page_cache" LagBeyondPageCache Warning "group";
-    /// Fetches without TLS miss the page cache\*
+    /// Fetches miss the page cache. This is detected only on connections without TLS\*
     ReadsFromDisk "reads_from_disk" LagBeyondPageCache Warning "client";
     /// A busy partition receives at least four times as many records as the topic's other partitions do on average
     HotPartition "hot_partition" HotPartition Warning "topic";

@@ -71,8 +71,8 @@ pub(super) const METRICS: Table = metric_table! { scrape: Scrape => Text;
             "The most records that a partition here lacks of its leader's."
             => [("Replica", scrape.logs().map(|it| it.lag).max().unwrap_or(0))];
     }
-    /// Each shard counts the fetch responses and pushed frames per second that it receives from each leader. This is
-    /// the lowest of those rates. It is 0 if this broker follows no leader
+    /// How many times per second a shard hears from a leader that it follows, by a fetch response or a push. The metric
+    /// reports the lowest such rate. It is 0 if this broker follows no leader
     Replication {
         Gauge kafka_server_replicafetchermanager_minfetchrate {clientId}
             "The fewest responses per second that a shard gets from one of its leaders."

@@ -18,7 +18,8 @@ pub(super) const METRICS: Table = metric_table! { scrape: Scrape => Text;
         Counter kafka_server_brokertopicmetrics_bytesout_total {topic}
             "Bytes of records sent to clients." => traffic(scrape, |it| it.bytes_out);
     }
-    /// Record sets produced, those refused for their content, and the bytes of those that were too large
+    /// The first metric counts writes to a partition, and the second those that were refused for their content. The
+    /// third counts the bytes that were refused as too large
     Throughput {
         Counter kafka_server_brokertopicmetrics_totalproducerequests_total {topic}
             "Record sets produced." => traffic(scrape, |it| it.produces);

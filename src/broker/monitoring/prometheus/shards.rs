@@ -74,7 +74,8 @@ pub(super) const METRICS: Table = metric_table! { scrape: Scrape => Text;
             "The longest that a request has waited for a move between shards, since the broker started."
             => scrape.said.iter().map(|it| (it.report.core.shard, it.report.shard_moves.longest_wait_us as f64 / 1e6));
     }
-    /// The number of a shard's [stalls](../latency.md) by main cause, and the time spent in stalls by cause
+    /// The number of a shard's [stalls](../latency.md) and their total duration. Each stall is counted under its main
+    /// cause, but its duration is divided among all its causes
     Shards {
         Counter millstream_stalls_total {shard, cause}
             "Stalls of the shard, by their main cause." => stalls(scrape, false, |it| it.count as f64);

@@ -22,8 +22,9 @@ pub(super) const METRICS: Table = metric_table! { scrape: Scrape => Text;
         Gauge kafka_log_log_retentionsizeinpercent {topic, partition}
             "Size in percent of retention.bytes; 0 without that bound." => scrape.per_log(|it| it.retention_percent);
     }
-    /// The projections of [`topics retention`](../operations.md#retention): when the oldest segment will be deleted,
-    /// whether anything besides age and size prevents its deletion, and how large the topic will grow on this broker
+    /// The forecasts that [`topics retention`](../operations.md#retention) shows. The first metric says when the oldest
+    /// segment will be deleted. The second says whether something is holding up that deletion. The third says how large
+    /// the topic will grow on this broker
     Disk {
         Gauge millstream_retention_next_timestamp_seconds {topic, partition}
             "When the oldest segment goes, seconds since 1970, if records come as they have."
