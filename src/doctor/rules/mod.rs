@@ -91,13 +91,13 @@ kinds! {
     SkewedLeaders "skewed_leaders" HotPartition Warning "cluster";
     /// A broker has no replicas, although an even spread would give it at least ten
     EmptyBroker "empty_broker" HotPartition Warning "broker";
-    /// One broker's disks are at least 20 percentage points fuller than another broker's. Only Kafka's data counts. The
-    /// fuller broker also stores at least 1.25 times as many bytes. A gap that is due to a single large log is not
-    /// reported
+    /// One broker's disks are at least 20 percentage points fuller than another broker's. Only the space that partition
+    /// logs take is counted. The fuller broker must also store at least 1.25 times as many bytes. A gap that is due to
+    /// a single large log is not reported
     UnevenBrokerDisks "uneven_broker_disks" HotPartition Warning "broker";
-    /// One of a broker's disks is at least 20 percentage points fuller than another. Only Kafka's data counts. The
-    /// fuller disk also stores at least 1.25 times as many bytes. A gap that is due to a single large log is not
-    /// reported
+    /// One of a broker's disks is at least 20 percentage points fuller than another. Only the space that partition logs
+    /// take is counted. The fuller disk must also store at least 1.25 times as many bytes. A gap that is due to a
+    /// single large log is not reported
     UnevenLogDirs "uneven_log_dirs" HotPartition Warning "broker";
     /// A partition receives at least 250 batches per second, and the average batch has fewer than two records and is under
     /// 1 KiB\*
@@ -156,7 +156,7 @@ kinds! {
     MissingRemoteStorage "missing_remote_storage" UnavailableReplicas Critical "broker";
     /// Transfers to or from [tiered storage](../tiered-storage.md) fail\*
     FailingRemoteStorage "failing_remote_storage" UnavailableReplicas Warning "broker";
-    /// Over two segments per partition wait for their upload, and the backlog does not shrink\*
+    /// More than two segments per partition are waiting to be uploaded, and the backlog does not shrink\*
     UploadBacklog "upload_backlog" UnavailableReplicas Warning "broker";
     /// An object in tiered storage is damaged or missing\*
     DamagedRemoteObject "damaged_remote_object" UnavailableReplicas Critical "broker";

@@ -71,7 +71,7 @@ pub(super) const METRICS: Table = metric_table! { scrape: Scrape => Text;
         Counter kafka_network_requestmetrics_remotetimems_count {request}
             "How many of them." => counts(joined_times(scrape, REMOTE));
     }
-    /// Milliseconds that a response waits for those of earlier requests on its connection
+    /// Milliseconds that a response waits behind the responses to earlier requests on the same connection
     Throughput {
         Gauge kafka_network_requestmetrics_responsequeuetimems {request, quantile}
             "How long a response waits for earlier ones." => quantiles(stage_times(scrape, "response_queue"));

@@ -50,7 +50,7 @@ pub(super) const METRICS: Table = metric_table! { scrape: Scrape => Text;
         Counter millstream_segments_deleted_total
             "Old segments that were deleted." => scrape.sum(|it| it.segments_deleted);
         Gauge millstream_clock_ahead_seconds
-            "How far the clock is ahead of the time that retention goes by." => health(scrape)?.clock_ahead_ms / 1000;
+            "How far the machine's clock is ahead of the time that retention uses." => health(scrape)?.clock_ahead_ms / 1000;
     }
     /// Acknowledged records that a power failure would lose, and the age of the oldest
     Disk {
