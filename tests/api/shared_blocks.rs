@@ -3,7 +3,7 @@
 use crate::broker::{self, Broker, Directory, Topic};
 use crate::members::until;
 use crate::preload;
-use crate::records::batch;
+use crate::records::{batch, sequenced};
 use millstream::wire::ErrorCode;
 use std::fs;
 
@@ -50,6 +50,25 @@ fn partition_stays_online_if_a_failed_append_has_written_nothing() {
     assert_append_fails(&broker, &topic);
     fs::remove_file(directory.path().join("full")).unwrap();
     assert_eq!(broker.client().append(&topic, 0, batch(&["next"])), 1);
+    broker.stop();
+}
+
+#[test]
+fn batch_behind_a_failed_append_gets_a_storage_error_and_not_a_gap() {
+    let directory = Directory::new();
+    let (broker, topic) = fill(&directory);
+    let (full, mut client) = (directory.path().join("full"), broker.client());
+    let mut send = |sequence| {
+        let produced = client.produce(&topic, 0, sequenced(1 << 40, 0, sequence, 1));
+        produced.error_code
+    };
+    fs::remove_file(&full).unwrap();
+    assert_eq!(send(0), ErrorCode::NONE);
+    fs::write(&full, "").unwrap();
+    assert_eq!([1, 2].map(&mut send), [ErrorCode::KAFKA_STORAGE_ERROR; 2]);
+    fs::remove_file(&full).unwrap();
+    assert_eq!([1, 2].map(&mut send), [ErrorCode::NONE; 2]);
+    assert_eq!(send(4), ErrorCode::OUT_OF_ORDER_SEQUENCE_NUMBER);
     broker.stop();
 }
 
