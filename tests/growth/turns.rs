@@ -220,20 +220,25 @@ fn a_crowd_of_reports_is_served_a_few_at_a_time() {
 /// A job outlasts a connection that closes, so the limit of connections would not bound the queue.
 #[test]
 fn only_a_few_reports_wait_for_the_cpu_pool() {
-    let writeback = format!("DescribeDiagnostics: sections={}", WRITEBACK_SECTION.0);
-    for request in [&*writeback, "DescribeEvents: broker_id=-1", "CopyEvents"] {
+    let queued_jobs = |request: &str, clients: usize| {
         let (mut broker, line) = (Broker::start(1, 1, &[]), Line::parse(request));
-        let sockets = [(); 60].map(|()| broker.machine.connect_keeping(false));
+        let sockets = Vec::from_iter((0..clients).map(|_| broker.machine.connect_keeping(false)));
         broker.machine.withhold_jobs("Computation");
-        for socket in sockets {
-            broker.send(socket, &line, 0);
+        for socket in &sockets {
+            broker.send(*socket, &line, 0);
         }
         broker.call("Idle: ms=500");
         let queued = broker.machine.release_jobs();
-        assert!((1..=8).contains(&queued), "{request}: {queued}");
         for socket in sockets {
             assert!(broker.receive(socket, &line).is_some(), "{request}");
         }
+        queued
+    };
+    let writeback = format!("DescribeDiagnostics: sections={}", WRITEBACK_SECTION.0);
+    for request in [&*writeback, "DescribeEvents: broker_id=-1", "CopyEvents"] {
+        // The broker also has jobs of its own.
+        let own = queued_jobs(request, 0);
+        assert_eq!(queued_jobs(request, 60), own + 8, "{request}");
     }
 }
 
