@@ -108,7 +108,10 @@ def copy(names: set[str], source: Path, destination: Path) -> None:
         target.mkdir(parents=True, exist_ok=True)
         # The fingerprint goes last: without it cargo ignores the files of an interrupted copy.
         for path in sorted((source / "build" / unit).iterdir(), key=lambda it: it.name == "fingerprint"):
-            (shutil.copytree if path.is_dir() else shutil.copy2)(path, target / path.name)
+            if path.is_dir():
+                shutil.copytree(path, target / path.name, dirs_exist_ok=True)
+            else:
+                shutil.copy2(path, target / path.name)
 
 
 def touch_in_order(profile: Path) -> None:
