@@ -217,11 +217,6 @@ fn the_command_changes_levels_by_release_and_by_name() {
             2,
             "from 3.3-IV3 to 4.4-IV2",
         ),
-        (
-            "upgrade --feature metadata.version=31,kraft.version=1",
-            1,
-            "kraft.version is still 0",
-        ),
         ("upgrade --feature group.version=-1", 2, "expected a level"),
         ("upgrade", 2, "--release-version"),
     ] {

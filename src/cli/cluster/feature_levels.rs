@@ -227,3 +227,19 @@ fn feature_level(text: &str) -> Result<(String, i16), String> {
     let level = level.trim().parse().ok().filter(|level: &i16| *level >= 0);
     Ok((name, level.ok_or("expected a level from 0 to 32767")?))
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn skipped_upgrade_of_kraft_version_is_a_failure() {
+        let levels = |kraft_version| {
+            let levels = [(METADATA_VERSION, LATEST), (KRAFT_VERSION, kraft_version)];
+            ByFeature::from_iter(levels.map(|(name, level)| (name.to_owned(), level)))
+        };
+        assert!(check_kraft_version(&levels(1), &levels(0)).is_err());
+        assert!(check_kraft_version(&levels(1), &levels(1)).is_ok());
+        assert!(check_kraft_version(&ByFeature::new(), &levels(1)).is_ok());
+    }
+}
