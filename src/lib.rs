@@ -1,7 +1,6 @@
-//! Millstream as a library: the released items of the broker, and the command line.
+//! Millstream as a library: the broker's engine, which any release may change, and the command line.
 //!
-//! `src/broker/lib.rs` describes the architecture. `tests/public_api/check` compares the public items with the last
-//! release's, so that none becomes public by accident.
+//! `src/broker/lib.rs` describes the architecture.
 
 #![allow(deprecated)]
 

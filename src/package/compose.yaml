@@ -7,7 +7,7 @@
 name: millstream
 
 x-node: &node
-  image: millstream:0.1.6
+  image: millstream:0.1.7
   pull_policy: never
   restart: unless-stopped
   ulimits:

@@ -101,7 +101,7 @@ spec:
               app.kubernetes.io/name: millstream
       containers:
         - name: millstream
-          image: registry.example.org/millstream:0.1.6
+          image: registry.example.org/millstream:0.1.7
           args:
             - --override=node.id=$(NODE_ID)
             - --override=advertised.listeners=PLAINTEXT://$(POD).millstream-nodes.$(NAMESPACE).svc:9092

@@ -104,9 +104,9 @@ def source_checks(level: Level) -> Iterator[Step]:
     yield rust("sim", "sim --nocapture", counts, nice=IDLE)
     clippy = "cargo clippy --locked --workspace --all-targets --features mutations -- -D warnings"
     yield Step("clippy", clippy, nice=IDLE, writes="debug")
-    yield Step("public-api/compare", "tests/public_api/check", CI, nice=IDLE, writes="debug")
-    yield Step("public-api/program", "tests/released_program/against-release", FULL, nice=IDLE)
-    yield Step("public-api/checker", f"{UNITTEST} tests/public_api", nice=IDLE)
+    # The one step that compiles without `mutations`. It also finds broken links.
+    rustdoc = "cargo doc --locked --workspace --exclude perf --exclude instructions --exclude simulation --no-deps --lib"
+    yield Step("rustdoc", f"RUSTDOCFLAGS='--deny warnings' {rustdoc}", CI, nice=IDLE, writes="debug")
     # These take cargo's lock on its packages, for which the builds would wait.
     for name in "policy", "advisories":
         yield Step(f"deny/{name}", f"tests/lint/deny {name}", CI, ("setup/cargo-deny",), nice=URGENT)
