@@ -6,15 +6,15 @@
 pub mod config {
     pub(crate) use millstream_model::config::*;
     pub use millstream_model::config::{
-        Address, AppendMode, AuthorizerConfig, BrokerConfig, Check, CleanerConfig, CleanupPolicy,
-        Compression, ConfigError, Configured, ConsumerGroups, Controllers, Entry, FetchColdMode,
-        Importance, Kind, Listener, ListenerRole, ListenerSpec, Loaded, Machine, Note, Outside,
-        PROPERTIES, Property, QuarantineConfig, Refusal, Replication, RetentionClock, Scope,
-        Source, Support, Synonym, ThrottledPartitions, TimestampType, TopicConfig, Unfit, Update,
-        broker_property, client_metrics_property, describe_broker, describe_client_metrics,
-        describe_cluster, describe_group, describe_topic, group_property, help, leftovers,
-        list_default, load, topic_property, validate_broker, validate_client_metrics,
-        validate_group, validate_other_broker, validate_topic,
+        AUTO, Address, AppendMode, AuthorizerConfig, BrokerConfig, Check, CleanerConfig,
+        CleanupPolicy, Compression, ConfigError, Configured, ConsumerGroups, Controllers, Entry,
+        FetchColdMode, Importance, Kind, Listener, ListenerRole, ListenerSpec, Loaded, Machine,
+        Note, Outside, PROPERTIES, Property, QuarantineConfig, Refusal, Replication,
+        RetentionClock, Scope, Source, Support, Synonym, ThrottledPartitions, TimestampType,
+        TopicConfig, Unfit, Update, broker_property, client_metrics_property, describe_broker,
+        describe_client_metrics, describe_cluster, describe_group, describe_topic, group_property,
+        help, leftovers, list_default, load, topic_property, validate_broker,
+        validate_client_metrics, validate_group, validate_other_broker, validate_topic,
     };
 
     /// The properties of a Kafka client.

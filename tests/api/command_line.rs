@@ -411,6 +411,26 @@ fn properties_are_shown_with_where_they_come_from() {
 }
 
 #[test]
+fn auto_is_shown_as_the_default_and_setting_it_deletes_a_value() {
+    const NAME: &str = "consumer.assignment.interval.ms";
+    let row = || {
+        let shown = run(&format!("configs describe group cli-auto -p {NAME}")).ok();
+        let last = shown.lines().last().expect("a row");
+        Vec::from_iter(last.split_whitespace().skip(1)).join(" ")
+    };
+    let set = |value: &str| {
+        run(&format!(
+            "configs alter group cli-auto --set {NAME}={value}"
+        ))
+    };
+    assert_eq!(row(), "auto default");
+    set("1000").ok();
+    assert_eq!(row(), "1000 group");
+    set("auto").ok();
+    assert_eq!(row(), "auto default");
+}
+
+#[test]
 fn unknown_millstream_property_is_accepted_with_a_warning() {
     let alter = |change: &str| {
         run(&format!(

@@ -5,6 +5,7 @@ use crate::client::{Client, Connect, accepted};
 use crate::failure::Failure;
 use crate::output::{Out, Table};
 use clap::Args;
+use millstream::config::AUTO;
 use millstream_client::internal::{ConfigDetails, ConfigProperty};
 use serde_json::{Value, json};
 
@@ -47,7 +48,7 @@ impl Describe {
         let keys: Vec<&str> = self.property.iter().map(String::as_str).collect();
         let keys = (!keys.is_empty()).then_some(&keys[..]);
         let details = ConfigDetails {
-            synonyms: self.synonyms || connect.json,
+            synonyms: true,
             documentation: self.documentation || connect.json,
         };
         for (at, name) in names.iter().enumerate() {
@@ -136,8 +137,11 @@ fn document(it: &ConfigProperty) -> Value {
     })
 }
 
+/// A default of `auto` is only among the synonyms, because the value has to be of the property's type.
 fn value(it: &ConfigProperty) -> &str {
+    let winner = it.synonyms.first().and_then(|it| it.value.as_deref());
     match &it.value {
+        _ if winner == Some(AUTO) => AUTO,
         Some(value) => value,
         None if it.is_sensitive => "(hidden)",
         None => "(none)",

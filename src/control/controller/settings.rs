@@ -2,7 +2,9 @@
 
 use super::support::{check_stores, is_tiered};
 use crate::config::{self, BrokerConfig, Unfit};
-use crate::metadata::{self, ConfigChange, ConfigRules, Decision, Image, Refusal, Resource};
+use crate::metadata::{
+    self, ConfigChange, ConfigEdit, ConfigRules, ConfigStep, Decision, Image, Refusal, Resource,
+};
 use crate::sorted::SortedMap;
 use crate::wire::ErrorCode;
 
@@ -17,7 +19,29 @@ pub(super) fn alter(
         list: &config::list_default,
         check: &|resource, settings| check(image, config, resource, settings),
     };
-    metadata::alter_configs(image, changes, validate_only, &rules)
+    let changes: Vec<_> = changes.iter().cloned().map(without_auto).collect();
+    metadata::alter_configs(image, &changes, validate_only, &rules)
+}
+
+/// Setting `auto` deletes the setting, so the metadata log holds only values that Apache Kafka can parse.
+fn without_auto(mut change: ConfigChange) -> ConfigChange {
+    let property = match change.resource.kind {
+        Resource::BROKER => config::broker_property,
+        Resource::GROUP => config::group_property,
+        _ => return change,
+    };
+    let is_auto = |name: &str, value: &str| property(name).is_some_and(|it| it.is_auto(value));
+    match &mut change.edit {
+        ConfigEdit::Replace(settings) => settings.retain(|name, value| !is_auto(name, value)),
+        ConfigEdit::Each(steps) => {
+            for (name, step) in steps {
+                if matches!(step, ConfigStep::Set(value) if is_auto(name, value)) {
+                    *step = ConfigStep::Delete;
+                }
+            }
+        }
+    }
+    change
 }
 
 /// What a broker says of changes that the controllers of its cluster are to make: they know neither what its other

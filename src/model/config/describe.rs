@@ -6,7 +6,6 @@ use super::leftovers::take;
 use super::property::{Kind, Property, Scope, Support, Update};
 use super::schema_registry::is_validation_property;
 use super::topic::value_from_broker;
-use super::unset::behaviour_if_unset;
 use super::{PROPERTIES, broker_property, group, topic_property};
 use crate::sorted::SortedMap;
 use millstream_client::internal::MIRROR_PREFIX;
@@ -229,7 +228,7 @@ pub fn help() -> String {
                 bounds if bounds.is_empty() => bounds,
                 bounds => format!(" ({bounds})"),
             };
-            let default = match property.default {
+            let default = match property.shown_default() {
                 None | Some("") => String::new(),
                 Some(default) => format!(" = {default}"),
             };
@@ -238,12 +237,13 @@ pub fn help() -> String {
                 Support::Later(reason) => format!(" [no effect in this release: {reason}]"),
                 Support::NotNeeded(reason) => format!(" [accepted, not needed: {reason}]"),
             };
-            let unset = behaviour_if_unset(property.name).map_or_else(String::new, |behaviour| {
-                format!("\n      Writing out the default changes behaviour. Unset: {behaviour}.")
-            });
+            let auto = match property.default.zip(property.auto_behaviour()) {
+                Some((value, behaviour)) => format!("\n      auto is {value}, but {behaviour}."),
+                None => String::new(),
+            };
             writeln!(
                 text,
-                "  {}{default}\n      {kind}{bounds}. {}{support}{unset}",
+                "  {}{default}\n      {kind}{bounds}. {}{support}{auto}",
                 property.name, property.doc
             )
             .expect("a String takes it");
@@ -358,7 +358,7 @@ fn synonyms(property: &Property, names: &[&str], of: &str, broker: &BrokerConfig
     }
     let defaults = names
         .iter()
-        .filter_map(|name| Some((name, broker_property(name)?.default?)));
+        .filter_map(|name| Some((name, broker_property(name)?.shown_default()?)));
     all.extend(defaults.map(|(name, value)| synonym(property, name, value, Source::Default)));
     all.into_iter()
         .skip_while(|synonym| synonym.name != of)

@@ -10,7 +10,7 @@ use super::providers::{self, Outside};
 use super::security::is_security_property;
 use super::tiering::{fit_defaults, is_plugin_setting, plugin_prefixes};
 use super::{PROPERTIES, broker_property, tolerated};
-use crate::sorted::SortedMap;
+use crate::sorted::{SortedMap, SortedSet};
 use millstream_formats::internal::ColdSort;
 use std::fmt;
 
@@ -96,6 +96,8 @@ pub(super) enum Place {
 #[derive(Clone, Debug, Default)]
 pub(super) struct Settings {
     values: SortedMap<String, (Place, String)>,
+    /// The properties that normalising has found at their default. They are described as set, and act as unset.
+    defaults: SortedSet<String>,
     /// The first security setting whose reference leads nowhere: an error if the node is secured.
     pub(super) unresolved_secret: Option<ConfigError>,
     /// The first such setting of tiered storage's plugins, which makes the store unusable.
@@ -104,6 +106,7 @@ pub(super) struct Settings {
 
 impl Settings {
     pub(super) fn set(&mut self, place: Place, name: String, value: String) {
+        self.defaults.remove(&name);
         self.values.insert(name, (place, value));
     }
 
@@ -209,6 +212,8 @@ impl Settings {
 
     /// Brings every known value into its normal form and notes what has no effect.
     fn normalise(&mut self, notes: &mut Vec<Note>) -> Result<(), ConfigError> {
+        self.values
+            .retain(|name, (_, value)| !broker_property(name).is_some_and(|it| it.is_auto(value)));
         let plugins = plugin_prefixes(self);
         let mut in_order: Vec<_> = self.values.iter_mut().collect();
         in_order.cold_sort_by_key(|(_, (place, _))| match place {
@@ -238,7 +243,10 @@ impl Settings {
                 property: Some(name.clone()),
                 reason: refusal.to_user(property, value),
             })?;
-            let is_default = Some(value.as_str()) == property.default;
+            let is_default = Some(value.as_str()) == property.shown_default();
+            if is_default {
+                self.defaults.insert(name.clone());
+            }
             match property.support {
                 Support::Later(reason) if !is_default => {
                     let note = format!(
@@ -266,9 +274,10 @@ impl Settings {
         }
     }
 
-    /// The value, if it was set.
+    /// The value, if it was set. Once the settings are normalised, a default counts as unset.
     pub(super) fn explicit(&self, name: &str) -> Option<&str> {
-        self.values.get(name).map(|(_, value)| value.as_str())
+        let (_, value) = self.values.get(name)?;
+        (!self.defaults.contains(name)).then_some(value)
     }
 
     /// The names and values that were set.

@@ -10,6 +10,7 @@
 //! what the machine knows comes in as [`Machine`].
 
 mod authorizer;
+mod auto;
 pub(crate) mod balancing;
 pub(crate) mod broker;
 mod cleaner;
@@ -48,12 +49,12 @@ pub(crate) mod tiering;
 mod tolerated;
 mod topic;
 pub(crate) mod transactions;
-mod unset;
 
 #[cfg(test)]
 mod tests;
 
 pub use authorizer::AuthorizerConfig;
+pub use auto::AUTO;
 pub use balancing::BalancerConfig;
 pub use broker::{Address, AppendMode, BrokerConfig, FetchColdMode, RetentionClock};
 pub use cleaner::CleanerConfig;

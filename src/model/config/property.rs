@@ -92,7 +92,8 @@ pub struct Property {
     pub name: &'static str,
     /// The type of its value.
     pub kind: Kind,
-    /// Kafka 4.4's default; `None` is Kafka's null: not set, something else decides.
+    /// Kafka 4.4's default; `None` is Kafka's null: not set, something else decides. Users see
+    /// [`Property::shown_default`].
     pub default: Option<&'static str>,
     /// Bounds and valid values.
     pub check: Check,

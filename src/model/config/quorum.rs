@@ -161,9 +161,10 @@ impl BrokerConfig {
         list_elements(self.value(IGNORE_UNSUPPORTED).unwrap_or("")).contains(&feature)
     }
 
-    /// Whether the file or `--override` sets the property.
+    /// Whether the file or `--override` sets the property to something other than its default.
     pub fn is_set(&self, name: &str) -> bool {
-        self.set.contains_key(name)
+        let default = || super::broker_property(name)?.shown_default();
+        (self.set.get(name)).is_some_and(|value| Some(value.as_str()) != default())
     }
 
     /// The only bootstrap server of a controller without static voters, if it is a name that others may share.

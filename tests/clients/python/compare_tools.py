@@ -48,6 +48,14 @@ def normal(text, command):
     return sorted(lines) if re.match(IN_NO_ORDER, command) else lines
 
 
+def with_auto(kafka, tested):
+    """Kafka's lines, with `auto` as the default synonym of each property that has it in the tested broker's lines."""
+    for default in (r"(DEFAULT_CONFIG:%s=)%s", r"(name=%s, value=)%s(?=, source=DEFAULT_CONFIG)"):
+        for _, name in re.findall(default % (r"([\w.]+)", r"auto\b"), "\n".join(tested)):
+            kafka = [re.sub(default % (re.escape(name), r"\d+"), r"\1auto", line) for line in kafka]
+    return kafka
+
+
 def hours_from_now(time):
     return f"NOW+{round((datetime.fromisoformat(time[0]) - datetime.now()).total_seconds() / 3600)}h"
 
@@ -110,6 +118,7 @@ def main(differences, *directories):
             command = path.read_text().strip()
             commands += 1
             sides = [normal(path.with_suffix(side).read_text(), command) for side in (".kafka", ".tested")]
+            sides[0] = with_auto(*sides)
             open_lines = []
             if re.match("admin |produce |file ", command) and sides[0][-1] != "status 0":
                 open_lines.append("    it failed with Kafka too, and so compares nothing: " + sides[0][0])

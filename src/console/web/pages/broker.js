@@ -94,6 +94,8 @@ function settingsCard(page, { id, state }, loaded) {
   }
   const wanted = page.param("filter").toLowerCase();
   const rows = loaded.settings.filter(({ name, source }) => (wanted ? name.includes(wanted) : page.param("all") || source !== "default"));
+  // A default of `auto` is only among the places, because the value has to be of the setting's type.
+  const shown = (/** @type {Setting} */ setting) => (setting.places[0]?.[1] === "auto" ? { ...setting, value: "auto" } : setting);
   const change = (/** @type {Setting} */ setting) => !setting.editable
     ? h("span", { class: "help" }, !setting.dynamic ? "static" : setting.per_listener ? "per listener" : "locked")
     : button("Edit", () => alterSetting(page, id, setting), { class: "link", "aria-label": `Edit ${setting.name}` });
@@ -101,7 +103,7 @@ function settingsCard(page, { id, state }, loaded) {
     h("div", { class: "toolbar flush" }, filter(page, "Search all settings"), toggle(page, "all", "Show defaults")),
     rows.length ? table("Settings", [
       { title: "Name", class: "wide", cell: settingName },
-      { title: "Value", cell: (setting) => (setting.sensitive && setting.source !== "default" ? badge("plain", "hidden") : settingValue(setting)) },
+      { title: "Value", cell: (setting) => (setting.sensitive && setting.source !== "default" ? badge("plain", "hidden") : settingValue(shown(setting))) },
       { title: "Set by", class: "optional", cell: ({ source }) => badge(source === "broker" || source === "cluster" ? "info" : "plain", SOURCES[source]) },
       ...(page.viewer.writable ? [{ title: "Change", class: "number", cell: change }] : []),
     ], rows, { row: ({ name }) => ({ "data-key": name }) }) : empty("search", "No matches", `Nothing contains “${page.param("filter")}”.`));

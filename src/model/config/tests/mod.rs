@@ -362,7 +362,8 @@ fn broker_id_is_an_older_name_of_node_id() {
     assert_eq!(config("broker.id=5").node_id, NodeId(5));
     assert_eq!(config("broker.id=5\nnode.id=5").node_id, NodeId(5));
     assert!(refused("broker.id=5\nnode.id=6").contains("differs from node.id=6"));
-    assert!(refused("broker.id=-1").contains("set node.id"));
+    assert!(refused("broker.id=5\nnode.id=1").contains("differs from node.id=1"));
+    assert!(refused("broker.id=-2").contains("set node.id"));
 }
 
 #[test]
@@ -837,6 +838,49 @@ fn a_topic_is_described_with_every_visible_property_and_where_it_comes_from() {
     assert_eq!(of("flush.ms").value.as_deref(), Some("9223372036854775807"));
 }
 
+/// What a file makes the broker do, without what it only describes.
+fn behaviour(text: &str) -> (String, Vec<&'static str>) {
+    let mut config = config(text);
+    let names = PROPERTIES.iter().map(|property| property.name);
+    let set = names.filter(|name| config.is_set(name)).collect();
+    config.set.clear();
+    (format!("{config:?}"), set)
+}
+
+#[test]
+fn a_property_that_is_set_to_its_default_behaves_as_if_it_were_unset() {
+    let files = [
+        "",
+        "broker.id=7\nadvertised.listeners=INTERNAL://mill.example:9092\ninter.broker.listener.name=INTERNAL\n\
+         listener.security.protocol.map=INTERNAL:PLAINTEXT",
+        "process.roles=broker\ncontroller.quorum.voters=2@mill.example:9093\ncontroller.listener.names=CONTROLLER",
+    ];
+    for text in files {
+        let unset = behaviour(text);
+        for property in PROPERTIES.iter().filter(|it| it.scope == Scope::Broker) {
+            if let Some(default) = property.shown_default() {
+                // A later line replaces an earlier one.
+                let set = behaviour(&format!("{}={default}\n{text}", property.name));
+                assert!(set == unset, "{} beside {text:?}", property.name);
+            }
+        }
+    }
+}
+
+#[test]
+fn auto_is_described_as_the_default_beside_a_value_of_the_propertys_type() {
+    const NAME: &str = "broker.session.timeout.ms";
+    let described = |text: &str| {
+        let entries = describe_broker(&config(text));
+        printed(entries.iter().find(|entry| entry.name == NAME).unwrap())
+    };
+    let unset = format!("  {NAME}=9000 sensitive=false synonyms={{DEFAULT_CONFIG:{NAME}=auto}}");
+    assert_eq!(described(""), unset);
+    assert_eq!(described(&format!("{NAME}=9000\n{NAME}=auto")), unset);
+    assert!(config(&format!("{NAME}=9000")).is_set(NAME));
+    assert!(refused("log.segment.bytes=auto").contains("is not a number"));
+}
+
 /// An entry as `kafka-configs --describe --all` prints it.
 fn printed(entry: &Entry) -> String {
     let value = |value: &Option<String>| value.clone().unwrap_or("null".into());
@@ -907,9 +951,20 @@ fn a_topic_is_described_as_kafka_describes_it() {
     assert_eq!(ours, theirs);
 }
 
+/// Replaces each `auto` by the value that it starts from, which has to be Kafka's default.
+fn with_kafkas_defaults(mut entries: Vec<Entry>) -> Vec<Entry> {
+    for synonym in entries.iter_mut().flat_map(|entry| &mut entry.synonyms) {
+        let is_auto = |it: &&Property| it.is_auto(synonym.value.as_deref().unwrap_or(""));
+        if let Some(property) = broker_property(&synonym.name).filter(is_auto) {
+            synonym.value = property.default.map(str::to_owned);
+        }
+    }
+    entries
+}
+
 #[test]
 fn a_group_is_described_as_kafka_describes_it() {
-    let entries = describe_group(&SortedMap::new(), &started_by_kafka());
+    let entries = with_kafkas_defaults(describe_group(&SortedMap::new(), &started_by_kafka()));
     let ours: Vec<String> = entries.iter().map(printed).collect();
     let theirs: Vec<&str> = include_str!("kafka-group.txt").lines().collect();
     assert_eq!(ours, theirs);
@@ -917,7 +972,7 @@ fn a_group_is_described_as_kafka_describes_it() {
 
 #[test]
 fn a_broker_is_described_as_kafka_describes_it_but_for_our_defaults() {
-    let entries = describe_broker(&started_by_kafka());
+    let entries = with_kafkas_defaults(describe_broker(&started_by_kafka()));
     let ours: SortedSet<String> = entries.iter().map(printed).collect();
     let theirs: SortedSet<String> = include_str!("kafka-broker.txt")
         .lines()
@@ -1043,10 +1098,8 @@ fn help_lists_every_property_with_what_it_may_be() {
         "  log.segment.bytes = 1073741824\n      int (bytes, at least 1048576). The largest segment file.\n"
     ));
     assert!(!help.contains("internal.segment.bytes"));
-    assert!(help.contains(
-        "fail over.\n      Writing out the default changes behaviour. Unset: partitions without acks=1"
-    ));
-    assert_eq!(help.matches("Writing out the default").count(), 18);
+    assert!(help.contains("  broker.session.timeout.ms = auto\n"));
+    assert!(help.contains("\n      auto is 9000, but partitions without acks=1"));
 }
 
 #[test]
