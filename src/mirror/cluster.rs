@@ -8,7 +8,7 @@ use millstream_client::internal::{
     Visibility, Wanted, group_by, is_stale, resource,
 };
 use millstream_formats::batch::{Header, scan};
-use millstream_formats::types::{LeaderEpoch, NodeId};
+use millstream_formats::types::{LeaderEpoch, NodeId, Offset};
 use millstream_formats::wire::ErrorCode;
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
@@ -222,6 +222,29 @@ impl Cluster {
             }
         }
         offsets
+    }
+
+    /// Deletes the records before these offsets. A leader that fails does not hold up the others.
+    pub(crate) fn delete_records(&mut self, before: &BTreeMap<Part, i64>) -> Result<()> {
+        let (mut led, mut result) = (Vec::new(), Ok(()));
+        for (part, offset) in before {
+            match self.partition(part).and_then(|it| it.leader) {
+                Some(leader) => led.push((leader, (&*part.0, part.1, Some(Offset(*offset))))),
+                None => result = Err(self.refusal(part, ErrorCode::LEADER_NOT_AVAILABLE)),
+            }
+        }
+        for (leader, wanted) in group_by(led) {
+            let deleted = wanted
+                .chunks(PARTITIONS_PER_REQUEST)
+                .try_for_each(|wanted| {
+                    let to = To::Node(leader);
+                    let outcomes = self.call(|admin| admin.delete_records_before(to, wanted))?;
+                    let refused = outcomes.iter().find(|(_, it)| !it.code.is_none());
+                    refused.map_or(Ok(()), |(part, it)| Err(self.refusal(part, it.code)))
+                });
+            result = result.and(deleted);
+        }
+        result
     }
 
     /// The high watermarks, as [`Cluster::offsets`] finds them.

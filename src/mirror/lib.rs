@@ -10,7 +10,8 @@
 //! requests       what those decisions read and change, on a link
 //! timer          when periodic work is due
 //! topics         new topics, partitions and settings follow
-//! offsets        so do the offsets of groups
+//! log_starts     so do deletions of records
+//! offsets        and the offsets of groups
 //! txn_offsets    the offsets of groups that have members here
 //! share_groups   the settings of share groups
 //! acls           and ACLs
@@ -35,6 +36,7 @@ mod cutover;
 mod diverged;
 mod failover;
 mod link;
+mod log_starts;
 mod offsets;
 mod promote;
 mod protocol;

@@ -196,6 +196,7 @@ impl Promotion<'_> {
         self.link.update(self.host)?;
         self.refresh()?;
         self.compare_records()?;
+        follower.topics.finish(&mut self.link)?;
         follower.id_floor.finish(&mut self.link)?;
         let approval = self
             .checks

@@ -121,7 +121,7 @@ pub fn start(host: Arc<dyn MirrorHost>) -> std::io::Result<Arc<dyn MirrorService
 /// What follows the source besides records. Whoever holds its lock may change the mirror's topics and groups.
 #[derive(Default)]
 pub(crate) struct Follower {
-    topics: Topics,
+    pub(crate) topics: Topics,
     pub(crate) offsets: Offsets,
     share_groups: ShareGroups,
     acls: Acls,

@@ -6,7 +6,7 @@ use crate::protocol::Following;
 use crate::reconcile::Clusters;
 use crate::reconcile::settings::{self, DELETING, Described, Settings};
 use crate::timer::Timer;
-use crate::{Result, realign};
+use crate::{Result, log_starts, realign};
 use millstream_client::Error;
 use millstream_client::admin::NewTopic;
 use millstream_client::clock::wall_ms;
@@ -18,11 +18,13 @@ use millstream_formats::wire::ErrorCode;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// The settings that follow. The others describe a cluster rather than its data, as `min.insync.replicas` does.
-const COPIED: [&str; 14] = [
+/// The settings that follow. The others describe a cluster rather than its data, as those of tiered storage do.
+const COPIED: [&str; 18] = [
     "cleanup.policy",
     "compression.type",
     "delete.retention.ms",
+    "flush.messages",
+    "flush.ms",
     "max.compaction.lag.ms",
     "max.message.bytes",
     "message.timestamp.after.max.ms",
@@ -30,10 +32,12 @@ const COPIED: [&str; 14] = [
     "message.timestamp.type",
     "min.cleanable.dirty.ratio",
     "min.compaction.lag.ms",
+    "min.insync.replicas",
     "retention.bytes",
     "retention.ms",
     "segment.bytes",
     "segment.ms",
+    "unclean.leader.election.enable",
 ];
 const SETTINGS_INTERVAL: Duration = Duration::from_secs(10);
 /// The pause after a failed attempt with a topic, which may have read the whole of it.
@@ -64,7 +68,8 @@ impl Topics {
         let new = Vec::from_iter(new.cloned());
         self.kept.clear();
         link.store(&link.ledger.record_failback(&link.definition))?;
-        self.read_settings(link, &new);
+        let is_due = self.settings_timer.tick(SETTINGS_INTERVAL);
+        self.read_settings(link, &new, is_due);
         self.failures.retain(|_, (_, retry)| retry.left().is_some());
         for topic in link.topics.clone() {
             let result = self.attempt(&topic.name, |this| this.update(link, &topic));
@@ -89,7 +94,15 @@ impl Topics {
         for topics in absent.chunks(TOPICS_PER_REQUEST) {
             self.create(link, topics, report)?;
         }
-        self.report_undescribed(report);
+        if !self.kept.is_empty() {
+            link.store(&link.ledger.record_history())?;
+        }
+        if is_due {
+            report
+                .problems
+                .extend(self.follow_log_starts(link, false).err());
+        }
+        self.report_undescribed(link, report);
         report.notes.extend(under_replicated(link));
         report.notes.extend(self.kept.drain(..).map(|(topic, key)| {
             format!("{key} of {topic} does not follow, because it may delete records that only this cluster has; `mirror alter -c` sets it")
@@ -122,7 +135,27 @@ impl Topics {
         self.failures.clear();
     }
 
-    fn read_settings(&mut self, link: &mut Link, new: &[TopicState]) {
+    /// Deletes what the source has deleted since the last round. The topics must be sealed.
+    pub(crate) fn finish(&mut self, link: &mut Link) -> Result<()> {
+        self.read_settings(link, &[], false);
+        self.follow_log_starts(link, true)
+    }
+
+    fn follow_log_starts(&self, link: &mut Link, is_final: bool) -> Result<()> {
+        let mut parts = link.parts();
+        parts.retain(|(name, _)| {
+            link.topic(name).is_some_and(|topic| {
+                let (source, own) = (self.wanted.get(name), &topic.settings);
+                !own.contains_key(mirror_topic::REALIGN)
+                    && settings::follows_log_start(&link.definition, &link.ledger, source, own)
+            })
+        });
+        log_starts::follow(link, &parts, is_final)
+            .map_err(|why| format!("deletions of records do not follow: {why}"))
+    }
+
+    /// Reads the settings that are not known yet, or with `is_due` all.
+    fn read_settings(&mut self, link: &mut Link, new: &[TopicState], is_due: bool) {
         let mirrored = link
             .topics
             .iter()
@@ -131,7 +164,6 @@ impl Topics {
             .map(|it| it.name.clone())
             .chain(new.iter().map(|it| it.name.clone()))
             .cold_collect();
-        let is_due = self.settings_timer.tick(SETTINGS_INTERVAL);
         self.wanted.retain(|name, _| all.contains(name));
         self.refused.retain(|(name, _), _| all.contains(name));
         let names = Vec::from_iter(all.iter().filter(|name| {
@@ -144,14 +176,10 @@ impl Topics {
                     .config_values(To::Any, resource::TOPIC, names, &COPIED);
             let mut response = response.map(BTreeMap::from_iter);
             for &name in names {
-                let attempts = match self.wanted.get(name) {
-                    Some(Described::Failed(_, attempts)) => attempts.saturating_add(1),
-                    _ => 1,
-                };
                 let failure = |error: &Error| match error.is_retriable()
                     || error.code() == Some(ErrorCode::UNKNOWN_SERVER_ERROR)
                 {
-                    true => Described::Failed(error.to_string(), attempts),
+                    true => Described::Failed(error.to_string()),
                     false => Described::Refused(error.to_string()),
                 };
                 let outcome = response
@@ -165,7 +193,7 @@ impl Topics {
                             .collect(),
                     ),
                     Ok(Some(Err(error))) => failure(&error),
-                    Ok(None) => Described::Failed("the response omits the topic".into(), attempts),
+                    Ok(None) => Described::Failed("the response omits the topic".into()),
                     Err(error) => failure(error),
                 };
                 self.wanted.insert(name.clone(), described);
@@ -173,16 +201,25 @@ impl Topics {
         }
     }
 
-    /// An error that may pass is a problem, so a promotion waits for it.
-    fn report_undescribed(&self, report: &mut Following) {
-        let (mut refused, mut failed) = (Vec::new(), Vec::new());
+    /// A topic that is not copied is a problem, and so is an error that may pass. A promotion waits for both.
+    fn report_undescribed(&self, link: &Link, report: &mut Following) {
+        let (mut absent, mut refused, mut failed) = (Vec::new(), Vec::new(), Vec::new());
         for (name, described) in &self.wanted {
             match described {
                 Described::Settings(_) => {}
+                Described::Refused(why) | Described::Failed(why)
+                    if link.topic(name).is_none() && !self.is_creatable(link, name) =>
+                {
+                    absent.push((name, why))
+                }
                 Described::Refused(why) => refused.push((name, why)),
-                Described::Failed(why, _) => failed.push((name, why)),
+                Described::Failed(why) => failed.push((name, why)),
             }
         }
+        report.problems.extend(absent.first().map(|(name, why)| {
+            let others = and_more(absent.len() - 1);
+            format!("{name}{others} is not mirrored, because its settings are unknown: {why}; allow DescribeConfigs at the source, or set cleanup.policy with `mirror alter -c`")
+        }));
         for (topics, lines) in [(refused, &mut report.notes), (failed, &mut report.problems)] {
             lines.extend(topics.first().map(|(name, why)| {
                 let others = and_more(topics.len() - 1);
@@ -202,11 +239,11 @@ impl Topics {
         settings
     }
 
-    fn is_creatable(&self, topic: &str) -> bool {
-        self.wanted.get(topic).is_some_and(Described::is_conclusive)
+    fn is_creatable(&self, link: &Link, topic: &str) -> bool {
+        settings::is_creatable(&link.definition, self.wanted.get(topic))
     }
 
-    /// A topic whose settings are unknown or refused begins with ones that delete nothing.
+    /// A retention that is unknown, or that this cluster refuses, deletes nothing.
     fn create(
         &mut self,
         link: &mut Link,
@@ -218,7 +255,7 @@ impl Topics {
             topics
                 .iter()
                 .copied()
-                .filter(|topic| self.is_creatable(&topic.name)),
+                .filter(|topic| self.is_creatable(link, &topic.name)),
         );
         let whole = realign::whole_partitions(&mut link.source, &pending);
         for uses_source_settings in [true, false] {

@@ -242,8 +242,8 @@ pub mod bug {
         LogStartsIgnored,
         /// A mirror takes an offset of unknown origin for copied.
         UnknownOffsetRewound,
-        /// A mirror never creates a topic whose settings the source refuses to describe.
-        RefusedSettingsAwaited,
+        /// A mirror creates a topic whose settings the source refuses to describe.
+        UnknownSettingsGuessed,
     }
 
     #[cfg(feature = "mutations")]

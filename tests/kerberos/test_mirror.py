@@ -31,7 +31,7 @@ class Mirror(KerberosCase):
         renewal = {"sasl.kerberos.min.time.before.relogin": "1000"}
         config = write_properties(self.work / "source.properties", self.source.client_properties() | login | renewal)
         return self.copy.run("mirror", "create", MIRROR, "--source", f"localhost:{self.relay.port}", "--topics", TOPIC,
-                             "--source-config", str(config))
+                             "--source-config", str(config), "--config", "cleanup.policy=delete")
 
     def produce(self, value: str) -> None:
         self.source.millstream("produce", TOPIC, given=value)

@@ -22,8 +22,12 @@ TOPIC = "orders"
 
 def grant_reading(admin: AdminClient) -> None:
     acls = [
-        AclBinding(kind, name, ResourcePatternType.LITERAL, "User:app", "*", AclOperation.READ, AclPermissionType.ALLOW)
-        for kind, name in [(ResourceType.TOPIC, TOPIC), (ResourceType.GROUP, "*")]
+        AclBinding(kind, name, ResourcePatternType.LITERAL, "User:app", "*", operation, AclPermissionType.ALLOW)
+        for kind, name, operation in [
+            (ResourceType.TOPIC, TOPIC, AclOperation.READ),
+            (ResourceType.TOPIC, TOPIC, AclOperation.DESCRIBE_CONFIGS),
+            (ResourceType.GROUP, "*", AclOperation.READ),
+        ]
     ]
     for created in admin.create_acls(acls).values():
         created.result(30)

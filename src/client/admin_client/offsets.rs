@@ -140,26 +140,36 @@ impl AdminClient {
         partitions: &[i32],
         before: Option<Offset>,
     ) -> Result<Vec<(i32, Outcome<Offset>)>> {
-        let partitions = partitions
-            .iter()
-            .map(|&partition_index| DeleteRecordsPartition {
-                partition_index,
-                offset: before.map_or(-1, |offset| offset.0),
-            });
+        let wanted = Vec::from_iter(partitions.iter().map(|&index| (topic, index, before)));
+        let results = self.delete_records_before(to, &wanted)?.into_iter();
+        Ok(results.map(|((_, index), it)| (index, it)).collect())
+    }
+
+    /// The same with an offset for each partition. The partitions of a topic have to be adjacent.
+    pub fn delete_records_before(
+        &mut self,
+        to: To,
+        wanted: &[(&str, i32, Option<Offset>)],
+    ) -> Result<ByPartition<Offset>> {
+        let topics = by_topic(wanted, |partition_index, before| DeleteRecordsPartition {
+            partition_index,
+            offset: before.map_or(-1, |offset| offset.0),
+        });
         let request = DeleteRecordsRequest {
-            topics: vec![DeleteRecordsTopic {
-                name: topic.into(),
-                partitions: partitions.collect(),
-            }],
+            topics: topics
+                .map(|(name, partitions)| DeleteRecordsTopic { name, partitions })
+                .collect(),
             timeout_ms: self.timeout_ms(),
         };
         let reply = self.call(to, &request)?;
-        let topics = reply.body::<DeleteRecordsResponse>()?.topics.into_iter();
-        let results = topics.flat_map(|it| it.partitions).map(|it| {
-            let outcome = Outcome::new(it.error_code, None, Offset(it.low_watermark));
-            (it.partition_index, outcome)
-        });
-        Ok(results.collect())
+        let mut results = Vec::new();
+        for topic in reply.body::<DeleteRecordsResponse>()?.topics {
+            results.extend(topic.partitions.iter().map(|it| {
+                let outcome = Outcome::new(it.error_code, None, Offset(it.low_watermark));
+                ((topic.name.to_string(), it.partition_index), outcome)
+            }));
+        }
+        Ok(results)
     }
 }
 

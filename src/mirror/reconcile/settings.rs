@@ -2,6 +2,7 @@
 
 use super::ledger::Ledger;
 use millstream_client::internal::{InternalTopic, MirrorDefinition};
+use millstream_formats::sorted::SortedMap;
 use millstream_model::mutation::bug::Bug;
 use std::collections::BTreeMap;
 
@@ -9,8 +10,13 @@ pub type Settings = BTreeMap<String, String>;
 
 /// The settings that decide which records a topic keeps.
 pub const DELETING: [&str; 3] = ["cleanup.policy", "retention.bytes", "retention.ms"];
-/// A broker of the source may not know a new topic yet. After so many failures the topic is copied without its settings.
-const ATTEMPTS_MAX: u32 = 3;
+/// The durability settings at their weakest, which do not replace this cluster's defaults.
+const WEAKEST: [(&str, &str); 4] = [
+    ("flush.messages", "9223372036854775807"),
+    ("flush.ms", "9223372036854775807"),
+    ("min.insync.replicas", "1"),
+    ("unclean.leader.election.enable", "true"),
+];
 
 /// The source's response to DescribeConfigs for a topic.
 #[derive(Clone, Debug)]
@@ -18,19 +24,37 @@ pub enum Described {
     Settings(Settings),
     /// An error that a retry does not change.
     Refused(String),
-    /// A retriable error, and the number of consecutive ones.
-    Failed(String, u32),
+    /// A retriable error.
+    Failed(String),
 }
 
-impl Described {
-    /// Whether the topic can be created.
-    pub fn is_conclusive(&self) -> bool {
-        match self {
-            Described::Settings(_) => true,
-            Described::Refused(_) => !Bug::RefusedSettingsAwaited.is_planted(),
-            Described::Failed(_, attempts) => *attempts >= ATTEMPTS_MAX,
-        }
-    }
+/// Whether a topic can be created. A guessed cleanup policy would compact a log, or keep the keys that the source has deleted.
+pub fn is_creatable(definition: &MirrorDefinition, source: Option<&Described>) -> bool {
+    matches!(source, Some(Described::Settings(_)))
+        || definition.topic_configs.contains_key("cleanup.policy")
+        || Bug::UnknownSettingsGuessed.is_planted()
+}
+
+/// Whether a topic with the settings `own` deletes the records before the source's log start. Nobody can tell DeleteRecords
+/// from retention there, so a topic that is to keep more than its source does not.
+pub fn follows_log_start(
+    definition: &MirrorDefinition,
+    ledger: &Ledger,
+    source: Option<&Described>,
+    own: &SortedMap<String, String>,
+) -> bool {
+    let Some(Described::Settings(source)) = source else {
+        return false;
+    };
+    let follows = |key: &&str| {
+        let values = source.get(*key).zip(own.get(*key));
+        !definition.topic_configs.contains_key(*key)
+            && values.is_some_and(|(source, own)| !deletes_more(source, own))
+    };
+    let deletes = own
+        .get("cleanup.policy")
+        .is_some_and(|it| it.contains("delete"));
+    deletes && !ledger.keeps_history() && DELETING.iter().all(follows)
 }
 
 /// The source's settings under the mirror's own. Compacted topics cannot be tiered.
@@ -39,6 +63,7 @@ pub fn wanted(definition: &MirrorDefinition, source: Option<&Described>) -> Sett
         Some(Described::Settings(settings)) => settings.clone(),
         _ => Settings::new(),
     };
+    settings.retain(|key, value| !WEAKEST.contains(&(key, value)));
     settings.extend(definition.topic_configs.clone());
     if settings
         .get("cleanup.policy")

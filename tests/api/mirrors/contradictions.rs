@@ -91,8 +91,9 @@ fn records_deleted_before_they_were_copied_stop_the_partition() {
     let reason = copy.await_state("stopped");
     assert!(reason.contains("deleted offsets 1 to 2"), "{reason}");
 
+    assert_eq!(values(copy.log("t", 0, 0)), ["a"]);
     copy.run("mirror accept site --topic t").ok();
-    until(|| values(copy.log("t", 0, 0)), |all| *all == ["a", "d"]);
+    until(|| values(copy.log("t", 0, 3)), |all| *all == ["d"]);
 }
 
 #[test]

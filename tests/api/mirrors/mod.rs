@@ -2,6 +2,7 @@
 
 mod contradictions;
 mod copying;
+mod deletions;
 mod logins;
 mod moves;
 mod other_products;

@@ -16,7 +16,7 @@ impl Site {
         until(|| self.offset(group, "t"), |it| *it == offset);
     }
 
-    fn await_remark(&self, text: &str) {
+    pub(super) fn await_remark(&self, text: &str) {
         until(
             || self.run("mirror status site").ok(),
             |it| it.contains(text),

@@ -10,6 +10,7 @@
 //!   may have deleted the oldest ones earlier here, if all groups have read them and the promotion names them.
 //! - An offset does not advance before the copy has what the source had when it was committed.
 //! - No command shortens the retention of a failback, or has it take over a topic that was opened.
+//! - No topic is created while the source refuses to describe its settings.
 //! - The mirror deletes no ACL and rewinds no offset that it did not write. It deletes its own ACLs once they are revoked.
 //! - Once the faults and the clients have stopped, the offsets catch up and a promotion ends.
 //!
@@ -56,7 +57,7 @@ const PLANTED: [(Bug, &str); 8] = [
     (Bug::PendingSnapshotReused, "skips"),
     (Bug::LogStartsIgnored, "lacks records"),
     (Bug::UnknownOffsetRewound, "rewinds a consumer"),
-    (Bug::RefusedSettingsAwaited, "is never copied"),
+    (Bug::UnknownSettingsGuessed, "with guessed settings"),
 ];
 
 fn run(seed: u64, bug: Option<Bug>, detail: Detail) -> Result<Counts, Box<Failure>> {

@@ -111,6 +111,7 @@ impl Service {
     fn heal_and_promote(&mut self) {
         self.resume().expect("nothing fails");
         self.model.stop_source_clients();
+        self.model.refuses_settings = false;
         for _ in 0..HEALING_ROUNDS {
             self.model.now_ms += 11_000;
             self.model.fetch(100);
@@ -165,7 +166,11 @@ impl Service {
                     Some(topic) if ledger.may_adopt(&definition) => {
                         topic.settings.extend(membership)
                     }
-                    None if described.is_conclusive() => {
+                    None if settings::is_creatable(&definition, Some(&described)) => {
+                        assert!(
+                            !model.refuses_settings,
+                            "{name} is created with guessed settings"
+                        );
                         let start = model.source_logs[name].start;
                         let log = Log {
                             start,

@@ -1,0 +1,114 @@
+//! Records that the source deletes leave the copy, and a copy is never less durable than its source.
+
+use super::{Site, mirrored};
+use crate::create_acls::AUTHORIZER;
+use crate::delete_records::{delete, earliest};
+use crate::members::until;
+use crate::records::values;
+
+impl Site {
+    fn log_start(&self) -> i64 {
+        earliest(&mut self.client(), &self.topic("t")).0
+    }
+
+    fn setting(&self, name: &str) -> String {
+        let described = self.json(&format!("configs describe topic t -p {name}"));
+        let value = described["configs"][0]["properties"][0]["value"].as_str();
+        value.unwrap().to_owned()
+    }
+}
+
+#[test]
+fn copy_follows_the_log_start_while_it_runs_and_at_the_promotion() {
+    let (source, copy) = mirrored(&["a", "b", "c"]);
+    delete(&mut source.client(), &source.topic("t"), 1);
+    until(|| copy.log_start(), |start| *start == 1);
+    delete(&mut source.client(), &source.topic("t"), 2);
+    copy.run("mirror promote site --wait 30s").ok();
+    assert_eq!(copy.log_start(), 2);
+    assert_eq!(values(copy.log("t", 0, 2)), ["c"]);
+}
+
+#[test]
+fn copy_with_a_retention_of_its_own_keeps_what_the_source_deletes() {
+    let (source, copy) = (Site::start(&[]), Site::start(&[]));
+    let topic = source.broker().topic("t", 1);
+    source.append("t", &["a", "b"]);
+    copy.mirror(&source, "--topics t -c retention.ms=-1");
+    copy.await_equal(&source, "t", 0);
+    delete(&mut source.client(), &topic, 1);
+    copy.run("mirror promote site --wait 30s").ok();
+    assert_eq!(values(copy.log("t", 0, 0)), ["a", "b"]);
+}
+
+#[test]
+fn failback_follows_the_log_start_unless_the_new_site_has_kept_less() {
+    for (retention_ms, start) in [(604_800_000, 1), (4_560_000, 0)] {
+        let (first, second) = mirrored(&["a", "b"]);
+        second.run("mirror failover site").ok();
+        let retain = |ms: i64| {
+            second
+                .run(&format!("configs alter topic t --set retention.ms={ms}"))
+                .ok()
+        };
+        retain(retention_ms);
+        delete(&mut second.client(), &second.topic("t"), 1);
+        first.mirror(&second, "--topics t --failback");
+        if start == 0 {
+            first.await_remark("retention.ms of t does not follow");
+            retain(604_800_000);
+        }
+        first.run("mirror promote site --wait 30s").ok();
+        assert_eq!(first.log_start(), start);
+    }
+}
+
+#[test]
+fn durability_settings_follow_unless_they_are_the_weakest() {
+    let source = Site::start(&[]);
+    let copy = Site::start(&[
+        "log.flush.interval.ms=7000",
+        "unclean.leader.election.enable=true",
+    ]);
+    let settings = [("flush.messages", "1"), ("min.insync.replicas", "2")];
+    source.broker().topic_with("t", 1, &settings);
+    source.append("t", &["a"]);
+    copy.mirror(&source, "--topics t");
+    copy.run("mirror promote site --wait 30s").ok();
+    for (name, value) in settings {
+        assert_eq!(copy.setting(name), value);
+    }
+    assert_eq!(copy.setting("unclean.leader.election.enable"), "false");
+    assert_eq!(copy.setting("flush.ms"), "7000");
+}
+
+#[test]
+fn topic_with_unknown_settings_is_copied_only_with_a_cleanup_policy() {
+    let (source, copy) = (Site::start(&AUTHORIZER), Site::start(&[]));
+    source.broker().topic("t", 1);
+    source.put("t", "key", Some("a"));
+    for acl in [
+        "--allow ANONYMOUS --operation all",
+        "--deny ANONYMOUS --operation describe-configs",
+    ] {
+        source.run(&format!("acls add {acl} --topic t")).ok();
+    }
+    until(
+        || source.run("configs describe topic t").code,
+        |code| *code == 1,
+    );
+    copy.mirror(&source, "--topics t");
+    copy.await_remark("t is not mirrored, because its settings are unknown");
+    copy.run("mirror promote site --wait 1s").failed(1);
+    assert!(
+        !copy
+            .run("topics list")
+            .ok()
+            .lines()
+            .any(|line| line.starts_with("t "))
+    );
+
+    copy.run("mirror alter site -c cleanup.policy=compact").ok();
+    copy.await_equal(&source, "t", 0);
+    assert_eq!(copy.setting("cleanup.policy"), "compact");
+}
