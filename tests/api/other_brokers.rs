@@ -530,6 +530,6 @@ fn a_broker_that_was_away_sets_aside_what_is_gone() {
     names.sort();
     assert_eq!(names.len(), 3, "{names:?}");
     assert_eq!(names[0], "again-0");
-    let is_stray = |name: &String, of: &str| name.starts_with(of) && name.ends_with("-stray");
-    assert!(is_stray(&names[1], "again-0.") && is_stray(&names[2], "gone-0."));
+    let is_deleted = |name: &String, of: &str| name.starts_with(of) && name.ends_with("-delete");
+    assert!(is_deleted(&names[1], "again-0.") && is_deleted(&names[2], "gone-0."));
 }

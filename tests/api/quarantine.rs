@@ -193,9 +193,8 @@ fn follower_drops_the_records_that_its_leader_has_deleted() {
     );
 }
 
-/// The follower cannot tell this handover from an unclean election that only the controller's settings have allowed.
 #[test]
-fn follower_keeps_its_records_after_a_single_election() {
+fn former_leader_drops_the_records_that_its_successor_has_deleted() {
     let mut three = Three::start(&[]);
     let topic = three.topic_on("t", &[2, 3]);
     three.run("produce t", "a\nb\n").ok();
@@ -205,9 +204,67 @@ fn follower_keeps_its_records_after_a_single_election() {
     write_and_delete(&three, 3, &topic, 4);
     three.start_broker(2);
     wait_for_isr(&three, &topic, 2);
-    let log_dir = directory.parent().unwrap();
-    assert_eq!(reasons(log_dir), ["truncated"]);
-    assert_eq!(offsets(&quarantine("export", log_dir).ok()), [0, 1]);
+    assert!(reasons(directory.parent().unwrap()).is_empty());
+}
+
+#[test]
+fn returning_broker_deletes_the_logs_that_records_have_deleted_and_no_others() {
+    let mut three = Three::start(&[]);
+    let topics = ["deleted", "moved", "unknown"].map(|name| three.topic_on(name, &[2, 3]));
+    for topic in &topics {
+        three.wait_for_leader(topic, 2);
+        three.client(2).append(topic, 0, batch(&["a"]));
+    }
+    let directory = three.broker(3).partition(&topics[2], 0);
+    three.take(3).stop();
+    let identity = "version: 0\ntopic_id: AQIDBAUGBwgJCgsMDQ4PEA";
+    fs::write(directory.join("partition.metadata"), identity).unwrap();
+    three.delete_topic("deleted");
+    three.move_to(&topics[1], &[2]);
+    three.start_broker(3);
+    wait_for_isr(&three, &topics[2], 2);
+    let mut found = reasons(directory.parent().unwrap());
+    found.sort_by_key(Value::to_string);
+    assert_eq!(found, ["deleted", "deleted", "unassigned"]);
+}
+
+#[test]
+fn entries_go_with_their_records_unless_an_operator_keeps_them() {
+    let directory = Directory::new();
+    let prompt = [
+        "log.segment.delete.delay.ms=0",
+        "log.initial.task.delay.ms=0",
+        "log.retention.check.interval.ms=100",
+        "millstream.quarantine.retention.ms=-1",
+    ];
+    let broker = Broker::start(&directory, &prompt);
+    let topic = broker.topic("t", 1);
+    broker.client().append(&topic, 0, batch(&["a", "b"]));
+    let (log, log_dir) = (broker.partition(&topic, 0), directory.data());
+    broker.stop();
+    let [passed, later, kept] =
+        [("1-truncated", 1), ("2-truncated", 2), ("keep", 0)].map(|(mark, offset)| {
+            let segment = placed(batch(&["c"]), offset, 0);
+            let entry = entry(&log_dir, &format!("t-0.{mark}-stray"), &segment);
+            let file = "partition.metadata";
+            fs::copy(log.join(file), entry.join(file)).unwrap();
+            entry
+        });
+    let corrupt = entry(&log_dir, "t-0.3-damaged-stray", b"corrupt");
+    let broker = Broker::start(&directory, &prompt);
+    wait_for_metric(&broker, "millstream_quarantine_entries 3");
+    run_at(
+        &broker,
+        &["topics", "delete-records", "t", "--before", "2"],
+        b"",
+    )
+    .ok();
+    until(|| passed.exists(), |exists| !exists);
+    assert!(later.exists() && corrupt.exists());
+    run_at(&broker, &["topics", "delete", "t"], b"").ok();
+    until(|| reasons(&log_dir), |left| left.len() == 1);
+    assert!(kept.exists());
+    broker.stop();
 }
 
 #[test]

@@ -24,24 +24,28 @@ pub struct StoredMetadata {
     pub(super) is_written: bool,
     pub(super) state: State,
     pub(super) last_batch: Option<LastBatch>,
+    /// With the changes that a quorum may yet drop, on which the broker may have acted.
+    newest: metadata::Image,
 }
 
 impl StoredMetadata {
     /// Reads the copy in `metadata.log.dir` without changing it. Blocks.
     pub fn read(config: &BrokerConfig, disk: &dyn Disk) -> StoredMetadata {
         let directory = config.metadata_log_dir.join(metadata::DIRECTORY);
-        let replay = read_log(disk, &directory, committed_end).unwrap_or_else(|error| {
+        let read = read_log(disk, &directory, committed_end);
+        let (replay, newest) = read.unwrap_or_else(|error| {
             if error.kind() != ErrorKind::NotFound {
                 let path = directory.display();
                 warn!(
                     "cannot read the copy of the metadata log in {path}, fetching it again: {error}"
                 );
             }
-            Replay::from(State::new())
+            (Replay::from(State::new()), metadata::Image::new())
         });
         StoredMetadata {
             state: replay.state,
             last_batch: replay.last_batch,
+            newest,
             ..StoredMetadata::empty(config)
         }
     }
@@ -50,11 +54,15 @@ impl StoredMetadata {
     pub(crate) fn newest_image(config: &BrokerConfig, disk: &dyn Disk) -> metadata::Image {
         let directory = config.metadata_log_dir.join(metadata::DIRECTORY);
         let replay = read_log(disk, &directory, |_, _| Offset::MAX);
-        replay.map_or_else(|_| metadata::Image::new(), |it| it.state.image)
+        replay.map_or_else(|_| metadata::Image::new(), |(it, _)| it.state.image)
     }
 
     pub(crate) fn image(&self) -> &metadata::Image {
         &self.state.image
+    }
+
+    pub(crate) fn newest(&self) -> &metadata::Image {
+        &self.newest
     }
 
     pub(super) fn empty(config: &BrokerConfig) -> StoredMetadata {
@@ -64,6 +72,7 @@ impl StoredMetadata {
             is_written: config.voter().is_none(),
             state: State::new(),
             last_batch: None,
+            newest: metadata::Image::new(),
         }
     }
 }
@@ -86,11 +95,12 @@ pub(super) fn is_complete(state: &State) -> bool {
     state.image.metadata_version() > 0 && !state.image.in_transaction()
 }
 
+/// Also returns the image at the end of the log.
 fn read_log(
     disk: &dyn Disk,
     directory: &Path,
     end_of: fn(&State, Option<&QuorumState>) -> Offset,
-) -> io::Result<Replay> {
+) -> io::Result<(Replay, metadata::Image)> {
     let entries = disk.list(directory)?;
     let names = || entries.iter().map(|entry| entry.name.as_str());
     let base = match names().filter_map(metadata::parse_snapshot_name).max() {
@@ -117,6 +127,7 @@ fn read_log(
         Ok(replay)
     };
     let mut replay = replay_until(Offset::MAX)?;
+    let newest = replay.state.image.clone();
     let text = files::read_if_there(disk, &directory.join(QuorumState::NAME))?;
     let quorum = text.and_then(|text| QuorumState::parse(&String::from_utf8_lossy(&text)).ok());
     let end = end_of(&replay.state, quorum.as_ref());
@@ -126,7 +137,7 @@ fn read_log(
     if replay.is_damaged || replay.state.position.end != replay.complete_end {
         replay = replay_until(replay.complete_end)?;
     }
-    Ok(replay)
+    Ok((replay, newest))
 }
 
 /// An offset below which a log is certainly committed. A Kafka broker also stores batches that a quorum may drop.

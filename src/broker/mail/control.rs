@@ -79,13 +79,15 @@ impl From<CheckpointMail> for Mail {
     }
 }
 
-/// A reason to sweep the quarantine ahead of time.
+/// News for the sweeps of the quarantine.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum QuarantineEvent {
     /// There may be a new entry.
     Admitted,
     /// A write has failed, perhaps for lack of space.
     WriteFailed,
+    /// The partition's records below this offset were deleted on purpose.
+    Deleted(PartitionId, Offset),
 }
 
 impl QuarantineEvent {

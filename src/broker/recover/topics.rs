@@ -14,7 +14,7 @@ use crate::random::Random;
 use crate::sorted::{SortedMap, SortedSet};
 use crate::txn;
 use crate::types::{NodeId, PartitionIndex, TopicId, Uuid};
-use crate::wire::{MetadataRecord, PartitionRecord, RemoveTopicRecord};
+use crate::wire::{MetadataRecord, PartitionRecord};
 use millstream_remote::METADATA_TOPIC;
 
 /// Bounds the partitions that a directory's name can make the recovery create.
@@ -68,10 +68,7 @@ pub(super) fn add_missing(
                     .any(|nodes| nodes.contains(&config.node_id)) =>
             {
                 check_has_no_logs(config.node_id, image, (known, id), sources)?;
-                apply(
-                    image,
-                    MetadataRecord::RemoveTopic(RemoveTopicRecord { topic_id: known }),
-                )?;
+                image.drop_topic(known).expect("just found");
                 unknown.push(format!(
                     "topic {name} has id {known} in the metadata, but only directories with id {id} were found: it \
                      counts as deleted and created again"

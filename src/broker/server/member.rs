@@ -172,7 +172,7 @@ impl Node {
             .is_none()
             .then(|| StoredMetadata::read(config, disk));
         let markers = take_markers(disk, &mut self.directories)?;
-        let (first, are_logs_intact) = self
+        let (mut first, are_logs_intact) = self
             .make_first_shard(config, disk, metadata)
             .inspect_err(|_| put_back(disk, &markers))?;
         let previous_epoch = clean_shutdown_epoch(&self.directories, &markers)
@@ -184,6 +184,8 @@ impl Node {
             advertised: self.advertised,
             controller_epoch,
         });
+        let known = stored.as_ref().map(StoredMetadata::newest);
+        first.note_known_image(known.unwrap_or(first.committed_image()).clone());
         let image = stored
             .as_ref()
             .map_or(first.committed_image(), StoredMetadata::image);

@@ -4,7 +4,6 @@
 use super::image::{Image, Resource};
 use crate::sorted::SortedSet;
 use crate::types::TopicId;
-use crate::wire::RemoveTopicRecord;
 use std::sync::Arc;
 
 impl Image {
@@ -38,14 +37,14 @@ impl Image {
         for topic in changed.into_iter().filter_map(|id| self.topic_by_id(*id)) {
             if newer.topic(&topic.name).is_some_and(|it| it.id != topic.id) {
                 let image = cleared.get_or_insert_with(|| self.clone());
-                let removal = RemoveTopicRecord { topic_id: topic.id };
-                image.replay(&removal.into()).expect("the topic is there");
+                image.drop_topic(topic.id).expect("the topic is there");
+                image.history = newer.history.clone();
             }
         }
         if let Some(image) = &mut cleared
             && !newer.shares_lineage_with(self)
         {
-            // No record has removed those topics, or any others that the newer image lacks.
+            // Only the history tells whether a record has removed those topics.
             image.lineage = Default::default();
         }
         cleared

@@ -66,6 +66,7 @@ pub struct Image {
     /// one when the transaction ends and is dropped when it is aborted.
     pub(super) pending: Option<Box<Image>>,
     pub(super) lineage: super::lineage::Lineage,
+    pub(super) history: Arc<super::history::History>,
 
     /// A voter has read it from its disk and has not caught up since, so rights and users in it may have been revoked.
     pub(crate) is_stale: bool,

@@ -26,6 +26,7 @@ pub(crate) mod credentials;
 mod difference;
 mod features;
 mod files;
+mod history;
 pub(crate) mod image;
 mod lifecycle;
 pub(crate) mod lineage;

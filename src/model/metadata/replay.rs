@@ -4,6 +4,7 @@
 //! this log is not what we take it for. Kafka exits there, and so must the caller: an image that
 //! guesses would be written on into the log.
 
+use super::history::{Fact, recorded_fact};
 use super::image::partitions_in;
 use super::image::{
     Broker, Controller, DelegationToken, Endpoint, Image, Partition, ProducerIds, Resource, Scram,
@@ -13,7 +14,7 @@ use super::partition_change::LEADER_UNCHANGED;
 use super::records::recorded_acl;
 use super::topic_index::Subset;
 use super::topics::check_topic_name;
-use crate::types::{LeaderEpoch, NodeId, PartitionIndex, TopicId, Uuid};
+use crate::types::{LeaderEpoch, NodeId, PartitionId, PartitionIndex, TopicId, Uuid};
 use crate::wire::{
     BrokerRegistrationChangeRecord, MetadataRecord, PartitionChangeRecord, PartitionRecord,
     RegisterBrokerRecord, RegisterControllerRecord, RegisteredEndpoint, RegisteredFeature,
@@ -105,18 +106,24 @@ impl Image {
                 }
             }
             MetadataRecord::Topic(record) => self.add_topic(&record.name, record.topic_id)?,
-            MetadataRecord::RemoveTopic(record) => self.remove_topic(record.topic_id)?,
+            MetadataRecord::RemoveTopic(record) => {
+                self.drop_topic(record.topic_id)?;
+                Arc::make_mut(&mut self.history).note(Fact::DeletedTopic(record.topic_id));
+            }
             MetadataRecord::Partition(record) => self.put_partition(record)?,
             MetadataRecord::PartitionChange(record) => self.change_partition(record)?,
             MetadataRecord::ClearElr(record) => self.clear_elr(&record.topic_name)?,
-            MetadataRecord::Config(record) => self.set_config(
-                Resource {
-                    kind: record.resource_type,
-                    name: record.resource_name.to_string(),
-                },
-                &record.name,
-                record.value.as_deref(),
-            ),
+            MetadataRecord::Config(record) => match recorded_fact(record) {
+                Some((fact, number)) => Arc::make_mut(&mut self.history).insert(fact, number),
+                None => self.set_config(
+                    Resource {
+                        kind: record.resource_type,
+                        name: record.resource_name.to_string(),
+                    },
+                    &record.name,
+                    record.value.as_deref(),
+                ),
+            },
             MetadataRecord::FeatureLevel(record) => {
                 self.features_epoch = self.features_epoch.saturating_add(1);
                 let features = Arc::make_mut(&mut self.features);
@@ -297,11 +304,22 @@ impl Image {
             return Err(error(format!("two topics have the id {id}")));
         }
         Arc::make_mut(&mut self.topics).add(name.into(), id);
+        self.forget(Fact::DeletedTopic(id));
         Ok(())
     }
 
-    /// The topic's settings go with it.
-    fn remove_topic(&mut self, id: TopicId) -> Result<(), ReplayError> {
+    fn forget(&mut self, fact: Fact) {
+        if self.history.contains(fact) {
+            Arc::make_mut(&mut self.history).forget(fact);
+        }
+    }
+
+    /// Takes a topic and its settings out without a record, so that its logs do not count as deleted.
+    ///
+    /// # Errors
+    /// When there is no such topic.
+    #[doc(hidden)]
+    pub fn drop_topic(&mut self, id: TopicId) -> Result<(), ReplayError> {
         let Some(topic) = self.topics.by_id.get(&id).cloned() else {
             return Err(unknown_topic(id));
         };
@@ -358,15 +376,24 @@ impl Image {
         let (id, index) = (record.topic_id, PartitionIndex(record.partition_id));
         let topic = self.topic_by_id(id).ok_or_else(|| unknown_topic(id))?;
         let (name, topics) = (topic.name.clone(), Arc::make_mut(&mut self.topics));
+        let mut facts = Vec::new();
         let edited = topics.edit(id, index, |partition| {
             let before = partition.replicas.clone();
+            facts = facts_of(partition, record);
             change(partition, record).map(|()| before)
         });
         let before = edited
             .ok_or_else(|| error(format!("there is no partition {name}-{index}")))?
             .map_err(|why| error(format!("partition {name}-{index}: {why}")))?;
         if let Some(after) = &record.replicas {
-            topics.reassigned(&before, &nodes(after));
+            let after = nodes(after);
+            topics.reassigned(&before, &after);
+            for node in after {
+                self.forget(Fact::RemovedReplica(PartitionId::new(id, index.0), node));
+            }
+        }
+        for fact in facts {
+            Arc::make_mut(&mut self.history).note(fact);
         }
         Ok(())
     }
@@ -402,6 +429,26 @@ impl Image {
             configs.insert(resource, settings);
         }
     }
+}
+
+/// What the history keeps of a change. A replica that keeps committed records which its leader lacks does not count as removed.
+fn facts_of(before: &Partition, record: &PartitionChangeRecord) -> Vec<Fact> {
+    let id = PartitionId::new(record.topic_id, record.partition_id);
+    let is_removed = |node: &&NodeId| {
+        (record.replicas.as_ref()).is_some_and(|after| !after.contains(&node.0))
+            && !before.is_uncompared(**node)
+    };
+    let removed = before.replicas.iter().filter(is_removed);
+    let is_recovering = match record.leader_recovery_state {
+        -1 => before.recovering,
+        state => state == 1,
+    };
+    let is_unclean = record.leader >= 0 && is_recovering && before.replicas.len() > 1;
+    let epoch = LeaderEpoch(before.leader_epoch.0.saturating_add(1));
+    removed
+        .map(|node| Fact::RemovedReplica(id, *node))
+        .chain(is_unclean.then_some(Fact::UncleanElection(id, epoch)))
+        .collect()
 }
 
 fn change(partition: &mut Partition, record: &PartitionChangeRecord) -> Result<(), String> {

@@ -49,6 +49,7 @@ pub fn snapshot_records(image: &Image) -> Vec<MetadataRecord<'static>> {
             ));
         }
     }
+    records.extend(image.history.records());
     for (entity, quotas) in image.shared_quotas().iter() {
         for (key, value) in quotas {
             let part = |(kind, name): &(String, Option<String>)| ClientQuotaRecordEntity {

@@ -6,13 +6,16 @@
 use crate::job::jobs;
 use crate::limits::{QUARANTINE_IDLE_SWEEP_US, QUARANTINE_SWEEP_PAUSE_US, QUARANTINE_SWEEP_US};
 use crate::mail::{Outbox, QuarantineEvent};
+use crate::metadata::Image;
 use crate::metrics::QuarantineReport;
 use crate::shard_env::ShardEnv;
+use crate::sorted::SortedMap;
 use crate::store::journal::{Refetched, is_unplaced_entry};
-use crate::store::quarantine::{EntryName, Protections, SweepAll};
-use crate::types::{Now, ShardId, Timestamp};
+use crate::store::quarantine::{Deletions, EntryName, Obsolete, Protections, SweepAll};
+use crate::types::{LeaderEpoch, Now, Offset, PartitionId, ShardId, Timestamp, TopicId};
 use millstream_client::internal::UnplacedRecords;
 use std::path::PathBuf;
+use std::sync::Arc;
 
 /// An entry is young for so long, in ms: the time that an operator may need to notice it.
 const YOUNG_MS: i64 = 86_400_000;
@@ -31,15 +34,33 @@ pub(crate) struct Sweeper {
     report: QuarantineReport,
     /// The topic and path of each entry that a replay has made.
     unplaced: Vec<(String, PathBuf)>,
+    reviews: Reviews,
+    /// The offsets below which records were deleted since the last sweep began.
+    deleted_ends: SortedMap<PartitionId, Offset>,
+}
+
+/// What the searches for entries that are no longer needed remember.
+#[derive(Default, Debug)]
+pub(crate) struct Reviews {
     refetched: Refetched,
+    obsolete: Obsolete,
 }
 
 jobs! {
-    /// Removes the unplaced records that their logs have got since, and then sweeps.
-    SweepAfterRefetches(disk, all: SweepAll, refetched: Refetched, unplaced: Vec<PathBuf>) in Bulk -> (SweepAll, Refetched) {
-        let mut refetched = refetched;
-        refetched.sweep(disk, &all.quarantine.log_dirs, &unplaced);
-        (all.run(disk), refetched)
+    /// Removes the unplaced records that their logs have got since, sweeps, and takes the entries with deleted records out.
+    /// Also returns whether there were any.
+    ReviewAndSweep(
+        disk, all: SweepAll, reviews: Reviews, unplaced: Vec<PathBuf>, image: Arc<Image>,
+        ends: SortedMap<PartitionId, Offset>, now: Timestamp
+    ) in Bulk -> (SweepAll, Reviews, bool) {
+        let mut reviews = reviews;
+        reviews.refetched.sweep(disk, &all.quarantine.log_dirs, &unplaced);
+        let all = all.run(disk);
+        let is_topic_deleted = |id: TopicId| image.has_deleted_topic(id);
+        let deletions = Deletions { is_topic_deleted: &is_topic_deleted, ends: &ends, now };
+        let entries = all.quarantine.entries.keys().chain(all.quarantine.permanent.keys());
+        let has_deleted = reviews.obsolete.sweep(disk, entries, &deletions);
+        (all, reviews, has_deleted)
     }
 }
 
@@ -71,6 +92,12 @@ impl Sweeper {
                 self.has_failed_write = true;
             }
             QuarantineEvent::WriteFailed => return,
+            QuarantineEvent::Deleted(id, end) => {
+                if self.is_running || self.due_us.is_some() {
+                    self.deleted_ends.insert(id, end);
+                }
+                return;
+            }
         }
         if !self.is_running {
             self.due_us = Some(self.earliest_us);
@@ -168,16 +195,26 @@ impl Sweeper {
             .filter(|(index, _)| !env.failed_dirs.contains(index))
             .map(|(_, (path, _))| path.clone())
             .collect();
-        let job = SweepAfterRefetches {
+        // After an unclean election an entry may have other records than those that were deleted at its offsets.
+        let (image, mut ends) = (
+            env.newest_image.clone(),
+            std::mem::take(&mut self.deleted_ends),
+        );
+        ends.retain(|id, _| !image.had_unclean_election(*id, LeaderEpoch::UNKNOWN));
+        let job = ReviewAndSweep {
             all,
-            refetched: std::mem::take(&mut self.refetched),
+            image,
+            ends,
+            now: now.wall,
+            reviews: std::mem::take(&mut self.reviews),
             unplaced: self.unplaced.iter().map(|(_, path)| path.clone()).collect(),
         };
         env.submit(
             job,
             out,
-            |sweeper: &mut Sweeper, _, now, (all, refetched), _| {
-                sweeper.refetched = refetched;
+            |sweeper: &mut Sweeper, _, now, (all, reviews, has_deleted): (_, _, bool), _| {
+                sweeper.reviews = reviews;
+                sweeper.has_admitted |= has_deleted;
                 sweeper.handle_swept(now, all)
             },
         );

@@ -3,8 +3,8 @@
 //! A shard shows the image to its clients only when the partitions that it owns in it are ready. Those of other
 //! shards may still be opening, and give a retriable error until then. `stalled_installs` limits that wait.
 //!
-//! Only a metadata record deletes a log, whose files then wait for their delay (`store::quarantine`). A log that is merely absent from an image that came from a snapshot is
-//! quarantined.
+//! Only a metadata record deletes a log, whose files then wait for their delay (`store::quarantine`). A log that is absent
+//! from a snapshot is quarantined, unless the snapshot's history tells of such a record.
 
 use super::missing::MissingPartition;
 use super::stalled_installs::report_stall;
@@ -50,7 +50,7 @@ pub(crate) struct Install {
     /// Its image has been applied although steps are missing.
     pub(super) is_stalled: bool,
     began_at: Timestamp,
-    /// The image does not follow from the previous one by records, so logs that it lacks are quarantined.
+    /// The image does not follow from the previous one by records, so only its history deletes logs.
     is_inferred: bool,
 }
 
@@ -725,7 +725,10 @@ impl Shard {
         id: PartitionId,
         out: &mut Outbox,
     ) {
-        if self.lifecycle.installs[&install].is_inferred {
+        let (open, env) = (&self.lifecycle.installs[&install], self.partitions.env());
+        if open.is_inferred
+            && !(open.change.image).has_deleted_log(id, env.config.node_id, &env.image)
+        {
             return self.quarantine_unassigned(install, directory, id, out);
         }
         self.note_removal(install, id, Some(directory.as_path()));
@@ -733,10 +736,8 @@ impl Shard {
             self.lifecycle.installs[&install].began_at,
             self.partitions.env_mut(),
         );
-        // The previous metadata image still has the deleted topic's configs.
-        let settings = env.image.config(&Resource::topic(topic));
-        let delay_ms = settings.and_then(|it| it.get("file.delete.delay.ms")?.trim().parse().ok());
-        let name = deleted_log_name((topic, id), now, delay_ms.unwrap_or(0), env.next_ticket());
+        let delay_ms = own_delete_delay_ms(&env.image, topic);
+        let name = deleted_log_name((topic, id), now, delay_ms, env.next_ticket());
         let renamed = directory.with_file_name(name);
         let directories = [directory.clone()];
         let job = SetAside {
@@ -802,6 +803,12 @@ impl Shard {
         }
         counts
     }
+}
+
+/// A topic's own `file.delete.delay.ms` in an image from before its deletion, or 0.
+pub(super) fn own_delete_delay_ms(before: &Image, topic: &str) -> u64 {
+    let delay_ms = before.config_value(&Resource::topic(topic), "file.delete.delay.ms");
+    delay_ms.and_then(|it| it.trim().parse().ok()).unwrap_or(0)
 }
 
 /// Whether a replica was never placed in a log directory or has lost its log, and cannot be elected before it has fetched the log.

@@ -28,6 +28,7 @@ pub use strays::FoundDirectory;
 
 use crate::config::TopicConfig;
 use crate::log::LogConfig;
+use crate::metadata::Image;
 use crate::sorted::SortedMap;
 use file_watch::FileWatch;
 use install_turns::InstallTurns;
@@ -52,6 +53,8 @@ pub(super) struct Lifecycle {
     resolved: Resolved,
     /// Partitions whose directories the start has found, until the first image says which are this broker's.
     found: Inventory,
+    /// The last image of the broker's previous process, until the first of this one (shard 0).
+    known_image: Image,
     /// What its partitions' topics have set.
     topic_configs: Common<TopicConfig>,
     /// What that means for its partitions' logs.

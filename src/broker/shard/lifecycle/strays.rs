@@ -2,20 +2,21 @@
 //!
 //! A directory belongs to a replica if its name and its topic id both match, the id but for a flipped bit. Without an id
 //! the name suffices only for an only replica, whose id earlier releases did not sync. All other directories are strays.
-//! Shard 0 quarantines them before any shard gets the image, so their names are free for new partitions.
+//! Shard 0 sets them aside before any shard gets the image, so their names are free for new partitions: as deleted logs if
+//! a record has deleted them, and otherwise in the quarantine.
 
-use super::install::is_relied_on;
+use super::install::{is_relied_on, own_delete_delay_ms};
 use super::missing_disks::awaited_directory;
 use crate::log::is_near_topic_id;
 use crate::mail::{Change, Outbox, QuarantineEvent};
-use crate::metadata::Topic;
+use crate::metadata::{Image, Topic};
 use crate::mutation::{Mutation, planted};
 use crate::shard::Shard;
 use crate::sorted::{SortedMap, SortedSet};
 use crate::store::Remembered;
 use crate::store::jobs::Quarantine;
 use crate::store::journal::LogChange;
-use crate::store::quarantine::Reason;
+use crate::store::quarantine::{Reason, SetAsideAll, deleted_log_name};
 use crate::types::{NodeId, Now, PartitionId, PartitionIndex, ReturnTo, Timestamp, Uuid};
 use std::io;
 use std::path::PathBuf;
@@ -105,6 +106,11 @@ impl Shard {
             .push((id, found));
     }
 
+    /// The start has read the metadata that this node had stored (shard 0).
+    pub(crate) fn note_known_image(&mut self, image: Image) {
+        self.lifecycle.known_image = image;
+    }
+
     /// Registers a move between log directories, which the replica's owner resumes with the first image.
     pub(crate) fn note_interrupted_move(&mut self, id: PartitionId, log_dir: usize, copy: PathBuf) {
         self.lifecycle.found.moves.push((id, log_dir, copy));
@@ -159,7 +165,7 @@ impl Shard {
                 && awaited_directory(self.partitions.env(), partition).is_none()
     }
 
-    /// Quarantines the strays of the first image, then removes them from the checkpoints (shard 0).
+    /// Sets the strays of the first image aside, then removes them from the checkpoints (shard 0).
     pub(crate) fn quarantine_strays(
         &mut self,
         now: Now,
@@ -168,7 +174,8 @@ impl Shard {
         out: &mut Outbox,
     ) {
         let inventory = std::mem::take(&mut self.lifecycle.found);
-        let mut logs = Vec::new();
+        let known = std::mem::take(&mut self.lifecycle.known_image);
+        let (mut logs, mut deleted) = (Vec::new(), Vec::new());
         for (id, found) in &inventory.duplicates {
             let placement = &self.partitions.env().placement;
             let directory = placement.partition_directory(found.log_dir, &found.topic, id.index);
@@ -188,21 +195,47 @@ impl Shard {
                 );
                 continue;
             }
-            let reason = if stored.topic == Uuid::ZERO {
-                Reason::Unidentified
+            let env = self.partitions.env_mut();
+            let directory = (env.placement).partition_directory(found.log_dir, &found.topic, index);
+            if stored.topic == Uuid::ZERO {
+                logs.push((directory, Reason::Unidentified));
+            } else if (change.image).has_deleted_log(*stored, env.config.node_id, &known) {
+                let delay_ms = own_delete_delay_ms(&known, &found.topic);
+                let log = (&*found.topic, *stored);
+                let name = deleted_log_name(log, now.wall, delay_ms, env.next_ticket());
+                let renamed = directory.with_file_name(name);
+                deleted.push((directory, renamed));
             } else {
-                Reason::Unassigned
-            };
-            logs.push((
-                self.partitions.env().placement.partition_directory(
-                    found.log_dir,
-                    &found.topic,
-                    index,
-                ),
-                reason,
-            ));
+                logs.push((directory, Reason::Unassigned));
+            }
         }
         self.lifecycle.found = inventory;
+        if deleted.is_empty() {
+            return self.quarantine_at_start(now, logs, (from, change), out);
+        }
+        let directories = Vec::from_iter(deleted.iter().map(|(path, _)| path.clone()));
+        self.partitions.env_mut().submit_change(
+            LogChange::Delete,
+            &directories,
+            SetAsideAll { logs: deleted },
+            out,
+            move |shard: &mut Shard, _, now, result: io::Result<()>, out| {
+                if let Err(error) = result {
+                    error!("a deleted log stays until the next start: {error}");
+                }
+                QuarantineEvent::Admitted.send(out);
+                shard.quarantine_at_start(now, logs, (from, change), out);
+            },
+        );
+    }
+
+    fn quarantine_at_start(
+        &mut self,
+        now: Now,
+        logs: Vec<(PathBuf, Reason)>,
+        (from, change): (ReturnTo, Arc<Change>),
+        out: &mut Outbox,
+    ) {
         if logs.is_empty() {
             return self.control.checkpoints.forget_strays(
                 self.partitions.env(),

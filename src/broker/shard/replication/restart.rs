@@ -1,16 +1,17 @@
 //! A follower whose log ends before its leader's log start offset restarts there.
 //!
-//! The leader has usually deleted the records in between, and the follower's go with them. But a leader that was elected
-//! uncleanly may have written and deleted other records at those offsets, and trimming its leader epochs hides that.
-//! Unless the follower can rule that out, its committed records go to the quarantine.
+//! A leader announces only a start that a deletion has moved, so the follower's records go too. But a leader that was elected
+//! uncleanly may have written and deleted other records at those offsets. The follower's committed records then go to the
+//! quarantine.
 
 use super::Replicator;
 use crate::log::{Cut, Log};
 use crate::mail::Outbox;
+use crate::metadata::Image;
 use crate::shard::data::{Activity, Partition};
 use crate::shard::upkeep::applied_retention_rules;
 use crate::store::quarantine::Swap;
-use crate::types::{Now, Offset, PartitionId};
+use crate::types::{LeaderEpoch, Now, Offset, PartitionId};
 use crate::wire::ErrorCode;
 
 impl Replicator<'_> {
@@ -23,9 +24,10 @@ impl Replicator<'_> {
         out: &mut Outbox,
     ) -> Result<(), ErrorCode> {
         let clock = self.partitions.env().config.retention_clock;
+        let image = self.partitions.env().newest_image.clone();
         let (_, partition) = self.partitions.serving(id)?;
         let log = partition.store.log();
-        let is_deleted = leader_had_the_records(partition)
+        let is_deleted = leader_had_the_records(partition, &image)
             || applied_retention_rules(partition, clock)
                 .is_some_and(|rules| has_expired(log, rules.ms, now));
         let is_tiered = log.is_tiered();
@@ -34,11 +36,10 @@ impl Replicator<'_> {
     }
 }
 
-/// Whether no leader was elected since the log's latest epoch. Its leader has not restarted then, so only a deletion can
-/// have moved its log start offset. Even a single election may have been unclean: the controller's settings at that time
-/// decide, and the metadata keeps no trace of it.
-fn leader_had_the_records(partition: &Partition) -> bool {
-    partition.store.log().epochs().latest() == Some(partition.epoch)
+/// Whether the leader's history continues that of the log, as far as the metadata knows.
+fn leader_had_the_records(partition: &Partition, image: &Image) -> bool {
+    let latest = partition.store.log().epochs().latest();
+    !image.had_unclean_election(partition.id, latest.unwrap_or(LeaderEpoch::UNKNOWN))
         && !partition.state.is_running(Activity::PassedOver)
 }
 

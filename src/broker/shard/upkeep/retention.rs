@@ -24,7 +24,7 @@ use crate::limits::{
     RETENTION_NEED_US, RETENTION_PARTITIONS_PER_TURN, RETENTION_RETRY_US, RETENTION_TURN_PAUSE_US,
 };
 use crate::log::{AgeClock, RetentionRules};
-use crate::mail::{Outbox, Shortage};
+use crate::mail::{Outbox, QuarantineEvent, Shortage};
 use crate::shard::data::{Activity, Partition, PartitionSlot, Partitions};
 use crate::shard::integrity::Confirmations;
 use crate::sorted::{SortedMap, SortedSet};
@@ -326,6 +326,7 @@ impl Retention {
     ) {
         let partition = partitions.slot(slot);
         out.send_control(partition.log_start());
+        QuarantineEvent::Deleted(partition.id, partition.store.durably_deleted_end()).send(out);
         let delay_ms = partition.config.file_delete_delay_ms.unsigned_abs();
         let delay_us = delay_ms.saturating_mul(1000);
         let directory = partition.store.directory().to_owned();

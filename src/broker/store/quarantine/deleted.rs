@@ -7,8 +7,11 @@
 pub(crate) mod links;
 
 use super::name::with_suffix;
+use crate::job::jobs;
 use crate::sorted::SortedMap;
+use crate::store::files;
 use crate::types::{PartitionId, PartitionIndex, Timestamp};
+use std::io::{Error, Result};
 use std::path::PathBuf;
 
 /// Begins the digits that [`deleted_log_name`] writes. Those of Kafka and of earlier releases are random.
@@ -70,6 +73,19 @@ pub(crate) fn deleted_log_name(
         ".{MARK}{time:0TIME_DIGITS$x}{seconds:0DELAY_DIGITS$x}{unique:0UNIQUE_DIGITS$x}-delete"
     );
     with_suffix(&format!("{topic}-{}", id.index), &suffix)
+}
+
+jobs! {
+    /// Gives logs the names of deleted ones, durably. A failure does not keep the remaining ones in place.
+    SetAsideAll(disk, logs: Vec<(PathBuf, PathBuf)>) in Disk -> Result<()> {
+        let mut result = Ok(());
+        for (directory, renamed) in &logs {
+            if let Err(error) = files::rename_or_remove(disk, directory, renamed) {
+                result = Err(Error::new(error.kind(), format!("{}: {error}", directory.display())));
+            }
+        }
+        result
+    }
 }
 
 /// A `-delete` directory with records that a sweep has left.

@@ -4,20 +4,23 @@
 //! earlier releases accept such a name and never serve it. The name is all the bookkeeping there is, so a log enters
 //! with one atomic rename, also on a full disk. A `-stray` directory with any other name is listed but never expires.
 //!
-//! Logs that a record has deleted wait under Kafka's `-delete` names, and the same sweep removes them.
+//! Logs that a record has deleted wait under Kafka's `-delete` names, and the same sweep removes them. An entry
+//! joins them when its records are deleted (`obsolete`).
 //!
 //! Everything here blocks: it runs in tasks and in the command line, never on a shard.
 
 pub(crate) mod deleted;
 mod name;
+mod obsolete;
 mod outdated;
 mod sweep;
 mod tail;
 mod truncation;
 
-pub(crate) use deleted::{DeletedName, deleted_log_name};
+pub(crate) use deleted::{DeletedName, SetAsideAll, deleted_log_name};
 pub(crate) use name::with_suffix;
 pub use name::{EntryName, Reason};
+pub(crate) use obsolete::{Deletions, Obsolete};
 pub use outdated::prepare_deletion;
 pub(crate) use outdated::{OutdatedLog, Swap, SwapAndLoad};
 pub use sweep::{Evictions, Sweep};
