@@ -7,6 +7,7 @@ use crate::api::Failure;
 use crate::kafka::Client;
 use crate::limits::BROKER_TIMEOUT;
 use crate::settings::{Gate, ListenerTls, Settings};
+use crate::token::is_same_secret;
 use crate::viewer::Viewer;
 use axum::http::StatusCode;
 use base64::Engine;
@@ -14,9 +15,9 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use millstream::config::Address;
 use millstream::console::Node;
 use millstream::security::AUDIT;
+use millstream_auth::ClientSecurity;
 use millstream_auth::internal::lock;
 use millstream_auth::sasl::{ClientConfig, random_bytes};
-use millstream_auth::{BasicAuth, ClientSecurity};
 use millstream_client::clock::{SECOND_NS, now_ns};
 use millstream_client::{Config, Error};
 use serde::Deserialize;
@@ -73,7 +74,7 @@ impl Access {
     }
 
     /// Whether users, ACLs and security settings may be changed. A holder of the shared password may be unable to reach
-    /// the Kafka listener, and could create access to it that outlives the password. A local browser can reach it anyway.
+    /// the Kafka listener, and could create access to it that outlives the password. The token is for the operator.
     pub fn may_grant(&self) -> bool {
         !matches!(self.settings.gate, Gate::Password(_))
     }
@@ -177,14 +178,13 @@ impl Access {
         let mechanisms = match &self.settings.gate {
             Gate::Sasl(sasl) => sasl.mechanisms().map_err(Failure::forbidden)?,
             Gate::Password(password) => {
-                let given = BasicAuth::new("", &form.password).header();
-                return if BasicAuth::new("", password).accepts(&given) {
+                return if is_same_secret(password, &form.password) {
                     self.anonymous(node)
                 } else {
                     Err(rejected("wrong password"))
                 };
             }
-            Gate::Loopback | Gate::Closed(_) => {
+            Gate::Token(_) | Gate::Closed(_) => {
                 return Err(Failure::invalid("This console has no login."));
             }
         };

@@ -2,7 +2,8 @@
 //!
 //! ```text
 //! http      the routes, and the checks of Host and Origin
-//! access    who may use the console: loopback, a password, or a Kafka user
+//! access    who may use the console: the holder of a token or a password, or a Kafka user
+//! token     the secret in the link that the broker prints
 //! api       one function for each call of the pages; low-priority threads
 //! kafka     a pool of admin clients, with the viewer's credentials
 //! history   throughput and lag over the last hour, kept apart for each user
@@ -24,6 +25,7 @@ mod kafka;
 mod limits;
 mod registry;
 mod settings;
+mod token;
 mod traffic;
 mod viewer;
 
@@ -59,6 +61,8 @@ pub fn serve(config: BrokerConfig) -> Result<(), StartError> {
 #[doc(hidden)]
 pub mod internal {
     use super::{BrokerConfig, Settings, StartError};
+
+    pub use crate::token::Token;
 
     /// Checks that [`serve`](super::serve) would start, and changes nothing.
     ///

@@ -1,6 +1,7 @@
 //! The `millstream.console.*` properties, and the choice of the Kafka listener that the console connects to.
 
 use crate::limits::REGISTRY_TIMEOUT;
+use crate::token::Token;
 use millstream::config::{Address, BrokerConfig, ListenerSpec};
 use millstream_auth::SecurityProtocol;
 use millstream_auth::sasl::Mechanism;
@@ -17,8 +18,8 @@ const PASSWORD: &str = "millstream.console.password";
 pub enum Gate {
     /// It does not, for this reason.
     Closed(String),
-    /// From this machine, without a login.
-    Loopback,
+    /// With the link that the broker prints.
+    Token(Token),
     /// With `millstream.console.password`.
     Password(String),
     /// As a Kafka user.
@@ -218,7 +219,10 @@ fn connect_to(
             index,
         })
     } else {
-        password.map_or(Gate::Loopback, |password| Gate::Password(password.into()))
+        match password {
+            Some(password) => Gate::Password(password.into()),
+            None => Gate::Token(Token::of_this_process()),
+        }
     };
     let advertised = &config.advertised_listeners[index];
     let advertised = Address {
@@ -256,7 +260,7 @@ mod tests {
         let mutual = chosen(tls, ("ssl.client.auth", "required"));
         assert!(matches!(mutual.gate, Gate::Closed(_)));
         let named = chosen(sasl, (LISTENER, "plaintext"));
-        assert!(matches!(named.gate, Gate::Loopback));
+        assert!(matches!(named.gate, Gate::Token(_)));
     }
 
     #[test]

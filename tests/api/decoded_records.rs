@@ -4,7 +4,7 @@
 use crate::broker::{Broker, Directory, free_port, of_groups, shared};
 use crate::command_line::{Ran, Running, run_at};
 use crate::create_acls::AUTHORIZER;
-use crate::http_listener::write_key_store;
+use crate::http_listener::{console_token, write_key_store};
 use crate::members::until;
 use crate::sasl::{PASSWORD, Secured};
 use openssl::ssl::{SslAcceptor, SslFiletype, SslMethod};
@@ -427,7 +427,7 @@ fn a_registry_with_tls_is_trusted_only_by_its_authority() {
     let expected = r#"{"id":1,"day":"1970-01-01"}"#;
     // On a busy machine a handshake may outlast the console's timeout, after which it tries again.
     until(
-        || page(&broker, "-", "orders", "", json!({})),
+        || page(&broker, &console_token(&broker), "orders", "", json!({})),
         |page| page["records"][0]["value"]["decoded"]["text"] == expected,
     );
 
@@ -547,7 +547,7 @@ fn console_survives_hostile_schemas_and_names_an_unreachable_registry() {
     );
     let broker = Broker::start(&directory, &["num.shards=1", &url]);
     produce_prefixed(&broker, "orders", &[1, 2]);
-    let unreachable = page(&broker, "-", "orders", "", json!({}));
+    let unreachable = page(&broker, &console_token(&broker), "orders", "", json!({}));
     assert!(
         unreachable["warnings"][0]
             .as_str()
@@ -575,7 +575,7 @@ fn console_survives_hostile_schemas_and_names_an_unreachable_registry() {
         for search in ["", "needle"] {
             let response = page(
                 &broker,
-                "-",
+                &console_token(&broker),
                 "orders",
                 search,
                 json!({ "value": { "format": format, "schema": schema } }),

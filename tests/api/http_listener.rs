@@ -16,6 +16,7 @@ use openssl::x509::extension::SubjectAlternativeName;
 use openssl::x509::{X509, X509Name};
 use serde_json::{Value, json};
 use std::io::{Read, Write};
+use std::process::Command;
 use std::time::{Duration, Instant};
 
 /// The status and the body of the response.
@@ -39,6 +40,13 @@ fn call(broker: &Broker, name: &str, token: &str, body: &Value) -> (u16, String)
         body.len()
     );
     response(send(connect_from(1, broker.metrics_port()), &request))
+}
+
+/// The token in the link that the broker logs.
+pub fn console_token(broker: &Broker) -> String {
+    let said = until(|| broker.said(), |said| said.contains("/console/#token="));
+    let (_, rest) = said.rsplit_once("/console/#token=").unwrap();
+    rest.lines().next().unwrap().to_owned()
 }
 
 /// Writes a new key with a self-signed certificate, and returns the setting that names the file.
@@ -127,9 +135,8 @@ fn guesses_at_the_metrics_password_are_slow_and_lock_nobody_out() {
     );
     let request = |host, line: &str, password: &str| {
         let login = BasicAuth::new("metrics", password).header();
-        let request = format!(
-            "{line} HTTP/1.1\r\nHost: localhost\r\nX-Millstream-Session: -\r\nAuthorization: {login}\r\n\r\n"
-        );
+        let request =
+            format!("{line} HTTP/1.1\r\nHost: localhost\r\nAuthorization: {login}\r\n\r\n");
         send(connect_from(host, broker.metrics_port()), &request)
     };
     let failures = || {
@@ -139,9 +146,9 @@ fn guesses_at_the_metrics_password_are_slow_and_lock_nobody_out() {
             .count()
     };
 
-    // Neither concurrent guesses nor abandoned ones are faster, and the console is no way around the delay.
+    // Neither concurrent guesses nor abandoned ones are faster.
     let began = Instant::now();
-    for line in ["GET /metrics", "GET /", "POST /console/api/session"] {
+    for line in ["GET /metrics", "GET /", "GET /groups"] {
         drop(request(2, line, line));
     }
     let guesses = ["a", "b"].map(|guess| request(2, "GET /stats", guess));
@@ -157,6 +164,43 @@ fn guesses_at_the_metrics_password_are_slow_and_lock_nobody_out() {
     assert_eq!(response(request(1, "GET /metrics", "right")).0, 200);
     assert_eq!(response(request(2, "GET /live", "wrong")).0, 200);
     assert!(failures() < 205);
+}
+
+#[test]
+fn console_without_sasl_opens_only_with_the_token_of_this_start() {
+    let directory = Directory::new();
+    let broker = Broker::start(&directory, &["num.shards=1"]);
+    run_at(&broker, &["produce", "payments"], b"card\n").ok();
+    let request = json!({ "topic": "payments", "from": "oldest", "limit": 1 });
+    let read = |broker: &Broker, token: &str| call(broker, "records", token, &request).0;
+    let token = console_token(&broker);
+    for wrong in ["-", "", &token[1..]] {
+        assert_eq!(read(&broker, wrong), 401, "{wrong:?}");
+    }
+    assert_eq!(read(&broker, &token), 200);
+
+    let bundle = directory.path().join("bundle.tar.gz");
+    let log = directory.path().join("stderr");
+    let [bundle, log] = [&bundle, &log].map(|path| path.to_str().unwrap());
+    let arguments = [
+        "debug",
+        "bundle",
+        "-i",
+        "1",
+        "-o",
+        bundle,
+        "--log-file",
+        log,
+    ];
+    run_at(&broker, &arguments, b"").ok();
+    let unpacked = Command::new("tar").args(["-xzOf", bundle]).output();
+    let unpacked = String::from_utf8(unpacked.unwrap().stdout).unwrap();
+    assert!(unpacked.contains("console at") && !unpacked.contains(&token));
+    assert_eq!(broker.said().matches(&token).count(), 1);
+
+    broker.stop();
+    let broker = Broker::start(&directory, &["num.shards=1"]);
+    assert_eq!(read(&broker, &token), 401);
 }
 
 #[test]
@@ -249,7 +293,10 @@ fn console_never_presents_the_brokers_certificate() {
         "super.users=User:CN=broker",
     ];
     let broker = Broker::start(&directory, &settings);
-    assert_eq!(call(&broker, "acls", "-", &json!({})).0, 403);
+    assert_eq!(
+        call(&broker, "acls", &console_token(&broker), &json!({})).0,
+        403
+    );
     let line = r#""User:ANONYMOUS" from 127.0.0.1 was denied"#;
     wait_until(line, || broker.said().contains(line));
 }
@@ -274,7 +321,7 @@ fn csv_export_has_no_formula_whatever_the_separator() {
     .ok();
     let request =
         json!({ "topic": "t", "ranges": [[0, "0", texts.len().to_string()]], "format": "csv" });
-    let (status, file) = call(&broker, "export", "-", &request);
+    let (status, file) = call(&broker, "export", &console_token(&broker), &request);
     assert_eq!(status, 200, "{file}");
     for cell in file.split([',', ';', '\t', '\r', '\n']) {
         let content = cell.trim_start_matches([' ', '"']);

@@ -4,6 +4,7 @@ use crate::broker::{Broker, Directory};
 use crate::command_line::{Ran, run_at};
 use crate::create_acls::{AUTHORIZER, create, topic_acl};
 use crate::decoded_records;
+use crate::http_listener::console_token;
 use crate::members::until;
 use crate::sasl::{PASSWORD, Secured};
 use crate::schema_registry::{LISTENER, Registry};
@@ -116,7 +117,12 @@ fn stored_subjects_that_a_path_cannot_carry_are_listed_read_and_deleted() {
         decoded_records::register(&broker, "_schemas", subject, 2);
     }
     let ids = || {
-        let page = decoded_records::call(&broker, "subjects", "-", &json!({"paging": {}}));
+        let page = decoded_records::call(
+            &broker,
+            "subjects",
+            &console_token(&broker),
+            &json!({"paging": {}}),
+        );
         let page: Value = serde_json::from_str(&page).unwrap();
         let rows = page["rows"].as_array().into_iter().flatten();
         Vec::from_iter(rows.map(|row| row["id"].as_i64()))

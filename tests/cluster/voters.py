@@ -477,6 +477,10 @@ def dev(work: Path, _: str) -> None:
         ready = f"node {quorum['leader']} \\| .*the broker is ready"
         wait("the node is restarted", lambda: len(re.findall(ready, trial.log.read_text())) == 2)
         expect_equal("the record", trial.first_record("tried"), "hello\n")
+        for node in trial.shown["nodes"]:
+            page, token = node["console_link"].split("#token=")
+            call = urllib.request.Request(f"{page}api/topics", b"{}", {"X-Millstream-Session": token})
+            expect_equal("the printed link's status", urllib.request.urlopen(call).status, 200)
         trial.end(signal.SIGINT, 0)
     expect_equal("what is left", [it.name for it in work.iterdir()], ["log"])
 

@@ -10,6 +10,7 @@ import { after, test } from "node:test";
 import { Broker, cleanUp, eventually, freePort, kill, newTab, work } from "./harness.js";
 
 const WRITABLE = { "millstream.console.mode": "read-write" };
+const NO_TOKEN = { "X-Millstream-Session": "-" };
 const NEW_TOPIC = { topic: "intruder", settings: [] };
 const RECORDS = { topic: "secret-topic", from: "oldest", limit: 10 };
 const PLAIN = "org.apache.kafka.common.security.plain.PlainLoginModule required";
@@ -53,12 +54,14 @@ async function start(properties = {}) {
 const status = async (response) => (await response).status;
 const topicNames = async (broker) => (await broker.json("topics list --exclude-internal")).topics.map(({ name }) => name);
 
-test("by default it is read-only, and only for this machine", async () => {
+test("by default it is read-only, and only for the holder of the token", async () => {
   const broker = await start();
   assert.equal((await broker.call("records", RECORDS)).json.records.length, 1);
   for (const [name, body] of Object.entries(CHANGES)) assert.match((await broker.call(name, body)).json.error, /read-only/, name);
+  for (const [name, body] of Object.entries({ ...READS, ...CHANGES })) assert.equal(await status(broker.call(name, body, NO_TOKEN)), 401, name);
+  assert.equal(await status(broker.call("login", { password: "" }, NO_TOKEN)), 400);
   for (const remote of [{ Host: `192.0.2.1:${broker.httpPort}` }, { "X-Forwarded-For": "192.0.2.1" }]) {
-    for (const [name, body] of Object.entries(READS)) assert.match((await broker.call(name, body, remote)).json.error, /own machine/, name);
+    assert.equal(await status(broker.call("records", RECORDS, remote)), 200);
     assert.equal(await status(broker.request("/metrics", { method: "GET", headers: remote })), 200);
   }
   assert.match((await broker.request("/", { method: "GET" })).text, /^Millstream .*\n\/metrics/);
@@ -74,6 +77,32 @@ test("by default it is read-only, and only for this machine", async () => {
   await kill(broker.process);
 });
 
+test("opening the printed link is the whole login, and its token goes nowhere else", async () => {
+  const broker = await start();
+  const link = /console at (\S+)/.exec(broker.process.errors)[1];
+  const tab = await newTab(broker, {});
+  const requests = [];
+  tab.page.on("request", (request) => requests.push(request));
+  const showsTopic = async () => {
+    await tab.open("topics");
+    assert.match(await tab.text(), /secret-topic/);
+  };
+  await tab.open("topics");
+  assert.match(await tab.text(), /Open the link/);
+  await tab.page.goto(link);
+  await tab.page.getByText("Brokers up").waitFor();
+  assert.equal(tab.page.url(), `${broker.url}/console/#/`);
+  await showsTopic();
+  await tab.page.goto(`${broker.url}/console/#token=wrong`);
+  await tab.page.getByText("Brokers up").waitFor();
+  await showsTopic();
+  await tab.page.getByRole("button", { name: "Log out" }).press("Enter");
+  await tab.page.getByText("Open the link").waitFor();
+  for (const request of requests) assert.ok(!`${request.url()} ${request.headers().referer}`.includes(broker.token), request.url());
+  assert.deepEqual(tab.problems, []);
+  await kill(broker.process);
+});
+
 test("another origin or host changes nothing", async () => {
   const broker = await start(WRITABLE);
   for (const headers of [
@@ -86,10 +115,10 @@ test("another origin or host changes nothing", async () => {
   await once(site, "listening");
   const { page } = await newTab(broker);
   await page.goto(`http://127.0.0.1:${site.address().port}/`);
-  await page.evaluate(async ([url, body]) => {
+  await page.evaluate(async ([url, body, token]) => {
     await fetch(url, { method: "POST", mode: "no-cors", body }).catch(() => null);
-    await fetch(url, { method: "POST", headers: { "X-Millstream-Session": "-" }, body }).catch(() => null);
-  }, [`${broker.url}/console/api/create-topic`, JSON.stringify(NEW_TOPIC)]);
+    await fetch(url, { method: "POST", headers: { "X-Millstream-Session": token }, body }).catch(() => null);
+  }, [`${broker.url}/console/api/create-topic`, JSON.stringify(NEW_TOPIC), broker.token]);
   await page.close();
   site.close();
   assert.deepEqual(await topicNames(broker), ["secret-topic"]);
@@ -123,12 +152,11 @@ test("a password admits other machines, and guesses are limited", async () => {
   await kill(broker.process);
 });
 
-test("the metrics password opens no records to other machines, and does not guard the probes", async () => {
+test("the metrics password opens no records, and does not guard the probes", async () => {
   const broker = await start({ "millstream.metrics.password": "scraper" });
   const basic = { Authorization: `Basic ${btoa("metrics:scraper")}` };
-  assert.equal(await status(broker.call("topics")), 401);
-  assert.equal(await status(broker.call("topics", {}, basic)), 200);
-  assert.equal(await status(broker.call("records", RECORDS, { ...basic, Host: "192.0.2.1" })), 403);
+  assert.equal(await status(broker.call("records", RECORDS)), 200);
+  assert.equal(await status(broker.call("records", RECORDS, { ...basic, ...NO_TOKEN })), 401);
   assert.equal(await status(broker.request("/live", { method: "GET", headers: { Host: "pod.example" } })), 200);
   await kill(broker.process);
 });

@@ -99,8 +99,14 @@ export class Broker {
     await eventually(async () => {
       const { text } = await this.request("/ready", { method: "GET" }).catch((error) => ({ text: error.message }));
       assert.equal(text, "ready\n", this.process.errors);
+      assert.match(this.process.errors, /the \w+ is ready/);
     });
     return this;
+  }
+
+  /** The token in the link that the broker has logged, if the console takes one. */
+  get token() {
+    return /\/console\/#token=(\w+)\n/.exec(this.process.errors)?.[1];
   }
 
   /** Starts a command against this broker. */
@@ -131,7 +137,7 @@ export class Broker {
 
   /** A call of the console, as its pages make it. */
   async call(name, body = {}, headers = {}) {
-    const response = await this.request(`/console/api/${name}`, { headers: { "X-Millstream-Session": "-", ...headers }, body: JSON.stringify(body) });
+    const response = await this.request(`/console/api/${name}`, { headers: { "X-Millstream-Session": this.token ?? "-", ...headers }, body: JSON.stringify(body) });
     return { ...response, json: response.headers["content-type"] === "application/json" ? JSON.parse(response.text) : null };
   }
 }
@@ -155,8 +161,11 @@ export async function startCluster(properties = {}) {
   return Promise.all(brokers.map((broker) => broker.ready()));
 }
 
-/** A browser tab with its own storage. `problems` collects script errors, policy violations and requests to others. */
-export async function newTab(broker) {
+/**
+ * A browser tab with its own storage, in which the link with `token` has been opened. `problems` collects script errors,
+ * policy violations and requests to others.
+ */
+export async function newTab(broker, { token } = broker) {
   const executablePath = process.env.PATH.split(":").map((folder) => path.join(folder, "chromium")).find(fs.existsSync);
   browser ??= await chromium.launch({ executablePath, args: ["--disable-gpu", "--no-pings", "--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1"] });
   const context = await browser.newContext({ viewport: { width: 1440, height: 900 }, ignoreHTTPSErrors: true, timezoneId: "UTC" });
@@ -172,6 +181,10 @@ export async function newTab(broker) {
       route.fulfill({ path: path.join(process.env.CONSOLE_FILES, route.request().url().split("/console/")[1]) }));
   }
   const loaded = () => page.waitForFunction(() => document.querySelector("main[aria-busy=false]:not([data-left]), .gate .card") && !document.querySelector("[aria-busy=true]"));
+  if (token) {
+    await page.goto(`${broker.url}/console/#token=${token}`);
+    await loaded();
+  }
   return {
     page,
     problems,

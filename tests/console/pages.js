@@ -53,7 +53,7 @@ afterEach(async () => {
 after(cleanUp);
 
 test("the printed address leads to the console, and an empty cluster says so", async () => {
-  assert.ok(broker.process.errors.includes(`console at ${broker.url}/console/`));
+  assert.ok(broker.process.errors.includes(`console at ${broker.url}/console/#token=${broker.token}`));
   await page.goto(broker.url);
   await equalSoon(() => tab.figure("Brokers up"), "3 of 3");
   for (const [hash, text] of [

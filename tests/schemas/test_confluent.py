@@ -143,7 +143,9 @@ def read_last(topic, deserializer):
 
 def console(topic, **decode):
     body = json.dumps({"topic": topic, "from": "oldest", "limit": 100, "decode": decode}).encode()
-    request = urllib.request.Request(f"{CONSOLE}/console/api/records", body, {"X-Millstream-Session": "-"})
+    log = pathlib.Path(os.environ["WORK"], "broker/broker.log").read_text()
+    headers = {"X-Millstream-Session": log.rpartition("/console/#token=")[2].split()[0]}
+    request = urllib.request.Request(f"{CONSOLE}/console/api/records", body, headers)
     with urllib.request.build_opener(urllib.request.ProxyHandler({})).open(request, timeout=60) as response:
         return json.load(response)["records"]
 

@@ -12,16 +12,12 @@ use axum::http::request::Parts;
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
-use millstream::internal::check_metrics_password;
-use millstream::server::http::{Peer, acquire, challenge, respond, run_blocking};
+use millstream::server::http::{Peer, acquire, respond, run_blocking};
 use millstream_auth::internal::lock;
 use millstream_auth::sasl::Mechanism;
 use serde_json::{Value, json};
 use std::net::IpAddr;
 use std::sync::Arc;
-
-const ONLY_LOCAL: &str = "Without a login, the console is available only on the broker's own machine. \
-    Forward the port with SSH, or set millstream.console.password.";
 
 pub async fn call(State(server): State<Arc<Server>>, request: Request) -> Response {
     let (head, body) = request.into_parts();
@@ -38,16 +34,8 @@ async fn dispatch(server: &Arc<Server>, head: &Parts, body: Body) -> Result<Resp
     let Peer(peer) = *head.extensions.get().expect("the connection sets it");
     let access = &server.access;
     origin::check(&head.headers, &access.settings.hosts).map_err(Failure::forbidden)?;
-    match &access.settings.gate {
-        Gate::Closed(reason) => return Err(Failure::forbidden(reason)),
-        Gate::Loopback if !origin::is_local(peer, &head.headers) => {
-            return Err(Failure::forbidden(ONLY_LOCAL));
-        }
-        // The console shows more than the pages that this password protects.
-        Gate::Loopback if !check_metrics_password(&server.listener, peer, &head.headers).await => {
-            return Ok(challenge());
-        }
-        Gate::Loopback | Gate::Password(_) | Gate::Sasl(_) => {}
+    if let Gate::Closed(reason) = &access.settings.gate {
+        return Err(Failure::forbidden(reason));
     }
     if !server.listener.wait_for_node().await {
         let message = "The broker is starting, or waiting for its controller.";
@@ -55,12 +43,12 @@ async fn dispatch(server: &Arc<Server>, head: &Parts, body: Body) -> Result<Resp
     }
     let mechanisms = match &access.settings.gate {
         Gate::Sasl(sasl) => sasl.mechanisms().map_err(Failure::forbidden)?,
-        Gate::Loopback | Gate::Password(_) | Gate::Closed(_) => Vec::new(),
+        Gate::Token(_) | Gate::Password(_) | Gate::Closed(_) => Vec::new(),
     };
     let token = head.headers[origin::SESSION_HEADER].to_str();
     let token = token.unwrap_or_default();
-    let viewer = match access.settings.gate {
-        Gate::Loopback => Some(access.anonymous(server.running())?),
+    let viewer = match &access.settings.gate {
+        Gate::Token(own) if own.accepts(token) => Some(access.anonymous(server.running())?),
         _ => access.resume(token),
     };
     match head.uri.path().rsplit('/').next().unwrap_or_default() {
@@ -86,7 +74,7 @@ fn describe_session(access: &Access, mechanisms: &[Mechanism], viewer: Option<&V
     let login = match &settings.gate {
         Gate::Sasl(_) => "user",
         Gate::Password(_) => "password",
-        Gate::Loopback | Gate::Closed(_) => "none",
+        Gate::Token(_) | Gate::Closed(_) => "token",
     };
     json!({
         "login": login,

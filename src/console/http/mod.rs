@@ -9,7 +9,7 @@ pub use origin::names_unknown_host;
 use crate::access::Access;
 use crate::history;
 use crate::limits;
-use crate::settings::Settings;
+use crate::settings::{Gate, Settings};
 use axum::Router;
 use axum::extract::{Request, State};
 use axum::http::{HeaderValue, header};
@@ -81,7 +81,10 @@ impl Extension for Server {
         if self.access.settings.target.is_none() {
             return;
         }
-        tracing::info!("console at {origin}/console/");
+        match &self.access.settings.gate {
+            Gate::Token(token) => tracing::info!("console at {}", token.link(origin)),
+            _ => tracing::info!("console at {origin}/console/"),
+        }
         let sampled = self.clone();
         let sampler = thread::Builder::new().name("console-history".into());
         match sampler.spawn(move || history::sample_forever(&sampled)) {

@@ -34,21 +34,6 @@ pub fn names_unknown_host(headers: &HeaderMap, known_hosts: &[String]) -> bool {
     })
 }
 
-/// Whether the browser runs on this machine. A local proxy or sidecar also connects from loopback, on behalf of others.
-pub fn is_local(peer: IpAddr, headers: &HeaderMap) -> bool {
-    let is_loopback = |host: String| {
-        host == "localhost"
-            || host
-                .parse()
-                .is_ok_and(|address: IpAddr| address.is_loopback())
-    };
-    let is_proxied = headers.keys().any(|name| {
-        let name = name.as_str();
-        name.starts_with("x-forwarded-") || ["forwarded", "via", "x-real-ip"].contains(&name)
-    });
-    peer.is_loopback() && host(headers).is_some_and(is_loopback) && !is_proxied
-}
-
 /// The name or address in `Host`, in lower case.
 fn host(headers: &HeaderMap) -> Option<String> {
     let authority = Authority::try_from(headers.get(header::HOST)?.as_bytes()).ok()?;
@@ -95,15 +80,5 @@ mod tests {
         assert!(!is_accepted(("origin", "http://localhost:2")));
         assert!(!is_accepted(("origin", "null")));
         assert!(!is_accepted(("sec-fetch-site", "same-site")));
-    }
-
-    #[test]
-    fn proxied_request_is_not_local() {
-        let (loopback, remote) = (IpAddr::from([127, 0, 0, 1]), IpAddr::from([10, 0, 0, 1]));
-        assert!(is_local(loopback, &headers("[::1]:1", &[])));
-        assert!(!is_local(remote, &headers("localhost:1", &[])));
-        assert!(!is_local(loopback, &headers("10.0.0.2:1", &[])));
-        let forwarded = [("x-forwarded-for", "10.0.0.1")];
-        assert!(!is_local(loopback, &headers("localhost:1", &forwarded)));
     }
 }

@@ -25,11 +25,12 @@ export function setToken(token) {
  * @param {string} name
  * @param {object} body
  * @param {AbortSignal} [signal]
+ * @param {string | null} [token]
  */
-export async function post(name, body, signal) {
+export async function post(name, body, signal, token = localStorage.getItem(TOKEN)) {
   const response = await fetch(new URL(`api/${name}`, location.origin + location.pathname), {
     method: "POST",
-    headers: { "Content-Type": "application/json", "X-Millstream-Session": localStorage.getItem(TOKEN) ?? "-" },
+    headers: { "Content-Type": "application/json", "X-Millstream-Session": token ?? "-" },
     body: JSON.stringify(body),
     signal,
   }).catch((error) => {
@@ -52,6 +53,20 @@ export async function call(name, body = {}, signal = undefined) {
   const document = await (await post(name, body, signal)).json();
   signal?.throwIfAborted();
   return document;
+}
+
+/** The token of the link that the broker has printed, if that link was opened. */
+export function linkedToken() {
+  return /^#token=(\w+)/.exec(location.hash)?.[1];
+}
+
+/** Moves that token from the address to the storage. Any site can open a link, so a wrong token replaces nothing. */
+export async function adoptLinkedToken() {
+  const token = linkedToken();
+  if (!token) return;
+  const { login, viewer } = await (await post("session", {}, undefined, token)).json();
+  if (login === "token" && viewer) setToken(token);
+  history.replaceState(null, "", "#/");
 }
 
 /** @param {unknown} error */

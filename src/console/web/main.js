@@ -1,6 +1,6 @@
 // The frame around the pages: session, navigation, and the refresh of the current page.
 
-import { ApiError, call, messageOf, setToken } from "./api.js";
+import { ApiError, adoptLinkedToken, call, linkedToken, messageOf, setToken } from "./api.js";
 import { h, render } from "./dom.js";
 import { balancer } from "./pages/balancer.js";
 import { broker } from "./pages/broker.js";
@@ -19,7 +19,7 @@ import { badge, banner, button, empty, header, icon } from "./widgets.js";
 /** @import {Child} from "./dom.js" */
 /** @import {Icon} from "./widgets.js" */
 /** @typedef {{user: string | null, node: number, writable: boolean, may_grant: boolean}} Viewer */
-/** @typedef {{login: "none" | "password" | "user", mechanisms: string[], viewer: Viewer | null}} Session */
+/** @typedef {{login: "token" | "password" | "user", mechanisms: string[], viewer: Viewer | null}} Session */
 
 /** @type {[Icon, string, (page: Page) => void][]} */
 const SECTIONS = [
@@ -36,6 +36,8 @@ const SECTIONS = [
 ];
 const THEME = "millstream.theme";
 const TYPING_PAUSE_MS = 120;
+const NEEDS_LINK = "Open the link that the broker has logged after “console at”. The link changes with each start. " +
+  "To log in with a password instead, set millstream.console.password.";
 
 const app = /** @type {HTMLElement} */ (document.getElementById("app"));
 /** @type {Session | null} */
@@ -191,7 +193,7 @@ function sidebar(viewer, current) {
         h("b", {}, viewer.user ?? `Broker ${viewer.node}`),
         viewer.writable ? badge("info", "read-write") : badge("plain", "read-only")),
       button(icon("theme"), switchTheme, { "aria-label": "Switch between light and dark", title: "Light or dark" }),
-      session?.login !== "none" && button(icon("logout"), logOut, { "aria-label": "Log out", title: "Log out" })));
+      button(icon("logout"), logOut, { "aria-label": "Log out", title: "Log out" })));
 }
 
 function switchTheme() {
@@ -213,16 +215,18 @@ async function start() {
   app.replaceChildren();
   app.className = "gate";
   try {
+    await adoptLinkedToken();
     const described = /** @type {Session} */ (await call("session"));
     session = described;
     if (described.viewer) route();
+    else if (described.login === "token") render(app, closed(NEEDS_LINK, start));
     else render(app, login(described, start));
   } catch (error) {
     render(app, closed(messageOf(error), start));
   }
 }
 
-addEventListener("hashchange", route);
+addEventListener("hashchange", () => (linkedToken() ? start() : route()));
 addEventListener("keydown", (event) => {
   const isTyping = event.target instanceof Element && event.target.closest("input, textarea, select, dialog");
   const search = document.querySelector("main input[type=search]");

@@ -11,6 +11,7 @@ use crate::output::{Out, Table, or_none};
 use clap::Args;
 use layout::{Directory, Node};
 use millstream_client::internal::procfs;
+use millstream_console::internal::Token;
 use nix::sys::signal::{SigSet, Signal};
 use ports::{Claims, Forwarder};
 use process::Process;
@@ -89,6 +90,8 @@ struct Supervisor {
     nodes: Vec<(Node, State)>,
     /// For `serve`.
     options: Vec<String>,
+    /// Opens the console of every node.
+    token: Token,
     forwarders: Vec<Forwarder>,
     signals: Receiver<()>,
     /// Until the table is printed, which the log of the start would bury.
@@ -112,14 +115,17 @@ impl Dev {
         let wants_log =
             connect.json || self.log.is_some() || std::env::var_os("RUST_LOG").is_some();
         let is_quiet = Arc::new(AtomicBool::new(!wants_log));
+        let token = Token::random();
         let (mut nodes, mut claims) = (Vec::new(), Claims::default());
         for node in directory.nodes(self.nodes, self.port, &self.overrides, &mut claims)? {
-            let process = Process::start(&node, &options, &is_quiet).map_err(start_failure)?;
+            let process =
+                Process::start(&node, &options, &token, &is_quiet).map_err(start_failure)?;
             nodes.push((node, State::Running(process)));
         }
         let mut supervisor = Supervisor {
             nodes,
             options,
+            token,
             forwarders: Vec::new(),
             signals,
             is_quiet,
@@ -197,18 +203,21 @@ impl Supervisor {
     fn announce(&mut self, directory: &Directory, json: bool) -> Result<(), Failure> {
         let mut table = Table::new(&[">NODE", ">PID", "ADDRESS", "CONSOLE", "SCHEMA REGISTRY"]);
         let (mut addresses, mut documents) = (Vec::new(), Vec::<Value>::new());
+        let token = self.token.clone();
         for (node, process) in self.running() {
             let (pid, address) = (process.pid(), node.address.to_string());
             let console = node.console.as_ref().map(|it| format!("http://{it}"));
+            let link = console.as_ref().map(|origin| token.link(origin));
             let registry = node.registry.as_ref().map(|it| format!("http://{it}"));
             documents.push(json!({
-                "id": node.id, "pid": pid, "address": address, "console": console, "schema_registry": registry,
+                "id": node.id, "pid": pid, "address": address, "console": console, "console_link": link,
+                "schema_registry": registry,
             }));
             table.row([
                 node.id.to_string(),
                 pid.to_string(),
                 address.clone(),
-                or_none(console),
+                or_none(link),
                 or_none(registry),
             ]);
             addresses.push(address);
@@ -248,7 +257,7 @@ impl Supervisor {
                     }
                 }
                 State::RestartsAt(deadline) if deadline.left().is_none() => {
-                    let process = Process::start(node, &self.options, &self.is_quiet)
+                    let process = Process::start(node, &self.options, &self.token, &self.is_quiet)
                         .map_err(start_failure)?;
                     report(&format!("node {} is process {}", node.id, process.pid()));
                     *state = State::Running(process);

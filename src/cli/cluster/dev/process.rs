@@ -2,6 +2,7 @@
 
 use super::layout::{FILE, Node};
 use millstream::server::notify;
+use millstream_console::internal::Token;
 use nix::sys::prctl::set_pdeathsig;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::{Pid, getppid};
@@ -28,6 +29,7 @@ impl Process {
     pub(super) fn start(
         node: &Node,
         options: &[String],
+        token: &Token,
         is_quiet: &Arc<AtomicBool>,
     ) -> io::Result<Process> {
         let parent = std::process::id();
@@ -42,6 +44,7 @@ impl Process {
             .args(options)
             .current_dir(&node.directory)
             .env(notify::SOCKET, format!("@{socket}"))
+            .env(Token::VARIABLE, token.as_str())
             .env_remove("MILLSTREAM_COMMAND_CONFIG")
             .stdin(Stdio::null())
             .stdout(input.try_clone()?)

@@ -75,7 +75,7 @@ pub(super) const TABLE: &[Property] = &[
     string("millstream.console.mode").default("read-only").one_of(&["off", "read-only", "read-write"])
         .doc("Millstream: whether the metrics listener serves the browser console, and whether the console can administer the cluster, as far as its user's ACLs allow."),
     password("millstream.console.password")
-        .doc("Millstream: the console's password on a cluster without SASL. Without it, the console is available only on loopback."),
+        .doc("Millstream: the console's password on a cluster without SASL. Without it, the console takes the token in the link that the broker logs at its start."),
     string("millstream.console.listener.name")
         .doc("Millstream: the listener that the console connects to. By default the first SASL listener, else the first SSL listener, else the first."),
     string("millstream.console.schema.registry.url")
