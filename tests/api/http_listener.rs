@@ -3,6 +3,7 @@
 use crate::broker::{Broker, Directory, free_port};
 use crate::client::connect_from;
 use crate::command_line::run_at;
+use crate::create_acls::AUTHORIZER;
 use crate::members::until;
 use crate::sasl::{PASSWORD, PLAIN_MODULE, Secured, wait_until};
 use millstream_auth::BasicAuth;
@@ -201,6 +202,68 @@ fn console_without_sasl_opens_only_with_the_token_of_this_start() {
     broker.stop();
     let broker = Broker::start(&directory, &["num.shards=1"]);
     assert_eq!(read(&broker, &token), 401);
+}
+
+#[test]
+fn with_an_authorizer_no_page_names_a_topic_or_group_to_a_stranger() {
+    let directory = Directory::new();
+    let settings = [
+        AUTHORIZER[0],
+        "super.users=User:ANONYMOUS",
+        "num.shards=1",
+        "offsets.topic.num.partitions=1",
+    ];
+    let broker = Broker::start(&directory, &settings);
+    run_at(&broker, &["produce", "secret-topic"], b"a\n").ok();
+    let commit = "groups reset secret-group --topic secret-topic --to-earliest --execute";
+    run_at(&broker, &Vec::from_iter(commit.split(' ')), b"").ok();
+    let get = |broker: &Broker, path: &str, header: &str| {
+        let request = format!("GET {path} HTTP/1.1\r\n{header}\r\n\r\n");
+        response(send(connect_from(1, broker.metrics_port()), &request))
+    };
+    let pages = [
+        ("/metrics", 200),
+        ("/stats", 200),
+        ("/groups", 403),
+        ("/retention", 403),
+    ];
+    for (path, _) in pages {
+        until(
+            || get(&broker, path, "Host: localhost").1,
+            |page| page.contains("secret-topic"),
+        );
+    }
+    let others = [
+        ("/groups?group=secret-group", 403),
+        ("/", 200),
+        ("/histograms", 200),
+        ("/live", 200),
+        ("/ready", 200),
+    ];
+    for stranger in ["Host: broker.example", "X-Forwarded-For: 192.0.2.1"] {
+        for (path, expected) in pages.into_iter().chain(others) {
+            let (status, page) = get(&broker, path, stranger);
+            assert!(
+                status == expected && !page.contains("secret"),
+                "{path}: {status} {page}"
+            );
+        }
+        let (_, page) = get(&broker, "/metrics", stranger);
+        assert!(page.contains("kafka_consumergroup_lag_sum{consumergroup=\"hidden-"));
+        assert!(page.contains("request=\"Produce\""));
+    }
+
+    broker.stop();
+    let broker = Broker::start(
+        &directory,
+        &[&settings[..], &["millstream.metrics.password=right"]].concat(),
+    );
+    let login = BasicAuth::new("metrics", "right").header();
+    let scraper = format!("Host: broker.example\r\nAuthorization: {login}");
+    until(
+        || get(&broker, "/metrics", &scraper).1,
+        |page| page.contains("secret-topic"),
+    );
 }
 
 #[test]

@@ -57,7 +57,7 @@ struct Samples(BTreeMap<String, f64>);
 
 impl Samples {
     fn of(broker: &Broker) -> Samples {
-        let request = b"GET /metrics HTTP/1.1\r\nHost: x\r\n\r\n";
+        let request = b"GET /metrics HTTP/1.1\r\nHost: localhost\r\n\r\n";
         let text = ask(broker.metrics_port(), request);
         let (head, body) = text.split_once("\r\n\r\n").expect("a head and a body");
         assert!(head.starts_with("HTTP/1.1 200 OK\r\n"), "{head}");

@@ -9,6 +9,7 @@
 //! marked as silent.
 //!
 //! - `node`: what the HTTP listener needs from the node
+//! - `audience`: who sees names
 //! - `cluster`: metadata, and the leaders on other brokers
 //! - `groups`: how far groups are behind
 //! - `retention`: when old segments go, when the disk is full
@@ -19,6 +20,7 @@
 //!
 //! Beyond what the design lets it know it knows `group`: pages of how far groups have come are that room's.
 
+mod audience;
 mod cluster;
 mod groups;
 pub mod histograms;
@@ -28,6 +30,7 @@ mod retention;
 pub mod stats;
 mod window;
 
+pub(crate) use audience::Audience;
 pub(crate) use cluster::{Cluster, LocalLog};
 pub use node::{Node, Page, Protection};
 pub use retention::LogDirRoom;
@@ -113,20 +116,25 @@ struct Memory {
 
 impl Console {
     fn answer(&self, target: &str) -> Option<Page> {
+        self.answer_for(Audience::Operator, target)
+    }
+
+    /// A stranger gets no page that is only of use with its names.
+    fn answer_for(&self, audience: Audience, target: &str) -> Option<Page> {
         let (path, query) = target.split_once('?').unwrap_or((target, ""));
         match path {
             "/metrics" => Some(Page {
                 kind: "text/plain; version=0.0.4; charset=utf-8",
-                body: self.scrape().page(),
+                body: self.scrape().page(audience),
             }),
             "/stats" => {
                 let (said, _) = self.look();
                 Some(Page {
                     kind: "application/json",
-                    body: stats::document(&self.watched, &said).to_string(),
+                    body: stats::document(&self.watched, &said, audience).to_string(),
                 })
             }
-            "/groups" => {
+            "/groups" if audience == Audience::Operator => {
                 let mut pairs = form_urlencoded::parse(query.as_bytes());
                 let group = pairs.find(|(name, _)| name == "group");
                 let lags = match (group, self.cluster_view()) {
@@ -140,7 +148,7 @@ impl Console {
                     body: lags.document(&self.watched).to_string(),
                 })
             }
-            "/retention" => {
+            "/retention" if audience == Audience::Operator => {
                 let (said, _) = self.look();
                 Some(Page {
                     kind: "application/json",

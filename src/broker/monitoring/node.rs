@@ -1,6 +1,6 @@
 //! A running node as its HTTP listener sees it. The listener itself is `server::http`.
 
-use super::{AskReports, Cluster, Console, Watched};
+use super::{AskReports, Audience, Cluster, Console, Watched};
 use crate::config::{BrokerConfig, ListenerRole, ListenerSpec};
 use crate::metrics::Traffic;
 use crate::types::NodeId;
@@ -24,6 +24,8 @@ pub struct Protection {
     tls: Option<Arc<ListenerSpec>>,
     /// The credentials for [`Node::page`].
     pub login: Option<BasicAuth>,
+    /// Whether ACLs decide who learns the names of topics and groups.
+    pub(crate) has_authorizer: bool,
 }
 
 impl Protection {
@@ -34,6 +36,7 @@ impl Protection {
             login: config
                 .metrics_login()
                 .map(|(username, password)| BasicAuth::new(username, password)),
+            has_authorizer: config.authorizer.is_some(),
         }
     }
 
@@ -41,7 +44,7 @@ impl Protection {
     pub(crate) fn with_tls_of(listener: &Arc<ListenerSpec>) -> Protection {
         Protection {
             tls: listener.protocol.uses_tls().then(|| listener.clone()),
-            login: None,
+            ..Protection::default()
         }
     }
 
@@ -120,6 +123,11 @@ impl Node {
     /// The page at `path`, if there is one. It blocks while the shards respond.
     pub fn page(&self, path: &str) -> Option<Page> {
         self.console.answer(path)
+    }
+
+    /// The same as `audience` may see it.
+    pub(crate) fn page_for(&self, audience: Audience, path: &str) -> Option<Page> {
+        self.console.answer_for(audience, path)
     }
 
     /// Whether clients should be sent to this node. It blocks while shard 0 responds.

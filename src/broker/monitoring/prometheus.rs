@@ -27,7 +27,7 @@ mod transactions;
 use super::groups::Lags;
 use super::retention::DirForecast;
 use super::window::Recent;
-use super::{Said, Watched};
+use super::{Audience, Said, Watched};
 use crate::metadata::Image;
 use crate::metrics::table::{self, Readings};
 use crate::metrics::{LogReport, Report, ShardReport, TransactionReport};
@@ -70,12 +70,12 @@ pub(super) struct Scrape {
 }
 
 impl Scrape {
-    pub(super) fn page(&self) -> String {
+    pub(super) fn page(&self, audience: Audience) -> String {
         let spelling = self
             .said
             .iter()
             .find_map(|it| it.report.spelling.as_deref());
-        let mut text = Text::new(spelling.map(Spelling::named).unwrap_or_default());
+        let mut text = Text::new(spelling.map(Spelling::named).unwrap_or_default(), audience);
         for metric in TABLES.into_iter().flatten().flat_map(|block| block.metrics) {
             text.family(&metric.family, |text| (metric.read)(self, text));
         }

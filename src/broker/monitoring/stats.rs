@@ -3,7 +3,7 @@
 //! [`Stats::read`] reads it again.
 
 use super::histograms::HistogramLog;
-use super::{Said, Watched};
+use super::{Audience, Said, Watched};
 use crate::metrics::{Report, Snapshot, Traffic, Unsynced};
 use crate::sorted::SortedMap;
 use crate::types::Timestamp;
@@ -95,8 +95,8 @@ const TRAFFIC: [(&str, Field); 8] = [
     ("fetches_failed", |it| &mut it.fetches_failed),
 ];
 
-pub(super) fn document(watched: &Watched, said: &[Said]) -> Value {
-    let mut document = gather(watched, said).write();
+pub(super) fn document(watched: &Watched, said: &[Said], audience: Audience) -> Value {
+    let mut document = gather(watched, said, audience).write();
     // The released `Stats` cannot gain these fields.
     if let Some(first) = said.first().map(|it| it.report.shard_moves) {
         document["active_shards"] = first.active_shards.into();
@@ -107,7 +107,7 @@ pub(super) fn document(watched: &Watched, said: &[Said]) -> Value {
 
 /// All times since the broker's start as a log of one interval.
 pub(super) fn histogram_log(watched: &Watched, said: &[Said], begun_us: u64) -> String {
-    let stats = gather(watched, said);
+    let stats = gather(watched, said, Audience::Operator);
     let length = Duration::from_micros(stats.at_us.saturating_sub(begun_us));
     let start = Timestamp((watched.wall)().0 - length.as_millis() as i64);
     let about = format!("Millstream, node {} of {}", stats.node, stats.cluster_id);
@@ -120,7 +120,7 @@ pub(super) fn histogram_log(watched: &Watched, said: &[Said], begun_us: u64) -> 
 }
 
 /// Adds the shards up.
-fn gather(watched: &Watched, said: &[Said]) -> Stats {
+fn gather(watched: &Watched, said: &[Said], audience: Audience) -> Stats {
     let reports = || said.iter().map(|said| &said.report.core);
     let logs = || reports().flat_map(|report| &report.logs);
     let mut stats = Stats {
@@ -157,11 +157,11 @@ fn gather(watched: &Watched, said: &[Said]) -> Stats {
         stats.traffic += report.gone;
         for (topic, traffic) in &report.topics {
             stats.traffic += *traffic;
-            *stats.topics.entry(topic.to_string()).or_default() += *traffic;
+            *stats.topics.entry(audience.name(topic)).or_default() += *traffic;
         }
         let logs = report.logs.iter();
         for log in logs.filter(|log| log.unsynced.records > 0) {
-            *stats.unsynced.entry(log.topic.to_string()).or_default() += log.unsynced;
+            *stats.unsynced.entry(audience.name(&log.topic)).or_default() += log.unsynced;
         }
     }
     stats

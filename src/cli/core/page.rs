@@ -113,6 +113,10 @@ pub fn get(
         .advise(
             "set millstream.metrics.username and millstream.metrics.password in --command-config",
         )),
+        StatusCode::FORBIDDEN => Err(Failure::new(format!(
+            "the metrics listener at {address} names no topic or group to another machine"
+        ))
+        .advise("set millstream.metrics.password on the broker and in --command-config")),
         _ => Err(foreign()),
     }
 }

@@ -603,9 +603,13 @@ impl BrokerConfig {
                 .listener_with_role(ListenerRole::Metrics)
                 .is_some_and(|spec| self.requires_certificate(spec))
         {
+            let shown = match self.authorizer {
+                Some(_) => "pseudonyms instead of topic and group names",
+                None => "topic and group names",
+            };
             warnings.push(format!(
-                "the metrics listener {address} is open to the network without authentication and shows topic and \
-                 group names: set millstream.metrics.password and millstream.metrics.ssl.enable (docs/security.md)"
+                "the metrics listener {address} is open to the network without authentication and shows {shown}: \
+                 set millstream.metrics.password and millstream.metrics.ssl.enable (docs/security.md)"
             ));
         }
         warnings.extend(self.registry_exposure());

@@ -3,6 +3,7 @@
 use super::spelling::Spelling;
 use crate::metrics::Row;
 use crate::metrics::table::{Family, Kind};
+use crate::monitoring::audience::{Audience, pseudonym};
 use std::fmt::{self, Display, Write};
 
 /// Bounds of a histogram's buckets, in nanoseconds.
@@ -20,15 +21,18 @@ const BOUNDS_NS: [u64; 25] = [
 pub(super) struct Text {
     page: String,
     spelling: Spelling,
+    audience: Audience,
     /// Of the current family.
     name: String,
-    labels: Vec<&'static str>,
+    /// Each with whether its values are shown.
+    labels: Vec<(&'static str, bool)>,
 }
 
 impl Text {
-    pub(super) fn new(spelling: Spelling) -> Text {
+    pub(super) fn new(spelling: Spelling, audience: Audience) -> Text {
         Text {
             spelling,
+            audience,
             ..Text::default()
         }
     }
@@ -47,17 +51,17 @@ impl Text {
         family: &Family,
         read: &dyn Fn(&mut Text) -> Option<()>,
     ) {
-        let (help, spelling) = (family.help, self.spelling);
+        let (help, spelling, audience) = (family.help, self.spelling, self.audience);
         name.clone_into(&mut self.name);
         self.labels = family
             .label_names()
-            .map(|it| spelling.label(name, it))
+            .map(|it| (spelling.label(name, it), audience.sees_label(it)))
             .collect();
         let kind = match family.kind {
             Kind::Counter => "counter",
             Kind::Gauge => "gauge",
             Kind::Histogram => {
-                self.labels.push("le");
+                self.labels.push(("le", true));
                 "histogram"
             }
         };
@@ -80,10 +84,13 @@ impl Text {
     fn line(&mut self, suffix: &str, labels: &[&dyn Display], value: &dyn Display) {
         let mut write = || {
             write!(self.page, "{}{suffix}", self.name)?;
-            for (index, (name, value)) in self.labels.iter().zip(labels).enumerate() {
+            for (index, ((name, is_shown), value)) in self.labels.iter().zip(labels).enumerate() {
                 let separator = if index == 0 { '{' } else { ',' };
                 write!(self.page, "{separator}{name}=\"")?;
-                write!(Escaping(&mut self.page), "{value}")?;
+                match is_shown {
+                    true => write!(Escaping(&mut self.page), "{value}")?,
+                    false => self.page.push_str(&pseudonym(value)),
+                }
                 self.page.push('"');
             }
             let end = if labels.is_empty() { "" } else { "}" };
@@ -185,7 +192,7 @@ mod tests {
     fn labels_cannot_break_out_of_their_quotes() {
         let mut text = Text {
             name: "a".into(),
-            labels: vec!["b", "c"],
+            labels: vec![("b", true), ("c", true)],
             ..Text::default()
         };
         text.put(&[&"x\"} 1\n\\", &"é"], 5);

@@ -4,13 +4,14 @@
 //! A listener's thread moves the bytes of all connections; whatever blocks runs in a pool. A connection carries one
 //! request and has a deadline, so the number of connections bounds what peers can cost.
 
+mod audience;
 mod connections;
 pub(crate) mod password;
 mod routes;
 mod tls;
 
 pub(super) use connections::{REGISTRY_GRACE_US, protect_connection};
-pub use routes::{acquire, challenge, page, plain, respond, run_blocking};
+pub use routes::{acquire, page, plain, respond, run_blocking};
 
 use super::watch::Shards;
 use super::{StartError, serve_with};

@@ -1,7 +1,8 @@
 //! The routes, the probes, and the pages for Prometheus and the command line.
 
 use super::password::check_metrics_password;
-use super::{HEAD_TIMEOUT, Peer, Server};
+use super::{HEAD_TIMEOUT, Peer, Server, audience};
+use crate::monitoring::Audience;
 use axum::Router;
 use axum::extract::{Request, State};
 use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
@@ -14,6 +15,9 @@ use std::time::Duration;
 use tokio::runtime::Handle;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{sleep, timeout};
+
+const ONLY_WITH_PASSWORD: &str = "With an authorizer, other machines get only /metrics, /stats and /histograms. \
+    Set millstream.metrics.password for the other pages.\n";
 
 pub(super) fn router(server: Arc<Server>) -> Router {
     Router::new()
@@ -49,12 +53,16 @@ pub async fn page(State(server): State<Arc<Server>>, request: Request) -> Respon
     if !server.wait_for_node().await {
         return plain(StatusCode::SERVICE_UNAVAILABLE);
     }
+    let audience = audience::of(&head, &server.protection);
     let (pool, scraped) = (Handle::current(), server.clone());
     let page = run_blocking(&pool, &server.scrapes, move || {
-        scraped.node.get()?.page(&path)
+        scraped.node.get()?.page_for(audience, &path)
     });
     match page.await {
         (Some(page), permit) => respond(page.kind, page.body.into_bytes(), permit),
+        (None, _) if audience == Audience::Stranger => {
+            (StatusCode::FORBIDDEN, ONLY_WITH_PASSWORD).into_response()
+        }
         (None, _) => plain(StatusCode::NOT_FOUND),
     }
 }
@@ -117,7 +125,7 @@ pub fn respond(kind: &'static str, body: Vec<u8>, permit: OwnedSemaphorePermit) 
 }
 
 /// Asks for the metrics password.
-pub fn challenge() -> Response {
+fn challenge() -> Response {
     let mut response = plain(StatusCode::UNAUTHORIZED);
     let basic = HeaderValue::from_static("Basic realm=\"Millstream\", charset=\"UTF-8\"");
     response
