@@ -1,10 +1,11 @@
 //! AlterUserScramCredentials, and `millstream users`.
 
 use crate::broker::BINARY;
-use crate::sasl::{Secured, password, upsertion};
+use crate::sasl::{PLAIN_MODULE, Secured, password, upsertion, wait_until};
 use millstream::wire::{
     AlterUserScramCredentialsRequest, AlterUserScramCredentialsResponse, ErrorCode,
-    ScramCredentialDeletion, ScramCredentialUpsertion,
+    ScramCredentialDeletion, ScramCredentialUpsertion, WriteTxnMarkersRequest,
+    WriteTxnMarkersResponse,
 };
 use millstream_auth::sasl::ScramMechanism::{Sha256, Sha512};
 use std::io::Write;
@@ -107,6 +108,48 @@ fn each_user_gets_its_own_result() {
             .log_in(&password("SCRAM-SHA-256", "twice", "secret"))
             .is_err()
     );
+}
+
+#[test]
+fn removal_closes_the_connections_of_that_credential_and_no_others() {
+    let secured = Secured::start(&[
+        "inter.broker.listener.name=SASL_PLAINTEXT",
+        "sasl.mechanism.inter.broker.protocol=PLAIN",
+        &format!(
+            "listener.name.sasl_plaintext.plain.sasl.jaas.config={PLAIN_MODULE} username='node' password='x' user_node='x';"
+        ),
+    ]);
+    let mut admin = secured.broker.client();
+    let mut connect = |user, scram, mechanism| {
+        admin.set_scram_password(user, scram, "first");
+        let login = password(mechanism, user, "first");
+        wait_until("every shard has the user", || {
+            secured.log_in(&login).is_ok()
+        });
+        [(); 2].map(|()| secured.log_in(&login).unwrap().0)
+    };
+    let removed = connect("dora", Sha512, "SCRAM-SHA-512");
+    let [mut link, _] = connect("dora", Sha512, "SCRAM-SHA-512");
+    let other_mechanism = connect("dora", Sha256, "SCRAM-SHA-256");
+    let rotated = connect("eve", Sha512, "SCRAM-SHA-512");
+    // Only nodes send this.
+    let _: WriteTxnMarkersResponse = link.call(1, &WriteTxnMarkersRequest::default());
+
+    let request = AlterUserScramCredentialsRequest {
+        upsertions: vec![upsertion("eve", Sha512, "second")],
+        deletions: vec![ScramCredentialDeletion {
+            name: "dora".into(),
+            mechanism: Sha512.id(),
+        }],
+    };
+    let _: AlterUserScramCredentialsResponse = admin.call(0, &request);
+    for mut client in removed {
+        assert!(client.frame().is_none());
+    }
+    secured.expect_log(r#"the credential of "User:dora" has been removed"#);
+    for mut client in other_mechanism.into_iter().chain(rotated).chain([link]) {
+        assert!(client.is_served());
+    }
 }
 
 #[test]

@@ -13,12 +13,13 @@ fn negative_period_revokes_the_token() {
         refused.error_code,
         ErrorCode::DELEGATION_TOKEN_OWNER_MISMATCH
     );
-    assert!(secured.log_in(&token_login(&token)).is_ok());
+    let (mut open, _) = secured.log_in(&token_login(&token)).unwrap();
     assert_eq!(
         alice.expire_token(&token.hmac, -1).error_code,
         ErrorCode::NONE
     );
     assert!(secured.log_in(&token_login(&token)).is_err());
+    assert!(open.frame().is_none());
     assert_eq!(
         alice.expire_token(&token.hmac, -1).error_code,
         ErrorCode::DELEGATION_TOKEN_NOT_FOUND

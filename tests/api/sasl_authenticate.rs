@@ -199,10 +199,12 @@ fn altered_accounts_apply_to_logins_and_reauthentications_and_survive_a_restart(
         |secured: &Secured, user| secured.log_in(&password("PLAIN", user, PASSWORD)).is_ok();
     let bob = password("PLAIN", "bob", PASSWORD);
     let (mut open, established) = secured.log_in(&bob).unwrap();
+    let mut removed = secured.client("carol");
 
-    let accounts = format!("{PLAIN_MODULE} user_dave='{PASSWORD}';");
+    let accounts = format!("{PLAIN_MODULE} user_dave='{PASSWORD}' user_bob='rotated';");
     secured.alter(JAAS, Some(&accounts)).unwrap();
     wait_until("the new account", || accepts(&secured, "dave"));
+    assert!(removed.frame().is_none());
     assert!(!accepts(&secured, "bob") && open.is_served());
     let again = Handshake::reauthenticate("tests", &bob, established.versions).unwrap();
     assert!(drive(&mut open, again).is_err());

@@ -30,6 +30,10 @@ impl Accounts {
         Ok(Accounts(accounts.collect()))
     }
 
+    pub(super) fn contains(&self, user: &str) -> bool {
+        self.0.contains_key(user)
+    }
+
     pub(super) fn authenticate(&self, message: &[u8]) -> Result<Authenticated, Rejection> {
         let message = str::from_utf8(message).map_err(|_| Rejection::malformed())?;
         let parts: Vec<&str> = message.splitn(4, '\0').collect();

@@ -34,8 +34,8 @@ pub struct TokenOwner {
 pub struct Authenticated {
     /// The user name, without `User:`.
     pub user: String,
-    /// Whether the client presented a delegation token.
-    pub by_token: bool,
+    /// The delegation token that the client presented.
+    pub token_id: Option<String>,
     /// The positive time after which the client must re-authenticate (KIP-368).
     pub session_lifetime_ms: Option<i64>,
 }
@@ -44,7 +44,7 @@ impl Authenticated {
     pub(super) fn user(user: &str) -> Authenticated {
         Authenticated {
             user: user.to_owned(),
-            by_token: false,
+            token_id: None,
             session_lifetime_ms: None,
         }
     }
@@ -223,6 +223,27 @@ impl ServerConfig {
         match &exchange.enabled.verifier {
             Verifier::Plain(accounts) => accounts.authenticate(&client.start().0).is_err(),
             Verifier::Scram(_) | Verifier::OAuthBearer(_) => false,
+        }
+    }
+
+    /// Whether the PLAIN account, the SCRAM credential or the delegation token of an earlier login is gone. One with a new
+    /// password is not.
+    #[doc(hidden)]
+    pub fn has_revoked(
+        &self,
+        mechanism: &str,
+        login: &Authenticated,
+        store: &dyn CredentialStore,
+    ) -> bool {
+        let has_account = |enabled: &Arc<Enabled>| matches!(&enabled.verifier, Verifier::Plain(accounts) if accounts.contains(&login.user));
+        let mechanism = Mechanism::ALL.into_iter().find(|it| it.name() == mechanism);
+        match (mechanism, &login.token_id) {
+            (_, Some(id)) => store.token_owner(id).is_none(),
+            (Some(Mechanism::Plain), None) => !self.current().enabled.iter().any(has_account),
+            (Some(Mechanism::Scram(scram)), None) => {
+                store.scram_credential(&login.user, scram).is_none()
+            }
+            (Some(Mechanism::OAuthBearer) | None, None) => false,
         }
     }
 
@@ -464,7 +485,7 @@ impl ScramVerifier {
             }
             let authenticated = Authenticated {
                 user: owner.user,
-                by_token: true,
+                token_id: Some(name.clone()),
                 session_lifetime_ms: Some(owner.expires_ms.saturating_sub(now_ms)),
             };
             (tokens.get(name, &challenge.salt), authenticated)

@@ -138,7 +138,7 @@ fn delegation_token_acts_as_its_owner_until_it_expires() {
     let enabled = "delegation.token.secret.key=k\nconnections.max.reauth.ms=9000";
     let expected = Authenticated {
         user: "owner".to_owned(),
-        by_token: true,
+        token_id: Some("live".to_owned()),
         session_lifetime_ms: Some(5000),
     };
     assert_eq!(attempt(enabled, "live", "k"), Ok(expected));

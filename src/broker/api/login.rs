@@ -43,6 +43,8 @@ struct Sasl {
     phase: Phase,
     /// The mechanism of the first successful login, which a re-authentication must keep.
     established: Option<&'static str>,
+    /// The result of the latest successful login.
+    authenticated: Option<Authenticated>,
     /// The client sent SaslHandshake v0, after which tokens are frames without a header.
     has_bare_tokens: bool,
     is_failure_reported: bool,
@@ -208,6 +210,7 @@ impl Session {
             config,
             phase: Phase::Connected,
             established: None,
+            authenticated: None,
             has_bare_tokens: false,
             is_failure_reported: false,
         };
@@ -215,6 +218,17 @@ impl Session {
             valid_until_us: 0,
             sasl: Some(Box::new(sasl)),
         };
+    }
+
+    /// Whether the credential with which the client has logged in has been removed.
+    pub(crate) fn is_revoked(&self, image: &Image) -> bool {
+        let Some(sasl) = &self.login.sasl else {
+            return false;
+        };
+        let login = sasl.established.zip(sasl.authenticated.as_ref());
+        login.is_some_and(|(mechanism, login)| {
+            (sasl.config).has_revoked(mechanism, login, &credentials_in(image))
+        })
     }
 
     /// Whether the client has completed its first SASL login, or needs none.
@@ -403,7 +417,8 @@ fn establish(
     let previous = context.session.principal().clone();
     let login = &mut context.session.login;
     let sasl = login.sasl.as_mut().expect("an exchange implies SASL");
-    let principal = Principal::user(&authenticated.user).with_token(authenticated.by_token);
+    let principal =
+        Principal::user(&authenticated.user).with_token(authenticated.token_id.is_some());
     let counters = &mut context.metrics.authentications;
     match sasl.established.replace(mechanism) {
         None => counters.successful += 1,
@@ -416,6 +431,7 @@ fn establish(
         }
     }
     sasl.phase = Phase::Authenticated;
+    sasl.authenticated = Some(authenticated.clone());
     login.valid_until_us = authenticated.session_lifetime_ms.map_or(NEVER_US, |ms| {
         let lifetime_us = ms.unsigned_abs().saturating_mul(1000);
         context

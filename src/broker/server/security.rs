@@ -2,17 +2,19 @@
 
 use super::certificates::ExpiryWarnings;
 use super::restart_trial::{Cause, Trials};
+use super::watch::Shards;
 use super::{StartError, initial_users, kerberos_check, peer_tickets};
 use crate::cluster::StoredMetadata;
 use crate::config::{BrokerConfig, ListenerSpec};
-use crate::metadata::{Acl, Image};
+use crate::metadata::Acl;
 use crate::security::Principal;
 use crate::shard::effective;
 use crate::sys::{self, Files};
-use crate::types::Timestamp;
+use crate::types::{Offset, ShardId, Timestamp};
 use millstream_auth::SecurityProtocol;
 use millstream_auth::tls::{KeyUpdates, ReloadableTls};
 use millstream_client::clock::wall_ms;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, mpsc};
 use std::thread;
 use std::time::Duration;
@@ -91,7 +93,7 @@ fn warn_of_denied_listeners(config: &BrokerConfig) {
 pub(super) fn start_reloading(
     config: &BrokerConfig,
     trials: Arc<Trials>,
-    image: impl Fn() -> Option<Arc<Image>> + Send + 'static,
+    shards: Shards,
 ) -> Result<(), StartError> {
     let mut specs = config.listener_specs().iter();
     if specs.all(|spec| spec.protocol == SecurityProtocol::Plaintext) {
@@ -105,11 +107,16 @@ pub(super) fn start_reloading(
         .spawn(move || {
             let mut applied: Option<Arc<BrokerConfig>> = None;
             let mut warnings = ExpiryWarnings::default();
+            let mut revocations = Revocations::default();
             let mut next_trial_us = 0;
             loop {
                 let _ = woken.recv_timeout(RELOAD_INTERVAL);
+                let metadata = shards.query(ShardId(0), |worker, _| {
+                    let shard = worker.engine();
+                    (shard.image().clone(), shard.image_offset())
+                });
                 // A broker's image is empty until it has caught up with its controller.
-                if let Some(image) = image().filter(|image| image.metadata_version() > 0) {
+                if let Some((image, offset)) = metadata.filter(|it| it.0.metadata_version() > 0) {
                     let current = effective(applied.as_ref().unwrap_or(&from_file), &image);
                     if applied
                         .as_ref()
@@ -117,6 +124,7 @@ pub(super) fn start_reloading(
                     {
                         reconfigure(applied.insert(current));
                     }
+                    revocations.review(&shards, offset);
                     from_file.token_hmacs(image.shared_tokens().keys());
                     peer_tickets::prefetch(&from_file, &image);
                 }
@@ -133,6 +141,31 @@ pub(super) fn start_reloading(
     spawned
         .map(drop)
         .map_err(|error| StartError(format!("cannot start a thread: {error}")))
+}
+
+/// Has the shards close the connections whose credentials are gone, after each change of the metadata.
+#[derive(Default)]
+struct Revocations {
+    reviewed: Option<Offset>,
+    /// Set by a shard that did not have that metadata yet.
+    is_incomplete: Arc<AtomicBool>,
+}
+
+impl Revocations {
+    /// The listeners' PLAIN accounts must be those of the metadata at `offset`.
+    fn review(&mut self, shards: &Shards, offset: Offset) {
+        let is_incomplete = self.is_incomplete.swap(false, Ordering::Relaxed);
+        if self.reviewed.replace(offset) == Some(offset) && !is_incomplete {
+            return;
+        }
+        for shard in shards.ids() {
+            let is_incomplete = self.is_incomplete.clone();
+            shards.run(shard, move |worker, now, out| {
+                is_incomplete.fetch_or(worker.engine().image_offset() < offset, Ordering::Relaxed);
+                worker.close_revoked(now, out);
+            });
+        }
+    }
 }
 
 fn reconfigure(config: &BrokerConfig) {

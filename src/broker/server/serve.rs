@@ -213,10 +213,7 @@ fn run(
                 waker.wake();
             });
             let shards = Shards::new(senders.clone(), wakers.clone(), has_started.clone());
-            let for_reloading = shards.clone();
-            super::security::start_reloading(config, trials.clone(), move || {
-                for_reloading.image()
-            })?;
+            super::security::start_reloading(config, trials.clone(), shards.clone())?;
             restart_trial::start(config, trials.clone(), shards.clone())?;
             Ok((wakers, shards))
         });

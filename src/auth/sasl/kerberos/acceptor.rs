@@ -275,7 +275,7 @@ impl Step {
                 };
                 return Ok(Outcome::Done(Authenticated {
                     user,
-                    by_token: false,
+                    token_id: None,
                     session_lifetime_ms: acceptor.session_lifetime_ms,
                 }));
             }

@@ -127,5 +127,7 @@ impl Worker {
                 connection.proceed(context);
             }
         });
+        // It was on no shard if they have just reviewed their connections.
+        self.close_if_revoked(now, id, out);
     }
 }

@@ -1,11 +1,13 @@
-//! Secures accepted connections as their listener demands.
+//! Secures accepted connections as their listener demands, and closes those whose credentials are removed.
 
+use super::admission::Standing;
 use super::{ConnectionId, Live, Worker};
 use crate::config::BrokerConfig;
 use crate::io::{HandshakeStep, Outcome};
 use crate::job::JobOutput;
 use crate::mail::Outbox;
 use crate::metrics::WaitFor;
+use crate::net::Disconnect;
 use crate::security::Principal;
 use crate::types::Now;
 use millstream_auth::SecurityProtocol;
@@ -43,6 +45,30 @@ impl Live {
 }
 
 impl Worker {
+    /// Closes every client's connection whose credential has been removed.
+    #[cold]
+    pub(in crate::server) fn close_revoked(&mut self, now: Now, out: &mut Outbox) {
+        for id in self.connections.ids() {
+            self.close_if_revoked(now, id, out);
+        }
+    }
+
+    /// The links between nodes stay open, as in Kafka: without them, the removal of the nodes' own user could not be undone.
+    pub(super) fn close_if_revoked(&mut self, now: Now, id: ConnectionId, out: &mut Outbox) {
+        let Some(live) = self.connections.get_mut(id) else {
+            return;
+        };
+        let image = self.shard.image_for(live.session.listener);
+        if live.standing == Standing::Node || !live.session.is_revoked(image) {
+            return;
+        }
+        let principal = live.session.principal().as_str();
+        let why = format!("the credential of {principal:?} has been removed");
+        self.with_connection(now, id, out, |connection, context| {
+            connection.close(Disconnect::Refused(why), context);
+        });
+    }
+
     /// Completes a step of a TLS handshake. The principal is set before any request that came with it is handled.
     #[cold]
     pub(super) fn handshake_stepped(
