@@ -287,6 +287,7 @@ class Authorization(unittest.TestCase):
         node.properties["authorizer.class.name"] = "com.example.Authorizer"
         self.assertRaisesRegex(Failed, "com.example.Authorizer is not supported", node.start)
         del node.properties["authorizer.class.name"]
+        node.properties["millstream.ignore.unsupported"] = "acls"
         node.start()
         self.expect_log("the cluster has ACLs")
         self.assertRaisesRegex(Failed, "authorizer.class.name", cluster.millstream, "acls", "list")

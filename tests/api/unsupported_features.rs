@@ -1,6 +1,6 @@
 //! A broker serves nothing that needs a feature which it lacks, unless `millstream.ignore.unsupported` names that.
 
-use crate::broker::{Broker, Directory, Topic, free_port, wait_until_closed};
+use crate::broker::{Broker, Directory, Topic, command, free_port, wait_until_closed};
 use crate::create_acls::{AUTHORIZER, create, topic_acl};
 use crate::members::until;
 use crate::metadata_history::written_topic;
@@ -165,4 +165,21 @@ fn acls_without_an_authorizer_are_refused_until_the_override_is_set() {
         assert!(log.contains(expected), "{expected} is missing:\n{log}");
     }
     cluster.assert_serves_with(IGNORE_ACLS, &topic, cause);
+}
+
+#[test]
+fn single_node_with_acls_serves_nobody_without_an_authorizer_unless_it_is_told_to() {
+    let directory = Directory::new();
+    let broker = Broker::start(&directory, &AUTHORIZER);
+    let acls = [topic_acl("closed", Operation::All, Acl::DENY)];
+    assert_eq!(create(&mut broker.client(), 3, &acls), [ErrorCode::NONE]);
+    broker.stop();
+    let status = Broker::spawn(&directory, command(&directory.data(), &[])).ended();
+    let log = fs::read_to_string(directory.path().join("stderr")).expect("its log");
+    assert_eq!(status.code(), Some(1), "{log}");
+    assert!(
+        log.contains(IGNORE_ACLS) && !log.contains("the broker is ready"),
+        "{log}"
+    );
+    Broker::start(&directory, &[IGNORE_ACLS]).topic("closed", 1);
 }

@@ -1,12 +1,12 @@
 //! Features of Apache Kafka that this node lacks or has turned off, and that cannot be ignored without harm to data
 //! or access.
 //!
-//! A node of a cluster stops before it applies ACLs without an authorizer, and a single node warns and serves. Without a
-//! store, only the replicas of tiered topics are offline (`shard/lifecycle/unserved.rs`). A node that names the feature
-//! in `millstream.ignore.unsupported` warns and serves.
+//! A node stops before it applies ACLs without an authorizer. Without a store, only the replicas of tiered topics are
+//! offline (`shard/lifecycle/unserved.rs`). A node that names the feature in `millstream.ignore.unsupported` warns and
+//! serves.
 
 use crate::config::{
-    BrokerConfig, Controllers, IGNORE_UNSUPPORTED, TIERED_STORAGE_FEATURE, enables_remote_storage,
+    BrokerConfig, IGNORE_UNSUPPORTED, TIERED_STORAGE_FEATURE, enables_remote_storage,
 };
 use crate::metadata::{Image, Resource};
 use crate::mutation::bug::Bug;
@@ -38,7 +38,7 @@ impl FeatureGate {
     /// Why the node must stop instead of applying `image`.
     pub(crate) fn check(&mut self, image: &Image) -> Result<(), String> {
         let findings = findings(&self.config, image);
-        refuse(&self.config, image, &findings)?;
+        refuse(&self.config, &findings)?;
         for Finding {
             feature,
             cause,
@@ -55,11 +55,10 @@ impl FeatureGate {
     }
 }
 
-fn refuse(config: &BrokerConfig, image: &Image, findings: &[Finding]) -> Result<(), String> {
+fn refuse(config: &BrokerConfig, findings: &[Finding]) -> Result<(), String> {
     let refused = findings
         .iter()
-        .filter(|finding| !config.ignores_unsupported(finding.feature))
-        .filter(|_| !is_single_node(config, image));
+        .filter(|finding| !config.ignores_unsupported(finding.feature));
     let reasons: Vec<String> = refused
         .map(|finding| {
             format!(
@@ -77,15 +76,6 @@ fn refuse(config: &BrokerConfig, image: &Image, findings: &[Finding]) -> Result<
         reasons.join("; "),
         features.join(",")
     ))
-}
-
-/// Fenced brokers do not count: one that registers and then refuses the cluster must not stop this node.
-fn is_single_node(config: &BrokerConfig, image: &Image) -> bool {
-    config.controllers == Controllers::Own
-        && config.is_broker()
-        && image
-            .brokers()
-            .all(|broker| broker.id == config.node_id || broker.fenced)
 }
 
 fn findings(config: &BrokerConfig, image: &Image) -> Vec<Finding> {
@@ -164,7 +154,7 @@ mod tests {
     }
 
     #[test]
-    fn acls_are_refused_in_a_cluster_unless_they_are_named() {
+    fn acls_are_refused_unless_they_are_named() {
         let mut with_acl = Image::new();
         with_acl
             .replay(&MetadataRecord::AccessControlEntry(
@@ -179,11 +169,7 @@ mod tests {
             "{refusal}"
         );
         assert_eq!(check(member((IGNORE_UNSUPPORTED, "acls"))), Ok(()));
-        assert_eq!(
-            check(BrokerConfig::of(&[]).unwrap()),
-            Ok(()),
-            "a single node"
-        );
+        assert_eq!(check(BrokerConfig::of(&[]).unwrap()), Err(refusal));
     }
 
     #[test]
