@@ -232,6 +232,7 @@ fn short_internal_topic_is_reported_and_grows_when_the_last_broker_returns() {
     three.topic_on("t", &[1, 2, 3]);
     three.take(2).stop();
     let log = three.topic_on("__consumer_offsets", &[1]);
+    three.topic_on("__transaction_state", &[1]);
     crate::findings::await_health(
         three.broker(1),
         "short_internal_topic",
@@ -239,6 +240,8 @@ fn short_internal_topic_is_reported_and_grows_when_the_last_broker_returns() {
     );
     three.start_broker(2);
     crate::changed_disks::wait_for_isr(&three, &log, 3);
+    let described = three.run("topics describe __transaction_state", "").ok();
+    assert!(described.contains("min.insync.replicas=2"), "{described}");
 }
 
 #[test]

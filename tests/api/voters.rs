@@ -9,7 +9,7 @@ use crate::create_acls::topic_acl;
 use crate::describe_quorum;
 use crate::disks::copy;
 use crate::findings::{await_finding, await_health};
-use crate::members::until;
+use crate::members::{find, until};
 use crate::metrics::ask;
 use crate::records::{batch, values};
 use crate::recover::nodes::{from_directory, recover};
@@ -905,4 +905,50 @@ fn leader_without_a_majority_does_not_describe_itself_and_tools_name_the_voters(
     voters.start(&[down]);
     voters.wait_until_ready(damaged);
     voters.wait_for_voters(&[1, 2, 3]);
+}
+
+#[test]
+fn offsets_topic_waits_for_every_voter_that_is_also_a_broker() {
+    let mut voters = Voters::new(3);
+    voters
+        .settings
+        .push("offsets.topic.num.partitions=1".into());
+    voters.start(&[1, 2, 3]);
+    voters.wait_for_voters(&[1, 2, 3]);
+    // This is the state of a new cluster whose last broker has not registered yet.
+    voters.take(3).stop();
+    until(
+        || run(voters.node(1), "cluster unregister 3").code,
+        |code| *code == 0,
+    );
+    let request = FindCoordinatorRequest {
+        key: "g".into(),
+        ..Default::default()
+    };
+    let refusal = || {
+        let response: FindCoordinatorResponse = voters.client(1).call(3, &request);
+        assert_eq!(response.error_code, ErrorCode::COORDINATOR_NOT_AVAILABLE);
+        response.error_message.unwrap_or_default().into_owned()
+    };
+    until(refusal, |message| message.contains("3 time(s)"));
+
+    voters.start(&[3]);
+    until(|| find(&mut voters.client(1), "g"), |code| code.is_none());
+}
+
+#[test]
+fn two_brokers_beside_a_third_voter_create_the_offsets_topic() {
+    let mut voters = Voters::new(3);
+    voters
+        .settings
+        .push("offsets.topic.num.partitions=1".into());
+    voters.spawn(1);
+    voters.spawn(2);
+    let listener = format!("listeners=CONTROLLER://127.0.0.1:{}", voters.ports[2].1);
+    voters
+        .settings
+        .extend(["process.roles=controller".into(), listener]);
+    voters.spawn(3);
+    voters.wait_until_ready(1);
+    until(|| find(&mut voters.client(1), "g"), |code| code.is_none());
 }

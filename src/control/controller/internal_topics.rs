@@ -1,7 +1,7 @@
 //! How a broker has the topics of its coordinators created, and how many replicas they should have.
 
 use super::support::marker_feature;
-use crate::config::{BrokerConfig, Controllers};
+use crate::config::{BrokerConfig, Controllers, VoterConfig};
 use crate::metadata::{
     Image, NewTopic, OFFSETS_TOPIC_NAME, SHARE_STATE_TOPIC_NAME, TRANSACTIONS_TOPIC_NAME,
 };
@@ -100,7 +100,7 @@ pub fn schemas_topic(config: &BrokerConfig, image: &Image) -> NewTopic {
 }
 
 /// In a cluster, a factor that is set holds as in Kafka: creation fails until there are enough brokers. A single node,
-/// and a cluster that sets none, use the brokers that there are.
+/// and a cluster that sets none, use the brokers that there are or that are known to come.
 pub fn replication_factor(
     config: &BrokerConfig,
     image: &Image,
@@ -115,7 +115,22 @@ pub fn replication_factor(
     let usable = image
         .brokers()
         .filter(|it| it.takes_partitions() && (it.fenced || !it.in_controlled_shutdown));
-    factor.min(i16::try_from(usable.count()).unwrap_or(i16::MAX).max(1))
+    let brokers = usable.count() + starting_brokers(config, image);
+    factor.min(i16::try_from(brokers).unwrap_or(i16::MAX).max(1))
+}
+
+/// The voters that have the broker role, but have not registered as brokers yet. The registration of a removed voter
+/// stays, so no more are expected than the configuration lists.
+fn starting_brokers(config: &BrokerConfig, image: &Image) -> usize {
+    let Controllers::Others(listed) = &config.controllers else {
+        return 0;
+    };
+    let combined = image.controllers().filter(|controller| {
+        (controller.features.iter()).any(|(name, ..)| name == VoterConfig::BROKER_FEATURE)
+    });
+    let (registered, starting): (Vec<_>, Vec<_>) =
+        combined.partition(|controller| image.broker(controller.id).is_some());
+    (starting.len()).min(listed.len().saturating_sub(registered.len()))
 }
 
 /// The topics that may have been created with fewer replicas than configured, each with its configured factor.

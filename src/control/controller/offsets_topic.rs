@@ -5,10 +5,17 @@
 //! factor.
 
 use super::internal_topics::shortfall;
-use super::{Cluster, Draft, Reassignment};
-use crate::metadata::{Decision, Image, NO_LEADER};
+use super::{Cluster, Draft, Reassignment, Record};
+use crate::metadata::{
+    ConfigChange, ConfigEdit, ConfigRules, ConfigStep, Decision, Image, NO_LEADER, Resource,
+    SHARE_STATE_TOPIC_NAME, TRANSACTIONS_TOPIC_NAME, alter_configs,
+};
 use crate::sorted::SortedMap;
 use crate::types::NodeId;
+
+const MIN_ISR: &str = "min.insync.replicas";
+/// The default of `transaction.state.log.min.isr` and of `share.coordinator.state.topic.min.isr`.
+const MIN_ISR_DEFAULT: usize = 2;
 
 impl Cluster<'_> {
     /// Adds the reassignments to the decision on a heartbeat, if that unfences its broker.
@@ -44,9 +51,28 @@ impl Cluster<'_> {
                 plan.len()
             );
             draft.add(records);
+            draft.add(default_min_isr(&draft.image, name, factor));
         }
         draft.decide(heartbeat.outcome)
     }
+}
+
+/// Gives a growing topic the minimum ISR that it would have been created with. It has a configured one already.
+fn default_min_isr(image: &Image, name: &str, factor: usize) -> Vec<Record> {
+    let resource = Resource::topic(name);
+    if ![TRANSACTIONS_TOPIC_NAME, SHARE_STATE_TOPIC_NAME].contains(&name)
+        || factor <= MIN_ISR_DEFAULT
+        || image.config_value(&resource, MIN_ISR).is_some()
+    {
+        return Vec::new();
+    }
+    let step = ConfigStep::Set(MIN_ISR_DEFAULT.to_string());
+    let edit = ConfigEdit::Each(vec![(MIN_ISR.to_owned(), step)]);
+    let rules = ConfigRules {
+        list: &|_, _| None,
+        check: &|_, _| Ok(()),
+    };
+    alter_configs(image, &[ConfigChange { resource, edit }], false, &rules).records
 }
 
 /// Keeps all replicas, and adds active brokers: those of unused racks first, then those that were added least often.

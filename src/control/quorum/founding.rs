@@ -283,6 +283,7 @@ mod tests {
             election_timeout_ms: 1_000,
             fetch_timeout_ms: None,
             auto_join: false,
+            is_broker: false,
             has_shared_name: true,
             bytes_between_snapshots: 1 << 20,
             snapshot_interval_ms: 60_000,

@@ -271,10 +271,14 @@ impl Voter {
     pub fn status(&self) -> Option<Status> {
         self.writer.durable_term()?;
         let applied = &self.node.store().applied;
+        let mut features = metadata::supported_features();
+        if self.config.is_broker {
+            features.push((VoterConfig::BROKER_FEATURE.to_owned(), 0, 0));
+        }
         Some(Status {
             member: self.own.clone(),
             incarnation: self.incarnation,
-            features: metadata::supported_features(),
+            features,
             quorum_id: self.is_member().then_some(applied.quorum_id),
             epoch: self
                 .node

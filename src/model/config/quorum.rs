@@ -42,6 +42,8 @@ pub struct VoterConfig {
     /// `controller.quorum.fetch.timeout.ms`, if it is written out: no leader is given up after a shorter silence.
     pub fetch_timeout_ms: Option<u64>,
     pub auto_join: bool,
+    /// Whether the node also has the broker role.
+    pub is_broker: bool,
     /// `servers` are the present addresses of one name, which may not list every controller.
     pub has_shared_name: bool,
     pub bytes_between_snapshots: u64,
@@ -49,6 +51,9 @@ pub struct VoterConfig {
 }
 
 impl VoterConfig {
+    /// A feature without levels, by which a controller's registration says that its node is a broker too.
+    pub const BROKER_FEATURE: &str = "millstream.broker";
+
     pub(super) fn new(
         settings: &Settings,
         node: NodeId,
@@ -99,6 +104,7 @@ impl VoterConfig {
             fetch_timeout_ms: (settings.explicit(FETCH_TIMEOUT))
                 .map(|_| settings.number(FETCH_TIMEOUT)),
             auto_join: settings.flag(AUTO_JOIN),
+            is_broker: has_role(settings, "broker"),
             has_shared_name: false,
             bytes_between_snapshots: settings
                 .number("metadata.log.max.record.bytes.between.snapshots"),
@@ -270,6 +276,7 @@ impl BrokerConfig {
                 .max(ELECTION_TIMEOUT_MS_MIN),
             fetch_timeout_ms: (self.is_set(FETCH_TIMEOUT)).then(|| self.number(FETCH_TIMEOUT)),
             auto_join: self.joins_automatically(),
+            is_broker: self.is_broker(),
             has_shared_name: true,
             bytes_between_snapshots: self.metadata_bytes_between_snapshots,
             snapshot_interval_ms: self.metadata_snapshot_interval_ms,

@@ -45,6 +45,7 @@ fn start(id: MemberId) -> Voter {
             election_timeout_ms: 1000,
             fetch_timeout_ms: None,
             auto_join: false,
+            is_broker: false,
             has_shared_name: false,
             bytes_between_snapshots: 1 << 20,
             snapshot_interval_ms: 0,
