@@ -2,8 +2,8 @@
 # describes, and run `docker compose up -d`.
 #
 # Clients on the host connect to localhost:9092, containers of this project to millstream-1:9092. Metrics are on
-# ports 9644 to 9646, and so are the consoles once you set millstream.console.password below: a published port is not
-# loopback to a container. No listener has encryption or authentication: see docs/security.md.
+# ports 9644 to 9646. `docker compose logs millstream-1 | grep 'console at'` shows the link that opens the console.
+# No listener has encryption or authentication: see docs/security.md.
 name: millstream
 
 x-node: &node

@@ -39,7 +39,7 @@ spec:
     - {name: kafka, port: 9092}
     - {name: controller, port: 9093}
 ---
-# The bootstrap address. The console needs millstream.console.password here, but not through `kubectl port-forward`.
+# The bootstrap address. Each pod logs the link that opens its console, for use with `kubectl port-forward`.
 apiVersion: v1
 kind: Service
 metadata:

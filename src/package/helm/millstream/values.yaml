@@ -78,7 +78,7 @@ sasl:
 console:
   # read-only, read-write or "off".
   mode: read-only
-  # Without SASL: a Secret with the key `password`. Without either, only `kubectl port-forward` reaches the console.
+  # Without SASL: a Secret with the key `password`. Without either, each pod logs a link that opens its console.
   secretName: ""
 
 schemaRegistry:
@@ -86,7 +86,8 @@ schemaRegistry:
   enabled: false
 
 metrics:
-  # A Secret with the keys `username` and `password`, which /metrics then demands.
+  # A Secret with the keys `username` and `password`, which /metrics then demands. With ACLs and without this Secret,
+  # the metrics have pseudonyms instead of the names of topics and groups.
   secretName: ""
   # Objects for the Prometheus Operator, with the labels by which it selects them. The alerts cover all Millstream clusters
   # of a Prometheus, so enable them in one release.
