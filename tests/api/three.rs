@@ -85,6 +85,10 @@ impl Three {
         self.brokers[id - 1].as_ref().expect("it runs")
     }
 
+    pub fn running(&self, id: usize) -> Option<&Broker> {
+        self.brokers[id - 1].as_ref()
+    }
+
     /// A broker that is to end.
     pub fn take(&mut self, id: usize) -> Broker {
         self.brokers[id - 1].take().expect("it runs")

@@ -1,4 +1,4 @@
-//! The jobs that create a durable journal, fill it and write to it.
+//! The jobs that create a durable journal, fill it, write to it and erase it.
 
 use crate::io::{AlignedBuffer, Disk, DurableWrite, File, OpenMode, PAGE_BYTES_MAX};
 use crate::job::jobs;
@@ -43,6 +43,13 @@ pub(crate) struct JournalFile {
     pub(crate) idle: Vec<(File, AlignedBuffer)>,
 }
 
+impl JournalFile {
+    pub(crate) fn erasure(&self, range: Range<u64>) -> EraseJournal {
+        let file = self.file.clone();
+        EraseJournal { file, range }
+    }
+}
+
 jobs! {
     /// Creates a journal for so many shards, durably. Each that is active may add `bytes_max` to it.
     OpenJournal(disk, log_dir: PathBuf, name: String, bytes_max: u64, shards: u16) in Disk -> Result<JournalFile> {
@@ -80,6 +87,12 @@ jobs! {
         // After a failure the file has an earlier length, which is still true.
         let _ = super::markers::note_journal(disk, &log_dir, range.end);
         Ok(())
+    }
+
+    /// Overwrites a range of a journal with zeros, durably, in steps between which commits get the disk.
+    EraseJournal(disk, file: File, range: Range<u64>) in Disk -> Result<()> {
+        let mut starts = range.clone().step_by(COMMIT_BYTES_MAX as usize);
+        starts.try_for_each(|start| fill(disk, &file, start..range.end.min(start + COMMIT_BYTES_MAX)))
     }
 
     /// Writes pages of a journal, durably. A shard's event loop gives the write to its kernel instead of a pool; other

@@ -42,7 +42,7 @@ pub(crate) struct Journals {
     all: Vec<(SharedJournal, Journal)>,
     /// One of them may have something to begin.
     pub(in crate::shard::data) is_due: bool,
-    /// When flushes may join a commit, or one may begin.
+    /// When flushes may join a commit, or a commit or an erasure may go on.
     due_us: Option<u64>,
 }
 
@@ -60,6 +60,8 @@ struct Journal {
     is_in_charge: bool,
     /// Of the current lap and the previous one.
     checkpoints: Vec<Checkpoint>,
+    /// When it looks after the journal's erasure, as every shard does that has written to it.
+    erasure_us: Option<u64>,
     counters: JournalCounters,
 }
 
@@ -299,8 +301,9 @@ impl Journals {
         };
         let due_us = self.all.iter_mut().filter_map(|(shared, journal)| {
             let due_us = journal.serve(shared, context);
+            journal.advance_erasure(shared, context);
             journal.advance_checkpoints(context);
-            due_us
+            due_us.into_iter().chain(journal.erasure_us).min()
         });
         (self.is_due, self.due_us) = (false, due_us.min());
     }
@@ -329,10 +332,31 @@ impl Journal {
         if !is_served {
             writer.wait(env.id);
         }
+        self.erasure_us = self.erasure_us.or_else(|| writer.erasure_due_us(now_us));
         // If a write has to end first, its shard takes charge.
         let due_us = writer.next_write_us();
         self.is_in_charge &= due_us.is_some();
         due_us.filter(|due_us| now_us < *due_us && (self.is_in_charge || !is_served))
+    }
+
+    fn advance_erasure(&mut self, shared: &SharedJournal, context: &mut Context<'_>) {
+        let now_us = context.now_us;
+        if self
+            .erasure_us
+            .take_if(|due_us| *due_us <= now_us)
+            .is_none()
+            || context.env.is_stopping()
+            || context.env.failed_dirs.contains(&self.log_dir)
+        {
+            return;
+        }
+        self.erasure_us = match shared.try_lock() {
+            Some(mut writer) => {
+                writer.advance_erasure(self.log_dir, context.env, now_us, context.out);
+                writer.erasure_due_us(now_us)
+            }
+            None => Some(now_us + CONTENDED_US),
+        };
     }
 
     /// Returns `false` if flushes have to wait.
@@ -419,7 +443,10 @@ impl Journal {
         let mut room = writer.find_room(flush, context.env, now_us, context.out);
         if matches!(room, Room::InNextLap) {
             self.advance_checkpoints(context);
-            room = writer.begin_lap();
+            room = match writer.erase_released(self.log_dir, context.env, now_us, context.out) {
+                true => Room::Awaited,
+                false => writer.begin_lap(),
+            };
         }
         match room {
             Room::Found => {}

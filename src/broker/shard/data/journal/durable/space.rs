@@ -2,7 +2,11 @@
 //!
 //! The file consists of equal extents. A *lap* fills one for each active shard, so segments are synced no more often when
 //! more shards share the journal. The extents of a lap are reused by the lap after the next, once nothing holds it.
+//!
+//! An erasure *dooms* the extents that have been written. Each stays doomed until it is erased, also if it is reused before.
 
+use crate::sorted::{SortedMap, SortedSet};
+use std::ops::Range;
 use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
 use std::sync::{Arc, Weak};
 
@@ -42,6 +46,9 @@ pub(super) struct Space {
     used: u64,
     previous: Weak<Lap>,
     previous_extents: Vec<u64>,
+    /// The bytes at the start of each extent that were written since it was last erased.
+    written: SortedMap<u64, u64>,
+    doomed: SortedSet<u64>,
 }
 
 impl Space {
@@ -54,6 +61,8 @@ impl Space {
             used: 0,
             previous: Weak::new(),
             previous_extents: Vec::new(),
+            written: SortedMap::new(),
+            doomed: SortedSet::new(),
         }
     }
 
@@ -74,6 +83,11 @@ impl Space {
     /// Takes so many bytes. Returns whether the previous lap's checkpoint has reached its next step.
     pub(super) fn take(&mut self, bytes: u64, lap_extents: u64) -> bool {
         self.used += bytes;
+        let written = self
+            .written
+            .entry(self.extents[self.extents.len() - 1])
+            .or_default();
+        *written = self.used.max(*written);
         let used = (self.extents.len() as u64 - 1) * self.extent_bytes + self.used;
         let spread = lap_extents * self.extent_bytes * SPREAD_PERCENT / 100;
         let due = u128::from(used.min(spread)) * u128::from(ALL_DUE) / u128::from(spread);
@@ -121,6 +135,38 @@ impl Space {
         self.begin_extent();
     }
 
+    /// Whether nothing was written since it was last erased.
+    pub(super) fn is_blank(&self) -> bool {
+        self.written.is_empty()
+    }
+
+    pub(super) fn begin_erasure(&mut self) {
+        self.doomed.extend(self.written.keys().copied());
+    }
+
+    pub(super) fn has_doomed(&self) -> bool {
+        !self.doomed.is_empty()
+    }
+
+    /// A doomed extent that is not this lap's, and its written part. It may be erased once the previous lap is released.
+    pub(super) fn next_doomed(&self) -> Option<(u64, Range<u64>)> {
+        let extent = *self.doomed.iter().find(|it| !self.extents.contains(it))?;
+        let start = extent * self.extent_bytes;
+        Some((extent, start..start + self.written[&extent]))
+    }
+
+    pub(super) fn note_erased(&mut self, extent: u64) {
+        self.doomed.remove(&extent);
+        self.written.remove(&extent);
+    }
+
+    /// Moves the lap of a blank journal to the start of the file, so that a light load does not make the file grow.
+    pub(super) fn rewind(&mut self) {
+        self.extents.clear();
+        self.previous_extents.clear();
+        self.begin_extent();
+    }
+
     fn begin_extent(&mut self) {
         let is_free = |it: &u64| !self.extents.contains(it) && !self.previous_extents.contains(it);
         let lowest = (0..u64::MAX).find(is_free).expect("two laps are finite");
@@ -148,6 +194,24 @@ mod tests {
         let expected: [&[u64]; 8] = [&[0], &[1], &[0], &[1, 2, 3], &[0, 4, 5], &[1], &[0], &[1]];
         assert_eq!(laps, expected);
         assert_eq!(space.file_bytes(1), 200);
+    }
+
+    #[test]
+    fn an_erasure_covers_what_earlier_laps_have_left_and_spares_the_current_lap() {
+        let space = &mut Space::new(100);
+        for bytes in [90, 50] {
+            space.take(bytes, 1);
+            space.begin_lap();
+        }
+        space.take(10, 1);
+        space.begin_erasure();
+        assert_eq!(space.next_doomed(), Some((1, 100..150)));
+        space.note_erased(1);
+        assert!(space.next_doomed().is_none() && space.has_doomed());
+        space.begin_lap();
+        assert_eq!(space.next_doomed(), Some((0, 0..90)));
+        space.note_erased(0);
+        assert!(space.is_blank() && !space.has_doomed());
     }
 
     #[test]

@@ -6,12 +6,15 @@
 //!
 //! [`COMMITS_MAX`]: crate::store::journal::COMMITS_MAX
 
+mod erasure;
+
 use super::pacing::{Began, Pacing};
 use super::space::{ALL_DUE, Space};
 use super::{Journals, OpenJournalFile};
 use crate::io::{Crc32c, DurableWrite, File};
 use crate::mail::{Mail, Outbox};
 use crate::mutation::bug::Bug;
+use crate::shard::data::journal::lifetime_us;
 use crate::shard::data::partitions::Partitions;
 use crate::shard_env::ShardEnv;
 use crate::store::journal::{
@@ -66,9 +69,13 @@ pub(super) struct Writer {
     is_abandoned: bool,
     /// A new one may then be created once no record depends on it.
     is_renewable: bool,
-    /// A job creates or fills the file.
+    /// A job creates, fills or erases the file.
     is_growing: bool,
     fill_retry_us: u64,
+    /// That job erases, so no lap may take another extent.
+    is_erasing: bool,
+    /// When the next erasure begins. `None` if nothing was written since the last one began.
+    erasure_us: Option<u64>,
     /// Since it could not be created or written: until when it is bypassed.
     retry_us: Option<u64>,
     open: Option<Open>,
@@ -199,7 +206,7 @@ impl Writer {
     }
 
     fn end_growth(&mut self, own: ShardId, out: &mut Outbox) {
-        self.is_growing = false;
+        (self.is_growing, self.is_erasing) = (false, false);
         notify(self.waiting.drain(..), own, out);
     }
 
@@ -275,6 +282,10 @@ impl Writer {
             journals.on_written(now, log_dir, submitted, written, out);
         };
         env.submit_in(log_dir, Commit { write }, out, then);
+        self.erasure_us
+            .get_or_insert_with(|| now_us + lifetime_us(env));
+        // Under load, another commit is open at most other times.
+        self.advance_erasure(log_dir, env, now_us, out);
         true
     }
 
@@ -323,15 +334,20 @@ impl Writer {
     ) -> Room {
         let (file, space) = self.file.as_mut().expect("the journal is open");
         if needed <= space.room() {
-            // A burst has outrun the zeros. One sync of those costs less than one for each partition.
+            // A burst has outrun the zeros. One sync of those costs less than one for each partition. But a lap that an
+            // erasure has begun may lie far beyond them.
+            let is_near = space.position() <= file.filled + FILL_BYTES_MAX;
             self.fill_ahead((log_dir, needed), env, now_us, out);
-            return match self.is_growing {
+            return match self.is_growing && is_near {
                 true => Room::Awaited,
                 false => Room::Nowhere,
             };
         }
         if needed > file.extent_bytes {
             return Room::Nowhere;
+        }
+        if self.is_erasing {
+            return Room::Awaited;
         }
         if space.extend_lap(lap_extents(file, env)) {
             return Room::Found;
@@ -472,6 +488,10 @@ impl Writer {
 
 fn report_failed_disk(env: &ShardEnv, log_dir: usize, error: &io::Error, out: &mut Outbox) {
     if is_of_the_disk(error) {
-        env.tell_of_log_dir(log_dir, &format!("extending a journal: {error}"), out);
+        env.tell_of_log_dir(
+            log_dir,
+            &format!("writing zeros to a journal: {error}"),
+            out,
+        );
     }
 }

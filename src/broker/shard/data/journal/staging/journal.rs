@@ -45,6 +45,7 @@ pub(super) struct Journal {
     pub(super) is_draining: bool,
     /// It is not created again before this time.
     pub(super) retry_us: u64,
+    pub(super) opened_us: u64,
     pub(super) used_us: u64,
     /// When a job last began, each of which also checks the free space.
     pub(super) checked_us: u64,
@@ -107,6 +108,7 @@ impl Journal {
             is_writing_out: false,
             is_draining: false,
             retry_us: 0,
+            opened_us: 0,
             used_us: 0,
             checked_us: 0,
             writer: PageWriter::new(crc),
@@ -128,6 +130,7 @@ impl Journal {
     pub(super) fn open(&mut self, file: StagingFile, now: Now) {
         (self.extents, self.span) = (Extents::new(file.size), file.size / 4 * 3);
         (self.file, self.used_us) = (Some(file), now.monotonic_us);
+        self.opened_us = now.monotonic_us;
         self.reclaim();
     }
 

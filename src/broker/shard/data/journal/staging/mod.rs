@@ -1,13 +1,14 @@
 //! A shard's side of staging (`store/journal/staging`): under load, gathers the small appends of a round into one write
 //! of a journal, and has jobs write them to their segments in large pieces.
 //!
-//! A journal exists only while it is used. Whatever it cannot take is appended to its segment as usual.
+//! A journal exists only while it is used, and a new one replaces it at the end of its lifetime. Whatever it cannot take is
+//! appended to its segment as usual.
 
 mod extents;
 mod journal;
 mod load;
 
-use super::OpenJournalFile;
+use super::{OpenJournalFile, lifetime_us};
 use crate::io::{Crc32c, Outcome, Presence, StagedFiles};
 use crate::job::JobOutput;
 use crate::mail::Outbox;
@@ -248,7 +249,7 @@ impl Staging {
         }
     }
 
-    /// Writes the runs that are due, and removes idle and drained journals.
+    /// Writes the runs that are due, drains old journals, and removes idle and drained ones.
     pub(crate) fn handle_timeout(
         &mut self,
         context: &mut StagingContext<'_>,
@@ -264,6 +265,7 @@ impl Staging {
             self.tick_us = Some(now.monotonic_us + TICK_US);
             journal.reclaim();
             journal.adjust_span();
+            journal.is_draining |= now.monotonic_us >= journal.opened_us + lifetime_us(context.env);
             let is_over = journal.is_draining || now.monotonic_us >= journal.used_us + IDLE_US;
             if is_over && journal.is_unused() {
                 self.remove_journal(context, log_dir, out);
