@@ -333,7 +333,11 @@ mod tests {
 
     #[test]
     fn what_is_written_is_read_again() {
-        let stats = gather(&watched(), &[said(report(0)), said(report(1))]);
+        let stats = gather(
+            &watched(),
+            &[said(report(0)), said(report(1))],
+            Audience::Operator,
+        );
         let text = stats.write().to_string();
         let document: Value = serde_json::from_str(&text).unwrap();
         assert_eq!(Stats::read(&document), Some(stats));
@@ -341,7 +345,11 @@ mod tests {
 
     #[test]
     fn shards_are_added_up() {
-        let stats = gather(&watched(), &[said(report(0)), said(report(1))]);
+        let stats = gather(
+            &watched(),
+            &[said(report(0)), said(report(1))],
+            Audience::Operator,
+        );
         assert_eq!(stats.shards.len(), 2);
         assert_eq!((stats.partitions, stats.log_bytes), (2, 8_000));
         assert_eq!(stats.apis["Produce"].total_us.count(), 6);
@@ -359,7 +367,7 @@ mod tests {
 
     #[test]
     fn a_document_of_something_else_is_not_believed() {
-        let good = gather(&watched(), &[said(report(0))]).write();
+        let good = gather(&watched(), &[said(report(0))], Audience::Operator).write();
         for field in [
             "node", "at_us", "shards", "apis", "stages", "topics", "traffic",
         ] {
