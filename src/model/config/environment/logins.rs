@@ -1,7 +1,6 @@
 //! The SASL logins of Bitnami's image: each listener's JAAS setting, and the SCRAM users of a new cluster.
 //!
-//! The image's default accounts have a public password. Compose files rely on them, so they exist here too, with a
-//! warning, but not where a JAAS file or setting provides accounts.
+//! The image gives an account without a password a public one. Here such an account stops the start.
 
 use super::bitnami;
 use super::translation::Translation;
@@ -16,7 +15,6 @@ use std::path::Path;
 
 const MECHANISMS: &str = "sasl.enabled.mechanisms";
 const DEFAULT_MECHANISMS: &str = "PLAIN,SCRAM-SHA-256,SCRAM-SHA-512";
-const DEFAULT_PASSWORD: &str = "bitnami";
 const GENERATED_JAAS_FILES: [&str; 2] = [
     "/opt/bitnami/kafka/config/kafka_jaas.conf",
     "/opt/bitnami/kafka/conf/kafka_jaas.conf",
@@ -59,7 +57,7 @@ impl Role {
 #[derive(Clone, Default)]
 struct Accounts {
     passwords: Vec<(String, String)>,
-    /// A variable that gives them; `None` for the defaults.
+    /// A variable that gives them; `None` if there are none.
     variable: Option<String>,
 }
 
@@ -153,6 +151,9 @@ impl Logins<'_, '_> {
             if mechanism == Mechanism::OAuthBearer || is_set && !is_given(self.translation, role) {
                 continue;
             }
+            if role == Role::Client && !self.has_own_accounts && !is_given(self.translation, role) {
+                return Err(self.missing_password(role));
+            }
             let mut options = BTreeMap::new();
             let mut variable = None;
             // Clients may also use the inter-broker listener.
@@ -213,20 +214,26 @@ impl Logins<'_, '_> {
         Ok(self.accounts[&role].clone())
     }
 
+    fn missing_password(&self, role: Role) -> String {
+        let [_, name] = role.variables().map(|keys| keys[keys.len() - 1]);
+        let alternative = match self.translation.variables.has_bitnami_properties() {
+            true => "",
+            false => ", or remove Bitnami's variables for logins and TLS",
+        };
+        format!(
+            "{name} is not set, and Bitnami's public default does not apply: set it{alternative}"
+        )
+    }
+
     fn read_accounts(&mut self, role: Role) -> Result<Accounts, String> {
-        if role == Role::Client && self.has_own_accounts && !is_given(self.translation, role) {
+        if role == Role::Client && !is_given(self.translation, role) {
             return Ok(Accounts::default());
         }
         let [users, passwords] = role
             .variables()
             .map(|keys| keys.iter().find_map(|key| self.translation.take(key)));
-        let [users_name, passwords_name] = role.variables().map(|keys| keys[keys.len() - 1]);
-        if passwords.is_none() && !self.translation.variables.has_bitnami_properties() {
-            return Err(format!(
-                "{passwords_name} is not set, and Bitnami's public default applies only beside its KAFKA_CFG_ listeners: \
-                 set it, or remove Bitnami's variables for logins and TLS"
-            ));
-        }
+        let [users_name, _] = role.variables().map(|keys| keys[keys.len() - 1]);
+        let passwords = passwords.ok_or_else(|| self.missing_password(role))?;
         let split = |text: &str| -> Vec<String> {
             let is_separator = |symbol: char| {
                 role == Role::Client && (symbol.is_whitespace() || ",;".contains(symbol))
@@ -239,26 +246,19 @@ impl Logins<'_, '_> {
             Role::Client | Role::Broker => "user",
         };
         let names = split(users.as_ref().map_or(default_user, |it| &it.value));
-        let secrets = split(passwords.as_ref().map_or(DEFAULT_PASSWORD, |it| &it.value));
+        let secrets = split(&passwords.value);
         if names.len() != secrets.len() {
             return Err(format!(
                 "{} has {} users, but {} has {} passwords",
                 users.as_ref().map_or(users_name, |it| &it.name),
                 names.len(),
-                passwords.as_ref().map_or(passwords_name, |it| &it.name),
+                passwords.name,
                 secrets.len()
             ));
         }
-        if passwords.is_none() {
-            self.translation.notes.push(Note::Warn(format!(
-                "{passwords_name} is not set: the user '{}' has Bitnami's default password, which is public. \
-                 As a SCRAM user it keeps that password, whatever the variables say later, until `millstream users` changes it",
-                names.join(",")
-            )));
-        }
         Ok(Accounts {
             passwords: names.into_iter().zip(secrets).collect(),
-            variable: passwords.or(users).map(|it| it.name),
+            variable: Some(passwords.name),
         })
     }
 }

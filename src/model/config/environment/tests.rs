@@ -478,7 +478,7 @@ fn mounted_files_that_would_be_lost_are_refused() {
     assert!(mounted.refusal().starts_with(path));
     let script = "/docker-entrypoint-initdb.d/acls.sh";
     assert!(
-        container(BITNAMI_SASL)
+        container("KAFKA_CFG_LISTENERS=PLAINTEXT://:9092")
             .holding(script, "")
             .refusal()
             .starts_with(script)
@@ -574,11 +574,30 @@ fn bitnami_users_log_in_only_where_their_role_does() {
 }
 
 #[test]
-fn bitnami_default_accounts_come_with_a_warning_and_never_beside_a_jaas_file() {
-    let defaults = container(BITNAMI_SASL);
-    assert_eq!(defaults.jaas("client.plain"), "user_user=bitnami");
-    assert!(defaults.logs("WARN KAFKA_CLIENT_PASSWORDS is not set"));
-    assert!(defaults.logs("WARN KAFKA_CONTROLLER_PASSWORD is not set"));
+fn bitnami_accounts_have_no_default_password_and_give_way_to_a_jaas_file() {
+    let names = [
+        "KAFKA_CLIENT_PASSWORDS",
+        "KAFKA_INTER_BROKER_PASSWORD",
+        "KAFKA_CONTROLLER_PASSWORD",
+    ];
+    for missing in names {
+        let given = names.into_iter().filter(|name| *name != missing);
+        let container = given.fold(container(BITNAMI_SASL), |it, name| it.with(name, "x"));
+        let refusal = container.refusal();
+        assert!(
+            refusal.starts_with(&format!("{missing} is not set")),
+            "{refusal}"
+        );
+    }
+    let only_nodes = container(&BITNAMI_SASL.replace("CLIENT:SASL_", "CLIENT:"))
+        .with("KAFKA_INTER_BROKER_USER", "i")
+        .with("KAFKA_INTER_BROKER_PASSWORD", "1")
+        .with("KAFKA_CONTROLLER_PASSWORD", "2");
+    assert_eq!(
+        only_nodes.jaas("internal.plain"),
+        "password=1 user_i=1 username=i"
+    );
+    assert_eq!(only_nodes.scram_users(), ["i:2"]);
 
     let option = container(BITNAMI_SASL).with("KAFKA_OPTS", "-Djava.security.auth.login.config=/a");
     assert_eq!(
@@ -600,7 +619,6 @@ fn bitnami_default_accounts_come_with_a_warning_and_never_beside_a_jaas_file() {
     assert_eq!(mounted.scram_users(), [""; 0]);
 
     let stray = container("KAFKA_LISTENERS=SASL_PLAINTEXT://:9092 KAFKA_CFG_NUM_PARTITIONS=2");
-    assert!(!stray.logs("default password"));
     assert_eq!(stray.scram_users(), [""; 0]);
     assert!(container("KAFKA_CLIENT_USERS=a").logs("WARN ignoring KAFKA_CLIENT_USERS"));
     let stray = container("KAFKA_LISTENERS=SASL_PLAINTEXT://:9092 KAFKA_CLIENT_USERS=a");
@@ -659,7 +677,9 @@ fn bitnami_generated_jaas_path_stands_for_the_variables() {
             format!("-Djava.security.auth.login.config={path}"),
         )
         .with("KAFKA_CLIENT_USERS", "a")
-        .with("KAFKA_CLIENT_PASSWORDS", "b");
+        .with("KAFKA_CLIENT_PASSWORDS", "b")
+        .with("KAFKA_INTER_BROKER_PASSWORD", "c")
+        .with("KAFKA_CONTROLLER_PASSWORD", "d");
     assert_eq!(named.jaas("client.plain"), "user_a=b");
     let mounted = named.holding(path, "");
     assert_eq!(
