@@ -6,6 +6,7 @@ use millstream::config::{Address, BrokerConfig, ListenerSpec};
 use millstream_auth::SecurityProtocol;
 use millstream_auth::sasl::Mechanism;
 use millstream_auth::tls::TlsConnector;
+use millstream_client::internal::InternalTopics;
 use millstream_schemas::{Registry, RegistrySettings};
 use std::sync::Arc;
 
@@ -37,6 +38,7 @@ pub struct Settings {
     pub target: Option<Target>,
     /// Where schemas come from. No call can name another place.
     pub registry: Arc<Registry>,
+    pub internal_topics: InternalTopics,
 }
 
 /// The Kafka listener that the console connects to.
@@ -117,6 +119,7 @@ impl Settings {
             hosts: known_hosts(config),
             target,
             registry: Arc::new(registry(config)?),
+            internal_topics: InternalTopics::with_registry(config.registry_topic()),
         }))
     }
 }

@@ -1,10 +1,13 @@
 //! The commands do not delete the records of an internal topic by accident.
 
 use crate::broker::{Broker, Directory};
+use crate::decoded_records::call;
+use crate::http_listener::console_token;
 use crate::members::until;
 use crate::schema_registry::{LISTENER, Registry};
 use crate::tiers_command::{Bucket, archived, run};
 use millstream_remote::METADATA_TOPIC;
+use serde_json::{Value, json};
 
 #[test]
 fn remote_metadata_is_deleted_only_with_force() {
@@ -39,7 +42,7 @@ fn remote_metadata_is_deleted_only_with_force() {
 }
 
 #[test]
-fn program_deletes_a_coordinators_topic_only_by_naming_it_alone() {
+fn program_deletes_a_coordinators_topic_only_with_force() {
     let directory = Directory::new();
     let broker = Broker::start(&directory, &[]);
     run(
@@ -55,30 +58,46 @@ fn program_deletes_a_coordinators_topic_only_by_naming_it_alone() {
     );
     let among = run(&broker, "topics delete orders __consumer_offsets");
     assert_eq!((among.code, among.out.as_str()), (1, "deleted 'orders'\n"));
-    let alone = run(&broker, "topics delete __consumer_offsets");
-    assert!(
-        alone.code == 0 && alone.err.contains("is internal"),
-        "{alone:?}"
-    );
+    let alone = run(&broker, "topics delete __consumer_offsets").failed(1);
+    assert!(alone.contains("is internal"), "{alone}");
+    run(&broker, "topics delete __consumer_offsets --force").ok();
 }
 
 #[test]
-fn program_deletes_the_registrys_topic_with_or_without_force_and_ids_continue() {
-    let directory = Directory::new();
-    let broker = Broker::start(&directory, &[LISTENER]);
-    let registry = Registry::of(&broker);
-    assert_eq!(registry.register("a-value", "First"), 1);
-    let among_others = run(&broker, "topics delete _schemas other --if-exists");
-    assert!(among_others.code == 1 && among_others.err.contains("--force"));
-    for (flag, name, id) in [("", "Second", 2), (" --force", "Third", 3)] {
-        let deleted = run(&broker, &format!("topics delete _schemas{flag}"));
-        assert_eq!(deleted.code, 0, "{deleted:?}");
-        assert_eq!(deleted.err.contains("is internal"), flag.is_empty());
+fn registrys_topic_is_hidden_and_guarded_under_any_name_and_ids_continue() {
+    for topic in ["_schemas", "catalog"] {
+        let directory = Directory::new();
+        let setting = format!("millstream.schema.registry.topic={topic}");
+        let broker = Broker::start(&directory, &[LISTENER, &setting]);
+        let registry = Registry::of(&broker);
+        assert_eq!(registry.register("a-value", "First"), 1);
+        assert!(run(&broker, "topics list").ok().contains(topic));
+        assert!(
+            !run(&broker, "topics list --exclude-internal")
+                .ok()
+                .contains(topic)
+        );
+        for command in ["topics list --json", "topics describe --json"] {
+            let shown: Value = serde_json::from_str(&run(&broker, command).ok()).unwrap();
+            assert_eq!(shown["topics"][0]["internal"], true, "{shown}");
+        }
+        for command in [
+            format!("configs alter topic {topic} --set cleanup.policy=delete"),
+            format!("topics delete-records {topic} --before end"),
+            format!("topics delete {topic}"),
+        ] {
+            let error = run(&broker, &command).failed(1);
+            assert!(error.contains("the schemas of the registry"), "{error}");
+        }
+        let page = call(&broker, "topics", &console_token(&broker), &json!({}));
+        assert!(page.contains(r#""total":0"#), "{page}");
+
+        run(&broker, &format!("topics delete {topic} --force")).ok();
         until(
             || registry.call("GET /subjects", "").1,
-            |all| *all == serde_json::json!([]),
+            |all| *all == json!([]),
         );
-        assert_eq!(registry.register("a-value", name), id);
+        assert_eq!(registry.register("a-value", "Second"), 2);
     }
 }
 

@@ -150,6 +150,26 @@ pub fn assert_serves(broker: &Broker, expected: &Value) {
         let output = run_at(broker, &arguments, b"").ok();
         let values = serde_json::Deserializer::from_str(&output).into_iter();
         let values = values.map(|value| value.expect("JSON")).collect();
-        still_says(expected, &Value::Array(values), command);
+        still_says(
+            &with_all_internal_topics(expected),
+            &Value::Array(values),
+            command,
+        );
     }
+}
+
+/// Releases before 0.1.7 called only the coordinators' topics internal.
+fn with_all_internal_topics(documents: &Value) -> Value {
+    let mut documents = documents.clone();
+    let all = documents.as_array_mut().into_iter().flatten();
+    let lists = all.filter_map(|it| it.get_mut("topics")?.as_array_mut());
+    for topic in lists.flatten().filter(|it| it.get("internal").is_some()) {
+        if matches!(
+            topic["name"].as_str(),
+            Some("_schemas" | "__remote_log_metadata")
+        ) {
+            topic["internal"] = true.into();
+        }
+    }
+    documents
 }

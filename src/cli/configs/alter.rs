@@ -59,12 +59,13 @@ impl Alter {
             let names = self.changes().into_iter().map(|(name, _)| name);
             names.filter_map(unknown_own_property).for_each(warn);
         }
+        let mut client = Client::new(connect);
         if self.kind == Kind::Topic {
-            for topic in self.name.iter().filter(|topic| self.endangers(topic)) {
-                self.guard.check(topic, self.name.len())?;
+            let protected = self.guard.protected(&mut client)?;
+            for topic in &self.name {
+                protected.check_if(topic, |internal| self.endangers(*internal))?;
             }
         }
-        let mut client = Client::new(connect);
         let mut out = Out::new(connect.json);
         let mut done = Vec::new();
         for name in &self.name {
@@ -114,11 +115,9 @@ impl Alter {
         }
     }
 
-    fn endangers(&self, topic: &str) -> bool {
-        InternalTopic::named(topic).is_some_and(|internal| {
-            let mut changes = self.changes().into_iter();
-            changes.any(|(property, change)| internal.is_endangered_by(property, change))
-        })
+    fn endangers(&self, internal: InternalTopic) -> bool {
+        let mut changes = self.changes().into_iter();
+        changes.any(|(property, change)| internal.is_endangered_by(property, change))
     }
 
     fn changes<'a>(&'a self) -> Vec<(&'a str, ConfigChange<'a>)> {

@@ -98,8 +98,8 @@ enum Before {
 
 impl DeleteRecords {
     pub(super) fn run(self, connect: &Connect) -> Result<(), Failure> {
-        self.guard.check(&self.topic, 1)?;
         let mut client = Client::new(connect);
+        self.guard.protected(&mut client)?.check(&self.topic)?;
         let mut topic = client.topic(&self.topic, false)?;
         let mut left: Vec<i32> = match self.partition.is_empty() {
             true => topic.partitions.iter().map(|it| it.index).collect(),

@@ -118,16 +118,16 @@ pub(super) struct Delete {
 impl Delete {
     pub(super) fn run(self, connect: &Connect) -> Result<(), Failure> {
         let mut names = self.names.all();
-        let (named, mut failures) = (names.len(), Vec::new());
+        let mut client = Client::new(connect);
+        let (protected, mut failures) = (self.guard.protected(&mut client)?, Vec::new());
         names.retain(|name| {
-            let checked = self.guard.check(name, named);
+            let checked = protected.check(name);
             checked.map_err(|failure| failures.push(failure)).is_ok()
         });
         if names.is_empty() {
             return Out::new(connect.json).conclude(|| json!({ "topics": [] }), failures);
         }
         announce_deletion(connect, &names);
-        let mut client = Client::new(connect);
         let results = client.delete_topics(&names)?;
         let deleted = results.iter().filter(|(_, result)| result.code.is_none());
         let (names, ids): (Vec<&str>, Vec<_>) =

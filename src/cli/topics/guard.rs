@@ -1,9 +1,9 @@
 //! Keeps commands from deleting the records of an internal topic by accident.
 
-use crate::failure::{Failure, warn};
+use crate::client::Client;
+use crate::failure::Failure;
 use clap::Args;
-use millstream_client::internal::InternalTopic;
-use std::io::IsTerminal;
+use millstream_client::internal::{InternalTopic, InternalTopics};
 
 #[derive(Args)]
 pub(crate) struct Guard {
@@ -13,26 +13,37 @@ pub(crate) struct Guard {
 }
 
 impl Guard {
-    /// Checks an operation that would delete records of `topic`, which is one of `named` topics of the command.
-    ///
-    /// A program that names only a coordinator's topic or `_schemas` means it, as when it resets a test cluster, and is
-    /// only warned. Among other names the topic has probably come from a listing. `__remote_log_metadata` passes for a
-    /// user's topic in other tools' listings, so it always needs the flag.
-    pub(crate) fn check(&self, topic: &str, named: usize) -> Result<(), Failure> {
-        let Some(internal) = InternalTopic::named(topic).filter(|_| !self.force) else {
+    /// The topics whose records the command must not delete.
+    pub(crate) fn protected(&self, client: &mut Client) -> Result<Protected, Failure> {
+        Ok(Protected(match self.force {
+            true => None,
+            false => Some(client.internal_topics()?),
+        }))
+    }
+}
+
+pub(crate) struct Protected(Option<InternalTopics>);
+
+impl Protected {
+    /// Checks an operation that deletes records of `topic`.
+    pub(crate) fn check(&self, topic: &str) -> Result<(), Failure> {
+        self.check_if(topic, |_| true)
+    }
+
+    /// The same for one that does so only in some kinds of topics.
+    pub(crate) fn check_if(
+        &self,
+        topic: &str,
+        deletes: impl FnOnce(&InternalTopic) -> bool,
+    ) -> Result<(), Failure> {
+        let internal = self.0.as_ref().and_then(|all| all.get(topic));
+        let Some(internal) = internal.filter(deletes) else {
             return Ok(());
         };
         let danger = format!(
             "'{topic}' is internal: this can delete {}",
             internal.contents()
         );
-        if internal != InternalTopic::RemoteMetadata
-            && named == 1
-            && !std::io::stdin().is_terminal()
-        {
-            warn(danger);
-            return Ok(());
-        }
         Err(Failure::new(danger).advise("use --force if you mean that"))
     }
 }

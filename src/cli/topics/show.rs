@@ -8,7 +8,7 @@ use crate::text::name_pattern;
 use clap::Args;
 use millstream::sorted::SortedMap;
 use millstream::wire::{ApiKey, ErrorCode};
-use millstream_client::internal::{PartitionState, ReplicaOffset, group_by_topic};
+use millstream_client::internal::{InternalTopics, PartitionState, ReplicaOffset, group_by_topic};
 use serde_json::{Map, Value, json};
 
 /// A value that was set on the topic itself.
@@ -34,8 +34,13 @@ impl List {
         let texts = [self.patterns, self.topic].concat();
         let patterns: Result<Vec<_>, _> = texts.iter().map(|it| name_pattern(it)).collect();
         let patterns = patterns.map_err(Failure::new)?;
-        let mut topics = Client::new(connect).topics(None, false)?;
-        topics.retain(|topic| !(self.exclude_internal && topic.holds_broker_state()));
+        let mut client = Client::new(connect);
+        let mut topics = client.topics(None, false)?;
+        let internal = match self.exclude_internal || connect.json {
+            true => client.internal_topics()?,
+            false => InternalTopics::default(),
+        };
+        topics.retain(|topic| !(self.exclude_internal && internal.contains(topic)));
         if !patterns.is_empty() {
             topics.retain(|topic| patterns.iter().any(|it| it.is_match(&topic.name)));
         }
@@ -54,7 +59,7 @@ impl List {
                     json!({
                         "name": topic.name,
                         "id": topic.id.to_string(),
-                        "internal": topic.internal,
+                        "internal": internal.contains(topic),
                         "partitions": topic.partitions.len(),
                         "replication_factor": replication_factor(topic),
                     })
@@ -138,10 +143,12 @@ impl Describe {
         snapshot.topics = by_name(&topics);
         let configs = overrides(&mut client, &topics)?;
         let eligible = client.eligible_leaders(&topics)?;
+        let internal = client.internal_topics()?;
         let mut survey = Survey::new(&mut client, &snapshot, Patience::Short);
         let details = Details {
             configs,
             eligible,
+            internal,
             offsets: survey.offsets(&snapshot, Patience::Short),
         };
         let mut out = Out::new(connect.json);
@@ -169,6 +176,7 @@ struct Details {
     configs: SortedMap<String, Configs>,
     /// Replicas out of sync that may lead all the same. `None` if the broker does not report them.
     eligible: Option<SortedMap<Part, Vec<i32>>>,
+    internal: InternalTopics,
     offsets: Offsets,
 }
 
@@ -183,7 +191,7 @@ impl Details {
         json!({
             "name": topic.name,
             "id": topic.id.to_string(),
-            "internal": topic.internal,
+            "internal": self.internal.contains(topic),
             "partitions": Vec::from_iter(partitions),
             "configs": configs,
         })
@@ -219,7 +227,7 @@ impl Details {
 
     fn show(&self, out: &mut Out, topic: &TopicState) -> Result<(), Failure> {
         let mut heading = format!("{}  id {}", topic.name, topic.id);
-        if topic.holds_broker_state() {
+        if self.internal.contains(topic) {
             heading.push_str("  internal");
         }
         out.line(heading)?;

@@ -1,9 +1,13 @@
 //! The topics in which brokers keep their own state, and the changes that would delete it.
 
-use super::ConfigChange;
+use super::{AdminClient, ConfigChange, To, TopicState, resource};
+use crate::{Error, Result};
+use millstream_formats::types::NodeId;
 
 /// The topic of the schema registry. To clients it is an ordinary one, because other registries write to it too.
 pub const SCHEMAS_TOPIC_NAME: &str = "_schemas";
+
+const REGISTRY_TOPIC: &str = "millstream.schema.registry.topic";
 
 /// A topic that the tools guard. Brokers do not mark all of them as internal in the metadata.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -13,11 +17,66 @@ pub enum InternalTopic {
     ShareState,
     /// Brokers treat it as any other topic, because Apache Kafka writes it with an ordinary producer.
     RemoteMetadata,
-    /// Listings show it as a user's topic, because another registry may write it.
+    /// The same, because another registry may write it.
     Schemas,
 }
 
+/// The internal topics of one cluster: what listings hide, and what commands guard.
+#[derive(Clone, Default, Debug)]
+pub struct InternalTopics {
+    /// The registry's topic, as the brokers are configured.
+    registry: Option<String>,
+}
+
+impl InternalTopics {
+    /// Those of a cluster whose registry uses this topic.
+    pub fn with_registry(topic: &str) -> InternalTopics {
+        InternalTopics {
+            registry: Some(topic.trim().to_owned()),
+        }
+    }
+
+    pub fn get(&self, topic: &str) -> Option<InternalTopic> {
+        let is_registry = self.registry.as_deref() == Some(topic);
+        InternalTopic::named(topic).or(is_registry.then_some(InternalTopic::Schemas))
+    }
+
+    /// Other products mark further topics as internal.
+    pub fn contains(&self, topic: &TopicState) -> bool {
+        topic.internal || self.get(&topic.name).is_some()
+    }
+}
+
+impl AdminClient {
+    /// Asks a broker, which names its registry's topic only to a user with DescribeConfigs on the cluster.
+    pub fn internal_topics(&mut self) -> Result<InternalTopics> {
+        let brokers = self.brokers()?;
+        let connected = self.reach(To::Any)?;
+        let is_connected = |node: &&NodeId| self.nodes.get(*node) == Some(&connected);
+        let Some(&node) = brokers.iter().find(is_connected).or(brokers.first()) else {
+            return Ok(InternalTopics::default());
+        };
+        let mut describe = |to: To, nodes: &[NodeId]| {
+            let ids = Vec::from_iter(nodes.iter().map(NodeId::to_string));
+            self.config_values(to, resource::BROKER, &ids, &[REGISTRY_TOPIC])
+        };
+        let described = match describe(To::Node(node), &[node]) {
+            Ok(described) => described,
+            Err(Error::Unsupported(_)) => Vec::new(),
+            // Only the bootstrap server may be reachable. It refuses every id but its own.
+            Err(_) => describe(To::Any, &brokers)?,
+        };
+        let topic = described
+            .iter()
+            .find_map(|(_, it)| it.value.get(REGISTRY_TOPIC));
+        Ok(topic.map_or_else(InternalTopics::default, |it| {
+            InternalTopics::with_registry(it)
+        }))
+    }
+}
+
 impl InternalTopic {
+    /// By the names that all clusters use. [`InternalTopics`] also knows a registry's topic of another name.
     pub fn named(topic: &str) -> Option<InternalTopic> {
         match topic {
             "__consumer_offsets" => Some(InternalTopic::Offsets),

@@ -72,7 +72,7 @@ pub use health::{
     Repair, ShortTopic, SickReplica, UnplacedRecords, UnrenewedTicket, UploadBacklog,
 };
 pub use history::{History, HistoryEvent, Second, Stage, StagePercentiles, Stall, StallCause};
-pub use internal_topics::{InternalTopic, SCHEMAS_TOPIC_NAME};
+pub use internal_topics::{InternalTopic, InternalTopics, SCHEMAS_TOPIC_NAME};
 pub use log_dirs::LogDir;
 pub use marks::{DECOMMISSION, MAINTENANCE, Marks};
 pub use mirror_settings::{

@@ -42,7 +42,7 @@ pub struct CreatedTopic {
 }
 
 impl TopicState {
-    /// Whether brokers keep their own state in it, which they do not always mark as [`TopicState::internal`].
+    /// Whether its records make sense only in their own cluster. Unlike the other internal topics, a registry's can be mirrored.
     pub fn holds_broker_state(&self) -> bool {
         self.internal
             || InternalTopic::named(&self.name).is_some_and(|it| it != InternalTopic::Schemas)

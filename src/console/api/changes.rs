@@ -7,22 +7,20 @@ use millstream::types::Offset;
 use millstream::wire::ErrorCode;
 use millstream_client::admin::NewTopic;
 use millstream_client::internal::{
-    AdminClient, Committer, ConfigChange, GroupKind, InternalTopic, To, TopicState, check_all,
-    resource,
+    AdminClient, Committer, ConfigChange, GroupKind, To, TopicState, check_all, resource,
 };
 use serde::Deserialize;
 use serde_json::{Value, json};
 use std::slice;
 
-/// Whether the brokers or their schema registry keep their state in it.
-pub fn is_internal(topic: &TopicState) -> bool {
-    topic.holds_broker_state() || InternalTopic::named(&topic.name).is_some()
-}
-
 /// A topic that is not internal.
-pub fn users_topic<'v>(view: &'v View<'_>, name: &str) -> Result<&'v TopicState> {
+pub fn users_topic<'v>(
+    context: &Context,
+    view: &'v View<'_>,
+    name: &str,
+) -> Result<&'v TopicState> {
     let topic = view.topic(name)?;
-    if is_internal(topic) {
+    if context.internal_topics().contains(topic) {
         return Err(Failure::invalid(format!(
             "Topic {name} is internal: the brokers keep their own state in it."
         )));
@@ -81,7 +79,7 @@ pub fn add_partitions(context: &Context, body: &[u8]) -> Result<Output> {
     }
 
     let Request { topic, partitions } = parse(body)?;
-    users_topic(&context.view(Some(&[&topic]))?, &topic)?;
+    users_topic(context, &context.view(Some(&[&topic]))?, &topic)?;
     let mut admin = context.admin();
     let results = admin.create_partitions(&[&topic], partitions, false)?;
     let operation = format!("grow topic {topic} to {partitions} partitions");
@@ -105,7 +103,7 @@ pub fn alter_setting(context: &Context, body: &[u8]) -> Result<Output> {
     let change = value
         .as_deref()
         .map_or(ConfigChange::Delete, ConfigChange::Set);
-    if let Some(internal) = InternalTopic::named(&topic)
+    if let Some(internal) = context.internal_topics().get(&topic)
         && internal.is_endangered_by(&name, change)
     {
         return Err(Failure::invalid(format!(

@@ -22,7 +22,7 @@ fn confirmed_topic(body: &[u8]) -> Result<String> {
 
 pub fn delete_topic(context: &Context, body: &[u8]) -> Result<Output> {
     let topic = confirmed_topic(body)?;
-    users_topic(&context.view(Some(&[&topic]))?, &topic)?;
+    users_topic(context, &context.view(Some(&[&topic]))?, &topic)?;
     let results = context.admin().delete_topics(&[&topic])?;
     check_all(results, &format!("delete topic {topic}"))?;
     context.audit(format_args!("deleted topic {topic:?}"));
@@ -33,7 +33,7 @@ pub fn delete_topic(context: &Context, body: &[u8]) -> Result<Output> {
 pub fn empty_topic(context: &Context, body: &[u8]) -> Result<Output> {
     let topic = confirmed_topic(body)?;
     let view = context.view(Some(&[&topic]))?;
-    let leaders = users_topic(&view, &topic)?.indexes().map(|index| {
+    let leaders = users_topic(context, &view, &topic)?.indexes().map(|index| {
         let offline = || {
             Failure::invalid(format!(
                 "Partition {index} has no leader. Nothing was deleted."

@@ -33,7 +33,7 @@ use axum::http::StatusCode;
 use millstream::security::AUDIT;
 use millstream::wire::ErrorCode;
 use millstream_client::Error;
-use millstream_client::internal::AdminClient;
+use millstream_client::internal::{AdminClient, InternalTopics};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
@@ -121,6 +121,10 @@ impl Context {
     /// A connection to this broker for a change.
     fn admin(&self) -> AdminClient {
         self.viewer.client.for_change(None)
+    }
+
+    fn internal_topics(&self) -> &InternalTopics {
+        &self.server.access.settings.internal_topics
     }
 
     fn may_grant(&self) -> bool {

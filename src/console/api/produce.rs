@@ -44,7 +44,7 @@ pub fn produce(context: &Context, body: &[u8]) -> Result<Output> {
     let request: Request = parse(body)?;
     let topic = request.topic.as_str();
     let view = context.view(Some(&[topic]))?;
-    let count = users_topic(&view, topic)?.partitions.len().max(1);
+    let count = users_topic(context, &view, topic)?.partitions.len().max(1);
     let key = request.encode(context, &view, Side::Key)?;
     let value = request.encode(context, &view, Side::Value)?;
     let [key_bytes, value_bytes] = [&key, &value].map(|it| it.as_ref().map(|it| &it.bytes[..]));

@@ -1,6 +1,5 @@
 //! The list of topics, and one topic's partitions and settings.
 
-use super::changes::is_internal;
 use super::{Context, Output, Paging, Result, exact, finish, parse};
 use crate::kafka::topics::{PerPartition, Place, partition_json};
 use millstream::sorted::SortedMap;
@@ -41,7 +40,9 @@ pub fn list(context: &Context, body: &[u8]) -> Result<Output> {
     let mut view = context.view(None)?;
     let all_sizes = (paging.sort == "size").then(|| view.sizes(None));
     let mut topics: Vec<&TopicState> = view.snapshot.topics.values().collect();
-    topics.retain(|topic| (internal || !is_internal(topic)) && paging.matches(&topic.name));
+    topics.retain(|topic| {
+        (internal || !context.internal_topics().contains(topic)) && paging.matches(&topic.name)
+    });
     let rate = |name: &str| {
         lock(&context.viewer.history)
             .topics
@@ -65,7 +66,14 @@ pub fn list(context: &Context, body: &[u8]) -> Result<Output> {
     snapshot.load_topic_configs(&mut pool, &names, SUMMARY_SETTINGS)?;
     snapshot.load_new_replicas(&mut pool);
     let document = selection.document(|name| {
-        let mut row = summary(snapshot, &snapshot.topics[name], &starts, &ends, &sizes);
+        let mut row = summary(
+            context,
+            snapshot,
+            &snapshot.topics[name],
+            &starts,
+            &ends,
+            &sizes,
+        );
         row["rate"] = rate(name).into();
         row["settings"] = summary_settings(snapshot, name);
         row
@@ -91,7 +99,7 @@ pub fn describe(context: &Context, body: &[u8]) -> Result<Output> {
     snapshot.load_new_replicas(&mut pool);
     let remote_size = view.remote_size(&name);
     let (snapshot, topic) = (&view.snapshot, view.topic(&name)?);
-    let mut document = summary(snapshot, topic, &starts, &ends, &sizes);
+    let mut document = summary(context, snapshot, topic, &starts, &ends, &sizes);
     document["settings"] = summary_settings(snapshot, &name);
     document["remote_size"] = remote_size.into();
     let is_tiered = snapshot.topic_config(&name, "remote.storage.enable") == Some("true");
@@ -166,12 +174,13 @@ fn report_json(report: &PartitionOffsets) -> Value {
 pub fn settings(context: &Context, body: &[u8]) -> Result<Output> {
     let TopicRequest { topic, .. } = parse(body)?;
     let view = context.view(Some(&[]))?;
-    let mut settings = view.settings(&topic)?;
+    let mut settings = view.settings(&topic, context.internal_topics().get(&topic))?;
     settings.sort_by_cached_key(|setting| (setting.source != "topic", setting.name.clone()));
     finish(&view, json!({ "settings": settings }))
 }
 
 fn summary(
+    context: &Context,
     snapshot: &Snapshot,
     topic: &TopicState,
     starts: &PerPartition,
@@ -184,7 +193,7 @@ fn summary(
     json!({
         "name": name,
         "id": topic.id.to_string(),
-        "internal": is_internal(topic),
+        "internal": context.internal_topics().contains(topic),
         "partitions": topic.partitions.len(),
         "replication_factor": partitions().map(|partition| partition.replicas.len()).min(),
         "offline": partitions().filter(|partition| partition.is_offline()).count(),

@@ -84,8 +84,8 @@ pub struct Setting {
 
 /// Whether the setting keeps an internal topic's records, so that the console refuses to change it. A value that
 /// endangers them can be corrected.
-fn is_guarded(topic: &str, config: &ConfigProperty) -> bool {
-    InternalTopic::named(topic).is_some_and(|internal| {
+fn is_guarded(internal: Option<InternalTopic>, config: &ConfigProperty) -> bool {
+    internal.is_some_and(|internal| {
         let endangers = |value| internal.is_endangered_by(&config.name, ConfigChange::Set(value));
         ["delete", "compact", "true", "0"]
             .into_iter()
@@ -216,7 +216,7 @@ impl View<'_> {
     }
 
     /// All settings of a topic, with their documentation.
-    pub fn settings(&self, topic: &str) -> Result<Vec<Setting>> {
+    pub fn settings(&self, topic: &str, internal: Option<InternalTopic>) -> Result<Vec<Setting>> {
         let details = ConfigDetails {
             synonyms: false,
             documentation: true,
@@ -225,7 +225,7 @@ impl View<'_> {
             admin.describe_configs(To::Any, resource::TOPIC, &[topic], None, details)
         })?;
         let setting = |config: ConfigProperty| Setting {
-            editable: !config.read_only && !is_guarded(topic, &config),
+            editable: !config.read_only && !is_guarded(internal, &config),
             name: config.name.into_owned(),
             value: config.value.map(Into::into),
             source: match config.config_source {
