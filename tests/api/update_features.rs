@@ -224,3 +224,18 @@ fn the_command_changes_levels_by_release_and_by_name() {
         assert!(said.contains(why), "{said}");
     }
 }
+
+#[test]
+fn the_command_refuses_a_change_of_kraft_version_also_in_a_dry_run() {
+    let home = Directory::new();
+    crate::metadata_log::format(&home.data(), 29);
+    let broker = crate::registration::Quorum(crate::broker::free_port()).start(1, &home, &[]);
+    for dry_run in [" --dry-run", ""] {
+        let features = "metadata.version=33,kraft.version=1";
+        let command = format!("cluster features upgrade --feature {features}{dry_run}");
+        let arguments = Vec::from_iter(command.split(' '));
+        let error = crate::command_line::run_at(&broker, &arguments, b"").failed(1);
+        assert!(error.contains("kraft.version"), "{error}");
+    }
+    assert_eq!(finalized(&mut broker.client(), "metadata.version").0, 29);
+}

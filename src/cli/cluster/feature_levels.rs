@@ -93,15 +93,20 @@ impl Change {
         let mut client = Client::new(connect);
         let before = finalized(&mut client)?;
         let wanted = levels.wanted(&before, upgrade_type == UPGRADE)?;
+        // A Millstream controller skips an upgrade of `kraft.version` that comes with a metadata version, so that Kafka's
+        // `kafka-features.sh upgrade --release-version` works. Asked for that feature alone, it refuses.
+        if let Some(&to) = wanted.get(KRAFT_VERSION)
+            && wanted.contains_key(METADATA_VERSION)
+        {
+            let alone = ByFeature::from_iter([(KRAFT_VERSION.to_owned(), to)]);
+            update(&mut client, &alone, upgrade_type, true)?;
+        }
         update(&mut client, &wanted, upgrade_type, levels.dry_run)?;
         if !levels.dry_run {
             // So that the next command sees the change. It stands either way, so a failure is not reported.
             let is_stale =
                 |now: &ByFeature| wanted.iter().any(|(name, it)| level(now, name) != *it);
-            let after = Deadline::after(APPLY_TIMEOUT).retry(|| finalized(&mut client), is_stale);
-            if let Ok(after) = after {
-                check_kraft_version(&wanted, &after)?;
-            }
+            let _ = Deadline::after(APPLY_TIMEOUT).retry(|| finalized(&mut client), is_stale);
         }
         let mut out = Out::new(connect.json);
         if out.json {
@@ -146,18 +151,6 @@ impl Levels {
         }
         Ok(wanted)
     }
-}
-
-/// A Millstream controller skips an upgrade of `kraft.version` that comes with a metadata version, so that Kafka's
-/// `kafka-features.sh upgrade --release-version` works.
-fn check_kraft_version(wanted: &ByFeature, after: &ByFeature) -> Result<(), Failure> {
-    let current = level(after, KRAFT_VERSION);
-    if wanted.get(KRAFT_VERSION).is_some_and(|it| *it != current) {
-        return Err(Failure::new(format!(
-            "the controller has accepted the other features, but {KRAFT_VERSION} is still {current}"
-        )));
-    }
-    Ok(())
 }
 
 /// A feature that is not finalized has level 0.
@@ -226,20 +219,4 @@ fn feature_level(text: &str) -> Result<(String, i16), String> {
     let (name, level) = crate::key_value(text)?;
     let level = level.trim().parse().ok().filter(|level: &i16| *level >= 0);
     Ok((name, level.ok_or("expected a level from 0 to 32767")?))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn skipped_upgrade_of_kraft_version_is_a_failure() {
-        let levels = |kraft_version| {
-            let levels = [(METADATA_VERSION, LATEST), (KRAFT_VERSION, kraft_version)];
-            ByFeature::from_iter(levels.map(|(name, level)| (name.to_owned(), level)))
-        };
-        assert!(check_kraft_version(&levels(1), &levels(0)).is_err());
-        assert!(check_kraft_version(&levels(1), &levels(1)).is_ok());
-        assert!(check_kraft_version(&ByFeature::new(), &levels(1)).is_ok());
-    }
 }
