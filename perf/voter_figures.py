@@ -1,6 +1,7 @@
 """voter-figures [MEASURE...]: three combined Millstream nodes beside three combined Kafka nodes.
 
-    failover   from kill -9 of the active controller's node until every partition has acknowledged a new record
+    failover   from kill -9 of the active controller's node until every partition has acknowledged a new record;
+               with --acks 1, every partition has had a record with acks=1 before
     startup    from starting all nodes after kill -9 until the same, and then the largest node's memory without files
     restart    the longest time without an acknowledgement on any partition of a steady producer, in a rolling restart
     topics     topics of one partition created a second, by 16 clients that send one request at a time
@@ -28,7 +29,7 @@ from contextlib import contextmanager
 from functools import partial
 from pathlib import Path
 
-from confluent_kafka import ElectionType
+from confluent_kafka import ElectionType, Producer
 from confluent_kafka.admin import AdminClient, NewTopic
 
 from tests.harness import CACHE, Cluster, Failed, Node, run_main, say, wait
@@ -119,12 +120,23 @@ def create_partitions(cluster: Cluster, count: int) -> tuple[list[str], int]:
     return topics, len(topics) * PARTITIONS_PER_TOPIC
 
 
+def serve_acks_1(cluster: Cluster, topics: list[str]) -> None:
+    """Has every leader acknowledge a record of each of its partitions with acks=1."""
+    producer = Producer({"bootstrap.servers": cluster.bootstrap, **PRODUCER, "acks": 1})
+    for topic, partition in itertools.product(topics, range(PARTITIONS_PER_TOPIC)):
+        producer.produce(topic, b"x", partition=partition)
+    if producer.flush(PATIENCE_SECONDS):
+        raise Failed("records with acks=1 are not acknowledged")
+
+
 def failover(cluster: Cluster, options: argparse.Namespace, count: int) -> Samples:
     topics, count = create_partitions(cluster, count)
     with sweeper(cluster, topics) as sweep:
         warm_up(cluster, options, sweep)
     for _ in range(options.rounds):
         restore_leaders(cluster)
+        if options.acks == "1":
+            serve_acks_1(cluster, topics)
         with sweeper(cluster, topics) as sweep:
             undisturbed = min(sweep() for _ in range(3))
             leader = cluster.active_controller()
@@ -226,6 +238,7 @@ def main() -> None:
     parser.add_argument("what", nargs="*", choices=MEASURES, help="[default: all]")
     parser.add_argument("--kinds", nargs="+", choices=KINDS, default=list(KINDS))
     parser.add_argument("--partitions", nargs="+", type=int, default=[100, 10_000], help="of failover and startup")
+    parser.add_argument("--acks", choices=["all", "1"], default="all", help="of the producers before a failover")
     parser.add_argument("--topics", type=int, default=480, help="created in each round")
     parser.add_argument("--rounds", type=int, default=5)
     parser.add_argument("--warm", type=int, default=60, help="seconds of load on the JVMs before the first round")
