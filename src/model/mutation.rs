@@ -220,13 +220,13 @@ pub mod bug {
         UnconfirmedPushCommitted,
         /// A leader stops pushing a partition without telling the follower.
         PushEndedSilently,
-        /// An unreachable leader is replaced at once although it serves `acks=1`.
+        /// A leader that is unreachable or refuses connections is replaced at once although it serves `acks=1`.
         UnreachableLeaderReplaced,
         /// A follower counts as silent while it receives a large response or frame.
         TransferCountsAsSilence,
         /// A leader resigns although it serves `acks=1`.
         ResignedDespiteAcks,
-        /// The preferred replica is elected without a handover from a leader that serves `acks=1`.
+        /// A leader that serves `acks=1` is replaced on purpose without a handover.
         HandoverSkipped,
         /// Reopening a failback turns it into an ordinary mirror.
         ReopenDropsFailback,

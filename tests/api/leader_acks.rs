@@ -2,9 +2,10 @@
 
 use crate::broker::Topic;
 use crate::client::{Client, produce_request};
+use crate::elect_leaders::elect;
 use crate::members::until;
 use crate::records::{batch, values};
-use crate::three::{Three, partition};
+use crate::three::{Three, partition, reassign};
 use millstream::wire::*;
 use std::time::{Duration, Instant};
 
@@ -56,13 +57,82 @@ fn under_a_silent_controller_the_first_produce_is_answered_when_it_is_committed(
     assert_eq!(values(&three.log(3, &topic)), ["committed", "first"]);
 }
 
+/// A controller that refuses connections may be running behind a proxy, and would replace an unannounced leader.
 #[test]
-fn the_first_produce_waits_for_nobody_while_the_controller_is_down() {
+fn while_the_controller_refuses_connections_the_first_produce_is_answered_when_it_is_committed() {
     let (mut three, topic) = replicated_topic();
+    let mut client = three.client(2);
     three.broker(3).pause();
     three.take(1).kill();
-    let error = produce(&mut three.client(2), &topic, "first");
+    std::thread::scope(|scope| {
+        let first = scope.spawn(|| produce(&mut client, &topic, "first"));
+        until(|| values(&three.log(2, &topic)).len(), |count| *count == 2);
+        std::thread::sleep(Duration::from_millis(500));
+        assert!(!first.is_finished());
+        three.broker(3).resume();
+        assert_eq!(first.join().unwrap(), ErrorCode::NONE);
+    });
+}
+
+fn leader(three: &Three, topic: &Topic) -> i32 {
+    partition(&mut three.client(1), topic).unwrap().leader_id
+}
+
+/// Broker 2 acknowledges a record that its paused follower lacks.
+fn acknowledge_alone(three: &Three, topic: &Topic) {
+    three.broker(3).pause();
+    let error = produce(&mut three.client(2), topic, "alone");
     assert_eq!(error, ErrorCode::NONE);
+}
+
+#[test]
+fn a_killed_leader_keeps_its_partitions_with_acks_1_until_it_restarts() {
+    let (mut three, topic) = replicated_topic();
+    let other = three.topic_on("acks-all", &[2, 3]);
+    acknowledge_alone(&three, &topic);
+    three.broker(3).resume();
+    three.take(2).kill();
+    until(|| leader(&three, &other), |id| *id == 3);
+    assert_eq!(leader(&three, &topic), 2);
+    // The old session would last for an hour.
+    three.start_broker(2);
+    until(
+        || partition(&mut three.client(1), &topic).unwrap(),
+        |it| it.leader_epoch > 0 && it.isr_nodes.len() == 2,
+    );
+}
+
+#[test]
+fn a_requested_election_waits_for_the_followers_and_fails_without_them() {
+    let three = Three::start(&[
+        "replica.lag.time.max.ms=3600000",
+        "auto.leader.rebalance.enable=false",
+    ]);
+    let (topic, mut client) = (three.topic_on("t", &[2, 3]), three.client(1));
+    assert_eq!(
+        reassign(&mut client, &topic, Some(&[3, 2])),
+        ErrorCode::NONE
+    );
+    acknowledge_alone(&three, &topic);
+    let refused = elect(&mut client, 0, "t", 0).error_code;
+    assert_eq!(refused, ErrorCode::REQUEST_TIMED_OUT);
+    assert_eq!(leader(&three, &topic), 2);
+    three.broker(3).resume();
+    let forwarded = elect(&mut three.client(3), 0, "t", 0).error_code;
+    assert_eq!(forwarded, ErrorCode::NONE);
+    three.wait_for_leader(&topic, 3);
+    assert_eq!(values(&three.log(3, &topic)), ["alone"]);
+}
+
+#[test]
+fn a_reassignment_waits_for_the_followers_of_the_leader_that_it_removes() {
+    let (three, topic) = replicated_topic();
+    acknowledge_alone(&three, &topic);
+    let error = reassign(&mut three.client(1), &topic, Some(&[3]));
+    assert_eq!((error, leader(&three, &topic)), (ErrorCode::NONE, 2));
+    three.broker(3).resume();
+    three.wait_for_leader(&topic, 3);
+    assert_eq!(values(&three.log(3, &topic)), ["committed", "alone"]);
 }
 
 #[test]
@@ -111,6 +181,14 @@ fn a_preferred_leader_returns_with_all_that_its_substitute_has_acknowledged() {
 }
 
 #[test]
+fn maintenance_leaves_all_that_was_acknowledged() {
+    let (mut three, topic) = replicated_topic();
+    assert_lossless(&mut three, &topic, (2, 3), |three| {
+        three.run("cluster maintenance enable 2 --force", "").ok();
+    });
+}
+
+#[test]
 fn a_controlled_shutdown_leaves_all_that_was_acknowledged() {
     let (mut three, topic) = replicated_topic();
     assert_lossless(&mut three, &topic, (2, 3), |three| three.take(2).stop());
@@ -119,9 +197,7 @@ fn a_controlled_shutdown_leaves_all_that_was_acknowledged() {
 #[test]
 fn a_controlled_shutdown_gives_a_slow_follower_three_seconds() {
     let (mut three, topic) = replicated_topic();
-    three.broker(3).pause();
-    let error = produce(&mut three.client(2), &topic, "alone");
-    assert_eq!(error, ErrorCode::NONE);
+    acknowledge_alone(&three, &topic);
     let (leader, began) = (three.take(2), Instant::now());
     leader.terminate();
     let mut client = three.client(1);

@@ -353,6 +353,18 @@ impl Network {
         self.filters.insert(filter);
     }
 
+    /// Breaks the open connections that the rule applies to. Both ends hear of it at once, as when a proxy between them ends.
+    pub fn close_connections(&mut self, filter: Filter) {
+        let open = self.connections.iter().filter(|(_, connection)| {
+            connection.client_is == Client::Host(filter.from) && connection.address == filter.to
+        });
+        for link in Vec::from_iter(open.map(|(link, _)| *link)) {
+            self.connection_mut(link).cut = true;
+            self.reset_arrives(link, Side::Broker, Ending::Cut);
+            self.reset_arrives(link, Side::Client, Ending::Cut);
+        }
+    }
+
     /// What the rule has dropped is sent again, and arrives now.
     pub fn remove_filter(&mut self, filter: Filter, now_us: u64) {
         self.filters.remove(&filter);

@@ -13,9 +13,9 @@
 //! - From the beginning of a controlled shutdown on, nothing is permitted, and the broker gives its followers time to
 //!   catch up before it asks for successors.
 //!
-//! The first invariant does not hold where an announcement protects nothing: under a controller that records none,
-//! while too few controllers run to elect anyone, and when none has been reached for so long that Kafka would have fenced
-//! this broker too.
+//! The first invariant does not hold where an announcement protects nothing: under a controller that records none, and
+//! when none has been reached for so long that Kafka would have fenced this broker too. It does hold while the controllers
+//! refuse connections, because they may be running behind a proxy that restarts.
 
 use crate::mail::{AcksMail, Outbox, Review};
 use crate::metadata::announced_acks::ANNOUNCED_TOPICS_MAX;
@@ -222,8 +222,7 @@ impl AcksAnnouncer {
             Stage::Announcing(since_us) => {
                 let since_us = *since_us;
                 let is_installed = installed.version >= self.announcement.version;
-                let protects = self.is_recorded && !installed.is_quorum_down;
-                if !is_installed && protects && now_us < self.deadline_us(since_us) {
+                if !is_installed && self.is_recorded && now_us < self.deadline_us(since_us) {
                     return false;
                 }
                 self.permit(out);

@@ -3,13 +3,14 @@
 //! A silent broker is fenced when its session ends, after seconds. But when a process dies, its machine closes its
 //! connections and refuses new ones within milliseconds. So the controller keeps an idle connection to each broker.
 //!
-//! A firewall refuses connections too, so a refusal alone proves nothing. A session ends early only if the broker has
-//! also closed the connections that carried its heartbeats and, if it is a voter, its statuses.
+//! A firewall refuses connections too, so a broker is reported as ended only if it has also closed the connections that
+//! carried its heartbeats and, if it is a voter, its statuses. A proxy that restarts does both, so even that is no proof.
 //!
 //! A machine that dies closes nothing. So a broker that misses its heartbeats is probed with new connections, which the
 //! kernel of a living machine accepts however busy or paused the process is. If those get no answer either while other
-//! nodes are heard, the broker is reported as unreachable. It may be alive behind a broken link, so the controller fails
-//! over only the partitions that can lose nothing by that.
+//! nodes are heard, the broker is reported as unreachable.
+//!
+//! After either report the broker may be alive, so the controller fails over only the partitions that lose nothing by that.
 //!
 //! A broker that was never reached is left to its session: its address may be one that only others reach.
 

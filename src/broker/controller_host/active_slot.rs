@@ -41,6 +41,13 @@ pub(super) fn not_controller() -> Refusal {
     )
 }
 
+/// Responds to the requests that wait for a handover.
+pub(super) fn refuse_pending(active: &mut ActiveController, why: &Refusal, out: &mut Outbox) {
+    for (to, response) in active.refuse_pending(why) {
+        out.answer(to, Answer::Admin(response));
+    }
+}
+
 pub(super) struct ActiveSlot {
     active: Option<Box<ActiveController>>,
     waiting: Vec<Call>,
@@ -98,9 +105,12 @@ impl ActiveSlot {
         }
     }
 
-    /// Refuses the calls that wait. Returns the controller unless it is lent.
-    pub(super) fn close(self, out: &mut Outbox) -> Option<Box<ActiveController>> {
+    /// Refuses the calls and requests that wait. Returns the controller unless it is lent.
+    pub(super) fn close(mut self, out: &mut Outbox) -> Option<Box<ActiveController>> {
         self.waiting.into_iter().for_each(|call| call.refuse(out));
+        if let Some(active) = &mut self.active {
+            refuse_pending(active, &not_controller(), out);
+        }
         self.active
     }
 }

@@ -8,6 +8,7 @@ use super::admin::{AdminAnswer, AdminAsk, Alteration, MutationBuckets, TopicDele
 use super::balancer::Balancer;
 use super::leaders::LeaderMoves;
 use super::log_election::LogElections;
+use super::pending_requests::{Pending, PendingRequests, moves_of};
 use super::shortage::Shortage;
 use super::status::Statuses;
 use super::unclean::UncleanElections;
@@ -33,6 +34,7 @@ pub struct ActiveController {
     pub(super) balance_due_us: u64,
     pub(super) balance_interval_us: u64,
     pub(super) leader_moves: LeaderMoves,
+    pub(super) pending_requests: PendingRequests,
     pub balancer: Balancer,
     /// When expired delegation tokens are next removed, in microseconds.
     token_sweep_us: u64,
@@ -76,6 +78,7 @@ impl ActiveController {
             balance_due_us: now.monotonic_us.saturating_add(balance_interval_us),
             balance_interval_us,
             leader_moves: LeaderMoves::new(now),
+            pending_requests: PendingRequests::default(),
             balancer: Balancer::new(),
             token_sweep_us: 0,
             unclean_elections: UncleanElections::new(now),
@@ -96,6 +99,7 @@ impl ActiveController {
         records
     }
 
+    /// A request that waits for a handover has [`Then::Nothing`], and its response from [`ActiveController::decide_pending`].
     pub fn decide_within_limits(
         &mut self,
         now: Now,
@@ -104,6 +108,7 @@ impl ActiveController {
         ask: AdminAsk,
     ) -> (Vec<Record>, Then) {
         let is_from_client = !matches!(ask, AdminAsk::Broker(_));
+        let moves = moves_of(&ask);
         let (records, then) = self.decide(now, config, from, ask);
         // Replicas that their brokers could not open or serve are refused, and so is what can wait for a full disk.
         let mut checked = self.cluster().check_capacity(&records);
@@ -116,6 +121,10 @@ impl ActiveController {
                 self.events.clear();
                 (Vec::new(), Then::Answer(to, all_refused(response, &why)))
             }
+            (_, Then::Answer(to, response)) => {
+                let request = Pending::new(now, to, response, moves);
+                (records, self.respond_or_keep(now, request))
+            }
             (_, then) => (records, then),
         }
     }
@@ -127,6 +136,7 @@ impl ActiveController {
             .note_records(&self.state.image, records, now);
         self.leader_moves
             .note_records(&self.state.image, now, records);
+        self.pending_requests.note_records(records);
         self.balancer.note_records(records);
         self.unclean_elections.note_records(now, records);
     }

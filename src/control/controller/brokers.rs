@@ -241,16 +241,14 @@ impl ActiveController {
             return records;
         }
         let may_write = self.shortage.has_room();
-        (self.balancer).decide_due((cluster, &self.sessions), now, config, may_write)
+        let records = (self.balancer).decide_due((cluster, &self.sessions), now, config, may_write);
+        (self.leader_moves).elect_after_handover(now, self.balancer.take_unelected());
+        records
     }
 
     /// The broker that had registered with this epoch is lost.
     pub fn on_broker_lost(&mut self, id: NodeId, epoch: i64, loss: Loss) {
-        let cluster = Cluster::new(&self.state.image, &self.rules);
-        match loss {
-            Loss::Unreachable => self.sessions.note_loss(id, epoch, loss),
-            Loss::Ended => cluster.on_process_ended(&mut self.sessions, id, epoch),
-        }
+        self.sessions.note_loss(id, epoch, loss);
     }
 
     /// When `ActiveController::decide_by_time` has something to do, microseconds.
@@ -285,6 +283,7 @@ impl ActiveController {
             .into_iter()
             .chain([self.balance_due_us])
             .chain(self.leader_moves.poll_timeout())
+            .chain(self.pending_requests.poll_timeout())
             .chain(self.balancer.poll_timeout())
             .chain(self.token_sweep_due_us())
             .chain(self.unclean_elections.poll_timeout())

@@ -1,19 +1,18 @@
-//! Fails partitions over from a broker that is unresponsive, before its session ends.
+//! Fails partitions over from a broker that is lost, before its session ends.
 //!
-//! Silence is no evidence of death: the broker may still serve clients, and be back in a moment. Kafka's session
-//! protects three things meanwhile, so a partition fails over early only if it needs none of them:
+//! Neither silence nor a refused connection proves death: a broken link or a proxy that restarts looks the same, and the
+//! broker may still serve clients. Kafka's session protects three things meanwhile:
 //!
-//! - the records that its leader has acknowledged with `acks=1` ([`crate::metadata::announced_acks`]);
-//! - a second copy of what is committed, and `min.insync.replicas`;
-//! - its last in-sync replica, without which it would be offline or elect uncleanly.
+//! - The records that a leader has acknowledged with `acks=1` ([`crate::metadata::announced_acks`]). Such a leader stays,
+//!   whatever the [`Loss`].
+//! - The last in-sync replicas of a topic that allows unclean elections: one that commits alone could be replaced by one
+//!   that lacks its records. Two stay, whatever the loss.
+//! - A second copy of what is committed, and `min.insync.replicas`. These stay while a broker is only unreachable. After
+//!   [`Loss::Ended`] the others go on without it, as they do when its session ends. A wrong guess loses nothing by that.
 //!
-//! The broker is fenced early only if all its partitions can do without it.
-//!
-//! A process that has ended needs none of that, unless a topic allows unclean elections. There the session keeps the last
-//! in-sync replica from committing alone, and from being replaced by one that lacks its records: the process may be back
-//! within the session, or alive behind a firewall that rejects connections.
+//! The broker is fenced early only if no partition needs its session.
 
-use super::{Cluster, Record, Sessions, UNCLEAN_ELECTION};
+use super::{Cluster, Record, Sessions};
 use crate::metadata::announced_acks::AnnouncedAcks;
 use crate::metadata::{BrokerEvent, Partition, PartitionChange, Successors, Topic};
 use crate::mutation::bug::Bug;
@@ -22,9 +21,9 @@ use crate::types::NodeId;
 /// What a controller's node has seen of a broker before its session has ended.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Loss {
-    /// Its machine answers nothing, so it may be alive.
+    /// Its machine answers nothing.
     Unreachable,
-    /// Its process has ended.
+    /// It has closed its connections and refuses new ones, as when its process has ended.
     Ended,
 }
 
@@ -36,16 +35,11 @@ struct Departure<'a> {
 }
 
 impl Cluster<'_> {
-    /// Ends the session of a broker whose process has ended, unless that risks an unclean election. Then the broker only
-    /// leaves its other partitions early, and its successor cannot register before the session ends.
-    pub(super) fn on_process_ended(&self, sessions: &mut Sessions, id: NodeId, epoch: i64) {
-        let may_be_unclean = |topic: &_, partition: &_| self.may_elect_uncleanly(topic, partition);
-        let needs_session = (self.departures(id, may_be_unclean))
-            .any(|departure| !self.has_enough_replicas(sessions, &departure, Loss::Ended));
-        match needs_session {
-            true => sessions.note_loss(id, epoch, Loss::Ended),
-            false => sessions.process_ended(id, epoch),
-        }
+    /// Whether a new process may register although the session of this registration goes on. Together with the refused
+    /// connections it proves that its predecessor has ended.
+    pub(super) fn yields_to_successor(&self, sessions: &Sessions, id: NodeId) -> bool {
+        sessions.seems_ended(id)
+            && !(self.departures(id)).any(|it| self.risks_unclean_election(sessions, &it))
     }
 
     /// The records by which the broker leaves the partitions that can spare it. If all can, its session ends instead.
@@ -63,16 +57,25 @@ impl Cluster<'_> {
         let is_fit = |node| !sessions.is_unresponsive(node);
         let (mut records, mut successors) = (Vec::new(), Successors::default());
         let (mut with_acks, mut with_small_isr) = (0, 0);
-        for departure in self.departures(id, |_, _| true) {
-            if !self.has_enough_replicas(sessions, &departure, loss) {
+        for departure in self.departures(id) {
+            let Departure {
+                topic, partition, ..
+            } = departure;
+            let staying = staying_replicas(sessions, &departure);
+            let is_needed = match loss {
+                Loss::Unreachable => staying < departure.change.in_sync_min().max(2),
+                Loss::Ended => self.risks_unclean_election(sessions, &departure),
+            };
+            if is_needed {
                 with_small_isr += 1;
-            } else if loss == Loss::Unreachable
-                && departure.partition.leader == id
-                && announced.covers(id, departure.topic.id)
+            } else if partition.leader == id
+                && partition.replicas.len() > 1
+                && announced.covers(id, topic.id)
                 && !Bug::UnreachableLeaderReplaced.is_planted()
             {
                 with_acks += 1;
-            } else {
+            } else if staying > 0 {
+                // A partition goes offline only with a fence, because only the unfencing would elect the broker again.
                 records.extend(departure.change.record_spread(&mut successors, is_fit));
             }
         }
@@ -81,27 +84,21 @@ impl Cluster<'_> {
             return Vec::new();
         }
         let left = records.len();
-        match loss {
-            Loss::Unreachable => warn!(
-                "broker {id} is unresponsive and leaves the ISR of {left} partitions. It keeps the others until its session \
-                 ends: {with_acks} for which it may serve acks=1, and {with_small_isr} with too few other in-sync replicas"
-            ),
-            Loss::Ended => warn!(
-                "broker {id} has stopped and leaves the ISR of {left} partitions. It keeps {with_small_isr} with too few other \
-                 in-sync replicas until its session ends, and cannot register before, because {UNCLEAN_ELECTION} is set"
-            ),
-        }
+        let symptom = match loss {
+            Loss::Unreachable => "is unresponsive",
+            Loss::Ended => "refuses connections",
+        };
+        warn!(
+            "broker {id} {symptom} and leaves the ISR of {left} partitions. It keeps the others until its session \
+             ends: {with_acks} for which it may serve acks=1, and {with_small_isr} with too few other in-sync replicas"
+        );
         records
     }
 
-    /// What the broker's leaving would do to the chosen partitions that have it in their ISR.
-    fn departures(
-        &self,
-        id: NodeId,
-        is_chosen: impl Fn(&Topic, &Partition) -> bool,
-    ) -> impl Iterator<Item = Departure<'_>> {
+    /// What the broker's leaving would do to the partitions that have it in their ISR.
+    fn departures(&self, id: NodeId) -> impl Iterator<Item = Departure<'_>> {
         (self.image.partitions_of_broker(id))
-            .filter(move |(topic, _, it)| it.isr.contains(&id) && is_chosen(topic, it))
+            .filter(move |(.., partition)| partition.isr.contains(&id))
             .map(move |(topic, index, partition)| Departure {
                 topic,
                 partition,
@@ -110,24 +107,16 @@ impl Cluster<'_> {
             })
     }
 
-    /// Whether enough in-sync replicas stay that could lead now.
-    fn has_enough_replicas(
-        &self,
-        sessions: &Sessions,
-        departure: &Departure<'_>,
-        loss: Loss,
-    ) -> bool {
-        let change = &departure.change;
-        let staying_min = match loss {
-            Loss::Unreachable => change.in_sync_min().max(2),
-            Loss::Ended if self.may_elect_uncleanly(departure.topic, departure.partition) => 2,
-            Loss::Ended => 1,
-        };
-        let is_fit = |node: &&NodeId| !sessions.is_unresponsive(**node) && change.may_lead(**node);
-        change.isr.iter().filter(is_fit).count() >= staying_min
+    fn risks_unclean_election(&self, sessions: &Sessions, departure: &Departure<'_>) -> bool {
+        departure.partition.replicas.len() > 1
+            && staying_replicas(sessions, departure) < 2
+            && self.is_unclean(departure.topic)
     }
+}
 
-    fn may_elect_uncleanly(&self, topic: &Topic, partition: &Partition) -> bool {
-        partition.replicas.len() > 1 && self.is_unclean(topic)
-    }
+/// The in-sync replicas that stay, and could lead now.
+fn staying_replicas(sessions: &Sessions, departure: &Departure<'_>) -> usize {
+    let change = &departure.change;
+    let is_fit = |node: &&NodeId| !sessions.is_unresponsive(**node) && change.may_lead(**node);
+    change.isr.iter().filter(is_fit).count()
 }

@@ -3,7 +3,7 @@
 
 use super::log_election::LogElections;
 use super::stand_ins::StandIns;
-use super::{Cluster, Draft, uncompared};
+use super::{Cluster, Draft, pending_requests, uncompared};
 use crate::limits;
 use crate::metadata::{
     Decision, Election, Image, NO_LEADER, Partition, PartitionChange, Refusal, Successors, Topic,
@@ -112,21 +112,18 @@ impl Cluster<'_> {
     /// What `auto.leader.rebalance.enable` does every `leader.imbalance.check.interval.seconds`: first replicas
     /// lead again, [`ELECTIONS_MAX`] at a time. The answer says whether there may be more.
     pub fn balance_leaders(&self) -> Decision<bool> {
-        self.balance_leaders_except(&[], &StandIns::new(), |_, _| false)
+        self.balance_leaders_except(&[], &StandIns::new())
     }
 
-    /// The same for the partitions that prefer none of these brokers, and need not wait.
+    /// The same for the partitions that prefer none of these brokers.
     pub(super) fn balance_leaders_except(
         &self,
         skipped: &[NodeId],
         stand_ins: &StandIns,
-        must_wait: impl Fn(&Topic, &Partition) -> bool,
     ) -> Decision<bool> {
-        let is_due = |topic: &Topic, _, partition: &Partition| {
+        let is_due = |_: &Topic, _, partition: &Partition| {
             let preferred = partition.replicas.first();
-            !has_preferred_leader(partition)
-                && preferred.is_none_or(|id| !skipped.contains(id))
-                && !must_wait(topic, partition)
+            !has_preferred_leader(partition) && preferred.is_none_or(|id| !skipped.contains(id))
         };
         let is_fit = |_, node| !skipped.contains(&node);
         self.elect_due(
@@ -201,7 +198,7 @@ impl Cluster<'_> {
 
 impl Draft {
     /// UNKNOWN_TOPIC_OR_PARTITION, ELECTION_NOT_NEEDED, PREFERRED_LEADER_NOT_AVAILABLE,
-    /// ELIGIBLE_LEADERS_NOT_AVAILABLE.
+    /// ELIGIBLE_LEADERS_NOT_AVAILABLE, and [`pending_requests::awaits_handover`].
     pub(super) fn elect(
         &mut self,
         logs: &LogElections,
@@ -240,6 +237,12 @@ impl Draft {
         }
         let mut change = PartitionChange::new(&self.image, topic, index, partition);
         change.election = election;
+        let can_lead = |id: &NodeId| partition.isr.contains(id) && change.may_lead(*id);
+        let is_in_maintenance = |id| self.image.brokers_in_maintenance().any(|it| it == id);
+        let preferred = partition.replicas.first().filter(|id| can_lead(id));
+        if preferred.is_some_and(|id| !is_in_maintenance(*id)) && change.awaits_handover() {
+            return Err(pending_requests::awaits_handover(partition.leader));
+        }
         if kind == ElectionKind::Unclean {
             change.set_most_complete(logs.best_available(&self.image, id, &change));
         }

@@ -1,18 +1,23 @@
-//! Returns leadership to preferred replicas or their [`stand_ins`], and takes it from brokers in maintenance.
+//! Returns leadership to preferred replicas or their [`stand_ins`], and takes it from brokers in maintenance and from
+//! replicas that a reassignment removes.
 //!
-//! Both begin shortly after the change that calls for them, and go on in small batches, because the clients of each
+//! These begin shortly after the change that calls for them, and go on in small batches, because the clients of each
 //! partition pause until they have found its new leader. Kafka's `auto.leader.rebalance.enable=false` keeps preferred
 //! replicas waiting for an operator, and an explicit `leader.imbalance.check.interval.seconds` for that interval.
 //!
-//! A return that Kafka would not make yet must cost nothing: it waits for a broker that is [`Flapping`], and for the
-//! [`Handovers`] of a leader that serves `acks=1`. A leader that cannot hand over is replaced at Kafka's interval.
+//! Each waits for the [`Handovers`] of a leader that serves `acks=1`. A return that Kafka would not make yet must cost
+//! nothing: it also waits for a broker that is [`Flapping`], and a leader that cannot hand over stays for Kafka's interval.
 
 use super::flapping::Flapping;
 use super::handovers::Handovers;
 use super::stand_ins::{self, StandIns};
 use super::{Cluster, Record};
-use crate::metadata::announced_acks::{AnnouncedAcks, announcing_broker, supports_early_failover};
-use crate::metadata::{Election, Image, LOST_DIRECTORY, NO_LEADER, Partition, Resource, Topic};
+use crate::metadata::announced_acks::{
+    AnnouncedAcks, announcing_broker, needs_handover, supports_early_failover,
+};
+use crate::metadata::{
+    Election, Image, LOST_DIRECTORY, NO_LEADER, Partition, PartitionChange, Resource, Topic,
+};
 use crate::mutation::bug::Bug;
 use crate::sorted::{SortedMap, SortedSet};
 use crate::types::{NodeId, Now, PartitionId, PartitionIndex};
@@ -34,6 +39,8 @@ pub(super) struct LeaderMoves {
     /// The brokers that the last periodic round left out, because their followers could not reach them.
     skipped: Vec<NodeId>,
     holds: SortedMap<(PartitionId, NodeId), Hold>,
+    /// The partitions whose preferred election has been decided, and waits for a handover.
+    decided: SortedSet<PartitionId>,
     pub(super) flapping: Flapping,
     pub(super) handovers: Handovers,
 }
@@ -51,6 +58,7 @@ impl LeaderMoves {
             due_us: Some(now.monotonic_us + DELAY_US),
             skipped: Vec::new(),
             holds: SortedMap::new(),
+            decided: SortedSet::new(),
             flapping: Flapping::default(),
             handovers: Handovers::default(),
         }
@@ -64,7 +72,12 @@ impl LeaderMoves {
     pub(super) fn note_records(&mut self, image: &Image, now: Now, records: &[Record]) {
         for record in records {
             match record {
-                MetadataRecord::PartitionChange(change) => self.note_handover(image, now, change),
+                MetadataRecord::PartitionChange(change) => {
+                    self.note_handover(image, now, change);
+                    if may_await_handover(image, change) {
+                        self.schedule(now.monotonic_us + BATCH_INTERVAL_US);
+                    }
+                }
                 MetadataRecord::RegisterBroker(broker) => {
                     let restarted = NodeId(broker.broker_id);
                     self.skipped.retain(|id| *id != restarted);
@@ -89,6 +102,19 @@ impl LeaderMoves {
     pub(super) fn note_heartbeat(&mut self, id: NodeId, now: Now) {
         if self.flapping.on_heartbeat(id, now) {
             self.schedule(now.monotonic_us + DELAY_US);
+        }
+    }
+
+    /// Elects the preferred replicas of these partitions once their leaders have handed over, even where leaders do not
+    /// return promptly.
+    pub(super) fn elect_after_handover(
+        &mut self,
+        now: Now,
+        partitions: impl IntoIterator<Item = PartitionId>,
+    ) {
+        for id in partitions {
+            self.decided.insert(id);
+            self.schedule(now.monotonic_us + BATCH_INTERVAL_US);
         }
     }
 
@@ -138,22 +164,23 @@ impl LeaderMoves {
         skipped: Vec<NodeId>,
     ) -> Vec<Record> {
         self.skipped = skipped;
+        let image = cluster.image;
         if !is_prompt {
-            let balanced =
-                cluster.balance_leaders_except(&self.skipped, &StandIns::new(), |_, _| false);
+            let waiting = image.unsettled_partitions().filter(|(topic, _, it)| {
+                it.replicas.first() != Some(&it.leader)
+                    && needs_handover(image, it.leader, topic.id)
+            });
+            let ids = waiting.map(|(topic, index, _)| PartitionId::new(topic.id, index.0));
+            self.elect_after_handover(now, ids);
+            let balanced = cluster.balance_leaders_except(&self.skipped, &StandIns::new());
             return balanced.records;
         }
-        let image = cluster.image;
         let flapping =
             (image.brokers().map(|it| it.id)).filter(|id| self.flapping.is_held(*id, now));
         let skipped: Vec<NodeId> = flapping.chain(self.skipped.iter().copied()).collect();
         let is_fit = |id, node| self.is_fit(now, id, node) && !skipped.contains(&node);
         let stand_ins = stand_ins::choose(image, is_fit);
-        let announced = AnnouncedAcks::of(image);
-        let awaits_handover = |topic: &Topic, partition: &Partition| {
-            can_hand_over(image, partition.leader) && announced.covers(partition.leader, topic.id)
-        };
-        let balanced = cluster.balance_leaders_except(&skipped, &stand_ins, awaits_handover);
+        let balanced = cluster.balance_leaders_except(&skipped, &stand_ins);
         self.schedule(now.monotonic_us + DELAY_US);
         balanced.records
     }
@@ -180,15 +207,21 @@ impl LeaderMoves {
             false => StandIns::new(),
         };
         let is_due = |topic: &Topic, index, partition: &Partition| {
-            let topic = topic.id;
-            let id = PartitionId { topic, index };
+            if partition.removing.contains(&partition.leader)
+                && PartitionChange::new(cluster.image, topic, index, partition)
+                    .has_caught_up_reassignment()
+            {
+                return true;
+            }
+            let id = PartitionId::new(topic.id, index.0);
+            let may_return = is_prompt || self.decided.contains(&id);
             let is_candidate =
                 |node: &&NodeId| partition.isr.contains(node) && !in_maintenance.contains(node);
             let mut replicas = partition.replicas.iter();
             let is_drained = in_maintenance.contains(&partition.leader);
             let successor = match is_drained {
                 true => replicas.find(is_candidate),
-                false => replicas.next().filter(|it| is_prompt && is_candidate(it)),
+                false => replicas.next().filter(|it| may_return && is_candidate(it)),
             };
             let successor = stand_ins.get(&id).or(successor);
             successor.is_some_and(|node| {
@@ -196,12 +229,13 @@ impl LeaderMoves {
                     && (is_fit(id, *node) || is_drained && can_lead(id, *node))
             })
         };
-        // An operator has asked for maintenance, and is waiting.
         let announced = AnnouncedAcks::of(cluster.image);
         let may_lose_records = |topic: &Topic, partition: &Partition| {
-            announced.covers(partition.leader, topic.id)
-                && !in_maintenance.contains(&partition.leader)
-                && partition.leader != NO_LEADER
+            let leader = partition.leader;
+            // Maintenance would wait for ever for a leader that cannot hand over.
+            announced.covers(leader, topic.id)
+                && (can_hand_over(cluster.image, leader) || !in_maintenance.contains(&leader))
+                && leader != NO_LEADER
                 && !Bug::HandoverSkipped.is_planted()
         };
         let is_ready = |topic: &Topic, index, partition: &Partition| {
@@ -216,6 +250,11 @@ impl LeaderMoves {
         let leaders: SortedSet<NodeId> = leaders
             .filter(|id| can_hand_over(cluster.image, *id))
             .collect();
+        let is_open = |id: &PartitionId| {
+            let found = cluster.image.partition(id.topic, id.index);
+            found.is_some_and(|(topic, partition)| is_due(topic, id.index, partition))
+        };
+        self.decided = self.decided.iter().copied().filter(is_open).collect();
         self.handovers.await_brokers(&leaders, now);
         let ends = self.holds.values().map(|hold| hold.until_us);
         let ends = (ends.chain(self.flapping.ends_us())).chain(self.handovers.repeats_us());
@@ -225,6 +264,18 @@ impl LeaderMoves {
         };
         batch.records
     }
+}
+
+/// Whether the record may leave a reassignment with nothing to wait for but a handover. `image` does not have it yet.
+fn may_await_handover(image: &Image, change: &PartitionChangeRecord) -> bool {
+    let found = image.partition(change.topic_id, PartitionIndex(change.partition_id));
+    found.is_some_and(|(topic, partition)| {
+        let is_removed = match &change.removing_replicas {
+            Some(removing) => removing.contains(&partition.leader.0),
+            None => partition.removing.contains(&partition.leader),
+        };
+        is_removed && needs_handover(image, partition.leader, topic.id)
+    })
 }
 
 fn can_hand_over(image: &Image, leader: NodeId) -> bool {

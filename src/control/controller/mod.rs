@@ -37,6 +37,7 @@ mod letter_case;
 mod log_election;
 mod lost_logs;
 mod offsets_topic;
+mod pending_requests;
 mod reassign;
 mod register;
 pub(crate) mod sessions;

@@ -1,11 +1,12 @@
 //! AlterPartitionReassignments: partitions move to other brokers (KIP-455).
 //!
 //! A partition on the move has its old and its new replicas together, the new ones first. When the new ones
-//! are in sync, an AlterPartition of the leader ends the move ([`super::in_sync`]). A move that is called off
-//! drops the replicas that it added; one that is replaced keeps those that both moves want.
+//! are in sync, an AlterPartition of the leader ends the move ([`super::in_sync`]), or else the handover of a leader
+//! that it removes ([`super::leaders`]). A move that is called off drops the replicas that it added; one that is
+//! replaced keeps those that both moves want.
 
 use super::support::{check_stores, is_tiered};
-use super::{Cluster, Draft, Record, Sessions};
+use super::{Cluster, Draft, Record, Sessions, pending_requests};
 use crate::limits;
 use crate::metadata::{
     BrokerEvent, Decision, Election, Partition, PartitionChange, Refusal, Topic, check_replicas,
@@ -74,7 +75,7 @@ impl Cluster<'_> {
 
 impl Draft {
     /// UNKNOWN_TOPIC_OR_PARTITION, NO_REASSIGNMENT_IN_PROGRESS, INVALID_REPLICA_ASSIGNMENT,
-    /// INVALID_REPLICATION_FACTOR.
+    /// INVALID_REPLICATION_FACTOR, and [`pending_requests::awaits_handover`].
     pub(super) fn reassign(
         &mut self,
         cluster: &Cluster<'_>,
@@ -109,7 +110,12 @@ impl Draft {
                 if self.cluster(cluster.rules).is_unclean(known) {
                     change.election = Election::Unclean;
                 }
+                let must_wait =
+                    partition.adding.contains(&partition.leader) && change.awaits_handover();
                 call_off(&mut change, partition, &wanted.topic, *index)?;
+                if must_wait {
+                    return Err(pending_requests::awaits_handover(partition.leader));
+                }
             }
         }
         let record = change.record();

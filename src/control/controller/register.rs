@@ -158,6 +158,7 @@ impl Cluster<'_> {
             self.image.broker(broker.id).is_some_and(|known| {
                 known.incarnation != broker.incarnation
                     && sessions.is_live(broker.id, known.epoch, now)
+                    && !self.yields_to_successor(sessions, broker.id)
             })
         };
         if is_duplicate {

@@ -67,6 +67,15 @@ pub(super) struct Session {
     skipped_rounds: (u8, u8),
 }
 
+impl Session {
+    fn seems_ended(&self) -> bool {
+        matches!(
+            self.responsiveness,
+            Responsiveness::Lost(Loss::Ended) | Responsiveness::FailedOver(Loss::Ended)
+        )
+    }
+}
+
 /// Why a session has ended.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum SessionEnd {
@@ -189,9 +198,7 @@ impl Sessions {
         session.heard_us = now.monotonic_us;
         session.heartbeat_us = Some(now.monotonic_us);
         session.is_over = false;
-        if let Responsiveness::Lost(Loss::Ended) | Responsiveness::FailedOver(Loss::Ended) =
-            session.responsiveness
-        {
+        if session.seems_ended() {
             session.responsiveness = Responsiveness::Responsive;
         }
         session.offset = offset;
@@ -230,6 +237,11 @@ impl Sessions {
     pub(super) fn is_unresponsive(&self, id: NodeId) -> bool {
         let session = self.brokers.get(&id);
         session.is_some_and(|it| it.is_over || it.responsiveness != Responsiveness::Responsive)
+    }
+
+    /// Whether the broker has not been heard since [`Loss::Ended`].
+    pub(super) fn seems_ended(&self, id: NodeId) -> bool {
+        self.brokers.get(&id).is_some_and(Session::seems_ended)
     }
 
     pub(super) fn is_early_failover_due(&self) -> bool {
@@ -351,13 +363,13 @@ impl Sessions {
         silent
     }
 
-    /// How far the slowest active broker is; `i64::MAX` if there is none.
+    /// How far the slowest active broker is that seems to run; `i64::MAX` if there is none.
     pub(super) fn lowest_offset(&self, image: &Image) -> i64 {
         let is_active = |id: &NodeId| image.broker(*id).is_some_and(|it| it.is_active());
         let active = self
             .brokers
             .iter()
-            .filter(|(id, it)| it.leaves_at.is_none() && is_active(id));
+            .filter(|(id, it)| it.leaves_at.is_none() && !it.seems_ended() && is_active(id));
         active.map(|(_, it)| it.offset).min().unwrap_or(i64::MAX)
     }
 

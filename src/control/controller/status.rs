@@ -38,7 +38,7 @@ pub struct StatusResponse {
     /// The median of the brokers' clocks, if the controller knows enough of them.
     pub cluster_time: Option<Timestamp>,
     pub load_request: LoadRequest,
-    /// Preferred elections wait for the broker to withdraw its announcement of `acks=1`.
+    /// A change of leader waits for the broker to withdraw its announcement of `acks=1`.
     pub wants_handover: bool,
 }
 

@@ -50,6 +50,12 @@ pub fn announced_version(image: &Image, node: NodeId) -> i64 {
     recorded.map_or(0, |(version, _)| version)
 }
 
+/// Whether a leader has to withdraw this topic before it is replaced on purpose. A broker that cannot announce never has to.
+pub fn needs_handover(image: &Image, leader: NodeId, topic: TopicId) -> bool {
+    let recorded = image.broker(leader).and_then(|it| recorded(image, it));
+    recorded.is_some_and(|(_, list)| list == ALL_TOPICS || list.contains(&topic.to_string()))
+}
+
 /// The record of an announcement, unless the image has it or a later one.
 pub fn announcement_record(
     image: &Image,

@@ -7,15 +7,19 @@
 //! - A partition with an in-sync replica on an active broker has a leader.
 //! - A replica leaves an in-sync set that falls below `min.insync.replicas` as an eligible one, unless
 //!   its broker stopped uncleanly and may have lost records that another replica has.
+//! - A leader that can go on is not replaced while it serves `acks=1` ([`PartitionChange::awaits_handover`]). A preferred
+//!   election then changes nothing, and a reassignment that removes the leader stays open.
 //!
 //! The rules are those of Apache Kafka 4.4's PartitionChangeBuilder, except that successors are chosen by load
 //! ([`Successors`]), that a partition's only replica is always a candidate, and that there may be several last known
 //! candidates. Where all brokers report their logs ([`elects_by_logs`]), those are every replica that left the ELR by an
 //! unclean shutdown, and none of them is elected before the controller has compared the logs.
 
+use super::announced_acks::needs_handover;
 use super::image::{Image, LOG_REPORTS, NO_LEADER, Partition, Resource, Topic};
 use super::successors::Successors;
 use super::versions::{DIRECTORIES, ELR, LEADER_EPOCH_KEPT_ON_SHRINK, directory_of};
+use crate::mutation::bug::Bug;
 use crate::mutation::{Mutation, planted};
 use crate::types::{NodeId, PartitionIndex, Uuid};
 use crate::wire::{MetadataRecord, PartitionChangeRecord};
@@ -117,6 +121,9 @@ impl<'a> PartitionChange<'a> {
     ) -> Option<MetadataRecord<'static>> {
         let before = self.before;
         let keeps_elr = self.keeps_elr();
+        if self.election == Election::Preferred && self.awaits_handover() {
+            self.election = Election::Clean;
+        }
         self.complete_reassignment();
         self.settle_eligible();
         let leader = self.elect(choose);
@@ -219,24 +226,15 @@ impl<'a> PartitionChange<'a> {
             || is_exhausted && elects_by_logs(self.image, before)
     }
 
-    /// Ends a reassignment when all that it adds is in sync. One that reduces the replicas waits for all
-    /// that are to stay, so that it does not reduce the in-sync set besides.
+    /// Ends a reassignment that has caught up, unless the leader that it removes has yet to hand over.
     fn complete_reassignment(&mut self) {
-        if self.removing.is_empty() && self.adding.is_empty() {
+        if !self.has_caught_up_reassignment()
+            || self.removing.contains(&self.before.leader) && self.awaits_handover()
+        {
             return;
         }
-        let stays = |of: &[NodeId]| -> Vec<NodeId> {
-            let staying = of.iter().filter(|id| !self.removing.contains(id));
-            staying.copied().collect()
-        };
-        let (replicas, isr) = (stays(&self.replicas), stays(&self.isr));
-        let are_in_sync = |of: &[NodeId]| of.iter().all(|id| isr.contains(id));
-        let shrinks = self.adding.len() < self.removing.len();
-        if isr.is_empty() || !are_in_sync(&self.adding) || shrinks && !are_in_sync(&replicas) {
-            return;
-        }
-        self.replicas = replicas;
-        self.isr = isr;
+        self.replicas.retain(|id| !self.removing.contains(id));
+        self.isr.retain(|id| !self.removing.contains(id));
         self.removing.clear();
         self.adding.clear();
     }
@@ -367,6 +365,27 @@ impl<'a> PartitionChange<'a> {
 
 #[doc(hidden)]
 impl<'a> PartitionChange<'a> {
+    /// Whether the leader could go on, and may have acknowledged records that its successor lacks.
+    pub fn awaits_handover(&self) -> bool {
+        let leader = self.before.leader;
+        self.isr.contains(&leader)
+            && self.may_lead(leader)
+            && needs_handover(self.image, leader, self.topic.id)
+            && !Bug::HandoverSkipped.is_planted()
+    }
+
+    /// Whether a reassignment has all that it adds in sync. One that reduces the replicas waits for all that are to stay,
+    /// so that it does not reduce the in-sync set besides.
+    pub fn has_caught_up_reassignment(&self) -> bool {
+        let stays = |id: &&NodeId| !self.removing.contains(id);
+        let is_in_sync = |id: &NodeId| self.isr.contains(id) && stays(&id);
+        let shrinks = self.adding.len() < self.removing.len();
+        !(self.removing.is_empty() && self.adding.is_empty())
+            && self.isr.iter().any(is_in_sync)
+            && self.adding.iter().all(is_in_sync)
+            && (!shrinks || self.replicas.iter().filter(stays).all(is_in_sync))
+    }
+
     pub fn set_most_complete(&mut self, replica: Option<NodeId>) {
         self.most_complete = replica;
     }

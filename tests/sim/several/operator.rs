@@ -24,6 +24,7 @@ use std::rc::Rc;
 const TIMEOUT_US: u64 = 1_000_000;
 const UNCLEAN_ELECTION: i8 = 1;
 const SAFE_DOWNGRADE: i8 = 2;
+const MAINTENANCE: &str = "millstream.maintenance.brokers";
 
 #[derive(Clone, Copy, Debug)]
 enum Action {
@@ -36,6 +37,7 @@ enum Action {
     EnableElr,
     MoveLog,
     Decommission,
+    Maintenance,
 }
 
 /// An action on a topic's partition.
@@ -45,6 +47,8 @@ type Request = (Action, (String, i32));
 pub struct Operator {
     actions: Vec<Action>,
     nodes: Vec<i32>,
+    /// The replication factor that all reassignments keep, if they do.
+    factor: Option<usize>,
     brokers: Brokers<Request>,
     ledger: Rc<RefCell<Ledger>>,
 }
@@ -79,8 +83,26 @@ impl Operator {
                 .clone()
                 .map(|machine| plan.node(machine).0)
                 .collect(),
+            factor: None,
             brokers: Brokers::new("operator", plan, TOPIC),
             ledger,
+        }
+    }
+
+    /// One that only moves leaders and replicas, and keeps the replication factor.
+    pub fn of_leaders(plan: &Plan, ledger: Rc<RefCell<Ledger>>) -> Operator {
+        use Action::*;
+        Operator {
+            actions: vec![
+                Reassign,
+                Reassign,
+                Cancel,
+                ElectPreferred,
+                ElectPreferred,
+                Maintenance,
+            ],
+            factor: Some(plan.replicas as usize),
+            ..Operator::new(plan, ledger)
         }
     }
 
@@ -97,7 +119,7 @@ impl Operator {
                     is_routine || !is_moving && partition.isr.len() < partition.replicas.len()
                 }
                 Action::Cancel => is_moving && (is_routine || is_offline),
-                Action::ElectPreferred => is_routine,
+                Action::ElectPreferred | Action::Maintenance => is_routine,
                 // With a mark, the topics of three replicas could not be created on three brokers.
                 Action::Decommission => is_routine && self.nodes.len() > REPLICAS_MAX as usize,
                 Action::ElectUnclean => is_offline,
@@ -121,6 +143,13 @@ impl Operator {
         stage.note(format_args!("operator: {action:?} {target:?}"));
         let pending = (TIMEOUT_US, (action, target.clone()));
         match action {
+            Action::Reassign if let Some(factor) = self.factor => {
+                let mut nodes = self.nodes.clone();
+                stage.random.shuffle(&mut nodes);
+                nodes.truncate(factor);
+                let request = reassignment(target, Some(nodes));
+                self.brokers.ask(host, stage, 0, &request, pending);
+            }
             Action::Reassign => {
                 // The first broker stays up in an outage, and with it every partition that it has.
                 let mut nodes = self.nodes[usize::from(stage.random.percent(70))..].to_vec();
@@ -161,14 +190,18 @@ impl Operator {
                     config_change(Resource::topic(&target.0), "min.insync.replicas", min_isr);
                 self.brokers.ask(host, stage, 1, &request, pending);
             }
-            Action::Decommission => {
+            Action::Decommission | Action::Maintenance => {
                 let node = stage.random.pick(&self.nodes).to_string();
                 let marked = if stage.random.one_in(3) {
                     String::new()
                 } else {
                     node
                 };
-                let request = config_change(Resource::cluster(), DECOMMISSION, marked);
+                let name = match action {
+                    Action::Maintenance => MAINTENANCE,
+                    _ => DECOMMISSION,
+                };
+                let request = config_change(Resource::cluster(), name, marked);
                 self.brokers.ask(host, stage, 1, &request, pending);
             }
             Action::MoveLog => {
@@ -195,7 +228,7 @@ impl Operator {
         let (kind, error) = match action {
             Action::Reassign => ("reassignments", reassigned()),
             Action::Cancel => ("cancelled reassignments", reassigned()),
-            Action::ElectPreferred | Action::Decommission => return,
+            Action::ElectPreferred | Action::Decommission | Action::Maintenance => return,
             Action::ElectUnclean => {
                 let body: ElectLeadersResponse<'_> = answer.body();
                 let topic = body.replica_election_results.first();

@@ -12,16 +12,25 @@
 //! bandwidth that one batch takes longer than that. Producers with `acks=1` begin at any time, also during an outage and
 //! while leaders return.
 //!
-//! `SIM_OUTAGES=3000`: so many seeds. `SIM_SEED=7`: only this one, aloud.
+//! # Planned changes and refused connections
+//!
+//! A second set of scenes loses no acknowledged record either. An operator reassigns partitions, cancels that, elects
+//! preferred leaders and puts brokers into maintenance, with or without the balancer, while some followers are far away.
+//! A proxy in front of a broker restarts: it closes the connections between that broker and the other nodes, and refuses new
+//! ones. That looks like the end of the process, so a replica may commit alone meanwhile. Every reassignment must end.
+//!
+//! `SIM_OUTAGES=3000`: so many seeds of each set. `SIM_SEED=7`: only this one, aloud.
 
-use super::cluster::{BROKER_PORT, CONTROLLER_PORT};
+use super::cluster::{BROKER_PORT, CONTROLLER_PORT, host};
 use super::faults::{CALM_US, Fault, SECOND_US, Symptom, ways_from};
 use super::fleet::Fleet;
 use super::founder::Founder;
 use super::ledger::{Counts, Ledger, Phase};
+use super::operator::Operator;
 use super::plan::{Plan, Theme};
 use super::producer::Producer;
 use super::{HEALED_US_MAX, TOPIC};
+use crate::network::Filter;
 use crate::random::Random;
 use crate::runs::{
     Failure, attempt, blame, catch_all, explore_covering, mutation_of_the_environment, number,
@@ -29,6 +38,7 @@ use crate::runs::{
 use crate::trace::{Detail, Trace};
 use millstream::internal::Bug;
 use std::cell::RefCell;
+use std::net::SocketAddr;
 use std::rc::Rc;
 
 const SEEDS: u64 = 3;
@@ -46,6 +56,22 @@ const BUGS: [(Bug, u64); 3] = [
     (Bug::HandoverSkipped, 190),
 ];
 
+/// The same for the second set of scenes.
+const PLANNED_COVERAGE: [&str; 3] = ["acks=1 records", "reassignments", "restarted proxies"];
+const PLANNED_BUGS: [(Bug, u64); 2] = [
+    (Bug::UnreachableLeaderReplaced, 0),
+    (Bug::HandoverSkipped, 82),
+];
+
+/// The restart of a proxy.
+#[derive(Debug)]
+struct Restart {
+    /// When it refuses connections.
+    during_us: std::ops::Range<u64>,
+    /// What it carries.
+    filters: Vec<Filter>,
+}
+
 struct Scene {
     plan: Plan,
     /// The acks of each steady producer, and when it begins.
@@ -53,11 +79,13 @@ struct Scene {
     /// The acks, time and size of the large batches.
     bulk: Option<(i16, u64, usize)>,
     has_outages: bool,
+    has_operator: bool,
+    restarts: Vec<Restart>,
 }
 
 impl Scene {
-    fn draw(seed: u64) -> Scene {
-        let random = &mut Random::new(seed).fork("outages");
+    /// A cluster with default timeouts, without faults and producers.
+    fn calm(seed: u64, random: &mut Random) -> Scene {
         let is_fit = |plan: &Plan| {
             plan.themes == [Theme::Machines]
                 && plan.machines.iter().all(|(shards, _)| *shards <= 3)
@@ -78,12 +106,19 @@ impl Scene {
         plan.weather.network.reset_one_in = 0;
         plan.detours.values_mut().for_each(|us| *us /= 4);
         plan.faults.clear();
-        let mut scene = Scene {
+        Scene {
             plan,
             producers: Vec::new(),
             bulk: None,
             has_outages: false,
-        };
+            has_operator: false,
+            restarts: Vec::new(),
+        }
+    }
+
+    fn draw(seed: u64) -> Scene {
+        let random = &mut Random::new(seed).fork("outages");
+        let mut scene = Scene::calm(seed, random);
         let mut at_us = CALM_US + random.below(2 * SECOND_US);
         let is_slow = random.one_in(3);
         if is_slow {
@@ -103,6 +138,93 @@ impl Scene {
         scene.producers.push((-1, 0));
         (scene.producers).extend(vec![(1, start_us); *random.pick(&[0, 1, 1, 1, 2])]);
         scene
+    }
+
+    /// Seeds take turns: a proxy restarts, an operator works, or both.
+    fn draw_planned(seed: u64) -> Scene {
+        let random = &mut Random::new(seed).fork("planned");
+        let mut scene = Scene::calm(seed, random);
+        let first_us = CALM_US + random.below(2 * SECOND_US);
+        let mut at_us = first_us;
+        if seed % 3 != 1 {
+            for _ in 0..*random.pick(&[1, 1, 2]) {
+                at_us +=
+                    scene.add_restart(at_us, random) + random.between(SECOND_US, 3 * SECOND_US);
+            }
+        }
+        scene.has_operator = !seed.is_multiple_of(3);
+        if scene.has_operator {
+            at_us = at_us.max(first_us + 6 * SECOND_US);
+            let (far, delay_us) = (scene.any_broker(random), random.between(5_000, 60_000));
+            for (_, to) in ways_from(far, scene.plan.machines.len()) {
+                let detour = Fault::Detour(to, delay_us, at_us - CALM_US);
+                scene.plan.faults.push((CALM_US, far, detour));
+            }
+            scene.plan.settings.extend(match random.below(5) {
+                0 => Some(("leader.imbalance.check.interval.seconds", "2".to_owned())),
+                1 => Some(("millstream.balancer.enable", "true".to_owned())),
+                2 => Some(no_returns()),
+                _ => None,
+            });
+        }
+        scene.plan.duration_us = at_us + SECOND_US;
+        let start_us = match random.one_in(4) {
+            true => first_us + random.below(SECOND_US) - SECOND_US / 2,
+            false => 0,
+        };
+        scene.producers = vec![(-1, 0), (1, start_us)];
+        scene
+    }
+
+    /// Returns its length.
+    fn add_restart(&mut self, at_us: u64, random: &mut Random) -> u64 {
+        let (us, broker) = (
+            random.between(300_000, OUTAGE_US_MAX),
+            self.any_broker(random),
+        );
+        let carries_all = random.one_in(2);
+        let mut filters = Vec::new();
+        for (_, other) in ways_from(broker, self.plan.machines.len()) {
+            let ways = [
+                (other, broker, BROKER_PORT),
+                (broker, other, CONTROLLER_PORT),
+                (other, broker, CONTROLLER_PORT),
+                (broker, other, BROKER_PORT),
+            ];
+            let carried = &ways[..if carries_all { 4 } else { 2 }];
+            filters.extend(carried.iter().map(|&(from, to, port)| Filter {
+                from: host(from),
+                to: SocketAddr::new(host(to), port),
+                rejects: true,
+            }));
+        }
+        let during_us = at_us..at_us + us;
+        self.restarts.push(Restart { during_us, filters });
+        us
+    }
+
+    /// Stops and starts the proxies that are due in this span of the scene's time.
+    fn restart_proxies(&self, fleet: &mut Fleet<'_>, span_us: std::ops::Range<u64>) {
+        for restart in &self.restarts {
+            let stops = span_us.contains(&restart.during_us.start);
+            let starts = span_us.contains(&restart.during_us.end);
+            if !stops && !starts {
+                continue;
+            }
+            (fleet.world).note(format_args!("{restart:?}: stops {stops}, starts {starts}"));
+            (fleet.audit.ledger.borrow_mut().counts).add("restarted proxies", u64::from(stops));
+            fleet.world.change_ways(|network, now_us| {
+                for filter in &restart.filters {
+                    if stops {
+                        network.close_connections(*filter);
+                        network.add_filter(*filter);
+                    }
+                    if starts {
+                        network.remove_filter(*filter, now_us);
+                    }
+                }
+            });
+        }
     }
 
     fn any_broker(&self, random: &mut Random) -> usize {
@@ -187,10 +309,23 @@ impl Scene {
         }
         fleet.run_for(CALM_US);
         let was_whole = smallest_isr(&ledger.borrow()) == plan.replicas as usize;
+        if self.has_operator {
+            let operator = Operator::of_leaders(plan, ledger.clone());
+            fleet
+                .world
+                .add_actor(Box::new(operator), began_us + CALM_US);
+        }
+        let only_rides_out = !self.has_operator && self.restarts.is_empty();
         while fleet.world.now_us() < began_us + plan.duration_us {
+            let from_us = fleet.world.now_us() - began_us;
             fleet.run_for(POLL_US);
+            let until_us = fleet.world.now_us() - began_us;
+            self.restart_proxies(&mut fleet, from_us..until_us);
             let commits_alone = plan.min_in_sync == 1 && smallest_isr(&ledger.borrow()) == 1;
-            assert!(!was_whole || !commits_alone, "one replica commits alone");
+            assert!(
+                !only_rides_out || !was_whole || !commits_alone,
+                "one replica commits alone"
+            );
         }
         fleet.heal();
         ledger.borrow_mut().phase = Phase::Finishing;
@@ -199,7 +334,10 @@ impl Scene {
             fleet.run_for(POLL_US);
             let replicas = fleet.audit.replicas(&mut fleet.world);
             let is_done = ledger.borrow().done.len() == clients as usize;
-            match replicas.unequal() {
+            match replicas
+                .unequal()
+                .or_else(|| open_reassignment(&ledger.borrow()))
+            {
                 None if is_done => break replicas,
                 missing => assert!(fleet.world.now_us() < until_us, "not healed: {missing:?}"),
             }
@@ -223,7 +361,7 @@ impl Scene {
             .values();
         let elections: i32 = partitions.map(|it| it.leader_epoch.0).sum();
         assert!(
-            self.has_outages || elections == 0,
+            self.has_outages || !only_rides_out || elections == 0,
             "slow links have caused {elections} elections"
         );
         let mut counts = ledger.counts;
@@ -236,6 +374,19 @@ impl Scene {
 fn smallest_isr(ledger: &Ledger) -> usize {
     let partitions = (ledger.image.topic(TOPIC).into_iter()).flat_map(|it| it.partitions.values());
     partitions.map(|it| it.isr.len()).min().unwrap_or(0)
+}
+
+fn no_returns() -> (&'static str, String) {
+    ("auto.leader.rebalance.enable", "false".to_owned())
+}
+
+fn open_reassignment(ledger: &Ledger) -> Option<String> {
+    let mut partitions = ledger.image.partitions();
+    let (topic, index, _) = partitions.find(|(.., it)| !it.removing.is_empty())?;
+    Some(format!(
+        "the reassignment of {}-{index} is open",
+        topic.name
+    ))
 }
 
 fn run(seed: u64, bug: Option<Bug>, detail: Detail) -> Result<Counts, Box<Failure>> {
@@ -265,6 +416,45 @@ fn each_planted_bug_of_early_failover_loses_records() {
                 return Ok(());
             }
             blame(planted, "are lost", |bug| run(seed, bug, detail))
+        });
+    }
+}
+
+fn run_planned(seed: u64, bug: Option<Bug>, detail: Detail) -> Result<Counts, Box<Failure>> {
+    let (scene, test) = (
+        Scene::draw_planned(seed),
+        "several::outages::planned_changes",
+    );
+    attempt(seed, bug, (detail, test), |trace| scene.play(trace))
+}
+
+#[test]
+fn planned_changes_and_refused_connections_lose_no_acknowledged_record() {
+    let bug = mutation_of_the_environment(&PLANNED_BUGS.map(|(bug, _)| bug));
+    if let Some(seed) = number("SIM_SEED") {
+        println!("{:?}", Scene::draw_planned(seed).plan);
+    }
+    let count = number("SIM_OUTAGES").unwrap_or(SEEDS);
+    explore_covering(count, COVERAGE_SEEDS, &PLANNED_COVERAGE, |seed, detail| {
+        run_planned(seed, bug, detail)
+    });
+}
+
+#[test]
+fn each_planted_bug_of_planned_changes_and_refused_connections_loses_records() {
+    for (bug, first) in PLANNED_BUGS {
+        catch_all(&[(bug, 500)], |index, planted, detail| {
+            let seed = first + index;
+            let scene = Scene::draw_planned(seed);
+            // Only a refusal, or only the operator, replaces a leader.
+            let is_promising = match bug {
+                Bug::UnreachableLeaderReplaced => !scene.has_operator,
+                _ => scene.restarts.is_empty() && scene.plan.settings.contains(&no_returns()),
+            };
+            if !is_promising {
+                return Ok(());
+            }
+            blame(planted, "are lost", |bug| run_planned(seed, bug, detail))
         });
     }
 }

@@ -84,9 +84,12 @@ impl Turn {
         let sessions_before = active.sessions.clone();
         let (mut records, mut then) = (Vec::new(), Then::Nothing);
         if self.may_decide_due {
-            records = active.decide_due(now, config);
+            let pending = active.decide_pending(now);
+            (records, then) =
+                pending.unwrap_or_else(|| (active.decide_due(now, config), Then::Nothing));
         }
-        if let Some((from, ask)) = self.request.take_if(|_| records.is_empty()) {
+        let is_free = records.is_empty() && matches!(then, Then::Nothing);
+        if let Some((from, ask)) = self.request.take_if(|_| is_free) {
             let full_node = self.is_disk_full.then_some(config.node_id);
             active.shortage.update(Vec::from_iter(full_node));
             (records, then) = active.decide_within_limits(now, config, from, ask);

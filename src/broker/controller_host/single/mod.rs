@@ -26,7 +26,7 @@ use crate::config::BrokerConfig;
 use crate::controller::active::{ActiveController, Then, all_refused, refused};
 use crate::controller::admin::{AdminAnswer, AdminAsk};
 use crate::controller::{self, Loss, Record, Sessions, shortage};
-use crate::controller_host::active_slot::{ActiveSlot, Call};
+use crate::controller_host::active_slot::{ActiveSlot, Call, not_controller, refuse_pending};
 use crate::integrity::FileCheck;
 use crate::io::{Outcome, Pieces};
 use crate::job::JobOutput;
@@ -288,6 +288,12 @@ impl Controller {
 
     /// Takes up the next change if none is under way.
     fn next_change(&mut self, env: &mut ShardEnv, now: Now, out: &mut Outbox) {
+        // Such a controller makes no timed decision, so it would never come back to them.
+        if (self.failed || env.is_leaving)
+            && let Some(active) = self.active.get_mut()
+        {
+            refuse_pending(active, &not_controller(), out);
+        }
         while self.failed
             && !self.is_busy()
             && let (_, Some((from, ask))) = self.inputs.take_turn()
@@ -509,6 +515,7 @@ impl Controller {
         match then {
             Then::GoOn(..) => unreachable!("a change goes on once"),
             Then::Nothing => {
+                refuse_pending(self.active(), why, out);
                 self.active().retry_due();
                 self.paused_until_us = now.monotonic_us + RETRY_US;
             }

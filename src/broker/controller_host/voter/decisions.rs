@@ -90,6 +90,12 @@ impl Turn {
         }
         // A failover has to know every loss, and a session must not end while its heartbeat waits.
         if was_due || is_due(active, self.now) {
+            while let Some((records, then)) = active.decide_pending(self.now) {
+                decisions.push(Decision {
+                    response: response_of(then),
+                    ..Decision::of(active, self.now, self.epoch, &records)
+                });
+            }
             let records = active.decide_due(self.now, &self.config);
             decisions.push(Decision::of(active, self.now, self.epoch, &records));
         }
@@ -109,17 +115,14 @@ impl Turn {
             AdminAsk::Broker(BrokerAsk::Beat(heartbeat)) => Some(NodeId(heartbeat.broker_id)),
             _ => None,
         };
-        let (records, Then::Answer(_, response)) =
-            active.decide_within_limits(self.now, &self.config, from, ask)
-        else {
-            unreachable!("every request has a response")
-        };
+        let (records, then) = active.decide_within_limits(self.now, &self.config, from, ask);
+        let response = response_of(then);
         let stays_unfenced = records.is_empty()
-            && matches!(&response, AdminAnswer::Broker(BrokerAnswer::Beaten(response))
+            && matches!(&response, Some((_, AdminAnswer::Broker(BrokerAnswer::Beaten(response))))
                 if response.error_code == ErrorCode::NONE && !response.is_fenced && !response.should_shut_down);
         let broker = broker.filter(|_| stays_unfenced);
         Decision {
-            response: Some((from, response)),
+            response,
             unfenced: broker.and_then(|id| active.state.image.broker(id).cloned()),
             ..Decision::of(active, self.now, self.epoch, &records)
         }
@@ -150,6 +153,14 @@ impl Decision {
             response: None,
             unfenced: None,
         }
+    }
+}
+
+fn response_of(then: Then) -> Option<(ReturnTo, AdminAnswer)> {
+    match then {
+        Then::Answer(to, response) => Some((to, response)),
+        Then::Nothing => None,
+        Then::GoOn(..) | Then::Leave(_) => unreachable!("only a single controller splits a change"),
     }
 }
 

@@ -8,7 +8,7 @@ mod removed_files;
 use crate::config::BrokerConfig;
 use crate::controller::active::refused;
 use crate::controller::{Loss, Rules};
-use crate::controller_host::active_slot::{Call, not_controller};
+use crate::controller_host::active_slot::{Call, not_controller, refuse_pending};
 use crate::controller_host::single::{
     ControllerFigures, MakePlans, Published, Reserve, SpaceCheck,
 };
@@ -364,8 +364,9 @@ impl VoterHost {
         match self.leadership.as_mut().filter(|it| it.epoch == epoch) {
             Some(leadership) => leadership.on_decided(now, &env.config, returned, out),
             None => {
-                let (active, decided) = returned;
+                let (mut active, decided) = returned;
                 leadership::refuse(decided, out);
+                refuse_pending(&mut active, &not_controller(), out);
                 return env.discard(active, out);
             }
         }

@@ -36,6 +36,7 @@ pub struct ClientResult {
     pub(crate) answer: AdminAnswer,
     pub(crate) throttle_time_ms: i32,
     requester: Requester,
+    is_audited: bool,
     changes: Vec<String>,
 }
 
@@ -131,27 +132,28 @@ impl ActiveController {
                 adopt_topic_ids(&mut answer, then);
             }
         }
-        (self.events).extend(events::of_change(
-            now,
-            &self.state.image,
-            &records,
-            &requester,
-        ));
-        let changes = records
-            .iter()
-            .filter(|_| is_audited)
-            .filter_map(|record| audit::describe(&self.state.image, record))
-            .collect();
-        let result = ClientResult {
+        let mut result = ClientResult {
             answer,
             throttle_time_ms,
             requester,
-            changes,
+            is_audited,
+            changes: Vec::new(),
         };
+        self.attribute(now, &records, &mut result);
         (
             records,
             Then::Answer(from, AdminAnswer::ForClient(Box::new(result))),
         )
+    }
+
+    /// Names the client in the events and the audit log of these records.
+    pub(crate) fn attribute(&mut self, now: Now, records: &[Record], result: &mut ClientResult) {
+        let image = &self.state.image;
+        (self.events).extend(events::of_change(now, image, records, &result.requester));
+        if result.is_audited {
+            let changes = records.iter().filter_map(|it| audit::describe(image, it));
+            result.changes.extend(changes);
+        }
     }
 }
 

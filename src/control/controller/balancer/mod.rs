@@ -92,6 +92,8 @@ pub struct Balancer {
     /// The time of the request that is being planned, and whether its plans are still wanted.
     planning: Option<(u64, bool)>,
     is_evening: bool,
+    /// The partitions whose new preferred leaders the last turn could not elect before a handover.
+    unelected: Vec<PartitionId>,
     /// A controller's full disk kept the last turn from starting moves.
     lacks_space: bool,
     running: SortedMap<PartitionId, Running>,
@@ -138,6 +140,10 @@ impl Balancer {
     /// The plan that the host is to make off its shard, for [`Balancer::on_planned`].
     pub fn take_request(&mut self) -> Option<Box<PlanRequest>> {
         self.request.take()
+    }
+
+    pub(super) fn take_unelected(&mut self) -> Vec<PartitionId> {
+        std::mem::take(&mut self.unelected)
     }
 
     pub fn on_planned(&mut self, plans: Plans) {
@@ -221,7 +227,7 @@ impl Balancer {
             && self.planning.is_none()
             && may_write
         {
-            turn.reorder(plan, sessions);
+            self.unelected = turn.reorder(plan, sessions);
             if self.throttle.is_ready(limits(&config)) {
                 turn.start_copies(plan, &self.loads);
             }

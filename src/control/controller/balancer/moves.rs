@@ -197,9 +197,10 @@ impl Turn<'_> {
         true
     }
 
-    /// Changes the preferred leaders of a batch of partitions, and elects them. A leader that serves `acks=1` has to
-    /// hand over first, so its successor is elected like any preferred replica that returns.
-    pub(super) fn reorder(&mut self, plan: &mut Plan, sessions: &Sessions) {
+    /// Changes the preferred leaders of a batch of partitions, and elects them. Returns those whose leaders serve
+    /// `acks=1`, and have to hand over first.
+    pub(super) fn reorder(&mut self, plan: &mut Plan, sessions: &Sessions) -> Vec<PartitionId> {
+        let mut unelected = Vec::new();
         let count = plan.reorders.len().min(REORDERS_MAX);
         let announced = AnnouncedAcks::of(self.cluster.image);
         for planned in plan.reorders.drain(..count) {
@@ -214,12 +215,15 @@ impl Turn<'_> {
             let mut change = PartitionChange::new(image, topic, id.index, partition);
             change.replicas = planned.to;
             let is_reachable = !sessions.is_skipped(leader) && !sessions.is_unresponsive(leader);
-            if is_reachable && !announced.covers(partition.leader, topic.id) {
+            if announced.covers(partition.leader, topic.id) {
+                unelected.push(id);
+            } else if is_reachable {
                 change.election = Election::Preferred;
             }
             let record = change.record();
             self.draft.add(record);
         }
+        unelected
     }
 
     fn is_current(&self, planned: &PlannedMove) -> bool {

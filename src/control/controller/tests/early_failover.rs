@@ -23,7 +23,7 @@ impl World {
         record
     }
 
-    fn apply_records(&mut self, records: Vec<Record>) {
+    pub(super) fn apply_records(&mut self, records: Vec<Record>) {
         let outcome = ();
         self.apply(Decision { records, outcome });
     }
@@ -36,8 +36,7 @@ impl World {
 
     /// The broker refuses connections and has closed its own. Returns whether it is fenced at once.
     fn kill(&mut self, id: i32) -> bool {
-        let (cluster, epoch) = (Cluster::new(&self.image, &self.rules), self.epoch(id));
-        cluster.on_process_ended(&mut self.sessions, NodeId(id), epoch);
+        (self.sessions).note_loss(NodeId(id), self.epoch(id), Loss::Ended);
         self.fail_over() == [NodeId(id)]
     }
 
@@ -57,7 +56,7 @@ impl World {
     }
 
     /// Returns the seconds until the next preferred elections, and makes them.
-    fn elect_next(&mut self, moves: &mut LeaderMoves) -> u64 {
+    pub(super) fn elect_next(&mut self, moves: &mut LeaderMoves) -> u64 {
         let before_us = self.now.monotonic_us;
         self.now.monotonic_us = moves.poll_timeout().unwrap();
         let records = moves.decide_due(self.cluster(), self.now, true, |_| false);
@@ -66,7 +65,7 @@ impl World {
     }
 
     /// Replaces a broker by one of 0.1.5, which announces nothing.
-    fn downgrade(&mut self, id: i32) {
+    pub(super) fn downgrade(&mut self, id: i32) {
         let mut older = registration(id, 0);
         older.broker.features.pop();
         self.register(&older).unwrap();
@@ -121,9 +120,38 @@ fn dead_broker_is_fenced_at_once_unless_that_risks_an_unclean_election() {
     for (brokers, is_unclean) in [(1, "true"), (2, "false"), (3, "true")] {
         let mut world = World::of(brokers);
         world.configure("unclean.leader.election.enable", is_unclean);
-        world.announce(1, &["t"]);
         assert!(world.kill(1));
     }
+}
+
+#[test]
+fn partition_with_acks_1_keeps_its_refusing_leader_until_its_session_ends_or_it_restarts() {
+    for restarts in [false, true] {
+        let mut world = World::of(3);
+        world.create("three", &[&[1, 2, 3]]);
+        world.create("two", &[&[1, 3]]);
+        world.create("one", &[&[1]]);
+        world.announce(1, &["t"]);
+        assert!(!world.kill(1));
+        assert_eq!(world.standing(), (1, vec![1, 2, 3], vec![]));
+        let leaders = ["three", "two", "one"].map(|topic| world.leader_of(topic));
+        assert_eq!(leaders, [2, 3, 1]);
+        match restarts {
+            true => assert!(world.register(&registration(1, 1)).is_ok()),
+            false => world.lose(&[1]),
+        }
+        assert_eq!(world.standing().1, [2, 3]);
+    }
+}
+
+#[test]
+fn broker_that_is_heard_again_yields_to_no_other_process() {
+    let mut world = World::of(3);
+    world.announce(1, &["t"]);
+    assert!(!world.kill(1));
+    world.beat(1, |_| {}).unwrap();
+    let refusal = world.register(&registration(1, 1)).unwrap_err();
+    assert_eq!(refusal.code, ErrorCode::DUPLICATE_BROKER_REGISTRATION);
 }
 
 #[test]
@@ -148,7 +176,6 @@ fn dead_replica_leaves_nobody_to_commit_alone_where_elections_may_be_unclean() {
         world.create("clean", &[&[dead, 3 - dead]]);
         let setting = config_record(2, "clean", UNCLEAN_ELECTION, Some("false"));
         world.apply_records(vec![setting]);
-        world.announce(dead, &["clean"]);
         assert!(!world.kill(dead));
         assert_eq!(world.standing(), (1, vec![1, 2], vec![]));
         assert_eq!(world.leader_of("clean"), 3 - dead);
@@ -218,7 +245,7 @@ fn leader_does_not_resign_while_it_serves_acks_1_or_to_a_replica_that_would_comm
 }
 
 /// Broker 2 leads in place of broker 1, which is in sync again.
-fn after_failover() -> (World, LeaderMoves) {
+pub(super) fn after_failover() -> (World, LeaderMoves) {
     let mut world = World::of(3);
     world.lose(&[1]);
     world.beat(1, |_| {}).unwrap();

@@ -151,10 +151,9 @@ fn leader_resigns_only_to_followers_that_send_heartbeats() {
     assert_eq!(resign(&mut world, &[1, 3]), ErrorCode::INELIGIBLE_REPLICA);
     for elections in [0, 1] {
         let skipped = world.sessions.skip_round();
-        let balanced =
-            world
-                .cluster()
-                .balance_leaders_except(&skipped, &Default::default(), |_, _| false);
+        let balanced = world
+            .cluster()
+            .balance_leaders_except(&skipped, &Default::default());
         assert_eq!(balanced.records.len(), elections);
     }
 }

@@ -6,6 +6,7 @@ mod brokers;
 mod cost;
 mod early_failover;
 mod elections;
+mod handovers;
 mod in_sync;
 mod leaders;
 mod logs;
